@@ -61,7 +61,7 @@ later build-tests nice -n 3 tests/build.sh tests
 # Some faults of each family. The soak has all of them.
 later jepsen target/debug/jepsen run --seed 1 --time 60 \
   --nemesis kill-leader,kill-all,wipe,members,power-torn,partition-leader,loss,clock-jump,client-kill,store-replies-lost \
-  --workload tree,register,append,log,lock,set,token,once,close-to-open,file,bytes,times,manifest,ahead,unlinked
+  --workload tree,register,cached,append,log,lock,set,token,once,close-to-open,file,bytes,times,manifest,ahead,unlinked
 later pjdfstest sh -c 'tests/suites/pjdfstest.sh plain && MOUNT_OPTIONS=writeback tests/suites/pjdfstest.sh plain'
 later realwork env BIG_FILE_MIB=150 SQLITE_KILLS=3 GIT_COMMITS=3 \
   tests/suites/realwork.sh git sqlite bigfile tar vim mmap flock

@@ -89,6 +89,14 @@ pub enum Bug {
     UnsavedDowngrade,
     /// Mount: a program that has lost a lock goes on changing other files.
     UnfencedProgram,
+    /// metad: it does not record that a client caches a recalled inode again.
+    UnrecordedInode,
+    /// metad: a file with names in several directories changes without a recall.
+    UnrecalledLink,
+    /// Mount: a cached name outlives the recalls of its directory and of its inode.
+    KeptName,
+    /// Mount: a cached extended attribute outlives the mount's own change of it.
+    KeptXattr,
 }
 
 impl Bug {
@@ -136,6 +144,10 @@ impl Bug {
         ("inherited-range", Bug::InheritedRange),
         ("unsaved-downgrade", Bug::UnsavedDowngrade),
         ("unfenced-program", Bug::UnfencedProgram),
+        ("unrecorded-inode", Bug::UnrecordedInode),
+        ("unrecalled-link", Bug::UnrecalledLink),
+        ("kept-name", Bug::KeptName),
+        ("kept-xattr", Bug::KeptXattr),
     ];
 
     pub fn name(self) -> &'static str {

@@ -23,5 +23,6 @@ pub fn is_entered(name: &[u8]) -> bool {
 pub fn cost(page: &pb::GuessedPage) -> usize {
     let entries = page.listing.as_ref().map_or(0, |listing| listing.entries.len());
     let inline: usize = page.contents.iter().flat_map(|content| &content.pieces).map(|piece| piece.data.len()).sum();
-    (1 + entries + page.contents.len()) * ENTRY_BYTES + inline / INLINE_SHARE
+    let acls: usize = page.acls.iter().map(|acl| acl.value.len()).sum();
+    (1 + entries + page.contents.len()) * ENTRY_BYTES + inline / INLINE_SHARE + acls
 }

@@ -2,11 +2,40 @@
 
 use crate::pb::{self, FileKind};
 
+/// Set in the number of a link group. No inode has it.
+const LINK_GROUP: u64 = 1 << 63;
+/// Inode numbers in one link group.
+const LINK_GROUP_INOS: u64 = 4_096;
+/// Clients cache no longer value of an extended attribute.
+#[doc(hidden)]
+pub const XATTR_BYTES_MAX: usize = 4_096;
+
 /// The directory whose lease covers these attributes; 0: none.
 pub fn covering(attr: &pb::Attr) -> u64 {
     match attr.kind() {
         _ if attr.nlink == 0 => 0,
         FileKind::Directory => attr.ino,
         _ => attr.parent,
+    }
+}
+
+/// The link group of a file that has names in several directories. It is leased like a directory, and holds all such
+/// files of a range of inode numbers. Files that were created together are usually linked together.
+#[doc(hidden)]
+pub fn link_group(ino: u64) -> u64 {
+    LINK_GROUP | (ino / LINK_GROUP_INOS)
+}
+
+#[doc(hidden)]
+pub fn is_link_group(scope: u64) -> bool {
+    scope & LINK_GROUP != 0
+}
+
+/// The directory or link group whose lease covers these attributes; 0: none.
+#[doc(hidden)]
+pub fn scope(attr: &pb::Attr) -> u64 {
+    match covering(attr) {
+        0 if attr.nlink > 0 => link_group(attr.ino),
+        dir => dir,
     }
 }

@@ -31,15 +31,50 @@ fn stat_all(mount: &Mount) {
     }
 }
 
+fn run(mount: &Mount, line: &str) -> String {
+    let done = Command::new("sh").args(["-c", line]).current_dir(&mount.dir).output().expect("runs");
+    assert!(done.status.success(), "{done:?}");
+    String::from_utf8(done.stdout).expect("text")
+}
+
+/// Repeats a pass over all files until it asks little. On a busy machine a promise may run out now and then.
+fn becomes_warm(mount: &Mount, pass: impl Fn()) {
+    let asked = || asked_count(mount) + mount.asked_count(&["get_xattr", "list_xattr"]);
+    process::wait_for("a pass that asks little", || {
+        let before = asked();
+        pass();
+        (asked() < before + FILES as u64 / 2).then_some(())
+    });
+}
+
+#[test]
+fn hard_links_and_acls_are_cached_and_their_changes_are_seen_at_once() {
+    let (writer, reader) = two_mounts_with_files();
+    run(&writer, "cp -rl d links && setfacl -m u:4001:rw d/* && setfattr -n user.tag -v old d/*");
+    becomes_warm(&reader, || drop(run(&reader, "getfattr -d -m - d/*")));
+    run(&writer, "setfacl -m u:4002:r links/f1 && setfattr -n user.tag -v new links/f2 && rm links/f3");
+    run(&reader, "getfacl -n d/f1 | grep 4002 && getfattr -d d/f2 | grep new && test $(stat -c %h d/f3) = 1");
+    run(&reader, "chmod g= links/f4 && getfacl -n d/f4 | grep mask::---");
+}
+
+#[test]
+fn a_log_or_a_lock_file_of_another_mount_leaves_its_neighbours_cached() {
+    let (writer, reader) = two_mounts_with_files();
+    for change in ["echo line >>d/log", "touch d/lock && rm d/lock"] {
+        becomes_warm(&reader, || {
+            // The leader waits for no idle client, so the writer's budget lasts also on a busy machine.
+            std::thread::sleep(Duration::from_millis(300));
+            run(&writer, change);
+            stat_all(&reader);
+        });
+    }
+    assert_eq!(listed(&reader), listed(&writer));
+}
+
 #[test]
 fn what_nobody_changes_is_asked_once_and_changes_are_seen_at_once() {
     let (writer, reader) = two_mounts_with_files();
-    // On a busy machine a promise may run out now and then.
-    process::wait_for("a look at all files that asks little", || {
-        let before = asked_count(&reader);
-        stat_all(&reader);
-        (asked_count(&reader) < before + FILES as u64 / 2).then_some(())
-    });
+    becomes_warm(&reader, || stat_all(&reader));
     for round in 1..=60_usize {
         let name = format!("d/f{}", round % FILES);
         fs::write(writer.path(&name), vec![1; round]).expect("writes");
@@ -55,11 +90,6 @@ fn what_nobody_changes_is_asked_once_and_changes_are_seen_at_once() {
 #[test]
 fn empty_lists_of_extended_attributes_are_not_asked_for() {
     let (writer, reader) = two_mounts_with_files();
-    let run = |mount: &Mount, line: &str| {
-        let done = Command::new("sh").args(["-c", line]).current_dir(&mount.dir).output().expect("runs");
-        assert!(done.status.success(), "{done:?}");
-        String::from_utf8(done.stdout).expect("text")
-    };
     process::wait_for("a look at all files that asks little", || {
         let before = reader.asked_count(&["list_xattr"]);
         assert_eq!(run(&reader, "getfattr d/*"), "");

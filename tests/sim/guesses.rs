@@ -1,5 +1,6 @@
 //! Readers with the real client's cache, which read a tree ahead under leases. A writer makes its files longer now and
-//! then. No cache may show a file shorter than the writer was told, or than any reader has seen.
+//! then, links them into a second directory, or replaces them by longer ones. No cache may show a file shorter than the
+//! writer was told, or than any reader has seen.
 
 use crate::client::{Client, Line};
 use crate::history::Answer;
@@ -31,7 +32,7 @@ const PATIENCE: Duration = Duration::from_millis(300);
 #[derive(Default)]
 pub struct Tree {
     top: OnceLock<u64>,
-    /// The largest size of each file that anybody knows.
+    /// The largest size of each file that anybody knows, by its directory.
     sizes: Mutex<BTreeMap<u64, u64>>,
 }
 
@@ -60,15 +61,30 @@ async fn write(client: &mut Client, tree: &Tree) -> Option<()> {
     let (top, mut files) = (change(client, mkdir(ROOT_INO, "guessed".into())).await?.ino, Vec::new());
     for number in 0..DIRS {
         let parent = change(client, mkdir(top, number.to_string())).await?.ino;
-        files.push(change(client, pb::CreateOp { parent, name: "f".into(), ..Default::default() }).await?.ino);
+        let file = change(client, pb::CreateOp { parent, name: "f".into(), ..Default::default() }).await?;
+        if number % 3 == 0 {
+            let new_name = format!("link{number}").into();
+            change(client, pb::LinkOp { ino: file.ino, new_parent: top, new_name, ..Default::default() }).await?;
+        }
+        files.push(file);
     }
     tree.top.get_or_init(|| top);
     let crowd = client.crowd.clone();
     for size in (1..).take_while(|_| !crowd.stop.load(SeqCst)) {
         sleep(Duration::from_millis(client.rng.random_range(0..400))).await;
-        let ino = files[client.rng.random_range(0..DIRS)];
-        change(client, pb::SetattrOp { ino, size: Some(size), ..Default::default() }).await?;
-        tree.sizes.lock().insert(ino, size);
+        let file = &mut files[client.rng.random_range(0..DIRS)];
+        let parent = file.parent;
+        let replaces = client.rng.random_bool(0.3);
+        if replaces {
+            *file = change(client, pb::CreateOp { parent, name: "spare".into(), ..Default::default() }).await?;
+        }
+        change(client, pb::SetattrOp { ino: file.ino, size: Some(size), ..Default::default() }).await?;
+        if replaces {
+            let rename =
+                pb::RenameOp { parent, name: "spare".into(), new_parent: parent, new_name: "f".into(), flags: 0 };
+            let Answer::Reply(_) = client.mutate(rename.into_wire(), 0).await.1.answer else { return None };
+        }
+        tree.sizes.lock().insert(parent, size);
     }
     Some(())
 }
@@ -82,10 +98,12 @@ async fn read(client: &mut Client, tree: &Tree) -> Option<()> {
     for turn in 0..turns {
         // The last directories stay unused for a while.
         let name = reader.client.rng.random_range(0..DIRS.min(3 + turn / 4)).to_string();
-        if let Some(file) = reader.lookup(top, name).and_then(|dir| reader.lookup(dir.ino, "f".into())) {
+        if let Some(dir) = reader.lookup(top, name)
+            && let Some(file) = reader.lookup(dir.ino, "f".into())
+        {
             let crowd = &reader.client.crowd;
             crowd.tally.count(tally::LEASED);
-            if let Some(known) = tree.sizes.lock().insert(file.ino, file.size).filter(|known| *known > file.size) {
+            if let Some(known) = tree.sizes.lock().insert(dir.ino, file.size).filter(|known| *known > file.size) {
                 crowd.history.lock().wrong.push(format!("a lease shows the old {file:?} after the size {known}"));
             }
         }
@@ -135,7 +153,10 @@ impl Reader<'_> {
     fn hear(&mut self, frame: pb::ServerFrame) -> Option<()> {
         self.line.level = frame.welcome.map_or(self.line.level, |welcome| welcome.level);
         for push in frame.pushes {
-            if let Some(Event::Recall(recall)) = push.event {
+            if let Some(Event::Recall(mut recall)) = push.event {
+                if self.client.crowd.planted == Planted::KeptInode {
+                    recall.inos.clear();
+                }
                 self.leases.recalled(&recall);
                 self.next.recalled = recall.log_index;
             }

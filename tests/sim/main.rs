@@ -126,6 +126,11 @@ fn a_guess_that_is_used_after_its_return_is_caught() {
     caught(Planted::KeptGuess, &["a lease shows the old"]);
 }
 
+#[test]
+fn an_inode_that_is_used_after_its_recall_is_caught() {
+    caught(Planted::KeptInode, &["a lease shows the old"]);
+}
+
 /// Seeds that once failed. 8: a torn log was taken for a damaged one. 163: entries replaced by a
 /// checkpoint were taken for committed. 670: a voter did not know yet that it had been admitted.
 const FAILED_ONCE: [u64; 4] = [8, 163, 528, 670];

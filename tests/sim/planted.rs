@@ -24,4 +24,6 @@ pub enum Planted {
     ForgottenRemovals,
     /// A client gives guessed leases back, and goes on to answer from them.
     KeptGuess,
+    /// A client confirms the recall of an inode, and goes on to answer with it.
+    KeptInode,
 }

@@ -226,7 +226,7 @@ impl<M: MetaApi> Data<M> {
         Arc::new(OpenFile {
             ino: attr.ino,
             inode,
-            dir: attr.parent,
+            dir: self.meta.directory_of(attr),
             read_bytes: AtomicU64::new(0),
             lone_pages_count: AtomicU64::new(0),
             wrote: false.into(),

@@ -26,6 +26,7 @@ use holdfast_common::metrics;
 use holdfast_common::uploads::Uploads;
 use holdfast_notes::Notes;
 use holdfast_proto::features::Feature;
+use holdfast_proto::lease::covering;
 use holdfast_proto::version::levels;
 use holdfast_proto::{Ask, Op, pb};
 use parking_lot::Mutex;
@@ -361,6 +362,15 @@ impl MetaApi for MetaClient {
     fn has_lease(&self, dir: u64) -> bool {
         let is_owned = || self.writeback().is_some_and(|writeback| writeback.owns_for(dir, LEFT_FOR_KERNEL));
         self.leases.as_ref().is_some_and(|leases| leases.has_lease(dir)) || is_owned()
+    }
+
+    fn covers(&self, file: &pb::Attr) -> bool {
+        let is_owned = || self.writeback().is_some_and(|writeback| writeback.owns_for(covering(file), LEFT_FOR_KERNEL));
+        self.leases.as_ref().is_some_and(|leases| leases.covers(file.ino)) || is_owned()
+    }
+
+    fn directory_of(&self, file: &pb::Attr) -> u64 {
+        self.leases.as_ref().filter(|_| file.parent == 0).map_or(file.parent, |leases| leases.found_in(file.ino))
     }
 
     fn owns(&self, dir: u64) -> bool {

@@ -34,6 +34,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_notes::Notes;
+use holdfast_proto::lease::covering;
 use holdfast_proto::version::levels;
 use holdfast_proto::{Ask, Op, pb};
 use std::fmt::Debug;
@@ -87,6 +88,18 @@ pub trait MetaApi: Send + Sync + 'static {
     /// Whether this client has a lease on a directory.
     fn has_lease(&self, _dir: u64) -> bool {
         false
+    }
+
+    /// Whether this client hears of the next change of a file before anybody can see it.
+    #[doc(hidden)]
+    fn covers(&self, file: &pb::Attr) -> bool {
+        self.has_lease(covering(file))
+    }
+
+    /// A directory in which a file has a name, or 0. Only a hint for prefetching.
+    #[doc(hidden)]
+    fn directory_of(&self, file: &pb::Attr) -> u64 {
+        file.parent
     }
 
     /// Whether this client decides about a directory by itself, with `--writeback`.
@@ -146,7 +159,8 @@ pub trait MetaApi: Send + Sync + 'static {
 
 /// A cache outside this module that relies on the leases of a client: the kernel's.
 pub trait NameCache: Debug + Send + Sync + 'static {
-    /// Other clients change these directories. The future ends when the cache has no entry for them. None: it has none.
+    /// Other clients change these directories, link groups or files. The future ends when the cache has no entry for
+    /// them. None: it has none.
     fn recalled(&self, dirs: &[u64]) -> Option<BoxFuture<'static, ()>>;
 }
 

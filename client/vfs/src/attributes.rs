@@ -6,7 +6,6 @@ use crate::{Caller, DirItem, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_data::Shown;
 use holdfast_meta::MetaApi;
-use holdfast_proto::lease::covering;
 use holdfast_proto::pb::{self, FileKind};
 use std::time::Instant;
 
@@ -66,7 +65,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     pub(crate) fn is_covered(&self, attr: &pb::Attr) -> bool {
-        self.config.kernel_caches || attr.read_only || self.meta.has_lease(covering(attr))
+        self.config.kernel_caches || attr.read_only || self.meta.covers(attr)
     }
 
     /// Call it before the recall of a lease is confirmed.

@@ -50,6 +50,7 @@ pub const PROMISES: &[Promise] = &[
     },
     Promise { workload: "register", shows: "each key is linearizable", checkers: || vec![register()] },
     Promise { workload: "walk", shows: "what was read ahead is linearizable", checkers: || vec![register()] },
+    Promise { workload: "cached", shows: "what leases answer is linearizable", checkers: || vec![register()] },
     Promise {
         workload: "append",
         shows: "appends to lists are strictly serializable",

@@ -50,6 +50,7 @@ const ON_MOUNTS: &[&str] = &[
     "file",
     "times",
     "walk",
+    "cached",
     "journal",
     "bytes",
     "lock-file",

@@ -17,6 +17,7 @@ mod ahead;
 mod append;
 #[doc(hidden)]
 pub mod bytes;
+mod cached;
 mod close_to_open;
 mod file;
 mod journal;
@@ -118,6 +119,7 @@ pub const NAMES: &[(&str, &str)] = &[
     ("tree", "small directory trees that all clients change at once"),
     ("register", "extended attributes that all clients read, write, create and remove"),
     ("walk", "new trees that mounts read ahead, while one mount changes their files"),
+    ("cached", "sizes, hard links, names and extended attributes that mounts mostly read from their caches"),
     ("append", "lists that all clients append to and read; Elle can check them as well"),
     ("log", "one directory tree in a long run; each reply has its log index"),
     ("lock", "files written under a lock, by clients that may sleep past the end of their lease"),
@@ -146,6 +148,7 @@ pub fn by_name(name: &str) -> Result<Arc<dyn Workload>, String> {
         "lock-file" => Arc::new(lock::Lock { has_lock_file: true }),
         "register" => Arc::new(register::Register::default()),
         "walk" => Arc::new(walk::Walk::default()),
+        "cached" => Arc::new(cached::Cached::default()),
         "set" => Arc::new(set::Set),
         "token" => Arc::new(token::Token),
         "once" => Arc::new(once::Once),

@@ -7,7 +7,9 @@ use super::writeback::ahead::Ahead;
 use crate::store::inode_record::Inode;
 use crate::store::records::Stamp;
 use crate::store::{StoreError, keys, read, txn::Txn};
+use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::features::Feature;
+use holdfast_proto::lease::link_group;
 use holdfast_proto::{FsErrno, Name, acl, pb};
 
 /// Why a mutation was not done.
@@ -119,9 +121,17 @@ impl Context<'_> {
             self.effects.inos.push(inode.ino);
         }
         self.changed_dir(if inode.is_dir() { inode.ino } else { inode.parent });
+        self.changed_link_group(inode);
     }
 
-    /// 0: the file has names in several directories, and no lease covers it.
+    /// Also call it before a file loses a name, because that may take it out of its link group.
+    pub(super) fn changed_link_group(&mut self, inode: &Inode) {
+        if !inode.is_dir() && inode.parent == 0 && !planted(Bug::UnrecalledLink) {
+            self.changed_dir(link_group(inode.ino));
+        }
+    }
+
+    /// Ignores 0, the parent of a file that has names in several directories.
     pub(super) fn changed_dir(&mut self, ino: u64) {
         if ino != 0 && !self.effects.dirs.contains(&ino) {
             self.effects.dirs.push(ino);

@@ -25,7 +25,7 @@ pub struct Effects {
     pub volume: u32,
     /// Inodes whose attributes changed.
     pub inos: Vec<u64>,
-    /// Directories whose leases (rpc/clients/leases.rs) cover any of these changes, or EVERY_DIR.
+    /// Directories and link groups whose leases (rpc/clients/leases.rs) cover any of these changes, or EVERY_DIR.
     pub dirs: Vec<u64>,
     /// Names that changed.
     pub dentries: Vec<pb::DentryRef>,

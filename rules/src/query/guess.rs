@@ -1,7 +1,9 @@
 //! Guess: walks directories that a client may need next. Each step reads one small page from the state of its own
 //! moment, so a guess never keeps commits waiting. It shows only what the session may see, and what a lease covers.
 
+use super::leased::Covered;
 use super::{View, read_slices, readdir, readlink};
+use crate::apply::attributes::xattr;
 use crate::apply::context::{Ruling, Stop};
 use crate::apply::sessions::access;
 use crate::apply::tree::trash;
@@ -10,8 +12,9 @@ use crate::store::totals_record::totals;
 use crate::store::{KvRead, StoreError, keys, read};
 use holdfast_proto::guess::{self, BUDGET_MAX, DIR_ENTRIES_MAX, ENTRY_BYTES};
 use holdfast_proto::interest::Interest;
-use holdfast_proto::lease::covering;
+use holdfast_proto::lease::{XATTR_BYTES_MAX, is_link_group};
 use holdfast_proto::pb::{self, FileKind};
+use holdfast_proto::xattr::{ACL_ACCESS, mark};
 use holdfast_proto::{FsErrno, limits};
 use prost::Message;
 use std::collections::{BTreeSet, VecDeque};
@@ -58,7 +61,7 @@ impl Walk {
         self.budget == 0 || self.reply_bytes >= REPLY_BYTES_MAX || (self.queue.is_empty() && self.starts.is_empty())
     }
 
-    /// Adds the next page, from the state of `log_index`. `lease` leases a directory, or refuses. Returns the ranges of
+    /// Adds the next page, from the state of `log_index`. `lease` leases an inode, or refuses. Returns the ranges of
     /// inodes that the page shows.
     ///
     /// # Errors
@@ -67,7 +70,7 @@ impl Walk {
         &mut self,
         kv: &dyn KvRead,
         log_index: u64,
-        lease: &mut dyn FnMut(u64) -> bool,
+        lease: &mut dyn FnMut(Covered) -> bool,
     ) -> Result<Vec<(u64, u64)>, StoreError> {
         let Some(at) = self.queue.pop_front().or_else(|| self.starts.pop_front()) else { return Ok(Vec::new()) };
         match self.page(kv, at, lease) {
@@ -90,7 +93,7 @@ impl Walk {
         &self,
         kv: &dyn KvRead,
         pb::GuessStart { ino, after }: pb::GuessStart,
-        lease: &mut dyn FnMut(u64) -> bool,
+        lease: &mut dyn FnMut(Covered) -> bool,
     ) -> Ruling<pb::GuessedPage> {
         let (id, key) = self.session;
         let session = read::session(kv, id)?.filter(|session| session.key == key).ok_or(FsErrno::Access)?;
@@ -99,24 +102,28 @@ impl Walk {
         let sums = totals(kv, &keys::totals(view.volume, dir.parent, ino))?.unwrap_or_default().sums;
         let is_useless = sums.files.saturating_add(sums.subdirs) > DIR_ENTRIES_MAX as u64 || dir.is_orphan();
         let has_owners = read::owners_count(kv)? > 0;
-        let mut leases = |dir: u64| -> Ruling<bool> {
-            let is_owned = has_owners && owner::of(kv, view.volume, dir)?.is_some();
-            Ok(!is_owned && !trash::is_own(dir) && !self.unwanted.contains(&dir) && lease(dir))
+        let mut leases = |inode: Covered| -> Ruling<bool> {
+            let is_owned = has_owners && inode.scope == inode.ino && owner::of(kv, view.volume, inode.ino)?.is_some();
+            Ok(!is_owned && !trash::is_own(inode.scope) && !self.unwanted.contains(&inode.scope) && lease(inode))
         };
         // A directory may have left the grant since an earlier step has listed it.
-        if is_useless || !access::reaches(kv, (id, &session), ino)? || !leases(ino)? {
+        if is_useless || !access::reaches(kv, (id, &session), ino)? || !leases(Covered::dir(ino))? {
             return Err(FsErrno::Again.into());
         }
         let bytes_max = PAGE_BYTES.min(self.budget) as u32;
         let mut listing = readdir::answer(&view, &pb::ReaddirQuery { ino, after, bytes_max, with_attrs: true })?;
-        let contents = self.contents(&view, &mut listing)?;
+        let mut contents = self.contents(&view, &mut listing)?;
         for entry in &mut listing.entries {
-            let home = entry.attr.as_ref().map_or(0, covering);
-            if home != ino && (home != entry.ino || !leases(home)?) {
+            let Some(inode) = entry.attr.as_ref().map(Covered::of) else { continue };
+            let is_sound = [ino, inode.ino].contains(&inode.scope) || is_link_group(inode.scope);
+            if !is_sound || !leases(inode)? {
                 entry.attr = None;
+                contents.retain(|content| content.ino != inode.ino);
             }
         }
-        Ok(pb::GuessedPage { dir: Some(dir.to_attr()), after, log_index: 0, listing: Some(listing), contents })
+        let dir = dir.to_attr();
+        let acls = acls(&view, listing.entries.iter().flat_map(|entry| &entry.attr).chain([&dir]))?;
+        Ok(pb::GuessedPage { dir: Some(dir), after, log_index: 0, listing: Some(listing), contents, acls })
     }
 
     /// Ends the listing early after much inline data.
@@ -128,7 +135,7 @@ impl Walk {
                 break;
             }
             count += group.len();
-            for attr in group.iter().filter_map(|entry| entry.attr).filter(|attr| covering(attr) != 0) {
+            for attr in group.iter().filter_map(|entry| entry.attr) {
                 let pb::Attr { ino, data_version, size, .. } = attr;
                 let mut content = pb::GuessedContent { ino, data_version, ..Default::default() };
                 match attr.kind() {
@@ -167,11 +174,26 @@ impl Walk {
     }
 }
 
+/// The access ACLs of these inodes. The files of a directory usually have the same one.
+fn acls<'a>(view: &View<'_>, attrs: impl Iterator<Item = &'a pb::Attr>) -> Ruling<Vec<pb::GuessedAcl>> {
+    let mut acls: Vec<pb::GuessedAcl> = Vec::new();
+    for attr in attrs.filter(|attr| attr.xattrs & mark::ACL_ACCESS != 0) {
+        let stored = xattr::get(view.kv, view.volume, attr.ino, ACL_ACCESS)?;
+        let Some(value) = stored.map(|acl| acl.0).filter(|value| value.len() <= XATTR_BYTES_MAX) else { continue };
+        match acls.iter_mut().find(|acl| acl.value == value) {
+            Some(acl) => acl.inos.push(attr.ino),
+            None => acls.push(pb::GuessedAcl { value, inos: vec![attr.ino] }),
+        }
+    }
+    Ok(acls)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::apply::test_fs::TestFs;
     use crate::store::KvCommit;
+    use holdfast_proto::lease::{link_group, scope};
     use holdfast_proto::{Op, ROOT_INO};
 
     /// The directories "0" to "3", each with the file "f".
@@ -188,14 +210,14 @@ mod tests {
         let ask = pb::GuessQuery { starts, unwanted: vec![unwanted], budget: u32::MAX, ..Default::default() };
         let mut walk = Walk::new(&pb::Query { session: fs.session(), key: fs.key(), ..Default::default() }, &ask);
         let (mut leased, mut covered) = (BTreeSet::new(), BTreeSet::new());
-        let mut lease = |dir| (dir != busy).then(|| leased.insert(dir)).is_some();
+        let mut lease = |inode: Covered| (inode.scope != busy).then(|| leased.insert(inode.scope)).is_some();
         while !walk.is_over() {
             fs.store().view(|view| walk.step(view, 1, &mut lease)).expect("reads");
         }
         for page in walk.reply.pages.iter().map(|page| pb::GuessedPage::decode(&page[..]).expect("decodes")) {
             let entries = page.listing.expect("is there").entries;
             assert!(entries.iter().all(|entry| walk.shown.covers((entry.ino, entry.ino))));
-            covered.extend(entries.iter().flat_map(|entry| &entry.attr).chain(&page.dir).map(covering));
+            covered.extend(entries.iter().flat_map(|entry| &entry.attr).chain(&page.dir).map(scope));
         }
         assert_eq!(covered, leased);
         covered.into_iter().collect()
@@ -207,7 +229,7 @@ mod tests {
         let shared = fs.create("shared", 0o666).expect("creates").ino;
         fs.link(shared, quiet, "shared").expect("links");
         fs.mutate(pb::OwnOp { ino: owned }).expect("owns");
-        assert_eq!(guessed(&fs, &[ROOT_INO], unwanted, busy), [ROOT_INO, quiet]);
+        assert_eq!(guessed(&fs, &[ROOT_INO], unwanted, busy), [ROOT_INO, quiet, link_group(shared)]);
     }
 
     #[test]

@@ -1,40 +1,87 @@
-//! Which directories' leases (rpc/clients/leases) cover an answer. While a client holds all of them, the answer stays
-//! true.
+//! Which leases (rpc/clients/leases) cover an answer. It stays true until one of them, or one of its inodes, is
+//! recalled.
 
-use crate::apply::Verdict;
 use crate::apply::tree::trash;
-use holdfast_proto::lease::covering;
+use crate::apply::{Outcome, Verdict};
+use holdfast_proto::lease::{is_link_group, scope};
+use holdfast_proto::pb::mutation::Op;
 use holdfast_proto::pb::query::Ask;
 use holdfast_proto::{FsErrno, pb};
 use prost::Message;
 
-/// None: no lease can cover it.
-pub fn dirs(ask: &Ask, verdict: &Verdict) -> Option<Vec<u64>> {
-    let mut dirs = match ask {
+/// A change of more inodes recalls their directories.
+const RECALLED_INOS_MAX: usize = 16;
+
+/// An inode that an answer shows.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Covered {
+    pub ino: u64,
+    /// The directory or link group whose lease covers it.
+    pub scope: u64,
+}
+
+impl Covered {
+    pub fn of(attr: &pb::Attr) -> Covered {
+        Covered { ino: attr.ino, scope: scope(attr) }
+    }
+
+    pub fn dir(ino: u64) -> Covered {
+        Covered { ino, scope: ino }
+    }
+}
+
+/// The inodes of an answer, beginning with the one that the query names. None: no lease can cover it.
+#[doc(hidden)]
+pub fn inodes(ask: &Ask, verdict: &Verdict) -> Option<Vec<Covered>> {
+    let mut inodes = match ask {
         Ask::Lookup(lookup) if [&b"."[..], b".."].contains(&&lookup.name[..]) => return None,
-        Ask::Lookup(lookup) => vec![lookup.parent],
+        Ask::Lookup(lookup) => vec![Covered::dir(lookup.parent)],
         Ask::Getattr(_) | Ask::Open(_) => Vec::new(),
-        Ask::Readdir(listing) => vec![listing.ino],
+        Ask::Readdir(listing) => vec![Covered::dir(listing.ino)],
         _ => return None,
     };
-    let attrs = match (ask, verdict) {
-        (Ask::Lookup(_), Verdict::Refused(FsErrno::NoEnt)) => Vec::new(),
+    match (ask, verdict) {
+        (Ask::Lookup(_), Verdict::Refused(FsErrno::NoEnt)) => {}
         (Ask::Readdir(_), Verdict::Reply(reply)) => {
             let listing = pb::ReaddirReply::decode(reply.clone()).ok()?;
-            listing.entries.into_iter().filter_map(|entry| entry.attr).collect()
+            inodes.extend(listing.entries.iter().flat_map(|entry| &entry.attr).map(Covered::of));
         }
-        (_, Verdict::Reply(reply)) => vec![pb::EntryReply::decode(reply.clone()).ok()?.attr?],
+        (_, Verdict::Reply(reply)) => inodes.push(Covered::of(&pb::EntryReply::decode(reply.clone()).ok()?.attr?)),
         _ => return None,
-    };
-    for attr in attrs {
-        match covering(&attr) {
-            0 => {}
-            dir if dirs.contains(&dir) => {}
-            dir => dirs.push(dir),
+    }
+    inodes.retain(|inode| inode.scope != 0);
+    // Each removal changes the trash, and its sender does not know where.
+    (!inodes.is_empty() && !inodes.iter().any(|inode| trash::is_own(inode.scope))).then_some(inodes)
+}
+
+/// The directories to lease to a client that knows only recalls of whole ones. None: no lease can cover the answer.
+pub fn dirs(ask: &Ask, verdict: &Verdict) -> Option<Vec<u64>> {
+    let mut dirs = Vec::new();
+    for Covered { scope, .. } in inodes(ask, verdict)? {
+        if !is_link_group(scope) && !dirs.contains(&scope) {
+            dirs.push(scope);
         }
     }
-    // Each removal changes the trash, and its sender does not know where.
-    (!dirs.is_empty() && !dirs.iter().any(|dir| trash::is_own(*dir))).then_some(dirs)
+    (!dirs.is_empty()).then_some(dirs)
+}
+
+/// Whether a recall of `Effects::inos` is enough. Otherwise the leases of `Effects::dirs` must end.
+#[doc(hidden)]
+pub fn is_recalled_by_inode(op: &Op, outcome: &Outcome) -> bool {
+    // Writeback also relies on these operations to name every inode that they change.
+    crate::apply::ahead::is_possible(op) && outcome.effects.inos.len() <= RECALLED_INOS_MAX
+}
+
+/// The inode that an operation has created. Only its sender knows it yet.
+#[doc(hidden)]
+pub fn created(op: &Op, outcome: &Outcome) -> Option<u64> {
+    let (Op::Create(_) | Op::Mkdir(_) | Op::Mknod(_) | Op::Symlink(_), Verdict::Reply(reply)) = (op, &outcome.verdict)
+    else {
+        return None;
+    };
+    let entry = pb::EntryReply::decode(reply.clone()).ok()?;
+    entry.attr.filter(|_| entry.created).map(|attr| attr.ino)
 }
 
 #[cfg(test)]
@@ -44,6 +91,7 @@ mod tests {
     use crate::query;
     use crate::store::KvCommit;
     use bytes::Bytes;
+    use holdfast_proto::lease::covering;
     use holdfast_proto::{Ask as _, ROOT_INO};
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom;
@@ -55,6 +103,8 @@ mod tests {
     #[derive(Default)]
     struct Client {
         known: Vec<(Ask, Vec<u64>, Verdict)>,
+        /// The same for a client that takes recalls of single inodes.
+        by_inode: Vec<(Ask, Vec<Covered>, Verdict)>,
     }
 
     fn ask(fs: &TestFs, ask: &Ask) -> Verdict {
@@ -83,7 +133,7 @@ mod tests {
 
     impl Client {
         fn look_at_all(&mut self, fs: &TestFs, inos: &[u64]) {
-            self.known.clear();
+            *self = Client::default();
             let mut asks = Vec::new();
             for ino in inos.iter().copied() {
                 asks.extend(NAMES.map(|name| {
@@ -94,6 +144,17 @@ mod tests {
             }
             for one in asks {
                 let answer = ask(fs, &one);
+                if let Some(mut inodes) = inodes(&one, &answer) {
+                    // A name stays true while its inode is unchanged, whatever happens to its directory.
+                    if matches!(one, Ask::Lookup(_)) && inodes.len() == 2 {
+                        inodes.remove(0);
+                    }
+                    if let Ask::Getattr(pb::GetattrQuery { ino }) = one {
+                        let xattr = pb::GetXattrQuery { ino, name: "user.x".into() }.into_wire();
+                        self.by_inode.push((xattr.clone(), inodes.clone(), ask(fs, &xattr)));
+                    }
+                    self.by_inode.push((one.clone(), inodes, answer.clone()));
+                }
                 if let Some(dirs) = dirs(&one, &answer) {
                     let answer = kept(&one, &answer);
                     self.known.push((one, dirs, answer));
@@ -104,6 +165,11 @@ mod tests {
         /// Others have changed something. What was not recalled must still be true.
         fn check(&mut self, fs: &TestFs, op: &str) {
             let changed = &fs.last_effects().dirs;
+            let inos = &fs.last_effects().inos;
+            let is_recalled = |inode: &Covered| changed.contains(&inode.scope) && inos.contains(&inode.ino);
+            for (one, _, answer) in self.by_inode.iter().filter(|(_, inodes, _)| !inodes.iter().any(is_recalled)) {
+                assert_eq!(&ask(fs, one), answer, "{op} changed {one:?}, and recalled {inos:?} in {changed:?}");
+            }
             self.known.retain(|(_, dirs, _)| !dirs.iter().any(|dir| changed.contains(dir)));
             for (one, dirs, answer) in &self.known {
                 assert_eq!(
@@ -120,7 +186,7 @@ mod tests {
         let (file, from, to) = (ino(), ino(), ino());
         let mut name = || *NAMES.choose(random).expect("some");
         let (old, new) = (name(), name());
-        let what = random.random_range(0..14);
+        let what = random.random_range(0..17);
         let done = match what {
             0 | 1 => fs.create_at(from, old, 0o600, false).is_ok(),
             2 => fs.mkdir_at(from, old, 0o700).is_ok(),
@@ -132,7 +198,9 @@ mod tests {
             9 => fs.write(file, random.random_range(0..9), 5).is_ok(),
             10 => fs.chmod(file, random.random_range(0..0o777)).is_ok(),
             11 => fs.truncate(file, random.random_range(0..20)).is_ok(),
-            12 => fs.set_xattr(file, "user.x", b"1", 0).is_ok(),
+            12 => fs.set_xattr(file, "user.x", new.as_bytes(), 0).is_ok(),
+            13 => fs.mutate(pb::RemoveXattrOp { ino: file, name: "user.x".into() }).is_ok(),
+            14 | 15 => fs.link(file, to, new).is_ok(),
             _ => fs.copy((file, 0), (to, 3), 4).is_ok(),
         };
         format!("operation {what} on {file}, {from}/{old}, {to}/{new}, done: {done}:")

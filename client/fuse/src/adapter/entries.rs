@@ -150,6 +150,8 @@ impl<M: MetaApi> Page<M> {
         let leased = sending.and_then(|sending| {
             if item.kind == pb::FileKind::Directory {
                 sending.add_dir(item.ino);
+            } else {
+                sending.add_file(item.ino);
             }
             self.vfs.leased_attr(self.dir, item)
         });

@@ -9,6 +9,7 @@ use super::thread::{self, Answered};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_meta::NameCache;
+use holdfast_proto::lease::link_group;
 use holdfast_vfs::NameInDir;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
@@ -40,12 +41,19 @@ struct Entry {
     name: Option<Bytes>,
     /// Directories whose attributes came with their names.
     dirs: Vec<u64>,
+    /// The same for other inodes.
+    files: Vec<u64>,
 }
 
 impl Entry {
-    /// Whether it is stale when these directories change.
-    fn depends_on(&self, dirs: &[u64]) -> bool {
-        dirs.iter().any(|dir| self.parents.contains(dir) || self.dirs.contains(dir))
+    fn new(parent: u64, name: Option<Bytes>) -> Entry {
+        Entry { parents: vec![parent], name, dirs: Vec::new(), files: Vec::new() }
+    }
+
+    /// Whether it is stale when these inodes or link groups change.
+    fn depends_on(&self, recalled: &[u64]) -> bool {
+        let has_file = |one: &u64| self.files.iter().any(|file| [*file, link_group(*file)].contains(one));
+        recalled.iter().any(|one| self.parents.contains(one) || self.dirs.contains(one) || has_file(one))
     }
 
     fn has(&self, place: &NameInDir) -> bool {
@@ -197,6 +205,13 @@ impl Sending {
         }
     }
 
+    /// The same for any other inode.
+    pub(super) fn add_file(&self, ino: u64) {
+        if let Some(reply) = self.reply(&mut self.names.table.lock()) {
+            reply.entry.files.push(ino);
+        }
+    }
+
     /// The kernel has the reply. Without this call, nothing in it may be cached.
     pub fn sent(mut self) {
         self.is_sent = true;
@@ -249,7 +264,7 @@ impl KernelNames {
         if is_paused || table.replies.len() >= THREADS_MAX {
             return None;
         }
-        let number = table.add(thread, Entry { parents: vec![parent], name, dirs: Vec::new() }, now);
+        let number = table.add(thread, Entry::new(parent, name), now);
         Some(Sending { names: self.clone(), thread, number, is_sent: false })
     }
 
@@ -267,7 +282,7 @@ impl KernelNames {
         }
         table.expire(now);
         let expiry = now + table.ttl_max;
-        table.cached.push_back((expiry, Entry { parents: vec![dir], name, dirs: Vec::new() }));
+        table.cached.push_back((expiry, Entry::new(dir, name)));
         // No reply in the table has the number 0.
         Some(Sending { names: self.clone(), thread, number: 0, is_sent: false })
     }
@@ -290,7 +305,7 @@ impl KernelNames {
         table.entries().any(|entry| entry.name.is_none())
     }
 
-    /// Call it before the reply when a file has got a name in a second directory. Leases do not cover it any more, so
+    /// Call it before the reply when a file has got a name in a second directory. It is under another lease now, so
     /// this waits until the kernel has no names of files.
     pub async fn linked(self: &Arc<Self>) {
         if self.has_listings() {

@@ -107,7 +107,12 @@ impl MetaClient {
     /// Asks the leader, whose answer may bring a lease.
     async fn learn(&self, leases: &Leases, creds: &pb::Creds, ask: &pb::query::Ask, limits: Limits) -> Outcome {
         let era = leases.era();
-        self.wire.query(true, creds, ask.clone(), limits).await.inspect(|answered| leases.learn_in(era, ask, answered))
+        let answered = self.wire.query(true, creds, ask.clone(), limits).await?;
+        match ask {
+            pb::query::Ask::ListXattr(list) if creds.uid == 0 => leases.learn_xattr_names(list.ino, &answered),
+            _ => leases.learn_in(era, ask, &answered),
+        }
+        Ok(answered)
     }
 }
 
@@ -144,6 +149,8 @@ fn typed<R: 'static>(cached: Cached) -> Option<Result<Answer<R>, ClientError>> {
         Cached::Known(Known::Refused(errno)) => return Some(Err(ClientError::Refused(errno))),
         Cached::Slices(slices) => Box::new(slices),
         Cached::Target(target) => Box::new(target),
+        Cached::Xattr(value) => Box::new(value),
+        Cached::XattrNames(names) => Box::new(names),
     };
     Some(Ok(Answer { reply: *reply.downcast().ok()?, log_index: NO_LOG_INDEX }))
 }

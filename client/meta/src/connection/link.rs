@@ -264,6 +264,7 @@ impl Outbound {
             leases,
             reads,
             newest_level,
+            inode_recalls: leases,
             follows_members: true,
             ..news(jobs)
         };

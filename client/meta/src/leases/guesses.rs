@@ -6,11 +6,14 @@ use super::contents::KEPT_FOR;
 use super::planner::{Access, Demand, PrefetchKind, Tree, credit_for};
 use super::returns::Era;
 use super::{Answered, DIR_ENTRIES_MAX, Dir, Known, Leases, Listed, State};
+use bytes::Bytes;
 use holdfast_proto::guess::{self, ENTRY_BYTES};
+use holdfast_proto::lease::scope;
 use holdfast_proto::name::cookie;
-use holdfast_proto::pb::{self, FileKind, query::Ask};
+use holdfast_proto::pb::{self, query::Ask};
+use holdfast_proto::xattr::ACL_ACCESS;
 use prost::Message;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 /// Hits on prefetched data earn up to this multiple of its size as credit, so successful prefetches grow.
@@ -32,6 +35,8 @@ pub enum Cached {
     Known(Known),
     Slices(pb::ReadSlicesReply),
     Target(pb::ReadlinkReply),
+    Xattr(pb::XattrReply),
+    XattrNames(pb::ListXattrReply),
 }
 
 /// The result of a cache lookup, with the requests that the caller must send.
@@ -128,6 +133,8 @@ impl State {
         match ask {
             Ask::Readlink(link) => self.contents.target(&self.attr(link.ino)?, self.now).map(Cached::Target),
             Ask::ReadSlices(read) => self.contents.slices(&self.attr(read.ino)?, read, self.now).map(Cached::Slices),
+            Ask::GetXattr(xattr) => self.known(ask).map(Cached::Known).or_else(|| self.cached_xattr(xattr)),
+            Ask::ListXattr(list) => self.known(ask).map(Cached::Known).or_else(|| self.cached_xattr_names(list.ino)),
             _ => self.known(ask).map(Cached::Known),
         }
     }
@@ -139,7 +146,8 @@ impl State {
             }
             Ask::Readdir(ask) => Demand { dir: ask.ino, kind: PrefetchKind::Names, access: Access::Listing },
             Ask::Readlink(pb::ReadlinkQuery { ino }) | Ask::ReadSlices(pb::ReadSlicesQuery { ino, .. }) => {
-                Demand { dir: *self.dir_of_file.get(ino)?, kind: PrefetchKind::Pieces, access: Access::Into(*ino) }
+                let dir = Some(self.held(*ino)?.found_in).filter(|dir| *dir != 0)?;
+                Demand { dir, kind: PrefetchKind::Pieces, access: Access::Into(*ino) }
             }
             _ => return None,
         })
@@ -167,8 +175,8 @@ impl State {
     /// Caches a prefetched page if possible. Leases that came with it and were not cached are queued for their return.
     fn receive_prefetched(&mut self, page: pb::GuessedPage, kind: PrefetchKind, is_valid: bool) {
         let attrs = page.listing.iter().flat_map(|listing| &listing.entries).flat_map(|entry| &entry.attr);
-        let leased = attrs.chain(&page.dir).filter(|attr| attr.kind() == FileKind::Directory).map(|attr| attr.ino);
-        let unused: Vec<u64> = leased.filter(|ino| self.dirs.get(ino).is_none_or(Dir::is_unused)).collect();
+        let leased = attrs.chain(&page.dir).map(scope);
+        let unused: BTreeSet<u64> = leased.filter(|ino| self.dirs.get(ino).is_none_or(Dir::is_unused)).collect();
         if is_valid && self.accepts_prefetches() {
             self.cache_prefetched(page, kind);
         }
@@ -194,6 +202,12 @@ impl State {
         let reached = Listed::reached(after, &listing);
         self.cache_attr(attr, index);
         self.cache_page(attr.ino, after, listing, index);
+        for acl in page.acls {
+            let value = Bytes::copy_from_slice(&acl.value);
+            for ino in acl.inos {
+                self.cache_xattr(ino, Bytes::from_static(ACL_ACCESS), Some(value.clone()), index);
+            }
+        }
         page.contents.iter().for_each(|content| self.contents.learn(content, self.now));
         let Some(dir) = self.dirs.get_mut(&attr.ino) else { return };
         dir.prefetched_at = Some(self.now);

@@ -2,6 +2,7 @@
 //! is compared with the leader's.
 
 use super::*;
+use holdfast_proto::pb::FileKind;
 use holdfast_proto::{Op, ROOT_INO, session_key};
 use holdfast_rules::apply::{Verdict, apply_entry};
 use holdfast_rules::query::{self, guess::Walk};
@@ -47,7 +48,7 @@ impl Scene {
         let mut applied = self.store.view(|view| apply_entry(view, self.index, &entry)).expect("applies");
         self.store.commit(self.index, applied.batch).expect("commits");
         let outcome = applied.outcomes.remove(0);
-        self.leases.recalled(&pb::Recall { log_index: self.index, dirs: outcome.effects.dirs });
+        self.leases.recalled(&pb::Recall { log_index: self.index, dirs: outcome.effects.dirs, inos: Vec::new() });
         let Verdict::Reply(reply) = outcome.verdict else { panic!("{:?}", outcome.verdict) };
         Message::decode(reply).expect("decodes")
     }

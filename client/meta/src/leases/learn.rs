@@ -3,11 +3,11 @@
 
 use super::planner::PrefetchKind;
 use super::returns::Era;
-use super::{Answered, DIR_ENTRIES_MAX, Dir, ENTRIES_MAX, EVERYTHING, Leases, Listed, State};
+use super::{Answered, DIR_ENTRIES_MAX, Dir, ENTRIES_MAX, EVERYTHING, LINK_GROUPS, Leases, Listed, Name, State};
 use bytes::Bytes;
 use holdfast_common::memory;
 use holdfast_proto::guess;
-use holdfast_proto::lease::covering;
+use holdfast_proto::lease::{is_link_group, scope};
 use holdfast_proto::name::cookie;
 use holdfast_proto::pb::{self, FileKind, query};
 use prost::Message;
@@ -37,8 +37,21 @@ impl Leases {
     pub fn learn_in(&self, era: Era, ask: &query::Ask, answered: &Answered) {
         let mut state = self.lock();
         let index = answered.log_index;
+        if let query::Ask::GetXattr(ask) = ask {
+            return state.learn_xattr(ask, answered);
+        }
         if !state.is_valid(answered.lease, era) {
             return;
+        }
+        let Ok(terms) = pb::LeaseTerms::decode(answered.reply.clone().unwrap_or_default()) else { return };
+        let covers = |attr: &pb::Attr| {
+            !terms.withheld.contains(&attr.ino) && (terms.covers_links || !is_link_group(scope(attr)))
+        };
+        if let query::Ask::Lookup(pb::LookupQuery { parent: dir, .. })
+        | query::Ask::Readdir(pb::ReaddirQuery { ino: dir, .. }) = *ask
+            && !terms.withheld.contains(&dir)
+        {
+            state.hold(dir, dir, index);
         }
         match (ask, &answered.reply) {
             (query::Ask::Lookup(lookup), Err(_)) => {
@@ -49,18 +62,20 @@ impl Leases {
                 }
             }
             (query::Ask::Readdir(listing), Ok(reply)) => {
-                let Ok(page) = pb::ReaddirReply::decode(reply.clone()) else { return };
+                let Ok(mut page) = pb::ReaddirReply::decode(reply.clone()) else { return };
+                page.entries.iter_mut().for_each(|entry| entry.attr = entry.attr.filter(covers));
                 state.cache_page(listing.ino, listing.after, page, index);
             }
-            (query::Ask::GetXattr(_) | query::Ask::ListXattr(_), _) => {}
-            (_, Ok(reply)) => {
+            (query::Ask::Lookup(_) | query::Ask::Getattr(_) | query::Ask::Open(_), Ok(reply)) => {
                 let Ok(pb::EntryReply { attr: Some(attr), .. }) = pb::EntryReply::decode(reply.clone()) else { return };
+                state.holes.record(&attr);
+                if covers(&attr) {
+                    state.cache_attr(attr, index);
+                }
                 if let query::Ask::Lookup(lookup) = ask {
                     state.cache_name(lookup.parent, &lookup.name, attr.ino, index);
-                    state.note_subdir(lookup.parent, &lookup.name, &attr);
+                    state.note_place(lookup.parent, &lookup.name, &attr);
                 }
-                state.holes.record(&attr);
-                state.cache_attr(attr, index);
             }
             _ => {}
         }
@@ -76,7 +91,9 @@ impl State {
     /// Whether an answer of this log index may be remembered for a directory or file.
     pub(super) fn can_cache(&self, ino: u64, log_index: u64) -> bool {
         let is_newer = |ino| self.changes.get(&ino).is_none_or(|change| log_index >= change.log_index);
-        log_index >= self.log_index_min && !self.is_changing(ino) && is_newer(ino) && is_newer(EVERYTHING)
+        let is_settled = |ino| !self.is_changing(ino) && is_newer(ino);
+        let is_recent = log_index >= self.log_index_min && is_newer(EVERYTHING);
+        is_recent && is_settled(ino) && (!is_link_group(ino) || is_settled(LINK_GROUPS))
     }
 
     /// Caches a name, or with `ino` 0 its absence. False: the reply is too old, or the directory is too large.
@@ -85,8 +102,12 @@ impl State {
             return false;
         }
         self.make_room();
+        self.drop_stale_names(parent);
         let dir = self.leased(parent, log_index);
-        if ino == 0 && dir.listed == Listed::All {
+        if dir.names.get(name).is_some_and(|cached| cached.log_index > log_index) {
+            return true;
+        }
+        if ino == 0 && (dir.listed == Listed::All || dir.own.is_none()) {
             let had = usize::from(dir.names.remove(name).is_some());
             self.entries_count -= had;
             return true;
@@ -94,7 +115,7 @@ impl State {
         let has_room = dir.names.len() < DIR_ENTRIES_MAX || dir.names.contains_key(name);
         if has_room {
             // A copy: the name may be a part of a large reply.
-            let is_new = dir.names.insert(Bytes::copy_from_slice(name), ino).is_none();
+            let is_new = dir.names.insert(Bytes::copy_from_slice(name), Name { ino, log_index }).is_none();
             self.entries_count += usize::from(is_new);
         }
         has_room
@@ -112,11 +133,12 @@ impl State {
             if let Some(attr) = entry.attr {
                 self.holes.record(&attr);
                 self.cache_attr(attr, log_index);
-                self.note_subdir(ino, &entry.name, &attr);
+                self.note_place(ino, &entry.name, &attr);
             }
         }
         let Some(dir) = self.dirs.get_mut(&ino) else { return };
         // A full cache may have been emptied meanwhile.
+        is_whole &= dir.is_held_since(log_index);
         is_whole &= page.entries.iter().all(|entry| dir.names.contains_key(&entry.name));
         let reached = Listed::reached(after, &page);
         dir.fetched[PrefetchKind::Names as usize].listed.extend(after, reached);
@@ -127,23 +149,20 @@ impl State {
         }
     }
 
-    pub(super) fn cache_attr(&mut self, attr: pb::Attr, log_index: u64) {
-        let dir = covering(&attr);
-        if dir == 0 || !self.can_cache(dir, log_index) || !self.can_cache(attr.ino, log_index) {
-            return;
+    /// Holds an inode with its attributes. False: it cannot be cached.
+    pub(super) fn cache_attr(&mut self, attr: pb::Attr, log_index: u64) -> bool {
+        let Some(held) = self.hold(attr.ino, scope(&attr), log_index) else { return false };
+        held.attr = Some(attr);
+        if attr.parent != 0 {
+            held.found_in = attr.parent;
         }
-        self.make_room();
-        let leased = self.leased(dir, log_index);
-        if dir == attr.ino {
-            leased.attr = Some(attr);
-            leased.parent = attr.parent;
-        } else if leased.files.len() < DIR_ENTRIES_MAX || leased.files.contains_key(&attr.ino) {
-            self.entries_count += usize::from(leased.files.insert(attr.ino, attr).is_none());
-            self.dir_of_file.insert(attr.ino, dir);
+        if let Some(dir) = self.dirs.get_mut(&attr.ino) {
+            dir.parent = attr.parent;
         }
+        true
     }
 
-    fn make_room(&mut self) {
+    pub(super) fn make_room(&mut self) {
         if self.entries_count >= memory::fitted(ENTRIES_MAX) {
             self.evict_and_return(Dir::is_unused);
             if self.entries_count >= memory::fitted(ENTRIES_MAX) {
@@ -152,7 +171,13 @@ impl State {
         }
     }
 
-    fn note_subdir(&mut self, parent: u64, name: &[u8], attr: &pb::Attr) {
+    /// Records the hints for prefetching.
+    fn note_place(&mut self, parent: u64, name: &[u8], attr: &pb::Attr) {
+        if attr.parent == 0
+            && let Some(held) = self.held_mut(attr.ino)
+        {
+            held.found_in = parent;
+        }
         if attr.kind() == FileKind::Directory
             && guess::is_entered(name)
             && let Some(dir) = self.dirs.get_mut(&parent).filter(|dir| dir.subdirs.len() < dir.names.len())

@@ -13,7 +13,7 @@ fn attr(ino: u64, parent: u64, kind: FileKind) -> pb::Attr {
 }
 
 fn answered(attr: pb::Attr, log_index: u64) -> Answered {
-    let reply = pb::EntryReply { attr: Some(attr), ..Default::default() };
+    let reply = pb::EntryReply { attr: Some(attr), created: true, ..Default::default() };
     Answered { reply: Ok(reply.encode_to_vec().into()), log_index, lease: 1 }
 }
 
@@ -47,7 +47,7 @@ fn what_was_learnt_is_known_until_it_is_recalled() {
     let absent = Answered { reply: Err(FsErrno::NoEnt), log_index: 10, lease: 1 };
     leases.learn(&lookup("g"), &absent);
     assert_eq!(knows(&leases, "g"), Some(Known::Refused(FsErrno::NoEnt)));
-    leases.recalled(&pb::Recall { log_index: 12, dirs: vec![DIR] });
+    leases.recalled(&pb::Recall { log_index: 12, dirs: vec![DIR], inos: Vec::new() });
     assert_eq!((knows(&leases, "f"), knows(&leases, "g")), (None, None));
     // An answer from before the change comes late.
     leases.learn(&lookup("f"), &answered(attr(FILE, DIR, FileKind::Regular), 11));
@@ -164,7 +164,7 @@ fn a_directory_that_was_listed_whole_has_no_other_names() {
     assert!(is_absent(&leases, "g") && knows(&leases, "h").is_some());
     assert!([".", ".."].iter().all(|name| knows(&leases, name).is_none()));
     assert!(is_absent(&leases, ".trash"), "only the root has the trash");
-    leases.recalled(&pb::Recall { log_index: 12, dirs: vec![DIR] });
+    leases.recalled(&pb::Recall { log_index: 12, dirs: vec![DIR], inos: Vec::new() });
     assert!(!is_absent(&leases, "g"));
 }
 
@@ -316,7 +316,7 @@ fn the_tables_are_bounded() {
     let leases = Leases::default();
     promise(&leases, 1);
     for ino in 0..CHANGES_MAX as u64 + 10 {
-        leases.recalled(&pb::Recall { log_index: 100 + ino, dirs: vec![1000 + ino] });
+        leases.recalled(&pb::Recall { log_index: 100 + ino, dirs: vec![1000 + ino], inos: Vec::new() });
     }
     assert!(leases.state.lock().changes.len() <= CHANGES_MAX);
     for ino in 0..DIR_ENTRIES_MAX as u64 + 10 {
@@ -328,4 +328,65 @@ fn the_tables_are_bounded() {
     drop(state);
     leases.learn(&lookup("f"), &answered(attr(FILE, DIR, FileKind::Regular), 101));
     assert_eq!(knows(&leases, "f"), None, "older than what is forgotten");
+}
+
+fn recall_inodes(leases: &Leases, log_index: u64, inos: &[u64]) {
+    leases.recalled(&pb::Recall { log_index, dirs: Vec::new(), inos: inos.to_vec() });
+}
+
+fn with_terms(answered: Answered, terms: pb::LeaseTerms) -> Answered {
+    let reply = answered.reply.map(|reply| [&reply[..], &terms.encode_to_vec()].concat().into());
+    Answered { reply, ..answered }
+}
+
+#[test]
+fn the_recall_of_a_file_leaves_its_neighbours_and_that_of_a_directory_its_unchanged_names() {
+    let leases = holder();
+    list(&leases, 0, &[("f", FILE), ("log", 8)], true, 10);
+    recall_inodes(&leases, 11, &[8]);
+    assert!(knows(&leases, "log").is_none() && knows(&leases, "f").is_some() && is_absent(&leases, "g"));
+    // The log is renamed, which this client hears only of the directory. Then a descriptor asks for its attributes.
+    recall_inodes(&leases, 12, &[DIR]);
+    leases.learn(&pb::GetattrQuery { ino: 8 }.into_wire(), &answered(attr(8, DIR, FileKind::Regular), 12));
+    assert!(knows(&leases, "log").is_none() && knows(&leases, "f").is_some() && !is_absent(&leases, "g"));
+    list(&leases, 0, &[("f", FILE), ("g", 8)], true, 12);
+    assert!(is_absent(&leases, "log"));
+}
+
+#[test]
+fn a_recalled_file_is_cached_again_neither_from_an_own_change_nor_if_it_is_withheld() {
+    let leases = holder();
+    let file = attr(FILE, DIR, FileKind::Regular);
+    recall_inodes(&leases, 11, &[FILE]);
+    let write = pb::CommitWriteOp { ino: FILE, ..Default::default() }.into_wire();
+    leases.changed(leases.changing(&write).expect("it changes the file"), &answered(file, 12));
+    let terms = pb::LeaseTerms { withheld: vec![FILE], covers_links: false };
+    leases.learn(&lookup("f"), &with_terms(answered(file, 12), terms));
+    assert_eq!(knows(&leases, "f"), None);
+}
+
+#[test]
+fn a_linked_file_is_cached_only_if_the_leader_leases_link_groups() {
+    let leases = holder();
+    let linked = answered(attr(9, 0, FileKind::Regular), 10);
+    leases.learn(&lookup("linked"), &linked);
+    assert_eq!(knows(&leases, "linked"), None);
+    leases.learn(&lookup("linked"), &with_terms(linked, pb::LeaseTerms { withheld: vec![], covers_links: true }));
+    assert!(knows(&leases, "linked").is_some());
+    leases.recalled(&pb::Recall { log_index: 11, dirs: vec![holdfast_proto::lease::link_group(9)], inos: vec![] });
+    assert!(knows(&leases, "linked").is_none() && knows(&leases, "f").is_some());
+}
+
+#[test]
+fn a_rename_whose_source_another_client_has_just_replaced_teaches_no_name() {
+    let leases = holder();
+    let target = pb::LookupQuery { parent: 6, name: "g".into() }.into_wire();
+    leases.learn(&target, &Answered { reply: Err(FsErrno::NoEnt), log_index: 10, lease: 1 });
+    let rename =
+        pb::RenameOp { parent: DIR, name: "f".into(), new_parent: 6, new_name: "g".into(), ..Default::default() };
+    let changing = leases.changing(&rename.into_wire()).expect("it changes the directories");
+    leases.recalled(&pb::Recall { log_index: 11, dirs: vec![DIR], inos: vec![] });
+    leases.changed(changing, &Answered { reply: Ok(Bytes::new()), log_index: 12, lease: 0 });
+    leases.learn(&lookup("elsewhere"), &answered(attr(FILE, DIR, FileKind::Regular), 12));
+    assert_eq!(leases.answer(&target), None);
 }

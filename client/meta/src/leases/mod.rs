@@ -1,6 +1,6 @@
-//! The client's metadata cache. It holds directories under leases. The leader recalls a lease before anybody can see a
-//! change of the directory (metad/src/rpc/clients/leases.rs). So cached answers are current until that recall, as long
-//! as the leases are valid (validity.rs).
+//! The client's metadata cache. It holds directories and link groups under leases. The leader recalls an inode, or its
+//! whole lease, before anybody can see a change (metad/src/rpc/clients/leases.rs). So cached answers are current until
+//! that recall, as long as the leases are valid (validity.rs).
 //!
 //! The client invalidates the entries that it changes itself before it sends the operation. Replies that were read
 //! before a change may still arrive later, so each change records the log index from which replies can be cached.
@@ -9,12 +9,14 @@ mod contents;
 #[doc(hidden)]
 pub mod guesses;
 mod holes;
+mod inodes;
 mod learn;
 mod own_changes;
 mod planner;
 #[doc(hidden)]
 pub mod returns;
 pub(crate) mod validity;
+mod xattrs;
 
 use crate::outcome::Answered;
 use bytes::Bytes;
@@ -30,6 +32,7 @@ use holdfast_proto::pb::{self, query};
 use holdfast_proto::xattr::{self, ACL_ACCESS, ACL_DEFAULT};
 use holdfast_proto::{FsErrno, ROOT_INO, TRASH_INO, limits};
 use holes::Holes;
+use inodes::Held;
 pub use own_changes::{Changing, Unsent};
 use parking_lot::{Mutex, MutexGuard};
 use planner::{Planner, PrefetchKind};
@@ -54,6 +57,8 @@ const MADE_MAX: usize = 4_096;
 const MISSES_MAX: u32 = 2;
 /// Stands for all directories and files in the table of changes.
 const EVERYTHING: u64 = 0;
+/// Stands for all link groups there.
+const LINK_GROUPS: u64 = u64::MAX;
 /// The kernel may cache a name only if the leases stay valid for this long. Its own timeout is shorter
 /// (client/fuse/src/adapter/names.rs).
 pub const LEFT_FOR_KERNEL: Duration = Duration::from_millis(60);
@@ -73,16 +78,30 @@ enum Listed {
     All,
 }
 
-/// The cached part of one leased directory.
+/// A cached name. It counts only while `State::is_current`.
+#[derive(Clone, Copy, Debug)]
+struct Name {
+    /// 0: the name is absent.
+    ino: u64,
+    /// When that was true.
+    log_index: u64,
+}
+
+/// The cached part of one leased directory. A link group has only `files`.
 #[derive(Debug, Default)]
 struct Dir {
     /// The lease holds since this log index, or longer.
     since: u64,
-    attr: Option<pb::Attr>,
-    /// The inode of each cached name, or 0 for a name that is known to be absent.
-    names: HashMap<Bytes, u64>,
+    /// The directory's own inode.
+    own: Option<Held>,
+    names: HashMap<Bytes, Name>,
+    /// A recall has left names that are not current.
+    has_stale_names: bool,
+    /// The kernel must not cache the directory until then.
+    contended_until: Option<Instant>,
     /// Files whose names are all in this directory.
-    files: HashMap<u64, pb::Attr>,
+    files: HashMap<u64, Held>,
+    /// More than `Some` only while `own` is held.
     listed: Listed,
     /// Lookups of absent names so far.
     misses: u32,
@@ -124,9 +143,9 @@ struct State {
     /// Identifies the current set of leases (`State::lease`). When it changes, all earlier leases have ended.
     generation: u64,
     dirs: HashMap<u64, Dir>,
-    /// In which directory a file's attributes are.
+    /// In which directory or link group a file is held.
     dir_of_file: HashMap<u64, u64>,
-    /// Names and file attributes in all of `dirs`.
+    /// Names, files and extended attributes in all of `dirs`.
     entries_count: usize,
     /// By inode number, or `EVERYTHING`.
     changes: HashMap<u64, Change>,
@@ -257,13 +276,16 @@ impl Leases {
         self.began + Duration::from_micros(promise.moment_us.saturating_sub(1))
     }
 
-    /// Invalidates the directories that the leader has recalled.
+    /// Invalidates what the leader has recalled.
     pub fn recalled(&self, recall: &pb::Recall) {
         let mut state = self.lock();
-        state.yield_to_writer(&recall.dirs);
-        for dir in &recall.dirs {
-            state.invalidate_dir(*dir);
-            state.note_change(*dir, |change| change.log_index = change.log_index.max(recall.log_index));
+        let mut scopes = recall.dirs.clone();
+        scopes.extend(recall.inos.iter().map(|ino| state.scope_of(*ino)));
+        state.yield_to_writer(&scopes);
+        recall.dirs.iter().for_each(|dir| state.invalidate_dir(*dir));
+        recall.inos.iter().for_each(|ino| state.recall_inode(*ino));
+        for ino in recall.dirs.iter().chain(&recall.inos) {
+            state.note_change(*ino, |change| change.log_index = change.log_index.max(recall.log_index));
         }
     }
 
@@ -277,14 +299,27 @@ impl Leases {
     /// Whether there is a lease on a directory that lasts long enough for the kernel's cache.
     pub fn has_lease(&self, dir: u64) -> bool {
         let state = self.lock();
-        state.stays_valid_for(LEFT_FOR_KERNEL) && state.used(dir).is_some()
+        let is_held = state.used(dir).is_some_and(|dir| dir.own.is_some());
+        is_held && state.stays_valid_for(LEFT_FOR_KERNEL) && !state.is_contended(dir)
+    }
+
+    /// Whether such a lease covers a file.
+    pub(crate) fn covers(&self, ino: u64) -> bool {
+        let state = self.lock();
+        state.stays_valid_for(LEFT_FOR_KERNEL) && state.held(ino).is_some()
+    }
+
+    /// The directory in which a cached file was last found, or 0.
+    pub(crate) fn found_in(&self, ino: u64) -> u64 {
+        self.lock().held(ino).map_or(0, |held| held.found_in)
     }
 
     /// The attributes behind a name, if such leases cover both.
     pub fn leased_attr(&self, parent: u64, name: &Bytes) -> Option<pb::Attr> {
         let state = self.lock();
-        let may_answer = state.stays_valid_for(LEFT_FOR_KERNEL);
-        state.find(parent, name).filter(|_| may_answer).and_then(|ino| state.attr(ino))
+        let ino = state.find(parent, name)?;
+        let is_calm = !state.is_contended(parent) && !state.is_contended(ino);
+        state.attr(ino).filter(|_| is_calm && state.stays_valid_for(LEFT_FOR_KERNEL))
     }
 
     /// Whether to ask for all names of a directory in place of one: they are few, and more will be asked for. True
@@ -314,6 +349,10 @@ impl State {
     fn may_answer(&self) -> bool {
         (self.validity.serves(self.now) || bugs::planted(Bug::LongLease))
             && !self.suspends.any_since(self.validity.requested_at)
+    }
+
+    fn is_contended(&self, dir: u64) -> bool {
+        self.dirs.get(&dir).and_then(|dir| dir.contended_until).is_some_and(|until| self.now < until)
     }
 
     fn is_leased_since(&self, dir: u64, log_index: u64) -> bool {
@@ -353,24 +392,23 @@ impl State {
     }
 
     fn attr(&self, ino: u64) -> Option<pb::Attr> {
-        match self.dir_of_file.get(&ino) {
-            Some(dir) => self.used(*dir)?.files.get(&ino).copied(),
-            None => self.used(ino)?.attr,
-        }
+        self.held(ino)?.attr
     }
 
     /// The inode of a name; 0: there is none.
     fn find(&self, parent: u64, name: &Bytes) -> Option<u64> {
         let dir = self.used(parent)?;
         let is_absent = || dir.listed == Listed::All && !self.is_changing(parent) && !is_unlisted(parent, name);
-        dir.names.get(name).copied().or_else(|| is_absent().then_some(0))
+        let cached = dir.names.get(name).filter(|name| self.is_current(dir, name));
+        cached.map(|name| name.ino).or_else(|| is_absent().then_some(0))
     }
 
     /// The entries after a cookie, as the leader lists them. None: a name may be unknown, or what it leads to.
     fn page(&self, ino: u64, after: u64) -> Option<pb::ReaddirReply> {
         let dir = self.used(ino).filter(|dir| dir.listed == Listed::All && !self.is_changing(ino))?;
         let mut names = Vec::with_capacity(dir.names.len());
-        names.extend(dir.names.iter().map(|(name, ino)| (cookie(name), name, *ino)));
+        let current = dir.names.iter().filter(|(_, name)| self.is_current(dir, name));
+        names.extend(current.map(|(text, name)| (cookie(text), text, name.ino)));
         // Lookups have learnt names that the leader does not list. A file in the root may be called like the trash.
         let is_listed = |name: &[u8], ino| !matches!(name, b"." | b"..") && ino != TRASH_INO;
         names.retain(|(cookie, name, ino)| *cookie > after && *ino != 0 && is_listed(name, *ino));
@@ -414,19 +452,19 @@ impl State {
 
     fn invalidate_dir(&mut self, dir: u64) {
         let Some(gone) = self.dirs.remove(&dir) else { return };
-        self.entries_count -= gone.names.len() + gone.files.len();
-        for ino in gone.files.keys() {
+        self.entries_count -= gone.names.len() + gone.own.map_or(0, |own| own.xattrs.weight());
+        for (ino, held) in &gone.files {
+            self.entries_count -= held.weight();
             self.dir_of_file.remove(ino);
         }
     }
 
+    /// This client changes an inode, and goes on holding it.
     fn invalidate_attr(&mut self, ino: u64) {
-        if let Some(dir) = self.dir_of_file.remove(&ino) {
-            let Some(dir) = self.dirs.get_mut(&dir) else { return };
-            self.entries_count -= usize::from(dir.files.remove(&ino).is_some());
-            dir.fetched[PrefetchKind::Names as usize].listed = Listed::Some;
-        } else if let Some(dir) = self.dirs.get_mut(&ino) {
-            dir.attr = None;
+        if let Some(held) = self.held_mut(ino) {
+            held.attr = None;
+        }
+        if let Some(dir) = self.dirs.get_mut(&self.scope_of(ino)) {
             dir.fetched[PrefetchKind::Names as usize].listed = Listed::Some;
         }
     }

@@ -2,9 +2,9 @@
 //! its reply.
 
 use super::holes::{Written, last_range};
-use super::{Answered, EVERYTHING, Leases, Listed, State};
+use super::{Answered, EVERYTHING, LINK_GROUPS, Leases, Listed, State};
 use bytes::Bytes;
-use holdfast_proto::lease::covering;
+use holdfast_proto::lease::scope;
 use holdfast_proto::pb::{self, FileKind, mutation};
 use prost::Message;
 use std::ops::Range;
@@ -116,13 +116,18 @@ impl Leases {
             return;
         }
         let reply = answered.reply.as_ref().ok().filter(|_| !changing.ignores_answer);
-        let pb::EntryReply { attr, dirs: others, found_version, .. } =
+        let pb::EntryReply { attr, dirs: others, found_version, created } =
             reply.map(|reply| changing.decode(reply)).unwrap_or_default();
         for NameChange { parent, name, to } in &changing.names {
             let ino = match to {
                 _ if reply.is_none() => None,
                 To::Made => attr.map(|attr| attr.ino),
-                To::Ino(ino) => Some(*ino),
+                To::Ino(0) => Some(0),
+                // Another client may have replaced the source of a rename just before.
+                To::Ino(ino) => {
+                    let is_shown = attr.iter().chain(&others).any(|attr| attr.ino == *ino);
+                    (is_shown || state.is_held_since(*ino, index)).then_some(*ino)
+                }
                 To::Unknown => None,
             };
             // Others may have changed since what was not leased yet.
@@ -137,9 +142,21 @@ impl Leases {
             }
         }
         let written = Written { range: changing.written, found_version };
+        let is_new = created && changing.names.iter().any(|name| name.to == To::Made);
+        let made = attr.filter(|_| is_new).map(|attr| attr.ino);
+        let mut cached = Vec::new();
         for mut attr in attr.into_iter().chain(others) {
-            if state.holes.complete(&mut attr, &written) && state.is_leased_since(covering(&attr), index) {
-                state.cache_attr(attr, index);
+            // The leader counts the sender among those who cache an inode only if it did before, or has made it.
+            let is_held = made == Some(attr.ino) || state.is_held_since(attr.ino, index);
+            let is_leased = is_held && state.is_leased_since(scope(&attr), index);
+            if state.holes.complete(&mut attr, &written) && is_leased && state.cache_attr(attr, index) {
+                cached.push(attr.ino);
+            }
+        }
+        // A file that gains or loses a name may now be under a lease that this client lacks.
+        if !changing.names.is_empty() {
+            for ino in changing.touched.iter().filter(|ino| !cached.contains(ino)) {
+                state.release(*ino);
             }
         }
     }
@@ -234,11 +251,16 @@ impl State {
                 written = last_range(&op.slices);
                 self.invalidate_attrs(&[op.ino])
             }
+            // A new mode changes the ACL.
             Op::Setattr(pb::SetattrOp { ino, .. })
-            | Op::Fallocate(pb::FallocateOp { ino, .. })
             | Op::SetXattr(pb::SetXattrOp { ino, .. })
-            | Op::RemoveXattr(pb::RemoveXattrOp { ino, .. })
-            | Op::SetQuota(pb::SetQuotaOp { ino, .. }) => self.invalidate_attrs(&[*ino]),
+            | Op::RemoveXattr(pb::RemoveXattrOp { ino, .. }) => {
+                self.invalidate_xattrs(*ino);
+                self.invalidate_attrs(&[*ino])
+            }
+            Op::Fallocate(pb::FallocateOp { ino, .. }) | Op::SetQuota(pb::SetQuotaOp { ino, .. }) => {
+                self.invalidate_attrs(&[*ino])
+            }
             Op::JoinQuota(op) => self.invalidate_attrs(&op.inos),
             Op::CopyFileRange(pb::CopyFileRangeOp { ino_in, ino_out, .. }) => {
                 self.invalidate_attrs(&[*ino_in, *ino_out])
@@ -309,7 +331,8 @@ impl State {
     /// For names that go away. If it is unknown what they lead to, everything is forgotten: it may be cached under
     /// another name, or by its number. Returns the directories and files that are touched.
     fn removed(&mut self, names: &[(u64, &Bytes)]) -> Vec<u64> {
-        let mut touched = Vec::new();
+        // Another client may point such a name to any linked file, which must not be cached again meanwhile.
+        let mut touched = vec![LINK_GROUPS];
         for (parent, name) in names {
             touched.push(*parent);
             match self.invalidate_name(*parent, name) {

@@ -75,7 +75,7 @@ pub struct Effects {
     pub waker: Option<Waker>,
     /// This node does not lead any more. The new leader, if known.
     pub redirect: Option<Option<String>>,
-    /// The directories of each recall. Call `Core::recall_done` for each when no cache has entries for them.
+    /// The leases and inodes of each recall. Call `Core::recall_done` for each when no cache has entries for them.
     pub recalls: Vec<Vec<u64>>,
     /// The same for directories that this client owns. `Link::clear_owned` returns them.
     pub owned_recalls: Vec<Vec<u64>>,
@@ -377,7 +377,7 @@ impl Core {
                     self.leases.iter().for_each(|leases| leases.recalled(recall));
                     (self.newest_recall, self.open_recalls) = (recall.log_index, self.open_recalls + 1);
                     self.recalled_at.get_or_insert(now);
-                    effects.recalls.push(recall.dirs.clone());
+                    effects.recalls.push([&recall.dirs[..], &recall.inos].concat());
                 }
                 Some(Event::RecallOwned(recall)) => {
                     effects.owned_recalls.extend(self.owned_dirs.iter().map(|owned| owned.recalled(&recall.dirs)));

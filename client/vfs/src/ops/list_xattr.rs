@@ -3,7 +3,7 @@
 use crate::ops::access::R_OK;
 use crate::{Caller, Vfs};
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
+use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::pb;
 
 impl<M: MetaApi> Vfs<M> {
@@ -13,7 +13,11 @@ impl<M: MetaApi> Vfs<M> {
     /// ESTALE: the inode is gone.
     pub async fn list_xattr(&self, caller: Caller, ino: u64) -> Result<Vec<u8>, ClientError> {
         self.admit(&caller, ino, R_OK).await?;
-        let names = self.meta.query(&caller.creds(), pb::ListXattrQuery { ino }).await?.reply.names;
+        // Only root's list is complete, so only that one is cached.
+        let mut names = self.meta.query(&own_creds(), pb::ListXattrQuery { ino }).await?.reply.names;
+        if caller.creds().uid != 0 {
+            names.retain(|name| !name.starts_with(b"trusted."));
+        }
         let mut list = Vec::with_capacity(names.iter().map(|name| name.len() + 1).sum());
         for name in names {
             list.extend_from_slice(&name);

@@ -26,6 +26,17 @@ const FREED: Trap = Trap {
     kinds: &["freed"],
 };
 
+const STALE_CACHE: Trap = Trap {
+    bug: Bug::UnrecordedInode,
+    what: "metad recalls a file only at its first change",
+    workload: "cached",
+    nemesis: "none",
+    setup: "usual",
+    time_s: 10,
+    checker: "linearizable-register",
+    kinds: &["not-linearizable"],
+};
+
 pub const TRAPS: &[Trap] = &[
     Trap {
         bug: Bug::NoFsync,
@@ -296,4 +307,12 @@ pub const TRAPS: &[Trap] = &[
         checker: "bytes",
         kinds: &["too-short", "old-bytes", "zeros"],
     },
+    STALE_CACHE,
+    Trap {
+        bug: Bug::UnrecalledLink,
+        what: "metad does not recall a file with names in two directories",
+        ..STALE_CACHE
+    },
+    Trap { bug: Bug::KeptName, what: "a mount keeps a name whose directory and file were recalled", ..STALE_CACHE },
+    Trap { bug: Bug::KeptXattr, what: "a mount keeps an extended attribute that it has changed", ..STALE_CACHE },
 ];

@@ -1,23 +1,27 @@
 //! Leases: which clients may answer questions about a directory by themselves. A lease covers the names in a directory,
-//! its attributes, and those of the files whose names are all in it.
+//! its attributes, and those of the files whose names are all in it. Other files are leased by their link group.
 //!
 //! - A client trusts its leases until a moment that the leader promises anew with each frame. The leader never promises
 //!   more than it is sure to lead. So a new leader finds no lease alive, and needs no table of its predecessor.
-//! - When a log entry changes a directory, the leader recalls it from all others who hold it. Until they have confirmed
-//!   that, or their promise has run out, no answer leaves this node that depends on the change (barriers.rs).
+//! - When a log entry changes an inode, the leader recalls it (inodes.rs) or its whole lease from all others. Until they
+//!   have confirmed that, or their promise has run out, no answer that depends on the change leaves (barriers.rs).
 //! - A promise that follows a recall also reaches the client after it. So each recall has a deadline that no later
 //!   promise moves.
 //!
 //! So no client sees what is new while another one still answers with what was. Only the table is here: `outbox` has
 //! the streams, and the state machine reports the changes before anybody can see them.
 
+mod budget;
 mod guessed;
+mod inodes;
+mod table;
 
 use super::barriers::{ANY_VOLUME, Barriers, ChangeId, Needs};
 use super::outbox::Outbox;
+use budget::Pause;
 use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::pb::{self, push};
-use holdfast_rules::apply::{EVERY_DIR, Outcome};
+use holdfast_rules::apply::Outcome;
 use holdfast_rules::query::depends::{self, Depends};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
@@ -30,9 +34,6 @@ use tokio::sync::Notify;
 const DIRS_MAX: usize = 16_384;
 /// Clients learn how many they are from this number on.
 const CROWD_MIN: usize = 100;
-/// A directory that clients took from each other is not leased for so long. Each time the pause doubles.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Remembered directories with a pause.
 const PAUSES_MAX: usize = 16_384;
 /// A client that keeps renewing its promise gets this long to confirm a recall. A mount needs up to 150 ms for the
@@ -41,11 +42,13 @@ const CONFIRM_WITHIN: Duration = Duration::from_millis(200);
 const LOOKS_EVERY: Duration = Duration::from_millis(5);
 const FOLLOWER_LOOKS_EVERY: Duration = Duration::from_millis(1);
 
-/// A volume and a directory in it.
+/// A volume and a directory or link group in it.
 pub type Dir = (u32, u64);
 
 struct Client {
     outbox: Arc<Outbox>,
+    /// Its key in `Table::streams`.
+    session: u64,
     promised_until: Instant,
     dirs: HashSet<Dir>,
     /// Counts how often the client started again from none.
@@ -61,20 +64,34 @@ struct Recall {
     sent: Instant,
     /// The promises from before the recall have run out by then.
     deadline: Instant,
+    /// The session whose budget pays for the wait. None: the recall ends a lease.
+    payer: Option<u64>,
 }
 
-/// The recalled directories of each client.
-type Recalled = BTreeMap<u64, Vec<u64>>;
+/// What is recalled from each client.
+type Recalled = BTreeMap<u64, pb::Recall>;
 
-struct Pause {
-    until: Instant,
-    length: Duration,
+/// The clients that hold one lease.
+#[derive(Default)]
+struct Holders {
+    streams: BTreeSet<u64>,
+    /// One of them may know only recalls of whole directories, as before version 0.6.
+    has_old_client: bool,
 }
 
-impl Pause {
-    /// Clients that read a directory four times as long as it pauses are worth the recall.
-    fn is_contended(&self, now: Instant) -> bool {
-        now < self.until + 4 * self.length
+/// One mutation of a log entry.
+struct Change<'a> {
+    id: ChangeId,
+    /// Its session, which forgets by itself what the operation changes. 0: none.
+    sender: u64,
+    op: Option<&'a pb::mutation::Op>,
+    outcome: &'a Outcome,
+}
+
+impl Change<'_> {
+    fn dirs(&self) -> impl Iterator<Item = Dir> {
+        let effects = &self.outcome.effects;
+        effects.dirs.iter().map(|dir| (effects.volume, *dir))
     }
 }
 
@@ -83,7 +100,10 @@ struct Table {
     /// Log index of the newest change.
     latest: u64,
     clients: BTreeMap<u64, Client>,
-    holders: HashMap<Dir, BTreeSet<u64>>,
+    /// The newest stream of each session.
+    streams: HashMap<u64, u64>,
+    holders: HashMap<Dir, Holders>,
+    inodes: inodes::Inodes,
     /// Directories of all clients together, and their limit.
     leased_count: usize,
     leased_max: Option<usize>,
@@ -125,6 +145,7 @@ impl Leases {
     pub fn join(&self, outbox: &Arc<Outbox>) {
         let client = Client {
             outbox: outbox.clone(),
+            session: 0,
             promised_until: Instant::now(),
             dirs: HashSet::new(),
             generation: 1,
@@ -157,6 +178,7 @@ impl Leases {
     pub fn renew(&self, outbox: &Outbox, frame: &pb::ClientFrame, lasts: Duration) {
         let (now, recalled) = (Instant::now(), frame.recalled);
         let mut table = self.table.lock();
+        table.set_session(outbox.number(), outbox.session());
         let crowd = Some(table.clients.len()).filter(|count| *count >= CROWD_MIN).unwrap_or(0) as u32;
         let Some(client) = table.clients.get_mut(&outbox.number()) else { return };
         if client.is_full && client.promised_until <= now {
@@ -174,49 +196,27 @@ impl Leases {
         if dirs.is_empty() || !self.in_use.load(Ordering::Relaxed) {
             return 0;
         }
-        let now = Instant::now();
-        let mut table = self.table.lock();
-        let is_paused = |dir: &Dir| table.pauses.get(dir).is_some_and(|pause| now < pause.until);
-        // Since the answer was read, something has changed.
-        if index < table.latest || dirs.iter().any(is_paused) {
-            return 0;
-        }
-        let dirs_max = table.dirs_max();
-        let Table { clients, holders, leased_count, .. } = &mut *table;
-        let Some(client) = clients.get_mut(&outbox.number()).filter(|client| !client.is_full) else { return 0 };
-        client.is_full = client.dirs.len() + dirs.len() > dirs_max;
-        if client.is_full {
-            return 0;
-        }
-        for dir in dirs.iter().filter(|dir| client.dirs.insert(**dir)) {
-            holders.entry(*dir).or_default().insert(outbox.number());
-            *leased_count += 1;
-        }
-        client.generation
+        self.table.lock().grant(outbox, dirs, index, Instant::now()).unwrap_or(0)
     }
 
     /// A log entry changes the state, and nobody can see it yet. `sender`: the session that sent a mutation. It forgets
     /// by itself what its operation changes.
     pub fn changed(&self, index: u64, outcomes: &[Outcome], sender: impl Fn(usize) -> u64) {
-        self.recall_for(index, outcomes, sender, |_| Depends::OnVolume);
+        let change = |(at, outcome)| Change { id: (index, at), sender: sender(at), op: None, outcome };
+        self.recall_for(index, outcomes.iter().enumerate().map(change));
     }
 
-    /// The same, where it is known on what each mutation depends.
+    /// The same, where the operations are known.
     pub(crate) fn applied(&self, index: u64, entry: &pb::LogEntry, outcomes: &[Outcome]) {
-        let depends = |at: usize| match entry.mutations.get(at).and_then(|mutation| mutation.op.as_ref()) {
-            Some(op) => depends::of_mutation(op, &outcomes[at]),
-            None => Depends::OnVolume,
-        };
-        self.recall_for(index, outcomes, |at| entry.mutations.get(at).map_or(0, |mutation| mutation.session), depends);
+        let changes = outcomes.iter().enumerate().map(|(at, outcome)| {
+            let mutation = entry.mutations.get(at);
+            let sender = mutation.map_or(0, |mutation| mutation.session);
+            Change { id: (index, at), sender, op: mutation.and_then(|mutation| mutation.op.as_ref()), outcome }
+        });
+        self.recall_for(index, changes);
     }
 
-    fn recall_for(
-        &self,
-        index: u64,
-        outcomes: &[Outcome],
-        sender: impl Fn(usize) -> u64,
-        depends: impl Fn(usize) -> Depends,
-    ) {
+    fn recall_for<'a>(&self, index: u64, changes: impl Iterator<Item = Change<'a>>) {
         if !self.in_use.load(Ordering::SeqCst) || bugs::planted(Bug::SilentRecall) {
             return;
         }
@@ -224,25 +224,29 @@ impl Leases {
         let mut table = self.table.lock();
         table.latest = index;
         let mut recalls = Recalled::new();
-        for (at, Outcome { effects, .. }) in outcomes.iter().enumerate() {
-            let every = effects.dirs.contains(&EVERY_DIR).then(|| table.leased(effects.volume));
-            let (volume, change) = (effects.volume, (index, at));
-            effects.dirs.iter().for_each(|dir| table.last_changes.note((volume, *dir), index, now));
-            let dirs = every.as_ref().unwrap_or(&effects.dirs).iter();
-            let count = dirs.map(|dir| table.take_back((volume, *dir), (change, sender(at)), now, &mut recalls)).sum();
+        for change in changes {
+            let effects = &change.outcome.effects;
+            let volume = effects.volume;
+            change.dirs().for_each(|dir| table.last_changes.note(dir, index, now));
+            let count = match table.recall_inodes(&change, now, &mut recalls) {
+                Some(count) => count,
+                None => table.recall_dirs(&change, now, &mut recalls),
+            };
             if count > 0 || (volume != ANY_VOLUME && table.barriers.has_open(volume)) {
-                let needs = table.barriers.needs(volume, change, depends(at));
+                let depends = change.op.map_or(Depends::OnVolume, |op| depends::of_mutation(op, change.outcome));
+                let needs = table.barriers.needs(volume, change.id, depends);
                 let is_narrow = bugs::planted(Bug::NarrowBarrier);
                 let inos = effects.inos.iter().chain(&effects.dirs).copied().filter(|_| !is_narrow).collect();
-                table.barriers.open((volume, change), inos, count, needs);
+                table.barriers.open((volume, change.id), inos, count, needs);
             }
         }
         if recalls.is_empty() {
             return;
         }
-        for (client, dirs) in recalls.into_iter().filter_map(|(number, dirs)| Some((table.clients.get(&number)?, dirs)))
-        {
-            client.outbox.push(pb::Push { event: Some(push::Event::Recall(pb::Recall { log_index: index, dirs })) });
+        for (number, recall) in recalls {
+            let Some(client) = table.clients.get(&number) else { continue };
+            let event = push::Event::Recall(pb::Recall { log_index: index, ..recall });
+            client.outbox.push(pb::Push { event: Some(event) });
         }
         self.expire(&mut table, now);
         self.waits.notify_one();
@@ -333,6 +337,7 @@ impl Leases {
         while let Some(number) = pop_due(&mut table.gone, now) {
             table.end_recalls(number, (now, false), |_| true);
             table.forget_dirs(number);
+            table.set_session(number, 0);
             table.clients.remove(&number);
         }
         self.publish(table);
@@ -354,93 +359,6 @@ impl Client {
         let (moment_us, lasts_us) = (frame.moment_us, lasts.as_micros() as u32);
         let promise = pb::Promise { moment_us, lasts_us, generation: self.generation, crowd };
         self.outbox.promise(promise, frame.requests.is_empty());
-    }
-}
-
-impl Table {
-    /// Directories that one client may hold now. When half of the table is used, each gets an equal share of the rest.
-    fn dirs_max(&self) -> usize {
-        match self.leased_max {
-            Some(max) if self.leased_count >= max => 0,
-            Some(max) if self.leased_count >= max / 2 => (max / 2 / self.clients.len().max(1)).min(DIRS_MAX),
-            _ => DIRS_MAX,
-        }
-    }
-
-    /// All directories of a volume that somebody holds.
-    fn leased(&self, volume: u32) -> Vec<u64> {
-        self.holders.keys().filter(|dir| dir.0 == volume).map(|dir| dir.1).collect()
-    }
-
-    /// Takes a directory from all who hold it, except from the sender of the change. Returns how many may trust their
-    /// leases without having heard of that.
-    fn take_back(
-        &mut self,
-        dir: Dir,
-        (change, sender): (ChangeId, u64),
-        now: Instant,
-        recalls: &mut Recalled,
-    ) -> usize {
-        let Some(holders) = self.holders.get_mut(&dir) else { return 0 };
-        let (clients, looks, mut trusting) = (&mut self.clients, &mut self.looks, 0);
-        let before = holders.len();
-        holders.retain(|number| {
-            let Some(client) = clients.get_mut(number) else { return false };
-            if sender != 0 && client.outbox.session() == sender {
-                return true;
-            }
-            client.dirs.remove(&dir);
-            recalls.entry(*number).or_default().push(dir.1);
-            if client.promised_until > now {
-                let deadline = client.promised_until.max(now + CONFIRM_WITHIN);
-                client.recalls.push_back(Recall { change, sent: now, deadline });
-                looks.insert((client.promised_until, *number));
-                trusting += 1;
-            }
-            false
-        });
-        let (after, is_empty) = (holders.len(), holders.is_empty());
-        if is_empty {
-            self.holders.remove(&dir);
-        }
-        if after < before {
-            self.leased_count -= before - after;
-            self.pause(dir, now);
-        }
-        trusting
-    }
-
-    /// Ends the oldest recalls of a client, and sends the answers that waited only for them.
-    fn end_recalls(&mut self, number: u64, (now, is_confirmed): (Instant, bool), is_over: impl Fn(&Recall) -> bool) {
-        let Some(client) = self.clients.get_mut(&number) else { return };
-        if let Some(oldest) = client.recalls.front().filter(|recall| is_over(recall)) {
-            client.outbox.recalls.lock().ended(oldest.sent, now, is_confirmed);
-        }
-        while let Some(recall) = client.recalls.pop_front_if(|recall| is_over(recall)) {
-            self.barriers.close(recall.change, |(outbox, answer)| outbox.respond([answer]));
-        }
-    }
-
-    fn pause(&mut self, dir: Dir, now: Instant) {
-        if self.pauses.len() >= PAUSES_MAX {
-            self.pauses.clear();
-        }
-        let pause = self.pauses.entry(dir).or_insert(Pause { until: now, length: PAUSE_MIN / 2 });
-        pause.length = if pause.is_contended(now) { (2 * pause.length).min(PAUSE_MAX) } else { PAUSE_MIN };
-        pause.until = now + pause.length;
-    }
-
-    fn forget_dirs(&mut self, number: u64) {
-        let Some(client) = self.clients.get_mut(&number) else { return };
-        (client.generation, client.is_full) = (client.generation + 1, false);
-        std::mem::take(&mut client.dirs).into_iter().for_each(|dir| self.remove_holder(dir, number));
-    }
-
-    fn remove_holder(&mut self, dir: Dir, number: u64) {
-        self.leased_count -= 1;
-        if self.holders.get_mut(&dir).is_some_and(|holders| holders.remove(&number) && holders.is_empty()) {
-            self.holders.remove(&dir);
-        }
     }
 }
 

@@ -5,6 +5,7 @@ use super::*;
 use crate::rpc::clients::outbox::Frames;
 use futures::{FutureExt, StreamExt};
 use holdfast_rules::apply::{Effects, Verdict};
+use holdfast_rules::query::leased::Covered;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DIR: u64 = 7;
@@ -161,7 +162,7 @@ fn a_guess_gets_no_directory_that_has_changed_lately_or_since_or_whose_change_is
     let (other, guesser) = (holder(&leases, (1, DIR), HOUR), holder(&leases, (1, 1), HOUR));
     change(&leases, (1, DIR), 10);
     change(&leases, (1, 8), 11);
-    let gets = |dir, index, now| leases.grant_guess(&guesser, (1, dir), index, now);
+    let gets = |dir, index, now| leases.grant_guess(&guesser, 1, Covered::dir(dir), index, now);
     let later = before + HOUR;
     assert!(!gets(DIR, 11, later) && !gets(8, 11, before) && !gets(8, 10, later));
     renew(&leases, &other, 10, HOUR);
@@ -180,7 +181,8 @@ fn guesses_leave_room_in_the_table() {
     let leases = Leases::default();
     leases.set_max(800);
     let [greedy, late] = [1, 2].map(|dir| holder(&leases, (1, dir), HOUR));
-    let guessed = |client| (10..1000).filter(|dir| leases.grant_guess(client, (1, *dir), 0, Instant::now())).count();
+    let guessed =
+        |client| (10..1000).filter(|dir| leases.grant_guess(client, 1, Covered::dir(*dir), 0, Instant::now())).count();
     assert_eq!((guessed(&greedy), guessed(&late)), (198, 99));
     assert_eq!(leases.grant(&greedy, &[(1, 3)], 0), 1);
 }

@@ -149,6 +149,9 @@ impl MetaService {
         if hello.reads {
             outbox.set_reads();
         }
+        if hello.inode_recalls {
+            outbox.set_inode_recalls();
+        }
         if hello.leases {
             outbox.set_leases();
             self.leases.join(outbox);

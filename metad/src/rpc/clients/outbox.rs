@@ -93,6 +93,7 @@ pub struct Outbox {
     volume: AtomicU32,
     quiet: AtomicBool,
     leases: AtomicBool,
+    inode_recalls: AtomicBool,
     reads: AtomicBool,
     pub(crate) offer: Mutex<Offer>,
     pub(super) recalls: Mutex<Recalls>,
@@ -169,6 +170,15 @@ impl Outbox {
 
     pub fn can_lease(&self) -> bool {
         self.leases.load(Ordering::Relaxed)
+    }
+
+    /// The client understands recalls of single inodes.
+    pub(crate) fn set_inode_recalls(&self) {
+        self.inode_recalls.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn takes_inode_recalls(&self) -> bool {
+        self.inode_recalls.load(Ordering::Relaxed)
     }
 
     /// The client asks questions that a follower may answer.

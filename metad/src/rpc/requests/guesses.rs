@@ -52,7 +52,8 @@ impl Guesses {
             store.view(|view| {
                 index = applied_index(view)?;
                 let now = std::time::Instant::now();
-                let shown = walk.step(view, index, &mut |dir| leases.grant_guess(outbox, (volume, dir), index, now))?;
+                let mut lease = |inode| leases.grant_guess(outbox, volume, inode, index, now);
+                let shown = walk.step(view, index, &mut lease)?;
                 // An ended session is shown nothing, and must not get a new set.
                 if !shown.is_empty() {
                     hub.interests.add(session, shown);

@@ -275,10 +275,10 @@ impl ReadGate {
     fn respond(
         &self,
         ask: &Ask,
-        Answered { volume, index, verdict, .. }: Answered,
+        Answered { volume, index, mut verdict, .. }: Answered,
         undisputed: u64,
     ) -> Option<pb::Response> {
-        let lease = self.lease(ask, volume, index, &verdict);
+        let lease = self.lease(ask, volume, index, &mut verdict);
         let response =
             pb::Response { lease, ..status::response(ask.request, index, status::of_verdict(verdict.clone())) };
         let depends = || ask.query.ask.as_ref().map_or(Depends::OnVolume, |ask| depends::of_query(ask, &verdict));
@@ -345,14 +345,22 @@ impl ReadGate {
         Verdict::Reply(status.encode_to_vec().into())
     }
 
-    /// Leases the directories that cover an answer. Returns the lease's generation; 0: none.
-    fn lease(&self, ask: &Ask, volume: u32, index: u64, verdict: &Verdict) -> u32 {
-        if !ask.outbox.can_lease() {
-            return 0;
+    /// Leases what covers an answer, and appends the terms to it. Returns the lease's generation; 0: none.
+    fn lease(&self, Ask { outbox, query, .. }: &Ask, volume: u32, index: u64, verdict: &mut Verdict) -> u32 {
+        let Some(ask) = query.ask.as_ref().filter(|_| outbox.can_lease()) else { return 0 };
+        if !outbox.takes_inode_recalls() {
+            let dirs = query::leased::dirs(ask, verdict).unwrap_or_default();
+            let dirs: Vec<_> = dirs.into_iter().map(|dir| (volume, dir)).collect();
+            return self.leases.grant(outbox, &dirs, index);
         }
-        let dirs = ask.query.ask.as_ref().and_then(|ask| query::leased::dirs(ask, verdict)).unwrap_or_default();
-        let dirs: Vec<_> = dirs.into_iter().map(|dir| (volume, dir)).collect();
-        self.leases.grant(&ask.outbox, &dirs, index)
+        let Some(inodes) = query::leased::inodes(ask, verdict) else { return 0 };
+        let Some((generation, terms)) = self.leases.grant_inodes(outbox, volume, &inodes, index) else { return 0 };
+        if let Verdict::Reply(reply) = verdict
+            && terms != pb::LeaseTerms::default()
+        {
+            *reply = [&reply[..], &terms.encode_to_vec()].concat().into();
+        }
+        generation
     }
 
     fn flush(self: &Arc<Self>, answered: Option<Run>, undisputed: u64) {

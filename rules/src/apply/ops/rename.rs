@@ -183,6 +183,7 @@ fn arrive(
     mut moved: Inode,
     (from, to): (u64, &Inode),
 ) -> Result<Inode, StoreError> {
+    cx.changed_link_group(&moved);
     home::change(txn, cx.volume, &mut moved, from, to.ino)?;
     if from != to.ino {
         quota::follow(txn, cx.volume, &mut moved, to)?;

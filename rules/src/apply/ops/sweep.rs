@@ -49,6 +49,7 @@ fn remove(txn: &mut Txn<'_>, cx: &mut Context<'_>, key: &Key, entry: Dentry) -> 
         cx.changed_inode(&victim);
         return workshop::put(txn, cx, victim);
     }
+    cx.changed_link_group(&victim);
     home::lose(txn, cx.volume, &mut victim, dir)?;
     orphan::lose_name(txn, cx, victim).map(drop)
 }

@@ -54,6 +54,7 @@ pub fn lose_name(
     }
     let is_last = victim.is_dir() || victim.nlink <= 1;
     if !is_last {
+        cx.changed_link_group(&victim);
         home::lose(txn, cx.volume, &mut victim, parent)?;
     }
     if trash::is_own(parent) || !(is_last || cx.supports(Feature::TrashNotes)) {

@@ -4,7 +4,9 @@
 use super::{DIRS_MAX, Dir, Leases, Table};
 use crate::rpc::clients::outbox::Outbox;
 use holdfast_proto::bugs::{self, Bug};
+use holdfast_proto::lease::is_link_group;
 use holdfast_rules::apply::EVERY_DIR;
+use holdfast_rules::query::leased::Covered;
 use std::time::{Duration, Instant};
 
 /// A directory is not guessed for so long after a change.
@@ -52,23 +54,27 @@ impl Leases {
         self.table.lock().clients.get(&outbox.number()).map_or(0, |client| client.generation)
     }
 
-    /// Leases a directory as it is at `index`, or refuses.
-    pub(crate) fn grant_guess(&self, outbox: &Outbox, dir: Dir, index: u64, now: Instant) -> bool {
+    /// Leases an inode as it is at `index`, or refuses.
+    pub(crate) fn grant_guess(&self, outbox: &Outbox, volume: u32, inode: Covered, index: u64, now: Instant) -> bool {
+        if is_link_group(inode.scope) && !outbox.takes_inode_recalls() {
+            return false;
+        }
+        let dir = (volume, inode.scope);
         let mut table = self.table.lock();
         let is_calm = |dir: Dir| table.last_changes.is_quiet(dir, index, now) && !table.barriers.is_open(dir);
         let is_contended = table.pauses.get(&dir).is_some_and(|pause| pause.is_contended(now));
-        if is_contended || !is_calm(dir) || !is_calm((dir.0, EVERY_DIR)) {
+        let is_paused = table.inodes.is_paused((volume, inode.ino), now);
+        if is_contended || is_paused || !is_calm(dir) || !is_calm((dir.0, EVERY_DIR)) {
             return false;
         }
         let dirs_max = table.dirs_max_for_guesses();
-        let Table { clients, holders, leased_count, .. } = &mut *table;
-        let Some(client) = clients.get_mut(&outbox.number()).filter(|client| !client.is_full) else { return false };
-        if client.dirs.len() >= dirs_max {
-            return client.dirs.contains(&dir);
+        let Some(client) = table.clients.get(&outbox.number()).filter(|client| !client.is_full) else { return false };
+        if client.dirs.len() >= dirs_max && !client.dirs.contains(&dir) {
+            return false;
         }
-        if !bugs::planted(Bug::UnrecordedGuess) && client.dirs.insert(dir) {
-            holders.entry(dir).or_default().insert(outbox.number());
-            *leased_count += 1;
+        if !bugs::planted(Bug::UnrecordedGuess) {
+            table.add_holder(dir, outbox);
+            table.inodes.add_cacher((volume, inode.ino), outbox.number());
         }
         true
     }
