@@ -1,11 +1,11 @@
 //! `holdfast-gateway`, which `holdfast gateway` and `holdfast webdav` start: serves a volume without a mount.
 
 use clap::{ArgAction, CommandFactory, Parser};
-use holdfast::cli::flags::cache::{CacheFlags, RateFlags};
-use holdfast::cli::flags::group::GroupFlags;
-use holdfast::cli::{ClusterFlags, logging};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
+use holdfast_flags::cache::{CacheFlags, RateFlags};
+use holdfast_flags::group::GroupFlags;
+use holdfast_flags::{ClusterFlags, logging};
 use holdfast_gateway::chores::{self, Chores};
 use holdfast_gateway::dav::Dav;
 use holdfast_gateway::front::{Front, FrontFlags};
@@ -104,10 +104,10 @@ struct Args {
 }
 
 fn main() -> ExitCode {
-    holdfast::cli::prepare();
+    holdfast_flags::prepare();
     let words: Vec<_> = std::env::args_os().collect();
     let command = if words.iter().any(|word| word == "--webdav") { "webdav" } else { "gateway" };
-    let args: Args = holdfast::cli::parse(words, command);
+    let args: Args = holdfast_flags::parse(words, command);
     if let Some(dir) = &args.manual {
         return write_manual(dir);
     }

@@ -81,7 +81,8 @@ check() {
   fi
 }
 
-for json in "$old"/*.json; do
+PYTHONDONTWRITEBYTECODE=1 "$here/moved.py" "$old" "$new" "$work/old"
+for json in "$work"/old/*.json; do
   # From 0.3 to 0.4 the tool would allow every break. A minor release may only add.
   check "$(basename "$json" .json)" "$tool" semver-checks --release-type minor \
     --baseline-rustdoc "$json" --current-rustdoc "$new/${json##*/}"

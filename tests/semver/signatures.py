@@ -17,7 +17,16 @@ Ref = tuple[str, int]
 Namer = Callable[[Ref], str]
 
 TYPES = ("struct", "enum", "union", "trait", "type_alias")
-MAY_GROW = ("holdfast_volume::", "holdfast_proto::pb::")
+MAY_GROW = (
+    "holdfast_volume::",
+    "holdfast_proto::pb::",
+    "holdfast_admin::export::Request",
+    "holdfast_admin::export::run",
+    "holdfast_admin::restore::Request",
+    "holdfast_admin::restore::run",
+)
+# These crates offer nothing under their own names.
+INTERNAL = ("holdfast_backups", "holdfast_flags")
 
 
 # openraft 0.10.2 gives `metad::raft::types::Payload` other parameters. Programs that use our name still compile.
@@ -39,7 +48,8 @@ class Workspace:
         # A function and a module may have the same path, so the key has the namespace too.
         self.public: dict[tuple[str, bool], Ref] = {}
         for name, crate in self.crates.items():
-            self.walk(name, (name, crate["root"]), ())
+            if name not in INTERNAL:
+                self.walk(name, (name, crate["root"]), ())
 
     def item(self, ref: Ref) -> dict | None:
         return self.crates[ref[0]]["index"].get(str(ref[1]))

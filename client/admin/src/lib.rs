@@ -16,7 +16,6 @@ pub mod inspection;
 pub mod keys;
 pub mod load;
 mod objects;
-pub mod operator;
 #[doc(hidden)]
 pub mod owner;
 mod path_search;
@@ -28,19 +27,19 @@ pub mod restore;
 #[doc(hidden)]
 pub mod schedule;
 pub mod setup;
-mod spill;
 mod stale;
 pub mod storage;
-pub mod time;
 pub mod tree;
 mod waiting;
 mod walk;
 mod watched;
+
+pub use holdfast_backups::operator::{self, Operator};
+pub use holdfast_backups::time;
 #[doc(hidden)]
-pub mod wildcard;
+pub use holdfast_common::wildcard;
 
-pub use operator::Operator;
-
+use holdfast_backups::spill;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::Upkeep;
 use std::time::Duration;

@@ -10,3 +10,6 @@ pub mod uploads;
 
 #[doc(hidden)]
 pub use holdfast_daemon::{memory, random, suspend};
+#[cfg(feature = "wildcard")]
+#[doc(hidden)]
+pub mod wildcard;

@@ -41,11 +41,6 @@ pub trait Command: Send + Sync {
     fn mounted(&self) -> Result<(), ClientError>;
     /// The text of `.config`. None: the mount has no internal files.
     fn describe(&self, settings: &pb::VolumeSettings, read_only: bool) -> Option<String>;
-    /// Whether programs of 32 bits are served.
-    #[doc(hidden)]
-    fn is_narrow(&self) -> bool {
-        false
-    }
     /// This process serves the mount now.
     fn serves(&self);
     /// After SIGHUP: opens the logs again, and reads the TLS files. It may block.

@@ -201,9 +201,8 @@ impl Server {
     /// Also turns on the internal files, which show these options.
     fn mount_config(&self, layers: &Layers) -> MountConfig {
         let mut config = self.config.mount.clone();
-        layers.meta.set_grace(grace::take_from_kernel(&mut config, layers.vfs.config.open_cache));
+        layers.meta.set_grace(grace::take_from_kernel(&mut config, layers.vfs.options.open_cache));
         config.options.read_only |= layers.session.read_only;
-        layers.vfs.is_narrow.store(self.command.is_narrow(), std::sync::atomic::Ordering::Relaxed);
         if let Some(text) = self.command.describe(&layers.settings, config.options.read_only) {
             layers.vfs.internal.turn_on(text);
         }

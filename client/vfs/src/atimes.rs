@@ -59,7 +59,7 @@ impl<M: MetaApi> Vfs<M> {
     /// A file or directory with these attributes is read now. Returns whether that moves the access time.
     pub(crate) fn note_read(&self, attr: &pb::Attr) -> bool {
         let now = clock();
-        let is_due = !self.config.read_only && self.config.atime.is_due(attr, now.sec);
+        let is_due = !self.options.read_only && self.options.atime.is_due(attr, now.sec);
         if is_due {
             self.inodes.read(attr.ino, Instant::now(), now);
         }
@@ -77,7 +77,7 @@ pub async fn tell<M: MetaApi>(vfs: &Vfs<M>) {
         }
         let now = Instant::now();
         let age_ms = |at: Instant| now.saturating_duration_since(at).as_millis() as u64;
-        let relative = vfs.config.atime != AtimePolicy::Strictatime;
+        let relative = vfs.options.atime != AtimePolicy::Strictatime;
         // Ages, because the clocks of two machines differ.
         let reads = batch.iter().map(|(ino, at)| pb::AtimeRead { ino: *ino, age_ms: age_ms(*at), relative }).collect();
         if let Err(error) = vfs.meta.mutate(&own_creds(), pb::TouchAtimesOp { reads }).await {

@@ -65,13 +65,13 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     pub(crate) fn is_covered(&self, attr: &pb::Attr) -> bool {
-        self.config.kernel_caches || attr.read_only || self.meta.covers(attr)
+        self.options.kernel_caches || attr.read_only || self.meta.covers(attr)
     }
 
     /// Call it before the recall of a lease is confirmed.
     #[doc(hidden)]
     pub fn lease_is_recalled(&self) {
-        if !self.config.kernel_caches {
+        if !self.options.kernel_caches {
             self.pages.drop_open_attrs();
         }
     }

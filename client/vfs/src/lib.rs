@@ -29,6 +29,7 @@ pub mod mappings;
 mod narrow;
 mod neighbours;
 pub mod ops;
+mod options;
 pub mod orphans;
 mod pages;
 #[cfg(test)]
@@ -37,6 +38,7 @@ pub mod path;
 mod privileges;
 pub mod process;
 pub mod pushes;
+mod released;
 mod removed;
 mod room;
 mod set_id;
@@ -59,10 +61,13 @@ pub use ops::statfs::FsUsage;
 #[doc(hidden)]
 pub use ops::write::Transfer;
 #[doc(hidden)]
+pub use options::VfsOptions;
+#[doc(hidden)]
 pub use pages::Route;
 pub use path::NameInDir;
+#[allow(deprecated)]
+pub use released::VfsConfig;
 
-use atimes::AtimePolicy;
 use bytes::Bytes;
 use handles::Handles;
 use holdfast_common::error::ClientError;
@@ -74,51 +79,16 @@ use inodes::{Closed, Inodes};
 use locks::{Locks, fence};
 use orphans::Use;
 use parking_lot::Mutex;
-use pushes::{Jobs, KernelCache};
+use pushes::KernelCache;
 use room::Room;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use under_way::UnderWay;
 
 /// How long an unmount may take to send access times.
 const ATIMES_AT_END: Duration = Duration::from_secs(5);
-
-/// What the options of a mount decide.
-#[derive(Clone, Debug)]
-pub struct VfsConfig {
-    /// Inode of the mount's root directory: the volume's root, or the directory of `--subdir`.
-    pub root: u64,
-    /// Every change fails with EROFS before it reaches the server.
-    pub read_only: bool,
-    /// The kernel caches names or attributes for a while. So listings bring attributes along (readdirplus), and after a
-    /// create the kernel does not ask for attributes.
-    pub kernel_caches: bool,
-    /// The client may answer questions by itself. So listings bring attributes along, which it keeps.
-    pub leases: bool,
-    /// When a read moves the access time.
-    pub atime: AtimePolicy,
-    /// How long an open may use the answer to an earlier one. Zero asks each time, which close-to-open needs.
-    pub open_cache: Duration,
-    /// What this client does in the object store when the leader asks for it.
-    pub jobs: Jobs,
-}
-
-impl Default for VfsConfig {
-    fn default() -> Self {
-        VfsConfig {
-            root: holdfast_proto::ROOT_INO,
-            read_only: false,
-            kernel_caches: false,
-            leases: false,
-            atime: AtimePolicy::default(),
-            open_cache: Duration::ZERO,
-            jobs: Jobs::All,
-        }
-    }
-}
 
 /// One mounted filesystem. All methods may be called from many tasks at once.
 pub struct Vfs<M: MetaApi> {
@@ -131,9 +101,6 @@ pub struct Vfs<M: MetaApi> {
     pub(crate) under_way: UnderWay,
     pub internal: internal::Internal,
     pub(crate) room: Room,
-    /// As narrow.rs says.
-    #[doc(hidden)]
-    pub is_narrow: AtomicBool,
     pub(crate) mappings: mappings::Table,
     pub(crate) visited: removed::Visited,
     pub(crate) followed: follow::Followed,
@@ -141,6 +108,9 @@ pub struct Vfs<M: MetaApi> {
     #[doc(hidden)]
     pub subscribers: pushes::Subscribers,
     pub(crate) neighbours: Arc<neighbours::Neighbours<M>>,
+    #[doc(hidden)]
+    pub options: VfsOptions,
+    #[allow(deprecated)]
     pub config: VfsConfig,
     pub notes: Notes,
     /// As `kinds::Unsynced`.
@@ -153,14 +123,15 @@ pub struct Vfs<M: MetaApi> {
 }
 
 impl<M: MetaApi> Vfs<M> {
-    pub fn new(meta: Arc<M>, data: Arc<Data<M>>, config: VfsConfig) -> Arc<Self> {
+    #[doc(hidden)]
+    pub fn with_options(meta: Arc<M>, data: Arc<Data<M>>, options: VfsOptions) -> Arc<Self> {
         let (uses, uses_rx) = mpsc::unbounded_channel();
-        let inodes = Arc::new(Inodes::new(config.open_cache));
+        let inodes = Arc::new(Inodes::new(options.open_cache));
         let notes = meta.notes();
         data.trust_writers();
         Arc::new(Vfs {
-            neighbours: neighbours::Neighbours::new(meta.clone(), &data, config.root),
-            pages: pages::PageCache::new(data.clone(), inodes::unused_max(config.open_cache)),
+            neighbours: neighbours::Neighbours::new(meta.clone(), &data, options.root),
+            pages: pages::PageCache::new(data.clone(), inodes::unused_max(options.open_cache)),
             fence: fence::Fence::new(meta.session()),
             meta,
             data,
@@ -171,12 +142,13 @@ impl<M: MetaApi> Vfs<M> {
             under_way: UnderWay::default(),
             internal: internal::Internal::new(notes.clone()),
             room: Room::default(),
-            is_narrow: false.into(),
             visited: removed::Visited::default(),
             followed: follow::Followed::default(),
             finishes: finishes::Finishes::default(),
             subscribers: pushes::Subscribers::default(),
-            config,
+            #[allow(deprecated)]
+            config: VfsConfig::of(&options),
+            options,
             notes,
             unsynced: Mutex::default(),
             losses: Mutex::default(),
@@ -187,7 +159,7 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Inode of the mount's root directory.
     pub fn root(&self) -> u64 {
-        self.config.root
+        self.options.root
     }
 
     /// How to invalidate the kernel's caches. Tests have no kernel, and leave it out.
@@ -256,7 +228,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     pub(crate) fn writable(&self) -> Result<(), ClientError> {
-        if self.config.read_only { Err(FsErrno::ROFs.into()) } else { Ok(()) }
+        if self.options.read_only { Err(FsErrno::ROFs.into()) } else { Ok(()) }
     }
 }
 

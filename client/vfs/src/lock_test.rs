@@ -31,7 +31,7 @@ fn answer(call: &Call, waiting: bool) -> Said {
 
 /// An open file, and nothing asked so far.
 async fn opened(meta: &Arc<FakeMeta>) -> (Arc<Vfs<FakeMeta>>, Fh) {
-    let vfs = vfs(meta, VfsConfig::default());
+    let vfs = vfs(meta, VfsOptions::default());
     let fh = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
     meta.take_calls();
     (vfs, fh)
@@ -221,7 +221,7 @@ async fn delegated() -> (Arc<FakeMeta>, Arc<Vfs<FakeMeta>>, Fh) {
         Call::Op(WireOp::ReturnLocks(_)) => say(&pb::Empty {}),
         other => answer(other, true),
     });
-    let vfs = vfs(&meta, VfsConfig { leases: true, ..VfsConfig::default() });
+    let vfs = vfs(&meta, VfsOptions { leases: true, ..VfsOptions::default() });
     let fh = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
     tokio::spawn(pushes::run(vfs.clone()));
     vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Shared), false).await.expect("locks");
@@ -362,7 +362,7 @@ async fn a_close_takes_the_decision_about_its_lock_from_the_cluster() {
 #[tokio::test]
 async fn the_first_close_after_a_hand_over_takes_the_decision_about_its_lock() {
     let meta = FakeMeta::new(|call| answer(call, true));
-    let vfs = vfs(&meta, VfsConfig { leases: true, ..VfsConfig::default() });
+    let vfs = vfs(&meta, VfsOptions { leases: true, ..VfsOptions::default() });
     let fh = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
     vfs.set_lock(Caller::ROOT, flock(fh), false).await.expect("locks");
     meta.take_calls();

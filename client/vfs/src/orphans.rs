@@ -208,7 +208,7 @@ mod tests {
     use super::*;
     use crate::pushes::{KernelCache, LastByte};
     use crate::test_meta::{Call, FakeMeta, say, vfs};
-    use crate::{VfsConfig, pushes};
+    use crate::{VfsOptions, pushes};
     use parking_lot::Mutex;
     use pb::mutation::Op as WireOp;
 
@@ -234,7 +234,7 @@ mod tests {
     /// 8, and afterwards. Inode 7 was removed through this mount.
     async fn said_within(time: Duration, has_unused: bool) -> (Vec<Call>, Vec<Call>) {
         let meta = FakeMeta::new(|_| say(&pb::Empty {}));
-        let vfs = vfs(&meta, VfsConfig::default());
+        let vfs = vfs(&meta, VfsOptions::default());
         let used = Arc::new(Mutex::new(vec![7, 8]));
         vfs.set_kernel_cache(Box::new(Kernel { used: used.clone(), has_unused }));
         vfs.inodes.removed_here(7);

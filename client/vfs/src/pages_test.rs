@@ -35,7 +35,7 @@ impl Scene {
             Call::Op(WireOp::SetLock(_)) => say(&pb::SetLockReply { granted: true, ..Default::default() }),
             _ => say_attr(file_attr(INO, 1, now.load(Relaxed))),
         });
-        let (vfs, kernel) = (vfs(&meta, VfsConfig::default()), SlowKernel::default());
+        let (vfs, kernel) = (vfs(&meta, VfsOptions::default()), SlowKernel::default());
         vfs.set_kernel_cache(Box::new(kernel.clone()));
         vfs.getattr(Caller::ROOT, INO).await.expect("looks up");
         let fh = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;

@@ -39,9 +39,9 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
     let (Some(mut pushes), Some(mut uses)) = (vfs.meta.take_pushes(), vfs.uses_rx.lock().take()) else {
         return;
     };
-    vfs.meta.offer_jobs(match vfs.config.jobs {
-        Jobs::All if !vfs.config.read_only => pb::TakenJobs::All,
-        Jobs::OnlyDeletions if !vfs.config.read_only => pb::TakenJobs::Deletions,
+    vfs.meta.offer_jobs(match vfs.options.jobs {
+        Jobs::All if !vfs.options.read_only => pb::TakenJobs::All,
+        Jobs::OnlyDeletions if !vfs.options.read_only => pb::TakenJobs::Deletions,
         _ => pb::TakenJobs::None,
     });
     // The drop of the set ends the task.
@@ -100,9 +100,9 @@ fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
         Event::Orphaned(_) | Event::Recall(_) | Event::RecallOwned(_) => {}
         Event::Invalidate(stale) => invalidate(vfs, &stale),
         // A read-only mount may lack the credentials, so it leaves the work to others.
-        Event::Reclaim(_) | Event::Pack(_) | Event::Repack(_) if vfs.config.read_only => {}
-        Event::Reclaim(_) if vfs.config.jobs == Jobs::None => {}
-        Event::Pack(_) | Event::Repack(_) if vfs.config.jobs != Jobs::All => {}
+        Event::Reclaim(_) | Event::Pack(_) | Event::Repack(_) if vfs.options.read_only => {}
+        Event::Reclaim(_) if vfs.options.jobs == Jobs::None => {}
+        Event::Pack(_) | Event::Repack(_) if vfs.options.jobs != Jobs::All => {}
         Event::Reclaim(_) | Event::Pack(_) | Event::Repack(_) => work(&vfs.data, event),
         Event::NewStream(_) => {
             vfs.followed.stream_is_new();

@@ -2,7 +2,7 @@
 //! with the real state machine, in the crate `tests`.
 
 use crate::pushes::{self, KernelCache};
-use crate::{Vfs, VfsConfig, orphans};
+use crate::{Vfs, VfsOptions, orphans};
 use holdfast_blocks::object::LocalStore;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Data, DataConfig};
@@ -139,8 +139,8 @@ pub fn file_attr(ino: u64, size: u64, data_version: u64) -> pb::Attr {
 }
 
 /// A Vfs over `meta`, with a store that no test of vfs writes to: written data is committed inline.
-pub fn vfs(meta: &Arc<FakeMeta>, config: VfsConfig) -> Arc<Vfs<FakeMeta>> {
+pub fn vfs(meta: &Arc<FakeMeta>, config: VfsOptions) -> Arc<Vfs<FakeMeta>> {
     let store = Arc::new(LocalStore::new("/nonexistent".into(), false));
     let data = DataConfig { inline_max: 4096, ..DataConfig::default() };
-    Vfs::new(meta.clone(), Data::new(meta.clone(), store, data), config)
+    Vfs::with_options(meta.clone(), Data::new(meta.clone(), store, data), config)
 }

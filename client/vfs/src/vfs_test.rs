@@ -69,7 +69,7 @@ async fn list(vfs: &Vfs<FakeMeta>, fh: Fh, mut offset: u64, room: usize) -> Vec<
 #[tokio::test]
 async fn every_entry_is_listed_once_whatever_the_buffer_takes() {
     let cookies = [10, 20, 30, 30, 30, 40, 50, 50, 60, 70, 80];
-    let vfs = vfs(&directory(entries(&cookies)), VfsConfig::default());
+    let vfs = vfs(&directory(entries(&cookies)), VfsOptions::default());
     for room in 1..15 {
         let names =
             list(&vfs, vfs.opendir(Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens"), 0, room)
@@ -82,7 +82,7 @@ async fn every_entry_is_listed_once_whatever_the_buffer_takes() {
 
 #[tokio::test]
 async fn a_listing_goes_on_from_any_offset_it_ever_gave() {
-    let vfs = vfs(&directory(entries(&[10, 20, 30, 40, 50])), VfsConfig::default());
+    let vfs = vfs(&directory(entries(&[10, 20, 30, 40, 50])), VfsOptions::default());
     let fh = vfs.opendir(Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     assert_eq!(list(&vfs, fh, 0, 3).await.len(), 7);
     assert_eq!(list(&vfs, fh, 30, 3).await, ["n3", "n4"]);
@@ -94,7 +94,7 @@ async fn a_listing_goes_on_from_any_offset_it_ever_gave() {
 #[tokio::test]
 async fn a_rewind_asks_the_server_again() {
     let meta = directory(entries(&[10, 20]));
-    let vfs = vfs(&meta, VfsConfig::default());
+    let vfs = vfs(&meta, VfsOptions::default());
     let fh = vfs.opendir(Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     list(&vfs, fh, 0, 1).await;
     let first = meta.take_calls().len();
@@ -105,7 +105,7 @@ async fn a_rewind_asks_the_server_again() {
 #[tokio::test]
 async fn dot_dot_of_the_mounts_root_is_the_root_itself() {
     for (root, expected) in [(1, 1), (5, 99)] {
-        let vfs = vfs(&directory(Vec::new()), VfsConfig { root, ..VfsConfig::default() });
+        let vfs = vfs(&directory(Vec::new()), VfsOptions { root, ..VfsOptions::default() });
         let mut inos = Vec::new();
         let mut fill = |item: &DirItem| {
             inos.push(item.ino);
@@ -135,7 +135,7 @@ async fn attributes_that_waited_are_not_given_out() {
         }
         other => unreachable!("{other:?}"),
     });
-    let vfs = vfs(&meta, VfsConfig { kernel_caches: true, ..VfsConfig::default() });
+    let vfs = vfs(&meta, VfsOptions { kernel_caches: true, ..VfsOptions::default() });
     assert_eq!(
         list(&vfs, vfs.opendir(Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens"), 0, 3).await,
         [".", "..", "n0", "n1", "n2"]
@@ -147,7 +147,7 @@ async fn attributes_that_waited_are_not_given_out() {
 #[tokio::test]
 async fn an_open_that_is_refused_is_not_counted() {
     let meta = FakeMeta::new(|_| refuse(FsErrno::Stale));
-    let vfs = vfs(&meta, VfsConfig::default());
+    let vfs = vfs(&meta, VfsOptions::default());
     let pushes = tokio::spawn(pushes::run(vfs.clone()));
     assert_eq!(vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await, Err(FsErrno::Stale.into()));
     assert!(!vfs.inodes.is_open(7));
@@ -158,7 +158,7 @@ async fn an_open_that_is_refused_is_not_counted() {
 async fn pages_are_kept_while_nobody_commits() {
     let versions = Mutex::new(VecDeque::from([3, 3, 3, 3, 4, 4]));
     let meta = FakeMeta::new(move |_| say_attr(file_attr(7, 0, versions.lock().pop_front().unwrap_or_default())));
-    let vfs = vfs(&meta, VfsConfig::default());
+    let vfs = vfs(&meta, VfsOptions::default());
     vfs.set_kernel_cache(Box::new(SlowKernel::default()));
     let mut kept = Vec::new();
     for _ in 0..3 {
@@ -174,7 +174,7 @@ async fn pages_are_kept_while_nobody_commits() {
 async fn pages_are_not_kept_for_an_open_while_the_kernel_has_yet_to_drop_them_for_another() {
     for has_read in [false, true] {
         let meta = FakeMeta::new(|_| say_attr(file_attr(7, 0, 3)));
-        let (vfs, kernel) = (vfs(&meta, VfsConfig::default()), SlowKernel::default());
+        let (vfs, kernel) = (vfs(&meta, VfsOptions::default()), SlowKernel::default());
         vfs.set_kernel_cache(Box::new(kernel.clone()));
         vfs.getattr(Caller::ROOT, 7).await.expect("looks up");
         let open = || vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY));
@@ -195,7 +195,7 @@ async fn an_orphan_question_is_answered_with_what_is_open_and_the_last_close_rel
         Call::Op(_) => say(&pb::Empty {}),
         Call::Ask(_) => say_attr(file_attr(7, 0, 1)),
     });
-    let vfs = vfs(&meta, VfsConfig::default());
+    let vfs = vfs(&meta, VfsOptions::default());
     let pushes = tokio::spawn(pushes::run(vfs.clone()));
     let opened = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     let ask = |through_index, inos| pb::Push {
@@ -218,7 +218,7 @@ async fn an_orphan_question_waits_for_creates_under_way() {
         Call::Op(WireOp::Create(_)) => say_attr(file_attr(9, 0, 1)),
         _ => say(&pb::Empty {}),
     });
-    let vfs = vfs(&meta, VfsConfig::default());
+    let vfs = vfs(&meta, VfsOptions::default());
     let pushes = tokio::spawn(pushes::run(vfs.clone()));
     let question = pb::OrphanQuestion { through_index: 5, inos: vec![9], takes_news: true, inos_end: 0 };
     let create = vfs.create(Caller::ROOT, 1, Bytes::from_static(b"f"), 0o644.into(), libc::O_RDWR);
@@ -249,7 +249,7 @@ async fn attributes_older_than_our_own_commit_are_asked_for_again() {
         let (size, version) = sizes.lock().pop_front().unwrap_or((100, 4));
         say_attr(file_attr(7, size, version))
     });
-    let vfs = vfs(&meta, VfsConfig::default());
+    let vfs = vfs(&meta, VfsOptions::default());
     vfs.inodes.changed_here(&mut file_attr(7, 100, 4), Instant::now());
     let attr = vfs.lookup(Caller::ROOT, 1, Bytes::from_static(b"f")).await.expect("finds");
     assert_eq!((attr.size, meta.take_calls().len()), (100, 3));
@@ -258,7 +258,7 @@ async fn attributes_older_than_our_own_commit_are_asked_for_again() {
 #[tokio::test]
 async fn a_read_only_mount_asks_nobody_before_it_refuses() {
     let meta = FakeMeta::new(|_| refuse(FsErrno::Io));
-    let vfs = vfs(&meta, VfsConfig { read_only: true, ..VfsConfig::default() });
+    let vfs = vfs(&meta, VfsOptions { read_only: true, ..VfsOptions::default() });
     let (root, name) = (Caller::ROOT, || Bytes::from_static(b"f"));
     let place = || NameInDir { parent: 1, name: name() };
     let refused = Err(ClientError::Refused(FsErrno::ROFs));
@@ -278,7 +278,7 @@ async fn a_read_only_mount_asks_nobody_before_it_refuses() {
 #[tokio::test]
 async fn bounds_are_checked_before_anybody_is_asked() {
     let meta = FakeMeta::new(|_| refuse(FsErrno::Io));
-    let vfs = vfs(&meta, VfsConfig::default());
+    let vfs = vfs(&meta, VfsOptions::default());
     let (root, long) = (Caller::ROOT, || Bytes::from(vec![b'n'; 256]));
     let too_long = Err(ClientError::Refused(FsErrno::NameTooLong));
     assert_eq!(vfs.lookup(root, 1, long()).await.map(drop), too_long);
@@ -298,7 +298,7 @@ async fn a_create_that_found_a_file_checks_what_the_kernel_could_not() {
     let existing =
         pb::EntryReply { attr: Some(pb::Attr { uid: 5, mode: 0o600, ..file_attr(7, 0, 1) }), ..Default::default() };
     let meta = FakeMeta::new(move |_| say(&existing));
-    let vfs = vfs(&meta, VfsConfig::default());
+    let vfs = vfs(&meta, VfsOptions::default());
     let stranger = Caller { uid: 6, gid: 6, ..Caller::ROOT };
     let refused = vfs.create(stranger, 1, Bytes::from_static(b"f"), 0o644.into(), libc::O_WRONLY).await;
     assert_eq!(refused.map(drop), Err(FsErrno::Access.into()));
@@ -310,7 +310,7 @@ async fn a_create_that_found_a_file_checks_what_the_kernel_could_not() {
 #[tokio::test]
 async fn a_setattr_that_changes_nothing_right_after_another_change_costs_no_commit() {
     let meta = FakeMeta::new(|_| say_attr(file_attr(7, 0, 1)));
-    let vfs = vfs(&meta, VfsConfig { leases: true, ..VfsConfig::default() });
+    let vfs = vfs(&meta, VfsOptions { leases: true, ..VfsOptions::default() });
     let mode = file_attr(7, 0, 1).mode;
     let commits = async |set: SetattrRequest| {
         vfs.setattr(Caller::ROOT, 7, set).await.expect("sets");
@@ -333,7 +333,7 @@ async fn that_is_so_on_a_cluster_with_slow_disks_too() {
         }
         say_attr(file_attr(7, 0, 1))
     });
-    let vfs = vfs(&meta, VfsConfig { leases: true, ..VfsConfig::default() });
+    let vfs = vfs(&meta, VfsOptions { leases: true, ..VfsOptions::default() });
     let mode = file_attr(7, 0, 1).mode;
     for mode in [mode ^ 1, mode] {
         vfs.setattr(Caller::ROOT, 7, SetattrRequest { mode: Some(mode), ..Default::default() }).await.expect("sets");
@@ -352,7 +352,7 @@ async fn the_data_times_owner_and_mode_that_tar_gives_a_file_take_one_round() {
         }
         say_attr(*attr.lock())
     });
-    let vfs = vfs(&meta, VfsConfig { leases: true, ..VfsConfig::default() });
+    let vfs = vfs(&meta, VfsOptions { leases: true, ..VfsOptions::default() });
     let fh = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
     vfs.write(fh, (0, false), Bytes::from_static(b"data"), None).await.expect("writes");
     let past = pb::TimeSpec { sec: 5, nsec: 6 };
@@ -376,7 +376,7 @@ async fn times_that_were_refused_in_the_background_are_told_at_the_close() {
         Call::Ask(WireAsk::Statfs(_)) => refuse(FsErrno::Stale),
         _ => say_attr(file_attr(7, 4, 2)),
     });
-    let vfs = vfs(&meta, VfsConfig::default());
+    let vfs = vfs(&meta, VfsOptions::default());
     let fh = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
     vfs.write(fh, (0, false), Bytes::from_static(b"data"), None).await.expect("writes");
     let past = pb::TimeSpec { sec: 5, nsec: 6 };
@@ -392,7 +392,7 @@ async fn times_that_were_refused_in_the_background_are_told_at_the_close() {
 #[tokio::test]
 async fn a_loss_is_told_also_while_the_task_for_pushes_waits_for_something_else() {
     let meta = FakeMeta::new(|_| say_attr(file_attr(7, 4, 2)));
-    let vfs = vfs(&meta, VfsConfig::default());
+    let vfs = vfs(&meta, VfsOptions::default());
     let open = async |flags| vfs.open(Caller::ROOT, 7, Access::of_flags(flags)).await.expect("opens").fh;
     let lose = |ino| meta.lose.send(vec![ino]).expect("is heard");
     for flags in [libc::O_WRONLY, libc::O_RDONLY] {
@@ -420,7 +420,7 @@ async fn below_feature_level_1_a_mount_asks_for_the_end_before_it_appends() {
         _ => refuse(FsErrno::Stale),
     });
     meta.level.store(0, Ordering::Relaxed);
-    let vfs = vfs(&meta, VfsConfig::default());
+    let vfs = vfs(&meta, VfsOptions::default());
     let fh = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
     for offset in [100, 105] {
         vfs.write(fh, (offset, true), Bytes::from_static(b"line\n"), None).await.expect("writes");
@@ -439,7 +439,7 @@ async fn with_an_open_cache_the_second_open_asks_nobody_until_the_file_changes()
         Call::Ask(WireAsk::Open(_)) => say_attr(file_attr(7, 0, 1)),
         _ => refuse(FsErrno::NoEnt),
     });
-    let vfs = vfs(&meta, VfsConfig { open_cache: Duration::from_secs(60), ..VfsConfig::default() });
+    let vfs = vfs(&meta, VfsOptions { open_cache: Duration::from_secs(60), ..VfsOptions::default() });
     let reading = Access::of_flags(libc::O_RDONLY);
     for _ in 0..3 {
         vfs.open(Caller::ROOT, 7, reading).await.expect("opens");
@@ -466,7 +466,7 @@ fn copying(step: u64, fails_at: u64) -> Arc<FakeMeta> {
 #[tokio::test]
 async fn a_copy_goes_on_in_steps_and_says_how_far_it_came() {
     for (fails_at, asked, copied) in [(1000, 70, Ok(70)), (1000, 500, Ok(100)), (60, 500, Ok(60)), (0, 5, Err(()))] {
-        let vfs = vfs(&copying(30, fails_at), VfsConfig::default());
+        let vfs = vfs(&copying(30, fails_at), VfsOptions::default());
         let source = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await.expect("opens").fh;
         let target = vfs.open(Caller::ROOT, 8, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
         let (from, to) = (Spot { fh: source, offset: 0 }, Spot { fh: target, offset: 5 });

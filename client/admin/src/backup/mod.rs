@@ -1,24 +1,18 @@
 //! Backups of a volume's metadata, in its bucket. A backup is the state at one moment. Clients do not wait for
 //! it. The cluster keeps the objects that the remaining backups need.
 
-pub(crate) mod chain;
-pub(crate) mod changes;
 #[doc(hidden)]
 pub mod copier;
 mod follow;
-mod manifest;
 pub(crate) mod newer;
-mod old_clients;
 #[doc(hidden)]
 pub mod policy;
 #[doc(hidden)]
 pub mod prune;
-pub(crate) mod replay;
 pub(crate) mod retention;
-mod segments;
-pub(crate) mod store;
 mod stream;
 
+pub(crate) use holdfast_backups::{changes, replay, store};
 pub use store::Backup;
 
 use crate::objects::marker;
@@ -41,7 +35,7 @@ use holdfast_volume::layers::owner::{Guard, is_full};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
-use store::{Backups, History, Sequence, Stored, load_keys};
+use store::{Backups, History, Sequence, Stored, find_folder, load_keys};
 use tonic::Streaming;
 
 /// Approximate size of a backup's objects.
@@ -85,11 +79,6 @@ pub async fn list_in(
     all.iter().filter_map(Stored::damage).for_each(|damage| operator.remark(&format!("warning: {damage}")));
     warn_of_expired(&status, &all, operator);
     Ok(all.into_iter().filter(|stored| stored.missing_part.is_none()).map(|stored| stored.backup).collect())
-}
-
-/// The storage whose folder is spelled like the one that has the backups of a volume.
-pub(crate) async fn find_folder(typed: pb::Storage, volume: &str) -> Result<pb::Storage, ClientError> {
-    crate::storage::place::find_folder(typed, &format!("{}{volume}/", store::BACKUPS_PREFIX)).await
 }
 
 fn warn_of_expired(status: &pb::VolumeStatusReply, all: &[Stored], operator: &dyn Operator) {

@@ -2,11 +2,10 @@
 //! the owner of the volume's prefix deletes, and never its newest complete backup.
 
 use super::retention::Rules;
-use super::store::{Backup, Backups, HELD, History, MANIFEST, Stored, store_error};
+use super::store::{Backup, Backups, HELD, History, Stored, store_error};
 use super::{Job, newer};
 use crate::time;
 use bytes::Bytes;
-use holdfast_blocks::object::DELETE_ALL_MAX;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_daemon::show::hex;
@@ -17,12 +16,9 @@ use holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S;
 use holdfast_proto::pb::{self, Retention};
 use holdfast_volume::layers::owner::{Guard, Permit};
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 /// A pin is a hold that never ends, so older versions respect it too.
 const PINNED_UNTIL: i64 = 999_999_999_999;
-/// How long a failed backup tries to delete its objects. The store may be why it has failed.
-const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The backups of a volume in one bucket, divided into kept and expired ones.
 pub(super) struct Plan {
@@ -167,40 +163,6 @@ fn needed_after(stored: &Stored, history: &History, made: &Backup) -> u64 {
         stored.history == *history
     };
     if is_comparable { backup.log_index.min(made.log_index) } else { 0 }
-}
-
-impl Backups {
-    /// Deletes the objects of a backup that this process could not finish. The next pruning gets what is left.
-    pub(super) async fn discard(&self, backup: &Backup) {
-        let own = backup.name();
-        let _ = tokio::time::timeout(DISCARD_TIMEOUT, self.delete(backup, |name, _| name == own)).await;
-    }
-
-    /// Deletes the remains of incomplete backups of a volume. Only for the one process that makes its backups here.
-    pub(super) async fn delete_incomplete(&self, like: &Backup) -> Result<(), ClientError> {
-        self.delete(like, |_, is_complete| !is_complete).await
-    }
-
-    /// Deletes directories of one volume's backups. `is_due` gets the name of each, and whether it was finished.
-    /// Another cluster may have a volume of the same name in this bucket: its backups stay.
-    pub(super) async fn delete(&self, like: &Backup, is_due: impl Fn(&str, bool) -> bool) -> Result<(), ClientError> {
-        let is_own = |name: &str| name.split_once('-').is_some_and(|(_, volume)| Some(volume) == like.uuid.get(..8));
-        let listed = self.store.list("").await.map_err(store_error)?;
-        let places = listed.iter().filter_map(|(key, _)| key.split_once('/'));
-        let finished: BTreeSet<&str> = places.filter(|(_, object)| *object == MANIFEST).map(|(name, _)| name).collect();
-        let (manifests, parts): (Vec<_>, Vec<_>) = listed
-            .iter()
-            .map(|(key, _)| key.clone())
-            .filter(|key| {
-                key.split_once('/').is_some_and(|(name, _)| is_own(name) && is_due(name, finished.contains(name)))
-            })
-            .partition(|key| key.ends_with(MANIFEST));
-        // `whole.json` goes first: if this is interrupted, no half backup counts.
-        for keys in manifests.chunks(1).chain(parts.chunks(DELETE_ALL_MAX)) {
-            self.store.delete_all(keys).await.map_err(store_error)?;
-        }
-        Ok(())
-    }
 }
 
 /// Whether the operator has pinned the backup.

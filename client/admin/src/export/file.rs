@@ -33,7 +33,7 @@ impl Job {
     pub(super) async fn empty_directory(self: Arc<Job>, key: String, may_exist: bool) {
         let write = async {
             let is_missing = !may_exist || self.target.find(&key).await?.is_none();
-            if is_missing && !self.options.dry_run {
+            if is_missing && !self.request.dry_run {
                 self.target.put_folder(&key).await?;
             }
             Ok(is_missing)
@@ -66,7 +66,7 @@ impl Job {
         if found.and_then(|found| found.mark).is_some_and(|mark| mark.layout == layout) {
             return Ok(None);
         }
-        if found.is_none() && self.options.dry_run {
+        if found.is_none() && self.request.dry_run {
             return Ok(Some(attr.size));
         }
         let _room = match attr.size {
@@ -110,7 +110,7 @@ impl Job {
             (Some(Some(old)), Some(known)) => old.content == known,
             _ => self.target.has(key, &*content).await?,
         };
-        match (self.options.dry_run, is_same) {
+        match (self.request.dry_run, is_same) {
             (true, _) => {}
             (false, true) => self.target.remark(key, mark).await?,
             (false, false) => self.target.put(key, content, mark).await?,
@@ -151,7 +151,7 @@ struct Source {
 impl Source {
     /// A file that has changed fails before its last bytes, so that no object has bytes of two versions.
     async fn bytes(&self, range: Range<u64>) -> Result<Bytes, ClientError> {
-        let (Job { moment, options, run, .. }, len) = (&*self.job, (range.end - range.start) as usize);
+        let (Job { moment, request, run, .. }, len) = (&*self.job, (range.end - range.start) as usize);
         let mut bytes = Vec::with_capacity(len);
         for offset in range.clone().step_by(STEP_BYTES as usize) {
             let step = STEP_BYTES.min(range.end - offset) as u32;
@@ -162,7 +162,7 @@ impl Source {
         let may_have_changed = !moment.holds_still(&self.attr) && range.end == self.attr.size;
         let has_changed =
             bytes.len() != len || (may_have_changed && self.job.attr(self.attr.ino).await?.ctime != self.attr.ctime);
-        if has_changed && !options.dry_run {
+        if has_changed && !request.dry_run {
             return Err(ClientError::Failed("it has changed meanwhile; run the export again".to_owned()));
         }
         Ok(bytes.into())

@@ -5,10 +5,13 @@ mod file;
 mod links;
 mod moment;
 mod overlap;
+mod released;
 mod run;
 mod sweep;
 mod walk;
 
+#[allow(deprecated)]
+pub use released::*;
 pub use run::{Event, Report, Run};
 
 use crate::Operator;
@@ -33,8 +36,10 @@ use walk::{Entry, Walk};
 /// Files of several parts that are read at the same time. They share the memory for read-ahead.
 const LARGE_FILES_MAX: usize = 4;
 
+/// What to export, and where to.
 #[derive(Clone)]
-pub struct Options {
+#[non_exhaustive]
+pub struct Request {
     /// In the volume.
     pub directory: String,
     /// With its credentials.
@@ -50,22 +55,33 @@ pub struct Options {
     pub transfers: usize,
     /// Bounds the bytes that wait for their upload, and again those that are read ahead.
     pub buffer_bytes: u64,
-}
-
-/// Which names of the tree are exported. The default takes all, and skips symbolic links.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Selection {
     /// Objects whose keys these leave out are not deleted either.
     pub patterns: Patterns,
     /// A symbolic link is exported as the file or directory of the volume that it leads to.
     pub follow_links: bool,
 }
 
+impl Request {
+    /// Exports all files below a directory, and deletes nothing.
+    pub fn new(directory: &str, target: pb::Storage) -> Request {
+        Request {
+            directory: directory.to_owned(),
+            target,
+            key: KeyFile::None,
+            delete: false,
+            dry_run: false,
+            live: false,
+            transfers: 64,
+            buffer_bytes: 256 << 20,
+            patterns: Patterns::default(),
+            follow_links: false,
+        }
+    }
+}
+
 /// What all steps of one export share.
 struct Job {
-    options: Options,
-    selection: Selection,
+    request: Request,
     moment: Moment,
     target: Arc<dyn Target>,
     buffers: Buffers,
@@ -77,61 +93,44 @@ struct Job {
 ///
 /// # Errors
 /// The export could not begin, was stopped, or has given up. The next one goes on from there.
-pub async fn export(
+pub async fn run(
     config: MetaConfig,
     volume: &str,
-    options: Options,
-    run: &Arc<Run>,
-    operator: &dyn Operator,
-) -> Result<(), ClientError> {
-    export_selection(config, volume, options, Selection::default(), run, operator).await
-}
-
-/// [`export`] for some names of the tree.
-///
-/// # Errors
-/// Those of `export`.
-pub async fn export_selection(
-    config: MetaConfig,
-    volume: &str,
-    options: Options,
-    selection: Selection,
+    request: Request,
     run: &Arc<Run>,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
     let mut setup = Setup::new(config, volume, "export", Purpose::Command);
-    (setup.key, setup.data.cache_bytes_max) = (options.key.clone(), options.buffer_bytes);
+    (setup.key, setup.data.cache_bytes_max) = (request.key.clone(), request.buffer_bytes);
     let volume = Volume::open(setup.into()).await?;
-    let done = export_from(&volume, (options, selection), run, operator).await;
+    let done = export_from(&volume, request, run, operator).await;
     volume.layers().abandon().await;
     done
 }
 
 async fn export_from(
     volume: &Volume,
-    (options, selection): (Options, Selection),
+    request: Request,
     run: &Arc<Run>,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
-    let (layers, buffers) = (volume.layers(), Buffers::new(options.buffer_bytes));
+    let (layers, buffers) = (volume.layers(), Buffers::new(request.buffer_bytes));
     layers.stores.unusable.clone().map_or(Ok(()), Err)?;
     layers.stores.blocks.bucket.cipher()?;
-    let live = Moment::live(volume, &options.directory).await?;
-    let target = run.unless_stopped(open_target(&options.target, &layers.settings, &buffers)).await?;
-    run.unless_stopped(overlap::refuse_protected_places(&options.target, &*target, layers)).await?;
-    let tidies = !options.dry_run && !layers.session.read_only;
+    let live = Moment::live(volume, &request.directory).await?;
+    let target = run.unless_stopped(open_target(&request.target, &layers.settings, &buffers)).await?;
+    run.unless_stopped(overlap::refuse_protected_places(&request.target, &*target, layers)).await?;
+    let tidies = !request.dry_run && !layers.session.read_only;
     if tidies {
         moment::remove_leftovers(volume, operator).await;
     }
     let work = async {
-        let moment = match options.live || options.dry_run {
+        let moment = match request.live || request.dry_run {
             true => live.clone(),
             false => run.unless_stopped(live.freeze()).await?,
         };
         let large_files = Arc::new(Semaphore::new(LARGE_FILES_MAX));
-        Arc::new(Job { options, selection, moment, target, buffers, large_files, run: run.clone() })
-            .work(&live, operator)
-            .await
+        Arc::new(Job { request, moment, target, buffers, large_files, run: run.clone() }).work(&live, operator).await
     };
     let done = work.await;
     if tidies {
@@ -185,7 +184,7 @@ impl Job {
             tokio::join!(self.write_all(&survey), self.run.unless_stopped(self.name_snapshots(live)));
         written.and(named)?;
         self.moment.confirm().await?;
-        match (self.options.delete && survey.has_gone, self.run.report().failed) {
+        match (self.request.delete && survey.has_gone, self.run.report().failed) {
             (true, 0) => {
                 self.run.begin("deleting");
                 self.run.unless_stopped(sweep::delete_gone(self, operator)).await?;
@@ -196,7 +195,7 @@ impl Job {
         if !self.target.keeps_marks() {
             operator.remark("this store keeps no marks: each export compares all bytes, and none deletes an object");
         }
-        if !self.options.dry_run {
+        if !self.request.dry_run {
             self.target.sync().await?;
         }
         Ok(())
@@ -214,9 +213,9 @@ impl Job {
 
     async fn start_each(self: &Arc<Job>, survey: &Arc<Survey>, tasks: &mut JoinSet<()>) -> Result<(), ClientError> {
         let objection = |key: &str, size| survey.obstacle(key).or_else(|| self.target.objection(key, size));
-        let mut walk = Walk::new(&self.moment, &self.selection, &objection);
+        let mut walk = Walk::new(&self.moment, &self.request, &objection);
         while let Some(entry) = walk.next().await? {
-            if tasks.len() >= self.options.transfers {
+            if tasks.len() >= self.request.transfers {
                 tasks.join_next().await.transpose().map_err(|error| ClientError::Failed(error.to_string()))?;
             }
             self.run.go_on()?;
@@ -236,8 +235,8 @@ impl Job {
         if live.top == self.moment.top {
             return Ok(());
         }
-        let selection = Selection { follow_links: false, ..self.selection.clone() };
-        let mut walk = Walk::new(live, &selection, &|_, _| None);
+        let request = Request { follow_links: false, ..self.request.clone() };
+        let mut walk = Walk::new(live, &request, &|_, _| None);
         while let Some(entry) = walk.next().await? {
             if let Entry::Snapshot(path) = entry {
                 self.run.tell(Event::Snapshot { path });

@@ -80,7 +80,7 @@ pub async fn survey(job: &Job) -> Result<Survey, ClientError> {
         survey.gone_objects += u64::from(standing == Standing::Gone && !key.ends_with('/'));
         let Standing::InTheWay(len) = standing else { continue };
         // An object of the very name is replaced, as one of a file that has changed.
-        let is_allowed = job.options.delete || key.trim_end_matches('/').len() == len;
+        let is_allowed = job.request.delete || key.trim_end_matches('/').len() == len;
         let why = match verdict {
             Verdict::Nothing => continue,
             Verdict::Foreign(_) => FOREIGN,
@@ -132,7 +132,7 @@ impl<'a> Sweep<'a> {
         work: impl Fn(String) -> F,
     ) -> impl Stream<Item = Result<T, ClientError>> {
         let keys = self.job.target.list("").map(|key| key.map_err(unlisted));
-        keys.map_ok(work).try_buffered(self.job.options.transfers)
+        keys.map_ok(work).try_buffered(self.job.request.transfers)
     }
 
     async fn standing(&self, key: &str) -> Result<Standing, ClientError> {
@@ -163,9 +163,9 @@ impl<'a> Sweep<'a> {
 
     /// What the export has at a name.
     async fn lookup(&self, parent: u64, name: &str) -> Result<Option<pb::Attr>, ClientError> {
-        let Job { moment, selection, .. } = self.job;
+        let Job { moment, request, .. } = self.job;
         match moment.lookup(parent, name.as_bytes()).await? {
-            Some(link) if link.kind() == FileKind::Symlink && selection.follow_links => {
+            Some(link) if link.kind() == FileKind::Symlink && request.follow_links => {
                 Ok(links::follow(moment, parent, link).await?.ok())
             }
             found => Ok(found),
@@ -174,7 +174,7 @@ impl<'a> Sweep<'a> {
 
     /// Keys that the patterns leave out are none of this export's business.
     fn is_chosen(&self, key: &str) -> bool {
-        self.job.selection.patterns.choose(key.as_bytes())
+        self.job.request.patterns.choose(key.as_bytes())
     }
 
     async fn verdict(&self, key: &str) -> Result<Verdict, ClientError> {
@@ -213,9 +213,9 @@ impl<'a> Sweep<'a> {
 
     /// False: it stays.
     async fn delete(&self, key: &str) -> Result<bool, ClientError> {
-        let Job { moment, target, options, run, .. } = self.job;
+        let Job { moment, target, request, run, .. } = self.job;
         moment.confirm().await?;
-        let deleted = if options.dry_run { Ok(true) } else { target.delete(key).await };
+        let deleted = if request.dry_run { Ok(true) } else { target.delete(key).await };
         match &deleted {
             Ok(true) => run.tell(Event::Deleted { path: key.to_owned() }),
             Ok(false) => {}

@@ -1,7 +1,7 @@
 //! Says what each name of a tree becomes in the target. The length of a key bounds the depth of the walk.
 
 use super::moment::{Moment, is_holder};
-use super::{Selection, links};
+use super::{Request, links};
 use crate::walk::{self, Step};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, FileKind};
@@ -21,7 +21,7 @@ pub type Objection<'a> = &'a (dyn Fn(&str, u64) -> Option<String> + Sync);
 
 pub struct Walk<'a> {
     moment: &'a Moment,
-    selection: &'a Selection,
+    request: &'a Request,
     objection: Objection<'a>,
     names: walk::Walk<'a>,
     /// The directory that was entered last has no key so far. Each one above it has that directory's.
@@ -29,9 +29,9 @@ pub struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    pub fn new(moment: &'a Moment, selection: &'a Selection, objection: Objection<'a>) -> Walk<'a> {
+    pub fn new(moment: &'a Moment, request: &'a Request, objection: Objection<'a>) -> Walk<'a> {
         let names = walk::Walk::new(&moment.volume.layers().meta, Caller::ROOT.creds(), moment.top, true);
-        Walk { moment, selection, objection, names, is_bare: false }
+        Walk { moment, request, objection, names, is_bare: false }
     }
 
     pub async fn next(&mut self) -> Result<Option<Entry>, ClientError> {
@@ -41,7 +41,7 @@ impl<'a> Walk<'a> {
                 // It may be removed alone or with the whole tree. `Moment::confirm` finds out which.
                 Step::End { path, was_removed } => {
                     let is_empty =
-                        std::mem::take(&mut self.is_bare) && !was_removed && self.selection.patterns.choose(&path);
+                        std::mem::take(&mut self.is_bare) && !was_removed && self.request.patterns.choose(&path);
                     is_empty.then(|| Entry::EmptyDirectory(String::from_utf8_lossy(&path).into_owned()))
                 }
             };
@@ -58,9 +58,9 @@ impl<'a> Walk<'a> {
         if is_holder(&entry.name, &attr) {
             return Ok(None);
         }
-        let patterns = &self.selection.patterns;
+        let patterns = &self.request.patterns;
         let (is_chosen, may_have_chosen) = (patterns.choose(&path), patterns.may_choose_below(&path));
-        if attr.kind() == FileKind::Symlink && self.selection.follow_links && may_have_chosen {
+        if attr.kind() == FileKind::Symlink && self.request.follow_links && may_have_chosen {
             match links::follow(self.moment, self.names.way().last().unwrap_or_default(), attr).await? {
                 Ok(found) => attr = found,
                 Err(why) => return Ok(is_chosen.then(|| Entry::Skipped(path, why.to_owned()))),

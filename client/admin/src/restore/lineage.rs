@@ -1,7 +1,7 @@
 //! Decides whose backups a restore reads. A bucket may have those of several volumes of one name, and those of several
 //! clusters for one volume. The choice between them is never silent.
 
-use super::Selection;
+use super::Request;
 use crate::backup::store::{Backups, Stored};
 use crate::objects::marker::{self, Markers};
 use crate::{Operator, time};
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 pub struct Lineage<'a> {
     pub meta: &'a MetaClient,
     pub storage: &'a pb::Storage,
-    pub selection: &'a Selection,
+    pub request: &'a Request,
     pub operator: &'a dyn Operator,
 }
 
@@ -31,7 +31,7 @@ pub struct Preference {
 impl Lineage<'_> {
     /// Leaves the backups of one volume. `all` begins with the oldest.
     pub async fn keep_one_volume(&self, all: &mut Vec<Stored>) -> Result<(), ClientError> {
-        if let Some(uuid) = &self.selection.uuid {
+        if let Some(uuid) = &self.request.uuid {
             let uuid = uuid.replace('-', "").to_ascii_lowercase();
             all.retain(|stored| stored.backup.uuid.starts_with(&uuid));
             if all.is_empty() {
@@ -77,7 +77,7 @@ impl Lineage<'_> {
 
     /// `all`: the backups of one volume. `is_living`: this cluster has it.
     pub async fn preference(&self, all: &[Stored], is_living: bool) -> Result<Preference, ClientError> {
-        if let Some(wanted) = &self.selection.cluster {
+        if let Some(wanted) = &self.request.cluster {
             let clusters = all.iter().map(|stored| &stored.history.cluster);
             let Some(cluster) = clusters.rev().find(|cluster| cluster.starts_with(wanted)) else {
                 return Err(ClientError::Failed(format!("the bucket has no backup that cluster {wanted} has made")));

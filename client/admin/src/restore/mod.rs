@@ -3,23 +3,27 @@
 //! needs.
 
 mod access;
-mod choice;
 mod copies;
 mod lineage;
 mod names;
 mod part;
+mod released;
 mod saved;
 mod settings;
 mod source;
 mod state;
 mod steps;
 
-use crate::backup::store::{Backup, Backups, Stored, load_keys};
+#[allow(deprecated)]
+pub use released::*;
+
+use crate::backup::store::{Backup, Backups, Stored, find_folder, load_keys};
 use crate::dependence::{self, Dependence};
 use crate::import::sources;
 use crate::objects::sharing;
 use crate::storage::BucketOptions;
 use crate::{Operator, load, owner, time, upkeep, waiting};
+use holdfast_backups::choice;
 use holdfast_blocks::codec::formats::DATA_KEY;
 use holdfast_blocks::codec::key;
 use holdfast_common::error::ClientError;
@@ -34,8 +38,10 @@ use source::Source;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+/// What to restore, and how.
 #[derive(Clone, Debug, Default)]
-pub struct Options {
+#[non_exhaustive]
+pub struct Request {
     /// Where the backups and the objects are. None: the cluster has the volume, and knows it.
     pub bucket: Option<BucketOptions>,
     /// Has the key of encrypted backups.
@@ -48,13 +54,7 @@ pub struct Options {
     pub incomplete: bool,
     /// No other cluster uses the volume, so the operator is not asked.
     pub is_confirmed: bool,
-}
-
-/// What is left out. `Options` cannot grow, because programs build it.
-#[doc(hidden)]
-#[derive(Clone, Debug, Default)]
-pub struct Selection {
-    /// Only this directory or file. Needs `Options::beside`.
+    /// Only this directory or file. Needs `beside`.
     pub path: Option<PathBuf>,
     pub without_grants: bool,
     /// The beginning of a UUID, if the bucket has several volumes of the name.
@@ -68,61 +68,45 @@ pub struct Selection {
 ///
 /// # Errors
 /// One line that names what to do: also if the volume is back, but has problems.
-pub async fn restore(
+pub async fn run(
     config: MetaConfig,
     name: &str,
-    options: &Options,
-    operator: &dyn Operator,
-    interruption: impl Future<Output = ClientError>,
-) -> Result<(), ClientError> {
-    restore_selection(config, name, options, &Selection::default(), operator, interruption).await
-}
-
-/// The same for a part of what the backup has.
-///
-/// # Errors
-/// As `restore`.
-#[doc(hidden)]
-pub async fn restore_selection(
-    config: MetaConfig,
-    name: &str,
-    options: &Options,
-    selection: &Selection,
+    request: &Request,
     operator: &dyn Operator,
     interruption: impl Future<Output = ClientError>,
 ) -> Result<(), ClientError> {
     // In the old volume's place, the objects of all other files would be garbage.
-    if selection.path.is_some() && options.beside.is_none() {
+    if request.path.is_some() && request.beside.is_none() {
         return Err(ClientError::Usage(format!("--path makes a second volume: add --as {name}-restored")));
     }
     let meta = Arc::new(MetaClient::connect(config.clone()).await?);
     check_admin(&config).await?;
-    refuse_existing(&meta, name, options.beside.as_deref()).await?;
-    let (mut from, saved) = find(&meta, config.clone(), name, options, selection, operator).await?;
-    let new_name = options.beside.as_deref().unwrap_or(name);
-    let plan = match selection.without_grants {
+    refuse_existing(&meta, name, request.beside.as_deref()).await?;
+    let (mut from, saved) = find(&meta, config.clone(), name, request, operator).await?;
+    let new_name = request.beside.as_deref().unwrap_or(name);
+    let plan = match request.without_grants {
         true => access::Plan::default(),
         false => saved::plan_access(&meta, &config, saved.as_ref(), name, new_name).await?,
     };
-    (from.access, from.path) = (plan.added, selection.path.as_deref());
-    if options.beside.is_none() {
+    (from.access, from.path) = (plan.added, request.path.as_deref());
+    if request.beside.is_none() {
         let advice = format!("to get an earlier state as another volume, add --as {name}-restored");
         sharing::refuse(&meta, &from.settings, &advice).await?;
         let question = format!("are you sure that no other cluster uses the volume \"{name}\"?");
-        if !options.is_confirmed && !operator.confirm(&question)? {
+        if !request.is_confirmed && !operator.confirm(&question)? {
             return Err(ClientError::Failed("nothing was changed".to_owned()));
         }
     }
     let roles_note = crate::keys::note_after_restore(&from.settings, new_name);
     saved::revoke(&config, &plan.revoked, operator).await?;
-    match options.beside {
+    match request.beside {
         Some(_) => from.restore_beside(new_name, interruption).await?,
         None => from.restore(&meta, interruption).await?,
     }
     owner::record(&meta, new_name, operator).await;
     roles_note.iter().for_each(|note| operator.remark(note));
     plan.notes.iter().for_each(|note| operator.tell(note));
-    for replica in saved.iter().flat_map(|saved| &saved.replicas).filter(|_| options.beside.is_none()) {
+    for replica in saved.iter().flat_map(|saved| &saved.replicas).filter(|_| request.beside.is_none()) {
         let (name, url) = (&replica.name, replica.storage.clone().unwrap_or_default().url);
         operator.remark(&format!("warning: replica {name} in {url} is left out: `holdfast replica add` takes it over"));
     }
@@ -141,7 +125,7 @@ pub async fn restore_selection(
         let settings = meta.volume(new_name).await?.settings.unwrap_or_default();
         load::make_trash(&meta, &settings).await?.iter().for_each(|note| operator.remark(note));
     }
-    report(&meta, from.upkeep, new_name, (&state, options.incomplete), operator).await
+    report(&meta, from.upkeep, new_name, (&state, request.incomplete), operator).await
 }
 
 /// Chooses the state, and changes nothing. Also returns the saved settings, unless the cluster has the volume.
@@ -149,25 +133,24 @@ async fn find<'a>(
     meta: &MetaClient,
     config: MetaConfig,
     name: &str,
-    options: &Options,
-    selection: &Selection,
+    request: &Request,
     operator: &'a dyn Operator,
 ) -> Result<(Source<'a>, Option<pb::BackupSettings>), ClientError> {
-    let Origin { storage, living } = origin(meta, name, options, operator).await?;
-    let keys = Arc::new(load_keys(options.key_file.as_deref())?);
+    let Origin { storage, living } = origin(meta, name, request, operator).await?;
+    let keys = Arc::new(load_keys(request.key_file.as_deref())?);
     let backups = Backups::open(&storage, name, keys.clone())?;
     let mut all = match backups.stored().await {
         Ok(all) if !all.is_empty() => all,
         other => return Err(names::none_of(name, &storage, other.err()).await),
     };
     all.retain(|stored| living.as_ref().is_none_or(|living| stored.backup.uuid == Backup::of(living, 0).uuid));
-    let lineage = Lineage { meta, storage: &storage, selection, operator };
+    let lineage = Lineage { meta, storage: &storage, request, operator };
     lineage.keep_one_volume(&mut all).await?;
     lineage::read_clusters(&backups, &mut all).await;
     let preference = lineage.preference(&all, living.is_some()).await?;
-    let at = options.at.unwrap_or(i64::MAX);
-    lineage.name_rival(&all, &preference, at, options.beside.is_some())?;
-    let mut choice = choose(preference.narrow(&all, at), name, options, operator)?;
+    let at = request.at.unwrap_or(i64::MAX);
+    lineage.name_rival(&all, &preference, at, request.beside.is_some())?;
+    let mut choice = choose(preference.narrow(&all, at), name, request, operator)?;
     let shares_streams = living.is_some() && take_key(&storage, &mut choice.backup);
     backups.check_key(&choice.backup)?;
     operator.tell(&format!("restoring \"{name}\" as it was at {}", time::show(choice.time)));
@@ -196,7 +179,7 @@ async fn find<'a>(
         settings,
         access: pb::VolumeAccess::default(),
         last_session: all.iter().map(|stored| stored.backup.next_session).max().filter(|_| saved.is_some()),
-        incomplete: options.incomplete,
+        incomplete: request.incomplete,
         level: meta.level(),
         shares_streams,
         operator,
@@ -208,15 +191,15 @@ async fn find<'a>(
 fn choose(
     mut all: Vec<Stored>,
     name: &str,
-    options: &Options,
+    request: &Request,
     operator: &dyn Operator,
 ) -> Result<choice::Choice, ClientError> {
-    if !options.incomplete {
-        lineage::prefer_complete(&mut all, options.at.unwrap_or(i64::MAX), operator);
+    if !request.incomplete {
+        lineage::prefer_complete(&mut all, request.at.unwrap_or(i64::MAX), operator);
     }
-    let choice = choice::choose(&all, name, options.at)?;
+    let choice = choice::choose(&all, name, request.at)?;
     match &choice.damage {
-        Some(damage) if options.incomplete => operator.remark(&format!("warning: {damage}, so later changes are lost")),
+        Some(damage) if request.incomplete => operator.remark(&format!("warning: {damage}, so later changes are lost")),
         _ => choice.refuse_damage()?,
     }
     Ok(choice)
@@ -260,11 +243,11 @@ struct Origin {
 async fn origin(
     meta: &MetaClient,
     name: &str,
-    options: &Options,
+    request: &Request,
     operator: &dyn Operator,
 ) -> Result<Origin, ClientError> {
-    if let Some(bucket) = &options.bucket {
-        let storage = crate::backup::find_folder(bucket.storage(operator)?, name).await?;
+    if let Some(bucket) = &request.bucket {
+        let storage = find_folder(bucket.storage(operator)?, name).await?;
         return Ok(Origin { storage, living: None });
     }
     let there = meta.volume(name).await.map_err(|error| {

@@ -14,20 +14,6 @@ use std::sync::Arc;
 /// Below this feature level, the cluster can still go back to a version that refuses literal folders.
 const LITERAL_FOLDERS_LEVEL: u32 = 5;
 
-/// The storage with the folder that has objects below `prefix`. Writes nothing.
-///
-/// # Errors
-/// As `Folders::with_objects`.
-pub async fn find_folder(storage: pb::Storage, prefix: &str) -> Result<pb::Storage, ClientError> {
-    let Some(folders) = Folders::of(&storage) else { return Ok(storage) };
-    let found = match folders.with_objects(prefix).await? {
-        // The command will fail, and may name the volumes of this folder.
-        None => folders.with_objects("").await.unwrap_or(Some(&folders.literal)),
-        found => found,
-    };
-    Ok(found.cloned().unwrap_or(storage))
-}
-
 /// Gives a volume the folder that has its objects. If there are none yet, that is the literal one where possible.
 ///
 /// # Errors

@@ -8,12 +8,10 @@ use crate::cli::flags::truth;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches, ValueHint};
 use holdfast_common::error::ClientError;
+use holdfast_flags::mount_options::own_options;
 use holdfast_fuse::mount::options::{MountOptions, OptionError};
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-
-/// Flags that say how the command runs. They are no options of the mount, and neither are hidden ones.
-const OF_COMMAND: [&str; 3] = ["background", "options", "update-fstab"];
 
 #[derive(Clone, Debug, Default)]
 pub struct Line {
@@ -28,12 +26,6 @@ pub struct Line {
 
 fn command() -> Command {
     Args::augment_args(Command::new("mount").no_binary_name(true))
-}
-
-/// The flags that are also options, with their names.
-fn own_options(command: &Command) -> impl Iterator<Item = (&str, &Arg)> {
-    let named = command.get_arguments().filter_map(|flag| Some((flag.get_long()?, flag)));
-    named.filter(|(name, flag)| !flag.is_hide_set() && !OF_COMMAND.contains(name))
 }
 
 /// One text for the values of a flag. The background process and fstab have another working directory.
@@ -54,11 +46,6 @@ fn word(prefix: &str, name: &str, value: Option<&OsString>) -> OsString {
     let mut word = OsString::from(format!("{prefix}{name}"));
     word.extend(value.into_iter().flat_map(|value| [OsStr::new("="), value]));
     word
-}
-
-/// The argument that turns off a switch which `-o` may have turned on. None: the switch is no option.
-pub fn turning_off(switch: &str) -> Option<OsString> {
-    own_options(&command()).any(|(name, _)| name == switch).then(|| format!("--options={switch}=false").into())
 }
 
 impl Line {

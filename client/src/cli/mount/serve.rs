@@ -97,10 +97,6 @@ impl Command for Served {
         (!self.plan.args.no_internal_files).then(|| self.plan.describe(settings, read_only))
     }
 
-    fn is_narrow(&self) -> bool {
-        self.plan.args.compat32
-    }
-
     fn serves(&self) {
         if self.plan.args.background_child {
             background::leave_automounter();

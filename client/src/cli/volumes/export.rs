@@ -7,7 +7,7 @@ use crate::cli::terminal::{Terminal, spinner};
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, print_line, size};
 use holdfast_admin::Operator;
-use holdfast_admin::export::{Event, Options, Report, Run, Selection, export_selection};
+use holdfast_admin::export::{self, Event, Report, Request, Run};
 use holdfast_admin::import::keys::{Pattern, Patterns};
 use holdfast_blocks::codec::base64;
 use holdfast_blocks::codec::key::{KEY_VARIABLE, KeyFile};
@@ -96,20 +96,16 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         return Err(ClientError::Usage("name the directory behind META; / is the whole volume".to_owned()));
     }
     let (url, config) = ClusterFlags { meta, tls: args.tls }.load()?;
-    let Args { delete, dry_run, live, json, .. } = args;
-    let options = Options {
-        directory: directory.to_owned(),
-        target: args.place.options().storage_for(Purpose::Export, &Terminal)?,
-        key: KeyFile::or_variable(args.encrypt_key.as_deref()),
-        delete,
-        dry_run,
-        live,
-        transfers: args.transfers.into(),
-        buffer_bytes: args.buffer_size,
-    };
-    let mut selection = Selection::default();
-    selection.patterns = Patterns { include: args.include, exclude: args.exclude };
-    selection.follow_links = args.follow_links;
+    let Args { dry_run, json, .. } = args;
+    let mut request = Request::new(directory, args.place.options().storage_for(Purpose::Export, &Terminal)?);
+    request.key = KeyFile::or_variable(args.encrypt_key.as_deref());
+    request.delete = args.delete;
+    request.dry_run = dry_run;
+    request.live = args.live;
+    request.transfers = args.transfers.into();
+    request.buffer_bytes = args.buffer_size;
+    request.patterns = Patterns { include: args.include, exclude: args.exclude };
+    request.follow_links = args.follow_links;
     let (volume, progress) = (url.volume()?, spinner("preparing"));
     let shown = progress.clone();
     let run = Arc::new(Run::new(move |event| print(event, json, dry_run, &shown)));
@@ -117,7 +113,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let runtime = runtime.map_err(|error| ClientError::Failed(format!("cannot start the runtime: {error}")))?;
     let done = runtime.block_on(async {
         tokio::select! {
-            done = export_selection(config, volume, options, selection, &run, &Terminal) => done,
+            done = export::run(config, volume, request, &run, &Terminal) => done,
             error = watch(&run, &progress) => Err(error),
         }
     });

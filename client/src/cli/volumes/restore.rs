@@ -5,7 +5,7 @@ use crate::cli::flags::store::BucketFlags;
 use crate::cli::stop::Stop;
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on};
-use holdfast_admin::restore::{Options, Selection, restore_selection};
+use holdfast_admin::restore::{self, Request};
 use holdfast_admin::time;
 use holdfast_common::error::ClientError;
 use std::path::PathBuf;
@@ -84,21 +84,18 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     }
     let (url, config) = args.cluster.load()?;
     let name = url.volume()?;
-    let options = Options {
-        bucket: args.place.as_ref().map(BucketFlags::options),
-        key_file: args.key.backup_key.clone(),
-        at: args.at.as_deref().map(time::parse).transpose()?,
-        beside: args.beside.clone(),
-        incomplete: args.incomplete,
-        is_confirmed: args.yes,
-    };
-    let selection = Selection {
-        path: args.path.clone(),
-        without_grants: args.without_grants,
-        uuid: args.uuid.clone(),
-        cluster: args.of_cluster.clone(),
-    };
-    block_on(restore_selection(config, name, &options, &selection, &Terminal, interruption()))?;
+    let mut request = Request::default();
+    request.bucket = args.place.as_ref().map(BucketFlags::options);
+    request.key_file = args.key.backup_key.clone();
+    request.at = args.at.as_deref().map(time::parse).transpose()?;
+    request.beside = args.beside.clone();
+    request.incomplete = args.incomplete;
+    request.is_confirmed = args.yes;
+    request.path = args.path.clone();
+    request.without_grants = args.without_grants;
+    request.uuid = args.uuid.clone();
+    request.cluster = args.of_cluster.clone();
+    block_on(restore::run(config, name, &request, &Terminal, interruption()))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -98,7 +98,7 @@ impl<M: MetaApi> Vfs<M> {
         });
         let mut shown = *attr;
         self.inodes.received(&mut shown, Instant::now());
-        let due = access.reads && self.config.atime.is_due(&shown, clock().sec);
+        let due = access.reads && self.options.atime.is_due(&shown, clock().sec);
         // The mount never hears of a read that the kernel answers, so the open counts as the read.
         let is_read = due && !access.keeps_atime && self.pages.may_answer_reads(attr.ino) && self.note_read(&shown);
         let mut handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due, NewPages::default());

@@ -47,13 +47,13 @@ impl<M: MetaApi> Vfs<M> {
         if let Some(private) = self.guard_read(&handle, offset, len) {
             return Ok(vec![private]);
         }
-        let counts = match self.config.atime {
+        let counts = match self.options.atime {
             _ if keeps_atime => false,
             AtimePolicy::Noatime => false,
             AtimePolicy::Strictatime => true,
             AtimePolicy::Relatime | AtimePolicy::Nodiratime => handle.atime_due.swap(false, Relaxed),
         };
-        if counts && !self.config.read_only {
+        if counts && !self.options.read_only {
             self.inodes.read(handle.ino, Instant::now(), clock());
         }
         self.neighbours.on_read(&self.data, &handle.file, offset, len);

@@ -9,7 +9,6 @@ use holdfast_common::error::ClientError;
 use holdfast_common::schedule::{DIRECTORY, HIDDEN};
 use holdfast_meta::{MetaApi, own_creds, pages};
 use holdfast_proto::pb::{self, DirEntry, FileKind};
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 /// Size of a page from the server, bytes. The kernel takes it in many pieces.
@@ -50,7 +49,7 @@ impl<M: MetaApi> Vfs<M> {
             }
             stream.advance();
         }
-        if self.config.kernel_caches {
+        if self.options.kernel_caches {
             stream.drop_rest();
         }
         Ok(())
@@ -80,15 +79,15 @@ impl<M: MetaApi> Vfs<M> {
             self.inodes.received(&mut shown, Instant::now());
             self.note_read(&shown);
         }
-        let parent = if dir.ino == self.config.root { dir.ino } else { attr.parent };
+        let parent = if dir.ino == self.options.root { dir.ino } else { attr.parent };
         Ok((attr.nlink > 0 && !is_in_trash(&attr)).then_some(parent))
     }
 
     async fn page(&self, caller: &Caller, ino: u64, after: u64) -> Result<(Vec<DirEntry>, bool), ClientError> {
-        let (for_kernel, is_narrow) = (self.config.kernel_caches, self.is_narrow.load(Relaxed));
+        let (for_kernel, is_narrow) = (self.options.kernel_caches, self.options.compat32);
         let after = if is_narrow { narrow::cookie_before(after) } else { after };
         let bytes_max = if for_kernel { PAGE_BYTES_WITH_ATTRS } else { PAGE_BYTES };
-        let ask = pb::ReaddirQuery { ino, after, bytes_max, with_attrs: for_kernel || self.config.leases };
+        let ask = pb::ReaddirQuery { ino, after, bytes_max, with_attrs: for_kernel || self.options.leases };
         let mut reply = self.listed(caller, ask).await?;
         if is_narrow {
             narrow::page(&mut reply.entries, reply.end);

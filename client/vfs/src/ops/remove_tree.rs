@@ -177,7 +177,7 @@ impl<M: MetaApi> Vfs<M> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::VfsConfig;
+    use crate::VfsOptions;
     use crate::test_meta::{Call, FakeMeta, say, say_attr, vfs};
     use holdfast_proto::pb::{mutation::Op as WireOp, query::Ask as WireAsk};
 
@@ -204,7 +204,7 @@ mod tests {
                 other => unreachable!("{other:?} at level {level}"),
             });
             meta.level.store(level, Relaxed);
-            let removed = vfs(&meta, VfsConfig::default()).remove_tree(Caller::ROOT, ABOVE, "t".into()).await;
+            let removed = vfs(&meta, VfsOptions::default()).remove_tree(Caller::ROOT, ABOVE, "t".into()).await;
             assert_eq!(removed.map(|removed| removed.is_done), Ok(true), "level {level}, request {gone_at}");
         }
     }
@@ -227,7 +227,7 @@ mod tests {
             Call::Op(WireOp::Rmdir(_)) => Err(FsErrno::NotEmpty.into()),
             other => unreachable!("{other:?}"),
         });
-        let removed = vfs(&meta, VfsConfig::default()).remove_tree(Caller::ROOT, ABOVE, "t".into()).await;
+        let removed = vfs(&meta, VfsOptions::default()).remove_tree(Caller::ROOT, ABOVE, "t".into()).await;
         assert_eq!(removed, Ok(Removed { count: LEVEL_MAX as u64, is_done: false }));
     }
 
@@ -252,7 +252,7 @@ mod tests {
             Call::Op(WireOp::Rmdir(_)) => Err(FsErrno::NotEmpty.into()),
             other => unreachable!("{other:?}"),
         });
-        let vfs = vfs(&meta, VfsConfig::default());
+        let vfs = vfs(&meta, VfsOptions::default());
         let removed = vfs.remove_tree(Caller::ROOT, ABOVE, Bytes::from_static(b"t")).await;
         assert_eq!(removed, Ok(Removed { count: DEPTH, is_done: true }));
     }

@@ -190,7 +190,7 @@ impl<M: MetaApi> Vfs<M> {
         let mut queue_pause = QUEUE_PAUSE;
         loop {
             let releases_begun = self.locks.wait_for_releases(handle.ino).await;
-            let attempt = match self.locks.way(handle.ino, self.config.leases).await? {
+            let attempt = match self.locks.way(handle.ino, self.options.leases).await? {
                 Way::Here(()) => self.lock_here(&op, waits).await,
                 Way::Cluster(asking) if waits && !is_queue_full => self.wait_for_lock(caller, &op, asking).await,
                 Way::Cluster(asking) => self.try_lock(op, asking).await,

@@ -187,7 +187,7 @@ impl<M: MetaApi> Vfs<M> {
     /// Programs set owner and mode of a file that they have just made, mostly to what they are. That costs no commit:
     /// the ctime is exact enough. None: the request changes something.
     async fn idle_setattr(&self, caller: &Caller, ino: u64, set: &SetattrRequest) -> Option<pb::Attr> {
-        let may_be_idle = self.config.leases && !caller.squashed && set.sets_only_rights();
+        let may_be_idle = self.options.leases && !caller.squashed && set.sets_only_rights();
         if !may_be_idle || !self.inodes.is_just_stamped(ino, Instant::now()) {
             return None;
         }

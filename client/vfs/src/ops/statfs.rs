@@ -7,7 +7,6 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, StatfsReply};
-use std::sync::atomic::Ordering::Relaxed;
 
 /// Unit of the block counts, in bytes.
 pub const STATFS_BLOCK_BYTES: u64 = 4096;
@@ -32,7 +31,7 @@ impl<M: MetaApi> Vfs<M> {
             return Err(self.before_umount(caller).await.into());
         }
         let mut usage = usage(&self.meta.query(&caller.creds(), pb::StatfsQuery { ino }).await?.reply);
-        if self.is_narrow.load(Relaxed) {
+        if self.options.compat32 {
             (usage.blocks, usage.blocks_free) = narrow::counts(usage.blocks, usage.blocks_free);
             (usage.inodes, usage.inodes_free) = narrow::counts(usage.inodes, usage.inodes_free);
         }

@@ -21,7 +21,7 @@ use dice::{below, one_in, pick};
 use holdfast_data::{Data, DataConfig};
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{ROOT_INO, pb};
-use holdfast_vfs::{Vfs, VfsConfig, follow, pushes};
+use holdfast_vfs::{Vfs, VfsOptions, follow, pushes};
 use inode::{Inode, Notifier};
 use oracle::Oracle;
 use programs::{HEADER, Plan, Process, WHOLE, World};
@@ -57,7 +57,9 @@ async fn start_machines(count: usize) -> Vec<Arc<Inode>> {
     let start = |machine| {
         let meta = Session::open(&cluster);
         let data = Data::new(meta.clone(), store.clone(), DataConfig { inline_max, ..DataConfig::default() });
-        let vfs = Vfs::new(meta.clone(), data, VfsConfig { leases: !one_in(4), ..VfsConfig::default() });
+        let mut options = VfsOptions::default();
+        options.leases = !one_in(4);
+        let vfs = Vfs::with_options(meta.clone(), data, options);
         let inode = Arc::new(Inode::new(machine, Server { vfs: vfs.clone(), ino }, one_in(2)));
         vfs.set_kernel_cache(Box::new(Notifier(Arc::downgrade(&inode))));
         meta.set_name_cache(Box::new(Recalls(Arc::downgrade(&vfs))));

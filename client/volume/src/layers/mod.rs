@@ -27,7 +27,7 @@ use holdfast_notes::kinds;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::path::{self, Follow};
 use holdfast_vfs::pushes::{self, Jobs};
-use holdfast_vfs::{Caller, Vfs, VfsConfig, atimes, follow};
+use holdfast_vfs::{Caller, Vfs, atimes, follow};
 use limits::Limits;
 use parking_lot::Mutex;
 use std::fs::File;
@@ -205,8 +205,13 @@ impl Parts {
         let data = DataConfig { stage: stores.blocks.disk_stage.clone(), ..data };
         let data = Data::on(meta.clone(), stores.blocks.clone(), data, Tuning::default());
         owner::Guard::new(meta.clone(), &settings, stores.blocks.bucket.objects().clone()).protect(&data);
-        let below =
-            |root| Vfs::new(meta.clone(), data.clone(), VfsConfig { root, read_only, jobs, ..setup.vfs.clone() });
+        let below = |root| {
+            let mut options = setup.vfs.clone();
+            options.root = root;
+            options.read_only = read_only;
+            options.jobs = jobs;
+            Vfs::with_options(meta.clone(), data.clone(), options)
+        };
         let root = match (root, &setup.subdir) {
             (None, Some(path)) => find_subdir(&below(session.root), &session.path, path).await?,
             (known, _) => known.unwrap_or(session.root),

@@ -6,7 +6,7 @@ use holdfast_blocks::group::GroupConfig;
 use holdfast_common::memory;
 use holdfast_data::DataConfig;
 use holdfast_meta::config::MetaConfig;
-use holdfast_vfs::{Caller, VfsConfig};
+use holdfast_vfs::{Caller, VfsOptions};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -49,7 +49,7 @@ pub struct Setup {
     /// Runs the connection to the cluster. None: the runtime that opens the volume.
     pub meta_runtime: Option<Handle>,
     /// Without `root`, which follows from the others. `jobs` is the most that the client takes.
-    pub vfs: VfsConfig,
+    pub vfs: VfsOptions,
     /// Only its bounds count.
     pub data: DataConfig,
     pub key: KeyFile,
@@ -85,11 +85,13 @@ impl Setup {
     }
 
     pub fn new(meta: MetaConfig, volume: &str, label: &str, purpose: Purpose) -> Setup {
+        let mut vfs = VfsOptions::default();
+        vfs.leases = meta.leases;
         Setup {
             volume: volume.to_owned(),
             label: label.to_owned(),
             purpose,
-            vfs: VfsConfig { leases: meta.leases, ..VfsConfig::default() },
+            vfs,
             meta,
             meta_runtime: None,
             data: DataConfig::default(),

@@ -34,7 +34,7 @@ impl<M: MetaApi> Vfs<M> {
     /// takes the delegation. Another client's request then causes a recall, which waits for the last close.
     async fn take_delegation_for_close(&self, ino: u64, fh: Fh) {
         let is_held = || self.locks.flock_at_cluster(ino, fh);
-        if !self.config.leases || is_held().is_none() {
+        if !self.options.leases || is_held().is_none() {
             return;
         }
         let Ok(session) = self.session_after_reclaim().await else { return };

@@ -2,7 +2,7 @@
 //! with what does the same here. juicefs_table.rs is the only list of them.
 
 use super::switches;
-use crate::cli::flags::juicefs_table::{self, Kind};
+use crate::juicefs_table::{self, Kind};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::ffi::OsString;
 

@@ -87,7 +87,8 @@ impl Backup {
     }
 
     /// Name of its directory.
-    pub(super) fn name(&self) -> String {
+    #[doc(hidden)]
+    pub fn name(&self) -> String {
         format!("{:012}-{}", self.made, self.uuid.get(..8).unwrap_or_default())
     }
 
@@ -114,7 +115,8 @@ impl Backup {
 
     /// Whether the volume has gone back in time since this backup. If it has done so without a skip, the backup may
     /// know sessions that the cluster has not reached.
-    pub(crate) fn is_of_another_history(&self, next_session: u64) -> bool {
+    #[doc(hidden)]
+    pub fn is_of_another_history(&self, next_session: u64) -> bool {
         self.is_before_restore(next_session) || self.next_session > next_session
     }
 

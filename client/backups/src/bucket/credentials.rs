@@ -107,7 +107,8 @@ pub fn gather(storage: &mut pb::Storage, given: &StoreOptions, operator: &dyn Op
 }
 
 /// The credentials in a file, for the store of `full`. The environment adds nothing, because it may have the full keys.
-pub(crate) fn from_file(full: &pb::Storage, path: &Path, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
+#[doc(hidden)]
+pub fn from_file(full: &pb::Storage, path: &Path, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
     let mut storage = pb::Storage { kind: full.kind.clone(), options: full.options.clone(), ..Default::default() };
     let given = StoreOptions { credentials_file: Some(path.to_owned()), ..StoreOptions::default() };
     fill(&mut storage, &given, &|_| None, &credentials_file::read(path, operator)?, operator)?;
@@ -222,7 +223,8 @@ pub fn warn_if_they_end(storage: &pb::Storage, operator: &dyn Operator) {
     }
 }
 
-pub(crate) fn their_end(storage: &pb::Storage) -> Option<String> {
+#[doc(hidden)]
+pub fn their_end(storage: &pb::Storage) -> Option<String> {
     if storage.secrets.contains_key("session_token") {
         return Some("the credentials are temporary (AWS_SESSION_TOKEN is set)".to_owned());
     }

@@ -1,7 +1,7 @@
 //! Chooses the backup and the changes that give the state of some time. It is always a state that has existed.
 
-use crate::backup::chain::Numbered;
-use crate::backup::store::{Backup, Stored};
+use crate::chain::Numbered;
+use crate::store::{Backup, Stored};
 use crate::time::{self, now};
 use holdfast_common::error::ClientError;
 use holdfast_proto::date::rfc3339;
@@ -64,7 +64,7 @@ impl Choice {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::chain::Chain;
+    use crate::chain::Chain;
     use holdfast_proto::pb;
 
     /// `changes`: numbers and times.
@@ -72,7 +72,16 @@ mod tests {
         let changes =
             Chain::new(changes.iter().map(|&(number, time)| Numbered { number, time, key: String::new() }).collect());
         let backup = Backup { changes_until: changes.until(), ..Backup::of(&pb::VolumeSettings::default(), made) };
-        Stored { backup, changes, ..crate::backup::retention::tests::stored(made, "") }
+        let history = Default::default();
+        Stored {
+            backup,
+            changes,
+            history,
+            lacks_blocks: false,
+            missing_part: None,
+            settings: None,
+            unneeded: Vec::new(),
+        }
     }
 
     /// The backup, the time of the state, and the number of its changes.

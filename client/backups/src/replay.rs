@@ -81,7 +81,7 @@ impl Replay {
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use crate::backup::changes::tests::frame;
+    use crate::changes::tests::frame;
 
     /// The state that a backup and its changes give.
     pub fn state(mut replay: Replay, old: Vec<pb::StatePair>) -> Vec<pb::StatePair> {

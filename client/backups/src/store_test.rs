@@ -1,7 +1,7 @@
 //! Tests of the backups in a bucket.
 
 use super::*;
-use crate::backup::replay::tests::state;
+use crate::replay::tests::state;
 use crate::time::now;
 
 fn settings() -> pb::VolumeSettings {

@@ -1,7 +1,7 @@
 //! Pure: switches with a value, as programs in Go take them: `--writeback=true`, `--writeback=false`, `-d=true`.
 
-use crate::cli::flags::truth;
-use crate::cli::mount::line;
+use crate::mount_options::turning_off;
+use crate::values::truth;
 use clap::{Arg, ArgAction, Command};
 use std::ffi::OsString;
 
@@ -27,7 +27,7 @@ pub fn without_values(mut args: Vec<OsString>, program: impl FnOnce() -> Command
         if is_on {
             words.push(word.into());
         } else if command.get_name() == "mount" {
-            off.extend(switch.get_long().and_then(line::turning_off));
+            off.extend(switch.get_long().and_then(|long| turning_off(command, long)));
         }
     }
     [words, off, rest].concat()

@@ -1,8 +1,8 @@
 //! The flags that mounts and gateways share: their caches, and their limits of speed.
 
-use crate::cli::flags::cache_dirs;
-use crate::cli::flags::seconds;
-use crate::cli::size;
+use crate::cache_dirs;
+use crate::size;
+use crate::values::seconds;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
 use holdfast_volume::layers::{DiskSetup, Setup};
@@ -111,7 +111,8 @@ pub fn memory_bytes() -> u64 {
     nix::sys::sysinfo::sysinfo().map_or(u64::MAX, |machine| machine.ram_total())
 }
 
-pub(crate) fn ratio(text: &str) -> Result<f64, String> {
+#[doc(hidden)]
+pub fn ratio(text: &str) -> Result<f64, String> {
     let number = text.parse::<f64>().ok().filter(|number| (0.0..1.0).contains(number));
     number.ok_or_else(|| format!("\"{text}\" is not a share between 0 and 1, such as 0.1"))
 }

@@ -11,7 +11,7 @@ const TEXT: &[u8] = b"Holdfast before version 0.6 keeps this backup and all late
 impl Backups {
     /// Holds the backups from `oldest` on for a week. The hold expires, because the bucket would grow for ever if only
     /// old clients made backups. A failure is only logged: most volumes have no such client.
-    pub(crate) async fn hold_for_old_clients(&self, oldest: &Backup, now: i64) {
+    pub async fn hold_for_old_clients(&self, oldest: &Backup, now: i64) {
         // Whole days, so that hourly backups replace the object once a day.
         let until = (now / DAY_S + 1) * DAY_S + INHERITANCE_S;
         if let Err(error) = self.replace_hold(oldest, until).await {

@@ -22,7 +22,6 @@ use super::changes::Changes;
 use super::manifest::{Manifest, VERSION};
 use super::replay::{Recording, Replay};
 use super::segments;
-use crate::objects::listing::REQUESTS_MAX;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::codec::sums::crc32c;
@@ -43,10 +42,13 @@ pub const MANIFEST: &str = "whole.json";
 const CHANGES: &str = "changes-";
 const SETTINGS: &str = "settings-";
 const BEGUN: &str = "begun-";
-pub(super) const HELD: &str = "held-";
-pub(super) const OLD_CLIENTS: &str = "-old-clients";
-pub(super) const LACKING: &str = "lacking";
-pub(super) const UNNEEDED: &str = "unneeded-";
+pub const HELD: &str = "held-";
+pub const OLD_CLIENTS: &str = "-old-clients";
+pub const LACKING: &str = "lacking";
+pub const UNNEEDED: &str = "unneeded-";
+
+/// Objects that are read at the same time.
+pub(crate) const REQUESTS_MAX: usize = 16;
 
 /// The keys of backups in a file. Without a file, backups are not encrypted.
 ///
@@ -54,6 +56,11 @@ pub(super) const UNNEEDED: &str = "unneeded-";
 /// Usage, if the file has no key.
 pub fn load_keys(file: Option<&Path>) -> Result<KeyRing, ClientError> {
     file.map_or(Ok(KeyRing::default()), KeyRing::load).map_err(ClientError::Usage)
+}
+
+/// The storage whose folder is spelled like the one that has the backups of a volume.
+pub async fn find_folder(typed: pb::Storage, volume: &str) -> Result<pb::Storage, ClientError> {
+    crate::bucket::find_folder(typed, &format!("{BACKUPS_PREFIX}{volume}/")).await
 }
 
 /// A backup, with what the listing of the bucket says about it.
@@ -117,7 +124,7 @@ pub struct Sequence {
 /// All backups of one volume in one bucket.
 #[derive(Debug)]
 pub struct Backups {
-    pub(super) store: Arc<dyn ObjectStore>,
+    pub store: Arc<dyn ObjectStore>,
     /// The keys that encrypt backups. Empty: backups are not encrypted.
     keys: Arc<KeyRing>,
 }
@@ -129,7 +136,7 @@ impl Backups {
         Backups::open_rotating(storage, volume, keys.into(), None)
     }
 
-    pub(super) fn open_rotating(
+    pub fn open_rotating(
         storage: &pb::Storage,
         volume: &str,
         keys: Arc<KeyRing>,
@@ -255,7 +262,7 @@ impl Backups {
         self.add_numbered(backup, SETTINGS, at, &frame).await
     }
 
-    pub(super) async fn add_numbered(
+    pub async fn add_numbered(
         &self,
         backup: &Backup,
         kind: &str,
@@ -310,7 +317,7 @@ impl Backups {
     }
 
     /// Reads an object whose name ends with its checksum.
-    pub(super) async fn frame(&self, key: &str) -> Result<pb::DumpFrame, ClientError> {
+    pub async fn frame(&self, key: &str) -> Result<pb::DumpFrame, ClientError> {
         let body = segments::get(&*self.store, key).await.map_err(store_error)?;
         if !key.ends_with(&format!("_{:08x}", crc32c(&body))) {
             return Err(ClientError::Damaged(format!("{key}: the checksum does not match the name")));
@@ -349,7 +356,7 @@ fn time_in(backup: &Backup, kind: &str, key: &str) -> Option<i64> {
     name.split('-').next()?.parse().ok()
 }
 
-pub(super) fn store_error(error: ObjectError) -> ClientError {
+pub fn store_error(error: ObjectError) -> ClientError {
     ClientError::Object(error.to_string())
 }
 

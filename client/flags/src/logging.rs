@@ -50,7 +50,8 @@ impl LogFile {
         Ok(LogFile::of(path, open(path)?))
     }
 
-    pub(crate) fn of(path: &Path, file: File) -> LogFile {
+    #[doc(hidden)]
+    pub fn of(path: &Path, file: File) -> LogFile {
         LogFile { path: path.to_owned(), file: Mutex::new(Arc::new(file)) }
     }
 
@@ -59,7 +60,8 @@ impl LogFile {
     }
 
     /// A queue whose thread writes to this file.
-    pub(crate) fn queue(self: Arc<Self>) -> Arc<LogQueue> {
+    #[doc(hidden)]
+    pub fn queue(self: Arc<Self>) -> Arc<LogQueue> {
         let name = self.path.display().to_string();
         LogQueue::new(&name, move |text| (&*self).write(text))
     }
@@ -139,7 +141,8 @@ pub fn open(path: &Path) -> Result<File, ClientError> {
 }
 
 /// `open` for a mount that is in use. It must not wait for a disk that hangs, or for a pipe without a reader.
-pub(crate) fn open_in_time(path: &Path) -> Result<File, ClientError> {
+#[doc(hidden)]
+pub fn open_in_time(path: &Path) -> Result<File, ClientError> {
     static OPENING: AtomicUsize = AtomicUsize::new(0);
     let failed = |why: String| ClientError::Failed(format!("cannot write the log file {}: {why}", path.display()));
     let (sender, opened) = mpsc::channel();

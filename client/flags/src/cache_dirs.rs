@@ -1,8 +1,8 @@
 //! The directories that `--cache-dir` names. As in JuiceFS, `memory` is none, and a name may have wildcards. No cache
 //! lies in the volume that it caches.
 
-use holdfast_admin::wildcard::Wildcard;
 use holdfast_common::error::ClientError;
+use holdfast_common::wildcard::Wildcard;
 use holdfast_fuse::table;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

@@ -1,0 +1,44 @@
+//! Deletes backups. The caller has decided which, and that it may.
+
+use crate::store::{Backup, Backups, MANIFEST, store_error};
+use holdfast_blocks::object::DELETE_ALL_MAX;
+use holdfast_common::error::ClientError;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a failed backup tries to delete its objects. The store may be why it has failed.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Backups {
+    /// Deletes the objects of a backup that this process could not finish. The next pruning gets what is left.
+    pub async fn discard(&self, backup: &Backup) {
+        let own = backup.name();
+        let _ = tokio::time::timeout(DISCARD_TIMEOUT, self.delete(backup, |name, _| name == own)).await;
+    }
+
+    /// Deletes the remains of incomplete backups of a volume. Only for the one process that makes its backups here.
+    pub async fn delete_incomplete(&self, like: &Backup) -> Result<(), ClientError> {
+        self.delete(like, |_, is_complete| !is_complete).await
+    }
+
+    /// Deletes directories of one volume's backups. `is_due` gets the name of each, and whether it was finished.
+    /// Another cluster may have a volume of the same name in this bucket: its backups stay.
+    pub async fn delete(&self, like: &Backup, is_due: impl Fn(&str, bool) -> bool) -> Result<(), ClientError> {
+        let is_own = |name: &str| name.split_once('-').is_some_and(|(_, volume)| Some(volume) == like.uuid.get(..8));
+        let listed = self.store.list("").await.map_err(store_error)?;
+        let places = listed.iter().filter_map(|(key, _)| key.split_once('/'));
+        let finished: BTreeSet<&str> = places.filter(|(_, object)| *object == MANIFEST).map(|(name, _)| name).collect();
+        let (manifests, parts): (Vec<_>, Vec<_>) = listed
+            .iter()
+            .map(|(key, _)| key.clone())
+            .filter(|key| {
+                key.split_once('/').is_some_and(|(name, _)| is_own(name) && is_due(name, finished.contains(name)))
+            })
+            .partition(|key| key.ends_with(MANIFEST));
+        // `whole.json` goes first: if this is interrupted, no half backup counts.
+        for keys in manifests.chunks(1).chain(parts.chunks(DELETE_ALL_MAX)) {
+            self.store.delete_all(keys).await.map_err(store_error)?;
+        }
+        Ok(())
+    }
+}

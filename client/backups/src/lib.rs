@@ -1,0 +1,18 @@
+//! The backups in a bucket, without a cluster: how the bucket is reached, how backups are stored there, and the states
+//! that they give. Only for Holdfast's own crates. holdfast-admin offers what programs may use.
+
+pub mod bucket;
+pub mod chain;
+pub mod changes;
+pub mod choice;
+mod deletion;
+mod manifest;
+mod old_clients;
+pub mod operator;
+pub mod replay;
+mod segments;
+pub mod spill;
+pub mod store;
+pub mod time;
+
+pub use operator::Operator;

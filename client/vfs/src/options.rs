@@ -1,0 +1,44 @@
+//! The options of one mounted filesystem.
+
+use crate::atimes::AtimePolicy;
+use crate::pushes::Jobs;
+use std::time::Duration;
+
+/// What the options of a mount decide.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct VfsOptions {
+    /// Inode of the mount's root directory: the volume's root, or the directory of `--subdir`.
+    pub root: u64,
+    /// Every change fails with EROFS before it reaches the server.
+    pub read_only: bool,
+    /// The kernel caches names or attributes for a while. So listings bring attributes along (readdirplus), and after a
+    /// create the kernel does not ask for attributes.
+    pub kernel_caches: bool,
+    /// The client may answer questions by itself. So listings bring attributes along, which it keeps.
+    pub leases: bool,
+    /// When a read moves the access time.
+    pub atime: AtimePolicy,
+    /// How long an open may use the answer to an earlier one. Zero asks each time, which close-to-open needs.
+    pub open_cache: Duration,
+    /// What this client does in the object store when the leader asks for it.
+    pub jobs: Jobs,
+    /// Offsets in directories and the counts of statfs stay within 32 bits (narrow.rs).
+    pub compat32: bool,
+}
+
+impl Default for VfsOptions {
+    fn default() -> Self {
+        VfsOptions {
+            root: holdfast_proto::ROOT_INO,
+            read_only: false,
+            kernel_caches: false,
+            leases: false,
+            atime: AtimePolicy::default(),
+            open_cache: Duration::ZERO,
+            jobs: Jobs::All,
+            compat32: false,
+        }
+    }
+}
