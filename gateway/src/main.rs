@@ -5,6 +5,7 @@ use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_flags::cache::{CacheFlags, RateFlags};
 use holdfast_flags::group::GroupFlags;
+use holdfast_flags::past::PastFlags;
 use holdfast_flags::{ClusterFlags, logging};
 use holdfast_gateway::chores::{self, Chores};
 use holdfast_gateway::dav::Dav;
@@ -98,6 +99,8 @@ struct Args {
     group: GroupFlags,
     #[command(flatten)]
     rates: RateFlags,
+    #[command(flatten)]
+    past: PastFlags,
     /// Flags of JuiceFS for what this gateway always does.
     #[arg(long = "keep-etag", aliases = ["object-meta", "head-dir", "no-banner"], hide = true, action = ArgAction::Count)]
     _idle: u8,
@@ -152,9 +155,10 @@ async fn run(args: Args) -> Result<(), ClientError> {
     if args.webdav && !(args.front.domains.is_empty() && args.front.origins.is_empty()) {
         tracing::warn!("--domain and --cors-origin are for S3: WebDAV ignores them");
     }
+    let past = args.past.setup()?;
     let hangup = signal(SignalKind::hangup()).map_err(cannot("listen for signals"))?;
     let secrets = Arc::new(Secrets::open(args.secrets, aliases)?);
-    let (url, config) = args.cluster.load()?;
+    let (url, config) = args.past.cluster(&args.cluster)?;
     let (name, address) = (url.volume()?.to_owned(), args.address.as_deref().unwrap_or(usual));
     let bucket = args.bucket_name.unwrap_or_else(|| name.clone());
     if !(args.webdav || args.multi_buckets || s3s::path::check_bucket_name(&bucket)) {
@@ -167,6 +171,7 @@ async fn run(args: Args) -> Result<(), ClientError> {
     args.cache.without_mount(&name)?.apply(&mut setup)?;
     args.rates.apply(&mut setup);
     args.group.apply(&mut setup);
+    setup.past = past;
     setup.vfs.jobs = if args.no_bgjob { Jobs::None } else { Jobs::All };
     if let Some(address) = &args.metrics {
         metrics::install(&name, &shown)?;

@@ -1,6 +1,7 @@
 //! Fuzzes every decoder that reads bytes from outside, with `holdfast_tests::fuzz`. corpus/ has the inputs that once
 //! failed.
 
+mod backups;
 mod client;
 mod config;
 mod dumps;

@@ -4,6 +4,7 @@ mod disasters;
 mod failures;
 mod old_clients;
 mod owners;
+mod past;
 
 use async_trait::async_trait;
 use holdfast_tests::cluster::{Cluster, Shape};

@@ -3,8 +3,11 @@
 use crate::chain::Numbered;
 use crate::store::{Backup, Stored};
 use crate::time::{self, now};
+use holdfast_blocks::codec::formats::DATA_KEY;
+use holdfast_blocks::codec::key;
 use holdfast_common::error::ClientError;
 use holdfast_proto::date::rfc3339;
+use holdfast_proto::pb;
 
 #[derive(Debug)]
 pub struct Choice {
@@ -36,7 +39,10 @@ pub fn choose(all: &[Stored], name: &str, at: Option<i64>) -> Result<Choice, Cli
     let candidates = old_enough.filter(|stored| stored.backup.uuid == last.backup.uuid);
     let whole = candidates.clone().filter(|stored| stored.missing_part.is_none());
     let Some(best) = whole.max_by_key(|stored| (is_alike(&stored.backup), stored.backup.until().min(at))) else {
-        return Err(ClientError::Failed(format!("nothing was restored: {}", last.damage().unwrap_or_default())));
+        return Err(ClientError::Failed(format!(
+            "{}, and no earlier one is complete",
+            last.damage().unwrap_or_default()
+        )));
     };
     let time = best.backup.until().min(at);
     let hides_more =
@@ -61,11 +67,20 @@ impl Choice {
     }
 }
 
+/// Gives a backup the data key of its living volume, because the users' key may have changed since. Returns whether the
+/// two have the same keystreams.
+pub fn take_key(living: &pb::Storage, backup: &mut Backup) -> bool {
+    let Some((now, then)) = living.options.get(DATA_KEY).zip(backup.formats.get_mut(DATA_KEY)) else { return false };
+    let ((key, salts_now), (_, salts)) = (key::split_key(now), key::split_key(then));
+    let is_same = salts == salts_now;
+    *then = format!("{key}{salts}");
+    is_same
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::chain::Chain;
-    use holdfast_proto::pb;
 
     /// `changes`: numbers and times.
     fn stored(made: i64, changes: &[(u64, i64)]) -> Stored {

@@ -9,6 +9,7 @@ mod deletion;
 mod manifest;
 mod old_clients;
 pub mod operator;
+pub mod past;
 pub mod replay;
 mod segments;
 pub mod spill;

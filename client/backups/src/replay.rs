@@ -49,7 +49,12 @@ impl Recording {
     pub fn take(&mut self, frame: pb::DumpFrame) -> Result<(), ClientError> {
         let kept = frame.pairs.into_iter().map(|pair| (pair.key, Some(pair.value)));
         let mut all = kept.chain(frame.removed.into_iter().map(|key| (key, None)));
-        all.try_for_each(|(key, value)| self.0.push(Change { key, number: Reverse(self.0.count()), value }))
+        all.try_for_each(|(key, value)| self.push(key, value))
+    }
+
+    /// Without a value, the key was removed.
+    pub(crate) fn push(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), ClientError> {
+        self.0.push(Change { key, number: Reverse(self.0.count()), value })
     }
 
     pub fn replay(self) -> Result<Replay, ClientError> {
@@ -65,12 +70,19 @@ impl Replay {
         self.0.peek().is_none()
     }
 
+    /// Takes the lowest key, with its newest value.
+    pub(crate) fn pop(&mut self) -> Result<Option<(Bytes, Option<Bytes>)>, ClientError> {
+        let Some(Change { key, value, .. }) = self.0.pop()? else { return Ok(None) };
+        while self.0.pop_if(|older| older.key == key)?.is_some() {}
+        Ok(Some((key, value)))
+    }
+
     /// Takes the lowest key of the changes and of the backup. Returns its newest pair, or None if it was removed. `old`
     /// has the next pairs of the backup, and is empty only after the last one.
     pub fn step(&mut self, old: &mut VecDeque<pb::StatePair>) -> Result<Option<pb::StatePair>, ClientError> {
         let is_due = |change: &Change| old.front().is_none_or(|pair| change.key <= pair.key);
-        let Some(Change { key, value, .. }) = self.0.pop_if(is_due)? else { return Ok(old.pop_front()) };
-        while self.0.pop_if(|older| older.key == key)?.is_some() {}
+        let due = if self.0.peek().is_some_and(is_due) { self.pop()? } else { None };
+        let Some((key, value)) = due else { return Ok(old.pop_front()) };
         if old.front().is_some_and(|pair| pair.key == key) {
             old.pop_front();
         }

@@ -26,7 +26,7 @@ fn segment_key(key: &str, number: usize, count: usize) -> String {
 }
 
 /// The key of the object that a segment belongs to, and the count of its segments.
-fn parse_segment_key(key: &str) -> Option<(String, usize)> {
+pub fn parse_segment_key(key: &str) -> Option<(String, usize)> {
     let (dir, name) = key.split_once('/')?;
     let (_number, rest) = name.strip_prefix(SEGMENT)?.split_once('-')?;
     let (count, name) = rest.split_once('-')?;

@@ -4,11 +4,12 @@
 //!   backup-VOLUME/<seconds since 1970>-<8 digits of the volume's uuid>/
 //!     begun-<random>            written first: no other backup may use this directory
 //!     part-<number>_<crc32c>    pb::DumpFrame: pairs of the state, in order; compressed
+//!     index-<seconds since 1970>-0_<crc32c>   pb::DumpFrame: the first key of each part, if there are several
 //!     whole.json                written last: without it, the backup is incomplete
 //!     changes-<seconds since 1970>-<number>_<crc32c>    pb::DumpFrame: later changes, in the order of their numbers
 //!     settings-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: settings and grants; the newest one counts
 //!     unneeded-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: blocks of a replica that no file needs
-//!     held-<seconds since 1970>-<random>    a restoration reads the backup, so it is kept until then
+//!     held-<seconds since 1970>-<random>    a restore or a mount reads the backup, so it is kept until then
 //!     held-999999999999-pinned              the operator has pinned it
 //!     segment-*                 of an object that the store refuses as too large (segments.rs)
 //!     held-<seconds since 1970>-old-clients   only versions before 0.6 take this for a hold
@@ -32,6 +33,7 @@ use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::pb;
 use prost::Message;
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,12 +43,17 @@ pub const BACKUPS_PREFIX: &str = "backup-";
 pub const MANIFEST: &str = "whole.json";
 const CHANGES: &str = "changes-";
 const SETTINGS: &str = "settings-";
+pub(crate) const INDEX: &str = "index-";
 const BEGUN: &str = "begun-";
 pub const HELD: &str = "held-";
 pub const OLD_CLIENTS: &str = "-old-clients";
 pub const LACKING: &str = "lacking";
 pub const UNNEEDED: &str = "unneeded-";
 
+/// A manifest of this size names four TiB of metadata.
+const MANIFEST_BYTES_MAX: u64 = 16 << 20;
+/// What a restore decompresses of one object. Most have 8 MiB.
+const FRAME_BYTES_MAX: u64 = 2 << 30;
 /// Objects that are read at the same time.
 pub(crate) const REQUESTS_MAX: usize = 16;
 
@@ -164,13 +171,21 @@ impl Backups {
 
     /// All complete backups with their objects, oldest first.
     pub async fn stored(&self) -> Result<Vec<Stored>, ClientError> {
-        let mut listed = self.store.list("").await.map_err(store_error)?;
+        self.stored_among(self.store.list("").await.map_err(store_error)?).await
+    }
+
+    /// The same by a listing of all their objects.
+    pub(crate) async fn stored_among(&self, mut listed: Vec<(String, u64)>) -> Result<Vec<Stored>, ClientError> {
         // A full disk or a killed process leaves an empty object. No sound one is empty.
         listed.retain(|(_, size)| *size > 0);
         segments::drop_incomplete(&mut listed);
+        let manifests = listed.iter().filter(|(key, size)| key.ends_with(MANIFEST) && *size <= MANIFEST_BYTES_MAX);
+        let keys: Vec<String> = manifests.map(|(key, _)| key.clone()).collect();
+        let read = |key: String| async move { self.manifest(&key).await.map(|manifest| (key, manifest)) };
+        let mut manifests = futures::stream::iter(keys).map(read).buffered(REQUESTS_MAX);
         let mut found = Vec::new();
-        for (key, _) in listed.iter().filter(|(key, _)| key.ends_with(MANIFEST)) {
-            let Some(manifest) = self.manifest(key).await? else { continue };
+        while let Some((key, manifest)) = manifests.try_next().await? {
+            let Some(manifest) = manifest else { continue };
             if manifest.backup.version > VERSION {
                 let version = manifest.backup.version;
                 return Err(ClientError::Failed(format!(
@@ -225,6 +240,19 @@ impl Backups {
         segments::put(&*self.store, &key, body, backup.block_size).await.map_err(store_error)?;
         backup.parts.push(part);
         Ok(())
+    }
+
+    /// Writes the first key of each part that has one, so that a mount fetches only the parts that it needs.
+    ///
+    /// # Errors
+    /// The store refuses it.
+    pub async fn add_index(&self, backup: &Backup, first_keys: Vec<Bytes>) -> Result<(), ClientError> {
+        if backup.parts.len() <= 1 {
+            return Ok(());
+        }
+        let pairs = first_keys.into_iter().map(|key| pb::StatePair { key, value: Bytes::new() }).collect();
+        let frame = pb::DumpFrame { pairs, ..Default::default() };
+        self.add_numbered(backup, INDEX, Sequence { time: backup.made, number: 0 }, &frame).await
     }
 
     /// Completes the backup. Only now it counts.
@@ -318,19 +346,39 @@ impl Backups {
 
     /// Reads an object whose name ends with its checksum.
     pub async fn frame(&self, key: &str) -> Result<pb::DumpFrame, ClientError> {
+        let frame = self.unpack(key, self.body(key).await?, FRAME_BYTES_MAX)?;
+        pb::DumpFrame::decode(&frame[..]).map_err(|error| ClientError::Damaged(format!("{key}: {error}")))
+    }
+
+    /// Reads such an object as it is stored, and verifies its checksum. That needs no key.
+    pub async fn body(&self, key: &str) -> Result<Bytes, ClientError> {
         let body = segments::get(&*self.store, key).await.map_err(store_error)?;
         if !key.ends_with(&format!("_{:08x}", crc32c(&body))) {
             return Err(ClientError::Damaged(format!("{key}: the checksum does not match the name")));
         }
+        Ok(body)
+    }
+
+    /// Decrypts and decompresses a body.
+    pub fn unpack(&self, key: &str, body: Bytes, bytes_max: u64) -> Result<Bytes, ClientError> {
         let damaged = |error: &dyn std::fmt::Display| ClientError::Damaged(format!("{key}: {error}"));
         let place = key.rsplit_once('_').map_or(key, |(place, _)| place);
-        let packed = if self.keys.is_empty() {
-            body.to_vec()
-        } else {
-            self.keys.open(place, &body).ok_or_else(|| damaged(&"the key does not decrypt it"))?
+        let packed = match self.keys.is_empty() {
+            true => body,
+            false => self.keys.open(place, &body).ok_or_else(|| damaged(&"the key does not decrypt it"))?.into(),
         };
-        let frame = zstd::stream::decode_all(&packed[..]).map_err(|error| damaged(&error))?;
-        pb::DumpFrame::decode(&frame[..]).map_err(|error| damaged(&error))
+        let mut frame = Vec::new();
+        let decoder = zstd::stream::Decoder::with_buffer(&packed[..]).map_err(|error| damaged(&error))?;
+        decoder.take(bytes_max + 1).read_to_end(&mut frame).map_err(|error| damaged(&error))?;
+        if frame.len() as u64 > bytes_max {
+            return Err(damaged(&format!("it has more than {} MiB", bytes_max >> 20)));
+        }
+        Ok(frame.into())
+    }
+
+    /// The same backups with other keys.
+    pub(crate) fn with_keys(self, keys: KeyRing) -> Backups {
+        Backups { keys: keys.into(), ..self }
     }
 
     /// Keeps a backup until some time, whatever `holdfast backup --keep` says. Returns what `release` needs.

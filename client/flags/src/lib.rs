@@ -9,6 +9,7 @@ pub mod juicefs_table;
 pub mod logging;
 pub mod machine;
 pub mod mount_options;
+pub mod past;
 pub mod size;
 pub mod tls;
 pub mod values;

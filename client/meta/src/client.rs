@@ -2,10 +2,13 @@
 //! the leader, retries, and replaces lost sessions.
 
 mod explain;
+mod frozen;
 mod leased;
 mod resume;
 
 pub use explain::explain_volume;
+#[doc(hidden)]
+pub use frozen::Frozen;
 
 use crate::config::{MetaConfig, TlsConfig};
 use crate::connection::link::Link;
@@ -28,7 +31,7 @@ use holdfast_notes::Notes;
 use holdfast_proto::features::Feature;
 use holdfast_proto::lease::covering;
 use holdfast_proto::version::levels;
-use holdfast_proto::{Ask, Op, pb};
+use holdfast_proto::{Ask, FsErrno, Op, pb};
 use parking_lot::Mutex;
 use prost::Message;
 use std::sync::Arc;
@@ -48,6 +51,8 @@ const NO_LOG_INDEX: u64 = 0;
 #[derive(Debug)]
 pub struct MetaClient {
     link: Arc<Link>,
+    /// Answers in place of the cluster.
+    frozen: Option<Arc<dyn Frozen>>,
     leases: Option<Arc<Leases>>,
     wire: Wire,
     /// Runs the guesses.
@@ -86,7 +91,7 @@ impl MetaClient {
         }
         let (pushes, losses) = (Mutex::new(Some(pushes)), Mutex::new(losses));
         let runtime = tokio::runtime::Handle::current();
-        let client = MetaClient { link, leases, wire, runtime, writeback, reader, pushes, losses };
+        let client = MetaClient { link, frozen: None, leases, wire, runtime, writeback, reader, pushes, losses };
         let mut leader = client.link.leader.subscribe();
         match tokio::time::timeout(deadline, leader.wait_for(Option::is_some)).await {
             Ok(Ok(_)) => Ok(client),
@@ -107,6 +112,9 @@ impl MetaClient {
         host: &str,
         mountpoint: &str,
     ) -> Result<pb::OpenSessionReply, ClientError> {
+        if let Some(state) = &self.frozen {
+            return Ok(state.session());
+        }
         let opener = Opener { volume: volume.to_owned(), host: host.to_owned(), mountpoint: mountpoint.to_owned() };
         let (op, key) = opener.open_op_of(self.link.config.pid);
         let answer = self.mutate_unbound(op).await?;
@@ -138,6 +146,9 @@ impl MetaClient {
     /// # Errors
     /// The server did not confirm it.
     pub async fn end_session(&self) -> Result<(), ClientError> {
+        if self.is_frozen() {
+            return Ok(());
+        }
         self.link.core.lock().session.closing = true;
         let (creds, limits) = (super::own_creds(), Limits { began: Instant::now(), wait: CLOSE_DEADLINE });
         let closed_now = self.wire.mutate(&creds, pb::CloseSessionOp {}.into_wire(), limits).await;
@@ -211,9 +222,9 @@ impl MetaClient {
         self.link.tls.read().clone()
     }
 
-    /// Whether this client has a stream to the leader.
+    /// Whether this client has a stream to the leader, or needs none.
     pub fn is_connected(&self) -> bool {
-        self.link.leader.borrow().is_some()
+        self.is_frozen() || self.link.leader.borrow().is_some()
     }
 
     /// Why this client will never work again. Only a new one can use the volume.
@@ -247,6 +258,10 @@ impl MetaClient {
         ask: pb::query::Ask,
         limits: Limits,
     ) -> Result<Answer<Q::Reply>, ClientError> {
+        if let Some(state) = &self.frozen {
+            let answered = |reply| Answered { reply: Ok(reply), log_index: NO_LOG_INDEX, lease: 0 };
+            return finish(Q::NAME, limits.began, state.answer(creds, ask).await.map(answered));
+        }
         let may_be_cached = bound && (leases::can_answer(&ask) || leases::guesses::is_for_content(&ask));
         if let Some(leases) = self.leases.as_ref().filter(|_| may_be_cached) {
             return self.query_leased::<Q>(leases, creds, ask, limits).await;
@@ -287,6 +302,9 @@ impl MetaClient {
 
 impl MetaApi for MetaClient {
     async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
+        if self.is_frozen() {
+            return Err(FsErrno::ROFs.into());
+        }
         let (op, limits) = (op.into_wire(), Limits { began: Instant::now(), wait: self.link.config.op_deadline });
         if let Some(earlier) = answers::earlier(&op) {
             return finish(O::NAME, limits.began, earlier.map(|reply| AnsweredBy::Writeback(Ok(reply))));
@@ -371,6 +389,10 @@ impl MetaApi for MetaClient {
 
     fn directory_of(&self, file: &pb::Attr) -> u64 {
         self.leases.as_ref().filter(|_| file.parent == 0).map_or(file.parent, |leases| leases.found_in(file.ino))
+    }
+
+    fn is_frozen(&self) -> bool {
+        self.frozen.is_some()
     }
 
     fn owns(&self, dir: u64) -> bool {

@@ -102,6 +102,12 @@ pub trait MetaApi: Send + Sync + 'static {
         file.parent
     }
 
+    /// Whether this client shows a past state, which never changes and has no locks.
+    #[doc(hidden)]
+    fn is_frozen(&self) -> bool {
+        false
+    }
+
     /// Whether this client decides about a directory by itself, with `--writeback`.
     fn owns(&self, _dir: u64) -> bool {
         false

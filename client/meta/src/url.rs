@@ -37,6 +37,20 @@ impl MetaUrl {
         }
     }
 
+    /// As `from_arg_or_env`, for a client that asks no cluster. So the name of a volume is enough.
+    ///
+    /// # Errors
+    /// Usage, with what to do.
+    #[doc(hidden)]
+    pub fn without_cluster(arg: Option<&str>) -> Result<MetaUrl, ClientError> {
+        let meta = arg.map(str::to_owned).or_else(|| std::env::var(META_ENV).ok());
+        let volume = match meta.filter(|meta| volume_name_ok(meta)) {
+            Some(name) => name,
+            None => MetaUrl::from_arg_or_env(arg)?.volume()?.to_owned(),
+        };
+        Ok(MetaUrl { nodes: Vec::new(), volume: Some(volume) })
+    }
+
     /// Parses a full META. If the nodes are known, it may be a volume's name, or "" for the cluster alone.
     fn parse_with(meta: &str, cluster: Option<&str>) -> Result<MetaUrl, ClientError> {
         match cluster {
@@ -92,6 +106,9 @@ impl FromStr for MetaUrl {
 
 impl fmt::Display for MetaUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(volume) = self.volume.as_ref().filter(|_| self.nodes.is_empty()) {
+            return f.write_str(volume);
+        }
         write!(f, "{SCHEME}{}", self.nodes.join(","))?;
         match &self.volume {
             Some(volume) => write!(f, "/{volume}"),

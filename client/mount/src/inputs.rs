@@ -5,13 +5,16 @@
 //! are removed, replaced by half, or covered by the mount. A key may have come through a pipe.
 
 use crate::config::{self, Config, Paths};
+use holdfast_common::error::ClientError;
 use holdfast_daemon::text_file;
 use holdfast_fuse::keeper::channel::Word;
 use holdfast_fuse::keeper::held::{self, Held};
 use holdfast_notes::Notes;
 use holdfast_notes::kinds::{self, ONLY};
 use holdfast_proto::pb;
+use holdfast_volume::layers::{Layers, Setup};
 use parking_lot::Mutex;
+use prost::Message;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -67,6 +70,15 @@ impl Inputs {
         self.earlier.settings.as_ref()
     }
 
+    /// Makes a server of a past state go on with the same one, whatever `latest` means by now.
+    pub(crate) fn pin_past(&self, setup: &mut Setup) -> Result<(), ClientError> {
+        let Some(past) = &mut setup.past else { return Ok(()) };
+        let pinned = Message::decode(&self.earlier.past[..]).ok().filter(|_| !self.earlier.past.is_empty());
+        let lost = || ClientError::Failed("the notes of this mount do not name its past state".to_owned());
+        past.request.pinned = Some(pinned.ok_or_else(lost)?);
+        Ok(())
+    }
+
     /// From now on, all files of operators are read through this.
     pub(crate) fn watch_reads(self: &Arc<Self>, config: &Config) {
         let (inputs, dir, fixed) = (self.clone(), config.mount.dir.clone(), config.paths.fixed.clone());
@@ -92,13 +104,14 @@ impl Inputs {
     }
 
     /// Notes what this server has started with, and returns the notes for the keeper.
-    pub(crate) fn serves(&self, paths: &Paths, settings: &pb::VolumeSettings) -> &Notes {
+    pub(crate) fn serves(&self, paths: &Paths, layers: &Layers) -> &Notes {
         let mut state = self.state.lock();
         state.is_serving = true;
         let cache_dirs: Vec<&OsStr> = paths.cache_dirs.iter().map(|dir| dir.as_os_str()).collect();
         let inputs = kinds::Inputs {
             files: std::mem::take(&mut state.files),
-            settings: Some(settings.clone()),
+            settings: Some(layers.settings.clone()),
+            past: layers.past().map(|past| past.pinned.encode_to_vec()).unwrap_or_default(),
             cache_dirs: OsString::into_vec(cache_dirs.join(OsStr::new(":"))),
             logs: paths.logs.iter().map(|log| name_of(log)).collect(),
         };

@@ -141,7 +141,7 @@ impl Server {
         drop(inherited);
         command.serves();
         let _guard = mounted.device().and_then(|device| guard::start(device, &config.mount.dir));
-        let inputs = inputs.serves(&config.paths, &volume.layers().settings);
+        let inputs = inputs.serves(&config.paths, volume.layers());
         let held = hand_over::to_hold(held, (volume.layers(), inputs), &mounted, watchers.listener().map(AsFd::as_fd))?;
         keeper.serving(held, &volume, &mounted, config.takes_over)?;
         tokio::spawn(reload.run(volume.layers().meta.clone(), volume.layers().limits.clone()));
@@ -173,6 +173,9 @@ impl Server {
         }
         loop {
             let mut setup = self.command.setup()?;
+            if self.order.kind() != Kind::Mount {
+                self.inputs.pin_past(&mut setup)?;
+            }
             grace::take_from_opens(&self.config.mount, &mut setup.vfs.open_cache);
             // A thread that waits for its own mount would keep this process from ending.
             let is_covered = |paths: [PathBuf; 3]| paths.iter().any(|path| covers(&self.config.mount.dir, path));

@@ -251,6 +251,9 @@ pub struct Inputs {
     /// Paths of its logs.
     #[prost(string, repeated, tag = 4)]
     pub logs: Vec<String>,
+    /// The encoded name of the past state that it serves. Empty: the volume is live.
+    #[prost(bytes = "vec", tag = 5)]
+    pub past: Vec<u8>,
 }
 
 /// By handle: an open file.

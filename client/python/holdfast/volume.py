@@ -8,6 +8,7 @@ import posixpath
 import sys
 import weakref
 from collections.abc import Iterable
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Literal, Self, overload
 
 from . import _core, _process
@@ -39,6 +40,15 @@ class Volume:
         self._meta, self._options = meta, options
         self._forget()
         self._open()
+        if (time := self.time) is not None:
+            # Workers open the volume again, and "latest" would mean a later state to them.
+            self._options = options | {"at": time.isoformat()}
+
+    @property
+    def time(self) -> datetime | None:
+        """When the state was saved that the option `at` has chosen. None: the volume is live."""
+        seconds = self._core.time()
+        return None if seconds is None else datetime.fromtimestamp(seconds, UTC)
 
     def _forget(self) -> None:
         self._session: _process.Session | None = None

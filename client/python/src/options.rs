@@ -1,18 +1,24 @@
 //! The keyword arguments of `holdfast.Volume`.
 
 use crate::call::exception;
-use holdfast_volume::Options;
+use holdfast_volume::{Options, Past};
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// Of a cache on disk, as on a mount.
 const CACHE_BYTES: u64 = 100 << 30;
+/// The options that go with `at`.
+const OF_PAST: [&str; 8] =
+    ["storage", "bucket", "credentials_file", "store_options", "backup_key", "uuid", "of_cluster", "trust_sources"];
 
 pub fn of(meta: Option<&str>, given: &Bound<'_, PyDict>) -> PyResult<Options> {
-    let mut options = Options::from_env(meta).map_err(|error| exception(&error, None))?;
+    let has_bucket = value_of(given, "bucket")?.is_some();
+    let options = meta.filter(|_| has_bucket).map_or_else(|| Options::from_env(meta), Options::without_cluster);
+    let mut options = options.map_err(|error| exception(&error, None))?;
     for (name, value) in given.iter().filter(|(_, value)| !value.is_none()) {
         let seconds = || {
             Duration::try_from_secs_f64(value.extract()?)
@@ -49,8 +55,41 @@ pub fn of(meta: Option<&str>, given: &Bound<'_, PyDict>) -> PyResult<Options> {
             "copy_group_cache" => options.copy_group_cache(value.extract()?),
             "upload_limit" => options.upload_limit(value.extract()?),
             "download_limit" => options.download_limit(value.extract()?),
+            "at" => options.past(past(&value.str()?.to_cow()?, given)?),
+            other if OF_PAST.contains(&other) => match value_of(given, "at")? {
+                Some(_) => options,
+                None => return Err(PyValueError::new_err(format!("{other} needs the option at"))),
+            },
             other => return Err(PyTypeError::new_err(format!("a volume has no option {other:?}"))),
         };
     }
     Ok(options)
+}
+
+fn value_of<'py>(given: &Bound<'py, PyDict>, name: &str) -> PyResult<Option<Bound<'py, PyAny>>> {
+    Ok(given.get_item(name)?.filter(|value| !value.is_none()))
+}
+
+fn past(at: &str, given: &Bound<'_, PyDict>) -> PyResult<Past> {
+    let mut past = Past::at(at).map_err(|error| exception(&error, None))?;
+    let needed = |name: &str| -> PyResult<String> {
+        let missing = || PyValueError::new_err("storage and bucket go together");
+        Ok(value_of(given, name)?.ok_or_else(missing)?.str()?.to_string())
+    };
+    for name in OF_PAST {
+        let Some(value) = value_of(given, name)? else { continue };
+        past = match name {
+            "credentials_file" => past.credentials_file(value.extract::<PathBuf>()?),
+            "store_options" => {
+                let options: BTreeMap<String, String> = value.extract()?;
+                options.iter().fold(past, |past, (name, value)| past.store_option(name, value))
+            }
+            "backup_key" => past.backup_key(value.extract::<PathBuf>()?),
+            "uuid" => past.uuid(value.extract::<String>()?),
+            "of_cluster" => past.of_cluster(value.extract::<String>()?),
+            "trust_sources" => past.trust_sources(value.extract()?),
+            _ => past.bucket(needed("storage")?, needed("bucket")?),
+        };
+    }
+    Ok(past)
 }

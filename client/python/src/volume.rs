@@ -30,6 +30,11 @@ impl Volume {
         self.0.is_same(&other.0)
     }
 
+    /// Of a past state, in seconds since 1970.
+    fn time(&self) -> Option<u64> {
+        Some(self.0.time()?.duration_since(std::time::UNIX_EPOCH).ok()?.as_secs())
+    }
+
     /// `flags` are those of open(2).
     fn open(&self, py: Python<'_>, path: PathBuf, flags: i32) -> PyResult<File> {
         let (has, access) = (|flag| flags & flag != 0, flags & libc::O_ACCMODE);

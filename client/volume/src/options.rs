@@ -1,9 +1,10 @@
 //! Options: which volume is opened, and how.
 
 use crate::layers::{DiskSetup, Purpose, Setup};
-use crate::{Error, Result};
+use crate::{Error, Past, Result};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::group::GroupConfig;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::machine;
 use holdfast_meta::config::{MetaConfig, ReadFrom, TlsConfig};
 use holdfast_meta::renewal;
@@ -15,8 +16,8 @@ use holdfast_vfs::pushes::Jobs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Which volume [`Volume::open`](crate::Volume::open) opens, and how. The defaults are those of a mount. Only
-/// [`from_env`](Options::from_env) reads the environment and `/etc/holdfast`.
+/// Which volume [`Volume::open`](crate::Volume::open) opens, and how. The defaults are those of a mount.
+/// [`new`](Options::new) reads neither the environment nor `/etc/holdfast`.
 ///
 /// ```
 /// use holdfast_volume::{Options, Volume};
@@ -34,6 +35,8 @@ use std::time::Duration;
 pub struct Options {
     setup: Setup,
     stage_bytes: u64,
+    /// That of the environment.
+    backup_key: KeyFile,
 }
 
 impl Options {
@@ -42,15 +45,35 @@ impl Options {
     /// # Errors
     /// [`Error::InvalidUrl`].
     pub fn new(url: &str) -> Result<Options> {
-        let invalid = |_| Error::InvalidUrl(url.to_owned());
-        let url: MetaUrl = url.parse().map_err(invalid)?;
+        let options = url.parse().and_then(Options::of);
+        options.map_err(|_| Error::InvalidUrl(url.to_owned()))
+    }
+
+    /// A volume by its name alone, for a [`Past`] that names its bucket. As [`from_env`](Options::from_env), it takes
+    /// keys from `HOLDFAST_ENCRYPT_KEY` and `HOLDFAST_BACKUP_KEY`.
+    ///
+    /// # Errors
+    /// [`Error::InvalidOptions`].
+    pub fn without_cluster(volume: &str) -> Result<Options> {
+        let mut options = Options::of(MetaUrl::without_cluster(Some(volume))?)?;
+        options.take_keys_from_env();
+        Ok(options)
+    }
+
+    fn take_keys_from_env(&mut self) {
+        let key = |name| machine::variable(name).map_or(KeyFile::None, |path| KeyFile::IfNeeded(path.into()));
+        self.setup.key = key("HOLDFAST_ENCRYPT_KEY");
+        self.backup_key = key("HOLDFAST_BACKUP_KEY");
+    }
+
+    fn of(url: MetaUrl) -> std::result::Result<Options, ClientError> {
         let meta = MetaConfig { leases: true, ..MetaConfig::new(&url, None) };
         let program = std::env::current_exe().unwrap_or_default();
         let label = program.file_name().unwrap_or_default().to_string_lossy();
-        let mut setup = Setup::new(meta, url.volume().map_err(invalid)?, &label, Purpose::Files);
+        let mut setup = Setup::new(meta, url.volume()?, &label, Purpose::Files);
         let (uid, gid) = (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw());
         setup.caller = Caller::unchecked(uid, gid, std::process::id());
-        Ok(Options { setup, stage_bytes: 0 })
+        Ok(Options { setup, stage_bytes: 0, backup_key: KeyFile::None })
     }
 
     /// Finds cluster, certificates and key as the commands do: in `HOLDFAST_META`, `HOLDFAST_CLUSTER`, the
@@ -67,8 +90,7 @@ impl Options {
             Some(cluster) if limits::volume_name_ok(&meta) => Options::new(&format!("holdfast://{cluster}/{meta}")),
             _ => Options::new(&meta),
         }?;
-        options.setup.key =
-            machine::variable("HOLDFAST_ENCRYPT_KEY").map_or(KeyFile::None, |path| KeyFile::IfNeeded(path.into()));
+        options.take_keys_from_env();
         match ["CA", "CERT", "KEY"].map(|part| machine::variable(&format!("HOLDFAST_TLS_{part}"))) {
             [None, None, None] => Ok(options),
             [Some(ca), Some(cert), Some(key)] => options.tls(ca, cert, key),
@@ -156,6 +178,15 @@ impl Options {
     /// Most uploads at the same time. Default: 32.
     pub fn max_uploads(mut self, count: usize) -> Options {
         self.setup.data.uploads_max = count.max(1);
+        self
+    }
+
+    /// Opens a past moment in place of the volume as it is.
+    pub fn past(mut self, Past(mut past): Past) -> Options {
+        if past.request.backup_key == KeyFile::None {
+            past.request.backup_key = self.backup_key.clone();
+        }
+        self.setup.past = Some(past);
         self
     }
 
@@ -251,7 +282,10 @@ impl Options {
     /// # Errors
     /// Options contradict each other.
     pub(crate) fn checked(self) -> Result<Setup> {
-        let Options { mut setup, stage_bytes } = self;
+        let Options { mut setup, stage_bytes, .. } = self;
+        if setup.meta.nodes.is_empty() && setup.past.as_ref().is_none_or(|past| past.bucket.is_none()) {
+            return Err(Error::InvalidOptions("without a cluster, name a past moment and its bucket".to_owned()));
+        }
         if stage_bytes > 0 {
             let alone = || Error::InvalidOptions("a stage needs writeback and a cache on disk".to_owned());
             setup.disks.as_mut().filter(|_| setup.meta.writeback).ok_or_else(alone)?.stage_bytes = stage_bytes;
@@ -269,6 +303,6 @@ impl Options {
 #[doc(hidden)]
 impl From<Setup> for Options {
     fn from(setup: Setup) -> Options {
-        Options { setup, stage_bytes: 0 }
+        Options { setup, stage_bytes: 0, backup_key: KeyFile::None }
     }
 }

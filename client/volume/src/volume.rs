@@ -7,6 +7,7 @@ use holdfast_vfs::{Caller, Vfs};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::runtime::Handle;
 use tokio::sync::{OnceCell, RwLock};
 use tokio::task::JoinHandle;
@@ -90,6 +91,12 @@ impl Volume {
     /// The name of the volume in its cluster.
     pub fn name(&self) -> &str {
         &self.0.layers.settings.name
+    }
+
+    /// When the state of a [`Past`](crate::Past) was saved. None: the volume is live.
+    pub fn time(&self) -> Option<SystemTime> {
+        let seconds = u64::try_from(self.0.layers.past()?.time).ok()?;
+        UNIX_EPOCH.checked_add(Duration::from_secs(seconds))
     }
 
     /// Whether both have the same root in the same volume, whichever addresses they were opened with. A restored copy

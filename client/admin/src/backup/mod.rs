@@ -20,6 +20,7 @@ use crate::operator::Unattended;
 use crate::storage::BucketOptions;
 use crate::time::{self, now_ms};
 use crate::{Operator, upkeep, waiting};
+use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
@@ -310,7 +311,8 @@ async fn write_parts(
     let operator = &*job.operator;
     let mut frames = waiting::dump(&job.upkeep, operator, request).await?;
     let progress = operator.stage("copying metadata", None);
-    let mut pairs = Vec::new();
+    let mut pairs: Vec<pb::StatePair> = Vec::new();
+    let mut first_keys = Vec::new();
     let mut bytes = 0;
     let mut is_complete = false;
     let broken =
@@ -329,6 +331,8 @@ async fn write_parts(
         }
         if bytes >= PART_BYTES || is_complete {
             bytes = 0;
+            // A copy: the key is a part of a whole frame.
+            first_keys.extend(pairs.first().map(|pair| Bytes::copy_from_slice(&pair.key)));
             backups.add_part(backup, std::mem::take(&mut pairs)).await?;
         }
     }
@@ -336,5 +340,6 @@ async fn write_parts(
     if !is_complete {
         return Err(ClientError::Unavailable("the backup was interrupted: run the command again".to_owned()));
     }
+    backups.add_index(backup, first_keys).await?;
     Ok(frames)
 }

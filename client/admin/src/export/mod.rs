@@ -25,7 +25,7 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::pb;
 use holdfast_volume::Volume;
-use holdfast_volume::layers::{Purpose, Setup};
+use holdfast_volume::layers::{PastSetup, Purpose, Setup};
 use moment::Moment;
 use std::sync::Arc;
 use sweep::Survey;
@@ -59,6 +59,9 @@ pub struct Request {
     pub patterns: Patterns,
     /// A symbolic link is exported as the file or directory of the volume that it leads to.
     pub follow_links: bool,
+    /// Exports a past state, which needs no snapshot.
+    #[doc(hidden)]
+    pub past: Option<PastSetup>,
 }
 
 impl Request {
@@ -75,6 +78,7 @@ impl Request {
             buffer_bytes: 256 << 20,
             patterns: Patterns::default(),
             follow_links: false,
+            past: None,
         }
     }
 }
@@ -102,6 +106,7 @@ pub async fn run(
 ) -> Result<(), ClientError> {
     let mut setup = Setup::new(config, volume, "export", Purpose::Command);
     (setup.key, setup.data.cache_bytes_max) = (request.key.clone(), request.buffer_bytes);
+    setup.past = request.past.clone();
     let volume = Volume::open(setup.into()).await?;
     let done = export_from(&volume, request, run, operator).await;
     volume.layers().abandon().await;
@@ -125,7 +130,7 @@ async fn export_from(
         moment::remove_leftovers(volume, operator).await;
     }
     let work = async {
-        let moment = match request.live || request.dry_run {
+        let moment = match request.live || request.dry_run || request.past.is_some() {
             true => live.clone(),
             false => run.unless_stopped(live.freeze()).await?,
         };

@@ -24,8 +24,6 @@ use crate::objects::sharing;
 use crate::storage::BucketOptions;
 use crate::{Operator, load, owner, time, upkeep, waiting};
 use holdfast_backups::choice;
-use holdfast_blocks::codec::formats::DATA_KEY;
-use holdfast_blocks::codec::key;
 use holdfast_common::error::ClientError;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::config::MetaConfig;
@@ -151,7 +149,7 @@ async fn find<'a>(
     let at = request.at.unwrap_or(i64::MAX);
     lineage.name_rival(&all, &preference, at, request.beside.is_some())?;
     let mut choice = choose(preference.narrow(&all, at), name, request, operator)?;
-    let shares_streams = living.is_some() && take_key(&storage, &mut choice.backup);
+    let shares_streams = living.is_some() && choice::take_key(&storage, &mut choice.backup);
     backups.check_key(&choice.backup)?;
     operator.tell(&format!("restoring \"{name}\" as it was at {}", time::show(choice.time)));
     let saved = match living {
@@ -203,16 +201,6 @@ fn choose(
         _ => choice.refuse_damage()?,
     }
     Ok(choice)
-}
-
-/// Gives a backup the data key of its living volume, because the users' key may have changed since. Returns whether the
-/// two have the same keystreams.
-fn take_key(living: &pb::Storage, backup: &mut Backup) -> bool {
-    let Some((now, then)) = living.options.get(DATA_KEY).zip(backup.formats.get_mut(DATA_KEY)) else { return false };
-    let ((key, salts_now), (_, salts)) = (key::split_key(now), key::split_key(then));
-    let is_same = salts == salts_now;
-    *then = format!("{key}{salts}");
-    is_same
 }
 
 async fn refuse_existing(meta: &MetaClient, name: &str, beside: Option<&str>) -> Result<(), ClientError> {

@@ -35,6 +35,14 @@ impl BucketOptions {
     /// The same for a store that may be no volume's.
     #[doc(hidden)]
     pub fn storage_for(&self, purpose: Purpose, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
+        let storage = self.storage_of_process(purpose, operator)?;
+        warn_if_they_end(&storage, operator);
+        Ok(storage)
+    }
+
+    /// The same for credentials that no cluster keeps.
+    #[doc(hidden)]
+    pub fn storage_of_process(&self, purpose: Purpose, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
         let kind = names::kind_of(&self.kind).unwrap_or(&self.kind).to_owned();
         let mut storage = pb::Storage { kind, url: self.url.clone(), ..Default::default() };
         if self.no_sync {
@@ -44,7 +52,6 @@ impl BucketOptions {
             storage.options.insert("no_sync".to_owned(), "true".to_owned());
         }
         gather(&mut storage, &self.store, operator)?;
-        warn_if_they_end(&storage, operator);
         warn_of_options(&storage, purpose, operator);
         read_bucket(&mut storage, &self.kind, &self.store, operator)?;
         if purpose == Purpose::Volume {

@@ -9,6 +9,13 @@ const BACKGROUND_MAX: u16 = 256;
 
 /// Asks for the features that this kernel has. `caches_names`: the kernel may cache names of a listing.
 pub fn ask(config: &mut KernelConfig, caches_names: bool) {
+    ask_without_locks(config, caches_names);
+    let locks = InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS;
+    let _ = config.add_capabilities(locks & config.capabilities());
+}
+
+/// The kernel then handles locks by itself, among the programs of its machine.
+pub(super) fn ask_without_locks(config: &mut KernelConfig, caches_names: bool) {
     // FUSE_DONT_MASK: the server applies the umask, because a default ACL replaces it.
     // FUSE_HANDLE_KILLPRIV_V2: a write or truncation says whether it clears set-ID bits. Otherwise the kernel would
     // ask for file capabilities before each write.
@@ -20,9 +27,7 @@ pub fn ask(config: &mut KernelConfig, caches_names: bool) {
         | InitFlags::FUSE_EXPORT_SUPPORT
         | InitFlags::FUSE_ASYNC_DIO
         | InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP
-        | InitFlags::FUSE_CACHE_SYMLINKS
-        | InitFlags::FUSE_POSIX_LOCKS
-        | InitFlags::FUSE_FLOCK_LOCKS;
+        | InitFlags::FUSE_CACHE_SYMLINKS;
     if caches_names {
         wanted |= InitFlags::FUSE_DO_READDIRPLUS | InitFlags::FUSE_READDIRPLUS_AUTO;
     }

@@ -11,7 +11,7 @@ impl MetaClient {
     /// The cluster with which this client stays, also through a hand-over.
     #[doc(hidden)]
     pub fn cluster_id(&self) -> String {
-        self.link.nodes.known.get().id
+        self.frozen.as_ref().map_or_else(|| self.link.nodes.known.get().id, |state| state.id())
     }
 
     /// In place of `open_session`. Returns when the notes have the answer to each mutation that was under way. If the
@@ -20,6 +20,9 @@ impl MetaClient {
     /// # Errors
     /// The notes have no session.
     pub async fn resume_session(&self, opener: Opener, volume: u32, found: &Found) -> Result<(), ClientError> {
+        if self.frozen.is_some() {
+            return Ok(());
+        }
         let no_session = || ClientError::Failed("the notes of this mount have no session".into());
         let session: kinds::Session = found.get(kinds::ONLY).ok_or_else(no_session)?;
         self.writeback.iter().for_each(|writeback| writeback.set_volume(volume));

@@ -2,6 +2,7 @@
 
 use super::plan::Plan;
 use crate::cli::logging;
+use holdfast_admin::operator::{Operator, Stage, Unattended};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::journal;
 use holdfast_fuse::keeper;
@@ -21,6 +22,9 @@ use std::process::Stdio;
 const READY: &str = "ready";
 /// Prefix of a line that says what the child waits for. Any other line is the error that ended the mount.
 const WAITING: &str = "waiting for the metadata cluster";
+/// Prefixes of lines that the parent passes on to its stdout and stderr.
+const RESULT: &str = "result: ";
+const REMARK: &str = "remark: ";
 
 /// Starts the child and waits until its mount is ready.
 ///
@@ -63,15 +67,52 @@ fn last_word(lines: impl Iterator<Item = std::io::Result<String>>) -> std::io::R
     let mut printed = String::new();
     for line in lines {
         let line = line?;
-        if !line.starts_with(WAITING) {
+        if let Some(result) = line.strip_prefix(RESULT) {
+            journal::print_line(result);
+        } else if let Some(remark) = line.strip_prefix(REMARK) {
+            journal::print_remark(&format!("holdfast: {remark}"));
+        } else if !line.starts_with(WAITING) {
             return Ok(line);
-        }
-        if line != printed {
+        } else if line != printed {
             journal::print_remark(&format!("holdfast: {line}"));
             printed = line;
         }
     }
     Ok(String::new())
+}
+
+/// The parent process, while it waits for the mount. The log gets the same lines.
+pub(crate) struct Parent;
+
+impl Parent {
+    fn pass_on(prefix: &str, line: &str) {
+        // The parent may have been killed.
+        let _ = writeln!(std::io::stdout(), "{prefix}{}", line.replace('\n', " "));
+    }
+}
+
+impl Operator for Parent {
+    fn stage(&self, what: &'static str, len: Option<u64>) -> Box<dyn Stage> {
+        Unattended.stage(what, len)
+    }
+
+    fn tell(&self, line: &str) {
+        Unattended.tell(line);
+        Parent::pass_on(RESULT, line);
+    }
+
+    fn remark(&self, line: &str) {
+        Unattended.remark(line);
+        Parent::pass_on(REMARK, line);
+    }
+
+    fn confirm(&self, question: &str) -> Result<bool, ClientError> {
+        Unattended.confirm(question)
+    }
+
+    fn secret(&self, _: &str) -> Option<std::io::Result<String>> {
+        None
+    }
 }
 
 /// Who started this mount: a parent process that reads our stdout, a pipe. Or a terminal, or systemd.

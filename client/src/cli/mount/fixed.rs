@@ -14,6 +14,10 @@ pub fn check(old_line: &Line, new_line: &Line) -> Result<(), ClientError> {
     let has_changed = [
         ("read-only", (old.read_only || old_options.read_only) != (new.read_only || new_options.read_only)),
         ("writeback", old.writeback != new.writeback),
+        ("at", old.past.moment.at != new.past.moment.at),
+        ("uuid", old.past.moment.uuid != new.past.moment.uuid),
+        ("of-cluster", old.past.moment.of_cluster != new.past.moment.of_cluster),
+        ("bucket", old.past.bucket != new.past.bucket),
         ("subdir", old.subdir != new.subdir),
         ("attr-cache", seconds(old.attr_cache) != seconds(new.attr_cache)),
         ("entry-cache", seconds(old.entry_cache) != seconds(new.entry_cache)),

@@ -6,6 +6,7 @@ use crate::cli::size;
 use crate::cli::tls::TlsFlags;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use holdfast_daemon::units;
+use holdfast_flags::past::PastFlags;
 use holdfast_meta::config::ReadFrom;
 use std::path::PathBuf;
 
@@ -77,6 +78,8 @@ pub struct Args {
     pub update_fstab: bool,
     #[command(flatten)]
     pub tls: TlsFlags,
+    #[command(flatten)]
+    pub past: PastFlags,
     /// Ask the cluster each time, also for what nobody else can have changed
     #[arg(long)]
     pub no_leases: bool,

@@ -6,15 +6,17 @@ use super::sizes;
 use crate::cli::flags::cache_dirs;
 use crate::cli::flags::{seconds, truth};
 use crate::cli::show;
+use holdfast_admin::storage::full_url;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
 use holdfast_fuse::adapter::view::CacheTtl;
 use holdfast_fuse::mount::options::MountOptions;
 use holdfast_fuse::mount::{MountConfig, checks, fstab};
-use holdfast_meta::config::{CALL_DEADLINE, MetaConfig};
+use holdfast_meta::config::{CALL_DEADLINE, MetaConfig, TlsConfig};
 use holdfast_meta::url::MetaUrl;
 use holdfast_mount::config::{Config, Paths, covers};
+use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb;
 use holdfast_vfs::pushes::Jobs;
 use holdfast_volume::layers::{Purpose, Setup};
@@ -23,6 +25,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const TAKE_OVER: &str = "HOLDFAST_TAKE_OVER";
+/// How long the kernel may cache names and attributes of a past state.
+const PAST_CACHE_S: f64 = 3600.0;
 
 /// Checked arguments.
 #[derive(Clone, Debug)]
@@ -53,8 +57,9 @@ impl Plan {
             return Err(ClientError::Usage("--stage-size needs --writeback and --cache-dir".into()));
         }
         let notes = sizes::settle(&mut line, &given)?;
+        let is_past = settle_past(&mut line, &given)?;
         let (mut args, mut options) = line.parse()?;
-        options.read_only |= args.read_only;
+        options.read_only |= args.read_only || is_past;
         if args.writeback && args.no_leases {
             return Err(ClientError::Usage("writeback needs leases: leave out --no-leases".into()));
         }
@@ -69,7 +74,10 @@ impl Plan {
             [meta, dir, ..] => (Some(meta.to_string_lossy().into_owned()), dir),
             [] => return Err(ClientError::Usage("the directory to mount on is missing".into())),
         };
-        let meta = MetaUrl::from_arg_or_env(meta.as_deref())?;
+        let meta = match args.past.bucket {
+            Some(_) => MetaUrl::without_cluster(meta.as_deref())?,
+            None => MetaUrl::from_arg_or_env(meta.as_deref())?,
+        };
         let volume = meta.volume()?.to_owned();
         let dir = match checked {
             Some(dir) => dir,
@@ -79,9 +87,10 @@ impl Plan {
         };
         args.cache.cache_dir = cache_dirs::find(&args.cache.cache_dir, Some(&dir), &volume)?;
         args.cache.apply(&mut Setup::new(MetaConfig::new(&meta, None), &volume, "", Purpose::Files))?;
+        let usual = (is_past && options.ids.squash.is_none()).then_some(PAST_CACHE_S);
         let ttl = CacheTtl {
-            attr: seconds("attr-cache", args.attr_cache)?,
-            entry: seconds("entry-cache", args.entry_cache)?,
+            attr: seconds("attr-cache", args.attr_cache.or(usual))?,
+            entry: seconds("entry-cache", args.entry_cache.or(usual))?,
         };
         if options.ids.squash.is_some() && ttl.any() {
             let why = "root_squash cannot be combined with --attr-cache and --entry-cache: it checks each lookup";
@@ -119,7 +128,7 @@ impl Plan {
 
     pub fn config(&self) -> Config {
         let Plan { args, dir, meta, options, ttl, .. } = self.clone();
-        let Args { tls, cache, log, access_log, .. } = args;
+        let Args { tls, cache, past, log, access_log, .. } = args;
         Config {
             volume: self.volume.clone(),
             mount: MountConfig { dir, source: meta.to_string(), options, ttl },
@@ -129,7 +138,10 @@ impl Plan {
             idmap: (args.idmap || args.no_idmap).then_some(args.idmap),
             metrics_address: args.metrics,
             paths: Paths {
-                fixed: [tls.ca, tls.cert, tls.key, self.key_file()].into_iter().flatten().collect(),
+                fixed: [tls.ca, tls.cert, tls.key, self.key_file(), past.moment.backup_key]
+                    .into_iter()
+                    .flatten()
+                    .collect(),
                 cache_dirs: cache.cache_dir,
                 logs: [log, access_log].into_iter().flatten().collect(),
             },
@@ -171,15 +183,20 @@ impl Plan {
         format!("{config:#}\n")
     }
 
+    /// Reads the TLS files, unless no cluster is asked.
+    pub fn tls(&self) -> Result<Option<TlsConfig>, ClientError> {
+        if self.args.past.bucket.is_some() { Ok(None) } else { self.args.tls.load() }
+    }
+
     /// How the volume is opened. Reads the TLS files.
     pub fn setup(&self) -> Result<Setup, ClientError> {
         let (args, options) = (&self.args, &self.options);
         let meta = MetaConfig {
             quiet: !self.ttl.any() && self.open_cache.is_zero(),
-            leases: !args.no_leases,
+            leases: !args.no_leases && args.past.moment.at.is_none(),
             writeback: args.writeback && !options.read_only,
             read_from: args.read_from.unwrap_or_default(),
-            ..MetaConfig::new(&self.meta, args.tls.load()?)
+            ..MetaConfig::new(&self.meta, self.tls()?)
         };
         let mut setup = Setup::new(meta, &self.volume, &self.dir.to_string_lossy(), Purpose::Files);
         (setup.key, setup.subdir) = (KeyFile::or_variable(args.encrypt_key.as_deref()), args.subdir.clone());
@@ -193,10 +210,24 @@ impl Plan {
         data.pack_eagerly = args.pack_eagerly;
         args.rates.apply(&mut setup);
         args.group.apply(&mut setup);
+        setup.past = args.past.setup()?;
         args.cache.apply(&mut setup)?;
         setup.disks.iter_mut().for_each(|disks| disks.stage_bytes = args.stage_size.unwrap_or_default());
         Ok(setup)
     }
+}
+
+/// Whether a past state is mounted. Later processes of the mount and fstab have another working directory and perhaps
+/// another time zone, so this makes its flags absolute.
+fn settle_past(line: &mut Line, given: &Args) -> Result<bool, ClientError> {
+    let Some(past) = given.past.setup()? else { return Ok(false) };
+    if let Some(at) = past.request.at {
+        line.set("at", rfc3339(at));
+    }
+    if let Some(bucket) = past.bucket.filter(|bucket| bucket.kind == "file") {
+        line.set("bucket", full_url(&pb::Storage { kind: bucket.kind, url: bucket.url, ..Default::default() })?);
+    }
+    Ok(true)
 }
 
 /// Writes a mount to /etc/fstab.

@@ -4,6 +4,7 @@ use super::background;
 use super::line::Line;
 use super::plan::{self, Plan};
 use crate::cli::logging::{self, LogFile};
+use crate::cli::terminal::Terminal;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::log_queue::LineKind;
 use holdfast_meta::config::TlsConfig;
@@ -19,6 +20,8 @@ use std::sync::Arc;
 
 struct Served {
     plan: Plan,
+    /// Somebody waits for this process to mount.
+    is_first: bool,
     /// The log and the access log. None: there is none, or the mount covers its name.
     logs: [Option<Arc<LogFile>>; 2],
 }
@@ -37,7 +40,7 @@ fn configure(mut line: Line, start: &Start<'_>) -> Configured {
         holdfast_fuse::adapter::view::show_source_inodes();
     }
     let logs = open_logs(&plan, start)?;
-    Ok((plan.config(), Arc::new(Served { plan, logs })))
+    Ok((plan.config(), Arc::new(Served { plan, is_first: start.is_first, logs })))
 }
 
 fn open_logs(plan: &Plan, start: &Start<'_>) -> Result<[Option<Arc<LogFile>>; 2], ClientError> {
@@ -81,7 +84,11 @@ fn unless_covered(plan: &Plan, path: &Option<PathBuf>, log: Option<Arc<LogFile>>
 
 impl Command for Served {
     fn setup(&self) -> Result<Setup, ClientError> {
-        self.plan.setup()
+        let mut setup = self.plan.setup()?;
+        if let Some(past) = setup.past.as_mut().filter(|_| self.is_first) {
+            past.operator = if self.plan.args.background_child { &background::Parent } else { &Terminal };
+        }
+        Ok(setup)
     }
 
     fn check(&self, layers: &Layers) -> Result<(), ClientError> {
@@ -111,6 +118,6 @@ impl Command for Served {
             let failed = |error| ClientError::Failed(format!("cannot send stderr to the log file: {error}"));
             log.take_stderr().map_err(failed)?;
         }
-        self.plan.args.tls.load()
+        self.plan.tls()
     }
 }

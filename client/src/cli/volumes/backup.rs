@@ -130,6 +130,7 @@ fn show(backups: &[Backup], as_json: bool) {
     for backup in backups {
         let (made, bytes, changes_until) = (backup.made(), backup.bytes, backup.changes_until.map(rfc3339));
         let pinned = prune::is_pinned(backup);
+        let held_until = backup.held_until.filter(|until| !pinned && *until > crate::cli::now()).map(rfc3339);
         if as_json {
             print_json(&json!({
                 "made": made,
@@ -137,11 +138,13 @@ fn show(backups: &[Backup], as_json: bool) {
                 "log_index": backup.log_index,
                 "bytes": bytes,
                 "pinned": pinned,
+                "held_until": held_until,
             }));
         } else {
             let until = changes_until.map(|until| format!(", and all changes until {until}")).unwrap_or_default();
             let pin = if pinned { " (pinned)" } else { "" };
-            print_line(&format!("{made}  {}{until}{pin}", size::show(bytes)));
+            let hold = held_until.map(|until| format!(" (held by a reader until {until})")).unwrap_or_default();
+            print_line(&format!("{made}  {}{until}{pin}{hold}", size::show(bytes)));
         }
     }
 }

@@ -9,11 +9,13 @@ use crate::cli::{ClusterFlags, print_line, size};
 use holdfast_admin::Operator;
 use holdfast_admin::export::{self, Event, Report, Request, Run};
 use holdfast_admin::import::keys::{Pattern, Patterns};
+use holdfast_admin::storage::names;
 use holdfast_blocks::codec::base64;
 use holdfast_blocks::codec::key::{KEY_VARIABLE, KeyFile};
 use holdfast_blocks::object::export::PART_BYTES;
 use holdfast_blocks::object::options::Purpose;
 use holdfast_common::error::ClientError;
+use holdfast_flags::past::{HEADING, MomentFlags, PastFlags};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use std::ffi::OsStr;
@@ -35,6 +37,7 @@ Examples (with HOLDFAST_META):
   holdfast export /models --storage s3 --bucket s3://my-bucket/models --delete --dry-run
   holdfast export /hub/models--a--b/snapshots/1f3c --storage s3 --bucket s3://my-bucket/b --follow-links
   holdfast export / --storage file --bucket /srv/copy
+  holdfast export / --storage file --bucket /srv/copy --at latest --from-storage s3 --from-bucket s3://far-bucket
 
 Exit codes: 0 all is exported; 1 something was skipped or has failed; 2 wrong usage.";
 
@@ -81,6 +84,20 @@ pub struct Args {
     json: bool,
     #[command(flatten)]
     tls: TlsFlags,
+    #[command(flatten)]
+    moment: MomentFlags,
+    /// With --at and --from-bucket: the kind of its object store
+    #[arg(long, value_name = "KIND", value_parser = names::parse, requires = "at", help_heading = HEADING)]
+    from_storage: Option<String>,
+    /// With --at: read the volume from this bucket or replica, and ask no cluster
+    #[arg(long, value_name = "URL", requires = "at", help_heading = HEADING)]
+    from_bucket: Option<String>,
+    /// File with the credentials of that bucket [default: the environment]
+    #[arg(long, value_name = "FILE", requires = "from_bucket", help_heading = HEADING)]
+    from_credentials_file: Option<PathBuf>,
+    /// Option of that store, e.g. region=eu-west-1; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", requires = "from_bucket", help_heading = HEADING)]
+    from_option: Vec<String>,
 }
 
 fn buffer_size(text: &str) -> Result<u64, String> {
@@ -95,7 +112,15 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     if meta.is_none() && directory.starts_with("holdfast://") {
         return Err(ClientError::Usage("name the directory behind META; / is the whole volume".to_owned()));
     }
-    let (url, config) = ClusterFlags { meta, tls: args.tls }.load()?;
+    let past = PastFlags {
+        moment: args.moment,
+        storage: args.from_storage,
+        bucket: args.from_bucket,
+        credentials_file: args.from_credentials_file,
+        store_options: args.from_option,
+        ..PastFlags::default()
+    };
+    let (url, config) = past.cluster(&ClusterFlags { meta, tls: args.tls })?;
     let Args { dry_run, json, .. } = args;
     let mut request = Request::new(directory, args.place.options().storage_for(Purpose::Export, &Terminal)?);
     request.key = KeyFile::or_variable(args.encrypt_key.as_deref());
@@ -106,6 +131,11 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     request.buffer_bytes = args.buffer_size;
     request.patterns = Patterns { include: args.include, exclude: args.exclude };
     request.follow_links = args.follow_links;
+    request.past = past.setup()?;
+    // With --json, the log gets the time of the state, so that stdout has only JSON.
+    if let Some(past) = request.past.as_mut().filter(|_| !json) {
+        past.operator = &Terminal;
+    }
     let (volume, progress) = (url.volume()?, spinner("preparing"));
     let shown = progress.clone();
     let run = Arc::new(Run::new(move |event| print(event, json, dry_run, &shown)));

@@ -1,6 +1,6 @@
 //! The layers of a mount from one process to the next. What may fail is done while the old process still serves.
 
-use super::{Layers, Parts, Setup, connect};
+use super::{Layers, Parts, Setup, Source, connect};
 use crate::error::Error;
 use holdfast_meta::MetaApi;
 use holdfast_meta::requests::session::Opener;
@@ -46,11 +46,12 @@ impl Standby {
     /// # Errors
     /// As `Volume::open`.
     #[doc(hidden)]
-    pub async fn after(setup: Setup, earlier: Option<&pb::VolumeSettings>) -> Result<Standby, Error> {
-        let (meta, settings) = connect(&setup).await?;
-        let earlier = earlier.filter(|earlier| earlier.uuid == settings.uuid);
-        let mut parts = Parts::new(&setup, meta.clone(), settings).or_else(|error| {
-            let parts = earlier.and_then(|earlier| Parts::new(&setup, meta, earlier.clone()).ok());
+    pub async fn after(mut setup: Setup, earlier: Option<&pb::VolumeSettings>) -> Result<Standby, Error> {
+        let source = connect(&mut setup, earlier).await?;
+        let earlier = earlier.filter(|earlier| earlier.uuid == source.settings.uuid);
+        let mut parts = Parts::new(&setup, source.clone()).or_else(|error| {
+            let parts =
+                earlier.and_then(|earlier| Parts::new(&setup, Source { settings: earlier.clone(), ..source }).ok());
             let warn =
                 |_: &Parts| tracing::warn!(%error, "cannot use the volume's new settings: going on with the old ones");
             parts.inspect(warn).ok_or(error)

@@ -6,15 +6,18 @@ mod disks;
 mod hand_over;
 pub mod limits;
 pub mod owner;
+mod past;
 pub mod replica;
 mod setup;
+mod sources;
 mod unsaved;
 
 #[cfg(feature = "layers")]
 pub use hand_over::{Inherited, Standby};
-pub use setup::{DiskSetup, Purpose, Setup};
+pub use setup::{DiskSetup, PastSetup, Purpose, Setup};
 
 use crate::error::Error;
+use holdfast_backups::past::Past;
 use holdfast_blocks::codec::key::KeyError;
 use holdfast_blocks::object::rates::Rates;
 use holdfast_blocks::object::rotation::Rotation;
@@ -30,6 +33,7 @@ use holdfast_vfs::pushes::{self, Jobs};
 use holdfast_vfs::{Caller, Vfs, atimes, follow};
 use limits::Limits;
 use parking_lot::Mutex;
+use past::OpenPast;
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -44,6 +48,7 @@ pub struct Layers {
     pub session: pb::OpenSessionReply,
     pub limits: Arc<Limits>,
     pub stores: Stores,
+    past: Option<Arc<OpenPast>>,
     tasks: Mutex<JoinSet<()>>,
 }
 
@@ -69,13 +74,14 @@ impl Drop for Stores {
 
 impl Layers {
     /// If this future is dropped half-way, a session may stay open until its timeout.
-    pub(crate) async fn open(setup: Setup) -> Result<Layers, Error> {
-        let (meta, settings) = connect(&setup).await?;
+    pub(crate) async fn open(mut setup: Setup) -> Result<Layers, Error> {
+        let source = connect(&mut setup, None).await?;
+        let meta = &source.meta;
         let host = holdfast_meta::config::host();
         let opened = meta.open_session(&setup.volume, &host, &setup.label).await;
         let session = opened.map_err(|error| Error::of_volume(error, &setup.volume))?;
         let layers = async {
-            let mut parts = Parts::new(&setup, meta.clone(), settings)?;
+            let mut parts = Parts::new(&setup, source.clone())?;
             parts.use_replica(&setup).await?;
             let layers = parts.assemble(&setup, session, None).await?;
             layers.start(&setup);
@@ -83,18 +89,29 @@ impl Layers {
         };
         let layers = layers.await;
         if layers.is_err() {
-            end_session(&meta).await;
+            end_session(meta).await;
+            release(source.past.as_deref()).await;
         }
         layers
+    }
+
+    /// None: the volume is live.
+    pub fn past(&self) -> Option<&Past> {
+        self.past.as_ref().map(|open| &open.past)
     }
 
     /// Starts the tasks.
     fn start(&self, setup: &Setup) {
         let mut tasks = self.tasks.lock();
         tasks.spawn(pushes::run(self.vfs.clone()));
+        if let Some(hold) = self.past().and_then(|past| past.hold.clone()) {
+            tasks.spawn(hold.keep());
+        }
         if setup.purpose == Purpose::Files {
             self.vfs.take_settings(&self.settings);
-            tasks.spawn(self.limits.clone().follow(self.vfs.clone()));
+            if self.past.is_none() {
+                tasks.spawn(self.limits.clone().follow(self.vfs.clone()));
+            }
             tasks.spawn(follow::run(self.vfs.clone()));
             tasks.spawn(unsaved::report(self.vfs.clone(), self.stores.blocks.disk_stage.clone()));
             tasks.spawn(atimes::run(self.vfs.clone()));
@@ -115,10 +132,26 @@ impl Layers {
         self.vfs.data.guesser().stop();
         self.stores.stop();
         end_session(&self.meta).await;
+        release(self.past.as_deref()).await;
     }
 }
 
-async fn connect(setup: &Setup) -> Result<(Arc<MetaClient>, pb::VolumeSettings), Error> {
+/// Where the metadata of a volume comes from.
+#[derive(Clone)]
+struct Source {
+    meta: Arc<MetaClient>,
+    settings: pb::VolumeSettings,
+    past: Option<Arc<OpenPast>>,
+}
+
+/// `earlier`: the settings with which the last process of a mount has worked.
+async fn connect(setup: &mut Setup, earlier: Option<&pb::VolumeSettings>) -> Result<Source, Error> {
+    setup.fit_past()?;
+    if let Some(wanted) = &setup.past {
+        let open = Arc::new(past::open(setup, wanted, earlier).await?);
+        let meta = Arc::new(MetaClient::frozen(setup.meta.clone(), open.clone()));
+        return Ok(Source { meta, settings: open.past.settings.clone(), past: Some(open) });
+    }
     let runtime = setup.meta_runtime.clone().unwrap_or_else(tokio::runtime::Handle::current);
     let connected = runtime.spawn(MetaClient::connect(setup.meta.clone())).await;
     let meta = Arc::new(connected.map_err(|error| Error::Failed(format!("thread: {error}")))??);
@@ -128,7 +161,14 @@ async fn connect(setup: &Setup) -> Result<(Arc<MetaClient>, pb::VolumeSettings),
     let ask = pb::VolumeQuery { name: setup.volume.clone(), without_sessions: true };
     let settings =
         meta.query_unbound(ask).await.map_err(|error| Error::of_volume(error, &setup.volume))?.reply.settings;
-    Ok((meta, settings.ok_or_else(|| Error::Protocol("a volume came without its settings".to_owned()))?))
+    let settings = settings.ok_or_else(|| Error::Protocol("a volume came without its settings".to_owned()))?;
+    Ok(Source { meta, settings, past: None })
+}
+
+async fn release(past: Option<&OpenPast>) {
+    if let Some(hold) = past.and_then(|open| open.past.hold.as_ref()) {
+        hold.release().await;
+    }
 }
 
 /// Lets one store of a volume ask the cluster for new credentials, for as long as `meta` lives.
@@ -149,10 +189,11 @@ struct Parts {
     rotation: Arc<Rotation>,
     stores: Stores,
     jobs: Jobs,
+    past: Option<Arc<OpenPast>>,
 }
 
 impl Parts {
-    fn new(setup: &Setup, meta: Arc<MetaClient>, settings: pb::VolumeSettings) -> Result<Parts, Error> {
+    fn new(setup: &Setup, Source { meta, settings, past }: Source) -> Result<Parts, Error> {
         let rates = Arc::<Rates>::default();
         if let Some(storage) = settings.storage.as_ref().filter(|_| setup.purpose == Purpose::Files) {
             for warning in object::options::without_effect(storage, object::options::Purpose::Volume) {
@@ -170,7 +211,7 @@ impl Parts {
         }
         let possible = jobs(setup.purpose, &stores)?;
         let jobs = if setup.vfs.jobs == Jobs::All || possible == Jobs::None { possible } else { setup.vfs.jobs };
-        Ok(Parts { jobs, meta, settings, rates, rotation, stores })
+        Ok(Parts { jobs, meta, settings, rates, rotation, stores, past })
     }
 
     /// `earlier`: the root and the locked directories of the stage, if another process has had the session.
@@ -180,7 +221,7 @@ impl Parts {
         session: pb::OpenSessionReply,
         earlier: Option<(u64, Vec<(PathBuf, File)>)>,
     ) -> Result<Layers, Error> {
-        let Parts { meta, settings, rates, rotation, mut stores, jobs } = self;
+        let Parts { meta, settings, rates, rotation, mut stores, jobs, past } = self;
         let (read_only, (root, locked)) = (setup.vfs.read_only || session.read_only, earlier.unzip());
         let limits = Arc::new(Limits::new(rates.clone(), rotation, meta.clone(), &settings));
         if setup.purpose == Purpose::Files {
@@ -217,7 +258,7 @@ impl Parts {
             (known, _) => known.unwrap_or(session.root),
         };
         meta.notes().put(kinds::ONLY, &kinds::Volume { uuid: settings.uuid.clone(), opened: session.clone(), root });
-        Ok(Layers { vfs: below(root), meta, settings, session, limits, stores, tasks: Mutex::default() })
+        Ok(Layers { vfs: below(root), meta, settings, session, limits, stores, past, tasks: Mutex::default() })
     }
 }
 

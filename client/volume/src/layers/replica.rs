@@ -21,7 +21,8 @@ pub fn rotation(meta: &Arc<MetaClient>, volume: &str, replica: &str) -> Arc<Rota
 
 impl Parts {
     pub(super) async fn use_replica(&mut self, setup: &Setup) -> Result<(), ClientError> {
-        let Some(name) = &setup.replica else { return Ok(()) };
+        // A past state is read from the replica alone.
+        let Some(name) = setup.replica.as_ref().filter(|_| self.past.is_none()) else { return Ok(()) };
         let ask = pb::VolumeQuery { name: setup.volume.clone(), without_sessions: true };
         let status = self.meta.query_unbound(ask).await?.reply;
         let storage = settings_in(&self.settings, named(&status, name)?).storage.unwrap_or_default();

@@ -1,11 +1,17 @@
 //! Setup: everything that can be chosen when a volume is opened.
 
+use crate::error::Error;
+use holdfast_backups::bucket::BucketOptions;
+use holdfast_backups::operator::{Operator, Unattended};
+use holdfast_backups::past::Request;
 use holdfast_blocks::cache::disk::DiskConfig;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::group::GroupConfig;
 use holdfast_common::memory;
 use holdfast_data::DataConfig;
 use holdfast_meta::config::MetaConfig;
+use holdfast_vfs::atimes::AtimePolicy;
+use holdfast_vfs::pushes::Jobs;
 use holdfast_vfs::{Caller, VfsOptions};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -39,6 +45,35 @@ impl DiskSetup {
     }
 }
 
+/// A past state, which is read from the volume's backups.
+#[derive(Clone)]
+pub struct PastSetup {
+    pub request: Request,
+    /// Where the backups are. None: the cluster knows.
+    pub bucket: Option<BucketOptions>,
+    /// Imported files may be read from any store that the backup names.
+    pub trusts_sources: bool,
+    /// Hears the time of the state, and warnings.
+    pub operator: &'static dyn Reporter,
+}
+
+/// An operator that `Options` can hold without losing a trait.
+pub trait Reporter: Operator + std::panic::RefUnwindSafe {}
+
+impl<T: Operator + std::panic::RefUnwindSafe> Reporter for T {}
+
+impl Default for PastSetup {
+    fn default() -> PastSetup {
+        PastSetup { request: Request::default(), bucket: None, trusts_sources: false, operator: &Unattended }
+    }
+}
+
+impl std::fmt::Debug for PastSetup {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.request.fmt(f)
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Setup {
     pub volume: String,
@@ -62,6 +97,8 @@ pub struct Setup {
     pub group: Option<GroupConfig>,
     /// The name of the replica from which blocks are read first.
     pub replica: Option<String>,
+    /// None: the volume as it is now.
+    pub past: Option<PastSetup>,
     /// With `meta.writeback`: a close returns before its blocks are uploaded.
     pub stages_in_memory: bool,
     /// Bytes a second. 0: no limit. None: that of the volume.
@@ -70,6 +107,27 @@ pub struct Setup {
 }
 
 impl Setup {
+    /// Turns off what a past state has no use for.
+    ///
+    /// # Errors
+    /// An option needs a session in the cluster.
+    pub(super) fn fit_past(&mut self) -> Result<(), Error> {
+        let Some(past) = &self.past else { return Ok(()) };
+        if self.group.is_some() {
+            return Err(Error::InvalidOptions("a cache group serves only the live volume: leave it out".to_owned()));
+        }
+        if self.replica.is_some() && past.bucket.is_some() {
+            return Err(Error::InvalidOptions("only the cluster knows replicas by name: name its bucket".to_owned()));
+        }
+        self.meta.writeback = false;
+        self.vfs.leases = false;
+        self.vfs.read_only = true;
+        self.vfs.atime = AtimePolicy::Noatime;
+        self.vfs.jobs = Jobs::None;
+        self.data.stage_wait = Duration::ZERO;
+        Ok(())
+    }
+
     pub(super) fn warn_of_memory(&self) {
         /// Blocks on their way, and spare ones.
         const OTHER_BYTES: usize = 384 << 20;
@@ -102,6 +160,7 @@ impl Setup {
             disks: None,
             group: None,
             replica: None,
+            past: None,
             stages_in_memory: true,
             upload_limit: None,
             download_limit: None,

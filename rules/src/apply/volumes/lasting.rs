@@ -2,6 +2,7 @@
 //! sessions, so another cluster can restore it.
 
 use crate::apply::clone::workshop;
+use crate::apply::data::slices;
 use crate::store::codec::Record;
 use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::keys::{self, DentryKey, PieceKey, SETTLED, kind};
@@ -9,7 +10,9 @@ use crate::store::quota_record::Quota;
 use crate::store::records::{Deleted, Dentry, HomeNames, SliceRefs, Symlink, Usage, Xattr};
 use crate::store::source_record::Source;
 use bytes::Bytes;
+use holdfast_proto::Name;
 use holdfast_proto::account::Account;
+use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::xattr::mark;
 use holdfast_proto::{pb, slice_id};
 
@@ -86,6 +89,26 @@ pub fn adopt(volume: u32, pair: &pb::StatePair) -> Option<Adopted> {
         _ => return None,
     };
     (wanted[..] == key[..]).then(|| Adopted::Pair(wanted.to_bytes(), value))
+}
+
+/// Whether queries may run on a pair of a backup as it is. The backup may be a stranger's.
+#[doc(hidden)]
+pub fn is_sound(pair: &pb::StatePair) -> bool {
+    match adopt(1, pair) {
+        None => false,
+        Some(Adopted::Piece { chunk, order, piece, .. }) => {
+            let is_in_place = order.is_none_or(|order| order == SETTLED | piece.chunk_end());
+            is_in_place && slices::is_within_bounds(&piece.into_wire(chunk))
+        }
+        // A name such as ".." would lead an export out of its target.
+        Some(Adopted::Pair(key, _)) if pair.key.first() == Some(&kind::DENTRY) => {
+            keys::parse_dentry(&key).is_ok_and(|entry| Name::new(key.slice_ref(entry.name)).is_ok())
+        }
+        Some(Adopted::Pair(_, value)) if pair.key.first() == Some(&kind::INODE) => {
+            Inode::decode(&value).is_ok_and(|inode| !inode.is_regular() || inode.size <= FILE_BYTES_MAX)
+        }
+        Some(Adopted::Pair(..)) => true,
+    }
 }
 
 /// Whether a step of a restoration has a part of a snapshot, an unfinished clone, or the quota of a user or group.

@@ -3,3 +3,6 @@
 pub mod lasting;
 pub(super) mod load;
 pub(super) mod volume;
+
+#[doc(hidden)]
+pub use volume::check_settings;

@@ -1,0 +1,39 @@
+//! Pure: reads the records of an encoded `pb::DumpFrame` one at a time. Decoding all at once could take 32 times the
+//! memory of a hostile frame.
+
+use bytes::Bytes;
+use holdfast_proto::pb;
+use prost::DecodeError;
+use prost::encoding::{self, DecodeContext};
+
+/// Numbers of the fields in `pb::DumpFrame`.
+const PAIRS: u32 = 3;
+const REMOVED: u32 = 5;
+
+/// A key with its value. None: it was removed.
+pub type Record = (Bytes, Option<Bytes>);
+
+/// Takes the next record from a frame. None: there is no further one.
+///
+/// # Errors
+/// The frame is damaged.
+pub fn next_record(frame: &mut Bytes) -> Result<Option<Record>, DecodeError> {
+    while !frame.is_empty() {
+        let (field, wire_type) = encoding::decode_key(frame)?;
+        let context = DecodeContext::default();
+        match field {
+            PAIRS => {
+                let mut pair = pb::StatePair::default();
+                encoding::message::merge(wire_type, &mut pair, frame, context)?;
+                return Ok(Some((pair.key, Some(pair.value))));
+            }
+            REMOVED => {
+                let mut key = Bytes::new();
+                encoding::bytes::merge(wire_type, &mut key, frame, context)?;
+                return Ok(Some((key, None)));
+            }
+            _ => encoding::skip_field(wire_type, field, frame, context)?,
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,195 @@
+//! A past state of a volume, read in place from its backups (docs/internals/past.md). It never changes, and nothing is
+//! written to the bucket but a hold.
+
+pub mod frame;
+mod hold;
+mod objects;
+mod request;
+mod run;
+mod state;
+mod table;
+
+pub use hold::Hold;
+pub use request::{Living, Pinned, Request, parse_at};
+pub use state::State;
+
+use crate::choice::{Choice, take_key};
+use crate::store::{Backup, Backups, Stored, load_keys};
+use crate::{Operator, time};
+use holdfast_blocks::codec::cipher::Cipher;
+use holdfast_blocks::codec::formats;
+use holdfast_blocks::codec::key::{KeyError, KeyFile};
+use holdfast_blocks::keys::volume_prefix;
+use holdfast_common::error::ClientError;
+use holdfast_common::random;
+use holdfast_daemon::key_ring::KeyRing;
+use holdfast_proto::custody::{DEFAULT_RETENTION, HOUR_S};
+use holdfast_proto::pb;
+use holdfast_rules::apply::volumes::check_settings;
+use objects::Objects;
+use prost::Message;
+use table::Table;
+
+/// So many objects with changes take long enough to say so.
+const MANY_CHANGES: usize = 200;
+/// Of an object with settings, stored and decompressed.
+const SETTINGS_BYTES_MAX: u64 = 1 << 20;
+
+/// Where the backups of a volume are.
+pub struct Place<'a> {
+    pub storage: pb::Storage,
+    pub volume: &'a str,
+    /// The key of an encrypted volume.
+    pub key: &'a KeyFile,
+    /// None: no cluster was asked.
+    pub living: Option<Living>,
+}
+
+/// An open past state.
+pub struct Past {
+    pub state: State,
+    pub settings: pb::VolumeSettings,
+    /// When the state was saved, in seconds since 1970.
+    pub time: i64,
+    pub pinned: Pinned,
+    /// None: the keys do not allow one.
+    pub hold: Option<Hold>,
+}
+
+impl Past {
+    /// # Errors
+    /// One line that names what to do.
+    pub async fn open(place: Place<'_>, request: &Request, operator: &dyn Operator) -> Result<Past, ClientError> {
+        let volume = place.volume;
+        let keys = match &request.backup_key {
+            KeyFile::None => KeyRing::default(),
+            KeyFile::IfNeeded(path) | KeyFile::Chosen(path) => load_keys(Some(path))?,
+        };
+        let backups = Backups::open(&place.storage, volume, keys)?;
+        let listed = backups.store.list("").await.map_err(|error| place.no_backups(&format!(" ({error})")))?;
+        let mut all = backups.stored_among(listed.clone()).await?;
+        if all.is_empty() {
+            return Err(place.no_backups(""));
+        }
+        // Version 0.5 names the cluster of a backup only in its settings.
+        for stored in all.iter_mut().filter(|stored| stored.history.cluster.is_empty()) {
+            stored.history.cluster = saved_settings(&backups, stored, &listed).await.unwrap_or_default().cluster;
+        }
+        let Choice { backup, changes, .. } = request.choose(&mut all, volume, place.living.as_ref())?;
+        let backups = with_fitting_key(backups, &backup, &request.backup_key, operator)?;
+        let settings = place.settings(&backup, &all)?;
+        let hold_id = request.pinned.as_ref().map_or_else(random::number, |pinned| pinned.hold_id);
+        let hold =
+            Hold { storage: place.storage.clone(), volume: volume.to_owned(), backup: backup.name(), id: hold_id };
+        let held = hold.renew().await;
+        if let Err(error) = &held {
+            let expiry = time::show(expiry(&backups, &backup, &all, &listed).await);
+            operator.remark(&format!(
+                "warning: cannot hold the backup, so it may expire at {expiry}, and reads then fail with EIO; `holdfast \
+                 backup --pin {}` keeps it ({error})",
+                backup.made()
+            ));
+        }
+        let hold = held.ok().map(|()| hold);
+        if all.iter().any(|stored| stored.backup.name() == backup.name() && stored.lacks_blocks) {
+            operator.remark("warning: this replica lacks blocks of the state, so some files fail with EIO");
+        }
+        if changes.len() >= MANY_CHANGES {
+            operator.remark(&format!("reading {} objects with the changes since {}", changes.len(), backup.made()));
+        }
+        let objects = Objects::new(backups, &backup.name(), listed);
+        let state = async { State::open(Table::open(objects, &backup, &changes).await?, &settings).await }.await;
+        // A mount goes on with its old process if a new one fails.
+        if let Some(hold) = hold.as_ref().filter(|_| state.is_err() && request.pinned.is_none()) {
+            hold.release().await;
+        }
+        let state = state?;
+        let time = changes.iter().map(|object| object.time).fold(backup.made, i64::max);
+        operator.tell(&format!("volume \"{volume}\" as it was at {}", time::show(time)));
+        let pinned = Pinned { backup: backup.name(), changes: changes.len() as u64, hold_id };
+        Ok(Past { state, settings, time, pinned, hold })
+    }
+}
+
+impl Place<'_> {
+    fn no_backups(&self, cause: &str) -> ClientError {
+        let Place { storage, volume, .. } = self;
+        ClientError::Failed(format!(
+            "found no backup of a volume \"{volume}\" in {}{cause}: check the name, and that these keys may read \
+             backup-{volume}/. `holdfast upkeep` makes backups",
+            storage.url
+        ))
+    }
+
+    /// The volume's settings at the time of a backup. The manifest decides how objects are named and encoded, but never
+    /// how the store is reached.
+    fn settings(&self, backup: &Backup, all: &[Stored]) -> Result<pb::VolumeSettings, ClientError> {
+        let storage_of = |backup: &Backup| pb::Storage { options: backup.formats.clone(), ..Default::default() };
+        let formats = formats::options_of(&storage_of(backup));
+        let mut backup = Backup { volume: self.volume.to_owned(), formats, ..backup.clone() };
+        // The users' key may have changed since. The same data key is then stored under the new one.
+        let later = all.iter().filter(|stored| stored.backup.uuid == backup.uuid).map(|it| storage_of(&it.backup));
+        let mut wrappings: Vec<pb::Storage> = later.chain([self.storage.clone()]).collect();
+        while let Err(KeyError::Wrong(path)) = Cipher::open(&storage_of(&backup), self.key) {
+            let Some(other) = wrappings.pop() else {
+                return Err(ClientError::Usage(format!(
+                    "{} does not have the key of this volume: name the one that it had at {}, with --encrypt-key",
+                    path.display(),
+                    backup.made()
+                )));
+            };
+            take_key(&other, &mut backup);
+        }
+        Cipher::open(&storage_of(&backup), self.key)?;
+        let settings = backup.settings(self.storage.clone());
+        let prefix = volume_prefix(&settings);
+        let leaves_bucket = prefix.starts_with('/') || prefix.split('/').any(|name| name == "..");
+        if leaves_bucket || check_settings(&settings).is_err() {
+            return Err(ClientError::Damaged(format!("the backup of {} has impossible settings", backup.made())));
+        }
+        Ok(settings)
+    }
+}
+
+fn with_fitting_key(
+    backups: Backups,
+    backup: &Backup,
+    key: &KeyFile,
+    operator: &dyn Operator,
+) -> Result<Backups, ClientError> {
+    let made = backup.made();
+    let problem = match (backup.is_encrypted, key) {
+        (true, KeyFile::None) => "is encrypted: name the file with its key, by --backup-key or HOLDFAST_BACKUP_KEY",
+        (false, KeyFile::Chosen(_)) => "is not encrypted: leave out --backup-key",
+        (false, KeyFile::IfNeeded(_)) => {
+            operator
+                .remark(&format!("warning: the backup of {made} is not encrypted, so the key does not vouch for it"));
+            return Ok(backups.with_keys(KeyRing::default()));
+        }
+        _ => return Ok(backups),
+    };
+    Err(ClientError::Usage(format!("the backup of {made} {problem}")))
+}
+
+/// None: they are missing, or cannot be read.
+async fn saved_settings(backups: &Backups, stored: &Stored, listed: &[(String, u64)]) -> Option<pb::BackupSettings> {
+    let key = &stored.settings.as_ref()?.key;
+    let name = key.rsplit('/').next()?;
+    let with_segments = listed.iter().filter(|(other, _)| other.ends_with(name));
+    if with_segments.map(|(_, size)| *size).fold(0, u64::saturating_add) > SETTINGS_BYTES_MAX {
+        return None;
+    }
+    let frame = backups.unpack(key, backups.body(key).await.ok()?, SETTINGS_BYTES_MAX).ok()?;
+    pb::DumpFrame::decode(frame).ok()?.settings
+}
+
+/// When hourly backups will have pushed this one out.
+async fn expiry(backups: &Backups, backup: &Backup, all: &[Stored], listed: &[(String, u64)]) -> i64 {
+    let saved = match all.last() {
+        Some(newest) => saved_settings(backups, newest, listed).await,
+        None => None,
+    };
+    let retention = saved.and_then(|saved| saved.volume?.retention).unwrap_or(DEFAULT_RETENTION);
+    let by_retention = backup.made.saturating_add(i64::from(retention.hourly) * HOUR_S);
+    by_retention.max(backup.held_until.unwrap_or(0)).max(time::now())
+}
