@@ -38,6 +38,7 @@ scenes! {
     fn the_retention_and_the_key_belong_to_the_volume();
     fn neither_a_wrong_clock_nor_an_empty_object_hides_a_backup();
     fn upkeep_checks_the_replica();
+    fn checks_report_a_damaged_backup_until_there_is_a_new_one();
     fn the_copier_names_an_unreadable_object_and_copies_the_others();
     fn the_replica_keeps_its_last_complete_state();
     fn a_full_bucket_without_a_claim_is_freed();

@@ -202,3 +202,15 @@ the_owner_removes_the_claim_of_a_killed_restore_from_its_replica() {
   claimed_replica; kill -9 "${node:?}"
   holdfast owner --take; copy --keep 1; test "$(backups --replica far)" = 1; drill
 }
+
+checks_report_a_damaged_backup_until_there_is_a_new_one() {
+  is_green() { works holdfast volumes && [[ $(<said) != *'does not restore'* ]]; }
+  newest() { find home/backup-myvolume -name "$1" | sort | tail -n 1; }
+  formatted; holdfast backup
+  rm "$(newest 'part-*')"; holdfast fsck; fails 1 is_green
+  holdfast backup; holdfast fsck; is_green
+  printf damage | dd of="$(newest 'part-*')" bs=1 seek=30 conv=notrunc status=none
+  holdfast fsck --deep; fails 1 is_green
+  holdfast backup; : >"$(newest whole.json)"; works holdfast fsck; says 'whole.json is damaged'
+  holdfast backup; holdfast fsck --deep; is_green
+}

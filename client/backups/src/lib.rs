@@ -4,6 +4,7 @@
 pub mod bucket;
 pub mod chain;
 pub mod changes;
+mod check;
 pub mod choice;
 mod deletion;
 mod manifest;

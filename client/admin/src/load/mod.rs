@@ -16,7 +16,7 @@ use crate::create::refuse_existing;
 use crate::dependence::{self, Dependence};
 use crate::load::owners::Takeover;
 use crate::objects::listing::{Listing, list};
-use crate::objects::marker::Markers;
+use crate::objects::marker::end_replica;
 use crate::objects::search::Search;
 use crate::objects::sharing;
 use crate::storage::{place, prove};
@@ -115,8 +115,9 @@ pub async fn load(
     // A dump that ends early must not become a volume.
     reader.join().unwrap_or_else(|_| Err(ClientError::Failed("the dump cannot be read".to_owned())))?;
     loading.send_names(operator).await?;
-    Markers::find(&settings).await?.delete().await?;
     loading.end(head.formats.contains_key(formats::DATA_KEY), found.names_all, &meta).await?;
+    // Last, so that a load that is killed leaves a replica as it was.
+    end_replica(&settings, operator).await?;
     owner::record(&meta, name, operator).await;
     let mut notes = loading.notes;
     if found.incomplete > 0 {
