@@ -211,6 +211,12 @@ END
 
 now_ms() { echo $(($(date +%s%N) / 1000000)); }
 
+# show LINE: prints a command line, and runs it.
+show() {
+  say "\$ $1"
+  eval "$1"
+}
+
 tour() {
   local old before after pause
   step "Tour 1: a file"
@@ -239,6 +245,19 @@ tour() {
   start_node "$old"
   wait_until "three nodes at the same index" cluster_is_level
   "$bin/holdfast" cluster status "$(meta)"
+
+  step "Tour 4: a removed file, read from the backup without asking the nodes"
+  mkdir -p "$demo/past"
+  (
+    cd "$demo"
+    # shellcheck disable=SC1091
+    . ./env
+    trap 'holdfast umount past >/dev/null' EXIT
+    show 'echo "saved in time" > mnt/report; holdfast backup; rm mnt/report'
+    show 'holdfast mount demo past -d --at latest --storage file --bucket objects --log past.log'
+    show 'cat past/report'
+  )
+  say "for this backup, $shown/objects keeps the data of removed files for three days"
   date >"$demo/toured"
 }
 

@@ -67,6 +67,7 @@ check "the mount is up" mounted
 check "target/demo/env can be sourced" sourced
 check "the tour's files are there" tour_is_true
 check "the tour names the pause" says_pause
+check "the tour reads a removed file" grep -qx 'saved in time' "$copy/said"
 check "no error is printed" says_no_error
 check "run again, it leaves what runs alone" leaves_alone
 check "run again, it starts what is missing" starts_what_is_missing

@@ -4,6 +4,7 @@
     BIN=target/release tests/bench/distant.py [--site DIR] [--rtt 0,2,80,160c] [WORK...]
 
 Needs root, and `cargo build --release --workspace --bins --example far_store`. The store answers after 20 ms more.
+`linked` needs uv, which installs pandas as hard links into its cache.
 The line delays streams, not packets: a connection costs a round trip, but there is no slow start and no loss.
 """
 import argparse
@@ -39,6 +40,7 @@ WORKS = {
     "find": "find tree -newer /",
     "status": "git -C tree --no-optional-locks status --short",
     "import": f"PYTHONPATH=site {sys.executable} -S -B -c 'import pandas'",
+    "linked": f"PYTHONPATH=linked {sys.executable} -S -B -c 'import pandas'",
     "shuffled": "xargs -P8 -n25 cat < ../shuffled",
     "ls": "ls -lR tree",
     "du": "du -s tree",
@@ -199,6 +201,9 @@ def main() -> None:
         top, columns = start(stack), args.rtt.split(",")
         line, home = Line(), stack.enter_context(mounted(top, False))
         fill(top, home, args.site)
+        if "linked" in args.works:
+            run("uv", "pip", "install", "--cache-dir", home / "uv", "--link-mode", "hardlink", "--compile-bytecode",
+                "--python", sys.executable, "--target", home / "linked", "pandas")
         print("Seconds of a first and a second run (queries + guesses of the first)\n")
         print("| work |", " | ".join(columns), "|\n|---|" + "---|" * len(columns))
         for work in (work for work in args.works if work in WORKS):

@@ -129,7 +129,8 @@ fn filled_today(n: u64) -> Notes {
         edit.put(key, &kinds::KeptUpload { at: n, len: 30, tail });
         edit.put(key, &kinds::SharedMemory {});
         edit.put(key, &kinds::Lmdb { ino: n, bytes: Bytes::from_static(b"data.mdb") });
-        edit.put(ONLY, &kinds::Inputs { files, settings: None, cache_dirs: vec![1], logs: vec!["/log".into()] });
+        let logs = vec!["/log".into()];
+        edit.put(ONLY, &kinds::Inputs { files, cache_dirs: vec![1], logs, ..Default::default() });
     });
     notes
 }

@@ -48,7 +48,7 @@ drill() {
 printed() {
   awk -v wanted="$1" '/^    / { count += !inside; inside = 1; if (count == wanted) print; next } { inside = 0 }' \
     "$TESTS/../docs/operate/${2:-second-region}.md" |
-    sed "s#http://minio.example.net:9000#$S3#; s#/mnt/myvolume#$PWD/a#" >block
+    sed "s#http://minio.example.net:9000#$S3#; s#/mnt/myvolume#$PWD/a#; s#/mnt/drill#$PWD/drill#" >block
   test -s block && bash -eux block
 }
 
@@ -64,15 +64,16 @@ the_page_works_as_printed() {
   works holdfast status; grep '"age_seconds": [0-9]' said
   curl -s "$METRICS" | grep 'replica_timestamp_seconds{volume="myvolume",replica="far"} [1-9]'
   rm "$(block s3/my-bucket 1)"; printed 3; holdfast umount a
+  printed 4; diff -r model a; holdfast umount a
 
-  second_cluster; work_in "$SECOND"; printed 4; upkeep
+  second_cluster; work_in "$SECOND"; printed 5; upkeep
   eventually grep -q 'no longer this volume' upkeep.log
   mounted a; diff -r model a; write two
   fails 1 holdfast replica add home --storage s3 --bucket "$S3/my-bucket"; says 'choose a new place'
-  printed 6
-  work_in "$home"; works printed 5; says 'the data of replica far stays'
-  printed 7; reads_right; holdfast fsck --deep
-  fails 1 printed 8
+  printed 7
+  work_in "$home"; works printed 6; says 'the data of replica far stays'
+  printed 8; reads_right; holdfast fsck --deep
+  fails 1 printed 9
 }
 
 the_checklist_works_as_printed() {
@@ -84,8 +85,7 @@ the_checklist_works_as_printed() {
   PATH=$PWD/bin:$PATH printed 1 checklist; test "$(wc -l <block)" -le 5
   is_safe() { works holdfast volumes && grep -qE '^ *myvolume .*([0-9]+m ago +){4}' said && test "$(wc -l <said)" = 2; }
   eventually is_safe
-  second_cluster; HOLDFAST_CLUSTER=$SECOND HOLDFAST_META=holdfast://$SECOND/myvolume printed 2 checklist
-  test -z "$(find s3/far-bucket -type f -path '*/drill-*')"
+  mkdir drill; points+=("$PWD/drill"); (unset HOLDFAST_CLUSTER HOLDFAST_META; printed 2 checklist)
   write two; caught_up; holdfast owner; is_safe
   fails 1 printed 3 checklist
 }

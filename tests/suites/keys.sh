@@ -163,6 +163,8 @@ the_printed_policies_are_accepted() {
   "allow_$kind" full-other home full
   "allow_$kind" far-copier far full --replica far
   "allow_$kind" far-reader far reader --replica far
+  add_user far-lister
+  ACTIONS='GetObject|ListBucket$' "allow_$kind" far-lister far full --replica far
   holdfast config --credentials-file full-user.env
 }
 
@@ -279,6 +281,15 @@ a_reader_waits_for_a_staged_block() {
   holdfast umount mnt-stage
 }
 
+a_grant_for_a_directory_shows_no_past() {
+  holdfast cert client tenant
+  holdfast access grant tenant --subdir /tree
+  exits 1 as tenant attach new --at latest
+  says 'whole volume'
+  exits 1 as viewer attach new --at latest
+  shows_tree --at latest
+}
+
 # The first backup of a day stands for yesterday. Each later round prunes all others.
 the_full_keys_serve_backups_checks_and_restores() {
   holdfast config --keep-hourly 1
@@ -335,6 +346,14 @@ two_more_rounds_pass() {
 the_keys_survive_a_new_sealing_key() {
   holdfast keys check >said || says 'space is not being freed'
   [ "$(wc -l <said)" = 1 ]
+}
+
+read_only_keys_mount_the_replica_while_no_node_runs() {
+  denied far-lister "far/$(objects far whole.json | sed -n 1p)" "${put[@]}" changed
+  exits 0 attach new "${flags[@]}" --bucket "$url/far" --credentials-file far-lister.env --at "$(<yesterday)"
+  says expire
+  diff --recursive tree mnt-new/tree
+  holdfast umount mnt-new
 }
 
 yesterday_comes_back_whole_from_the_replica() {
@@ -398,6 +417,7 @@ try_store() {
   step keys_change_under_a_running_mount
   step a_reader_waits_for_a_staged_block
   step the_full_keys_serve_backups_checks_and_restores
+  step a_grant_for_a_directory_shows_no_past
   step a_stolen_reader_changes_and_deletes_no_object
   step a_stolen_writer_deletes_no_object_and_reaches_no_backup
   step a_thief_overwrites_all_objects_and_removes_all_files
@@ -405,6 +425,7 @@ try_store() {
   check "$kind: the node gets a new sealing key" replace_sealing_key
   step the_keys_survive_a_new_sealing_key
   crash node
+  step read_only_keys_mount_the_replica_while_no_node_runs
   check "$kind: a new cluster starts" start_node second
   step yesterday_comes_back_whole_from_the_replica
 }

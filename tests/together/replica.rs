@@ -1,5 +1,5 @@
-//! A copier follows all that the others do, and its replica is restored. Both mounts and the gateway read there
-//! first. Between its turns the replica lags, and `upkeep --once` and `fsck` work on it.
+//! A copier follows all that the others do, and its replica is restored and mounted. Both mounts and the gateway
+//! read there first. Between its turns the replica lags, and `upkeep --once` and `fsck` work on it.
 
 use crate::programs::{CHECK_DATABASE, assert_whole_database};
 use crate::world::World;
@@ -20,6 +20,13 @@ pub fn follow_and_restore(world: &World, round: u64) {
         sqlite3 drill/work/sqlite/db {CHECK_DATABASE}"
     );
     assert_whole_database(&world.sh(round, &script));
+    let in_place = format!(
+        "holdfast mount drill -d --log drill.log --at latest --storage file --bucket far >&2
+        trap 'holdfast umount drill >&2; rm -rf past-sqlite' EXIT
+        diff -r source drill/upkeep/still; test $(cat drill/upkeep/awaited) = $N
+        cp -r drill/work/sqlite past-sqlite; sqlite3 past-sqlite/db {CHECK_DATABASE}"
+    );
+    assert_whole_database(&world.sh(round, &in_place));
 }
 
 /// After all files are gone.

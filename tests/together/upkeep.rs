@@ -128,5 +128,17 @@ fn untrash(world: &World, round: u64) {
         world.sh(round, script);
         wait_for("an empty trash", || world.sh(round, "ls $ONE/.trash").is_empty().then_some(()));
         world.sh(round, "holdfast config --trash-days 1");
+        if world.setup.has_limits {
+            evict(world, round);
+        }
     }
+}
+
+/// The volume has room for only one of these files, so the second one evicts the first from the trash.
+fn evict(world: &World, round: u64) {
+    let in_trash = "ls -R $ONE/.trash | grep evicted";
+    world.sh(round, &format!("truncate -s 60G $ONE/upkeep/evicted; rm $ONE/upkeep/evicted; {in_trash}"));
+    world.sh(round, "truncate -s 60G $OTHER/upkeep/evicting");
+    wait_for("an eviction", || world.try_sh(round, in_trash).stdout.is_empty().then_some(()));
+    world.sh(round, "truncate -s 0 $OTHER/upkeep/evicting");
 }

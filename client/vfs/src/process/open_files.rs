@@ -205,6 +205,21 @@ mod tests {
         assert_eq!(["rw-p 0 00:12c", "r--s 0 00:12c", "rw-s 0 00:12", ""].map(file), [None; 4]);
     }
 
+    #[test]
+    fn no_name_of_a_file_changes_the_result_and_no_damaged_line_panics() {
+        use rand::seq::IndexedRandom;
+        use rand::{Rng, SeedableRng};
+        let words = [" ", "\t", "rw-s", "00:12c", "7", "99999999999999999999", "-", "ü", "\0", "(deleted)"];
+        let mut random = rand::rngs::StdRng::seed_from_u64(1);
+        for _ in 0..5_000 {
+            let name: String = (0..12).map(|_| *words.choose(&mut random).expect("some")).collect();
+            for (start, expected) in [("0-1 rw-s 0 00:12c 42 ", Some(42)), ("0-1 rw-p 0 00:12c 42 ", None)] {
+                assert_eq!(written_file(&format!("{start}{name}"), (0, 300)), expected);
+                written_file(&format!("{}{name}", &start[..random.random_range(0..start.len())]), (0, 300));
+            }
+        }
+    }
+
     #[tokio::test]
     async fn a_process_that_blocks_its_reader_costs_one_thread() {
         let inspector = Inspector { device: (0, 1), cached: Mutex::default(), stuck: Mutex::default() };

@@ -4,7 +4,7 @@
 use super::*;
 use crate::rpc::clients::outbox::Frames;
 use futures::{FutureExt, StreamExt};
-use holdfast_rules::apply::{Effects, Verdict};
+use holdfast_rules::apply::{EVERY_DIR, Effects, Verdict};
 use holdfast_rules::query::leased::Covered;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -120,7 +120,8 @@ fn a_client_whose_stream_has_ended_counts_until_its_promise_has_run_out() {
 fn mutate(leases: &Leases, index: u64, dirs: &[u64]) -> Arc<Outbox> {
     let effects = Effects { volume: 1, dirs: dirs.to_vec(), ..Effects::default() };
     let outcome = Outcome { verdict: Verdict::Reply(Default::default()), effects };
-    leases.recall_for(index, &[outcome], |_| 0, |_| Depends::On(dirs.to_vec()));
+    let op = pb::mutation::Op::Mkdir(pb::MkdirOp { parent: dirs[0], ..Default::default() });
+    leases.recall_for(index, [Change { id: (index, 0), sender: 0, op: Some(&op), outcome: &outcome }].into_iter());
     let outbox = Arc::new(Outbox::default());
     outbox.respond(leases.pass_mutation(0, &outbox, pb::Response { log_index: index, ..Default::default() }));
     outbox
