@@ -53,6 +53,8 @@ join_besides
 note_idle build
 
 export HOLDFAST_BIN_DIR=$PWD/target/$PROFILE HOLDFAST_SIM_SEEDS=100
+export HOLDFAST_SCRIPTS_DIR=$PWD/target/scripts
+rm -rf "$HOLDFAST_SCRIPTS_DIR" && mkdir "$HOLDFAST_SCRIPTS_DIR"
 # These two only compile, so they take the time that the others leave.
 beside library tests/suites/library.sh
 beside clippy tests/lint.sh
@@ -108,6 +110,7 @@ note_idle tests
 step together env HOLDFAST_ROUNDS=2 cargo test "${all[@]}" --test together
 # This test counts the networks of the machine, so it runs alone.
 step interrupted cargo test "${all[@]}" --test interrupted
+step shell tests/shell.sh
 join_besides
 side_by_side "$width" $((minutes_max * 60))
 tests/deps.sh keep

@@ -6,6 +6,7 @@ use holdfast_tests::faulty_http::Fault;
 use holdfast_tests::files::files_below;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, Ended};
+use holdfast_tests::shell;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
@@ -288,7 +289,7 @@ fn the_files_can_be_taken_away_without_us() {
         ln big e/again; ln -s ../d/big link; mkfifo -m 640 pipe; echo x >$'no\xfftext'
         setfattr -n user.color -v green big; chmod 2750 e; chown 1:2 sparse; touch -d 2001-02-03T04:05:06.789 sparse e"#;
     let mut made = Command::new("bash");
-    made.args(["-euc", script]).current_dir(&mount.dir);
+    made.args(shell::script("-euc", script)).current_dir(&mount.dir);
     process::run(made).ok("files");
     let dir = process::scratch_dir("left");
     let dump = dir.join("dump.jsonl").to_string_lossy().into_owned();
@@ -302,7 +303,7 @@ fn the_files_can_be_taken_away_without_us() {
         let mut look = Command::new("bash");
         let facts = r"find . ! -name . -printf '%p %y %m %U %G %n %s %l %T@\n' | grep -v ' d ' | sort
             find . -type d ! -name . -printf '%p %m\n' | sort; find . -type f -exec md5sum {} + | sort; getfattr -dR . | sort";
-        look.args(["-euc", facts]).current_dir(dir);
+        look.args(shell::script("-euc", facts)).current_dir(dir);
         process::run(look).ok("a look").stdout
     };
     let wanted = seen(&mount.dir);

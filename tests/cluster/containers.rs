@@ -4,7 +4,7 @@ use crate::tree_clones::bash;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::gateway::Gateway;
 use holdfast_tests::mount::Mount;
-use holdfast_tests::{ports, process, shared};
+use holdfast_tests::{ports, process, shared, shell};
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::fd::AsRawFd;
@@ -98,7 +98,10 @@ fn a_node_a_mount_and_a_gateway_work_with_ipv6_alone() {
     let mut shell = Command::new("bash");
     process::copy_env(&process::command("holdfast"), &mut shell);
     shell.env("PATH", format!("{}:{}", process::bin_dir().display(), std::env::var("PATH").expect("a PATH")));
-    shell.envs([("WEBDAV_USER", "user"), ("WEBDAV_PASSWORD", "password")]).current_dir(&dir).args(["-fec", &script]);
+    shell
+        .envs([("WEBDAV_USER", "user"), ("WEBDAV_PASSWORD", "password")])
+        .current_dir(&dir)
+        .args(shell::script("-fec", &script));
     process::register(process::Leftover::Mount(dir.join("m")));
     assert_eq!(process::run_within(shell, std::time::Duration::from_secs(200)).ok("IPv6").stdout, "six\n1\n1\n");
 }

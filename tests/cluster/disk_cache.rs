@@ -6,6 +6,7 @@ use holdfast_tests::files::files_below;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
+use holdfast_tests::shell;
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -256,7 +257,7 @@ fn a_frozen_disk_still_serves_what_it_has() {
     let second = mount_with(&meta, &cache, &[]);
     let script = r#"fsfreeze -f "$0" && trap 'fsfreeze -u "$0"' EXIT && timeout 20 cat "$1"/f? >/dev/null"#;
     let mut frozen = std::process::Command::new("bash");
-    frozen.args(["-c", script]).arg(&cache).arg(&second.dir);
+    frozen.args(shell::script("-c", script)).arg(&cache).arg(&second.dir);
     process::run(frozen).ok("reads");
     assert_eq!(gets(&second), 0);
     second.umount_when_idle();

@@ -4,6 +4,7 @@ use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::proxy::Proxy;
+use holdfast_tests::shell;
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
@@ -60,7 +61,7 @@ impl Regions {
 
 fn sh(mount: &Mount, line: &str) -> String {
     let mut command = Command::new("sh");
-    command.args(["-c", line]).current_dir(&mount.dir);
+    command.args(shell::script("-c", line)).current_dir(&mount.dir);
     process::run(command).ok(line).stdout
 }
 

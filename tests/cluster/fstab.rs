@@ -1,8 +1,8 @@
 //! `mount --update-fstab` writes a line with which mount(8) alone can mount the volume. Runs in its own mount
 //! namespace, with copies of /etc and /usr/sbin.
 
-use holdfast_tests::process;
 use holdfast_tests::shared;
+use holdfast_tests::{process, shell};
 use std::process::Command;
 
 const SCRIPT: &str = r#"
@@ -40,7 +40,7 @@ umount "$WORK/mnt"
 fn update_fstab_writes_the_line_that_mount_needs() {
     let work = process::scratch_dir("fstab");
     let mut command = Command::new("unshare");
-    command.args(["--mount", "--propagation", "private", "bash", "-xc", SCRIPT]);
+    command.args(["--mount", "--propagation", "private", "bash"]).args(shell::script("-xc", SCRIPT));
     command.env("WORK", &work).env("META", shared::meta()).env("HOLDFAST", process::bin("holdfast"));
     process::run(command).ok("the script");
 }

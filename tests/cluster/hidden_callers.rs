@@ -4,6 +4,7 @@ use holdfast_tests::locker::{self, flock};
 use holdfast_tests::mount::{Mount, is_mounted, lasting};
 use holdfast_tests::process::{self, Leftover, wait_for};
 use holdfast_tests::shared;
+use holdfast_tests::shell;
 use std::fs::{self, File};
 use std::os::unix::fs::chown;
 use std::process::{Child, Command};
@@ -39,7 +40,7 @@ impl Limited {
 
     fn does(&self, user: &str, script: &str) -> bool {
         let mut command = Command::new("setpriv");
-        command.args(user.split(' ')).args(["sh", "-ec", script]).current_dir(&self.mount.dir);
+        command.args(user.split(' ')).arg("sh").args(shell::script("-ec", script)).current_dir(&self.mount.dir);
         process::run(command).code == Some(0)
     }
 

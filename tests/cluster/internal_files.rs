@@ -4,6 +4,7 @@ use crate::disk_cache::json;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, Ended};
 use holdfast_tests::shared;
+use holdfast_tests::shell;
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -12,7 +13,7 @@ use std::process::Command;
 
 fn shell(mount: &Mount, uid: u32, script: &str) -> Ended {
     let mut command = Command::new("bash");
-    command.args(["-euc", script]).current_dir(&mount.dir).uid(uid);
+    command.args(shell::script("-euc", script)).current_dir(&mount.dir).uid(uid);
     process::run(command)
 }
 

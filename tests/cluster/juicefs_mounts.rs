@@ -4,7 +4,7 @@ use crate::cache_room::fill;
 use crate::disk_cache::{ALWAYS, cached};
 use crate::encryption::size_of;
 use holdfast_tests::mount::Mount;
-use holdfast_tests::{process, shared};
+use holdfast_tests::{process, shared, shell};
 use serde_json::Value;
 use std::fs;
 use std::process::Command;
@@ -58,7 +58,7 @@ done
 #[test]
 fn a_cache_size_that_cannot_be_memory_gets_a_disk_also_through_fstab() {
     let mut command = Command::new("unshare");
-    command.args(["--mount", "--propagation", "private", "bash", "-xc", SCRIPT]);
+    command.args(["--mount", "--propagation", "private", "bash"]).args(shell::script("-xc", SCRIPT));
     command.env("WORK", process::scratch_dir("juicefs")).env("META", shared::own_volume().0).env("ALWAYS", ALWAYS);
     command.env("HOLDFAST", process::bin("holdfast"));
     process::run(command).ok("the script");

@@ -55,6 +55,7 @@ fn the_page_and_the_programs_agree_on_all_that_juicefs_has() {
             let said = refusal(&words.into_iter().flatten().collect::<Vec<_>>());
             let is_true = look_up(&command, name).is_some_and(|(here, drops_value)| match &said {
                 Some(said) => said.contains(here) && !here.starts_with(IGNORED),
+                None if here.starts_with("only with `--at`") => true,
                 None => here == SAME || (here.starts_with(IGNORED) && drops_value == has_value),
             });
             wrong.extend((!is_true).then(|| format!("{command} {flag}: {said:?}")));

@@ -1,7 +1,7 @@
 //! A mount answers by itself what nobody else can have changed, and never shows what is no longer true.
 
 use holdfast_tests::mount::Mount;
-use holdfast_tests::{process, shared};
+use holdfast_tests::{process, shared, shell};
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -32,7 +32,7 @@ fn stat_all(mount: &Mount) {
 }
 
 fn run(mount: &Mount, line: &str) -> String {
-    let done = Command::new("sh").args(["-c", line]).current_dir(&mount.dir).output().expect("runs");
+    let done = Command::new("sh").args(shell::script("-c", line)).current_dir(&mount.dir).output().expect("runs");
     assert!(done.status.success(), "{done:?}");
     String::from_utf8(done.stdout).expect("text")
 }

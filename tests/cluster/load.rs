@@ -4,6 +4,7 @@ use crate::take_turn;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, Ended};
+use holdfast_tests::shell;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
@@ -24,7 +25,7 @@ pub fn seen(dir: &Path) -> String {
     let mut look = Command::new("bash");
     let facts = r"find . ! -name . -printf '%p %y %m %U %G %n %s %l %T@\n' | grep -v ' d ' | sort
         find . -type d -printf '%p %m %n\n' | sort; find . -type f -exec md5sum {} + | sort; getfattr -dR . | sort";
-    look.args(["-euc", facts]).current_dir(dir);
+    look.args(shell::script("-euc", facts)).current_dir(dir);
     process::run(look).ok("a look").stdout
 }
 
@@ -41,7 +42,7 @@ fn a_dump_becomes_a_volume_of_another_cluster() {
         ln big e/again; ln big ../third; ln -s ../d/big link; mkfifo -m 640 pipe; echo x >$'no\xfftext'
         setfattr -n user.color -v green big; chmod 2750 e; chown 1:2 sparse; touch -d 2001-02-03T04:05:06.789 sparse e"#;
     let mut made = Command::new("bash");
-    made.args(["-euc", script]).current_dir(&mount.dir);
+    made.args(shell::script("-euc", script)).current_dir(&mount.dir);
     process::run(made).ok("files");
     let wanted = seen(&mount.dir);
     mount.umount_when_idle();

@@ -7,6 +7,7 @@ use holdfast_tests::log_pipe::{self, LogPipe, blocked_threads};
 use holdfast_tests::mount::{Mount, lasting};
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
+use holdfast_tests::shell;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
@@ -16,7 +17,7 @@ const REPORT: &str = "lines were dropped";
 /// Runs a script in a directory of a mount. It fails if the mount hangs.
 fn work(dir: &Path, script: &str) {
     let mut shell = Command::new("sh");
-    shell.args(["-ec", &format!("cd \"$0\"; {script}")]).arg(dir);
+    shell.args(shell::script("-ec", &format!("cd \"$0\"; {script}"))).arg(dir);
     process::run(shell).ok(script);
 }
 

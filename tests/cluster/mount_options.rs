@@ -3,7 +3,7 @@
 use holdfast_tests::fs::mount_fs::MountFs;
 use holdfast_tests::fs::{Fs, User};
 use holdfast_tests::mount::Mount;
-use holdfast_tests::{process, shared};
+use holdfast_tests::{process, shared, shell};
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::Path;
@@ -221,4 +221,19 @@ fn with_compat32_listings_and_free_space_fit_into_32_bits() {
     };
     assert!(offsets.len() == 202 && offsets.is_sorted());
     assert!(usage.f_bfree > 0 && usage.f_blocks.max(usage.f_files) <= u32::MAX.into());
+}
+
+#[test]
+fn with_no_acl_acls_are_not_supported_and_modes_still_count() {
+    let mount = Mount::start_with(&shared::meta(), &["-o", "no-acl,allow_other"]);
+    let script = "
+        touch $(seq 30); chmod 755 .; chmod 600 1; setfattr -n user.tag -v kept 1; getfattr -d 1 | grep kept
+        setfacl -m u:4001:r 1 2>&1 | grep 'not supported'
+        getfattr -n system.posix_acl_access 1 2>&1 | grep 'not supported'
+        setpriv --reuid 4001 cat 2; setpriv --reuid 4001 cat 1 2>&1 | grep denied
+        ls -l";
+    let dir = mount.path(&shared::fresh_name());
+    let ended =
+        std::process::Command::new("bash").args(shell::script("-ec", script)).current_dir(dir).output().unwrap();
+    assert!(ended.status.success(), "{ended:?}");
 }

@@ -3,6 +3,7 @@
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
+use holdfast_tests::shell;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -46,7 +47,7 @@ fn table(top: &Path, namespace: u32) -> String {
 
 fn bash(script: &str, top: &Path) -> String {
     let mut bash = Command::new("bash");
-    bash.args(["-c", script, "bash"]).arg(top);
+    bash.args(shell::script("-c", script)).arg("bash").arg(top);
     process::run_within(bash, std::time::Duration::from_secs(300)).ok("the calls").stdout
 }
 

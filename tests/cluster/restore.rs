@@ -5,7 +5,7 @@ use crate::{grants, take_turn, tls};
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::files::{copy_dir, files_below};
 use holdfast_tests::mount::Mount;
-use holdfast_tests::process;
+use holdfast_tests::{process, shell};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -46,7 +46,7 @@ fn stop(mut follower: Child) {
 
 fn shell(dir: &Path, script: &str) -> String {
     let mut command = Command::new("bash");
-    command.args(["-euc", script]).current_dir(dir);
+    command.args(shell::script("-euc", script)).current_dir(dir);
     process::run(command).ok(script).stdout
 }
 

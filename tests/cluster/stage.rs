@@ -7,6 +7,7 @@ use holdfast_tests::files::{files_below, object_count, write_alone};
 use holdfast_tests::mount::{self, Mount};
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
+use holdfast_tests::shell;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -259,7 +260,7 @@ fn a_late_write_goes_to_the_store_and_leaves_no_file_on_the_stage() {
     let script = r#"fsfreeze -f "$0" && trap 'fsfreeze -u "$0"' EXIT &&
         for name in a b c; do dd if=/dev/urandom of="$1/$name" bs=300k count=1 conv=fsync || exit; done"#;
     let mut frozen = std::process::Command::new("bash");
-    frozen.args(["-c", script]).args([&setup.cache, &writer.dir]);
+    frozen.args(shell::script("-c", script)).args([&setup.cache, &writer.dir]);
     process::run(frozen).ok("writes beside a frozen disk");
     wait_for("the warning", || writer.log_text().contains("its block went to the store").then_some(()));
     wait_for("an empty stage", || (staged_bytes(&writer) == 0 && setup.staged_files().is_empty()).then_some(()));

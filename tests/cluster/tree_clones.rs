@@ -7,7 +7,7 @@ use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::files::files_below;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, Ended};
-use holdfast_tests::{shared, verify};
+use holdfast_tests::{shared, shell, verify};
 use nix::sys::statvfs::statvfs;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -23,7 +23,11 @@ const FILES: &str = r#"
 /// Runs a script in the mounted directory, with `holdfast` as `$0`.
 pub fn bash(mount: &Mount, script: &str) -> Ended {
     let mut command = Command::new("bash");
-    command.args(["-euc", script]).arg(process::bin("holdfast")).current_dir(&mount.dir).env("LC_ALL", "C");
+    command
+        .args(shell::script("-euc", script))
+        .arg(process::bin("holdfast"))
+        .current_dir(&mount.dir)
+        .env("LC_ALL", "C");
     process::run(command)
 }
 

@@ -9,6 +9,7 @@ use holdfast_tests::files::write_alone;
 use holdfast_tests::mount::{Mount, is_mounted};
 use holdfast_tests::process::{self, Leftover, wait_for};
 use holdfast_tests::shared;
+use holdfast_tests::shell;
 use serde_json::Value;
 use std::fs;
 use std::process::Command;
@@ -93,7 +94,7 @@ fn the_helper_of_umount_8_waits_for_the_last_copy_of_a_mount_and_fails_if_data_i
     fs::write(work.join("source"), bytes(LEN, 1)).expect("writes");
     let mut command = Command::new("unshare");
     process::copy_env(&process::command("holdfast"), &mut command);
-    command.args(["--mount", "--propagation", "private", "bash", "-xc", WITH_HELPERS]);
+    command.args(["--mount", "--propagation", "private", "bash"]).args(shell::script("-xc", WITH_HELPERS));
     command.env("WORK", &work).env("META", &setup.meta).env("HOLDFAST", process::bin("holdfast")).env("SLOW", SLOW);
     command.env("CACHE", &setup.cache).env("BUCKET", &setup.bucket);
     process::run(command).ok("the script");

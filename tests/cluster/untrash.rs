@@ -4,6 +4,7 @@ use crate::load::seen;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, Ended};
+use holdfast_tests::shell;
 use std::path::Path;
 use std::process::Command;
 
@@ -19,7 +20,7 @@ fn keeper(options: &[&str]) -> (Cluster, String, Mount) {
 /// Runs a script in a directory, and returns what it prints.
 pub fn shell(dir: &Path, script: &str) -> String {
     let mut bash = Command::new("bash");
-    bash.args(["-euc", script]).current_dir(dir);
+    bash.args(shell::script("-euc", script)).current_dir(dir);
     process::run(bash).ok(script).stdout
 }
 

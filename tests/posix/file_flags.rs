@@ -1,6 +1,6 @@
 //! The flags of chattr(1): immutable and append-only.
 
-use holdfast_tests::{process, shared};
+use holdfast_tests::{process, shared, shell};
 use std::fs::File;
 use std::io::{Error, Write};
 use std::os::fd::AsRawFd;
@@ -32,7 +32,7 @@ fn table(one: &Path, other: &Path) -> String {
         (cd $2/${PWD##*/}; sh -c "$call") &>/dev/null && did=done || did=refused
         echo +$flag "$call" $did $(ls . d) $(wc -c <f); chattr -ia f d; done; done"#;
     let mut bash = Command::new("bash");
-    bash.args(["-ec", script, "bash"]).args([one, other]).arg(CALLS);
+    bash.args(shell::script("-ec", script)).arg("bash").args([one, other]).arg(CALLS);
     process::run_within(bash, std::time::Duration::from_secs(300)).ok("the calls").stdout
 }
 

@@ -2,7 +2,7 @@
 
 use crate::{next_instant, stat};
 use holdfast_tests::fs::Fs;
-use holdfast_tests::{process, shared};
+use holdfast_tests::{process, shared, shell};
 use std::path::Path;
 
 on_both!(an_empty_directory_goes, a_full_directory_stays, only_directories_go, a_removed_name_can_be_used_again);
@@ -59,7 +59,7 @@ fn a_removed_directory_that_is_a_cwd_takes_no_new_names() {
 fn in_removed(dir: &Path, by: &Path, script: &str) -> String {
     std::fs::create_dir(dir).unwrap();
     let mut shell = std::process::Command::new("sh");
-    shell.current_dir(dir).env("REMOVE", by).args(["-ec", script]);
+    shell.current_dir(dir).env("REMOVE", by).args(shell::script("-ec", script));
     process::run(shell).ok("the script").stdout
 }
 

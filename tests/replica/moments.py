@@ -62,7 +62,7 @@ class Cluster:
 
     def kill_leader(self):
         run("holdfast", "cluster", "wait")
-        number = re.search(r"^\W*(\d)\s.*\bleader\b", run("holdfast", "cluster", "status"), re.M | re.I)[1]
+        number = re.search(r"(?mi)^\W*(\d)\s.*\bleader\b", run("holdfast", "cluster", "status"))[1]
         self.nodes[number].kill()
         self.nodes[number].wait()
         self.nodes[number] = self.start(number)

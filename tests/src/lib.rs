@@ -33,6 +33,7 @@ pub mod replica;
 pub mod s3;
 pub mod scene;
 pub mod shared;
+pub mod shell;
 pub mod shim;
 pub mod stacks;
 pub mod stores;

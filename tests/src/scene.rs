@@ -4,6 +4,7 @@ use crate::cluster::{Cluster, Shape};
 use crate::mount::Mount;
 use crate::process::{self, Ended};
 use crate::s3::{self, ACCESS_KEY, BUCKET, SECRET_KEY};
+use crate::shell;
 use crate::stores::StoreConfig;
 use s3s::access::S3Access;
 use std::net::TcpListener;
@@ -65,7 +66,9 @@ impl Scene {
         bash.envs(["A", "B"].into_iter().zip(self.mounts.iter().map(|mount| &mount.dir)));
         bash.envs(self.variables.clone()).env("HOLDFAST_META", &self.meta);
         bash.env("PATH", format!("{}:{}", process::bin_dir().display(), std::env::var("PATH").expect("a PATH")));
-        bash.current_dir(&self.dir).args(["-euo", "pipefail", "-c", &format!("{FUNCTIONS}set -x\n{script}")]);
+        bash.current_dir(&self.dir)
+            .args(["-o", "pipefail"])
+            .args(shell::script("-euc", &format!("{FUNCTIONS}set -x\n{script}")));
         process::run_within(bash, SCRIPT_MAX).ok("a script")
     }
 }

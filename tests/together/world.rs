@@ -11,6 +11,7 @@ use holdfast_tests::gateway::Gateway;
 use holdfast_tests::member::Member;
 use holdfast_tests::mount::{Mount, lasting};
 use holdfast_tests::process::{self, Ended};
+use holdfast_tests::shell;
 use holdfast_tests::tls::env_of_nodes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -78,7 +79,7 @@ impl World {
             })
         });
         let flags = setup.mounts[0].flags(&dir.join("cache-killed").to_string_lossy());
-        let killed = Mount::start_lasting(&meta, &words(&format!("{flags} {key}")));
+        let killed = Mount::start_lasting(&meta, &words(&format!("{flags} --no-acl {key}")));
         let flags = setup.gateway_flags(&dir.join("cache-gateway").to_string_lossy());
         // Only one client has a job at a time, and jobs.rs counts on the mounts.
         let gateway = Gateway::s3(&meta, &words(&format!("{flags} --no-bgjob {} {key}", setup.group_flags(""))));
@@ -126,7 +127,7 @@ impl World {
             // Each store that a command opens reads all trusted certificates, which is slow in a debug build.
             bash.env("SSL_CERT_FILE", certificates::DIR.join("ca.pem")).env_remove("SSL_CERT_DIR");
         }
-        bash.current_dir(&self.dir).args(["-euxo", "pipefail", "-c", script]);
+        bash.current_dir(&self.dir).args(["-o", "pipefail"]).args(shell::script("-euxc", script));
         process::run_within(bash, SCRIPT_MAX)
     }
 }

@@ -185,7 +185,7 @@ pub const OTHER_FLAGS: &[Row] = &[
     answered(
         "mount gateway webdav",
         "--storage --bucket",
-        "`holdfast config` changes how the store is reached, for all clients",
+        "only with `--at`; `holdfast config` changes how the store is reached, for all clients",
     ),
     answered("warmup", "--background -b", "end the command with `&`"),
     answered(

@@ -26,6 +26,8 @@ pub struct VfsOptions {
     pub jobs: Jobs,
     /// Offsets in directories and the counts of statfs stay within 32 bits (narrow.rs).
     pub compat32: bool,
+    /// False: the kernel checks no ACLs, and calls for them fail with EOPNOTSUPP.
+    pub acls: bool,
 }
 
 impl Default for VfsOptions {
@@ -39,6 +41,7 @@ impl Default for VfsOptions {
             open_cache: Duration::ZERO,
             jobs: Jobs::All,
             compat32: false,
+            acls: true,
         }
     }
 }

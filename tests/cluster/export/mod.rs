@@ -7,7 +7,7 @@ mod refusals;
 
 use holdfast_tests::mount::Mount;
 use holdfast_tests::stores::{Exported, StoreConfig};
-use holdfast_tests::{process, shared};
+use holdfast_tests::{process, shared, shell};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -37,7 +37,7 @@ impl Scene {
         let mut bash = Command::new("bash");
         process::copy_env(&process::command("holdfast"), &mut bash);
         bash.env("OUT", &self.out).env("HOLDFAST", process::bin("holdfast")).env("HOLDFAST_META", &self.meta);
-        bash.current_dir(self.mount.path("tree")).args(["-euo", "pipefail", "-c", script]);
+        bash.current_dir(self.mount.path("tree")).args(["-o", "pipefail"]).args(shell::script("-euc", script));
         process::run(bash).ok(script).stdout
     }
 

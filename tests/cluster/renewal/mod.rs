@@ -8,7 +8,7 @@ use holdfast_meta::config::MetaConfig;
 use holdfast_meta::renewal;
 use holdfast_meta::url::MetaUrl;
 use holdfast_tests::mount::{Mount, lasting};
-use holdfast_tests::{admin, ports, process, s3, scene};
+use holdfast_tests::{admin, ports, process, s3, scene, shell};
 use s3s::auth::{S3Auth, SecretKey};
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -79,7 +79,7 @@ impl Site {
         bash.env("HOLDFAST_ENV_FILE", self.dir.join(machine).join("client.env"));
         bash.env("AWS_SECRET_ACCESS_KEY", s3::SECRET_KEY).env("AWS_EC2_METADATA_DISABLED", "true");
         bash.env("PATH", format!("{}:{}", process::bin_dir().display(), std::env::var("PATH").expect("a PATH")));
-        bash.current_dir(&self.dir).args(["-euo", "pipefail", "-c", script]);
+        bash.current_dir(&self.dir).args(["-o", "pipefail"]).args(shell::script("-euc", script));
         bash
     }
 

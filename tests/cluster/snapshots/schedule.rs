@@ -3,7 +3,7 @@
 use crate::tree_clones::{bash, inodes, wait_until_swept};
 use crate::trees::holdfast;
 use holdfast_tests::mount::Mount;
-use holdfast_tests::{process, shared};
+use holdfast_tests::{process, shared, shell};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -133,7 +133,10 @@ fn the_service_of_the_package_takes_snapshots_of_the_directories_that_its_file_n
     let line = values("ExecStart=").collect::<String>();
     for dirs in [None, Some("home projects")] {
         let mut shell = Command::new("sh");
-        shell.args(["-uc", &line.replace("/usr/bin/holdfast", &process::bin("holdfast").to_string_lossy())]);
+        shell.args(shell::script(
+            "-uc",
+            &line.replace("/usr/bin/holdfast", &process::bin("holdfast").to_string_lossy()),
+        ));
         shell.envs(values("Environment=").flat_map(str::split_whitespace).filter_map(|pair| pair.split_once('=')));
         shell.env("HOLDFAST_SNAPSHOT_METRICS_DIR", "/missing");
         shell.env("HOLDFAST_MOUNTPOINT", &mount.dir).envs(dirs.map(|dirs| ("HOLDFAST_SNAPSHOT_DIRS", dirs)));

@@ -42,8 +42,7 @@ use std::time::SystemTime;
 
 impl<M: MetaApi> Filesystem for Adapter<M> {
     fn init(&mut self, _req: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        let ask = if self.vfs.meta.is_frozen() { capabilities::ask_without_locks } else { capabilities::ask };
-        ask(config, self.view.ttl.any() || self.names.is_on());
+        capabilities::ask_except(config, self.view.ttl.any() || self.names.is_on(), capabilities::unwanted(&self.vfs));
         capabilities::avoid_timeout(config);
         if self.may_be_idmapped {
             capabilities::allow_idmap(config);

@@ -1,6 +1,8 @@
 //! Capabilities: the protocol features that a new mount asks the kernel for.
 
 use fuser::{InitFlags, KernelConfig};
+use holdfast_meta::MetaApi;
+use holdfast_vfs::Vfs;
 
 /// Largest request, and how far the kernel may read ahead, bytes.
 pub const REQUEST_BYTES_MAX: u32 = 1 << 20;
@@ -9,13 +11,19 @@ const BACKGROUND_MAX: u16 = 256;
 
 /// Asks for the features that this kernel has. `caches_names`: the kernel may cache names of a listing.
 pub fn ask(config: &mut KernelConfig, caches_names: bool) {
-    ask_without_locks(config, caches_names);
-    let locks = InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS;
-    let _ = config.add_capabilities(locks & config.capabilities());
+    ask_except(config, caches_names, InitFlags::empty());
 }
 
-/// The kernel then handles locks by itself, among the programs of its machine.
-pub(super) fn ask_without_locks(config: &mut KernelConfig, caches_names: bool) {
+/// The features that this mount does without. The kernel handles the locks of a past state by itself, among the
+/// programs of its machine.
+pub(super) fn unwanted(vfs: &Vfs<impl MetaApi>) -> InitFlags {
+    let mut unwanted = InitFlags::empty();
+    unwanted.set(InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS, vfs.meta.is_frozen());
+    unwanted.set(InitFlags::FUSE_POSIX_ACL, !vfs.has_acls());
+    unwanted
+}
+
+pub(super) fn ask_except(config: &mut KernelConfig, caches_names: bool, unwanted: InitFlags) {
     // FUSE_DONT_MASK: the server applies the umask, because a default ACL replaces it.
     // FUSE_HANDLE_KILLPRIV_V2: a write or truncation says whether it clears set-ID bits. Otherwise the kernel would
     // ask for file capabilities before each write.
@@ -23,6 +31,8 @@ pub(super) fn ask_without_locks(config: &mut KernelConfig, caches_names: bool) {
     // Not FUSE_ATOMIC_O_TRUNC: without it the kernel truncates by setattr, which comes after earlier local writes.
     let rules = InitFlags::FUSE_DONT_MASK | InitFlags::FUSE_POSIX_ACL | InitFlags::FUSE_HANDLE_KILLPRIV_V2;
     let mut wanted = rules
+        | InitFlags::FUSE_POSIX_LOCKS
+        | InitFlags::FUSE_FLOCK_LOCKS
         | InitFlags::FUSE_PARALLEL_DIROPS
         | InitFlags::FUSE_EXPORT_SUPPORT
         | InitFlags::FUSE_ASYNC_DIO
@@ -32,7 +42,7 @@ pub(super) fn ask_without_locks(config: &mut KernelConfig, caches_names: bool) {
         wanted |= InitFlags::FUSE_DO_READDIRPLUS | InitFlags::FUSE_READDIRPLUS_AUTO;
     }
     // An older kernel applies the umask itself, ignores ACLs, and clears set-ID bits by setattr.
-    let _ = config.add_capabilities(wanted & config.capabilities());
+    let _ = config.add_capabilities(wanted.difference(unwanted) & config.capabilities());
     let _ = config.set_max_background(BACKGROUND_MAX);
     let _ = config.set_max_write(REQUEST_BYTES_MAX);
     let _ = config.set_max_readahead(REQUEST_BYTES_MAX).or_else(|most| config.set_max_readahead(most));

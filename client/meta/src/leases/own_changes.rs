@@ -262,9 +262,7 @@ impl State {
                 self.invalidate_attrs(&[*ino])
             }
             Op::JoinQuota(op) => self.invalidate_attrs(&op.inos),
-            Op::CopyFileRange(pb::CopyFileRangeOp { ino_in, ino_out, .. }) => {
-                self.invalidate_attrs(&[*ino_in, *ino_out])
-            }
+            Op::CopyFileRange(op) => self.invalidate_attrs(&[op.ino_in, op.ino_out]),
             Op::TouchAtimes(op) => self.invalidate_attrs(&op.reads.iter().map(|read| read.ino).collect::<Vec<_>>()),
             // These change neither names nor attributes of files that have a name.
             Op::SetLock(_) | Op::CancelLock(_) | Op::DropLocks(_) | Op::ReturnLocks(_) => return None,

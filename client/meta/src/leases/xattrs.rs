@@ -1,4 +1,4 @@
-//! Caches the extended attributes of held inodes. They need no lease of their own: each change of one changes its inode.
+//! Caches the extended attributes of held inodes. They need no own lease: each change of one changes its inode.
 
 use super::guesses::Cached;
 use super::{Answered, Known, Leases, State, is_plain};

@@ -23,6 +23,7 @@ pub fn check(old_line: &Line, new_line: &Line) -> Result<(), ClientError> {
         ("entry-cache", seconds(old.entry_cache) != seconds(new.entry_cache)),
         ("no-leases", old.no_leases != new.no_leases),
         ("compat32", old.compat32 != new.compat32),
+        ("no-acl", old.no_acl != new.no_acl),
         ("source-inodes", old.source_inodes != new.source_inodes),
         ("no-internal-files", old.no_internal_files != new.no_internal_files),
         ("stage-size (to or from 0)", is_staged != (new.stage_size > Some(0))),

@@ -92,6 +92,9 @@ pub struct Args {
     /// Keep offsets in directories and the counts of statfs within 32 bits, for programs without large-file support
     #[arg(long)]
     pub compat32: bool,
+    /// Neither check nor show nor set ACLs, which makes `ls -l` faster; only for volumes without ACLs
+    #[arg(long)]
+    pub no_acl: bool,
     /// Let the mount end when its process dies, as $HOLDFAST_TAKE_OVER=off does; otherwise a new one takes over
     #[arg(long)]
     pub no_take_over: bool,

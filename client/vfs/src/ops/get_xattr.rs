@@ -6,6 +6,7 @@ use crate::{Caller, Vfs, internal};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
+use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT};
 use holdfast_proto::{FsErrno, pb};
 use std::time::Instant;
 
@@ -13,6 +14,9 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENODATA, EOPNOTSUPP, ERANGE.
     pub async fn get_xattr(&self, caller: Caller, ino: u64, name: Bytes) -> Result<Bytes, ClientError> {
+        if self.hides_xattr(&name) {
+            return Err(FsErrno::OpNotSupp.into());
+        }
         if internal::Kind::of_ino(ino).is_some() {
             return Err(FsErrno::NoData.into());
         }
@@ -21,5 +25,14 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::NoData.into());
         }
         Ok(self.meta.query(&caller.creds(), pb::GetXattrQuery { ino, name }).await?.reply.value)
+    }
+
+    #[doc(hidden)]
+    pub fn has_acls(&self) -> bool {
+        self.options.acls
+    }
+
+    pub(crate) fn hides_xattr(&self, name: &[u8]) -> bool {
+        !self.has_acls() && [ACL_ACCESS, ACL_DEFAULT].contains(&name)
     }
 }

@@ -18,6 +18,7 @@ impl<M: MetaApi> Vfs<M> {
         if caller.creds().uid != 0 {
             names.retain(|name| !name.starts_with(b"trusted."));
         }
+        names.retain(|name| !self.hides_xattr(name));
         let mut list = Vec::with_capacity(names.iter().map(|name| name.len() + 1).sum());
         for name in names {
             list.extend_from_slice(&name);

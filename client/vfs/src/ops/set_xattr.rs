@@ -45,7 +45,7 @@ impl<M: MetaApi> Vfs<M> {
     /// Checks a squashed root, whom the kernel does not check. It may change `user` attributes of files that it can
     /// write to, and ACLs of its own files.
     pub(crate) async fn admit_xattr_change(&self, caller: &Caller, ino: u64, name: &[u8]) -> Result<(), ClientError> {
-        if is_own(name) {
+        if is_own(name) || self.hides_xattr(name) {
             return Err(FsErrno::OpNotSupp.into());
         }
         if !caller.squashed || name.starts_with(b"system.") {

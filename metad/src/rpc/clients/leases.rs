@@ -3,7 +3,7 @@
 //!
 //! - A client trusts its leases until a moment that the leader promises anew with each frame. The leader never promises
 //!   more than it is sure to lead. So a new leader finds no lease alive, and needs no table of its predecessor.
-//! - When a log entry changes an inode, the leader recalls it (inodes.rs) or its whole lease from all others. Until they
+//! - When a log entry changes an inode, the leader recalls it (inodes.rs) or its lease from all others. Until they
 //!   have confirmed that, or their promise has run out, no answer that depends on the change leaves (barriers.rs).
 //! - A promise that follows a recall also reaches the client after it. So each recall has a deadline that no later
 //!   promise moves.
