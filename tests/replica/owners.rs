@@ -37,6 +37,7 @@ scenes! {
     fn a_missing_disk_or_claim_makes_no_backup_and_no_owner();
     fn the_retention_and_the_key_belong_to_the_volume();
     fn neither_a_wrong_clock_nor_an_empty_object_hides_a_backup();
+    fn a_restore_that_waits_for_a_new_cluster_learns_its_feature_level();
     fn upkeep_checks_the_replica();
     fn checks_report_a_damaged_backup_until_there_is_a_new_one();
     fn the_copier_names_an_unreadable_object_and_copies_the_others();

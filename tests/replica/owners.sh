@@ -214,3 +214,13 @@ checks_report_a_damaged_backup_until_there_is_a_new_one() {
   holdfast backup; : >"$(newest whole.json)"; works holdfast fsck; says 'whole.json is damaged'
   holdfast backup; holdfast fsck --deep; is_green
 }
+
+a_restore_that_waits_for_a_new_cluster_learns_its_feature_level() {
+  formatted; mkdir source; echo one >source/object
+  holdfast import /imported --storage file --bucket "$PWD/source"; holdfast backup
+  for round in 1 2 3 4; do
+    metad --id 1 --peers "1=$SECOND" --data-dir "new-$round" --admin-listen off --init 2>>new.log &
+    other holdfast restore $local home --as "copy-$round"
+    kill -9 $!; wait $! || true
+  done
+}
