@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Two builds take turns at the same work, so that the machine's drift hits both. Shows whether a row has got slower.
 
-    BIN=target/release tests/bench/releases.py OLD_BIN_DIR [--rounds 5] [--juicefs] [--store ADDRESS]
+    BIN=target/release tests/bench/releases.py OLD_BIN_DIR [--rounds 5] [--juicefs] [--store ADDRESS] [--options LIST]
 
 Needs root, and `cargo build --release --workspace --bins --example far_store`. Each build has three synced nodes. Small
 files go to a local directory, and large ones to a store that answers after 20 ms. Prints medians in seconds.
@@ -91,6 +91,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--juicefs", action="store_true", help="JuiceFS takes turns too; needs redis-server")
     parser.add_argument("--store", help="another S3 server, with the keys and the two buckets of systems.py")
+    parser.add_argument("--options", help="for the new build's mount of the small files, as in fstab")
     args = parser.parse_args()
     builds = {"old": args.old.resolve(), "new": Path(os.environ["BIN"]).resolve()}
     if args.juicefs:
@@ -101,6 +102,10 @@ def main() -> None:
         make_archive(top)
         store = SimpleNamespace(address=args.store) if args.store else FarStore(20)
         sides = {name: Side(stack, top / name, store, programs) for name, programs in builds.items()}
+        if args.options:
+            sides["new"].select()
+            sides["new"].near.options = ["-o", args.options]
+            sides["new"].near.mount_anew()
         for number in range(args.rounds):
             for name in sorted(sides, reverse=number % 2 == 0):
                 for row, figure in sides[name].turn():
