@@ -56,6 +56,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .message_attribute(".holdfast.v1.FollowQuery", "#[derive(Eq, Hash)]")
         .message_attribute(".holdfast.v1.GuessQuery", "#[derive(Eq, Hash)]")
         .message_attribute(".holdfast.v1.Query", "#[derive(Eq, Hash)]")
+        .message_attribute(".holdfast.v1.Unsaved", "#[derive(Eq, Hash)]")
         .enum_attribute(".holdfast.v1.Query.ask", "#[derive(Eq, Hash)]")
         .compile_fds(descriptors)?;
     Ok(())
