@@ -47,7 +47,7 @@ writeback-model MOUNT_OPTIONS=writeback cargo test --workspace --test model
 together HOLDFAST_SEED=$((round * 40 + 2)) HOLDFAST_SEEDS=40 HOLDFAST_ROUNDS=10 cargo test --workspace --test together
 disasters HOLDFAST_SEED=$((round * 100)) HOLDFAST_SEEDS=100 tests/apart.sh replica 1 disasters
 owners HOLDFAST_SEED=$((round * 300)) HOLDFAST_SEEDS=300 HOLDFAST_ROUNDS=40 tests/apart.sh replica 1 careless
-moments HOLDFAST_SEED=$round HOLDFAST_ROUNDS=200 tests/apart.sh replica 1 random_moments
+moments rm -rf target/moments && mkdir target/moments && cd target/moments && PATH=\$OLDPWD/target/debug:\$PATH HOLDFAST_SEED=$round HOLDFAST_ROUNDS=200 python3 -B ../../tests/replica/moments.py
 databases tests/suites/databases.sh 60
 remount tests/suites/remount.sh remount 60
 remount-kill tests/suites/remount.sh kill 60

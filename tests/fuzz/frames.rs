@@ -52,6 +52,7 @@ fn request(random: &mut StdRng) -> pb::Request {
 fn what_clients_send() {
     let frame = |random: &mut StdRng| pb::ClientFrame {
         hello: random.random::<bool>().then(|| pb::Hello {
+            inode_recalls: random.random(),
             protocol: 1,
             quiet: true,
             relay: random.random(),
