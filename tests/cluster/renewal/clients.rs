@@ -29,7 +29,7 @@ fn every_program_outlasts_the_authority_and_the_keys_that_it_has_started_with() 
     site.sh("soon grep -q following backup.log; soon warns 'the certificate of client/client at 127.0.0.1 ends on'
         loaded() { (($(grep -c 'loaded renewed' n1.log) > $1)); }
         renew() {
-          local before=$(grep -c 'loaded renewed' n1.log); holdfast setup $N1
+          local before; before=$(grep -c 'loaded renewed' n1.log || true); holdfast setup $N1
           for name in client admin cache; do cp holdfast-setup/$name/*.pem $name; done
           cp holdfast-setup/$N1/*.pem n1; soon loaded $before
         }

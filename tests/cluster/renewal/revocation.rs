@@ -29,8 +29,8 @@ fn a_revoked_certificate_is_refused_everywhere_until_its_machine_has_a_new_key()
     wait_for("the open connection to end", || laptop.log_text().contains("it is revoked").then_some(()));
     (1..=3).for_each(|id| site.start_node(id));
     site.sh("holdfast cluster wait; holdfast setup $N1 $N2 $N3; copy ann ann; cp laptop/client.{pem,key} .
-        refuses() { fails 1 on ${@:2} holdfast://$1 && says 'it is revoked'; }
-        all_refuse() { for node in $N1 $N2 $N3; do soon refuses $node $@; done; }
+        refuses() { fails 1 on \"${@:2}\" holdfast://$1 && says 'it is revoked'; }
+        all_refuse() { for node in $N1 $N2 $N3; do soon refuses $node \"$@\"; done; }
         all_refuse ann cluster status
         rm holdfast-setup/authority/laptop.key; works holdfast setup $N1 $N2 $N3; says 'client/laptop has a new key'
         copy laptop laptop; cmp data laptop/mnt/data

@@ -117,8 +117,6 @@ impl Reconciler {
                 let first = self.first_members(&look.raft);
                 self.standing.raise_level_or_stop(first.level, &self.node)?;
                 self.propose(mutation::Op::Found(first)).await?;
-                // Clients that have connected since the election were told level 0.
-                self.hub.close_all("the cluster has got its feature level");
             }
             Step::RaiseLevel(level) => self.raise_level(look, *level).await?,
             Step::Founded => {

@@ -110,6 +110,7 @@ impl MetaService {
                     return self.relay.run(frame, inbound, (&principal, outbox)).await;
                 }
                 relayed_key_id = std::mem::take(&mut hello.key_id);
+                roster::wait_for_level(&self.node).await;
                 _roster = Some(self.greet(hello, outbox)?);
                 greeted = Some(Signature::new(&principal.clone().passed_on(&hello.identity), self.sealing.clone()));
             }

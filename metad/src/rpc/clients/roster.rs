@@ -5,8 +5,23 @@ use super::outbox::Outbox;
 use crate::raft::node::RaftNode;
 use holdfast_proto::pb::{Hello, Welcome};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::task::JoinSet;
 use tonic::Status;
+
+/// Less than a client waits for its welcome.
+const LEVEL_WAIT_MAX: Duration = Duration::from_millis(800);
+const LEVEL_POLL: Duration = Duration::from_millis(5);
+
+/// The first leader of a new cluster records the feature level just after its election. A client keeps the level of its
+/// welcome, so that must not come earlier.
+pub(super) async fn wait_for_level(node: &RaftNode) {
+    let deadline = tokio::time::Instant::now() + LEVEL_WAIT_MAX;
+    let is_pending = || !node.is_founded() && node.leadership().is_self && node.level() == 0;
+    while is_pending() && tokio::time::Instant::now() < deadline {
+        tokio::time::sleep(LEVEL_POLL).await;
+    }
+}
 
 /// Sends the welcome of a stream, and again after each change of the voters, until the result is dropped.
 pub(super) fn welcome(node: &Arc<RaftNode>, outbox: &Arc<Outbox>, hello: &Hello, mut welcome: Welcome) -> JoinSet<()> {
