@@ -5,7 +5,6 @@ use holdfast_tests::admin::http_get;
 use holdfast_tests::cgroup::Cgroup;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::process::{self, wait_for};
-use holdfast_tests::shell;
 use std::process::Command;
 
 const MIB: usize = 1 << 20;
@@ -52,7 +51,7 @@ fn a_node_sizes_itself_by_its_cgroup_and_warns_when_that_is_nearly_full() {
 
     // Another process of the cgroup takes memory, and an operator lowers the limit.
     let mut ballast = Command::new("python3");
-    ballast.args(shell::script("-c", &format!("import signal; held = b'x' * {BALLAST_BYTES}; signal.pause()")));
+    ballast.args(["-c", &format!("import signal; held = b'x' * {BALLAST_BYTES}; signal.pause()")]);
     let mut ballast = process::spawn(cgroup.inside(&ballast)).expect("starts");
     let used = wait_for("the ballast", || gauge(&cluster, "memory_used_bytes").filter(|bytes| *bytes > BALLAST_BYTES));
     cgroup.set_limit(used + used / 10);
