@@ -19,6 +19,7 @@ use holdfast_proto::ownership::Ownership;
 use holdfast_proto::{pb, slice_id};
 use holdfast_volume::layers::claims;
 use holdfast_volume::layers::owner::{Claims, Guard, Permit};
+use holdfast_volume::layers::reservations;
 use std::cell::Cell;
 use std::pin::pin;
 use std::sync::Arc;
@@ -221,7 +222,7 @@ async fn delete_objects(
     };
     let (mut deletion, mut blocks, mut listed) = (Deletion::new(store, permit, operator), Spill::default(), 0);
     let take = async |page: Vec<(String, u64)>| {
-        for (key, size) in page.into_iter().filter(|(key, _)| !is_claim(key)) {
+        for (key, size) in page.into_iter().filter(|(key, _)| !is_claim(key) && reservations::parse(key).is_none()) {
             listed += 1;
             let due = match bucket.recognise(key, size) {
                 Listed::Block(name, _) if own.is_none() => Some(bucket.key(name)),

@@ -38,6 +38,7 @@ use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb::{self, dump_record::Record};
 use holdfast_proto::{FsErrno, slice_id, xattr};
 use holdfast_volume::layers::owner::Claims;
+use holdfast_volume::layers::reservations;
 use names::Names;
 use sink::{Head, Item, Sink};
 use std::path::PathBuf;
@@ -271,6 +272,10 @@ impl Loading<'_> {
             self.op.next_session = self.op.next_session.max(self.last_session + 1);
             key::renew_streams(storage, self.op.next_session)?;
         }
+        // A part has its record instead.
+        if owns.has_named {
+            reservations::add(&*self.store, self.op.next_session).await?;
+        }
         let is_shared = Claims::find(meta, self.op.settings.get_or_insert_default()).await?.succeed().await?;
         // A part deletes no old object anyway.
         self.op.inherits = is_shared && owns.has_named;
@@ -338,6 +343,7 @@ fn settings(name: &str, mut storage: pb::Storage, head: &Head) -> pb::VolumeSett
         inodes_max: head.inodes_max,
         trash_days: head.trash_days,
         inline_max: head.inline_max,
+        created: Some(pb::TimeSpec { sec: crate::time::now(), nsec: 0 }),
         ..Default::default()
     }
 }

@@ -11,6 +11,7 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::ownership::{Ownership, SESSIONS_SKIPPED};
 use holdfast_proto::slice_id;
+use holdfast_volume::layers::reservations;
 
 const LOADS: &str = "loads";
 /// An object with a higher session number has a stray name. Skipping to it would use up the cluster's numbers.
@@ -22,9 +23,16 @@ pub fn record_key(first_session: u64) -> String {
 }
 
 /// The first sessions of the parts that were loaded.
-pub(crate) async fn loads(store: &dyn ObjectStore) -> Result<Vec<u64>, ClientError> {
+async fn loads(store: &dyn ObjectStore) -> Result<Vec<u64>, ClientError> {
     let listed = store.list(LOADS).await?;
     Ok(listed.iter().filter_map(|(key, _)| key.rsplit('/').next()?.parse().ok()).collect())
+}
+
+/// The first session of the newest load or restore below this prefix, or 0.
+pub(crate) async fn last_reserved(store: &dyn ObjectStore) -> Result<u64, ClientError> {
+    let of_parts = loads(store).await?;
+    let of_volumes = reservations::list(store).await?;
+    Ok(of_parts.into_iter().chain(of_volumes).fold(0, later))
 }
 
 /// The later one of two sessions, unless `seen` is a stray number.
@@ -42,10 +50,10 @@ pub struct Takeover {
 impl Takeover {
     /// The volume's sessions come after `last`: the newest session of the dump and of the objects in the bucket.
     pub async fn new(store: &dyn ObjectStore, last: u64) -> Result<Takeover, ClientError> {
-        let parts = loads(store).await?;
-        let last = parts.iter().copied().fold(last, later);
-        let first_session = last.saturating_add(SESSIONS_SKIPPED).min(u32::MAX.into());
-        Ok(Takeover { has_parts: !parts.is_empty(), first_session, extent: Extent::Whole })
+        let has_parts = !loads(store).await?.is_empty();
+        let last = last.max(last_reserved(store).await?);
+        let first_session = last.saturating_add(reservations::gap()).min(u32::MAX.into());
+        Ok(Takeover { has_parts, first_session, extent: Extent::Whole })
     }
 
     /// Call it after the whole dump. `names_all`: it names each slice that has objects. Also returns a note for the

@@ -7,6 +7,7 @@ use super::state::State;
 use super::steps::{Needs, Slices, Steps};
 use crate::Operator;
 use crate::backup::store::Backups;
+use crate::objects::listing::bucket_of;
 use crate::objects::marker::{self, Markers};
 use crate::storage::prove;
 use crate::time::now;
@@ -20,6 +21,7 @@ use holdfast_proto::features::Feature;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
 use holdfast_volume::layers::owner::Claims;
+use holdfast_volume::layers::reservations;
 use std::path::Path;
 
 /// Seconds for which a backup is kept while it is restored.
@@ -86,7 +88,7 @@ impl Source<'_> {
             filled = self.fill(&self.settings, None) => filled,
         };
         if let Ok(steps) = &mut filled {
-            match self.claim(meta).await {
+            match self.claim(meta, steps.first_session()).await {
                 Ok(inherits) => steps.set_inherits(inherits),
                 Err(error) => filled = Err(error),
             }
@@ -104,7 +106,7 @@ impl Source<'_> {
     }
 
     /// Claims the prefix. Returns whether another cluster may still need its objects.
-    async fn claim(&self, meta: &MetaClient) -> Result<bool, ClientError> {
+    async fn claim(&self, meta: &MetaClient, first_session: u64) -> Result<bool, ClientError> {
         let chosen = &self.choice.backup;
         let mut all = self.backups.list().await?;
         all.retain(|backup| backup.uuid == chosen.uuid);
@@ -116,6 +118,7 @@ impl Source<'_> {
             )));
         }
         self.backups.hold_for_old_clients(&all[0], now()).await;
+        reservations::add(&**bucket_of(&self.settings)?.objects(), first_session).await?;
         Claims::find(meta, &self.settings).await?.succeed().await
     }
 

@@ -11,16 +11,15 @@ use crate::{Operator, import};
 use holdfast_blocks::Listed;
 use holdfast_blocks::codec::{formats, key};
 use holdfast_common::error::ClientError;
-use holdfast_common::random;
 use holdfast_meta::upkeep::{Restoring, Upkeep};
 use holdfast_proto::features::Feature;
-use holdfast_proto::ownership::SESSIONS_SKIPPED;
 use holdfast_proto::pb::{self, dump_record::Record};
 use holdfast_proto::slice_id;
 use holdfast_rules::apply::lasting;
 use holdfast_rules::store::codec::Record as _;
 use holdfast_rules::store::keys::kind;
 use holdfast_rules::store::records::Usage;
+use holdfast_volume::layers::reservations;
 
 /// Maximum size of one step. The size of a request is limited, and a large step would block the state machine.
 const STEP_BYTES: usize = 256 << 10;
@@ -49,7 +48,7 @@ impl Needs {
             }
         };
         let search = Search::new(Listing::new(list((settings, &bucket), operator, see).await?)?, settings.block_size);
-        let last_session = owners::loads(&**bucket.objects()).await?.into_iter().fold(last_session, owners::later);
+        let last_session = last_session.max(owners::last_reserved(&**bucket.objects()).await?);
         Ok(Needs { search, is_known: true, last_session })
     }
 
@@ -157,10 +156,14 @@ impl Steps<'_> {
     }
 
     /// Leaves a gap after this session, and after all that the state knows: later ones may have objects on their way.
-    /// Its size is random, because an earlier restore of the same state may have left no trace in the bucket yet.
     pub fn skip_sessions(&mut self, last: u64) {
-        let gap = SESSIONS_SKIPPED + random::number() % (SESSIONS_SKIPPED / 4);
+        let gap = reservations::gap();
         self.last_session = self.last_session.max(last).saturating_add(gap).min(u64::from(u32::MAX) - 1);
+    }
+
+    /// The lowest session number that the volume may use.
+    pub fn first_session(&self) -> u64 {
+        self.last_session + 1
     }
 
     /// Whether the volume spares the objects that are there, for a week.
@@ -179,7 +182,7 @@ impl Steps<'_> {
         has_backups: bool,
         renews: bool,
     ) -> Result<(), ClientError> {
-        let next_session = self.last_session + 1;
+        let next_session = self.first_session();
         self.op.access = (*access != pb::VolumeAccess::default()).then(|| access.clone().into());
         if renews {
             key::renew_streams(self.op.settings.get_or_insert_default().storage.get_or_insert_default(), next_session)?;

@@ -8,6 +8,7 @@ pub mod limits;
 pub mod owner;
 mod past;
 pub mod replica;
+pub mod reservations;
 mod setup;
 mod sources;
 mod unsaved;

@@ -2,6 +2,7 @@
 //! nobody does while that is in doubt. docs/internals/backup.md has the design.
 
 use super::claims::{self, Entry, Kind, Party, Verdict};
+use super::reservations;
 use bytes::Bytes;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::{self, ObjectError, ObjectStore};
@@ -144,11 +145,12 @@ impl Claims {
         self.remove(|entry| entry.generation < generation).await
     }
 
-    /// Removes all claims, after the objects.
+    /// Removes all claims and reservations, after the objects.
     ///
     /// # Errors
     /// The store does not answer.
     pub async fn clear(&self, _: &Permit) -> Result<(), ClientError> {
+        reservations::remove_all(&*self.store).await?;
         self.remove(|_| true).await
     }
 }
