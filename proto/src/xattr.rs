@@ -28,6 +28,11 @@ pub fn is_flag(name: &[u8]) -> bool {
     name == IMMUTABLE || name == APPEND_ONLY
 }
 
+#[doc(hidden)]
+pub fn is_acl(name: &[u8]) -> bool {
+    name == ACL_ACCESS || name == ACL_DEFAULT
+}
+
 /// Bits of `Attr.xattrs`.
 pub mod mark {
     /// At least one attribute, with any name.

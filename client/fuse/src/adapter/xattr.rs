@@ -7,7 +7,7 @@ use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_proto::FsErrno;
 use holdfast_proto::acl::{Acl, Tag};
-use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT};
+use holdfast_proto::xattr::is_acl;
 use holdfast_vfs::ids::IdMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -62,7 +62,7 @@ pub fn to_local(ids: &IdMap, name: &[u8], value: Bytes) -> Bytes {
 
 /// None: nothing to map. A malformed ACL stays as it is, and the server refuses it.
 fn rewrite(ids: &IdMap, name: &[u8], value: &[u8], map: impl Fn(Tag) -> Tag) -> Option<Bytes> {
-    if ids.is_plain() || ![ACL_ACCESS, ACL_DEFAULT].contains(&name) {
+    if ids.is_plain() || !is_acl(name) {
         return None;
     }
     let acl = Acl::parse(value).ok().flatten()?;

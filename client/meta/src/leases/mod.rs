@@ -29,7 +29,7 @@ use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::guess::DIR_ENTRIES_MAX;
 use holdfast_proto::name::cookie;
 use holdfast_proto::pb::{self, query};
-use holdfast_proto::xattr::{self, ACL_ACCESS, ACL_DEFAULT};
+use holdfast_proto::xattr::{self, is_acl};
 use holdfast_proto::{FsErrno, ROOT_INO, TRASH_INO, limits};
 use holes::Holes;
 use inodes::Held;
@@ -197,7 +197,7 @@ pub fn can_answer(ask: &query::Ask) -> bool {
 fn is_plain(name: &[u8]) -> bool {
     let is_in = |space: &[u8]| name.len() > space.len() && name.starts_with(space);
     let is_usual = name.len() <= limits::XATTR_NAME_BYTES_MAX && !name.contains(&0);
-    [ACL_ACCESS, ACL_DEFAULT].contains(&name) || is_usual && (is_in(b"user.") || is_in(b"security."))
+    is_acl(name) || is_usual && (is_in(b"user.") || is_in(b"security."))
 }
 
 impl Default for Leases {

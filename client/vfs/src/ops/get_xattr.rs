@@ -6,7 +6,7 @@ use crate::{Caller, Vfs, internal};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT};
+use holdfast_proto::xattr::is_acl;
 use holdfast_proto::{FsErrno, pb};
 use std::time::Instant;
 
@@ -33,6 +33,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     pub(crate) fn hides_xattr(&self, name: &[u8]) -> bool {
-        !self.has_acls() && [ACL_ACCESS, ACL_DEFAULT].contains(&name)
+        !self.has_acls() && is_acl(name)
     }
 }

@@ -5,7 +5,7 @@ use crate::{Caller, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT};
+use holdfast_proto::xattr::is_acl;
 use holdfast_proto::{FsErrno, pb};
 
 impl<M: MetaApi> Vfs<M> {
@@ -16,7 +16,7 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn remove_xattr(&self, caller: Caller, ino: u64, name: Bytes) -> Result<(), ClientError> {
         self.writable()?;
         self.admit_xattr_change(&caller, ino, &name).await?;
-        let is_acl = [ACL_ACCESS, ACL_DEFAULT].contains(&&name[..]);
+        let is_acl = is_acl(&name);
         let creds = self.creds_over(&caller, ino, FOWNER).await;
         match self.change(&caller, &creds, pb::RemoveXattrOp { ino, name }).await {
             Ok(answer) => self.changed_here(&mut attr_of(answer.reply)?),
