@@ -3,7 +3,7 @@
 After each step:
 - every volume still has all its objects, unless the operator has decided for another cluster;
 - at most one cluster says that it owns them;
-- a backup that has succeeded restores, with the key of the ones before it;
+- a backup that has succeeded restores, with the key of the ones before it, unless `fsck` reports its damage;
 - a restore gives a state that was saved.
 
 HOLDFAST_SEED is the first seed, HOLDFAST_SEEDS their number, and HOLDFAST_ROUNDS the number of steps of each.
@@ -120,7 +120,7 @@ class World:
         else:
             weights = {self.write: 4, self.remove: 3, self.back_up: 4, self.upkeep: 3, self.collect: 2}
             weights |= {self.destroy: 3, self.forget: 1, self.dump: 1, self.recover: 1}
-            weights |= {self.take: 1, self.adopt: 1, self.killed_backup: 1, self.damage: 1}
+            weights |= {self.take: 1, self.adopt: 1, self.killed_backup: 1, self.damage: 2}
         action = self.random.choices(list(weights), list(weights.values()))[0]
         print(f"  {cluster.directory.name}: {action.__name__}", flush=True)
         blocks = self.objects("vol-*/chunks/**/*")
@@ -272,8 +272,10 @@ class World:
             victim.write_bytes(b"")
         else:
             victim.unlink()
+        # A cluster whose check stays green still promises its backup.
         for cluster in self.clusters:
-            cluster.backed_up = []
+            if cluster.backed_up and "does not restore" in cluster.run("fsck", "vol").stdout:
+                cluster.backed_up = []
 
 
 def is_sound(seed, steps):

@@ -40,6 +40,11 @@ scenes! {
     fn a_restore_that_waits_for_a_new_cluster_learns_its_feature_level();
     fn upkeep_checks_the_replica();
     fn checks_report_a_damaged_backup_until_there_is_a_new_one();
+    fn a_backup_that_the_store_has_lost_is_reported_although_older_ones_are_whole();
+    fn the_backup_of_another_cluster_hides_no_damage();
+    fn only_a_complete_load_ends_a_replica();
+    fn two_loads_of_one_dump_never_share_object_names();
+    fn two_restores_of_one_backup_never_share_object_names();
     fn the_copier_names_an_unreadable_object_and_copies_the_others();
     fn the_replica_keeps_its_last_complete_state();
     fn a_full_bucket_without_a_claim_is_freed();

@@ -203,6 +203,31 @@ the_owner_removes_the_claim_of_a_killed_restore_from_its_replica() {
   holdfast owner --take; copy --keep 1; test "$(backups --replica far)" = 1; drill
 }
 
+# comes_back_twice COMMAND...: it brings the volume into two new clusters, before either has written.
+comes_back_twice() {
+  formatted; holdfast backup; holdfast dump --output dump
+  second_cluster; other "$@"; kill -9 "$node"; wait "$node" || true; mv second earlier
+  second_cluster; other "$@"; other mounted c; echo one >c/file; holdfast umount c
+  kill -9 "$node"; wait "$node" || true; rm -r second; mv earlier second
+  second_cluster; other mounted c; echo two >c/file; holdfast umount c
+  test "$(blocks home | wc -l)" = 2
+  # The upper half of an object's number is its session. The clusters must stay apart for years.
+  local first last
+  read -r first last < <(blocks home | sed 's|.*/||; s/_.*//' | sort -n | xargs)
+  test $(((last - first) >> 32)) -gt 1000000
+}
+two_loads_of_one_dump_never_share_object_names() { comes_back_twice holdfast load dump $local home --yes; }
+two_restores_of_one_backup_never_share_object_names() { comes_back_twice holdfast restore $local home --yes; }
+
+only_a_complete_load_ends_a_replica() {
+  begin; write one; copy; holdfast dump --output dump; second_cluster
+  head -n -1 dump >truncated
+  if other holdfast load truncated $local far --yes; then return 1; fi
+  copy
+  other holdfast load dump $local far --yes
+  fails 1 copy; says 'no longer this volume'
+}
+
 checks_report_a_damaged_backup_until_there_is_a_new_one() {
   is_green() { works holdfast volumes && [[ $(<said) != *'does not restore'* ]]; }
   newest() { find home/backup-myvolume -name "$1" | sort | tail -n 1; }
@@ -211,8 +236,21 @@ checks_report_a_damaged_backup_until_there_is_a_new_one() {
   holdfast backup; holdfast fsck; is_green
   printf damage | dd of="$(newest 'part-*')" bs=1 seek=30 conv=notrunc status=none
   holdfast fsck --deep; fails 1 is_green
-  holdfast backup; : >"$(newest whole.json)"; works holdfast fsck; says 'whole.json is damaged'
+  holdfast fsck; fails 1 is_green
+  holdfast backup; : >"$(newest whole.json)"; works holdfast fsck; says 'whole.json is missing or damaged'
   holdfast backup; holdfast fsck --deep; is_green
+}
+
+a_backup_that_the_store_has_lost_is_reported_although_older_ones_are_whole() {
+  formatted; holdfast backup; holdfast backup
+  rm -r "$(find home/backup-myvolume -mindepth 1 -type d | sort | tail -n 1)"
+  works holdfast fsck; says 'whole.json is missing'
+}
+
+the_backup_of_another_cluster_hides_no_damage() {
+  formatted; holdfast backup; part=$(find home/backup-myvolume -name 'part-*')
+  second_cluster; other holdfast restore $local home --yes; other holdfast backup
+  rm "$part"; works holdfast fsck; says 'does not restore'
 }
 
 a_restore_that_waits_for_a_new_cluster_learns_its_feature_level() {

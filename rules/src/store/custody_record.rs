@@ -49,5 +49,9 @@ pub(crate) fn inherit(txn: &mut Txn<'_>, volume: u32, now: i64) -> Result<(), St
 
 /// None: the feature level has no such record.
 pub fn status(view: &dyn KvRead, volume: u32) -> Result<Option<pb::Custody>, StoreError> {
-    if Feature::Custody.is_at(read::level(view)?) { of(view, volume).map(Some) } else { Ok(None) }
+    if !Feature::Custody.is_at(read::level(view)?) {
+        return Ok(None);
+    }
+    let newest_backup_index = read::backups(view, volume)?.map_or(0, |backups| backups.newest);
+    Ok(Some(pb::Custody { newest_backup_index, ..of(view, volume)? }))
 }

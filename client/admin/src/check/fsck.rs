@@ -2,6 +2,7 @@
 //! no guess.
 
 use super::blocks::{Damages, Looked, ObjectCheck, Scope, Untold};
+use super::newest_backup;
 use super::record::{self, Finding};
 use super::replicas::Replicas;
 use crate::backup::newer;
@@ -11,10 +12,8 @@ use crate::objects::listing::Listing;
 use crate::spill::Spill;
 use crate::waiting;
 use bytes::Bytes;
-use holdfast_backups::store::Backups;
 use holdfast_blocks::imports::REMEDY;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +67,7 @@ pub async fn examine(volume: &Inspection<'_>, options: Options) -> Result<Report
     report.untold.add(replicas.found.untold);
     find_paths(volume, &mut report).await?;
     let command = if options.deep { "fsck --deep" } else { "fsck" };
-    record::checked(volume, pb::Check::Fsck, finding(volume, &report, command, options.deep).await).await;
+    record::checked(volume, pb::Check::Fsck, finding(volume, &report, command).await).await;
     if options.deep {
         record::checked(volume, pb::Check::Scrub, object_finding(&report, command)).await;
     }
@@ -133,25 +132,14 @@ pub(crate) fn object_finding(report: &Report, command: &str) -> Finding {
         .then(|| format!("{count} objects are missing, damaged or archived: `holdfast {command}` names the files"))
 }
 
-/// Also checks the newest backup. `deep`: by reading it.
-pub(crate) async fn finding(volume: &Inspection<'_>, report: &Report, command: &str, deep: bool) -> Finding {
+/// Also checks the newest backup.
+pub(crate) async fn finding(volume: &Inspection<'_>, report: &Report, command: &str) -> Finding {
     let count = report.left_count;
     let metadata = (count > 0).then(|| format!("the metadata has {count} problems: run `holdfast fsck`"));
-    [record::of_bucket(volume), metadata, object_finding(report, command), backup_finding(volume, deep).await]
+    [record::of_bucket(volume), metadata, object_finding(report, command), newest_backup::finding(volume).await]
         .into_iter()
         .flatten()
         .reduce(|all, one| all + "; " + &one)
-}
-
-async fn backup_finding(volume: &Inspection<'_>, deep: bool) -> Finding {
-    volume.meta.volume(&volume.settings.name).await.ok()?.backed_up?;
-    let storage = volume.settings.storage.clone().unwrap_or_default();
-    let backups = Backups::open(&storage, &volume.settings.name, KeyRing::default()).ok()?;
-    // If the store fails, the backup job reports that.
-    let damage = backups.damage(&volume.settings, deep).await.ok()??;
-    let finding = format!("the newest backup does not restore ({damage}): run `holdfast backup`, then `holdfast fsck`");
-    volume.operator.remark(&format!("warning: {finding}"));
-    Some(finding)
 }
 
 /// An import puts a file into the trash when its object has changed or is gone. That is no damage, and no remedy could

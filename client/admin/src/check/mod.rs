@@ -5,6 +5,7 @@ pub mod fsck;
 pub mod gc;
 mod mend;
 pub(crate) mod mentions;
+mod newest_backup;
 #[doc(hidden)]
 pub mod record;
 mod replicas;

@@ -162,7 +162,7 @@ impl Runner<'_> {
                 fsck::check_all(volume, scope, &mut report).await?;
                 fsck::check_replicas(volume, scope, &mut report).await?;
                 record::warn_of_versions(volume, self.operator);
-                fsck::finding(volume, &report, "fsck", true).await
+                fsck::finding(volume, &report, "fsck").await
             }
         };
         for path in report.paths.values().flatten().filter(|_| finding.is_some()).take(NAMED_MAX) {
