@@ -42,6 +42,8 @@ pub mod retry;
 pub mod rotation;
 mod rules;
 mod settings;
+#[cfg(test)]
+mod slow_deletes_test;
 pub mod source;
 #[doc(hidden)]
 pub mod spelling;

@@ -38,6 +38,8 @@ const LAST_ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
 /// A listing gets as much time as this many bytes, because that of a large volume is long.
 const LISTING_BYTES: u64 = 256 << 20;
+/// The same for each further object in a batch of deletions. Some stores delete them one after the other.
+const DELETION_BYTES: u64 = 16 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetryPolicy {
@@ -298,8 +300,9 @@ impl ObjectStore for RetryStore {
     }
 
     async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
-        let Some(first) = keys.first() else { return Ok(()) };
-        self.requests.run("delete", first, 0, || self.judged(self.inner.delete_all(keys))).await
+        let Some((first, others)) = keys.split_first() else { return Ok(()) };
+        let weight = others.len() as u64 * DELETION_BYTES;
+        self.requests.run("delete", first, weight, || self.judged(self.inner.delete_all(keys))).await
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
