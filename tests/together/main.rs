@@ -15,6 +15,7 @@ mod jobs;
 mod library;
 mod locks;
 mod programs;
+mod quick_listing;
 mod quirks;
 mod remount;
 mod replica;

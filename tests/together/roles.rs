@@ -2,6 +2,7 @@
 //! the library are writers, and members of the cache group are readers. Only commands are an administrator's.
 
 use crate::certificates;
+use crate::quick_listing::QuickListing;
 use async_trait::async_trait;
 use holdfast_blocks::object::{self, ObjectError, rotation::Rotation};
 use holdfast_proto::pb::{self, KeyRole};
@@ -11,6 +12,7 @@ use holdfast_tests::{admin, process};
 use parking_lot::Mutex;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::SimpleAuth;
+use s3s::service::S3ServiceBuilder;
 use s3s::{S3Result, s3_error};
 use std::collections::BTreeSet;
 use std::fs;
@@ -63,11 +65,17 @@ impl RoleBucket {
             let text = format!("AWS_ACCESS_KEY_ID={role}\nAWS_SECRET_ACCESS_KEY={SECRET_KEY}\n");
             fs::write(bucket.file_of(role), text).expect("writes");
         }
-        let mut server = s3::builder(&bucket.top);
+        let mut server = S3ServiceBuilder::new(QuickListing::new(&bucket.top));
         server.set_auth(users);
         server.set_access(bucket.clone());
         let service = server.build();
-        std::thread::spawn(move || admin::runtime().block_on(s3::serve(listener, service)));
+        std::thread::spawn(move || {
+            // A real store does not wait for the processors of its clients. Its threads inherit this priority.
+            // SAFETY: the call has no pointers, and on Linux it changes only this thread.
+            unsafe { libc::nice(-10) };
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+            runtime.block_on(s3::serve(listener, service));
+        });
         bucket
     }
 
