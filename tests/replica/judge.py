@@ -28,17 +28,19 @@ class Violation(Exception):
     pass
 
 
-def free_address():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
+def free_addresses(count):
+    # All are bound at once, so that they differ.
+    with contextlib.ExitStack() as stack:
+        listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [f"127.0.0.1:{listener.getsockname()[1]}" for listener in listeners]
 
 
 class Cluster:
     """One node, and what the model knows of its volume `vol`."""
 
-    def __init__(self, directory):
+    def __init__(self, directory, address):
         self.directory = directory
-        self.address = free_address()
+        self.address = address
         self.flags = ["--id", "1", "--peers", f"1={self.address}", "--data-dir", directory, "--admin-listen", "off"]
         self.start()
         self.reset(None)
@@ -94,7 +96,7 @@ class World:
         self.random = random.Random(seed)
         self.bucket = top / "bucket"
         self.place = ["--storage", "file", "--no-sync", "--bucket", self.bucket]
-        self.clusters = [Cluster(top / name) for name in "abc"]
+        self.clusters = [Cluster(top / name, address) for name, address in zip("abc", free_addresses(3), strict=True)]
         self.keys = [[], ["--key", top / "one.key"], ["--key", top / "two.key"]]
         # All states that a backup or the dump may have.
         self.saved = []

@@ -219,6 +219,14 @@ comes_back_twice() {
 two_loads_of_one_dump_never_share_object_names() { comes_back_twice holdfast load dump $local home --yes; }
 two_restores_of_one_backup_never_share_object_names() { comes_back_twice holdfast restore $local home --yes; }
 
+a_recovered_cluster_restores_its_own_backup_beside_that_of_a_later_owner() {
+  second_cluster; other formatted; other holdfast backup
+  holdfast restore $local home --yes; mounted a; write foreign; holdfast backup
+  kill -9 "$node"; wait "$node" || true
+  metad --id 1 --peers "1=$SECOND" --data-dir second --recover --yes; second_cluster
+  works other holdfast restore --as copy; says 'two clusters have backed it up'; says 'with 0 files'
+}
+
 only_a_complete_load_ends_a_replica() {
   begin; write one; copy; holdfast dump --output dump; second_cluster
   head -n -1 dump >truncated

@@ -117,7 +117,12 @@ impl Job {
         };
         self.upkeep.note_backup(note).await?;
         let history_bytes = deleted_bytes + plan.kept.iter().map(|stored| stored.backup.bytes).sum::<u64>();
-        self.update_custody(pb::NoteCustodyOp { history_bytes: Some(history_bytes), ..Default::default() }).await?;
+        let custody = pb::NoteCustodyOp {
+            history_bytes: Some(history_bytes),
+            backup_cluster: Some(history.cluster),
+            ..Default::default()
+        };
+        self.update_custody(custody).await?;
         plan.execute(backups).await
     }
 

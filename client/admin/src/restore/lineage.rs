@@ -90,6 +90,11 @@ impl Lineage<'_> {
         let Some(other) = all.iter().find(|stored| stored.history.cluster != all[0].history.cluster) else {
             return Ok(preference);
         };
+        if is_living {
+            // The backups from before a recovery have the id that the cluster had then.
+            let custody = self.meta.volume(&other.backup.volume).await?.custody.unwrap_or_default();
+            preference.clusters.extend(Some(custody.backup_cluster).filter(|cluster| !cluster.is_empty()));
+        }
         let mut claims = Claims::find(self.meta, &other.backup.settings(self.storage.clone())).await?.entries;
         claims.retain(|entry| entry.is_claim());
         preference.is_settled |= claims.first().is_some_and(|last| last.kind == Kind::Taken);

@@ -16,6 +16,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteCustodyOp) ->
     let mut record = custody_record::of(txn, op.volume)?;
     record.claim = op.claim.clone().or(record.claim);
     record.doubt = op.doubt.clone().unwrap_or(record.doubt);
+    record.backup_cluster = op.backup_cluster.clone().unwrap_or(record.backup_cluster);
     record.history_bytes = op.history_bytes.unwrap_or(record.history_bytes);
     record.followed = record.followed.max(op.followed.unwrap_or(0).min(cx.now.sec));
     if op.adopts {
