@@ -20,7 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from pathlib import Path
 
-from judge import free_address
+from judge import free_addresses
 
 # A state is saved after about two seconds. A failover on a busy machine adds to that.
 LAG_MAX_S = 45
@@ -50,7 +50,7 @@ def start(*words):
 
 class Cluster:
     def __init__(self):
-        addresses = [free_address() for _ in range(3)]
+        addresses = free_addresses(3)
         os.environ["HOLDFAST_CLUSTER"] = ",".join(addresses)
         self.peers = ",".join(f"{number}={address}" for number, address in enumerate(addresses, 1))
         self.nodes = {number: self.start(number) for number in "123"}
