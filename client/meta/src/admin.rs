@@ -351,13 +351,13 @@ pub fn no_leader(views: &[NodeView]) -> String {
     if let Some(strangers) = clusters::strangers(views) {
         return format!("no leader: {up} of {} metadata nodes answer for this cluster; {strangers}", views.len());
     }
+    let is_starved = |view: &NodeView| view.status.as_ref().is_err_and(|why| why == STARVED);
+    if views.iter().any(is_starved) {
+        return "this machine is too overloaded to ask the metadata nodes: try again, or from another".to_owned();
+    }
     let addrs: Vec<&str> = views.iter().map(|view| view.addr.as_str()).collect();
     let said = |view: &NodeView| Some(format!("{} {}", view.addr, view.status.as_ref().err()?));
     if let Some(all) = views.iter().map(said).collect::<Option<Vec<_>>>() {
-        let is_starved = |view: &NodeView| view.status.as_ref().is_err_and(|why| why == STARVED);
-        if views.iter().any(is_starved) {
-            return "this machine is too overloaded to ask the metadata nodes: try again, or from another".to_owned();
-        }
         return format!("no metadata node of {} answers; are they running? ({})", addrs.join(","), all.join(", "));
     }
     format!("no leader: {up} of {} metadata nodes answer, and a leader needs most of them", views.len())
@@ -374,6 +374,12 @@ mod tests {
 
     fn down(addr: &str) -> NodeView {
         NodeView { addr: addr.into(), status: Err("not reachable".into()) }
+    }
+
+    #[test]
+    fn a_starved_client_blames_itself_also_if_some_nodes_have_answered() {
+        let unasked = NodeView { addr: "n2:1".into(), status: Err(STARVED.into()) };
+        assert!(no_leader(&[up(1, "follower", 1), unasked]).starts_with("this machine is too overloaded"));
     }
 
     #[test]

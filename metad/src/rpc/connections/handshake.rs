@@ -2,7 +2,7 @@
 //! peer's address.
 
 use super::connection_limit::ConnectionPermit;
-use super::listener::{Accepted, Taken, canonical, incoming};
+use super::listener::{Accepted, GREETING_DEADLINE, Taken, canonical, incoming};
 use super::principal::{Principal, Proved};
 use super::revocable::Revocable;
 use crate::certificates::Certificates;
@@ -19,7 +19,6 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Router;
 
-const DEADLINE: Duration = Duration::from_secs(5);
 /// How long a refused peer may take to read the reason.
 const LINGER: Duration = Duration::from_millis(200);
 /// Handshakes that begin at one time. Further connections wait, but only so long for a peer that is slow.
@@ -98,7 +97,7 @@ async fn handshake(
         return None;
     }
     let addr = stream.peer_addr().map_or_else(|error| error.to_string(), |addr| canonical(addr).to_string());
-    let shaken = tokio::time::timeout(DEADLINE, acceptor.accept(stream).into_fallible()).await;
+    let shaken = tokio::time::timeout(GREETING_DEADLINE, acceptor.accept(stream).into_fallible()).await;
     let (error, mut stream) = match shaken.ok()? {
         Ok(stream) => return Some(stream),
         Err(refused) => refused,

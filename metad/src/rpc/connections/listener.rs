@@ -12,9 +12,10 @@ use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 
-/// Deadline for the first byte of a connection.
-const PREAMBLE_DEADLINE: Duration = Duration::from_secs(5);
-/// The same for a connection beyond the limits. Another node sends its preamble at once.
+/// Deadline for the first byte of a connection, and again for its TLS handshake. A client on an overloaded machine
+/// needs many seconds for either, and would take a closed connection for a dead node.
+pub(super) const GREETING_DEADLINE: Duration = Duration::from_secs(20);
+/// For the first byte of a connection beyond the limits. Another node sends its preamble at once.
 const SPARE_DEADLINE: Duration = Duration::from_secs(1);
 /// Accepted connections that wait for their server.
 const BACKLOG: usize = 256;
@@ -69,7 +70,7 @@ pub(crate) fn split_within(listener: TcpListener, limit: Arc<ConnectionLimit>) -
                     };
                     let (to_clients, to_peers, complaints) = (to_clients.clone(), to_peers.clone(), complaints.clone());
                     tokio::spawn(async move {
-                        let deadline = if permit.is_spare() { SPARE_DEADLINE } else { PREAMBLE_DEADLINE };
+                        let deadline = if permit.is_spare() { SPARE_DEADLINE } else { GREETING_DEADLINE };
                         let (to, stream) = match tokio::time::timeout(deadline, sort(stream)).await {
                             Ok(Ok((true, stream))) => (to_peers, stream),
                             _ if permit.is_spare() => return complain(&complaints, addr),
@@ -149,6 +150,18 @@ mod tests {
         for _ in &waiting {
             assert!(split.clients.recv().await.is_some());
         }
+    }
+
+    #[tokio::test]
+    async fn a_starved_client_may_take_seconds_for_its_first_byte() {
+        let listener = bind("127.0.0.1:0").await.expect("binds");
+        let mut client = connect(listener.local_addr().expect("an address"), b"");
+        let (mut split, accept) = split(listener);
+        tokio::spawn(accept);
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        client.write_all(b"P").expect("writes");
+        let taken = tokio::time::timeout(GREETING_DEADLINE, split.clients.recv()).await;
+        assert!(matches!(taken, Ok(Some(_))));
     }
 
     #[tokio::test]
