@@ -376,3 +376,60 @@ fn only_a_member_of_a_cache_group_learns_the_grants_of_others() {
         assert_eq!(matches!(verdict, Ok(Verdict::Reply(_))), is_told, "{name}");
     }
 }
+
+#[test]
+fn an_own_file_in_the_trash_opens_no_way_to_its_neighbours() {
+    works_only_in_old_logs(|scene| {
+        let entries = scope::entries(&scene.world.state);
+        let copy_removed_of = |dir| {
+            let prefix = format!("{}-", scene.ino(dir));
+            let mut removed = entries.iter().filter(|entry| trash::is_hour(entry.parent));
+            let ino_in = removed.find(|entry| entry.name.starts_with(prefix.as_bytes())).expect("a file").ino;
+            pb::CopyFileRangeOp { ino_in, ino_out: scene.ino("a/x/y/f"), len: 9, ..Default::default() }.into_wire()
+        };
+        let done = scene.ahead(vec![copy_removed_of("a"), copy_removed_of("b")]);
+        assert!(done >= 1);
+        done == 2
+    });
+}
+
+#[test]
+fn screening_refuses_a_step_on_an_inode_that_another_session_is_about_to_make() {
+    let scene = Scene::new(Guard::Screen);
+    let ino_in = scene.world.clone().file(scene.admin, scene.ino("b"), "next");
+    let copy = pb::CopyFileRangeOp { ino_in, ino_out: scene.ino("a/x/y/f"), len: 9, ..Default::default() };
+    let mut ahead = scene.steps(vec![mkdir(scene.ino("a/x/y"))]);
+    ahead.steps[0].mutation.get_or_insert_default().op = Some(copy.into_wire());
+    let mut mutation = scene.mutation(scene.client, ahead.clone().into_wire());
+    screen::screen(&scene.world.state, &mut mutation).expect("reads");
+    assert_eq!(mutation.op, Some(pb::AheadOp { steps: vec![pb::Step::default()], ..ahead }.into_wire()));
+}
+
+#[test]
+fn only_an_imported_file_inside_gives_the_credentials_of_its_source() {
+    let mut scene = Scene::new(Guard::Apply);
+    for (dir, is_told) in [("a", true), ("b", false)] {
+        let object = pb::ImportedObject {
+            key: "imported".into(),
+            version: "1".into(),
+            size: 100,
+            modified: Some(pb::TimeSpec::default()),
+            slice_id: scene.world.new_slice_id(scene.admin, 0),
+            ..Default::default()
+        };
+        let source = world::SOURCE;
+        let import = pb::ImportOp { top: scene.ino(dir), source, objects: vec![object], ..Default::default() };
+        scene.world.does(scene.admin, import).expect("imports");
+        let ino = scene.ino(&format!("{dir}/imported"));
+        assert_eq!(scene.asks(pb::SourceQuery { source, ino, chunk: 0 }).is_ok(), is_told);
+    }
+}
+
+/// Later checks would leave these without effect, so no seed notices if the first one is missing.
+#[test]
+fn questions_about_changes_and_locks_outside_are_refused() {
+    let mut scene = Scene::new(Guard::Apply);
+    let changes = pb::ChangesQuery { from_oldest: true, root: scene.ino("b"), ..Default::default() };
+    assert_eq!(scene.asks(changes), Err(FsErrno::Access));
+    assert_eq!(scene.does(pb::DropLocksOp { ino: scene.ino("b/f"), owners: Vec::new() }), Err(FsErrno::Access));
+}
