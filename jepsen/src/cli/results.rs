@@ -73,13 +73,21 @@ impl Sum {
         let promises = verdicts.iter().filter(|verdict| verdict.checker != "faults");
         of.violations += promises.map(|verdict| verdict.anomalies_count).sum::<usize>();
         of.unknowns += verdicts.iter().filter(|verdict| matches!(verdict.outcome, Outcome::Unknown(_))).count();
-        let run = self.runs.entry(history.about("command").unwrap_or("?").to_owned()).or_default();
+        let command = history.about("command").unwrap_or("?");
+        let is_new_run = !self.runs.contains_key(command);
+        let run = self.runs.entry(command.to_owned()).or_default();
         run.operations += operations;
         let failed = verdicts.iter().filter(|verdict| !verdict.is_valid());
         run.not_valid.extend(failed.map(|verdict| format!("{name}: {}", verdict.checker)));
-        if name == ON_A_MOUNT {
-            run.faults = occurrences(history).len();
+        // All histories of a run have the same faults.
+        if is_new_run {
+            for one in occurrences(history) {
+                run.faults += 1;
+                self.fault_seconds += one.end_ns.map_or(0.0, |end| end.saturating_sub(one.start_ns) as f64 / 1e9);
+            }
             self.seconds += history.events.last().map_or(0, |event| event.time) as f64 / 1e9;
+        }
+        if name == ON_A_MOUNT {
             self.add_faults(history);
         }
     }
@@ -90,7 +98,6 @@ impl Sum {
             let fault = self.faults.entry(row(&one.fault)).or_default();
             fault.count += 1;
             fault.bit += usize::from(one.bit == Some(true));
-            self.fault_seconds += one.end_ns.map_or(0.0, |end| end.saturating_sub(one.start_ns) as f64 / 1e9);
         }
         for (name, samples) in (Availability { recovery_ms_max: RECOVERY_MS_MAX }).measure(history) {
             self.faults.entry(row(&name)).or_default().seen.extend(samples);
@@ -187,6 +194,20 @@ mod tests {
         assert!(table.contains("| set | 2 | 4 | 2 | 0 |"), "{table}");
         assert!(table.contains("| kill-leader | 2 | 2 |"), "{table}");
     }
+
+    #[test]
+    fn the_faults_of_a_run_count_once_with_any_workloads() {
+        let mut build = Build::default();
+        build.fault("kill-leader", 1, true);
+        let mut sum = Sum::default();
+        for workload in ["lock", "tree"] {
+            let mut history = build.history();
+            history.meta.insert("workload".into(), json!(workload));
+            sum.add(&history, &[]);
+        }
+        assert!(sum.table().contains("# 0 operations, 1 faults"), "{}", sum.table());
+    }
+
     #[test]
     fn a_long_command_is_wrapped_for_a_shell() {
         let command = format!("jepsen run --nemesis {} --seed 1", vec!["kill-leader"; 30].join(","));
