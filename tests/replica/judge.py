@@ -85,6 +85,11 @@ class Cluster:
         finally:
             self.must("umount", point)
 
+    def has_green_backup(self):
+        # After a recovery, the status names no backup until there is a new one.
+        names_none = re.search(r'"backed_up": *null', self.run("status", "vol").stdout)
+        return not names_none and "does not restore" not in self.run("fsck", "vol").stdout
+
     def read(self, volume):
         with self.mounted(volume) as point:
             return {file.name: file.read_bytes() for file in point.iterdir()}
@@ -276,7 +281,7 @@ class World:
             victim.unlink()
         # A cluster whose check stays green still promises its backup.
         for cluster in self.clusters:
-            if cluster.backed_up and "does not restore" in cluster.run("fsck", "vol").stdout:
+            if cluster.backed_up and not cluster.has_green_backup():
                 cluster.backed_up = []
 
 
