@@ -59,11 +59,15 @@ fn check_token(snapshot: &Operation, token: &str, operations: &[&Operation], fin
     let named = |f: &'static str| operations.iter().copied().filter(move |op| op.f == f);
     let is_over = |op: &&Operation| op.is_before(snapshot);
     let moves: Vec<_> = named("move").filter(|op| !snapshot.is_before(op)).collect();
-    if !named("create").all(|op| is_over(&op)) || !moves.iter().all(is_over) {
+    if !named("create").all(|op| is_over(&op)) || !moves.iter().all(|op| is_over(op) || op.ending == Ending::Info) {
         return false;
     }
     let places = snapshot.output().and_then(|output| output.get("tokens")).and_then(|tokens| tokens.get(token));
     let places: Vec<_> = places.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str).collect();
+    // A move with an unknown outcome never ends. It excuses any listing, but one with a single name shows the token.
+    if !moves.iter().all(is_over) {
+        return places.len() == 1;
+    }
     // The last move, unless another one overlapped with it.
     let done: Vec<_> = moves.iter().filter(|op| op.is_acknowledged()).collect();
     let last = done.iter().max_by_key(|op| op.start);
@@ -142,6 +146,18 @@ mod tests {
         assert!(matches!(Conservation.check(&build.history()).outcome, Outcome::Unknown(_)));
         let nothing = Build { events: build.events[4..].to_vec(), now_ns: 0 };
         assert!(matches!(Conservation.check(&nothing.history()).outcome, Outcome::Unknown(_)));
+        snapshot(&mut build, &["d3"]);
+        assert!(Conservation.check(&build.history()).is_valid());
+    }
+
+    #[test]
+    fn after_a_move_with_an_unknown_outcome_the_token_must_be_seen_once() {
+        let mut build = begun();
+        build.invoke(1, "move", json!({"token": "t", "from": "d2", "to": "d3"}));
+        build.info(1, "ENOTCONN");
+        snapshot(&mut build, &[]);
+        snapshot(&mut build, &["d2", "d3"]);
+        assert!(matches!(Conservation.check(&build.history()).outcome, Outcome::Unknown(_)));
         snapshot(&mut build, &["d3"]);
         assert!(Conservation.check(&build.history()).is_valid());
     }
