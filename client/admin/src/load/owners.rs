@@ -28,11 +28,22 @@ async fn loads(store: &dyn ObjectStore) -> Result<Vec<u64>, ClientError> {
     Ok(listed.iter().filter_map(|(key, _)| key.rsplit('/').next()?.parse().ok()).collect())
 }
 
-/// The first session of the newest load or restore below this prefix, or 0.
-pub(crate) async fn last_reserved(store: &dyn ObjectStore) -> Result<u64, ClientError> {
-    let of_parts = loads(store).await?;
-    let of_volumes = reservations::list(store).await?;
-    Ok(of_parts.into_iter().chain(of_volumes).fold(0, later))
+/// The session numbers that loads and restores have reserved below a prefix.
+pub(crate) struct Reserved {
+    /// The first session of the newest one, or 0.
+    pub last: u64,
+    /// One of them has loaded only a part of a volume.
+    has_parts: bool,
+}
+
+impl Reserved {
+    pub async fn read(store: &dyn ObjectStore) -> Result<Reserved, ClientError> {
+        let of_parts = loads(store).await?;
+        let of_volumes = reservations::list(store).await?;
+        let has_parts = !of_parts.is_empty();
+        let last = of_parts.into_iter().chain(of_volumes).fold(0, later);
+        Ok(Reserved { last, has_parts })
+    }
 }
 
 /// The later one of two sessions, unless `seen` is a stray number.
@@ -50,10 +61,10 @@ pub struct Takeover {
 impl Takeover {
     /// The volume's sessions come after `last`: the newest session of the dump and of the objects in the bucket.
     pub async fn new(store: &dyn ObjectStore, last: u64) -> Result<Takeover, ClientError> {
-        let has_parts = !loads(store).await?.is_empty();
-        let last = last.max(last_reserved(store).await?);
+        let reserved = Reserved::read(store).await?;
+        let last = last.max(reserved.last);
         let first_session = last.saturating_add(reservations::gap()).min(u32::MAX.into());
-        Ok(Takeover { has_parts, first_session, extent: Extent::Whole })
+        Ok(Takeover { has_parts: reserved.has_parts, first_session, extent: Extent::Whole })
     }
 
     /// Call it after the whole dump. `names_all`: it names each slice that has objects. Also returns a note for the

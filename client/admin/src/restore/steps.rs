@@ -48,7 +48,7 @@ impl Needs {
             }
         };
         let search = Search::new(Listing::new(list((settings, &bucket), operator, see).await?)?, settings.block_size);
-        let last_session = last_session.max(owners::last_reserved(&**bucket.objects()).await?);
+        let last_session = last_session.max(owners::Reserved::read(&**bucket.objects()).await?.last);
         Ok(Needs { search, is_known: true, last_session })
     }
 
