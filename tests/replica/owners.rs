@@ -46,6 +46,7 @@ scenes! {
     fn two_loads_of_one_dump_never_share_object_names();
     fn two_restores_of_one_backup_never_share_object_names();
     fn a_recovered_cluster_restores_its_own_backup_beside_that_of_a_later_owner();
+    fn a_restored_volume_without_a_backup_prefers_its_source_to_a_later_owner();
     fn the_copier_names_an_unreadable_object_and_copies_the_others();
     fn the_replica_keeps_its_last_complete_state();
     fn a_full_bucket_without_a_claim_is_freed();

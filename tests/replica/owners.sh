@@ -227,6 +227,18 @@ a_recovered_cluster_restores_its_own_backup_beside_that_of_a_later_owner() {
   works other holdfast restore --as copy; says 'two clusters have backed it up'; says 'with 0 files'
 }
 
+a_restored_volume_without_a_backup_prefers_its_source_to_a_later_owner() {
+  second_cluster; other formatted; other holdfast backup
+  holdfast restore $local home --yes
+  kill -9 "$node"; wait "$node" || true
+  rm -r second; second_cluster
+  other holdfast restore $local home --yes; other mounted a; write foreign; other holdfast backup
+  works holdfast restore --as copy; says 'with 0 files'; says 'two clusters have backed it up'
+  # The later owner prunes the source, so only its own backup is left.
+  other holdfast owner --take; other holdfast gc --adopt; other holdfast backup --keep 1
+  works holdfast restore --as last; says 'with 1 files'; says 'this cluster has not made that backup'
+}
+
 only_a_complete_load_ends_a_replica() {
   begin; write one; copy; holdfast dump --output dump; second_cluster
   head -n -1 dump >truncated

@@ -6,7 +6,8 @@ use crate::backup::store::{Backups, Stored};
 use crate::objects::marker::{self, Markers};
 use crate::{Operator, time};
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaClient;
+use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
 use holdfast_volume::layers::claims::Kind;
 use holdfast_volume::layers::owner::Claims;
@@ -16,6 +17,8 @@ use std::collections::BTreeMap;
 pub struct Lineage<'a> {
     pub meta: &'a MetaClient,
     pub storage: &'a pb::Storage,
+    /// What this cluster has recorded about the volume's backups. None: it does not have the volume.
+    pub custody: Option<&'a pb::Custody>,
     pub request: &'a Request,
     pub operator: &'a dyn Operator,
 }
@@ -75,8 +78,8 @@ impl Lineage<'_> {
             || Markers::find(&settings).await.ok().is_none_or(has_marker)
     }
 
-    /// `all`: the backups of one volume. `is_living`: this cluster has it.
-    pub async fn preference(&self, all: &[Stored], is_living: bool) -> Result<Preference, ClientError> {
+    /// `all`: the backups of one volume.
+    pub async fn preference(&self, all: &[Stored]) -> Result<Preference, ClientError> {
         if let Some(wanted) = &self.request.cluster {
             let clusters = all.iter().map(|stored| &stored.history.cluster);
             let Some(cluster) = clusters.rev().find(|cluster| cluster.starts_with(wanted)) else {
@@ -84,17 +87,18 @@ impl Lineage<'_> {
             };
             return Ok(Preference { clusters: vec![cluster.clone()], is_settled: true });
         }
-        let mut preference = Preference { clusters: Vec::new(), is_settled: is_living };
-        preference.clusters.extend(is_living.then(|| self.meta.cluster_id()));
+        let mut preference = Preference { clusters: Vec::new(), is_settled: self.custody.is_some() };
+        if let Some(custody) = self.custody {
+            preference.clusters.push(self.meta.cluster_id());
+            // After a recovery or a restore, the volume's last backup has another cluster id.
+            if !custody.backup_cluster.is_empty() {
+                preference.clusters.push(custody.backup_cluster.clone());
+            }
+        }
         // With one history there is nothing to choose.
         let Some(other) = all.iter().find(|stored| stored.history.cluster != all[0].history.cluster) else {
             return Ok(preference);
         };
-        if is_living {
-            // The backups from before a recovery have the id that the cluster had then.
-            let custody = self.meta.volume(&other.backup.volume).await?.custody.unwrap_or_default();
-            preference.clusters.extend(Some(custody.backup_cluster).filter(|cluster| !cluster.is_empty()));
-        }
         let mut claims = Claims::find(self.meta, &other.backup.settings(self.storage.clone())).await?.entries;
         claims.retain(|entry| entry.is_claim());
         preference.is_settled |= claims.first().is_some_and(|last| last.kind == Kind::Taken);
@@ -134,6 +138,26 @@ impl Lineage<'_> {
              newer state with {rival}"
         )))
     }
+
+    /// Says if a volume of this cluster is restored from the backup of `cluster`, which the operator has not asked for.
+    pub fn name_foreign_backup(&self, cluster: &str) {
+        let is_foreign = !cluster.is_empty() && cluster != self.meta.cluster_id();
+        if is_foreign && self.custody.is_some() && self.request.cluster.is_none() {
+            self.operator.remark(&format!(
+                "note: this cluster has not made that backup, or only before a recovery; it is of cluster {cluster}"
+            ));
+        }
+    }
+}
+
+/// Records whose backup the volume `name` was restored from. Until the volume has a backup of its own, later restores
+/// prefer that cluster's.
+pub async fn record_source(meta: &MetaClient, name: &str, cluster: String) -> Result<(), ClientError> {
+    if Feature::Custody.is_at(meta.level()) {
+        let volume = meta.settings(name).await?.id;
+        meta.mutate_unbound(pb::NoteCustodyOp { volume, backup_cluster: Some(cluster), ..Default::default() }).await?;
+    }
+    Ok(())
 }
 
 impl Preference {

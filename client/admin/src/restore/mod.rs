@@ -134,7 +134,7 @@ async fn find<'a>(
     request: &Request,
     operator: &'a dyn Operator,
 ) -> Result<(Source<'a>, Option<pb::BackupSettings>), ClientError> {
-    let Origin { storage, living } = origin(meta, name, request, operator).await?;
+    let Origin { storage, living, custody } = origin(meta, name, request, operator).await?;
     let keys = Arc::new(load_keys(request.key_file.as_deref())?);
     let backups = Backups::open(&storage, name, keys.clone())?;
     let mut all = match backups.stored().await {
@@ -142,16 +142,19 @@ async fn find<'a>(
         other => return Err(names::none_of(name, &storage, other.err()).await),
     };
     all.retain(|stored| living.as_ref().is_none_or(|living| stored.backup.uuid == Backup::of(living, 0).uuid));
-    let lineage = Lineage { meta, storage: &storage, request, operator };
+    let lineage = Lineage { meta, storage: &storage, custody: custody.as_ref(), request, operator };
     lineage.keep_one_volume(&mut all).await?;
     lineage::read_clusters(&backups, &mut all).await;
-    let preference = lineage.preference(&all, living.is_some()).await?;
+    let preference = lineage.preference(&all).await?;
     let at = request.at.unwrap_or(i64::MAX);
     lineage.name_rival(&all, &preference, at, request.beside.is_some())?;
     let mut choice = choose(preference.narrow(&all, at), name, request, operator)?;
     let shares_streams = living.is_some() && choice::take_key(&storage, &mut choice.backup);
     backups.check_key(&choice.backup)?;
     operator.tell(&format!("restoring \"{name}\" as it was at {}", time::show(choice.time)));
+    let chosen = all.iter().find(|stored| stored.backup.name() == choice.backup.name());
+    let cluster = chosen.map(|stored| stored.history.cluster.clone()).unwrap_or_default();
+    lineage.name_foreign_backup(&cluster);
     let saved = match living {
         Some(_) => None,
         None => Some(saved::newest(&backups, &preference.narrow(&all, i64::MAX), &choice.backup, operator).await?),
@@ -173,6 +176,7 @@ async fn find<'a>(
         // The bucket may refuse puts without the volume's options.
         backups: Backups::open(&settings.storage.clone().unwrap_or_default(), name, keys)?,
         choice,
+        cluster,
         path: None,
         settings,
         access: pb::VolumeAccess::default(),
@@ -226,6 +230,8 @@ struct Origin {
     storage: pb::Storage,
     /// If the volume is in this cluster. Another cluster may have a volume of the same name in the bucket.
     living: Option<pb::VolumeSettings>,
+    /// Of the living volume.
+    custody: Option<pb::Custody>,
 }
 
 async fn origin(
@@ -236,13 +242,14 @@ async fn origin(
 ) -> Result<Origin, ClientError> {
     if let Some(bucket) = &request.bucket {
         let storage = find_folder(bucket.storage(operator)?, name).await?;
-        return Ok(Origin { storage, living: None });
+        return Ok(Origin { storage, living: None, custody: None });
     }
     let there = meta.volume(name).await.map_err(|error| {
         ClientError::Failed(format!("{error}; if the volume is lost, name its bucket: --storage and --bucket"))
     })?;
     let settings = there.settings.unwrap_or_default();
-    Ok(Origin { storage: settings.storage.clone().unwrap_or_default(), living: Some(settings) })
+    let storage = settings.storage.clone().unwrap_or_default();
+    Ok(Origin { storage, living: Some(settings), custody: Some(there.custody.unwrap_or_default()) })
 }
 
 async fn report(

@@ -2,6 +2,7 @@
 
 use super::choice::Choice;
 use super::copies::Copies;
+use super::lineage;
 use super::part::Part;
 use super::state::State;
 use super::steps::{Needs, Slices, Steps};
@@ -32,6 +33,8 @@ pub struct Source<'a> {
     pub upkeep: Upkeep,
     pub backups: Backups,
     pub choice: Choice,
+    /// The id of the cluster that has made the backup. Empty: unknown.
+    pub cluster: String,
     /// None: all files.
     pub path: Option<&'a Path>,
     /// Of the volume in the backup, where its objects are now.
@@ -98,6 +101,10 @@ impl Source<'_> {
         }
         let is_atomic = Feature::RestoreKeepsBackups.is_at(self.level);
         filled?.finish(&self.access, is_atomic, true).await?;
+        // The volume is back, so this is no failure. Its restored grants may refuse this certificate.
+        if let Err(error) = lineage::record_source(meta, &name, self.cluster.clone()).await {
+            tracing::info!(%error, "the source of the restored volume is not recorded");
+        }
         if is_atomic {
             return Ok(());
         }
