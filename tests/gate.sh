@@ -52,7 +52,7 @@ step build cargo build "${all[@]}" --lib --bins --example s3_server
 join_besides
 note_idle build
 
-export HOLDFAST_BIN_DIR=$PWD/target/$PROFILE HOLDFAST_SIM_SEEDS=100
+export HOLDFAST_BIN_DIR=$PWD/target/$PROFILE
 export HOLDFAST_SCRIPTS_DIR=$PWD/target/scripts
 rm -rf "$HOLDFAST_SCRIPTS_DIR" && mkdir "$HOLDFAST_SCRIPTS_DIR"
 # These two only compile, so they take the time that the others leave.

@@ -187,7 +187,9 @@ fn a_data_directory_of_another_node_is_refused() {
     let output = metad_output(&["--id", "2", "--peers", &peers, "--data-dir", &dir, "--admin-listen", "off"]);
     assert_eq!(output.code, 1);
     assert!(output.stderr.contains("belongs to node 1, but this is node 2"), "{}", output.stderr);
-    assert_eq!(output.stderr.trim().lines().count(), 1);
+    // Without root, the node first notes that it cannot raise its priority.
+    let complaints = output.stderr.trim().lines().filter(|line| !line.contains("CAP_SYS_NICE"));
+    assert_eq!(complaints.count(), 1, "{}", output.stderr);
 }
 
 #[test]

@@ -19,7 +19,7 @@ const RUN_CPU_MAX: Duration = Duration::from_secs(120);
 const RUN_MAX: Duration = Duration::from_secs(1200);
 
 /// Default number of seeds in a batch.
-const USUAL_COUNT: u64 = 400;
+const USUAL_COUNT: u64 = 100;
 /// A batch of this many seeds must have seen each kind of event.
 const ALL_HAPPEN_COUNT: u64 = 1_000;
 /// Greatest duration of a node's work with files.

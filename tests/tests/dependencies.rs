@@ -119,6 +119,14 @@ const LARGE_LIBRARIES: [(&str, u64); 7] = [
     ("object_store", 30),
 ];
 
+/// The sizes above are those of the gate's build. Plain `cargo test` optimises less and has more codegen units, which
+/// adds up to a quarter. It may also have another compiler, so it gets half as much again.
+fn mib_max(library: &str) -> u64 {
+    let in_gate = *BTreeMap::from(LARGE_LIBRARIES).get(library).unwrap_or(&LIBRARY_MIB_MAX);
+    let is_gate = std::env::var("RUSTC_WRAPPER").is_ok_and(|wrapper| wrapper.ends_with("tests/rustc.sh"));
+    if is_gate { in_gate } else { in_gate * 3 / 2 }
+}
+
 #[test]
 fn the_first_build_does_not_grow() {
     let tree = "tree -p holdfast-metad -p holdfast-client -e normal,build --prefix none --locked --offline --format";
@@ -144,7 +152,6 @@ fn the_first_build_does_not_grow() {
         }
     }
     assert!(sizes.len() > 100, "the libraries were found");
-    let large = BTreeMap::from(LARGE_LIBRARIES);
-    sizes.retain(|library, mib| *mib > *large.get(library).unwrap_or(&LIBRARY_MIB_MAX));
+    sizes.retain(|library, mib| *mib > mib_max(library));
     assert!(sizes.is_empty(), "too large, MiB: {sizes:?}; `cargo llvm-lines` shows what is generated");
 }
