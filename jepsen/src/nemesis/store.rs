@@ -11,6 +11,10 @@ use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::time::Duration;
 
+/// The store shares this process with hundreds of client threads. At their priority it starves on a small machine, and
+/// uploads time out without any fault.
+const NICE: libc::c_int = -10;
+
 /// The object store. Clients reach it at an address of the cluster's network.
 pub struct Store {
     host: String,
@@ -21,6 +25,13 @@ pub struct Store {
 
 impl Store {
     pub fn start(host: &str) -> Store {
+        std::thread::scope(|scope| scope.spawn(|| Store::start_with_priority(host)).join().expect("the store starts"))
+    }
+
+    /// Raises the priority of the calling thread, from which the threads of the server and the proxy inherit it.
+    fn start_with_priority(host: &str) -> Store {
+        // SAFETY: it has no pointers, and changes only the calling thread.
+        unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) };
         let server = S3Server::start();
         // An interrupted run drops nothing.
         process::register(Leftover::Directory(server.bucket_dir().parent().expect("its directory").to_owned()));
