@@ -390,3 +390,43 @@ fn a_rename_whose_source_another_client_has_just_replaced_teaches_no_name() {
     leases.learn(&lookup("elsewhere"), &answered(attr(FILE, DIR, FileKind::Regular), 12));
     assert_eq!(leases.answer(&target), None);
 }
+
+#[test]
+fn a_new_file_that_another_client_changes_in_the_same_log_entry_is_not_cached() {
+    for recalled in [&[9][..], &[DIR, 9]] {
+        let leases = lister();
+        let changing = leases.changing(&create("new")).expect("it changes the directory");
+        recall_inodes(&leases, 15, recalled);
+        leases.changed(changing, &answered(attr(9, DIR, FileKind::Regular), 15));
+        assert_eq!(knows(&leases, "new"), None);
+        assert_eq!(leases.answer(&pb::GetattrQuery { ino: 9 }.into_wire()), None);
+    }
+}
+
+#[test]
+fn a_query_does_not_revive_an_own_name_that_the_same_log_entry_has_moved() {
+    for is_recall_first in [true, false] {
+        let leases = holder();
+        let file = answered(attr(9, DIR, FileKind::Regular), 15);
+        let changing = leases.changing(&create("new")).expect("it changes the directory");
+        if is_recall_first {
+            recall_inodes(&leases, 15, &[DIR, 9]);
+            leases.changed(changing, &file);
+        } else {
+            leases.changed(changing, &file);
+            recall_inodes(&leases, 15, &[DIR, 9]);
+        }
+        leases.learn(&lookup("moved"), &file);
+        assert!(knows(&leases, "moved").is_some());
+        assert_eq!(knows(&leases, "new"), None);
+    }
+}
+
+#[test]
+fn a_new_file_stays_cached_if_the_same_log_entry_changes_only_its_directory() {
+    let leases = holder();
+    let changing = leases.changing(&create("new")).expect("it changes the directory");
+    recall_inodes(&leases, 15, &[DIR]);
+    leases.changed(changing, &answered(attr(9, DIR, FileKind::Regular), 15));
+    assert_eq!(knows(&leases, "new"), Some(Known::Attr(attr(9, DIR, FileKind::Regular))));
+}

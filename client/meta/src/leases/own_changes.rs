@@ -1,5 +1,8 @@
 //! The client's own mutations. Their cache entries are invalidated before the operation is sent, and filled again from
 //! its reply.
+//!
+//! Such a reply shows a state in the middle of its log entry, and another client's mutation may follow in that entry.
+//! Queries and recalls with the same log index are therefore newer. So what the reply teaches is dated one index back.
 
 use super::holes::{Written, last_range};
 use super::{Answered, EVERYTHING, LINK_GROUPS, Leases, Listed, State};
@@ -115,6 +118,7 @@ impl Leases {
         if !state.end_change(&changing, index) {
             return;
         }
+        let before = index.saturating_sub(1);
         let reply = answered.reply.as_ref().ok().filter(|_| !changing.ignores_answer);
         let pb::EntryReply { attr, dirs: others, found_version, created } =
             reply.map(|reply| changing.decode(reply)).unwrap_or_default();
@@ -126,13 +130,15 @@ impl Leases {
                 // Another client may have replaced the source of a rename just before.
                 To::Ino(ino) => {
                     let is_shown = attr.iter().chain(&others).any(|attr| attr.ino == *ino);
-                    (is_shown || state.is_held_since(*ino, index)).then_some(*ino)
+                    (is_shown || state.is_held_since(*ino, before)).then_some(*ino)
                 }
                 To::Unknown => None,
             };
             // Others may have changed since what was not leased yet.
-            let is_leased = state.is_leased_since(*parent, index);
-            if !ino.is_some_and(|ino| is_leased && state.cache_name(*parent, name, ino, index)) {
+            let is_leased = state.is_leased_since(*parent, before);
+            if ino.is_some_and(|ino| is_leased && state.cache_name(*parent, name, ino, index)) {
+                state.backdate_name(*parent, name, before);
+            } else {
                 state.names_are_unknown(*parent);
             }
             if let Some(made) = attr.filter(|attr| *to == To::Made && attr.kind() == FileKind::Directory) {
@@ -143,15 +149,18 @@ impl Leases {
         }
         let written = Written { range: changing.written, found_version };
         let is_new = created && changing.names.iter().any(|name| name.to == To::Made);
-        let made = attr.filter(|_| is_new).map(|attr| attr.ino);
+        let made = attr.map(|attr| attr.ino).filter(|ino| is_new && state.can_cache(*ino, before));
         let mut cached = Vec::new();
         for mut attr in attr.into_iter().chain(others) {
             // The leader counts the sender among those who cache an inode only if it did before, or has made it.
-            let is_held = made == Some(attr.ino) || state.is_held_since(attr.ino, index);
-            let is_leased = is_held && state.is_leased_since(scope(&attr), index);
+            let is_held = made == Some(attr.ino) || state.is_held_since(attr.ino, before);
+            let is_leased = is_held && state.is_leased_since(scope(&attr), before);
             if state.holes.complete(&mut attr, &written) && is_leased && state.cache_attr(attr, index) {
                 cached.push(attr.ino);
             }
+        }
+        if let Some(held) = made.filter(|ino| cached.contains(ino)).and_then(|ino| state.held_mut(ino)) {
+            held.since = before;
         }
         // A file that gains or loses a name may now be under a lease that this client lacks.
         if !changing.names.is_empty() {
@@ -190,6 +199,13 @@ impl State {
             });
         }
         counts
+    }
+
+    /// Only inodes that are held since this log index then vouch for the name.
+    fn backdate_name(&mut self, parent: u64, name: &Bytes, log_index: u64) {
+        if let Some(cached) = self.dirs.get_mut(&parent).and_then(|dir| dir.names.get_mut(name)) {
+            cached.log_index = log_index;
+        }
     }
 
     fn names_are_unknown(&mut self, dir: u64) {
