@@ -98,6 +98,11 @@ impl State {
 
     /// Caches a name, or with `ino` 0 its absence. False: the reply is too old, or the directory is too large.
     pub(super) fn cache_name(&mut self, parent: u64, name: &Bytes, ino: u64, log_index: u64) -> bool {
+        self.cache_dated_name(parent, name, Name { ino, log_index }, log_index)
+    }
+
+    /// The same for an entry that may be dated before `log_index`, which is that of the reply.
+    pub(super) fn cache_dated_name(&mut self, parent: u64, name: &Bytes, entry: Name, log_index: u64) -> bool {
         if !self.can_cache(parent, log_index) {
             return false;
         }
@@ -107,7 +112,7 @@ impl State {
         if dir.names.get(name).is_some_and(|cached| cached.log_index > log_index) {
             return true;
         }
-        if ino == 0 && (dir.listed == Listed::All || dir.own.is_none()) {
+        if entry.ino == 0 && (dir.listed == Listed::All || dir.own.is_none()) {
             let had = usize::from(dir.names.remove(name).is_some());
             self.entries_count -= had;
             return true;
@@ -115,7 +120,7 @@ impl State {
         let has_room = dir.names.len() < DIR_ENTRIES_MAX || dir.names.contains_key(name);
         if has_room {
             // A copy: the name may be a part of a large reply.
-            let is_new = dir.names.insert(Bytes::copy_from_slice(name), Name { ino, log_index }).is_none();
+            let is_new = dir.names.insert(Bytes::copy_from_slice(name), entry).is_none();
             self.entries_count += usize::from(is_new);
         }
         has_room

@@ -5,7 +5,7 @@
 //! Queries and recalls with the same log index are therefore newer. So what the reply teaches is dated one index back.
 
 use super::holes::{Written, last_range};
-use super::{Answered, EVERYTHING, LINK_GROUPS, Leases, Listed, State};
+use super::{Answered, EVERYTHING, LINK_GROUPS, Leases, Listed, Name, State};
 use bytes::Bytes;
 use holdfast_proto::lease::scope;
 use holdfast_proto::pb::{self, FileKind, mutation};
@@ -136,9 +136,8 @@ impl Leases {
             };
             // Others may have changed since what was not leased yet.
             let is_leased = state.is_leased_since(*parent, before);
-            if ino.is_some_and(|ino| is_leased && state.cache_name(*parent, name, ino, index)) {
-                state.backdate_name(*parent, name, before);
-            } else {
+            let entry = ino.filter(|_| is_leased).map(|ino| Name { ino, log_index: before });
+            if !entry.is_some_and(|entry| state.cache_dated_name(*parent, name, entry, index)) {
                 state.names_are_unknown(*parent);
             }
             if let Some(made) = attr.filter(|attr| *to == To::Made && attr.kind() == FileKind::Directory) {
@@ -199,13 +198,6 @@ impl State {
             });
         }
         counts
-    }
-
-    /// Only inodes that are held since this log index then vouch for the name.
-    fn backdate_name(&mut self, parent: u64, name: &Bytes, log_index: u64) {
-        if let Some(cached) = self.dirs.get_mut(&parent).and_then(|dir| dir.names.get_mut(name)) {
-            cached.log_index = log_index;
-        }
     }
 
     fn names_are_unknown(&mut self, dir: u64) {
