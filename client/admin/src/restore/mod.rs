@@ -134,15 +134,19 @@ async fn find<'a>(
     request: &Request,
     operator: &'a dyn Operator,
 ) -> Result<(Source<'a>, Option<pb::BackupSettings>), ClientError> {
-    let Origin { storage, living, custody } = origin(meta, name, request, operator).await?;
+    let Origin { storage, living } = origin(meta, name, request, operator).await?;
     let keys = Arc::new(load_keys(request.key_file.as_deref())?);
     let backups = Backups::open(&storage, name, keys.clone())?;
     let mut all = match backups.stored().await {
         Ok(all) if !all.is_empty() => all,
         other => return Err(names::none_of(name, &storage, other.err()).await),
     };
-    all.retain(|stored| living.as_ref().is_none_or(|living| stored.backup.uuid == Backup::of(living, 0).uuid));
-    let lineage = Lineage { meta, storage: &storage, custody: custody.as_ref(), request, operator };
+    if let Some(living) = &living {
+        let uuid = Backup::of(&living.settings, 0).uuid;
+        all.retain(|stored| stored.backup.uuid == uuid);
+    }
+    let custody = living.as_ref().map(|living| &living.custody);
+    let lineage = Lineage { meta, storage: &storage, custody, request, operator };
     lineage.keep_one_volume(&mut all).await?;
     lineage::read_clusters(&backups, &mut all).await;
     let preference = lineage.preference(&all).await?;
@@ -159,7 +163,7 @@ async fn find<'a>(
         Some(_) => None,
         None => Some(saved::newest(&backups, &preference.narrow(&all, i64::MAX), &choice.backup, operator).await?),
     };
-    let last = living.or_else(|| saved.as_ref()?.volume.clone()).unwrap_or_default();
+    let last = living.map(|living| living.settings).or_else(|| saved.as_ref()?.volume.clone()).unwrap_or_default();
     let (settings, settings::Earlier { taken, left_out }) = settings::merged(&choice.backup, storage, last);
     if !taken.is_empty() {
         operator.tell(&format!("the store gets its options again: {}", taken.join(", ")));
@@ -229,9 +233,13 @@ async fn refuse_existing(meta: &MetaClient, name: &str, beside: Option<&str>) ->
 struct Origin {
     storage: pb::Storage,
     /// If the volume is in this cluster. Another cluster may have a volume of the same name in the bucket.
-    living: Option<pb::VolumeSettings>,
-    /// Of the living volume.
-    custody: Option<pb::Custody>,
+    living: Option<LivingVolume>,
+}
+
+/// What this cluster knows about the volume whose backup is restored.
+struct LivingVolume {
+    settings: pb::VolumeSettings,
+    custody: pb::Custody,
 }
 
 async fn origin(
@@ -242,14 +250,15 @@ async fn origin(
 ) -> Result<Origin, ClientError> {
     if let Some(bucket) = &request.bucket {
         let storage = find_folder(bucket.storage(operator)?, name).await?;
-        return Ok(Origin { storage, living: None, custody: None });
+        return Ok(Origin { storage, living: None });
     }
     let there = meta.volume(name).await.map_err(|error| {
         ClientError::Failed(format!("{error}; if the volume is lost, name its bucket: --storage and --bucket"))
     })?;
     let settings = there.settings.unwrap_or_default();
     let storage = settings.storage.clone().unwrap_or_default();
-    Ok(Origin { storage, living: Some(settings), custody: Some(there.custody.unwrap_or_default()) })
+    let custody = there.custody.unwrap_or_default();
+    Ok(Origin { storage, living: Some(LivingVolume { settings, custody }) })
 }
 
 async fn report(
