@@ -5,6 +5,8 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=1 PROFILE=debug RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/tests/rustc.sh}
+# tests/tests/dependencies.rs has tighter limits for a build with these flags.
+export HOLDFAST_GATE=1
 . tests/steps.sh
 # Crash points and planted bugs sleep until a variable wakes them. So one build serves all tests. Clippy and the
 # library's example compile the code without them.

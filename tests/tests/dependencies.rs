@@ -123,7 +123,7 @@ const LARGE_LIBRARIES: [(&str, u64); 7] = [
 /// adds up to a quarter. It may also have another compiler, so it gets half as much again.
 fn mib_max(library: &str) -> u64 {
     let in_gate = *BTreeMap::from(LARGE_LIBRARIES).get(library).unwrap_or(&LIBRARY_MIB_MAX);
-    let is_gate = std::env::var("RUSTC_WRAPPER").is_ok_and(|wrapper| wrapper.ends_with("tests/rustc.sh"));
+    let is_gate = std::env::var_os("HOLDFAST_GATE").is_some();
     if is_gate { in_gate } else { in_gate * 3 / 2 }
 }
 
