@@ -14,9 +14,12 @@ use std::time::Instant;
 pub(super) struct Soak {
     #[command(flatten)]
     run: Run,
-    /// Begin no round after so many minutes, if eight are done: fewer show no trend
+    /// Begin no round after so many minutes, if --rounds are done
     #[arg(long, default_value_t = 120)]
     minutes: u64,
+    /// Make at least so many rounds. With fewer than eight, the run is not checked for leaks
+    #[arg(long, default_value_t = ROUNDS_MIN)]
+    rounds: usize,
 }
 
 impl Soak {
@@ -24,13 +27,17 @@ impl Soak {
         let (first, say) = (self.run.plan()?, |step: &str| println!("  {step}"));
         let world = run::start(&first, &say)?;
         let (began, mut rounds, mut worst) = (Instant::now(), Vec::new(), 0);
-        while rounds.len() < ROUNDS_MIN || began.elapsed().as_secs() / 60 < self.minutes {
+        while rounds.len() < self.rounds.max(1) || began.elapsed().as_secs() / 60 < self.minutes {
             let plan = Plan { seed: first.seed.wrapping_add(rounds.len() as u64), ..first.clone() };
             worst = worst.max(self.run.write_all(&plan, &run::round(&plan, &world, &say)?)?);
             world.empty(plan.may_leak())?;
             let levels = run::levels::measure(&world);
             println!("round {} ends at {} s: {levels:?}", rounds.len() + 1, began.elapsed().as_secs());
             rounds.push(levels);
+        }
+        if rounds.len() < ROUNDS_MIN {
+            println!("not checked for leaks: a trend needs {ROUNDS_MIN} rounds");
+            return Ok(worst);
         }
         let (table, is_level) = levels::judge(&rounds);
         print!("{table}");

@@ -11,8 +11,8 @@ use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// The store shares this process with hundreds of client threads. At their priority it starves on a small machine, and
-/// uploads time out without any fault.
+/// The store shares this process with hundreds of client threads. It runs before them, so that a busy machine does not
+/// look like a fault of the store.
 const NICE: libc::c_int = -10;
 
 /// The object store. Clients reach it at an address of the cluster's network.
