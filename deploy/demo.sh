@@ -61,7 +61,9 @@ need() {
 
 build() {
   [ -z "${HOLDFAST_BIN_DIR:-}" ] || return 0
-  [ -x "$bin/metad" ] || say "cargo builds the programs: about four minutes on two cores, and only this once."
+  [ -x "$bin/metad" ] || say "cargo builds the programs: four to eight minutes on two cores, and only this once."
+  # rustc allocates with jemalloc. Huge pages save it most page faults.
+  local -x MALLOC_CONF=${MALLOC_CONF:-thp:always,metadata_thp:always}
   case $profile in
     release) (cd "$root" && cargo build --release --workspace --bin metad --bin holdfast --features jemalloc) ;;
     # The features of the tests, so that no dependency is compiled twice. Incremental builds make the first one slower.
