@@ -18,6 +18,7 @@ use crate::rpc::clients::push::Hub;
 use crate::rpc::clients::{subscriptions, unsaved};
 use crate::sealing::Sealing;
 use crate::store::failure::with_causes;
+use crate::store::image_dir::is_damage;
 use holdfast_daemon::metrics as recorder;
 use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::op::ask_name;
@@ -225,7 +226,7 @@ impl ReadGate {
                     continue;
                 }
                 Ok(answered) => self.respond(&ask, answered, undisputed),
-                Err(error) => Some(self.found_damage(&ask, &error)),
+                Err(error) => Some(self.store_failed(&ask, &error)),
             };
             let now = Instant::now();
             let name = ask.query.ask.as_ref().map_or("none", ask_name);
@@ -246,8 +247,8 @@ impl ReadGate {
     }
 
     /// Stops this node.
-    fn found_damage(&self, ask: &Ask, error: &StoreError) -> pb::Response {
-        tracing::error!(%error, "a query found damaged data; this node stops");
+    fn store_failed(&self, ask: &Ask, error: &StoreError) -> pb::Response {
+        tracing::error!(%error, "{}", failure_message(error));
         self.fatal.raise(format!("answer a query: {}", with_causes(error)));
         status::failed(ask.request, status::failure(pb::FailureCode::Unavailable, String::new(), "this node stops"))
     }
@@ -262,7 +263,7 @@ impl ReadGate {
         let asker = Asker { store, hub: &self.hub, leases: &self.leases, outbox, session, volume };
         let index = match self.guesses.walk(&mut walk, asker).await {
             Ok(last) => last.max(index),
-            Err(error) => return outbox.respond([self.found_damage(&ask, &error)]),
+            Err(error) => return outbox.respond([self.store_failed(&ask, &error)]),
         };
         recorder::record(crate::metrics::QUERY_SECONDS, ask_name(wire), began.elapsed());
         let verdict = Verdict::Reply(walk.into_reply().encode_to_vec().into());
@@ -404,4 +405,26 @@ fn hide_others(view: &dyn KvRead, identity: &str, status: &mut pb::VolumeStatusR
     status.unsaved.retain(|unsaved| is_own(unsaved.session));
     status.fenced.retain(|fenced| is_own(fenced.session));
     status.cache_groups.clear();
+}
+
+/// The log line for a query that the store could not answer. A full disk must not send the operator looking for damage.
+fn failure_message(error: &StoreError) -> &'static str {
+    if is_damage(error) {
+        "a query found damaged data; this node stops"
+    } else {
+        "a query could not read the state; this node stops"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_store_that_stopped_on_a_full_disk_is_not_called_damaged() {
+        let full = StoreError::Poisoned("write journal.tmp: No space left on device".to_owned());
+        assert!(!failure_message(&full).contains("damaged"));
+        let damaged = StoreError::Damaged { what: "image", detail: "wrong checksum".to_owned() };
+        assert!(failure_message(&damaged).contains("damaged"));
+    }
 }
