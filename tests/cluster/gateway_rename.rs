@@ -65,6 +65,8 @@ fn a_rename_that_is_refused_changes_nothing() {
     let gateway = Gateway::s3(&meta, &["--accounts", &file.to_string_lossy()]);
     let twin = format!("{}/a", bucket_of(&gateway));
     gateway.ask(&format!("PUT /{{a,red/b,{twin}}}"), &["-d", "precious"]).is(200);
+    // The gateway would make the account's directory an object by itself, at some time between the two listings.
+    gateway.ask("PUT /red/", &["-d", ""]).is(200);
     let before = keys(&gateway);
     let refused = [("missing", "a", 404), ("red", "c", 404), ("red/", "c", 400), ("a", "c/", 400), ("a", "red", 400)];
     for (from, to, status) in refused.into_iter().chain([("a", "a/b/c", 400), ("a", ".s3/x", 403), (&twin, "c", 400)]) {
