@@ -62,7 +62,7 @@ need() {
 build() {
   [ -z "${HOLDFAST_BIN_DIR:-}" ] || return 0
   [ -x "$bin/metad" ] || say "cargo builds the programs: four to eight minutes on two cores, and only this once."
-  # rustc allocates with jemalloc. Huge pages save it most page faults.
+  # rustc allocates with jemalloc. Huge pages make it a few percent faster, as in tests/rustc.sh.
   local -x MALLOC_CONF=${MALLOC_CONF:-thp:always,metadata_thp:always}
   case $profile in
     release) (cd "$root" && cargo build --release --workspace --bin metad --bin holdfast --features jemalloc) ;;
