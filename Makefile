@@ -54,21 +54,21 @@ unit:
 	cargo test --workspace --lib --exclude holdfast-volume --exclude holdfast-gateway --exclude holdfast-tests --exclude holdfast-jepsen
 
 test:
-	@tests/install.sh
-	@tests/gate.sh
+	@tests/run/install.sh
+	@tests/run/gate.sh
 
 slow:
-	@tests/install.sh
-	@tests/slow.sh
+	@tests/run/install.sh
+	@tests/run/slow.sh
 
 soak:
-	@HOURS=$(HOURS) tests/soak.sh
+	@HOURS=$(HOURS) tests/run/soak.sh
 
 verify:
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets -- -D warnings
-	cargo test --workspace --test tidy
-	tests/python.sh
+	cargo test --workspace --test repo tidy
+	tests/run/python.sh
 
 semver:
 	@tests/semver/check.sh
@@ -80,7 +80,7 @@ fix:
 manual:
 	cargo build --workspace --bins
 	HOLDFAST_WRITE_DOCS=1 cargo test --workspace --test cluster juicefs_names
-	HOLDFAST_WRITE_DOCS=1 cargo test --workspace --test manual
+	HOLDFAST_WRITE_DOCS=1 cargo test --workspace --test repo manual
 
 # The target's own value also counts for the demo that it starts.
 bench bench-peers: PROFILE = release
@@ -104,4 +104,4 @@ sim:
 		cargo test --workspace --test sim no_seed_breaks_a_promise -- --nocapture
 
 clean-test:
-	@tests/clean.sh
+	@tests/run/clean.sh

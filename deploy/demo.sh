@@ -62,12 +62,10 @@ need() {
 build() {
   [ -z "${HOLDFAST_BIN_DIR:-}" ] || return 0
   [ -x "$bin/metad" ] || say "cargo builds the programs: four to eight minutes on two cores, and only this once."
-  # rustc allocates with jemalloc. Huge pages make it a few percent faster, as in tests/rustc.sh.
-  local -x MALLOC_CONF=${MALLOC_CONF:-thp:always,metadata_thp:always}
   case $profile in
     release) (cd "$root" && cargo build --release --workspace --bin metad --bin holdfast --features jemalloc) ;;
-    # The features of the tests, so that no dependency is compiled twice. Incremental builds make the first one slower.
-    debug) (cd "$root" && CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} cargo build --workspace --bin metad --bin holdfast) ;;
+    # The features of the tests, so that no dependency is compiled twice.
+    debug) (cd "$root" && cargo build --workspace --bin metad --bin holdfast) ;;
     *) fail "PROFILE is $profile: it must be release or debug" ;;
   esac
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """A copier at home, and a replica that is 80 ms away behind a line of 100 MB/s. Takes about four minutes, and 6 GiB in
 /dev/shm. Needs `holdfast` and `metad` in $HOLDFAST_BIN_DIR or on PATH, and the example far_store beside them or in
-target/. The disasters are a test: HOLDFAST_SEEDS=100 tests/apart.sh replica 1 disasters
+target/. The disasters are a test: HOLDFAST_SEEDS=100 tests/run/test.sh -P slow --test replica disasters
 
 usage: [SCALE=0.1] replica.py [SCENE...]     default: large small age home rewrites
 """

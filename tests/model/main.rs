@@ -30,6 +30,7 @@ fn seeds(count: u64) -> Vec<u64> {
 fn fresh_fs() -> [MountFs; 2] {
     static MOUNTS: OnceLock<[Mount; 2]> = OnceLock::new();
     static COUNT: AtomicU32 = AtomicU32::new(0);
+    shared::replicated_cluster();
     let start = || Mount::start_with(&shared::meta(), &["-o", "noatime"]);
     let mounts = MOUNTS.get_or_init(|| [start(), start()]);
     let name = format!("model-{}", COUNT.fetch_add(1, Ordering::Relaxed));

@@ -1,5 +1,5 @@
 //! A volume's trash: root finds removed files in it and restores them, other users see nothing, and removing from it is
-//! final. rules/src/apply/tree/trash tests the single rules, tests/cluster/trash.rs the emptying by the leader.
+//! final. rules/src/apply/tree/trash tests the single rules, tests/cluster/history/trash.rs the emptying by the leader.
 
 use super::{alice, names_in};
 use holdfast_tests::fs::Fs;

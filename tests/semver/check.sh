@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Fails if the public Rust interface breaks a program of the last release, whatever the version numbers say.
 #
-#   tests/semver/check.sh [OLD [NEW]]    commits; by default the last three releases and the files as they are now
+#   tests/semver/check.sh [OLD [NEW]]    commits; by default the releases below and the files as they are now
 #
 # All clones share ~/.cache/holdfast/semver, which has the checked dependencies and rustdoc's JSON of each commit.
 set -euo pipefail
@@ -10,8 +10,8 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 if [ -n "${SEMVER_IS_RUSTDOC:-}" ]; then RUSTC_BOOTSTRAP=1 exec rustdoc "$@"; fi
 cd "$here/../.."
 
-# Versions 0.3.0, 0.4.0 and 0.5.0.
-released=(afe836a7 08538c42 3798df4a)
+# Versions 0.3.0 to 0.6.0.
+released=(afe836a7 08538c42 3798df4a f8d23cc3)
 if [ $# = 0 ]; then
   for commit in "${released[@]}"; do "$here/check.sh" "$commit"; done
   exit
@@ -21,6 +21,7 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/semver
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/tools
 tool=$tools/bin/cargo-semver-checks
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false RUSTC_WRAPPER=
+unset RUSTC_WORKSPACE_WRAPPER
 
 mkdir -p "$cache/tree"
 exec 9>"$cache/lock"

@@ -13,6 +13,7 @@ pub enum Planted {
     /// A retried mutation gets a new sequence number, so it may be applied twice.
     NoDedup,
     /// Data written by a killed process counts as durable at the next start, without a sync.
+    #[cfg_attr(not(feature = "faults"), allow(dead_code, reason = "only the searches plant it"))]
     UnsyncedStart,
     /// A checkpoint lacks the sessions' last results, so retries after it are applied again.
     ForgottenAnswers,

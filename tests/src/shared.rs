@@ -19,11 +19,22 @@ fn number() -> u32 {
     COUNTER.fetch_add(1, Ordering::Relaxed)
 }
 
-/// The cluster of this test binary. Its state is verified at exit.
+/// The cluster of this process, of [any size](Shape::any_size). Its state is verified at exit.
 pub fn cluster() -> &'static Cluster {
+    start_once(Shape::any_size())
+}
+
+/// The same with three nodes. A test that needs followers calls this before anything else in this module.
+pub fn replicated_cluster() -> &'static Cluster {
+    let cluster = start_once(Shape::without_sync());
+    assert_eq!(cluster.nodes.len(), 3, "a smaller cluster runs already: run this test alone, or set HOLDFAST_NODES=3");
+    cluster
+}
+
+fn start_once(shape: Shape) -> &'static Cluster {
     static CLUSTER: OnceLock<Cluster> = OnceLock::new();
     CLUSTER.get_or_init(|| {
-        let cluster = Cluster::start_as(Shape::without_sync());
+        let cluster = Cluster::start_as(shape);
         process::check_at_exit("the_shared_cluster_is_sound_and_equal_at_exit", verify);
         cluster
     })

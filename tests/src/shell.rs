@@ -1,4 +1,4 @@
-//! Saves the shell scripts that tests embed, as they are run. tests/shell.sh then gives them to shellcheck.
+//! Saves the shell scripts that tests embed, as they are run. tests/run/shell.sh then gives them to shellcheck.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;

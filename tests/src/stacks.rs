@@ -1,4 +1,4 @@
-//! What a hang leaves behind: the output of tests/stacks.sh for this test's processes, before they are killed.
+//! What a hang leaves behind: the output of tests/run/stacks.sh for this test's processes, before they are killed.
 
 use crate::process::{bin_dir, report};
 use std::fs::{self, File};
@@ -14,7 +14,7 @@ pub fn record() -> &'static PathBuf {
         let (dir, pid) = (bin_dir().with_file_name("test-log"), std::process::id());
         let path = dir.join(format!("{pid}.stacks"));
         let mut script = Command::new("bash");
-        script.args(["-c", include_str!("../stacks.sh"), "stacks.sh", &pid.to_string()]);
+        script.args(["-c", include_str!("../run/stacks.sh"), "stacks.sh", &pid.to_string()]);
         script.arg(format!("(tests-run|holdfast-tests)/{pid}-"));
         let file = path.clone();
         let run = move || {

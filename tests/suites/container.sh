@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Tests the container image and the compose file as deploy/container describes them, with podman and podman-compose. The
-# base image is the one that tests/machines boots, so no registry of images is needed.
+# base image is the one that tests/suites/machines boots, so no registry of images is needed.
 #
 #   tests/suites/container.sh
 #
 # Needs root. Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-. "$root/tests/machines/lib.sh"
+. "$root/tests/suites/machines/lib.sh"
 base=localhost/holdfast-base
 # crun does not work with the control groups of every machine, and podman's default limits are too high for some.
 mkdir -p "$work"

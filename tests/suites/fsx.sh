@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # fsx on a mount of a three-node cluster: 100 000 operations with each of four seeds in parallel, and shorter runs while
 # the leader is killed every 5 seconds. (fsx cannot take turns on two mounts, because it empties its file at the start.
-# tests/cluster/turns.rs does that.)
+# tests/cluster/coherence/turns.rs does that.)
 #
 #   tests/suites/fsx.sh [seeds|killed]...      default: both
 #
@@ -85,7 +85,7 @@ run_killed() {
   check "leaders died" leaders_died 3
 }
 
-tool fsx 0.3.2
+install_fsx
 cluster_start
 for run in "${runs[@]}"; do
   case $run in

@@ -6,7 +6,7 @@
 # hadoop and spark need Java and Maven. s3tests needs your own checkout of ceph/s3-tests: S3_TESTS is its directory, and
 # S3_TESTS_PYTHON a Python that can run it. Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-here=$root/tests/gateway
+here=$root/tests/suites/gateway
 gateways=()
 # Nothing of the user's own settings is used.
 unset "${!AWS_@}" "${!RCLONE_@}"

@@ -2,8 +2,8 @@
 # Mounts on Debian's kernels, in virtual machines that qemu emulates. A machine has only the programs and their
 # libraries, in memory. Needs root, qemu-system-x86, busybox-static and systemd. Each kernel boots two machines:
 #
-#   files          reads, writes, locks and pjdfstest (tests/machines/old_kernel.sh). Debug builds are too slow for it.
-#   surroundings   automounts, failed lookups, permissions and containers (tests/machines/surroundings.sh)
+#   files          reads, writes, locks and pjdfstest (tests/suites/machines/old_kernel.sh). Debug builds are too slow for it.
+#   surroundings   automounts, failed lookups, permissions and containers (tests/suites/machines/surroundings.sh)
 #
 #   PROFILE=release tests/suites/kernels.sh [RELEASE...]     default: bullseye (Linux 5.10) and bookworm (6.1)
 #
@@ -36,18 +36,18 @@ fetch_autofs() {
 
 # add_files TREE, add_surroundings TREE: what only that machine has.
 add_files() {
-  tool pjdfstest 0.2.2
-  tool fsx 0.3.2
+  install_pjdfstest
+  install_fsx
   [ -x "$workload" ] || cargo build --manifest-path "$root/Cargo.toml" --workspace --example bytes
   cp "$(type -P sqlite3)" "$workload" "$tools"/bin/{pjdfstest,fsx} "$1/bin" &&
-    cp "$root/tests/suites/pjdfstest.toml" "$1" && cp "$root/tests/machines/old_kernel.sh" "$1/init"
+    cp "$root/tests/suites/pjdfstest.toml" "$1" && cp "$root/tests/suites/machines/old_kernel.sh" "$1/init"
 }
 add_surroundings() {
   fetch_autofs && type -P df mount umount nsenter pgrep setfattr systemctl systemd-run | xargs cp -t "$1/bin" &&
     cp "$tools/autofs/usr/sbin/automount" "$1/bin" && cp -a "$tools/autofs/$libraries"/* "$1/$libraries" &&
     cp --parents -t "$1" /etc/os-release /lib/systemd/{systemd,system/*.target,system-generators/*-fstab-*} &&
     { [ ! -e /lib/systemd/systemd-executor ] || cp /lib/systemd/systemd-executor "$1/lib/systemd"; } &&
-    cp "$root/tests/machines/surroundings.sh" "$1/init"
+    cp "$root/tests/suites/machines/surroundings.sh" "$1/init"
 }
 
 # make_image RELEASE MACHINE

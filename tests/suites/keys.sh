@@ -433,7 +433,7 @@ try_store() {
 mkdir -p "$work"
 trap clean_up EXIT
 trap 'exit 1' INT TERM
-tool pjdfstest 0.2.2
+install_pjdfstest
 for kind in "${kinds[@]}"; do
   try_store
   end_store

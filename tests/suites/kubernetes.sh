@@ -11,16 +11,16 @@
 # Needs root. The first run builds Kubernetes and Helm with Go (10 minutes), unless PATH has their programs.
 # conda-forge's kubernetes-server, kubernetes-node and kubernetes-helm have them. Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-. "$root/tests/machines/lib.sh"
-. "$root/tests/kubernetes/stage.sh"
-. "$root/tests/kubernetes/snapshots.sh"
-. "$root/tests/kubernetes/hand_over.sh"
-. "$root/tests/kubernetes/lost.sh"
+. "$root/tests/suites/machines/lib.sh"
+. "$root/tests/suites/kubernetes/stage.sh"
+. "$root/tests/suites/kubernetes/snapshots.sh"
+. "$root/tests/suites/kubernetes/hand_over.sh"
+. "$root/tests/suites/kubernetes/lost.sh"
 kube=${HOLDFAST_KUBERNETES:-$tools/kubernetes}
 helm_version=3.22.2
 store=10.89.7.1:9100
 export KUBECONFIG=$kube/kubeconfig PATH=$tools/bin:$PATH
-node() { "$root/tests/kubernetes/node.sh" "$kube" "$@"; }
+node() { "$root/tests/suites/kubernetes/node.sh" "$kube" "$@"; }
 in_cluster() { kubectl -n holdfast exec deploy/holdfast-controller -- holdfast "$@"; }
 
 install_helm() {
@@ -242,7 +242,7 @@ cluster_verified() { in_cluster cluster verify data; }
 mkdir -p "$work"
 trap at_end EXIT
 check "helm" install_helm
-check "what the chart makes of its values" "$root/tests/kubernetes/chart.sh"
+check "what the chart makes of its values" "$root/tests/suites/kubernetes/chart.sh"
 check "a node" node up
 check "an image" make_image
 check "an object store" serve_objects

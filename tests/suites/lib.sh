@@ -45,14 +45,15 @@ tool() {
   "$tools/bin/$1" --version 2>/dev/null | grep -qF " $2" && return
   say "installing $1 $2"
   # To optimise their dependencies would take longer than they run.
-  CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_TARGET_DIR=$work/build \
+  CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_TARGET_DIR=$work/build RUSTC_WORKSPACE_WRAPPER='' \
     cargo install --quiet --debug --root "$tools" --locked "$1@$2" \
     --config "profile.dev.package.$1.opt-level=1" || die "$1 $2 does not install"
   rm -rf "$work/build"
 }
+install_pjdfstest() { tool pjdfstest 0.2.2; }
+install_fsx() { tool fsx 0.3.2; }
 
-# Builds the programs and the package of the release before in $release_before, once. It takes the compiled dependencies
-# of this clone, if the manifests are the same.
+# Builds the programs and the package of the release before in $release_before, once.
 release_before=$tools/released/3798df4a
 build_release_before() {
   local commit=${release_before##*/}
@@ -61,7 +62,7 @@ build_release_before() {
   rm -rf "$work/tree"
   git -C "$root" worktree prune
   git -C "$root" worktree add --detach "$work/tree" "$commit" >/dev/null 2>&1 || die "commit $commit is not in this clone"
-  (cd "$work/tree" && tests/deps.sh take && cargo build --workspace --bin metad --bin holdfast --bin holdfast-gateway &&
+  (cd "$work/tree" && cargo build --workspace --bin metad --bin holdfast --bin holdfast-gateway &&
     cp target/debug/{metad,holdfast} "$release_before" &&
     HOLDFAST_BIN_DIR=target/debug deploy/package.sh "$release_before/holdfast.deb") || die "$commit does not build"
   git -C "$root" worktree remove --force "$work/tree"

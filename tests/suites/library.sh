@@ -21,7 +21,7 @@ make_project() {
   cmp "$project/src/main.rs" "$root/client/volume/examples/tree.rs" && [ "$(wc -l <"$project/src/main.rs")" -lt 40 ]
 }
 
-in_project() (cd "$project" && env -u CARGO_PROFILE_DEV_OPT_LEVEL "$root/tests/aside.sh" library "$@")
+in_project() (cd "$project" && env -u CARGO_PROFILE_DEV_OPT_LEVEL "$root/tests/run/aside.sh" library "$@")
 
 # Our own crates are built anew for each commit, so they are not kept.
 build() {

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs Holdfast on machines that boot systemd (tests/machines), with the exact commands of docs/operate. Then
+# Installs Holdfast on machines that boot systemd (tests/suites/machines), with the exact commands of docs/operate. Then
 # tests what happens to machines: reboots, power cuts, full disks, upgrades, lost nodes. There are three metadata nodes
 # and two clients. client1 mounts by the systemd unit, client2 by fstab. The volume is on S3. Their names
 # have IPv4 and IPv6 addresses, and the name server answers after 0.3 s (DNS_DELAY).
@@ -7,21 +7,21 @@
 #   tests/suites/machines.sh [short|long|install|RUN...]     default: short. Each begins with the installation
 #   tests/suites/machines.sh release    installs the release before, and upgrades it under load
 #   tests/suites/machines.sh subnet     moves all nodes to new addresses under load
-#   tests/suites/machines.sh years      the manual's procedures in a random order (tests/machines/years.sh)
+#   tests/suites/machines.sh years      the manual's procedures in a random order (tests/suites/machines/years.sh)
 #   PACKAGE=FILE.deb tests/suites/machines.sh     installs this package, not one of the debug build
-#   KEEP=1 tests/suites/machines.sh     leaves the machines running; tests/machines/lib.sh says how to enter them
+#   KEEP=1 tests/suites/machines.sh     leaves the machines running; tests/suites/machines/lib.sh says how to enter them
 #
 # Needs root and debootstrap, systemd-container, iproute2. The first run builds the machines' image (a minute). Ends
 # with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-. "$root/tests/machines/lib.sh"
-. "$root/tests/machines/hand_over.sh"
-. "$root/tests/machines/release.sh"
-. "$root/tests/machines/services.sh"
-. "$root/tests/machines/shutdown.sh"
-. "$root/tests/machines/subnet.sh"
-. "$root/tests/machines/years.sh"
-. "$root/tests/machines/years_replica.sh"
+. "$root/tests/suites/machines/lib.sh"
+. "$root/tests/suites/machines/hand_over.sh"
+. "$root/tests/suites/machines/release.sh"
+. "$root/tests/suites/machines/services.sh"
+. "$root/tests/suites/machines/shutdown.sh"
+. "$root/tests/suites/machines/subnet.sh"
+. "$root/tests/suites/machines/years.sh"
+. "$root/tests/suites/machines/years_replica.sh"
 mount=/mnt/myvolume
 nodes=(meta1 meta2 meta3)
 clients=(client1 client2)

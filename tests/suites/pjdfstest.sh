@@ -100,7 +100,7 @@ run_hidden() {
   check "hidden: at least 380 cases pass" ran_all "$work/hidden.log"
 }
 
-tool pjdfstest 0.2.2
+install_pjdfstest
 cluster_start
 check "ext4: runs to its end" run_ext4
 check "ext4: at least 380 cases pass" ran_all "$work/ext4.log"

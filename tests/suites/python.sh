@@ -3,7 +3,7 @@
 #
 #   tests/suites/python.sh [PART...]
 #
-#   short      (default) tests/python without test_programs*.py, on the library that cargo has built
+#   short      (default) tests/suites/python without test_programs*.py, on the library that cargo has built
 #   globs      the hundred tests of patterns that `short` leaves out
 #   random     the comparison with a local disk, with 200 new seeds
 #   dist       `short` on the wheel as `make dist` links it; name it last
@@ -33,7 +33,7 @@ volume_make() {
   holdfast config --keep-changes 1h >/dev/null && chown -R nobody "$top/objects" && mkdir "$top"/{mnt,bin} &&
     holdfast mount "$top/mnt" -d -o allow_other --no-bgjob --log "$work/python-mount.log" >/dev/null &&
     install -d -o nobody "$top/mnt/limited" && holdfast quota set /limited --inodes 1000 >/dev/null &&
-    cp "$(command -v holdfast)" "$(command -v metad)" "$top/bin" && cp -r "$root/tests/python" "$top/tests" &&
+    cp "$(command -v holdfast)" "$(command -v metad)" "$top/bin" && cp -r "$root/tests/suites/python" "$top/tests" &&
     cp "$root"/docs/use/{python,watch}.md "$top/tests" &&
     sed -n '/^```python/,/^```$/{/^```/!p;/^```$/q}' "$root/docs/use/python.md" >"$top/tests/python_page.py"
 }

@@ -128,7 +128,7 @@ does_not_grow() {
   }' "$work/usage"
 }
 
-tool fsx 0.3.2
+install_fsx
 cluster_start
 trap leave EXIT
 . "$DEMO_DIR/env"

@@ -12,7 +12,7 @@ fn lock_file(world: &World, round: u64) {
     world.sh(round, script);
 }
 
-const HOLDERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/fence_holders.py");
+const HOLDERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/locking/fence_holders.py");
 
 /// A further mount is evicted. It fences the holders of its lock, and nobody else.
 fn fence(world: &World, round: u64) {

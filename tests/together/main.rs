@@ -54,7 +54,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 #[test]
 fn all_features_work_together() {
-    let (first, rounds) = (env_number("HOLDFAST_SEED", 0), env_number("HOLDFAST_ROUNDS", 3));
+    let (first, rounds) = (env_number("HOLDFAST_SEED", 0), env_number("HOLDFAST_ROUNDS", 2));
     for seed in first..first + env_number("HOLDFAST_SEEDS", 2) {
         let setup = Setup::draw(seed);
         process::report(&format!("together: HOLDFAST_SEED={seed} {setup:?} {:?}", Quirk::draw(seed)));

@@ -1,4 +1,4 @@
-//! Pure: each command and flag of JuiceFS, with what it is here. The test `cluster/juicefs_names` makes the manual's
+//! Pure: each command and flag of JuiceFS, with what it is here. The test `cluster/migration/juicefs_names` makes the manual's
 //! tables from these rows.
 
 /// What the table says of a word that exists here.

@@ -1,8 +1,8 @@
 //! What an export cannot do, and how it says so.
 
 use super::{NONE, Scene, names};
-use crate::access::{certificates, format, tls_flags};
-use crate::tls::{holdfast, leader};
+use crate::security::access::{certificates, format, tls_flags};
+use crate::security::tls::{holdfast, leader};
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::files::files_below;

@@ -49,7 +49,7 @@ fn an_object_of_thousands_of_chunks_becomes_one_file_and_counts_in_quotas() {
 #[test]
 fn no_read_gives_bytes_of_two_versions_and_no_cache_those_of_the_old_one() {
     let mut scene = scene("--encrypt-key key");
-    scene.mount(&format!("--encrypt-key $DIR/key --cache-dir $DIR/cache -o {}", crate::disk_cache::ALWAYS));
+    scene.mount(&format!("--encrypt-key $DIR/key --cache-dir $DIR/cache -o {}", crate::caches::disk_cache::ALWAYS));
     scene.mount("--encrypt-key $DIR/key");
     scene.sh(r#"
         holdfast import /data $FROM; cp source/large old

@@ -1,8 +1,8 @@
 //! Who gets the credentials of a source, where they are kept, and which clients may use imported files.
 
 use super::scene;
-use crate::access::{certificates, format, tls_flags};
-use crate::tls::{holdfast, leader};
+use crate::security::access::{certificates, format, tls_flags};
+use crate::security::tls::{holdfast, leader};
 use holdfast::config::MetaConfig;
 use holdfast::meta::MetaClient;
 use holdfast::meta::url::MetaUrl;

@@ -1,7 +1,6 @@
-//! Mounts outlive the pods of the driver. tests/kubernetes/hand_over.sh does the same with real pods.
+//! Mounts outlive the pods of the driver. tests/suites/kubernetes/hand_over.sh does the same with real pods.
 
 use super::Driver;
-use crate::take_turn;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::files::write_alone;
 use holdfast_tests::locker::Locker;
@@ -45,7 +44,6 @@ fn writes_during(program: &Locker, work: impl FnOnce(&dyn Fn())) -> usize {
 
 #[test]
 fn a_program_keeps_its_file_and_its_unsaved_data_while_both_pods_are_replaced() {
-    let _turn = take_turn();
     let meta = shared::cluster().format("replaced");
     let mut driver = Driver::start(&meta);
     let program = program(&driver.publish("replaced", "pod", false).expect("publishes"));

@@ -3,9 +3,9 @@
 mod hand_over;
 mod tenants;
 
-use crate::disk_cache::bytes;
-use crate::stage::Setup;
-use crate::{take_turn, tls};
+use crate::caches::disk_cache::bytes;
+use crate::data::stage::Setup;
+use crate::security::tls;
 use holdfast::cli::csi::DRIVER;
 use holdfast::cli::csi::spec::controller_client::ControllerClient;
 use holdfast::cli::csi::spec::node_client::NodeClient;
@@ -258,7 +258,6 @@ pub fn ability() -> VolumeCapability {
 
 #[test]
 fn pods_share_a_volume_of_exact_size_and_need_no_driver_to_go_on() {
-    let _turn = take_turn();
     let meta = shared::cluster().format("pods");
     let mut driver = Driver::start(&meta);
     let volume = driver.create("pvc-1", 3 << 20).expect("creates");
@@ -317,10 +316,10 @@ fn pods_share_a_volume_of_exact_size_and_need_no_driver_to_go_on() {
 fn the_options_of_a_class_give_pods_a_cache_on_disk() {
     let (driver, cache) = (Driver::start(&shared::cluster().format("cached")), process::scratch_dir("cache"));
     let id = driver.create("pvc-1", 9 << 20).expect("creates").volume_id;
-    let options = format!("cache-dir={},cache-size=1GiB,{}", cache.display(), crate::disk_cache::ALWAYS);
+    let options = format!("cache-dir={},cache-size=1GiB,{}", cache.display(), crate::caches::disk_cache::ALWAYS);
     let target = driver.publish_with(&id, "pod", &options).expect("publishes");
     fs::write(target.join("f"), vec![1; 2 << 20]).expect("writes");
-    wait_for("the cache to have the file", || (crate::encryption::size_of(&cache) > 2 << 20).then_some(()));
+    wait_for("the cache to have the file", || (crate::security::encryption::size_of(&cache) > 2 << 20).then_some(()));
     driver.unpublish(&id, &target);
 }
 
@@ -369,7 +368,7 @@ fn a_mount_outlives_its_last_pod_and_its_keeper_until_its_stage_is_uploaded() {
         driver.restart_mounts();
         assert_eq!((driver.kept().len(), setup.staged_files().len()), (1, 1));
         wait_for("a new mount", || driver.mount().pid());
-        crate::unsaved::unsaved_when(&setup, "its report", |all| all.len() == 1 && all[0]["ended"] == false);
+        crate::data::unsaved::unsaved_when(&setup, "its report", |all| all.len() == 1 && all[0]["ended"] == false);
     });
     wait_for("the mount to end", || driver.kept().is_empty().then_some(()));
     assert_eq!((setup.staged_files().len(), object_count(&setup.bucket)), (0, 1));
@@ -454,7 +453,6 @@ fn a_pod_whose_secret_is_misnamed_gets_no_volume() {
 
 #[test]
 fn the_driver_uses_a_renewed_certificate() {
-    let _turn = take_turn();
     let dir = process::scratch_dir("tls");
     make_certificates(&dir, &["127.0.0.1".to_owned()]);
     let cluster = tls::start(&dir);

@@ -1,7 +1,7 @@
 //! The Secret of a namespace changes while its pods run.
 
 use super::Driver;
-use crate::{take_turn, tls};
+use crate::security::tls;
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::tls::make_certificates;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::io::Write;
 
 #[test]
 fn running_pods_take_a_renewed_secret_and_nobody_else_gets_its_use() {
-    let (_turn, dir) = (take_turn(), process::scratch_dir("tls"));
+    let dir = process::scratch_dir("tls");
     make_certificates(&dir, &["127.0.0.1".to_owned()]);
     let cluster = tls::start(&dir);
     let (meta, bucket) = (cluster.meta("tenants"), dir.join("bucket").to_string_lossy().into_owned());

@@ -1,7 +1,7 @@
 //! A death costs no written data. When the mount ends after all, and how it outlives its keeper.
 
 use super::{How, kill_before_they_serve, volume};
-use crate::disk_cache::bytes;
+use crate::caches::disk_cache::bytes;
 use holdfast_fuse::keeper::remote::{Remote, Spare};
 use holdfast_tests::files::write_alone;
 use holdfast_tests::locker::Locker;

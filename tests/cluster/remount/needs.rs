@@ -1,7 +1,7 @@
 //! The next process of a mount knows all that the last one knew, and needs nothing that it did not need.
 
 use super::{How, volume};
-use crate::tls::{holdfast, leader};
+use crate::security::tls::{holdfast, leader};
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::files::write_alone;
 use holdfast_tests::locker::Locker;

@@ -1,9 +1,9 @@
 //! A hand-over does not wait for the object store. What is not stored yet goes to the next process.
 
 use super::{How, volume};
-use crate::disk_cache::bytes;
-use crate::guard::{Stuck, threads};
-use crate::writeback_upkeep::volume_on_s3;
+use crate::caches::disk_cache::bytes;
+use crate::data::writeback_upkeep::volume_on_s3;
+use crate::mounts::guard::{Stuck, threads};
 use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::files::write_alone;
 use holdfast_tests::mount::Mount;

@@ -1,9 +1,9 @@
 //! Snapshots and clones of claims, asked for as Kubernetes' snapshotter and provisioner do.
 
 use super::schedule::names;
-use crate::load::seen;
+use crate::migration::load::seen;
 use crate::pods::{Driver, ability};
-use crate::tree_clones::{bash, grow};
+use crate::snapshots::tree_clones::{bash, grow};
 use holdfast::cli::csi::spec::volume_content_source::{SnapshotSource, Type, VolumeSource};
 use holdfast::cli::csi::spec::*;
 use holdfast_tests::files::object_count;

@@ -1,4 +1,6 @@
 //! Snapshots on a schedule, and snapshots and clones in the CSI driver.
 
 mod claims;
+pub mod diff;
 mod schedule;
+pub mod tree_clones;

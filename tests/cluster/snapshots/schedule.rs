@@ -1,7 +1,7 @@
 //! `holdfast snapshot`: what it keeps, what it never removes, and who gets files back.
 
-use crate::tree_clones::{bash, inodes, wait_until_swept};
-use crate::trees::holdfast;
+use crate::commands::trees::holdfast;
+use crate::snapshots::tree_clones::{bash, inodes, wait_until_swept};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::{process, shared, shell};
 use std::fs;

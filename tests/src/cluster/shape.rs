@@ -49,4 +49,9 @@ impl Shape {
     pub fn without_sync() -> Shape {
         Shape { no_sync: true, ..Shape::default() }
     }
+
+    /// For tests that do not depend on replication: one node that does not fsync. The soak sets HOLDFAST_NODES=3.
+    pub fn any_size() -> Shape {
+        Shape { node_count: crate::process::env_number("HOLDFAST_NODES", 1), ..Shape::without_sync() }
+    }
 }

@@ -1,0 +1,6 @@
+//! The cache on disk, and cache groups.
+
+pub mod cache_groups;
+pub mod cache_room;
+pub mod disk_cache;
+pub mod warmup;

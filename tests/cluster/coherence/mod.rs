@@ -1,0 +1,11 @@
+//! What one mount sees of the changes that another mount makes.
+
+pub mod appends;
+pub mod bytes;
+pub mod file_times;
+pub mod followed;
+pub mod leases;
+pub mod readers;
+pub mod turns;
+pub mod two_mounts;
+pub mod unlinked;

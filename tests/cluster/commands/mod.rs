@@ -1,0 +1,9 @@
+//! Commands that check or change a whole tree or volume, and bad input to any command.
+
+pub mod bad_input;
+pub mod fsck;
+pub mod gc;
+pub mod operator_files;
+pub mod rmr;
+pub mod trees;
+pub mod upkeep;

@@ -1,0 +1,111 @@
+//! A file that is overwritten at random, as databases do it, stays in one piece for its readers, and its objects take
+//! hardly more room than the file.
+
+use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::files::files_below;
+use holdfast_tests::mount::Mount;
+use holdfast_tests::process;
+use rand::rngs::StdRng;
+use rand::{Rng, RngCore, SeedableRng};
+use serde_json::Value;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+const FILE_BYTES: usize = 24 << 20;
+const PAGE: usize = 4096;
+const WRITES: usize = 6000;
+const WRITES_A_SYNC: usize = 100;
+/// 12 MB: so many that the metadata does not keep them.
+const FILES: usize = 750;
+const SMALL_BYTES: usize = 16 << 10;
+
+fn slice_count(path: &Path) -> u64 {
+    let mut info = process::command("holdfast");
+    info.arg("info").arg(path).arg("--json");
+    let said: Value = serde_json::from_str(&process::run(info).ok("info").stdout).expect("JSON");
+    said["slice_count"].as_u64().expect("a number")
+}
+
+fn stored_bytes(bucket: &Path) -> u64 {
+    let files = files_below(bucket).into_iter();
+    files.filter_map(|path| fs::metadata(path).ok()).map(|metadata| metadata.len()).sum()
+}
+
+/// Writes pages at random places, and syncs now and then.
+fn write_pages(file: &File, content: &mut [u8], random: &mut StdRng, count: usize) {
+    for number in 1..=count {
+        let at = random.random_range(0..FILE_BYTES / PAGE) * PAGE;
+        random.fill_bytes(&mut content[at..at + PAGE]);
+        file.write_all_at(&content[at..at + PAGE], at as u64).expect("writes");
+        if number % WRITES_A_SYNC == 0 {
+            file.sync_all().expect("syncs");
+        }
+    }
+}
+
+#[test]
+fn a_database_s_file_does_not_fall_to_pieces() {
+    let cluster = Cluster::start_as(Shape::any_size());
+    let meta = cluster.format("db");
+    let (writer, reader) = (Mount::start(&meta), Mount::start(&meta));
+    let mut random = StdRng::seed_from_u64(5);
+    let mut content = vec![0; FILE_BYTES];
+    random.fill_bytes(&mut content);
+    fs::write(writer.path("db"), &content).expect("writes");
+    let file = File::options().write(true).open(writer.path("db")).expect("opens");
+    // It has a list of slices from before.
+    let early = File::open(reader.path("db")).expect("opens");
+    early.read_exact_at(&mut [0; PAGE], 0).expect("reads");
+    write_pages(&file, &mut content, &mut random, WRITES);
+
+    // The mount compacts by itself, at the latest when the file rests.
+    let most = FILE_BYTES as u64 * 13 / 10;
+    let bucket = cluster.bucket("db");
+    process::wait_for("few slices", || (slice_count(&writer.path("db")) < 200).then_some(()));
+    process::wait_for("old objects to go", || (stored_bytes(&bucket) < most).then_some(()));
+
+    write_pages(&file, &mut content, &mut random, WRITES / 10);
+    // A program that runs cannot be opened for writing, and must not end the work.
+    process::copy_program("/bin/bash", writer.path("bash"));
+    let mut shell = Command::new(writer.path("bash"));
+    let mut running = shell.args(["-c", "read line"]).stdin(Stdio::piped()).spawn().expect("runs");
+    let mut compact = process::command("holdfast");
+    compact.arg("compact").arg(&writer.dir);
+    let said = process::run(compact).ok("compact").stdout;
+    assert!(said.contains("slices before"), "{said}");
+    drop(running.stdin.take());
+    running.wait().expect("ends");
+    let left = slice_count(&writer.path("db"));
+    assert!(left < 200, "{left} slices");
+    // Its list is old, and so are the bytes that it may show. But it must not fail.
+    early.read_exact_at(&mut vec![0; FILE_BYTES], 0).expect("reads what was open before");
+    assert!(fs::read(reader.path("db")).expect("reads") == content);
+    process::wait_for("old objects to go", || (stored_bytes(&bucket) < most).then_some(()));
+    cluster.holdfast(&["fsck", &meta, "--deep"]).ok("fsck");
+}
+
+#[test]
+fn objects_of_small_files_go_when_most_of_the_files_are_gone() {
+    let cluster = Cluster::start_as(Shape::any_size());
+    let meta = cluster.format("small");
+    let mount = Mount::start(&meta);
+    for number in 0..FILES {
+        fs::write(mount.path(&format!("f{number}")), vec![number as u8; SMALL_BYTES]).expect("writes");
+    }
+    let bucket = cluster.bucket("small");
+    process::wait_for("packed files", || (stored_bytes(&bucket) >= 4 << 20).then_some(()));
+    (0..FILES).filter(|number| number % 10 != 0).for_each(|number| {
+        fs::remove_file(mount.path(&format!("f{number}"))).expect("removes");
+    });
+    let mut compact = process::command("holdfast");
+    compact.arg("compact").arg(&mount.dir);
+    process::run(compact).ok("compact");
+    process::wait_for("old objects to go", || (stored_bytes(&bucket) < 3 << 20).then_some(()));
+    (0..FILES).step_by(10).for_each(|number| {
+        let found = fs::read(mount.path(&format!("f{number}"))).expect("reads");
+        assert!(found == vec![number as u8; SMALL_BYTES], "file {number}");
+    });
+    cluster.holdfast(&["fsck", &meta, "--deep"]).ok("fsck");
+}

@@ -1,0 +1,14 @@
+//! The data path: writing, staging, compacting and reading the bytes of files.
+
+pub mod clones;
+pub mod compaction;
+pub mod compression;
+pub mod full;
+pub mod inline;
+pub mod random_reads;
+pub mod rates;
+pub mod read_ahead;
+pub mod stage;
+pub mod unsaved;
+pub mod writeback;
+pub mod writeback_upkeep;

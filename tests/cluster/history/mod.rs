@@ -1,0 +1,8 @@
+//! Earlier states of a volume: backups, the trash and the change log.
+
+pub mod backup;
+pub mod changes;
+pub mod hidden_trash;
+pub mod restore;
+pub mod trash;
+pub mod untrash;

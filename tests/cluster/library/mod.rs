@@ -1,0 +1,5 @@
+//! The crate holdfast-volume, as programs use it.
+
+pub mod calls;
+pub mod forks;
+pub mod volume;

@@ -1,0 +1,6 @@
+//! Logs, metrics, the status dashboard, and the stacks of a hang.
+
+pub mod logs;
+pub mod metrics;
+pub mod page;
+pub mod stacks;

@@ -1,0 +1,16 @@
+//! A mount on its machine: options, namespaces, privileges, sessions and outages.
+
+pub mod containers;
+pub mod exec;
+pub mod fstab;
+pub mod guard;
+pub mod hidden_callers;
+pub mod internal_files;
+pub mod options;
+pub mod outage;
+pub mod pid_namespace;
+pub mod privileges;
+pub mod self_wait;
+pub mod sessions;
+pub mod surroundings;
+pub mod suspend;

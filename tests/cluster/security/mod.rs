@@ -1,0 +1,9 @@
+//! TLS, certificates, grants and encryption.
+
+pub mod access;
+pub mod encryption;
+pub mod grant_limits;
+pub mod grants;
+pub mod keystreams;
+pub mod renewal;
+pub mod tls;

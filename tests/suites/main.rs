@@ -1,0 +1,75 @@
+//! The suites of the gate, each as one test, so that they share a queue with all other tests. The scripts in this folder
+//! do the work. The soak runs them at full size.
+
+mod deploy_tools;
+
+use holdfast_tests::process;
+use std::path::Path;
+use std::process::Command;
+
+/// Runs a shell command in the root of the repository.
+fn run(line: &str) {
+    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
+    let mut shell = Command::new("bash");
+    shell.args(["-c", line]).current_dir(repository).env("HOLDFAST_BIN_DIR", process::bin_dir());
+    let status = shell.status().expect("bash runs");
+    assert!(status.success(), "{status}: {line}");
+}
+
+#[test]
+fn posix() {
+    run(r#"HOLDFAST_NODES=3 "$HOLDFAST_BIN_DIR/posix-tests" --test-threads=1 \
+        --skip a_database_in_wal_mode_refuses_a_second_machine_and_loses_nothing"#);
+}
+
+#[test]
+fn posix_with_writeback() {
+    run(r#"HOLDFAST_NODES=3 MOUNT_OPTIONS=writeback "$HOLDFAST_BIN_DIR/posix-tests" --test-threads=1 mount::"#);
+}
+
+/// Some faults of each family.
+#[test]
+fn jepsen() {
+    let faults = "kill-leader,kill-all,wipe,members,power-torn,partition-leader,loss,clock-jump,client-kill,\
+                  store-replies-lost";
+    let workloads = "tree,register,cached,append,log,lock,set,token,once,close-to-open,file,bytes,times,manifest,\
+                     ahead,unlinked";
+    run(&format!(r#""$HOLDFAST_BIN_DIR/jepsen" run --seed 1 --time 60 --nemesis {faults} --workload {workloads}"#));
+}
+
+/// Both runs use the same directory.
+#[test]
+fn pjdfstest() {
+    run("tests/suites/pjdfstest.sh plain");
+    run("MOUNT_OPTIONS=writeback tests/suites/pjdfstest.sh plain");
+}
+
+#[test]
+fn fsx() {
+    run("FSX_OPS=4000 tests/suites/fsx.sh");
+}
+
+#[test]
+fn realwork() {
+    run("BIG_FILE_MIB=150 SQLITE_KILLS=3 GIT_COMMITS=3 tests/suites/realwork.sh git sqlite bigfile tar vim mmap flock");
+}
+
+#[test]
+fn machines() {
+    run("tests/suites/machines.sh short");
+}
+
+#[test]
+fn python_package() {
+    run("TIMEOUT=600 tests/suites/python.sh");
+}
+
+#[test]
+fn real_stores() {
+    run("tests/suites/stores.sh short");
+}
+
+#[test]
+fn demo() {
+    run("tests/suites/demo.sh");
+}
