@@ -1,6 +1,6 @@
 # Commands for contributors. They need Rust, a C compiler and fuse3. The demo installs what is missing, or names it.
 
-# Build that the demo uses: release or debug. debug is built in half the time, and the tests use it, too.
+# Build that the demo uses: release or debug. debug is built much sooner, and `cargo test` reuses it.
 PROFILE ?= debug
 # Mounted directory in which `make bench` runs.
 BENCH_DIR ?= target/demo/mnt
@@ -20,8 +20,8 @@ help:
 	@echo 'make package     a Debian package of the programs, with their units'
 	@echo 'make dist        the files of a release in target/dist-files: tar, deb, rpm, wheel, chart'
 	@echo 'make ci          make test, with a log and a clean-up (root)'
-	@echo 'make unit        the unit tests of metad and holdfast; needs neither root nor a mount'
-	@echo 'make test        installs what the tests need on Debian 12, and runs the gate: half an hour (root)'
+	@echo 'make unit        the unit tests; needs neither root nor a mount'
+	@echo 'make test        installs what the tests need on Debian 12, and runs the gate (root)'
 	@echo 'make slow        the Rust tests that are too slow for the gate (root)'
 	@echo 'make soak [HOURS=N]  everything at full size, beside your work (root)'
 	@echo 'make verify      formatting, clippy, tidy, ruff and mypy; writes nothing'
@@ -49,9 +49,8 @@ demo:
 demo-stop:
 	@deploy/demo.sh stop
 
-# The other crates would make cargo compile metad and the client twice: with their tests, and as libraries.
 unit:
-	cargo test --workspace --lib --exclude holdfast-volume --exclude holdfast-gateway --exclude holdfast-tests --exclude holdfast-jepsen
+	cargo test --workspace --lib
 
 test:
 	@tests/run/install.sh

@@ -7,7 +7,7 @@ jobs:
   check:
     strategy:
       fail-fast: false
-      matrix: {target: [slow, semver]}
+      matrix: {target: [slow, semver, verify]}
     runs-on: ubuntu-latest
     timeout-minutes: 120
     # The slow tests need root, FUSE and network namespaces.
@@ -17,4 +17,5 @@ jobs:
         with: {fetch-depth: 0}
       - run: git config --global --add safe.directory '*'
       - run: apt-get update && apt-get install -y --no-install-recommends cmake python3-venv rsync
+      - run: rustup component add rustfmt clippy
       - run: make ${{ matrix.target }}

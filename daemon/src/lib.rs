@@ -35,6 +35,8 @@ pub mod show;
 pub mod sickness;
 #[doc(hidden)]
 pub mod suspend;
+#[doc(hidden)]
+pub mod task;
 pub mod text_file;
 pub mod tls;
 pub mod units;

@@ -4,6 +4,7 @@ use crate::metrics::{RECEIVED_BYTES, SENT_BYTES};
 use crate::tree::{CALLER, Tree, fresh_name, place};
 use bytes::{Buf, Bytes};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::locks::LockKind;
@@ -143,7 +144,7 @@ fn shorter() -> ClientError {
 impl Drop for File {
     fn drop(&mut self) {
         let (vfs, fh, hidden) = (self.vfs.clone(), self.fh, self.hidden.take());
-        tokio::spawn(async move {
+        task::spawn(async move {
             let mut ended = vfs.close(fh, fh.0).await.and(vfs.release(fh).await);
             if let Some(at) = hidden {
                 ended = vfs.unlink(CALLER, at.parent, at.name).await;

@@ -1,7 +1,7 @@
 //! The gateway: serves a volume to programs that speak S3 or WebDAV. It is a client like a mount, without FUSE, so a
 //! file and an object are the same thing, and each side sees the other's changes at once.
 //!
-//! main -> server -> {front -> service -> ops, dav} -> {tree, file} -> holdfast_vfs
+//! program -> server -> {front -> service -> ops, dav} -> {tree, file} -> holdfast_vfs
 
 pub mod accounts;
 mod algorithm;
@@ -28,6 +28,8 @@ pub mod names;
 pub mod object_info;
 pub mod ops;
 pub mod prefix;
+#[doc(hidden)]
+pub mod program;
 mod released;
 pub mod secrets;
 pub mod server;

@@ -10,6 +10,7 @@ use crate::held::{Held, READ_BYTES_MAX};
 use crate::metrics::CONNECTIONS;
 use crate::secrets::Secrets;
 use crate::tree::Tree;
+use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
 use hyper::server::conn::http1;
 use hyper::{Request, Response, StatusCode};
@@ -75,7 +76,7 @@ impl Server {
                     continue;
                 }
             };
-            tokio::spawn(async move {
+            task::spawn(async move {
                 metrics::gauge!(CONNECTIONS).increment(1);
                 if let Err(error) = connection.await {
                     tracing::debug!(%error, "a connection ended early");
@@ -102,7 +103,7 @@ impl Server {
     {
         let is_s3 = matches!(self.protocol, Protocol::S3(_));
         // In a task of its own, a request is not dropped half-way when its client hangs up.
-        let answer = move |request| tokio::spawn(self.clone().answer(Watched::request(request, is_s3), health.clone()));
+        let answer = move |request| task::spawn(self.clone().answer(Watched::request(request, is_s3), health.clone()));
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(SILENCE_MAX).max_buf_size(READ_BYTES_MAX);
         let connection = builder.serve_connection(TokioIo::new(socket), hyper::service::service_fn(answer));

@@ -10,18 +10,19 @@ use crate::honoured;
 
 use crate::ops::{Conditions, failure};
 
+use futures::future::BoxFuture;
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, Uri, header};
 use parking_lot::Mutex;
 use s3s::access::{S3Access, S3AccessContext};
-use s3s::auth::{S3Auth, SecretKey};
+use s3s::auth::{Credentials, S3Auth, SecretKey};
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::dto::*;
 use s3s::host::{S3Host, VirtualHost};
 use s3s::path::S3Path;
 use s3s::route::S3Route;
 use s3s::service::{S3Service, S3ServiceBuilder};
-use s3s::{Body, S3, S3Request, S3Response, S3Result, s3_error};
+use s3s::{Body, S3, S3Request, S3Response, S3Result, TrailingHeaders, s3_error};
 use std::sync::Arc;
 
 /// s3s keeps the file of an HTML form in memory.
@@ -65,23 +66,34 @@ impl Call {
 
     /// s3s has checked the signature.
     async fn admit<T>(&self, request: S3Request<T>) -> S3Result<(Gateway<'_>, T)> {
-        let (service, tree, asked) = (&self.service, &*self.service.tree, &self.asked);
-        let account = request.credentials.as_ref().and_then(|signed| service.secrets.account(&signed.access_key));
-        let account = account.ok_or_else(|| s3_error!(AccessDenied))?;
-        if (account.read_only || tree.read_only) && !asked.only_reads {
-            return Err(s3_error!(AccessDenied, "this account may only read"));
-        }
-        self.xml.lock().take().map(|xml| xml.finish(None)).transpose()?;
-        let root = tree.walk(tree.root(), &account.dirs()).await.map_err(failure)?;
-        let root = root.ok_or_else(|| s3_error!(AccessDenied, "the directory of this account does not exist"))?;
-        let condition = |name: &str| {
-            let parsed = asked.headers.get(name).map(|value| value.parse::<ETagCondition>());
-            parsed.transpose().map_err(|_| s3_error!(InvalidArgument, "{name} is no ETag"))
-        };
-        let (if_match, if_none_match) = (condition("if-match")?, condition("if-none-match")?);
-        let conditions = Conditions { if_match, if_none_match, ..Conditions::default() };
-        let (owner, trailers) = (account.owner(), request.trailing_headers);
-        Ok((Gateway { service, tree, root, owner, conditions, asked, trailers }, request.input))
+        let gateway = self.gateway_for(request.credentials, request.trailing_headers).await?;
+        Ok((gateway, request.input))
+    }
+
+    fn gateway_for(
+        &self,
+        credentials: Option<Credentials>,
+        trailers: Option<TrailingHeaders>,
+    ) -> BoxFuture<'_, S3Result<Gateway<'_>>> {
+        Box::pin(async move {
+            let (service, tree, asked) = (&self.service, &*self.service.tree, &self.asked);
+            let account = credentials.and_then(|signed| service.secrets.account(&signed.access_key));
+            let account = account.ok_or_else(|| s3_error!(AccessDenied))?;
+            if (account.read_only || tree.read_only) && !asked.only_reads {
+                return Err(s3_error!(AccessDenied, "this account may only read"));
+            }
+            self.xml.lock().take().map(|xml| xml.finish(None)).transpose()?;
+            let root = tree.walk(tree.root(), &account.dirs()).await.map_err(failure)?;
+            let root = root.ok_or_else(|| s3_error!(AccessDenied, "the directory of this account does not exist"))?;
+            let condition = |name: &str| {
+                let parsed = asked.headers.get(name).map(|value| value.parse::<ETagCondition>());
+                parsed.transpose().map_err(|_| s3_error!(InvalidArgument, "{name} is no ETag"))
+            };
+            let (if_match, if_none_match) = (condition("if-match")?, condition("if-none-match")?);
+            let conditions = Conditions { if_match, if_none_match, ..Conditions::default() };
+            let owner = account.owner();
+            Ok(Gateway { service, tree, root, owner, conditions, asked, trailers })
+        })
     }
 }
 
@@ -138,8 +150,12 @@ macro_rules! operations {
         #[async_trait::async_trait]
         impl S3 for Hooks {
             $(async fn $name(&self, request: S3Request<$input>) -> S3Result<S3Response<$output>> {
+                // In a method of async_trait, rustc would prove for each operation anew that all layers are Send.
+                fn run(gateway: Gateway<'_>, input: $input) -> BoxFuture<'_, S3Result<$output>> {
+                    Box::pin(async move { gateway.$op(input).await })
+                }
                 let (gateway, input) = self.0.admit(request).await?;
-                gateway.$op(input).await.map(S3Response::new)
+                run(gateway, input).await.map(S3Response::new)
             })*
 
             /// Also takes forms. s3s would leave the ETag out of the response to one.

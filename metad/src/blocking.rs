@@ -1,6 +1,7 @@
 //! Runs work that waits for a disk on threads of its own, so that it delays no heartbeat. A simulated run has one
 //! thread only and must repeat exactly: there the work runs in place, after a delay that the run chooses.
 
+use holdfast_daemon::task;
 use std::cell::Cell;
 use std::io;
 use std::time::Duration;
@@ -25,8 +26,8 @@ async fn in_place<T>(after: Duration, work: impl FnOnce() -> T) -> T {
 /// For short work.
 pub fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     match IN_PLACE.get() {
-        Some(after) => tokio::spawn(in_place(after(), work)),
-        None => tokio::task::spawn_blocking(work),
+        Some(after) => task::spawn(in_place(after(), work)),
+        None => task::spawn_blocking(work),
     }
 }
 
@@ -40,7 +41,7 @@ pub fn spawn_unhurried<T: Send + 'static>(
 ) -> io::Result<oneshot::Receiver<T>> {
     let (done, result) = oneshot::channel();
     match IN_PLACE.get() {
-        Some(after) => drop(tokio::spawn(in_place(after(), || drop(done.send(work()))))),
+        Some(after) => drop(task::spawn(in_place(after(), || drop(done.send(work()))))),
         None => {
             let body = move || {
                 crate::priority::lower();

@@ -19,6 +19,8 @@ pub mod metrics;
 pub mod page;
 pub mod parts;
 pub mod priority;
+#[doc(hidden)]
+pub mod program;
 pub mod raft;
 pub mod recovery;
 pub mod rpc;

@@ -1,106 +1,11 @@
-//! metad: reads the settings, sets up logging, and runs one node. Exit codes: 0 stopped in order, 1 failure, 2 usage.
+//! The program `metad`. Its code is in the library, so that no async body is compiled twice.
 
-use clap::{CommandFactory, Parser};
-use holdfast_daemon::{core_dump, environment, journal, manual};
-use metad::config::LogFormat;
-use metad::error::MetadError;
-use metad::settings::{AllFlags, Settings};
 use std::process::ExitCode;
-use tracing_subscriber::EnvFilter;
 
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// What openraft and sled log below the level "error" is for their developers.
-const LOG_FILTER: &str = "info,openraft=error,raft_log=warn,chunked_wal=warn,sled=error,h2=warn,tower=warn";
-
-fn start_logging(format: LogFormat) {
-    let filter = EnvFilter::try_from_env("HOLDFAST_LOG").unwrap_or_else(|_| EnvFilter::new(LOG_FILTER));
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(journal::Stderr::new());
-    match format {
-        LogFormat::Human => builder.with_target(false).with_ansi(false).init(),
-        LogFormat::Json => builder.json().flatten_event(true).init(),
-    }
-}
-
-/// A panic in any thread ends the process. The node must not go on without one of its parts.
-fn abort_on_panic() {
-    let default = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |info| {
-        tracing::error!(panic = %info, "panic; this node stops");
-        // It also flushes the log.
-        default(info);
-        std::process::abort();
-    }));
-}
-
-/// Keeps files that this process writes, and dumps of its memory, from other users.
-fn keep_to_ourselves() {
-    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
-    if let Err(error) = core_dump::forbid() {
-        tracing::warn!(%error, "core dumps could not be disabled, and may contain keys");
-    }
-}
-
-fn run(flags: AllFlags) -> Result<(), MetadError> {
-    if let Some(dir) = &flags.released.manual {
-        let written = manual::write(AllFlags::command(), dir);
-        return written.map_err(|source| MetadError::Start { what: "writing of the manual", source });
-    }
-    let (recover, confirmed) = (flags.released.recover, flags.released.yes);
-    if !recover {
-        journal::never_block();
-    }
-    let settings = Settings::load(flags)?;
-    let config = &settings.config;
-    start_logging(config.log_format);
-    abort_on_panic();
-    // Before any thread starts, because each would get an arena, and threads inherit the priority. The first line of
-    // the log starts one.
-    metad::memory::share_one_arena();
-    metad::priority::raise();
-    keep_to_ourselves();
-    holdfast_daemon::resources::allow_all_descriptors();
-    if rustls::crypto::aws_lc_rs::default_provider().install_default().is_err() {
-        return Err(MetadError::Tls("a provider is installed already".to_owned()));
-    }
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(config.rpc_threads)
-        .thread_name("rpc")
-        .enable_all()
-        .build()
-        .map_err(|source| MetadError::Start { what: "rpc runtime", source })?;
-    let end = match recover {
-        true => runtime.block_on(metad::recovery::run(config, confirmed)),
-        false => runtime.block_on(metad::server::run_with(&settings)),
-    };
-    if end.is_err() {
-        // Threads may wait for the disk that has failed.
-        runtime.shutdown_background();
-    }
-    end
-}
-
-/// Prints help and version as clap formats them, but a wrong flag as one line.
-fn parse_flags() -> Result<AllFlags, MetadError> {
-    AllFlags::try_parse().map_err(|error| {
-        if !error.use_stderr() {
-            error.exit();
-        }
-        let text = error.to_string();
-        let what = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
-        MetadError::Config(format!("{} (see metad --help)", what.split_whitespace().collect::<Vec<_>>().join(" ")))
-    })
-}
-
 pub fn main() -> ExitCode {
-    environment::clean();
-    match parse_flags().and_then(run) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            journal::print_error(&format!("metad: {}", error.with_advice()));
-            ExitCode::from(error.exit_code())
-        }
-    }
+    metad::program::main()
 }

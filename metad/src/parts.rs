@@ -28,6 +28,7 @@ use crate::rpc::requests::leader_index::LeaderIndex;
 use crate::rpc::requests::propose::{Clients, Proposer};
 use crate::rpc::requests::read_gate::ReadGate;
 use crate::sealing::Sealing;
+use futures::FutureExt;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
@@ -118,19 +119,19 @@ impl Parts {
     pub fn start_background(&self, tasks: &mut JoinSet<()>) {
         let Parts { node, hub, proposer, clock, fitness, room, sealing, audit, .. } = self.clone();
         let gauges = Gauges::new(node.clone(), hub.clone(), room);
-        tasks.spawn(audit.run(node.clone()));
-        tasks.spawn(proposer.clone().sweep());
-        tasks.spawn(self.meta.0.leases.clone().watch());
-        tasks.spawn(notices::run(hub.clone()));
-        tasks.spawn(self.owners.clone().run(proposer.clone()));
-        tasks.spawn(reseal::run(node.clone(), proposer.clone(), sealing));
-        tasks.spawn(leader_watch::run(node.clone(), hub.clone(), gauges));
-        tasks.spawn(session_reaper::run(node.clone(), hub.clone(), proposer.clone()));
-        tasks.spawn(jobs::run(node.clone(), hub.clone(), clock.clone()));
-        tasks.spawn(TrashEmptier { node: node.clone(), proposer: proposer.clone(), clock }.run());
-        tasks.spawn(chores::run(node.clone(), proposer.clone()));
-        tasks.spawn(hand_over::run(node.clone(), fitness));
-        tasks.spawn(OrphanReclaim { node, hub, proposer }.run());
+        tasks.spawn(audit.run(node.clone()).boxed());
+        tasks.spawn(proposer.clone().sweep().boxed());
+        tasks.spawn(self.meta.0.leases.clone().watch().boxed());
+        tasks.spawn(notices::run(hub.clone()).boxed());
+        tasks.spawn(self.owners.clone().run(proposer.clone()).boxed());
+        tasks.spawn(reseal::run(node.clone(), proposer.clone(), sealing).boxed());
+        tasks.spawn(leader_watch::run(node.clone(), hub.clone(), gauges).boxed());
+        tasks.spawn(session_reaper::run(node.clone(), hub.clone(), proposer.clone()).boxed());
+        tasks.spawn(jobs::run(node.clone(), hub.clone(), clock.clone()).boxed());
+        tasks.spawn(TrashEmptier { node: node.clone(), proposer: proposer.clone(), clock }.run().boxed());
+        tasks.spawn(chores::run(node.clone(), proposer.clone()).boxed());
+        tasks.spawn(hand_over::run(node.clone(), fitness).boxed());
+        tasks.spawn(OrphanReclaim { node, hub, proposer }.run().boxed());
     }
 
     /// Starts the tasks that deal with other members: joining, clocks, reachability, and the leader's changes of the
@@ -154,12 +155,12 @@ impl Parts {
             hub: hub.clone(),
             upgrade_hold: config.upgrade_hold,
         };
-        tasks.spawn(reconciler.run());
+        tasks.spawn(reconciler.run().boxed());
         let (asked, fit, peers) = (node.clone(), fitness.clone(), config.peers.clone());
         let watch = ClockWatch { node: asked, peers, dial: dial.clone(), clock, fitness: fit, room };
-        tasks.spawn(watch.run());
+        tasks.spawn(watch.run().boxed());
         let (node_asked, caller) = (node.clone(), standing.caller());
-        tasks.spawn(ReachWatch { node: node_asked, hub, caller, dial: dial.clone(), fitness }.run());
-        tasks.spawn(Join::new(node, standing, config, dial, fatal).run());
+        tasks.spawn(ReachWatch { node: node_asked, hub, caller, dial: dial.clone(), fitness }.run().boxed());
+        tasks.spawn(Join::new(node, standing, config, dial, fatal).run().boxed());
     }
 }

@@ -26,7 +26,9 @@ use crate::rpc::connections::principal::Principal;
 use crate::rpc::members::raft_service::{PeerServer, RaftService};
 use crate::settings::Settings;
 use crate::{memory_watch, page, starting};
+use futures::FutureExt;
 use holdfast_daemon::sickness::Sickness;
+use holdfast_daemon::task;
 use holdfast_proto::limits::{FRAME_BYTES_MAX, UPKEEP_MESSAGE_BYTES_MAX};
 use holdfast_proto::pb::admin_server::AdminServer as AdminRpc;
 use holdfast_proto::pb::checks_server::ChecksServer as ChecksRpc;
@@ -107,7 +109,7 @@ pub async fn run_with(settings: &Settings) -> Result<(), MetadError> {
         None => None,
     };
     // Also during the start, which replays the log.
-    tokio::spawn(memory_watch::run(config.memory));
+    task::spawn(memory_watch::run(config.memory));
     let dial = Dial { certificates: certificates.clone(), carrier: None };
     let machine = Machine(dial.clone());
     let node = tokio::select! {
@@ -119,25 +121,25 @@ pub async fn run_with(settings: &Settings) -> Result<(), MetadError> {
     let mut tasks = JoinSet::new();
     let (raft, parts) = (node.raft.node.clone(), &node.parts);
     let peers = node.peer_service(&dial);
-    tasks.spawn_on(serve_peers(peers, split.peers, certificates.clone()), &node.raft.handle);
+    tasks.spawn_on(serve_peers(peers, split.peers, certificates.clone()).boxed(), &node.raft.handle);
     let http = admin_http::routes(raft.clone(), parts.hub.clone(), prometheus.clone());
-    tasks.spawn(serve_clients(parts.clone(), split.clients, certificates.clone(), http.clone()));
+    tasks.spawn(serve_clients(parts.clone(), split.clients, certificates.clone(), http.clone()).boxed());
     if let Some(certificates) = certificates.clone() {
         raft.store().view(|view| certificates.callers.follow(view));
-        tasks.spawn(follow_revocations(raft.clone(), certificates.clone()));
-        tasks.spawn(certificates.watch());
+        tasks.spawn(follow_revocations(raft.clone(), certificates.clone()).boxed());
+        tasks.spawn(certificates.watch().boxed());
     }
-    tasks.spawn(accept);
+    tasks.spawn(accept.boxed());
     let health = start_health_checks(settings, &node, dial.clone())?;
     if let Some(admin) = admin {
         let port = LocalPort { node: raft.clone(), prometheus, rpc: Handle::current() };
         let routes = port.in_front_of(http.merge(page::routes(parts.clone())));
-        tasks.spawn_on(admin_http::serve(move_to(admin, &health.runtime)?, routes), &health.runtime);
+        tasks.spawn_on(admin_http::serve(move_to(admin, &health.runtime)?, routes).boxed(), &health.runtime);
     }
-    tasks.spawn(node.room.clone().watch(parts.fitness.clone()));
-    tasks.spawn(secrets_watch::run(parts.clone()));
-    tasks.spawn(unsaved_copy::run(parts.clone()));
-    tasks.spawn(checkpointer::run(raft.clone(), node.room.clone(), config.checkpoint_log_bytes));
+    tasks.spawn(node.room.clone().watch(parts.fitness.clone()).boxed());
+    tasks.spawn(secrets_watch::run(parts.clone()).boxed());
+    tasks.spawn(unsaved_copy::run(parts.clone()).boxed());
+    tasks.spawn(checkpointer::run(raft.clone(), node.room.clone(), config.checkpoint_log_bytes).boxed());
     node.begin(config, dial, fatal.clone(), &mut tasks);
     if config.insecure {
         tracing::warn!(
@@ -147,11 +149,11 @@ pub async fn run_with(settings: &Settings) -> Result<(), MetadError> {
     }
     tracing::info!(id = config.id, listen = config.listen, "ready");
     notify(&[NotifyState::Ready, NotifyState::Status("ready")]);
-    tasks.spawn_on(feed_watchdog(raft.clone()), &health.runtime);
+    tasks.spawn_on(feed_watchdog(raft.clone()).boxed(), &health.runtime);
     let end = wait_for_end(&fatal, certificates.as_deref()).await;
     notify(&[NotifyState::Stopping]);
     // Both are tasks, so that this thread takes no lock that a hung thread may hold.
-    let stopped = tokio::spawn(stop(node, tasks, end.is_ok()));
+    let stopped = task::spawn(stop(node, tasks, end.is_ok()));
     let overdue = health.runtime.spawn(stop_is_overdue(raft));
     tokio::select! {
         _ = stopped => health.stop(),

@@ -23,7 +23,7 @@ old_system() {
 
 # The commands of the quick start, without its build.
 trial() {
-  sed -n '/^## The shortest way/,/^## Three/s/^    //p' "$root/docs/start/quickstart.md" | sed 1d
+  sed -n '/^## The shortest way/,/^## Three/s/^    //p' "$root/docs/start/quickstart.md" | sed 1,2d
   echo 'head -c 9000000 /dev/urandom | tee /tmp/mnt/file >/tmp/file; holdfast umount /tmp/mnt'
   echo 'holdfast mount /tmp/mnt -d; cmp /tmp/file /tmp/mnt/file; holdfast umount /tmp/mnt; holdfast-gateway --version'
 }

@@ -12,8 +12,8 @@ project=$(mktemp -d)
 make_project() {
   mkdir "$project/src"
   # With this profile, the libraries in C are those that the workspace has compiled.
-  printf '%s\n' '[package]' 'name = "tree"' 'edition = "2024"' '[profile.dev]' 'debug = false' \
-    'package."*".debug-assertions = false' 'package.zstd-sys.opt-level = 1' >"$project/Cargo.toml"
+  printf '%s\n' '[package]' 'name = "tree"' 'edition = "2024"' '[profile.dev]' 'debug = false' 'lto = "off"' \
+    'codegen-units = 2' 'package."*".debug-assertions = false' 'package.zstd-sys.opt-level = 1' >"$project/Cargo.toml"
   sed -n '/^```toml/,/^```$/{/^```/!p}' "$page" | sed "s|git = \"[^\"]*\"|git = \"file://$root\"|" >>"$project/Cargo.toml"
   sed -n '/^```rust/,/^```$/{/^```/!p}' "$page" >"$project/src/main.rs"
   # The versions that are downloaded already.
@@ -21,14 +21,23 @@ make_project() {
   cmp "$project/src/main.rs" "$root/client/volume/examples/tree.rs" && [ "$(wc -l <"$project/src/main.rs")" -lt 40 ]
 }
 
-in_project() (cd "$project" && env -u CARGO_PROFILE_DEV_OPT_LEVEL "$root/tests/run/aside.sh" library "$@")
+# All clones share the compiled dependencies of this project.
+cache=$("$root/tests/run/deps.sh" dir) || die "the cache of dependencies is unknown"
+in_project() (
+  unset CARGO_PROFILE_DEV_OPT_LEVEL RUSTC_WORKSPACE_WRAPPER
+  cd "$project" && CARGO_TARGET_DIR=$cache/library cargo --config "$root/.cargo/config.toml" "$@"
+)
 
-# Our own crates are built anew for each commit, so they are not kept.
-build() {
-  in_project build --quiet && cp "$root/target/aside/library/debug/tree" "$project" || return
+# The first build begins with the workspace's dependencies. Our own crates differ with each commit, and are not kept.
+build() (
+  mkdir -p "$cache/library" && exec 9>"$cache/library/lock" && flock 9 || return
+  if [ ! -d "$cache/library/debug" ] && [ -d "$cache/debug" ]; then
+    cp -aT "$cache/debug" "$cache/library/new" && mv "$cache"/library/{new,debug} || return
+  fi
+  in_project build --quiet && cp "$cache/library/debug/tree" "$project" || return
   # shellcheck disable=SC2046
   in_project clean --quiet $(grep -oE '^name = "(holdfast-.*|tree)"' "$project/Cargo.lock" | sed 's/name = "\(.*\)"/-p \1/')
-}
+)
 
 is_lean() { ! grep -E '^name = "(clap|fuser|sled|openraft|holdfast-(client|fuse|metad))"' "$project/Cargo.lock"; }
 

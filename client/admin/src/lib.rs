@@ -4,6 +4,8 @@
 pub mod authority;
 pub mod backup;
 mod bits;
+#[doc(hidden)]
+pub mod boxed;
 pub mod check;
 pub mod create;
 mod dependence;

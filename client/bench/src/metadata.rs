@@ -5,6 +5,7 @@ use crate::Progress;
 use hdrhistogram::Histogram;
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
+use holdfast_daemon::task;
 use holdfast_meta::admin::cluster_status;
 use holdfast_meta::client::explain_volume;
 use holdfast_meta::config::{MetaConfig, host};
@@ -53,7 +54,7 @@ pub async fn measure(
     let meta = Arc::new(MetaClient::connect(config).await?);
     let opened = meta.open_session(volume, &host(), "bench-meta").await;
     opened.map_err(|error| explain_volume(error, volume))?;
-    tokio::spawn(holdfast_admin::tree::answer_questions(meta.clone(), |_| {}));
+    task::spawn(holdfast_admin::tree::answer_questions(meta.clone(), |_| {}));
     let rows = Bench { meta: &meta, options, progress, rows: Vec::new(), interrupted: Arc::default() }.run().await;
     let closed = meta.close_session().await;
     let rows = rows?;
@@ -126,7 +127,7 @@ type Ino = u64;
 impl Bench<'_> {
     async fn run(mut self) -> Result<Vec<Row>, ClientError> {
         let interrupted = self.interrupted.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             if tokio::signal::ctrl_c().await.is_ok() {
                 interrupted.store(true, Ordering::Relaxed);
             }
@@ -187,7 +188,7 @@ impl Bench<'_> {
         let interrupted = self.interrupted.clone();
         let phase = Arc::new(Phase { next: AtomicU64::new(0), count_max, until, interrupted });
         let workers: Vec<_> =
-            (0..depth).map(|_| tokio::spawn(work(self.meta.clone(), phase.clone(), call.clone()))).collect();
+            (0..depth).map(|_| task::spawn(work(self.meta.clone(), phase.clone(), call.clone()))).collect();
         let mut latencies = new_histogram()?;
         for worker in workers {
             let done = worker.await.map_err(|error| ClientError::Failed(format!("a worker failed: {error}")))??;

@@ -13,6 +13,8 @@ use crate::object::{Body, ObjectError, ObjectStore, cut};
 use crate::staging::disk::DiskStage;
 use crate::staging::memory::MemoryStage;
 use bytes::Bytes;
+use futures::future::BoxFuture;
+use holdfast_daemon::task;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -165,7 +167,7 @@ impl BlockStore {
     /// Whether the cache on disk has this range, as `get_range` takes it. Waits for that disk.
     pub async fn is_on_disk(&self, name: BlockName, range: Range<u64>) -> bool {
         let Some(disk) = self.disk_cache.clone() else { return false };
-        tokio::task::spawn_blocking(move || disk.has(name, &range)).await.unwrap_or_default()
+        task::spawn_blocking(move || disk.has(name, &range)).await.unwrap_or_default()
     }
 
     /// A range of a block from the cache on disk, if that can verify it alone by the checksum of the block.
@@ -204,12 +206,14 @@ impl BlockStore {
     }
 
     /// A block on a stage of this machine is nearer, and no member could fetch it.
-    async fn read_group(&self, verb: Verb, name: BlockName) -> Option<Bytes> {
-        if self.bucket.group.is_none() || self.staged(name).await.is_some() {
-            None
-        } else {
-            self.ask_group(verb, name).await
-        }
+    fn read_group(&self, verb: Verb, name: BlockName) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(async move {
+            if self.bucket.group.is_none() || self.staged(name).await.is_some() {
+                None
+            } else {
+                self.ask_group(verb, name).await
+            }
+        })
     }
 
     fn disk_for_copies(&self) -> Option<&DiskCache> {
@@ -223,22 +227,26 @@ impl BlockStore {
         }
     }
 
-    async fn fetch_range(&self, name: BlockName, range: Range<u64>) -> Result<Bytes, BlockError> {
-        match self.staged(name).await {
-            // A copy, or a cached part would keep the memory of the whole block.
-            Some(whole) => Ok(Bytes::copy_from_slice(&cut(&whole, range.start as usize..range.end as usize))),
-            None => self.bucket.get_range(name, range).await,
-        }
+    fn fetch_range(&self, name: BlockName, range: Range<u64>) -> BoxFuture<'_, Result<Bytes, BlockError>> {
+        Box::pin(async move {
+            match self.staged(name).await {
+                // A copy, or a cached part would keep the memory of the whole block.
+                Some(whole) => Ok(Bytes::copy_from_slice(&cut(&whole, range.start as usize..range.end as usize))),
+                None => self.bucket.get_range(name, range).await,
+            }
+        })
     }
 
-    async fn fetch(&self, name: BlockName, was_damaged: bool) -> Result<Bytes, BlockError> {
-        if let Some(imported) = self.imports.get(name, 0..name.len.into()).await {
-            return imported;
-        }
-        match self.staged(name).await {
-            Some(bytes) => Ok(bytes),
-            None => self.bucket.get_as(name, was_damaged).await,
-        }
+    fn fetch(&self, name: BlockName, was_damaged: bool) -> BoxFuture<'_, Result<Bytes, BlockError>> {
+        Box::pin(async move {
+            if let Some(imported) = self.imports.get(name, 0..name.len.into()).await {
+                return imported;
+            }
+            match self.staged(name).await {
+                Some(bytes) => Ok(bytes),
+                None => self.bucket.get_as(name, was_damaged).await,
+            }
+        })
     }
 
     async fn fetch_and_keep(&self, name: BlockName, was_damaged: bool) -> Result<Bytes, BlockError> {

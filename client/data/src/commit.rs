@@ -8,6 +8,7 @@ use super::shortage::{FULL_PAUSE, is_lack_of_room};
 use super::{Data, OpenFile, Unsaved};
 use holdfast_blocks::keys::BlockName;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_notes::kinds::COMMIT;
 use holdfast_proto::crash_points::{Point, crash_point};
@@ -391,7 +392,7 @@ impl<M: MetaApi> Data<M> {
         };
         let Some(data) = self.me.upgrade() else { return };
         let inode = inode.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             // commit_through logs a failure, and the application gets it from the next flush.
             let _ = data.commit_through(&inode, through).await;
             inode.state.lock().committing = false;
@@ -400,7 +401,7 @@ impl<M: MetaApi> Data<M> {
 
     pub(super) fn flush_in_background(&self, inode: &Arc<Inode>) -> Option<JoinHandle<()>> {
         let (data, inode) = (self.me.upgrade()?, inode.clone());
-        Some(tokio::spawn(async move {
+        Some(task::spawn(async move {
             if let Err(error) = data.flush_inode(&inode).await {
                 // Waits before the next attempt: the store or the cluster has a problem.
                 if let Some(since) = &mut inode.state.lock().dirty_since {

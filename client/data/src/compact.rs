@@ -13,6 +13,7 @@ use super::patience::Patience;
 use super::repack::Scope;
 use holdfast_blocks::read::Manner;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::{CHUNK_BYTES, PACK_PIECES_MAX};
 use holdfast_proto::{SETTLED, pb};
@@ -161,7 +162,7 @@ impl<M: MetaApi> Data<M> {
             let mut state = inode.state.lock();
             (state.commits_since, state.compacting) = (0, true);
         }
-        tokio::spawn(async move {
+        task::spawn(async move {
             let compacted = data.compact_all(inode.ino, effort).await;
             let mut state = inode.state.lock();
             state.compacting = false;

@@ -7,6 +7,7 @@ use super::write_time::WriteTime;
 use super::{Data, OpenFile};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds::{self, COMMIT, KeptBlock, KeptFile, KeptUpload, ONLY};
 use holdfast_notes::{Edit, Found, Key, Parcel};
@@ -198,7 +199,7 @@ impl<M: MetaApi> Data<M> {
         let Some(data) = self.me.upgrade().filter(|_| self.is_recovering.load(Relaxed)) else { return };
         // The OOM killer frees no kept data. If the writers went on at once, it would end this process too.
         let free = self.pool.try_take(u32::try_from(self.pool.bytes_max() - self.pool.used()).unwrap_or(u32::MAX));
-        tokio::spawn(async move {
+        task::spawn(async move {
             let _ = tokio::time::timeout(RECOVERY_MAX, futures::future::join_all(flushes)).await;
             data.is_recovering.store(false, Relaxed);
             drop(free);

@@ -15,6 +15,7 @@ use holdfast_blocks::cache::memory::MemCache;
 use holdfast_blocks::object::ObjectStore;
 use holdfast_blocks::read::{Blocks, Guesses, Parts};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
 use holdfast_proto::pb;
@@ -429,7 +430,7 @@ impl<M: MetaApi> Data<M> {
         }
         let me = self.me.clone();
         let dirty_max = self.tuning.dirty_max;
-        tokio::spawn(async move {
+        task::spawn(async move {
             loop {
                 tokio::time::sleep(dirty_max / 4).await;
                 let Some(data) = me.upgrade() else { return };

@@ -7,6 +7,7 @@ use super::inode::{Inode, State};
 use holdfast_blocks::keys::{BlockName, slice_blocks};
 use holdfast_blocks::object::ObjectError;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
@@ -200,7 +201,7 @@ impl<M: MetaApi> Data<M> {
 
     pub(super) fn tend_closed(self: &Arc<Self>, inode: &Arc<Inode>) {
         let (data, inode) = (self.clone(), inode.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             if let Ok(_turn) = inode.flush_turn.try_lock() {
                 data.save_closed(&inode).await;
             }

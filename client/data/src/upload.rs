@@ -13,6 +13,7 @@ use holdfast_blocks::codec::sums;
 use holdfast_blocks::object::Body;
 use holdfast_blocks::staging::disk::{DiskStage, Staged};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, pinned};
 use holdfast_notes::{Edit, kinds, request};
 use holdfast_proto::bugs::{self, Bug};
@@ -158,7 +159,7 @@ impl<M: MetaApi> Data<M> {
             let Some(data) = self.me.upgrade() else { return };
             self.uploading.fetch_add(1, Relaxed);
             let inode = inode.clone();
-            tokio::spawn(async move {
+            task::spawn(async move {
                 data.upload(&inode, job).await;
                 data.uploading.fetch_sub(1, Relaxed);
                 inode.progress.notify_waiters();

@@ -3,6 +3,7 @@
 
 use crate::placement::Placement;
 use holdfast_blocks::keys::BlockName;
+use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, MetaClient, own_creds};
 use holdfast_proto::pb::{self, group_query::About};
 use parking_lot::Mutex;
@@ -118,7 +119,7 @@ impl Roster {
         if let Some((since, _)) = asked.filter(|(since, is_open)| *is_open || since.elapsed() < ASK_EVERY) {
             return since;
         }
-        tokio::spawn(self.clone().ask());
+        task::spawn(self.clone().ask());
         asked.insert((Instant::now(), true)).0
     }
 

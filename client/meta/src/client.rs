@@ -24,9 +24,11 @@ use crate::transport::channel;
 use crate::writeback::Writeback;
 use crate::{Answer, MetaApi, NameCache, renewal};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_common::uploads::Uploads;
+use holdfast_daemon::task;
 use holdfast_notes::Notes;
 use holdfast_proto::features::Feature;
 use holdfast_proto::lease::covering;
@@ -84,11 +86,7 @@ impl MetaClient {
         let wire = Wire { link: link.clone(), leases: leases.clone() };
         let (writeback, losses) = (has_writeback && leases.is_some()).then(new_writeback).unzip();
         link.core.lock().owned_dirs = writeback.clone().map(|writeback| writeback as Arc<dyn OwnedDirs>);
-        tokio::spawn(drive(link.clone()));
-        if let Some(writeback) = writeback.clone() {
-            tokio::spawn(writeback.clone().watch());
-            tokio::spawn(writeback.run(wire.clone()));
-        }
+        spawn_drivers(&wire, writeback.clone());
         let (pushes, losses) = (Mutex::new(Some(pushes)), Mutex::new(losses));
         let runtime = tokio::runtime::Handle::current();
         let client = MetaClient { link, frozen: None, leases, wire, runtime, writeback, reader, pushes, losses };
@@ -249,6 +247,27 @@ impl MetaClient {
         self.link.nodes.addrs()
     }
 
+    /// The part of a mutation that is the same for all operations.
+    fn mutate_within<'a>(
+        &'a self,
+        creds: &'a pb::Creds,
+        op: pb::mutation::Op,
+        limits: Limits,
+    ) -> BoxFuture<'a, Result<AnsweredBy, ClientError>> {
+        Box::pin(async move {
+            if let Some(earlier) = answers::earlier(&op) {
+                return earlier.map(|reply| AnsweredBy::Writeback(Ok(reply)));
+            }
+            if let Some(writeback) = self.writeback() {
+                return writeback.mutate(&self.wire, creds, op, limits).await;
+            }
+            if let Some(writeback) = &self.writeback {
+                writeback.stored(&op, limits).await?;
+            }
+            self.wire.mutate(creds, op, limits).await.map(AnsweredBy::Cluster)
+        })
+    }
+
     /// Asks a lease first, then the node that `--read-from` names, and then the leader. `bound`: in this client's
     /// session.
     async fn query_within<Q: Ask>(
@@ -300,25 +319,22 @@ impl MetaClient {
     }
 }
 
+/// Not part of `connect`, whose body is compiled again in each crate that awaits it.
+fn spawn_drivers(wire: &Wire, writeback: Option<Arc<Writeback>>) {
+    task::spawn(drive(wire.link.clone()));
+    if let Some(writeback) = writeback {
+        task::spawn(writeback.clone().watch());
+        task::spawn(writeback.run(wire.clone()));
+    }
+}
+
 impl MetaApi for MetaClient {
     async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
         if self.is_frozen() {
             return Err(FsErrno::ROFs.into());
         }
         let (op, limits) = (op.into_wire(), Limits { began: Instant::now(), wait: self.link.config.op_deadline });
-        if let Some(earlier) = answers::earlier(&op) {
-            return finish(O::NAME, limits.began, earlier.map(|reply| AnsweredBy::Writeback(Ok(reply))));
-        }
-        let outcome = match self.writeback() {
-            Some(writeback) => writeback.mutate(&self.wire, creds, op, limits).await,
-            None => {
-                if let Some(writeback) = &self.writeback {
-                    writeback.stored(&op, limits).await?;
-                }
-                self.wire.mutate(creds, op, limits).await.map(AnsweredBy::Cluster)
-            }
-        };
-        finish(O::NAME, limits.began, outcome)
+        finish(O::NAME, limits.began, self.mutate_within(creds, op, limits).await)
     }
 
     async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
@@ -453,9 +469,13 @@ fn finish<R: Message + Default>(
         Err(error) => Err(ClientError::Protocol(format!("the reply to {name} does not decode: {error}"))),
     });
     metrics::record(metrics::META_SECONDS, label, began.elapsed());
-    match &answer {
-        Ok(answer) => debug!(op = name, log_index = answer.log_index, took = ?began.elapsed(), "meta"),
-        Err(error) => debug!(op = name, %error, took = ?began.elapsed(), "meta"),
-    }
+    log_answer(name, began, answer.as_ref().map(|answer| answer.log_index));
     answer
+}
+
+fn log_answer(op: &'static str, began: Instant, log_index: Result<u64, &ClientError>) {
+    match log_index {
+        Ok(log_index) => debug!(op, log_index, took = ?began.elapsed(), "meta"),
+        Err(error) => debug!(op, %error, took = ?began.elapsed(), "meta"),
+    }
 }

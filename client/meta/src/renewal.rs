@@ -5,6 +5,7 @@ use crate::config::{MetaConfig, TlsConfig};
 use crate::transport::channel::{self, AttachError};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::pem_file::{self, Wanted};
+use holdfast_daemon::task;
 use holdfast_daemon::{certificate, random, tls};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -87,7 +88,7 @@ async fn renewed(old: &TlsConfig) -> Result<Option<TlsConfig>, ClientError> {
     let Some([ca, cert, key]) = paths(old) else { return Ok(None) };
     // A pipe can be read only once, and a key may have been removed on purpose.
     let read = move || [&ca, &cert, &key].iter().all(|path| path.is_file()).then(|| load(&ca, &cert, &key));
-    let new = tokio::task::spawn_blocking(read).await.unwrap_or_default().transpose()?;
+    let new = task::spawn_blocking(read).await.unwrap_or_default().transpose()?;
     let Some(new) = new.filter(|new| contents(new) != contents(old)) else { return Ok(None) };
     channel::endpoint("localhost", Some(&new)).map(|_| Some(new))
 }

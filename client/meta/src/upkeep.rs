@@ -7,6 +7,7 @@ use crate::renewal;
 use crate::transport::channel::describe;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_proto::limits::{GARBAGE_SLICES_MAX, UPKEEP_MESSAGE_BYTES_MAX};
 use holdfast_proto::pb;
 use holdfast_proto::pb::upkeep_client::UpkeepClient;
@@ -250,7 +251,7 @@ impl Restoring<'_> {
 impl Kept {
     fn attempt(&self, step: &pb::RestoreVolumeOp) -> Option<Attempt> {
         let (mut client, step) = (self.0.clone()?, step.clone());
-        Some(tokio::spawn(async move { client.restore_volume(step).await }))
+        Some(task::spawn(async move { client.restore_volume(step).await }))
     }
 }
 

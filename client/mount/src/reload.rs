@@ -5,6 +5,7 @@
 use crate::config::Command;
 use crate::inputs::Inputs;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_meta::MetaClient;
 use holdfast_volume::layers::limits::Limits;
 
@@ -45,7 +46,7 @@ impl Reload {
     async fn reload(&self, meta: &MetaClient, limits: &Limits) {
         let command = self.command.clone();
         // The files may be on this mount, whose threads must not wait for them.
-        let tls = tokio::task::spawn_blocking(move || command.reload()).await;
+        let tls = task::spawn_blocking(move || command.reload()).await;
         let tls = tls.unwrap_or_else(|error| Err(ClientError::Failed(format!("cannot read TLS files: {error}"))));
         match tls.and_then(|tls| meta.renew_tls(tls)) {
             Ok(()) => {

@@ -10,6 +10,7 @@ use crate::reload::Reload;
 use crate::stop::Stop;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
+use holdfast_daemon::task;
 use holdfast_daemon::{core_dump, log_queue};
 use holdfast_fuse::adapter::drive::Runtimes;
 use holdfast_fuse::keeper;
@@ -115,7 +116,7 @@ impl Server {
         let port =
             metrics_port::of_mount(self.config.metrics_address.as_deref(), &mut self.inherited, &mut held).await?;
         let (volume, mut mounted) = if self.order.kind() == Kind::Mount {
-            port.into_iter().for_each(|port| drop(tokio::spawn(metrics_port::serve(port))));
+            port.into_iter().for_each(|port| drop(task::spawn(metrics_port::serve(port))));
             let volume = tokio::select! {
                 opened = self.open() => opened?,
                 // Nothing is mounted yet.
@@ -129,7 +130,7 @@ impl Server {
             (volume, mounted?)
         } else {
             let taken = self.take_over().await?;
-            port.into_iter().for_each(|port| drop(tokio::spawn(metrics_port::serve(port))));
+            port.into_iter().for_each(|port| drop(task::spawn(metrics_port::serve(port))));
             taken
         };
         let Server { config, command, keeper, mut inherited, inputs, .. } = self;
@@ -144,7 +145,7 @@ impl Server {
         let inputs = inputs.serves(&config.paths, volume.layers());
         let held = hand_over::to_hold(held, (volume.layers(), inputs), &mounted, watchers.listener().map(AsFd::as_fd))?;
         keeper.serving(held, &volume, &mounted, config.takes_over)?;
-        tokio::spawn(reload.run(volume.layers().meta.clone(), volume.layers().limits.clone()));
+        task::spawn(reload.run(volume.layers().meta.clone(), volume.layers().limits.clone()));
         tokio::select! {
             () = wait_for_end(&mut mounted, &mut stop, &keeper) => {}
             () = watchers.keep() => {}

@@ -3,7 +3,8 @@
 use crate::cli::terminal::Shown;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line};
 use comfy_table::{Table, presets};
-use holdfast_bench::fleet::{self, Options, Scene};
+use holdfast_bench::boxed;
+use holdfast_bench::fleet::{Options, Scene};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
@@ -55,7 +56,8 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     setup.key = KeyFile::or_variable(args.encrypt_key.as_deref());
     holdfast_daemon::resources::allow_all_descriptors();
     if args.worker {
-        return block_on(fleet::work(setup, tokio::io::stdin(), tokio::io::stdout())).map(|()| ExitCode::SUCCESS);
+        return block_on(boxed::work_in_fleet(setup, tokio::io::stdin(), tokio::io::stdout()))
+            .map(|()| ExitCode::SUCCESS);
     }
     if !(1..=3600).contains(&args.secs) {
         return Err(ClientError::Usage(format!("--secs {}: it must be from 1 to 3600", args.secs)));
@@ -63,7 +65,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let worker = std::env::args_os().skip(1).chain(["--worker".into()]).collect();
     let options = Options { clients: args.clients as usize, secs: args.secs, kill_leader: args.kill_leader, worker };
     let progress = Shown::styled(options.steps(), "{bar:30} {pos}/{len} {msg}");
-    let scenes = block_on(fleet::measure(setup, &options, &progress))?;
+    let scenes = block_on(boxed::measure_fleet(setup, &options, &progress))?;
     drop(progress);
     match args.json {
         true => print_json(&as_json(&scenes, options.clients)),

@@ -3,7 +3,8 @@
 use crate::cli::terminal::Shown;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line};
 use comfy_table::{CellAlignment, Table, presets};
-use holdfast_bench::metadata::{LISTED_COUNT, Options, Replicas, Row, measure};
+use holdfast_bench::boxed;
+use holdfast_bench::metadata::{LISTED_COUNT, Options, Replicas, Row};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
 use serde_json::{Value, json};
@@ -40,7 +41,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let name = url.volume()?;
     let options = Options { secs: args.secs, depths: args.depths };
     let progress = Shown::styled(options.steps(), "{bar:30} {pos}/{len} {msg}");
-    let (rows, replicas) = block_on(measure(config, name, &options, &progress))?;
+    let (rows, replicas) = block_on(boxed::measure_metadata(config, name, &options, &progress))?;
     drop(progress);
     match args.json {
         true => print_json(&as_json(&rows, &replicas, args.secs)),

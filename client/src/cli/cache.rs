@@ -8,6 +8,7 @@ use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_daemon::resources;
+use holdfast_daemon::task;
 use holdfast_group::member::{Member, Offer, id};
 use holdfast_mount::metrics_port;
 use holdfast_proto::{FsErrno, limits};
@@ -127,7 +128,7 @@ async fn serve(args: Serve) -> Result<(), ClientError> {
     let address = advertised(args.advertise.clone(), local, &setup.meta.nodes).await?;
     if let Some(address) = &args.metrics {
         metrics::install(&setup.volume, &setup.label)?;
-        tokio::spawn(metrics_port::serve(metrics_port::listen(address).await?));
+        task::spawn(metrics_port::serve(metrics_port::listen(address).await?));
     }
     let volume = Volume::open(setup.into()).await?;
     let layers = volume.layers();

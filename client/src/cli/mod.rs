@@ -35,6 +35,7 @@ use holdfast_daemon::journal;
 use holdfast_mount::stop;
 use std::ffi::OsString;
 use std::future::Future;
+use std::pin::Pin;
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
@@ -265,13 +266,20 @@ fn fail(error: &ClientError) -> ExitCode {
 /// # Errors
 /// Those of the call.
 pub fn block_on<T>(call: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
+    let mut result = None;
+    run_to_end(Box::pin(async { result = Some(call.await) }))?;
+    result.expect("the call has ended")
+}
+
+/// Not generic, so that tokio's `block_on` is compiled once for all commands.
+fn run_to_end(call: Pin<Box<dyn Future<Output = ()> + '_>>) -> Result<(), ClientError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|error| ClientError::Failed(format!("cannot start the runtime: {error}")))?;
-    let result = runtime.block_on(call);
+    runtime.block_on(call);
     runtime.shutdown_background();
-    result
+    Ok(())
 }
 
 /// Prints indented JSON. A closed pipe is no error.

@@ -6,6 +6,7 @@ use crate::inodes::file_locks::Close;
 use crate::orphans::Use;
 use crate::{Access, Fh, FileHandle, Opened, Vfs, attr_of};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_notes::{Found, Note, kinds, request};
 use holdfast_proto::bugs::{Bug, planted};
@@ -178,7 +179,7 @@ impl<M: MetaApi> Vfs<M> {
         for (ino, owner) in closed {
             let Some(dropping) = self.locks.begin_release(ino, Close::Descriptor { owner }).dropping else { continue };
             let vfs = self.clone();
-            tokio::spawn(async move { vfs.send_release(dropping).await });
+            task::spawn(async move { vfs.send_release(dropping).await });
         }
     }
 }

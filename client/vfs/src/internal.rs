@@ -7,6 +7,7 @@
 use crate::access_log::Follower;
 use crate::{Access, Caller, Fh, Opened, process};
 use bytes::Bytes;
+use holdfast_daemon::task;
 use holdfast_notes::{Found, Notes, kinds};
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
@@ -101,7 +102,7 @@ impl Internal {
             return Some(kind.attr());
         }
         let thread = caller.pid;
-        let asked = tokio::task::spawn_blocking(move || process::path_opened_to_read(thread, PATIENCE));
+        let asked = task::spawn_blocking(move || process::path_opened_to_read(thread, PATIENCE));
         let path = tokio::time::timeout(PATIENCE, asked).await.ok()?.ok()??;
         (path.rsplit(|byte| *byte == b'/').next()? == name).then(|| kind.attr())
     }

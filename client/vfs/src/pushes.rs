@@ -6,6 +6,7 @@ pub use crate::kernel::{KernelCache, LastByte};
 use crate::Vfs;
 use crate::locks::fence;
 use crate::orphans::{ASK_KERNEL_EVERY, Orphans};
+use holdfast_daemon::task;
 use holdfast_data::Data;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
@@ -130,7 +131,7 @@ fn invalidate<M: MetaApi>(vfs: &Arc<Vfs<M>>, stale: &pb::Invalidate) {
 /// Works in the object store, in a task of its own, because it takes long.
 pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
     let data = data.clone();
-    tokio::spawn(async move {
+    task::spawn(async move {
         let (done, result) = match event {
             Event::Pack(_) => ("packed inline data", data.pack().await),
             Event::Repack(_) => ("freed objects of which little was left", data.repack_volume().await),

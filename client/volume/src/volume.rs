@@ -2,6 +2,7 @@
 
 use crate::layers::Layers;
 use crate::{Error, Options, Result};
+use futures::FutureExt;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_vfs::{Caller, Vfs};
 use std::fmt;
@@ -64,7 +65,7 @@ impl Volume {
     pub async fn open(options: Options) -> Result<Volume> {
         let setup = options.checked()?;
         let (caller, umask) = (setup.caller, setup.umask);
-        Ok(Volume::of(Box::pin(Layers::open(setup)).await?, caller, umask))
+        Ok(Volume::of(Layers::open(setup).await?, caller, umask))
     }
 
     /// For layers that were taken over from another process.
@@ -182,10 +183,11 @@ impl Volume {
         self.check_process()?;
         let open = self.0.is_closed.clone().try_read_owned().ok().filter(|is_closed| !**is_closed);
         let open = open.ok_or(Error::Closed)?;
-        Ok(self.0.runtime.spawn(async move {
+        let task = async move {
             let _open = open;
             work.await
-        }))
+        };
+        Ok(self.0.runtime.spawn(task.boxed()))
     }
 
     /// Nobody is left to hear that data of a file is lost, so `close` will say it.

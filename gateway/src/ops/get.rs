@@ -7,6 +7,7 @@ use crate::keys::Key;
 use crate::object_info::{self, ObjectInfo};
 use crate::tree::or_none;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_proto::pb;
 use s3s::dto::*;
 use s3s::{S3Result, s3_error};
@@ -136,7 +137,7 @@ async fn read(file: File, mut part: Span) -> Result<StreamingBlob, ClientError> 
         return Ok(s3s::Body::from(all.clone()).into());
     }
     let (sender, taken) = mpsc::channel(AHEAD_MAX);
-    tokio::spawn(async move {
+    task::spawn(async move {
         loop {
             for piece in pieces {
                 part.start += piece.len() as u64;

@@ -29,6 +29,7 @@ use holdfast_blocks::object::ObjectStore;
 use holdfast_blocks::{Bucket, Listed};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
+use holdfast_daemon::task;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::{Restoring, Upkeep};
 use holdfast_meta::{MetaApi, MetaClient};
@@ -210,7 +211,7 @@ impl Loading<'_> {
         let Some(names) = self.names.take() else { return Ok(()) };
         let (progress, mut some) = (operator.stage("loading names", Some(2 * names.count())), Vec::new());
         let (mut sink, mut items) = Sink::new(ITEMS_MAX);
-        let sorting = tokio::task::spawn_blocking(move || names.send(&mut sink));
+        let sorting = task::spawn_blocking(move || names.send(&mut sink));
         while receive(&mut items, &mut some).await {
             progress.advance(some.len() as u64);
             for record in some.drain(..).filter_map(Item::record) {

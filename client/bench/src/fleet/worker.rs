@@ -4,6 +4,7 @@
 use futures::{StreamExt, stream};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
+use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
 use holdfast_vfs::pushes::Jobs;
 use holdfast_volume::Volume;
@@ -165,7 +166,7 @@ pub async fn work(
         match Order::parse(&line).ok_or_else(|| broken("an unknown order"))? {
             Order::Open(count, dir) => {
                 setup.subdir = Some(dir);
-                let opening = stream::iter(0..count).map(|_| tokio::spawn(open(setup.clone())));
+                let opening = stream::iter(0..count).map(|_| task::spawn(open(setup.clone())));
                 for (volume, report) in
                     opening.buffer_unordered(STARTING_MAX).collect::<Vec<_>>().await.into_iter().flatten()
                 {

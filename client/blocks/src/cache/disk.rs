@@ -21,6 +21,7 @@ use directory::{CacheDir, Wanted};
 use entry::{Layout, Slots};
 use holdfast_common::memory;
 use holdfast_common::metrics::{DISK_HITS, DISK_MISSES};
+use holdfast_daemon::task;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -99,7 +100,7 @@ impl DiskCache {
             // All disks get equal shares of the blocks, so the smallest is full first.
             each.iter().min().map_or(0, |least| least * each.len() as u64)
         };
-        tokio::task::spawn_blocking(sum).await.unwrap_or_default()
+        task::spawn_blocking(sum).await.unwrap_or_default()
     }
 
     /// Tells all who share the directories that a member of this cache group needs its size. Repeat it daily.
@@ -108,7 +109,7 @@ impl DiskCache {
         let directories: Vec<_> = self.disks.iter().map(|disk| disk.directory.clone()).collect();
         let group = group.to_owned();
         let offer = move || directories.iter().map(|directory| directory.room.offer(&group)).collect::<Vec<_>>();
-        tokio::task::spawn_blocking(offer).await?.into_iter().collect()
+        task::spawn_blocking(offer).await?.into_iter().collect()
     }
 
     /// Each object has its disk. If one is taken away, the others keep theirs.
@@ -143,7 +144,7 @@ impl DiskCache {
     pub async fn takes(&self, name: BlockName) -> bool {
         let Some(directory) = self.disk_for_whole(name).map(|disk| disk.directory.clone()) else { return false };
         let takes = move || Layout::of(name).is_some_and(|layout| directory.room.takes(layout.file_bytes()));
-        tokio::task::spawn_blocking(takes).await.unwrap_or_default()
+        task::spawn_blocking(takes).await.unwrap_or_default()
     }
 
     pub fn put(&self, name: BlockName, body: Body) {

@@ -8,6 +8,7 @@ use super::{Body, ObjectError, ObjectStore};
 use crate::buffer::{ALIGN, AlignedBuf, is_aligned};
 use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_daemon::task;
 use holdfast_proto::crash_points::{Point, crash_point};
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -41,7 +42,7 @@ impl LocalStore {
         work: impl FnOnce(&LocalStore) -> Result<T, ObjectError> + Send + 'static,
     ) -> Result<T, ObjectError> {
         let store = self.clone();
-        tokio::task::spawn_blocking(move || work(&store))
+        task::spawn_blocking(move || work(&store))
             .await
             .map_err(|error| ObjectError::Unavailable(format!("local store task: {error}")))?
     }

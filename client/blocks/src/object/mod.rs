@@ -5,6 +5,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use std::fmt::Debug;
 use std::ops::Range;
 use std::time::Duration;
@@ -124,7 +125,7 @@ const DELETES_MAX: usize = 8;
 
 /// For work that takes milliseconds, in which a thread of the runtime would do nothing else.
 pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ObjectError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = task::spawn_blocking(work).await;
     done.map_err(|error| ObjectError::Unavailable(format!("a thread failed: {error}")))
 }
 

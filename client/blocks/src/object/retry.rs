@@ -15,6 +15,7 @@ use super::{Body, ObjectError, ObjectStore};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use holdfast_common::metrics;
 use holdfast_proto::limits::BLOCK_BYTES_MAX;
 use rand::Rng;
@@ -78,6 +79,17 @@ impl RetryPolicy {
         F: FnMut() -> Fut + Send,
         Fut: Future<Output = Result<T, ObjectError>> + Send,
     {
+        self.persist_boxed(places, (what, key), object_len, &mut || attempt_once().boxed()).await
+    }
+
+    /// Compiled once for each type of result, and not for each caller.
+    async fn persist_boxed<'a, T>(
+        &self,
+        places: Option<&Semaphore>,
+        (what, key): (&'static str, &str),
+        object_len: u64,
+        attempt_once: &mut (dyn FnMut() -> BoxFuture<'a, Result<T, ObjectError>> + Send),
+    ) -> Result<T, ObjectError> {
         let mut left = self.deadline;
         let mut last_max = Duration::from_millis(object_len * 1000 / BYTES_PER_S_USUAL);
         let mut attempt = 0_u32;

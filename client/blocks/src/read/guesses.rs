@@ -14,6 +14,7 @@ use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
 use holdfast_common::memory;
 use holdfast_common::metrics::{AHEAD_BYTES, AHEAD_HELD, AHEAD_USED, AHEAD_WASTED, CACHE_HITS, CACHE_MISSES};
+use holdfast_daemon::task;
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
@@ -111,7 +112,7 @@ impl Guesses {
         state.ledger.insert(key, bet, now, |number| self.launch(transfers, block, key, number));
         self.borrow_memory(&state);
         if !std::mem::replace(&mut state.is_swept, true) {
-            tokio::spawn(self.stop.clone().run_until_cancelled_owned(sweep(Arc::downgrade(self))));
+            task::spawn(self.stop.clone().run_until_cancelled_owned(sweep(Arc::downgrade(self))));
         }
         true
     }
@@ -191,7 +192,7 @@ impl Guesses {
         let (this, wanted, stop) = (self.clone(), CancellationToken::new(), self.stop.child_token());
         let (is_wanted, _ends_task) = (wanted.clone(), stop.clone().drop_guard());
         let pin = self.blocks.store.imports.pin(block.id.slice_id);
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             let _pin = pin;
             let fetch = as_guess(is_wanted, this.fetch(transfers, block, key.1..key.2));
             let fetched = stop.run_until_cancelled(fetch).await.unwrap_or(Ok(None));

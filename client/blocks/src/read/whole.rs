@@ -10,6 +10,7 @@ use futures::future::{BoxFuture, Shared};
 use holdfast_common::error::ClientError;
 use holdfast_common::memory;
 use holdfast_common::metrics::{CACHE_HITS, CACHE_MISSES};
+use holdfast_daemon::task;
 use holdfast_proto::limits::BLOCK_BYTES_MAX;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -64,7 +65,7 @@ impl Blocks {
             return fetch.clone();
         }
         let blocks = self.clone();
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             let _room = blocks.coming.acquire_many(block.len.min(BLOCK_BYTES_MAX)).await;
             let result = blocks.read_verified(block).await;
             if let Ok(bytes) = &result {

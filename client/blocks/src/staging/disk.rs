@@ -19,6 +19,7 @@ use bytes::Bytes;
 use directory::StageDir;
 pub use directory::Staged;
 use holdfast_common::metrics;
+use holdfast_daemon::task;
 use holdfast_proto::crash_points::{Point, crash_point};
 use parking_lot::Mutex;
 use std::fs::File;
@@ -89,11 +90,11 @@ impl DiskStage {
         let stage = Arc::new(DiskStage { config, bucket, disks, backlog, changed, stopped: CancellationToken::new() });
         let if_given_up = stage.stopped.clone().drop_guard();
         for _ in 0..stage.config.uploads_max {
-            tokio::spawn(stage.stopped.clone().run_until_cancelled_owned(stage.clone().upload_for_ever()));
+            task::spawn(stage.stopped.clone().run_until_cancelled_owned(stage.clone().upload_for_ever()));
         }
         let looks = (0..stage.disks.len()).map(|disk| {
             let (looked, has_looked) = oneshot::channel();
-            tokio::spawn(stage.stopped.clone().run_until_cancelled_owned(stage.clone().adopt_for_ever(disk, looked)));
+            task::spawn(stage.stopped.clone().run_until_cancelled_owned(stage.clone().adopt_for_ever(disk, looked)));
             has_looked
         });
         // A disk that hangs must not keep the volume from being mounted.
@@ -147,7 +148,7 @@ impl DiskStage {
         let (operation, waiter) = self.disks[disk].health.begin();
         // Locked during the upload, so that a write that ends meanwhile starts no second one.
         let is_uploaded = Arc::new(tokio::sync::Mutex::new(false));
-        let mut write = tokio::task::spawn_blocking({
+        let mut write = task::spawn_blocking({
             let this = self.clone();
             let body = body.clone();
             let is_uploaded = is_uploaded.clone();
@@ -344,7 +345,7 @@ impl DiskStage {
         let (path, cipher) = (self.disks[disk].path(block), self.config.cipher.clone());
         let both = move |bytes: Bytes| (bytes.clone(), cipher::for_disk(&cipher, block.name, bytes.into()).bytes);
         let (operation, waiter) = health.begin();
-        let read = tokio::task::spawn_blocking(move || {
+        let read = task::spawn_blocking(move || {
             let _operation = operation;
             directory::read(&path?, block.name).map(|found| found.map(both))
         });
@@ -357,7 +358,7 @@ impl DiskStage {
         let path = disk.path(block);
         let removals = disk.removals.clone();
         let (operation, waiter) = disk.health.begin();
-        let removal = tokio::spawn(async move {
+        let removal = task::spawn(async move {
             let _operation = operation;
             let _place = removals.acquire().await;
             // A file that stays is uploaded once more by a later mount.

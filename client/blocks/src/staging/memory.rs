@@ -14,6 +14,7 @@ use crate::object::{Body, ObjectError};
 use bytes::Bytes;
 use holdfast_common::memory;
 use holdfast_common::uploads::{MOVES_EVERY, Uploads};
+use holdfast_daemon::task;
 use holdfast_notes::{Found, Key, Notes, Parcel, kinds};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -152,7 +153,7 @@ impl MemoryStage {
         table.numbers.insert(put.name, number);
         table.waiting.insert(number, put);
         let me = self.clone();
-        tokio::spawn(async move { me.stopped.run_until_cancelled(me.upload(number)).await });
+        task::spawn(async move { me.stopped.run_until_cancelled(me.upload(number)).await });
     }
 
     /// The bytes that `pack` would give now.

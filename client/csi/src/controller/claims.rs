@@ -14,6 +14,7 @@ use crate::DRIVER;
 use crate::spec::volume_capability::access_mode::Mode;
 use crate::spec::volume_capability::{AccessMode, AccessType, MountVolume};
 use crate::spec::{CapacityRange, CreateVolumeRequest, VolumeCapability};
+use holdfast_daemon::task;
 use holdfast_proto::date::rfc3339;
 use serde_json::{Value, json};
 use std::collections::HashMap;
@@ -51,7 +52,7 @@ pub async fn run(kube: Arc<Kube>, volumes: Arc<Volumes>) {
     let seen = [Seen::new(is_our_claim), Seen::new(is_our_volume)].map(Arc::new);
     for (path, seen) in [CLAIMS, VOLUMES].into_iter().zip(seen.clone()) {
         let kube = kube.clone();
-        tokio::spawn(async move { kube.follow(path, &seen).await });
+        task::spawn(async move { kube.follow(path, &seen).await });
     }
     let provisioner = Arc::new(Provisioner { kube, volumes });
     let mut tried: HashMap<String, Tried> = HashMap::new();

@@ -1,5 +1,6 @@
 //! Turns: one call at a time makes or deletes a volume or snapshot, and none deletes what another one copies.
 
+use holdfast_daemon::task;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tonic::Status;
@@ -44,7 +45,7 @@ impl Turn {
         self,
         work: impl Future<Output = Result<T, Status>> + Send + 'static,
     ) -> Result<T, Status> {
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             let _turn = self;
             work.await
         });

@@ -6,6 +6,7 @@ use super::turns::Turns;
 use crate::spec::volume_capability::{AccessType, access_mode};
 use crate::spec::{CapacityRange, Volume, VolumeCapability};
 use crate::volume_id::VolumeId;
+use futures::future::BoxFuture;
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::clusters::strangers;
@@ -80,23 +81,25 @@ impl Volumes {
         Volumes { url, config, trees: Mutex::default(), turns: Turns::default() }
     }
 
-    pub(super) async fn tree(&self, volume: &str) -> Result<Arc<Tree>, Status> {
-        let mut trees = self.trees.lock().await;
-        if let Some(tree) = trees.get(volume) {
-            return Ok(tree.clone());
-        }
-        let config = self.config.clone();
-        // With jobs, or the files of the last deleted claim would stay in the store until the next pod needs a volume.
-        let opened = Tree::open_for(Purpose::Jobs, config, volume, "csi").await;
-        let tree = Arc::new(opened.map_err(|error| match error {
-            Error::NoSuchVolume(_) => Status::not_found(ClientError::from(error).to_string()),
-            error => status(error.into()),
-        })?);
-        if let Some(error) = &tree.volume.layers().stores.unusable {
-            tracing::warn!(%error, "objects of deleted volumes wait for the next mount");
-        }
-        trees.insert(volume.to_owned(), tree.clone());
-        Ok(tree)
+    pub(super) fn tree<'a>(&'a self, volume: &'a str) -> BoxFuture<'a, Result<Arc<Tree>, Status>> {
+        Box::pin(async move {
+            let mut trees = self.trees.lock().await;
+            if let Some(tree) = trees.get(volume) {
+                return Ok(tree.clone());
+            }
+            let config = self.config.clone();
+            // With jobs, or the files of the last deleted claim would stay in the store until the next pod needs a volume.
+            let opened = Tree::open_for(Purpose::Jobs, config, volume, "csi").await;
+            let tree = Arc::new(opened.map_err(|error| match error {
+                Error::NoSuchVolume(_) => Status::not_found(ClientError::from(error).to_string()),
+                error => status(error.into()),
+            })?);
+            if let Some(error) = &tree.volume.layers().stores.unusable {
+                tracing::warn!(%error, "objects of deleted volumes wait for the next mount");
+            }
+            trees.insert(volume.to_owned(), tree.clone());
+            Ok(tree)
+        })
     }
 
     /// Follows the members, also while no volume is open. Returns when another cluster has replaced ours: the process
@@ -146,17 +149,19 @@ impl Volumes {
     }
 
     /// The directory with this id. None: there is none.
-    pub(super) async fn find(&self, id: &str) -> Result<Option<(Arc<Tree>, VolumeId, u64)>, Status> {
-        let Some(id) = VolumeId::parse(id) else { return Ok(None) };
-        let tree = match self.tree(&id.volume).await {
-            Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
-            tree => tree?,
-        };
-        match tree.find(&id.path).await {
-            Ok(ino) => Ok(Some((tree, id, ino))),
-            Err(ClientError::Refused(_)) => Ok(None),
-            Err(error) => Err(status(error)),
-        }
+    pub(super) fn find<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<(Arc<Tree>, VolumeId, u64)>, Status>> {
+        Box::pin(async move {
+            let Some(id) = VolumeId::parse(id) else { return Ok(None) };
+            let tree = match self.tree(&id.volume).await {
+                Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
+                tree => tree?,
+            };
+            match tree.find(&id.path).await {
+                Ok(ino) => Ok(Some((tree, id, ino))),
+                Err(ClientError::Refused(_)) => Ok(None),
+                Err(error) => Err(status(error)),
+            }
+        })
     }
 
     /// Makes a volume without files. `wanted` is its size, and `most` the largest one that will do.

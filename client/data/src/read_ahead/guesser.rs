@@ -7,6 +7,7 @@ use futures::StreamExt;
 use holdfast_blocks::cache::disk::DiskCache;
 use holdfast_blocks::read::{Bet, Guesses, Manner};
 use holdfast_common::lru::Lru;
+use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::pb;
 use parking_lot::Mutex;
@@ -76,7 +77,7 @@ impl<M: MetaApi> Guesser<M> {
 
     /// Runs work in the background, until it ends or guessing does.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(work));
+        task::spawn(self.stop.clone().run_until_cancelled_owned(work));
     }
 
     /// Ends all guessing, for good.

@@ -17,6 +17,7 @@ use crate::read_plan::Span;
 use crate::{Data, OpenFile};
 use holdfast_blocks::codec::sums::PART_BYTES;
 use holdfast_blocks::read::Manner;
+use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
 use planner::File;
 use std::ops::Range;
@@ -78,7 +79,7 @@ impl<M: MetaApi> Data<M> {
             && self.size(file) > pattern::WINDOW_BYTES_MIN
             && let Some(data) = self.me.upgrade()
         {
-            tokio::task::spawn_blocking(move || is_fault().then(|| data.planner.lock().on_lone_fault(ino)));
+            task::spawn_blocking(move || is_fault().then(|| data.planner.lock().on_lone_fault(ino)));
         }
     }
 

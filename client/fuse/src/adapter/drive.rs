@@ -2,6 +2,7 @@
 //! or a write into a buffer is answered right there. Other work has sent its question by then, and goes on in a
 //! runtime.
 
+use futures::future::BoxFuture;
 use std::future::Future;
 use std::task::{Context, Waker};
 use tokio::runtime::Handle;
@@ -25,11 +26,14 @@ pub enum Needs {
 impl Runtimes {
     /// Runs `work` to its end: here, or on the runtime for `needs`.
     pub fn drive(&self, needs: Needs, work: impl Future<Output = ()> + Send + 'static) {
+        self.drive_boxed(needs, Box::pin(work));
+    }
+
+    fn drive_boxed(&self, needs: Needs, mut work: BoxFuture<'static, ()>) {
         let runtime = match needs {
             Needs::Names => &self.meta,
             Needs::Data => &self.data,
         };
-        let mut work = Box::pin(work);
         // The first poll may start timers and tasks, which need a runtime.
         let _inside = runtime.enter();
         // A waker that does nothing loses no wake-up, because the runtime polls again at once.

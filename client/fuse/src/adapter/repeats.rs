@@ -113,12 +113,8 @@ impl Repeats {
         work: impl Future<Output = ()> + Send + 'static,
     ) {
         let (id, is_repeated) = (id_of(asked), asked.request_id().0 & RESENT != 0 || IS_PASSED_ON.get());
-        if !is_repeated && self.is_early.load(Relaxed) && self.is_early.swap(false, Relaxed) {
-            let notes = self.notes.clone();
-            runtimes.data.spawn(async move {
-                tokio::time::sleep(ALL_BEGUN).await;
-                notes.forget_inherited();
-            });
+        if !is_repeated {
+            self.forget_inherited_soon(runtimes);
         }
         let request = self.notes.request(id, is_repeated);
         let copied = self.copies.get().map(|copies| {
@@ -129,14 +125,24 @@ impl Repeats {
             return runtimes.drive(needs, request.run(work));
         }
         let work = watched((self.notes.clone(), self.follows_death), op, Box::pin(work));
-        runtimes.drive(
-            needs,
-            request.run(async move {
-                let _copied = copied;
-                work.await;
-            }),
-        );
+        runtimes.drive(needs, request.run(holding(copied, work)));
     }
+
+    /// The first new request shows that the kernel has repeated all old ones.
+    fn forget_inherited_soon(&self, runtimes: &Runtimes) {
+        if self.is_early.load(Relaxed) && self.is_early.swap(false, Relaxed) {
+            let notes = self.notes.clone();
+            runtimes.data.spawn(async move {
+                tokio::time::sleep(ALL_BEGUN).await;
+                notes.forget_inherited();
+            });
+        }
+    }
+}
+
+/// Keeps the copy of a request until its work has ended.
+async fn holding(_copied: Option<Copied>, work: impl Future<Output = ()>) {
+    work.await;
 }
 
 /// Notes when a thread works on a repeated request. If the process dies meanwhile, the request has probably killed it,

@@ -9,12 +9,14 @@ use crate::tls::{Caller, Stream, Tls};
 use crate::volume_tag;
 use crate::wire::{self, HEAD_BYTES, Head, Status};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_blocks::BlockStore;
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_blocks::cache::disk::DiskCache;
 use holdfast_blocks::codec::sums::crc32c;
 use holdfast_blocks::group::{Request, Verb};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_data::Data;
 use holdfast_meta::{MetaApi, MetaClient, own_creds};
 use holdfast_proto::limits::GROUP_SILENCE;
@@ -167,7 +169,7 @@ impl Member {
                 }
             };
             let (this, Ok(place)) = (self.clone(), self.places.clone().try_acquire_owned()) else { continue };
-            tokio::spawn(async move {
+            task::spawn(async move {
                 if let Err(error) = this.converse(socket).await {
                     tracing::debug!(%from, %error, "a connection has ended");
                 }
@@ -176,22 +178,26 @@ impl Member {
         }
     }
 
-    async fn converse(&self, socket: TcpStream) -> io::Result<()> {
-        let (mut stream, caller) = timeout(HANDSHAKE_WITHIN, self.tls.accept(socket)).await??;
-        loop {
-            let mut bytes = [0; HEAD_BYTES];
-            timeout(IDLE_FOR, stream.read_exact(&mut bytes)).await??;
-            let head =
-                Head::decode(&bytes).filter(|head| head.volume == self.volume).ok_or(io::ErrorKind::InvalidData)?;
-            let answer = self.answer(&mut stream, &caller, head).await?;
-            match &answer {
-                Ok(bytes) => send(&mut stream, &wire::yes(bytes), bytes).await?,
-                Err(status) => send(&mut stream, &[*status as u8], &[]).await?,
+    fn converse(&self, socket: TcpStream) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let (mut stream, caller) = timeout(HANDSHAKE_WITHIN, self.tls.accept(socket)).await??;
+            loop {
+                let mut bytes = [0; HEAD_BYTES];
+                timeout(IDLE_FOR, stream.read_exact(&mut bytes)).await??;
+                let head =
+                    Head::decode(&bytes).filter(|head| head.volume == self.volume).ok_or(io::ErrorKind::InvalidData)?;
+                let answer = self.answer(&mut stream, &caller, head).await?;
+                match &answer {
+                    Ok(bytes) => send(&mut stream, &wire::yes(bytes), bytes).await?,
+                    Err(status) => send(&mut stream, &[*status as u8], &[]).await?,
+                }
+                if answer.is_err_and(|status| status != Status::No)
+                    || self.places.available_permits() < CONNECTIONS_SPARE
+                {
+                    return Ok(());
+                }
             }
-            if answer.is_err_and(|status| status != Status::No) || self.places.available_permits() < CONNECTIONS_SPARE {
-                return Ok(());
-            }
-        }
+        })
     }
 
     async fn answer(&self, stream: &mut Stream, caller: &Caller, head: Head) -> io::Result<Result<Bytes, Status>> {

@@ -14,6 +14,7 @@ use holdfast_blocks::keys::BlockName;
 use holdfast_blocks::{BlockError, BlockStore, Flaw, object};
 use holdfast_common::memory;
 use holdfast_common::metrics::{MEMBER_FETCHED_BYTES, MEMBER_FETCHES, MEMBER_READS, MEMBER_SERVED_BYTES};
+use holdfast_daemon::task;
 use holdfast_proto::pb;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -110,7 +111,7 @@ impl Shelf {
 
     pub async fn has(&self, name: BlockName, range: Range<u64>) -> bool {
         let disk = self.disk.clone();
-        tokio::task::spawn_blocking(move || disk.has(name, &range)).await.unwrap_or_default()
+        task::spawn_blocking(move || disk.has(name, &range)).await.unwrap_or_default()
     }
 
     /// False: the disk has not kept it.
@@ -144,7 +145,7 @@ impl Shelf {
         let (this, bytes) = (self.clone(), Bytes::from_owner(Counted { bytes, _share }));
         self.recent.insert(name.into(), bytes.clone());
         self.loads.lock().insert((name, None), std::future::ready(Ok(bytes.clone())).boxed().shared());
-        tokio::spawn(async move {
+        task::spawn(async move {
             this.write(&(name, None), bytes).await;
             this.loads.lock().remove(&(name, None));
         });
@@ -177,7 +178,7 @@ impl Shelf {
             self.find(&loads, &key).unwrap_or_else(|| {
                 let (done, is_done) = oneshot::channel();
                 // In a task of its own: a reader that gives up must not stop others.
-                tokio::spawn(self.clone().run_load(key.clone(), share, done));
+                task::spawn(self.clone().run_load(key.clone(), share, done));
                 let load = is_done.map(|loaded| loaded.unwrap_or(Err(Status::Unable))).boxed().shared();
                 loads.entry(key).or_insert(load).clone()
             })

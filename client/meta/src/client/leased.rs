@@ -9,8 +9,10 @@ use crate::leases::validity::RENEW_PAUSE;
 use crate::leases::{self, Known, Leases};
 use crate::outcome::{Limits, Outcome};
 use crate::{Answer, MetaApi, own_creds};
+use futures::FutureExt;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
+use holdfast_daemon::task;
 use holdfast_proto::features::Feature;
 use holdfast_proto::{Ask, pb};
 use std::any::Any;
@@ -67,10 +69,10 @@ impl MetaClient {
             self.link.renew_promise();
         }
         if advice.keeps_promise {
-            self.runtime.spawn(renew_in_background(self.wire.clone(), leases.clone()));
+            self.runtime.spawn(renew_in_background(self.wire.clone(), leases.clone()).boxed());
         }
         if let Some(ask) = advice.guess {
-            self.runtime.spawn(prefetch(self.wire.clone(), leases.clone(), ask, advice.era));
+            self.runtime.spawn(prefetch(self.wire.clone(), leases.clone(), ask, advice.era).boxed());
         }
         advice.cached
     }
@@ -124,7 +126,7 @@ async fn prefetch(wire: Wire, leases: Arc<Leases>, ask: pb::GuessQuery, era: Era
     let bytes = answered.iter().flat_map(|answered| &answered.reply).map(|reply| reply.len()).sum::<usize>();
     tracing::debug!(ask.budget, ask.with_pieces, bytes, took = ?limits.began.elapsed(), "guess");
     // A large answer takes milliseconds, in which this thread must confirm recalls.
-    tokio::task::spawn_blocking(move || {
+    task::spawn_blocking(move || {
         leases.guessed(&ask, era, answered.as_ref());
         if leases.has_returns() {
             wire.link.renew_promise();

@@ -10,6 +10,7 @@ use crate::requests::core::{Core, Effects, NotTaken};
 use crate::transport::codec::OutFrame;
 use futures::Stream;
 use holdfast_common::metrics;
+use holdfast_daemon::task;
 use holdfast_notes::kinds;
 use holdfast_proto::limits::{FRAME_BYTES_MAX, FRAME_REQUESTS_MAX};
 use holdfast_proto::{pb, version};
@@ -90,7 +91,7 @@ impl Link {
         let Some(first) = self.tls.read().clone().filter(|tls| renewal::paths(tls).is_some()) else { return };
         let links = [Some(self.clone()), reader];
         let renew = move |tls: &TlsConfig| links.iter().flatten().for_each(|link| link.renew_tls(Some(tls.clone())));
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(renewal::follow(first, renew)));
+        task::spawn(self.stop.clone().run_until_cancelled_owned(renewal::follow(first, renew)));
     }
 
     pub(crate) fn renew_tls(&self, tls: Option<TlsConfig>) {
@@ -196,7 +197,7 @@ impl Link {
             return self.send_frame(|core| core.recall_done(stream));
         };
         let link = self.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             cleared.await;
             link.send_frame(|core| core.recall_done(stream));
         });
@@ -207,7 +208,7 @@ impl Link {
         let Some(owned) = self.core.lock().owned_dirs.clone() else { return };
         match self.name_cache.get().and_then(|cache| cache.recalled(&dirs)) {
             None => owned.forgotten(&dirs),
-            Some(cleared) => drop(tokio::spawn(async move {
+            Some(cleared) => drop(task::spawn(async move {
                 cleared.await;
                 owned.forgotten(&dirs);
             })),

@@ -7,6 +7,7 @@ use super::stream::drive;
 use crate::config::{MetaConfig, ReadFrom};
 use crate::outcome::{Answered, Limits};
 use holdfast_common::lru::Lru;
+use holdfast_daemon::task;
 use holdfast_proto::pb::{self, query::Ask};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -85,7 +86,7 @@ impl Reader {
         };
         let link = Link::knowing(config, main.nodes.known.clone(), pushes);
         let (mut leader, driven) = (main.leader.subscribe(), link.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             // Before that, a follower of any cluster would do.
             if leader.wait_for(Option::is_some).await.is_ok() {
                 drive(driven).await;

@@ -5,6 +5,7 @@ use crate::leases::{Changing, Leases, Unsent};
 use crate::outcome::{Limits, Outcome, Waiter};
 use crate::requests::answers;
 use crate::requests::core::{Core, NotTaken, closed};
+use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_notes::Key;
 use holdfast_proto::crash_points::{Point, crash_point};
@@ -63,9 +64,17 @@ impl Wire {
     }
 
     /// Asks the leader. `bound`: in this client's session.
-    pub(crate) async fn query(&self, bound: bool, creds: &pb::Creds, ask: pb::query::Ask, limits: Limits) -> Outcome {
-        let mut ask = Some(ask);
-        self.launch(limits, |core, waiter| core.take_query(bound, creds, &mut ask, waiter, limits)).await
+    pub(crate) fn query<'a>(
+        &'a self,
+        bound: bool,
+        creds: &'a pb::Creds,
+        ask: pb::query::Ask,
+        limits: Limits,
+    ) -> BoxFuture<'a, Outcome> {
+        Box::pin(async move {
+            let mut ask = Some(ask);
+            self.launch(limits, |core, waiter| core.take_query(bound, creds, &mut ask, waiter, limits)).await
+        })
     }
 
     /// Queues a request, and waits for its outcome.

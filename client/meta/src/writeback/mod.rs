@@ -21,6 +21,7 @@ use crate::outcome::{Answered, AnsweredBy, Limits, Outcome};
 use crate::requests::core::OwnedDirs;
 use bytes::Bytes;
 use engine::{Asked, Engine, Tried};
+use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_common::uploads::Uploads;
 use holdfast_notes::Notes;
@@ -199,7 +200,7 @@ impl Writeback {
                 Some(Tried::Own(_) | Tried::Unsure) => {
                     return Box::pin(self.ask_cluster(wire, creds, op, limits)).await.map(AnsweredBy::Cluster);
                 }
-                None => Box::pin(self.prove(wire, limits)).await?,
+                None => self.prove(wire, limits).await?,
             }
         }
     }
@@ -301,16 +302,18 @@ impl Writeback {
     }
 
     /// Waits until the cluster has done everything that was done here before this call. What is lost does not count.
-    async fn flush(&self, limits: Limits) -> Result<(), ClientError> {
-        let through = {
-            let state = self.state.lock();
-            if state.engine.queue.is_empty() {
-                return Ok(());
-            }
-            state.engine.queue.count()
-        };
-        self.hurry();
-        self.until(limits, |state| state.engine.queue.done >= through).await
+    fn flush(&self, limits: Limits) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let through = {
+                let state = self.state.lock();
+                if state.engine.queue.is_empty() {
+                    return Ok(());
+                }
+                state.engine.queue.count()
+            };
+            self.hurry();
+            self.until(limits, |state| state.engine.queue.done >= through).await
+        })
     }
 
     /// As `MetaApi::barrier`.
@@ -346,11 +349,13 @@ impl Writeback {
     }
 
     /// Waits for a proof that this client is still an owner, or is none any more.
-    async fn prove(&self, wire: &Wire, limits: Limits) -> Result<(), ClientError> {
-        wire.link.renew_promise();
-        self.state.lock().wants_proof = true;
-        self.hurry();
-        self.until(limits, |state| state.is_sure(Instant::now()) || !state.engine.is_owner()).await
+    fn prove<'a>(&'a self, wire: &'a Wire, limits: Limits) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            wire.link.renew_promise();
+            self.state.lock().wants_proof = true;
+            self.hurry();
+            self.until(limits, |state| state.is_sure(Instant::now()) || !state.engine.is_owner()).await
+        })
     }
 
     // ---- questions ---------------------------------------------------------------------------------------------
@@ -394,13 +399,13 @@ impl Writeback {
                 (state.engine.ask(creds, ask), state.is_sure(Instant::now()))
             };
             match asked {
-                Asked::Known(_) if !is_sure => Box::pin(self.prove(wire, limits)).await?,
+                Asked::Known(_) if !is_sure => self.prove(wire, limits).await?,
                 Asked::Known(reply) => return Ok(Some(reply)),
                 Asked::Flush if matches!(ask, query::Ask::Statfs(_)) => {
-                    let _ = Box::pin(self.flush(Limits { wait: USAGE_WAIT, ..limits })).await;
+                    let _ = self.flush(Limits { wait: USAGE_WAIT, ..limits }).await;
                     return Ok(None);
                 }
-                Asked::Flush => return Box::pin(self.flush(limits)).await.map(|()| None),
+                Asked::Flush => return self.flush(limits).await.map(|()| None),
                 Asked::Ask => return Ok(None),
             }
         }
@@ -429,7 +434,7 @@ impl Writeback {
                 let why = format!("for {seconds} s, this client has changed the files of each answer before it came");
                 return Err(ClientError::Unavailable(why));
             }
-            Box::pin(self.flush(limits)).await?;
+            self.flush(limits).await?;
         }
         Ok(is_correct)
     }

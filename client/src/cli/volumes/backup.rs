@@ -7,6 +7,7 @@ use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
 use holdfast_admin::backup::copier::{self, Copier};
 use holdfast_admin::backup::{self, Backup, Job, Options, prune};
+use holdfast_admin::boxed;
 use holdfast_admin::time;
 use holdfast_common::error::ClientError;
 use holdfast_proto::date::rfc3339;
@@ -103,16 +104,18 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         let (made, kept) = if let Some(replica) = &args.replica {
             let copier = Copier::begin(config, name, replica, &options, args.upload_limit, Arc::new(Terminal)).await?;
             if args.follow {
-                return copier.follow(Stop::listen()?.told()).await.map(|()| ExitCode::SUCCESS);
+                return boxed::replicate_continuously(copier, Box::pin(Stop::listen()?.told()))
+                    .await
+                    .map(|()| ExitCode::SUCCESS);
             }
-            copier.once().await?
+            boxed::replicate(copier).await?
         } else {
             let job = Job::begin(config, name, &options, Arc::new(Terminal)).await?;
             if args.follow {
-                job.follow(Stop::listen()?.told()).await;
+                boxed::back_up_continuously(job, Box::pin(Stop::listen()?.told())).await;
                 return Ok(ExitCode::SUCCESS);
             }
-            job.once().await?
+            boxed::back_up(job).await?
         };
         if args.json {
             show(&[made], true);

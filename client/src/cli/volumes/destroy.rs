@@ -3,6 +3,7 @@
 use crate::cli::stop::Stop;
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_line};
+use holdfast_admin::boxed;
 use holdfast_admin::destroy::{Destroyed, Destruction, delete_remains};
 use holdfast_common::error::ClientError;
 use std::io::{BufRead, IsTerminal, Write};
@@ -57,7 +58,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let Destroyed { url, prefix, deleted, kept } = block_on(async {
         let destruction = Destruction::plan(config, name, args.uuid.as_deref(), args.keep_objects).await?;
         check_name(name, destruction.files, args)?;
-        destruction.run(&Terminal, interruption()).await
+        boxed::destroy(destruction, &Terminal, Box::pin(interruption())).await
     })?;
     match deleted {
         None => print_line(&format!("volume \"{name}\" is gone; its objects stay in {url} below {prefix}")),

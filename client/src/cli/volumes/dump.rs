@@ -2,6 +2,7 @@
 
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on};
+use holdfast_admin::boxed;
 use holdfast_admin::dump::{Dump, Options};
 use holdfast_common::error::ClientError;
 use std::path::PathBuf;
@@ -68,8 +69,8 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     block_on(async {
         let dump = Dump::open(config, name, Options { directory: args.path.clone(), zstd: args.compress }).await?;
         match &args.output {
-            None => dump.write(std::io::stdout().lock()).await,
-            Some(path) => dump.save(path, args.file_ends_with("gz") && !args.compress, &Terminal).await,
+            None => boxed::write_dump(&dump, &mut std::io::stdout().lock()).await,
+            Some(path) => boxed::save_dump(&dump, path, args.file_ends_with("gz") && !args.compress, &Terminal).await,
         }
     })?;
     Ok(ExitCode::SUCCESS)

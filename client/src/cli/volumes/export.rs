@@ -7,7 +7,8 @@ use crate::cli::terminal::{Terminal, spinner};
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, print_line, size};
 use holdfast_admin::Operator;
-use holdfast_admin::export::{self, Event, Report, Request, Run};
+use holdfast_admin::boxed;
+use holdfast_admin::export::{Event, Report, Request, Run};
 use holdfast_admin::import::keys::{Pattern, Patterns};
 use holdfast_admin::storage::names;
 use holdfast_blocks::codec::base64;
@@ -143,7 +144,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let runtime = runtime.map_err(|error| ClientError::Failed(format!("cannot start the runtime: {error}")))?;
     let done = runtime.block_on(async {
         tokio::select! {
-            done = export::run(config, volume, request, &run, &Terminal) => done,
+            done = boxed::export(config, volume, request, &run, &Terminal) => done,
             error = watch(&run, &progress) => Err(error),
         }
     });

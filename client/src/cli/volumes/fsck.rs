@@ -3,8 +3,9 @@
 
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
+use holdfast_admin::boxed;
 use holdfast_admin::check::blocks::{Damage, Looked, Untold};
-use holdfast_admin::check::fsck::{Options, Report, examine};
+use holdfast_admin::check::fsck::{Options, Report};
 use holdfast_admin::inspection::Inspection;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
@@ -57,7 +58,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let (url, config) = args.cluster.load()?;
     let report = block_on(async {
         let volume = Inspection::open(config, url.volume()?, "fsck", &Terminal).await?;
-        let report = examine(&volume, Options { deep: args.deep, repair: args.repair }).await;
+        let report = boxed::fsck(&volume, Options { deep: args.deep, repair: args.repair }).await;
         volume.close().await;
         report
     })?;

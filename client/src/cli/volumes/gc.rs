@@ -2,7 +2,8 @@
 
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
-use holdfast_admin::check::gc::{Report, Tally, adopt, collect};
+use holdfast_admin::boxed;
+use holdfast_admin::check::gc::{Report, Tally, adopt};
 use holdfast_admin::check::record;
 use holdfast_admin::inspection::Inspection;
 use holdfast_common::error::ClientError;
@@ -60,7 +61,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
             if args.adopt {
                 adopt(&mut volume).await?;
             }
-            collect(&volume, args.delete).await
+            boxed::gc(&volume, args.delete).await
         };
         let report = report.await;
         if report.as_ref().is_ok_and(|report| args.delete || report.leaked.objects == 0) {

@@ -6,8 +6,9 @@ use crate::cli::stop::Stop;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, block_on, flags, print_line, size};
+use holdfast_admin::boxed;
 use holdfast_admin::import::keys::{Pattern, Patterns};
-use holdfast_admin::import::{Extras, Options, Report, copy, import_with, moved, sources};
+use holdfast_admin::import::{Extras, Options, Report, copy, moved, sources};
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use std::process::ExitCode;
@@ -119,7 +120,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     if let Some(from) = args.moved_from {
         let mut options = moved::Options::default();
         (options.from, options.to, options.incomplete) = (from, bucket, args.incomplete);
-        let url = block_on(moved::move_source(config, name, &options, &Terminal, interruption()))?;
+        let url = block_on(boxed::move_source(config, name, &options, &Terminal, Box::pin(interruption())))?;
         print_line(&format!("the files of {} are read from {url} now", options.from));
         return Ok(ExitCode::SUCCESS);
     }
@@ -129,7 +130,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let options = Options { directory, bucket, owner: (uid, gid), file_mode, dir_mode, patterns, delete, dry_run };
     let mut extras = Extras::default();
     extras.metadata = args.metadata;
-    let report = block_on(import_with(config, name, &options, &extras, &Terminal, interruption()))?;
+    let report = block_on(boxed::import(config, name, &options, &extras, &Terminal, Box::pin(interruption())))?;
     let Report { new, changed, unchanged, removed, kept, skipped, bytes } = report;
     print_line(&format!(
         "{}{new} new, {changed} changed ({} together), {unchanged} unchanged, {removed} removed, {kept} kept, \
@@ -146,7 +147,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
 }
 
 fn copy_in(config: MetaConfig, name: &str, options: &copy::Options) -> Result<ExitCode, ClientError> {
-    let report = block_on(copy::copy(config, name, options, &Terminal, interruption()))?;
+    let report = block_on(boxed::copy_imported(config, name, options, &Terminal, Box::pin(interruption())))?;
     let did = if options.dry_run { "dry run: would copy" } else { "copied" };
     print_line(&format!("{did} {}", size::show(report.copied_bytes)));
     for url in &report.forgotten {

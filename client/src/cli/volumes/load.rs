@@ -5,7 +5,8 @@ use crate::cli::flags::store::BucketFlags;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, block_on};
-use holdfast_admin::load::{Keys, Options, load};
+use holdfast_admin::boxed;
+use holdfast_admin::load::{Keys, Options};
 use holdfast_blocks::codec::key::KEY_VARIABLE;
 use holdfast_common::error::ClientError;
 use std::path::PathBuf;
@@ -79,6 +80,6 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         incomplete: args.incomplete,
         is_confirmed: args.yes,
     };
-    block_on(load(config, name, &options, &Terminal))?;
+    block_on(boxed::load(config, name, &options, &Terminal))?;
     Ok(ExitCode::SUCCESS)
 }

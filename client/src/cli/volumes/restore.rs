@@ -5,7 +5,8 @@ use crate::cli::flags::store::BucketFlags;
 use crate::cli::stop::Stop;
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on};
-use holdfast_admin::restore::{self, Request};
+use holdfast_admin::boxed;
+use holdfast_admin::restore::Request;
 use holdfast_admin::time;
 use holdfast_common::error::ClientError;
 use std::path::PathBuf;
@@ -95,7 +96,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     request.without_grants = args.without_grants;
     request.uuid = args.uuid.clone();
     request.cluster = args.of_cluster.clone();
-    block_on(restore::run(config, name, &request, &Terminal, interruption()))?;
+    block_on(boxed::restore(config, name, &request, &Terminal, Box::pin(interruption())))?;
     Ok(ExitCode::SUCCESS)
 }
 

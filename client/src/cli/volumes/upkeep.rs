@@ -4,6 +4,7 @@ use crate::cli::flags::backup_key::KeyFlag;
 use crate::cli::stop::Stop;
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, size};
+use holdfast_admin::boxed;
 use holdfast_admin::schedule::{Options, Runner};
 use holdfast_admin::wildcard::Wildcard;
 use holdfast_common::error::ClientError;
@@ -81,8 +82,8 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     block_on(async {
         let (runner, mut stop) = (Runner::new(config, options, &Terminal).await?, Stop::listen()?);
         match args.once {
-            true => runner.once(stop.told()).await?,
-            false => runner.run(stop.told()).await?,
+            true => boxed::upkeep(&runner, Box::pin(stop.told())).await?,
+            false => boxed::upkeep_continuously(&runner, Box::pin(stop.told())).await?,
         }
         Ok(ExitCode::SUCCESS)
     })

@@ -10,6 +10,7 @@ mod walks_test;
 
 use data_set::{DataSet, Turn};
 use futures::StreamExt;
+use holdfast_daemon::task;
 use holdfast_data::{Data, Guesser, OpenFile};
 use holdfast_meta::pages::Pages;
 use holdfast_meta::{MetaApi, own_creds};
@@ -90,7 +91,7 @@ impl<M: MetaApi> Neighbours<M> {
             entries.extend(pages.next(&*self.meta, &creds).await.ok()?);
         }
         // Sorting many names takes long.
-        tokio::task::spawn_blocking(move || Listing::new(parent, entries, !pages.is_over())).await.ok()
+        task::spawn_blocking(move || Listing::new(parent, entries, !pages.is_over())).await.ok()
     }
 
     async fn fetch_data_set(self: Arc<Self>) {

@@ -6,6 +6,7 @@ use crate::locks::Locks;
 use crate::locks::delegation::Returning;
 use crate::locks::release::RETRY_INTERVAL;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::pb;
@@ -25,7 +26,7 @@ impl<M: MetaApi> Vfs<M> {
     pub(crate) fn begin_to_return_locks(&self, ino: u64) {
         if let Some(returning) = self.locks.begin_return(ino) {
             let meta = self.meta.clone();
-            tokio::spawn(async move { send_return(&*meta, returning).await });
+            task::spawn(async move { send_return(&*meta, returning).await });
         }
     }
 
@@ -39,7 +40,7 @@ impl<M: MetaApi> Vfs<M> {
             // The answer that brings it may be on its way. The other client asks again.
             None => {}
             Some(known) if known == since => {
-                tokio::spawn(async move {
+                task::spawn(async move {
                     locks.wait_for_last_closes(ino).await;
                     if locks.delegated_since(ino) == Some(since) {
                         return_delegation(&*meta, &locks, ino).await;
@@ -50,7 +51,7 @@ impl<M: MetaApi> Vfs<M> {
             Some(_) => {
                 let delegation = Some(pb::Delegation { since, locks: Vec::new() });
                 let op = pb::ReturnLocksOp { ino, delegation, unused: true };
-                tokio::spawn(async move {
+                task::spawn(async move {
                     if let Err(error) = meta.mutate(&own_creds(), op).await {
                         tracing::debug!(ino, %error, "locks are not returned yet; they will be asked for again");
                     }
@@ -62,7 +63,7 @@ impl<M: MetaApi> Vfs<M> {
     pub(crate) fn return_when_unused(&self, ino: u64, since: u64) {
         let meta = self.meta.clone();
         let locks = self.locks.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             while let Some(unused) = locks.unused_for(ino, since) {
                 if unused >= UNUSED_MAX {
                     return return_delegation(&*meta, &locks, ino).await;

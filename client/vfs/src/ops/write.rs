@@ -4,6 +4,7 @@ use crate::pages::{Route, Write};
 use crate::{Caller, Fh, FileHandle, Vfs, process};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds, pinned};
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::FILE_BYTES_MAX;
@@ -29,7 +30,7 @@ async fn appends_by_flag(thread: u32) -> bool {
     if !process::is_visible(thread) {
         return false;
     }
-    let asked = tokio::task::spawn_blocking(move || process::appends_by_flag(thread, PATIENCE));
+    let asked = task::spawn_blocking(move || process::appends_by_flag(thread, PATIENCE));
     matches!(Box::pin(tokio::time::timeout(PATIENCE, asked)).await, Ok(Ok(true)))
 }
 

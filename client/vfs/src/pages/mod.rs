@@ -9,6 +9,7 @@ use crate::kernel::KernelCache;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
+use holdfast_daemon::task;
 use holdfast_data::{Data, OpenFile};
 use holdfast_meta::MetaApi;
 use holdfast_notes::request;
@@ -133,7 +134,7 @@ impl<M: MetaApi> PageCache<M> {
             }
             Step::Grow(size) => kernel.grow(ino, size, done),
         }
-        tokio::spawn(async move {
+        task::spawn(async move {
             // There is no answer after an unmount.
             let _ = ended.await;
             cache.update(ino, |pages| pages.end_step(now()));
@@ -198,7 +199,7 @@ impl<M: MetaApi> PageCache<M> {
     pub fn invalidate(self: &Arc<Self>, ino: u64) {
         if self.update(ino, Pages::invalidate).is_some() {
             let cache = self.clone();
-            tokio::spawn(async move { cache.refresh(ino).await });
+            task::spawn(async move { cache.refresh(ino).await });
         }
     }
 
@@ -282,7 +283,7 @@ impl<M: MetaApi> PageCache<M> {
             return kernel.drop_attr(ino);
         }
         let cache = self.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             cache.run(ino, void).await;
             cache.kernel.get().inspect(|kernel| kernel.drop_attr(ino));
         });

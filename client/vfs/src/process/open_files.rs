@@ -5,6 +5,7 @@
 
 use super::{Status, has_own_proc, start, with_access_to};
 use holdfast_common::lru::Lru;
+use holdfast_daemon::task;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::CString;
@@ -113,7 +114,7 @@ impl Inspector {
         if self.is_stuck(pid) {
             return Err(Unreadable::Busy);
         }
-        let mut task = tokio::task::spawn_blocking(move || match with_access_to(pid, read) {
+        let mut task = task::spawn_blocking(move || match with_access_to(pid, read) {
             Ok(found) => Ok(found),
             Err(_) if has_ended(pid) => Ok(T::default()),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(Unreadable::Denied),

@@ -1,6 +1,7 @@
 //! The process tree. It is read only from `status`, which execve(2) does not hold back.
 
 use super::Status;
+use holdfast_daemon::task;
 use std::collections::BTreeMap;
 use std::fs;
 
@@ -39,7 +40,7 @@ pub async fn lineage(thread: u32) -> Option<Vec<u32>> {
         let statuses = std::iter::successors(Some(Status::read(thread).ok()?), parent);
         statuses.take(GENERATIONS_MAX).map(|status| number(&status, "Tgid")).collect()
     };
-    tokio::task::spawn_blocking(read).await.ok()?
+    task::spawn_blocking(read).await.ok()?
 }
 
 impl Process {
@@ -62,7 +63,7 @@ impl Table {
             let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
             Table(pids.filter_map(|pid| Some((pid, Process::read(pid)?))).collect())
         };
-        tokio::task::spawn_blocking(read).await.unwrap_or_default()
+        task::spawn_blocking(read).await.unwrap_or_default()
     }
 
     pub fn pids(&self) -> Vec<u32> {

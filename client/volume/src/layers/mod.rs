@@ -18,6 +18,8 @@ pub use hand_over::{Inherited, Standby};
 pub use setup::{DiskSetup, PastSetup, Purpose, Setup};
 
 use crate::error::Error;
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use holdfast_backups::past::Past;
 use holdfast_blocks::codec::key::KeyError;
 use holdfast_blocks::object::rates::Rates;
@@ -75,25 +77,27 @@ impl Drop for Stores {
 
 impl Layers {
     /// If this future is dropped half-way, a session may stay open until its timeout.
-    pub(crate) async fn open(mut setup: Setup) -> Result<Layers, Error> {
-        let source = connect(&mut setup, None).await?;
-        let meta = &source.meta;
-        let host = holdfast_meta::config::host();
-        let opened = meta.open_session(&setup.volume, &host, &setup.label).await;
-        let session = opened.map_err(|error| Error::of_volume(error, &setup.volume))?;
-        let layers = async {
-            let mut parts = Parts::new(&setup, source.clone())?;
-            parts.use_replica(&setup).await?;
-            let layers = parts.assemble(&setup, session, None).await?;
-            layers.start(&setup);
-            Ok(layers)
-        };
-        let layers = layers.await;
-        if layers.is_err() {
-            end_session(meta).await;
-            release(source.past.as_deref()).await;
-        }
-        layers
+    pub(crate) fn open(mut setup: Setup) -> BoxFuture<'static, Result<Layers, Error>> {
+        Box::pin(async move {
+            let source = connect(&mut setup, None).await?;
+            let meta = &source.meta;
+            let host = holdfast_meta::config::host();
+            let opened = meta.open_session(&setup.volume, &host, &setup.label).await;
+            let session = opened.map_err(|error| Error::of_volume(error, &setup.volume))?;
+            let layers = async {
+                let mut parts = Parts::new(&setup, source.clone())?;
+                parts.use_replica(&setup).await?;
+                let layers = parts.assemble(&setup, session, None).await?;
+                layers.start(&setup);
+                Ok(layers)
+            };
+            let layers = layers.await;
+            if layers.is_err() {
+                end_session(meta).await;
+                release(source.past.as_deref()).await;
+            }
+            layers
+        })
     }
 
     /// None: the volume is live.
@@ -104,26 +108,28 @@ impl Layers {
     /// Starts the tasks.
     fn start(&self, setup: &Setup) {
         let mut tasks = self.tasks.lock();
-        tasks.spawn(pushes::run(self.vfs.clone()));
+        tasks.spawn(pushes::run(self.vfs.clone()).boxed());
         if let Some(hold) = self.past().and_then(|past| past.hold.clone()) {
-            tasks.spawn(hold.keep());
+            tasks.spawn(hold.keep().boxed());
         }
         if setup.purpose == Purpose::Files {
             self.vfs.take_settings(&self.settings);
             if self.past.is_none() {
-                tasks.spawn(self.limits.clone().follow(self.vfs.clone()));
+                tasks.spawn(self.limits.clone().follow(self.vfs.clone()).boxed());
             }
-            tasks.spawn(follow::run(self.vfs.clone()));
-            tasks.spawn(unsaved::report(self.vfs.clone(), self.stores.blocks.disk_stage.clone()));
-            tasks.spawn(atimes::run(self.vfs.clone()));
+            tasks.spawn(follow::run(self.vfs.clone()).boxed());
+            tasks.spawn(unsaved::report(self.vfs.clone(), self.stores.blocks.disk_stage.clone()).boxed());
+            tasks.spawn(atimes::run(self.vfs.clone()).boxed());
         }
     }
 
     /// Saves what only this client has, while its session lives. Then ends everything.
-    pub(crate) async fn close(&self, has_lost_files: bool) -> Result<(), Error> {
-        let unsaved = unsaved::save(self, has_lost_files).await;
-        self.abandon().await;
-        unsaved.map_or(Ok(()), |unsaved| Err(Error::Unsaved(unsaved)))
+    pub(crate) fn close(&self, has_lost_files: bool) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let unsaved = unsaved::save(self, has_lost_files).await;
+            self.abandon().await;
+            unsaved.map_or(Ok(()), |unsaved| Err(Error::Unsaved(unsaved)))
+        })
     }
 
     /// Ends the tasks and the session, and saves nothing. What is on the stage on disk stays there.

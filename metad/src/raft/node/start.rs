@@ -15,6 +15,7 @@ use crate::raft::state::replay;
 use crate::raft::state::state_machine::{FreshCheckpoint, NodeStore, StateMachine, Witness};
 use crate::raft::wal::log_flush::FlushWatch;
 use crate::raft::wal::log_store::{LogStore, LogStoreOptions};
+use holdfast_daemon::task;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
@@ -223,7 +224,7 @@ pub async fn start_opening(
     let (ready, started) = oneshot::channel();
     let end = match options.own_thread {
         true => End::Thread(start_thread(options, store, ready, stopped)?),
-        false => End::Task(tokio::spawn(run(options, store, ready, stopped))),
+        false => End::Task(task::spawn(run(options, store, ready, stopped))),
     };
     // If Raft has ended, `started` says why.
     drop(opened.send(open()));
@@ -276,7 +277,7 @@ impl RunningRaft {
     pub async fn stop(self) {
         self.stop.send_replace(true);
         let ended = match self.end {
-            End::Thread(thread) => tokio::task::spawn_blocking(move || drop(thread.join())).await,
+            End::Thread(thread) => task::spawn_blocking(move || drop(thread.join())).await,
             End::Task(task) => task.await,
         };
         if ended.is_err() {

@@ -7,6 +7,7 @@ use super::pump::{network_error, unreachable};
 use crate::raft::convert;
 use crate::raft::types::{AppendRequest, AppendResult, TypeConfig};
 use futures::channel::mpsc;
+use holdfast_daemon::task;
 use holdfast_proto::pb::RaftFrame;
 use openraft::errors::RPCError;
 use std::collections::VecDeque;
@@ -36,7 +37,7 @@ pub struct Heartbeats(inbox::Sender<Beat>);
 impl Heartbeats {
     pub fn new(caller: Caller, line: Arc<Line>) -> Heartbeats {
         let (beats, waiting) = inbox::channel(1);
-        tokio::spawn(carry(caller, line, waiting));
+        task::spawn(carry(caller, line, waiting));
         Heartbeats(beats)
     }
 

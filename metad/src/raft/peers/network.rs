@@ -20,6 +20,7 @@ use crate::raft::types::{self, TypeConfig, Vote, VoteAnswer, VoteQuestion};
 use bytes::Bytes;
 use futures::channel::mpsc;
 use futures::{SinkExt, Stream, StreamExt};
+use holdfast_daemon::task;
 use holdfast_proto::pb::raft_client::RaftClient;
 use holdfast_proto::pb::{ProbeRequest, RaftFrame};
 use holdfast_rules::store::{KvCommit, read};
@@ -233,8 +234,7 @@ impl PeerConnection {
         let from = self.offer_snapshot(data.clone()).await.map_err(lost)?;
         tracing::info!(peer = self.target, bytes = snapshot.snapshot.bytes, from, "sends a checkpoint");
         let (frames, body) = mpsc::channel(4);
-        let reader =
-            tokio::spawn(send_file(RaftFrame { data }, snapshot.snapshot.file, from, frames, self.frame_bytes));
+        let reader = task::spawn(send_file(RaftFrame { data }, snapshot.snapshot.file, from, frames, self.frame_bytes));
         let answer = self.within(SNAPSHOT_DEADLINE, client.snapshot(self.caller.request(body))).await;
         if let Ok(Err(error)) = reader.await {
             tracing::warn!(peer = self.target, %error, "sending a checkpoint ended early");

@@ -6,6 +6,7 @@ use crate::raft::node::RaftNode;
 use crate::raft::state::history::{Change, Follower, Portion};
 use crate::store::scratch::ScratchFile;
 use bytes::Bytes;
+use holdfast_daemon::task;
 use holdfast_proto::{pb, replicas};
 use holdfast_rules::apply::volumes::lasting;
 use holdfast_rules::query::backup_settings;
@@ -50,7 +51,7 @@ pub async fn start(node: &Arc<RaftNode>, request: pb::DumpRequest) -> Result<Dum
         (frames, sent)
     });
     let reading = reading.map_err(|error| Status::resource_exhausted(format!("start a thread: {error}")))?;
-    tokio::spawn(async move {
+    task::spawn(async move {
         let Ok((frames, sent)) = reading.await else { return };
         // The client may be gone.
         let _ = match (sent, follower) {

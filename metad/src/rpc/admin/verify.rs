@@ -8,6 +8,7 @@ use crate::raft::state::state_machine::applied_index;
 use crate::store::scratch::ScratchFile;
 use crate::store::undo::interrupted;
 use bytes::Bytes;
+use holdfast_daemon::task;
 use holdfast_proto::pb;
 use holdfast_proto::version::BUILD;
 use holdfast_rules::apply::invariants::sorter::Scratch;
@@ -65,7 +66,7 @@ impl Verifier {
     /// ResourceExhausted: another verification is running.
     pub fn verify_in_turn(self: Arc<Self>, steps: Streaming<pb::VerifyStep>) -> Result<Progress, Status> {
         let (turn, (tell, progress)) = (self.turn()?, mpsc::channel(1));
-        tokio::spawn(async move {
+        task::spawn(async move {
             let end = tokio::select! {
                 end = self.follow(steps, turn, &tell) => end,
                 () = tell.closed() => return,

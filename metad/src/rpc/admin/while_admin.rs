@@ -3,6 +3,7 @@
 
 use crate::raft::node::RaftNode;
 use crate::rpc::connections::principal::Principal;
+use holdfast_daemon::task;
 use holdfast_rules::store::KvCommit;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -19,7 +20,7 @@ type Answers<T> = ReceiverStream<Result<T, Status>>;
 pub(super) fn pass<T: Send + 'static>(node: &Arc<RaftNode>, principal: Principal, source: Answers<T>) -> Answers<T> {
     let caller = Caller { node: Arc::downgrade(node), principal };
     let (sender, receiver) = mpsc::channel(1);
-    tokio::spawn(async move {
+    task::spawn(async move {
         let end = tokio::select! {
             biased;
             end = caller.forward(source.into_inner(), &sender) => end,

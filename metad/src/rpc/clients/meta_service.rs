@@ -21,6 +21,7 @@ use crate::rpc::requests::signature::Signature;
 use crate::rpc::requests::{shape, status};
 use crate::sealing::Sealing;
 use holdfast_daemon::certificate::{Role, is_key_id};
+use holdfast_daemon::task;
 use holdfast_proto::FsErrno;
 use holdfast_proto::limits::FRAME_REQUESTS_MAX;
 use holdfast_proto::pb::meta_server::Meta;
@@ -71,7 +72,7 @@ impl Meta for MetaServer {
         outbox.set_pool(self.0.hub.pool.clone());
         let frames = Frames(outbox.clone());
         let service = self.0.clone();
-        tokio::spawn(async move { service.serve(request.into_inner(), principal, key_id, outbox).await });
+        task::spawn(async move { service.serve(request.into_inner(), principal, key_id, outbox).await });
         Ok(Response::new(frames))
     }
 }

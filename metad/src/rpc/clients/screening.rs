@@ -5,6 +5,7 @@ use super::meta_service::MetaService;
 use super::outbox::Outbox;
 use crate::rpc::requests::propose::ReplyTo;
 use crate::rpc::requests::status;
+use holdfast_daemon::task;
 use holdfast_proto::pb;
 use holdfast_rules::apply::sessions::screen;
 use holdfast_rules::query::cut_off;
@@ -46,7 +47,7 @@ impl MetaService {
                 Ok(Screened::AfterOwners(sessions)) => {
                     let owners = self.owners.clone();
                     let proposer = self.proposer.clone();
-                    tokio::spawn(async move {
+                    task::spawn(async move {
                         owners.take_all_from(&sessions, &proposer).await;
                         proposer.submit([(reply_to, mutation)]);
                     });

@@ -8,6 +8,7 @@ use super::revocable::Revocable;
 use crate::certificates::Certificates;
 use crate::log_throttle::LogThrottle;
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
+use holdfast_daemon::task;
 use holdfast_daemon::tls;
 use std::io;
 use std::sync::Arc;
@@ -53,7 +54,7 @@ fn secured(
         let (acceptor, complaints) = (certificates.acceptor(), complaints.clone());
         let callers = certificates.callers.clone();
         // A task of its own, so that handshakes use all threads, and none waits for the server to take a connection.
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             match accepted {
                 Ok((stream, permit)) => {
                     let stream = handshake(&acceptor, stream, &complaints).await?;

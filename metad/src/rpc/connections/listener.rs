@@ -4,6 +4,7 @@
 use super::connection_limit::{ConnectionLimit, ConnectionPermit};
 use crate::log_throttle::LogThrottle;
 use crate::raft::peers::channel::PREAMBLE;
+use holdfast_daemon::task;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -69,7 +70,7 @@ pub(crate) fn split_within(listener: TcpListener, limit: Arc<ConnectionLimit>) -
                         continue;
                     };
                     let (to_clients, to_peers, complaints) = (to_clients.clone(), to_peers.clone(), complaints.clone());
-                    tokio::spawn(async move {
+                    task::spawn(async move {
                         let deadline = if permit.is_spare() { SPARE_DEADLINE } else { GREETING_DEADLINE };
                         let (to, stream) = match tokio::time::timeout(deadline, sort(stream)).await {
                             Ok(Ok((true, stream))) => (to_peers, stream),

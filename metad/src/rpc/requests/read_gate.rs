@@ -20,6 +20,7 @@ use crate::sealing::Sealing;
 use crate::store::failure::with_causes;
 use crate::store::image_dir::is_damage;
 use holdfast_daemon::metrics as recorder;
+use holdfast_daemon::task;
 use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::op::ask_name;
 use holdfast_proto::{ROOT_INO, pb};
@@ -148,7 +149,7 @@ impl ReadGate {
     fn begin_rounds(self: &Arc<Self>, state: &mut State) {
         if !std::mem::replace(&mut state.round, true) {
             let this = self.clone();
-            tokio::spawn(async move { this.rounds().await });
+            task::spawn(async move { this.rounds().await });
         }
     }
 
@@ -204,7 +205,7 @@ impl ReadGate {
                 run.push(next);
             }
             let this = self.clone();
-            tokio::spawn(async move { this.answer_all(run, undisputed).await });
+            task::spawn(async move { this.answer_all(run, undisputed).await });
         }
     }
 
@@ -222,7 +223,7 @@ impl ReadGate {
                 Ok(answered)
                     if ask.is_guess() && matches!(answered.verdict, Verdict::Reply(_)) && undisputed == ALL =>
                 {
-                    tokio::spawn(self.clone().guess(ask, answered));
+                    task::spawn(self.clone().guess(ask, answered));
                     continue;
                 }
                 Ok(answered) => self.respond(&ask, answered, undisputed),
@@ -292,7 +293,7 @@ impl ReadGate {
             return self.fail_all(vec![ask], || status::not_leader(&self.node));
         }
         let this = self.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             this.owners.returned((volume, ask.query.session), &owned).await;
             this.queue(vec![ask]);
         });

@@ -11,6 +11,7 @@ use crate::keys::BlockName;
 use crate::object::Body;
 use bytes::Bytes;
 use holdfast_common::metrics::DISK_LATE;
+use holdfast_daemon::task;
 use parking_lot::Mutex;
 use std::fs::{self, File, FileTimes, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -108,7 +109,7 @@ impl CacheDir {
         let running = operation.clone();
         let read = async {
             let place = self.places.clone().acquire_owned().await.ok()?;
-            let work = tokio::task::spawn_blocking(move || {
+            let work = task::spawn_blocking(move || {
                 let _place = place;
                 let _running = running;
                 this.read_now(&this.path(name), layout, wanted)

@@ -1,6 +1,7 @@
 //! Hands the lines of one batch to their consumer. A consumer that does not read cannot keep a signal from ending it.
 
 use crate::cli::stop::Stop;
+use holdfast_daemon::task;
 use holdfast_volume::Error;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -25,7 +26,7 @@ pub enum Delivered {
 pub async fn print(lines: Vec<String>, stop: &mut Stop) -> Result<Delivered, Error> {
     let count = Arc::new(AtomicUsize::new(0));
     let printed = count.clone();
-    let mut printing = tokio::task::spawn_blocking(move || {
+    let mut printing = task::spawn_blocking(move || {
         // Line by line, because a pipe takes a short write whole or not at all.
         for line in lines {
             io::stdout().write_all(line.as_bytes())?;

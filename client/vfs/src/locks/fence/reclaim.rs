@@ -9,6 +9,7 @@ use crate::process::Status;
 use crate::{Fh, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
+use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds, pinned};
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
@@ -36,7 +37,7 @@ impl<M: MetaApi> Vfs<M> {
     /// An idle holder needs its lock back too, although it sends no change.
     pub(crate) fn reclaim_in_background(self: &Arc<Self>, expired: u64) {
         let vfs = Arc::downgrade(self);
-        tokio::spawn(async move {
+        task::spawn(async move {
             while let Some(vfs) = vfs.upgrade() {
                 let Err(ClientError::Unavailable(_)) = vfs.reclaim_under_next_session(expired).await else { return };
                 drop(vfs);

@@ -14,6 +14,7 @@ use super::{Dropping, LockKind, Locks};
 use crate::inodes::file_locks::{Close, FileLocks, ReleasedOwners, Trigger};
 use crate::{FileHandle, Vfs};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_data::Unsaved;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::LOCK_OWNERS_MAX;
@@ -164,7 +165,7 @@ impl<M: MetaApi> Vfs<M> {
         if let Err(error @ ClientError::Unavailable(_)) = &asked {
             tracing::warn!(ino = dropping.ino, %error, "cannot release the locks of a closed file; retrying");
             dropping.note_closed();
-            tokio::spawn(retry_send_release(self.meta.clone(), dropping));
+            task::spawn(retry_send_release(self.meta.clone(), dropping));
         } else if let Err(error) = asked {
             log_failure(dropping.ino, &error);
         }
