@@ -3,6 +3,7 @@
 
 use super::chunk_writer::keeping::{kept_slices, stored_blocks};
 use super::inode::{Inode, State, Times};
+use super::loss::{Losses, TRACKED_LOSS};
 use super::write_time::WriteTime;
 use super::{Data, OpenFile};
 use bytes::Bytes;
@@ -87,6 +88,7 @@ impl<M: MetaApi> Data<M> {
         let ids = found.get::<kinds::SliceIds>(ONLY).filter(|_| !planted(Bug::ReusedIds));
         self.slice_next.store(ids.map_or(1, |ids| ids.unused), Relaxed);
         self.losses.has_failed.store(found.get::<kinds::Losses>(kinds::OF_DATA).is_some(), Relaxed);
+        self.losses.unreported.resume(found);
         self.is_recovering.store(parcel.is_none(), Relaxed);
         let has_not_heard = |handle: &kinds::Handle| {
             handle.writes && found.get::<kinds::File>((handle.ino, 0)).is_some_and(|file| handle.losses < file.losses)
@@ -110,26 +112,29 @@ impl<M: MetaApi> Data<M> {
                 let state = &mut *file.inode.state.lock();
                 (state.handles, state.closed_at) = (0, Some(left.file.version));
             }
-            let Some(inode) = self.inode(ino) else {
-                // Its last handle is gone, and the flush at that release had saved or dropped its data.
-                self.notes.edit(forget);
-                continue;
-            };
             let commit = found.get::<kinds::Answer>((COMMIT + ino, 0));
             let commit = commit.map(|answer| answer.reply.and_then(|reply| pb::EntryReply::decode(reply).ok()));
             let left = self.left(ino, found, parcel);
             let has_died = left.is_none() && noted.is_dirty && !(noted.is_in_commit && matches!(commit, Some(Some(_))));
             let has_died = has_died && !planted(Bug::SilentDeath);
             let loss = loss_of(&noted, unheard.contains(&ino)).or_else(|| has_died.then(died));
-            damaged.extend(loss.is_some().then_some((ino, has_died)));
             if has_died {
                 tracing::error!(ino, "written data has died with the last process: the file fails until it is closed");
             }
-            let also = |edit: &mut Edit| {
-                forget(edit);
-                has_died.then(|| edit.put((ino, 0), &kinds::Unsynced {}));
+            if has_died || (loss.is_some() && noted.losses != TRACKED_LOSS) {
+                self.losses.unreported.insert(ino);
+            }
+            damaged.extend(loss.is_some().then_some((ino, has_died)));
+            let Some(inode) = self.inode(ino) else {
+                // Its last handle is gone. Data that waited for free space may have died all the same.
+                if has_died {
+                    self.notes.edit(|edit| Losses::note(&died(), edit));
+                    self.losses.report(ino, &died());
+                }
+                self.notes.edit(forget);
+                continue;
             };
-            inode.change_with(Some(also), |state| match (loss, left) {
+            inode.change_with(Some(forget), |state| match (loss, left) {
                 (Some(loss), _) => drop(state.lose(loss)),
                 (None, Some(left)) => self.unpack(state, left, commit),
                 (None, None) => {}

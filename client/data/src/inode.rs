@@ -2,7 +2,7 @@
 
 use super::chunk_writer::Dirty;
 use super::layout::{overlap, range_of};
-use super::loss::Losses;
+use super::loss::{Losses, TRACKED_LOSS};
 use super::read_plan::SliceMap;
 use super::write_time::WriteTime;
 use holdfast_blocks::keys::BlockName;
@@ -156,7 +156,8 @@ impl State {
         let (is_dirty, is_untold) = (self.is_dirty(), self.loss.is_some());
         let is_in_commit = is_dirty && self.times.is_none() && self.in_commit.len() == self.dirty.count();
         let errno = self.loss.as_ref().map_or(0, |loss| loss.errno().number());
-        let file = kinds::File { is_dirty, is_in_commit, losses: is_untold.into(), errno, is_untold, by_death: 0 };
+        let losses = if is_untold { TRACKED_LOSS } else { 0 };
+        let file = kinds::File { is_dirty, is_in_commit, losses, errno, is_untold, by_death: 0 };
         let kept = (is_dirty && self.dirty.is_kept()).then(|| kinds::KeptFile { file: self.pack() });
         (((is_dirty || is_untold) && !self.is_released).then_some(file), kept)
     }
@@ -349,8 +350,13 @@ impl Inode {
     /// The one place where unsaved data is given up: all of the file's, if `is_due` says so. Returns the objects
     /// that no file names.
     pub fn give_up(&self, error: &ClientError, is_due: impl FnOnce(&mut State) -> bool) -> Vec<BlockName> {
-        let (bytes, unnamed) =
-            self.change(|state| is_due(state).then(|| state.lose(error.clone()))).unwrap_or_default();
+        let (bytes, unnamed) = self.change(|state| {
+            if !is_due(state) {
+                return (0, Vec::new());
+            }
+            self.losses.record(self.ino, error);
+            state.lose(error.clone())
+        });
         if bytes > 0 {
             tracing::error!(ino = self.ino, bytes, %error, "data that could not be saved is lost");
         }

@@ -6,7 +6,7 @@
 //!   store, or with `--stage-size` on a local disk (upload.rs).
 //! - Slices of one inode are committed in the order in which they were begun.
 //! - A block leaves this module only with the checksum that metadata has.
-//! - Dirty data is dropped only with a lasting error to every handle of the file.
+//! - Dirty data is dropped only with a lasting error to every handle of the file, and an error to its next fsync.
 
 use buffer_pool::BufferPool;
 use bytes::Bytes;
@@ -63,6 +63,7 @@ mod repack;
 mod shortage;
 mod shown;
 mod times;
+mod unreported;
 mod upload;
 mod write_time;
 
@@ -181,7 +182,7 @@ impl<M: MetaApi> Data<M> {
         Arc::new_cyclic(|me| Data {
             me: me.clone(),
             notes: meta.notes(),
-            losses: Arc::default(),
+            losses: Arc::new(loss::Losses::new(meta.notes())),
             shortage: Default::default(),
             is_recovering: AtomicBool::new(false),
             meta,

@@ -3,24 +3,34 @@
 //! Invariant: no program goes on with a file that has lost its writes. All its other dirty data is dropped too, and
 //! reads, writes and flushes fail until its last handle is released. Programs are written for that: it is what a power
 //! cut does to them. An error that comes once, they ignore.
+//!
+//! The first fsync after a loss also fails if all handles were released before, as on ext4. An error of close(2) does
+//! not count as a report, because a process that exits never sees it.
 
+use super::unreported::Unreported;
 use super::{Data, OpenFile};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_notes::{Edit, kinds};
+use holdfast_notes::{Edit, Notes, kinds, request};
+use holdfast_proto::FsErrno;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// The kernel releases a handle after close(2) has returned. A program that opens the file anew waits so long for that.
 const RELEASE_WAIT: Duration = Duration::from_secs(2);
 
+/// In `kinds::File::losses`: the loss has a `kinds::Unsynced` unless an fsync has reported it. Version 0.6 writes 1.
+pub const TRACKED_LOSS: u64 = u64::MAX;
+
 /// The losses of all files.
-#[derive(Default)]
 pub struct Losses {
     listener: OnceLock<Box<dyn Fn(u64) + Send + Sync>>,
     /// Data was lost that the cluster had not refused.
     pub has_failed: AtomicBool,
+    pub unreported: Unreported,
+    /// The value of `Data::loss_count`.
+    count: AtomicU64,
 }
 
 fn is_failure(error: &ClientError) -> bool {
@@ -28,6 +38,20 @@ fn is_failure(error: &ClientError) -> bool {
 }
 
 impl Losses {
+    pub fn new(notes: Notes) -> Losses {
+        let unreported = Unreported::new(notes);
+        Losses { listener: OnceLock::new(), has_failed: false.into(), unreported, count: 0.into() }
+    }
+
+    /// Call it before the data is dropped, so that no sync finds the file clean and the loss unrecorded.
+    pub fn record(&self, ino: u64, error: &ClientError) {
+        self.unreported.insert(ino);
+        let is_removed = *error == ClientError::Refused(FsErrno::Stale);
+        if !is_removed && *error != holdfast_meta::writeback::lost() {
+            self.count.fetch_add(1, Relaxed);
+        }
+    }
+
     pub fn note(error: &ClientError, edit: &mut Edit) {
         if is_failure(error) {
             edit.put(kinds::OF_DATA, &kinds::Losses { count: 1 });
@@ -67,6 +91,30 @@ impl<M: MetaApi> Data<M> {
         self.losses.has_failed.load(Relaxed)
     }
 
+    /// How often a file has lost data. Excludes removed files, and the losses that `MetaApi::losses` counts.
+    #[doc(hidden)]
+    pub fn loss_count(&self) -> u64 {
+        self.losses.count.load(Relaxed)
+    }
+
+    /// Reports the loss of a file or directory to an fsync. If the kernel resends that request, it fails again.
+    ///
+    /// # Errors
+    /// EIO, once.
+    #[doc(hidden)]
+    pub fn take_unreported_loss(&self, ino: u64) -> Result<(), ClientError> {
+        let key = request::key::<kinds::Failed>(0);
+        let failed = kinds::Failed { errno: FsErrno::Io.number() };
+        let note_failure = |edit: &mut Edit| key.into_iter().for_each(|key| edit.put(key, &failed));
+        if self.losses.unreported.remove(ino, note_failure) { Err(FsErrno::Io.into()) } else { Ok(()) }
+    }
+
+    /// Call it when a file was truncated to size 0, which would have removed the lost data anyway.
+    #[doc(hidden)]
+    pub fn clear_unreported_loss(&self, ino: u64) {
+        self.losses.unreported.remove(ino, |_| ());
+    }
+
     /// Call it before a file is used without a handle.
     ///
     /// # Errors
@@ -103,7 +151,7 @@ impl<M: MetaApi> Data<M> {
 
     /// The cluster has not taken what this mount had done in this file. What is known of it is dropped.
     pub fn lost(&self, ino: u64) {
-        let Some(inode) = self.inode(ino) else { return };
+        let Some(inode) = self.inode(ino) else { return self.losses.unreported.insert(ino) };
         inode.give_up(&holdfast_meta::writeback::lost(), |state| {
             state.forget_slices();
             (state.version, state.own_since) = (0, 0);

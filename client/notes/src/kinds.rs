@@ -179,7 +179,7 @@ pub struct File {
     pub by_death: u64,
 }
 
-/// By inode, open or not: it has lost something in a death, and no fsync has reported that.
+/// By first inode and count of further ones, open or not: they have a loss that no fsync has reported.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct Unsynced {}
 

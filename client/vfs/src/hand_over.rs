@@ -15,9 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-/// Beyond so many `kinds::Unsynced`, those of the oldest inodes are forgotten.
-const UNSYNCED_MAX: usize = 64 * 1024;
-
 /// # Errors
 /// The one that this fsync has taken from its handle in an earlier process.
 pub(crate) fn reported_earlier() -> Result<(), FsErrno> {
@@ -55,42 +52,6 @@ impl<M: MetaApi> Vfs<M> {
         });
     }
 
-    /// A close may have told of a loss, but nobody hears the close at the end of a process. A database that opens the
-    /// file again to sync it must hear of it, as on a local disk.
-    ///
-    /// # Errors
-    /// EIO, once.
-    pub(crate) fn take_unsynced(&self, ino: u64) -> Result<(), ClientError> {
-        self.hear_losses();
-        if !self.unsynced.lock().remove(&ino) {
-            return Ok(());
-        }
-        let key = request::key::<kinds::Failed>(0);
-        self.notes.edit(|edit| {
-            edit.remove::<kinds::Unsynced>((ino, 0));
-            key.into_iter().for_each(|key| edit.put(key, &kinds::Failed { errno: FsErrno::Io.number() }));
-        });
-        Err(FsErrno::Io.into())
-    }
-
-    /// These files and directories have lost something. The next fsync of each fails, through whichever descriptor.
-    pub(crate) fn note_unsynced(&self, inos: &[u64]) {
-        let mut unsynced = self.unsynced.lock();
-        unsynced.extend(inos);
-        self.notes.edit(|edit| {
-            inos.iter().for_each(|ino| edit.put((*ino, 0), &kinds::Unsynced {}));
-            let oldest = (UNSYNCED_MAX..unsynced.len()).map_while(|_| unsynced.pop_first());
-            oldest.for_each(|ino| edit.remove::<kinds::Unsynced>((ino, 0)));
-        });
-    }
-
-    /// A file was truncated to nothing, so it misses nothing any more.
-    pub(crate) fn emptied(&self, ino: u64) {
-        if self.unsynced.lock().remove(&ino) {
-            self.notes.remove::<kinds::Unsynced>((ino, 0));
-        }
-    }
-
     /// The handle that an earlier process has made for this open. The open is counted twice then, so one count ends.
     pub(crate) fn opened_earlier(&self, attr: &pb::Attr) -> Option<Opened> {
         let fh = Fh(request::is_repeated().then(request::id)??);
@@ -126,8 +87,6 @@ impl<M: MetaApi> Vfs<M> {
         }
         let damaged = self.data.resume(found, parcel);
         stale.extend(damaged.iter().map(|(ino, _)| ino));
-        let unsynced = found.all::<kinds::Unsynced>().map(|((ino, _), _)| ino);
-        self.unsynced.lock().extend(unsynced.chain(damaged.iter().filter(|(_, is_new)| *is_new).map(|(ino, _)| *ino)));
         let files = found.all::<kinds::Handle>().filter_map(|((fh, _), _)| self.handles.file(Fh(fh)).ok());
         files.filter(|handle| handle.writable).for_each(|handle| self.data.may_have_written(&handle.file));
         for ((fh, _), kinds::Dir { ino, keeps_atime, losses }) in found.all() {

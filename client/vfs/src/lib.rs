@@ -81,7 +81,6 @@ use orphans::Use;
 use parking_lot::Mutex;
 use pushes::KernelCache;
 use room::Room;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -113,8 +112,6 @@ pub struct Vfs<M: MetaApi> {
     #[allow(deprecated)]
     pub config: VfsConfig,
     pub notes: Notes,
-    /// As `kinds::Unsynced`.
-    unsynced: Mutex<BTreeSet<u64>>,
     losses: Mutex<Option<mpsc::UnboundedReceiver<Vec<u64>>>>,
     pub(crate) pages: Arc<pages::PageCache<M>>,
     /// Messages to `pushes::run`.
@@ -150,7 +147,6 @@ impl<M: MetaApi> Vfs<M> {
             config: VfsConfig::of(&options),
             options,
             notes,
-            unsynced: Mutex::default(),
             losses: Mutex::default(),
             uses,
             uses_rx: Mutex::new(Some(uses_rx)),

@@ -26,6 +26,12 @@ impl<M: MetaApi> Vfs<M> {
         self.data.check_file(ino).await
     }
 
+    /// Fails once after a loss of this file or directory, through whichever descriptor.
+    pub(crate) fn take_unsynced(&self, ino: u64) -> Result<(), ClientError> {
+        self.hear_losses();
+        self.data.take_unreported_loss(ino)
+    }
+
     /// Marks the next one, for the task of `pushes`.
     pub(crate) fn poll_loss(&self, context: &mut Context<'_>) -> Poll<()> {
         let Some(mut losses) = self.losses() else { return Poll::Pending };
@@ -43,7 +49,6 @@ impl<M: MetaApi> Vfs<M> {
 
     /// What this mount had done in these directories and files is lost.
     pub(crate) fn lost(&self, inos: &[u64]) {
-        self.note_unsynced(inos);
         for ino in inos {
             self.data.lost(*ino);
             self.notes.remove::<kinds::Lost>((*ino, 0));

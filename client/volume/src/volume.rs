@@ -116,7 +116,7 @@ impl Volume {
         let (vfs, _) = self.parts()?;
         vfs.meta.barrier().await?;
         vfs.data.drain_stage(None).await?;
-        let losses = vfs.meta.losses();
+        let losses = vfs.meta.losses() + vfs.data.loss_count();
         if self.0.losses_told.swap(losses, SeqCst) == losses {
             Ok(())
         } else {

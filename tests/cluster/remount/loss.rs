@@ -1,6 +1,7 @@
 //! No program goes on with a file that has lost its writes, and the unmount says that something was lost.
 
-use super::{kill_before_they_serve, volume};
+use super::{How, kill_before_they_serve, volume};
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::files::write_alone;
 use holdfast_tests::locker::Locker;
@@ -9,6 +10,7 @@ use holdfast_tests::process::{spawn_with_own_fds, wait_for};
 use holdfast_tests::s3::S3Server;
 use holdfast_tests::shared;
 use holdfast_tests::stores::StoreConfig;
+use holdfast_volume::{Options, Volume};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -73,4 +75,69 @@ fn a_keeper_gives_unsaved_data_up_before_it_gives_the_mount_up() {
         mount.log_text().contains("written data has died").then_some(program)
     });
     fails_until_it_is_closed(&mount, program);
+}
+
+fn evict_the_only_session(cluster: &Cluster, meta: &str) {
+    let status = cluster.holdfast(&["status", meta]).ok("status").stdout;
+    let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
+    cluster.holdfast(&["cluster", "evict", meta, &status["sessions"][0]["session"].to_string()]).ok("evict");
+}
+
+/// Returns a program that has these files open. Each has lost a write over "old", and no fsync has reported that.
+fn lose_writes(cluster: &Cluster, meta: &str, mount: &Mount, names: [&str; 4]) -> Locker {
+    let paths = names.map(|name| mount.path(name));
+    // Dirty data is committed after some seconds, which a busy machine may need for the eviction.
+    wait_for("an eviction that loses data", || {
+        paths.iter().for_each(|path| write_alone(path.clone(), b"old".to_vec()));
+        let program = Locker::new(&paths.each_ref().map(|path| path.as_path()));
+        program.run(|files| files.iter().try_for_each(File::sync_all)).expect("syncs");
+        program.run(|files| files.iter().try_for_each(|file| file.write_all_at(b"new", 0))).expect("writes");
+        evict_the_only_session(cluster, meta);
+        wait_for("a new session", || File::create(mount.path("other")).and_then(|file| file.sync_all()).ok());
+        let fails_to_close = |file: &File| nix::unistd::close(file.try_clone().expect("dup")).is_err();
+        program.run(move |files| files.iter().all(fails_to_close)).then_some(program)
+    })
+}
+
+#[test]
+fn the_first_fsync_after_a_loss_fails_also_after_the_last_close() {
+    for (option, how) in [("writeback=false", How::Remount), ("writeback", How::Kill)] {
+        let (cluster, meta) = volume();
+        let mount = Mount::start_lasting(&meta, &["-o", option]);
+        let program = lose_writes(&cluster, &meta, &mount, ["reported", "closed", "handed-over", "rewritten"]);
+        assert_eq!(program.run(|files| errno(files[0].sync_all())), EIO);
+        how.hand_over(&mount);
+        program.run(Vec::clear);
+        let open = |name| wait_for("the last release", || File::open(mount.path(name)).ok());
+        assert_eq!(errno(open("reported").sync_all()), Ok(()), "{option}");
+        assert_eq!(errno(open("closed").sync_all()), EIO, "{option}");
+        assert_eq!(fs::read(mount.path("closed")).expect("reads"), b"old");
+
+        how.hand_over(&mount);
+        assert_eq!(errno(open("closed").sync_all()), Ok(()), "{option}");
+        assert_eq!(errno(open("handed-over").sync_data()), EIO, "{option}");
+        assert_eq!(errno(open("handed-over").sync_data()), Ok(()), "{option}");
+        write_alone(mount.path("rewritten"), b"anew".to_vec());
+        assert_eq!(errno(open("rewritten").sync_all()), Ok(()), "{option}");
+    }
+}
+
+#[test]
+fn the_library_reports_the_loss_of_a_closed_file_to_the_next_sync() {
+    let (cluster, meta) = volume();
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let volume = runtime.block_on(Volume::open(Options::new(&meta).expect("a URL"))).expect("opens");
+    wait_for("an eviction that loses data", || {
+        let file = runtime.block_on(volume.create("f")).ok()?;
+        runtime.block_on(file.write_at(0, "new")).ok()?;
+        evict_the_only_session(&cluster, &meta);
+        runtime.block_on(file.close()).err()
+    });
+    let file = wait_for("a new session", || runtime.block_on(volume.open_file("f")).ok());
+    runtime.block_on(async {
+        file.sync().await.expect_err("the file has lost data");
+        file.sync().await.expect("the loss was reported");
+        volume.sync().await.expect_err("the volume has lost data");
+        volume.sync().await.expect("the loss was reported");
+    });
 }

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
-    /// As `flush`. EIO: a lock was lost, or operations that the mount had answered.
+    /// As `flush`. EIO: a lock was lost, or written data, or operations that the mount had answered.
     pub async fn fsync(&self, fh: Fh) -> Result<(), ClientError> {
         reported_earlier()?;
         let handle = self.file(fh)?;

@@ -139,7 +139,7 @@ impl<M: MetaApi> Vfs<M> {
             stage.emptied(ino);
         }
         if resizes && attr.size == 0 {
-            self.emptied(ino);
+            self.data.clear_unreported_loss(ino);
         }
         if resizes && lacks_fsetid {
             self.drop_set_id(&caller, &mut attr).await?;

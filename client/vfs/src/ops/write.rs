@@ -67,10 +67,12 @@ impl<M: MetaApi> Vfs<M> {
         unprivileged: Option<Caller>,
     ) -> Result<u32, ClientError> {
         let Transfer { fh, offset, thread, route } = transfer;
-        let handle = self.known_file(fh).await?;
         if route == Route::Mapping {
-            return Box::pin(self.write_back(transfer, &handle, data)).await;
+            let ino = self.file(fh)?.ino;
+            // The kernel does not send refused pages again.
+            return Box::pin(self.write_back(transfer, data)).await.inspect_err(|_| self.data.lost(ino));
         }
+        let handle = self.known_file(fh).await?;
         let appends = appends || (self.pages.may_be_old_end(handle.ino, offset) && appends_by_flag(thread).await);
         let write = Write { thread, route, range: offset..offset.saturating_add(data.len() as u64), appends };
         let _writing = self.pages.writing(handle.ino, &write);
@@ -81,12 +83,12 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Takes pages that a mapping has changed.
-    async fn write_back(&self, transfer: Transfer, handle: &FileHandle, data: Bytes) -> Result<u32, ClientError> {
+    async fn write_back(&self, transfer: Transfer, data: Bytes) -> Result<u32, ClientError> {
+        let handle = self.known_file(transfer.fh).await?;
         // A mapping never extends a file, but the kernel may not know that another client has shortened it.
         let inside = self.data.size(&handle.file).saturating_sub(transfer.offset).min(data.len() as u64);
-        let taken = self.take_write((handle, None), (transfer.offset, false), data.slice(..inside as usize), None);
-        // The kernel does not send refused pages again.
-        let place = taken.await.inspect_err(|_| self.data.lost(handle.ino))?;
+        let taken = self.take_write((&handle, None), (transfer.offset, false), data.slice(..inside as usize), None);
+        let place = taken.await?;
         // No close may follow, and munmap(2) does not wait for the release.
         if self.handles.was_closed(transfer.fh) {
             self.pages.commit_mapped(&handle.file, &place).await;
