@@ -2,8 +2,10 @@
 //! kernel does not check.
 
 use crate::{ALICE, BOB, alice, bob, stat};
+use holdfast_tests::fs::mount_fs::MountFs;
 use holdfast_tests::fs::{Fs, User};
-use holdfast_tests::shared::fresh_fs;
+use holdfast_tests::mount::Mount;
+use holdfast_tests::shared::{self, fresh_fs};
 
 on_both!(
     an_acl_sets_the_group_bits_to_its_mask,
@@ -139,4 +141,71 @@ fn the_umask_counts_only_without_a_default_acl() {
     let modes = |dir: &str| ["f", "e", "p"].map(|name| stat(&fs, &format!("{dir}/{name}")).mode);
     assert_eq!(modes("plain"), [0o640, 0o750, 0o640]);
     assert_eq!(modes("d"), [0o664, 0o775, 0o664]);
+}
+
+/// How a change of the ACL takes access away from Alice.
+#[derive(Clone, Copy, Debug)]
+enum Revocation {
+    RemoveEntry,
+    RemoveAcl,
+    AddDenyingAcl,
+}
+
+impl Revocation {
+    const ALL: [Revocation; 3] = [Revocation::RemoveEntry, Revocation::RemoveAcl, Revocation::AddDenyingAcl];
+
+    /// Makes the kernel of `here` cache an ACL that admits Alice, and then revokes her access on `there`.
+    fn apply(self, here: &MountFs, there: &MountFs, path: &str) {
+        if !matches!(self, Revocation::AddDenyingAcl) {
+            there.set_xattr(path, ACCESS, &acl(7, &[(ALICE, 7)], 5, Some(7), 0), 0).unwrap();
+        }
+        here.by(&alice()).open(path).unwrap();
+        let revoked = match self {
+            Revocation::RemoveEntry => there.set_xattr(path, ACCESS, &acl(7, &[(BOB, 7)], 5, Some(7), 0), 0),
+            Revocation::RemoveAcl => there.remove_xattr(path, ACCESS),
+            Revocation::AddDenyingAcl => there.set_xattr(path, ACCESS, &acl(7, &[(ALICE, 0)], 5, Some(5), 5), 0),
+        };
+        revoked.unwrap();
+    }
+}
+
+#[test]
+fn a_revoked_acl_grants_nothing_under_a_new_name() {
+    let (here, there) = shared::fresh_dir_on_both();
+    let here = MountFs::new(&here);
+    let there = MountFs::new(&there);
+    let mut admitted = Vec::new();
+    for revocation in Revocation::ALL {
+        for way in ["rename", "link", "directory", "listing", "open"] {
+            let dir = format!("{revocation:?}-{way}");
+            let [old, new] = ["old", "new"].map(|name| format!("{dir}/{name}"));
+            there.mkdir(&dir, 0o755).unwrap();
+            let made = if way == "directory" { there.mkdir(&old, 0o755) } else { there.create(&old, 0o755, true) };
+            made.unwrap();
+            let _open = (way == "open").then(|| std::fs::File::open(here.path(&old)).unwrap());
+            revocation.apply(&here, &there, &old);
+            let named = if way == "link" { there.link(&old, &new) } else { there.rename(&old, &new, 0) };
+            named.unwrap();
+            if way == "listing" {
+                here.readdir(&dir).unwrap();
+            }
+            if here.by(&alice()).open(&new) != Err(libc::EACCES) {
+                admitted.push(dir);
+            }
+        }
+    }
+    assert!(admitted.is_empty(), "{admitted:?}");
+}
+
+#[test]
+fn a_revoked_acl_that_was_cached_before_a_remount_grants_nothing_under_a_new_name() {
+    let dir = shared::fresh_name();
+    let mount = Mount::start_lasting(&shared::meta(), &[]);
+    let here = MountFs::new(&mount.path(&dir));
+    let there = MountFs::new(&shared::mount().path(&dir));
+    there.create("old", 0o755, true).unwrap();
+    Revocation::RemoveAcl.apply(&here, &there, "old");
+    mount.remount(&[]).ok("remount");
+    there.rename("old", "new", 0).unwrap();
+    assert_eq!(here.by(&alice()).open("new"), Err(libc::EACCES));
 }

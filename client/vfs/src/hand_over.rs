@@ -79,6 +79,7 @@ impl<M: MetaApi> Vfs<M> {
     /// Takes over what an earlier process has noted, and the data in its parcel. Sends nothing, so the parcel stays
     /// true. Call `go_on` next.
     pub fn resume(&self, found: &Found, parcel: Option<&Found>) -> Resumed {
+        self.acl_cache.lock().may_have_acls = true;
         let mut stale = Vec::new();
         for ((fh, _), noted) in found.all::<kinds::Handle>() {
             self.reopen(Fh(fh), &noted);

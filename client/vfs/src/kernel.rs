@@ -26,6 +26,11 @@ pub trait KernelCache: Send + Sync + 'static {
     /// Reports to `done` only if that has worked.
     #[doc(hidden)]
     fn shrink(&self, _ino: u64, _thread: u32, _done: oneshot::Sender<()>) {}
+    /// False if the inode is certainly not in the kernel's cache. Invalidates nothing.
+    #[doc(hidden)]
+    fn may_have_inode(&self, _ino: u64) -> bool {
+        true
+    }
     /// Whether programs can map a file whose handle bypasses the pages.
     #[doc(hidden)]
     fn maps_direct_files(&self) -> bool {

@@ -2,6 +2,7 @@
 //! is a file in `ops`. Nothing here knows fuser, so tests use a `Vfs` without a kernel.
 
 pub mod access_log;
+mod acl_cache;
 pub mod atimes;
 mod attributes;
 pub mod caller;
@@ -99,6 +100,7 @@ pub struct Vfs<M: MetaApi> {
     pub(crate) fence: fence::Fence,
     pub(crate) under_way: UnderWay,
     pub internal: internal::Internal,
+    pub(crate) acl_cache: Mutex<acl_cache::AclCache>,
     pub(crate) room: Room,
     pub(crate) mappings: mappings::Table,
     pub(crate) visited: removed::Visited,
@@ -138,6 +140,7 @@ impl<M: MetaApi> Vfs<M> {
             inodes,
             under_way: UnderWay::default(),
             internal: internal::Internal::new(notes.clone()),
+            acl_cache: Mutex::default(),
             room: Room::default(),
             visited: removed::Visited::default(),
             followed: follow::Followed::default(),

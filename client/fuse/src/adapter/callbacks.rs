@@ -234,7 +234,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             if covering(&attr) == 0 {
                 names.linked().await;
             }
-            Ok((attr, vfs.may_cache_attr(&attr)))
+            Ok((attr, vfs.validate_kernel_acls(&attr) && vfs.may_cache_attr(&attr)))
         };
         let done = move |view: View, reply, (attr, is_cached)| view.of_name(&named).entry_with(reply, attr, is_cached);
         self.run(Needs::Names, (req, "link", ino), reply, work, done);
@@ -266,8 +266,13 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, parent, name, asked) =
             (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
         let named = name.clone();
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.create(caller, parent, name, asked, flags).await };
-        let done = move |view: View, reply, created| view.of_name(&named).created(reply, created);
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            let (attr, opened) = vfs.create(caller, parent, name, asked, flags).await?;
+            let is_cached = vfs.validate_kernel_acls(&attr);
+            Ok(((attr, opened), is_cached))
+        };
+        let done =
+            move |view: View, reply, (created, is_cached)| view.of_name(&named).created_with(reply, created, is_cached);
         self.run(Needs::Names, (req, "create", parent), reply, work, done);
     }
 

@@ -50,6 +50,9 @@ impl<M: MetaApi> Replier<M> {
     pub fn lookup(&self, view: View, reply: ReplyEntry, place: &NameInDir, found: Option<pb::Attr>) {
         match found {
             Some(attr) if self.failed_lookups.is_deferred(attr.ino) => view.entry_with(reply, attr, false),
+            Some(attr) if !self.vfs.validate_kernel_acls(&attr) => {
+                view.of_name(&place.name).entry_with(reply, attr, false)
+            }
             Some(dir) if dir.kind() == pb::FileKind::Directory => self.dir(view, reply, place, dir),
             Some(file) if !self.vfs.may_cache_attr(&file) => view.of_name(&place.name).entry_with(reply, file, false),
             found => view.of_name(&place.name).entry_or_none(reply, found),
@@ -82,6 +85,7 @@ impl<M: MetaApi> Replier<M> {
         ino: u64,
         send: fn(View, R, pb::Attr),
     ) -> impl FnOnce(View, R, pb::Attr) + Send + use<M, R> {
+        self.vfs.kernel_dropped_acls(ino);
         let was_leased = self.vfs.meta.has_lease(ino);
         move |view, reply, attr| {
             let may_cache = was_leased && !self.failed_lookups.is_deferred(ino);
@@ -155,7 +159,8 @@ impl<M: MetaApi> Page<M> {
             }
             self.vfs.leased_attr(self.dir, item)
         });
-        self.view.add_plus(&mut self.reply, item, leased)
+        let is_cached = leased.or(item.attr).is_some_and(|attr| self.vfs.validate_kernel_acls(&attr));
+        self.view.add_plus_with(&mut self.reply, item, leased, is_cached)
     }
 
     pub fn send(self) {

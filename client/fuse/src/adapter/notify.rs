@@ -117,6 +117,12 @@ impl KernelCache for KernelNotifier {
         });
     }
 
+    // A store of no bytes only looks the inode up. It locks no page, so it needs no other thread.
+    fn may_have_inode(&self, ino: u64) -> bool {
+        let Some(device) = &self.device else { return true };
+        store_unreadable(device, self.map.to_kernel(ino), 0, 0) != Err(Errno::ENOENT)
+    }
+
     fn maps_direct_files(&self) -> bool {
         self.maps_direct_files
     }
@@ -163,6 +169,14 @@ fn serve(notifier: &Notifier, map: InoMap, notices: &mpsc::Receiver<Notice>) {
 /// program writes meanwhile. So the byte lies at an address that cannot be read: the kernel sets the size before it
 /// copies (`fuse_notify_store`).
 fn grow(device: &OwnedFd, ino: INodeNo, size: u64) -> io::Result<()> {
+    match store_unreadable(device, ino, size.saturating_sub(1), 1) {
+        Ok(()) | Err(Errno::EFAULT) => Ok(()),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
+/// Sends FUSE_NOTIFY_STORE with `size` bytes at the null address.
+fn store_unreadable(device: &OwnedFd, ino: INodeNo, offset: u64, size: u32) -> Result<(), Errno> {
     /// `fuse_out_header` and `fuse_notify_store_out`
     #[repr(C)]
     struct Store {
@@ -174,17 +188,14 @@ fn grow(device: &OwnedFd, ino: INodeNo, size: u64) -> io::Result<()> {
         size: u32,
         padding: u32,
     }
-    let (len, offset) = (size_of::<Store>() as u32 + 1, size.saturating_sub(1));
-    let mut store = Store { len, code: NOTIFY_STORE, unique: 0, ino: ino.0, offset, size: 1, padding: 0 };
+    let len = size_of::<Store>() as u32 + size;
+    let mut store = Store { len, code: NOTIFY_STORE, unique: 0, ino: ino.0, offset, size, padding: 0 };
     let parts = [
         libc::iovec { iov_base: (&raw mut store).cast(), iov_len: size_of::<Store>() },
-        libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 1 },
+        libc::iovec { iov_base: std::ptr::null_mut(), iov_len: size as usize },
     ];
     // SAFETY: the kernel only reads these addresses, and checks them.
-    match Errno::result(unsafe { libc::writev(device.as_raw_fd(), parts.as_ptr(), 2) }) {
-        Ok(_) | Err(Errno::EFAULT) => Ok(()),
-        Err(errno) => Err(errno.into()),
-    }
+    Errno::result(unsafe { libc::writev(device.as_raw_fd(), parts.as_ptr(), 2) }).map(drop)
 }
 
 /// First makes the kernel drop inodes that only its cached names refer to. Linux before 6.18 cannot do that.

@@ -151,16 +151,32 @@ impl View {
         reply.ok();
     }
 
-    pub fn created(self, reply: ReplyCreate, (attr, opened): (pb::Attr, Opened)) {
+    pub fn created(self, reply: ReplyCreate, created: (pb::Attr, Opened)) {
+        self.created_with(reply, created, true);
+    }
+
+    /// `is_cached`: the kernel may cache the attributes.
+    pub(super) fn created_with(self, reply: ReplyCreate, (attr, opened): (pb::Attr, Opened), is_cached: bool) {
         let shown = self.shown(&attr);
         let (generation, fh) = (self.generation(&attr), FileHandle(opened.fh.0));
         // After the create, open(2) still checks permission.
-        let attr_ttl = self.ttl.attr.max(TTL_MIN);
+        let attr_ttl = if is_cached { self.ttl.attr.max(TTL_MIN) } else { Duration::ZERO };
         reply.created_with_ttls(&attr_ttl, &self.ttl.entry, &shown, generation, fh, open_flags(opened));
     }
 
     /// True when the buffer is full. `leased`: attributes that the kernel may cache with the name.
     pub fn add_plus(self, reply: &mut ReplyDirectoryPlus, item: &DirItem, leased: Option<pb::Attr>) -> bool {
+        self.add_plus_with(reply, item, leased, true)
+    }
+
+    /// `is_cached`: the kernel may cache the name and the attributes.
+    pub(super) fn add_plus_with(
+        self,
+        reply: &mut ReplyDirectoryPlus,
+        item: &DirItem,
+        leased: Option<pb::Attr>,
+        is_cached: bool,
+    ) -> bool {
         let bare = pb::Attr { ino: item.ino, kind: item.kind as i32, ..pb::Attr::default() };
         let (ino, attr, ttl) = match (leased, item.attr) {
             (Some(attr), _) => (self.map.to_kernel(item.ino), attr, names::TTL),
@@ -168,7 +184,8 @@ impl View {
             // 0: the kernel takes only the name and the kind.
             (None, None) => (INodeNo(0), bare, Duration::ZERO),
         };
-        let ttl = if mappings::is_guarded(&item.name) || source_of(&attr).is_some() { Duration::ZERO } else { ttl };
+        let is_cached = is_cached && !mappings::is_guarded(&item.name) && source_of(&attr).is_none();
+        let ttl = if is_cached { ttl } else { Duration::ZERO };
         let (shown, generation) = (self.shown(&attr), self.generation(&attr));
         reply.add(ino, item.next, OsStr::from_bytes(&item.name), &ttl, &shown, generation)
     }

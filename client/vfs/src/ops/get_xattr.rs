@@ -24,7 +24,12 @@ impl<M: MetaApi> Vfs<M> {
         if self.inodes.lacks_xattr(ino, &name, Instant::now()) {
             return Err(FsErrno::NoData.into());
         }
-        Ok(self.meta.query(&caller.creds(), pb::GetXattrQuery { ino, name }).await?.reply.value)
+        let is_acl = is_acl(&name);
+        let value = self.meta.query(&caller.creds(), pb::GetXattrQuery { ino, name }).await?.reply.value;
+        if is_acl {
+            self.acl_cache.lock().sending_acl(ino);
+        }
+        Ok(value)
     }
 
     #[doc(hidden)]
