@@ -133,3 +133,12 @@ async fn a_lock_waits_for_those_pages_also_when_the_stat_has_stopped_waiting() {
     scene.kernel.0.lock().remove(0).send(()).expect("is awaited");
     timeout(LONG, lock).await.expect("needs no other invalidation");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_the_session_drops_the_pages_of_an_open_file() {
+    let scene = Scene::new().await;
+    scene.vfs.data.flush_ino(INO).await.expect("commits");
+    assert!(scene.open_keeps_pages().await);
+    pushes::session_lost(&scene.vfs, scene.meta.session());
+    assert!(!scene.open_keeps_pages().await);
+}

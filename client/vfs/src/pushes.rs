@@ -147,7 +147,7 @@ pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
 
 /// All uncommitted data is lost, and its writers get EIO. The kernel drops its pages: readers here would see data that
 /// never reached the cluster.
-fn session_lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, session: u64) {
+pub(crate) fn session_lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, session: u64) {
     tracing::error!(session, "the session was lost: writes that were not committed fail with EIO");
     vfs.data.fence();
     vfs.reclaim_in_background(session);

@@ -42,46 +42,11 @@ fn the_end_of_the_session_drops_holds_and_versions_but_not_opens() {
     let inodes = inodes();
     inodes.opening(7);
     inodes.hold(&[7]);
-    inodes.pages_are(7, 3);
     inodes.changed_here(&mut pb::Attr { ino: 7, data_version: 9, ..pb::Attr::default() }, Instant::now());
     assert!(inodes.is_stale(7, 8));
     assert_eq!(inodes.session_is_lost(), [7]);
-    assert!(!inodes.has_pages_of(7, 3) && !inodes.is_stale(7, 1));
+    assert!(!inodes.is_stale(7, 1));
     assert_eq!(inodes.closed(7), Closed::Plain);
-}
-
-#[test]
-fn pages_are_kept_only_for_their_version() {
-    let inodes = inodes();
-    inodes.pages_are(7, 3);
-    assert!(inodes.has_pages_of(7, 3) && !inodes.has_pages_of(7, 4));
-    inodes.pages_are_wrong(7);
-    assert!(!inodes.has_pages_of(7, 3));
-}
-
-#[test]
-fn pages_stay_valid_while_only_this_mount_writes() {
-    let inodes = inodes();
-    inodes.opening(7);
-    inodes.flushed(7, &(3..=5));
-    assert!(!inodes.has_pages_of(7, 5), "nothing is known of them");
-    inodes.pages_are(7, 3);
-    inodes.flushed(7, &(3..=5));
-    assert!(inodes.has_pages_of(7, 5));
-    inodes.flushed(7, &(6..=8));
-    assert!(!inodes.has_pages_of(7, 8), "somebody else wrote version 6");
-}
-
-#[test]
-fn pages_that_an_open_announced_do_not_count_after_data_was_lost() {
-    let inodes = inodes();
-    let (first, second) = (inodes.new_pages(Some(3)), inodes.new_pages(Some(3)));
-    inodes.pages_are_dropped(7, &first);
-    assert!(inodes.has_pages_of(7, 3));
-    inodes.pages_are_wrong(8);
-    inodes.pages_are_wrong(7);
-    inodes.pages_are_dropped(7, &second);
-    assert!(!inodes.has_pages_of(7, 3));
 }
 
 #[test]
@@ -143,13 +108,4 @@ fn what_was_removed_here_is_told_once() {
     inodes.removed_here(7);
     assert_eq!(inodes.take_removed_here(&[6, 7]), HashSet::from([7]));
     assert!(inodes.take_removed_here(&[6, 7]).is_empty());
-}
-
-#[test]
-fn an_early_open_does_not_make_newer_pages_count_as_old() {
-    let inodes = inodes();
-    let opened = inodes.new_pages(Some(3));
-    inodes.pages_are(7, 5);
-    inodes.pages_are_dropped(7, &opened);
-    assert!(inodes.has_pages_of(7, 5));
 }

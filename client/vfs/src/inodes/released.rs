@@ -67,3 +67,33 @@ impl Inodes {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn the_released_functions_still_track_the_version_of_pages() {
+        let inodes = Inodes::new(Duration::ZERO);
+        inodes.opening(7);
+        inodes.flushed(7, &(3..=5));
+        assert!(!inodes.has_pages_of(7, 5), "nothing is known of them");
+        let [first, early, late] = [3; 3].map(|version| inodes.new_pages(Some(version)));
+        inodes.pages_are_dropped(7, &first);
+        assert!(inodes.has_pages_of(7, 3) && !inodes.has_pages_of(7, 4));
+        inodes.flushed(7, &(3..=5));
+        inodes.pages_are_dropped(7, &early);
+        assert!(inodes.has_pages_of(7, 5));
+        inodes.flushed(7, &(6..=8));
+        assert!(!inodes.has_pages_of(7, 8), "somebody else wrote version 6");
+
+        inodes.pages_are_wrong(7);
+        inodes.pages_are_dropped(7, &late);
+        assert!(!inodes.has_pages_of(7, 3) && !inodes.has_pages_of(7, 5));
+        inodes.pages_are(7, 3);
+        assert!(inodes.has_pages_of(7, 3));
+        inodes.session_is_lost();
+        assert!(!inodes.has_pages_of(7, 3));
+    }
+}

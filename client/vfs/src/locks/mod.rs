@@ -176,20 +176,41 @@ fn unsure(wait: &watch::Sender<WaitState>) {
 mod tests {
     use super::*;
     use crate::Fh;
+    use crate::inodes::file_locks::Close;
+    use crate::locks::expired::ExpiredLocks;
     use crate::locks::release::last_close::LAST_CLOSE_LAG;
     use holdfast_proto::pb;
+    use holdfast_proto::range_lock::{Mode, Range};
     use std::time::Duration;
 
     const FILE: u64 = 5;
     const OWNER: u64 = 77;
+    const SESSION: u64 = 3;
 
     fn locks() -> Arc<Locks> {
         Arc::new(Locks::new(Arc::new(Inodes::new(Duration::ZERO))))
     }
 
-    fn take(locks: &Locks, owner: u64, kind: LockKind, fh: u64, took: Took) {
-        locks.begin(FILE, owner, kind, Fh(fh));
-        locks.end(FILE, owner, kind, Fh(fh), took);
+    fn whole(kind: LockKind, fh: u64) -> Claim {
+        Claim { kind, fh: Fh(fh), range: Range::ALL, mode: Mode::Exclusive }
+    }
+
+    fn holder() -> Holder {
+        Holder { session: SESSION, ..Holder::default() }
+    }
+
+    fn close(locks: &Arc<Locks>, owner: u64) -> Option<Dropping> {
+        locks.begin_release(FILE, Close::Descriptor { owner }).dropping
+    }
+
+    fn last_close(locks: &Arc<Locks>, fh: u64) -> Option<Dropping> {
+        locks.begin_release(FILE, Close::Last(Fh(fh))).dropping
+    }
+
+    fn take(locks: &Arc<Locks>, owner: u64, kind: LockKind, fh: u64, took: Took) {
+        locks.begin_claim(FILE, owner, whole(kind, fh));
+        let leftovers = locks.end_claim(FILE, owner, holder(), whole(kind, fh), took);
+        assert!(leftovers.is_none());
     }
 
     #[tokio::test(start_paused = true)]
@@ -209,13 +230,13 @@ mod tests {
     #[test]
     fn a_close_drops_only_what_may_be_held() {
         let locks = locks();
-        assert!(locks.close_of(FILE, OWNER).is_none());
+        assert!(close(&locks, OWNER).is_none());
         take(&locks, OWNER, LockKind::Range, 1, Took::No);
-        assert!(locks.close_of(FILE, OWNER).is_none());
+        assert!(close(&locks, OWNER).is_none());
         take(&locks, OWNER, LockKind::Range, 1, Took::Perhaps);
-        assert!(locks.close_of(FILE, 78).is_none());
-        assert_eq!(locks.close_of(FILE, OWNER).map(|drops| drops.owners.clone()), Some(vec![OWNER]));
-        assert!(locks.close_of(FILE, OWNER).is_none());
+        assert!(close(&locks, 78).is_none());
+        assert_eq!(close(&locks, OWNER).map(|drops| drops.owners.clone()), Some(vec![OWNER]));
+        assert!(close(&locks, OWNER).is_none());
         assert!(locks.inodes.locks(FILE).is_idle());
     }
 
@@ -224,20 +245,21 @@ mod tests {
         let locks = locks();
         take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
         take(&locks, 78, LockKind::Flock, 2, Took::Yes(pb::LockMode::Exclusive));
-        assert_eq!(locks.release_of(FILE, Fh(2)).map(|drops| drops.owners.clone()), Some(vec![78]));
-        assert!(locks.release_of(FILE, Fh(2)).is_none());
+        assert_eq!(last_close(&locks, 2).map(|drops| drops.owners.clone()), Some(vec![78]));
+        assert!(last_close(&locks, 2).is_none());
     }
 
     #[test]
     fn a_wait_that_nobody_knows_the_end_of_goes_with_the_close() {
         let locks = locks();
-        locks.begin(FILE, OWNER, LockKind::Flock, Fh(1));
+        locks.begin_claim(FILE, OWNER, whole(LockKind::Flock, 1));
         locks.abandon(FILE, OWNER, 5);
         locks.abandon(FILE, OWNER, 6);
-        locks.end(FILE, OWNER, LockKind::Flock, Fh(1), Took::Perhaps);
+        let leftovers = locks.end_claim(FILE, OWNER, holder(), whole(LockKind::Flock, 1), Took::Perhaps);
+        assert!(leftovers.is_none());
         locks.cancelled(FILE, OWNER, 5);
         assert_eq!(locks.abandoned(FILE, OWNER), BTreeSet::from([6]));
-        let dropping = locks.release_of(FILE, Fh(1)).expect("it may be held");
+        let dropping = last_close(&locks, 1).expect("it may be held");
         assert_eq!((&dropping.owners[..], &dropping.waits[..]), (&[OWNER][..], &[6][..]));
         assert!(locks.abandoned(FILE, OWNER).is_empty());
     }
@@ -246,13 +268,13 @@ mod tests {
     fn what_was_unlocked_as_a_whole_costs_nothing_at_the_close() {
         let locks = locks();
         take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
-        let newest = locks.begin_unlock(FILE, OWNER, LockKind::Flock).expect("held");
-        locks.unlocked(FILE, OWNER, LockKind::Flock, newest);
-        assert_eq!(locks.begin_unlock(FILE, OWNER, LockKind::Flock), None);
+        let newest = locks.begin_range_release(FILE, OWNER, LockKind::Flock).expect("held");
+        locks.change(FILE, OWNER, |file| file.end_range_release(OWNER, LockKind::Flock, Range::ALL, newest));
+        assert_eq!(locks.begin_range_release(FILE, OWNER, LockKind::Flock), None);
         take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
         // Another thread has locked while this one's unlock was on its way: nobody knows which came first.
-        locks.unlocked(FILE, OWNER, LockKind::Flock, newest);
-        assert!(locks.release_of(FILE, Fh(1)).is_some());
+        locks.change(FILE, OWNER, |file| file.end_range_release(OWNER, LockKind::Flock, Range::ALL, newest));
+        assert!(last_close(&locks, 1).is_some());
     }
 
     #[test]
@@ -261,9 +283,16 @@ mod tests {
         take(&locks, OWNER, LockKind::Range, 1, Took::Yes(pb::LockMode::Exclusive));
         take(&locks, 78, LockKind::Range, 2, Took::Perhaps);
         let wait = locks.wait();
-        assert_eq!(locks.session_is_lost(), BTreeSet::from([Fh(1)]));
+        let expired = ExpiredLocks { ino: FILE, session: SESSION };
+        assert_eq!(locks.expire(SESSION + 1), BTreeSet::from([expired]));
         assert_eq!(*wait.state.borrow(), WaitState::Lost);
-        assert!(locks.close_of(FILE, OWNER).is_none());
+        let owners = locks.end_reclaim(expired, None).into_keys();
+        let handles: Vec<_> = owners.flat_map(|owner| locks.handles_of(FILE, owner)).collect();
+        assert_eq!(handles, [Fh(1)]);
+        assert!(locks.is_lost(FILE, OWNER));
+        assert!(close(&locks, OWNER).is_some(), "a lost lock is recorded until its close");
+        assert!(!locks.is_lost(FILE, OWNER));
+        assert!(close(&locks, OWNER).is_none());
     }
 
     #[test]
@@ -283,12 +312,12 @@ mod tests {
         let locks = locks();
         take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
         take(&locks, 78, LockKind::Flock, 2, Took::Yes(pb::LockMode::Exclusive));
-        let begun = locks.drops_ended(FILE).await;
-        let drops = locks.release_of(FILE, Fh(1)).expect("held");
+        let begun = locks.wait_for_releases(FILE).await;
+        let drops = last_close(&locks, 1).expect("held");
         assert!(locks.has_released_since(FILE, begun));
-        let mut ended = std::pin::pin!(locks.drops_ended(FILE));
+        let mut ended = std::pin::pin!(locks.wait_for_releases(FILE));
         assert!(futures::poll!(ended.as_mut()).is_pending());
-        assert!(futures::poll!(Box::pin(locks.closes_have_ended(FILE))).is_pending());
+        assert!(futures::poll!(Box::pin(locks.wait_for_last_closes(FILE))).is_pending());
         drop(drops);
         assert_eq!(ended.await, begun + 1);
     }
@@ -297,14 +326,14 @@ mod tests {
     async fn a_refusal_waits_for_the_release_of_what_was_just_closed() {
         let locks = locks();
         take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
-        locks.begin(FILE, 78, LockKind::Flock, Fh(2));
-        let begun = locks.drops_ended(FILE).await;
+        locks.begin_claim(FILE, 78, whole(LockKind::Flock, 2));
+        let begun = locks.wait_for_releases(FILE).await;
         assert!(!locks.overtaken(FILE, 78, begun).await, "nobody has closed anything");
         locks.closed(FILE, Fh(1));
         assert!(!locks.overtaken(FILE, OWNER, begun).await, "its own");
         let mut overtaken = std::pin::pin!(locks.overtaken(FILE, 78, begun));
         assert!(futures::poll!(overtaken.as_mut()).is_pending());
-        drop(locks.release_of(FILE, Fh(1)));
+        drop(last_close(&locks, 1));
         assert!(overtaken.await);
     }
 
@@ -312,7 +341,7 @@ mod tests {
     async fn a_refusal_stands_where_another_descriptor_is_left() {
         let locks = locks();
         take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
-        let begun = locks.drops_ended(FILE).await;
+        let begun = locks.wait_for_releases(FILE).await;
         locks.closed(FILE, Fh(1));
         let start = Instant::now();
         assert!(!locks.overtaken(FILE, 78, begun).await);

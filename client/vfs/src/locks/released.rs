@@ -70,3 +70,38 @@ impl Locks {
         self.change(ino, owner, |file| file.end_range_release(owner, kind, Range::ALL, newest));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::inodes::Inodes;
+    use crate::locks::WaitState;
+    use holdfast_proto::pb;
+    use std::time::Duration;
+
+    #[tokio::test]
+    async fn the_released_functions_still_take_and_end_locks() {
+        const FILE: u64 = 5;
+        let locks = Arc::new(Locks::new(Arc::new(Inodes::new(Duration::ZERO))));
+        for owner in 1..=5 {
+            let took = if owner == 5 { Took::Perhaps } else { Took::Yes(pb::LockMode::Exclusive) };
+            locks.begin(FILE, owner, LockKind::Range, Fh(owner));
+            locks.end(FILE, owner, LockKind::Range, Fh(owner), took);
+        }
+        let newest = locks.begin_unlock(FILE, 1, LockKind::Range).expect("held");
+        locks.unlocked(FILE, 1, LockKind::Range, newest);
+        assert_eq!(locks.begin_unlock(FILE, 1, LockKind::Range), None);
+
+        assert_eq!(locks.close_of(FILE, 2).expect("held").owners, [2]);
+        let dropping = locks.release_of(FILE, Fh(3)).expect("held");
+        assert_eq!(dropping.owners, [3]);
+        assert!(futures::poll!(Box::pin(locks.closes_have_ended(FILE))).is_pending());
+        drop(dropping);
+        assert_eq!(locks.drops_ended(FILE).await, 2);
+
+        let wait = locks.wait();
+        assert_eq!(locks.session_is_lost(), BTreeSet::from([Fh(4)]));
+        assert_eq!(*wait.state.borrow(), WaitState::Lost);
+        assert!(locks.close_of(FILE, 4).is_none());
+    }
+}

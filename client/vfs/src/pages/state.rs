@@ -6,6 +6,8 @@
 mod refresh;
 mod replies;
 mod transfers;
+#[cfg(test)]
+mod versions_test;
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
