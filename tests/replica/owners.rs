@@ -51,6 +51,9 @@ scenes! {
     fn the_replica_keeps_its_last_complete_state();
     fn a_full_bucket_without_a_claim_is_freed();
     fn a_full_bucket_is_freed_without_a_new_backup();
+    fn backups_by_hand_keep_the_followed_backup();
+    fn a_followed_backup_that_is_deleted_is_replaced();
+    fn a_full_bucket_is_freed_while_a_backup_follows();
     fn upkeep_with_a_wrong_key_yields_to_one_with_the_right_key();
     fn a_scrub_without_the_key_checks_sizes_and_clears_only_its_own_findings();
     fn a_scrub_names_an_unreadable_object_and_reads_the_others();

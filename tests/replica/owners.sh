@@ -136,6 +136,36 @@ a_full_bucket_is_freed_without_a_new_backup() {
   works holdfast backup --list; says 'have expired'; holdfast backup
 }
 
+follow_primary() {
+  holdfast backup --follow >follow.log 2>&1 &
+  follower=$!
+  eventually grep -q 'following all changes' follow.log
+}
+last_change_is_backed_up() { write last; kill $follower; wait $follower; reads_right --at latest; }
+
+backups_by_hand_keep_the_followed_backup() {
+  formatted; holdfast config --keep-hourly 1; mounted a; follow_primary
+  holdfast backup; holdfast backup
+  last_change_is_backed_up; test "$(backups)" = 2
+  rm follow.log; follow_primary; holdfast backup; test "$(backups)" = 2
+}
+
+a_followed_backup_that_is_deleted_is_replaced() {
+  has_backup() { test "$(backups)" = 1; }
+  formatted; mounted a; follow_primary
+  rm -r home/backup-myvolume/*; write one
+  eventually has_backup; grep 'was deleted' follow.log; reads_right --at latest
+}
+
+a_full_bucket_is_freed_while_a_backup_follows() {
+  mkdir home; mount -t tmpfs -o size=8m tmpfs home; points+=("$PWD/home")
+  is_listed() { test "$(shows deleted_slices)" != 0; }
+  formatted; mounted a; write one; follow_primary; holdfast backup
+  rm a/one; eventually is_listed; cat /dev/zero >home/filler || true
+  fails 1 holdfast backup --keep 1; says 'mounts now delete'; test "$(backups)" -ge 2
+  eventually has_blocks home 0
+}
+
 upkeep_with_a_wrong_key_yields_to_one_with_the_right_key() {
   upkeep() { holdfast upkeep --check-every 0 --scrub-every 0 --key "$1.key" >"$1.log" 2>&1 & }
   has_backups() { test "$(backups)" -ge "$1"; }

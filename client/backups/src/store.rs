@@ -13,6 +13,7 @@
 //!     held-999999999999-pinned              the operator has pinned it
 //!     segment-*                 of an object that the store refuses as too large (segments.rs)
 //!     held-<seconds since 1970>-old-clients   only versions before 0.6 take this for a hold
+//!     followed                  a job appends changes to the backup, or has done so
 //!     lacking                   a replica lacks blocks of the state, because their writer has not uploaded them
 //! ```
 

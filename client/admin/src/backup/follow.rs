@@ -4,7 +4,7 @@
 use super::changes::Changes;
 use super::store::{Backup, Backups};
 use super::stream::{self, ChangeWriter, Destination};
-use super::{Job, NewBackup};
+use super::{Job, NewBackup, followed};
 use holdfast_blocks::codec::formats::options_of;
 use holdfast_blocks::object::rotation::Rotation;
 use holdfast_common::error::ClientError;
@@ -162,9 +162,23 @@ async fn follow(job: Arc<Job>, Signals { ready, due, stop }: Signals) -> Result<
     let NewBackup { backup, changes: frames, .. } = job.make(&backups, &guard, &settings, true).await?;
     // The receiver is gone if a signal came.
     let _ = ready.send(backup.clone());
-    let primary = Primary { job: &job, guard, storage, rotation, due: &due, saved_until: Cell::new(backup.made) };
+    let primary = Primary {
+        job: &job,
+        guard,
+        storage,
+        rotation,
+        due: &due,
+        saved_until: Cell::new(backup.made),
+        appended: Notify::new(),
+    };
     let start = LogPosition { index: backup.log_index, time_ms: backup.made * 1000 };
-    stream::follow(&primary, frames, start, ChangeWriter::new(&job, &backups, &backup, &due), &stop).await
+    let writer = ChangeWriter::new(&job, &backups, &backup, &due);
+    tokio::select! {
+        ended = stream::follow(&primary, frames, start, writer, &stop) => ended,
+        () = followed::until_deleted(&backups, &backup, &primary.appended) => {
+            Err(ClientError::Failed(format!("the backup of {} was deleted while it received changes", backup.made())))
+        }
+    }
 }
 
 /// The volume's own bucket, as the destination of its changes.
@@ -178,6 +192,8 @@ struct Primary<'a> {
     due: &'a Notify,
     /// The bucket has all changes until this time, in seconds since 1970.
     saved_until: Cell<i64>,
+    /// Notified after each write of changes.
+    appended: Notify,
 }
 
 impl Primary<'_> {
@@ -209,7 +225,11 @@ impl Destination for Primary<'_> {
         changes: Changes,
         reached: LogPosition,
     ) -> Result<(), ClientError> {
+        let has_changes = !changes.is_empty();
         writer.append(changes, self.job.now()).await?;
+        if has_changes {
+            self.appended.notify_one();
+        }
         self.saved_until.set(reached.time_ms / 1000);
         Ok(())
     }

@@ -4,6 +4,7 @@
 #[doc(hidden)]
 pub mod copier;
 mod follow;
+mod followed;
 pub(crate) mod newer;
 #[doc(hidden)]
 pub mod policy;
@@ -231,13 +232,17 @@ impl Job {
         };
         let (backup, changes) = match write_state(self, backups, settings, request, on_frame).await {
             Err(error) if is_full(&error) => {
-                let advice = self.free_space(&self.plan(backups, guard, follow).await?, backups, follow).await?;
+                let plan = self.plan_primary(backups, guard, follow).await?;
+                let advice = self.free_space(&plan, backups, follow).await?;
                 return Err(ClientError::Failed(format!("{error}{advice}")));
             }
             written => written?,
         };
+        if follow {
+            followed::mark(backups, &backup).await?;
+        }
         backups.finish(&backup, &self.history(settings)).await?;
-        let plan = self.plan(backups, guard, follow).await?;
+        let plan = self.plan_primary(backups, guard, follow).await?;
         plan.protect(backups, self.now()).await;
         self.prune(&plan, backups, settings, &backup, deleted_bytes).await?;
         Ok(NewBackup { backup, kept: plan.kept_backups(), changes })

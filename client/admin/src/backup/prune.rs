@@ -1,9 +1,9 @@
 //! Deletes the backups that the retention does not keep, and tells the cluster which objects the others need. Only
-//! the owner of the volume's prefix deletes, and never its newest complete backup.
+//! the owner of the volume's prefix deletes, and never its newest complete backup or the followed one.
 
 use super::retention::Rules;
 use super::store::{Backup, Backups, HELD, History, Stored, store_error};
-use super::{Job, newer};
+use super::{Job, followed, newer};
 use crate::time;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -26,6 +26,8 @@ pub(super) struct Plan {
     pub kept: Vec<Stored>,
     /// The backups to delete.
     old: Vec<Stored>,
+    /// One of the kept backups stays only because a job appends changes to it.
+    spares_followed: bool,
     retention: Retention,
     /// The retention is a setting of the volume, and no default or flag.
     is_configured: bool,
@@ -77,7 +79,14 @@ impl Job {
             Ok(permit) => permit,
             Err(doubt) => {
                 self.operator.remark(&format!("warning: no backup or object is deleted, because {doubt}"));
-                return Ok(Plan { kept: all, old: Vec::new(), retention, is_configured, permit: None });
+                return Ok(Plan {
+                    kept: all,
+                    old: Vec::new(),
+                    spares_followed: false,
+                    retention,
+                    is_configured,
+                    permit: None,
+                });
             }
         };
         let now = self.now();
@@ -89,9 +98,41 @@ impl Job {
         let since = newer.map_or(hours_since, |newer| hours_since.min(newer.made));
         let history = self.history(&settings);
         let rules = Rules { retention, history: &history, since, inherits: permit.first_own_session.is_some(), now };
-        let mut plan = Plan { kept: Vec::new(), old: Vec::new(), retention, is_configured, permit: Some(permit) };
+        let mut plan = Plan {
+            kept: Vec::new(),
+            old: Vec::new(),
+            spares_followed: false,
+            retention,
+            is_configured,
+            permit: Some(permit),
+        };
         for (is_kept, stored) in rules.kept(&all).into_iter().zip(all) {
             if is_kept { plan.kept.push(stored) } else { plan.old.push(stored) }
+        }
+        Ok(plan)
+    }
+
+    /// The same for the primary bucket, where another job may be appending changes to an expired backup. A replica
+    /// needs no such care, because its lease admits one job at a time.
+    pub(super) async fn plan_primary(
+        &self,
+        backups: &Backups,
+        guard: &Guard,
+        follows: bool,
+    ) -> Result<Plan, ClientError> {
+        let mut plan = self.plan(backups, guard, follows).await?;
+        if plan.old.is_empty() {
+            return Ok(plan);
+        }
+        let status = self.status_now().await?;
+        let history = self.history(&status.settings.unwrap_or_default());
+        let heartbeat = status.custody.map_or(0, |custody| custody.followed);
+        let own: Vec<&Stored> = plan.kept.iter().chain(&plan.old).filter(|stored| stored.history == history).collect();
+        let followed = followed::find(backups, &own, heartbeat, self.now()).await?;
+        if let Some(index) = plan.old.iter().position(|stored| Some(stored.backup.made) == followed) {
+            plan.kept.push(plan.old.remove(index));
+            plan.kept.sort_by_key(|stored| stored.backup.made);
+            plan.spares_followed = true;
         }
         Ok(plan)
     }
@@ -140,7 +181,7 @@ impl Job {
         // The next backup would have released deleted data anyway. The old one still restores all unchanged files.
         let gives_up_history = !follows
             && plan.retention == Retention { hourly: 1, daily: 0, weekly: 0 }
-            && plan.kept.len() == 1
+            && plan.kept.len() == 1 + usize::from(plan.spares_followed)
             && newest.backup.held_until.is_none()
             && permit.first_own_session.is_none()
             && self.has_custody();
