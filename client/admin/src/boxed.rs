@@ -71,8 +71,14 @@ pub fn write_dump<'a>(dump: &'a Dump, output: &'a mut dyn Write) -> Work<'a> {
     Box::pin(dump.write(output))
 }
 
-pub fn load<'a>(config: MetaConfig, name: &'a str, options: &'a load::Options, operator: &'a dyn Operator) -> Work<'a> {
-    Box::pin(load::load(config, name, options, operator))
+pub fn load<'a>(
+    config: MetaConfig,
+    name: &'a str,
+    options: &'a load::Options,
+    typed_url: &'a str,
+    operator: &'a dyn Operator,
+) -> Work<'a> {
+    Box::pin(load::load_from_bucket(config, name, options, typed_url, operator))
 }
 
 pub fn restore<'a>(

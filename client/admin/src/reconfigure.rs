@@ -215,8 +215,8 @@ async fn changed_storage(
         storage.options.extend(limit.map(|limit| (name.to_owned(), limit.to_string())));
     }
     settings.storage = Some(storage);
-    if options.bucket.is_some() {
-        place::choose_folder(&mut settings, level, operator).await?;
+    if let Some(typed) = &options.bucket {
+        place::locate(&mut settings, typed, level, operator).await?;
         if place::is_tuned(current.storage.as_ref()) {
             place::tune(&mut settings).await;
         }

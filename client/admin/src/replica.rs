@@ -9,6 +9,7 @@ use crate::objects::{pages, sharing};
 use crate::storage::credentials::{StoreOptions, gather};
 use crate::storage::{BucketOptions, place, prove};
 use crate::{Operator, keys, time};
+use holdfast_backups::bucket::legacy::LegacyUrl;
 use holdfast_blocks::keys::{BLOCKS_PREFIX, volume_prefix};
 use holdfast_blocks::object::{spelling, tuning};
 use holdfast_blocks::replica::{named, settings_in};
@@ -69,6 +70,12 @@ pub async fn add(
     }
     let mut storage = options.bucket.storage(operator)?;
     if let Some(same) = old.storage.as_ref().filter(|old| spelling::unmarked(&old.url) == storage.url) {
+        storage.url.clone_from(&same.url);
+    }
+    if let Some(legacy) = LegacyUrl::of(&options.bucket.url)
+        && let Some(same) = old.storage.as_ref().filter(|old| legacy.is_recorded_as(&old.url))
+    {
+        legacy.warn(operator);
         storage.url.clone_from(&same.url);
     }
     if let Some(other) = old.storage.as_ref().filter(|old| old.url != storage.url) {

@@ -71,6 +71,18 @@ pub async fn find_folder(typed: pb::Storage, volume: &str) -> Result<pb::Storage
     crate::bucket::find_folder(typed, &format!("{BACKUPS_PREFIX}{volume}/")).await
 }
 
+/// The same, but also looks where versions up to 0.6 kept the backups. `typed`: the value of `--bucket`.
+#[doc(hidden)]
+pub async fn locate(
+    mut storage: pb::Storage,
+    typed: &str,
+    volume: &str,
+    operator: &dyn crate::Operator,
+) -> Result<pb::Storage, ClientError> {
+    crate::bucket::legacy::locate(&mut storage, typed, &format!("{BACKUPS_PREFIX}{volume}/"), operator).await?;
+    find_folder(storage, volume).await
+}
+
 /// A backup, with what the listing of the bucket says about it.
 #[derive(Clone, Debug)]
 pub struct Stored {

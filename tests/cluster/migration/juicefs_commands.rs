@@ -67,7 +67,75 @@ const FORMS: &str = "
     wasb https://c az://c - path
     wasb https://c.core.chinacloudapi.cn https://account.blob.core.chinacloudapi.cn/c - path
     azure http://127.0.0.1:10000/account/c = - path
+    gs https://my.b.storage.googleapis.com/f/g gs://my.b/f/g - path
+    gs https://storage.googleapis.com/b/f = - path
+    wasb https://c.core.windows.net/f/g az://c/f/g - path
+    wasb c.core.chinacloudapi.cn/f https://account.blob.core.chinacloudapi.cn/c/f - path
+    azure https://account.blob.core.windows.net/c/f = - path
+    azure https://blobs.core.example.net/c = - path
+    s3 https://my.b.s3.us-east-2.amazonaws.com/f https://s3.us-east-2.amazonaws.com/my.b/f us-east-2 path
+    s3 https://s3-logs.s3.amazonaws.com/f https://s3.amazonaws.com/s3-logs/f - path
+    s3 https://bucket.vpce-1a.s3.us-east-1.vpce.amazonaws.com/b/f = us-east-1 path
+    s3 https://ep-1.oss.cn-hangzhou.privatelink.aliyuncs.com/b/f = - path
+    s3 https://space.compat.objectstorage.eu-zurich-1.oraclecloud.com/b/f = - path
+    s3 https://account.eu.r2.cloudflarestorage.com/b/f = - path
+    s3 https://store.rgw.example.net/b/f = - path
     file objects = - path";
+
+/// The name of a provider, an endpoint, and the endpoint for S3 if that is another one.
+const PROVIDERS: &str = "
+    s3 s3.amazonaws.com
+    s3 s3.eu-west-1.amazonaws.com
+    s3 s3-eu-west-1.amazonaws.com
+    s3 s3.dualstack.eu-west-1.amazonaws.com
+    s3 s3.cn-north-1.amazonaws.com.cn
+    s3 storage.googleapis.com
+    s3 s3.cn-north-1.jdcloud-oss.com
+    oss oss-cn-hangzhou.aliyuncs.com
+    oss oss-cn-hangzhou-internal.aliyuncs.com:443
+    oss oss-accelerate.aliyuncs.com
+    oss s3.oss-cn-hangzhou.aliyuncs.com
+    cos cos.ap-shanghai.myqcloud.com
+    cos cos-internal.accelerate.myqcloud.com
+    obs obs.cn-north-4.myhuaweicloud.com
+    tos tos-cn-beijing.volces.com tos-s3-cn-beijing.volces.com
+    tos tos-s3-cn-beijing.ivolces.com
+    bos bj.bcebos.com s3.bj.bcebos.com
+    bos s3.bj.bcebos.com
+    ks3 ks3-cn-beijing.ksyuncs.com
+    qingstor pek3b.qingstor.com s3.pek3b.qingstor.com
+    qingstor s3.pek3b.qingstor.com
+    qiniu s3-cn-east-1.qiniucs.com
+    qiniu s3.cn-east-1.qiniucs.com
+    ufile cn-bj.ufileos.com s3-cn-bj.ufileos.com
+    scw s3.fr-par.scw.cloud
+    space nyc3.digitaloceanspaces.com
+    wasabi s3.wasabisys.com
+    wasabi s3.eu-central-1.wasabisys.com
+    b2 s3.eu-central-003.backblazeb2.com";
+
+#[test]
+fn each_url_form_of_each_provider_keeps_its_bucket_and_its_folder() {
+    for line in PROVIDERS.trim().lines() {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let endpoint = words[1];
+        let for_s3 = words[words.len() - 1];
+        let front = if endpoint.contains(".amazonaws.") { "" } else { "b." };
+        let top = format!("http://{front}{for_s3}/b");
+        let forms = [
+            (format!("http://b.{endpoint}"), top.clone()),
+            (format!("http://b.{endpoint}/f"), format!("{top}/f")),
+            (format!("http://b.{endpoint}/f/b/"), format!("{top}/f/b")),
+            (format!("http://{endpoint}/b/f"), format!("http://{endpoint}/b/f")),
+            (format!("{top}/f"), format!("{top}/f")),
+        ];
+        for name in [words[0], "s3"] {
+            for (typed, wanted) in &forms {
+                assert_eq!(&bucket(name, typed, None).expect(typed).url, wanted, "{name} {typed}");
+            }
+        }
+    }
+}
 
 #[test]
 fn the_buckets_of_juicefs_get_our_form() {

@@ -37,7 +37,7 @@ use holdfast_volume::layers::owner::{Guard, is_full};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
-use store::{Backups, History, Sequence, Stored, find_folder, load_keys};
+use store::{Backups, History, Sequence, Stored, load_keys, locate};
 use tonic::Streaming;
 
 /// Approximate size of a backup's objects.
@@ -67,7 +67,7 @@ pub async fn list_in(
 ) -> Result<Vec<Backup>, ClientError> {
     let mut status = pb::VolumeStatusReply::default();
     let storage = match &bucket {
-        Some(bucket) => find_folder(bucket.storage(operator)?, volume).await?,
+        Some(bucket) => locate(bucket.storage(operator)?, &bucket.url, volume, operator).await?,
         None => {
             status = MetaClient::connect(config).await?.volume(volume).await?;
             status.settings.clone().and_then(|settings| settings.storage).unwrap_or_default()

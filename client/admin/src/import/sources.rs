@@ -9,6 +9,7 @@ use crate::storage::credentials::{gather, their_end, usual_region};
 use crate::storage::{BucketOptions, names, read_bucket, read_bucket_quietly};
 use crate::tree::Tree;
 use crate::watched::Watched;
+use holdfast_backups::bucket::legacy::LegacyUrl;
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::imports::open_source;
 use holdfast_blocks::object::ObjectError;
@@ -75,10 +76,18 @@ fn bare(bucket: &BucketOptions) -> pb::Storage {
     pb::Storage { kind, url: bucket.url.clone(), ..Default::default() }
 }
 
+/// The legacy URL of a bucket, if a version up to 0.6 has imported from there. Its files need their keys unchanged.
+fn legacy_source(bucket: &BucketOptions, known: &[pb::Source]) -> Option<LegacyUrl> {
+    LegacyUrl::of(&bucket.url).filter(|legacy| known.iter().any(|source| legacy.is_recorded_as(&source.url)))
+}
+
 /// The id of the source at a bucket, as far as that follows without credentials.
 pub(super) fn id_at(bucket: &BucketOptions, known: &[pb::Source]) -> Result<u64, ClientError> {
     let mut storage = bare(bucket);
     read_bucket_quietly(&mut storage, &bucket.kind, &bucket.store)?;
+    if let Some(legacy) = legacy_source(bucket, known) {
+        storage.url = legacy.recorded;
+    }
     Ok(id_of(&storage, known))
 }
 
@@ -92,6 +101,10 @@ pub(super) fn given(
     gather(&mut storage, &bucket.store, operator)?;
     crate::storage::warn_of_options(&storage, holdfast_blocks::object::options::Purpose::Import, operator);
     read_bucket(&mut storage, &bucket.kind, &bucket.store, operator)?;
+    if let Some(legacy) = legacy_source(bucket, known) {
+        legacy.warn(operator);
+        storage.url = legacy.recorded;
+    }
     storage.options.extend(usual_region(&storage).map(|region| ("region".to_owned(), region)));
     if let Some(why) = their_end(&storage) {
         operator.remark(&format!(
@@ -133,6 +146,9 @@ pub(super) async fn choose(
         if !bucket.store.options.iter().all(has) {
             operator
                 .remark("warning: the source keeps the options that the cluster has: --update-credentials sets others");
+        }
+        if let Some(legacy) = legacy_source(bucket, &sources) {
+            legacy.warn(operator);
         }
         return Ok(known);
     }

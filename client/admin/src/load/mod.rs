@@ -87,6 +87,21 @@ pub async fn load(
     options: &Options,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
+    load_from_bucket(config, name, options, "", operator).await
+}
+
+/// The same, but also looks where versions up to 0.6 kept the objects. `typed`: the value of `--bucket`.
+///
+/// # Errors
+/// As `load`.
+#[doc(hidden)]
+pub async fn load_from_bucket(
+    config: MetaConfig,
+    name: &str,
+    options: &Options,
+    typed: &str,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
     let (mut sink, mut items) = Sink::new(ITEMS_MAX);
     let file = options.file.clone();
     let reader = std::thread::Builder::new().name("dump".to_owned()).stack_size(STACK_BYTES);
@@ -97,7 +112,7 @@ pub async fn load(
     let Some(Item::Head(head)) = items.recv().await else { return Err(ended(reader)) };
     let mut settings = settings(name, options.storage.clone(), &head);
     options.keys.add_to(settings.storage.get_or_insert_default())?;
-    place::choose_folder(&mut settings, meta.level(), operator).await?;
+    place::locate(&mut settings, typed, meta.level(), operator).await?;
     prove(&settings, operator).await?;
     sharing::refuse(&meta, &settings, OTHER_VOLUME).await?;
     if !options.is_confirmed && !operator.confirm("is the dumped volume out of use, on all machines?")? {

@@ -17,7 +17,7 @@ mod steps;
 #[allow(deprecated)]
 pub use released::*;
 
-use crate::backup::store::{Backup, Backups, Stored, find_folder, load_keys};
+use crate::backup::store::{Backup, Backups, Stored, load_keys, locate};
 use crate::dependence::{self, Dependence};
 use crate::import::sources;
 use crate::objects::sharing;
@@ -249,7 +249,7 @@ async fn origin(
     operator: &dyn Operator,
 ) -> Result<Origin, ClientError> {
     if let Some(bucket) = &request.bucket {
-        let storage = find_folder(bucket.storage(operator)?, name).await?;
+        let storage = locate(bucket.storage(operator)?, &bucket.url, name, operator).await?;
         return Ok(Origin { storage, living: None });
     }
     let there = meta.volume(name).await.map_err(|error| {

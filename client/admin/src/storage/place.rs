@@ -3,6 +3,7 @@
 use super::PROOF_DEADLINE_MS;
 use crate::Operator;
 use bytes::Bytes;
+use holdfast_backups::bucket::legacy;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::folders::Folders;
 use holdfast_blocks::object::{self, ObjectError, tuning};
@@ -42,6 +43,19 @@ pub async fn choose_folder(
         operator.remark(&format!("note: the objects are in the folder {name}, as with versions before 0.6"));
     }
     Ok(())
+}
+
+/// `choose_folder` for a volume that exists already, and may be where versions up to 0.6 put it. `typed`: the value of
+/// `--bucket`.
+pub async fn locate(
+    settings: &mut pb::VolumeSettings,
+    typed: &str,
+    level: u32,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
+    let prefix = volume_prefix(settings);
+    legacy::locate(settings.storage.get_or_insert_default(), typed, &prefix, operator).await?;
+    choose_folder(settings, level, operator).await
 }
 
 async fn refuses_puts(storage: &pb::Storage, prefix: &str) -> Result<bool, ClientError> {

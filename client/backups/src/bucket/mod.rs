@@ -2,6 +2,9 @@
 
 pub mod credentials;
 mod credentials_file;
+mod endpoints;
+#[doc(hidden)]
+pub mod legacy;
 pub mod names;
 
 use crate::Operator;
@@ -84,7 +87,7 @@ pub fn read_bucket(
     Ok(())
 }
 
-/// The same. Returns a remark if the URL has become another one.
+/// The same. Returns a remark if the URL has become another one, or is ambiguous.
 pub fn read_bucket_quietly(
     storage: &mut pb::Storage,
     name: &str,
@@ -103,13 +106,24 @@ pub fn read_bucket_quietly(
     }
     // A URL with a password is refused later, and never shown.
     let is_other = bucket.url != typed && !typed.contains('@');
-    let remark = is_other.then(|| format!("--bucket {typed} is {} here", bucket.url));
+    let remark =
+        if is_other { Some(format!("--bucket {typed} is {} here", bucket.url)) } else { repeated_bucket(&typed) };
     storage.url = bucket.url;
     storage.url = full_url(storage)?;
     if is_literal && let Some(folders) = Folders::of(storage) {
         storage.url = folders.literal.url;
     }
     Ok(remark)
+}
+
+/// A note on `BUCKET.ENDPOINT/BUCKET`. That is the cluster's form of a bucket, but its writer may mean a folder.
+fn repeated_bucket(typed: &str) -> Option<String> {
+    let url = url::Url::parse(typed).ok()?;
+    let (bucket, _) = endpoints::split(url.host_str()?)?;
+    let mut parts = url.path_segments()?;
+    let is_ambiguous = parts.next() == Some(bucket) && parts.next() != Some(bucket);
+    is_ambiguous
+        .then(|| format!("note: /{bucket} in --bucket is the bucket; a folder of that name is /{bucket}/{bucket}"))
 }
 
 /// The URL of a storage as the cluster keeps it.

@@ -1,6 +1,7 @@
 //! Pure: the names of object stores and the forms of `--bucket` that JuiceFS has, and what they are here. The cluster
 //! keeps only our own forms, which every release reads.
 
+use super::endpoints;
 use url::{Host, Url};
 
 const OWN: [&str; 5] = ["s3", "gs", "azure", "webdav", "file"];
@@ -20,6 +21,7 @@ const S3_HOSTS: [(&str, &str, &str); 5] = [
     ("volces.com", "tos-s3-", "tos-"),
     ("ivolces.com", "tos-s3-", "tos-"),
 ];
+const AZURE_CLOUDS: [&str; 3] = ["core.windows.net", "core.chinacloudapi.cn", "core.usgovcloudapi.net"];
 
 /// Our name for a kind of store.
 pub fn kind_of(name: &str) -> Option<&'static str> {
@@ -64,22 +66,37 @@ pub fn bucket(name: &str, text: &str, account: Option<&str>) -> Result<Bucket, S
         Some("s3") => return s3(name, text),
         // JuiceFS allows a region behind the name.
         Some("gs") if is_bare => format!("gs://{}", text.split('.').next().unwrap_or(text)),
+        Some("gs") => google(text).unwrap_or_else(|| text.to_owned()),
         Some("azure") => azure(text, account).unwrap_or_else(|| text.to_owned()),
         _ => text.to_owned(),
     };
     Ok(Bucket { url, ..Bucket::default() })
 }
 
+/// Splits a URL without its scheme into the host and the folder. The folder is empty or begins with a slash.
+fn host_and_folder(place: &str) -> (&str, &str) {
+    let place = place.trim_end_matches('/');
+    place.split_at(place.find('/').unwrap_or(place.len()))
+}
+
+/// Google's URL with the bucket in the host name.
+fn google(text: &str) -> Option<String> {
+    let (host, folder) = host_and_folder(text.strip_prefix("https://")?);
+    Some(format!("gs://{}{folder}", below(host, "storage.googleapis.com")?))
+}
+
 /// JuiceFS has the container in the host name, where Azure has the account.
 fn azure(text: &str, account: Option<&str>) -> Option<String> {
-    let host = text.strip_prefix("https://").unwrap_or(text).trim_end_matches('/');
-    if host.is_empty() || host.contains([':', '/']) {
+    let (host, folder) = host_and_folder(text.strip_prefix("https://").unwrap_or(text));
+    let is_azures = host.split_once('.').is_some_and(|(_, cloud)| AZURE_CLOUDS.contains(&cloud));
+    // Any other host before a path is an endpoint.
+    if host.is_empty() || host.contains(':') || !(folder.is_empty() || is_azures) {
         return None;
     }
     match host.split_once('.').unwrap_or((host, "core.windows.net")) {
-        (container, "core.windows.net") => Some(format!("az://{container}")),
+        (container, "core.windows.net") => Some(format!("az://{container}{folder}")),
         (container, cloud) if cloud.starts_with("core.") => {
-            Some(format!("https://{}.blob.{cloud}/{container}", account?))
+            Some(format!("https://{}.blob.{cloud}/{container}{folder}", account?))
         }
         _ => None,
     }
@@ -98,7 +115,8 @@ fn s3(name: &str, text: &str) -> Result<Bucket, String> {
     // `object::open` says what is wrong with the others.
     let url = Url::parse(&whole).ok().filter(|url| url.username().is_empty() && url.password().is_none());
     let Some((url, host)) = url.as_ref().and_then(|url| Some((url, url.host_str()?))) else { return as_it_is(&whole) };
-    if !url.path().trim_matches('/').is_empty() {
+    let before_folder = endpoints::before_folder(url);
+    if before_folder.is_none() && !url.path().trim_matches('/').is_empty() {
         // With our own name, such a URL has always meant what it says. Amazon refuses any other region.
         let is_read = name != "s3" || is_amazons(host);
         let is_in_host = is_read && ONLY_IN_HOST.iter().any(|domain| below(host, domain).is_some());
@@ -107,13 +125,19 @@ fn s3(name: &str, text: &str) -> Result<Bucket, String> {
     if url.query().is_some() {
         return Err("options do not belong behind a question mark: `holdfast format --help` has them".to_owned());
     }
-    let (bucket, endpoint) = split(host).filter(|_| name != "minio").ok_or_else(|| lacks("bucket"))?;
+    let in_host = before_folder.or_else(|| split(host).filter(|_| name != "minio"));
+    let (bucket, endpoint) = in_host.ok_or_else(|| lacks("bucket"))?;
+    let folder = url.path().trim_end_matches('/');
     let (endpoint, scheme) = (s3_host(endpoint), url.scheme());
     let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
     // Amazon's certificates do not cover a bucket with a dot in the host name.
     let is_in_host = !is_amazons(host);
     let front = if is_in_host { format!("{bucket}.") } else { String::new() };
-    Ok(Bucket { url: format!("{scheme}://{front}{endpoint}{port}/{bucket}"), region: region(&endpoint), is_in_host })
+    Ok(Bucket {
+        url: format!("{scheme}://{front}{endpoint}{port}/{bucket}{folder}"),
+        region: region(&endpoint),
+        is_in_host,
+    })
 }
 
 /// The part of a host name before a domain.

@@ -62,6 +62,20 @@ impl Folders {
     }
 }
 
+/// Whether a storage has objects below `prefix`, in its literal folder or in the encoded one.
+///
+/// # Errors
+/// The store does not answer.
+#[doc(hidden)]
+pub async fn has_objects_in_any_spelling(storage: &pb::Storage, prefix: &str) -> Result<bool, ClientError> {
+    if let Some(folders) = Folders::of(storage)
+        && has_objects(&folders.literal, prefix).await?
+    {
+        return Ok(true);
+    }
+    has_objects(storage, prefix).await
+}
+
 /// Lists one page at most.
 async fn has_objects(storage: &pb::Storage, prefix: &str) -> Result<bool, ClientError> {
     let (settings, _) = settings_of(storage)?;

@@ -137,7 +137,7 @@ pub fn with_bucket_in_host(url: &str) -> Result<String, ClientError> {
 }
 
 /// Whether a host name of Alibaba or Tencent has one part more than those of all buckets together.
-fn has_a_bucket(host: &str) -> bool {
+pub(super) fn has_a_bucket(host: &str) -> bool {
     let host = host.strip_prefix("s3.").unwrap_or(host);
     let parts = host.split('.').count();
     (host.ends_with(".aliyuncs.com") && parts > 3) || (host.ends_with(".myqcloud.com") && parts > 4)

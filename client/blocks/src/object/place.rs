@@ -1,6 +1,7 @@
 //! Where objects lie, in a form in which two places can be compared.
 
-use crate::object::settings::bucket_url;
+use crate::object::open::has_a_bucket;
+use crate::object::settings::{BucketUrl, bucket_url};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use percent_encoding::percent_decode_str;
@@ -30,8 +31,10 @@ impl Place {
             kind => {
                 let place = bucket_url(url, if kind == "azure" { "az" } else { kind })?;
                 let account = storage.options.get("account").map_or("", String::as_str);
+                let bucket = bucket_in_host(storage, &place).unwrap_or(&place.bucket);
+                let path = decoded(&format!("{bucket}/{}", place.path));
                 let server = place.endpoint.unwrap_or_else(|| format!("{kind} {account}"));
-                (server, decoded(&format!("{}/{}", place.bucket, place.path)))
+                (server, path)
             }
         };
         let names = path.split('/').chain(prefix.split('/')).filter(|name| !name.is_empty());
@@ -47,6 +50,13 @@ impl Place {
             false => is_inside && !other.names.is_empty(),
         }
     }
+}
+
+/// The bucket that requests reach at Alibaba or Tencent. Versions up to 0.6 recorded URLs whose path names another one.
+fn bucket_in_host<'a>(storage: &pb::Storage, place: &'a BucketUrl) -> Option<&'a str> {
+    let is_on = matches!(storage.options.get("virtual_hosted")?.as_str(), "true" | "1" | "yes");
+    let (_, host) = place.endpoint.as_ref()?.split_once("://")?;
+    host.split('.').next().filter(|_| is_on && has_a_bucket(host))
 }
 
 pub(super) fn decoded(path: &str) -> String {

@@ -73,13 +73,14 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let (url, config) = ClusterFlags { meta, tls: args.tls.clone() }.load()?;
     let name = url.volume()?;
     let KeyFlags { encrypt_rsa_key, encrypt_key } = &args.keys;
+    let bucket = args.place.options();
     let options = Options {
         file: file.into(),
-        storage: args.place.options().storage(&Terminal)?,
+        storage: bucket.storage(&Terminal)?,
         keys: Keys { encrypt_rsa_key: encrypt_rsa_key.clone(), encrypt_key: encrypt_key.clone() },
         incomplete: args.incomplete,
         is_confirmed: args.yes,
     };
-    block_on(boxed::load(config, name, &options, &Terminal))?;
+    block_on(boxed::load(config, name, &options, &bucket.url, &Terminal))?;
     Ok(ExitCode::SUCCESS)
 }

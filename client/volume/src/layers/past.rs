@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_backups::bucket::credentials::usual_region;
 use holdfast_backups::past::{Living, Past, Place};
-use holdfast_backups::store::find_folder;
+use holdfast_backups::store::locate;
 use holdfast_blocks::object::options::Purpose;
 use holdfast_blocks::replica::{named, settings_in};
 use holdfast_common::error::ClientError;
@@ -62,7 +62,7 @@ async fn find_and_open(
             let mut storage = bucket.storage_of_process(Purpose::Volume, wanted.operator)?;
             let region = usual_region(&storage);
             storage.options.extend(region.map(|region| ("region".to_owned(), region)));
-            Ok(Origin::of(find_folder(storage, &setup.volume).await?))
+            Ok(Origin::of(locate(storage, &bucket.url, &setup.volume, wanted.operator).await?))
         }
     };
     let origin = match (origin, earlier.and_then(|earlier| earlier.storage.clone())) {
