@@ -146,6 +146,8 @@ last_change_is_backed_up() { write last; kill $follower; wait $follower; reads_r
 backups_by_hand_keep_the_followed_backup() {
   formatted; holdfast config --keep-hourly 1; mounted a; follow_primary
   holdfast backup; holdfast backup
+  # A change in the second of that backup would be hidden by it.
+  test "$EPOCHSECONDS" -gt "$(date -d "$(holdfast backup --list | tail -1 | cut -d' ' -f1)" +%s)"
   last_change_is_backed_up; test "$(backups)" = 2
   rm follow.log; follow_primary; holdfast backup; test "$(backups)" = 2
 }

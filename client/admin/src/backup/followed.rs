@@ -1,11 +1,12 @@
 //! Protects the backup to which a job appends changes in the primary bucket. Pruning keeps that backup. If it is
 //! deleted nevertheless, as clients up to version 0.6 do, the job notices and makes a new one.
 
+use super::Job;
 use super::store::{Backup, Backups, MANIFEST, Stored, store_error};
 use bytes::Bytes;
 use holdfast_blocks::object::ObjectError;
 use holdfast_common::error::ClientError;
-use holdfast_proto::custody::FOLLOW_LAG_MAX_S;
+use holdfast_proto::custody::{FOLLOW_LAG_MAX_S, has_stopped_following};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -41,6 +42,17 @@ pub(super) async fn find(
     // The backup's own time covers a job that has sent no heartbeat yet.
     let is_running = |backup: &&Backup| now.saturating_sub(heartbeat.max(backup.until())) <= FOLLOW_LAG_MAX_S;
     Ok(newest.filter(is_running).map(|backup| backup.made))
+}
+
+/// Waits for the end of the second that names a single backup, if another job appends changes. A restore prefers the
+/// single backup to changes of the same second, so its state must include all of them.
+pub(super) async fn wait_for_next_second(job: &Job, single: &Backup) -> Result<(), ClientError> {
+    let custody = job.status_now().await?.custody.unwrap_or_default();
+    if custody.followed != 0 && !has_stopped_following(&custody, job.now()) {
+        let left_ms = (single.made + 1) * 1000 - job.now_ms();
+        sleep(Duration::from_millis(left_ms.clamp(0, 1000).unsigned_abs())).await;
+    }
+    Ok(())
 }
 
 /// Returns when the backup has lost its manifest. `appended` is notified after each write of changes.

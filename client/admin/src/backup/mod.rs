@@ -313,6 +313,9 @@ async fn write_parts(
     request: pb::DumpRequest,
     mut on_frame: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
 ) -> Result<Streaming<pb::DumpFrame>, ClientError> {
+    if !request.follow {
+        followed::wait_for_next_second(job, backup).await?;
+    }
     let operator = &*job.operator;
     let mut frames = waiting::dump(&job.upkeep, operator, request).await?;
     let progress = operator.stage("copying metadata", None);
