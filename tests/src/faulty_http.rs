@@ -56,6 +56,8 @@ pub enum Fault {
     StoreHalf,
     /// The request is forwarded after this pause.
     Slow(Duration),
+    /// The request is forwarded after `heal`, also if its client has gone.
+    Held,
     /// This header of the reply gets this value.
     Receipt(&'static str, &'static str),
     /// The listing in the reply has no objects.
@@ -231,6 +233,9 @@ fn serve(mut client: TcpStream, target: u16, manner: Manner, shared: &Mutex<Shar
         }
         return;
     }
+    while fault == Some(Fault::Held) && !is_healed(shared) {
+        std::thread::sleep(Duration::from_millis(10));
+    }
     let request = spoil_request(request, fault.as_ref());
     let Some(mut reply) = forward(&request, target) else { return };
     reply.set("connection", "close");
@@ -251,6 +256,10 @@ fn serve(mut client: TcpStream, target: u16, manner: Manner, shared: &Mutex<Shar
         }
     }
     answer(client, reply, &path, fault.as_ref(), shared);
+}
+
+fn is_healed(shared: &Mutex<Shared>) -> bool {
+    shared.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).rules.is_empty()
 }
 
 impl Manner {

@@ -14,6 +14,7 @@ use holdfast_tests::s3::{S3Server, SECRET_KEY};
 use holdfast_tests::stores::{ACCOUNT_KEY, DAV_PASSWORD, StoreConfig, StoreServer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 const PREFIX: &str = "volume-01234567/";
 /// Of the volumes for which stores are proved.
@@ -26,6 +27,19 @@ pub fn open_bare(config: &StoreConfig) -> Arc<dyn ObjectStore> {
 
 pub fn open(storage: &pb::Storage) -> Arc<dyn ObjectStore> {
     object::open(storage, PREFIX).expect("the settings are right")
+}
+
+/// A store that hedges nothing, because a hedge needs a second request in flight. The slower copy of a hedged put may
+/// undo a later delete or overwrite of its block.
+fn open_unhedged(config: &StoreConfig) -> Arc<dyn ObjectStore> {
+    let mut storage = config.storage();
+    storage.options.insert("requests_max".into(), "1".into());
+    open(&storage)
+}
+
+/// A key like that of a block, but outside the folder whose puts are hedged.
+fn unhedged_key(block_key: &str) -> String {
+    format!("many/{block_key}")
 }
 
 async fn keeps_the_contract(store: &dyn ObjectStore) {
@@ -86,18 +100,18 @@ pub const MORE_THAN_A_PAGE: u64 = 1050;
 async fn keeps_many(store: &dyn ObjectStore, count: u64) {
     let block = |n: u64| Bytes::from(vec![n as u8 + 1; 4 << 20]);
     let blocks = (0..8_u64).map(|n| async move {
-        let key = keys::block_key(n, 0, 4 << 20);
+        let key = unhedged_key(&keys::block_key(n, 0, 4 << 20));
         store.put(&key, block(n)).await.expect("put a block");
         assert!(store.get(&key).await.expect("get a block") == block(n), "block {n}");
         store.delete(&key).await.expect("delete a block");
     });
     join_all(blocks).await;
 
-    let small = |n: u64| (keys::block_key(n * 77, 1, 5), Bytes::from(format!("{n:05}")));
+    let small = |n: u64| (unhedged_key(&keys::block_key(n * 77, 1, 5)), Bytes::from(format!("{n:05}")));
     let expected: BTreeMap<String, u64> = (0..count).map(|n| (small(n).0, 5)).collect();
     let puts = (0..count).map(small).map(|(key, body)| async move { store.put(&key, body).await.expect("put") });
     join_all(puts).await;
-    let found = store.list("chunks").await.expect("list");
+    let found = store.list("many").await.expect("list");
     assert_eq!(found.len(), expected.len(), "each object must be listed once");
     assert!(found.into_iter().collect::<BTreeMap<_, _>>() == expected);
     let rest = (0..count).map(small).map(|(key, body)| async move {
@@ -134,9 +148,10 @@ async fn keeps_a_file(store: Arc<dyn ObjectStore>) {
 pub async fn keeps_all(config: &StoreConfig, count: u64) {
     let store = open(&config.storage());
     object::prove(&*store, BLOCK_BYTES).await.expect("the store must work");
-    keeps_the_contract(&*store).await;
+    let unhedged = open_unhedged(config);
+    keeps_the_contract(&*unhedged).await;
     keeps_many(&*store, count).await;
-    keeps_a_file(store).await;
+    keeps_a_file(unhedged).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -162,6 +177,38 @@ async fn webdav_keeps_the_contract() {
     let server = StoreServer::webdav();
     // WebDAV lists everything in one page, and this server handles only a hundred requests a second.
     keeps_all(&server.config, 200).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_hedged_put_can_arrive_after_the_delete_of_its_object() {
+    let server = StoreServer::azure();
+    let proxy = FaultyHttp::start(server.port, false);
+    let config = server.config.through(proxy.port);
+    let store = open(&config.storage());
+    let block = keys::block_key(1, 0, 1);
+    let put_and_delete = async |store: &dyn ObjectStore, key: &str| {
+        store.put(key, Bytes::from_static(b"x")).await.expect("put");
+        store.delete(key).await.expect("delete");
+    };
+
+    // A hedge is due after two seconds.
+    proxy.inject("PUT", "", Fault::Slow(Duration::from_millis(2500)), 2);
+    let unhedged = open_unhedged(&config);
+    let other = unhedged_key(&block);
+    tokio::join!(put_and_delete(&*unhedged, &block), put_and_delete(&*store, &other));
+    assert_eq!(proxy.seen().iter().filter(|seen| seen.method == "PUT").count(), 2);
+
+    proxy.inject("PUT", "", Fault::Held, 1);
+    put_and_delete(&*store, &block).await;
+    assert_eq!(listed(&*store, "").await, []);
+    proxy.heal();
+    let arrival = async {
+        while store.head(&block).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(90), arrival).await.expect("the slower copy arrives");
+    assert_eq!(listed(&*store, "").await, [(block, 1)]);
 }
 
 /// Proves a store with wrong settings. The error must be one line that says what to check, without any secret.
