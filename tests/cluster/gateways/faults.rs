@@ -5,7 +5,6 @@ use holdfast_tests::files::files_below;
 use holdfast_tests::gateway::{ACCOUNT, Gateway};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
-use holdfast_tests::shared;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Stdio;
@@ -89,18 +88,21 @@ fn a_gateway_that_was_away_never_serves_another_volume_of_the_same_name() {
 /// s3s keeps XML in memory until its end, as it does with forms and signed chunks.
 #[test]
 fn stalled_uploads_share_a_bound_and_others_go_on() {
-    let gateway = Gateway::s3(&shared::own_volume().0, &[]);
+    let cluster = patient_cluster();
+    let gateway = Gateway::s3(&cluster.format("served"), &[]);
     let (body, part) = (process::scratch_dir("body").join("body"), vec![b' '; 15 << 20]);
     std::fs::write(&body, &part).expect("writes");
-    let (body, longer) = (format!("@{}", body.display()), format!("Content-Length: {}", part.len() + 1));
+    let body = body.display().to_string();
+    let longer = format!("Content-Length: {}", part.len() + 1);
     let stall = |_| {
-        let mut curl = gateway.curl("POST ?delete=", &["-H", &longer, "--data-binary", &body]);
+        // With --data-binary, each curl would first read the whole file into memory.
+        let mut curl = gateway.curl("POST ?delete=", &["-H", &longer, "--upload-file", &body]);
         curl.stdout(Stdio::null());
         process::spawn(curl).expect("starts")
     };
     let mut stalled: Vec<_> = (0..40).map(stall).collect();
     wait_for("a refusal", || (gateway.metric("failures_total") > 0).then_some(()));
-    gateway.ask("PUT /key", &["--data-binary", &body]).is(200);
+    gateway.ask("PUT /key", &["--upload-file", &body]).is(200);
     assert!(process::status_kib(gateway.pid(), "VmHWM:") < 900 << 10);
     stalled.iter_mut().for_each(|curl| drop(curl.kill().and(curl.wait())));
 }
