@@ -76,6 +76,9 @@ pub(super) fn sizes(range: Option<CapacityRange>) -> Result<(u64, u64), Status> 
     }
 }
 
+/// A volume that exists, with the inode of its directory.
+type Found = (Arc<Tree>, VolumeId, u64);
+
 impl Volumes {
     pub fn new(url: MetaUrl, config: MetaConfig) -> Volumes {
         Volumes { url, config, trees: Mutex::default(), turns: Turns::default() }
@@ -149,7 +152,7 @@ impl Volumes {
     }
 
     /// The directory with this id. None: there is none.
-    pub(super) fn find<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<(Arc<Tree>, VolumeId, u64)>, Status>> {
+    pub(super) fn find<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Found>, Status>> {
         Box::pin(async move {
             let Some(id) = VolumeId::parse(id) else { return Ok(None) };
             let tree = match self.tree(&id.volume).await {
