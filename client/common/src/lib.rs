@@ -1,6 +1,8 @@
 //! What all crates of the client share: their error, the names of their metrics, the names of scheduled snapshots,
-//! the numbers by which metadata waits for uploads, and the bounded table.
+//! the numbers by which metadata waits for uploads, checksums, and the bounded table.
 
+#[doc(hidden)]
+pub mod crc;
 pub mod error;
 #[doc(hidden)]
 pub mod lru;

@@ -4,6 +4,7 @@
 use crate::body::Body;
 use bytes::Bytes;
 use crc_fast::CrcAlgorithm::Crc32Iscsi;
+use holdfast_common::crc;
 use std::sync::LazyLock;
 
 /// Length of a part, bytes. Only the last one of a block may be shorter.
@@ -14,13 +15,13 @@ const SUM_BYTES: usize = 4;
 
 /// CRC32C (Castagnoli). Metadata keeps it for each block.
 pub fn crc32c(bytes: &[u8]) -> u32 {
-    crc_fast::crc32_iscsi(bytes)
+    crc::crc32c(bytes)
 }
 
 /// The same of both parts of a body in a row.
 #[doc(hidden)]
 pub fn of_body(body: &Body) -> u32 {
-    let mut digest = crc_fast::Digest::new(Crc32Iscsi);
+    let mut digest = crc::digest(Crc32Iscsi);
     [&body.bytes, &body.tail].into_iter().for_each(|part| digest.update(part));
     digest.finalize() as u32
 }

@@ -15,8 +15,9 @@ use super::{ObjectError, http, listing, uploads, verdict};
 use crate::codec::base64;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use crc_fast::{CrcAlgorithm, Digest};
+use crc_fast::CrcAlgorithm;
 use futures::TryStreamExt;
+use holdfast_common::crc;
 use holdfast_common::error::with_causes;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
@@ -421,7 +422,7 @@ fn check_receipt(request: &HeaderMap, headers: &HeaderMap, body: &[Bytes]) -> Re
     };
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let checksum = |algorithm| {
-        let mut digest = Digest::new(algorithm);
+        let mut digest = crc::digest(algorithm);
         body.iter().for_each(|part| digest.update(part));
         digest.finalize()
     };
