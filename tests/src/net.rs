@@ -4,8 +4,8 @@
 use crate::name_server::NameServer;
 use crate::process::{self, Leftover};
 use std::fmt::Write as _;
-use std::io::Write as _;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -62,8 +62,11 @@ pub fn ip(args: &str) {
     process::run(command).ok("ip");
 }
 
+/// Uses no pipe: `spawn_with_own_fds` in another thread could copy its writing end, and the pipe would never close.
 fn succeeds(args: &str) -> bool {
-    Command::new("ip").args(args.split(' ')).output().is_ok_and(|output| output.status.success())
+    let mut command = Command::new("ip");
+    command.args(args.split(' ')).stdout(Stdio::null()).stderr(Stdio::null());
+    command.status().is_ok_and(|status| status.success())
 }
 
 fn enter(space: &str) {
@@ -239,9 +242,11 @@ impl Net {
         let mut command = Command::new("nft");
         command.args(["-f", "-"]);
         let mut command = self.inside(id, &command);
-        let mut nft = command.stdin(Stdio::piped()).spawn().expect("nft(8): install nftables");
-        nft.stdin.take().expect("piped").write_all(text.as_bytes()).expect("nft reads");
-        assert!(nft.wait().expect("nft").success(), "nft(8) refused these rules:\n{text}");
+        // A file, for the reason that `succeeds` gives.
+        let rules = tempfile::tempfile().expect("a file for the rules");
+        rules.write_all_at(text.as_bytes(), 0).expect("writes the rules");
+        let status = command.stdin(rules).status().expect("nft(8): install nftables");
+        assert!(status.success(), "nft(8) refused these rules:\n{text}");
     }
 }
 

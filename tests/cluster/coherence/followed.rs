@@ -2,6 +2,7 @@
 //! checked on a simulated clock (client/vfs/tests/kernel/followed.rs).
 
 use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::mapping::Mapping;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
@@ -73,6 +74,10 @@ fn own_commits_cost_no_pages_while_other_threads_open_lock_and_stat_the_file() {
     let (path, is_done) = (mount.path("f"), AtomicBool::new(false));
     let written = File::create_new(&path).expect("creates");
     written.write_all_at(&[0; 4096], 0).expect("writes");
+    // Each time the kernel reclaims the page, several reads follow. The mount can still invalidate a locked page.
+    let mut mapping = Mapping::of(&written);
+    // SAFETY: the range is mapped, and mlock does not change it.
+    assert_eq!(unsafe { libc::mlock(mapping.bytes().as_ptr().cast(), 4096) }, 0, "mlock");
     let look = || {
         while !is_done.load(Relaxed) {
             let file = File::open(&path).expect("opens");
@@ -87,7 +92,6 @@ fn own_commits_cost_no_pages_while_other_threads_open_lock_and_stat_the_file() {
         is_done.store(true, Relaxed);
         committed.expect("commits");
     });
-    // The kernel may also reclaim the page.
     let reads = mount.request_count("read");
     assert!(reads < COMMITS / 20, "{reads} reads");
 }
