@@ -6,6 +6,7 @@
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 need sqlite3 sqlite3
 kills=${SQLITE_KILLS:-4}
+rounds=${SQLITE_ROUNDS:-20}
 writers=()
 at_exit() { [ ${#writers[@]} = 0 ] || kill -9 "${writers[@]}" 2>/dev/null || true; }
 
@@ -22,7 +23,7 @@ unlocked() {
 transactions() {
   local db=$dir/one.db i total
   sqlite3 "$db" 'PRAGMA journal_mode=DELETE; CREATE TABLE t(id INTEGER PRIMARY KEY, v BLOB, n INTEGER); CREATE INDEX by_n ON t(n);'
-  for i in $(seq 20); do
+  for i in $(seq "$rounds"); do
     sqlite3 "$db" 'PRAGMA synchronous=FULL; BEGIN; WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x+1 FROM c WHERE x<500)
       INSERT INTO t(v,n) SELECT randomblob(300), abs(random())%1000 FROM c; UPDATE t SET v=randomblob(200) WHERE n%7=1; DELETE FROM t WHERE n=3; COMMIT;'
     # A transaction that is rolled back must leave no trace.
@@ -33,7 +34,7 @@ transactions() {
   sqlite3 "$db" 'VACUUM;'
   is_whole "$db"
   [ "$total" = "$(sqlite3 "$db" 'SELECT count(*) FROM t;')" ]
-  [ "$total" -gt 9000 ]
+  [ "$total" -gt $((450 * rounds)) ]
   [ ! -e "$db-journal" ]
   note "$total rows"
 }

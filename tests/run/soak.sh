@@ -45,7 +45,7 @@ power-loss POWER_LOSS=1 tests/suites/realwork.sh postgres sqlite
 writeback-power-loss MOUNT_OPTIONS=writeback POWER_LOSS=1 tests/suites/realwork.sh postgres sqlite
 writeback-fsx MOUNT_OPTIONS=writeback FSX_SEED=$((round * 100 + 70)) FSX_OPS=30000 tests/suites/fsx.sh
 writeback-model MOUNT_OPTIONS=writeback cargo test --workspace --features faults --test model
-together HOLDFAST_SEED=$((round * 40 + 2)) HOLDFAST_SEEDS=40 HOLDFAST_ROUNDS=10 cargo test --workspace --features faults --test together
+together HOLDFAST_SEED=$((round * 40 + 1)) HOLDFAST_PAUSE_FACTOR=0 HOLDFAST_SEEDS=40 HOLDFAST_ROUNDS=10 cargo test --workspace --features faults --test together
 disasters HOLDFAST_SEED=$((round * 100)) HOLDFAST_SEEDS=100 tests/run/test.sh -P slow --test replica disasters
 owners HOLDFAST_SEED=$((round * 300)) HOLDFAST_SEEDS=300 HOLDFAST_ROUNDS=40 tests/run/test.sh -P slow --test replica careless
 moments rm -rf target/moments && mkdir target/moments && cd target/moments && PATH=\$OLDPWD/target/debug:\$PATH HOLDFAST_SEED=$round HOLDFAST_ROUNDS=200 python3 -B ../../tests/replica/moments.py

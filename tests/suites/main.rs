@@ -1,5 +1,5 @@
-//! The suites of the gate, each as one test, so that they share a queue with all other tests. The scripts in this folder
-//! do the work. The soak runs them at full size.
+//! The suites of the gate, each as one test, so that they share a queue with all other tests. The scripts in this
+//! folder do the work. The soak runs them at full size.
 
 mod deploy_tools;
 
@@ -51,7 +51,8 @@ fn fsx() {
 
 #[test]
 fn realwork() {
-    run("BIG_FILE_MIB=150 SQLITE_KILLS=3 GIT_COMMITS=3 tests/suites/realwork.sh git sqlite bigfile tar vim mmap flock");
+    let sizes = "BIG_FILE_MIB=150 SQLITE_KILLS=3 SQLITE_ROUNDS=5 GIT_COMMITS=3 GIT_FOLDER=metad";
+    run(&format!("{sizes} tests/suites/realwork.sh git sqlite bigfile tar vim mmap flock"));
 }
 
 #[test]

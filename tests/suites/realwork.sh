@@ -4,7 +4,7 @@
 #
 #   tests/suites/realwork.sh [NAME...]      names: the scripts in tests/realwork (default: all)
 #
-# BIG_FILE_MIB, GIT_COMMITS, PG_SECONDS and SQLITE_KILLS make it shorter.
+# BIG_FILE_MIB, GIT_COMMITS, GIT_FOLDER, PG_SECONDS, SQLITE_KILLS and SQLITE_ROUNDS make it shorter.
 # With POWER_LOSS=1, databases also lose their mount.
 # Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"

@@ -50,17 +50,23 @@ fn lanes(setup: Setup) -> impl Iterator<Item = &'static [Work]> {
 
 /// A run in which nothing that is still due happens for so long has failed.
 const PATIENCE: Duration = Duration::from_secs(240);
+const PAUSE_MAX: Duration = Duration::from_secs(15);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// How often each work and each background job must happen.
+fn rounds() -> u64 {
+    env_number("HOLDFAST_ROUNDS", 2)
+}
 
 #[test]
 fn all_features_work_together() {
-    let (first, rounds) = (env_number("HOLDFAST_SEED", 0), env_number("HOLDFAST_ROUNDS", 2));
-    for seed in first..first + env_number("HOLDFAST_SEEDS", 2) {
+    let first = env_number("HOLDFAST_SEED", 0);
+    for seed in first..first + env_number("HOLDFAST_SEEDS", 1) {
         let setup = Setup::draw(seed);
         process::report(&format!("together: HOLDFAST_SEED={seed} {setup:?} {:?}", Quirk::draw(seed)));
         let world = Arc::new(World::start(setup));
         programs::prepare(&world);
-        let happened = run(&world, rounds);
+        let happened = run(&world, rounds());
         process::report(&format!("together: {happened:?}"));
         changes::check(&world);
         programs::check_all(&world);
@@ -98,13 +104,19 @@ fn counts(world: &World) -> BTreeMap<&'static str, u64> {
     lanes(world.setup).flatten().map(|(name, _)| (*name, world.count_of(name))).chain(jobs::counts(world)).collect()
 }
 
-/// Does the works of a lane in turn, until it is told to stop.
+/// Does the works of a lane in turn, until it is told to stop. After its rounds, a lane goes on with pauses. Twenty
+/// lanes without pauses would leave the slowest one, which decides the length of the run, a twentieth of the machine.
 fn repeat(world: &Arc<World>, lane: &'static [Work], stop: &Arc<AtomicBool>) -> JoinHandle<()> {
     let (world, stop) = (world.clone(), stop.clone());
+    let pause_factor = env_number("HOLDFAST_PAUSE_FACTOR", 2) as u32;
     spawn_with_own_fds(move || {
         for (name, work) in lane.iter().cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
+            let started = Instant::now();
             work(&world, world.count_of(name));
             world.count(name);
+            if lane.iter().all(|(name, _)| world.count_of(name) >= rounds()) {
+                std::thread::sleep((started.elapsed() * pause_factor).min(PAUSE_MAX));
+            }
         }
     })
 }

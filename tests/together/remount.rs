@@ -2,7 +2,6 @@
 
 use crate::Work;
 use crate::world::World;
-use holdfast_tests::process::env_number;
 use std::time::Duration;
 
 pub const LANE: &[Work] = &[("remount", remount)];
@@ -12,7 +11,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 fn remount(world: &World, round: u64) {
     std::thread::sleep(PAUSE);
     // The metrics begin at 0 in each process, and jobs.rs waits for some of them. So the remounts end.
-    if round < 4 * env_number("HOLDFAST_ROUNDS", 3) {
+    if round < 4 * crate::rounds() {
         world.sh(round, "holdfast remount $ONE");
     }
 }
