@@ -130,12 +130,16 @@ fn urls_of_buckets() {
     let valid = |random: &mut StdRng| {
         let endpoint =
             ["s3.eu-west-1.amazonaws.com", "bj.bcebos.com:80", "core.windows.net"][random.random_range(0..3)];
-        format!("https://b{}.{endpoint}/b", number(random)).into_bytes()
+        let bucket = format!("b{}", number(random));
+        format!("https://{bucket}.{endpoint}/{bucket}").into_bytes()
     };
     let read = |bytes: &[u8]| {
         let text = std::str::from_utf8(bytes).map_err(|error| error.to_string())?;
+        let without_path = text.rsplit_once('/').map_or(text, |(start, _)| start);
         for name in ["oss", "minio", "wasb", "gs", "s3"] {
-            let _ = store_names::bucket(name, text.trim_end_matches("/b"), Some("account"));
+            for url in [text, without_path] {
+                let _ = store_names::bucket(name, url, Some("account"));
+            }
         }
         store_names::bucket("s3", text, None).map(|bucket| bucket.url.into_bytes())
     };
