@@ -61,7 +61,7 @@ need() {
 
 build() {
   [ -z "${HOLDFAST_BIN_DIR:-}" ] || return 0
-  [ -x "$bin/metad" ] || say "cargo builds the programs: four to eight minutes on two cores, and only this once."
+  [ -x "$bin/metad" ] || say "cargo builds the programs: several minutes, and only this once."
   case $profile in
     release) (cd "$root" && cargo build --release --workspace --bin metad --bin holdfast --features jemalloc) ;;
     # The features of the tests, so that no dependency is compiled twice.

@@ -1,5 +1,5 @@
-//! An S3 server over a directory, at a distance. tests/suites/machines needs it, because its machines cannot reach a server
-//! inside a test, and tests/bench/far.py, because a real store is 10 to 50 ms away.
+//! An S3 server over a directory, at a distance. tests/suites/machines needs it, because its machines cannot reach a
+//! server inside a test, and tests/bench/far.py, because a real store is 10 to 50 ms away.
 //!
 //!   s3_server 10.0.0.1:9000 DIRECTORY [DELAY_MS]
 //!

@@ -109,13 +109,12 @@ fn licence_expressions_are_understood() {
 /// follows them, and should stay under five minutes on two cores. Measure `make demo` before you raise one.
 const CRATES_MAX: usize = 345;
 const LIBRARY_MIB_MAX: u64 = 20;
-const LARGE_LIBRARIES: [(&str, u64); 7] = [
-    ("holdfast", 42),
-    ("holdfast_admin", 36),
+const LARGE_LIBRARIES: [(&str, u64); 6] = [
+    ("holdfast", 32),
+    ("holdfast_admin", 46),
     ("holdfast_blocks", 28),
-    ("holdfast_mount", 38),
-    ("holdfast_volume", 23),
-    ("metad", 85),
+    ("holdfast_meta", 23),
+    ("metad", 70),
     ("object_store", 30),
 ];
 

@@ -2,7 +2,6 @@
 # The settings with which the gate and the soak build and run tests. Source it in the root of the repository.
 export CARGO_PROFILE_DEV_OPT_LEVEL=1 RUSTC_WORKSPACE_WRAPPER=$PWD/tests/run/rustc.sh
 export PROFILE=debug HOLDFAST_BIN_DIR=$PWD/target/debug
-export PATH=${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/tools/nextest/bin:$PATH
 # tests/repo/dependencies.rs has tighter limits for a build with these settings.
 export HOLDFAST_GATE=1
 # Crash points and planted bugs do nothing until a variable enables them, so one build serves all tests.

@@ -8,9 +8,9 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . tests/run/env.sh
 
-# Most tests wait for timers, so each core has several slots. A test that keeps a core busy takes that many.
-slots_per_core=4
+# Most tests wait for timers, so each core has several slots. A test that keeps a core busy takes more than one.
+slots_per_core=3
 export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((slots_per_core * $(nproc)))}
 
 cargo build --quiet "${workspace[@]}" --lib --bins --example s3_server
-exec cargo nextest run "${workspace[@]}" "$@"
+exec "${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/tools/nextest/bin/cargo-nextest" nextest run "${workspace[@]}" "$@"

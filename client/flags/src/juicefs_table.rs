@@ -1,5 +1,5 @@
-//! Pure: each command and flag of JuiceFS, with what it is here. The test `cluster/migration/juicefs_names` makes the manual's
-//! tables from these rows.
+//! Pure: each command and flag of JuiceFS, with what it is here. The test `cluster/migration/juicefs_names` makes the
+//! manual's tables from these rows.
 
 /// What the table says of a word that exists here.
 pub const SAME: &str = "the same";

@@ -91,7 +91,8 @@ impl Volumes {
                 return Ok(tree.clone());
             }
             let config = self.config.clone();
-            // With jobs, or the files of the last deleted claim would stay in the store until the next pod needs a volume.
+            // With jobs, or the files of the last deleted claim would stay in the store until the next pod needs a
+            // volume.
             let opened = Tree::open_for(Purpose::Jobs, config, volume, "csi").await;
             let tree = Arc::new(opened.map_err(|error| match error {
                 Error::NoSuchVolume(_) => Status::not_found(ClientError::from(error).to_string()),
