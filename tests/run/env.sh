@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The settings with which the gate and the soak build and run tests. Source it in the root of the repository.
+# The settings with which the gate builds and runs tests. Source it in the root of the repository.
 export CARGO_PROFILE_DEV_OPT_LEVEL=1 RUSTC_WORKSPACE_WRAPPER=$PWD/tests/run/rustc.sh
 export PROFILE=debug HOLDFAST_BIN_DIR=$PWD/target/debug
 # tests/repo/dependencies.rs has tighter limits for a build with these settings.

@@ -20,7 +20,7 @@ git -C "$root/tree" fetch --quiet "$PWD" HEAD
 git -C "$root/tree" checkout --quiet --force --detach FETCH_HEAD
 [ -z "$(git status --porcelain)" ] || echo "soak: uncommitted changes are not tested"
 cd "$root/tree"
-. tests/run/env.sh
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=1 PROFILE=debug
 # The gate gives one node to tests that need no replication.
 export HOLDFAST_NODES=3
 . tests/run/steps.sh
@@ -31,21 +31,21 @@ parts() {
   cat <<END
 slow tests/run/test.sh --profile slow --ignore-default-filter --lib --test '*' --filterset 'not default()'
 three-nodes HOLDFAST_NODES=3 tests/run/test.sh --test cluster --test stores --test replica
-lint env -u RUSTC_WORKSPACE_WRAPPER make verify
+lint make verify
 semver make semver
 vendor HOLDFAST_SEED=$((round * 240)) HOLDFAST_SEEDS=240 vendor/test.sh
-sim HOLDFAST_SIM_FROM=$((round * 5000 + 1)) HOLDFAST_SIM_SEEDS=5000 cargo test --workspace --features faults --test sim no_seed_breaks_a_promise -- --nocapture
-kernel HOLDFAST_SEED=$((round * 100000 + 1)) HOLDFAST_SEEDS=100000 cargo test --workspace --features faults --test kernel no_seed
+sim HOLDFAST_SIM_FROM=$((round * 5000 + 1)) HOLDFAST_SIM_SEEDS=5000 cargo test --workspace --test sim no_seed_breaks_a_promise -- --nocapture
+kernel HOLDFAST_SEED=$((round * 100000 + 1)) HOLDFAST_SEEDS=100000 cargo test --workspace --test kernel no_seed
 bytes for setup in usual writeback cached; do target/debug/jepsen run --workload bytes --setup \$setup --time 1200 --seed $round --nemesis kill-leader,client-remount,client-take-over || exit; done
-grants HOLDFAST_SEED=$((round * 500 + 100)) HOLDFAST_SEEDS=500 cargo test --workspace --features faults --lib grants_judge::no_seed
+grants HOLDFAST_SEED=$((round * 500 + 100)) HOLDFAST_SEEDS=500 cargo test --workspace --lib grants_judge::no_seed
 fsx FSX_SEED=$((round * 100)) FSX_OPS=100000 tests/suites/fsx.sh
 pjdfstest tests/suites/pjdfstest.sh plain killed hidden
 realwork tests/suites/realwork.sh
 power-loss POWER_LOSS=1 tests/suites/realwork.sh postgres sqlite
 writeback-power-loss MOUNT_OPTIONS=writeback POWER_LOSS=1 tests/suites/realwork.sh postgres sqlite
 writeback-fsx MOUNT_OPTIONS=writeback FSX_SEED=$((round * 100 + 70)) FSX_OPS=30000 tests/suites/fsx.sh
-writeback-model MOUNT_OPTIONS=writeback cargo test --workspace --features faults --test model
-together HOLDFAST_SEED=$((round * 40 + 1)) HOLDFAST_PAUSE_FACTOR=0 HOLDFAST_SEEDS=40 HOLDFAST_ROUNDS=10 cargo test --workspace --features faults --test together
+writeback-model MOUNT_OPTIONS=writeback cargo test --workspace --test model
+together HOLDFAST_SEED=$((round * 40 + 1)) HOLDFAST_PAUSE_FACTOR=0 HOLDFAST_SEEDS=40 HOLDFAST_ROUNDS=10 cargo test --workspace --test together
 disasters HOLDFAST_SEED=$((round * 100)) HOLDFAST_SEEDS=100 tests/run/test.sh -P slow --test replica disasters
 owners HOLDFAST_SEED=$((round * 300)) HOLDFAST_SEEDS=300 HOLDFAST_ROUNDS=40 tests/run/test.sh -P slow --test replica careless
 moments rm -rf target/moments && mkdir target/moments && cd target/moments && PATH=\$OLDPWD/target/debug:\$PATH HOLDFAST_SEED=$round HOLDFAST_ROUNDS=200 python3 -B ../../tests/replica/moments.py
@@ -54,7 +54,7 @@ remount tests/suites/remount.sh remount 60
 remount-kill tests/suites/remount.sh kill 60
 deaths tests/suites/deaths.sh 200
 services tests/suites/services.sh
-fleet HOLDFAST_BIN_DIR= tests/suites/fleet.sh
+fleet tests/suites/fleet.sh
 crowd target/debug/jepsen run --workload all --clients 16 --mounts 12 --time 300 --seed $round --nemesis kill-leader,transfer,partition-client,client-pause,client-kill,client-remount
 hand-overs HOLDFAST_HAND_OVERS=100 tests/run/test.sh -P slow --test cluster remount::once
 machines tests/suites/machines.sh long
@@ -81,20 +81,20 @@ batches target/debug/jepsen run --workload tree --nemesis slow-disk --mounts 4 -
 sick target/debug/jepsen run --workload all --time 600 --seed $round --nemesis disk-hangs,disk-reads-hang,large-packets,log-blocks,log-blocks-mounts,dns-slow,dns-dead,dns-wrong
 unbroken MOUNT_OPTIONS=cache-size=16MiB target/debug/jepsen soak --workload all --nemesis all --setup mixed --mounts 4 --seed $((round * 1000 + 1))
 levels MOUNT_OPTIONS=cache-size=16MiB target/debug/jepsen soak --workload all --setup writeback --minutes 60 --seed $((round * 1000 + 1)) --nemesis transfer,partition-leader,partition-client-leader,pause-leader,reset,store-down
-inline-posix HOLDFAST_INLINE_MAX=64KiB cargo test --workspace --features faults --test posix -- --test-threads=1
+inline-posix HOLDFAST_INLINE_MAX=64KiB cargo test --workspace --test posix -- --test-threads=1
 inline-fsx HOLDFAST_INLINE_MAX=64KiB FSX_SEED=$((round * 100 + 50)) FSX_OPS=30000 tests/suites/fsx.sh
 inline-jepsen HOLDFAST_INLINE_MAX=64KiB target/debug/jepsen matrix --hours 0.5 --seed $((round * 1000 + 501))
-failover HOLDFAST_ROUNDS=20 cargo test --workspace --features faults --test cluster failover -- --nocapture
-directory HOLDFAST_ENTRIES=300000 cargo test --workspace --features faults --test cluster large_directory -- --nocapture
-extremes HOLDFAST_EXTREMES=3600 cargo test --workspace --features faults --test cluster extremes -- --nocapture
-model for i in \$(seq 50); do cargo test --workspace --features faults --test model || exit; done
-fuzz HOLDFAST_FUZZ=30 HOLDFAST_FUZZ_SEED=$((round + 2)) cargo test --workspace --features faults --test fuzz
+failover HOLDFAST_ROUNDS=20 cargo test --workspace --test cluster failover -- --nocapture
+directory HOLDFAST_ENTRIES=300000 cargo test --workspace --test cluster large_directory -- --nocapture
+extremes HOLDFAST_EXTREMES=3600 cargo test --workspace --test cluster extremes -- --nocapture
+model for i in \$(seq 50); do cargo test --workspace --test model || exit; done
+fuzz HOLDFAST_FUZZ=30 HOLDFAST_FUZZ_SEED=$((round + 2)) cargo test --workspace --test fuzz
 release cargo build --workspace --release --bins
 state HOLDFAST_BIN_DIR=\$PWD/target/release target/debug/examples/large_state 1000000
-files rm -rf target/files && HOLDFAST_BIN_DIR= HOLDFAST_MEMORY_MIB=512 HOLDFAST_CLONES=0 HOLDFAST_TREE_FILES=10000000 SCALE_DIR=target/files tests/suites/scale.sh 10000000 begin make restart join spread wipe stop
-scale rm -rf target/scale && HOLDFAST_BIN_DIR= HOLDFAST_MEMORY_MIB=512 SCALE_DIR=target/scale tests/suites/scale.sh 10000000
-export HOLDFAST_BIN_DIR=\$PWD/target/release HOLDFAST_EXPORT_MIB=20000 cargo test --workspace --features faults --test cluster export::changes
-listing HOLDFAST_BIN_DIR=\$PWD/target/release HOLDFAST_ENTRIES=1000000 cargo test --workspace --features faults --test cluster s3::a_large -- --nocapture
+files rm -rf target/files && HOLDFAST_MEMORY_MIB=512 HOLDFAST_CLONES=0 HOLDFAST_TREE_FILES=10000000 SCALE_DIR=target/files tests/suites/scale.sh 10000000 begin make restart join spread wipe stop
+scale rm -rf target/scale && HOLDFAST_MEMORY_MIB=512 SCALE_DIR=target/scale tests/suites/scale.sh 10000000
+export HOLDFAST_BIN_DIR=\$PWD/target/release HOLDFAST_EXPORT_MIB=20000 cargo test --workspace --test cluster export::changes
+listing HOLDFAST_BIN_DIR=\$PWD/target/release HOLDFAST_ENTRIES=1000000 cargo test --workspace --test cluster s3::a_large -- --nocapture
 lost HOLDFAST_BIN_DIR=\$PWD/target/release target/debug/examples/lost_state 1000000
 load HOLDFAST_BIN_DIR=\$PWD/target/release target/debug/examples/long_load 20
 END

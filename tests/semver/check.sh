@@ -21,7 +21,6 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/semver
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/tools
 tool=$tools/bin/cargo-semver-checks
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false RUSTC_WRAPPER=
-unset RUSTC_WORKSPACE_WRAPPER
 
 mkdir -p "$cache/tree"
 exec 9>"$cache/lock"

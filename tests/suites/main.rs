@@ -2,6 +2,7 @@
 //! folder do the work. The soak runs them at full size.
 
 mod deploy_tools;
+mod isolation;
 
 use holdfast_tests::process;
 use std::path::Path;
