@@ -100,7 +100,7 @@ jepsen:
 # Optimisation level 1 halves the time of a run, but needs a separate build.
 sim:
 	HOLDFAST_SIM_SEEDS=$(SEEDS) HOLDFAST_SIM_FROM=$(FROM) CARGO_PROFILE_DEV_OPT_LEVEL=1 \
-		cargo test --workspace --test sim no_seed_breaks_a_promise -- --nocapture
+		cargo test --workspace --test sim no_seed -- --test-threads 1 --nocapture
 
 clean-test:
 	@tests/run/clean.sh

@@ -2,7 +2,7 @@
 //! next, so a seed gives the same run alone and in a batch.
 
 use crate::os;
-use crate::plan::Plan;
+use crate::plan::{LASTING_FROM, Plan};
 use crate::planted::Planted;
 use crate::tally::{self, Tally};
 use crate::world::{Outcome, run};
@@ -20,6 +20,7 @@ const RUN_MAX: Duration = Duration::from_secs(1200);
 
 /// Default number of seeds in a batch.
 const USUAL_COUNT: u64 = 100;
+const USUAL_LASTING_COUNT: u64 = 24;
 /// A batch of this many seeds must have seen each kind of event.
 const ALL_HAPPEN_COUNT: u64 = 1_000;
 /// Greatest duration of a node's work with files.
@@ -42,6 +43,11 @@ impl Settings {
     pub fn from_environment() -> Settings {
         let count = number("HOLDFAST_SIM_SEEDS").unwrap_or(USUAL_COUNT);
         Settings { first: number("HOLDFAST_SIM_FROM").unwrap_or(1), count, one: number("HOLDFAST_SIM_SEED") }
+    }
+
+    pub fn with_lasting_conditions(self) -> Settings {
+        let count = number("HOLDFAST_SIM_SEEDS").unwrap_or(USUAL_LASTING_COUNT);
+        Settings { first: LASTING_FROM + self.first, count, ..self }
     }
 }
 
@@ -233,6 +239,7 @@ pub fn run_many(settings: &Settings) {
     }
     println!("{done} seeds from {first} on in {:.1} s: {}", began.elapsed().as_secs_f64(), happened.lines().join(", "));
     assert!(failed.is_empty(), "{} of {done} seeds failed:\n{}", failed.len(), failed.join("\n"));
-    let never: Vec<&str> = tally::ALL.into_iter().filter(|what| happened.of(what) == 0).collect();
+    let expected = if first < LASTING_FROM { &tally::ALL[..] } else { &tally::OF_LASTING[..] };
+    let never: Vec<_> = expected.iter().filter(|what| happened.of(what) == 0).collect();
     assert!(count < ALL_HAPPEN_COUNT || never.is_empty(), "in {done} seeds there were no {never:?}");
 }

@@ -5,12 +5,15 @@
 use crate::ahead::Ahead;
 use crate::carry::Port;
 use crate::history::{Answer, Answered, History, Key, Mutated, ReadBack};
+use crate::line::Line;
 use crate::net::address;
 use crate::planted::Planted;
+use crate::progress::Calls;
 use crate::tally::{self, Tally};
 use bytes::Bytes;
+use holdfast_meta::config::{RESEND_AFTER, SUSPICION};
 use holdfast_proto::pb::meta_client::MetaClient;
-use holdfast_proto::pb::{self, ClientFrame, FailureCode, mutation, push, query, request, response};
+use holdfast_proto::pb::{self, ClientFrame, FailureCode, mutation, query, request, response};
 use holdfast_proto::places::places;
 use holdfast_proto::session_key;
 use holdfast_rules::store::KvCommit;
@@ -25,13 +28,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::mpsc::UnboundedSender;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 const PATIENCE: Duration = Duration::from_millis(900);
 /// Pauses between turns. No fault slows the clients of a calm run, which would do much more work than others.
 const PAUSE_MS_MAX: u64 = 30;
 const CALM_PAUSE_MS_MAX: u64 = 150;
+const LASTING_PAUSE_MS_MAX: u64 = 2_000;
 const BURST_MAX: u32 = 12;
 /// One time in so many, a client that works ahead stands still until its directories may have been taken.
 const STOPS: u32 = 50;
@@ -65,41 +68,7 @@ pub struct Crowd {
     pub is_calm: bool,
     /// For a planted bug: reads go directly to any of these nodes.
     pub nodes: Mutex<BTreeMap<u64, Arc<RaftNode>>>,
-}
-
-pub struct Line {
-    pub frames: UnboundedSender<ClientFrame>,
-    pub inbound: tonic::Streaming<pb::ServerFrame>,
-    /// Directories that others wait for.
-    pub recalled: Vec<u64>,
-    /// The cluster's feature level.
-    pub level: u32,
-}
-
-impl Line {
-    /// With `obliges`, it returns as soon as others wait for a directory.
-    async fn ask(&mut self, id: u64, body: request::Body, obliges: bool) -> Option<pb::Response> {
-        let request = pb::Request { id, body: Some(body) };
-        self.frames.send(ClientFrame { requests: vec![request], ..Default::default() }).ok()?;
-        while !obliges || self.recalled.is_empty() {
-            let responses = self.hear().await?;
-            if let Some(response) = responses.into_iter().find(|response| response.id == id) {
-                return Some(response);
-            }
-        }
-        None
-    }
-
-    pub async fn hear(&mut self) -> Option<Vec<pb::Response>> {
-        let frame = self.inbound.message().await.ok()??;
-        for push in frame.pushes {
-            if let Some(push::Event::RecallOwned(recall)) = push.event {
-                self.recalled.extend(recall.dirs);
-            }
-        }
-        self.level = frame.welcome.map_or(self.level, |welcome| welcome.level);
-        Some(frame.responses)
-    }
+    pub calls: Mutex<Calls>,
 }
 
 pub struct Client {
@@ -155,7 +124,7 @@ impl Client {
     pub async fn run(mut self) {
         if self.begin().await.is_some() {
             while !self.crowd.stop.load(Ordering::SeqCst) {
-                let pause_max = if self.crowd.is_calm { CALM_PAUSE_MS_MAX } else { PAUSE_MS_MAX };
+                let pause_max = self.pause_ms_max();
                 let pause = Duration::from_millis(self.rng.random_range(0..pause_max));
                 self.maybe_keep_up().await;
                 if self.ahead.is_some() {
@@ -177,6 +146,14 @@ impl Client {
             }
         }
         self.crowd.done.fetch_add(1, Ordering::SeqCst);
+    }
+
+    fn pause_ms_max(&self) -> u64 {
+        match self.crowd.calls.lock().are_timed {
+            true => LASTING_PAUSE_MS_MAX,
+            false if self.crowd.is_calm => CALM_PAUSE_MS_MAX,
+            false => PAUSE_MS_MAX,
+        }
     }
 
     async fn turn(&mut self) {
@@ -393,15 +370,24 @@ impl Client {
             let body = body(self);
             let is_mutation = matches!(&body, request::Body::Mutation(mutation) if mutation.session != 0);
             let mut unknown = false;
-            match tokio::time::timeout(PATIENCE, self.try_ask(body)).await {
-                Ok(Some(pb::Response { log_index: index, result: Some(result), .. })) => {
+            self.crowd.calls.lock().begin(self.id, asked, &body);
+            let is_timed = self.crowd.calls.lock().are_timed;
+            let response = match is_timed {
+                true => self.ask_leader(body).await,
+                false => tokio::time::timeout(PATIENCE, self.try_ask(body)).await.ok().flatten(),
+            };
+            match response {
+                Some(pb::Response { log_index: index, result: Some(result), .. }) => {
                     let answer = match result {
                         response::Result::Reply(reply) => Ok(Answer::Reply(reply)),
                         response::Result::Errno(errno) => Ok(Answer::Errno(errno)),
                         response::Result::Failure(failure) => Err(failure),
                     };
                     match answer {
-                        Ok(answer) => return (asked, Answered { at: self.now(), index, answer }),
+                        Ok(answer) => {
+                            self.crowd.calls.lock().end(self.id);
+                            return (asked, Answered { at: self.now(), index, answer });
+                        }
                         Err(failure) => self.redirect(&failure),
                     }
                 }
@@ -450,6 +436,35 @@ impl Client {
         self.requests += 1;
         let obliges = self.ahead.as_ref().is_some_and(|ahead| !ahead.sends);
         self.line.as_mut()?.ask(self.requests, body, obliges).await
+    }
+
+    /// As the real client does: waits for the leader until another node leads, and repeats the request meanwhile.
+    async fn ask_leader(&mut self, body: request::Body) -> Option<pb::Response> {
+        let crowd = self.crowd.clone();
+        let leader = crowd.calls.lock().leader?;
+        let answered = async {
+            if self.line.is_none() || self.target != leader {
+                self.target = leader;
+                self.line = self.attach(leader, pb::Hello::default()).await;
+            }
+            self.requests += 1;
+            loop {
+                let asked = self.line.as_mut()?.ask(self.requests, body.clone(), false);
+                if let Ok(response) = tokio::time::timeout(RESEND_AFTER, asked).await {
+                    return response;
+                }
+            }
+        };
+        let replaced = async {
+            while crowd.calls.lock().leader.is_none_or(|now| now == leader) {
+                tokio::time::sleep(SUSPICION).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            response = answered => response,
+            () = replaced => None,
+        }
     }
 
     /// To any node.

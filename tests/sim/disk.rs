@@ -11,9 +11,17 @@ use rand::rngs::StdRng;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 const SECTOR_BYTES: usize = 512;
+/// Durations of a sync, milliseconds.
+pub const FAST: Range<u64> = 1..6;
+pub const BUSY: Range<u64> = 20..300;
+pub const HUNG: Range<u64> = 1_000_000_000..1_000_000_001;
+/// Pause between two syncs of metad's disk probe.
+const PROBE_PAUSE: u64 = 1_000;
 
 /// Length of each file, by name.
 pub type Lengths = BTreeMap<String, u64>;
@@ -38,6 +46,7 @@ struct Ended {
 }
 
 struct Pending {
+    began: u64,
     at: u64,
     ended: Ended,
 }
@@ -49,6 +58,9 @@ struct State {
     ended: VecDeque<Ended>,
     pending: VecDeque<Pending>,
     durable: Lengths,
+    /// When the last sync of the disk probe began, and when it ends.
+    probe: Range<u64>,
+    oldest_sync: Duration,
 }
 
 pub struct Disk {
@@ -104,8 +116,26 @@ impl Disk {
         while let Some(ended) = state.ended.pop_front() {
             let after = state.pending.back().map_or(0, |last| last.at);
             let at = (now + latency()).max(after);
-            state.pending.push_back(Pending { at, ended });
+            state.pending.push_back(Pending { began: now, at, ended });
         }
+        if state.probe.end + PROBE_PAUSE <= now {
+            state.probe = now..now + latency();
+        }
+        let probe_began = state.probe.contains(&now).then_some(state.probe.start);
+        let began = state.pending.iter().map(|pending| pending.began).chain(probe_began).min();
+        state.oldest_sync = Duration::from_millis(now - began.unwrap_or(now));
+    }
+
+    /// Age of the oldest unfinished sync.
+    pub fn oldest_sync(&self) -> Duration {
+        self.state.lock().oldest_sync
+    }
+
+    /// Lets all running syncs end with the next step.
+    pub fn hurry(&self) {
+        let mut state = self.state.lock();
+        state.pending.iter_mut().for_each(|pending| pending.at = pending.began);
+        state.probe.end = state.probe.start;
     }
 
     /// Completes the flushes that are due.

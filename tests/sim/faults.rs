@@ -1,6 +1,6 @@
 //! Chooses what goes wrong, and when. Each seed has its own mixture of faults.
 
-use crate::disk::Crash;
+use crate::disk::{self, Crash};
 use crate::net::Weather;
 use crate::tally;
 use crate::world::World;
@@ -274,8 +274,8 @@ fn stop(world: &mut World, id: u64) {
 
 fn slow_disk(world: &mut World, id: u64) {
     if let Some(machine) = world.machines.get_mut(&id) {
-        machine.slow_disk = !machine.slow_disk;
-        let slow = machine.slow_disk;
+        let slow = machine.sync_ms == disk::FAST;
+        machine.sync_ms = if slow { disk::BUSY } else { disk::FAST };
         world.note(|| format!("node {id} has a slow disk: {slow}"));
     }
 }

@@ -2,8 +2,9 @@
 //! then, links them into a second directory, or replaces them by longer ones. No cache may show a file shorter than the
 //! writer was told, or than any reader has seen.
 
-use crate::client::{Client, Line};
+use crate::client::Client;
 use crate::history::Answer;
+use crate::line::Line;
 use crate::planted::Planted;
 use crate::tally;
 use holdfast_meta::leases::guesses::Cached;

@@ -2,9 +2,10 @@
 //! a paused clock that moves in steps. Dropping the runtime ends the process wherever its tasks are, like kill -9.
 
 use crate::carry::{Port, answer};
-use crate::disk::{Crash, Disk, Lengths};
+use crate::disk::{self, Crash, Disk, Lengths};
 use crate::net::{Net, address};
 use crate::os;
+use crate::plan::Plan;
 use crate::planted::Planted;
 use crate::repair;
 use holdfast_proto::limits::FRAME_BYTES_MAX;
@@ -29,8 +30,10 @@ use metad::rpc::raft_service::{PeerServer, RaftService};
 use metad::rpc::standing::Standing;
 use metad::store::durable::DurableOptions;
 use parking_lot::Mutex;
+use rand::Rng;
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -75,7 +78,9 @@ pub struct Machine {
     fraction: u64,
     /// The process is stopped until this time, as by SIGSTOP.
     pub stopped_until: u64,
-    pub slow_disk: bool,
+    /// How long a sync takes, milliseconds.
+    pub sync_ms: Range<u64>,
+    session_lease: Duration,
     planted: Planted,
     /// Synced lengths of the log that a killed process has left.
     durable: Option<Lengths>,
@@ -88,7 +93,7 @@ pub fn paused_runtime() -> Runtime {
 }
 
 impl Machine {
-    pub fn new(root: &Path, id: u64, init: bool, planted: Planted) -> Machine {
+    pub fn new(root: &Path, id: u64, plan: &Plan) -> Machine {
         let dir = root.join(format!("n{id}"));
         Machine {
             id,
@@ -99,10 +104,22 @@ impl Machine {
             rate: 1000,
             fraction: 0,
             stopped_until: 0,
-            slow_disk: false,
-            planted,
+            sync_ms: disk::FAST,
+            // These clients send no keep-alives.
+            session_lease: Duration::from_secs(if plan.has_lasting_condition() { 600 } else { 60 }),
+            planted: plan.planted,
             durable: None,
-            init,
+            init: id <= plan.founders_count(),
+        }
+    }
+
+    /// Repairs the process, the clock and the disk.
+    pub fn heal(&mut self) {
+        self.stopped_until = 0;
+        self.rate = 1000;
+        self.sync_ms = disk::FAST;
+        if let Some(process) = &self.process {
+            process.disk.hurry();
         }
     }
 
@@ -177,7 +194,7 @@ impl Machine {
             memory: Memory::default(),
             checkpoint_log_bytes: LOG_CHUNK_BYTES,
             reserve_bytes: 0,
-            session_lease: Duration::from_secs(60),
+            session_lease: self.session_lease,
             upgrade_hold: Duration::from_secs(3600),
             init: self.init,
             skip_entry: None,
@@ -210,12 +227,7 @@ impl Machine {
             }
             tokio::time::sleep_until(target).await;
         });
-        let slow = self.slow_disk;
-        let latency = || {
-            use rand::Rng;
-            if slow { rng.random_range(20..300) } else { rng.random_range(1..6) }
-        };
-        process.disk.settle(latency, now);
+        process.disk.settle(|| rng.random_range(self.sync_ms.clone()), now);
     }
 
     /// Ends the process. Returns a description of what is left of the log.
@@ -321,6 +333,8 @@ impl Boot {
         let mut tasks = JoinSet::new();
         node.begin(&self.config, self.dial(), self.fatal.clone(), &mut tasks);
         tasks.spawn(make_wanted_checkpoints(node.raft.node.clone()));
+        let disk = self.disk.clone();
+        tasks.spawn(node.check_health(self.dial(), Box::new(move || disk.oldest_sync())));
         serve(self.port.net.clone(), *id, node.peer_service(&self.dial()), node.parts.clone(), self.planted).await;
         Ok(())
     }

@@ -13,11 +13,13 @@ mod batch;
 mod carry;
 mod checks;
 mod client;
+mod condition;
 mod disk;
 mod faults;
 mod guesses;
 mod history;
 mod home;
+mod line;
 mod machine;
 mod members;
 mod net;
@@ -26,6 +28,7 @@ mod oracle;
 mod os;
 mod plan;
 mod planted;
+mod progress;
 mod promises;
 mod repair;
 #[cfg(feature = "faults")]
@@ -55,4 +58,9 @@ fn seeds_that_failed_once_pass() {
 #[test]
 fn no_seed_breaks_a_promise() {
     batch::run_many(&Settings::from_environment());
+}
+
+#[test]
+fn no_seed_stops_a_majority_that_can_sync() {
+    batch::run_many(&Settings::from_environment().with_lasting_conditions());
 }

@@ -97,6 +97,8 @@ struct State {
     doors: BTreeMap<u64, UnboundedSender<Incoming>>,
     cut: BTreeSet<(u64, u64)>,
     weather: Weather,
+    /// Added to the delay of each frame on these links, milliseconds.
+    latencies: BTreeMap<(u64, u64), u64>,
     planted: Planted,
     said: Vec<(u64, Said)>,
     /// Transfers of checkpoints since the last `take_transfers`: from, to.
@@ -186,7 +188,7 @@ impl State {
         if last == u64::MAX {
             return self.hold(id, toward, packet);
         }
-        let mut at = self.now + self.delay();
+        let mut at = self.now + self.delay() + self.latencies.get(&link).unwrap_or(&0);
         if self.chance(self.weather.loss) {
             if self.rng.random_bool(0.3) {
                 return self.break_call(id, "lost", false);
@@ -307,6 +309,7 @@ impl Net {
             doors: BTreeMap::new(),
             cut: BTreeSet::new(),
             weather: Weather::default(),
+            latencies: BTreeMap::new(),
             planted,
             said: Vec::new(),
             transfers: Vec::new(),
@@ -333,6 +336,10 @@ impl Net {
 
     pub fn set_weather(&self, weather: Weather) {
         self.state.lock().weather = weather;
+    }
+
+    pub fn set_latencies(&self, latencies: BTreeMap<(u64, u64), u64>) {
+        self.state.lock().latencies = latencies;
     }
 
     /// Promises that nodes have made since the last call.

@@ -36,8 +36,14 @@ pub const REPAIR_RECALLED: &str = "unsent steps when a repair recalled their own
 pub const BACKED_UP: &str = "backups read from a checkpoint";
 pub const BACKUP_FOLLOWED: &str = "backups brought up to date";
 pub const BACKUP_BESIDE_OWNER: &str = "backups complete while an owner had unsent steps";
+pub const SLOW_ELECTION: &str = "leaders elected by a slow majority";
+pub const SLOW_LEADER_STAYED: &str = "slow leaders that stayed";
+pub const HUNG_LEADER_REPLACED: &str = "leaders with a hung disk replaced";
+pub const QUICK_FAILOVER: &str = "quick failovers after a slow period";
 
-/// Events that a large batch must have.
+/// Events that a large batch with lasting conditions must have.
+pub const OF_LASTING: [&str; 4] = [SLOW_ELECTION, SLOW_LEADER_STAYED, HUNG_LEADER_REPLACED, QUICK_FAILOVER];
+/// Events that any other large batch must have.
 pub const ALL: [&str; 32] = [
     CHECKPOINT,
     LOG_CUT,

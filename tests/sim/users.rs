@@ -8,7 +8,7 @@ use crate::guesses;
 use crate::net::Net;
 use crate::plan::Plan;
 use crate::repair::Progress;
-use crate::world::{FOUNDERS, MACHINES, TICK};
+use crate::world::TICK;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub fn start(
     rng: &mut StdRng,
 ) -> Option<Arc<Progress>> {
     let port = |id| Arc::new(Port { net: net.clone(), id });
-    let servers: Vec<u64> = (1..=if plan.is_calm() { FOUNDERS } else { MACHINES }).collect();
+    let servers: Vec<u64> = (1..=plan.machines_count()).collect();
     let admin = || Admin { port: port(ADMIN), servers: servers.clone(), crowd: crowd.clone() };
     let repair = plan.damage().map(|damage| {
         let progress = Arc::new(Progress::default());
@@ -46,6 +46,10 @@ pub fn start(
         let mut client = Client::new(id, port(FIRST_CLIENT + id), servers.clone(), crowd.clone(), rng);
         if id == 1 && (repair.is_some() || plan.has_backup()) {
             client.ahead = Some(Ahead::new());
+        }
+        if plan.has_lasting_condition() {
+            // An owner that stands still would delay the others, whatever the cluster does.
+            client.ahead = None;
         }
         runtime.spawn(async move {
             // A client formats the volume if there is none.

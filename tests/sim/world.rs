@@ -14,6 +14,7 @@ use crate::oracle;
 use crate::os;
 use crate::plan::Plan;
 use crate::planted::Planted;
+use crate::progress;
 use crate::promises::Said;
 use crate::repair::Progress;
 use crate::tally::{self, Tally};
@@ -35,9 +36,6 @@ use tokio::time::Instant;
 
 /// Step of the clock, and shortest delay between two machines, milliseconds.
 pub const TICK: u64 = 2;
-/// Number of machines. The first ones create the cluster.
-pub const MACHINES: u64 = 4;
-pub const FOUNDERS: u64 = 3;
 /// The operator's address in the network.
 const OPERATOR: u64 = 200;
 const FOUNDED_WITHIN: u64 = 20_000;
@@ -74,13 +72,14 @@ pub struct World {
     pub checks: Checks,
     /// Nodes that acknowledged entries in the last step, with the last acknowledged index.
     pub acknowledged: BTreeMap<u64, u64>,
-    crowd: Arc<Crowd>,
+    pub crowd: Arc<Crowd>,
     /// Only in a run with a repair.
     repair: Option<Arc<Progress>>,
     clients: Runtime,
     clients_began: Instant,
     pub wrong: Vec<String>,
     is_long: bool,
+    has_lasting_condition: bool,
     clients_count: u64,
     starts_count: u64,
 }
@@ -90,9 +89,9 @@ impl World {
         let trace = Trace::default();
         let mut rng = StdRng::seed_from_u64(os::mix(plan.seed));
         let net = Net::new(rng.random(), plan.planted, trace.clone());
-        let founders: BTreeSet<u64> = (1..=FOUNDERS).collect();
+        let founders: BTreeSet<u64> = (1..=plan.founders_count()).collect();
         let peers: BTreeMap<u64, String> = founders.iter().map(|id| (*id, address(*id))).collect();
-        let machine = |id| (id, Machine::new(root, id, id <= FOUNDERS, plan.planted));
+        let machine = |id| (id, Machine::new(root, id, plan));
         os::set_clock(0);
         let clients = paused_runtime();
         let clients_began = clients.block_on(async { Instant::now() });
@@ -106,13 +105,14 @@ impl World {
             planted: plan.planted,
             is_calm: plan.is_calm(),
             nodes: BTreeMap::new().into(),
+            calls: Default::default(),
         });
         let repair = users::start(plan, &clients, &net, &crowd, &mut rng);
         World {
             now: 0,
             rng,
             net,
-            machines: (1..=MACHINES).map(machine).collect(),
+            machines: (1..=plan.machines_count()).map(machine).collect(),
             in_service: founders.clone(),
             members: founders,
             lives: BTreeMap::new(),
@@ -127,6 +127,7 @@ impl World {
             clients_began,
             wrong: Vec::new(),
             is_long: plan.is_long(),
+            has_lasting_condition: plan.has_lasting_condition(),
             clients_count: plan.clients_count() + plan.guessers_count(),
             starts_count: 0,
         }
@@ -178,17 +179,21 @@ impl World {
         self.machines.get(&id)?.node()
     }
 
-    fn nodes(&self) -> Vec<Arc<RaftNode>> {
+    pub fn nodes(&self) -> Vec<Arc<RaftNode>> {
         self.machines.values().filter_map(Machine::node).collect()
     }
 
     /// Moves the clock by one step.
     pub fn step(&mut self) {
-        self.now += TICK;
+        self.step_by(TICK);
+    }
+
+    pub fn step_by(&mut self, tick: u64) {
+        self.now += tick;
         self.crowd.now.store(self.now, Ordering::SeqCst);
         self.net.deliver(self.now);
         for machine in self.machines.values_mut() {
-            machine.step(self.now, TICK, &mut self.rng);
+            machine.step(self.now, tick, &mut self.rng);
         }
         os::set_clock(self.now * 1_000_000);
         let until = self.clients_began + Duration::from_millis(self.now);
@@ -300,7 +305,7 @@ impl World {
     /// Starts an operator that asks for a change until it is done.
     pub fn operate(&self, ask: Ask, done: Arc<AtomicBool>) {
         let port = Arc::new(Port { net: self.net.clone(), id: OPERATOR });
-        self.clients.spawn(operate(port, (1..=MACHINES).collect(), ask, done));
+        self.clients.spawn(operate(port, self.machines.keys().copied().collect(), ask, done));
     }
 
     /// Steps until `holds`. Returns false after `within` milliseconds, or if something is wrong.
@@ -320,13 +325,14 @@ impl World {
     }
 
     /// Repairs all machines, disks, clocks and links.
-    fn heal(&mut self) {
+    pub fn heal(&mut self) {
         self.net.cut(BTreeSet::new());
+        self.net.set_latencies(BTreeMap::new());
         self.net.set_weather(Weather { delay_max: 2, ..Weather::default() });
         for id in self.in_service.clone() {
             self.start(id);
             if let Some(machine) = self.machines.get_mut(&id) {
-                (machine.stopped_until, machine.rate, machine.slow_disk) = (0, 1000, false);
+                machine.heal();
             }
         }
         self.note(|| "all is well again".to_owned());
@@ -344,10 +350,13 @@ impl World {
         let mut members = Members::new(self, self.is_long);
         while self.wrong.is_empty() && !self.crowd.is_calm && !faults.is_over(self.now) {
             faults.strike(self);
-            members.step(self, true);
+            members.step(self, !self.has_lasting_condition);
             self.step();
         }
         self.heal();
+        if self.has_lasting_condition {
+            progress::check(self);
+        }
         let deadline = self.now + SETTLED_WITHIN;
         while self.wrong.is_empty() && !members.are_settled() && self.now < deadline {
             members.step(self, false);

@@ -142,6 +142,7 @@ impl World {
                 relayed: false,
                 reads: false,
                 level: 0,
+                quorum_sync_ms: 0,
                 announces_leader: self.announces && !leads,
             });
             self.hellos += 1;

@@ -6,15 +6,17 @@ mod disk_probe;
 mod peers;
 mod verdict;
 
+use crate::boot::Node;
 use crate::error::MetadError;
 use crate::metrics::{DISK_WAIT_SECONDS, DNS_FAILING, LEADER, MEMBER_SICK, READY};
 use crate::raft::node::RaftNode;
 use crate::raft::node::health::Vitals;
 use crate::raft::peers::channel::Caller;
 use crate::raft::peers::dial::Dial;
-use crate::store::disk_ops::Observer;
+use crate::store::disk_ops::{Direction, Observer, Oldest};
 use canary::Canary;
 use disk_probe::DiskProbe;
+use futures::future::BoxFuture;
 use holdfast_daemon::net::resolver;
 use holdfast_daemon::sickness::Sickness;
 use holdfast_rules::store::KvCommit;
@@ -73,19 +75,28 @@ impl HealthWatch {
         let (stop, stopped) = oneshot::channel();
         let handle = runtime.handle().clone();
         let checks = async move {
-            let loses_large_packets = AtomicBool::new(false);
+            let mut disk = Observer::of_process();
+            let look_at_disk = || (disk.observe(TICK), probe.as_ref().is_some_and(DiskProbe::fails));
             tokio::select! {
                 _ = stopped => {}
-                () = self.check_self(probe.as_ref(), &loses_large_packets) => {}
-                () = self.check_with_peers(&loses_large_packets) => {}
+                () = self.check(look_at_disk) => {}
             }
         };
         let thread = std::thread::Builder::new().name("health".to_owned()).spawn(move || runtime.block_on(checks));
         Ok(HealthThread { runtime: handle, stop, thread: thread.map_err(failed)? })
     }
 
-    async fn check_self(&self, probe: Option<&DiskProbe>, loses_large_packets: &AtomicBool) {
-        let mut disk = Observer::of_process();
+    /// `look_at_disk` returns the oldest unfinished operation, and whether the disk reports errors.
+    async fn check(&self, look_at_disk: impl FnMut() -> (Option<Oldest>, bool)) {
+        let loses_large_packets = AtomicBool::new(false);
+        tokio::join!(self.check_self(look_at_disk, &loses_large_packets), self.check_with_peers(&loses_large_packets));
+    }
+
+    async fn check_self(
+        &self,
+        mut look_at_disk: impl FnMut() -> (Option<Oldest>, bool),
+        loses_large_packets: &AtomicBool,
+    ) {
         let mut rpc = Canary::new(self.rpc.clone());
         let mut raft = Canary::new(self.raft.clone());
         loop {
@@ -94,9 +105,10 @@ impl HealthWatch {
             let node = self.node.clone();
             rpc.check(TICK, move || node.store().view(|_| ()));
             raft.check(TICK, || ());
+            let (oldest_disk_op, disk_fails) = look_at_disk();
             let findings = Findings {
-                oldest_disk_op: disk.observe(TICK),
-                disk_fails: probe.is_some_and(DiskProbe::fails),
+                oldest_disk_op,
+                disk_fails,
                 blocked_for: rpc.blocked_for.max(raft.blocked_for),
                 loses_large_packets: loses_large_packets.load(Ordering::Relaxed),
             };
@@ -147,9 +159,31 @@ impl HealthWatch {
             {
                 self.node.fatal().raise(format!("the other nodes go on without this one; {}", sickness.explanation()));
             }
-            reported.update(&self.node);
+            // A simulated network has no names.
+            if self.dial.carrier.is_none() {
+                reported.update(&self.node);
+            }
             next_round.await;
         }
+    }
+}
+
+impl Node {
+    /// The checks of a simulated node, on the caller's runtime. `oldest_sync` returns how long the disk has been
+    /// working on its oldest unfinished sync. The node never exits.
+    #[doc(hidden)]
+    pub fn check_health(&self, dial: Dial, oldest_sync: Box<dyn Fn() -> Duration + Send>) -> BoxFuture<'static, ()> {
+        let watch = HealthWatch {
+            node: self.raft.node.clone(),
+            caller: self.standing.caller(),
+            dial,
+            rpc: Handle::current(),
+            raft: Handle::current(),
+            probe_dir: None,
+            disk_stall_max: Duration::MAX,
+        };
+        let look_at_disk = move || (Some(Oldest { direction: Direction::Write, age: oldest_sync() }), false);
+        Box::pin(async move { watch.check(look_at_disk).await })
     }
 }
 

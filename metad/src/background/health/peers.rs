@@ -47,7 +47,9 @@ impl Peers {
         let mut links = BTreeMap::new();
         for (id, addr, _) in self.node.members().into_iter().filter(|(id, ..)| *id != self.node.id) {
             // Keeps the addresses current while no connection needs them.
-            resolver::prefetch(&addr);
+            if self.dial.carrier.is_none() {
+                resolver::prefetch(&addr);
+            }
             let kept = before.remove(&id).filter(|link| link.addr == addr);
             links.insert(id, kept.unwrap_or(Link { addr, small: None, large: None }));
         }
@@ -91,6 +93,9 @@ impl Peers {
     }
 
     async fn echo(&self, addr: &str, channel: &mut Option<Channel>) -> Echo {
+        if let Some(carrier) = &self.dial.carrier {
+            return if carrier.reaches(addr) { Echo::Returned } else { Echo::Refused };
+        }
         let connect = || connect_lazy(addr, self.dial.certificates.clone(), false).ok();
         let Some(open) = channel.take().or_else(connect) else { return Echo::Refused };
         let began = Instant::now();

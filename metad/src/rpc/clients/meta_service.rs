@@ -172,6 +172,7 @@ impl MetaService {
             reads: !leadership.is_self,
             announces_leader: !leadership.is_self && hello.follows_members && !hello.reads,
             level: level_for_client(self.node.level(), hello.newest_level),
+            quorum_sync_ms: 0,
         };
         Ok(roster::welcome(&self.node, outbox, hello, welcome))
     }

@@ -221,6 +221,7 @@ impl Raft for PeerServer {
             slow: vitals.is_slow(),
             ready: self.0.node.is_ready(),
             term: self.0.node.leadership().term,
+            condition: None,
         }))
     }
 
