@@ -6,6 +6,7 @@ use crate::{clusters, tls};
 use holdfast_proto::pb;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// With this header, a node passes a query for its status on to the member with that id.
 #[doc(hidden)]
@@ -54,6 +55,27 @@ pub fn sick_members(views: &[NodeView]) -> BTreeMap<u64, Sickness> {
     reports.filter_map(|member| Some((member.id, Sickness::of_code(&member.sickness)?))).collect()
 }
 
+/// What a timeout must allow for the disks of a majority that needs this long for a sync.
+#[doc(hidden)]
+pub fn time_for_syncs(quorum_sync_ms: u32) -> Duration {
+    /// An election, and then a change. The simulation checks this bound (tests/sim/progress.rs).
+    const SYNCS_MAX: u32 = 10;
+    Duration::from_millis(quorum_sync_ms.into()) * SYNCS_MAX
+}
+
+/// One line for each node whose disk works, but slowly.
+fn slow_disks(views: &[NodeView]) -> impl Iterator<Item = String> {
+    const SLOW_MS: u32 = 750;
+    let nodes = views.iter().filter_map(|view| view.status.as_ref().ok());
+    nodes.filter(|node| node.sync_ms >= SLOW_MS && !is_sick(node)).map(|node| {
+        let seconds = f64::from(node.sync_ms) / 1000.0;
+        format!(
+            "node {} has a slow disk, which needs {seconds:.1} s for a sync: check its load and its IOPS limit",
+            node.id
+        )
+    })
+}
+
 /// One line for each node whose lookups of other members fail.
 fn dns_failures(views: &[NodeView]) -> impl Iterator<Item = String> {
     views.iter().filter_map(|view| {
@@ -90,6 +112,7 @@ pub fn as_json(views: &[NodeView]) -> Value {
             "committed": node.committed,
             "applied": node.applied,
             "synced": node.synced,
+            "sync_ms": node.sync_ms,
             "image": node.image,
             "checkpoint": node.checkpoint,
             "checkpoint_bytes": node.checkpoint_bytes,
@@ -176,6 +199,7 @@ pub fn notes(views: &[NodeView], now: u64) -> Vec<String> {
     let sick = sick_members(views).into_iter();
     let mut notes: Vec<_> = sick.map(|(id, cause)| format!("node {id} is sick: {}", cause.explanation())).collect();
     notes.extend(unfit.map(|n| format!("node {} should not lead: {}", n.id, n.unfit)));
+    notes.extend(slow_disks(views));
     notes.extend(dns_failures(views));
     notes.extend(no_room(views));
     notes.extend(nodes().filter_map(|node| {

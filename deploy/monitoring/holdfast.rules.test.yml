@@ -119,6 +119,7 @@ tests:
       - {series: 'holdfast_metad_wal_flush_seconds_bucket{instance="a", le="0.25"}', values: '0+90x100'}
       - {series: 'holdfast_metad_wal_flush_seconds_bucket{instance="a", le="1"}', values: '0+100x100'}
       - {series: 'holdfast_metad_wal_flush_seconds_bucket{instance="a", le="+Inf"}', values: '0+100x100'}
+      - {series: 'holdfast_metad_disk_sync_seconds{instance="b"}', values: '3.5x100'}
       - {series: 'holdfast_metad_clock_ahead_seconds{instance="b"}', values: '-7200x100'}
       - {series: 'holdfast_metad_leader_changes_total{instance="b"}', values: '0+1x100'}
     promql_expr_test:
@@ -126,6 +127,7 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="HoldfastSlowDisk"}', value: 1}
+          - {labels: '{alertname="HoldfastDiskThrottled"}', value: 1}
           - {labels: '{alertname="HoldfastClockWrong"}', value: 1}
           - {labels: '{alertname="HoldfastLeaderChangesOften"}', value: 1}
 

@@ -76,8 +76,16 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: On {{ $labels.instance }} one log flush in a hundred takes over a quarter of a second.
+          summary: On {{ $labels.instance }} one log flush in a hundred takes {{ $value | humanizeDuration }}.
           action: Every change waits for the flushes of a majority. Give metad a disk of its own.
+
+      - alert: HoldfastDiskThrottled
+        expr: holdfast_metad_disk_sync_seconds >= 0.75
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: The disk of {{ $labels.instance }} needs {{ $value | humanizeDuration }} for a sync.
+          action: Check its load, its IOPS limit and its burst credits. With two such disks of three, all changes wait.
 
       - alert: HoldfastMemoryNearlyFull
         expr: holdfast_metad_memory_used_bytes / holdfast_metad_memory_limit_bytes > 0.9

@@ -36,6 +36,7 @@ pub(crate) const CLIENT_CERTIFICATE_ENDS: &str = "holdfast_metad_client_certific
 pub(crate) const SECRETS_UNREADABLE: &str = "holdfast_metad_secrets_unreadable";
 pub(crate) const MEMBER_SICK: &str = "holdfast_metad_member_sick";
 pub(crate) const DISK_WAIT_SECONDS: &str = "holdfast_metad_disk_wait_seconds";
+pub(crate) const DISK_SYNC_SECONDS: &str = "holdfast_metad_disk_sync_seconds";
 pub(crate) const DNS_FAILING: &str = "holdfast_metad_dns_failing_names";
 pub const FAILURES: &str = "holdfast_metad_failures_total";
 pub const SESSIONS_EXPIRED: &str = "holdfast_metad_sessions_expired_total";
@@ -156,6 +157,7 @@ fn describe_state() {
     describe_gauge!(UNFIT, "1 while this node should not lead; the log and `cluster status` say why");
     describe_gauge!(MEMBER_SICK, "1 while a member cannot do its work, by member and cause; each node reports all");
     describe_gauge!(DISK_WAIT_SECONDS, Unit::Seconds, "Age of this node's oldest unfinished disk operation");
+    describe_gauge!(DISK_SYNC_SECONDS, Unit::Seconds, "This node's longest recent disk operation, in steps of 0.25 s");
     describe_gauge!(DNS_FAILING, "Names of other members whose last DNS lookup has failed");
     describe_gauge!(SECRETS_UNREADABLE, "1 while this node's `secrets.key` cannot decrypt the credentials of a store");
     describe_gauge!(CERTIFICATE_ENDS, Unit::Seconds, "When this node's certificate ends, since 1970; 0: not known");

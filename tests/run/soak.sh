@@ -35,6 +35,7 @@ lint make verify
 semver make semver
 vendor HOLDFAST_SEED=$((round * 240)) HOLDFAST_SEEDS=240 vendor/test.sh
 sim HOLDFAST_SIM_FROM=$((round * 5000 + 1)) HOLDFAST_SIM_SEEDS=5000 cargo test --workspace --test sim no_seed_breaks_a_promise -- --nocapture
+progress HOLDFAST_SIM_FROM=$((round * 500 + 1)) HOLDFAST_SIM_SEEDS=500 cargo test --workspace --test sim no_seed_stops -- --nocapture
 kernel HOLDFAST_SEED=$((round * 100000 + 1)) HOLDFAST_SEEDS=100000 cargo test --workspace --test kernel no_seed
 bytes for setup in usual writeback cached; do target/debug/jepsen run --workload bytes --setup \$setup --time 1200 --seed $round --nemesis kill-leader,client-remount,client-take-over || exit; done
 grants HOLDFAST_SEED=$((round * 500 + 100)) HOLDFAST_SEEDS=500 cargo test --workspace --lib grants_judge::no_seed
@@ -78,6 +79,7 @@ planted target/debug/jepsen plant --seed $((round * 10 + 1))
 sound target/debug/jepsen plant --sound --seed $((round * 10 + 1))
 jepsen target/debug/jepsen matrix --hours 0.5 --seed $((round * 1000 + 1))
 batches target/debug/jepsen run --workload tree --nemesis slow-disk --mounts 4 --time 600 --seed $round
+throttled target/debug/jepsen run --workload register,once,log --nemesis throttle-one,throttle-two,throttle-all --time 600 --seed $round
 sick target/debug/jepsen run --workload all --time 600 --seed $round --nemesis disk-hangs,disk-reads-hang,large-packets,log-blocks,log-blocks-mounts,dns-slow,dns-dead,dns-wrong
 unbroken MOUNT_OPTIONS=cache-size=16MiB target/debug/jepsen soak --workload all --nemesis all --setup mixed --mounts 4 --seed $((round * 1000 + 1))
 levels MOUNT_OPTIONS=cache-size=16MiB target/debug/jepsen soak --workload all --setup writeback --minutes 60 --seed $((round * 1000 + 1)) --nemesis transfer,partition-leader,partition-client-leader,pause-leader,reset,store-down

@@ -191,7 +191,7 @@ pub async fn transfer_leader(config: &MetaConfig, to: u64) -> Result<u64, Client
         let reply = admin.transfer_leader(request).await.map_err(|status| describe(&status))?;
         Ok(reply.into_inner().leader)
     };
-    let answer = tokio::time::timeout(TRANSFER_TIMEOUT, asked).await;
+    let answer = tokio::time::timeout(TRANSFER_TIMEOUT + time_for_slow_disks(&views), asked).await;
     let why = match answer.unwrap_or_else(|_| Err("does not answer".to_owned())) {
         Ok(leader) => return Ok(leader),
         Err(why) => why,
@@ -315,8 +315,10 @@ pub(crate) async fn call_leader<T>(
 ) -> Result<T, ClientError> {
     let started = Instant::now();
     loop {
-        match try_leader(config, &ask).await {
-            Err(ClientError::Unavailable(_)) if started.elapsed() < config.call_deadline => {
+        let views = cluster_status(config).await;
+        let deadline = config.call_deadline.saturating_add(time_for_slow_disks(&views));
+        match try_leader(config, &views, &ask).await {
+            Err(ClientError::Unavailable(_)) if started.elapsed() < deadline => {
                 tokio::time::sleep(CHANGE_PAUSE).await;
             }
             end => return end,
@@ -324,12 +326,17 @@ pub(crate) async fn call_leader<T>(
     }
 }
 
+fn time_for_slow_disks(views: &[NodeView]) -> Duration {
+    let reports = views.iter().filter_map(|view| Some(view.status.as_ref().ok()?.quorum_sync_ms));
+    holdfast_daemon::nodes::time_for_syncs(reports.max().unwrap_or(0))
+}
+
 async fn try_leader<T>(
     config: &MetaConfig,
+    views: &[NodeView],
     ask: &impl AsyncFn(Channel) -> Result<Response<T>, Status>,
 ) -> Result<T, ClientError> {
-    let views = cluster_status(config).await;
-    let leader = &leading_view(&views)?.addr;
+    let leader = &leading_view(views)?.addr;
     let asked = async {
         let channel = renewal::connect(leader, config).await;
         ask(channel.map_err(|error| ClientError::Unavailable(error.to_string()))?)
@@ -341,7 +348,7 @@ async fn try_leader<T>(
                 _ => ClientError::Unavailable(format!("{leader}: {}", describe(&status))),
             })
     };
-    let answer = tokio::time::timeout(CHANGE_TIMEOUT, asked).await;
+    let answer = tokio::time::timeout(CHANGE_TIMEOUT + time_for_slow_disks(views), asked).await;
     answer.unwrap_or_else(|_| Err(ClientError::Unavailable(format!("{leader} does not answer"))))
 }
 

@@ -90,10 +90,9 @@ impl MetaClient {
         let (pushes, losses) = (Mutex::new(Some(pushes)), Mutex::new(losses));
         let runtime = tokio::runtime::Handle::current();
         let client = MetaClient { link, frozen: None, leases, wire, runtime, writeback, reader, pushes, losses };
-        let mut leader = client.link.leader.subscribe();
-        match tokio::time::timeout(deadline, leader.wait_for(Option::is_some)).await {
-            Ok(Ok(_)) => Ok(client),
-            Ok(Err(_)) | Err(_) => {
+        match client.link.finds_leader(deadline).await {
+            true => Ok(client),
+            false => {
                 let seconds = deadline.as_secs();
                 Err(ClientError::Unavailable(format!("{} (gave up after {seconds} s)", client.link.nodes.trouble())))
             }

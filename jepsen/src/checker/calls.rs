@@ -12,11 +12,16 @@ use std::collections::BTreeMap;
 pub const CALL_MS_MAX: u64 = 4_000;
 /// The same while a node lives but cannot do its work. The cluster needs some seconds to tell that from overload.
 const SICK_CALL_MS_MAX: u64 = 10_000;
+/// The same plus ten syncs of a throttled majority.
+const THROTTLED_CALL_MS_MAX: u64 = 50_000;
 /// Faults that end no connection by themselves, and how long a call may take beside each. They last longer than that.
 pub(crate) const SICK: &[(&str, u64)] = &[
     ("disk-hangs", SICK_CALL_MS_MAX),
     ("disk-reads-hang", SICK_CALL_MS_MAX),
     ("large-packets", SICK_CALL_MS_MAX),
+    ("throttle-one", SICK_CALL_MS_MAX),
+    ("throttle-two", THROTTLED_CALL_MS_MAX),
+    ("throttle-all", THROTTLED_CALL_MS_MAX),
     ("log-blocks", CALL_MS_MAX),
     ("log-blocks-mounts", CALL_MS_MAX),
     ("dns-slow", CALL_MS_MAX),
@@ -108,8 +113,9 @@ fn call_ms_max<'a>(faults: impl IntoIterator<Item = &'a Occurrence>) -> u64 {
 fn check_stuck(history: &History, operations: &[Operation], fault: &Occurrence, findings: &mut Findings) {
     let mut heals = history.nemesis().filter(|event| event.f == HEAL && event.kind == Kind::Invoke);
     let Some(heal) = heals.find(|event| event.index > fault.event) else { return };
+    let wait_ms_max = call_ms_max([fault]).max(SICK_CALL_MS_MAX);
     let is_stuck = |call: &&Operation| {
-        let has_waited = call.start_ns + SICK_CALL_MS_MAX * 1_000_000 < heal.time;
+        let has_waited = call.start_ns + wait_ms_max * 1_000_000 < heal.time;
         has_waited && call.left_ns > heal.time && !WITHOUT_BOUND.contains(&call.f.as_str())
     };
     let stuck: Vec<_> = operations.iter().filter(is_stuck).collect();

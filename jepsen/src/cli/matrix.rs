@@ -57,6 +57,9 @@ const ONLY_LONG: &[&str] = &[
     "partition-followers",
     "slow-disk",
     "store-loses",
+    "throttle-all",
+    "throttle-one",
+    "throttle-two",
 ];
 /// The same for workloads.
 const ONLY_LONG_WORKLOADS: &[&str] = &["journal", "lock-file"];

@@ -232,7 +232,7 @@ pub struct Slow {
     term: u64,
 }
 
-fn term(world: &World) -> u64 {
+pub(super) fn term(world: &World) -> u64 {
     let terms = world.members().into_iter().filter_map(|id| world.cluster.status(id).ok());
     terms.map(|status| status.term).max().unwrap_or_default()
 }

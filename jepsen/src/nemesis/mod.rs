@@ -19,6 +19,7 @@ mod network;
 mod process;
 mod relay;
 pub mod store;
+mod throttled;
 
 /// Some faults need a leader. If there is none for so long, the fault cannot be injected.
 const BEGINS_WITHIN: Duration = Duration::from_secs(12);
@@ -141,6 +142,9 @@ kinds! {
     "clock-client", "the wall clock of a machine with a mount is hours off", Clock,
         clock::Wrong::of(clock::How::ClientHoursOff);
     "slow-disk", "each sync of a node's disk takes 100 to 600 ms longer", Clock, disk::Slow::default();
+    "throttle-one", "each sync of one node takes 2.5 to 4 s", Clock, throttled::Throttled::of(1);
+    "throttle-two", "each sync of two nodes takes 2.5 to 4 s", Clock, throttled::Throttled::of(2);
+    "throttle-all", "each sync of all nodes takes 2.5 to 4 s", Clock, throttled::Throttled::of(usize::MAX);
     "power-one", "a node loses power, and all data that it had not synced", Node,
         disk::Power { all: false, ..Default::default() };
     "power-all", "all nodes lose power at once, and all data that they had not synced", Node,

@@ -20,5 +20,6 @@ pub mod second_cluster;
 pub mod sick_nodes;
 pub mod slow_disk;
 pub mod systemd;
+pub mod throttled;
 pub mod upgrade;
 pub mod verify;

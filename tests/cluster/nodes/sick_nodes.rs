@@ -23,7 +23,7 @@ fn hang_syncs(cluster: &Cluster, id: u64) -> Tracer {
 }
 
 /// GETs a path from the admin port, in the node's network namespace. Empty if the node does not answer.
-fn ask(cluster: &Cluster, id: u64, path: &str) -> String {
+pub fn ask(cluster: &Cluster, id: u64, path: &str) -> String {
     let mut curl = Command::new("nsenter");
     curl.arg(format!("--net=/proc/{}/ns/net", cluster.pid(id).expect("the node runs")));
     curl.args(["curl", "--silent", "--noproxy", "*", "--max-time", "20"]);
@@ -31,7 +31,7 @@ fn ask(cluster: &Cluster, id: u64, path: &str) -> String {
     process::run(curl).stdout
 }
 
-fn cluster_command(cluster: &Cluster, command: &str, flags: &[&str]) -> Ended {
+pub fn cluster_command(cluster: &Cluster, command: &str, flags: &[&str]) -> Ended {
     cluster.holdfast(&[&["cluster", command, &cluster.meta("")], flags].concat())
 }
 

@@ -381,6 +381,7 @@ async fn ask(link: &Arc<Link>, way: Way, addr: &str) -> Result<(pb::Welcome, Att
     let stream = outbound.id();
     let (welcome, inbound) = channel::attach(channel, outbound).await?;
     link.nodes.admit(addr, &welcome)?;
+    link.core.lock().slow_disks.note(welcome.quorum_sync_ms, std::time::Instant::now());
     if welcome.is_leader {
         link.level.store(welcome.level, Ordering::Release);
     }

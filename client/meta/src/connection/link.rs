@@ -20,7 +20,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
@@ -62,6 +62,15 @@ impl Link {
     pub fn new(config: MetaConfig, pushes: mpsc::UnboundedSender<pb::Push>) -> Arc<Link> {
         let known = Known::of(&config);
         Link::knowing(config, known, pushes)
+    }
+
+    /// Whether the link has a leader within this time. An election on slow disks gets more.
+    pub(crate) async fn finds_leader(&self, within: Duration) -> bool {
+        let mut leader = self.leader.subscribe();
+        let mut wait =
+            async |time| matches!(tokio::time::timeout(time, leader.wait_for(Option::is_some)).await, Ok(Ok(_)));
+        let extra_time = || self.core.lock().slow_disks.extra_time(Instant::now());
+        wait(within).await || wait(extra_time()).await
     }
 
     pub(super) fn knowing(mut config: MetaConfig, known: Known, pushes: mpsc::UnboundedSender<pb::Push>) -> Arc<Link> {

@@ -12,6 +12,7 @@ use super::interest::Shown;
 use super::retry::{self, Decision, Progress, SlotFate, Trouble};
 use super::session::{Live, Opener, Session, State};
 use super::slots::{Slots, Ticket};
+use super::slow_disks::SlowDisks;
 use crate::config::{MetaConfig, ReadFrom};
 use crate::leases::{Changing, Leases};
 use crate::outcome::{Answered, Limits, Outcome, Waiter};
@@ -123,6 +124,7 @@ pub struct Core {
     pub(crate) crowd: u32,
     /// This client has asked for a lock, so others may have to wait for its answers.
     pub(crate) has_locked: bool,
+    pub(crate) slow_disks: SlowDisks,
     shown: Shown,
     notes: Notes,
     pid: u32,
@@ -155,6 +157,7 @@ impl Core {
             owes_frame: false,
             crowd: 0,
             has_locked: false,
+            slow_disks: SlowDisks::new(config),
             shown: Shown::new(config.read_from != ReadFrom::Leader),
             notes: config.notes.clone(),
             pid: config.pid,
@@ -465,10 +468,11 @@ impl Core {
     fn on_trouble(&mut self, id: u64, trouble: &Trouble, now: Instant, jitter: f32, effects: &mut Effects) {
         let Some(flight) = self.flights.get_mut(id) else { return };
         flight.attempts += 1;
+        let deadline = flight.deadline_with(self.slow_disks.extra_time(now));
         let progress = Progress {
             attempts: flight.attempts,
             elapsed: now.saturating_duration_since(flight.submitted),
-            deadline: flight.deadline.map_or(FOREVER, |at| at.saturating_duration_since(flight.submitted)),
+            deadline: deadline.map_or(FOREVER, |at| at.saturating_duration_since(flight.submitted)),
             jitter,
         };
         debug!(id, ?trouble, attempts = progress.attempts, "a request failed");
@@ -549,7 +553,7 @@ impl Core {
                 let missed = gap.min(now.saturating_duration_since(flight.submitted));
                 flight.deadline = flight.deadline.and_then(|deadline| deadline.checked_add(missed));
             }
-            if flight.deadline.is_some_and(|deadline| now >= deadline) {
+            if flight.deadline_with(self.slow_disks.extra_time(now)).is_some_and(|deadline| now >= deadline) {
                 let seconds = now.saturating_duration_since(flight.submitted).as_secs();
                 let error = ClientError::Unavailable(format!("{} (gave up after {seconds} s)", why()));
                 self.fail(id, &Trouble::StreamLost, error, now, effects);

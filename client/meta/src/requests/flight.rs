@@ -6,7 +6,7 @@ use crate::leases::Changing;
 use crate::outcome::Waiter;
 use bytes::Bytes;
 use holdfast_notes::Key;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 /// Maximum number of requests in flight, queries and mutations together.
@@ -56,6 +56,11 @@ impl Flight {
     /// Where its answer is noted, as long as the caller waits. The caller removes that note.
     pub fn answer_key(&self) -> Option<Key> {
         self.answer.filter(|_| self.waiter.as_ref().is_some_and(|waiter| !waiter.is_closed()))
+    }
+
+    /// A query to a follower gets no extra time, because the leader can answer it.
+    pub(super) fn deadline_with(&self, extra_time: Duration) -> Option<Instant> {
+        if self.kind == Kind::Read { self.deadline } else { self.deadline?.checked_add(extra_time) }
     }
 
     /// Returns the request, to send it once more.

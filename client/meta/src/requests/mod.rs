@@ -8,3 +8,4 @@ mod interest;
 pub mod retry;
 pub mod session;
 pub mod slots;
+mod slow_disks;

@@ -4,11 +4,12 @@
 mod canary;
 mod disk_probe;
 mod peers;
+mod sync_time;
 mod verdict;
 
 use crate::boot::Node;
 use crate::error::MetadError;
-use crate::metrics::{DISK_WAIT_SECONDS, DNS_FAILING, LEADER, MEMBER_SICK, READY};
+use crate::metrics::{DISK_SYNC_SECONDS, DISK_WAIT_SECONDS, DNS_FAILING, LEADER, MEMBER_SICK, READY};
 use crate::raft::node::RaftNode;
 use crate::raft::node::health::Vitals;
 use crate::raft::peers::channel::Caller;
@@ -26,9 +27,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use sync_time::SyncTime;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use verdict::{Findings, Judge};
+use verdict::{Findings, Judge, Own};
 
 /// Between two checks of the disk and the threads. Waits are counted in these steps, and not by a clock.
 const TICK: Duration = Duration::from_millis(250);
@@ -97,6 +99,7 @@ impl HealthWatch {
         mut look_at_disk: impl FnMut() -> (Option<Oldest>, bool),
         loses_large_packets: &AtomicBool,
     ) {
+        let mut sync_time = SyncTime::default();
         let mut rpc = Canary::new(self.rpc.clone());
         let mut raft = Canary::new(self.raft.clone());
         loop {
@@ -106,21 +109,30 @@ impl HealthWatch {
             rpc.check(TICK, move || node.store().view(|_| ()));
             raft.check(TICK, || ());
             let (oldest_disk_op, disk_fails) = look_at_disk();
+            let disk_wait = oldest_disk_op.map_or(Duration::ZERO, |oldest| oldest.age);
             let findings = Findings {
+                usual_sync: sync_time.observe(disk_wait),
                 oldest_disk_op,
                 disk_fails,
                 blocked_for: rpc.blocked_for.max(raft.blocked_for),
                 loses_large_packets: loses_large_packets.load(Ordering::Relaxed),
             };
-            let disk_wait = findings.oldest_disk_op.map_or(Duration::ZERO, |oldest| oldest.age);
             let sickness = findings.sickness(self.node.vitals().sickness);
-            self.publish(Vitals { sickness, disk_wait, rpc_wait: rpc.waited });
+            self.publish(Vitals {
+                sickness,
+                disk_wait,
+                sync_time: disk_wait.max(findings.usual_sync),
+                rpc_wait: rpc.waited,
+            });
+            // A core that waits for the disk publishes nothing.
+            self.node.publish_leadership();
         }
     }
 
     fn publish(&self, vitals: Vitals) {
         let before = self.node.health.vitals.send_replace(vitals);
         metrics::gauge!(DISK_WAIT_SECONDS).set(vitals.disk_wait.as_secs_f64());
+        metrics::gauge!(DISK_SYNC_SECONDS).set(vitals.sync_time.as_secs_f64());
         match vitals.sickness {
             Some(sickness) => {
                 if before.sickness != vitals.sickness {
@@ -145,10 +157,11 @@ impl HealthWatch {
         loop {
             let next_round = tokio::time::sleep(ROUND);
             // Only answers from after the beginning of the sickness show whether the others share it.
-            let sickness = self.node.vitals().sickness;
+            let Vitals { sickness, disk_wait, .. } = self.node.vitals();
             let round = peers.ask_all(sickness).await;
             let sickness = sickness.and(self.node.vitals().sickness);
-            let verdict = judge.judge(sickness, self.node.leadership().term, &round);
+            let own = Own { id: self.node.id, term: self.node.leadership().term, sickness, disk_wait };
+            let verdict = judge.judge(own, &round);
             loses_large_packets.store(verdict.loses_large_packets, Ordering::Relaxed);
             if verdict.abstains && self.node.leadership().is_self {
                 tracing::warn!("this node gives up leadership, because it is sick and the others are healthy");

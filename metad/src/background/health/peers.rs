@@ -3,6 +3,7 @@
 
 use super::verdict::{Echo, PeerAnswer, PeerHealth};
 use crate::raft::node::RaftNode;
+use crate::raft::node::health::PeerVitals;
 use crate::raft::peers::channel::{CONNECT_TIMEOUT, Caller, SICKNESS_HEADER, connect_lazy};
 use crate::raft::peers::dial::{Dial, PeerChannel};
 use crate::rpc::admin::echo;
@@ -10,6 +11,7 @@ use futures::future::join_all;
 use holdfast_daemon::net::resolver;
 use holdfast_daemon::sickness::Sickness;
 use holdfast_proto::pb::ProbeRequest;
+use holdfast_proto::pb::probe_reply::Condition;
 use holdfast_proto::pb::raft_client::RaftClient;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,13 +58,20 @@ impl Peers {
         let answers = join_all(links.iter_mut().map(|(id, link)| self.ask(*id, link, own))).await;
         self.links = links;
         let unreached = answers.iter().filter(|answer| answer.echo != Echo::Returned).map(|answer| answer.id);
-        *self.node.health.unreached_members.lock() = unreached.collect();
-        answers.into_iter().filter(|answer| self.node.votes(answer.id)).collect()
+        let unreached = unreached.collect();
+        let voters: Vec<_> = answers.into_iter().filter(|answer| self.node.votes(answer.id)).collect();
+        let healths = || voters.iter().map(|answer| answer.health.as_ref());
+        *self.node.health.peers.lock() = PeerVitals {
+            unreached,
+            round_trip: healths().flatten().map(|health| health.round_trip).max().unwrap_or_default(),
+            sync_times: healths().map(|health| health.map_or(Duration::MAX, |health| health.sync_time)).collect(),
+        };
+        voters
     }
 
     async fn ask(&self, id: u64, link: &mut Link, own: Option<Sickness>) -> PeerAnswer {
         let Link { addr, small, large } = link;
-        let (health, echo) = tokio::join!(self.probe(addr, small, own), self.echo(addr, large));
+        let (health, echo) = tokio::join!(self.probe(id, addr, small, own), self.echo(addr, large));
         if let Some(health) = &health {
             self.node.note_sickness(id, health.sickness);
         }
@@ -71,6 +80,7 @@ impl Peers {
 
     async fn probe(
         &self,
+        id: u64,
         addr: &str,
         client: &mut Option<RaftClient<PeerChannel>>,
         own: Option<Sickness>,
@@ -82,14 +92,26 @@ impl Peers {
         let mut request = self.caller.request(ProbeRequest {});
         let code = own.map_or("none", Sickness::code);
         request.metadata_mut().insert(SICKNESS_HEADER, MetadataValue::from_static(code));
+        let asked = Instant::now();
         let Ok(reply) = timeout(DEADLINE, open.probe(request)).await.ok()? else {
             // The address may lead to another host by now.
             *client = None;
             return None;
         };
         let reply = reply.into_inner();
-        let sickness = Sickness::of_code(&reply.sickness);
-        Some(PeerHealth { sickness, is_slow: reply.slow, is_ready: reply.ready, term: reply.term })
+        // An older node says neither why it is slow nor who leads.
+        let leader = if reply.ready { id } else { 0 };
+        let condition = reply.condition.unwrap_or(Condition { overloaded: reply.slow, leader, ..Default::default() });
+        Some(PeerHealth {
+            sickness: Sickness::of_code(&reply.sickness),
+            sync_time: Duration::from_millis(condition.sync_ms.into()),
+            is_overloaded: condition.overloaded,
+            is_ready: reply.ready,
+            term: reply.term,
+            leader: Some(condition.leader).filter(|leader| *leader != 0),
+            unreached: condition.unreached,
+            round_trip: asked.elapsed(),
+        })
     }
 
     async fn echo(&self, addr: &str, channel: &mut Option<Channel>) -> Echo {

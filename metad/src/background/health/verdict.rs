@@ -1,7 +1,9 @@
 //! Pure: decides from the checks whether this node is sick, whether it abstains from leading, and whether it may stop.
-//! A sick node steps back only while the other voters are a healthy majority.
+//! A sick node steps back only for a majority that is clearly better, and only as long as that finds a leader.
 
+use crate::raft::node::health::SYNC_TIME_MAX;
 use crate::store::disk_ops::{Direction, Oldest};
+use holdfast_daemon::nodes::time_for_syncs;
 use holdfast_daemon::sickness::Sickness;
 use std::time::Duration;
 
@@ -11,11 +13,19 @@ const DISK_WAIT_MAX: Duration = Duration::from_secs(3);
 const BLOCKED_MAX: Duration = Duration::from_secs(5);
 /// So many rounds in a row must lose their large requests. Ordinary packet loss does not do that.
 const LOSSY_ROUNDS_MIN: u32 = 3;
+/// One wait for a disk is clearly longer than another from this factor on. Less is the jitter of a shared disk.
+const CLEARLY: u32 = 3;
+/// Rounds that fast disks get to elect a successor. A round takes a second.
+const ELECTION_ROUNDS: u64 = 4;
+/// If they have not, the sick node takes part for so many rounds before it steps back again.
+const STANDING_ROUNDS: u64 = 60;
 
 /// What this node has found out about itself.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Findings {
     pub oldest_disk_op: Option<Oldest>,
+    /// The longest recent disk operation that has ended.
+    pub usual_sync: Duration,
     pub disk_fails: bool,
     /// How long the threads for clients or the thread of Raft have made no progress.
     pub blocked_for: Duration,
@@ -23,9 +33,17 @@ pub struct Findings {
 }
 
 impl Findings {
+    /// Slow syncs only delay changes. Slow reads and blocked threads delay everything, so they get no more time.
+    fn wait_max(&self, direction: Direction) -> Duration {
+        match direction == Direction::Write && self.blocked_for < DISK_WAIT_MAX {
+            true => (CLEARLY * self.usual_sync).clamp(DISK_WAIT_MAX, SYNC_TIME_MAX),
+            false => DISK_WAIT_MAX,
+        }
+    }
+
     /// `before`: the last result. Threads that have waited for a sick disk need a moment after its recovery.
     pub fn sickness(&self, before: Option<Sickness>) -> Option<Sickness> {
-        let hung = self.oldest_disk_op.filter(|oldest| oldest.age >= DISK_WAIT_MAX);
+        let hung = self.oldest_disk_op.filter(|oldest| oldest.age >= self.wait_max(oldest.direction));
         match hung.map(|oldest| oldest.direction) {
             Some(Direction::Write) => Some(Sickness::DiskWritesHang),
             Some(Direction::Read) => Some(Sickness::DiskReadsHang),
@@ -38,13 +56,35 @@ impl Findings {
     }
 }
 
+/// This node, at the beginning of a round.
+#[derive(Clone, Copy, Debug)]
+pub struct Own {
+    pub id: u64,
+    /// As its core knows it.
+    pub term: u64,
+    pub sickness: Option<Sickness>,
+    pub disk_wait: Duration,
+}
+
 /// What another node says about itself. A node of version 0.5 says nothing, and has the default.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct PeerHealth {
     pub sickness: Option<Sickness>,
-    pub is_slow: bool,
+    pub sync_time: Duration,
+    pub is_overloaded: bool,
     pub is_ready: bool,
     pub term: u64,
+    pub leader: Option<u64>,
+    pub unreached: Vec<u64>,
+    pub round_trip: Duration,
+}
+
+impl PeerHealth {
+    fn is_clearly_better_than(&self, own: &Own) -> bool {
+        let waits_for_disk = matches!(own.sickness, Some(Sickness::DiskWritesHang | Sickness::DiskReadsHang));
+        let is_faster = !waits_for_disk || CLEARLY * self.sync_time < own.disk_wait;
+        is_faster && self.sickness.is_none() && !self.is_overloaded
+    }
 }
 
 /// The outcome of a large request.
@@ -56,7 +96,7 @@ pub enum Echo {
     Lost,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct PeerAnswer {
     pub id: u64,
     /// None: the small request got no answer.
@@ -76,112 +116,86 @@ pub struct Verdict {
 pub struct Judge {
     lossy_rounds: u32,
     dispensable_rounds: u32,
+    /// Rounds in a row in which this node has abstained, and no other one has led.
+    leaderless_rounds: u64,
+    /// Rounds that are left until this node may abstain again.
+    standing_rounds: u64,
+}
+
+/// The voters that answered, with their ids.
+type Voters<'a> = Vec<(u64, &'a PeerHealth)>;
+
+/// How many votes the best connected of these voters can get from them.
+fn votes_max(voters: &Voters<'_>) -> usize {
+    let votes_for = |(candidate, of_candidate): &(u64, &PeerHealth)| {
+        let reached = voters.iter().filter(|(voter, _)| !of_candidate.unreached.contains(voter));
+        reached.filter(|(_, of_voter)| !of_voter.unreached.contains(candidate)).count()
+    };
+    voters.iter().map(votes_for).max().unwrap_or(0)
+}
+
+fn quorum(others: &[PeerAnswer]) -> usize {
+    let voters_count = others.len() + 1;
+    voters_count / 2 + 1
 }
 
 impl Judge {
-    /// `term`: as this node's core knows it. `others`: one answer for each other voter.
-    pub fn judge(&mut self, sickness: Option<Sickness>, term: u64, others: &[PeerAnswer]) -> Verdict {
-        let voters_count = others.len() + 1;
-        let are_majority = |counts: &dyn Fn(&PeerHealth, Echo) -> bool| {
-            let counted = others.iter().filter(|other| other.health.is_some_and(|health| counts(&health, other.echo)));
-            counted.count() * 2 > voters_count
-        };
+    /// `others`: one answer for each other voter.
+    pub fn judge(&mut self, own: Own, others: &[PeerAnswer]) -> Verdict {
+        let loses_large_packets = self.loses_large_packets(others);
+        if own.sickness.is_none() && !loses_large_packets {
+            *self = Judge { lossy_rounds: self.lossy_rounds, ..Judge::default() };
+            return Verdict::default();
+        }
+        let answered = || others.iter().filter_map(|other| Some((other.id, other.health.as_ref()?)));
+        let better: Voters<'_> = answered().filter(|(_, health)| health.is_clearly_better_than(&own)).collect();
+        let follows_another = |health: &PeerHealth| health.leader.is_some_and(|leader| leader != own.id);
 
-        // The node at the other end of a single bad link may be the culprit, and a slow node answers late anyway.
-        let is_lossy = are_majority(&|health, echo| echo == Echo::Lost && !health.is_slow);
+        let working = better.iter().filter(|(_, health)| health.is_ready && follows_another(health));
+        if !own.sickness.is_some_and(Sickness::is_of_disk) {
+            self.dispensable_rounds = 0;
+        } else if working.count() >= quorum(others) {
+            self.dispensable_rounds = self.dispensable_rounds.saturating_add(1);
+        }
+
+        let can_elect = votes_max(&better) >= quorum(others);
+        let abstains = match answered().filter(|(_, health)| follows_another(health)).map(|(_, it)| it.term).max() {
+            Some(term) => {
+                self.leaderless_rounds = 0;
+                // A blocked core does not learn that it was deposed.
+                can_elect || term > own.term
+            }
+            None => can_elect && self.awaits_successor(&better),
+        };
+        Verdict { loses_large_packets, abstains, dispensable_rounds: self.dispensable_rounds }
+    }
+
+    /// Counts a round without another leader. False: the others have had their time.
+    fn awaits_successor(&mut self, better: &Voters<'_>) -> bool {
+        if self.standing_rounds > 0 {
+            self.standing_rounds -= 1;
+            return false;
+        }
+        let sync_time = better.iter().map(|(_, health)| health.sync_time).max().unwrap_or_default();
+        self.leaderless_rounds += 1;
+        if self.leaderless_rounds >= ELECTION_ROUNDS + time_for_syncs(sync_time.as_millis() as u32).as_secs() {
+            self.leaderless_rounds = 0;
+            self.standing_rounds = STANDING_ROUNDS;
+        }
+        true
+    }
+
+    fn loses_large_packets(&mut self, others: &[PeerAnswer]) -> bool {
+        // The node at the other end of a single bad link may be the culprit, and an overloaded one answers late anyway.
+        let lost = others.iter().filter(|other| other.echo == Echo::Lost).filter_map(|other| other.health.as_ref());
+        let is_lossy = lost.filter(|health| !health.is_overloaded).count() >= quorum(others);
         let are_all_lost = !others.is_empty() && others.iter().all(|other| other.echo != Echo::Returned);
         let stays_lossy = self.lossy_rounds >= LOSSY_ROUNDS_MIN && are_all_lost;
         self.lossy_rounds = if is_lossy || stays_lossy { self.lossy_rounds.saturating_add(1) } else { 0 };
-
-        let is_healthy = |health: &PeerHealth| health.sickness.is_none() && !health.is_slow;
-        let has_successor = are_majority(&|health, _| is_healthy(health));
-        // A core that waits for the disk does not learn that it was deposed.
-        let is_deposed = others.iter().filter_map(|other| other.health).any(|health| health.term > term);
-
-        if !sickness.is_some_and(Sickness::is_of_disk) {
-            self.dispensable_rounds = 0;
-        } else if are_majority(&|health, _| is_healthy(health) && health.is_ready) {
-            self.dispensable_rounds = self.dispensable_rounds.saturating_add(1);
-        }
-        let loses_large_packets = self.lossy_rounds >= LOSSY_ROUNDS_MIN;
-        Verdict {
-            loses_large_packets,
-            abstains: (sickness.is_some() || loses_large_packets) && (has_successor || is_deposed),
-            dispensable_rounds: self.dispensable_rounds,
-        }
+        self.lossy_rounds >= LOSSY_ROUNDS_MIN
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const TERM: u64 = 7;
-    const HUNG: Option<Sickness> = Some(Sickness::DiskWritesHang);
-    const WELL: PeerHealth = PeerHealth { sickness: None, is_slow: false, is_ready: true, term: TERM };
-    const HEALTHY: PeerAnswer = PeerAnswer { id: 2, health: Some(WELL), echo: Echo::Returned };
-    const DOWN: PeerAnswer = PeerAnswer { id: 3, health: None, echo: Echo::Lost };
-    const SLOW: PeerAnswer = PeerAnswer { health: Some(PeerHealth { is_slow: true, ..WELL }), ..HEALTHY };
-    const LOSSY: PeerAnswer = PeerAnswer { echo: Echo::Lost, ..HEALTHY };
-
-    fn after_rounds(judge: &mut Judge, count: u32, sickness: Option<Sickness>, others: &[PeerAnswer]) -> Verdict {
-        (0..count).map(|_| judge.judge(sickness, TERM, others)).fold(Verdict::default(), |_, newest| newest)
-    }
-
-    #[test]
-    fn a_sick_node_steps_back_only_for_a_healthy_majority() {
-        let verdict = |others: &[PeerAnswer]| after_rounds(&mut Judge::default(), 30, HUNG, others);
-        let steps_back = Verdict { abstains: true, dispensable_rounds: 30, loses_large_packets: false };
-        assert_eq!(verdict(&[HEALTHY, HEALTHY]), steps_back);
-        assert_eq!(verdict(&[HEALTHY, HEALTHY, HEALTHY, DOWN]), steps_back);
-        assert_eq!(verdict(&[]), Verdict::default(), "it is the only node");
-        assert_eq!(verdict(&[HEALTHY]), Verdict::default(), "one of two is no majority");
-        assert_eq!(verdict(&[HEALTHY, DOWN]), Verdict::default());
-        assert_eq!(verdict(&[SLOW, SLOW]), Verdict::default(), "all share one disk");
-    }
-
-    #[test]
-    fn the_end_of_a_long_stall_of_all_disks_stops_no_node() {
-        let mut judge = Judge::default();
-        after_rounds(&mut judge, 100, HUNG, &[SLOW, SLOW]);
-        assert_eq!(judge.judge(HUNG, TERM, &[HEALTHY, HEALTHY]).dispensable_rounds, 1);
-        assert_eq!(judge.judge(None, TERM, &[HEALTHY, HEALTHY]), Verdict::default());
-    }
-
-    #[test]
-    fn a_deposed_leader_does_not_claim_to_lead_when_its_successor_is_slow() {
-        let successor = PeerAnswer { health: Some(PeerHealth { is_slow: true, term: TERM + 1, ..WELL }), ..HEALTHY };
-        assert!(Judge::default().judge(HUNG, TERM, &[successor, HEALTHY]).abstains);
-    }
-
-    #[test]
-    fn only_the_node_whose_links_all_lose_large_packets_is_blamed() {
-        let blamed =
-            |count, others: &[PeerAnswer]| after_rounds(&mut Judge::default(), count, None, others).loses_large_packets;
-        let overloaded = PeerAnswer { echo: Echo::Lost, ..SLOW };
-        assert!(blamed(LOSSY_ROUNDS_MIN, &[LOSSY, LOSSY]));
-        assert!(!blamed(LOSSY_ROUNDS_MIN - 1, &[LOSSY, LOSSY]));
-        assert!(!blamed(30, &[LOSSY, HEALTHY]));
-        assert!(!blamed(30, &[DOWN, DOWN]), "small packets are lost too");
-        assert!(!blamed(30, &[overloaded, overloaded]));
-    }
-
-    #[test]
-    fn large_packets_count_as_lost_until_one_returns() {
-        let mut judge = Judge::default();
-        after_rounds(&mut judge, LOSSY_ROUNDS_MIN, None, &[LOSSY, LOSSY]);
-        assert!(judge.judge(None, TERM, &[LOSSY, LOSSY]).abstains);
-        assert!(judge.judge(None, TERM, &[DOWN, LOSSY]).loses_large_packets);
-        assert!(!judge.judge(None, TERM, &[DOWN, HEALTHY]).loses_large_packets);
-    }
-
-    #[test]
-    fn a_disk_that_blocks_the_threads_is_named_as_the_cause() {
-        let blocked = Findings { blocked_for: BLOCKED_MAX, ..Findings::default() };
-        let reading = |age| Findings { oldest_disk_op: Some(Oldest { direction: Direction::Read, age }), ..blocked };
-        assert_eq!(reading(DISK_WAIT_MAX).sickness(None), Some(Sickness::DiskReadsHang));
-        assert_eq!(reading(DISK_WAIT_MAX / 2).sickness(None), Some(Sickness::ThreadsBlocked));
-        assert_eq!(blocked.sickness(HUNG), HUNG);
-        assert_eq!(Findings::default().sickness(HUNG), None);
-    }
-}
+#[path = "verdict_test.rs"]
+mod tests;

@@ -115,7 +115,7 @@ impl Reconciler {
             Step::Done | Step::Wait => {}
             Step::Record => {
                 let first = self.first_members(&look.raft);
-                self.standing.raise_level_or_stop(first.level, &self.node)?;
+                self.standing.raise_level_or_stop(first.level, &self.node).await?;
                 self.propose(mutation::Op::Found(first)).await?;
             }
             Step::RaiseLevel(level) => self.raise_level(look, *level).await?,
@@ -164,7 +164,7 @@ impl Reconciler {
             let answer = asked.map_err(|_| format!("node {id} does not answer"))?;
             answer.map_err(|status| format!("node {id}: {}", status.message()))?;
         }
-        self.standing.raise_level_or_stop(level, &self.node)?;
+        self.standing.raise_level_or_stop(level, &self.node).await?;
         self.propose(mutation::Op::RaiseLevel(pb::RaiseLevelOp { level })).await?;
         tracing::info!(level, "all nodes are upgraded: the cluster uses the new version's formats and rules");
         // Clients learn the level when they connect.

@@ -3,7 +3,8 @@
 //!
 //! openraft's own timer runs in its core, which stands still while the disk syncs a vote. With syncs of 200 ms, one
 //! disturbance cost dozens of elections. So this timer and the tenure go by the time at which messages arrive, and a
-//! vote may take as long as a disk needs.
+//! vote may take as long as a disk needs: a node refuses pre-votes while it syncs one. So the term rises again only
+//! when a majority has finished voting, and still has no leader.
 //!
 //! The check of the tenure and the hand-over of a vote to the core have no await between them, on Raft's only thread.
 //! So every heartbeat that was answered before the vote counts, and a leader can trust its tenure.
@@ -24,8 +25,6 @@ use tokio::time::Instant;
 
 /// Time to read messages that have already arrived, in case this process itself stood still.
 const GRACE: Duration = Duration::from_millis(10);
-/// A voter's disk may be as slow as this one, and may first sync log entries.
-const SYNCS: u32 = 3;
 /// After each failed attempt a candidate waits twice as long, but at most this many times.
 const DOUBLINGS_MAX: u32 = 2;
 /// Between two checks of the connections for votes.
@@ -49,7 +48,7 @@ impl RaftNode {
     pub(super) async fn watch_leader(&self) {
         let patience = &self.voting.patience;
         let (mut since, mut wait, mut failed_count) = (Instant::now(), random(&patience.candidate), 0);
-        let (mut known, mut follows) = (self.own_vote(), false);
+        let mut follows = false;
         while !self.fatal.raised() {
             // So a failover is no longer if the node with the first timeout lags.
             let is_ahead = tokio::select! {
@@ -58,24 +57,19 @@ impl RaftNode {
                 () = self.voting.is_ahead.notified(), if follows => true,
             };
             tokio::time::sleep(GRACE).await;
-            let vote = self.own_vote();
             let is_news = |heard: &Instant| if is_ahead { heard.elapsed() < patience.tenure } else { *heard > since };
             let heard = self.last_heard().filter(is_news);
             follows = heard.is_some();
             if let Some(heard) = heard {
                 (since, wait, failed_count) = (heard, random(&patience.follower), 0);
             } else {
-                // After a vote for another node, wait for that node to win.
-                let voted = vote != known && vote.leader_id.node_id != self.id;
                 let doublings = failed_count.min(DOUBLINGS_MAX);
-                if !voted && self.elect_if(self.would_win(vote)).await {
+                if !self.is_voting() && self.elect_if(self.would_win()).await {
                     failed_count += 1;
                 }
                 since = Instant::now();
-                wait = random(&patience.candidate) * (1 << doublings) + self.log.flush_took() * SYNCS;
+                wait = random(&patience.candidate) * (1 << doublings);
             }
-            known = self.own_vote();
-            self.voting.has_voted.store(false, Ordering::SeqCst);
         }
     }
 
@@ -106,6 +100,17 @@ impl RaftNode {
         }
     }
 
+    /// For a question and its answer, or for a vote and the winner's first heartbeat.
+    fn time_for_messages(&self) -> Duration {
+        self.voting.patience.candidate.start + 2 * self.health.peers.lock().round_trip
+    }
+
+    /// Whether this node takes part in an election that may still succeed.
+    fn is_voting(&self) -> bool {
+        let recently = self.time_for_messages();
+        self.log.has_held_up_core(recently) || self.voting.granted.lock().is_some_and(|at| at.elapsed() < recently)
+    }
+
     fn own_vote(&self) -> Vote {
         self.log.vote().unwrap_or_else(|| Vote::new(0, 0))
     }
@@ -117,7 +122,8 @@ impl RaftNode {
     /// Stands for election, unless another node has been faster while the others were asked. A higher term would
     /// depose that node, and then lose to its longer log.
     pub(super) async fn elect_if(&self, would_win: impl Future<Output = bool>) -> bool {
-        let stands = would_win.await && !self.voting.has_voted.load(Ordering::SeqCst) && !self.has_leader();
+        let before = self.own_vote();
+        let stands = would_win.await && self.own_vote() == before && !self.is_voting() && !self.has_leader();
         if stands {
             self.elect().await;
         }
@@ -135,16 +141,16 @@ impl RaftNode {
 
     /// Asks the others whether they would vote for this node now. A node that would lose must not disturb a working
     /// leader.
-    async fn would_win(&self, vote: Vote) -> bool {
+    async fn would_win(&self) -> bool {
         let members: Vec<(u64, String)> = self.members().into_iter().filter(|m| m.2).map(|m| (m.0, m.1)).collect();
-        let question = VoteQuestion::new(Vote::new(vote.leader_id.term + 1, self.id), self.log.last_log_id());
+        let question =
+            VoteQuestion::new(Vote::new(self.own_vote().leader_id.term + 1, self.id), self.log.last_log_id());
         let mut answers = FuturesUnordered::new();
         for (id, addr) in members.iter().filter(|(id, _)| *id != self.id) {
             let (question, mut network) = (&question, self.replication.clone());
             answers.push(async move {
                 let peer = network.new_client(*id, &BasicNode::new(addr)).await;
-                let asked =
-                    tokio::time::timeout(self.voting.patience.candidate.start, peer.ask_vote(question, true)).await;
+                let asked = tokio::time::timeout(self.time_for_messages(), peer.ask_vote(question, true)).await;
                 if asked.is_err() {
                     network.vote_lines.close(*id);
                 }
@@ -180,7 +186,8 @@ impl RaftNode {
     /// node with the longest log might never learn that term.
     pub fn would_vote(&self, question: &VoteQuestion) -> VoteAnswer {
         let (vote, last) = (self.own_vote(), self.log.last_log_id());
-        let (is_free, is_ahead) = (!self.has_leader(), question.last_log_id < last);
+        let is_free = !self.has_leader() && !self.is_voting();
+        let is_ahead = question.last_log_id < last;
         if is_free && is_ahead {
             self.voting.is_ahead.notify_waiters();
         }
@@ -196,10 +203,10 @@ impl RaftNode {
             return Ok(VoteAnswer::new(self.own_vote(), self.log.last_log_id(), false));
         }
         if question.vote > self.own_vote() && question.last_log_id >= self.log.last_log_id() {
-            self.voting.has_voted.store(true, Ordering::SeqCst);
+            *self.voting.granted.lock() = Some(Instant::now());
         }
-        // The tenure was checked above. The core must not check it again, because its tenure is as long as the deadline
-        // of a vote. If the core has a newer vote than the log, it has just voted or heard a leader.
+        // The tenure was checked above. The core must not check it again, because its own tenure is much
+        // longer. If the core has a newer vote than the log, it has just voted or heard a leader.
         let question = VoteQuestion { leadership_transfer_from: Some(self.own_vote()), ..question };
         self.raft.vote(question).await.map_err(|error| MetadError::Raft(format!("vote: {error}")))
     }

@@ -131,8 +131,8 @@ pub(super) struct Voting {
     pub patience: Patience,
     pub heartbeat_interval: Duration,
     pub stands: AtomicBool,
-    /// Since the election timer last looked, the core has got a request for a vote that it grants.
-    pub has_voted: AtomicBool,
+    /// When the core last got a request for a vote that it grants.
+    pub granted: Mutex<Option<Instant>>,
     /// Another node would stand for election, but its log is shorter.
     pub is_ahead: tokio::sync::Notify,
 }
@@ -205,7 +205,7 @@ impl RaftNode {
     pub fn facts(&self) -> Facts {
         self.metrics(|metrics| Facts {
             role: role(match metrics.state {
-                ServerState::Leader if self.abstains() => ServerState::Follower,
+                ServerState::Leader if self.has_stepped_down() => ServerState::Follower,
                 state => state,
             }),
             leader: self.leader_in(metrics),
@@ -285,6 +285,13 @@ impl RaftNode {
     /// Whether a quorum has answered this leader within the last `silence`.
     pub(super) fn has_quorum(&self, metrics: &RaftMetrics<TypeConfig>, silence: Duration) -> bool {
         self.quorum_silence(metrics).is_some_and(|silent| silent < silence)
+    }
+
+    /// The term in which this node leads, if a quorum has answered it within the last `silence`.
+    pub(crate) fn confirmed_term(&self, silence: Duration) -> Option<u64> {
+        self.metrics(|metrics| {
+            (self.leads(metrics) && self.has_quorum(metrics, silence)).then_some(metrics.current_term)
+        })
     }
 
     /// Hands an entry to Raft without waiting. False: Raft did not take it, and will not answer.

@@ -74,7 +74,7 @@ fn raft_config(timing: &Timing) -> Result<Config, MetadError> {
     let config = Config {
         cluster_name: "holdfast".to_owned(),
         heartbeat_interval: timing.heartbeat_ms,
-        // Deadline of a vote. raft/node/election decides who stands when, and how long a tenure lasts.
+        // A later vote counts too. raft/node/election decides who stands when, and how long a tenure lasts.
         election_timeout_min: VOTE_DEADLINE.as_millis() as u64 - 1,
         election_timeout_max: VOTE_DEADLINE.as_millis() as u64,
         install_snapshot_timeout: 600_000,
@@ -198,7 +198,7 @@ fn voting(timing: &Timing, from: Instant) -> Voting {
         patience: Patience::new(timing),
         heartbeat_interval: Duration::from_millis(timing.heartbeat_ms),
         stands: AtomicBool::new(false),
-        has_voted: AtomicBool::new(false),
+        granted: Mutex::new(None),
         is_ahead: tokio::sync::Notify::new(),
     }
 }

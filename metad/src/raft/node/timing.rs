@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-/// Deadline of a vote. It includes the sync at the voter.
+/// Deadline of a pre-vote and of a request to take over, and the length of openraft's own leader lease.
 pub const VOTE_DEADLINE: Duration = Duration::from_millis(2_000);
 
 #[derive(Clone, Copy, Debug)]

@@ -1,5 +1,5 @@
-//! Sends all heartbeats to a peer over one long-lived call. Each heartbeat is given up after one interval. With a
-//! call for each, a peer that was late for a second saw so many resets that HTTP/2 closed the connection.
+//! Sends all heartbeats to a peer over one long-lived call. With a call for each, a peer that was late for a second
+//! saw so many resets that HTTP/2 closed the connection.
 
 use super::channel::Caller;
 use super::line::Line;
@@ -21,6 +21,8 @@ pub const HEARTBEAT_HEADER: &str = "holdfast-heartbeat";
 
 /// With this many unanswered heartbeats, about 1.5 seconds' worth, the call is opened again.
 const UNANSWERED_MAX: usize = 20;
+/// A heartbeat is given up after so many intervals.
+const INTERVALS_MAX: u32 = 5;
 /// Pause between two calls, because a peer that is down refuses them at once.
 const BACKOFF: Duration = Duration::from_millis(100);
 
@@ -50,6 +52,21 @@ impl Heartbeats {
         let beat = Beat { frame: RaftFrame { data: convert::encode_append(request) }, answer };
         self.0.send(beat).await.map_err(|_| unreachable("heartbeats have ended"))?;
         answered.await.map_err(|_| unreachable("the peer does not answer"))?
+    }
+
+    /// A round trip may take longer than the interval. openraft sends no further heartbeat until this one has ended, so
+    /// it is repeated meanwhile. The leader's tenure counts from the first sending.
+    pub(super) async fn send_until_answered(&self, request: AppendRequest, interval: Duration) -> Answer {
+        let mut answer = std::pin::pin!(self.send(&request));
+        for _ in 0..INTERVALS_MAX {
+            if let Ok(answer) = tokio::time::timeout(interval, &mut answer).await {
+                return answer;
+            }
+            let frame = RaftFrame { data: convert::encode_append(&request) };
+            // If the queue is full, a heartbeat waits there already.
+            let _ = self.0.try_send(Beat { frame, answer: oneshot::channel().0 });
+        }
+        Err(network_error("a heartbeat is late"))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The way to other nodes: their addresses and feature levels, connections, and the streams of appends and heartbeats.
 
 pub mod addresses;
+mod answer_timeout;
 pub mod channel;
 pub mod dial;
 pub mod heartbeat;

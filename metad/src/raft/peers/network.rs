@@ -2,6 +2,7 @@
 //! connections, so that none delays another.
 
 use super::addresses::Addresses;
+use super::answer_timeout::AnswerTimeout;
 use super::channel::Caller;
 use super::dial::{Dial, PeerChannel, refusal};
 use super::heartbeat::Heartbeats;
@@ -33,6 +34,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
 };
 use openraft::{AnyError, BasicNode, OptionalSend};
+use parking_lot::Mutex;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::sync::Arc;
@@ -44,6 +46,8 @@ type RpcError = RPCError<TypeConfig>;
 
 /// Opening an append stream takes one round trip.
 const OPEN_DEADLINE: Duration = Duration::from_millis(1_000);
+/// Nobody waits for a vote: it counts whenever it comes. This only frees the calls to a voter whose disk hangs.
+const HUNG_VOTER: Duration = Duration::from_secs(120);
 /// The peer first reads what it has of the snapshot.
 const OFFER_DEADLINE: Duration = Duration::from_secs(120);
 /// Size of one frame of a snapshot.
@@ -88,6 +92,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
             frame_bytes: self.snapshot_frame_bytes,
             heartbeats: None,
             demand: Arc::default(),
+            answer_timeout: Arc::default(),
         }
     }
 
@@ -134,6 +139,7 @@ pub struct PeerConnection {
     /// Set on connections that carry only heartbeats.
     heartbeats: Option<Heartbeats>,
     demand: Arc<Demand>,
+    answer_timeout: Arc<Mutex<AnswerTimeout>>,
 }
 
 impl PeerConnection {
@@ -148,6 +154,7 @@ impl PeerConnection {
             strangers: self.strangers.clone(),
             heartbeats: None,
             demand: self.demand.clone(),
+            answer_timeout: self.answer_timeout.clone(),
             ..*self
         }
     }
@@ -256,7 +263,7 @@ impl PeerConnection {
         let frame = self.caller.request(RaftFrame { data: convert::encode_vote_request(request) });
         let answer = match pre {
             true => peer.within(VOTE_DEADLINE, client.pre_vote(frame)).await?,
-            false => peer.within(VOTE_DEADLINE, client.vote(frame)).await?,
+            false => peer.within(HUNG_VOTER, client.vote(frame)).await?,
         };
         convert::decode_vote_response(answer.data).map_err(network_error)
     }
@@ -273,12 +280,8 @@ impl NetStreamAppend<TypeConfig> for PeerConnection {
     {
         Box::pin(async move {
             if let Some(heartbeats) = &self.heartbeats {
-                // openraft sends no further heartbeat until this one has ended.
-                let patience = option.hard_ttl();
-                let answers = requests.then(move |request| async move {
-                    let answer = tokio::time::timeout(patience, heartbeats.send(&request)).await;
-                    answer.map_err(|_| network_error("a heartbeat is late"))?
-                });
+                let interval = option.hard_ttl();
+                let answers = requests.then(move |request| heartbeats.send_until_answered(request, interval));
                 return Ok(Box::pin(answers.map(without_hint)) as BoxStream<'s, _>);
             }
             tokio::time::sleep_until(self.open_from).await;
@@ -292,6 +295,7 @@ impl NetStreamAppend<TypeConfig> for PeerConnection {
                 self.open_from = Instant::now() + BACKOFF;
             }
             let pump = Pump::new(self.target, requests, outgoing, opened?).at(Pace::new(self.demand.clone()));
+            let pump = pump.within(self.answer_timeout.clone());
             Ok(Box::pin(pump.map(without_hint)) as BoxStream<'s, _>)
         })
     }

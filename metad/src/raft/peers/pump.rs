@@ -4,6 +4,7 @@
 //! A request without entries only carries the commit index. The pump holds it back for a moment and merges it into the
 //! next append, whose answer counts for both. `Pace` gathers more.
 
+use super::answer_timeout::{AnswerTimeout, SHORTEST};
 use super::pace::{Batch, Pace};
 use crate::raft::convert;
 use crate::raft::types::{LogId, TypeConfig};
@@ -13,17 +14,16 @@ use holdfast_proto::pb::RaftFrame;
 use openraft::AnyError;
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 
 /// How long a request without entries may wait for an append.
 const HOLD_MAX: Duration = Duration::from_millis(5);
-/// The stream ends if requests wait and none is answered for this long, so that a half-dead link cannot block
-/// replication. A follower that catches up answers each request much later.
-const ANSWER_DEADLINE: Duration = Duration::from_millis(1_500);
 
 type Append = AppendEntriesRequest<TypeConfig>;
 type RpcError = RPCError<TypeConfig>;
@@ -42,6 +42,7 @@ struct Sent {
     /// Set if a held request was merged into this one: the log id that answers the held request.
     merged: Option<Option<LogId>>,
     batch: Option<Batch>,
+    at: Instant,
 }
 
 pub struct Pump<S, I = tonic::Streaming<RaftFrame>> {
@@ -54,7 +55,9 @@ pub struct Pump<S, I = tonic::Streaming<RaftFrame>> {
     sent: VecDeque<Sent>,
     held: Option<Append>,
     hold_timer: Pin<Box<Sleep>>,
+    /// The stream ends if requests wait, and none is answered in time.
     answer_timer: Pin<Box<Sleep>>,
+    timeout: Arc<Mutex<AnswerTimeout>>,
     pace: Pace,
     rest_timer: Pin<Box<Sleep>>,
     /// The second answer, where one answer counts for two requests.
@@ -77,7 +80,8 @@ where
             sent: VecDeque::new(),
             held: None,
             hold_timer: Box::pin(tokio::time::sleep(HOLD_MAX)),
-            answer_timer: Box::pin(tokio::time::sleep(ANSWER_DEADLINE)),
+            answer_timer: Box::pin(tokio::time::sleep(SHORTEST)),
+            timeout: Arc::default(),
             pace: Pace::default(),
             rest_timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
             ready: None,
@@ -89,12 +93,17 @@ where
         Pump { pace, ..self }
     }
 
+    pub(super) fn within(self, timeout: Arc<Mutex<AnswerTimeout>>) -> Pump<S, I> {
+        Pump { timeout, ..self }
+    }
+
     fn stage(&mut self, request: &Append, merged: Option<Option<LogId>>) {
+        let now = Instant::now();
         if self.sent.is_empty() {
-            self.answer_timer.as_mut().reset(Instant::now() + ANSWER_DEADLINE);
+            self.answer_timer.as_mut().reset(now + self.timeout.lock().current());
         }
         let data = convert::encode_append(request);
-        self.sent.push_back(Sent { merged, batch: Batch::of(request, data.len()) });
+        self.sent.push_back(Sent { merged, batch: Batch::of(request, data.len()), at: now });
         self.staged.push_back(RaftFrame { data });
     }
 
@@ -190,12 +199,14 @@ where
         let Some(sent) = self.sent.pop_front() else {
             return Err(network_error(format!("peer {} sent an answer without a request", self.peer)));
         };
+        let now = Instant::now();
+        self.timeout.lock().answered(now - sent.at, now);
         if !self.sent.is_empty() {
-            self.answer_timer.as_mut().reset(Instant::now() + ANSWER_DEADLINE);
+            self.answer_timer.as_mut().reset(now + self.timeout.lock().current());
         }
         let result = convert::decode_append_result(frame.data).map_err(network_error)?;
         if let Some(batch) = sent.batch.filter(|_| result.is_ok()) {
-            self.pace.answered(batch, Instant::now());
+            self.pace.answered(batch, now);
         }
         Ok(match (sent.merged, &result) {
             (Some(merged), Ok(_)) => {
@@ -210,7 +221,8 @@ where
         if self.sent.is_empty() || self.answer_timer.as_mut().poll(cx).is_pending() {
             return Poll::Pending;
         }
-        Poll::Ready(Some(Err(network_error(format!("peer {}: no answer in {ANSWER_DEADLINE:?}", self.peer)))))
+        self.timeout.lock().expired(Instant::now());
+        Poll::Ready(Some(Err(network_error(format!("peer {}: no answer in time", self.peer)))))
     }
 }
 
@@ -244,13 +256,12 @@ mod tests {
     use crate::raft::peers::pace::Demand;
     use crate::raft::types::{Entry, Payload, Vote};
     use futures::stream;
-    use std::sync::Arc;
 
     #[tokio::test(start_paused = true)]
     async fn a_stream_without_requests_ends_although_its_peer_is_silent() {
         let (outgoing, _body) = mpsc::channel(1);
         let mut pump = Pump::new(2, stream::empty(), outgoing, stream::pending());
-        assert!(tokio::time::timeout(ANSWER_DEADLINE, pump.next()).await.is_ok_and(|end| end.is_none()));
+        assert!(tokio::time::timeout(SHORTEST, pump.next()).await.is_ok_and(|end| end.is_none()));
     }
 
     #[tokio::test(start_paused = true)]
@@ -259,7 +270,7 @@ mod tests {
         let entries = vec![Entry { log_id: LogId { leader_id: vote.leader_id, index: 0 }, payload: Payload::Blank }];
         let requests = stream::repeat(Append { vote, prev_log_id: None, entries, leader_commit: None }).take(6);
         let slow = stream::iter(0..5).then(async |_| {
-            tokio::time::sleep(ANSWER_DEADLINE * 2 / 3).await;
+            tokio::time::sleep(SHORTEST * 2 / 3).await;
             Ok(RaftFrame { data: convert::encode_append_result(&Ok(None)) })
         });
         let (outgoing, _sent) = mpsc::channel(8);

@@ -1,6 +1,7 @@
 //! The open WAL and its flushes. One flush runs at a time, and everything appended meanwhile shares the next one. After
 //! a failed write or flush the log is poisoned: its contents are unknown, so the node must stop.
 
+use super::core_wait::CoreWait;
 use super::log_mark::{LogMark, Reach};
 use super::tail_ring::TailRing;
 use super::wal_types::{WalLogId, WalPayload, WalVote, entry_from_wal};
@@ -64,6 +65,8 @@ pub(super) struct State {
     pub(super) flush_took: Duration,
     /// How often the end of the log was cut off. A flush that began before a cut says nothing about the log after it.
     pub(super) cuts_count: u64,
+    /// The mark is being lowered for a cut, so `durable` must not rise.
+    pub(super) is_cutting: bool,
 }
 
 pub(super) struct Inner {
@@ -76,6 +79,7 @@ pub(super) struct Inner {
     pub(super) slow: LogThrottle,
     /// Size of the log at the start, and everything appended since.
     pub(super) grown_bytes: AtomicU64,
+    pub(super) core_wait: CoreWait,
 }
 
 impl State {
@@ -223,7 +227,7 @@ impl FlushCallback {
         if self.cuts_count == state.cuts_count {
             state.flushed_index = self.covers.last.map_or(0, |id| id.index);
         }
-        if sync && self.cuts_count == state.cuts_count {
+        if sync && self.cuts_count == state.cuts_count && !state.is_cutting {
             state.durable = self.covers;
         }
     }

@@ -1,7 +1,7 @@
 //! Raft's log, vote and committed index in one WAL (crate raft-log), as openraft's log storage.
 
 use super::log_flush::{FlushWatch, Inner, RaftLog, State, Waiter, WalTypes, reach_of};
-use super::log_mark::{LogMark, Reach};
+use super::log_mark::LogMark;
 use super::tail_ring::TailRing;
 use super::torn_tail;
 use super::wal_types::{WalLogId, WalVote, entry_to_wal};
@@ -12,7 +12,7 @@ use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::crash_points::{Point, crash_point};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
-use openraft::{OptionalSend, RaftLogReader};
+use openraft::{LogIdOptionExt, OptionalSend, RaftLogReader};
 use parking_lot::{Mutex, MutexGuard};
 use raft_log::Types as _;
 use raft_log::api::raft_log_writer::RaftLogWriter;
@@ -143,11 +143,12 @@ impl LogStore {
             synced_vote: None,
             flush_took: Duration::ZERO,
             cuts_count: 0,
+            is_cutting: false,
         };
         let (mark, state) = (Mutex::new(mark), Mutex::new(state));
         let sync = options.sync && !bugs::planted(Bug::NoFsync);
         let (watch, slow) = (options.watch, LogThrottle::default());
-        Ok(LogStore(Arc::new(Inner { mark, state, sync, watch, slow, grown_bytes })))
+        Ok(LogStore(Arc::new(Inner { mark, state, sync, watch, slow, grown_bytes, core_wait: Default::default() })))
     }
 
     /// Updates the mark beside the log. Waits for the disk.
@@ -181,6 +182,11 @@ impl LogStore {
 
     pub fn flush_took(&self) -> Duration {
         self.state().flush_took
+    }
+
+    /// Whether Raft's core waits for the disk, or has done so within the `last` time.
+    pub(crate) fn has_held_up_core(&self, last: Duration) -> bool {
+        self.0.core_wait.is_within(last)
     }
 
     pub fn last_log_id(&self) -> Option<LogId> {
@@ -244,25 +250,29 @@ impl LogStore {
         receiver.await.map_err(|_| io::Error::other("the raft log's flush was abandoned"))?
     }
 
-    /// Removes the entries after `last`. False: there were none.
-    fn cut(&self, last: Option<LogId>) -> io::Result<bool> {
-        let from = last.as_ref().map_or(0, |id| id.index + 1);
-        let mut mark = self.0.mark.lock();
-        let mut state = self.state();
-        if from >= state.next_index() {
-            return Ok(false);
-        }
-        // The mark is lowered first, because it must never be ahead of the log. Both locks are held, so nothing is
-        // flushed meanwhile.
+    /// Removes the entries after `last`, and syncs that.
+    async fn cut(&self, last: Option<LogId>) -> io::Result<()> {
         crash_point(Point::LogCut);
-        let durable = Reach { last: state.durable.last.min(last.as_ref().map(WalLogId::from)), ..state.durable };
-        state.change("lower the mark of raft log", |_| mark.write_if_new(durable))?;
+        // The mark is lowered first, because it must never be ahead of the log.
+        {
+            let mut state = self.state();
+            state.healthy()?;
+            state.durable.last = state.durable.last.min(last.as_ref().map(WalLogId::from));
+            state.is_cutting = true;
+        }
+        let log = self.clone();
+        blocking::spawn(move || log.write_mark()).await.map_err(io::Error::other)??;
         crash_point(Point::LogCutMarked);
-        state.durable = durable;
-        state.cuts_count += 1;
-        state.ring.truncate(from);
-        state.change("truncate raft log", |log| log.truncate(from))?;
-        Ok(true)
+        {
+            let mut state = self.state();
+            state.is_cutting = false;
+            state.cuts_count += 1;
+            state.ring.truncate(last.next_index());
+            state.change("truncate raft log", |log| log.truncate(last.next_index()))?;
+        }
+        self.flush().await?;
+        crash_point(Point::LogCutDone);
+        Ok(())
     }
 }
 
@@ -323,7 +333,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if vote.committed && self.state().synced_vote.is_some_and(|synced| synced.leader_id == vote.leader_id) {
             return Ok(());
         }
-        self.flush().await?;
+        self.0.core_wait.during(self.flush()).await?;
         self.state().synced_vote = Some(*vote);
         crash_point(Point::VoteSaved);
         Ok(())
@@ -368,11 +378,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// Returns when the cut is synced. A checkpoint that contradicts the removed entries may be installed right after,
     /// in other files. After a power loss, log and checkpoint must still agree.
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
-        if self.cut(last)? {
-            self.flush().await?;
-            crash_point(Point::LogCutDone);
+        if last.next_index() >= self.state().next_index() {
+            return Ok(());
         }
-        Ok(())
+        self.0.core_wait.during(self.cut(last)).await
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {

@@ -1,6 +1,7 @@
 //! Raft's log and vote on this node's disk, in a write-ahead log. An append counts only after its flush, and a start
 //! tells a torn end from a lost one.
 
+mod core_wait;
 pub mod log_flush;
 pub mod log_mark;
 pub mod log_store;

@@ -34,14 +34,14 @@ pub(super) fn answer(what: &str, wrong: Option<&str>) -> (StatusCode, String) {
     }
 }
 
-/// A disk that hangs is no reason by itself: a restart would not help, and the quorum may need this node. If the others
-/// can do without it, the health checks raise a failure.
+/// A slow or hung disk is no reason by itself: a restart would not help, and the quorum may need this node. If the
+/// others can do without a hung one, the health checks raise a failure.
 pub(crate) async fn why_unhealthy(node: &RaftNode) -> Option<String> {
     let core_answers = node.core_answers(CORE_DEADLINE).await;
     let vitals = node.vitals();
     node.failure().or_else(|| match vitals.sickness {
         Some(Sickness::ThreadsBlocked) => Some(Sickness::ThreadsBlocked.explanation().to_owned()),
-        _ if core_answers || vitals.has_sick_disk() => None,
+        _ if core_answers || node.log().has_held_up_core(CORE_DEADLINE) || vitals.has_sick_disk() => None,
         _ => Some("raft does not answer".to_owned()),
     })
 }

@@ -15,6 +15,7 @@ use crate::rpc::members::standing::Standing;
 use crate::rpc::requests::propose::Proposer;
 use holdfast_daemon::net::resolver;
 use holdfast_daemon::nodes::MEMBER_HEADER;
+use holdfast_daemon::nodes::time_for_syncs;
 use holdfast_daemon::sickness::Sickness;
 use holdfast_daemon::tls::ENDS_SOON_S;
 use holdfast_proto::limits::NODES_MAX;
@@ -97,6 +98,8 @@ impl AdminService {
         status.ready = status.unready.is_empty();
         status.dispute = self.node.dispute().unwrap_or_default();
         status.unfit = self.fitness.unfit().unwrap_or_default();
+        status.sync_ms = self.node.vitals().sync_ms();
+        status.quorum_sync_ms = self.node.quorum_sync_ms();
         status.clock_ahead_ms = self.clock.wall_ahead_ns() / 1_000_000;
         if let Some(certificates) = &self.dial.certificates {
             (status.certificate_ends, status.key_id) = (certificates.ends(), certificates.key_id());
@@ -125,7 +128,7 @@ impl AdminService {
             member.matched = view.matched.get(&member.id).copied().unwrap_or(0);
             member.answers = view.answering.contains(&member.id);
             member.sickness = self.node.sickness_of(member.id).map(Sickness::code).unwrap_or_default().to_owned();
-            member.unreached = self.node.health.unreached_members.lock().contains(&member.id);
+            member.unreached = self.node.health.peers.lock().unreached.contains(&member.id);
             if member.id != self.node.id && self.dial.carrier.is_none() {
                 member.dns_failure = resolver::failure(&member.addr).unwrap_or_default();
             }
@@ -361,7 +364,8 @@ impl Admin for AdminServer {
     ) -> Result<Response<TransferLeaderReply>, Status> {
         let who = self.0.admit(&request)?;
         let to = Some(request.into_inner().to).filter(|to| *to != 0);
-        let leader = self.0.node.transfer_leader(to, TRANSFER_DEADLINE).await;
+        let deadline = TRANSFER_DEADLINE + time_for_syncs(self.0.node.quorum_sync_ms());
+        let leader = self.0.node.transfer_leader(to, deadline).await;
         audit::note(&who, "hand over leadership", &leader);
         let leader = leader.map_err(|error| Status::failed_precondition(error.to_string()))?;
         Ok(Response::new(TransferLeaderReply { leader }))

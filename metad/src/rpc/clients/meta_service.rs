@@ -172,7 +172,7 @@ impl MetaService {
             reads: !leadership.is_self,
             announces_leader: !leadership.is_self && hello.follows_members && !hello.reads,
             level: level_for_client(self.node.level(), hello.newest_level),
-            quorum_sync_ms: 0,
+            quorum_sync_ms: self.node.quorum_sync_ms(),
         };
         Ok(roster::welcome(&self.node, outbox, hello, welcome))
     }

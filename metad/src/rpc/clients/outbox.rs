@@ -197,6 +197,17 @@ impl Outbox {
         state.in_flight_bytes += bytes;
     }
 
+    /// A request has come a second time, and one answer serves both.
+    pub(crate) fn forget_copy(&self, bytes: usize) {
+        let mut state = self.state.lock();
+        state.in_flight = state.in_flight.saturating_sub(1);
+        state.in_flight_bytes = state.in_flight_bytes.saturating_sub(bytes);
+        if state.in_flight == 0 {
+            state.in_flight_bytes = 0;
+        }
+        self.room.notify_waiters();
+    }
+
     /// Whether the stream must stop reading requests.
     fn is_full(state: &State) -> bool {
         let much = state.in_flight > IN_FLIGHT_MAX || state.in_flight_bytes > IN_FLIGHT_BYTES_MAX;

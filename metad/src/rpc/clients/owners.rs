@@ -5,6 +5,7 @@
 use super::push::Hub;
 use crate::raft::node::RaftNode;
 use crate::rpc::requests::propose::Proposer;
+use futures::future::{Either, join_all, select};
 use holdfast_proto::pb::{self, push::Event};
 use holdfast_proto::{Op, limits};
 use holdfast_rules::apply::writeback::owner;
@@ -122,7 +123,6 @@ impl Owners {
         let everything: Vec<_> = sessions.iter().map(|session| (*session, EVERY_DIR)).collect();
         let recall = || {
             self.ask_for(&everything);
-            sessions.iter().filter(|session| proposer.has_steps_of(**session)).for_each(|session| self.heard(*session));
             sessions.to_vec()
         };
         self.until_silent(recall).await;
@@ -168,25 +168,20 @@ impl Owners {
 
     /// Takes everything from owners that do not answer. Runs until the process ends.
     pub async fn run(self: Arc<Self>, proposer: Arc<Proposer>) {
+        // An owner sends one batch at a time. While that waits here, the delay is the cluster's.
+        let excuse_waiting = async || {
+            tokio::time::sleep(LOOKS_EVERY).await;
+            proposer.sessions_with_steps().into_iter().for_each(|session| self.heard(session));
+        };
         loop {
             self.begins.notified().await;
             while !self.wanted.lock().is_empty() {
-                tokio::time::sleep(LOOKS_EVERY).await;
-                for session in self.overdue() {
-                    // An owner sends one batch at a time. While that waits here, the delay is the cluster's.
-                    if proposer.has_steps_of(session) {
-                        self.heard(session);
-                    } else if self.is_late(session) {
-                        self.seize(session, &proposer).await;
-                    }
-                }
+                excuse_waiting().await;
+                let seizures = self.overdue().into_iter().map(|session| self.seize(session, &proposer));
+                let mut seized = pin!(join_all(seizures));
+                while matches!(select(&mut seized, pin!(excuse_waiting())).await, Either::Right(_)) {}
             }
         }
-    }
-
-    /// An owner may have been heard while another one was seized.
-    fn is_late(&self, session: u64) -> bool {
-        self.wanted.lock().range((session, 0)..(session, EVERY_DIR)).any(|(_, wanted)| wanted.is_late())
     }
 
     /// Forgets what was returned. Returns the sessions whose time is over.

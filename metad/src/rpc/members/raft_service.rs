@@ -221,13 +221,13 @@ impl Raft for PeerServer {
             slow: vitals.is_slow(),
             ready: self.0.node.is_ready(),
             term: self.0.node.leadership().term,
-            condition: None,
+            condition: Some(self.0.node.condition()),
         }))
     }
 
     async fn prepare(&self, request: Request<PrepareRequest>) -> Result<Response<PrepareReply>, Status> {
         self.0.admit(request.metadata())?;
-        let raised = self.0.admission.standing.raise_level_or_stop(request.into_inner().level, &self.0.node);
+        let raised = self.0.admission.standing.raise_level_or_stop(request.into_inner().level, &self.0.node).await;
         raised.map(|()| Response::new(PrepareReply {})).map_err(Status::internal)
     }
 

@@ -90,10 +90,13 @@ impl Standing {
         self.identity.lock().raise_level(level)
     }
 
-    /// As `raise_level`. A failure stops the node.
-    pub(crate) fn raise_level_or_stop(&self, level: u32, node: &RaftNode) -> Result<(), String> {
+    /// As `raise_level`, on a thread that may wait for the disk. A failure stops the node.
+    pub(crate) async fn raise_level_or_stop(self: &Arc<Self>, level: u32, node: &RaftNode) -> Result<(), String> {
+        let standing = self.clone();
+        let fatal = node.fatal().clone();
         let failed = |error| format!("record the cluster's feature level: {}", with_causes(&error));
-        self.raise_level(level).map_err(failed).inspect_err(|why| node.fatal().raise(why))
+        let raise = move || standing.raise_level(level).map_err(failed).inspect_err(|why| fatal.raise(why));
+        crate::blocking::spawn(raise).await.map_err(|error| error.to_string())?
     }
 
     /// From now on this node answers peers.
