@@ -12,11 +12,12 @@ HOURS ?=
 SEEDS ?= 1000
 FROM ?= 1
 
-.PHONY: help package dist ci demo demo-stop jepsen unit test slow soak verify semver fix manual bench bench-peers sim clean-test
+.PHONY: help install package dist ci demo demo-stop jepsen unit test slow soak verify semver fix manual bench bench-peers sim clean-test
 
 help:
 	@echo 'make demo        three nodes, a volume and a mount under target/demo, and a short tour'
 	@echo 'make demo-stop   leaves nothing of it behind'
+	@echo 'make install     builds and installs the programs and units; without root: PREFIX=~/.local'
 	@echo 'make package     a Debian package of the programs, with their units'
 	@echo 'make dist        the files of a release in target/dist-files: tar, deb, rpm, wheel, chart'
 	@echo 'make ci          make test, with a log and a clean-up (root)'
@@ -33,6 +34,9 @@ help:
 	@echo 'make sim SEEDS=N  N runs of the simulation, from seed FROM on'
 	@echo 'make jepsen HOURS=2  all workloads under all faults (root)'
 	@echo 'make clean-test  what killed tests left behind'
+
+install:
+	@PREFIX='$(PREFIX)' deploy/install.sh
 
 package:
 	@deploy/package.sh

@@ -2,6 +2,7 @@
 # Builds the Debian package: programs, units, man pages, completions. `make package` calls it.
 #
 #   deploy/package.sh [FILE.deb]     default: target/holdfast_VERSION_ARCHITECTURE.deb
+#   deploy/package.sh FILE.tar       only the files of the package, for systems without dpkg
 #
 # HOLDFAST_BIN_DIR=DIR packs the programs in DIR instead of building them. Needs dpkg-deb and binutils.
 # HOLDFAST_CREDITS=FILE adds the licences of the dependencies.
@@ -11,7 +12,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
-architecture=${HOLDFAST_ARCHITECTURE:-$(dpkg --print-architecture)}
+[[ ${1:-} = *.tar ]] || architecture=${HOLDFAST_ARCHITECTURE:-$(dpkg --print-architecture)}
 read -ra runner <<<"${HOLDFAST_RUNNER:-}"
 package=${1:-target/holdfast_${version}_$architecture.deb}
 bin=${HOLDFAST_BIN_DIR:-target/dist}
@@ -65,6 +66,11 @@ for page in "$stage"/usr/share/doc/holdfast/docs/*/*.md; do
   sed -i -E -e 's#\[([^]]*)\]\(\.\./\.\./CHANGELOG\.md[^)]*\)#\1 (/usr/share/doc/holdfast/changelog.gz)#g' \
     -e 's#\[([^]]*)\]\(\.\./\.\./([^)]*)\)#\1 (\2 in the source tree)#g' "$page"
 done
+
+if [[ $package = *.tar ]]; then
+  tar --create --file "$package" --owner 0 --group 0 --directory "$stage" .
+  exit
+fi
 
 mkdir "$stage/DEBIAN"
 for script in postinst prerm postrm; do install -m 755 "deploy/debian/$script" "$stage/DEBIAN/"; done

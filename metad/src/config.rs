@@ -153,6 +153,7 @@ pub(crate) struct ConfigFile {
     upgrade_hold_s: Option<u64>,
     #[serde(default, deserialize_with = "amount::seconds")]
     pub(crate) disk_stall_max_s: Option<u64>,
+    pub(crate) grow_in_pairs: Option<bool>,
     init: Option<bool>,
     insecure: Option<bool>,
     secrets_key: Option<PathBuf>,

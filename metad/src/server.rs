@@ -40,6 +40,7 @@ use holdfast_proto::pb::upkeep_server::UpkeepServer as UpkeepRpc;
 use holdfast_rules::store::KvCommit;
 use sd_notify::NotifyState;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -140,6 +141,7 @@ pub async fn run_with(settings: &Settings) -> Result<(), MetadError> {
     tasks.spawn(secrets_watch::run(parts.clone()).boxed());
     tasks.spawn(unsaved_copy::run(parts.clone()).boxed());
     tasks.spawn(checkpointer::run(raft.clone(), node.room.clone(), config.checkpoint_log_bytes).boxed());
+    node.standing.grows_in_pairs.store(settings.grow_in_pairs, Ordering::Relaxed);
     node.begin(config, dial, fatal.clone(), &mut tasks);
     if config.insecure {
         tracing::warn!(

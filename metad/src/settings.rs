@@ -21,6 +21,9 @@ pub struct AllFlags {
     /// (default: 20)
     #[arg(long, env = "HOLDFAST_METAD_DISK_STALL_MAX_S", value_parser = units::whole_seconds)]
     pub disk_stall_max_s: Option<u64>,
+    /// A cluster of one keeps its second node a learner until a third has joined
+    #[arg(long)]
+    pub grow_in_pairs: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -28,6 +31,7 @@ pub struct AllFlags {
 pub struct Settings {
     pub config: Config,
     pub disk_stall_max: Duration,
+    pub grow_in_pairs: bool,
 }
 
 impl Settings {
@@ -40,10 +44,15 @@ impl Settings {
             let (least, most) = DISK_STALL_MAX_S_RANGE.into_inner();
             return Err(MetadError::Config(format!("disk-stall-max-s must be {least} to {most}, and is {seconds}")));
         }
-        Ok(Settings { config: Config::merge(flags.released, file)?, disk_stall_max: Duration::from_secs(seconds) })
+        let grow_in_pairs = flags.grow_in_pairs || file.grow_in_pairs.unwrap_or(false);
+        Ok(Settings {
+            config: Config::merge(flags.released, file)?,
+            disk_stall_max: Duration::from_secs(seconds),
+            grow_in_pairs,
+        })
     }
 
     pub(crate) fn with_defaults(config: Config) -> Settings {
-        Settings { config, disk_stall_max: Duration::from_secs(DISK_STALL_MAX_S) }
+        Settings { config, disk_stall_max: Duration::from_secs(DISK_STALL_MAX_S), grow_in_pairs: false }
     }
 }

@@ -21,11 +21,16 @@ old_system() {
     mv "$image.new" "$image"
 }
 
-# The commands of the quick start, without its build.
+# The command of the quick start, twice.
 trial() {
-  sed -n '/^## The shortest way/,/^## Three/s/^    //p' "$root/docs/start/quickstart.md" | sed 1,2d
-  echo 'head -c 9000000 /dev/urandom | tee /tmp/mnt/file >/tmp/file; holdfast umount /tmp/mnt'
-  echo 'holdfast mount /tmp/mnt -d; cmp /tmp/file /tmp/mnt/file; holdfast umount /tmp/mnt; holdfast-gateway --version'
+  echo "start() { $(grep -m1 '^    holdfast init' "$root/docs/start/quickstart.md") >said & }"
+  cat <<'END'
+running() { start; until grep -qs '^For other' said; do kill -0 $!; sleep 0.1; done; "$@"; kill $!; wait $!; rm said; }
+head -c 9000000 /dev/urandom >/tmp/file
+running cp /tmp/file ~/holdfast/mnt/data/file
+running cmp /tmp/file ~/holdfast/mnt/data/file
+holdfast-gateway --version
+END
 }
 
 # works_after COMMANDS: they install Holdfast from /files, on a new system with a network of its own.

@@ -5,6 +5,7 @@
 # have IPv4 and IPv6 addresses, and the name server answers after 0.3 s (DNS_DELAY).
 #
 #   tests/suites/machines.sh [short|long|install|RUN...]     default: short. Each begins with the installation
+#   tests/suites/machines.sh init       installs by `init`, `invite` and `join` instead, and loses machines
 #   tests/suites/machines.sh release    installs the release before, and upgrades it under load
 #   tests/suites/machines.sh subnet     moves all nodes to new addresses under load
 #   tests/suites/machines.sh years      the manual's procedures in a random order (tests/suites/machines/years.sh)
@@ -16,6 +17,7 @@
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 . "$root/tests/suites/machines/lib.sh"
 . "$root/tests/suites/machines/hand_over.sh"
+. "$root/tests/suites/machines/init.sh"
 . "$root/tests/suites/machines/release.sh"
 . "$root/tests/suites/machines/services.sh"
 . "$root/tests/suites/machines/shutdown.sh"
@@ -34,7 +36,7 @@ runs=("$@")
 
 # printed WORDS [PAGE]: prints the first block of commands in the manual that contains WORDS.
 printed() {
-  local pages=("$root"/docs/operate/{install,mounts,access,backup,monitoring,nodes,recovery}.md)
+  local pages=("$root"/docs/operate/{by-hand,install,mounts,access,backup,monitoring,nodes,recovery}.md)
   [ $# = 1 ] || pages=("$root/docs/operate/$2.md")
   awk -v words="$1" '
     /^    / { block = block substr($0, 5) "\n"; next }
@@ -123,7 +125,11 @@ run_install() {
   check "the mounts are where users look" everywhere is_mounted
   check "client1 writes" written client1 one 'by client1'
   check "client2 writes" written client2 two 'by client2'
+  check "the nodes back the volume up" within 90 is_backed_up_by_nodes
+  # The other runs start backups of their own, with their own keys.
+  check "their upkeep stops" all_nodes systemctl disable --quiet --now holdfast-upkeep
 }
+is_backed_up_by_nodes() { inside client1 holdfast status myvolume | grep '"backed_up": "'; }
 
 # ---- who may do what -------------------------------------------------------------------------------------------------
 
@@ -398,7 +404,7 @@ cluster_verified() { inside client1 holdfast cluster verify; }
 remove_all
 [ -n "${KEEP:-}" ] || trap remove_all EXIT
 build_image && build_network || die "no machines: see $machines_image.log"
-run_install
+[ "${runs[0]}" = init ] || run_install
 for run in "${runs[@]}"; do
   case $run in
     install) ;;

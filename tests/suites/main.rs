@@ -58,7 +58,9 @@ fn realwork() {
 
 #[test]
 fn machines() {
+    // One after the other, because both use the same machines.
     run("tests/suites/machines.sh short");
+    run("tests/suites/machines.sh init");
 }
 
 #[test]

@@ -56,19 +56,8 @@ pub async fn create(
 ) -> Result<pb::VolumeSettings, ClientError> {
     let meta = Arc::new(MetaClient::connect(config).await?);
     refuse_existing(&meta, name).await?;
-    let mut settings = pb::VolumeSettings {
-        uuid: Bytes::copy_from_slice(&random::bytes::<16>()),
-        storage: Some(new_storage(options, operator)?),
-        block_size: options.block_size,
-        capacity_bytes: options.capacity,
-        inodes_max: options.inodes,
-        trash_days: options.trash_days,
-        inline_max: options.inline_max,
-        name: name.to_owned(),
-        ..Default::default()
-    };
-    place::choose_folder(&mut settings, meta.level(), operator).await?;
-    prove_new(&mut settings, operator).await?;
+    let mut settings = new_settings(name, options, operator)?;
+    prove_new(&mut settings, meta.level(), operator).await?;
     place::tune(&mut settings).await;
     prove_backups(&settings, operator).await?;
     refuse_used_prefix(&meta, &settings).await?;
@@ -96,6 +85,24 @@ async fn refuse_used_prefix(meta: &MetaClient, settings: &pb::VolumeSettings) ->
     pages::each((settings, &**bucket_of(settings)?.objects()), BLOCKS_PREFIX, refuse_any).await
 }
 
+pub(crate) fn new_settings(
+    name: &str,
+    options: &Options,
+    operator: &dyn Operator,
+) -> Result<pb::VolumeSettings, ClientError> {
+    Ok(pb::VolumeSettings {
+        uuid: Bytes::copy_from_slice(&random::bytes::<16>()),
+        storage: Some(new_storage(options, operator)?),
+        block_size: options.block_size,
+        capacity_bytes: options.capacity,
+        inodes_max: options.inodes,
+        trash_days: options.trash_days,
+        inline_max: options.inline_max,
+        name: name.to_owned(),
+        ..Default::default()
+    })
+}
+
 fn new_storage(options: &Options, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
     let mut storage = compressed(options.bucket.storage(operator)?, options.compress)?;
     if let Some(file) = &options.encrypt_key {
@@ -121,7 +128,12 @@ fn exists(name: &str) -> ClientError {
 }
 
 /// `prove`, for a new volume. The region may come from the environment, unless that is the region of other buckets.
-async fn prove_new(settings: &mut pb::VolumeSettings, operator: &dyn Operator) -> Result<(), ClientError> {
+pub(crate) async fn prove_new(
+    settings: &mut pb::VolumeSettings,
+    level: u32,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
+    place::choose_folder(settings, level, operator).await?;
     let region = settings.storage.as_ref().and_then(usual_region);
     let (Some(region), Some(storage)) = (region, &mut settings.storage) else { return prove(settings, operator).await };
     storage.options.insert("region".to_owned(), region);

@@ -15,6 +15,8 @@ pub mod export;
 pub mod import;
 pub mod inspection;
 #[doc(hidden)]
+pub mod install;
+#[doc(hidden)]
 pub mod keys;
 pub mod load;
 mod objects;

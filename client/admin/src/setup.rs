@@ -1,7 +1,7 @@
 //! Writes what the machines of a cluster need in /etc/holdfast, one directory for each machine.
 //! Invariant: a later run changes only certificates and the lists of nodes.
 
-mod nodes;
+pub(crate) mod nodes;
 #[cfg(test)]
 mod setup_test;
 
@@ -14,11 +14,11 @@ use nodes::Node;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-const AUTHORITY_DAYS: u32 = 3650;
-const DAYS: u32 = 825;
+pub(crate) const AUTHORITY_DAYS: u32 = 3650;
+pub(crate) const DAYS: u32 = 825;
 /// Mode of a node's files, which the group of metad reads.
-const SHARED: u32 = 0o640;
-const SEALING_KEY: &str = "secrets.key";
+pub(crate) const SHARED: u32 = 0o640;
+pub(crate) const SEALING_KEY: &str = "secrets.key";
 
 /// metad.toml of node `id`, made from the example with all its comments.
 ///
@@ -50,7 +50,7 @@ impl Setup<'_> {
     }
 
     fn node(&self, node: &Node) -> Result<Identity, ClientError> {
-        let owner = Identity::new(Role::Node, &node.host).map_err(ClientError::Usage)?;
+        let owner = node.identity();
         let dir = self.machine(&node.given, &owner, &format!("metadata node {}", node.id))?;
         let (file, key) = (dir.join("metad.toml"), dir.join(SEALING_KEY));
         let fallback = key.with_added_extension(FALLBACK);
@@ -131,15 +131,15 @@ impl Setup<'_> {
     }
 }
 
-fn failed(path: &Path, error: &std::io::Error) -> ClientError {
+pub(crate) fn failed(path: &Path, error: &std::io::Error) -> ClientError {
     ClientError::Failed(format!("{}: {error}", path.display()))
 }
 
-fn make_dir(dir: &Path) -> Result<(), ClientError> {
+pub(crate) fn make_dir(dir: &Path) -> Result<(), ClientError> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|error| failed(dir, &error))
 }
 
-fn read(path: &Path) -> Result<String, ClientError> {
+pub(crate) fn read(path: &Path) -> Result<String, ClientError> {
     holdfast_daemon::text_file::read(path).map_err(|error| failed(path, &error))
 }
 
@@ -189,6 +189,13 @@ pub fn set_up_with(
     let configurations: Vec<_> = nodes.iter().map(known).collect();
     nodes::recognise(&mut nodes, &configurations);
     nodes.sort_by_key(|node| node.id);
+    let (local, remote): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| nodes::is_loopback(&node.host));
+    if let Some((local, remote)) = local.first().zip(remote.first()) {
+        operator.remark(&format!(
+            "warning: from another machine, {} cannot reach the loopback address {}: name each node as the others reach it",
+            remote.host, local.host
+        ));
+    }
     let authority = Authority { dir: dir.join("authority") };
     make_dir(&authority.dir)?;
     if !authority.path("ca", "key").exists() {

@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod csi;
 pub mod flags;
 mod gateway;
+mod install;
 mod manual;
 pub mod mount;
 mod mounted;
@@ -63,6 +64,12 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Start here: a node, a volume with backups and a trash, and its mount
+    Init(install::init::Args),
+    /// Make the invitation for another node or client
+    Invite(install::invite::Args),
+    /// Add this machine to a cluster, with its invitation
+    Join(install::join::Args),
     /// Create a volume on an object store
     Format(volumes::format::Args),
     /// Show a volume's settings, usage and sessions as JSON
@@ -179,6 +186,9 @@ impl Command {
 
     fn run(self) -> Result<ExitCode, ClientError> {
         match self {
+            Command::Init(args) => install::init::run(args),
+            Command::Invite(args) => install::invite::run(args),
+            Command::Join(args) => install::join::run(&args),
             Command::Format(args) => volumes::format::run(args),
             Command::Status(args) => volumes::status::run(args),
             Command::Volumes(args) => volumes::list::run(&args),

@@ -69,6 +69,19 @@ pub fn next_step(look: &Look) -> Step {
     ways.iter().find_map(|way| way(look)).unwrap_or_else(|| still(look))
 }
 
+/// As `next_step`, but a learner that has caught up waits for a second one.
+fn next_step_in_pairs(look: &Look) -> Step {
+    match next_step(look) {
+        Step::Promote(id) if ready_learners(look) == [id] => {
+            let mut others = look.clone();
+            others.raft.learners.remove(&id);
+            others.nodes.remove(&id);
+            next_step(&others)
+        }
+        step => step,
+    }
+}
+
 fn register_self(look: &Look) -> Option<Step> {
     let known = look.nodes.get(&look.id)?;
     look.store.filter(|_| known.store.is_none()).map(Step::RegisterSelf)
@@ -96,10 +109,14 @@ fn admit(look: &Look) -> Option<Step> {
 }
 
 fn promote(look: &Look) -> Option<Step> {
+    ready_learners(look).first().copied().map(Step::Promote)
+}
+
+fn ready_learners(look: &Look) -> Vec<u64> {
     let Look { raft, nodes, .. } = look;
     let near = |id: &&u64| raft.matched.get(*id).is_some_and(|at| at + LAG_MAX >= raft.last_log);
     let ready = |id: &&u64| nodes.contains_key(*id) && raft.answering.contains(*id) && near(id);
-    raft.learners.iter().find(ready).map(|id| Step::Promote(*id))
+    raft.learners.iter().filter(ready).copied().collect()
 }
 
 fn add_learner(look: &Look) -> Option<Step> {

@@ -3,6 +3,7 @@
 pub mod bad_input;
 pub mod fsck;
 pub mod gc;
+pub mod init;
 pub mod operator_files;
 pub mod rmr;
 pub mod trees;

@@ -1,4 +1,4 @@
-//! Mutual TLS, with certificates made by the commands of docs/operate/install.md. Nodes, command line and mounts work
+//! Mutual TLS, with certificates made by the commands of docs/operate/by-hand.md. Nodes, command line and mounts work
 //! with it, also after the leader's death. A client without a certificate of the CA learns nothing.
 
 use holdfast_tests::admin;

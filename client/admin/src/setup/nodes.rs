@@ -4,10 +4,11 @@
 use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::{Identity, Role};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
-const PORT: u16 = 9460;
+pub const PORT: u16 = 9460;
 const TEMPLATE: &str = include_str!("../../../../deploy/config/metad.example.toml");
-const CLUSTER: &str = "HOLDFAST_CLUSTER";
+pub const CLUSTER: &str = "HOLDFAST_CLUSTER";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
@@ -17,12 +18,12 @@ pub struct Node {
     pub host: String,
     /// No earlier run has made a configuration with this id for it.
     pub is_new: bool,
-    port: u16,
-    addr: String,
+    pub port: u16,
+    pub addr: String,
 }
 
 impl Node {
-    fn parse(given: &str, id: u64) -> Result<Node, ClientError> {
+    pub fn parse(given: &str, id: u64) -> Result<Node, ClientError> {
         let (host, port) = match given.rsplit_once(':') {
             Some((host, port)) => (host, port.parse().ok()),
             None => (given, Some(PORT)),
@@ -32,6 +33,15 @@ impl Node {
             return Err(ClientError::Usage(format!("\"{given}\" is not HOST or HOST:PORT, e.g. meta1.example.net")));
         };
         Ok(Node { given: given.into(), id, host: host.into(), is_new: true, port, addr: format!("{host}:{port}") })
+    }
+
+    /// A node whose id is settled.
+    pub fn known(addr: &str, id: u64) -> Result<Node, ClientError> {
+        Ok(Node { is_new: false, ..Node::parse(addr, id)? })
+    }
+
+    pub fn identity(&self) -> Identity {
+        Identity { role: Role::Node, name: self.host.clone() }
     }
 
     fn peer_line(&self) -> String {
@@ -60,8 +70,30 @@ fn setting(line: &str) -> Option<(&str, &str)> {
     Some([name, value].map(|text| text.trim().trim_matches(['"', '\''])).into())
 }
 
-fn value_of<'a>(text: &'a str, wanted: &str) -> Option<&'a str> {
+pub fn value_of<'a>(text: &'a str, wanted: &str) -> Option<&'a str> {
     text.lines().filter_map(setting).find(|(name, _)| *name == wanted).map(|(_, value)| value)
+}
+
+/// The `[peers]` of a metad.toml.
+pub fn peers(text: &str) -> Result<Vec<Node>, ClientError> {
+    text.lines().filter_map(setting).filter_map(|(id, addr)| Some(Node::known(addr, id.parse().ok()?))).collect()
+}
+
+/// A metad.toml with another value for one setting.
+pub fn with_setting(text: &str, name: &str, value: &str) -> String {
+    let updated = text.lines().map(|line| match setting(line) {
+        Some((found, _)) if found == name => format!("{name} = {value}\n"),
+        _ => format!("{line}\n"),
+    });
+    updated.collect()
+}
+
+/// Whether this name or address means the caller's own machine, wherever it is used.
+pub fn is_loopback(host: &str) -> bool {
+    match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(addr) => addr.is_loopback() || addr.is_unspecified(),
+        Err(_) => host.split('.').any(|label| label.eq_ignore_ascii_case("localhost")),
+    }
 }
 
 /// Gives the nodes the ids and addresses of their `configurations`, in whatever order they were named. Of two with the

@@ -46,6 +46,30 @@ pub fn parse(name: &str) -> Result<String, String> {
     Err(format!("it is none of {}{advice}", OWN.join(", ")))
 }
 
+/// The `--storage` that a URL implies.
+///
+/// # Errors
+/// It could be that of several kinds of store.
+#[doc(hidden)]
+pub fn infer(url: &str) -> Result<String, String> {
+    let kind = match url.split_once("://") {
+        Some((kind @ ("s3" | "gs" | "file"), _)) => Some(kind),
+        Some(("az", _)) => Some("azure"),
+        Some(_) => Url::parse(url).ok().and_then(|url| kind_at(url.host_str()?)),
+        None => ["/", "./", "../"].iter().any(|start| url.starts_with(start)).then_some("file"),
+    };
+    kind.map(str::to_owned)
+        .ok_or_else(|| format!("--bucket does not say the kind of store: add --storage {}", OWN.join("|")))
+}
+
+fn kind_at(host: &str) -> Option<&'static str> {
+    match host {
+        _ if is_amazons(host) => Some("s3"),
+        _ if AZURE_CLOUDS.iter().any(|cloud| below(host, cloud).is_some()) => Some("azure"),
+        _ => None,
+    }
+}
+
 /// A bucket in our own form.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bucket {

@@ -18,7 +18,7 @@ Creates an authority, certificates and configurations, in one directory for each
   holdfast-setup/admin                 for machines of administrators
   holdfast-setup/NAME                  for one machine: --client, --admin; cache@NAME for --cache
 
-Copy the files of each directory to /etc/holdfast on its machines. docs/operate/install.md describes every step up to a
+Copy the files of each directory to /etc/holdfast on its machines. docs/operate/by-hand.md describes every step up to a
 mounted volume.
 
 Examples:

@@ -2,7 +2,7 @@
 //! and raises the feature level once all members know a newer one. It keeps no state of its own, so a new leader goes
 //! on where the last one stopped.
 
-use super::{Look, Step, next_step};
+use super::{Look, Step, next_step, next_step_in_pairs, ready_learners};
 use crate::background::join::ASK_DEADLINE;
 use crate::raft::node::RaftNode;
 use crate::raft::node::changes::LeaderChanges;
@@ -16,6 +16,7 @@ use holdfast_proto::version::levels;
 use holdfast_rules::store::{KvCommit, StoreError, read};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Pause between two looks while no step is due.
@@ -50,7 +51,7 @@ impl Reconciler {
             let pause = match self.look() {
                 None if self.node.leadership().is_self => BUSY_INTERVAL,
                 None => INTERVAL,
-                Some(look) => match next_step(&look) {
+                Some(look) => match self.next_step(&look) {
                     Step::Done => INTERVAL,
                     Step::Wait => BUSY_INTERVAL,
                     step => match self.take(&look, &step).await {
@@ -73,6 +74,15 @@ impl Reconciler {
                 tokio::time::sleep(pause).await;
             }
         }
+    }
+
+    fn next_step(&self, look: &Look) -> Step {
+        if self.needs_pair(look) { next_step_in_pairs(look) } else { next_step(look) }
+    }
+
+    /// Two voters would stop at the loss of either one.
+    fn needs_pair(&self, look: &Look) -> bool {
+        self.standing.grows_in_pairs.load(Ordering::Relaxed) && look.raft.voters.len() == 1 && !look.is_founding
     }
 
     /// Returns when this node begins to lead. A leader ignores the other changes, and looks again at its interval.
@@ -146,9 +156,12 @@ impl Reconciler {
                 tracing::info!(node = id, addr, "added the node as a learner");
             }
             Step::Promote(id) => {
-                self.check_admission(&look.nodes[id].addr).await?;
-                self.node.promote(*id).await.map_err(failed)?;
-                tracing::info!(node = id, "made the node a voter");
+                let ids = if self.needs_pair(look) { ready_learners(look) } else { vec![*id] };
+                for id in &ids {
+                    self.check_admission(&look.nodes[id].addr).await?;
+                }
+                self.node.promote_together(&ids).await.map_err(failed)?;
+                ids.iter().for_each(|id| tracing::info!(node = id, "made the node a voter"));
             }
         }
         Ok(())

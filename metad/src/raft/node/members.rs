@@ -148,7 +148,11 @@ impl RaftNode {
     /// # Errors
     /// As `add_learner`.
     pub async fn promote(&self, id: u64) -> Result<(), MetadError> {
-        self.change(ChangeMembers::AddVoterIds([id].into()), true).await
+        self.promote_together(&[id]).await
+    }
+
+    pub(crate) async fn promote_together(&self, ids: &[u64]) -> Result<(), MetadError> {
+        self.change(ChangeMembers::AddVoterIds(ids.iter().copied().collect()), true).await
     }
 
     /// Removes a member from Raft, with all that Raft knows about its log.

@@ -18,6 +18,8 @@ pub struct Standing {
     pub cluster: ClusterCell,
     /// Wakes the leader's membership task, because a node waits for admission.
     pub newcomers: Notify,
+    /// As the only voter, this node promotes learners only two at a time.
+    pub(crate) grows_in_pairs: AtomicBool,
     identity: Mutex<Identity>,
     serves: AtomicBool,
     /// The leader has admitted this node with an empty disk, but the node's state does not show the admission yet. Its
@@ -44,7 +46,18 @@ impl Standing {
         let admission_pending = AtomicBool::new(identity.admission_pending());
         let (identity, serves) = (Mutex::new(identity), AtomicBool::new(serves));
         let (newcomers, founder) = (Notify::new(), Mutex::default());
-        Arc::new(Standing { id, store, cluster, newcomers, identity, serves, admission_pending, founder })
+        let grows_in_pairs = AtomicBool::new(false);
+        Arc::new(Standing {
+            id,
+            store,
+            cluster,
+            newcomers,
+            grows_in_pairs,
+            identity,
+            serves,
+            admission_pending,
+            founder,
+        })
     }
 
     /// The caller for peers of which only the address is known.

@@ -1,0 +1,92 @@
+//! The processes of an installation, and how a command waits for them. systemd runs them, or the command itself.
+
+use super::{Layout, refuse};
+use crate::Operator;
+use holdfast_common::error::ClientError;
+use std::time::{Duration, Instant};
+
+/// A step that reports nothing new for this long has failed.
+const PATIENCE: Duration = Duration::from_secs(120);
+const TELL_EVERY: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Service {
+    Node,
+    Upkeep,
+    /// Of this volume.
+    Mount(String),
+}
+
+pub trait Services {
+    /// Starts it unless it runs, and does not wait for it.
+    fn start(&mut self, service: &Service) -> Result<(), ClientError>;
+    fn stop(&mut self, service: &Service) -> Result<(), ClientError>;
+    /// Fails if it has ended, and will not be started again.
+    fn check(&mut self, service: &Service) -> Result<(), ClientError>;
+    /// The file or the command that shows its log.
+    fn log_of(&self, service: &Service) -> String;
+    /// Whether a mount of Holdfast is on the volume's mount point, and answers.
+    fn is_mounted(&self, volume: &str) -> bool;
+}
+
+/// The pauses of a loop that waits for a service.
+pub(super) struct Waiting<'a> {
+    service: Service,
+    operator: &'a dyn Operator,
+    reason: String,
+    changed: Instant,
+    told: Instant,
+}
+
+impl Waiting<'_> {
+    pub fn new(service: Service, operator: &dyn Operator) -> Waiting<'_> {
+        Waiting { service, operator, reason: String::new(), changed: Instant::now(), told: Instant::now() }
+    }
+
+    pub async fn pause(&mut self, services: &mut dyn Services, reason: String) -> Result<(), ClientError> {
+        services.check(&self.service)?;
+        if reason != self.reason {
+            self.reason.clone_from(&reason);
+            self.changed = Instant::now();
+        }
+        let log = services.log_of(&self.service);
+        if self.changed.elapsed() > PATIENCE {
+            return refuse(format!("{reason}: see {log}, and then repeat this command"));
+        }
+        if self.told.elapsed() > TELL_EVERY {
+            self.told = Instant::now();
+            self.operator.remark(&format!("waiting: {reason} (see {log})"));
+        }
+        tokio::time::sleep(POLL).await;
+        Ok(())
+    }
+}
+
+/// A mount would hide what the directory has.
+pub(super) fn check_mount_point(layout: &Layout, services: &dyn Services, volume: &str) -> Result<(), ClientError> {
+    let dir = layout.mount_point(volume);
+    if !services.is_mounted(volume)
+        && dir.read_dir().is_ok_and(|mut names| names.next().is_some_and(|name| name.is_ok()))
+    {
+        return refuse(format!(
+            "{} is not empty: move its files away, because the volume is mounted there",
+            dir.display()
+        ));
+    }
+    Ok(())
+}
+
+pub(super) async fn mount(
+    services: &mut dyn Services,
+    volume: &str,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
+    let service = Service::Mount(volume.to_owned());
+    services.start(&service)?;
+    let mut waiting = Waiting::new(service, operator);
+    while !services.is_mounted(volume) {
+        waiting.pause(services, format!("volume {volume} is not mounted")).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,162 @@
+//! `holdfast init`: makes this machine a node with a volume, its backups and its mount.
+
+use super::foreground::Foreground;
+use super::once::Once;
+use super::systemd::Systemd;
+use crate::cli::flags::store::StoreFlags;
+use crate::cli::flags::volume::trash_days;
+use crate::cli::owner::{self, Owner};
+use crate::cli::stop::Stop;
+use crate::cli::{block_on, print_line};
+use holdfast_admin::create;
+use holdfast_admin::install::{Init, Layout, init};
+use holdfast_admin::storage::{BucketOptions, names};
+use holdfast_blocks::codec::key::KEY_VARIABLE;
+use holdfast_common::error::ClientError;
+use holdfast_daemon::text_file;
+use holdfast_proto::limits::{BLOCK_BYTES_DEFAULT, volume_name_ok};
+use holdfast_proto::pb;
+use nix::sys::memfd::{MFdFlags, memfd_create};
+use std::fs::File;
+use std::io::{IsTerminal, Write};
+use std::os::fd::AsRawFd;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use tokio::signal::unix::{SignalKind, signal};
+
+const EXAMPLES: &str = "\
+Sets up TLS, starts a metadata node, creates the volume with a trash, mounts it, and waits for its first backup. As root,
+systemd runs all of that now and at each boot, and the mount is /mnt/NAME. You can repeat the command after any failure.
+
+Examples:
+  holdfast init data --bucket s3://my-bucket               # credentials: see `holdfast format --help`
+  holdfast init data --dir ~/holdfast                      # without root; Ctrl-C stops it, the same command resumes
+  holdfast init data --bucket s3://my-bucket --restore     # all nodes are lost
+
+`holdfast invite` adds a machine, and `holdfast config` changes the settings of the volume.
+
+Exit codes: 0 done, 1 failed, 2 wrong usage.";
+
+/// As the default of `holdfast format`.
+const INLINE_BYTES: u32 = 64 << 10;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    /// Name of the volume
+    name: String,
+    /// Where data and backups go: s3://bucket, http(s)://endpoint/bucket, gs://bucket, az://container, /directory
+    /// [default: a directory on this machine]
+    #[arg(long, value_name = "URL")]
+    bucket: Option<String>,
+    /// Kind of object store, if the URL does not say it: s3, gs, azure, webdav or file
+    #[arg(long, value_name = "KIND", value_parser = names::parse, requires = "bucket")]
+    storage: Option<String>,
+    /// Keep everything in this directory, and run in the foreground, on loopback; needs neither root nor systemd
+    #[arg(long)]
+    dir: Option<PathBuf>,
+    /// Address under which other machines reach this one [default: its host name]
+    #[arg(long, value_name = "HOST[:PORT]")]
+    advertise: Option<String>,
+    /// Bring the volume back from the backups in its bucket
+    #[arg(long, conflicts_with_all = ["trash_days", "owner", "mode"])]
+    restore: bool,
+    /// Do not ask whether another cluster still uses the volume
+    #[arg(long)]
+    yes: bool,
+    /// Days to keep removed files in /.trash; 0 deletes them at once
+    #[arg(long, value_name = "DAYS", value_parser = trash_days, default_value_t = 7)]
+    trash_days: u32,
+    /// Encrypt contents with the key in this file, made by `holdfast cert sealing-key`; this cannot be added later
+    #[arg(long, value_name = "FILE", env = KEY_VARIABLE)]
+    encrypt_key: Option<PathBuf>,
+    /// Encrypt backups with the key in this file
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY")]
+    backup_key: Option<PathBuf>,
+    /// Owner of the volume's root directory [default: you]
+    #[arg(long, value_name = "USER[:GROUP]", value_parser = owner::parse)]
+    owner: Option<Owner>,
+    /// Permissions of that directory, in octal; with 1777, every user can create files there
+    #[arg(long, value_name = "MODE", value_parser = owner::parse_mode, default_value = "755")]
+    mode: u32,
+    #[command(flatten)]
+    store: StoreFlags,
+}
+
+impl Args {
+    fn request(self, layout: &Layout) -> Result<Init, ClientError> {
+        if !volume_name_ok(&self.name) {
+            return Err(ClientError::Usage(format!(
+                "{:?} cannot name a volume: use a to z, digits and -, and begin with a letter",
+                self.name
+            )));
+        }
+        let url = self.bucket.unwrap_or_else(|| layout.objects.display().to_string());
+        let kind = self.storage.map_or_else(|| names::infer(&url), Ok).map_err(ClientError::Usage)?;
+        let Owner { uid, gid } = self.owner.unwrap_or_else(Owner::of_this_process);
+        let volume = create::Options {
+            bucket: BucketOptions { kind, url, no_sync: false, store: self.store.into() },
+            block_size: BLOCK_BYTES_DEFAULT,
+            capacity: 0,
+            inodes: 0,
+            trash_days: self.trash_days,
+            inline_max: INLINE_BYTES,
+            compress: None,
+            encrypt_key: self.encrypt_key,
+            root: pb::RootDirectory { uid, gid, mode: self.mode },
+        };
+        let Args { name, advertise, backup_key, restore, yes, .. } = self;
+        Ok(Init { name, advertise, volume, backup_key, restores: restore, is_confirmed: yes })
+    }
+}
+
+/// Replaces the path of a pipe by that of a copy in memory, which can be read twice while the result is open.
+fn buffer_pipe(path: &mut PathBuf) -> Result<File, ClientError> {
+    let copy = || {
+        let mut file = File::from(memfd_create("credentials", MFdFlags::MFD_CLOEXEC)?);
+        file.write_all(text_file::read(path)?.as_bytes())?;
+        Ok(file)
+    };
+    let file = copy().map_err(|error: std::io::Error| ClientError::Usage(format!("{}: {error}", path.display())))?;
+    *path = format!("/proc/self/fd/{}", file.as_raw_fd()).into();
+    Ok(file)
+}
+
+pub fn run(mut args: Args) -> Result<ExitCode, ClientError> {
+    let pipe = args.store.credentials_file.as_mut().filter(|path| path.exists() && !path.is_file());
+    let _credentials = pipe.map(buffer_pipe).transpose()?;
+    if let Some(dir) = &args.dir {
+        let layout = Layout::below(dir)?;
+        block_on(in_foreground(&layout, &args.request(&layout)?))?;
+    } else {
+        let layout = Layout::system();
+        let request = args.request(&layout)?;
+        let mut systemd = Systemd::find("without them, add --dir ~/holdfast")?;
+        block_on(init(&layout, &request, &mut systemd, &Once::default()))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn in_foreground(layout: &Layout, request: &Init) -> Result<(), ClientError> {
+    let mut children = Foreground::new(layout.clone())?;
+    let mut stop = Stop::listen()?;
+    let mut hangup = signal(SignalKind::hangup()).map_err(|error| ClientError::Failed(format!("SIGHUP: {error}")))?;
+    // nohup takes the terminal away.
+    let has_terminal = std::io::stdout().is_terminal();
+    let work = async {
+        init(layout, request, &mut children, &Once::default()).await?;
+        children.watch().await
+    };
+    let worked = tokio::select! {
+        worked = work => worked,
+        _ = stop.told() => Ok(()),
+        _ = hangup.recv(), if has_terminal => Ok(()),
+    };
+    let stopped = tokio::select! {
+        stopped = children.stop_all() => stopped,
+        signal = stop.told() => Err(ClientError::Failed(format!("{signal} again: files that were open may lack data"))),
+    };
+    worked.and(stopped)?;
+    print_line("Stopped. The same command resumes.");
+    Ok(())
+}

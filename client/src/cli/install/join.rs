@@ -1,0 +1,34 @@
+//! `holdfast join`: makes this machine the node or the client that an invitation names.
+
+use super::systemd::Systemd;
+use crate::cli::block_on;
+use crate::cli::terminal::Terminal;
+use holdfast_admin::install::{Invitation, Layout, join};
+use holdfast_common::error::ClientError;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+const EXAMPLES: &str = "\
+Checks that this machine reaches the cluster and its buckets, writes /etc/holdfast, and mounts the volumes now and at each
+boot. A node also gets the metadata, and stands by to make backups. The second node votes only when the third has joined.
+You can repeat the command after any failure, or to update this machine's list of nodes.
+
+Example:
+  holdfast join invitation
+
+Exit codes: 0 done, 1 failed, 2 wrong usage.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    /// File with the output of `holdfast invite`; - reads standard input
+    invitation: PathBuf,
+}
+
+pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    let file = if args.invitation == Path::new("-") { Path::new("/dev/stdin") } else { &args.invitation };
+    let invitation = Invitation::read(file)?;
+    let mut systemd = Systemd::find("docs/operate/install.md has the installation by hand")?;
+    block_on(join(&Layout::system(), &invitation, &mut systemd, &Terminal))?;
+    Ok(ExitCode::SUCCESS)
+}

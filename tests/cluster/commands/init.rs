@@ -1,0 +1,155 @@
+//! `holdfast init --dir`. tests/suites/machines/init.sh has the form with systemd, and `invite` and `join`.
+
+use holdfast_tests::mount::{detach, is_mounted};
+use holdfast_tests::process::{self, Ended, wait_for};
+use nix::sched::{CloneFlags, unshare};
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Child, Command};
+use std::time::Duration;
+
+struct Home {
+    root: PathBuf,
+    dir: PathBuf,
+}
+
+impl Home {
+    /// `init` chooses its own ports, so this thread gets a network of its own.
+    fn new() -> Home {
+        unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace");
+        assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().expect("ip runs").success());
+        let root = process::scratch_dir("init");
+        Home { dir: root.join("Jo's files #1"), root }
+    }
+
+    fn path(&self, relative: &str) -> PathBuf {
+        self.dir.join("mnt/data").join(relative)
+    }
+
+    fn holdfast(&self, args: &[&str]) -> Command {
+        let mut command = process::command("holdfast");
+        command.current_dir(&self.root).args(args);
+        command
+    }
+
+    fn init(&self, flags: &[&str]) -> Command {
+        let mut command = self.holdfast(&["init", "data", "--dir"]);
+        command.arg(&self.dir).args(flags).env("HOLDFAST_META", "holdfast://127.0.0.1:1/other");
+        command
+    }
+
+    fn spawn(&self, flags: &[&str]) -> Child {
+        let mut command = self.init(flags);
+        fs::write(self.root.join("said"), "").unwrap();
+        process::log_to(&mut command, &self.root.join("said"));
+        command.spawn().expect("starts")
+    }
+
+    fn said(&self) -> String {
+        fs::read_to_string(self.root.join("said")).unwrap()
+    }
+
+    /// Runs `work` between the start and Ctrl-C.
+    fn running(&self, flags: &[&str], work: impl FnOnce()) {
+        let mut init = self.spawn(flags);
+        wait_for("the summary", || {
+            assert_eq!(init.try_wait().unwrap(), None, "{}", self.said());
+            self.said().contains("export HOLDFAST_ENV_FILE").then_some(())
+        });
+        let worked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
+        process::signal(init.id(), libc::SIGINT);
+        assert!(init.wait().unwrap().success() && worked.is_ok(), "{}", self.said());
+        assert!(!is_mounted(&self.path("")));
+    }
+
+    fn command(&self, args: &[&str]) -> Ended {
+        let mut command = self.holdfast(args);
+        command.env("HOLDFAST_ENV_FILE", self.dir.join("client.env"));
+        process::run(command)
+    }
+}
+
+impl Drop for Home {
+    fn drop(&mut self) {
+        detach(&self.path(""));
+    }
+}
+
+#[test]
+fn one_command_gives_a_volume_with_a_trash_and_a_backup_and_resumes_it() {
+    let home = Home::new();
+    home.running(&[], || {
+        assert!(home.said().contains("the only copy is on this machine"));
+        fs::write(home.path("kept"), "kept").unwrap();
+        assert!(home.path(".trash").exists());
+        assert!(!home.command(&["backup", "data", "--list"]).ok("list").stdout.is_empty());
+        home.command(&["invite", "meta2.invalid"]).refused(1, "loopback");
+        process::run(home.init(&[])).refused(1, "running already");
+    });
+    home.running(&[], || assert_eq!(fs::read_to_string(home.path("kept")).unwrap(), "kept"));
+    process::run(home.init(&["--bucket", "./other"])).refused(1, "exists already");
+
+    let moved = Home { root: home.root.clone(), dir: home.root.join("moved") };
+    fs::rename(&home.dir, &moved.dir).unwrap();
+    process::run(moved.init(&[])).refused(1, "move it back");
+}
+
+#[test]
+fn a_killed_init_can_be_repeated_and_keeps_its_keys() {
+    let home = Home::new();
+    let mut key = None;
+    for step in
+        ["objects", "setup", "node.key", "metad.toml", "client.env", "metadata/wal", "upkeep.log", "mnt/data/.trash"]
+    {
+        let mut init = home.spawn(&[]);
+        while !home.dir.join(step).exists() {
+            assert_eq!(init.try_wait().unwrap(), None, "before {step}: {}", home.said());
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        init.kill().unwrap();
+        init.wait().unwrap();
+        key = key.or(fs::read(home.dir.join("node.key")).ok());
+    }
+    home.running(&[], || fs::write(home.path("file"), "text").unwrap());
+    assert_eq!(fs::read(home.dir.join("node.key")).ok(), key);
+}
+
+#[test]
+fn lost_metadata_comes_back_from_the_bucket_and_only_on_request() {
+    let home = Home::new();
+    fs::write(home.root.join("key"), holdfast_admin::authority::new_sealing_key()).unwrap();
+    let flags = ["--bucket", "./bucket", "--encrypt-key", "key", "--backup-key", "key"];
+    let restore = [&flags[..], &["--restore", "--yes"]].concat();
+    let data = vec![7; 200_000];
+    process::run(home.init(&restore)).refused(1, "has no backup");
+    assert!(!home.dir.exists());
+    home.running(&flags, || fs::write(home.path("file"), &data).unwrap());
+
+    for lost in [home.dir.join("metadata"), home.dir.clone()] {
+        fs::remove_dir_all(lost).unwrap();
+        process::run(home.init(&flags)).refused(1, "init --restore");
+        home.running(&restore, || assert!(fs::read(home.path("file")).unwrap() == data));
+    }
+}
+
+#[test]
+fn init_overwrites_and_hides_nothing() {
+    let home = Home::new();
+    for (file, words) in
+        [("client.env", "another installation"), ("node.key", "another installation"), ("mnt/data/x", "not empty")]
+    {
+        fs::create_dir_all(home.path("")).unwrap();
+        fs::write(home.dir.join(file), "mine").unwrap();
+        process::run(home.init(&[])).refused(1, words);
+        assert_eq!(fs::read_to_string(home.dir.join(file)).unwrap(), "mine");
+        fs::remove_dir_all(&home.dir).unwrap();
+    }
+}
+
+#[test]
+fn setup_warns_of_a_loopback_address_among_others() {
+    let home = Home::new();
+    let said = |first| process::run(home.holdfast(&["setup", first, "b.invalid", "c.invalid"])).ok("setup").stderr;
+    assert!(!said("a.invalid").contains("warning"));
+    assert!(said("localhost").contains("cannot reach the loopback address localhost"));
+}

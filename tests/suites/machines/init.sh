@@ -1,0 +1,152 @@
+# shellcheck shell=bash disable=SC2154,SC2016
+# The path of docs/operate/install.md under a writer: `init`, a reboot, two nodes and a client join, the first machine
+# is destroyed and replaced, all machines are lost, and `init --restore`. tests/suites/machines.sh sources this file.
+
+# by_install_page MACHINE WORDS [FLAG...]: runs a block of the page with the test's credentials, and more flags at its end.
+by_install_page() {
+  inside "$1" bash -euo pipefail -c "$s3_key"$'\n'"$(printed "$2" install | grep -v '^export') ${*:3}"
+}
+
+# refused WORDS COMMAND...: the command fails, and says so.
+refused() {
+  local said
+  if said=$("${@:2}" 2>&1) || [[ $said != *"$1"* ]]; then
+    echo "expected a failure with \"$1\": $said" >&2
+    return 1
+  fi
+}
+
+new_machines() {
+  local name
+  power_on "$@" || return 1
+  for name in "$@"; do inside "$name" dpkg --install shared/holdfast_0_amd64.deb >/dev/null || return 1; done
+}
+
+destroy() {
+  local name
+  power_off "$@" || return 1
+  for name in "$@"; do rm "$machines/$name/disk.ext4" || return 1; done
+}
+
+meta1_reaches_all() {
+  local name
+  inside meta1 bash -euc 'mkdir -p .ssh && echo "StrictHostKeyChecking accept-new" >.ssh/config
+    ssh-keygen -q -t ed25519 -N "" -f .ssh/id_ed25519' || return 1
+  for name in meta2 meta3 client1; do
+    inside meta1 cat .ssh/id_ed25519.pub | inside "$name" install -D -m 600 /dev/stdin .ssh/authorized_keys || return 1
+  done
+}
+
+# start_writer MACHINE: writes files that contain their names. $machines/synced lists those that were synced.
+start_writer() {
+  inside "$1" bash -euc 'for ((number = 0; ; number++)); do
+      name=$HOSTNAME-$EPOCHSECONDS-$number
+      printf "%$((number % 5 ? 1 : 100000))s" "$name" | dd of="/mnt/data/$name" conv=fsync status=none
+      echo "$name"
+      sleep 0.3
+    done' >>"$machines/synced" 2>"$machines/writer.log" &
+}
+has_synced() { [ "$(grep -c "^$1" "$machines/synced")" -ge "$2" ]; }
+goes_on() { within 60 has_synced "$1" $(($(grep -c "^$1" "$machines/synced") + 3)); }
+
+# has_files MACHINE [LIST]
+has_files() {
+  inside "$1" bash -euc 'while read -r name; do
+      grep -qx " *$name" "/mnt/data/$name" || { echo "$name is lost" >&2; exit 1; }
+    done' <<<"$(cat "${2:-$machines/synced}")"
+}
+
+sees_voters() { [ "$(inside "$1" holdfast cluster status --json | grep -c '"member": "voter"')" = "$2" ]; }
+is_untouched() { [ -z "$(inside "$1" ls -A /etc/holdfast)" ] && ! inside "$1" systemctl is-enabled --quiet metad; }
+with_wrong_secret() { s3_key=$s3_key-wrong by_install_page meta1 'holdfast init'; }
+
+# invite MACHINE ARGUMENT...: all machines can read the result as shared/invitation.
+invite() { inside "$1" holdfast invite "${@:2}" >"$machines/shared/invitation"; }
+joins() { inside "$1" holdfast join shared/invitation; }
+joins_after_kills() {
+  local seconds
+  for seconds in 0.3 1 2; do inside "$1" timeout --signal KILL "$seconds" holdfast join shared/invitation; done
+  joins "$1"
+}
+joins_without_bucket() {
+  local status=0
+  inside "$1" nft 'add table inet test; add chain inet test out { type filter hook output priority 0; };
+    add rule inet test out tcp dport 9000 reject with tcp reset'
+  joins "$1" || status=$?
+  inside "$1" nft delete table inet test
+  return "$status"
+}
+
+loses_metadata() {
+  inside "$1" bash -euc 'systemctl stop metad; rm -r /var/lib/holdfast; systemctl start metad; holdfast cluster wait'
+}
+save_authority() { inside meta1 tar -C /etc/holdfast -c setup >"$machines/shared/setup.tar"; }
+is_backed_up() {
+  cp "$machines/synced" "$machines/backed-up"
+  within 60 inside meta2 bash -euc 'mkdir -p past && holdfast mount data past --at latest -d
+    trap "holdfast umount past" EXIT
+    test -s "past/$0"' "$(tail -n 1 "$machines/backed-up")"
+}
+
+first_machine() {
+  check "four machines with the package" new_machines "${nodes[@]}" client1
+  check "wrong credentials fail" refused holdfast: with_wrong_secret
+  check "and install nothing" is_untouched meta1
+  check "init" by_install_page meta1 'holdfast init'
+  check "init again" by_install_page meta1 'holdfast init'
+  start_writer meta1
+  check "a writer runs" goes_on meta1
+  check "a reboot" reboot meta1
+  check "the volume is mounted again" within 120 inside meta1 systemctl is-active holdfast@data
+  start_writer meta1
+  check "init on another machine names --restore" refused 'init --restore' by_install_page meta2 'holdfast init'
+}
+
+growth() {
+  check "an invitation" invite meta1 meta2.example.net
+  check "only root reads it" test "$(stat -c %a "$machines/shared/invitation")" = 600
+  check "no node joins without the bucket" refused 'cannot reach volume data' joins_without_bucket meta2
+  check "the invitation is revoked" inside meta1 holdfast invite meta2.example.net --revoke
+  check "and refused" refused revoked joins meta2
+  check "nothing was installed" is_untouched meta2
+  check "a new invitation" invite meta1 meta2.example.net
+  check "the second node joins, after kills" joins_after_kills meta2
+  check "its invitation serves no other machine" refused 'in use' joins meta3
+  check "it does not vote" sees_voters meta1 1
+  check "meta1 reaches the others" meta1_reaches_all
+  check "two nodes and a client join" by_install_page meta1 'holdfast invite'
+  check "three nodes vote" sees_voters client1 3
+  check "the writer has gone on" goes_on meta1
+  check "no other installation is overwritten" refused 'another installation' joins client1
+  check "the authority is kept elsewhere" save_authority
+}
+
+losses() {
+  start_writer client1
+  check "the first node comes back without its metadata" loses_metadata meta1
+  check "the first machine is destroyed" destroy meta1
+  check "the client's writer goes on" goes_on client1
+  check "no synced file is lost" has_files meta3
+  check "a new machine of the same name" new_machines meta1
+  check "another node gets the authority" inside meta2 tar -C /etc/holdfast -xf shared/setup.tar
+  check "and invites" invite meta2 meta1.example.net
+  check "the new machine joins" joins meta1
+  check "the backup has followed" is_backed_up
+  check "all machines are lost" destroy "${nodes[@]}" client1
+  check "a new machine" new_machines client1
+  check "init --restore" by_install_page client1 --restore --yes --advertise localhost
+  check "the files are back" has_files client1 "$machines/backed-up"
+  check "a loopback address does not grow" refused 'Another address' invite client1 meta2.example.net
+  check "a last change" inside client1 bash -c 'echo last >/mnt/data/last'
+  check "the installation is put aside" by_install_page client1 'aside='
+  check "and restored with another address" by_install_page client1 --restore --yes
+  check "the last change is there" inside client1 grep -q last /mnt/data/last
+}
+
+run_init() {
+  check "the package" make_package
+  check "an S3 server" start_s3
+  first_machine
+  growth
+  losses
+}
