@@ -8,6 +8,8 @@ pub mod clusters;
 pub mod core_dump;
 pub mod env_file;
 pub mod environment;
+#[doc(hidden)]
+pub mod findings;
 pub mod gateway_name;
 pub mod journal;
 pub mod key_ring;

@@ -1,5 +1,6 @@
 //! Pure: what the nodes say of themselves, as JSON and as warnings. The command line and the page show the same.
 
+use crate::findings::{Finding, Severity};
 use crate::sickness::Sickness;
 use crate::units::show_size;
 use crate::{clusters, tls};
@@ -194,14 +195,15 @@ pub fn no_room(views: &[NodeView]) -> Option<String> {
 
 /// Warnings for the operator, one per line.
 pub fn notes(views: &[NodeView], now: u64) -> Vec<String> {
+    findings(views, now).iter().map(Finding::line).collect()
+}
+
+pub(crate) fn findings(views: &[NodeView], now: u64) -> Vec<Finding> {
     let nodes = || views.iter().filter_map(|view| view.status.as_ref().ok());
     let unfit = nodes().filter(|node| !node.unfit.is_empty());
     let sick = sick_members(views).into_iter();
     let mut notes: Vec<_> = sick.map(|(id, cause)| format!("node {id} is sick: {}", cause.explanation())).collect();
-    notes.extend(unfit.map(|n| format!("node {} should not lead: {}", n.id, n.unfit)));
-    notes.extend(slow_disks(views));
     notes.extend(dns_failures(views));
-    notes.extend(no_room(views));
     notes.extend(nodes().filter_map(|node| {
         let ending = tls::ending(node.certificate_ends, now)?;
         Some(format!("the certificate of node {} {ending}: renew it with `holdfast cert node`", node.id))
@@ -211,8 +213,16 @@ pub fn notes(views: &[NodeView], now: u64) -> Vec<String> {
         Some(format!("the certificate of {owner} at {} {ending}: renew it with `holdfast setup`", users(used)))
     });
     notes.extend(of_clients.collect::<BTreeSet<_>>());
+    let mut found = Vec::from_iter(no_room(views).map(|line| Finding::of_line(Severity::Outage, &line)));
+    found.extend(notes.iter().map(|line| Finding::of_line(Severity::AvailabilityAtRisk, line)));
+    found.extend(unfit.map(|node| {
+        let Finding { severity, problem, remedy } = Finding::of_line(Severity::AvailabilityAtRisk, &node.unfit);
+        Finding::new(severity, format!("node {} should not lead: {problem}", node.id), remedy)
+    }));
+    found.extend(slow_disks(views).map(|line| Finding::of_line(Severity::Advice, &line)));
     if leader_of(views).is_some_and(|leader| leader.certificate_ends != 0 && !leader.enforced) {
-        notes.push("every certificate of the authority may do everything; see `holdfast access`".to_owned());
+        let problem = "every certificate of the authority may do everything";
+        found.push(Finding::new(Severity::Advice, problem, "see `holdfast access`"));
     }
-    notes
+    found
 }

@@ -10,6 +10,8 @@ pub mod check;
 pub mod create;
 mod dependence;
 pub mod destroy;
+#[doc(hidden)]
+pub mod doctor;
 pub mod dump;
 pub mod export;
 pub mod import;

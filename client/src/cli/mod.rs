@@ -7,6 +7,7 @@ pub mod bench_meta;
 mod cache;
 pub mod cluster;
 pub mod csi;
+mod doctor;
 pub mod flags;
 mod gateway;
 mod install;
@@ -70,6 +71,8 @@ enum Command {
     Invite(install::invite::Args),
     /// Add this machine to a cluster, with its invitation
     Join(install::join::Args),
+    /// List all that puts data or availability at risk, each with its remedy
+    Doctor(doctor::Args),
     /// Create a volume on an object store
     Format(volumes::format::Args),
     /// Show a volume's settings, usage and sessions as JSON
@@ -187,6 +190,7 @@ impl Command {
     fn run(self) -> Result<ExitCode, ClientError> {
         match self {
             Command::Init(args) => install::init::run(args),
+            Command::Doctor(args) => doctor::run(&args),
             Command::Invite(args) => install::invite::run(args),
             Command::Join(args) => install::join::run(&args),
             Command::Format(args) => volumes::format::run(args),

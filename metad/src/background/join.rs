@@ -68,8 +68,13 @@ fn founding(answers: &[(u64, Option<WhoReply>)]) -> Founding {
     if answers.iter().flat_map(|(_, answer)| answer).any(|answer| !answer.cluster.is_empty()) {
         return Founding::Exists;
     }
-    let agreed = |answer: &Option<WhoReply>| answer.as_ref().is_some_and(|answer| answer.promised);
-    let missing: Vec<u64> = answers.iter().filter(|(_, answer)| !agreed(answer)).map(|(id, _)| *id).collect();
+    // A founder that has given way never founds, so its supporters count for the one that it supports.
+    let answer_of = |id: u64| answers.iter().find(|(other, _)| *other == id)?.1.as_ref();
+    let agreed = |id: &u64| {
+        let supported = std::iter::successors(answer_of(*id), |answer| answer_of(answer.promised_to));
+        supported.take(answers.len()).any(|answer| answer.promised)
+    };
+    let missing: Vec<u64> = answers.iter().map(|(id, _)| *id).filter(|id| !agreed(id)).collect();
     let (all, yes) = (answers.len() + 1, answers.len() + 1 - missing.len());
     if yes * 2 > all { Founding::Agreed } else { Founding::Waits(missing) }
 }
@@ -320,7 +325,7 @@ mod tests {
     use super::*;
 
     fn who(cluster: &str, promised: bool) -> Option<WhoReply> {
-        Some(WhoReply { cluster: cluster.to_owned(), promised, learns: false })
+        Some(WhoReply { cluster: cluster.to_owned(), promised, ..WhoReply::default() })
     }
 
     #[test]
@@ -330,6 +335,14 @@ mod tests {
         assert_eq!(founding(&[(2, None), (3, None)]), Founding::Waits(vec![2, 3]));
         assert_eq!(founding(&[(2, who("", false)), (3, None)]), Founding::Waits(vec![2, 3]));
         assert_eq!(founding(&[(2, None)]), Founding::Waits(vec![2]));
+    }
+
+    #[test]
+    fn promises_to_a_founder_that_has_given_way_count() {
+        let supports = |promised_to| Some(WhoReply { promised_to, ..WhoReply::default() });
+        let with = |second| founding(&[(2, second), (3, supports(2)), (4, supports(3)), (5, None)]);
+        assert_eq!(with(who("", true)), Founding::Agreed);
+        assert_eq!(with(supports(2)), Founding::Waits(vec![2, 3, 4, 5]));
     }
 
     #[test]

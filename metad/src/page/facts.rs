@@ -1,18 +1,20 @@
 //! Gathers what the page shows. Nodes speak for themselves. Volumes come from this node's own state, so the page needs
 //! no leader.
 
-use super::{ACTIVITY_PATH, DELAYS_PATH, GROUPS_PATH, problems};
+use super::{ACTIVITY_PATH, DELAYS_PATH, GROUPS_PATH, LAST_HOUR_PATH};
 use crate::parts::Parts;
 use crate::raft::peers::channel::connect_lazy;
 use crate::raft::peers::dial;
 use crate::raft::state::state_machine::NodeStore;
 use crate::rpc::admin::admin_http;
 use crate::rpc::clients::activity::Report;
+use crate::rpc::clients::activity::timeline::Answers;
 use crate::rpc::clients::push::Hub;
 use crate::rpc::clients::push::answers::BATCH;
 use crate::rpc::clients::top::Delays;
 use crate::rpc::clients::unsaved;
 use futures::future::join_all;
+use holdfast_daemon::findings::{self, Finding};
 use holdfast_daemon::nodes::{self, NodeView};
 use holdfast_daemon::{clusters, show};
 use holdfast_proto::date::rfc3339;
@@ -59,7 +61,9 @@ pub async fn gather(parts: &Parts) -> Result<Value, StdError> {
     let mut facts = nodes::as_json(&views);
     facts["node"] = own.id.into();
     facts["time"] = rfc3339(now as i64).into();
-    facts["problems"] = problems::all(&views, &volumes, now).into();
+    facts["problems"] = findings::problems(&views, &volumes, now).iter().map(Finding::line).collect();
+    facts["findings"] = findings::all(&views, &volumes, now).iter().map(Finding::as_json).collect();
+    facts["last_hour"] = json!(last_hour(parts, &views).await);
     facts["slow"] = json!(report.slow);
     // With thousands of sessions, this would hold up the clients of its thread.
     let shown = move || volumes.iter().map(|volume| shown(volume, &report, &delays, &groups)).collect();
@@ -82,7 +86,21 @@ where
 {
     let leader = nodes::leader_of(views).filter(|leader| leader.id != parts.node.id);
     let Some(leader) = leader else { return own(&parts.hub) };
-    let Ok(channel) = connect_lazy(&leader.addr, parts.admin.0.dial.certificates.clone(), false) else {
+    of_peer(parts, &leader.addr, path).await
+}
+
+/// The sum of all nodes that answer, because the leader may have changed.
+async fn last_hour(parts: &Parts, views: &[NodeView]) -> Vec<Answers> {
+    let mut hour = parts.meta.0.activity.last_hour();
+    let others = views.iter().filter(|view| view.status.as_ref().is_ok_and(|node| node.id != parts.node.id));
+    for other in join_all(others.map(|view| of_peer::<Vec<Answers>>(parts, &view.addr, LAST_HOUR_PATH))).await {
+        hour.iter_mut().zip(other).for_each(|(sum, answers)| sum.add(answers));
+    }
+    hour
+}
+
+async fn of_peer<T: serde::de::DeserializeOwned + Default>(parts: &Parts, addr: &str, path: &str) -> T {
+    let Ok(channel) = connect_lazy(addr, parts.admin.0.dial.certificates.clone(), false) else {
         return T::default();
     };
     timeout(PEER_DEADLINE, admin_http::fetch(channel, path)).await.ok().and_then(Result::ok).unwrap_or_default()

@@ -1,6 +1,7 @@
 //! Pure: the facts as HTML, without scripts. Every value passes `text`, which escapes it.
 
 use crate::rpc::clients::activity::SLOW;
+use holdfast_daemon::findings::Severity;
 use holdfast_daemon::units::show_size;
 use serde_json::Value;
 use std::cmp::Reverse;
@@ -8,6 +9,7 @@ use std::cmp::Reverse;
 const STYLE: &str = include_str!("style.css");
 /// The JSON has all.
 const ROWS_MAX: usize = 500;
+const REFRESH_S: u32 = 10;
 const OPS_MAX: usize = 4;
 const NOTHING: &str = "–";
 /// Requests whose names mean nothing to an operator. The JSON and the metrics have the names.
@@ -76,7 +78,9 @@ fn table<const N: usize>(title: &str, heads: [&str; N], rows: Vec<[String; N]>, 
 }
 
 pub fn page(facts: &Value) -> String {
-    let state = match items(&facts["problems"]).len() {
+    let is_advice = |finding: &&Value| finding["severity"] == Severity::Advice.code();
+    let (advice, failures): (Vec<_>, Vec<_>) = items(&facts["findings"]).iter().partition(is_advice);
+    let state = match failures.len() {
         0 => "healthy".to_owned(),
         1 => "1 problem".to_owned(),
         count => format!("{count} problems"),
@@ -87,7 +91,10 @@ pub fn page(facts: &Value) -> String {
     };
     let (node, time) = (text(&facts["node"]), time(&facts["time"]));
     let parts = [
-        problems(facts),
+        findings("What is wrong", "bad", &failures)
+            .unwrap_or_else(|| "<p class=\"box good\">Nothing is wrong.</p>\n".to_owned()),
+        findings("Advice", "advice", &advice).unwrap_or_default(),
+        super::plot::last_hour(facts),
         nodes(facts),
         volumes(facts),
         groups(facts),
@@ -98,32 +105,31 @@ pub fn page(facts: &Value) -> String {
     ]
     .concat();
     format!(
-        "<!doctype html>\n<html lang=en>\n<meta charset=utf-8>\n\
+        "<!doctype html>\n<html lang=en>\n<meta charset=utf-8>\n<meta http-equiv=refresh content={REFRESH_S}>\n\
          <meta name=viewport content=\"width=device-width, initial-scale=1\">\n\
          <title>Holdfast: {state}</title>\n<style>\n{STYLE}</style>\n<main>\n<h1>Holdfast</h1>\n\
          <p>{leader} <span class=quiet>As node {node} saw it at {time}.</span> \
-         <a href=\"\">Reload</a> · <a href=status.json>JSON</a></p>\n{parts}</main>\n</html>\n"
+         <a href=status.json>JSON</a></p>\n{parts}</main>\n</html>\n"
     )
 }
 
-fn problems(facts: &Value) -> String {
-    let item = |problem: &Value| {
-        let mut all = text(problem);
-        if let Some(first) = all.get_mut(..1) {
+/// Text whose commands stand between backticks.
+fn with_commands(value: &Value) -> String {
+    let code =
+        |(at, piece): (usize, &str)| if at % 2 == 1 { format!("<code>{piece}</code>") } else { piece.to_owned() };
+    text(value).split('`').enumerate().map(code).collect()
+}
+
+fn findings(title: &str, class: &str, all: &[&Value]) -> Option<String> {
+    let item = |finding: &&Value| {
+        let mut problem = with_commands(&finding["problem"]);
+        if let Some(first) = problem.get_mut(..1) {
             first.make_ascii_uppercase();
         }
-        let (what, remedy) = all.split_at(all.find(": ").or(all.find("; ")).unwrap_or(0));
-        let code =
-            |(at, piece): (usize, &str)| if at % 2 == 1 { format!("<code>{piece}</code>") } else { piece.to_owned() };
-        format!("<li><strong>{what}</strong>{}.</li>\n", remedy.split('`').enumerate().map(code).collect::<String>())
+        format!("<li><strong>{problem}</strong>: {}.</li>\n", with_commands(&finding["remedy"]))
     };
-    match items(&facts["problems"]) {
-        [] => "<p class=\"box good\">Nothing is wrong.</p>\n".to_owned(),
-        all => format!(
-            "<h2>What is wrong</h2>\n<ul class=\"box bad\">\n{}</ul>\n",
-            all.iter().map(item).collect::<String>()
-        ),
-    }
+    let items: String = all.iter().map(item).collect();
+    (!all.is_empty()).then(|| format!("<h2>{title}</h2>\n<ul class=\"box {class}\">\n{items}</ul>\n"))
 }
 
 fn nodes(facts: &Value) -> String {

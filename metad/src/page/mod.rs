@@ -3,7 +3,7 @@
 
 mod facts;
 mod html;
-mod problems;
+mod plot;
 
 use crate::parts::Parts;
 use axum::Router;
@@ -22,6 +22,8 @@ const ACTIVITY_PATH: &str = "/activity.json";
 const DELAYS_PATH: &str = "/delays.json";
 /// And which cache groups there are.
 const GROUPS_PATH: &str = "/groups.json";
+/// And how many requests they have answered.
+const LAST_HOUR_PATH: &str = "/last-hour.json";
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'";
 
 /// The routes of the local port. One page is made at a time.
@@ -32,7 +34,9 @@ pub fn routes(parts: Parts) -> Router {
 /// The route for the pages of other nodes.
 pub fn for_peers(parts: &Parts) -> Router {
     let (activity, hub, again) = (parts.meta.0.activity.clone(), parts.hub.clone(), parts.hub.clone());
+    let answered = activity.clone();
     Router::new()
+        .route(LAST_HOUR_PATH, get(move || async move { serde_json::json!(answered.last_hour()).to_string() }))
         .route(ACTIVITY_PATH, get(move || async move { serde_json::json!(activity.report()).to_string() }))
         .route(DELAYS_PATH, get(move || async move { serde_json::json!(hub.delays()).to_string() }))
         .route(GROUPS_PATH, get(move || async move { serde_json::json!(facts::groups(&again)).to_string() }))

@@ -1,5 +1,6 @@
 //! Logs, metrics, the status dashboard, and the stacks of a hang.
 
+pub mod doctor;
 pub mod logs;
 pub mod metrics;
 pub mod page;

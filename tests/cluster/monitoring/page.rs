@@ -2,7 +2,7 @@
 
 use crate::security::tls;
 use holdfast_tests::admin::http_get;
-use holdfast_tests::cluster::Cluster;
+use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, Leftover, wait_for};
 use holdfast_tests::tls::make_certificates;
@@ -27,13 +27,19 @@ fn facts_when(url: &str, what: &str, is_true: impl Fn(&Value) -> bool) -> Value 
     wait_for(what, || serde_json::from_str(&get(&format!("{url}status.json"))).ok().filter(&is_true))
 }
 
-/// The document as Chromium has parsed it, and a picture of it.
-fn browse(url: &str, is_light: bool) -> (String, Vec<u8>) {
-    let (dir, mut chromium) = (process::scratch_dir("chromium"), Command::new("chromium"));
+fn chromium() -> Command {
+    let mut chromium = Command::new("chromium");
     chromium.args(["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-sync"]);
     chromium.args(["--disable-background-networking", "--disable-component-update", "--no-proxy-server"]);
     chromium.args(["--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--window-size=1280,960"]);
     chromium.args(nix::unistd::geteuid().is_root().then_some("--no-sandbox"));
+    chromium
+}
+
+/// The document as Chromium has parsed it, and a picture of it.
+fn browse(url: &str, is_light: bool) -> (String, Vec<u8>) {
+    let dir = process::scratch_dir("chromium");
+    let mut chromium = chromium();
     chromium.arg(format!("--blink-settings=preferredColorScheme={}", u8::from(is_light)));
     chromium.args(["--user-data-dir=profile", "--dump-dom", "--screenshot=page.png", url]).current_dir(&dir);
     let document = process::run_within(chromium, Duration::from_secs(180)).ok("Debian's package chromium").stdout;
@@ -73,6 +79,11 @@ fn a_follower_shows_the_cluster_with_its_mounts_and_problems() {
     for text in [&down, escaped, "systemctl status metad", "nine tenths of its capacity", "of 1.0 MiB", "admin/admin"] {
         assert!(document.contains(text), "{text}: {document}");
     }
+    let (failures, advice) = document.split_once("<h2>Advice</h2>").expect("there is advice");
+    assert!(
+        failures.contains("has no backup") && !failures.contains("has no trash") && advice.contains("has no trash")
+    );
+    assert_eq!(advice.matches("</rect></svg>").count(), 3, "the leader's requests are plotted: {advice}");
     assert!(!document.contains("<img") && !document.contains("<script"));
     assert!(http_get(cluster.node(follower).admin_port, "/").contains("403"), "a foreign host name");
     run(&["umount", &point.to_string_lossy()]);
@@ -111,8 +122,33 @@ fn a_slow_operation_is_shown_in_light_and_dark() {
     let saved = process::scratch_dir("page").join("page.html");
     let shown = get(&page);
     assert!(shown.contains("writeback") && !shown.contains("ahead&nbsp;") && !shown.contains("own&nbsp;"), "{shown}");
-    fs::write(&saved, shown).expect("writes");
+    fs::write(&saved, shown.replace("http-equiv=refresh", "")).expect("writes");
     let [light, dark] = [true, false].map(|is_light| browse(&format!("file://{}", saved.display()), is_light));
     assert!(light.0 == dark.0 && light.0.contains("<td>lookup</td>"), "{}", light.0);
     assert!(light.1 != dark.1, "the colours do not follow the browser");
+}
+
+#[test]
+fn an_open_page_shows_a_new_problem_by_itself() {
+    let cluster = Cluster::start_as(Shape::any_size());
+    let dir = process::scratch_dir("chromium");
+    let mut command = chromium();
+    command.args(["--user-data-dir=profile", "--remote-debugging-port=0", &url(&cluster, 1)]).current_dir(&dir);
+    process::log_to(&mut command, &dir.join("log"));
+    let mut browser = process::spawn(command).expect("Debian's package chromium");
+    let port = || fs::read_to_string(dir.join("profile/DevToolsActivePort")).ok()?.lines().next()?.parse::<u16>().ok();
+    let tabs = format!("http://127.0.0.1:{}/json", wait_for("the browser", port));
+    let wait_for_title = |title: &str| {
+        wait_for(title, || {
+            std::thread::sleep(Duration::from_millis(500));
+            get(&tabs).contains(title).then_some(())
+        });
+    };
+
+    wait_for_title("Holdfast: healthy");
+    cluster.format("unsaved");
+    wait_for_title("Holdfast: 1 problem");
+
+    process::signal(browser.id(), libc::SIGTERM);
+    browser.wait().expect("ends");
 }

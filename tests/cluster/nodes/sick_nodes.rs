@@ -159,6 +159,8 @@ fn no_node_may_be_stopped_while_two_followers_cannot_reach_each_other() {
 
     let said = || cluster_command(&cluster, "wait", &["--timeout", "0"]).stderr;
     wait_for("the cut link to be named", || said().contains("cannot reach node").then_some(()));
+    let doctor = || cluster.holdfast(&["doctor", &cluster.meta("")]).stdout;
+    wait_for("doctor to name it", || doctor().contains("cannot reach node").then_some(()));
     cluster.net().heal(followers[0]);
     cluster_command(&cluster, "wait", &["--timeout", "50"]).ok("cluster wait");
 }

@@ -116,6 +116,7 @@ growth() {
   check "meta1 reaches the others" meta1_reaches_all
   check "two nodes and a client join" by_install_page meta1 'holdfast invite'
   check "three nodes vote" sees_voters client1 3
+  check "doctor finds nothing wrong" within 30 inside client1 holdfast doctor
   check "the writer has gone on" goes_on meta1
   check "no other installation is overwritten" refused 'another installation' joins client1
   check "the authority is kept elsewhere" save_authority
@@ -126,6 +127,7 @@ losses() {
   check "the first node comes back without its metadata" loses_metadata meta1
   check "the first machine is destroyed" destroy meta1
   check "the client's writer goes on" goes_on client1
+  check "doctor names it" refused 'availability at risk: the node at meta1' inside client1 holdfast doctor
   check "no synced file is lost" has_files meta3
   check "a new machine of the same name" new_machines meta1
   check "another node gets the authority" inside meta2 tar -C /etc/holdfast -xf shared/setup.tar

@@ -1,34 +1,23 @@
 //! What `init`, `invite` and `join` find out about a bucket before they change anything.
 
 use super::{Init, Layout, refuse};
-use crate::backup::store::{Backups, load_keys, locate};
-use crate::setup::make_dir;
+use crate::backup::store::{BACKUPS_PREFIX, Backups, load_keys, locate};
 use crate::setup::nodes::is_loopback;
-use crate::storage::{PROOF_DEADLINE_MS, read_bucket_quietly};
+use crate::setup::{failed, make_dir};
+use crate::storage::reach::{self, directory, hasty};
+use crate::storage::read_bucket_quietly;
 use crate::{Operator, create};
 use holdfast_blocks::codec::cipher::Cipher;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::keys::volume_prefix;
-use holdfast_blocks::object::{self, ObjectError, spelling};
+use holdfast_blocks::object::spelling;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use std::path::Path;
-use std::sync::Arc;
 
 const MOVING: &str = "move it to a shared bucket first (docs/operate/moving.md)";
 /// The unit of upkeep has its own temporary directories, and the others are read-only for it.
 const HIDDEN_FROM_UNITS: [&str; 5] = ["/tmp", "/var/tmp", "/usr", "/boot", "/etc"];
-
-/// A person waits for these requests.
-fn hasty(mut storage: pb::Storage) -> pb::Storage {
-    storage.options.insert("retry_deadline_ms".to_owned(), PROOF_DEADLINE_MS.to_string());
-    storage
-}
-
-/// None: the bucket is no directory.
-pub(super) fn directory(storage: &pb::Storage) -> Option<&Path> {
-    (storage.kind == "file").then(|| Path::new(storage.url.strip_prefix("file://").unwrap_or(&storage.url)))
-}
 
 /// The credentials must work. The bucket must have backups of the name for a restore, and none for a new volume.
 pub(super) async fn check_for(layout: &Layout, init: &Init, operator: &dyn Operator) -> Result<(), ClientError> {
@@ -46,9 +35,10 @@ pub(super) async fn check_for(layout: &Layout, init: &Init, operator: &dyn Opera
             make_dir(dir)?;
         }
     }
-    create::prove_new(&mut settings, holdfast_proto::version::levels().newest, operator).await?;
+    prove(&mut settings, operator).await?;
     let storage = locate(hasty(settings.storage.unwrap_or_default()), &volume.bucket.url, name, operator).await?;
-    let has_backups = !Backups::open(&storage, name, keys)?.stored().await?.is_empty();
+    let lacks_folder = directory(&storage).is_some_and(|dir| !dir.join(format!("{BACKUPS_PREFIX}{name}")).exists());
+    let has_backups = !lacks_folder && !Backups::open(&storage, name, keys)?.stored().await?.is_empty();
     let url = &storage.url;
     match (has_backups, init.restores) {
         (true, false) => refuse(format!(
@@ -62,6 +52,15 @@ pub(super) async fn check_for(layout: &Layout, init: &Init, operator: &dyn Opera
         }
         _ => Ok(()),
     }
+}
+
+/// The volume will get another UUID, so the folder of this test must not stay in a directory.
+async fn prove(settings: &mut pb::VolumeSettings, operator: &dyn Operator) -> Result<(), ClientError> {
+    let folder = settings.storage.as_ref().and_then(directory).map(|dir| dir.join(volume_prefix(settings)));
+    let new_folder = folder.filter(|folder| matches!(folder.try_exists(), Ok(false)));
+    create::prove_new(settings, holdfast_proto::version::levels().newest, operator).await?;
+    let made = new_folder.filter(|folder| folder.exists());
+    made.map_or(Ok(()), |folder| std::fs::remove_dir_all(&folder).map_err(|error| failed(&folder, &error)))
 }
 
 /// A repeated `init` must not seem to have moved or encrypted the volume.
@@ -107,19 +106,5 @@ pub(super) fn is_local(layout: &Layout, storage: &pb::Storage) -> bool {
 
 /// Fails if this machine cannot reach the bucket.
 pub(super) async fn check_reachable(volume: &pb::VolumeSettings) -> Result<(), ClientError> {
-    let storage = hasty(volume.storage.clone().unwrap_or_default());
-    let prefix = volume_prefix(volume);
-    let failure = match directory(&storage) {
-        Some(dir) => dir.join(&prefix).metadata().err().map(|error| error.to_string()),
-        // Keys of every role may ask for a block.
-        None => match object::open(&storage, &prefix, Arc::default())?.get("chunks/0/0/0_0_0").await {
-            Ok(_) | Err(ObjectError::NotFound(_)) => None,
-            Err(error) => Some(error.to_string()),
-        },
-    };
-    let Some(failure) = failure else { return Ok(()) };
-    refuse(format!(
-        "nothing was changed: this machine cannot reach volume {} in {} ({failure}): give it access, or {MOVING}",
-        volume.name, storage.url
-    ))
+    reach::check(volume).await.or_else(|why| refuse(format!("nothing was changed: {why}: give it access, or {MOVING}")))
 }

@@ -2,6 +2,7 @@
 
 use super::files::KeyFiles;
 use super::{Layout, bucket};
+use crate::storage::reach::directory;
 use holdfast_proto::pb;
 
 pub const NEW_ADDRESS: &str = "to change that, restore the volume on a new installation with `holdfast init --restore \
@@ -47,7 +48,7 @@ pub fn of_init(layout: &Layout, node: &pb::NodeStatus, volume: &pb::VolumeSettin
         lines.push(
             "Warning: the only copy is on this machine. If its disk is lost, so are all files and backups.".into(),
         );
-    } else if bucket::directory(&storage).is_some() {
+    } else if directory(&storage).is_some() {
         lines.push("Warning: if the disk of that bucket is lost, so are all files and backups.".into());
     } else {
         lines.push("If this machine is lost, `holdfast init --restore` brings back all but the last seconds.".into());

@@ -1,6 +1,7 @@
 //! The storage settings of a volume: from what people type to what the cluster keeps, and the test that they work.
 
 pub(crate) mod place;
+pub(crate) mod reach;
 pub(crate) mod relocate;
 
 pub use holdfast_backups::bucket::{BucketOptions, credentials, full_url, names};

@@ -228,10 +228,10 @@ mod tests {
         let mut views = views();
         assert!(notes(&views, 0).is_empty() && as_json(&views)["nodes"][0]["unfit"].is_null());
         if let Ok(node) = &mut views[0].status {
-            node.unfit = "its clock is wrong".into();
+            node.unfit = "its clock is wrong: set it".into();
         }
-        assert_eq!(notes(&views, 0), ["node 1 should not lead: its clock is wrong"]);
-        assert_eq!(as_json(&views)["nodes"][0]["unfit"], "its clock is wrong");
+        assert_eq!(notes(&views, 0), ["node 1 should not lead: its clock is wrong: set it"]);
+        assert_eq!(as_json(&views)["nodes"][0]["unfit"], "its clock is wrong: set it");
     }
 
     #[test]

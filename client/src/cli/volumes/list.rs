@@ -3,8 +3,7 @@
 use crate::cli::{ClusterFlags, block_on, now, print_json, print_line, show, size};
 use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaClient;
-use holdfast_proto::{FsErrno, checks, pb};
+use holdfast_proto::{checks, pb};
 use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]
@@ -20,17 +19,7 @@ pub struct Args {
 /// One line that names what to do.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let (_, config) = args.cluster.load()?;
-    let volumes = block_on(async {
-        let (meta, mut volumes) = (MetaClient::connect(config).await?, Vec::new());
-        for pb::VolumeSettings { name, .. } in meta.query_unbound(pb::ListVolumesQuery {}).await?.reply.volumes {
-            match meta.query_unbound(pb::VolumeQuery { name, without_sessions: true }).await {
-                // It was destroyed meanwhile.
-                Err(ClientError::Refused(FsErrno::NoEnt)) => {}
-                answer => volumes.push(answer?.reply),
-            }
-        }
-        Ok(volumes)
-    })?;
+    let volumes = block_on(holdfast_admin::doctor::volumes(config, true))?;
     match args.json {
         true => print_json(&volumes.iter().map(as_json).collect()),
         false => print_line(&as_text(&volumes, now())),

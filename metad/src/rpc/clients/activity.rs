@@ -1,6 +1,7 @@
 //! What the clients of this node ask for, and which requests were slow, for the page. It keeps no names of files.
 
 mod meter;
+pub(crate) mod timeline;
 
 pub(crate) use meter::Meter;
 /// Its name in version 0.4.
@@ -57,9 +58,14 @@ pub struct Activity {
     ended: Mutex<VecDeque<(Instant, Report)>>,
     /// With the time of the answer. The newest is first.
     slow: Mutex<VecDeque<(Instant, Slow)>>,
+    timeline: Mutex<timeline::Timeline>,
 }
 
 impl Activity {
+    pub(crate) fn last_hour(&self) -> Vec<timeline::Answers> {
+        self.timeline.lock().last_hour(Instant::now())
+    }
+
     pub fn watch(self: Arc<Self>) -> Arc<Mutex<Meter>> {
         let (meter, mut streams) = (Arc::new(Mutex::new(Meter::new(self.clone()))), self.streams.lock());
         // Ended streams are removed seldom, so that a new one does not cost a pass over all.

@@ -73,6 +73,7 @@ impl Admission {
     /// Tells a node that wants to found a cluster whether it may, and a leader whether this node may vote.
     pub fn who(&self, request: &WhoRequest) -> WhoReply {
         let promised = self.standing.promise(request.founder);
-        WhoReply { promised, cluster: self.cluster(), learns: self.standing.admission_pending() }
+        let promised_to = self.standing.promised_to();
+        WhoReply { promised, promised_to, cluster: self.cluster(), learns: self.standing.admission_pending() }
     }
 }

@@ -135,6 +135,11 @@ impl Standing {
         gives_way
     }
 
+    /// 0: nobody has this node's promise.
+    pub(crate) fn promised_to(&self) -> u64 {
+        if let Founder::Promised(to) = *self.founder.lock() { to } else { 0 }
+    }
+
     /// Begins to found a cluster. False: this node has meanwhile promised itself to another founder.
     pub fn claim(&self) -> bool {
         let mut known = self.founder.lock();

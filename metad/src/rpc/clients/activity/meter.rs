@@ -1,5 +1,6 @@
 //! Meter: counts and times the requests of one stream.
 
+use super::timeline::Answers;
 use super::{Activity, ENDED_MAX, PERIOD_S, Report, SLOW, SLOW_MAX, Slow};
 use holdfast_proto::op::{ask_name, op_name};
 use holdfast_proto::pb::{self, request};
@@ -40,12 +41,18 @@ impl Meter {
     }
 
     pub fn answered(&mut self, responses: &[pb::Response], now: Instant) {
+        let mut answers = Answers::default();
         for response in responses {
-            if let Some(slow) = self.waiting.remove(&response.id).and_then(|asked| self.if_slow(asked, now)) {
+            let Some((op, since)) = self.waiting.remove(&response.id) else { continue };
+            answers.add(Answers::of_one(now - since));
+            if let Some(slow) = self.if_slow((op, since), now) {
                 let mut all = self.activity.slow.lock();
                 all.push_front((now, slow));
                 all.truncate(SLOW_MAX);
             }
+        }
+        if answers.requests > 0 {
+            self.activity.timeline.lock().add(answers, now);
         }
     }
 
