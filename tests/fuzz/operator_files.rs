@@ -1,8 +1,9 @@
-//! The files and words that an operator writes: their encoding, lines NAME=VALUE, PEM, and the URLs of buckets.
+//! The files and words that an operator writes: their encoding, lines NAME=VALUE, PEM, keys, buckets and times.
 
 use crate::records::number;
 use holdfast_admin::authority::{self, Authority, subject::Subject};
 use holdfast_admin::storage::names as store_names;
+use holdfast_backups::bucket::key_exports;
 use holdfast_daemon::certificate::Identity;
 use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_daemon::{env_file, text_file};
@@ -135,6 +136,7 @@ fn urls_of_buckets() {
     };
     let read = |bytes: &[u8]| {
         let text = std::str::from_utf8(bytes).map_err(|error| error.to_string())?;
+        let _ = store_names::infer(text);
         let without_path = text.rsplit_once('/').map_or(text, |(start, _)| start);
         for name in ["oss", "minio", "wasb", "gs", "s3"] {
             for url in [text, without_path] {
@@ -144,4 +146,34 @@ fn urls_of_buckets() {
         store_names::bucket("s3", text, None).map(|bucket| bucket.url.into_bytes())
     };
     Decoder { name: "bucket_url", law: Law::Normal, cases: 2000, valid: &valid, read: &read }.run();
+}
+
+#[test]
+fn downloaded_keys() {
+    let valid = |random: &mut StdRng| {
+        let csv = format!("Password,Access key ID,Secret access key\n\"a,\"\"\",id,{}\n", number(random));
+        let json = r#"{"AccessKey": {"AccessKeyId": "id", "SecretAccessKey": "key"}}"#;
+        if random.random_bool(0.5) { csv.into_bytes() } else { json.as_bytes().to_vec() }
+    };
+    let read = |bytes: &[u8]| key_exports::parse(&String::from_utf8_lossy(bytes)).map(|_| bytes.to_vec());
+    Decoder { name: "key_exports", law: Law::Normal, cases: 2000, valid: &valid, read: &read }.run();
+}
+
+#[test]
+fn spellings_of_times() {
+    let spellings = [
+        "2026-12-02T19:00:00Z (2026-12-02 20:00:00 +01:00 here)",
+        "Wed Dec  2 07:00:00 PM UTC 2026",
+        "Wed, 02 Dec 2026 20:00:00 +0100",
+        "hourly-2026-12-02T190000Z",
+        "2026-12-02-19",
+        "1h 30 minutes ago",
+        "@1796238000.5",
+    ];
+    let valid = |random: &mut StdRng| spellings[random.random_range(0..spellings.len())].as_bytes().to_vec();
+    let read = |bytes: &[u8]| {
+        let seconds = holdfast_backups::time::parse(&String::from_utf8_lossy(bytes));
+        seconds.map(|_| bytes.to_vec()).map_err(|error| error.to_string())
+    };
+    Decoder { name: "time_spellings", law: Law::Normal, cases: 2000, valid: &valid, read: &read }.run();
 }

@@ -5,18 +5,99 @@
 use chrono::{DateTime, Local, MappedLocalTime, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
 use holdfast_common::error::ClientError;
 use holdfast_proto::date::rfc3339;
+use std::ffi::CStr;
 use std::fmt::Display;
+use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const WITH_OFFSET: [&str; 2] = ["%Y-%m-%d %H:%M:%S%.f %#z", "%Y-%m-%d %H:%M %#z"];
 const LOCAL: [&str; 2] = ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"];
+/// What `date` prints in English locales and with -R, and what systemd and Git print; each without its zone.
+const OF_DATE: [&str; 9] = [
+    "%a %b %e %T %Y",
+    "%a %b %e %I:%M:%S %p %Y",
+    "%a %e %b %T %Y",
+    "%a %e %b %Y %T",
+    "%a %e %b %Y %I:%M:%S %p",
+    "%a, %e %b %Y %T",
+    "%a %F %T",
+    "%F %T%.f",
+    "%F %R",
+];
+/// The years 1970 to 9999. Other times come from a year of two digits, or from milliseconds.
+const PLAUSIBLE: Range<i64> = 0..253_402_300_800;
 
 /// Seconds since 1970.
 ///
 /// # Errors
 /// Usage: the text is no time, or could mean several.
 pub fn parse(text: &str) -> Result<i64, ClientError> {
-    parse_in(&Local, text).map_err(|why| ClientError::Usage(format!("--at \"{text}\" {why}")))
+    parse_in(&Local, text).or_else(|why| {
+        other_spelling(&Local, text.trim(), now(), local_zone_name)
+            .ok_or_else(|| ClientError::Usage(format!("\"{text}\" {why}")))
+    })
+}
+
+/// Gives the abbreviation of a zone at a time, such as CEST.
+type ZoneName = fn(i64) -> Option<String>;
+
+fn other_spelling(zone: &impl TimeZone<Offset: Display>, text: &str, now: i64, name_at: ZoneName) -> Option<i64> {
+    let seconds = if let Some(age) = text.strip_suffix(" ago") {
+        now.checked_sub_unsigned(humantime::parse_duration(age).ok()?.as_secs())
+    } else if let Some(shown) = text.strip_suffix(" here)") {
+        parse_in(zone, shown.split_once(" (")?.0).ok()
+    } else if text.starts_with('@') {
+        in_utc(text, "@%s%.f")
+    } else {
+        of_directory(text).or_else(|| of_date(zone, text, name_at))
+    };
+    seconds.filter(|seconds| PLAUSIBLE.contains(seconds))
+}
+
+fn in_utc(text: &str, format: &str) -> Option<i64> {
+    NaiveDateTime::parse_from_str(text, format).ok().map(|time| time.and_utc().timestamp())
+}
+
+/// The name of a snapshot, with or without its label, or of an hour in the trash.
+fn of_directory(name: &str) -> Option<i64> {
+    let without_label = name.rmatch_indices('-').nth(2).map_or(name, |(at, _)| &name[at + 1..]);
+    in_utc(without_label, "%FT%H%M%SZ").or_else(|| in_utc(&format!("{name}:00"), "%F-%R"))
+}
+
+/// An abbreviation such as CST names several zones, so it counts only if it is that of `zone`.
+fn of_date(zone: &impl TimeZone<Offset: Display>, text: &str, name_at: ZoneName) -> Option<i64> {
+    let (zones, words): (Vec<&str>, Vec<&str>) = text.split_whitespace().partition(|word| is_zone(word));
+    let rest = words.join(" ");
+    let local = OF_DATE.iter().find_map(|format| NaiveDateTime::parse_from_str(&rest, format).ok())?;
+    let here = zone.from_local_datetime(&local).map(|time| time.timestamp());
+    match zones[..] {
+        [] => here.single(),
+        ["UTC" | "GMT"] => Some(local.and_utc().timestamp()),
+        [offset] if offset.starts_with(['+', '-']) => parse_in(zone, &format!("{local} {offset}")).ok(),
+        [name] => {
+            let mut times = vec![here.earliest()?, here.latest()?];
+            times.dedup();
+            times.retain(|time| name_at(*time).as_deref() == Some(name));
+            times.first().copied().filter(|_| times.len() == 1)
+        }
+        _ => None,
+    }
+}
+
+fn is_zone(word: &str) -> bool {
+    word.starts_with(['+', '-']) || (word.len() > 2 && word.bytes().all(|byte| byte.is_ascii_uppercase()))
+}
+
+/// chrono knows only the offsets of the local zone.
+fn local_zone_name(seconds: i64) -> Option<String> {
+    // SAFETY: zeroes are a valid `tm`. localtime_r fills it, and `tm_zone` then is null or a string that libc keeps.
+    unsafe {
+        let mut parts: libc::tm = std::mem::zeroed();
+        if libc::localtime_r(&seconds, &mut parts).is_null() || parts.tm_zone.is_null() {
+            return None;
+        }
+        Some(CStr::from_ptr(parts.tm_zone).to_string_lossy().into_owned())
+    }
 }
 
 fn parse_in(zone: &impl TimeZone<Offset: Display>, text: &str) -> Result<i64, String> {
@@ -25,7 +106,7 @@ fn parse_in(zone: &impl TimeZone<Offset: Display>, text: &str) -> Result<i64, St
     // Without this check, 22-12-20 would be a day of the year 22.
     let is_date =
         |date: &str| date.char_indices().all(|(at, c)| if matches!(at, 4 | 7) { c == '-' } else { c.is_ascii_digit() });
-    let unclear = || "is not a time: write it as \"2026-12-17 21:00\", or with an offset, 2026-12-17T21:00:00+01:00";
+    let unclear = || "is not a time: write it as \"2026-12-17 21:00\", 2026-12-17T21:00:00+01:00 or \"10 minutes ago\"";
     if date.len() != 10 || !is_date(date) {
         return Err(unclear().to_owned());
     }
@@ -113,6 +194,46 @@ mod tests {
             "äöüäöü",
         ] {
             assert!(read(text).is_err_and(|why| why.contains("write it as")), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_time_is_read_as_programs_print_it() {
+        let then = parse_in(&Utc, "2026-12-02 19:00").expect("a time");
+        let read = |text: &str| other_spelling(&Changing, text, then + 5400, |_| Some("CET".to_owned()));
+        for text in [
+            "90 minutes ago",
+            "1h 30m ago",
+            "Wed Dec  2 19:00:00 UTC 2026",
+            "Wed Dec  2 08:00:00 PM CET 2026",
+            "Wed 02 Dec 2026 08:00:00 PM CET",
+            "Wed Dec  2 16:00:00 -03 2026",
+            "Wed Dec  2 20:00:00 2026",
+            "Wed, 02 Dec 2026 20:00:00 +0100",
+            "Wed 2026-12-02 19:00:00 UTC",
+            "2026-12-02 19:00 UTC",
+            "2026-12-02T190000Z",
+            "my-label-2026-12-02T190000Z",
+            "2026-12-02-19",
+        ] {
+            assert_eq!(read(text), Some(then), "{text}");
+        }
+        for text in [format!("@{then}"), format!("@{then}.5"), show_in(&Changing, then)] {
+            assert_eq!(read(&text), Some(then), "{text}");
+        }
+        for text in [
+            "10 ago",
+            "999 years ago",
+            "@1766430000000",
+            "1766430000",
+            "22-12-20 10:00 UTC",
+            "Thu Dec  2 19:00:00 UTC 2026",
+            "Wed Dec  2 19:00:00 CST 2026",
+            "2026-10-25 02:30",
+            "2026-10-25 02:30 CET",
+            "2026-03-29 02:30",
+        ] {
+            assert_eq!(read(text), None, "{text}");
         }
     }
 

@@ -9,6 +9,8 @@ pub mod juicefs_table;
 pub mod logging;
 pub mod machine;
 pub mod mount_options;
+#[doc(hidden)]
+pub mod mount_point;
 pub mod past;
 pub mod size;
 pub mod tls;
@@ -37,7 +39,7 @@ impl ClusterFlags {
     /// # Errors
     /// Usage, with what to do.
     pub fn load(&self) -> Result<(MetaUrl, MetaConfig), ClientError> {
-        let url = MetaUrl::from_arg_or_env(self.meta.as_deref())?;
+        let url = mount_point::meta(self.meta.as_deref())?;
         let config = MetaConfig::new(&url, self.tls.load()?);
         holdfast_meta::connection::known::share_in_process(&config);
         Ok((url, config))
@@ -66,7 +68,9 @@ fn refuse_usage(error: &clap::Error, advice: Option<&str>) -> ! {
     match what.strip_prefix("error: ") {
         Some(what) if error.use_stderr() => {
             let words: Vec<_> = what.split_whitespace().collect();
-            let advice = advice.unwrap_or("see holdfast --help");
+            let mut tips = text.lines().filter_map(|line| line.trim().strip_prefix("tip: "));
+            let similar = tips.find(|tip| tip.contains("similar")).map(|tip| format!("{tip}; ")).unwrap_or_default();
+            let advice = advice.map_or_else(|| format!("{similar}see holdfast --help"), str::to_owned);
             journal::print_error(&format!("holdfast: {} ({advice})", words.join(" ")));
         }
         // Without a subcommand, clap prints the whole help.

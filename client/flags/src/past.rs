@@ -84,6 +84,7 @@ impl PastFlags {
         }
         let incomplete =
             || ClientError::Usage("to read backups without a cluster, name both storage and bucket".into());
+        let storage = storage.or_else(|| names::infer(bucket.as_deref()?).ok());
         let (kind, url) = storage.zip(bucket).ok_or_else(incomplete)?;
         let store = StoreOptions {
             credentials_file,

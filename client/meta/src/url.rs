@@ -9,6 +9,7 @@ use std::str::FromStr;
 pub const META_ENV: &str = "HOLDFAST_META";
 /// The nodes: `host:port,host:port,...`. If it is set, META may be just a volume's name.
 pub const CLUSTER_ENV: &str = "HOLDFAST_CLUSTER";
+const PORT_DEFAULT: u16 = 9460;
 const SCHEME: &str = "holdfast://";
 const EXAMPLE: &str = "holdfast://10.0.0.1:9460,10.0.0.2:9460,10.0.0.3:9460/my-volume";
 
@@ -21,13 +22,15 @@ pub struct MetaUrl {
 }
 
 impl MetaUrl {
-    /// Parses the argument of the command line, or HOLDFAST_META without one.
+    /// Parses the argument of the command line, or HOLDFAST_META without one. The name of a volume gets the nodes of
+    /// HOLDFAST_CLUSTER, or else those of HOLDFAST_META.
     ///
     /// # Errors
     /// Usage, with what to do.
     pub fn from_arg_or_env(arg: Option<&str>) -> Result<MetaUrl, ClientError> {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let cluster = variable(CLUSTER_ENV);
+        let of_meta = || Some(variable(META_ENV)?.parse::<MetaUrl>().ok()?.nodes.join(","));
+        let cluster = variable(CLUSTER_ENV).or_else(of_meta);
         let parse = |meta: &str| MetaUrl::parse_with(meta, cluster.as_deref());
         match (arg, variable(META_ENV), &cluster) {
             (Some(arg), ..) => parse(arg),
@@ -89,10 +92,10 @@ impl FromStr for MetaUrl {
             None => (rest, ""),
         };
         let mut nodes: Vec<String> = Vec::new();
-        for node in hosts.split(',') {
-            check_node(node, text)?;
-            if !nodes.iter().any(|known| known == node) {
-                nodes.push(node.to_owned());
+        for node in hosts.split(',').map(with_port) {
+            check_node(&node, text)?;
+            if !nodes.contains(&node) {
+                nodes.push(node);
             }
         }
         if !volume.is_empty() && !volume_name_ok(volume) {
@@ -117,6 +120,13 @@ impl fmt::Display for MetaUrl {
     }
 }
 
+/// Adds the default port to a host that has none. A number alone is no host.
+#[doc(hidden)]
+pub fn with_port(node: &str) -> String {
+    let is_name = !node.contains(':') && !node.bytes().all(|byte| byte.is_ascii_digit());
+    if is_name || node.ends_with(']') { format!("{node}:{PORT_DEFAULT}") } else { node.to_owned() }
+}
+
 /// `host:port` or `[v6]:port`, port 1 to 65535.
 fn check_node(node: &str, whole: &str) -> Result<(), ClientError> {
     let bad = |what: &str| Err(usage(format!("META \"{whole}\": {what}; write it as {EXAMPLE}")));
@@ -127,7 +137,7 @@ fn check_node(node: &str, whole: &str) -> Result<(), ClientError> {
         return bad("credentials do not belong there");
     }
     let Some((host, port)) = node.rsplit_once(':') else {
-        return bad(&format!("node \"{node}\" has no port"));
+        return bad(&format!("node \"{node}\" has no host"));
     };
     let bracketed = host.starts_with('[') && host.ends_with(']');
     let plain = !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b".-_".contains(&b));
@@ -159,7 +169,7 @@ mod tests {
         assert_eq!(MetaUrl::parse_with("photos", nodes), "holdfast://a:1,b:2/photos".parse());
         assert_eq!(MetaUrl::parse_with("", nodes), "holdfast://a:1,b:2".parse());
         assert_eq!(MetaUrl::parse_with("holdfast://c:3/x", nodes), "holdfast://c:3/x".parse());
-        assert!(MetaUrl::parse_with("photos", Some("a")).expect_err("no port").to_string().contains(CLUSTER_ENV));
+        assert!(MetaUrl::parse_with("photos", Some("a:")).expect_err("no port").to_string().contains(CLUSTER_ENV));
         assert!(message("photos").contains(CLUSTER_ENV) && !message("no/volume").contains(CLUSTER_ENV));
     }
 
@@ -188,13 +198,19 @@ mod tests {
     }
 
     #[test]
+    fn a_host_alone_has_the_default_port() {
+        let url: MetaUrl = "holdfast://a,a:9460,10.0.0.1,[::1],b:2/v".parse().unwrap();
+        assert_eq!(url.nodes, ["a:9460", "10.0.0.1:9460", "[::1]:9460", "b:2"]);
+    }
+
+    #[test]
     fn each_mistake_is_named() {
         for (text, part) in [
             ("redis://a:1/v", "does not begin with holdfast://"),
             ("", "does not begin with holdfast://"),
             ("holdfast:///v", "an empty host:port"),
             ("holdfast://a:1,,b:2/v", "an empty host:port"),
-            ("holdfast://a/v", "node \"a\" has no port"),
+            ("holdfast://a:1,2/v", "node \"2\" has no host"),
             ("holdfast://a:0/v", "\"0\" is no port"),
             ("holdfast://a:70000/v", "\"70000\" is no port"),
             ("holdfast://a:x/v", "\"x\" is no port"),

@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod csi;
 pub mod flags;
 mod gateway;
+mod help;
 mod install;
 mod manual;
 pub mod mount;
@@ -29,7 +30,7 @@ pub use holdfast_meta::config::host;
 pub use mount::{helper as mount_helper, umount};
 pub use released::*;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use flags::owner;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::journal;
@@ -41,8 +42,8 @@ use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
 META says where a volume is: holdfast://host1:port,host2:port,host3:port/volume. The default is $HOLDFAST_META.
-If the environment or /etc/holdfast/client.env sets HOLDFAST_CLUSTER=host1:port,host2:port,host3:port, the volume's
-name is enough.
+The default port is 9460. META may also be a mount point. The volume's name is enough if the environment or
+/etc/holdfast/client.env sets HOLDFAST_META, or HOLDFAST_CLUSTER=host1,host2,host3.
 
 Examples:
   export HOLDFAST_META=holdfast://10.0.0.1:9460,10.0.0.2:9460,10.0.0.3:9460/data
@@ -253,6 +254,11 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         Ok(None) => return ExitCode::SUCCESS,
         Err(error) => return fail(&error),
     };
+    if help::is_wanted(&args)
+        && let Err(help) = help::grouped(Cli::command()).try_get_matches_from(&args)
+    {
+        help.exit();
+    }
     let command = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).find(|arg| !arg.starts_with('-'));
     let cli: Cli = parse(args, &command.unwrap_or_default());
     if cli.command.is_service() {
@@ -305,7 +311,6 @@ pub fn print_line(text: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn the_command_line_is_well_formed() {
@@ -344,6 +349,11 @@ mod tests {
             "destroy photos --confirm photos",
             "cluster wait --timeout 9",
             "format --storage file --bucket /x",
+            "format --bucket /x",
+            "import /a --bucket /x",
+            "backup --list --bucket /x",
+            "restore --bucket /x --backup-key k",
+            "upkeep --backup-key k",
         ] {
             let args = std::iter::once("holdfast").chain(line.split(' '));
             assert!(Cli::try_parse_from(args).is_ok(), "{line}");

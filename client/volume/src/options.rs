@@ -86,7 +86,8 @@ impl Options {
         let missing = |what: &str| Error::InvalidOptions(what.to_owned());
         let meta = meta.map(str::to_owned).or_else(|| machine::variable(META_ENV));
         let meta = meta.ok_or_else(|| missing("no volume is named, and HOLDFAST_META is not set"))?;
-        let mut options = match machine::variable(CLUSTER_ENV) {
+        let of_meta = || Some(machine::variable(META_ENV)?.parse::<MetaUrl>().ok()?.nodes.join(","));
+        let mut options = match machine::variable(CLUSTER_ENV).or_else(of_meta) {
             Some(cluster) if limits::volume_name_ok(&meta) => Options::new(&format!("holdfast://{cluster}/{meta}")),
             _ => Options::new(&meta),
         }?;

@@ -102,6 +102,12 @@ impl Join {
                 Some((addr, reply)) if self.take(&addr, &reply).await => break,
                 Some(_) => {}
                 None if self.standing.serves() => {}
+                None if self.node.blank && !self.init => self.complain(|| {
+                    tracing::info!(
+                        "waits for a leader to admit this node, whose data directory is empty; if the cluster is new, \
+                         start exactly one node with --init"
+                    );
+                }),
                 None => self.complain(|| tracing::info!("waits for a leader to admit this node")),
             }
             tokio::time::sleep(if self.standing.serves() { CHECK_PAUSE } else { pause(round) }).await;

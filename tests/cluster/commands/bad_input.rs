@@ -22,7 +22,7 @@ fn a_meta_that_is_no_meta_is_refused() {
     for meta in [
         "redis://localhost/1",
         "holdfast://",
-        "holdfast://localhost",
+        "holdfast://localhost:",
         "holdfast://localhost:x/v",
         "holdfast://a:1/BAD NAME",
     ] {

@@ -1,6 +1,7 @@
 //! Commands that check or change a whole tree or volume, and bad input to any command.
 
 pub mod bad_input;
+pub mod first_day;
 pub mod fsck;
 pub mod gc;
 pub mod init;

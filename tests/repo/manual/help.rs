@@ -35,6 +35,7 @@ impl Help {
         for paragraph in text.split("\n\n") {
             match paragraph.split_once('\n').unwrap_or((paragraph, "")) {
                 ("Commands:", list) => help.commands = entries(list),
+                (title, list) if title.starts_with("Commands to ") => help.commands.extend(entries(list)),
                 (title, list)
                     if title == "Arguments:" || title.ends_with(':') && list.trim_start().starts_with('-') =>
                 {

@@ -1,5 +1,6 @@
-//! The file of `--credentials-file`: lines NAME=VALUE, a file of AWS's profiles, or a key of Google as it is.
+//! The file of `--credentials-file`: lines NAME=VALUE, a file of AWS's profiles, or keys as a store hands them out.
 
+use super::key_exports;
 use crate::Operator;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::env_file::{self, Setting};
@@ -23,6 +24,9 @@ pub fn read(path: &Path, operator: &dyn Operator) -> Result<Vec<Setting>, Client
 }
 
 fn parse(text: &str, profile: Option<&str>) -> Result<Vec<Setting>, String> {
+    if let Some(settings) = key_exports::parse(text)? {
+        return Ok(settings);
+    }
     if text.trim_start().starts_with('{') {
         let (name, value) = ("GOOGLE_SERVICE_ACCOUNT_KEY".to_owned(), text.to_owned());
         return Ok(vec![Setting { line: 1, section: String::new(), name, value }]);

@@ -4,6 +4,8 @@ pub mod credentials;
 mod credentials_file;
 mod endpoints;
 #[doc(hidden)]
+pub mod key_exports;
+#[doc(hidden)]
 pub mod legacy;
 pub mod names;
 
@@ -18,7 +20,7 @@ use holdfast_proto::pb;
 /// Where the objects of a volume are, as it was typed.
 #[derive(Clone, Debug, Default)]
 pub struct BucketOptions {
-    /// Our name of the kind of store, or that of JuiceFS.
+    /// Our name of the kind of store, or that of JuiceFS. Empty: what the URL implies.
     pub kind: String,
     pub url: String,
     /// Objects in a directory are not synced to disk.
@@ -46,7 +48,11 @@ impl BucketOptions {
     /// The same for credentials that no cluster keeps.
     #[doc(hidden)]
     pub fn storage_of_process(&self, purpose: Purpose, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
-        let kind = names::kind_of(&self.kind).unwrap_or(&self.kind).to_owned();
+        let name = match self.kind.as_str() {
+            "" => names::infer(&self.url).map_err(ClientError::Usage)?,
+            name => name.to_owned(),
+        };
+        let kind = names::kind_of(&name).unwrap_or(&name).to_owned();
         let mut storage = pb::Storage { kind, url: self.url.clone(), ..Default::default() };
         if self.no_sync {
             if storage.kind != "file" {
@@ -56,7 +62,7 @@ impl BucketOptions {
         }
         gather(&mut storage, &self.store, operator)?;
         warn_of_options(&storage, purpose, operator);
-        read_bucket(&mut storage, &self.kind, &self.store, operator)?;
+        read_bucket(&mut storage, &name, &self.store, operator)?;
         if purpose == Purpose::Volume {
             object::record_endpoint(&mut storage);
         }

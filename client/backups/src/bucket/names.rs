@@ -2,6 +2,7 @@
 //! keeps only our own forms, which every release reads.
 
 use super::endpoints;
+use holdfast_blocks::object::spelling;
 use url::{Host, Url};
 
 const OWN: [&str; 5] = ["s3", "gs", "azure", "webdav", "file"];
@@ -52,6 +53,7 @@ pub fn parse(name: &str) -> Result<String, String> {
 /// It could be that of several kinds of store.
 #[doc(hidden)]
 pub fn infer(url: &str) -> Result<String, String> {
+    let url = spelling::unmarked(url);
     let kind = match url.split_once("://") {
         Some((kind @ ("s3" | "gs" | "file"), _)) => Some(kind),
         Some(("az", _)) => Some("azure"),
@@ -63,9 +65,13 @@ pub fn infer(url: &str) -> Result<String, String> {
 }
 
 fn kind_at(host: &str) -> Option<&'static str> {
+    let mut of_s3 = REGIONAL.split(' ').chain(["r2.cloudflarestorage.com", "storjshare.io"]);
+    let speaks_s3 = is_amazons(host) || of_s3.any(|domain| below(host, domain).is_some());
     match host {
-        _ if is_amazons(host) => Some("s3"),
+        _ if speaks_s3 => Some("s3"),
+        _ if below(host, "storage.googleapis.com").is_some() => Some("gs"),
         _ if AZURE_CLOUDS.iter().any(|cloud| below(host, cloud).is_some()) => Some("azure"),
+        _ if matches!(host.split('.').next(), Some("s3" | "minio")) => Some("s3"),
         _ => None,
     }
 }
@@ -206,4 +212,27 @@ fn region(host: &str) -> Option<String> {
     }
     let front = REGIONAL.split(' ').find_map(|domain| below(host, domain))?;
     front.rsplit('.').next().map(plain).filter(|label| !["s3", "cos", "obs", "accelerate"].contains(&label.as_str()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::infer;
+
+    #[test]
+    fn the_kind_is_inferred_only_from_a_clear_url() {
+        for (url, kind) in [
+            ("s3://b/folder", "s3"),
+            ("https://b.s3.eu-west-1.amazonaws.com", "s3"),
+            ("https://b.fra1.digitaloceanspaces.com", "s3"),
+            ("http://minio:9000/b", "s3"),
+            ("https://b.storage.googleapis.com", "gs"),
+            ("https://s3.blob.core.windows.net/c", "azure"),
+            ("./objects", "file"),
+        ] {
+            assert_eq!(infer(url), Ok(kind.to_owned()), "{url}");
+        }
+        for url in ["", "word", "https://example.net/b", "https://notamazonaws.com/b", "ftp://a/b"] {
+            assert!(infer(url).is_err_and(|why| why.contains("--storage")), "{url}");
+        }
+    }
 }

@@ -114,11 +114,34 @@ impl Past {
 impl Place<'_> {
     fn no_backups(&self, cause: &str) -> ClientError {
         let Place { storage, volume, .. } = self;
+        if cause.is_empty() || self.lacks_only_backup_directory() {
+            let advice = if self.living.is_some() { "none was made yet" } else { "check the name" };
+            return ClientError::Failed(format!(
+                "found no backup of a volume \"{volume}\" in {}: {advice}. --at reads backups, which `holdfast upkeep` \
+                 makes",
+                storage.url
+            ));
+        }
+        if storage.role() != pb::KeyRole::Full {
+            return ClientError::Failed(format!(
+                "cannot list backup-{volume}/ with a client's keys, which are only for the contents of files: use an \
+                 administrator's certificate, or --bucket with keys that may read backups{cause}"
+            ));
+        }
         ClientError::Failed(format!(
-            "found no backup of a volume \"{volume}\" in {}{cause}: check the name, and that these keys may read \
-             backup-{volume}/. `holdfast upkeep` makes backups",
+            "cannot list the backups of a volume \"{volume}\" in {}{cause}: check the bucket, and that these keys may \
+             read backup-{volume}/",
             storage.url
         ))
+    }
+
+    /// The first backup makes that directory. A bucket whose disk is not mounted has nothing else either.
+    fn lacks_only_backup_directory(&self) -> bool {
+        let url = &self.storage.url;
+        let bucket = std::path::Path::new(url.strip_prefix("file://").unwrap_or(url));
+        self.storage.kind == "file"
+            && matches!(bucket.join(format!("backup-{}", self.volume)).try_exists(), Ok(false))
+            && bucket.read_dir().is_ok_and(|mut entries| entries.next().is_some())
     }
 
     /// The volume's settings at the time of a backup. The manifest decides how objects are named and encoded, but never

@@ -1,6 +1,6 @@
 //! `prove`: tests that a store does everything we need, before a volume uses it. Leaves no object behind.
 
-use super::{ObjectError, ObjectStore};
+use super::{ObjectError, ObjectStore, verdict};
 use crate::codec::sums;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -28,7 +28,8 @@ pub async fn prove(store: &dyn ObjectStore, block_bytes: u32) -> Result<(), Clie
         Ok(()) => takes_whole_blocks(store, &key, block_bytes).await,
         failed => failed,
     };
-    if result.is_err() {
+    // At a closed port, the delete would only double the wait.
+    if result.as_ref().is_err_and(|error| !verdict::says_port_closed(&error.to_string())) {
         // Best effort: the first error is what matters.
         let _ = store.delete(&key).await;
     }
@@ -93,7 +94,11 @@ async fn is_listed(store: &dyn ObjectStore, key: &str) -> Result<(), ClientError
 }
 
 fn failed(step: &str, error: &ObjectError, check: &str) -> ClientError {
-    let check = if error.to_string().contains("invalid peer certificate") { "the store's certificate" } else { check };
+    let check = match error.to_string().as_str() {
+        text if text.contains("invalid peer certificate") => "the store's certificate",
+        text if verdict::says_port_closed(text) => "bucket URL, and that the store runs: nothing listens on that port",
+        _ => check,
+    };
     ClientError::Object(format!("proof failed at step {step}: {error} (check: {check})"))
 }
 

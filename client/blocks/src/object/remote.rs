@@ -39,6 +39,13 @@ const ECHOES: [&str; 7] = [
 ];
 const SELF_SIGNED: &str = ": the store's certificate is self-signed or marked as an authority, so this machine must \
                            trust that very certificate: name its file in SSL_CERT_FILE";
+/// Codes of S3, and what they mean.
+const WRONG_KEYS: [(&str, &str); 2] = [
+    ("SignatureDoesNotMatch", "the secret key is wrong, or a proxy changes the requests"),
+    ("InvalidAccessKeyId", "the store does not know the access key"),
+];
+/// What crate object_store says of every 403, even if no permission is missing.
+const NO_PRIVILEGES: &str = "The operation lacked the necessary privileges to complete for ";
 /// Parallel requests of one listing, if the store lists one directory at a time.
 const LEVELS_MAX: usize = 8;
 
@@ -158,8 +165,11 @@ impl Cleaner {
     }
 }
 
-/// Adds the remedy to a message about a certificate.
+/// Adds the remedy to a message about a key or a certificate.
 fn with_advice(mut text: String) -> String {
+    if let Some((_, cause)) = WRONG_KEYS.iter().find(|(code, _)| text.contains(*code)) {
+        text = format!("{cause}: {}", text.trim_start_matches(NO_PRIVILEGES));
+    }
     if text.contains("UnknownIssuer") {
         text.push_str(": this machine does not know the authority of the store's certificate (SSL_CERT_FILE)");
     }

@@ -11,7 +11,7 @@ use super::progress::Progress;
 use super::puts::Puts;
 use super::rates::Rates;
 use super::refusals::Refusals;
-use super::{Body, ObjectError, ObjectStore};
+use super::{Body, ObjectError, ObjectStore, verdict};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
@@ -20,8 +20,9 @@ use holdfast_common::metrics;
 use holdfast_proto::limits::BLOCK_BYTES_MAX;
 use rand::Rng;
 use std::future::Future;
+use std::io::IsTerminal;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -133,6 +134,7 @@ impl RetryPolicy {
             if is_last {
                 return Err(ObjectError::Unavailable(format!("{what} {key}: {reason} (tried {attempt} times)")));
             }
+            explain_wait(&reason);
             tracing::debug!(what, key, attempt, reason, "the object store failed, retrying");
             tokio::time::sleep(pause).await;
             left -= pause;
@@ -151,6 +153,14 @@ impl RetryPolicy {
         let spread = rand::rng().random_range(0.5..=1.0);
         let own = self.pause_bound(attempt).mul_f64(spread);
         own.max(asked.min(self.deadline / 2).mul_f64(1.0 + (spread - 0.5) / 5.0))
+    }
+}
+
+/// A closed port is retried, because the store may be starting. A person who has mistyped it should not wait for that.
+fn explain_wait(reason: &str) {
+    static TOLD: Once = Once::new();
+    if verdict::says_port_closed(reason) && std::io::stderr().is_terminal() {
+        TOLD.call_once(|| tracing::warn!("the port of the object store is closed, trying again: {reason}"));
     }
 }
 

@@ -55,6 +55,10 @@ pub fn says_no_bucket(text: &str) -> bool {
     NO_BUCKET.iter().any(|code| text.contains(code))
 }
 
+pub(super) fn says_port_closed(text: &str) -> bool {
+    text.contains("Connection refused")
+}
+
 pub fn says_too_large(text: &str) -> bool {
     text.contains(TOO_LARGE) || text.contains("EntityTooLarge")
 }

@@ -91,10 +91,10 @@ fn load(meta: Option<String>, tls: &TlsFlags) -> Result<MetaConfig, ClientError>
 }
 
 fn parse_node(word: &str) -> Result<(u64, String), ClientError> {
-    let parts = word.split_once('=').and_then(|(id, addr)| Some((parse_id(id)?, addr)));
+    let parts = word.split_once('=').and_then(|(id, addr)| Some((parse_id(id)?, holdfast_meta::url::with_port(addr))));
     let port_ok = |addr: &str| addr.rsplit_once(':').is_some_and(|(h, p)| !h.is_empty() && p.parse::<u16>().is_ok());
     match parts.filter(|(_, addr)| port_ok(addr)) {
-        Some((id, addr)) => Ok((id, addr.to_owned())),
+        Some(node) => Ok(node),
         None => {
             Err(ClientError::Usage(format!("\"{word}\" is not a node: write it as ID=HOST:PORT, e.g. 4=10.0.0.4:9460")))
         }
@@ -258,7 +258,8 @@ mod tests {
     #[test]
     fn a_node_is_named_with_id_and_address() {
         assert_eq!(parse_node("4=[::1]:9400").unwrap(), (4, "[::1]:9400".to_owned()));
-        for wrong in ["4", "0=a:1", "x=a:1", "4=a", "4=:1", ""] {
+        assert_eq!(parse_node("4=a").unwrap(), (4, "a:9460".to_owned()));
+        for wrong in ["4", "0=a:1", "x=a:1", "4=a:", "4=:1", ""] {
             assert!(matches!(parse_node(wrong), Err(ClientError::Usage(_))), "{wrong}");
         }
     }

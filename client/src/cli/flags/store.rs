@@ -9,7 +9,8 @@ use std::path::PathBuf;
 #[group(args = ["storage", "bucket"])]
 pub struct BucketFlags {
     /// Kind of object store: s3, gs, azure, webdav or file; or a name of JuiceFS, such as minio, oss or wasb
-    #[arg(long, value_name = "KIND", value_parser = names::parse)]
+    /// [default: what --bucket implies]
+    #[arg(long, value_name = "KIND", value_parser = kind, default_value = "", hide_default_value = true)]
     pub storage: String,
     /// Where the objects go: s3://bucket, http(s)://endpoint/bucket, gs://bucket, az://container, /directory
     #[arg(long, value_name = "URL")]
@@ -21,17 +22,25 @@ pub struct BucketFlags {
     pub store: StoreFlags,
 }
 
+/// Parses `--storage`, which is empty if it was left out.
+fn kind(name: &str) -> Result<String, String> {
+    if name.is_empty() { Ok(String::new()) } else { names::parse(name) }
+}
+
 impl BucketFlags {
     pub fn options(&self) -> BucketOptions {
         let BucketFlags { storage, bucket, no_sync, store } = self.clone();
-        BucketOptions { kind: storage, url: bucket, no_sync, store: store.into() }
+        // An unclear kind stays empty, and is refused when the options are used.
+        let kind = if storage.is_empty() { names::infer(&bucket).unwrap_or_default() } else { storage };
+        BucketOptions { kind, url: bucket, no_sync, store: store.into() }
     }
 }
 
 /// Flags for the credentials and options of an object store.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct StoreFlags {
-    /// File with credentials: lines NAME=VALUE, with the names of the environment variables, or AWS's profiles
+    /// File with credentials: lines NAME=VALUE, with the names of the environment variables; AWS's profiles; or the
+    /// CSV or JSON of Amazon or MinIO
     #[arg(long, value_name = "FILE")]
     pub credentials_file: Option<PathBuf>,
     /// Environment variable with the access key or user name

@@ -76,7 +76,7 @@ impl Plan {
         };
         let meta = match args.past.bucket {
             Some(_) => MetaUrl::without_cluster(meta.as_deref())?,
-            None => MetaUrl::from_arg_or_env(meta.as_deref())?,
+            None => holdfast_flags::mount_point::meta(meta.as_deref())?,
         };
         let volume = meta.volume()?.to_owned();
         let dir = match checked {

@@ -38,8 +38,8 @@ Exit codes: 0 done, 1 failed, 2 wrong usage.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-#[command(mut_arg("storage", |storage| storage.required(false).requires("bucket").requires("list")))]
-#[command(mut_arg("bucket", |bucket| bucket.required(false).requires("storage").help("With --list: look into this bucket, without the cluster")))]
+#[command(mut_arg("storage", |storage| storage.requires("bucket").requires("list")))]
+#[command(mut_arg("bucket", |bucket| bucket.required(false).requires("list").help("With --list: look into this bucket, without the cluster")))]
 pub struct Args {
     #[command(flatten)]
     cluster: ClusterFlags,

@@ -100,7 +100,7 @@ pub struct Args {
     /// Where all objects of the volume are from now on. Copy them first, and unmount the volume everywhere
     #[arg(long, value_name = "URL")]
     pub bucket: Option<String>,
-    /// Kind of the store at --bucket [default: the same as before]
+    /// Kind of the store at --bucket [default: what its scheme implies, or the same as before]
     #[arg(long, value_name = "KIND", requires = "bucket", value_parser = names::parse)]
     pub storage: Option<String>,
     /// Replace the stored credentials, if the new ones work
@@ -123,6 +123,9 @@ pub(crate) fn run_all(all: AllArgs) -> Result<ExitCode, ClientError> {
     let (args, log) = (all.args, (all.keep_changes, all.keep_changes_size));
     let (url, config) = args.cluster.load()?;
     let name = url.volume()?;
+    // A store of any kind may be behind HTTP, so there the volume keeps its own.
+    let implied = args.bucket.as_deref().filter(|url| !url.contains("http://") && !url.contains("https://"));
+    let kind = args.storage.or_else(|| names::infer(implied?).ok());
     let options = Options {
         capacity: args.capacity,
         inodes: args.inodes,
@@ -133,7 +136,7 @@ pub(crate) fn run_all(all: AllArgs) -> Result<ExitCode, ClientError> {
         upload_limit: args.upload_limit,
         download_limit: args.download_limit,
         bucket: args.bucket,
-        kind: args.storage,
+        kind,
         update_credentials: args.update_credentials,
         store: args.store.into(),
     };

@@ -5,6 +5,7 @@ use crate::cli::{ClusterFlags, block_on};
 use holdfast_admin::boxed;
 use holdfast_admin::dump::{Dump, Options};
 use holdfast_common::error::ClientError;
+use holdfast_flags::mount_point;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -47,7 +48,9 @@ impl Args {
     fn with_output(&self) -> Args {
         let mut args = self.clone();
         if args.file.is_none() && args.output.is_none() {
-            let is_file = |word: &mut String| !word.contains(':') && word.contains(['.', '/']);
+            let is_file = |word: &mut String| {
+                !word.contains(':') && word.contains(['.', '/']) && mount_point::volume_at(word).is_none()
+            };
             args.file = args.cluster.meta.take_if(is_file).map(PathBuf::from);
         }
         args.compress |= args.file_ends_with("zst") || args.file_ends_with("zstd");
@@ -66,6 +69,9 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let args = &args.with_output();
     let (url, config) = args.cluster.load()?;
     let name = url.volume()?;
+    if let Some(path) = &args.path {
+        mount_point::warn_if_on_mount(path.as_ref());
+    }
     block_on(async {
         let dump = Dump::open(config, name, Options { directory: args.path.clone(), zstd: args.compress }).await?;
         match &args.output {

@@ -16,6 +16,7 @@ use holdfast_blocks::codec::key::{KEY_VARIABLE, KeyFile};
 use holdfast_blocks::object::export::PART_BYTES;
 use holdfast_blocks::object::options::Purpose;
 use holdfast_common::error::ClientError;
+use holdfast_flags::mount_point;
 use holdfast_flags::past::{HEADING, MomentFlags, PastFlags};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
@@ -122,6 +123,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         ..PastFlags::default()
     };
     let (url, config) = past.cluster(&ClusterFlags { meta, tls: args.tls })?;
+    mount_point::warn_if_on_mount(directory.as_ref());
     let Args { dry_run, json, .. } = args;
     let mut request = Request::new(directory, args.place.options().storage_for(Purpose::Export, &Terminal)?);
     request.key = KeyFile::or_variable(args.encrypt_key.as_deref());

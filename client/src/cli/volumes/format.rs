@@ -103,7 +103,8 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         encrypt_key: args.encrypt_key,
         root: pb::RootDirectory { uid, gid, mode: args.mode },
     };
-    print_json(&show::settings(&block_on(create(config, &name, &options, &Terminal))?));
+    print_json(&show::settings(&block_on(create(config.clone(), &name, &options, &Terminal))?));
+    super::unprotected::warn(config, &name);
     Ok(ExitCode::SUCCESS)
 }
 

@@ -9,7 +9,9 @@ use crate::cli::{ClusterFlags, block_on, flags, print_line, size};
 use holdfast_admin::boxed;
 use holdfast_admin::import::keys::{Pattern, Patterns};
 use holdfast_admin::import::{Extras, Options, Report, copy, moved, sources};
+use holdfast_admin::storage::names;
 use holdfast_common::error::ClientError;
+use holdfast_flags::mount_point;
 use holdfast_meta::config::MetaConfig;
 use std::process::ExitCode;
 
@@ -35,10 +37,10 @@ const OF_LISTINGS: [&str; 7] = ["metadata", "owner", "mode", "dir_mode", "includ
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-#[command(mut_arg("storage", |storage| storage.required(false).required_unless_present("copy").requires("bucket")))]
+#[command(mut_arg("storage", |storage| storage.requires("bucket")))]
 #[command(mut_arg("bucket", |bucket| {
     let help = "The source: s3://bucket/prefix, http(s)://endpoint/bucket, gs://bucket, az://container, /directory";
-    bucket.required(false).required_unless_present("copy").requires("storage").help(help)
+    bucket.required(false).required_unless_present("copy").help(help)
 }))]
 #[command(mut_arg("no_sync", |no_sync| no_sync.hide(true)))]
 pub struct Args {
@@ -106,8 +108,12 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         return Err(ClientError::Usage("name the directory of the volume behind META, e.g. /datasets".to_owned()));
     }
     let (url, config) = ClusterFlags { meta, tls: args.tls }.load()?;
+    mount_point::warn_if_on_mount(directory.as_ref());
     let (name, directory, dry_run) = (url.volume()?, directory.to_owned(), args.dry_run);
     let bucket = args.place.as_ref().map(BucketFlags::options);
+    if let Some(unclear) = bucket.as_ref().filter(|bucket| bucket.kind.is_empty()) {
+        names::infer(&unclear.url).map_err(ClientError::Usage)?;
+    }
     if args.copy {
         return copy_in(config, name, &copy::Options { directory, bucket, dry_run });
     }

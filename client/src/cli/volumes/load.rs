@@ -37,7 +37,7 @@ else in /var/tmp. Only one of `juicefs dump --binary` needs memory for all its f
 Exit codes: 0 the volume exists and is sound; 1 failed, or it has problems; 2 wrong usage.";
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = EXAMPLES, override_usage = "holdfast load [OPTIONS] --storage <KIND> --bucket <URL> [META] <FILE>")]
+#[command(after_help = EXAMPLES, override_usage = "holdfast load [OPTIONS] --bucket <URL> [META] <FILE>")]
 pub struct Args {
     /// META [default: $HOLDFAST_META], and the dump of `holdfast dump` or `juicefs dump`; - for standard input
     #[arg(value_name = "META> <FILE", num_args = 1..=2, required = true)]
@@ -81,6 +81,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         incomplete: args.incomplete,
         is_confirmed: args.yes,
     };
-    block_on(boxed::load(config, name, &options, &bucket.url, &Terminal))?;
+    block_on(boxed::load(config.clone(), name, &options, &bucket.url, &Terminal))?;
+    super::unprotected::warn(config, name);
     Ok(ExitCode::SUCCESS)
 }

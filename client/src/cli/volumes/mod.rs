@@ -17,5 +17,6 @@ pub mod quota;
 pub mod replica;
 pub mod restore;
 pub mod status;
+mod unprotected;
 pub mod upkeep;
 pub mod watch;

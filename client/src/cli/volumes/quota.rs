@@ -7,6 +7,7 @@ use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
 use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
+use holdfast_flags::mount_point;
 use holdfast_proto::account::Account;
 use holdfast_proto::limits::ACCOUNTS_MAX;
 use holdfast_proto::{FsErrno, pb};
@@ -126,7 +127,9 @@ impl Subject {
         let account = self.uid.map(Account::User).or(self.gid.map(Account::Group));
         match (account.map(Whose::Account).or_else(|| self.path.clone().map(Whose::Dir)), split(&self.words)) {
             (None, (meta, path)) => Ok((meta, Whose::Dir(path.to_owned()))),
-            (Some(whose), (None, meta)) if !meta.starts_with('/') => Ok((self.words.first().cloned(), whose)),
+            (Some(whose), (None, meta)) if !meta.starts_with('/') || mount_point::volume_at(meta).is_some() => {
+                Ok((self.words.first().cloned(), whose))
+            }
             (Some(_), _) => Err(ClientError::Usage("give only one of DIR, --path, --uid and --gid".to_owned())),
         }
     }
@@ -175,6 +178,9 @@ fn show_after(
     work: impl AsyncFn(&Tree, &Whose, u64) -> Result<(), ClientError>,
 ) -> Result<(), ClientError> {
     let (meta, whose) = subject.parts()?;
+    if let Whose::Dir(path) = &whose {
+        mount_point::warn_if_on_mount(path.as_ref());
+    }
     let (url, config) = ClusterFlags { meta, tls: subject.tls.clone() }.load()?;
     let volume = url.volume()?.to_owned();
     let found = block_on(async {

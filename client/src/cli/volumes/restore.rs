@@ -9,6 +9,7 @@ use holdfast_admin::boxed;
 use holdfast_admin::restore::Request;
 use holdfast_admin::time;
 use holdfast_common::error::ClientError;
+use holdfast_flags::mount_point;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -29,14 +30,15 @@ the objects, and deletes none of them for a week. See `holdfast owner --help`.
   holdfast restore photos --storage s3 --bucket s3://my-bucket --region eu-west-1
   holdfast restore photos --storage file --bucket /srv/objects --at 2026-12-17T21:00:00Z --yes
 
-A time without an offset is local. A date alone means the beginning of the day.
+A time without an offset is local. A date alone means the beginning of the day. --at also takes
+'10 minutes ago', @SECONDS, and the output of `date`.
 
 Exit codes: 0 the volume is restored and sound; 1 failed, or the volume has problems; 2 wrong usage.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-#[command(mut_arg("storage", |storage| storage.required(false).required_unless_present_any(["beside", "hours", "path"]).requires("bucket")))]
-#[command(mut_arg("bucket", |bucket| bucket.required(false).required_unless_present_any(["beside", "hours", "path"]).requires("storage")))]
+#[command(mut_arg("storage", |storage| storage.required_unless_present_any(["beside", "hours", "path", "bucket"]).requires("bucket")))]
+#[command(mut_arg("bucket", |bucket| bucket.required(false).required_unless_present_any(["beside", "hours", "path"])))]
 pub struct Args {
     #[command(flatten)]
     cluster: ClusterFlags,
@@ -85,6 +87,9 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     }
     let (url, config) = args.cluster.load()?;
     let name = url.volume()?;
+    if let Some(path) = &args.path {
+        mount_point::warn_if_on_mount(path);
+    }
     let mut request = Request::default();
     request.bucket = args.place.as_ref().map(BucketFlags::options);
     request.key_file = args.key.backup_key.clone();

@@ -7,7 +7,9 @@ use crate::cli::{ClusterFlags, block_on, names};
 use deliver::Delivered;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::{journal, text_file};
+use holdfast_flags::mount_point;
 use holdfast_fuse::mount::table;
+use holdfast_meta::url::MetaUrl;
 use holdfast_proto::date::rfc3339;
 use holdfast_volume::layers::{Purpose, Setup};
 use holdfast_volume::{Change, Cursor, Error, Since, Volume, Watch};
@@ -66,7 +68,11 @@ pub struct Args {
 
 pub fn run(mut args: Args) -> Result<ExitCode, ClientError> {
     if args.path.is_none() {
-        args.path = args.cluster.meta.take_if(|first| first.starts_with('/')).map(PathBuf::from);
+        // Where the environment names the volume, a mount point is a PATH like any other.
+        let has_volume = MetaUrl::from_arg_or_env(None).is_ok_and(|url| url.volume().is_ok());
+        let is_path =
+            |word: &mut String| word.starts_with('/') && (has_volume || mount_point::volume_at(word).is_none());
+        args.path = args.cluster.meta.take_if(is_path).map(PathBuf::from);
     }
     let (url, config) = args.cluster.load()?;
     let name = url.volume()?;

@@ -100,11 +100,16 @@ impl RaftNode {
         let (leads, reason) = self.metrics(|metrics| {
             let leads = metrics.state == ServerState::Leader;
             let votes = metrics.membership_config.membership().voter_ids().any(|id| id == self.id);
+            let knows_no_voter = metrics.membership_config.membership().voter_ids().next().is_none();
             let reasons = [
                 (metrics.running_state.is_err(), "raft has stopped: see the log"),
                 (
                     self.rebuilds.load(Ordering::SeqCst) != 0,
                     "its state is being rebuilt from a checkpoint of the leader",
+                ),
+                (
+                    metrics.current_leader.is_none() && knows_no_voter,
+                    "it is in no cluster yet: start the other nodes; a new cluster needs --init on exactly one",
                 ),
                 (metrics.current_leader.is_none(), "no node leads: is there a majority?"),
                 (leads && !self.has_quorum(metrics, READY_SILENCE_MAX), "it leads, but no majority answers"),

@@ -1,0 +1,103 @@
+//! Pure: the CSV and JSON in which Amazon and MinIO hand out new keys, read as settings of AWS's variables.
+
+use holdfast_daemon::env_file::Setting;
+use serde_json::Value;
+
+const ACCESS_KEY: &str = "AWS_ACCESS_KEY_ID";
+const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
+
+/// None: the text is no such file.
+///
+/// # Errors
+/// Line and cause. Never a part of the text.
+pub fn parse(text: &str) -> Result<Option<Vec<Setting>>, String> {
+    if text.trim_start().starts_with('{') { Ok(json(text)) } else { csv(text) }
+}
+
+/// The variable for the name of a column or a member.
+fn variable(label: &str) -> Option<&'static str> {
+    match label.to_ascii_lowercase().replace([' ', '_'], "").as_str() {
+        "accesskeyid" | "accesskey" => Some(ACCESS_KEY),
+        "secretaccesskey" | "secretkey" => Some(SECRET_KEY),
+        "sessiontoken" => Some("AWS_SESSION_TOKEN"),
+        _ => None,
+    }
+}
+
+fn setting(line: usize, label: &str, value: &str) -> Option<Setting> {
+    Some(Setting { line, section: String::new(), name: variable(label)?.to_owned(), value: value.to_owned() })
+}
+
+fn json(text: &str) -> Option<Vec<Setting>> {
+    let whole: Value = serde_json::from_str(text).ok()?;
+    // `aws iam create-access-key` and `aws sts` wrap the keys.
+    let members = [&whole["AccessKey"], &whole["Credentials"], &whole].into_iter().find_map(Value::as_object)?;
+    let found: Vec<Setting> = members.iter().filter_map(|(label, value)| setting(1, label, value.as_str()?)).collect();
+    (!found.is_empty()).then_some(found)
+}
+
+fn csv(text: &str) -> Result<Option<Vec<Setting>>, String> {
+    let mut lines = text.lines().zip(1_usize..).filter(|(line, _)| !line.trim().is_empty());
+    let Some((header, header_line)) = lines.next() else { return Ok(None) };
+    let labels = cells(header);
+    let has_column = |name: &str| labels.iter().any(|label| variable(label) == Some(name));
+    if header.contains(['=', '#', ';']) || !has_column(ACCESS_KEY) || !has_column(SECRET_KEY) {
+        return Ok(None);
+    }
+    let (row, line) = lines.next().ok_or_else(|| format!("line {header_line}: no row with keys follows"))?;
+    if let Some((_, line)) = lines.next() {
+        return Err(format!("line {line}: the file has several keys; keep only one row"));
+    }
+    let values = cells(row);
+    if values.len() != labels.len() {
+        return Err(format!("line {line}: the row does not have the {} columns of the header", labels.len()));
+    }
+    Ok(Some(labels.iter().zip(&values).filter_map(|(label, value)| setting(line, label, value)).collect()))
+}
+
+/// A cell in quotes may have commas, as a password beside the keys does.
+fn cells(line: &str) -> Vec<String> {
+    let mut is_quoted = false;
+    let ends_cell = |letter: char| {
+        is_quoted ^= letter == '"';
+        letter == ',' && !is_quoted
+    };
+    line.split(ends_cell).map(|cell| unquoted(cell.trim())).collect()
+}
+
+fn unquoted(cell: &str) -> String {
+    let inside = cell.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    inside.map_or_else(|| cell.to_owned(), |inside| inside.replace("\"\"", "\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_daemon::env_file::value_of;
+
+    #[test]
+    fn downloaded_keys_are_read_as_they_are() {
+        for text in [
+            "Access key ID,Secret access key\r\nid,s/+\r\n",
+            "User name,Password,Access key ID,Secret access key,Console login link\nu,\"a,\"\"b\",id,\"s/+\",x\n\n",
+            r#"{"AccessKey": {"UserName": "u", "AccessKeyId": "id", "SecretAccessKey": "s/+"}}"#,
+            r#"{"Credentials": {"AccessKeyId": "id", "SecretAccessKey": "s/+", "SessionToken": "t"}}"#,
+            r#"{"url": "x", "accessKey": "id", "secretKey": "s/+", "api": "s3v4", "path": "auto"}"#,
+        ] {
+            let found = parse(text).expect(text).expect(text);
+            let keys = [ACCESS_KEY, SECRET_KEY].map(|name| value_of(&found, name).expect(name).value.clone());
+            assert_eq!(keys, ["id", "s/+"], "{text}");
+        }
+    }
+
+    #[test]
+    fn other_files_are_left_alone_and_unclear_rows_are_refused() {
+        for text in ["", "ACCESS_KEY=a", "# user, access key, secret key\nA=b", r#"{"private_key": "k"}"#] {
+            assert_eq!(parse(text), Ok(None), "{text}");
+        }
+        for rows in ["", "hush", "a,hush\nb,hush"] {
+            let why = parse(&format!("Access key ID,Secret access key\n{rows}")).expect_err(rows);
+            assert!(why.starts_with("line ") && !why.contains("hush"), "{why}");
+        }
+    }
+}
