@@ -4,10 +4,10 @@ use crate::cli::names::for_people;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::findings::{Finding, Severity};
+use holdfast_flags::mount_point;
 use holdfast_fuse::mount::checks::{check_fuse, is_dead};
 use holdfast_fuse::table;
 use holdfast_meta::config::MetaConfig;
-use holdfast_meta::url::MetaUrl;
 use serde_json::json;
 use std::process::ExitCode;
 use std::sync::mpsc;
@@ -35,8 +35,7 @@ pub struct Args {
 fn configuration(flags: &ClusterFlags) -> Result<MetaConfig, Finding> {
     let unusable = |what, error, remedy| Finding::new(Severity::Outage, format!("{what} ({error})"), remedy);
     let remedy = "run `holdfast init` or `join`; if you have, run this as root, or set HOLDFAST_ENV_FILE";
-    MetaUrl::from_arg_or_env(flags.meta.as_deref())
-        .map_err(|error| unusable("no cluster is configured", error, remedy))?;
+    mount_point::meta(flags.meta.as_deref()).map_err(|error| unusable("no cluster is configured", error, remedy))?;
     let remedy = "correct the files, or their paths in client.env";
     flags.load().map(|(_, config)| config).map_err(|error| unusable("the TLS files cannot be used", error, remedy))
 }
@@ -61,7 +60,7 @@ fn as_text(finding: &Finding) -> String {
 
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     if args.cluster.meta.is_some() {
-        MetaUrl::from_arg_or_env(args.cluster.meta.as_deref())?;
+        mount_point::meta(args.cluster.meta.as_deref())?;
     }
     let mut findings = match configuration(&args.cluster) {
         Ok(config) => block_on(async { Ok(holdfast_admin::doctor::examine(&config).await) })?,

@@ -40,8 +40,8 @@ impl Home {
 
     fn spawn(&self, flags: &[&str]) -> Child {
         let mut command = self.init(flags);
-        fs::write(self.root.join("said"), "").unwrap();
-        process::log_to(&mut command, &self.root.join("said"));
+        let said = fs::File::create(self.root.join("said")).unwrap();
+        command.stdout(said.try_clone().unwrap()).stderr(said);
         command.spawn().expect("starts")
     }
 

@@ -44,6 +44,7 @@ pub fn of_init(layout: &Layout, node: &pb::NodeStatus, volume: &pb::VolumeSettin
         days => format!("Removed files stay in .trash for {days} days. `holdfast mount --at` shows earlier states."),
     });
     let mut kept: Vec<String> = keys.values().cloned().collect();
+    kept.dedup();
     if bucket::is_local(layout, &storage) {
         lines.push(
             "Warning: the only copy is on this machine. If its disk is lost, so are all files and backups.".into(),
