@@ -17,6 +17,7 @@ const FILES: &[&str] = &[
     "group.proto",
     "checks.proto",
     "volume.proto",
+    "history.proto",
     "owner.proto",
     "clone.proto",
     "import.proto",

@@ -31,6 +31,7 @@ pub fn settings(settings: &pb::VolumeSettings) -> Value {
     bytes => bytes,
     },
             "keep_backups": settings.retention.map(retention),
+            "history_seconds": settings.history_s,
             "backup_key": settings.backup_key.filter(|key| *key != 0).map(|key| format!("{key:08x}")),
             "created": settings.created.as_ref().map(time),
         })
@@ -52,6 +53,7 @@ pub fn status(status: &pb::VolumeStatusReply) -> Value {
     value["upkeep"] = upkeep(status).into();
     value["owner"] = status.custody.as_ref().map(owner).into();
     value["history"] = status.custody.as_ref().map(history).into();
+    value["trash"] = trash(status);
     value["replicas"] = status.replicas.iter().map(replica).collect();
     value["cache_groups"] = status.cache_groups.iter().map(cache_group).collect();
     value["sources"] = status.sources.iter().map(|of| source(of, &status.sources_without_credentials)).collect();
@@ -92,6 +94,16 @@ fn history(custody: &pb::Custody) -> Value {
         "bytes": custody.history_bytes,
         "followed_until": optional_time(custody.followed),
         "expired_before": optional_time(custody.expired_before),
+        "pins": custody.pins.iter().map(|made| optional_time(*made)).collect::<Vec<_>>(),
+    })
+}
+
+fn trash(status: &pb::VolumeStatusReply) -> Value {
+    let custody = status.custody.clone().unwrap_or_default();
+    json!({
+        "since": optional_time(status.trash_since),
+        "evicted_entries": custody.evicted_entries,
+        "last_eviction": optional_time(custody.evicted),
     })
 }
 

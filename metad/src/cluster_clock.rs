@@ -3,7 +3,7 @@
 
 use crate::clock::Clock;
 use holdfast_proto::bugs::{self, Bug};
-use holdfast_proto::pb::TimeSpec;
+use holdfast_proto::pb::{NodeProcess, TimeSpec};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Instant;
@@ -36,6 +36,8 @@ pub struct EntryTime {
 pub struct ClusterClock {
     wall: Arc<dyn Clock>,
     started: Instant,
+    /// Random. It tells this run of the node from all others.
+    process_id: u64,
     /// What this clock showed at `started`, ns since 1970.
     origin_ns: AtomicI64,
     /// Every member understands `LogEntry.sets_clock`.
@@ -46,7 +48,12 @@ impl ClusterClock {
     /// Starts with the time of `wall`, until most voters show another time.
     pub fn new(wall: Arc<dyn Clock>) -> ClusterClock {
         let origin_ns = AtomicI64::new(to_ns(wall.now()));
-        ClusterClock { wall, started: Instant::now(), origin_ns, may_set_state: AtomicBool::new(false) }
+        let process_id = holdfast_daemon::random::number();
+        ClusterClock { wall, started: Instant::now(), process_id, origin_ns, may_set_state: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn process(&self) -> NodeProcess {
+        NodeProcess { id: self.process_id, uptime_ms: self.started.elapsed().as_millis() as u64 }
     }
 
     pub fn now_ns(&self) -> i64 {

@@ -6,6 +6,7 @@ use metrics_exporter_prometheus::{BuildError, PrometheusHandle};
 pub const WAL_FLUSH_SECONDS: &str = "holdfast_metad_wal_flush_seconds";
 pub const PROPOSALS: &str = "holdfast_metad_proposals_total";
 pub const BATCH_MUTATIONS: &str = "holdfast_metad_batch_mutations";
+pub(crate) const TRASH_EVICTED: &str = "holdfast_metad_trash_evicted_total";
 pub const APPLY_SECONDS: &str = "holdfast_metad_apply_seconds";
 pub const APPLY_LONGEST: &str = "holdfast_metad_apply_longest_seconds";
 pub const COMMIT_SECONDS: &str = "holdfast_metad_commit_seconds";
@@ -104,6 +105,7 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
 fn describe_process() {
     use metrics::{Unit, describe_counter, describe_gauge};
     describe_counter!(LINES_DROPPED, "Log lines that were dropped, because stderr was blocked, too slow or full");
+    describe_counter!(TRASH_EVICTED, "Entries that this node has evicted from the trash of full volumes");
     describe_counter!(AUDIT_LINES_DROPPED, "Audit lines that are missing from the log");
     describe_gauge!(MEMORY_LIMIT_BYTES, Unit::Bytes, "Memory limit of this node's cgroup, or the machine's memory");
     describe_gauge!(

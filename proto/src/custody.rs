@@ -12,6 +12,10 @@ pub const WEEK_S: i64 = 7 * DAY_S;
 pub const INHERITANCE_S: i64 = WEEK_S;
 /// A following backup that is further behind has stopped. As the alert in deploy/monitoring.
 pub const FOLLOW_LAG_MAX_S: i64 = 300;
+/// Pinned backups of one volume that the cluster records.
+pub const PINS_MAX: usize = 1000;
+/// Backups in one catalog, and results of checks there.
+pub const CATALOG_ENTRIES_MAX: usize = 10_000;
 pub const DEFAULT_RETENTION: Retention = Retention { hourly: 24, daily: 0, weekly: 0 };
 
 /// Whether the volume still spares the objects that it has found in its prefix.
@@ -23,13 +27,25 @@ pub fn inherits(custody: &Custody, now: i64) -> bool {
 pub fn objects_kept_s(settings: &VolumeSettings) -> i64 {
     let Retention { hourly, daily, weekly } = settings.retention.unwrap_or(DEFAULT_RETENTION);
     let spans = [i64::from(hourly) * HOUR_S, i64::from(daily) * DAY_S, i64::from(weekly) * WEEK_S];
-    spans.into_iter().fold(BACKUP_KEEPS_OBJECTS_S, i64::max)
+    spans.into_iter().fold(BACKUP_KEEPS_OBJECTS_S, i64::max).max(i64::try_from(settings.history_s).unwrap_or(i64::MAX))
 }
 
 /// Whether the last backup is so old that mounts delete objects as if there were none.
 pub fn have_backups_expired(volume: &VolumeStatusReply, now: i64) -> bool {
+    match &volume.custody {
+        Some(custody) if custody.aged != 0 => custody.has_expired && volume.backed_up.is_some(),
+        _ => is_backup_overdue(volume, now),
+    }
+}
+
+fn is_backup_overdue(volume: &VolumeStatusReply, now: i64) -> bool {
     let (Some(last), Some(settings)) = (volume.backed_up, &volume.settings) else { return false };
     now.saturating_sub(last.sec) >= objects_kept_s(settings)
+}
+
+/// Whether a job appends changes to a backup in the primary bucket.
+pub fn has_follower(custody: &Custody, now: i64) -> bool {
+    custody.followed != 0 && !has_stopped_following(custody, now)
 }
 
 pub fn has_stopped_following(custody: &Custody, now: i64) -> bool {
@@ -45,6 +61,8 @@ pub fn complaints(volume: &VolumeStatusReply, now: i64) -> Vec<String> {
     }
     if have_backups_expired(volume, now) {
         found.push("backup: all have expired, and may lack removed files: run `holdfast backup`".to_owned());
+    } else if is_backup_overdue(volume, now) {
+        found.push("backup: none was made for days, and no deleted data is freed: run `holdfast backup`".to_owned());
     } else if has_stopped_following(&custody, now) {
         let since = rfc3339(custody.followed);
         found.push(format!("backup: no changes were saved since {since}: see the log of `holdfast upkeep`"));

@@ -88,10 +88,16 @@ pub enum Feature {
     Custody,
     /// Readers and writers have their own credentials for the store.
     RoleKeys,
+    /// The cluster has a catalog of each volume's backups. Pins never expire, and outages do not age backups.
+    Catalog,
+    /// Each run of a node skips a random range of session numbers.
+    SessionGaps,
+    /// The trash of a full volume still takes removals, and evicts first from the user who has the most there.
+    FairTrash,
 }
 
 impl Feature {
-    /// The level that brings the feature. Version 0.1 has level 0, and each minor version up to 0.6 has one more.
+    /// The level that brings the feature. Version 0.1 has level 0, and each minor version up to 0.7 has one more.
     pub const fn level(self) -> u32 {
         use Feature::*;
         match self {
@@ -107,6 +113,7 @@ impl Feature {
             RestoredAccess | PlacedBackups | Replicas => 4,
             Checks | AcceptedWrites | LapsedLocks => 4,
             TrashEviction | StrictGrants | Custody | RoleKeys | LapsedDelegations => 5,
+            Catalog | SessionGaps | FairTrash => 6,
         }
     }
 

@@ -136,6 +136,10 @@ operations! {
     SetReplicaOp => SetReplica, "set_replica", Empty, Anyone, Changes;
     NoteReplicaOp => NoteReplica, "note_replica", NoteReplicaReply, Anyone, Keeps;
     NoteCustodyOp => NoteCustody, "note_custody", NoteCustodyReply, Anyone, Keeps;
+    CatalogOp => Catalog, "catalog", CatalogReply, Anyone, Keeps;
+    ReleaseSlicesOp => ReleaseSlices, "release_slices", Empty, Anyone, Keeps;
+    AgeBackupsOp => AgeBackups, "age_backups", Empty, Leader, Keeps;
+    EvictTrashOp => EvictTrash, "evict_trash", EvictTrashReply, Leader, Changes;
     RepairOp => Repair, "repair", RepairOpReply, Leader, Changes;
     EmptyTrashOp => EmptyTrash, "empty_trash", Empty, Leader, Changes;
     FoundOp => Found, "found", Empty, Leader, Keeps;

@@ -40,6 +40,7 @@ pub fn places(op: &Op) -> Vec<Place<'_>> {
         // They change nothing that has a path.
         Op::ContinueClone(_) | Op::CancelClone(_) | Op::Sweep(_) => Vec::new(),
         Op::NoteCustody(_) => Vec::new(),
+        Op::Catalog(_) | Op::ReleaseSlices(_) | Op::AgeBackups(_) | Op::EvictTrash(_) => Vec::new(),
         Op::NoteCheck(_) | Op::LeaseUpkeep(_) | Op::SetReplica(_) | Op::NoteReplica(_) => Vec::new(),
         Op::CountQuotas(_) | Op::CountTotals(_) | Op::TendChanges(_) => Vec::new(),
         // They only give up what a session has.

@@ -23,17 +23,17 @@ pub struct Levels {
 }
 
 /// Levels of this build.
-const LEVELS: Levels = Levels { oldest: 0, newest: 5 };
+const LEVELS: Levels = Levels { oldest: 0, newest: 6 };
 /// Levels of the release before.
-const RELEASED: Levels = Levels { oldest: 0, newest: 4 };
+const RELEASED: Levels = Levels { oldest: 0, newest: 5 };
 
 /// The level that a node names to a client that knows the levels up to `newest` (0: it does not say).
 ///
 /// A mount stops working ahead when it hears of a level that it does not know, even with steps still unsent. Levels 2
-/// to 5 change no result of a step unless a file has flags, so older clients are told their own level and go on.
+/// to 6 change no result of a step unless a file has flags, so older clients are told their own level and go on.
 /// `StrictGrants` only refuses steps outside the grant, and no mount checks that for itself.
 pub fn level_for_client(level: u32, newest: u32) -> u32 {
-    if level <= 5 { level.min(newest.max(1)) } else { level }
+    if level <= 6 { level.min(newest.max(1)) } else { level }
 }
 
 /// Levels of this process.
@@ -72,6 +72,7 @@ mod tests {
         assert_eq!([0, 1, 2, 3].map(|level| level_for_client(level, 2)), [0, 1, 2, 2]);
         assert_eq!([0, 1, 2, 3, 4].map(|level| level_for_client(level, 3)), [0, 1, 2, 3, 3]);
         assert_eq!([3, 4, 5].map(|level| level_for_client(level, 4)), [3, 4, 4]);
+        assert_eq!([5, 6].map(|newest| level_for_client(6, newest)), [5, 6]);
     }
 
     #[test]

@@ -287,6 +287,7 @@ fn of_others(random: &mut StdRng) -> Op {
             let reads = vec![pb::AtimeRead { ino, age_ms: number(random), relative: random.random() }];
             Op::TouchAtimes(pb::TouchAtimesOp { reads })
         }
+        _ if random.random_ratio(1, 5) => of_history(random),
         _ => of_leaders_and_operators(random),
     }
 }
@@ -307,6 +308,7 @@ fn of_leaders_and_operators(random: &mut StdRng) -> Op {
         3 => Op::OpenSession(pb::OpenSessionOp {
             uuid: random.random::<[u8; 16]>().to_vec().into(),
             volume: pick(random, &["vol", "", "other"]).to_owned(),
+            node: maybe(random, |random| pb::NodeProcess { id: number(random), uptime_ms: number(random) }),
             ..Default::default()
         }),
         4 => Op::FormatVolume(pb::FormatVolumeOp {
@@ -341,6 +343,7 @@ fn of_leaders_and_operators(random: &mut StdRng) -> Op {
                 weekly: small(random),
             }),
             backup_key: maybe(random, small),
+            history_s: maybe(random, number),
             role_keys: maybe(random, |random| {
                 let reader = maybe(random, |_| pb::Storage::default());
                 let writer = maybe(random, |_| pb::Storage::default());
@@ -354,6 +357,30 @@ fn of_leaders_and_operators(random: &mut StdRng) -> Op {
             id: number(random),
             store: random.random::<[u8; 16]>().to_vec().into(),
             blank: random.random(),
+        }),
+    }
+}
+
+fn of_history(random: &mut StdRng) -> Op {
+    let volume = random.random_range(0..3);
+    let made = number(random) as i64;
+    match random.random_range(0..4) {
+        0 => {
+            let backups =
+                vec![pb::CatalogEntry { made, log_index: number(random), pinned: made, ..Default::default() }];
+            let catalog = Some(pb::Catalog { version: random.random_range(0..3), backups, ..Default::default() });
+            Op::Catalog(pb::CatalogOp { volume, catalog, next_session: number(random) })
+        }
+        1 => Op::ReleaseSlices(pb::ReleaseSlicesOp {
+            volume,
+            slice_ids: vec![number(random)],
+            deleted_until: number(random),
+            examined: vec![made],
+        }),
+        2 => Op::AgeBackups(pb::AgeBackupsOp { volume }),
+        _ => Op::EvictTrash(pb::EvictTrashOp {
+            volume,
+            entries: vec![pb::DentryRef { parent: ino(random), name: name(random) }],
         }),
     }
 }

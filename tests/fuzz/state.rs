@@ -92,7 +92,8 @@ impl State {
         let alone = matches!(
             op,
             Op::Reclaim(_) | Op::EmptyTrash(_) | Op::ExpireSessions(_) | Op::OpenSession(_) | Op::FormatVolume(_)
-        ) || matches!(op, Op::ConfigVolume(_) | Op::AddNode(_) | Op::JoinNode(_));
+        ) || matches!(op, Op::ConfigVolume(_) | Op::AddNode(_) | Op::JoinNode(_))
+            || matches!(op, Op::Catalog(_) | Op::ReleaseSlices(_) | Op::AgeBackups(_) | Op::EvictTrash(_));
         let verdict = self.send(if alone { 0 } else { session }, hostile::creds(random), op.clone())?;
         Ok(Some((op, verdict)))
     }

@@ -54,7 +54,7 @@ install_pjdfstest() { tool pjdfstest 0.2.2; }
 install_fsx() { tool fsx 0.3.2; }
 
 # Builds the programs and the package of the release before in $release_before, once.
-release_before=$tools/released/3798df4a
+release_before=$tools/released/f8d23cc3
 build_release_before() {
   local commit=${release_before##*/}
   [ -e "$release_before/holdfast.deb" ] && return

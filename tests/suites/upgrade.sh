@@ -78,7 +78,7 @@ rolling() {
   for id in 1 3; do replace "$bin" "$id" || return 1; done
 }
 
-level_rises() { [ "$(field '["nodes"][0]["level"]')" = 5 ]; }
+level_rises() { [ "$(field '["nodes"][0]["level"]')" = 6 ]; }
 
 old_is_refused() {
   local id

@@ -152,6 +152,7 @@ fn changed_settings(op: &pb::ConfigVolumeOp) -> String {
         keep_changes_s,
         keep_changes_bytes,
         retention,
+        history_s,
         backup_key,
         role_keys,
     } = op;
@@ -162,7 +163,7 @@ fn changed_settings(op: &pb::ConfigVolumeOp) -> String {
         (inline_max.is_some(), "inline data"),
         (storage.is_some(), "store and credentials"),
         (*moves, "bucket"),
-        (retention.is_some(), "retention of backups"),
+        (retention.is_some() || history_s.is_some(), "retention of backups"),
         (backup_key.is_some(), "key of backups"),
         (role_keys.is_some(), "keys of roles"),
         (keep_changes_s.is_some() || keep_changes_bytes.is_some(), "keep-changes"),

@@ -186,6 +186,8 @@ fn level_of(op: &Op) -> u32 {
         Op::NoteCheck(_) | Op::LeaseUpkeep(_) => Feature::Checks.level(),
         Op::SetReplica(_) | Op::NoteReplica(_) => Feature::Replicas.level(),
         Op::NoteCustody(_) => Feature::Custody.level(),
+        Op::Catalog(_) | Op::ReleaseSlices(_) | Op::AgeBackups(_) => Feature::Catalog.level(),
+        Op::EvictTrash(_) => Feature::FairTrash.level(),
         Op::RetakeLocks(_) => Feature::LapsedLocks.level(),
         Op::Tmpfile(_) => Feature::Tmpfiles.level(),
         Op::Finish(_) | Op::TendChanges(_) => Feature::Changes.level(),
@@ -294,15 +296,13 @@ fn dispatch_permitted(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Rulin
         Op::NoteCheck(op) => reply(ops::note_check::apply(txn, cx, op)),
         Op::LeaseUpkeep(op) => reply(ops::lease_upkeep::apply(txn, cx, op)),
         Op::SetReplica(_) | Op::NoteReplica(_) | Op::NoteCustody(_) => dispatch_buckets(txn, cx, op),
-        Op::NoteBackup(op) => reply(ops::note_backup::apply(txn, cx, op)),
+        Op::NoteBackup(_) | Op::Catalog(_) | Op::ReleaseSlices(_) | Op::AgeBackups(_) => dispatch_buckets(txn, cx, op),
         Op::Repair(op) => reply(ops::repair::apply(txn, cx, op)),
         Op::EmptyTrash(op) => reply(ops::empty_trash::apply(txn, cx, op)),
+        Op::EvictTrash(op) => reply(ops::evict_trash::apply(txn, cx, op)),
         Op::ConfigVolume(op) => reply(ops::config_volume::apply(txn, cx, op)),
-        Op::Found(op) => reply(ops::found::apply(txn, op)),
-        Op::AddNode(op) => reply(ops::add_node::apply(txn, op)),
-        Op::RemoveNode(op) => reply(ops::remove_node::apply(txn, op)),
-        Op::JoinNode(op) => reply(ops::join_node::apply(txn, op)),
-        Op::AdmitNode(op) => reply(ops::admit_node::apply(txn, op)),
+        Op::Found(_) | Op::AddNode(_) | Op::RemoveNode(_) => dispatch_members(txn, op),
+        Op::JoinNode(_) | Op::AdmitNode(_) => dispatch_members(txn, op),
         Op::RaiseLevel(op) => reply(ops::raise_level::apply(txn, op)),
         Op::Own(op) => reply(ops::own::apply(txn, cx, op)),
         Op::Ahead(op) => reply(ops::ahead::apply(txn, cx, op)),
@@ -316,6 +316,21 @@ fn dispatch_buckets(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<
         Op::SetReplica(op) => reply(ops::set_replica::apply(txn, op)),
         Op::NoteReplica(op) => reply(ops::note_replica::apply(txn, cx, op)),
         Op::NoteCustody(op) => reply(ops::note_custody::apply(txn, cx, op)),
+        Op::NoteBackup(op) => reply(ops::note_backup::apply(txn, cx, op)),
+        Op::Catalog(op) => reply(ops::catalog::apply(txn, cx, op)),
+        Op::ReleaseSlices(op) => reply(ops::release_slices::apply(txn, cx, op)),
+        Op::AgeBackups(op) => reply(ops::age_backups::apply(txn, cx, op)),
+        _ => Err(FsErrno::Inval.into()),
+    }
+}
+
+fn dispatch_members(txn: &mut Txn<'_>, op: &Op) -> Ruling<Bytes> {
+    match op {
+        Op::Found(op) => reply(ops::found::apply(txn, op)),
+        Op::AddNode(op) => reply(ops::add_node::apply(txn, op)),
+        Op::RemoveNode(op) => reply(ops::remove_node::apply(txn, op)),
+        Op::JoinNode(op) => reply(ops::join_node::apply(txn, op)),
+        Op::AdmitNode(op) => reply(ops::admit_node::apply(txn, op)),
         _ => Err(FsErrno::Inval.into()),
     }
 }

@@ -396,6 +396,13 @@ impl TestFs {
     pub fn pass_hours(&mut self, hours: i64) {
         self.later_sec += hours * 3600;
     }
+    /// The same while the cluster runs, so that backups age.
+    pub fn run_hours(&mut self, hours: i64) {
+        for _ in 0..hours {
+            self.pass_hours(1);
+            self.unsessioned(pb::AgeBackupsOp { volume: VOLUME }).expect("has backups");
+        }
+    }
     /// Sets the work budget of a log entry, and the minimum of each operation.
     pub fn work_little(&mut self, entry: usize, operation: usize) {
         self.work = (entry, operation);

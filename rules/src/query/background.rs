@@ -9,7 +9,7 @@ use crate::apply::tree::orphan;
 use crate::store::codec::Record;
 use crate::store::records::{Access, Session, Stamp, VolumeRef};
 use crate::store::totals_record::{self, Counted};
-use crate::store::{KvRead, StoreError, keys, read};
+use crate::store::{KvRead, StoreError, custody_record, keys, read};
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, mutation, push};
 use holdfast_proto::{limits, role_keys};
@@ -282,6 +282,9 @@ pub fn chores(view: &dyn KvRead, now: Stamp) -> Result<Vec<mutation::Op>, StoreE
         }
         if workshop::needs_sweeping(view, volume, now)? {
             due.push(mutation::Op::Sweep(pb::SweepOp { volume }));
+        }
+        if Feature::Catalog.is_at(level) && custody_record::needs_aging(view, volume, now.sec)? {
+            due.push(mutation::Op::AgeBackups(pb::AgeBackupsOp { volume }));
         }
         let numbers = account::counting(view, volume)?;
         if !numbers.is_empty() {

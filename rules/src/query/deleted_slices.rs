@@ -9,7 +9,7 @@ use crate::store::codec::Record;
 use crate::store::records::{Deleted, Settings};
 use crate::store::{KvRead, StoreError, custody_record, keys, read, replica_record};
 use holdfast_proto::ownership::Ownership;
-use holdfast_proto::{custody, limits, pb, replicas, slice_id};
+use holdfast_proto::{limits, pb, slice_id};
 use std::ops::ControlFlow;
 
 /// Keys that one query looks at. Slices that a backup needs are skipped, and may be many.
@@ -27,7 +27,7 @@ pub fn answer(view: &View<'_>, query: &pb::DeletedSlicesQuery) -> Ruling<pb::Del
         0 => prefix.clone(),
         after => keys::deleted(view.volume, after).end(),
     };
-    let needed_after = if query.unneeded_only { needed_after(view)? } else { u64::MAX };
+    let needed_after = if query.unneeded_only { needed_after(view, &custody)? } else { u64::MAX };
     let owns = ownership(view.kv, view.volume)?;
     let mut looked_at = 0;
     read::scan(view.kv, &start, &prefix.end(), |key, value| {
@@ -55,16 +55,15 @@ pub(super) fn ownership(view: &dyn KvRead, volume: u32) -> Result<Ownership, Sto
 }
 
 /// The log index of the oldest backup, copier or clone: it needs slices that were deleted after it. u64::MAX: none.
-fn needed_after(view: &View<'_>) -> Result<u64, StoreError> {
+fn needed_after(view: &View<'_>, custody: &pb::Custody) -> Result<u64, StoreError> {
     let now = read::clock(view.kv)?.sec;
-    let backups = read::backups(view.kv, view.volume)?;
-    let settings = view.kv.get(&keys::settings(view.volume))?.map(|value| Settings::decode(&value)).transpose()?;
-    let kept_s = settings.map_or(limits::BACKUP_KEEPS_OBJECTS_S, |settings| custody::objects_kept_s(&settings.0));
-    let fresh = backups.filter(|backups| now.saturating_sub(backups.noted.sec) < kept_s);
-    let copiers = replica_record::all(view.kv, view.volume)?.into_iter().filter_map(|replica| replica.progress);
-    let copiers = copiers.filter_map(|progress| replicas::needed_after(&progress, now));
-    let clones = clone::needs_deleted_after(view.kv, view.volume)?;
-    Ok(copiers.chain(fresh.map(|backups| backups.oldest)).fold(clones, u64::min))
+    let has_expired = custody_record::have_backups_expired(view.kv, view.volume, now)?;
+    let backups = read::backups(view.kv, view.volume)?.filter(|_| !has_expired);
+    let for_backups = backups.map_or(u64::MAX, |backups| backups.oldest);
+    let for_pins = if custody.pins.is_empty() { u64::MAX } else { custody.pinned_index };
+    let for_copiers = replica_record::needs_deleted_after(view.kv, view.volume, now)?;
+    let for_clones = clone::needs_deleted_after(view.kv, view.volume)?;
+    Ok(for_backups.min(for_pins).min(for_copiers).min(for_clones))
 }
 
 #[cfg(test)]
@@ -108,7 +107,7 @@ mod tests {
         fs.unsessioned(note.clone()).expect("notes");
         delete_one(&mut fs);
         assert_eq!((listed(&fs, true), listed(&fs, false)), (1, 2));
-        fs.pass_hours(BACKUP_KEEPS_OBJECTS_S / 3600);
+        fs.run_hours(BACKUP_KEEPS_OBJECTS_S / 3600);
         fs.create("later", 0o600).expect("creates");
         assert_eq!(listed(&fs, true), 2);
         let ahead = pb::NoteBackupOp { newest_index: u64::MAX, ..note };

@@ -21,6 +21,8 @@ mod deleted_slices;
 #[doc(hidden)]
 pub mod depends;
 mod digests;
+#[doc(hidden)]
+pub mod eviction;
 mod follow;
 mod get_lock;
 mod get_xattr;

@@ -8,8 +8,9 @@ use crate::apply::tree::trash;
 use crate::store::codec::Record;
 use crate::store::inode_record::SlicePiece;
 use crate::store::records::Dentry;
-use crate::store::{KvRead, StoreError, custody_record, keys, read};
+use crate::store::{KvRead, StoreError, catalog_record, custody_record, gap_record, keys, read};
 use bytes::Bytes;
+use holdfast_proto::ownership;
 use holdfast_proto::{ROOT_INO, TRASH_INO, pb, slice_id};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -48,7 +49,10 @@ pub fn garbage(view: &dyn KvRead, volume: u32, slice_ids: &[u64]) -> Result<Vec<
     }
     let next_session = read::counters(view)?.next_session;
     let live: BTreeSet<u64> = read::sessions(view)?.into_iter().map(|(id, _)| id).collect();
-    let has_ended = |session: u64| session != 0 && session < next_session && !live.contains(&session);
+    let gaps = gap_record::all(view)?;
+    let adopted_before = catalog_record::of(view, volume)?.adopted_before;
+    let is_own = |session: u64| session < adopted_before || !ownership::is_skipped(&gaps, session);
+    let has_ended = |session: u64| (1..next_session).contains(&session) && is_own(session) && !live.contains(&session);
     let owns = super::deleted_slices::ownership(view, volume)?;
     let is_over = |id: &u64| owns.has_written(*id) && (slice_id::is_foreign(*id) || has_ended(slice_id::session(*id)));
     let mut garbage: BTreeSet<u64> = slice_ids.iter().copied().filter(is_over).collect();

@@ -4,6 +4,7 @@
 use super::{View, background};
 use crate::apply::context::Ruling;
 use crate::apply::sessions::{access, key_role};
+use crate::apply::tree::trash;
 use crate::store::{backup_record, custody_record, read, replica_record, source_record, upkeep_record};
 use holdfast_proto::limits::SOURCES_MAX;
 use holdfast_proto::pb::{self, KeyRole};
@@ -49,6 +50,7 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
         fenced: Vec::new(),
         upkeep: upkeep_record::status(view.kv, volume)?,
         custody: custody_record::status(view.kv, volume)?,
+        trash_since: trash::since(view.kv, volume)?.unwrap_or(0),
         waiting_jobs: None,
         cache_groups: Vec::new(),
     };
@@ -58,11 +60,16 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
     Ok(status)
 }
 
-/// Removes the hosts, mount points and paths of others, for a caller that is limited to a directory.
+/// Removes the hosts, mount points, paths and removals of others, for a caller that is limited to a directory.
 fn hide_others(status: &mut pb::VolumeStatusReply, identity: &str) {
     // The numbers stay: gateways and exports remove the temporary files of sessions that are not listed.
     for info in status.sessions.iter_mut().filter(|info| info.identity != identity) {
         *info = pb::SessionInfo { session: info.session, volume: info.volume, ..Default::default() };
+    }
+    status.trash_since = 0;
+    if let Some(custody) = &mut status.custody {
+        custody.evicted_entries = 0;
+        custody.evicted = 0;
     }
     let Some(upkeep) = &mut status.upkeep else { return };
     let problems = upkeep.checks.iter_mut().flat_map(|check| [&mut check.error, &mut check.finding]);

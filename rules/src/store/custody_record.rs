@@ -2,11 +2,15 @@
 
 use super::codec::{Reader, Record, Writer};
 use super::keys::{self, kind};
+use super::records::Settings;
 use super::txn::Txn;
 use super::{KvRead, StoreError, read};
 use holdfast_proto::features::Feature;
 use holdfast_proto::{custody, pb};
 use prost::Message;
+
+/// How often the leader counts the age of a volume's last backup. A pause of more than twice this time is an outage.
+const AGING_INTERVAL_S: i64 = custody::HOUR_S;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Custody(pb::Custody);
@@ -53,5 +57,29 @@ pub fn status(view: &dyn KvRead, volume: u32) -> Result<Option<pb::Custody>, Sto
         return Ok(None);
     }
     let newest_backup_index = read::backups(view, volume)?.map_or(0, |backups| backups.newest);
-    Ok(Some(pb::Custody { newest_backup_index, ..of(view, volume)? }))
+    let has_expired = have_backups_expired(view, volume, read::clock(view)?.sec)?;
+    Ok(Some(pb::Custody { newest_backup_index, has_expired, ..of(view, volume)? }))
+}
+
+/// For how long the cluster has run since the backup at `noted`. Below feature level 6, outages count too.
+pub(crate) fn backup_age_s(record: &pb::Custody, noted: i64, now: i64) -> i64 {
+    if record.aged == 0 {
+        return now.saturating_sub(noted);
+    }
+    let counted = if record.aged > noted { record.backup_age_s } else { 0 };
+    let uncounted = now.saturating_sub(record.aged.max(noted));
+    counted.saturating_add(uncounted.clamp(0, 2 * AGING_INTERVAL_S))
+}
+
+/// Whether the volume has backups that keep no objects any more. A pin prevents that.
+pub(crate) fn have_backups_expired(view: &dyn KvRead, volume: u32, now: i64) -> Result<bool, StoreError> {
+    let Some(backups) = read::backups(view, volume)? else { return Ok(false) };
+    let record = of(view, volume)?;
+    let settings = read::record::<Settings>(view, &keys::settings(volume))?.map(|found| found.0).unwrap_or_default();
+    Ok(record.pins.is_empty() && backup_age_s(&record, backups.noted.sec, now) >= custody::objects_kept_s(&settings))
+}
+
+/// Whether an `AgeBackupsOp` is due.
+pub(crate) fn needs_aging(view: &dyn KvRead, volume: u32, now: i64) -> Result<bool, StoreError> {
+    Ok(read::backups(view, volume)?.is_some() && now.saturating_sub(of(view, volume)?.aged) >= AGING_INTERVAL_S)
 }

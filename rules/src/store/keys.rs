@@ -22,6 +22,7 @@
 //!   00000000 11                                   RAFT_MEMBERSHIP
 //!   00000000 41 | key id                          REVOKED       certificates with this key are refused
 //!   00000000 42                                   REVOCATIONS   how often those have changed
+//!   00000000 4c                                   SESSION_GAPS  session numbers that were skipped
 //!   00000000 50 | node u64                        NODE          a member of the cluster, and the id of its store
 //!   00000000 51                                   FOUNDING      exists while the cluster is being created
 //! volume 1 and up:
@@ -63,6 +64,7 @@
 //!   vvvvvvvv 45                                   UPKEEP        results of periodic checks; also of volume 0
 //!   vvvvvvvv 46                                   REPLICAS      other buckets, and how far their copiers are
 //!   vvvvvvvv 4a                                   CUSTODY       whether this cluster may delete the volume's objects
+//!   vvvvvvvv 4b                                   CATALOG       the backups that the volume's bucket should have
 //!   vvvvvvvv 54                                   REPAIRED      log index of the last repair; older findings are void
 //! volume ffffffff belongs to the store itself (see sled_image) and is no part of the state.
 //! ```
@@ -374,6 +376,14 @@ pub(crate) fn lapsed(volume: u32, ino: u64) -> Key {
 
 pub(crate) fn used_slice(volume: u32, slice_id: u64) -> Key {
     numbered(volume, kind::USED_SLICE, slice_id)
+}
+
+pub(crate) fn catalog(volume: u32) -> Key {
+    Key::new(volume, kind::CATALOG)
+}
+
+pub(crate) fn session_gaps() -> Key {
+    Key::new(CLUSTER, kind::SESSION_GAPS)
 }
 
 pub(crate) fn custody(volume: u32) -> Key {

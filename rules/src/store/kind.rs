@@ -71,6 +71,10 @@ kinds! {
     REPLICAS = 0x46,
     #[doc(hidden)]
     CUSTODY = 0x4a,
+    #[doc(hidden)]
+    CATALOG = 0x4b,
+    #[doc(hidden)]
+    SESSION_GAPS = 0x4c,
     REPAIRED = 0x54,
     NODE = 0x50,
     FOUNDING = 0x51,

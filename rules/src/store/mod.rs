@@ -7,11 +7,13 @@ use std::ops::ControlFlow;
 
 #[doc(hidden)]
 pub mod backup_record;
+pub(crate) mod catalog_record;
 pub(crate) mod change_record;
 pub mod clone_record;
 pub mod codec;
 #[doc(hidden)]
 pub mod custody_record;
+pub(crate) mod gap_record;
 pub mod inode_record;
 mod key;
 pub mod keys;

@@ -19,7 +19,7 @@ use holdfast_proto::pb;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-pub(super) fn record<R: Record>(view: &dyn KvRead, key: &Key) -> Result<Option<R>, StoreError> {
+pub(crate) fn record<R: Record>(view: &dyn KvRead, key: &Key) -> Result<Option<R>, StoreError> {
     view.get(key)?.map(|bytes| R::decode(&bytes)).transpose()
 }
 

@@ -4,7 +4,7 @@
 use super::codec::{Reader, Record, Writer};
 use super::keys::{self, kind};
 use super::{KvRead, StoreError, read};
-use holdfast_proto::pb;
+use holdfast_proto::{pb, replicas};
 use prost::Message;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -37,4 +37,10 @@ pub fn public(view: &dyn KvRead, volume: u32) -> Result<Vec<pb::Replica>, StoreE
         replica.progress.get_or_insert_default().problem.clear();
     }
     Ok(all)
+}
+
+/// A copier may need the slices that were deleted after this log index. u64::MAX if none runs.
+pub(crate) fn needs_deleted_after(view: &dyn KvRead, volume: u32, now: i64) -> Result<u64, StoreError> {
+    let copiers = all(view, volume)?.into_iter().filter_map(|replica| replica.progress);
+    Ok(copiers.filter_map(|progress| replicas::needed_after(&progress, now)).min().unwrap_or(u64::MAX))
 }

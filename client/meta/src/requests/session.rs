@@ -35,6 +35,7 @@ impl Opener {
             version: version::BUILD.to_owned(),
             // The node fills this in, from our certificate.
             identity: String::new(),
+            node: None,
         };
         (op, session_key::of_uuid(&uuid))
     }

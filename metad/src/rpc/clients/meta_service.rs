@@ -232,13 +232,16 @@ impl MetaService {
         let mut refused = Vec::new();
         for pb::Request { id, body } in frame.requests {
             match sort(body, signature) {
-                Ok(request::Body::Mutation(mutation)) => {
+                Ok(request::Body::Mutation(mut mutation)) => {
                     if let Err(result) = self.admit(signature, &mutation) {
                         refused.push(status::response(id, 0, result));
                         continue;
                     }
                     if matches!(mutation.op, Some(mutation::Op::Ahead(_))) {
                         self.owners.heard(outbox.session());
+                    }
+                    if let Some(mutation::Op::OpenSession(op)) = &mut mutation.op {
+                        op.node = Some(self.proposer.clock().process());
                     }
                     let opens = matches!(mutation.op, Some(mutation::Op::OpenSession(_)));
                     let asked = self.audit.asked(&signature.identity, &mutation);

@@ -5,7 +5,7 @@ use crate::apply::changes;
 use crate::apply::context::{Context, Ruling};
 use crate::apply::volumes::volume;
 use crate::store::records::Settings;
-use crate::store::{backup_record, keys, read, txn::Txn};
+use crate::store::{backup_record, catalog_record, keys, read, txn::Txn};
 use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, limits, pb};
 
@@ -37,6 +37,9 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -
             // Nobody knows whether the backups were copied, too.
             if cx.supports(Feature::PlacedBackups) && storage.url != new.url && read::backups(txn, id)?.is_some() {
                 backup_record::keep_all(txn, id, cx.now);
+                if cx.supports(Feature::Catalog) {
+                    catalog_record::forget_unpinned(txn, id)?;
+                }
             }
             (storage.kind, storage.url) = (new.kind.clone(), new.url.clone());
         }
@@ -52,6 +55,9 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -
     if cx.supports(Feature::Custody) {
         settings.retention = op.retention.or(settings.retention);
         settings.backup_key = op.backup_key.or(settings.backup_key);
+    }
+    if cx.supports(Feature::Catalog) {
+        settings.history_s = op.history_s.unwrap_or(settings.history_s);
     }
     if let Some(new) = op.role_keys.as_deref().filter(|_| cx.supports(Feature::RoleKeys)) {
         set_role_keys(&mut settings, new);

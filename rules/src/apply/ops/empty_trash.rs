@@ -1,5 +1,6 @@
 //! Empty trash: deletes the oldest entries whose time is over, or whose room the volume needs. The leader only names
-//! the volume. What is deleted follows from the state's own clock, settings and usage.
+//! the volume. What is deleted follows from the state's own clock, settings and usage. From feature level 6 on,
+//! evict_trash.rs makes the room.
 
 use crate::apply::context::{Context, Ruling};
 use crate::apply::tree::trash_notes::{self, Entry};
@@ -7,6 +8,7 @@ use crate::apply::tree::trash_space::{self, Space};
 use crate::apply::tree::{dir, removal, trash};
 use crate::store::inode_record::Inode;
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::{Name, pb};
 
@@ -16,7 +18,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::EmptyTrashOp) -> 
         return Ok(pb::Empty {});
     }
     let expired = trash::due(txn, op.volume, cx.now, BACKGROUND_BATCH_MAX)?;
-    if expired.is_empty() {
+    if expired.is_empty() && !cx.supports(Feature::FairTrash) {
         evict(txn, cx)?;
     }
     for (parent, name) in expired {
@@ -56,18 +58,18 @@ fn evict(txn: &mut Txn<'_>, cx: &mut Context<'_>) -> Result<(), StoreError> {
 }
 
 /// Lets `untrash` report that the former directory of an evicted entry is incomplete.
-fn record_loss(txn: &mut Txn<'_>, cx: &mut Context<'_>, hour: u64, name: &Name) -> Result<(), StoreError> {
+pub(super) fn record_loss(txn: &mut Txn<'_>, cx: &mut Context<'_>, hour: u64, name: &Name) -> Result<(), StoreError> {
     let Some(entry) = Entry::parse(name.as_bytes()) else { return Ok(()) };
     let Some(mut hour) = read::inode(txn, cx.volume, hour)? else { return Ok(()) };
     trash_notes::skip(txn, cx, &mut hour, entry.parent)
 }
 
-fn find(txn: &Txn<'_>, cx: &Context<'_>, parent: u64, name: &Name) -> Result<Option<Inode>, StoreError> {
+pub(super) fn find(txn: &Txn<'_>, cx: &Context<'_>, parent: u64, name: &Name) -> Result<Option<Inode>, StoreError> {
     let Some(dentry) = read::dentry(txn, cx.volume, parent, name.as_bytes())? else { return Ok(None) };
     read::inode(txn, cx.volume, dentry.ino)
 }
 
-fn delete(txn: &mut Txn<'_>, cx: &mut Context<'_>, parent: u64, name: &Name) -> Result<(), StoreError> {
+pub(super) fn delete(txn: &mut Txn<'_>, cx: &mut Context<'_>, parent: u64, name: &Name) -> Result<(), StoreError> {
     let Some(mut dir) = read::inode(txn, cx.volume, parent)? else { return Ok(()) };
     let Some(victim) = find(txn, cx, parent, name)? else { return Ok(()) };
     dir::remove_entry(txn, cx, &mut dir, name, &victim);

@@ -3,10 +3,12 @@
 
 pub mod add_node;
 pub mod admit_node;
+pub(crate) mod age_backups;
 pub mod ahead;
 pub mod begin_clone;
 pub mod cancel_clone;
 pub mod cancel_lock;
+pub(crate) mod catalog;
 pub mod close_session;
 pub mod commit_write;
 pub mod config_volume;
@@ -18,6 +20,7 @@ pub mod create;
 pub mod drop_locks;
 pub mod empty_trash;
 pub mod enforce_access;
+pub(crate) mod evict_trash;
 pub mod expire_sessions;
 pub mod fallocate;
 pub mod finish;
@@ -44,6 +47,7 @@ pub mod purge_slices;
 pub mod raise_level;
 pub mod reclaim;
 pub mod release;
+pub(crate) mod release_slices;
 pub mod relink;
 pub mod remove_node;
 pub mod remove_snapshot;

@@ -4,7 +4,7 @@
 use crate::apply::context::{Context, Ruling};
 use crate::store::backup_record::Recovery;
 use crate::store::records::Backups;
-use crate::store::{StoreError, custody_record, keys, read, txn::Txn};
+use crate::store::{StoreError, catalog_record, custody_record, keys, read, txn::Txn};
 use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, custody, pb};
 
@@ -23,17 +23,24 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteBackupOp) -> 
         }
     }
     if cx.supports(Feature::Custody) {
-        update_custody(txn, volume, cx.now.sec, op)?;
+        update_custody(txn, cx, volume, op)?;
+    }
+    if cx.supports(Feature::Catalog) && op.recovery.is_some() {
+        catalog_record::forget_unpinned(txn, volume)?;
     }
     txn.put(&keys::backups(volume), &Backups { oldest: op.oldest_index, newest: op.newest_index, noted: cx.now });
     Ok(pb::Empty {})
 }
 
-fn update_custody(txn: &mut Txn<'_>, volume: u32, now: i64, op: &pb::NoteBackupOp) -> Result<(), StoreError> {
+fn update_custody(txn: &mut Txn<'_>, cx: &Context<'_>, volume: u32, op: &pb::NoteBackupOp) -> Result<(), StoreError> {
+    let now = cx.now.sec;
     let mut record = custody_record::of(txn, volume)?;
-    let kept_s = custody::objects_kept_s(&read::settings(txn, volume)?);
-    if read::backups(txn, volume)?.is_some_and(|backups| now.saturating_sub(backups.noted.sec) >= kept_s) {
+    if custody_record::have_backups_expired(txn, volume, now)? {
         record.expired_before = now;
+    }
+    if cx.supports(Feature::Catalog) {
+        record.backup_age_s = 0;
+        record.aged = now;
     }
     // The operator may have gone over to single backups.
     if op.newest_index > 0 && custody::has_stopped_following(&record, now) {

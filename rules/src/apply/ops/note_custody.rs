@@ -2,6 +2,7 @@
 
 use crate::apply::context::{Context, Ruling};
 use crate::store::{KvRead, custody_record, keys, read, txn::Txn};
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb, replicas};
 use prost::Message;
 
@@ -19,6 +20,10 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteCustodyOp) ->
     record.backup_cluster = op.backup_cluster.clone().unwrap_or(record.backup_cluster);
     record.history_bytes = op.history_bytes.unwrap_or(record.history_bytes);
     record.followed = record.followed.max(op.followed.unwrap_or(0).min(cx.now.sec));
+    if let Some(time) = op.newest_state.filter(|_| cx.supports(Feature::Catalog)) {
+        // A heartbeat may be of an older backup than the newest one.
+        record.newest_state = if op.followed.is_some() { record.newest_state.max(time) } else { time };
+    }
     if op.adopts {
         record.inherits_until = 0;
         record.first_session = 0;

@@ -4,12 +4,14 @@
 use crate::apply::context::{Context, Ruling};
 use crate::apply::sessions::access;
 use crate::store::records::{Access, Session, SessionDetails, SessionRef};
-use crate::store::{StoreError, keys, read, txn::Txn};
+use crate::store::{StoreError, gap_record, keys, read, txn::Txn};
 use holdfast_proto::features::Feature;
-use holdfast_proto::{FsErrno, pb, session_key};
+use holdfast_proto::{FsErrno, pb, replicas, session_key};
 
 /// Session ids are the upper half of slice ids.
 const SESSION_MAX: u64 = u32::MAX as u64;
+/// A gap takes about this part of the numbers that are left at most, so no count of restarts uses them up.
+const GAP_DIVISOR: u64 = 8192;
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::OpenSessionOp) -> Ruling<pb::OpenSessionReply> {
     let uuid: [u8; 16] = op.uuid[..].try_into().map_err(|_| FsErrno::Inval)?;
@@ -23,6 +25,9 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::OpenSessionOp) ->
             return Err(FsErrno::Exist.into());
         }
         return repeated(txn, session, (volume, key), path);
+    }
+    if let Some(node) = op.node.filter(|_| cx.supports(Feature::SessionGaps)) {
+        skip_once(txn, cx, node)?;
     }
     let mut counters = read::counters(txn)?;
     let session = counters.next_session;
@@ -49,6 +54,24 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::OpenSessionOp) ->
     txn.put(&keys::session_info(session), &SessionDetails { uuid, info });
     txn.put(&keys::session_uuid(&uuid), &SessionRef(session));
     Ok(reply(session, &record, path))
+}
+
+/// Skips a random range of numbers, once for each run of a node. The node may have started from a copy of a disk, and
+/// the original would name its objects by the same numbers.
+fn skip_once(txn: &mut Txn<'_>, cx: &Context<'_>, node: pb::NodeProcess) -> Result<(), StoreError> {
+    let in_ms = |time| replicas::position(0, time).time_ms;
+    let created = read::settings(txn, cx.volume)?.created.unwrap_or_default();
+    let volume_age_ms = in_ms(cx.now.into()).saturating_sub(in_ms(created));
+    // The disk from which the node has started did not have such a volume.
+    let is_new_volume = u64::try_from(volume_age_ms).is_ok_and(|age_ms| age_ms < node.uptime_ms);
+    if is_new_volume || gap_record::all(txn)?.iter().any(|gap| gap.process == node.id) {
+        return Ok(());
+    }
+    let start = read::counters(txn)?.next_session;
+    let span = gap_record::END_MAX.saturating_sub(start) / GAP_DIVISOR;
+    // The fixed part keeps clear of an original that runs on without a gap.
+    let end = start + span / 8 + node.id % span.max(1);
+    gap_record::skip(txn, pb::SessionGap { start, end, log_index: cx.log_index, process: node.id })
 }
 
 /// Whether another process has opened the session. Forked clients of version 0.3 draw the same uuid.

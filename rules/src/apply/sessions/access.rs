@@ -176,6 +176,7 @@ pub(super) fn check_op_by(
         Op::Tmpfile(op) => check(&[op.parent]),
         Op::Finish(op) => op.files.iter().try_for_each(|file| check(&[file.ino])),
         Op::SetReplica(_) | Op::NoteReplica(_) | Op::NoteCustody(_) => denied(),
+        Op::Catalog(_) | Op::ReleaseSlices(_) | Op::AgeBackups(_) | Op::EvictTrash(_) => denied(),
         Op::TendChanges(_) | Op::NoteCheck(_) | Op::LeaseUpkeep(_) => denied(),
         Op::Mknod(op) => check(&[op.parent]),
         Op::Symlink(op) => check(&[op.parent]),

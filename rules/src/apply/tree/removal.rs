@@ -103,7 +103,7 @@ fn rehearse(
 }
 
 fn has_trash(cx: &Context<'_>, usage: &Usage) -> bool {
-    usage.trash_days > 0 && !cx.tight && !quota::is_nearly_full(usage)
+    usage.trash_days > 0 && !cx.tight && (cx.supports(Feature::FairTrash) || !quota::is_nearly_full(usage))
 }
 
 /// Something is removed from `parent` for good. If the volume has a trash, records that it cannot come back.

@@ -14,8 +14,8 @@
 //! - Only the removal of a file's last name moves the file to the trash. Other names leave a note (trash_notes.rs).
 //! - Directories, symbolic links and devices are kept too. Without them the numbers in the names would lead nowhere,
 //!   and nobody could restore a removed tree.
-//! - When room is short (`tight`, quota::is_nearly_full), the trash takes nothing: users then remove files to make
-//!   room. When the volume is full, the oldest entries are evicted (trash_space.rs).
+//! - While the nodes are low on disk space (`tight`), the trash takes nothing: users then remove files to make room.
+//!   When the volume is full, older entries are evicted (trash_space.rs).
 
 use crate::apply::context::Ruling;
 use crate::store::codec::Record;
@@ -34,7 +34,7 @@ const HOUR_SEC: i64 = 3600;
 const DAY_SEC: i64 = 24 * HOUR_SEC;
 /// Inode of hour 0, which began with 1970. There are 2^32 hours.
 const HOUR_0_INO: u64 = TRASH_INO + 1;
-pub(in crate::apply) const INO_END: u64 = HOUR_0_INO + (1 << 32);
+pub(crate) const INO_END: u64 = HOUR_0_INO + (1 << 32);
 
 /// Whether this is the inode of the trash, of one of its hour directories, or of the workshop of clones. Users
 /// cannot change these directories, and nothing counts them.
@@ -87,6 +87,17 @@ pub fn hour_name(ino: u64) -> Option<String> {
     let hour = ino.checked_sub(HOUR_0_INO).filter(|_| is_hour(ino))?;
     let (year, month, day) = date::civil((hour / 24) as i64);
     Some(format!("{year:04}-{month:02}-{day:02}-{:02}", hour % 24))
+}
+
+/// The start of the oldest hour with entries, in seconds since 1970.
+#[doc(hidden)]
+pub fn since(view: &dyn KvRead, volume: u32) -> Result<Option<i64>, StoreError> {
+    let mut found = None;
+    read::scan(view, &keys::dentries(volume, HOUR_0_INO), &keys::dentries(volume, INO_END), |key, _| {
+        found = Some((keys::parse_dentry(key)?.parent - HOUR_0_INO) as i64 * HOUR_SEC);
+        Ok(ControlFlow::Break(()))
+    })?;
+    Ok(found)
 }
 
 /// Inode of the first hour that is kept. Everything in earlier hours is older than `days`.

@@ -1,5 +1,5 @@
 //! The space that the trash takes of a volume's limits. It counts as free, so removing a file always makes room. When
-//! new files use that room, the volume exceeds its limit, and the leader evicts the oldest entries of the trash.
+//! new files use that room, the volume exceeds its limit, and the leader evicts entries of the trash.
 //!
 //! `Inode.size` of an hour directory is the sum of the sizes of its files. It lacks files that were removed below
 //! feature level 5 or loaded from a dump. Their bytes count as used until they expire.
@@ -60,7 +60,7 @@ pub(in crate::apply) fn can_free(view: &dyn KvRead, cx: &Context<'_>, wanted: Sp
 
 /// How much must be evicted. A limit that the files outside of the trash exceed by themselves evicts nothing, so a
 /// mistyped `config --capacity` does not destroy the trash.
-pub(in crate::apply) fn to_evict(view: &dyn KvRead, volume: u32) -> Result<Space, StoreError> {
+pub(crate) fn to_evict(view: &dyn KvRead, volume: u32) -> Result<Space, StoreError> {
     let excess = Space::over_limits(&read::usage(view, volume)?);
     let found = reclaimable(view, volume, excess)?;
     Ok(Space {
@@ -69,7 +69,7 @@ pub(in crate::apply) fn to_evict(view: &dyn KvRead, volume: u32) -> Result<Space
     })
 }
 
-/// Whether an `EmptyTrashOp` would evict something.
+/// Whether the leader should evict something.
 ///
 /// # Errors
 /// Storage or stored data is damaged: the node must stop.

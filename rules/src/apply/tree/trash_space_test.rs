@@ -3,6 +3,7 @@
 use super::needs_eviction;
 use crate::apply::test_fs::{TestFs, VOLUME};
 use crate::apply::tree::{trash, trash_notes};
+use crate::query::eviction::Search;
 use crate::store::codec::Record;
 use crate::store::level_record::Level;
 use crate::store::{Batch, KvCommit, keys, read};
@@ -37,6 +38,16 @@ fn is_kept(fs: &TestFs, ino: u64) -> bool {
     inode.is_some_and(|inode| !inode.is_orphan())
 }
 
+/// One round of the leader.
+fn evict(fs: &mut TestFs) {
+    let entries = fs.store().view(|view| {
+        let mut search = Search::begin(view, VOLUME)?;
+        while search.step(view)? {}
+        search.finish(view)
+    });
+    fs.unsessioned(pb::EvictTrashOp { volume: VOLUME, entries: entries.expect("reads") }).expect("evicts");
+}
+
 fn is_due(fs: &TestFs) -> bool {
     fs.store().view(|view| needs_eviction(view, VOLUME)).expect("reads")
 }
@@ -68,7 +79,7 @@ fn only_the_oldest_files_with_bytes_are_evicted_for_bytes() {
     assert_eq!(fs.truncate(growing, 1001).map(drop), Err(FsErrno::NoSpc));
     fs.truncate(growing, 700).expect("takes the room of the trash");
     assert!(is_due(&fs));
-    fs.empty_trash();
+    evict(&mut fs);
     assert_eq!([empty, old, recent].map(|ino| is_kept(&fs, ino)), [true, false, true]);
     assert_eq!((fs.usage().used_bytes, is_due(&fs)), (1000, false));
     let incomplete = fs.get_xattr(trash::hour_ino(0), trash_notes::SKIPPED).expect("untrash will report the loss");
@@ -83,7 +94,7 @@ fn entries_are_evicted_for_inodes() {
     fs.config(None, Some(1));
     file(&mut fs, "new", 0);
     assert_eq!(fs.create("more", 0o600).map(drop), Err(FsErrno::NoSpc));
-    fs.empty_trash();
+    evict(&mut fs);
     assert!(!is_kept(&fs, removed));
     fs.check();
 }
@@ -94,7 +105,7 @@ fn a_limit_below_the_other_files_evicts_nothing() {
     file(&mut fs, "stays", 100);
     let removed = removed_file(&mut fs, 300);
     fs.config(Some(99), None);
-    fs.empty_trash();
+    evict(&mut fs);
     assert!(is_kept(&fs, removed) && !is_due(&fs));
 }
 
@@ -106,4 +117,47 @@ fn at_level_4_the_trash_keeps_its_room() {
     let growing = file(&mut fs, "growing", 0);
     assert_eq!(fs.truncate(growing, 701).map(drop), Err(FsErrno::NoSpc));
     assert_eq!((statfs(&fs).used_bytes, statfs(&fs).used_inodes), (300, 2));
+}
+
+#[test]
+fn a_full_trash_takes_each_removal_and_gives_up_the_oldest_of_the_same_hour() {
+    let mut fs = limited();
+    let mut removed = Vec::new();
+    for _ in 0..30 {
+        removed.push(removed_file(&mut fs, 100));
+        evict(&mut fs);
+    }
+    let kept: Vec<u64> = removed.iter().copied().filter(|ino| is_kept(&fs, *ino)).collect();
+    assert_eq!(kept, removed[20..]);
+    let status = fs.ask(pb::VolumeQuery { name: "vol".into(), without_sessions: true }).expect("answers");
+    assert_eq!(status.custody.expect("has one").evicted_entries, 20);
+    fs.check();
+}
+
+#[test]
+fn the_user_with_the_most_in_the_trash_loses_first() {
+    for size in [0, 100] {
+        let mut fs = limited();
+        fs.chmod(ROOT_INO, 0o777).expect("changes");
+        let oldest = removed_file(&mut fs, 300);
+        fs.pass_hours(1);
+        fs.become_user(1001, 1001);
+        for _ in 0..150 {
+            removed_file(&mut fs, size);
+            evict(&mut fs);
+        }
+        assert!(is_kept(&fs, oldest) && !is_due(&fs));
+        fs.check();
+    }
+}
+
+#[test]
+fn at_level_5_a_full_trash_takes_nothing_and_evicts_by_hours() {
+    let mut fs = limited();
+    fs.store().commit(0, Batch([(keys::level().to_bytes(), Some(Level(5).encode()))].into())).expect("commits");
+    let removed = [900, 60].map(|size| removed_file(&mut fs, size));
+    assert_eq!(removed.map(|ino| is_kept(&fs, ino)), [true, false]);
+    file(&mut fs, "growing", 200);
+    fs.empty_trash();
+    assert!(!is_kept(&fs, removed[0]));
 }

@@ -244,7 +244,7 @@ fn what_is_open_when_the_trash_is_emptied_waits_for_its_last_close() {
 }
 
 #[test]
-fn where_room_is_short_removed_files_give_theirs_back_at_once() {
+fn removed_files_skip_the_trash_only_while_the_nodes_are_low_on_disk_space() {
     let mut fs = keeper();
     let file = |fs: &mut TestFs, name: &str| {
         let ino = fs.create(name, 0o600).expect("creates").ino;
@@ -254,13 +254,11 @@ fn where_room_is_short_removed_files_give_theirs_back_at_once() {
     fs.be_tight(true);
     assert_eq!(fs.unlink("a").map(|r| r.orphaned), Ok(true));
     fs.be_tight(false);
-    // 300 bytes of 315: less than a twentieth is left.
-    fs.config(Some(315), None);
-    assert_eq!(fs.unlink("b").map(|r| r.orphaned), Ok(true));
-    assert_eq!(fs.unlink("c").map(|r| r.orphaned), Ok(false));
-    fs.config(Some(0), Some(2));
-    assert_eq!(fs.unlink("d").map(|r| r.orphaned), Ok(true));
-    assert_eq!((kept(&fs).len(), fs.usage().used_bytes), (1, 100));
+    fs.config(Some(300), Some(3));
+    for name in ["b", "c", "d"] {
+        assert_eq!(fs.unlink(name).map(|r| r.orphaned), Ok(false));
+    }
+    assert_eq!((kept(&fs).len(), fs.usage().used_bytes), (3, 300));
     fs.check();
 }
 

@@ -21,6 +21,9 @@ pub(in crate::apply) fn at_level(cx: &Context<'_>, wanted: &pb::VolumeSettings) 
         settings.retention = None;
         settings.backup_key = None;
     }
+    if !cx.supports(Feature::Catalog) {
+        settings.history_s = 0;
+    }
     if !cx.supports(Feature::RoleKeys) {
         settings.role_keys = None;
     }
