@@ -2,6 +2,7 @@
 
 mod disasters;
 mod failures;
+mod history;
 mod old_clients;
 mod owners;
 mod past;

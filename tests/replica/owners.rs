@@ -10,7 +10,7 @@ use holdfast_tests::shim::Shim;
 const MONTH_NS: i64 = 30 * 86_400 * 1_000_000_000;
 
 /// A scene that also has $AHEAD.
-fn scene_with_wrong_clock() -> Scene {
+pub fn scene_with_wrong_clock() -> Scene {
     let mut scene = scene();
     let shim = Shim::new(&scene.dir, [1].into_iter());
     shim.set_clocks(1, MONTH_NS, 1.0);
@@ -39,7 +39,7 @@ scenes! {
     fn neither_a_wrong_clock_nor_an_empty_object_hides_a_backup();
     fn a_restore_that_waits_for_a_new_cluster_learns_its_feature_level();
     fn upkeep_checks_the_replica();
-    fn checks_report_a_damaged_backup_until_there_is_a_new_one();
+    fn checks_report_a_damaged_backup_until_it_is_pruned();
     fn a_backup_that_the_store_has_lost_is_reported_although_older_ones_are_whole();
     fn the_backup_of_another_cluster_hides_no_damage();
     fn only_a_complete_load_ends_a_replica();

@@ -149,7 +149,8 @@ backups_by_hand_keep_the_followed_backup() {
   # A change in the second of that backup would be hidden by it.
   test "$EPOCHSECONDS" -gt "$(date -d "$(holdfast backup --list | tail -1 | cut -d' ' -f1)" +%s)"
   last_change_is_backed_up; test "$(backups)" = 2
-  rm follow.log; follow_primary; holdfast backup; test "$(backups)" = 2
+  # The first job's moments are less than an hour old.
+  rm follow.log; follow_primary; holdfast backup; test "$(backups)" = 3
 }
 
 a_followed_backup_that_is_deleted_is_replaced() {
@@ -280,14 +281,14 @@ only_a_complete_load_ends_a_replica() {
   fails 1 copy; says 'no longer this volume'
 }
 
-checks_report_a_damaged_backup_until_there_is_a_new_one() {
+checks_report_a_damaged_backup_until_it_is_pruned() {
   is_green() { works holdfast volumes && [[ $(<said) != *'does not restore'* ]]; }
   newest() { find home/backup-myvolume -name "$1" | sort | tail -n 1; }
-  formatted; holdfast backup
+  formatted; holdfast config --keep-hourly 1; holdfast backup
   rm "$(newest 'part-*')"; holdfast fsck; fails 1 is_green
   holdfast backup; holdfast fsck; is_green
   printf damage | dd of="$(newest 'part-*')" bs=1 seek=30 conv=notrunc status=none
-  holdfast fsck --deep; fails 1 is_green
+  fails 1 holdfast fsck --deep; fails 1 is_green
   holdfast fsck; fails 1 is_green
   holdfast backup; : >"$(newest whole.json)"; works holdfast fsck; says 'whole.json is missing or damaged'
   holdfast backup; holdfast fsck --deep; is_green

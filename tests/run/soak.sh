@@ -48,6 +48,7 @@ writeback-model MOUNT_OPTIONS=writeback cargo test --workspace --test model
 together HOLDFAST_SEED=$((round * 40 + 1)) HOLDFAST_PAUSE_FACTOR=0 HOLDFAST_SEEDS=40 HOLDFAST_ROUNDS=10 cargo test --workspace --test together
 disasters HOLDFAST_SEED=$((round * 100)) HOLDFAST_SEEDS=100 tests/run/test.sh -P slow --test replica disasters
 owners HOLDFAST_SEED=$((round * 300)) HOLDFAST_SEEDS=300 HOLDFAST_ROUNDS=40 tests/run/test.sh -P slow --test replica careless
+weeks HOLDFAST_SEED=$((round * 30)) HOLDFAST_SEEDS=30 HOLDFAST_ROUNDS=40 tests/run/test.sh -P slow --test replica passing_weeks
 moments rm -rf target/moments && mkdir target/moments && cd target/moments && PATH=\$OLDPWD/target/debug:\$PATH HOLDFAST_SEED=$round HOLDFAST_ROUNDS=200 python3 -B ../../tests/replica/moments.py
 databases tests/suites/databases.sh 60
 remount tests/suites/remount.sh remount 60

@@ -15,12 +15,6 @@ add_user() {
 # as_user USER COMMAND...: `signed` has the keys of this user.
 as_user() { AWS_ACCESS_KEY_ID=$1 AWS_SECRET_ACCESS_KEY=$(secret_of "$1") "${@:2}"; }
 
-# With ACTIONS, the policy has only the actions that match this pattern.
-policy() {
-  holdfast keys policy "$@" | jq --arg wanted "${ACTIONS:-.}" \
-    '.Statement |= map(.Action |= map(select(test($wanted))) | select(.Action != []))'
-}
-
 minio_admin() {
   MC_HOST_own=http://$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY@${url#*//} MC_UPDATE=off \
     mc --config-dir "$store/mc" admin "$1" "$2" own "${@:3}"
@@ -30,7 +24,7 @@ add_user_minio() { minio_admin user add "$1" "$(secret_of "$1")"; }
 disable_minio() { minio_admin user disable "$1"; }
 
 allow_minio() {
-  policy "${@:3}" >"$store/$2-$1.json"
+  holdfast keys policy "${@:3}" >"$store/$2-$1.json"
   minio_admin policy create "$1" "$store/$2-$1.json"
   minio_admin policy attach "$1" --user "$1"
 }
@@ -42,7 +36,7 @@ disable_ceph() { radosgw-admin key rm --uid "$1" --key-type s3 --access-key "$1"
 
 # A bucket has one policy, with the statements of all its users.
 allow_ceph() {
-  policy "${@:3}" --principal "arn:aws:iam:::user/$1" >"$store/$2-$1.json"
+  holdfast keys policy "${@:3}" --principal "arn:aws:iam:::user/$1" >"$store/$2-$1.json"
   jq --slurp '{Version: .[0].Version, Statement: map(.Statement[])}' "$store/$2"-*.json |
     signed "$2?policy=" --request PUT --header 'content-type: application/json' --data-binary @-
 }

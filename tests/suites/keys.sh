@@ -164,7 +164,7 @@ the_printed_policies_are_accepted() {
   "allow_$kind" far-copier far full --replica far
   "allow_$kind" far-reader far reader --replica far
   add_user far-lister
-  ACTIONS='GetObject|ListBucket$' "allow_$kind" far-lister far full --replica far
+  "allow_$kind" far-lister far rehearsal --replica far
   holdfast config --credentials-file full-user.env
 }
 

@@ -69,13 +69,18 @@ fn upkeep(world: &World, round: u64) {
 
 /// A backup names blocks that are still staged. Its restore is refused until they are uploaded.
 fn backup(world: &World, round: u64) {
-    world.sh(round, "holdfast backup --keep 1");
+    // The second backup releases the deleted data that the pinned one does not name.
+    let script = "holdfast backup --keep 1; pinned=$(holdfast backup --list | tail -n 1 | cut -d ' ' -f 1)
+        holdfast backup --pin $pinned; holdfast backup --keep 1; echo $pinned >pinned";
+    world.sh(round, script);
     // The path of the root takes all files through the selection.
     let path = if round.is_multiple_of(2) { "" } else { "--path /" };
     wait_for("a restore", || {
-        let ended = world.try_sh(round, &format!("HOLDFAST_SORT_KIB=1 holdfast restore --as copy {path}"));
+        let ended =
+            world.try_sh(round, &format!("HOLDFAST_SORT_KIB=1 holdfast restore --as copy --at $(<pinned) {path}"));
         (!ended.stderr.contains("lack objects")).then(|| ended.ok("restore"))
     });
+    world.sh(round, "holdfast backup --unpin $(<pinned)");
     let script = format!(
         "copy=${{HOLDFAST_META%/*}}/copy; mkdir -p copy
         trap 'holdfast umount copy >&2; holdfast destroy $copy --confirm copy >&2' EXIT

@@ -51,6 +51,14 @@ pub fn fsck<'a>(volume: &'a Inspection<'_>, options: fsck::Options) -> Work<'a, 
     Box::pin(fsck::examine(volume, options))
 }
 
+pub fn fsck_with<'a>(
+    volume: &'a Inspection<'_>,
+    options: fsck::Options,
+    of_history: &'a fsck::HistoryOptions,
+) -> Work<'a, fsck::Report> {
+    Box::pin(fsck::examine_with(volume, options, of_history))
+}
+
 pub fn gc<'a>(volume: &'a Inspection<'_>, delete: bool) -> Work<'a, gc::Report> {
     Box::pin(gc::collect(volume, delete))
 }

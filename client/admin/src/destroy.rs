@@ -1,11 +1,14 @@
 //! Deletes a volume and the objects that it owns, or the volume alone. No object is deleted unless the bucket names
 //! this cluster as its only owner. A new owner deletes only what it has written, and hands the prefix back.
 
+use crate::backup::catalog::{Catalog, backups_of, is_absent};
+use crate::backup::prune::is_pinned;
+use crate::backup::store::{Backup, History};
 use crate::check::mentions::Mentions;
 use crate::inspection::Inspection;
 use crate::load::owners::{self, Authors};
 use crate::objects::deletion::Deletion;
-use crate::objects::listing::{StoredBlock, bucket_of};
+use crate::objects::listing::{StoredBlock, bucket_of, with_short_deadline};
 use crate::objects::{marker, pages, sharing};
 use crate::spill::Spill;
 use crate::{Operator, upkeep};
@@ -18,7 +21,7 @@ use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::ownership::Ownership;
 use holdfast_proto::{pb, slice_id};
 use holdfast_volume::layers::claims;
-use holdfast_volume::layers::owner::{Claims, Guard, Permit};
+use holdfast_volume::layers::owner::{Claims, Guard, Permit, is_about_copy};
 use holdfast_volume::layers::reservations;
 use std::cell::Cell;
 use std::pin::pin;
@@ -83,7 +86,7 @@ impl Destruction {
         operator: &dyn Operator,
         interruption: impl Future<Output = ClientError>,
     ) -> Result<Destroyed, ClientError> {
-        let permit = self.permit(operator).await?;
+        let Rights { permit, shares_claims } = self.rights(operator).await?;
         let Destruction { config, meta, settings, keep_objects, replicas, .. } = self;
         let deleting = permit.as_ref().filter(|_| !keep_objects);
         let own = match deleting {
@@ -117,7 +120,9 @@ impl Destruction {
         drop(progress);
         replicas.iter().for_each(|remains| operator.remark(&format!("note: {remains}")));
         let Some((bucket, deleting)) = bucket.zip(deleting) else {
-            give_up_claims(&meta, &settings, permit.as_ref(), false, operator).await;
+            if !shares_claims {
+                give_up_claims(&meta, &settings, permit.as_ref(), false, operator).await;
+            }
             return Ok(Destroyed { url, prefix, deleted: None, kept: 0 });
         };
         let deleted = tokio::select! {
@@ -127,21 +132,35 @@ impl Destruction {
         let left =
             |error| ClientError::Failed(format!("the volume is gone, but {objects}: delete them there ({error})"));
         let (deleted, listed) = deleted.map_err(left)?;
+        if deleting.first_own_session.is_some() && deleted > 0 {
+            delete_own_backups(&meta, &settings, deleting).await.map_err(left)?;
+        }
         give_up_claims(&meta, &settings, Some(deleting), deleted == listed, operator).await;
         Ok(Destroyed { url, prefix, deleted: Some(deleted), kept: listed - deleted })
     }
 
-    /// None: the owner is in doubt, so the objects stay.
-    async fn permit(&self, operator: &dyn Operator) -> Result<Option<Permit>, ClientError> {
-        let checked = async { Guard::open(&self.meta, &with_short_deadline(&self.settings))?.check().await };
+    async fn rights(&self, operator: &dyn Operator) -> Result<Rights, ClientError> {
+        let checked = async {
+            let settings = &with_short_deadline(&self.settings);
+            let guard = Guard::open(&self.meta, settings)?;
+            if !self.keep_objects {
+                Catalog { meta: &self.meta, settings }.look_for_copies(&guard).await?;
+            }
+            Ok::<_, ClientError>(match guard.check().await? {
+                Ok(permit) => Rights { permit: Some(permit), shares_claims: false },
+                Err(doubt) if is_about_copy(&doubt) => Rights { permit: None, shares_claims: true },
+                Err(_) => Rights { permit: guard.permit_for_own_writes().await?, shares_claims: false },
+            })
+        };
         match checked.await {
-            Ok(Ok(permit)) => Ok(Some(permit)),
-            Ok(Err(_)) => {
-                operator.remark("note: another cluster may own the volume's objects, so none is deleted");
-                Ok(None)
+            Ok(rights) => {
+                if rights.permit.is_none() {
+                    operator.remark("note: another cluster may own the volume's objects, so none is deleted");
+                }
+                Ok(rights)
             }
             // The bucket may be lost.
-            Err(_) if self.keep_objects => Ok(None),
+            Err(_) if self.keep_objects => Ok(Rights { permit: None, shares_claims: false }),
             Err(error) => Err(ClientError::Failed(format!(
                 "nothing was changed: {error}; with --keep-objects, only the cluster forgets the volume"
             ))),
@@ -149,12 +168,25 @@ impl Destruction {
     }
 }
 
-/// A person waits, and the store may be gone for good.
-fn with_short_deadline(settings: &pb::VolumeSettings) -> pb::VolumeSettings {
-    let mut settings = settings.clone();
-    let options = &mut settings.storage.get_or_insert_default().options;
-    options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| "10000".to_owned());
-    settings
+/// What a destruction may do in the bucket.
+struct Rights {
+    /// None: the owner is in doubt, so the objects stay.
+    permit: Option<Permit>,
+    /// A copy of this cluster has the same claims, so they stay too.
+    shares_claims: bool,
+}
+
+/// The backups of a test restore have lost their objects. The previous owner must not offer them.
+async fn delete_own_backups(meta: &MetaClient, settings: &pb::VolumeSettings, _: &Permit) -> Result<(), ClientError> {
+    let backups = backups_of(settings)?;
+    let all = match backups.stored().await {
+        Err(ClientError::Object(why)) if is_absent(&why) => return Ok(()),
+        all => all?,
+    };
+    let history = History { cluster: meta.cluster_id(), volume_id: settings.id };
+    let own = all.iter().filter(|stored| stored.history == history && !is_pinned(&stored.backup));
+    let names: Vec<String> = own.map(|stored| stored.backup.name()).collect();
+    backups.delete(&Backup::of(settings, 0), |name, _| names.iter().any(|own| own == name)).await
 }
 
 /// `is_empty`: no object is left below the prefix.

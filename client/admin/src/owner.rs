@@ -1,6 +1,7 @@
 //! Shows which cluster owns the objects of a volume, and ends a dispute about them.
 
 use crate::Operator;
+use crate::backup::catalog::Catalog;
 use crate::objects::marker::{self, Markers};
 use crate::time;
 use holdfast_blocks::replica::settings_in;
@@ -22,6 +23,12 @@ pub async fn examine(config: MetaConfig, name: &str, takes: bool, operator: &dyn
     check_admin(&config).await?;
     let settings = status.settings.unwrap_or_default();
     let guard = Guard::open(&meta, &settings)?;
+    let catalog = Catalog { meta: &meta, settings: &settings };
+    // Backups of a copy that are in the catalog start no further dispute.
+    catalog.look_for_copies(&guard).await?;
+    if takes {
+        catalog.update(&|catalog, now| catalog.taken = now).await?;
+    }
     let standing = if takes { guard.take().await? } else { guard.check().await? };
     for entry in Claims::find(&meta, &settings).await?.entries {
         let cluster = &entry.party.cluster;

@@ -1,6 +1,7 @@
 //! Changes a volume's settings: limits, how to reach the store, and where it is. The block size can never change.
 
 use crate::Operator;
+use crate::backup::moving;
 use crate::storage::credentials::{StoreOptions, gather, warn_if_they_end};
 use crate::storage::{compressed, names, place, prove, read_bucket, relocate};
 use holdfast_blocks::codec::formats::Compression;
@@ -78,7 +79,7 @@ pub async fn reconfigure(
     if options.bucket.is_some() {
         relocate::needs_level(meta.level())?;
     }
-    let mut current = status.settings.unwrap_or_default();
+    let mut current = status.settings.clone().unwrap_or_default();
     let old_url = current.storage.as_ref().map(|storage| storage.url.clone());
     let storage = if options.changes_storage() {
         Some(changed_storage(&current, options, meta.level(), operator).await?)
@@ -96,6 +97,7 @@ pub async fn reconfigure(
     if options.bucket.is_some() {
         current.storage = storage.clone();
         relocate::check(config.clone(), &current, &status.sessions, operator).await?;
+        Box::pin(moving::bring_along(&meta, &status, &current, operator)).await?;
         relocate::claim(&current, &status.replicas).await?;
     }
     let op = pb::ConfigVolumeOp {

@@ -6,7 +6,9 @@ pub mod chain;
 pub mod changes;
 mod check;
 pub mod choice;
+mod copy;
 mod deletion;
+pub mod holds;
 mod manifest;
 mod old_clients;
 pub mod operator;
@@ -15,6 +17,7 @@ pub mod replay;
 mod segments;
 pub mod spill;
 pub mod store;
+pub mod survey;
 pub mod time;
 
 pub use operator::Operator;

@@ -9,10 +9,11 @@
 //!     changes-<seconds since 1970>-<number>_<crc32c>    pb::DumpFrame: later changes, in the order of their numbers
 //!     settings-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: settings and grants; the newest one counts
 //!     unneeded-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: blocks of a replica that no file needs
-//!     held-<seconds since 1970>-<random>    a restore or a mount reads the backup, so it is kept until then
+//!     held-<seconds since 1970>-<host>-<random>    a restore or a mount reads the backup, so it is kept until then
 //!     held-999999999999-pinned              the operator has pinned it
 //!     segment-*                 of an object that the store refuses as too large (segments.rs)
 //!     held-<seconds since 1970>-old-clients   only versions before 0.6 take this for a hold
+//!     pruning-<seconds since 1970>-<random>   a job is about to delete the backup, so it takes no new hold
 //!     followed                  a job appends changes to the backup, or has done so
 //!     lacking                   a replica lacks blocks of the state, because their writer has not uploaded them
 //! ```
@@ -42,12 +43,14 @@ use std::time::Duration;
 /// Before the volume's name, in the bucket.
 pub const BACKUPS_PREFIX: &str = "backup-";
 pub const MANIFEST: &str = "whole.json";
-const CHANGES: &str = "changes-";
+pub(crate) const CHANGES: &str = "changes-";
 const SETTINGS: &str = "settings-";
 pub(crate) const INDEX: &str = "index-";
-const BEGUN: &str = "begun-";
+pub(crate) const PART: &str = "part-";
+pub(crate) const BEGUN: &str = "begun-";
 pub const HELD: &str = "held-";
 pub const OLD_CLIENTS: &str = "-old-clients";
+pub const FOLLOWED: &str = "followed";
 pub const LACKING: &str = "lacking";
 pub const UNNEEDED: &str = "unneeded-";
 
@@ -100,9 +103,11 @@ pub struct Stored {
 }
 
 impl Stored {
+    /// `listed` is sorted.
     fn of(Manifest { backup, history }: Manifest, listed: &[(String, u64)]) -> Stored {
         let dir = format!("{}/", backup.name());
-        let keys: BTreeSet<&str> = listed.iter().map(|(key, _)| &**key).filter(|key| key.starts_with(&dir)).collect();
+        let from_dir = listed[listed.partition_point(|(key, _)| *key < dir)..].iter().map(|(key, _)| &**key);
+        let keys: BTreeSet<&str> = from_dir.take_while(|key| key.starts_with(&dir)).collect();
         let numbered = |kind| {
             let prefix = format!("{dir}{kind}");
             keys.iter().filter_map(move |key| Numbered::parse(&prefix, key))
@@ -192,6 +197,7 @@ impl Backups {
         // A full disk or a killed process leaves an empty object. No sound one is empty.
         listed.retain(|(_, size)| *size > 0);
         segments::drop_incomplete(&mut listed);
+        listed.sort_unstable();
         let manifests = listed.iter().filter(|(key, size)| key.ends_with(MANIFEST) && *size <= MANIFEST_BYTES_MAX);
         let keys: Vec<String> = manifests.map(|(key, _)| key.clone()).collect();
         let read = |key: String| async move { self.manifest(&key).await.map(|manifest| (key, manifest)) };
@@ -244,7 +250,7 @@ impl Backups {
     /// # Errors
     /// The store refuses it.
     pub async fn add_part(&self, backup: &mut Backup, pairs: Vec<pb::StatePair>) -> Result<(), ClientError> {
-        let name = format!("part-{:05}", backup.parts.len());
+        let name = format!("{PART}{:05}", backup.parts.len());
         backup.is_encrypted = !self.keys.is_empty();
         let body = self.pack(&backup.name(), &name, &pb::DumpFrame { pairs, ..Default::default() })?;
         let part = format!("{name}_{:08x}", crc32c(&body));
@@ -363,6 +369,19 @@ impl Backups {
         pb::DumpFrame::decode(&frame[..]).map_err(|error| ClientError::Damaged(format!("{key}: {error}")))
     }
 
+    /// The same for an object of `backup`, which may be from before the encryption began. None: its checksum is right,
+    /// but these keys do not decrypt it.
+    pub async fn frame_of(&self, backup: &Backup, key: &str) -> Result<Option<pb::DumpFrame>, ClientError> {
+        let body = self.body(key).await?;
+        let keys = if backup.is_encrypted { self.keys.clone() } else { Arc::default() };
+        let reader = Backups { store: self.store.clone(), keys };
+        let frame = match reader.unpack(key, body, FRAME_BYTES_MAX) {
+            Err(_) if backup.is_encrypted => return Ok(None),
+            frame => frame?,
+        };
+        pb::DumpFrame::decode(frame).map(Some).map_err(|error| ClientError::Damaged(format!("{key}: {error}")))
+    }
+
     /// Reads such an object as it is stored, and verifies its checksum. That needs no key.
     pub async fn body(&self, key: &str) -> Result<Bytes, ClientError> {
         let body = segments::get(&*self.store, key).await.map_err(store_error)?;
@@ -394,14 +413,13 @@ impl Backups {
         Backups { keys: keys.into(), ..self }
     }
 
-    /// Keeps a backup until some time, whatever `holdfast backup --keep` says. Returns what `release` needs.
+    /// Says that a job appends changes to the backup.
     ///
     /// # Errors
     /// The store refuses it.
-    pub async fn hold(&self, backup: &Backup, until: i64) -> Result<String, ClientError> {
-        let key = format!("{}/{HELD}{until:012}-{:08x}", backup.name(), random::number() as u32);
-        self.store.put(&key, Bytes::from_static(b"A restoration reads this backup.\n")).await.map_err(store_error)?;
-        Ok(key)
+    pub async fn mark_followed(&self, backup: &Backup) -> Result<(), ClientError> {
+        let text = Bytes::from_static(b"Changes are appended to this backup.\n");
+        self.store.put(&format!("{}/{FOLLOWED}", backup.name()), text).await.map_err(store_error)
     }
 
     /// # Errors

@@ -112,7 +112,7 @@ enum Command {
     /// Run backups, checks and a scrub for all volumes, on a schedule
     Upkeep(volumes::upkeep::Args),
     /// Check a volume's metadata and objects, and repair them
-    Fsck(volumes::fsck::Args),
+    Fsck(volumes::fsck::AllArgs),
     /// Find objects that nothing needs, and delete them
     Gc(volumes::gc::Args),
     /// Back up a volume's metadata to its bucket, or list the backups
@@ -202,7 +202,7 @@ impl Command {
             Command::Config(args) => volumes::config::run_all(args),
             Command::Quota(args) => volumes::quota::run(args),
             Command::Upkeep(args) => volumes::upkeep::run(&args),
-            Command::Fsck(args) => volumes::fsck::run(&args),
+            Command::Fsck(args) => volumes::fsck::run_all(args),
             Command::Gc(args) => volumes::gc::run(&args),
             Command::Backup(args) => volumes::backup::run(&args),
             Command::Replica(args) => volumes::replica::run(args),

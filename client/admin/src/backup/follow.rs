@@ -2,10 +2,12 @@
 //! Each backup follows the state by itself. The old one goes on until the new one is ready, so no change is missed.
 
 use super::changes::Changes;
-use super::store::{Backup, Backups};
+use super::release::Release;
+use super::store::{Backup, Backups, MANIFEST};
 use super::stream::{self, ChangeWriter, Destination};
-use super::{Job, NewBackup, followed};
+use super::{Job, NewBackup};
 use holdfast_blocks::codec::formats::options_of;
+use holdfast_blocks::object::ObjectError;
 use holdfast_blocks::object::rotation::Rotation;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, LogPosition};
@@ -14,8 +16,8 @@ use holdfast_volume::layers::rotation;
 use std::cell::Cell;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::{Notify, oneshot};
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 /// Time between two backups.
@@ -24,13 +26,25 @@ const BACKUP_INTERVAL: Duration = Duration::from_secs(3600);
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// The owner of the prefix is looked up once in so many heartbeats.
 const OWNER_HEARTBEATS: u64 = 6;
+/// Least time between two checks that the backup exists, unless another job has pruned.
+const EXISTENCE_PAUSE: Duration = Duration::from_secs(300);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 impl Job {
     /// Runs until `stop` is ready, and then writes the changes that are on their way.
     pub async fn follow(self, stop: impl Future) {
         let job = Arc::new(self);
-        job.run(|signals| follow(job.clone(), signals), stop).await;
+        // A release may take hours, so it runs beside the backups.
+        let (releases, mut pending) = mpsc::channel(1);
+        let release_all = async {
+            while let Some(release) = pending.recv().await {
+                job.release(release).await;
+            }
+        };
+        tokio::select! {
+            () = job.run(|signals| follow(job.clone(), signals, releases.clone()), stop) => {}
+            () = release_all => {}
+        }
     }
 
     /// Runs one task of `follow` after the other, each with its backup.
@@ -151,7 +165,11 @@ async fn until_needed(current: &mut Option<BackupTask>) {
 }
 
 /// Makes one full backup in the primary bucket, and appends changes to it.
-async fn follow(job: Arc<Job>, Signals { ready, due, stop }: Signals) -> Result<(), ClientError> {
+async fn follow(
+    job: Arc<Job>,
+    Signals { ready, due, stop }: Signals,
+    releases: mpsc::Sender<Release>,
+) -> Result<(), ClientError> {
     let status = job.status_now().await?;
     let settings = status.settings.clone().unwrap_or_default();
     let storage = settings.storage.clone().unwrap_or_default();
@@ -159,9 +177,13 @@ async fn follow(job: Arc<Job>, Signals { ready, due, stop }: Signals) -> Result<
     let backups = Backups::open_rotating(&storage, &job.settings.name, job.keys.clone(), Some(&rotation))?;
     let guard = Guard::open(&job.meta, &settings)?;
     job.prepare(&status, &backups, &guard).await?;
-    let NewBackup { backup, changes: frames, .. } = job.make(&backups, &guard, &settings, true).await?;
+    let NewBackup { backup, changes: frames, release, .. } = job.make(&backups, &guard, &settings, true).await?;
     // The receiver is gone if a signal came.
     let _ = ready.send(backup.clone());
+    if let Some(release) = release {
+        // While an earlier one waits, the next backup finds these slices again.
+        let _ = releases.try_send(release);
+    }
     let primary = Primary {
         job: &job,
         guard,
@@ -169,13 +191,18 @@ async fn follow(job: Arc<Job>, Signals { ready, due, stop }: Signals) -> Result<
         rotation,
         due: &due,
         saved_until: Cell::new(backup.made),
-        appended: Notify::new(),
+        newest_state: Cell::new(backup.made),
+        has_appended: Cell::new(false),
     };
     let start = LogPosition { index: backup.log_index, time_ms: backup.made * 1000 };
     let writer = ChangeWriter::new(&job, &backups, &backup, &due);
     tokio::select! {
-        ended = stream::follow(&primary, frames, start, writer, &stop) => ended,
-        () = followed::until_deleted(&backups, &backup, &primary.appended) => {
+        ended = stream::follow(&primary, frames, start, writer, &stop) => {
+            ended?;
+            let _ = tokio::time::timeout(RETRY_PAUSE, primary.report_last_changes(&backups, &backup)).await;
+            Ok(())
+        }
+        () = primary.until_deleted(&backups, &backup) => {
             Err(ClientError::Failed(format!("the backup of {} was deleted while it received changes", backup.made())))
         }
     }
@@ -192,17 +219,58 @@ struct Primary<'a> {
     due: &'a Notify,
     /// The bucket has all changes until this time, in seconds since 1970.
     saved_until: Cell<i64>,
-    /// Notified after each write of changes.
-    appended: Notify,
+    /// The time in the name of the last object with changes.
+    newest_state: Cell<i64>,
+    /// Changes were written since the last check that the backup exists.
+    has_appended: Cell<bool>,
 }
 
 impl Primary<'_> {
+    /// Returns when the backup has lost its manifest. Clients up to version 0.6 prune it, after they have told the
+    /// cluster of their own backup. Only such a note or a write causes a request, so an idle volume costs none.
+    async fn until_deleted(&self, backups: &Backups, backup: &Backup) {
+        let manifest = format!("{}/{MANIFEST}", backup.name());
+        let mut newest_index = backup.log_index;
+        let mut next_check = Instant::now();
+        let mut is_suspect = false;
+        loop {
+            tokio::time::sleep(RETRY_PAUSE).await;
+            let is_due = is_suspect || (self.has_appended.get() && Instant::now() >= next_check);
+            if is_due {
+                if matches!(backups.store.head(&manifest).await, Err(ObjectError::NotFound(_))) {
+                    return;
+                }
+                // The other job may still be pruning, so the next write is checked too.
+                next_check = Instant::now() + if is_suspect { Duration::ZERO } else { EXISTENCE_PAUSE };
+                self.has_appended.set(false);
+            }
+            let custody = self.job.status_now().await.ok().and_then(|status| status.custody);
+            let noted_index = custody.map_or(newest_index, |custody| custody.newest_backup_index);
+            is_suspect = noted_index != newest_index;
+            newest_index = noted_index;
+        }
+    }
+
+    /// Lets checks notice the loss of the last changes. The job's next backup may have pruned this one already.
+    async fn report_last_changes(&self, backups: &Backups, backup: &Backup) -> Result<(), ClientError> {
+        if self.newest_state.get() == backup.made {
+            return Ok(());
+        }
+        backups.store.head(&format!("{}/{MANIFEST}", backup.name())).await?;
+        self.send_heartbeat().await
+    }
+
+    async fn send_heartbeat(&self) -> Result<(), ClientError> {
+        let followed = Some(self.saved_until.get());
+        let newest_state = Some(self.newest_state.get());
+        self.job.update_custody(pb::NoteCustodyOp { followed, newest_state, ..Default::default() }).await
+    }
+
     /// Reports the time until which changes are saved, and looks for another owner. Never returns.
     async fn send_heartbeats(&self) {
         for count in 1_u64.. {
-            let heartbeat = pb::NoteCustodyOp { followed: Some(self.saved_until.get()), ..Default::default() };
             // An alert reports missing heartbeats.
-            let _ = self.job.update_custody(heartbeat).await;
+            let _ = self.send_heartbeat().await;
             tokio::time::sleep(HEARTBEAT).await;
             if count.is_multiple_of(OWNER_HEARTBEATS) {
                 // The guard itself logs and records a dispute.
@@ -226,9 +294,11 @@ impl Destination for Primary<'_> {
         reached: LogPosition,
     ) -> Result<(), ClientError> {
         let has_changes = !changes.is_empty();
-        writer.append(changes, self.job.now()).await?;
+        let time = self.job.now().max(reached.time_ms / 1000);
+        writer.append(changes, time).await?;
         if has_changes {
-            self.appended.notify_one();
+            self.newest_state.set(time);
+            self.has_appended.set(true);
         }
         self.saved_until.set(reached.time_ms / 1000);
         Ok(())

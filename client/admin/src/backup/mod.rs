@@ -1,16 +1,24 @@
 //! Backups of a volume's metadata, in its bucket. A backup is the state at one moment. Clients do not wait for
 //! it. The cluster keeps the objects that the remaining backups need.
 
+pub(crate) mod catalog;
+mod clock;
 #[doc(hidden)]
 pub mod copier;
 mod follow;
-mod followed;
+#[doc(hidden)]
+pub mod marks;
+pub(crate) mod moving;
+pub(crate) mod needs;
 pub(crate) mod newer;
 #[doc(hidden)]
 pub mod policy;
 #[doc(hidden)]
 pub mod prune;
+pub(crate) mod records;
+mod release;
 pub(crate) mod retention;
+pub(crate) mod sparse;
 mod stream;
 
 pub(crate) use holdfast_backups::{changes, replay, store};
@@ -19,9 +27,11 @@ pub use store::Backup;
 use crate::objects::marker;
 use crate::operator::Unattended;
 use crate::storage::BucketOptions;
-use crate::time::{self, now_ms};
+use crate::time;
 use crate::{Operator, upkeep, waiting};
 use bytes::Bytes;
+use catalog::Catalog;
+use clock::Clock;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
@@ -30,20 +40,19 @@ use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::Upkeep;
 use holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S;
 use holdfast_proto::{custody, pb};
-use holdfast_rules::store::codec::Record;
-use holdfast_rules::store::keys::kind;
-use holdfast_rules::store::records::Deleted;
-use holdfast_volume::layers::owner::{Guard, is_full};
+use holdfast_volume::layers::owner::{COPY_HAS_TAKEN, Guard, is_full};
+use release::{DeletedSlices, Release};
+use sparse::Sieve;
+
+use holdfast_blocks::replica::named;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 use store::{Backups, History, Sequence, Stored, load_keys, locate};
 use tonic::Streaming;
 
 /// Approximate size of a backup's objects.
 const PART_BYTES: usize = 8 << 20;
-/// This machine's clock counts as right while it is so close to the cluster's.
-const CLOCK_TOLERANCE_MS: i64 = 2000;
 
 /// The backups of a volume, oldest first.
 ///
@@ -65,22 +74,53 @@ pub async fn list_in(
     bucket: Option<BucketOptions>,
     operator: &dyn Operator,
 ) -> Result<Vec<Backup>, ClientError> {
+    Ok(list_with_holders(config, volume, bucket, None, operator).await?.into_iter().map(|it| it.backup).collect())
+}
+
+/// A backup in a list.
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Listed {
+    pub backup: Backup,
+    /// The hosts whose readers hold it.
+    pub holders: Vec<String>,
+}
+
+/// The same, also for a replica.
+///
+/// # Errors
+/// As `list`.
+#[doc(hidden)]
+pub async fn list_with_holders(
+    config: MetaConfig,
+    volume: &str,
+    bucket: Option<BucketOptions>,
+    replica: Option<&str>,
+    operator: &dyn Operator,
+) -> Result<Vec<Listed>, ClientError> {
     let mut status = pb::VolumeStatusReply::default();
-    let storage = match &bucket {
-        Some(bucket) => locate(bucket.storage(operator)?, &bucket.url, volume, operator).await?,
-        None => {
+    let storage = match (&bucket, replica) {
+        (Some(bucket), _) => locate(bucket.storage(operator)?, &bucket.url, volume, operator).await?,
+        (None, Some(replica)) => named(&MetaClient::connect(config).await?.volume(volume).await?, replica)?
+            .storage
+            .clone()
+            .unwrap_or_default(),
+        (None, None) => {
             status = MetaClient::connect(config).await?.volume(volume).await?;
             status.settings.clone().and_then(|settings| settings.storage).unwrap_or_default()
         }
     };
     let backups = Backups::open(&storage, volume, KeyRing::default())?;
-    if bucket.is_none() {
+    if status.settings.is_some() {
         backups.prepare().await?;
     }
-    let all = backups.stored().await?;
+    let survey = backups.survey().await?;
+    let all = &survey.stored;
     all.iter().filter_map(Stored::damage).for_each(|damage| operator.remark(&format!("warning: {damage}")));
-    warn_of_expired(&status, &all, operator);
-    Ok(all.into_iter().filter(|stored| stored.missing_part.is_none()).map(|stored| stored.backup).collect())
+    warn_of_expired(&status, all, operator);
+    let listed =
+        |it: &Stored| Listed { backup: it.backup.clone(), holders: survey.directory(&it.backup).holders(time::now()) };
+    Ok(all.iter().filter(|stored| stored.missing_part.is_none()).map(listed).collect())
 }
 
 fn warn_of_expired(status: &pb::VolumeStatusReply, all: &[Stored], operator: &dyn Operator) {
@@ -126,12 +166,14 @@ pub struct Job {
     keys: Arc<KeyRing>,
     /// The hourly retention that `--keep` asks for.
     keep: Option<u32>,
+    /// The job makes one backup, and does not follow.
+    is_single: bool,
     /// Set if `metad --recover` has made this cluster.
     recovery: Option<pb::Recovery>,
     /// The cluster id, in hex digits.
     cluster: String,
-    /// The last reading of the cluster's clock, in milliseconds since 1970. None below feature level 5.
-    clock: Mutex<Option<(Instant, i64)>>,
+    clock: Clock,
+    sieve: Sieve,
     operator: Arc<dyn Operator>,
 }
 
@@ -170,8 +212,22 @@ impl Job {
         let keep = (options.keep > 0).then(|| u32::try_from(options.keep).unwrap_or(u32::MAX));
         let recovery = status.recovery;
         let cluster = meta.cluster_id();
-        let clock = Mutex::default();
-        let job = Job { upkeep, meta, settings, backups, keys, keep, recovery, cluster, clock, operator };
+        let clock = Clock::default();
+        let sieve = Sieve::default();
+        let job = Job {
+            upkeep,
+            meta,
+            settings,
+            backups,
+            keys,
+            keep,
+            is_single: false,
+            recovery,
+            cluster,
+            clock,
+            sieve,
+            operator,
+        };
         job.update_custody(pb::NoteCustodyOp::default()).await?;
         job.apply_keep_flag().await?;
         Ok((job, status))
@@ -181,9 +237,13 @@ impl Job {
     ///
     /// # Errors
     /// The cluster or the object store does not answer.
-    pub async fn once(self) -> Result<(Backup, Vec<Backup>), ClientError> {
+    pub async fn once(mut self) -> Result<(Backup, Vec<Backup>), ClientError> {
+        self.is_single = true;
         let guard = Guard::open(&self.meta, &self.settings)?;
-        let NewBackup { backup, kept, .. } = self.make(&self.backups, &guard, &self.settings, false).await?;
+        let NewBackup { backup, kept, release, .. } = self.make(&self.backups, &guard, &self.settings, false).await?;
+        if let Some(release) = release {
+            self.release(release).await;
+        }
         Ok((backup, kept))
     }
 
@@ -197,12 +257,15 @@ impl Job {
         let settings = status.settings.clone().unwrap_or_default();
         // The guard fails if the disk of a directory is not mounted. Doubt only stops the pruning.
         let prepared = async {
-            if guard.check().await?.is_ok() {
-                marker::end_replica(&settings, &*self.operator).await?;
+            match guard.check().await? {
+                Ok(_) => marker::end_replica(&settings, &*self.operator).await?,
+                // No restore could tell this cluster's backups from those of the owner.
+                Err(doubt) if doubt == COPY_HAS_TAKEN => return Err(ClientError::Failed(doubt)),
+                Err(_) => {}
             }
             backups.prepare().await
         };
-        prepared.await.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })?;
+        prepared.await.or_else(unless_full)?;
         self.check_key(&settings, backups).await?;
         // Otherwise mounts would delete objects that the next backup names, while it is being written.
         if status.backed_up.is_none_or(|time| self.now() - time.sec >= BACKUP_KEEPS_OBJECTS_S) {
@@ -223,29 +286,28 @@ impl Job {
     ) -> Result<NewBackup, ClientError> {
         let request =
             pb::DumpRequest { volume: settings.name.clone(), follow, positions: follow, ..Default::default() };
-        let mut deleted_bytes = 0;
+        let mut deleted = DeletedSlices::new();
         let on_frame = |frame: &mut pb::DumpFrame| {
-            let deleted = frame.pairs.iter().filter(|pair| pair.key.first() == Some(&kind::DELETED));
-            let deleted = deleted.filter_map(|pair| Deleted::decode(&pair.value).ok());
-            deleted_bytes += deleted.map(|slice| u64::from(slice.slice_len)).sum::<u64>();
+            frame.pairs.iter().for_each(|pair| deleted.take(pair));
             Ok(())
         };
         let (backup, changes) = match write_state(self, backups, settings, request, on_frame).await {
             Err(error) if is_full(&error) => {
-                let plan = self.plan_primary(backups, guard, follow).await?;
-                let advice = self.free_space(&plan, backups, follow).await?;
+                let contents = self.catalog(settings).reconcile(backups, guard, None).await?;
+                let advice = self.free_space(self.plan(contents, guard, true).await?, backups).await?;
                 return Err(ClientError::Failed(format!("{error}{advice}")));
             }
             written => written?,
         };
-        if follow {
-            followed::mark(backups, &backup).await?;
-        }
         backups.finish(&backup, &self.history(settings)).await?;
-        let plan = self.plan_primary(backups, guard, follow).await?;
-        plan.protect(backups, self.now()).await;
-        self.prune(&plan, backups, settings, &backup, deleted_bytes).await?;
-        Ok(NewBackup { backup, kept: plan.kept_backups(), changes })
+        let contents = self.catalog(settings).reconcile(backups, guard, Some(&backup)).await?;
+        let mut plan = self.plan(contents, guard, true).await?;
+        self.prune(&mut plan, backups, settings, &backup, deleted.bytes).await?;
+        Ok(NewBackup { backup, kept: plan.kept_backups(), changes, release: Release::after(&plan, deleted) })
+    }
+
+    fn catalog<'a>(&'a self, settings: &'a pb::VolumeSettings) -> Catalog<'a> {
+        Catalog { meta: &self.meta, settings }
     }
 
     fn history(&self, settings: &pb::VolumeSettings) -> History {
@@ -255,23 +317,20 @@ impl Job {
     /// Changes the volume's custody record, and reads the cluster's clock. Below feature level 5 it does nothing.
     async fn update_custody(&self, op: pb::NoteCustodyOp) -> Result<(), ClientError> {
         if self.has_custody() {
+            let sent = Instant::now();
             let reply = self.meta.mutate_unbound(pb::NoteCustodyOp { volume: self.settings.id, ..op }).await?.reply;
-            *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), reply.now_ms));
+            self.clock.set(sent, reply.now_ms);
         }
         Ok(())
     }
 
-    /// The cluster's time. Backups are named and ordered by it, so a wrong clock on this machine hides none.
-    fn now_ms(&self) -> i64 {
-        let own = now_ms();
-        let read = *self.clock.lock().unwrap_or_else(PoisonError::into_inner);
-        let of_cluster = read.map(|(at, time_ms)| time_ms + at.elapsed().as_millis() as i64);
-        of_cluster.filter(|time_ms| (time_ms - own).abs() > CLOCK_TOLERANCE_MS).unwrap_or(own)
-    }
-
     fn now(&self) -> i64 {
-        self.now_ms() / 1000
+        self.clock.now_ms() / 1000
     }
+}
+
+fn unless_full(error: ClientError) -> Result<(), ClientError> {
+    if is_full(&error) { Ok(()) } else { Err(error) }
 }
 
 /// A new backup in the volume's own bucket.
@@ -281,6 +340,7 @@ struct NewBackup {
     kept: Vec<Backup>,
     /// Has all later changes, if the job follows.
     changes: Streaming<pb::DumpFrame>,
+    release: Option<Release>,
 }
 
 /// Tells the operator that imported objects are not protected. `nothing_has` begins that sentence.
@@ -313,8 +373,13 @@ async fn write_parts(
     request: pb::DumpRequest,
     mut on_frame: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
 ) -> Result<Streaming<pb::DumpFrame>, ClientError> {
-    if !request.follow {
-        followed::wait_for_next_second(job, backup).await?;
+    let status = job.status_now().await?;
+    let custody = status.custody.unwrap_or_default();
+    if request.follow {
+        backups.mark_followed(backup).await?;
+    } else if custody::has_follower(&custody, job.now()) || !status.replicas.is_empty() {
+        // A single backup hides the changes of its second, and stands in for another bucket's backup of that second.
+        job.clock.wait_until_after(backup.made).await;
     }
     let operator = &*job.operator;
     let mut frames = waiting::dump(&job.upkeep, operator, request).await?;
@@ -347,6 +412,10 @@ async fn write_parts(
     drop(progress);
     if !is_complete {
         return Err(ClientError::Unavailable("the backup was interrupted: run the command again".to_owned()));
+    }
+    // The slices of an earlier state may be released already.
+    if backup.log_index < custody.newest_backup_index {
+        return Err(ClientError::Unavailable("a node that lags has answered: run the command again".to_owned()));
     }
     backups.add_index(backup, first_keys).await?;
     Ok(frames)

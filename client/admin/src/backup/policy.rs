@@ -22,6 +22,8 @@ pub struct Change {
     pub hourly: Option<u32>,
     pub daily: Option<u32>,
     pub weekly: Option<u32>,
+    /// Seconds of which every moment is kept.
+    pub history_s: Option<u64>,
     /// Drops the fingerprint, so that the next backup may have any key.
     pub forgets_key: bool,
 }
@@ -37,6 +39,10 @@ pub async fn configure(config: MetaConfig, name: &str, change: Change) -> Result
         let why = "settings of backups need feature level 5: upgrade all nodes, and see `holdfast cluster status`";
         return Err(ClientError::Failed(why.to_owned()));
     }
+    if change.history_s.is_some() && !Feature::Catalog.is_at(meta.level()) {
+        let why = "--history needs feature level 6: try again an hour after all nodes have version 0.7";
+        return Err(ClientError::Failed(why.to_owned()));
+    }
     let new = Retention {
         hourly: change.hourly.unwrap_or(old.hourly),
         daily: change.daily.unwrap_or(old.daily),
@@ -45,6 +51,7 @@ pub async fn configure(config: MetaConfig, name: &str, change: Change) -> Result
     let op = pb::ConfigVolumeOp {
         name: name.to_owned(),
         retention: change.hourly.or(change.daily).or(change.weekly).map(|_| new),
+        history_s: change.history_s,
         backup_key: change.forgets_key.then_some(FORGOTTEN),
         ..Default::default()
     };
@@ -86,7 +93,7 @@ impl Job {
     pub(super) async fn retention(
         &self,
         settings: &pb::VolumeSettings,
-        all: &[Stored],
+        all: &[&Stored],
     ) -> Result<Retention, ClientError> {
         if let Some(retention) =
             settings.retention.or(self.keep.map(|hourly| Retention { hourly, ..DEFAULT_RETENTION }))

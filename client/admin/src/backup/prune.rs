@@ -1,34 +1,31 @@
-//! Deletes the backups that the retention does not keep, and tells the cluster which objects the others need. Only
-//! the owner of the volume's prefix deletes, and never its newest complete backup or the followed one.
+//! Deletes the backups that the retention does not keep, and then tells the cluster which objects the others need.
+//! Only the owner of the volume's prefix deletes, and a backup goes before any of its data.
 
-use super::retention::Rules;
-use super::store::{Backup, Backups, HELD, History, Stored, store_error};
-use super::{Job, followed, newer};
-use crate::time;
-use bytes::Bytes;
+use super::catalog::{Catalog, Contents};
+use super::records::Record;
+use super::retention::{Fate, Rules};
+use super::store::{Backup, Backups, Stored};
+use super::{Job, newer};
+use holdfast_backups::holds::PINNED_UNTIL;
+use holdfast_backups::survey::Survey;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::key_ring::KeyRing;
 use holdfast_daemon::show::hex;
-use holdfast_meta::MetaClient;
-use holdfast_meta::config::MetaConfig;
-use holdfast_proto::custody::{DAY_S, HOUR_S};
+use holdfast_proto::custody::{DAY_S, has_follower};
 use holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S;
 use holdfast_proto::pb::{self, Retention};
 use holdfast_volume::layers::owner::{Guard, Permit};
 use std::collections::BTreeSet;
 
-/// A pin is a hold that never ends, so older versions respect it too.
-const PINNED_UNTIL: i64 = 999_999_999_999;
+pub use super::marks::pin;
 
-/// The backups of a volume in one bucket, divided into kept and expired ones.
+const SHORTEST: Retention = Retention { hourly: 1, daily: 0, weekly: 0 };
+
+/// The backups of a volume in one bucket, each with its fate.
 pub(super) struct Plan {
-    /// The backups that stay, oldest first.
-    pub kept: Vec<Stored>,
-    /// The backups to delete.
-    old: Vec<Stored>,
-    /// One of the kept backups stays only because a job appends changes to it.
-    spares_followed: bool,
-    retention: Retention,
+    /// Oldest first.
+    backups: Vec<(Record, Fate)>,
+    survey: Survey,
+    rules: Rules,
     /// The retention is a setting of the volume, and no default or flag.
     is_configured: bool,
     /// The right to delete. None: the owner is in doubt, and all backups are kept.
@@ -36,228 +33,217 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub fn kept_backups(&self) -> Vec<Backup> {
-        self.kept.iter().map(|stored| stored.backup.clone()).collect()
+    fn with_fate(&self, is_wanted: fn(Fate) -> bool) -> impl DoubleEndedIterator<Item = &Record> + Clone {
+        self.backups.iter().filter(move |(_, fate)| is_wanted(*fate)).map(|(record, _)| record)
     }
 
-    /// Protects the kept backups, if clients before version 0.6 would prune more of them.
-    pub async fn protect(&self, backups: &Backups, now: i64) {
+    pub fn kept(&self) -> impl DoubleEndedIterator<Item = &Record> + Clone {
+        self.with_fate(|fate| fate != Fate::Expired)
+    }
+
+    pub fn continuous(&self) -> impl Iterator<Item = &Record> {
+        self.with_fate(|fate| fate == Fate::Continuous)
+    }
+
+    fn expired(&self) -> impl Iterator<Item = &Record> {
+        self.with_fate(|fate| fate == Fate::Expired)
+    }
+
+    pub fn kept_backups(&self) -> Vec<Backup> {
+        self.kept().filter(|record| !record.is_lost()).map(|record| record.stored.backup.clone()).collect()
+    }
+
+    fn oldest_index(&self) -> Option<u64> {
+        self.kept().map(|record| record.entry.log_index).min()
+    }
+
+    /// Protects the kept backups from clients that read no catalog: puts lost pins back, and holds what versions
+    /// before 0.6 would prune.
+    pub async fn protect(&self, backups: &Backups) -> Result<(), ClientError> {
         let is_sole_owner = self.permit.as_ref().is_some_and(|permit| permit.first_own_session.is_none());
-        if let Some(oldest) = self.kept.first()
+        if let Some(oldest) = self.kept_backups().first()
             && (self.is_configured || !is_sole_owner)
         {
-            backups.hold_for_old_clients(&oldest.backup, now).await;
+            backups.hold_for_old_clients(oldest, self.rules.now).await;
         }
+        for (record, _) in &self.backups {
+            if record.is_pinned() && !record.is_lost() && !is_pinned(&record.stored.backup) {
+                backups.pin(&record.stored.backup).await?;
+            }
+        }
+        Ok(())
     }
 
-    /// Deletes the old backups, and the remains of killed ones.
-    pub async fn execute(&self, backups: &Backups) -> Result<(), ClientError> {
-        let Some((_, newest)) = self.permit.as_ref().zip(self.kept.last()) else { return Ok(()) };
-        let old: BTreeSet<String> = self.old.iter().map(|stored| stored.backup.name()).collect();
+    /// Deletes the expired backups, and the remains of killed ones. One that has got a hold or a pin meanwhile is kept.
+    /// `catalog`: None for a replica.
+    pub async fn execute(&mut self, backups: &Backups, catalog: Option<Catalog<'_>>) -> Result<(), ClientError> {
+        let kept = self.kept_backups();
+        let (Some(_), Some(oldest), Some(newest)) = (&self.permit, kept.first(), kept.last()) else { return Ok(()) };
+        for (record, fate) in &mut self.backups {
+            let backup = &record.stored.backup;
+            if *fate != Fate::Expired {
+                backups.remove_stale_marks(backup, self.survey.directory(backup), self.rules.now).await?;
+            } else if !backups.condemn(backup, self.rules.now).await? {
+                *fate = Fate::Continuous;
+            }
+        }
+        if let Some(catalog) = catalog {
+            let pinned = catalog.remove(self.expired().map(Record::made).collect()).await?;
+            for (_, fate) in self.backups.iter_mut().filter(|(record, _)| pinned.contains(&record.made())) {
+                *fate = Fate::Continuous;
+            }
+        }
+        let name_of = |record: &Record| record.stored.backup.name();
+        let expired: BTreeSet<String> = self.expired().map(name_of).collect();
+        let spared: BTreeSet<String> = self.kept().map(name_of).collect();
         // A later one may still be written.
-        let given_up = (newest.backup.made - DAY_S).max(self.kept[0].backup.made);
-        let given_up = Backup { made: given_up, ..newest.backup.clone() }.name();
-        let is_due = |name: &str, is_complete: bool| old.contains(name) || (!is_complete && name < given_up.as_str());
-        backups.delete(&newest.backup, is_due).await
+        let given_up = Backup { made: oldest.made.max(newest.made - DAY_S), ..newest.clone() }.name();
+        let is_given_up = |name: &str| name < given_up.as_str() && !spared.contains(name);
+        backups.delete(newest, |name, is_complete| expired.contains(name) || (!is_complete && is_given_up(name))).await
+    }
+
+    /// Names the oldest pins and holds, with the commands that end them.
+    fn obstacles(&self, volume: &str) -> String {
+        let describe = |record: &Record| {
+            let made = record.stored.backup.made();
+            if record.is_pinned() {
+                return format!("; the backup of {made} is pinned (`holdfast backup {volume} --unpin {made}`)");
+            }
+            let hosts = self.survey.directory(&record.stored.backup).holders(self.rules.now).join(", ");
+            format!("; the backup of {made} is held by {hosts} (`holdfast backup {volume} --release {made}`)")
+        };
+        self.kept().filter(|record| record.is_held(self.rules.now)).take(3).map(describe).collect()
+    }
+
+    /// Keeps only the newest complete backup, and the one that gets changes.
+    fn keep_only_current(&mut self) {
+        let newest =
+            |is_wanted: fn(&Record) -> bool| self.kept().rfind(|it| it.is_own && is_wanted(it)).map(Record::made);
+        let Some(complete) = newest(Record::is_complete) else { return };
+        let followed = newest(|record| record.entry.is_followed);
+        for (record, fate) in &mut self.backups {
+            if record.made() != complete && Some(record.made()) != followed {
+                *fate = Fate::Expired;
+            }
+        }
     }
 }
 
 impl Job {
-    /// Decides which backups stay.
-    ///
-    /// `guard`: of the volume's own bucket, also for a replica. `follows`: a busy volume then has more than one backup
-    /// an hour, which must not push out those of earlier hours.
-    pub(super) async fn plan(&self, backups: &Backups, guard: &Guard, follows: bool) -> Result<Plan, ClientError> {
+    /// Decides which backups stay. `guard`: of the volume's own bucket, also for a replica.
+    pub(super) async fn plan(&self, contents: Contents, guard: &Guard, is_primary: bool) -> Result<Plan, ClientError> {
+        let Contents { records, survey } = contents;
         let standing = guard.check().await?;
-        let settings = self.status_now().await?.settings.unwrap_or_default();
-        let uuid = hex(&settings.uuid);
-        let mut all = backups.stored().await?;
-        all.retain(|stored| stored.backup.uuid == uuid);
-        let retention = self.retention(&settings, &all).await?;
-        let is_configured = settings.retention.is_some();
-        let permit = match standing {
-            Ok(permit) => permit,
-            Err(doubt) => {
-                self.operator.remark(&format!("warning: no backup or object is deleted, because {doubt}"));
-                return Ok(Plan {
-                    kept: all,
-                    old: Vec::new(),
-                    spares_followed: false,
-                    retention,
-                    is_configured,
-                    permit: None,
-                });
-            }
-        };
+        let warn =
+            |doubt: &String| self.operator.remark(&format!("warning: no backup or object is deleted, because {doubt}"));
+        let permit = standing.inspect_err(warn).ok();
+        let status = self.status_now().await?;
+        let settings = status.settings.unwrap_or_default();
+        let present: Vec<&Stored> = records.iter().filter(|it| !it.is_lost()).map(|record| &record.stored).collect();
+        let retention = self.retention(&settings, &present).await?;
         let now = self.now();
-        let hours_since = if follows { now - i64::from(retention.hourly) * HOUR_S } else { i64::MAX };
         // The operator needs some days to get back what a recovery has lost.
         let recovery = self.recovery.filter(|recovery| now - recovery.recovered < BACKUP_KEEPS_OBJECTS_S);
-        let plain: Vec<Backup> = all.iter().map(|stored| stored.backup.clone()).collect();
+        let plain: Vec<Backup> = present.iter().map(|stored| stored.backup.clone()).collect();
         let newer = recovery.and_then(|recovery| newer::than(&recovery, &plain));
-        let since = newer.map_or(hours_since, |newer| hours_since.min(newer.made));
-        let history = self.history(&settings);
-        let rules = Rules { retention, history: &history, since, inherits: permit.first_own_session.is_some(), now };
-        let mut plan = Plan {
-            kept: Vec::new(),
-            old: Vec::new(),
-            spares_followed: false,
+        let rules = Rules {
             retention,
-            is_configured,
-            permit: Some(permit),
+            counts_only: self.is_single && self.keep.is_some() && settings.retention.is_none(),
+            history_s: settings.history_s,
+            since: newer.map_or(i64::MAX, |newer| newer.made),
+            inherits: permit.as_ref().is_some_and(|permit| permit.first_own_session.is_some()),
+            // The lease of a replica admits one job at a time, and that follows the newest backup.
+            has_follower: is_primary && has_follower(&status.custody.unwrap_or_default(), now),
+            unfinished: survey
+                .incomplete(&hex(&settings.uuid))
+                .find(|(made, directory)| *made > now - DAY_S && directory.is_unfinished())
+                .map(|(made, _)| made),
+            now,
         };
-        for (is_kept, stored) in rules.kept(&all).into_iter().zip(all) {
-            if is_kept { plan.kept.push(stored) } else { plan.old.push(stored) }
-        }
-        Ok(plan)
+        let fates = if permit.is_some() { rules.fates(&records) } else { vec![Fate::Continuous; records.len()] };
+        let is_configured = settings.retention.is_some() || settings.history_s > 0;
+        Ok(Plan { backups: records.into_iter().zip(fates).collect(), survey, rules, is_configured, permit })
     }
 
-    /// The same for the primary bucket, where another job may be appending changes to an expired backup. A replica
-    /// needs no such care, because its lease admits one job at a time.
-    pub(super) async fn plan_primary(
-        &self,
-        backups: &Backups,
-        guard: &Guard,
-        follows: bool,
-    ) -> Result<Plan, ClientError> {
-        let mut plan = self.plan(backups, guard, follows).await?;
-        if plan.old.is_empty() {
-            return Ok(plan);
-        }
-        let status = self.status_now().await?;
-        let history = self.history(&status.settings.unwrap_or_default());
-        let heartbeat = status.custody.map_or(0, |custody| custody.followed);
-        let own: Vec<&Stored> = plan.kept.iter().chain(&plan.old).filter(|stored| stored.history == history).collect();
-        let followed = followed::find(backups, &own, heartbeat, self.now()).await?;
-        if let Some(index) = plan.old.iter().position(|stored| Some(stored.backup.made) == followed) {
-            plan.kept.push(plan.old.remove(index));
-            plan.kept.sort_by_key(|stored| stored.backup.made);
-            plan.spares_followed = true;
-        }
-        Ok(plan)
-    }
-
-    /// After a new backup in the volume's own bucket. Tells the cluster first, so that it does not delete objects that
-    /// a kept backup needs. `deleted_bytes`: of the slices that the backup lists as deleted.
+    /// After a new backup in the volume's own bucket. `deleted_bytes`: of the slices that it lists as deleted.
     pub(super) async fn prune(
         &self,
-        plan: &Plan,
+        plan: &mut Plan,
         backups: &Backups,
         settings: &pb::VolumeSettings,
         made: &Backup,
         deleted_bytes: u64,
     ) -> Result<(), ClientError> {
-        let history = self.history(settings);
-        let note = pb::NoteBackupOp {
+        let note = |oldest_index: Option<u64>| pb::NoteBackupOp {
             name: made.volume.clone(),
-            oldest_index: plan.kept.iter().map(|stored| needed_after(stored, &history, made)).min().unwrap_or(0),
+            oldest_index: oldest_index.unwrap_or(0).min(made.log_index),
             newest_index: made.log_index,
             uuid: settings.uuid.clone(),
             url: settings.storage.as_ref().map(|storage| storage.url.clone()).unwrap_or_default(),
             recovery: None,
         };
-        self.upkeep.note_backup(note).await?;
-        let history_bytes = deleted_bytes + plan.kept.iter().map(|stored| stored.backup.bytes).sum::<u64>();
+        // This fails if the volume has left the bucket.
+        let oldest_index = plan.backups.iter().map(|(record, _)| record.entry.log_index).min();
+        self.upkeep.note_backup(note(oldest_index)).await?;
         let custody = pb::NoteCustodyOp {
-            history_bytes: Some(history_bytes),
-            backup_cluster: Some(history.cluster),
+            history_bytes: Some(deleted_bytes + plan.kept().map(|record| record.stored.backup.bytes).sum::<u64>()),
+            backup_cluster: Some(self.cluster.clone()),
+            newest_state: Some(made.made),
             ..Default::default()
         };
         self.update_custody(custody).await?;
-        plan.execute(backups).await
+        plan.protect(backups).await?;
+        plan.execute(backups, Some(self.catalog(settings))).await?;
+        for damage in plan.kept().filter(|it| it.stored.missing_part.is_some()).filter_map(|it| it.stored.damage()) {
+            self.operator.remark(&format!("warning: {damage}: run `holdfast fsck`"));
+        }
+        if plan.oldest_index() != oldest_index {
+            self.upkeep.note_backup(note(plan.oldest_index())).await?;
+        }
+        Ok(())
     }
 
     /// Prunes without a new backup, because the bucket is full. Returns what the operator should know.
-    /// A job that `follows` runs unattended, so it never gives up objects of the last backup.
-    pub(super) async fn free_space(
-        &self,
-        plan: &Plan,
-        backups: &Backups,
-        follows: bool,
-    ) -> Result<String, ClientError> {
-        let (Some(permit), Some(newest)) = (&plan.permit, plan.kept.last()) else { return Ok(String::new()) };
-        let history = self.history(&self.settings);
-        let needed = |stored: &Stored| if stored.history == history { stored.backup.log_index } else { 0 };
+    /// A job that follows runs unattended, so it never gives up objects of the last backup.
+    pub(super) async fn free_space(&self, mut plan: Plan, backups: &Backups) -> Result<String, ClientError> {
+        if plan.permit.is_none() || plan.backups.is_empty() {
+            return Ok(String::new());
+        }
+        let name = &self.settings.name;
+        let obstacles = plan.obstacles(name);
+        let rules = &plan.rules;
+        let is_shortest = rules.retention == SHORTEST && rules.history_s == 0;
+        let is_protected = !obstacles.is_empty() || rules.inherits || rules.since != i64::MAX;
         // The next backup would have released deleted data anyway. The old one still restores all unchanged files.
-        let gives_up_history = !follows
-            && plan.retention == Retention { hourly: 1, daily: 0, weekly: 0 }
-            && plan.kept.len() == 1 + usize::from(plan.spares_followed)
-            && newest.backup.held_until.is_none()
-            && permit.first_own_session.is_none()
-            && self.has_custody();
-        let oldest_index = if gives_up_history { Some(u64::MAX) } else { plan.kept.iter().map(needed).min() };
-        plan.execute(backups).await?;
+        let may_give_up = self.is_single && is_shortest && !is_protected && self.has_custody();
+        if may_give_up {
+            plan.keep_only_current();
+        }
+        let kept_count = plan.kept().count();
+        plan.execute(backups, Some(self.catalog(&self.settings))).await?;
+        let gives_up_history = may_give_up && plan.kept().count() == kept_count;
+        let oldest_index = if gives_up_history { Some(u64::MAX) } else { plan.oldest_index() };
         self.update_custody(pb::NoteCustodyOp { oldest_index, ..Default::default() }).await?;
         if gives_up_history {
             return Ok("; mounts now delete the objects of removed files, so back up again in a minute".to_owned());
         }
+        if plan.rules.inherits {
+            return Ok(format!(
+                "{obstacles}; inherited objects stay for a week, or until `holdfast gc {name} --adopt`"
+            ));
+        }
+        if is_shortest && !obstacles.is_empty() {
+            return Ok(format!("{obstacles}; end that, and run `holdfast backup` by hand"));
+        }
+        let history = if plan.rules.history_s > 0 { " --history 0" } else { "" };
         Ok(format!(
-            "; to free the data of removed files, shorten the history (`holdfast config {} --keep-hourly 1 \
-             --keep-daily 0 --keep-weekly 0`), and run `holdfast backup` by hand",
-            self.settings.name
+            "{obstacles}; to free the data of removed files, shorten the history (`holdfast config {name}{history} \
+             --keep-hourly 1 --keep-daily 0 --keep-weekly 0`), and run `holdfast backup` by hand"
         ))
     }
-}
-
-/// The log index after which deleted objects may belong to the backup. 0, which keeps all objects, if the backup has
-/// the index of another log, because the volume was restored since.
-fn needed_after(stored: &Stored, history: &History, made: &Backup) -> u64 {
-    let backup = &stored.backup;
-    let is_comparable = if stored.history.cluster.is_empty() {
-        backup.log_index <= made.log_index && !backup.is_of_another_history(made.next_session)
-    } else {
-        stored.history == *history
-    };
-    if is_comparable { backup.log_index.min(made.log_index) } else { 0 }
 }
 
 /// Whether the operator has pinned the backup.
 pub fn is_pinned(backup: &Backup) -> bool {
     backup.held_until == Some(PINNED_UNTIL)
-}
-
-/// Keeps the backup of this time whatever the retention says, or ends that.
-///
-/// # Errors
-/// There is no such backup, or the cluster or the store does not answer.
-pub async fn pin(config: MetaConfig, volume: &str, made: i64, is_wanted: bool) -> Result<(), ClientError> {
-    let settings = MetaClient::connect(config.clone()).await?.settings(volume).await?;
-    holdfast_meta::admin::check_admin(&config).await?;
-    let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), volume, KeyRing::default())?;
-    let wanted = Backup::of(&settings, made);
-    if !backups.list().await?.iter().any(|backup| backup.name() == wanted.name()) {
-        let time = time::show(made);
-        return Err(ClientError::Failed(format!("there is no backup of {time}: see `holdfast backup --list`")));
-    }
-    let key = format!("{}/{HELD}{PINNED_UNTIL}-pinned", wanted.name());
-    if !is_wanted {
-        return backups.release(&key).await;
-    }
-    backups.store.put(&key, Bytes::from_static(b"This backup is pinned.\n")).await.map_err(store_error)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::backup::retention::tests::stored;
-
-    #[test]
-    fn a_backup_from_before_a_restore_needs_all_objects() {
-        let backup = |cluster, log_index, next_session| {
-            let plain = stored(0, cluster);
-            Stored { backup: Backup { log_index, next_session, ..plain.backup.clone() }, ..plain }
-        };
-        let needed = |old: &Stored, made: Stored| needed_after(old, &made.history, &made.backup);
-        let old = backup("", 500, 70);
-        let restored = old.backup.session_after_restore();
-        assert_eq!(needed(&old, backup("a", 900, 80)), 500);
-        assert_eq!(needed(&old, backup("a", 900, restored + 9)), 0);
-        assert_eq!(needed(&old, backup("a", 300, 80)), 0);
-        // The volume was restored from an earlier backup than this one.
-        assert_eq!(needed(&backup("", 500, 90), backup("a", 900, restored)), 0);
-        assert_eq!(needed(&backup("", 600, restored), backup("a", 900, restored + 9)), 600);
-        // The restore of another volume has skipped sessions.
-        assert_eq!(needed(&backup("a", 500, 70), backup("a", 900, restored + 9)), 500);
-        assert_eq!(needed(&backup("b", 500, 70), backup("a", 900, 80)), 0);
-    }
 }

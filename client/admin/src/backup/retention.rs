@@ -1,47 +1,121 @@
-//! Pure: which backups a retention keeps.
+//! Pure: which backups are kept, and what they keep. Backups by hand, followers and copiers all use these rules.
 
-use super::store::{Backup, History, Stored};
+use super::records::Record;
 use holdfast_proto::custody::{DAY_S, DEFAULT_RETENTION, HOUR_S, WEEK_S};
 use holdfast_proto::pb::Retention;
+use std::collections::BTreeSet;
 
-/// The rules for pruning the backups of one volume in one bucket. Times are seconds since 1970.
-pub struct Rules<'a> {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    Expired,
+    /// The backup is kept with the slices that it names.
+    Sparse,
+    /// The backup is kept with all slices that were deleted since it began.
+    Continuous,
+}
+
+/// The rules for the backups of one volume in one bucket. Times are seconds since 1970, by the cluster's clock.
+pub struct Rules {
     pub retention: Retention,
-    /// The history of the job that prunes.
-    pub history: &'a History,
-    /// All backups from this time on are kept.
+    /// `retention.hourly` is the `--keep` of a single backup, which counts only backups and no hours.
+    pub counts_only: bool,
+    /// Every saved moment of so many seconds is kept.
+    pub history_s: u64,
+    /// All backups from this time on are kept, because a recovery has lost their changes.
     pub since: i64,
     /// The volume has inherited the backups of other histories, and keeps them all.
     pub inherits: bool,
+    /// A job still appends changes to the newest followed backup, however old that is.
+    pub has_follower: bool,
+    /// The time of the oldest backup that may still be written. Nobody knows yet which slices it names.
+    pub unfinished: Option<i64>,
     pub now: i64,
 }
 
-impl Rules<'_> {
-    /// Whether each backup is kept. `all` begins with the oldest.
-    pub fn kept(&self, all: &[Stored]) -> Vec<bool> {
-        let is_own = |stored: &Stored| stored.history == *self.history;
+/// The times of the backups that the retention wants.
+struct Chosen {
+    newest: BTreeSet<i64>,
+    others: BTreeSet<i64>,
+}
+
+impl Rules {
+    /// The fate of each backup. `all` begins with the oldest.
+    pub fn fates(&self, all: &[Record]) -> Vec<Fate> {
+        let own: Vec<&Record> = all.iter().filter(|record| record.is_own).collect();
         // Backups of another cluster age like all others, but never push out those of this one.
-        let among_own = self.choose(all.iter().filter(|stored| is_own(stored)).collect());
-        let among_all = self.choose(all.iter().collect());
-        let is_kept = |stored: &Stored| {
-            let chosen = if is_own(stored) { &among_own } else { &among_all };
-            let Backup { made, held_until, .. } = stored.backup;
-            made >= self.since
-                || chosen.contains(&made)
-                || held_until.is_some_and(|until| until > self.now)
-                || (self.inherits && !is_own(stored))
+        let among_own = self.choose(&own);
+        let among_all = self.choose(&all.iter().collect::<Vec<_>>());
+        let followed = own.iter().rfind(|record| record.entry.is_followed).filter(|_| self.has_follower);
+        let current: Vec<i64> = own.last().into_iter().chain(followed).map(|record| record.made()).collect();
+        let fate = |record: &Record| match (current.contains(&record.made()), record.is_own) {
+            (true, _) => Fate::Continuous,
+            (false, true) => self.fate(record, &among_own),
+            (false, false) if self.inherits => Fate::Continuous,
+            (false, false) => self.fate(record, &among_all),
         };
-        all.iter().map(is_kept).collect()
+        let mut fates: Vec<Fate> = all.iter().map(fate).collect();
+        if let Some(unfinished) = self.unfinished {
+            // A backup that began shortly before may have waited for its state, and have the later one.
+            for (fate, record) in fates.iter_mut().zip(all).rev().filter(|(fate, _)| **fate != Fate::Expired) {
+                *fate = Fate::Continuous;
+                if record.made() < unfinished - HOUR_S {
+                    break;
+                }
+            }
+        }
+        fates
     }
 
-    /// The times of the backups that the retention wants. An incomplete one takes the place of no complete one.
-    fn choose(&self, all: Vec<&Stored>) -> Vec<i64> {
-        let complete = all.iter().filter(|stored| stored.missing_part.is_none() && !stored.lacks_blocks);
-        let complete: Vec<i64> = complete.map(|stored| stored.backup.made).collect();
-        let newest = all.iter().rev().take(self.retention.hourly as usize).map(|stored| stored.backup.made);
-        let mut chosen: Vec<i64> = newest.chain(complete.last().copied()).collect();
+    fn fate(&self, record: &Record, chosen: &Chosen) -> Fate {
+        let made = record.made();
+        let until = record.stored.backup.until();
+        let is_followed = record.entry.is_followed;
+        let is_hourly =
+            made >= self.hours_since() && ((is_followed && !self.counts_only) || chosen.newest.contains(&made));
+        if is_hourly || made >= self.since || self.history_since().is_some_and(|since| until >= since) {
+            return Fate::Continuous;
+        }
+        if !chosen.newest.contains(&made) && !chosen.others.contains(&made) && !record.is_held(self.now) {
+            return Fate::Expired;
+        }
+        // Its job may be writing its last changes, which name more slices.
+        let may_grow = is_followed && until.max(made.saturating_add(HOUR_S)) >= self.now - HOUR_S;
+        if may_grow { Fate::Continuous } else { Fate::Sparse }
+    }
+
+    fn hours_since(&self) -> i64 {
+        self.now - i64::from(self.retention.hourly) * HOUR_S
+    }
+
+    fn history_since(&self) -> Option<i64> {
+        (self.history_s > 0).then(|| self.now.saturating_sub_unsigned(self.history_s))
+    }
+
+    fn choose(&self, all: &[&Record]) -> Chosen {
+        let count = self.retention.hourly as usize;
+        // A busy follower makes several backups an hour, which must not push out recent single ones.
+        let singles =
+            all.iter().rev().filter(|record| !record.entry.is_followed && record.made() >= self.hours_since());
+        let newest = all.iter().rev().take(count).map(|record| record.made()).collect();
+        let complete = all.iter().filter(|record| record.is_complete());
+        let mut others = self.firsts(complete.clone().map(|record| record.made()).collect());
+        others.extend(complete.clone().next_back().map(|record| record.made()));
+        others.extend(singles.take(count).map(|record| record.made()));
+        // A damaged backup takes the place of no complete one. It stays too, so that checks report it.
+        others.extend(self.firsts(all.iter().filter(|it| !it.stored.lacks_blocks).map(|it| it.made()).collect()));
+        if let Some(since) = self.history_since() {
+            // This one has the state at the beginning of the history.
+            let earlier = complete.filter(|record| record.made() <= since);
+            others.extend(earlier.max_by_key(|record| record.stored.backup.until()).map(|record| record.made()));
+        }
+        Chosen { newest, others }
+    }
+
+    /// The first time of each day and week that is kept.
+    fn firsts(&self, times: Vec<i64>) -> BTreeSet<i64> {
+        let mut chosen = BTreeSet::new();
         for (period_s, count) in [(DAY_S, self.retention.daily), (WEEK_S, self.retention.weekly)] {
-            let mut firsts = complete.clone();
+            let mut firsts = times.clone();
             firsts.dedup_by_key(|made| made.div_euclid(period_s));
             chosen.extend(firsts.into_iter().rev().take(count as usize));
         }
@@ -58,65 +132,5 @@ pub fn hourly_of(made: &[i64]) -> u32 {
 }
 
 #[cfg(test)]
-pub mod tests {
-    use super::*;
-    use holdfast_proto::pb;
-
-    pub fn stored(made: i64, cluster: &str) -> Stored {
-        Stored {
-            backup: Backup::of(&pb::VolumeSettings::default(), made),
-            history: History { cluster: cluster.to_owned(), volume_id: 1 },
-            lacks_blocks: false,
-            changes: Default::default(),
-            missing_part: None,
-            settings: None,
-            unneeded: Vec::new(),
-        }
-    }
-
-    fn kept(all: &[Stored], change: impl FnOnce(&mut Rules<'_>)) -> Vec<i64> {
-        let history = stored(0, "own").history;
-        let retention = Retention { hourly: 1, daily: 0, weekly: 0 };
-        let mut rules = Rules { retention, history: &history, since: i64::MAX, inherits: false, now: 100 };
-        change(&mut rules);
-        all.iter().zip(rules.kept(all)).filter(|(_, is_kept)| *is_kept).map(|(stored, _)| stored.backup.made).collect()
-    }
-
-    #[test]
-    fn the_newest_the_held_and_the_last_complete_backup_stay() {
-        let mut all = [0, 10, 20, 30].map(|made| stored(made, "own"));
-        assert_eq!(kept(&all, |_| ()), [30]);
-        assert_eq!(kept(&all, |rules| rules.since = 15), [20, 30]);
-        all[0].backup.held_until = Some(101);
-        all[1].backup.held_until = Some(99);
-        all[3].lacks_blocks = true;
-        assert_eq!(kept(&all, |_| ()), [0, 20, 30]);
-    }
-
-    #[test]
-    fn hourly_pruning_leaves_days_and_weeks_and_a_bounded_number() {
-        let mut all = Vec::new();
-        for hour in 0..60 * 24 {
-            all.push(stored(hour * HOUR_S, "own"));
-            let times = kept(&all, |rules| rules.retention = Retention { hourly: 24, daily: 7, weekly: 4 });
-            all.retain(|stored| times.contains(&stored.backup.made));
-            assert!(all.len() <= 24 + 7 + 4);
-        }
-        let days: Vec<i64> = all.iter().map(|stored| stored.backup.made / DAY_S).collect();
-        assert_eq!(days[..10], [35, 42, 49, 53, 54, 55, 56, 57, 58, 59]);
-    }
-
-    #[test]
-    fn another_history_stays_while_it_is_inherited_and_pushes_out_nothing() {
-        let all = [stored(0, "old"), stored(10, "own"), stored(20, "old")];
-        assert_eq!(kept(&all, |rules| rules.inherits = true), [0, 10, 20]);
-        assert_eq!(kept(&all, |_| ()), [10, 20]);
-    }
-
-    #[test]
-    fn a_longer_history_is_recognised_and_does_not_grow_with_restarts() {
-        let hourly = |count: i64, step_s: i64| hourly_of(&(0..count).map(|at| at * step_s).collect::<Vec<_>>());
-        assert_eq!([hourly(0, 0), hourly(25, 3600), hourly(145, 600)], [24; 3]);
-        assert_eq!([hourly(168, 3601), hourly(169, 3600), hourly(30, 86_400)], [168, 168, 30]);
-    }
-}
+#[path = "retention_test.rs"]
+mod tests;

@@ -33,7 +33,7 @@ use std::time::{Duration, Instant};
 /// Ranges of files that a report names. A lost bucket damages all files.
 const NAMED_MAX: u64 = 100_000;
 /// A smaller object counts as so many bytes in the rate of a scrub, which thus bounds requests too.
-const OBJECT_BYTES_MIN: u32 = 128 << 10;
+pub(super) const OBJECT_BYTES_MIN: u32 = 128 << 10;
 const STAGED_PAUSE: Duration = Duration::from_secs(2);
 const ARCHIVE_REMEDY: &str =
     "remove the lifecycle rule that archives, restore the object in the store, and give it a class that can be read";
@@ -63,7 +63,7 @@ impl Scope<'_> {
     }
 
     /// An object stays in its part, whichever files show it. The factor spreads ids that follow each other.
-    fn has(&self, slice_id: u64) -> bool {
+    pub(super) fn has(&self, slice_id: u64) -> bool {
         self.part.is_none_or(|part| (slice_id.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as u32 % PARTS == part)
     }
 }

@@ -2,7 +2,7 @@
 //! no guess.
 
 use super::blocks::{Damages, Looked, ObjectCheck, Scope, Untold};
-use super::newest_backup;
+use super::history::{self, PRIMARY};
 use super::record::{self, Finding};
 use super::replicas::Replicas;
 use crate::backup::newer;
@@ -17,6 +17,10 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+#[doc(hidden)]
+pub use super::history::HistoryOptions;
 
 /// Maximum number of rounds. A round finds problems that earlier rounds have uncovered or not reached.
 const ROUNDS_MAX: usize = 1000;
@@ -47,11 +51,37 @@ pub struct Report {
     pub paths: BTreeMap<u64, Vec<String>>,
 }
 
+impl Report {
+    fn add(&mut self, of_history: history::Report) {
+        self.damages.extend(of_history.damages);
+        self.untold.objects += of_history.untold_count;
+        self.repaired.extend(of_history.repaired);
+        self.looked.read_bytes += of_history.read_bytes;
+    }
+
+    /// Removes the damages that concern only backups, and returns them.
+    #[doc(hidden)]
+    pub fn take_damaged_backups(&mut self) -> Damages {
+        self.damages.extract_if(.., |_, damage| history::is_of_backup(damage)).collect()
+    }
+}
+
 /// # Errors
 /// The cluster or the store does not answer, or the nodes differ before a repair. Problems are no error.
 pub async fn examine(volume: &Inspection<'_>, options: Options) -> Result<Report, ClientError> {
+    examine_with(volume, options, &HistoryOptions::default()).await
+}
+
+pub(crate) async fn examine_with(
+    volume: &Inspection<'_>,
+    options: Options,
+    of_history: &HistoryOptions,
+) -> Result<Report, ClientError> {
     let mut report = Report::default();
     let status = volume.meta.volume(&volume.settings.name).await?;
+    if let Some(name) = of_history.trusted.as_deref().filter(|name| *name != PRIMARY) {
+        holdfast_blocks::replica::named(&status, name)?;
+    }
     newer::warn(&status, volume.operator).await?;
     if options.repair {
         repair(volume, &mut report).await?;
@@ -62,12 +92,13 @@ pub async fn examine(volume: &Inspection<'_>, options: Options) -> Result<Report
     check_all(volume, scope, &mut report).await?;
     record::warn_of_versions(volume, volume.operator);
     Box::pin(replicas.check(Scope { deep: options.deep, ..Scope::default() }, options.repair)).await?;
+    report.add(Box::pin(history::check(volume, &replicas, scope, of_history)).await?);
     report.repaired.extend(mender.repairs().into_iter().chain(replicas.repaired));
     report.damages.extend(replicas.found.damages);
     report.untold.add(replicas.found.untold);
     find_paths(volume, &mut report).await?;
     let command = if options.deep { "fsck --deep" } else { "fsck" };
-    record::checked(volume, pb::Check::Fsck, finding(volume, &report, command).await).await;
+    record::checked(volume, pb::Check::Fsck, finding(volume, &report, command)).await;
     if options.deep {
         record::checked(volume, pb::Check::Scrub, object_finding(&report, command)).await;
     }
@@ -99,14 +130,17 @@ pub(crate) async fn check_objects(
     Ok(())
 }
 
-/// Adds what the replicas lack, for the checks of `holdfast upkeep`.
-pub(crate) async fn check_replicas(
+/// Adds what the replicas and the backups lack, for the checks of `holdfast upkeep`.
+pub(crate) async fn check_copies(
     volume: &Inspection<'_>,
     scope: Scope<'_>,
+    key_file: Option<PathBuf>,
     report: &mut Report,
 ) -> Result<(), ClientError> {
     let mut replicas = Replicas::open(volume, volume.meta.volume(&volume.settings.name).await?.replicas).await;
     Box::pin(replicas.check(Scope { staged_max: Default::default(), ..scope }, false)).await?;
+    let options = HistoryOptions { key_file, ..HistoryOptions::default() };
+    report.add(Box::pin(history::check(volume, &replicas, scope, &options)).await?);
     report.damages.extend(replicas.found.damages);
     report.untold.add(replicas.found.untold);
     find_paths(volume, report).await
@@ -127,16 +161,17 @@ async fn find_paths(volume: &Inspection<'_>, report: &mut Report) -> Result<(), 
 
 /// Names no file: every client of the volume, and the status dashboard, can read it.
 pub(crate) fn object_finding(report: &Report, command: &str) -> Finding {
-    let count = report.damages.len() as u64 + report.untold.objects;
-    (count > 0)
-        .then(|| format!("{count} objects are missing, damaged or archived: `holdfast {command}` names the files"))
+    let named_count = report.damages.values().filter(|damage| !history::is_of_backup(damage)).count();
+    let count = named_count as u64 + report.untold.objects;
+    let of_files = (count > 0)
+        .then(|| format!("{count} objects are missing, damaged or archived: `holdfast {command}` names the files"));
+    of_files.into_iter().chain(history::finding(&report.damages, command)).reduce(|all, one| all + "; " + &one)
 }
 
-/// Also checks the newest backup.
-pub(crate) async fn finding(volume: &Inspection<'_>, report: &Report, command: &str) -> Finding {
+pub(crate) fn finding(volume: &Inspection<'_>, report: &Report, command: &str) -> Finding {
     let count = report.left_count;
     let metadata = (count > 0).then(|| format!("the metadata has {count} problems: run `holdfast fsck`"));
-    [record::of_bucket(volume), metadata, object_finding(report, command), newest_backup::finding(volume).await]
+    [record::of_bucket(volume), metadata, object_finding(report, command)]
         .into_iter()
         .flatten()
         .reduce(|all, one| all + "; " + &one)

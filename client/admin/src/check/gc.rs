@@ -21,9 +21,11 @@
 //! Deleting is idempotent, so it can be interrupted and repeated.
 
 use super::mentions::{Mention, Mentions};
+use crate::backup::catalog::Catalog;
+use crate::backup::records::Record;
 use crate::backup::store::{Backup, Backups};
 use crate::inspection::Inspection;
-use crate::load::owners::Authors;
+use crate::load::owners::{self, Authors};
 use crate::objects::listing::{REQUESTS_MAX, StoredBlock};
 use crate::objects::sharing;
 use crate::spill::Spill;
@@ -34,12 +36,14 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::MetaApi;
 use holdfast_proto::crash_points::{Point, crash_point};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::GARBAGE_SLICES_MAX;
 use holdfast_proto::ownership::SESSIONS_SKIPPED;
 use holdfast_proto::ownership::{OWNS, Ownership};
 use holdfast_proto::{pb, slice_id};
 use holdfast_volume::layers::claims;
 use holdfast_volume::layers::owner::{Guard, Permit};
+use holdfast_volume::layers::reservations;
 
 /// Names that are not Holdfast's, in a report. All are counted.
 const FOREIGN_MAX: usize = 10_000;
@@ -84,7 +88,38 @@ pub async fn adopt(volume: &mut Inspection<'_>) -> Result<(), ClientError> {
         let op = pb::NoteCustodyOp { volume: volume.settings.id, adopts: true, ..Default::default() };
         volume.meta.mutate_unbound(op).await?;
     }
+    if Feature::Catalog.is_at(volume.meta.level()) {
+        adopt_sessions(volume).await?;
+    }
     Ok(())
+}
+
+/// Makes the sessions of other clusters count as ended, such as those of a test restore. Their numbers are then never
+/// used here, so their objects stay garbage.
+async fn adopt_sessions(volume: &Inspection<'_>) -> Result<(), ClientError> {
+    let guard = guard_of(volume);
+    let catalog = catalog_of(volume);
+    catalog.look_for_copies(&guard).await?;
+    if guard.check().await?.is_err() {
+        return Ok(());
+    }
+    let mut last = 0;
+    let note = |object: &Listed| {
+        if let Listed::Block(name, _) = object {
+            last = owners::later(last, slice_id::session(name.slice_id));
+        }
+    };
+    volume.list(note).await?;
+    let mut next_session = catalog.fetch().await?.unwrap_or_default().next_session;
+    if last >= next_session {
+        next_session = owners::later(last + 1, last + reservations::gap());
+        catalog.send(pb::CatalogOp { next_session, ..Default::default() }).await?;
+    }
+    catalog.update(&|catalog, _| catalog.adopted_before = next_session).await.map(drop)
+}
+
+fn catalog_of<'a>(volume: &'a Inspection<'_>) -> Catalog<'a> {
+    Catalog { meta: &volume.meta, settings: &volume.settings }
 }
 
 fn guard_of(volume: &Inspection<'_>) -> Guard {
@@ -115,6 +150,7 @@ async fn own_all(volume: &mut Inspection<'_>) -> Result<(), ClientError> {
 pub async fn collect(volume: &Inspection<'_>, delete: bool) -> Result<Report, ClientError> {
     let guard = guard_of(volume);
     if delete {
+        catalog_of(volume).look_for_copies(&guard).await?;
         guard.permit().await?;
     }
     let (for_backups, mut report) = (sessions_of_backups(volume).await?, Report::default());
@@ -213,22 +249,34 @@ async fn judge(
 async fn sessions_of_backups(volume: &Inspection<'_>) -> Result<u64, ClientError> {
     let (newest, name) = (volume.meta.session(), &volume.settings.name);
     let status = volume.meta.volume(name).await?;
-    if newest < SESSIONS_SKIPPED / 2 && status.backed_up.is_none() {
+    let known = catalog_of(volume).fetch().await?;
+    let has_entries = known.iter().flat_map(|known| &known.catalog).any(|catalog| !catalog.backups.is_empty());
+    if newest < SESSIONS_SKIPPED / 2 && status.backed_up.is_none() && !has_entries {
         // This cluster has never restored a volume, nor backed this one up.
         return Ok(0);
     }
     let storage = status.settings.and_then(|settings| settings.storage).unwrap_or_default();
     let backups = Backups::open(&storage, name, KeyRing::default())?;
     backups.prepare().await?;
-    let all = backups.list().await?;
+    let contents = catalog_of(volume).read_primary(&backups).await?;
+    let next_session = catalog_of(volume).fetch().await?.map_or(newest + 1, |known| known.next_session);
+    // Versions before 0.6 record no history.
+    let is_foreign = |record: &&Record| {
+        !record.is_own
+            && (record.is_lost()
+                || !record.stored.history.cluster.is_empty()
+                || record.stored.backup.is_of_another_history(newest + 1))
+    };
+    let of_volume = contents.records.iter().filter(is_foreign).map(|record| &record.stored.backup);
     // A namesake in another cluster may be ahead. One from before a load has the same objects.
     let uuid = Backup::of(&volume.settings, 0).uuid;
-    let others = all.iter().filter(|backup| match backup.uuid == uuid {
-        true => backup.is_of_another_history(newest + 1),
-        false => backup.is_before_restore(newest),
-    });
+    let all = contents.survey.stored.iter().map(|stored| &stored.backup);
+    let is_other = |backup: &&Backup| {
+        if backup.uuid == uuid { backup.next_session > next_session } else { backup.is_before_restore(newest) }
+    };
+    let others = of_volume.chain(all.filter(is_other));
     // The changes of a backup may know any session before the last skip.
-    let before_skip = newest.saturating_sub(SESSIONS_SKIPPED / 2);
+    let before_skip = next_session.saturating_sub(SESSIONS_SKIPPED / 2);
     Ok(others.map(|backup| backup.session_after_restore().max(before_skip)).max().unwrap_or(0))
 }
 

@@ -3,9 +3,9 @@
 pub mod blocks;
 pub mod fsck;
 pub mod gc;
+pub(crate) mod history;
 mod mend;
 pub(crate) mod mentions;
-mod newest_backup;
 #[doc(hidden)]
 pub mod record;
 mod replicas;

@@ -21,8 +21,8 @@ const REMEDY: &str = "run this command with --repair, which copies the object fr
 pub struct Replicas<'a> {
     volume: &'a Inspection<'a>,
     /// Home, and then those of `replicas`.
-    holders: Vec<Holder>,
-    replicas: Vec<pb::Replica>,
+    pub holders: Vec<Holder>,
+    pub replicas: Vec<pb::Replica>,
     /// With the replica's name before each object.
     pub found: Findings,
     pub repaired: Vec<pb::Finding>,

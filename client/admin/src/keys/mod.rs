@@ -4,7 +4,7 @@
 mod policy;
 mod trial;
 
-pub use policy::policy;
+pub use policy::{policy, rehearsal_policy};
 
 use crate::Operator;
 use crate::reconfigure::refuse_older_mounts;

@@ -9,14 +9,32 @@ use serde_json::{Value, json};
 
 const GET: &str = "s3:GetObject";
 const PUT: &str = "s3:PutObject";
+const LIST: &str = "s3:ListBucket";
 /// The last two only serve warnings.
-const ON_BUCKET: [&str; 3] = ["s3:ListBucket", "s3:GetLifecycleConfiguration", "s3:GetBucketVersioning"];
+const ON_BUCKET: [&str; 3] = [LIST, "s3:GetLifecycleConfiguration", "s3:GetBucketVersioning"];
 
 /// The policy of a user. With a `principal`, it is a bucket policy for that user.
 ///
 /// # Errors
 /// Usage: the store is not S3, or no policy can name the volume's folder.
 pub fn policy(settings: &pb::VolumeSettings, role: KeyRole, principal: Option<&str>) -> Result<Value, ClientError> {
+    policy_of(settings, User::Role(role), principal)
+}
+
+/// The same for a user who reads past moments without a cluster, and changes nothing.
+///
+/// # Errors
+/// As `policy`.
+pub fn rehearsal_policy(settings: &pb::VolumeSettings, principal: Option<&str>) -> Result<Value, ClientError> {
+    policy_of(settings, User::Rehearsal, principal)
+}
+
+enum User {
+    Role(KeyRole),
+    Rehearsal,
+}
+
+fn policy_of(settings: &pb::VolumeSettings, user: User, principal: Option<&str>) -> Result<Value, ClientError> {
     let storage = settings.storage.clone().unwrap_or_default();
     let prefix = volume_prefix(settings);
     let prefix = prefix.trim_end_matches('/');
@@ -43,12 +61,16 @@ pub fn policy(settings: &pb::VolumeSettings, role: KeyRole, principal: Option<&s
         }
         statement
     };
-    let statements = match role {
-        KeyRole::Reader => vec![allow(&[GET], &[format!("{blocks}/*")])],
-        KeyRole::Writer => vec![allow(&[GET, PUT], &[format!("{blocks}/*")])],
-        KeyRole::Full => {
-            let folder = names.join("/");
-            let name = &settings.name;
+    let folder = names.join("/");
+    let name = &settings.name;
+    let statements = match user {
+        User::Rehearsal => {
+            let paths = [format!("{blocks}/*"), format!("{folder}/{BACKUPS_PREFIX}{name}/*")];
+            vec![allow(&[GET], &paths), allow(&[LIST], std::slice::from_ref(bucket))]
+        }
+        User::Role(KeyRole::Reader) => vec![allow(&[GET], &[format!("{blocks}/*")])],
+        User::Role(KeyRole::Writer) => vec![allow(&[GET, PUT], &[format!("{blocks}/*")])],
+        User::Role(KeyRole::Full) => {
             let paths = [
                 format!("{}/*", Place::of(&storage, prefix)?.names.join("/")),
                 format!("{folder}/{BACKUPS_PREFIX}{name}/*"),

@@ -3,14 +3,15 @@
 //! Parts of one volume may be loaded into several clusters. So the load of a part leaves an empty object
 //! `loads/<first session>` below the prefix, and later loads take higher session numbers.
 
+use crate::backup::catalog::Catalog;
 use crate::inspection::Inspection;
 use crate::load::sink::Extent;
 use bytes::Bytes;
 use holdfast_blocks::object::ObjectStore;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::ownership::{Ownership, SESSIONS_SKIPPED};
-use holdfast_proto::slice_id;
+use holdfast_proto::ownership::{Ownership, SESSIONS_SKIPPED, is_skipped};
+use holdfast_proto::{pb, slice_id};
 use holdfast_volume::layers::reservations;
 
 const LOADS: &str = "loads";
@@ -99,6 +100,8 @@ pub struct Authors {
     pub owns: Ownership,
     /// The first session of the next part that was loaded below the same prefix.
     next_part: u64,
+    /// Sessions that this cluster has skipped, and not adopted.
+    gaps: Vec<pb::SessionGap>,
 }
 
 impl Authors {
@@ -108,11 +111,22 @@ impl Authors {
         // A restore or a recovery gives an earlier part numbers beyond those of the last one.
         let has_earlier = parts.iter().any(|first| *first < owns.first_session);
         let end = if has_earlier { owns.first_session + SESSIONS_SKIPPED } else { u64::MAX };
-        let next_part = parts.into_iter().filter(|first| *first > owns.first_session).fold(end, u64::min);
-        Ok(Authors { owns, next_part })
+        let mut next_part = parts.into_iter().filter(|first| *first > owns.first_session).fold(end, u64::min);
+        let known = Catalog { meta: &volume.meta, settings: &volume.settings }.fetch().await?.unwrap_or_default();
+        let mut gaps = known.gaps;
+        // Restarts of nodes must not use up the part's numbers.
+        for gap in &gaps {
+            if (owns.first_session..next_part).contains(&gap.start) {
+                next_part = next_part.saturating_add(gap.end - gap.start);
+            }
+        }
+        let adopted_before = known.catalog.unwrap_or_default().adopted_before;
+        gaps.retain(|gap| gap.end > adopted_before);
+        Ok(Authors { owns, next_part, gaps })
     }
 
     pub fn has_written(&self, id: u64) -> bool {
-        self.owns.has_written(id) && slice_id::session(id) < self.next_part
+        let session = slice_id::session(id);
+        self.owns.has_written(id) && session < self.next_part && !is_skipped(&self.gaps, session)
     }
 }

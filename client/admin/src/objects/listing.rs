@@ -23,6 +23,14 @@ pub fn bucket_of(settings: &pb::VolumeSettings) -> Result<Bucket, ClientError> {
     Bucket::open(settings, &KeyFile::or_variable(None), Arc::default())
 }
 
+/// A person waits, and the store may be gone for good.
+pub(crate) fn with_short_deadline(settings: &pb::VolumeSettings) -> pb::VolumeSettings {
+    let mut settings = settings.clone();
+    let options = &mut settings.storage.get_or_insert_default().options;
+    options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| "10000".to_owned());
+    settings
+}
+
 /// A block in the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StoredBlock {

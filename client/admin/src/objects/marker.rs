@@ -33,6 +33,13 @@ pub fn key(volume: &pb::VolumeSettings, id: u64) -> String {
     format!("{}{id:016x}", of_volume(volume))
 }
 
+pub async fn exists(store: &dyn ObjectStore, key: &str) -> Result<bool, ObjectError> {
+    match store.head(key).await {
+        Err(ObjectError::NotFound(_)) => Ok(false),
+        found => found.map(|_| true),
+    }
+}
+
 /// Stops the copiers that still write below the prefix of a restored volume. The restore does this last. In case it was
 /// killed before that, each backup of the new owner does it too.
 pub(crate) async fn end_replica(settings: &pb::VolumeSettings, operator: &dyn Operator) -> Result<(), ClientError> {
@@ -54,6 +61,10 @@ impl Markers {
     pub async fn find(settings: &pb::VolumeSettings) -> Result<Markers, ClientError> {
         let store =
             object::open(&settings.storage.clone().unwrap_or_default(), &volume_prefix(settings), Arc::default())?;
+        Markers::in_store(store).await
+    }
+
+    pub async fn in_store(store: Arc<dyn ObjectStore>) -> Result<Markers, ClientError> {
         Ok(Markers { keys: store.list(DIRECTORY).await?.into_iter().map(|(key, _)| key).collect(), store })
     }
 

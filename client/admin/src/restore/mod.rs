@@ -17,6 +17,7 @@ mod steps;
 #[allow(deprecated)]
 pub use released::*;
 
+use crate::backup::catalog::Catalog;
 use crate::backup::store::{Backup, Backups, Stored, load_keys, locate};
 use crate::dependence::{self, Dependence};
 use crate::import::sources;
@@ -24,6 +25,7 @@ use crate::objects::sharing;
 use crate::storage::BucketOptions;
 use crate::{Operator, load, owner, time, upkeep, waiting};
 use holdfast_backups::choice;
+use holdfast_backups::survey::{Survey, warn_of_lost_state};
 use holdfast_common::error::ClientError;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::config::MetaConfig;
@@ -137,13 +139,13 @@ async fn find<'a>(
     let Origin { storage, living } = origin(meta, name, request, operator).await?;
     let keys = Arc::new(load_keys(request.key_file.as_deref())?);
     let backups = Backups::open(&storage, name, keys.clone())?;
-    let mut all = match backups.stored().await {
-        Ok(all) if !all.is_empty() => all,
+    let survey = match backups.survey().await {
+        Ok(survey) if !survey.stored.is_empty() => survey,
         other => return Err(names::none_of(name, &storage, other.err()).await),
     };
+    let mut all = survey.stored.clone();
     if let Some(living) = &living {
-        let uuid = Backup::of(&living.settings, 0).uuid;
-        all.retain(|stored| stored.backup.uuid == uuid);
+        living.keep_own(&mut all, request);
     }
     let custody = living.as_ref().map(|living| &living.custody);
     let lineage = Lineage { meta, storage: &storage, custody, request, operator };
@@ -152,7 +154,7 @@ async fn find<'a>(
     let preference = lineage.preference(&all).await?;
     let at = request.at.unwrap_or(i64::MAX);
     lineage.name_rival(&all, &preference, at, request.beside.is_some())?;
-    let mut choice = choose(preference.narrow(&all, at), name, request, operator)?;
+    let mut choice = choose(preference.narrow(&all, at), &survey, name, &lineage)?;
     let shares_streams = living.is_some() && choice::take_key(&storage, &mut choice.backup);
     backups.check_key(&choice.backup)?;
     operator.tell(&format!("restoring \"{name}\" as it was at {}", time::show(choice.time)));
@@ -196,14 +198,19 @@ async fn find<'a>(
 /// `all`: the backups of one history.
 fn choose(
     mut all: Vec<Stored>,
+    survey: &Survey,
     name: &str,
-    request: &Request,
-    operator: &dyn Operator,
+    lineage: &Lineage<'_>,
 ) -> Result<choice::Choice, ClientError> {
+    let Lineage { request, operator, custody, .. } = *lineage;
     if !request.incomplete {
         lineage::prefer_complete(&mut all, request.at.unwrap_or(i64::MAX), operator);
     }
-    let choice = choice::choose(&all, name, request.at)?;
+    let mut choice = choice::choose(&all, name, request.at)?;
+    survey.review(&mut choice, request.at, operator);
+    if let Some(custody) = custody.filter(|_| request.at.is_none() && request.cluster.is_none()) {
+        warn_of_lost_state(choice.time, custody.newest_state, operator);
+    }
     match &choice.damage {
         Some(damage) if request.incomplete => operator.remark(&format!("warning: {damage}, so later changes are lost")),
         _ => choice.refuse_damage()?,
@@ -240,6 +247,21 @@ struct Origin {
 struct LivingVolume {
     settings: pb::VolumeSettings,
     custody: pb::Custody,
+    /// The times of the backups that a copy of this cluster has made.
+    of_copies: Vec<i64>,
+}
+
+impl LivingVolume {
+    /// Leaves the backups of this volume. For the newest state, those of this cluster go before those of a copy.
+    fn keep_own(&self, all: &mut Vec<Stored>, request: &Request) {
+        let uuid = Backup::of(&self.settings, 0).uuid;
+        all.retain(|stored| stored.backup.uuid == uuid);
+        let is_own = |stored: &Stored| !self.of_copies.contains(&stored.backup.made);
+        // After a move, the cluster has no state of its own until its next backup.
+        if request.at.is_none() && self.custody.newest_state != 0 {
+            all.retain(is_own);
+        }
+    }
 }
 
 async fn origin(
@@ -258,7 +280,10 @@ async fn origin(
     let settings = there.settings.unwrap_or_default();
     let storage = settings.storage.clone().unwrap_or_default();
     let custody = there.custody.unwrap_or_default();
-    Ok(Origin { storage, living: Some(LivingVolume { settings, custody }) })
+    let catalog =
+        Catalog { meta, settings: &settings }.fetch().await?.and_then(|known| known.catalog).unwrap_or_default();
+    let of_copies = catalog.backups.iter().filter(|entry| entry.is_of_copy).map(|entry| entry.made).collect();
+    Ok(Origin { storage, living: Some(LivingVolume { settings, custody, of_copies }) })
 }
 
 async fn report(

@@ -150,7 +150,7 @@ impl Runner<'_> {
             Check::Scrub => {
                 let scope = Scope { deep: true, part: task.part, scrub_rate: Some(&self.scrub_rate), ..scope };
                 fsck::check_objects(volume, scope, &mut report).await?;
-                fsck::check_replicas(volume, scope, &mut report).await?;
+                fsck::check_copies(volume, scope, self.options.backup_key.clone(), &mut report).await?;
                 volume.bucket.objects().read_bucket_settings().await;
                 // The next fsck may be a week away. It also ends this finding.
                 if let Some(rule) = record::of_bucket(volume) {
@@ -160,9 +160,9 @@ impl Runner<'_> {
             }
             Check::Fsck | Check::Verify => {
                 fsck::check_all(volume, scope, &mut report).await?;
-                fsck::check_replicas(volume, scope, &mut report).await?;
+                fsck::check_copies(volume, scope, self.options.backup_key.clone(), &mut report).await?;
                 record::warn_of_versions(volume, self.operator);
-                fsck::finding(volume, &report, "fsck").await
+                fsck::finding(volume, &report, "fsck")
             }
         };
         for path in report.paths.values().flatten().filter(|_| finding.is_some()).take(NAMED_MAX) {

@@ -1,6 +1,7 @@
 //! Keeps a backup from being pruned while it is read. The hold expires by itself if its reader dies.
 
-use crate::store::{Backups, HELD};
+use crate::holds::hold_key;
+use crate::store::{Backups, HELD, MANIFEST};
 use crate::time;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -29,18 +30,32 @@ impl Hold {
     /// # Errors
     /// The keys may not write, or the store does not answer.
     pub(super) async fn renew(&self) -> Result<(), ClientError> {
-        let key = format!("{}/{HELD}{:012}{}", self.backup, time::now() + LASTS_S, self.ending());
-        self.replace_by(Some(key)).await
+        self.replace_by(Some(hold_key(&self.backup, time::now() + LASTS_S, &self.ending()))).await
     }
 
     /// Never returns.
     pub async fn keep(self) {
         loop {
             tokio::time::sleep(RENEW_EVERY).await;
+            if self.was_released().await.unwrap_or(false) {
+                break;
+            }
             if let Err(error) = self.renew().await {
                 tracing::warn!(%error, "cannot renew the hold of the backup: it may be deleted while it is read");
             }
         }
+        tracing::warn!("the hold of the backup was released: reads fail with EIO once the backup is deleted");
+        std::future::pending().await
+    }
+
+    async fn was_released(&self) -> Result<bool, ClientError> {
+        let directory = self.backups()?.directory(&self.backup).await?;
+        Ok(!directory.names(HELD).any(|name| name.ends_with(&self.ending())))
+    }
+
+    /// A store that has served a request retries refusals. A new one takes the first for final.
+    fn backups(&self) -> Result<Backups, ClientError> {
+        Backups::open(&self.storage, &self.volume, KeyRing::default())
     }
 
     pub async fn release(&self) {
@@ -50,20 +65,25 @@ impl Hold {
     }
 
     fn ending(&self) -> String {
-        format!("-reader{:016x}", self.id)
+        format!("reader{:016x}", self.id)
     }
 
     async fn replace_by(&self, wanted: Option<String>) -> Result<(), ClientError> {
-        // A store that has served a request retries refusals. A new one takes the first for final.
-        let store = Backups::open(&self.storage, &self.volume, KeyRing::default())?.store;
+        let backups = self.backups()?;
         let replace = async {
             if let Some(key) = &wanted {
-                store.put(key, Bytes::from_static(b"A client reads this backup.\n")).await?;
+                backups.store.put(key, Bytes::from_static(b"A client reads this backup.\n")).await?;
             }
-            for (key, _) in store.list(&self.backup).await? {
-                if key.ends_with(&self.ending()) && Some(&key) != wanted.as_ref() {
-                    store.delete(&key).await?;
+            let directory = backups.directory(&self.backup).await?;
+            let is_too_late = wanted.is_some() && (directory.is_being_pruned() || !directory.has(MANIFEST));
+            for name in directory.names(HELD) {
+                let key = format!("{}/{name}", self.backup);
+                if key.ends_with(&self.ending()) && (is_too_late || Some(&key) != wanted.as_ref()) {
+                    backups.release(&key).await?;
                 }
+            }
+            if is_too_late {
+                return Err(ClientError::Failed("the backup is being deleted".to_owned()));
             }
             Ok(())
         };

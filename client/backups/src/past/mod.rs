@@ -15,6 +15,7 @@ pub use state::State;
 
 use crate::choice::{Choice, take_key};
 use crate::store::{Backup, Backups, Stored, load_keys};
+use crate::survey::Survey;
 use crate::{Operator, time};
 use holdfast_blocks::codec::cipher::Cipher;
 use holdfast_blocks::codec::formats;
@@ -75,7 +76,9 @@ impl Past {
         for stored in all.iter_mut().filter(|stored| stored.history.cluster.is_empty()) {
             stored.history.cluster = saved_settings(&backups, stored, &listed).await.unwrap_or_default().cluster;
         }
-        let Choice { backup, changes, .. } = request.choose(&mut all, volume, place.living.as_ref())?;
+        let survey = Survey::new(all.clone(), &listed);
+        let review = move |choice: &mut Choice| survey.review(choice, request.at, operator);
+        let Choice { backup, changes, .. } = request.choose(&mut all, volume, place.living.as_ref(), review)?;
         let backups = with_fitting_key(backups, &backup, &request.backup_key, operator)?;
         let settings = place.settings(&backup, &all)?;
         let hold_id = request.pinned.as_ref().map_or_else(random::number, |pinned| pinned.hold_id);
@@ -189,7 +192,8 @@ async fn expiry(backups: &Backups, backup: &Backup, all: &[Stored], listed: &[(S
         Some(newest) => saved_settings(backups, newest, listed).await,
         None => None,
     };
-    let retention = saved.and_then(|saved| saved.volume?.retention).unwrap_or(DEFAULT_RETENTION);
-    let by_retention = backup.made.saturating_add(i64::from(retention.hourly) * HOUR_S);
+    let settings = saved.and_then(|saved| saved.volume).unwrap_or_default();
+    let hours_s = u64::from(settings.retention.unwrap_or(DEFAULT_RETENTION).hourly) * HOUR_S as u64;
+    let by_retention = backup.made.saturating_add_unsigned(hours_s.max(settings.history_s));
     by_retention.max(backup.held_until.unwrap_or(0)).max(time::now())
 }

@@ -58,6 +58,7 @@ impl Request {
         all: &mut Vec<Stored>,
         volume: &str,
         living: Option<&Living>,
+        review: impl FnOnce(&mut Choice),
     ) -> Result<Choice, ClientError> {
         if let Some(pinned) = &self.pinned {
             return pinned.find(all);
@@ -68,7 +69,8 @@ impl Request {
         let has_state = |id: &String| all.iter().any(|it| it.history.cluster == *id && it.backup.made <= at);
         let cluster = self.cluster.clone().or(living.map(|living| living.cluster.clone()).filter(has_state));
         keep_one(all, "of-cluster", cluster, at, |stored| &stored.history.cluster)?;
-        let choice = choice::choose(all, volume, self.at)?;
+        let mut choice = choice::choose(all, volume, self.at)?;
+        review(&mut choice);
         match &choice.damage {
             None => Ok(choice),
             Some(damage) => Err(ClientError::Failed(format!(

@@ -5,7 +5,8 @@ use crate::cli::flags::store::BucketFlags;
 use crate::cli::stop::Stop;
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
-use holdfast_admin::backup::copier::{self, Copier};
+use holdfast_admin::backup::copier::Copier;
+use holdfast_admin::backup::marks::Selected;
 use holdfast_admin::backup::{self, Backup, Job, Options, prune};
 use holdfast_admin::boxed;
 use holdfast_admin::time;
@@ -19,7 +20,7 @@ use std::time::Instant;
 const EXAMPLES: &str = "\
 The contents of files are in the bucket anyway. A backup adds names, attributes, and which objects belong to which file.
 While a backup is kept, the objects that it needs are not deleted. A volume keeps its last 24 backups, so the bucket
-keeps deleted data for a day. `holdfast config --keep-hourly`, `--keep-daily` and `--keep-weekly` change that.
+keeps deleted data for a day. `holdfast config --history 7d` keeps every moment of a week.
 
 Examples:
   $ holdfast backup photos
@@ -49,12 +50,18 @@ pub struct Args {
     /// retention, but not shorten it [default: as the volume says]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
-    /// Keep the backup of this time with its objects, whatever the retention says, and make none
+    /// Keep the backup of this time with its objects in all buckets, whatever the retention says, and make none
     #[arg(long, value_name = "TIME", conflicts_with_all = ["keep", "follow", "replica", "list", "json", "unpin"])]
     pin: Option<String>,
     /// Leave a pinned backup to the retention again, and make none
     #[arg(long, value_name = "TIME", conflicts_with_all = ["keep", "follow", "replica", "list", "json"])]
     unpin: Option<String>,
+    /// End the holds that mounts and restores have on the backup of this time, and make none
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["keep", "follow", "list", "json", "pin", "unpin"])]
+    release: Option<String>,
+    /// Delete the backup of this time, for example a damaged one, and make none
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["keep", "follow", "list", "json", "pin", "unpin", "release"])]
+    delete: Option<String>,
     /// Keep running: copy all changes within seconds, and make a new backup every hour
     #[arg(long, conflicts_with_all = ["list", "json"])]
     follow: bool,
@@ -90,13 +97,21 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         if let Some(made) = args.pin.as_ref().or(args.unpin.as_ref()) {
             return prune::pin(config, name, time::parse(made)?, args.pin.is_some()).await.map(|()| ExitCode::SUCCESS);
         }
+        if let Some(made) = args.release.as_ref().or(args.delete.as_ref()) {
+            let selected = Selected::open(config, name, args.replica.as_deref(), time::parse(made)?).await?;
+            if args.delete.is_some() {
+                return selected.delete().await.map(|()| ExitCode::SUCCESS);
+            }
+            for host in selected.release().await? {
+                print_line(&format!("released the hold of {host}: its reads fail once the backup is deleted"));
+            }
+            return Ok(ExitCode::SUCCESS);
+        }
         if args.list {
             let bucket = args.place.as_ref().map(BucketFlags::options);
-            let all = match &args.replica {
-                Some(replica) => copier::list(config, name, replica).await?,
-                None => backup::list_in(config, name, bucket, &Terminal).await?,
-            };
-            show(&all, args.json);
+            for listed in backup::list_with_holders(config, name, bucket, args.replica.as_deref(), &Terminal).await? {
+                show(&listed.backup, &listed.holders, args.json);
+            }
             return Ok(ExitCode::SUCCESS);
         }
         let options = Options { key_file, keep: args.keep.unwrap_or(0) as usize };
@@ -118,7 +133,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
             boxed::back_up(job).await?
         };
         if args.json {
-            show(&[made], true);
+            show(&made, &[], true);
         } else {
             let (when, bytes, seconds) = (made.made(), size::show(made.bytes), began.elapsed().as_secs_f64());
             // A store may list the new backup late.
@@ -129,25 +144,20 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     })
 }
 
-fn show(backups: &[Backup], as_json: bool) {
-    for backup in backups {
-        let (made, bytes, changes_until) = (backup.made(), backup.bytes, backup.changes_until.map(rfc3339));
-        let pinned = prune::is_pinned(backup);
-        let held_until = backup.held_until.filter(|until| !pinned && *until > crate::cli::now()).map(rfc3339);
-        if as_json {
-            print_json(&json!({
-                "made": made,
-                "changes_until": changes_until,
-                "log_index": backup.log_index,
-                "bytes": bytes,
-                "pinned": pinned,
-                "held_until": held_until,
-            }));
-        } else {
-            let until = changes_until.map(|until| format!(", and all changes until {until}")).unwrap_or_default();
-            let pin = if pinned { " (pinned)" } else { "" };
-            let hold = held_until.map(|until| format!(" (held by a reader until {until})")).unwrap_or_default();
-            print_line(&format!("{made}  {}{until}{pin}{hold}", size::show(bytes)));
-        }
+fn show(backup: &Backup, holders: &[String], as_json: bool) {
+    let (made, bytes, changes_until) = (backup.made(), backup.bytes, backup.changes_until.map(rfc3339));
+    let pinned = prune::is_pinned(backup);
+    let held_until = backup.held_until.filter(|until| !pinned && *until > crate::cli::now()).map(rfc3339);
+    if as_json {
+        print_json(&json!({
+            "made": made, "changes_until": changes_until, "log_index": backup.log_index, "bytes": bytes,
+            "pinned": pinned, "held_until": held_until, "held_by": holders,
+        }));
+    } else {
+        let until = changes_until.map(|until| format!(", and all changes until {until}")).unwrap_or_default();
+        let pin = if pinned { " (pinned)" } else { "" };
+        let hosts = holders.join(", ");
+        let hold = held_until.map(|until| format!(" (held by a reader until {until}, on {hosts})")).unwrap_or_default();
+        print_line(&format!("{made}  {}{until}{pin}{hold}", size::show(bytes)));
     }
 }

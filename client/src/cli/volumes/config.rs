@@ -19,6 +19,7 @@ Examples:
   holdfast config --capacity 20T --inodes 0
   holdfast config --trash-days 7            # keeps removed files for a week
   holdfast config --keep-changes 1d         # for `holdfast watch`
+  holdfast config --history 7d              # keeps every moment of the last week
   holdfast config --keep-daily 7            # keeps a backup of each of the last seven days
   holdfast config --update-credentials      # from the environment, --credentials-file or a prompt
   holdfast config --bucket http://new-host:9000/bucket      # after all objects were copied there
@@ -43,10 +44,14 @@ pub(crate) struct AllArgs {
 
 #[derive(Debug, Default, clap::Args)]
 struct BackupFlags {
+    /// Keep every moment of this time restorable, e.g. 7d; 0 leaves it to --keep-hourly. The bucket keeps all deleted
+    /// data for as long
+    #[arg(long, value_name = "TIME", value_parser = units::whole_seconds)]
+    history: Option<u64>,
     /// Number of the newest backups to keep, and hours of those that follow; 24 at first
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     keep_hourly: Option<u32>,
-    /// Also keep the first backup of each of so many days. The bucket keeps all deleted data for as long
+    /// Also keep the first backup of each of so many days, with the data that it needs
     #[arg(long, value_name = "COUNT")]
     keep_daily: Option<u32>,
     /// The same for weeks
@@ -60,6 +65,7 @@ struct BackupFlags {
 impl BackupFlags {
     fn change(&self) -> policy::Change {
         let mut change = policy::Change::default();
+        change.history_s = self.history;
         change.hourly = self.keep_hourly;
         change.daily = self.keep_daily;
         change.weekly = self.keep_weekly;

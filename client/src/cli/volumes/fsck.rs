@@ -3,14 +3,15 @@
 
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
-use holdfast_admin::boxed;
 use holdfast_admin::check::blocks::{Damage, Looked, Untold};
-use holdfast_admin::check::fsck::{Options, Report};
+use holdfast_admin::check::fsck::{HistoryOptions, Options, Report};
 use holdfast_admin::inspection::Inspection;
+use holdfast_admin::{Operator, boxed};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
@@ -24,14 +25,15 @@ get advice instead. A repair never deletes possible data: a lost inode is rebuil
 without a name gets one in /lost+found. If the nodes differ, one node is damaged, not the volume. Then --repair refuses,
 and `holdfast cluster verify` shows the damaged node.
 
-Replicas are checked too. --repair copies a lost or damaged object of any bucket from one that has it.
+Replicas and kept backups are checked too. --repair copies a lost or damaged object of any bucket from one that has it.
 
 Examples (with HOLDFAST_META):
   holdfast fsck
   holdfast fsck --deep --json
   holdfast fsck --repair
 
-Exit codes: 0 sound, or all repaired; 1 problems are left, or the check failed; 2 wrong usage.";
+Exit codes: 0 sound, or all repaired; 1 problems are left, or the check failed; 2 wrong usage.
+Without --deep, a damaged backup is only a warning. `holdfast volumes` reports it either way.";
 
 const REMEDY: &str = "put the object back from a backup of the bucket, or write these bytes again, or remove the file; \
                       --repair takes it from a replica that has it";
@@ -52,21 +54,56 @@ pub struct Args {
     pub json: bool,
 }
 
+// `Args` is released, so it takes no new field.
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct AllArgs {
+    #[command(flatten)]
+    args: Args,
+    /// File with the key of encrypted backups. Without it, the data that only they need is not checked
+    #[arg(long = "key", value_name = "FILE", env = "HOLDFAST_BACKUP_KEY")]
+    backup_key: Option<PathBuf>,
+    /// Compare the bytes in each replica with those in the volume's bucket. --deep --repair does that too
+    #[arg(long, requires = "deep")]
+    compare: bool,
+    /// If two copies differ and both have the right checksum, take that of this replica, or of `primary`
+    #[arg(long, value_name = "NAME", requires_all = ["deep", "repair"])]
+    trust: Option<String>,
+}
+
 /// # Errors
 /// Failed: says what is left, or what to do.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    run_with(args, &HistoryOptions::default())
+}
+
+pub(crate) fn run_all(all: AllArgs) -> Result<ExitCode, ClientError> {
+    let mut of_history = HistoryOptions::default();
+    of_history.key_file = all.backup_key;
+    of_history.compares = all.compare || (all.args.deep && all.args.repair);
+    of_history.trusted = all.trust;
+    run_with(&all.args, &of_history)
+}
+
+fn run_with(args: &Args, of_history: &HistoryOptions) -> Result<ExitCode, ClientError> {
     let (url, config) = args.cluster.load()?;
-    let report = block_on(async {
+    let mut report = block_on(async {
         let volume = Inspection::open(config, url.volume()?, "fsck", &Terminal).await?;
-        let report = boxed::fsck(&volume, Options { deep: args.deep, repair: args.repair }).await;
+        let report = boxed::fsck_with(&volume, Options { deep: args.deep, repair: args.repair }, of_history).await;
         volume.close().await;
         report
     })?;
+    // Without --deep, the exit code speaks only of today's files.
+    let of_backups = if args.deep { Default::default() } else { report.take_damaged_backups() };
+    for Damage { why, remedy, .. } in of_backups.values() {
+        Terminal.remark(&format!("warning: {why}: {}", remedy.unwrap_or_default()));
+    }
     match args.json {
         true => print_json(&as_json(&report)),
         false => lines(&report, args.repair).iter().for_each(|line| print_line(line)),
     }
     match verdict(&report) {
+        Ok(_) if !args.json && !of_backups.is_empty() => print_line("the files are whole, but some backups are not"),
         Ok(line) if !args.json => print_line(&line),
         Ok(_) => {}
         Err(line) => return Err(ClientError::Failed(line)),
@@ -108,6 +145,9 @@ fn shown(report: &Report, damage: &Damage) -> Vec<String> {
     let mut shown = Vec::new();
     for (ino, ranges) in &damage.shown {
         let names = report.paths.get(ino).map_or_else(|| "no name".to_owned(), |paths| paths.join(", "));
+        if ranges.is_empty() {
+            shown.push(format!("inode {ino} ({names})"));
+        }
         for range in ranges {
             let bytes = match range {
                 Some(range) => format!("bytes {} to {}", range.start(), range.end()),

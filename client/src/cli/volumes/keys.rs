@@ -46,6 +46,7 @@ enum Role {
     Reader,
     Writer,
     Full,
+    Rehearsal,
 }
 
 #[derive(Debug, clap::Args)]
@@ -53,7 +54,7 @@ enum Role {
 struct Policy {
     #[command(flatten)]
     cluster: ClusterFlags,
-    /// Whose policy to print
+    /// Whose policy to print. `rehearsal` reads data and backups, for `mount --at` without a cluster
     role: Role,
     /// Print a bucket policy for this user, e.g. arn:aws:iam:::user/NAME on Ceph [default: a policy to attach to a
     /// user]
@@ -96,12 +97,14 @@ async fn policy(args: Policy) -> Result<ExitCode, ClientError> {
     if let Some(name) = &args.replica {
         settings = settings_in(&settings, named(&status, name)?);
     }
-    let role = match args.role {
-        Role::Reader => KeyRole::Reader,
-        Role::Writer => KeyRole::Writer,
-        Role::Full => KeyRole::Full,
+    let principal = args.principal.as_deref();
+    let policy = match args.role {
+        Role::Reader => keys::policy(&settings, KeyRole::Reader, principal),
+        Role::Writer => keys::policy(&settings, KeyRole::Writer, principal),
+        Role::Full => keys::policy(&settings, KeyRole::Full, principal),
+        Role::Rehearsal => keys::rehearsal_policy(&settings, principal),
     };
-    print_json(&keys::policy(&settings, role, args.principal.as_deref())?);
+    print_json(&policy?);
     Ok(ExitCode::SUCCESS)
 }
 

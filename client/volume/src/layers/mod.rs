@@ -7,6 +7,7 @@ mod hand_over;
 pub mod limits;
 pub mod owner;
 mod past;
+mod pins;
 pub mod replica;
 pub mod reservations;
 mod setup;

@@ -2,6 +2,7 @@
 //! nobody does while that is in doubt. docs/internals/backup.md has the design.
 
 use super::claims::{self, Entry, Kind, Party, Verdict};
+use super::pins::Pins;
 use super::reservations;
 use bytes::Bytes;
 use holdfast_blocks::keys::volume_prefix;
@@ -21,6 +22,17 @@ const TEXT: &[u8] = b"The name of this object says which Holdfast cluster may de
 const PERMIT_MAX: Duration = Duration::from_secs(10);
 const REMEDY: &str = "run `holdfast owner --take` on the cluster that should keep the volume, and `holdfast destroy` \
                       on the other";
+
+/// The doubt of a cluster that shares its id with another one, and that of the one which the operator has given up.
+pub const COPY_IS_ALIVE: &str = "a copy of this cluster, such as a cloned or reverted machine, has used these objects: \
+                                 stop one of the two for good, and run `holdfast owner --take` on the other";
+pub const COPY_HAS_TAKEN: &str = "a copy of this cluster has taken over these objects: stop this one for good, or run \
+                                  `holdfast owner --take` here if the other one is gone";
+
+/// Whether the other party of this doubt has the same cluster id.
+pub fn is_about_copy(doubt: &str) -> bool {
+    [COPY_IS_ALIVE, COPY_HAS_TAKEN].contains(&doubt)
+}
 
 /// The claims below one prefix, as one listing has shown them to one party.
 #[derive(Debug)]
@@ -60,6 +72,11 @@ impl Claims {
         self.entries = names.filter_map(Entry::parse).collect();
         self.entries.sort_by_key(|entry| std::cmp::Reverse(entry.generation));
         Ok(())
+    }
+
+    /// Stands for all copies of this cluster. Its id differs, so that clients of version 0.6 see a rival too.
+    fn copy(&self) -> Party {
+        Party { cluster: format!("{}0", self.own.cluster), uuid: self.own.uuid.clone() }
     }
 
     fn key(&self, entry: &Entry) -> String {
@@ -195,9 +212,14 @@ impl Guard {
     /// Puts the guard before the deletions of a mount.
     pub(super) fn protect(self, data: &Data<MetaClient>) {
         let guard = Arc::new(self);
+        let pins = Arc::new(Pins::default());
         data.guard_deletions(Box::new(move || {
             let guard = guard.clone();
-            Box::pin(async move { guard.permit().await.is_ok() })
+            let pins = pins.clone();
+            Box::pin(async move {
+                let Ok(status) = guard.status().await else { return false };
+                guard.permit().await.is_ok() && !pins.are_at_risk(&status).await
+            })
         }));
     }
 
@@ -236,15 +258,63 @@ impl Guard {
     /// # Errors
     /// As `check`.
     pub async fn take(&self) -> Result<Standing, ClientError> {
-        let (status, mut claims) = self.read().await?;
+        let (mut status, mut claims) = self.read().await?;
+        // Beside the old record, the new claim would look like that of a copy.
+        if let Some(custody) = &mut status.custody {
+            custody.claim = None;
+        }
         let generation = claims.put_next(Kind::Taken).await?;
         claims.remove(|entry| entry.generation < generation).await?;
         self.decide(&status, &mut claims).await
     }
 
-    async fn read(&self) -> Result<(pb::VolumeStatusReply, Claims), ClientError> {
+    /// Records in the bucket that a copy of this cluster has used it, so that both stop deleting.
+    ///
+    /// # Errors
+    /// As `check`.
+    pub async fn dispute_copy(&self) -> Result<(), ClientError> {
+        if self.is_given_up().await? {
+            return Ok(());
+        }
+        let (_, claims) = self.read().await?;
+        let generation = claims.entries.first().map_or(1, |last| last.generation);
+        let entry = Entry { generation, kind: Kind::Disputed, party: claims.copy() };
+        self.store.put(&claims.key(&entry), Bytes::from_static(TEXT)).await?;
+        self.check().await.map(drop)
+    }
+
+    /// As `check`. Returns whether the operator has decided for another cluster.
+    ///
+    /// # Errors
+    /// As `check`.
+    pub async fn is_given_up(&self) -> Result<bool, ClientError> {
+        let (status, mut claims) = self.read().await?;
+        let Err(doubt) = self.decide(&status, &mut claims).await? else { return Ok(false) };
+        let last = claims.entries.iter().find(|entry| entry.is_claim());
+        Ok(doubt == COPY_HAS_TAKEN || last.is_some_and(|last| last.kind == Kind::Taken && last.party != claims.own))
+    }
+
+    /// A permit for the objects that a new owner has written itself, although earlier owners dispute its claim. They
+    /// cannot know those objects. None: a later owner or a copy may know them.
+    ///
+    /// # Errors
+    /// As `check`.
+    pub async fn permit_for_own_writes(&self) -> Result<Option<Permit>, ClientError> {
+        let (status, claims) = self.read().await?;
+        let custody = status.custody.unwrap_or_default();
+        let has_last_claim = matches!(claims::judge(&claims.entries, &claims.own, None), Verdict::Disputed(_));
+        let has_copy = claims.entries.iter().any(|entry| entry.party == claims.copy());
+        let is_new_owner = has_last_claim && !has_copy && custody.inherits_until != 0;
+        Ok(is_new_owner.then_some(Permit { first_own_session: Some(custody.first_session) }))
+    }
+
+    async fn status(&self) -> Result<pb::VolumeStatusReply, ClientError> {
         let ask = pb::VolumeQuery { name: self.volume.clone(), without_sessions: true };
-        let status = self.meta.query_unbound(ask).await?.reply;
+        Ok(self.meta.query_unbound(ask).await?.reply)
+    }
+
+    async fn read(&self) -> Result<(pb::VolumeStatusReply, Claims), ClientError> {
+        let status = self.status().await?;
         let Some(settings) = status.settings.as_ref().filter(|settings| settings.uuid == self.uuid) else {
             return Err(ClientError::Failed(format!("another volume has the name \"{}\" now", self.volume)));
         };
@@ -304,7 +374,16 @@ async fn settle(
             claimed => claimed?,
         };
     }
+    let is_unrecorded = |entry: &Entry| recorded.is_some_and(|claim| claim.generation < entry.generation.into());
+    let is_taken_by_copy =
+        |entry: &Entry| entry.kind == Kind::Taken && entry.party == claims.own && is_unrecorded(entry);
+    if claims.entries.iter().any(is_taken_by_copy) {
+        return Ok(Err(COPY_HAS_TAKEN.to_owned()));
+    }
     let doubt = match claims::judge(&claims.entries, &claims.own, recorded) {
+        Verdict::Disputed(_) if claims.entries.iter().any(|entry| entry.party == claims.copy()) => {
+            COPY_IS_ALIVE.to_owned()
+        }
         Verdict::Owner(generation) => return Ok(Ok(Some(generation))),
         Verdict::Free | Verdict::Missing => {
             "the bucket has lost the object that names its owner: if no other cluster uses the volume, run `holdfast \

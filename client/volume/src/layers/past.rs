@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use holdfast_backups::bucket::credentials::usual_region;
 use holdfast_backups::past::{Living, Past, Place};
 use holdfast_backups::store::locate;
+use holdfast_backups::survey::warn_of_lost_state;
 use holdfast_blocks::object::options::Purpose;
 use holdfast_blocks::replica::{named, settings_in};
 use holdfast_common::error::ClientError;
@@ -33,11 +34,13 @@ struct Origin {
     storage: pb::Storage,
     living: Option<Living>,
     sources: Vec<pb::SourceReply>,
+    /// The time of the newest state that the cluster has saved there. 0: unknown.
+    newest_state: i64,
 }
 
 impl Origin {
     fn of(storage: pb::Storage) -> Origin {
-        Origin { storage, living: None, sources: Vec::new() }
+        Origin { storage, living: None, sources: Vec::new(), newest_state: 0 }
     }
 }
 
@@ -76,7 +79,12 @@ async fn find_and_open(
         are_trusted: wanted.trusts_sources,
     };
     let place = Place { storage: origin.storage, volume: &setup.volume, key: &setup.key, living: origin.living };
-    Ok(OpenPast { past: Past::open(place, &wanted.request, wanted.operator).await?, sources })
+    let request = &wanted.request;
+    let past = Past::open(place, request, wanted.operator).await?;
+    if request.at.is_none() && request.pinned.is_none() && request.cluster.is_none() {
+        warn_of_lost_state(past.time, origin.newest_state, wanted.operator);
+    }
+    Ok(OpenPast { past, sources })
 }
 
 async fn ask_cluster(setup: &Setup, wanted: &PastSetup, takes_over: bool) -> Result<Origin, Error> {
@@ -116,7 +124,8 @@ async fn ask_in_session(meta: &MetaClient, setup: &Setup, wanted: &PastSetup) ->
         );
     }
     let storage = settings.storage.clone().unwrap_or_default();
-    Ok(Origin { storage, living: Some(Living { settings, cluster: meta.cluster_id() }), sources })
+    let newest_state = status.custody.filter(|_| setup.replica.is_none()).map_or(0, |custody| custody.newest_state);
+    Ok(Origin { storage, living: Some(Living { settings, cluster: meta.cluster_id() }), sources, newest_state })
 }
 
 impl fmt::Debug for OpenPast {

@@ -1,10 +1,10 @@
 //! A replica as the destination of a volume's changes: copies the objects of each frame, and reports the progress.
 
 use super::inventory::{Entry, Slices};
-use super::needs::{self, StoredPiece};
 use super::sync_pass::{SyncPass, SyncedBackup};
 use crate::backup::Backup;
 use crate::backup::changes::Changes;
+use crate::backup::needs::{self, StoredPiece};
 use crate::backup::stream::{self, ChangeWriter, DRAIN_TIMEOUT, Destination, until};
 use crate::spill::Spill;
 use futures::future::LocalBoxFuture;
@@ -115,7 +115,12 @@ impl Destination for Replica<'_> {
                 let _ = pass.mark_lacking(self.backup, false).await;
             }
         };
-        tokio::join!(watch_settings, clear_mark, self.prune(), pass.transfer.retry_lacking());
+        let prune = async {
+            self.prune().await;
+            pass.until_new_pin().await;
+            self.due.notify_one();
+        };
+        tokio::join!(watch_settings, clear_mark, prune, pass.transfer.retry_lacking());
     }
 }
 
@@ -145,7 +150,7 @@ impl Replica<'_> {
             until(|| pass.heartbeats.passes().len() == 1).await;
             let last = pass.heartbeats.send().await?;
             until(|| pass.progress.get().position.index >= last.index).await;
-            pass.prune(self.backup, self.unneeded.take(), true).await
+            pass.prune(self.backup, self.unneeded.take(), &self.slices).await
         };
         if let Err(error) = pruned.await {
             let warning = format!("warning: cannot delete old backups and objects of the replica: {error}");

@@ -3,8 +3,8 @@
 //! The replica is listed before the state is read. So a listed block that the state lacks is older, and no later
 //! change can name it. Each backup stores these blocks, with the first backup since which no state has needed them.
 
-use super::needs::{self, NeededBlock, StoredPiece};
 use crate::Operator;
+use crate::backup::needs::{self, NeededBlock, StoredPiece};
 use crate::backup::store::{Backup, Backups, Sequence, Stored, UNNEEDED};
 use crate::objects::pages;
 use crate::spill::{self, Sortable, Sorted, Spill, halves, joined};

@@ -4,7 +4,8 @@
 mod destination;
 mod heartbeats;
 mod inventory;
-mod needs;
+mod pins;
+mod seat;
 mod sync_pass;
 mod transfer;
 
@@ -18,6 +19,7 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
+use holdfast_volume::layers::owner::Guard;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -72,6 +74,11 @@ impl Copier {
             return Err(ClientError::Usage(why.to_owned()));
         }
         newer::warn_of_replicas(&status, &*job.operator).await;
+        // This also enters the pins of older clients. A primary bucket that does not answer fails the sync pass.
+        match job.catalog(&job.settings).look_for_copies(&Guard::open(&job.meta, &job.settings)?).await {
+            Ok(()) | Err(ClientError::Object(_)) => {}
+            Err(error) => return Err(error),
+        }
         Ok(Copier { job, heartbeats, in_flight: InFlightLimit::default(), backoff: Cell::default() })
     }
 
@@ -79,10 +86,11 @@ impl Copier {
     ///
     /// # Errors
     /// The cluster or a store does not answer, or the backup lacks blocks that were never uploaded.
-    pub async fn once(self) -> Result<(Backup, Vec<Backup>), ClientError> {
+    pub async fn once(mut self) -> Result<(Backup, Vec<Backup>), ClientError> {
+        self.job.is_single = true;
         self.run_pass(async |pass| {
             let made = pass.make(false).await?;
-            let kept = pass.prune(&made.backup, made.unneeded, false).await?;
+            let kept = pass.prune(&made.backup, made.unneeded, &made.slices).await?;
             match pass.transfer.lacking_count() {
                 0 => Ok((made.backup, kept)),
                 count => Err(ClientError::Failed(format!("the replica lacks {count} blocks that were never uploaded"))),

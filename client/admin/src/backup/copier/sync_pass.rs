@@ -2,13 +2,18 @@
 
 use super::heartbeats::{Heartbeats, PassProgress};
 use super::inventory::{self, Difference, Entry, Inventory, Slices};
+use super::pins::PinCopy;
+use super::seat::Seat;
 use super::transfer::{BLOCKS_MAX, InFlightLimit, Transfer};
-use crate::backup::store::{Backup, Backups, LACKING};
+use crate::backup::prune::Plan;
+use crate::backup::records::{Record, has_passed_through};
+use crate::backup::store::{Backup, Backups, LACKING, Stored};
 use crate::backup::{Job, write_state};
 use crate::objects::deletion::Deletion;
 use crate::objects::marker::{self, Fence};
 use crate::spill::Spill;
 use bytes::Bytes;
+use holdfast_backups::survey::Survey;
 use holdfast_blocks::Bucket;
 use holdfast_blocks::codec::formats::options_of;
 use holdfast_blocks::codec::key::KeyFile;
@@ -17,7 +22,7 @@ use holdfast_blocks::object::{self, rotation::Rotation};
 use holdfast_blocks::replica::{named, settings_in};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, LogPosition};
-use holdfast_volume::layers::owner::{Claims, Guard};
+use holdfast_volume::layers::owner::{COPY_IS_ALIVE, Claims, Guard, is_about_copy};
 use holdfast_volume::layers::{self, limits};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -28,6 +33,8 @@ use tonic::Streaming;
 
 /// Longest time between two heartbeats, and between two checks of the marker.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1200);
+/// How often the cluster is asked for new pins.
+const PINS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One sync pass: the stores and settings with which it began, and its progress.
 pub struct SyncPass<'a> {
@@ -44,7 +51,12 @@ pub struct SyncPass<'a> {
     /// How far the job's clock, which names the backups, is ahead of the times in the log.
     pub clock_ahead_ms: i64,
     replica: pb::Replica,
-    /// Stops all writes when the replica's marker is gone.
+    /// The times of the pinned backups when the pass began.
+    pins: Vec<i64>,
+    /// Of the primary bucket.
+    guard: Guard,
+    seat: Seat,
+    /// Stops all writes when this cluster's marker is gone.
     fence: Arc<Fence>,
     /// Triggers a heartbeat at once.
     has_advanced: Notify,
@@ -76,10 +88,15 @@ impl<'a> SyncPass<'a> {
         in_flight: &'a InFlightLimit,
     ) -> Result<SyncPass<'a>, ClientError> {
         let progress = heartbeats.begin_pass(&*job.operator).await?;
-        let clock_ahead_ms = job.now_ms() - progress.get().position.time_ms;
+        let clock_ahead_ms = job.clock.now_ms() - progress.get().position.time_ms;
         let status = job.status_now().await?;
         let replica = named(&status, &heartbeats.replica.name)?.clone();
         let settings = status.settings.unwrap_or_default();
+        let pb::Custody { doubt, pins, .. } = status.custody.unwrap_or_default();
+        // Both have the same marker.
+        if is_about_copy(&doubt) {
+            return Err(ClientError::Failed(doubt));
+        }
         let rotation = layers::rotation(&job.meta, &settings.name);
         let primary =
             pb::VolumeSettings { storage: Some(with_parallel_requests(settings.storage.clone())), ..settings.clone() };
@@ -88,7 +105,10 @@ impl<'a> SyncPass<'a> {
         let credentials = || layers::replica::rotation(&job.meta, &settings.name, &replica.name);
         let open = || object::open_rotating(&storage, &volume_prefix(&settings), Arc::default(), Some(&credentials()));
         // With a store of its own, a look at the marker never waits behind blocks.
-        let fence = Fence::new(open()?, marker::key(&settings, heartbeats.replica.id));
+        let markers = open()?;
+        let seat = Seat::new(markers.clone(), marker::key(&settings, heartbeats.replica.id), &job.cluster);
+        let fence = Fence::new(markers, seat.key.clone());
+        let guard = Guard::new(job.meta.clone(), &settings, primary.objects().clone());
         let transfer = Transfer::new(job, in_flight, primary, fence.around(open()?, heartbeats.rate.clone()));
         let mut backups = Backups::open_rotating(&storage, &settings.name, job.keys.clone(), Some(&credentials()))?;
         backups.store = fence.around(backups.store, heartbeats.rate.clone());
@@ -103,6 +123,9 @@ impl<'a> SyncPass<'a> {
             progress,
             clock_ahead_ms,
             replica,
+            pins,
+            guard,
+            seat,
             fence,
             has_advanced,
         })
@@ -113,6 +136,7 @@ impl<'a> SyncPass<'a> {
         &self,
         work: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
+        self.take_seat().await?;
         let renew = async {
             loop {
                 let _ = tokio::time::timeout(HEARTBEAT_INTERVAL, self.has_advanced.notified()).await;
@@ -124,7 +148,52 @@ impl<'a> SyncPass<'a> {
             done = work => done,
             failed = renew => failed,
         };
-        done.map_err(|error| if self.fence.is_closed() { self.heartbeats.fatal(marker::GONE) } else { error })
+        if done.is_err() && self.fence.is_closed() {
+            self.take_seat().await?;
+            return Err(ClientError::Failed("another cluster has tried to take over this replica".to_owned()));
+        }
+        done
+    }
+
+    async fn take_seat(&self) -> Result<(), ClientError> {
+        if Box::pin(self.seat.take(&self.guard)).await? { Ok(()) } else { Err(self.heartbeats.fatal(marker::GONE)) }
+    }
+
+    /// Returns when the volume has a pin that it lacked when the pass began.
+    pub async fn until_new_pin(&self) {
+        loop {
+            tokio::time::sleep(PINS_INTERVAL).await;
+            let custody = self.job.status_now().await.ok().and_then(|status| status.custody).unwrap_or_default();
+            if custody.pins.iter().any(|made| !self.pins.contains(made)) {
+                return;
+            }
+        }
+    }
+
+    /// Starts a dispute and fails, if a copy of this cluster has made the replica's newest backup.
+    async fn refuse_copy(&self, newest: &Stored) -> Result<(), ClientError> {
+        let Some(known) = self.job.catalog(&self.settings).fetch().await? else { return Ok(()) };
+        let is_settled = known.catalog.as_ref().is_some_and(|catalog| newest.backup.made <= catalog.taken);
+        if is_settled
+            || newest.history != self.job.history(&self.settings)
+            || has_passed_through(&known, &newest.backup)
+        {
+            return Ok(());
+        }
+        Box::pin(self.guard.dispute_copy()).await?;
+        Err(ClientError::Failed(COPY_IS_ALIVE.to_owned()))
+    }
+
+    /// Deletes what killed passes have left. A backup that has lost its manifest stays, so that checks report it.
+    async fn delete_unfinished(&self, survey: &Survey, like: &Backup) -> Result<(), ClientError> {
+        let unfinished = survey.incomplete(&like.uuid).filter(|(_, directory)| !directory.was_complete());
+        // The pass before may be copying a pinned backup.
+        let times = unfinished.map(|(made, _)| made).filter(|made| !self.pins.contains(made));
+        let names: Vec<String> = times.map(|made| Backup::of(&self.settings, made).name()).collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        self.backups.delete(like, |name, is_complete| !is_complete && names.iter().any(|other| other == name)).await
     }
 
     /// The replica has this state now.
@@ -165,10 +234,13 @@ impl<'a> SyncPass<'a> {
         job.update_custody(pb::NoteCustodyOp::default()).await?;
         job.check_key(settings, backups).await?;
         let like = Backup::of(settings, job.now());
-        backups.delete_incomplete(&like).await?;
-        let mut all = backups.stored().await?;
-        all.retain(|stored| stored.backup.uuid == like.uuid);
-        let before = all.into_iter().next_back();
+        let survey = backups.survey().await?;
+        let before = survey.stored.iter().rfind(|stored| stored.backup.uuid == like.uuid).cloned();
+        if let Some(newest) = &before {
+            self.refuse_copy(newest).await?;
+        }
+        self.delete_unfinished(&survey, &like).await?;
+        drop(survey);
         if let Some(later) = before.as_ref().filter(|before| before.backup.made > job.now()) {
             let made = later.backup.made();
             return Err(ClientError::Failed(format!("the replica has a backup of {made}: check this machine's clock")));
@@ -224,29 +296,59 @@ impl<'a> SyncPass<'a> {
         Ok(true)
     }
 
-    /// Deletes old backups, and then the objects that only those have needed. Returns the kept ones.
+    /// Copies pinned backups. Then it deletes old backups, and the objects that only those have needed. Returns the
+    /// kept backups. `slices`: of the new backup.
     pub async fn prune(
         &self,
         made: &Backup,
         unneeded: Spill<Entry>,
-        follows: bool,
+        slices: &Slices,
     ) -> Result<Vec<Backup>, ClientError> {
         if self.is_claimed().await? {
             return self.backups.list().await;
         }
-        let guard = Guard::new(self.job.meta.clone(), &self.settings, self.transfer.primary.objects().clone());
-        let plan = self.job.plan(&self.backups, &guard, follows).await?;
-        plan.protect(&self.backups, self.job.now()).await;
-        let kept = plan.kept_backups();
-        let Some(permit) = &plan.permit else { return Ok(kept) };
-        plan.execute(&self.backups).await?;
-        let oldest = kept.first().unwrap_or(made);
-        let mut unneeded = unneeded.sorted()?;
+        let pins = PinCopy { job: self.job, replica: &self.backups, transfer: self.transfer.sibling(), slices };
+        let mut plan = self.job.plan(Box::pin(pins.run()).await?, &self.guard, false).await?;
+        plan.protect(&self.backups).await?;
+        plan.execute(&self.backups, None).await?;
+        let Some(permit) = &plan.permit else { return Ok(plan.kept_backups()) };
         let mut deletion = Deletion::new(&*self.transfer.replica, permit, &*self.job.operator);
-        while let Some(page) = unneeded.page().await? {
-            let due = page.into_iter().filter(|entry| entry.number <= oldest.made as u64);
-            deletion.add(due.map(|entry| self.transfer.primary.key(entry.block))).await?;
+        for due in self.due_blocks(&plan, made, unneeded).await? {
+            let mut due = due.sorted()?;
+            while let Some(page) = due.page().await? {
+                deletion.add(page.into_iter().map(|entry| self.transfer.primary.key(entry.block))).await?;
+            }
         }
-        deletion.finish().await.map(|_| kept)
+        deletion.finish().await.map(|_| plan.kept_backups())
+    }
+
+    /// The blocks that are unneeded since the oldest backup, and those that are unneeded since the continuous window
+    /// began and that no older backup names.
+    async fn due_blocks(
+        &self,
+        plan: &Plan,
+        made: &Backup,
+        unneeded: Spill<Entry>,
+    ) -> Result<[Spill<Entry>; 2], ClientError> {
+        let window = plan.continuous().map(Record::made).fold(made.made, i64::min);
+        // The times in the list say nothing about a pinned backup, which is a copy from the primary bucket.
+        let oldest = plan.kept().map(|it| if it.is_pinned() { 0 } else { it.made() }).fold(window, i64::min);
+        let sparse = plan.kept().filter(|record| record.made() < window || record.is_pinned());
+        let sparse: Vec<Stored> = sparse.map(|record| record.stored.clone()).collect();
+        let mut unneeded = unneeded.sorted()?;
+        let mut expired = Spill::one_of(2);
+        let mut candidates = Spill::one_of(2);
+        while let Some(entry) = unneeded.next().await? {
+            if entry.number <= oldest as u64 {
+                expired.push(entry)?;
+            } else if entry.number <= window as u64 {
+                candidates.push(entry)?;
+            }
+        }
+        let unnamed = self.job.sieve.unnamed(&self.backups, &sparse, candidates, |entry| entry.block.slice_id).await;
+        if let Err(error) = &unnamed {
+            self.job.operator.remark(&format!("warning: the replica keeps all data since its oldest backup: {error}"));
+        }
+        Ok([expired, unnamed.unwrap_or_default()])
     }
 }

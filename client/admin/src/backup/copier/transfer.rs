@@ -6,8 +6,8 @@
 //! A sound object of the replica is never replaced, because any writer can overwrite the one in the primary bucket.
 
 use super::inventory::is_complete;
-use super::needs::NeededBlock;
 use crate::backup::Job;
+use crate::backup::needs::NeededBlock;
 use futures::{Stream, StreamExt, TryStreamExt};
 use holdfast_blocks::object::{ObjectError, ObjectStore};
 use holdfast_blocks::{BlockError, Bucket, Flaw};
@@ -91,6 +91,11 @@ impl<'a> Transfer<'a> {
             further_lacking: Cell::new(0),
             unreadable_count: Cell::new(0),
         }
+    }
+
+    /// A transfer between the same buckets, with counts of its own.
+    pub fn sibling(&self) -> Transfer<'a> {
+        Transfer::new(self.job, self.in_flight, self.primary.clone(), self.replica.clone())
     }
 
     /// Copies all that can be copied, also if it fails. `check_replica` skips blocks that the replica has.

@@ -43,7 +43,7 @@ impl StoredPiece {
             return Ok(None);
         }
         let unknown =
-            |error| ClientError::Failed(format!("cannot read a piece of a file ({error}): upgrade the copier"));
+            |error| ClientError::Failed(format!("cannot read a piece of a file ({error}): upgrade this program"));
         let key = keys::parse_slice(&keys::in_volume(0, &pair.key)).map_err(unknown)?;
         let piece = SlicePiece::decode(&pair.value).map_err(unknown)?.into_wire(key.chunk);
         Ok(piece.has_objects().then_some(StoredPiece { ino: key.ino, piece }))
