@@ -52,7 +52,7 @@ pub const LACKING: &str = "lacking";
 pub const UNNEEDED: &str = "unneeded-";
 
 /// A manifest of this size names four TiB of metadata.
-const MANIFEST_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 /// What a restore decompresses of one object. Most have 8 MiB.
 const FRAME_BYTES_MAX: u64 = 2 << 30;
 /// Objects that are read at the same time.

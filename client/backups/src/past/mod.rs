@@ -67,6 +67,7 @@ impl Past {
         };
         let backups = Backups::open(&place.storage, volume, keys)?;
         let listed = backups.store.list("").await.map_err(|error| place.no_backups(&format!(" ({error})")))?;
+        objects::check_manifests(&listed)?;
         let mut all = backups.stored_among(listed.clone()).await?;
         if all.is_empty() {
             return Err(place.no_backups(""));

@@ -3,7 +3,7 @@
 
 use super::frame::{self, Record};
 use crate::segments;
-use crate::store::Backups;
+use crate::store::{Backups, MANIFEST, MANIFEST_BYTES_MAX};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
@@ -15,6 +15,8 @@ pub const OBJECT_BYTES_MAX: u64 = 96 << 20;
 /// The longest key has a name of 255 bytes, and the largest value is an extended attribute or an inline piece.
 pub const KEY_BYTES_MAX: usize = 512;
 const VALUE_BYTES_MAX: usize = 1 << 20;
+/// Of the manifests of all backups together. One has about a KiB, and 4 KiB more for each GiB of metadata.
+const MANIFESTS_BYTES_MAX: u64 = 32 << 20;
 
 pub struct Objects {
     backups: Backups,
@@ -24,6 +26,21 @@ pub struct Objects {
 
 pub fn damaged(key: &str, why: impl std::fmt::Display) -> ClientError {
     ClientError::Damaged(format!("{key}: {why}"))
+}
+
+/// Call it before the manifests in a listing are read, because all of them stay in memory.
+pub fn check_manifests(listed: &[(String, u64)]) -> Result<(), ClientError> {
+    let manifests = listed.iter().filter(|(key, size)| key.ends_with(MANIFEST) && *size <= MANIFEST_BYTES_MAX);
+    let total: u64 = manifests.clone().map(|(_, size)| size).sum();
+    match manifests.max_by_key(|(_, size)| size) {
+        Some((largest, _)) if total > MANIFESTS_BYTES_MAX => Err(ClientError::Failed(format!(
+            "the manifests of the backups have {} MiB, and at most {} MiB are read: delete damaged or old backups; \
+             the largest manifest is {largest}",
+            total.div_ceil(1 << 20),
+            MANIFESTS_BYTES_MAX >> 20
+        ))),
+        _ => Ok(()),
+    }
 }
 
 impl Objects {
