@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// From here on, all have their usual sizes.
 const AMPLE_BYTES: u64 = 2 << 30;
@@ -13,6 +14,7 @@ const LEAST_BYTES: u64 = 160 << 20;
 
 static LIMIT: LazyLock<u64> =
     LazyLock::new(|| own_limit_files().iter().filter_map(|file| read_limit(file)).fold(machine_bytes(), u64::min));
+static LOWERED: AtomicU64 = AtomicU64::new(u64::MAX);
 
 /// A limit of memory, and how much of it is taken. The page cache does not count, because the kernel can free it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +76,13 @@ fn limit_files(cgroups: &str) -> Vec<PathBuf> {
 
 /// That of the machine or of the smallest cgroup, at the first call.
 pub fn limit() -> u64 {
-    *LIMIT
+    LOWERED.load(Relaxed).min(*LIMIT)
+}
+
+/// For a further limit that only the program can judge. Call it before any cache is made.
+#[doc(hidden)]
+pub fn lower_limit(bytes: u64) {
+    LOWERED.fetch_min(bytes, Relaxed);
 }
 
 /// The size of a cache or buffer that has `usual` where memory is ample.

@@ -2,6 +2,7 @@
 //! (docs/internals/hand-over.md). It knows no command line. Its caller describes the mount with a `Config`.
 
 pub mod config;
+mod crash;
 mod grace;
 mod hand_over;
 pub mod inputs;

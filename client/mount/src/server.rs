@@ -2,6 +2,7 @@
 //! only when all data is uploaded, or when it is killed because the next process has all of it.
 
 use crate::config::{Command, Config, covers};
+use crate::crash;
 use crate::grace;
 use crate::hand_over::{self, KeeperLink};
 use crate::inputs::Inputs;
@@ -84,6 +85,7 @@ fn serve(keeper: &Arc<KeeperLink>, configure: &dyn Fn(Start<'_>) -> Configured) 
     if let Err(error) = core_dump::forbid() {
         tracing::warn!(%error, "cannot turn off core dumps, which would contain keys and file data");
     }
+    crash::exit_without_core_dump().map_err(|errno| ClientError::Failed(format!("cannot handle signals: {errno}")))?;
     let cores_count = std::thread::available_parallelism().map_or(1, usize::from);
     let (meta, data) = (runtime("meta", 1)?, runtime("data", cores_count)?);
     let runtimes = Runtimes { meta: meta.handle().clone(), data: data.handle().clone() };
@@ -133,7 +135,7 @@ impl Server {
             port.into_iter().for_each(|port| drop(task::spawn(metrics_port::serve(port))));
             taken
         };
-        let Server { config, command, keeper, mut inherited, inputs, .. } = self;
+        let Server { config, command, keeper, order, mut inherited, inputs, .. } = self;
         let mut watchers = match (inherited.take(held::VERDICT), mounted.device()) {
             (Some(listener), _) => Watchers::inherit(listener),
             (None, Some(device)) => Watchers::listen(device).await,
@@ -143,8 +145,13 @@ impl Server {
         command.serves();
         let _guard = mounted.device().and_then(|device| guard::start(device, &config.mount.dir));
         let inputs = inputs.serves(&config.paths, volume.layers());
-        let held = hand_over::to_hold(held, (volume.layers(), inputs), &mounted, watchers.listener().map(AsFd::as_fd))?;
-        keeper.serving(held, &volume, &mounted, config.takes_over)?;
+        let held = hand_over::to_hold(held, (volume.layers(), inputs), &mounted, watchers.listener().map(AsFd::as_fd));
+        let serving = held.and_then(|held| keeper.serving(held, &volume, &mounted, config.takes_over));
+        if serving.is_err() && order.kind() == Kind::Mount {
+            // No other server will follow.
+            mounted.unmount();
+        }
+        serving?;
         task::spawn(reload.run(volume.layers().meta.clone(), volume.layers().limits.clone()));
         tokio::select! {
             () = wait_for_end(&mut mounted, &mut stop, &keeper) => {}
@@ -225,7 +232,9 @@ impl Server {
         }
         self.command.check(layers)?;
         let mount = self.mount_config(layers);
+        let turn = mount::checks::reserve(&mount.dir)?;
         let mut mounted = mount::mount_as(vfs, self.runtimes.clone(), &mount, (config.resends, config.idmap))?;
+        drop(turn);
         let dir = config.mount.dir.display();
         let silent = |error| ClientError::Failed(format!("{dir} is mounted but does not answer: {error}"));
         vfs.statfs(Caller::ROOT, vfs.root())

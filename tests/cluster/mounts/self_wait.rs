@@ -6,15 +6,15 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Duration;
 
-/// Address space of the mount's process, MiB. With the least it cannot start its threads, with the most it can serve.
-const LIMITS_MIB: [u64; 6] = [450, 500, 550, 600, 650, 4096];
+/// Descriptors of the mount's process. With the fewest it cannot start its threads, with the most it can serve.
+const LIMITS: [u64; 6] = [10, 14, 18, 20, 22, 1024];
 /// A directory that does not answer within this time hangs.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
 
-fn with_memory(mut command: Command, mib: u64) -> Command {
-    let limit = libc::rlimit { rlim_cur: mib << 20, rlim_max: mib << 20 };
+fn with_descriptors(mut command: Command, count: u64) -> Command {
+    let limit = libc::rlimit { rlim_cur: count, rlim_max: count };
     // SAFETY: the pointer is to a limit of this function.
-    let set = move || match unsafe { libc::setrlimit(libc::RLIMIT_AS, &raw const limit) } {
+    let set = move || match unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) } {
         0 => Ok(()),
         _ => Err(std::io::Error::last_os_error()),
     };
@@ -26,14 +26,14 @@ fn with_memory(mut command: Command, mib: u64) -> Command {
 #[test]
 fn a_mount_that_dies_while_it_starts_leaves_its_directory_usable() {
     let (meta, mount) = shared::own_volume();
-    for mib in LIMITS_MIB {
+    for count in LIMITS {
         mount::detach(&mount.dir);
-        let started = mount.try_again_as(&meta, &[], |command| with_memory(command, mib));
-        assert!(started.code == Some(0) || !is_mounted(&mount.dir), "with {mib} MiB: {started:?}");
+        let started = mount.try_again_as(&meta, &[], |command| with_descriptors(command, count));
+        assert!(started.code == Some(0) || !is_mounted(&mount.dir), "with {count} descriptors: {started:?}");
         let mut ask = Command::new("stat");
         ask.args(["--file-system", "--format=%T"]).arg(&mount.dir);
         let answered = process::run_within(ask, ANSWERS_WITHIN);
-        assert!(answered.code.is_some(), "with {mib} MiB, the directory hangs: {started:?}");
+        assert!(answered.code.is_some(), "with {count} descriptors, the directory hangs: {started:?}");
     }
 }
 

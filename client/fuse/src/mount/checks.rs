@@ -2,6 +2,7 @@
 
 use super::automount;
 use super::table::{MountEntry, find, is_dead_mount, read, resolve};
+use super::turn::{self, Turn};
 use crate::control;
 use holdfast_common::error::ClientError;
 use std::fs::OpenOptions;
@@ -27,7 +28,13 @@ pub fn take_away_if_dead(dir: &Path) -> Result<(), ClientError> {
 
 /// Detaches a mount whose process was killed. Such a mount stays in the table, and answers ENOTCONN.
 fn take_away_dead(dir: &Path) -> Result<(), ClientError> {
-    super::detach(&resolve(dir)?).map_err(|error| {
+    let resolved = resolve(dir)?;
+    let _turn = turn::take(&resolved);
+    // Another process may have detached it, and mounted anew.
+    if !is_dead(dir) && !std::fs::metadata(dir).is_err_and(|error| is_dead_mount(&error)) {
+        return Ok(());
+    }
+    super::detach(&resolved).map_err(|error| {
         let shown = dir.display();
         ClientError::Failed(format!("cannot detach the dead mount {shown}: {error}; run `umount -l {shown}` as root"))
     })
@@ -60,7 +67,23 @@ pub fn check_mount_point(dir: &Path) -> Result<PathBuf, ClientError> {
             tracing::debug!(%error, "cannot open the mount point");
         }
     }
-    match find(&read()?, &resolved).filter(|entry| !automount::is_trigger(entry)) {
+    check_free(dir, &resolved).map(|()| resolved)
+}
+
+/// Checks again that nothing is mounted on a result of `check_mount_point`. That stays so while the turn lives.
+///
+/// # Errors
+/// Failed: another mount was faster.
+#[doc(hidden)]
+pub fn reserve(dir: &Path) -> Result<Turn, ClientError> {
+    let turn = turn::take(dir);
+    check_free(dir, dir).map(|()| turn)
+}
+
+fn check_free(dir: &Path, resolved: &Path) -> Result<(), ClientError> {
+    let shown = dir.display();
+    let refuse = |why: String| Err(ClientError::Failed(why));
+    match find(&read()?, resolved).filter(|entry| !automount::is_trigger(entry)) {
         Some(entry) if entry.is_holdfast() => refuse(format!(
             "{shown} is already a holdfast mount of {}: unmount it with `holdfast umount {shown}`",
             entry.source
@@ -68,7 +91,7 @@ pub fn check_mount_point(dir: &Path) -> Result<PathBuf, ClientError> {
         Some(entry) if resolved.as_os_str().as_bytes() != b"/" => {
             refuse(format!("mount point {shown} is busy: {} ({}) is mounted there", entry.source, entry.kind))
         }
-        _ => Ok(resolved),
+        _ => Ok(()),
     }
 }
 

@@ -12,6 +12,7 @@ pub mod options;
 pub mod process;
 pub mod scope;
 pub mod table;
+mod turn;
 pub mod verdict;
 
 use self::hand_over::Threads;
@@ -100,7 +101,11 @@ pub fn mount_as<M: MetaApi>(
     let by_default = || config.options.allow_other && idmap::sees_all_callers();
     adapter.may_be_idmapped = config.options.ids.squash.is_none() && idmap.unwrap_or_else(by_default);
     let (threads, failed) = (Threads::of(&adapter), |error| config.failure(&error));
-    let session = Session::new(adapter, &config.dir, &fuser_config(config)).map_err(failed)?;
+    let mut fuser = fuser_config(config);
+    if config.options.flags.contains(&options::owner_only()) {
+        fuser.acl = SessionACL::Owner;
+    }
+    let session = Session::new(adapter, &config.dir, &fuser).map_err(failed)?;
     let mut handshake = session.handshake_result();
     if !may_resend {
         handshake.kernel_capabilities.remove(InitFlags::FUSE_HAS_RESEND);
@@ -165,7 +170,7 @@ fn fuser_config(config: &MountConfig) -> Config {
         options.push(MountOption::RO);
     }
     // fuser's default is nosuid and nodev. That keeps root of one client from becoming root on the others.
-    options.extend(config.options.flags.iter().cloned());
+    options.extend(config.options.flags.iter().filter(|flag| **flag != options::owner_only()).cloned());
     let mut fuser = Config::default();
     fuser.mount_options = options;
     fuser.acl = if root || config.options.allow_other { SessionACL::All } else { SessionACL::Owner };

@@ -117,6 +117,16 @@ impl MountOptions {
     }
 }
 
+/// The option that also closes a mount by root to other users.
+#[doc(hidden)]
+pub const OWNER_ONLY: &str = "allow_other=false";
+
+/// Stands for that option in `MountOptions::flags`. The kernel does not get it.
+#[doc(hidden)]
+pub fn owner_only() -> MountOption {
+    MountOption::CUSTOM(OWNER_ONLY.to_owned())
+}
+
 /// The map of users and groups that the options ask for.
 fn ids<'a>(words: impl Iterator<Item = &'a str> + Clone) -> Result<IdMap, OptionError> {
     let values = |wanted: &'static str| {

@@ -1,5 +1,6 @@
 //! Starts a mount in the background, and reports its start to whoever waits: the parent process, systemd or a terminal.
 
+use super::descriptors;
 use super::plan::Plan;
 use crate::cli::logging;
 use holdfast_admin::operator::{Operator, Stage, Unattended};
@@ -40,7 +41,9 @@ pub(crate) fn start(plan: &Plan) -> Result<(), ClientError> {
     let is_kept = std::env::var_os(holdfast_csi::stage::BY_DRIVER).is_some();
     let scoped = std::env::current_exe().ok().and_then(|program| scope::command(&program, &plan.dir, is_kept));
     let mut command = scoped.map_or_else(this_program, Ok).map_err(|error| failed("find this program", error))?;
-    command.args(child_args(plan, log.as_deref())).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);
+    let args = child_args(plan, log.as_deref());
+    descriptors::keep_only_named(&args).map_err(|error| failed("list the open descriptors", error))?;
+    command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);
     // Its own process group, so that Ctrl-C in the terminal does not end the mount. An automount gets it later.
     if !automount::manages(&plan.dir) {
         command.process_group(0);

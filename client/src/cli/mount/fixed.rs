@@ -1,4 +1,4 @@
-//! Pure: the options that stay as they are for the life of a mount. The kernel has them, or relies on them, or the
+//! The options that stay as they are for the life of a mount. The kernel has them, or relies on them, or the
 //! only copy of some data does.
 
 use super::line::Line;
@@ -45,13 +45,17 @@ pub fn check(old_line: &Line, new_line: &Line) -> Result<(), ClientError> {
     }
 }
 
-/// Only for `remount`. The CSI driver names `--idmap` also when it takes a mount of an older version over.
-pub fn check_idmap(old_line: &Line, new_line: &Line) -> Result<(), ClientError> {
+/// Only for `remount`. The CSI driver may name these also when it takes a mount of an older version over.
+pub fn check_for_remount(old_line: &Line, new_line: &Line) -> Result<(), ClientError> {
     let ((old, _), (new, _)) = (old_line.parse()?, new_line.parse()?);
-    match (old.idmap, old.no_idmap) == (new.idmap, new.no_idmap) {
-        true => Ok(()),
-        false => Err(ClientError::Usage("idmap cannot change: unmount, and mount again".to_owned())),
-    }
+    let name = if (old.idmap, old.no_idmap) != (new.idmap, new.no_idmap) {
+        "idmap"
+    } else if old_line.is_owner_only() != new_line.is_owner_only() && nix::unistd::geteuid().is_root() {
+        "allow_other"
+    } else {
+        return Ok(());
+    };
+    Err(ClientError::Usage(format!("{name} cannot change: unmount, and mount again")))
 }
 
 /// Of the rules for access times, the kernel has only `noatime`.

@@ -9,7 +9,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches, ValueHint};
 use holdfast_common::error::ClientError;
 use holdfast_flags::mount_options::own_options;
-use holdfast_fuse::mount::options::{MountOptions, OptionError};
+use holdfast_fuse::mount::options::{MountOptions, OWNER_ONLY, OptionError};
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
@@ -95,6 +95,11 @@ impl Line {
         &self.options
     }
 
+    /// Whether the last word on `allow_other` turns it off.
+    pub fn is_owner_only(&self) -> bool {
+        self.options.iter().rfind(|option| option.starts_with("allow_other")).is_some_and(|option| option == OWNER_ONLY)
+    }
+
     /// The value of a flag, as the user wrote it.
     pub fn value(&self, flag: &str) -> Option<&str> {
         self.flags.get(flag)?.as_deref()?.to_str()
@@ -135,7 +140,8 @@ impl Line {
     /// Usage: an option is unknown, or its value is missing or wrong.
     pub fn parse(&self) -> Result<(Args, MountOptions), ClientError> {
         let command = command();
-        let options = MountOptions::parse(&self.options).map_err(|error| {
+        let words: Vec<_> = self.options.iter().filter(|option| *option != OWNER_ONLY).cloned().collect();
+        let options = MountOptions::parse(&words).map_err(|error| {
             let own: Vec<_> = own_options(&command).map(|(name, _)| name).collect();
             ClientError::Usage(match &error {
                 OptionError::Unknown(name) if own.contains(&&**name) => OptionError::NoValue(name.clone()).to_string(),
@@ -169,6 +175,8 @@ impl Line {
             None if is_on.is_some() && is_kernel_switch(name) => {
                 self.options.retain(|earlier| earlier != name);
                 self.options.extend((is_on == Some(true)).then(|| name.to_owned()));
+                // The only one whose default can be true.
+                self.options.extend((name == "allow_other" && is_on == Some(false)).then(|| OWNER_ONLY.to_owned()));
             }
             None if of_juicefs(option).is_some_and(|row| row.asks_for_nothing(value)) => {}
             Some((_, flag)) if value.is_some() || !flag.get_action().takes_values() => {

@@ -2,6 +2,7 @@
 //! started becomes the mount's keeper, and its child serves (`serve`). `background` starts it in the background.
 
 mod background;
+mod descriptors;
 mod fixed;
 mod flags;
 pub(super) mod guard;
@@ -11,6 +12,7 @@ mod plan;
 pub(super) mod remount;
 mod serve;
 mod sizes;
+mod ulimits;
 pub mod umount;
 pub(super) mod umount_helper;
 
@@ -30,12 +32,14 @@ use std::process::ExitCode;
 /// # Errors
 /// Usage, why the volume could not be mounted, or what was not saved at its end.
 pub fn run(line: Line) -> Result<ExitCode, ClientError> {
+    ulimits::fit();
     if let Some(fd) = line.value(keeper::FLAG).and_then(|fd| fd.parse().ok()) {
         journal::never_block();
         return serve::run(line, fd);
     }
     let child = line.has("background-child");
     let done = Plan::new(line).and_then(|plan| {
+        ulimits::check(&plan.args)?;
         let is_parent = plan.args.background && !child;
         if !is_parent {
             journal::never_block();

@@ -11,7 +11,7 @@ use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
 use holdfast_fuse::adapter::view::CacheTtl;
-use holdfast_fuse::mount::options::MountOptions;
+use holdfast_fuse::mount::options::{MountOptions, owner_only};
 use holdfast_fuse::mount::{MountConfig, checks, fstab};
 use holdfast_meta::config::{CALL_DEADLINE, MetaConfig, TlsConfig};
 use holdfast_meta::url::MetaUrl;
@@ -60,6 +60,7 @@ impl Plan {
         let is_past = settle_past(&mut line, &given)?;
         let (mut args, mut options) = line.parse()?;
         options.read_only |= args.read_only || is_past;
+        options.flags.extend(line.is_owner_only().then(owner_only));
         if args.writeback && args.no_leases {
             return Err(ClientError::Usage("writeback needs leases: leave out --no-leases".into()));
         }

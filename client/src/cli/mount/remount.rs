@@ -57,7 +57,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let old = Line::of(&remote.begin().map_err(failed)?)?;
     let changes = args.changes.clone().without(&["background"]);
     let new = old.clone().changed(&changes, &args.unset)?.without(&[UPDATE_FSTAB]);
-    fixed::check(&old, &new).and_then(|()| fixed::check_idmap(&old, &new)).map_err(failed)?;
+    fixed::check(&old, &new).and_then(|()| fixed::check_for_remount(&old, &new)).map_err(failed)?;
     let mut places = old.places().to_vec();
     places.splice(..usize::from(meta.is_some()), meta.map(|meta| OsString::from(meta.to_string())));
     let (source, dir) = (places.first().cloned().unwrap_or_default(), remote.dir.clone());
