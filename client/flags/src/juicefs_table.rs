@@ -201,7 +201,7 @@ pub const OTHER_FLAGS: &[Row] = &[
     answered("any", "--tag", "objects have no tags; rules of the bucket can name the volume's prefix"),
     answered("any", "--umask", "a default ACL gives new files their mode: `setfacl -d`"),
     answered("any", "--sort-dir", "listings are not sorted"),
-    answered("any", "--backup-meta --backup-skip-trash", "run `holdfast backup` by a timer"),
+    answered("any", "--backup-meta --backup-skip-trash", "`holdfast upkeep` makes the backups"),
     answered("any", "--get-timeout --put-timeout --io-retries", "`--option retry_deadline_ms=N` of `holdfast config`"),
     answered("any", "--max-downloads", "`--option requests_max=N` of `holdfast config`"),
     answered("any", "--max-deletes", "deletions are many in one request, and cannot be turned off"),
@@ -228,7 +228,7 @@ pub const IGNORED_FLAGS: &[Row] = &[
          --prefix-internal --hide-internal",
         "ignored: it needs no switch",
     ),
-    ignored("any", "--enable-ioctl", "ignored: lsattr works, and files have no flags"),
+    ignored("any", "--enable-ioctl", "ignored: lsattr and chattr always work"),
     ignored(
         "any",
         "--no-bgjob --heartbeat= --network-interfaces=",

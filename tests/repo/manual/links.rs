@@ -9,7 +9,7 @@ const INSTALLED: &str = "/usr/share/doc/holdfast/";
 /// Files of other projects, and these tests, which name dead pages on purpose.
 const SKIPPED: [&str; 5] = ["vendor/chunked-wal", "vendor/csi/", "vendor/fuser", "vendor/sled", "tests/repo/manual/"];
 
-fn files() -> Vec<String> {
+pub fn files() -> Vec<String> {
     let output = Command::new("git").arg("ls-files").current_dir(repository()).output().expect("git");
     let names = String::from_utf8(output.stdout).expect("names of files");
     let ours = names.lines().filter(|name| !SKIPPED.iter().any(|folder| name.starts_with(folder)));
@@ -84,6 +84,18 @@ fn every_page_that_code_or_configuration_names_exists() {
         }
     }
     assert!(dead.is_empty(), "no such pages:\n{}", dead.join("\n"));
+}
+
+#[test]
+fn every_source_file_that_a_page_names_exists() {
+    let files = files();
+    let is_source = |word: &&str| word.ends_with(".rs") && !word.contains([' ', '*', '{']) && *word != ".rs";
+    let is_known = |name: &str| files.iter().any(|file| Path::new(file).ends_with(name));
+    for file in files.iter().filter(|file| file.starts_with("docs/") && file.ends_with(".md")) {
+        for name in read(file).split('`').filter(is_source) {
+            assert!(is_known(name) || repository().join(name).exists(), "{file} names {name}");
+        }
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod commands;
 mod help;
 mod limits;
 mod links;
+mod messages;
 mod metrics;
 
 use std::fs;
