@@ -218,6 +218,11 @@ spec:
       # A node hands its leadership over and ends within a second.
       terminationGracePeriodSeconds: 30
       securityContext: {runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532, runAsNonRoot: true}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {matchLabels: {app: holdfast-metad}}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution: [{"labelSelector":{"matchLabels":{"app":"holdfast-metad"}},"topologyKey":"kubernetes.io/hostname"}]

@@ -154,3 +154,19 @@ fn encryption_and_storage_class_are_asked_for_with_each_object() {
         assert!(puts.iter().all(|put| put.head.contains(header)), "{header:?} is not in {:?}", puts[0].head);
     }
 }
+
+#[test]
+fn small_backups_and_markers_stay_out_of_a_cold_class() {
+    let server = S3Server::start();
+    let proxy = FaultyHttp::start(server.port(), false);
+    let mut storage = StoreConfig::s3(&server).through(proxy.port).storage();
+    storage.options.insert("storage_class".into(), "STANDARD_IA".into());
+    proxy.inject("PUT", "", Fault::Swallow, u32::MAX);
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let store = open(&storage);
+        for (key, len, is_cold) in [("chunks/0/1", 9, true), ("1/whole.json", 9, false), ("1/part", 200_000, true)] {
+            store.put(key, Bytes::from(vec![0; len])).await.unwrap();
+            assert_eq!(proxy.seen().last().unwrap().head.contains("STANDARD_IA"), is_cold, "{key}");
+        }
+    });
+}

@@ -69,7 +69,9 @@ pub async fn add(
         return Err(refusal(&format!("a volume can have {REPLICAS_MAX} replicas: remove one first")));
     }
     let mut storage = options.bucket.storage(operator)?;
-    if let Some(same) = old.storage.as_ref().filter(|old| spelling::unmarked(&old.url) == storage.url) {
+    if let Some(same) =
+        old.storage.as_ref().filter(|old| spelling::unsigned(spelling::unmarked(&old.url)) == storage.url)
+    {
         storage.url.clone_from(&same.url);
     }
     if let Some(legacy) = LegacyUrl::of(&options.bucket.url)

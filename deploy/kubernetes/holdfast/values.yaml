@@ -52,10 +52,11 @@ metad:
   # Secret with ca.pem, secrets.key and, for each node, NAME.pem and NAME.key (holdfast-metad-0.pem, ...). Empty: no
   # TLS, for trials only.
   tlsSecret: holdfast-metad
-  # A local disk for each node, best an SSD. Empty: the cluster's default class.
+  # A local disk for each node, best an SSD. Empty: the cluster's default class. A new cluster of EKS has none.
   storageClass: ""
   storage: 20Gi
-  # The nodes run on different machines. "preferred" allows one machine, for trials only.
+  # The nodes run on different machines, and in different zones if they can.
+  # "preferred" allows one machine, for trials only.
   antiAffinity: required
   nodeSelector: {}
   tolerations: []
@@ -68,6 +69,9 @@ metad:
 
 driver:
   kubeletDir: /var/lib/kubelet
+  # false is for GKE's workload identity, which ignores pods on the machine's network. Mounts then pause while the pods'
+  # network restarts. Choose it at the installation. Members of a cache group always use the machine's network.
+  hostNetwork: true
   # A directory on each machine's own disk, in which volumes of the StorageClass cache data. Empty: only in memory.
   # A pod holdfast-mounts sees it once it is updated. Until then it refuses volumes with a stage there.
   cacheDir: ""

@@ -121,6 +121,26 @@ fn a_lifecycle_rule_that_is_added_later_is_reported_until_it_is_removed() {
 }
 
 #[test]
+fn fsck_prints_the_rules_that_harm_blocks_or_backups_and_no_others() {
+    let (scene, proxy) = behind_a_proxy(&[]);
+    let expire = || "<Expiration><Days>7</Days></Expiration>".to_owned();
+    let move_to = |class: &str| format!("<Transition><Days>7</Days><StorageClass>{class}</StorageClass></Transition>");
+    for (prefix, action, check) in [
+        ("", expire(), "says 'deletes objects'"),
+        ("far-", move_to("DEEP_ARCHIVE"), "says 'archives objects'"),
+        ("backup", expire(), "says 'archives backups'"),
+        ("backup-mysql/", expire(), "if says lifecycle; then exit 1; fi"),
+        ("", move_to("GLACIER_IR"), "if says lifecycle; then exit 1; fi"),
+    ] {
+        let rule = format!("<Rule><Prefix>{prefix}</Prefix><Status>Enabled</Status>{action}</Rule>");
+        let rules = format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>");
+        proxy.inject("GET", "?lifecycle", Fault::Says(200, rules.leak()), u32::MAX);
+        sh(&scene, &format!("works holdfast fsck; {check}"));
+        proxy.heal();
+    }
+}
+
+#[test]
 fn fsck_names_the_files_of_archived_objects() {
     let (scene, proxy) = behind_a_proxy(&[]);
     sh(&scene, "echo cold >$A/small; echo still warm >$A/large");

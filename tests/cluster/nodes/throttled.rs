@@ -1,4 +1,5 @@
-//! Disks that need seconds for each sync make the cluster slow, and never stop it. tests/sim/progress.rs has the bounds.
+//! Disks that need seconds for each sync make the cluster slow, and never stop it. tests/sim/progress.rs has the
+//! bounds.
 
 use super::sick_nodes::{ask, cluster_command};
 use holdfast_tests::cluster::{Cluster, Shape};

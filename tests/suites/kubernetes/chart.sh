@@ -165,6 +165,15 @@ has 0 'HOLDFAST_ENCRYPT_KEY' "an upgrade adds no key"
 # `helm upgrade --reuse-values` from 0.1 has none of the newer defaults.
 made=$(make <<<'{upkeep: null, storeAccess: null, snapshotSchedule: null, cacheGroup: null, controller: null, gateway: null, webdav: null, driver: {cacheSize: null}}') || wrong "$made"
 
+made=$(make <<<'{storeAccess: {caSecret: our-authority}, upkeep: {enabled: true, storeAccess: {serviceAccountName: own}}}')
+has 3 'our-authority' "upkeep with its own identity trusts the store, as the mounts and the controller do"
+has 1 'topology.kubernetes.io/zone' "the nodes spread over zones"
+made=$(make <<<'driver: {hostNetwork: false}')
+has 2 'hostNetwork: false' "a workload identity of GKE needs the pods' network"
+made=$(make --is-upgrade <<<'storageClass: {default: true}') || wrong "$made"
+
+refuses metad.storageClass <<<'storageClass: {default: true}'
+refuses metad.storageClass <<<'metad: {storageClass: holdfast}'
 refuses cache-size <<<'{driver: {cacheDir: /ssd}, storageClass: {mountOptions: [cache-size=1G]}}'
 refuses updateStrategy <<<'driver: {updateStrategy: rolling}'
 refuses keep <<<'snapshotSchedule: {keep: 0}'

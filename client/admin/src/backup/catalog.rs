@@ -121,8 +121,8 @@ impl Catalog<'_> {
         Err(contended())
     }
 
-    /// Enters the backups and pins of the primary bucket. A backup that a copy of the cluster has made starts a dispute.
-    /// `new`: the backup that this process has just made.
+    /// Enters the backups and pins of the primary bucket. A backup that a copy of the cluster has made starts a
+    /// dispute. `new`: the backup that this process has just made.
     pub async fn reconcile(
         self,
         backups: &Backups,

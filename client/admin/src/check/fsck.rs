@@ -10,6 +10,7 @@ use crate::dependence::is_trashed;
 use crate::inspection::Inspection;
 use crate::objects::listing::Listing;
 use crate::spill::Spill;
+use crate::storage::read_rules;
 use crate::waiting;
 use bytes::Bytes;
 use holdfast_blocks::imports::REMEDY;
@@ -90,7 +91,7 @@ pub(crate) async fn examine_with(
     let mender = replicas.mender_of_home();
     let scope = Scope { deep: options.deep, mender: options.repair.then_some(&mender), ..Scope::default() };
     check_all(volume, scope, &mut report).await?;
-    record::warn_of_versions(volume, volume.operator);
+    record::warn_of_bucket(volume, volume.operator);
     Box::pin(replicas.check(Scope { deep: options.deep, ..Scope::default() }, options.repair)).await?;
     report.add(Box::pin(history::check(volume, &replicas, scope, of_history)).await?);
     report.repaired.extend(mender.repairs().into_iter().chain(replicas.repaired));
@@ -110,7 +111,7 @@ pub(crate) async fn check_all(
     scope: Scope<'_>,
     report: &mut Report,
 ) -> Result<(), ClientError> {
-    volume.bucket.objects().read_bucket_settings().await;
+    read_rules(volume.bucket.objects().as_ref(), &volume.settings.name).await;
     let found = waiting::check(&volume.upkeep, volume.operator).await?;
     (report.index, report.left_count, report.left) = (found.index, found.count, found.findings);
     check_objects(volume, scope, report).await

@@ -2,7 +2,7 @@
 
 use crate::inspection::Inspection;
 use crate::operator::Operator;
-use holdfast_blocks::object::{DELETES_BY_AGE, KEEPS_VERSIONS};
+use holdfast_blocks::object::{HARMFUL_RULES, KEEPS_VERSIONS};
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::verify::{Agreement, Verified};
@@ -14,13 +14,14 @@ pub type Finding = Option<String>;
 
 /// The lifecycle rule that the replies of the store have shown so far.
 pub(crate) fn of_bucket(volume: &Inspection<'_>) -> Finding {
-    volume.bucket.objects().warnings().into_iter().find(|warning| warning == DELETES_BY_AGE)
+    volume.bucket.objects().warnings().into_iter().find(|warning| HARMFUL_RULES.contains(&warning.as_str()))
 }
 
-/// Versioning costs money and loses nothing, so it is a warning and no finding.
-pub(crate) fn warn_of_versions(volume: &Inspection<'_>, operator: &dyn Operator) {
-    if volume.bucket.objects().warnings().iter().any(|warning| warning == KEEPS_VERSIONS) {
-        operator.remark(&format!("warning: {}: {KEEPS_VERSIONS}", volume.settings.name));
+/// Prints those rules. Versioning costs money and loses nothing, so it is printed too, but is no finding.
+pub(crate) fn warn_of_bucket(volume: &Inspection<'_>, operator: &dyn Operator) {
+    let matters = |warning: &String| warning == KEEPS_VERSIONS || HARMFUL_RULES.contains(&warning.as_str());
+    for warning in volume.bucket.objects().warnings().into_iter().filter(matters) {
+        operator.remark(&format!("warning: {}: {warning}", volume.settings.name));
     }
 }
 

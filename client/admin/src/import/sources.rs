@@ -14,6 +14,7 @@ use holdfast_blocks::codec::formats;
 use holdfast_blocks::imports::open_source;
 use holdfast_blocks::object::ObjectError;
 use holdfast_blocks::object::source::Source;
+use holdfast_blocks::object::spelling::unsigned;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
@@ -54,7 +55,7 @@ impl Chosen {
 }
 
 pub(super) fn is_same_url(one: &str, other: &str) -> bool {
-    one.trim_end_matches('/') == other.trim_end_matches('/')
+    unsigned(one).trim_end_matches('/') == unsigned(other).trim_end_matches('/')
 }
 
 /// That of a new source follows from kind and URL, so one that was forgotten or is in two dumps has the same id again.

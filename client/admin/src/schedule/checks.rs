@@ -6,6 +6,7 @@ use crate::check::record::{self, Finding};
 use crate::check::{fsck, gc};
 use crate::inspection::Inspection;
 use crate::operator::Unattended;
+use crate::storage::read_rules;
 use crate::time::now;
 use holdfast_blocks::codec::key::KeyError;
 use holdfast_common::error::ClientError;
@@ -151,7 +152,7 @@ impl Runner<'_> {
                 let scope = Scope { deep: true, part: task.part, scrub_rate: Some(&self.scrub_rate), ..scope };
                 fsck::check_objects(volume, scope, &mut report).await?;
                 fsck::check_copies(volume, scope, self.options.backup_key.clone(), &mut report).await?;
-                volume.bucket.objects().read_bucket_settings().await;
+                read_rules(volume.bucket.objects().as_ref(), &volume.settings.name).await;
                 // The next fsck may be a week away. It also ends this finding.
                 if let Some(rule) = record::of_bucket(volume) {
                     record::checked(volume, Check::Fsck, Some(rule)).await;
@@ -161,7 +162,7 @@ impl Runner<'_> {
             Check::Fsck | Check::Verify => {
                 fsck::check_all(volume, scope, &mut report).await?;
                 fsck::check_copies(volume, scope, self.options.backup_key.clone(), &mut report).await?;
-                record::warn_of_versions(volume, self.operator);
+                record::warn_of_bucket(volume, self.operator);
                 fsck::finding(volume, &report, "fsck")
             }
         };

@@ -8,6 +8,7 @@ pub use holdfast_backups::bucket::{BucketOptions, credentials, full_url, names};
 pub(crate) use holdfast_backups::bucket::{read_bucket, read_bucket_quietly, warn_of_options};
 
 use crate::Operator;
+use holdfast_backups::store::BACKUPS_PREFIX;
 use holdfast_blocks::codec::formats::{Compression, Formats};
 use holdfast_blocks::object;
 use holdfast_common::error::ClientError;
@@ -41,9 +42,15 @@ pub async fn prove(settings: &pb::VolumeSettings, operator: &dyn Operator) -> Re
     let prefix = holdfast_blocks::keys::volume_prefix(settings);
     let store = object::open(&storage, &prefix, Arc::default())?;
     object::prove(&*store, settings.block_size).await?;
-    store.read_bucket_settings().await;
+    read_rules(&*store, &settings.name).await;
     for warning in store.warnings() {
         operator.remark(&format!("warning: {warning}"));
     }
     Ok(())
+}
+
+/// Afterwards, the store's `warnings` name the bucket's rules for the blocks and the backups of this volume.
+pub(crate) async fn read_rules(store: &dyn object::ObjectStore, volume: &str) {
+    store.read_bucket_settings().await;
+    store.read_backup_rules(&format!("{BACKUPS_PREFIX}{volume}")).await;
 }

@@ -99,6 +99,12 @@ pub fn read_bucket_quietly(
     name: &str,
     given: &StoreOptions,
 ) -> Result<Option<String>, ClientError> {
+    let unsigned_len = spelling::unsigned(&storage.url).len();
+    if storage.kind == "azure" && unsigned_len < storage.url.len() {
+        storage.url.truncate(unsigned_len);
+        read_bucket_quietly(storage, name, given)?;
+        return Ok(Some("the token in --bucket is ignored: pass it as AZURE_STORAGE_SAS_TOKEN".to_owned()));
+    }
     let is_literal = spelling::is_marked(&storage.url);
     let typed = spelling::unmarked(&storage.url).to_owned();
     let bucket = names::bucket(name, &typed, storage.options.get("account").map(String::as_str));
@@ -161,4 +167,18 @@ pub async fn find_folder(storage: pb::Storage, prefix: &str) -> Result<pb::Stora
         found => found,
     };
     Ok(found.cloned().unwrap_or(storage))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sas_token_in_the_url_is_neither_kept_nor_shown() {
+        let url = "http://127.0.0.1:1/container/folder?sv=1&sig=secret".to_owned();
+        let mut storage = pb::Storage { kind: "azure".into(), url, ..Default::default() };
+        let remark = read_bucket_quietly(&mut storage, "azure", &StoreOptions::default()).expect("a bucket");
+        assert_eq!(storage.url, "http://127.0.0.1:1/container/folder");
+        assert!(remark.is_some_and(|remark| !remark.contains("secret")));
+    }
 }

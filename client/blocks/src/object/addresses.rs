@@ -12,6 +12,8 @@ use tokio::time::Instant;
 
 /// Few, because each lane has HTTP clients of its own, and each of those loads the certificates for TLS.
 pub const LANES_MAX: usize = 4;
+/// Of each family. The HTTP client divides its time to connect among them, and a retry takes another lane.
+const ADDRESSES_TRIED_MAX: usize = 2;
 /// A lane that has failed gets one request after this time, which shows whether it works again.
 const PROBE_AFTER: Duration = Duration::from_secs(30);
 
@@ -64,7 +66,7 @@ impl Resolver {
     /// system prefers is divided, because the machine may have no route for the other one.
     fn order(&self, found: Vec<IpAddr>) -> Vec<IpAddr> {
         let prefers_v6 = found.first().is_some_and(IpAddr::is_ipv6);
-        let (mut preferred, others): (Vec<IpAddr>, Vec<IpAddr>) =
+        let (mut preferred, mut others): (Vec<IpAddr>, Vec<IpAddr>) =
             found.into_iter().partition(|address| address.is_ipv6() == prefers_v6);
         preferred.sort_unstable();
         preferred.dedup();
@@ -72,6 +74,9 @@ impl Resolver {
         self.count.store(count, Relaxed);
         let mut numbered: Vec<(usize, IpAddr)> = preferred.into_iter().enumerate().collect();
         numbered.sort_by_cached_key(|(number, _)| (number % count != self.lane % count, random::number()));
+        numbered.truncate(ADDRESSES_TRIED_MAX);
+        others.sort_by_cached_key(|_| random::number());
+        others.truncate(ADDRESSES_TRIED_MAX);
         numbered.into_iter().map(|(_, address)| address).chain(others).collect()
     }
 }
@@ -91,6 +96,15 @@ impl reqwest::dns::Resolve for Resolver {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_lane_tries_few_of_many_addresses_and_together_they_try_all() {
+        let found: Vec<IpAddr> = (1..=8).map(|host| IpAddr::from([127_u8, 0, 0, host])).collect();
+        let lanes = Lanes::default();
+        let mut tried: Vec<_> = (0..LANES_MAX).flat_map(|lane| lanes.resolver(lane).order(found.clone())).collect();
+        tried.sort_unstable();
+        assert_eq!(tried, found);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_retry_changes_the_address_and_a_sick_one_gets_only_probes() {

@@ -4,6 +4,7 @@
 use super::rules::{Lifecycle, RulesReader};
 use holdfast_common::metrics::OBJECT_EXPIRING;
 use object_store::HeaderMap;
+use object_store::path::Path;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -11,6 +12,12 @@ use std::time::{Duration, Instant};
 
 pub const DELETES_BY_AGE: &str =
     "a lifecycle rule of the bucket deletes objects by their age, so files will lose their contents: remove the rule";
+const ARCHIVES_BY_AGE: &str =
+    "a lifecycle rule of the bucket archives objects by their age, so files will become unreadable: remove the rule";
+const HARMS_BACKUPS: &str =
+    "a lifecycle rule of the bucket deletes or archives backups, so they will not restore: remove the rule";
+/// The warnings that announce a loss.
+pub const HARMFUL_RULES: [&str; 3] = [DELETES_BY_AGE, ARCHIVES_BY_AGE, HARMS_BACKUPS];
 pub const KEEPS_VERSIONS: &str = "the bucket keeps old versions, so removed files still cost money: switch versioning \
                                   off, or delete noncurrent versions with a lifecycle rule";
 /// The folder of a volume that has its blocks.
@@ -22,11 +29,20 @@ const EXPIRATIONS: [&str; 2] = ["x-amz-expiration", "x-goog-expiration"];
 const IGNORES_RANGES: &str =
     "the store ignores ranges, so each read fetches its object from the beginning: random reads are slow";
 
+/// Where in the bucket its rules matter.
+#[derive(Clone, Debug)]
+pub struct RuleFolders {
+    /// The folder of the bucket's URL.
+    pub top: Path,
+    pub blocks: Path,
+}
+
 #[derive(Debug, Default)]
 pub struct Habits {
     keeps_versions: AtomicBool,
     keeps_deleted: AtomicBool,
     deletes_by_age: AtomicBool,
+    harms_backups: AtomicBool,
     /// It is the store of a volume, and no source of an import or target of an export.
     has_blocks: AtomicBool,
     has_warned: AtomicBool,
@@ -34,8 +50,7 @@ pub struct Habits {
     refuses_bulk_deletes: AtomicBool,
     /// Replies that have asked to slow down.
     busy: AtomicU64,
-    /// With what the keys of all blocks begin with.
-    rules_reader: Mutex<Option<(Arc<RulesReader>, String)>>,
+    rules_reader: Mutex<Option<(Arc<RulesReader>, RuleFolders)>>,
     /// When the rules were last requested. Locked during the request.
     rules_requested: tokio::sync::Mutex<Option<Instant>>,
     /// The rules as they were last read. They count more than the headers of replies.
@@ -55,8 +70,8 @@ impl Habits {
         self.has_blocks.load(Relaxed)
     }
 
-    pub fn read_settings_with(&self, reader: RulesReader, blocks: String) {
-        *self.rules_reader.lock() = Some((Arc::new(reader), blocks));
+    pub fn read_settings_with(&self, reader: RulesReader, folders: RuleFolders) {
+        *self.rules_reader.lock() = Some((Arc::new(reader), folders));
     }
 
     /// Reads the lifecycle rules and the versioning, where that is possible.
@@ -68,12 +83,21 @@ impl Habits {
         }
     }
 
+    /// Reads the lifecycle rules for the backups in this folder.
+    pub async fn read_backup_rules(&self, folder: &str) {
+        let Some((reader, folders)) = self.rules_reader.lock().clone() else { return };
+        let backups = format!("{}/", folders.top.join(folder));
+        if let Some(rules) = reader.lifecycle(&backups).await {
+            self.harms_backups.store(rules.deletes_current || rules.archives, Relaxed);
+        }
+    }
+
     async fn read_rules(&self) {
-        let Some((reader, blocks)) = self.rules_reader.lock().clone() else { return };
+        let Some((reader, folders)) = self.rules_reader.lock().clone() else { return };
         let mut requested = self.rules_requested.lock().await;
         if requested.is_none_or(|requested| requested.elapsed() >= RULES_VALID_FOR) {
             *requested = Some(Instant::now());
-            if let Some(found) = reader.lifecycle(&blocks).await {
+            if let Some(found) = reader.lifecycle(&format!("{}/", folders.blocks)).await {
                 *self.lifecycle.lock() = Some(found);
             }
         }
@@ -147,10 +171,12 @@ impl Habits {
 
     /// One sentence for each habit.
     pub fn warnings(&self) -> Vec<String> {
-        let deletes_versions = self.lifecycle.lock().is_some_and(|rules| rules.deletes_noncurrent);
+        let rules = self.lifecycle.lock().unwrap_or_default();
         let told = [
             (self.loses_objects(), DELETES_BY_AGE),
-            (self.keeps_versions.load(Relaxed) && !deletes_versions, KEEPS_VERSIONS),
+            (rules.archives, ARCHIVES_BY_AGE),
+            (self.harms_backups.load(Relaxed), HARMS_BACKUPS),
+            (self.keeps_versions.load(Relaxed) && !rules.deletes_noncurrent, KEEPS_VERSIONS),
             (
                 self.keeps_deleted.load(Relaxed),
                 "the store keeps deleted objects for some days (soft delete), and they cost money as before: switch \

@@ -61,7 +61,7 @@ mod witness;
 
 pub use crate::body::Body;
 #[doc(hidden)]
-pub use habits::{DELETES_BY_AGE, KEEPS_VERSIONS};
+pub use habits::{DELETES_BY_AGE, HARMFUL_RULES, KEEPS_VERSIONS};
 pub(crate) use line::as_guess;
 pub use local::LocalStore;
 #[doc(hidden)]
@@ -192,6 +192,9 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     /// Reads the bucket's lifecycle rules and versioning for `warnings`, where the store and the keys allow that.
     #[doc(hidden)]
     async fn read_bucket_settings(&self) {}
+    /// The same for the rules of a folder with backups, which lies directly below the bucket's URL.
+    #[doc(hidden)]
+    async fn read_backup_rules(&self, _folder: &str) {}
     /// Retries refusals from the first request on, as if the store had served one. A mount loses data if it gives up.
     #[doc(hidden)]
     fn trust_settings(&self) {}

@@ -1,7 +1,7 @@
 //! A prefix of a bucket behind crate object_store (S3, GCS, Azure Blob, WebDAV). Errors are sorted into our kinds, and
 //! no message of this file contains a credential.
 
-use super::habits::Habits;
+use super::habits::{BLOCKS_FOLDER, Habits};
 use super::progress::Progress;
 use super::wire::raw_page;
 use super::{Body, ObjectError, ObjectStore, listing, one_by_one, verdict};
@@ -46,6 +46,9 @@ const WRONG_KEYS: [(&str, &str); 2] = [
 ];
 /// What crate object_store says of every 403, even if no permission is missing.
 const NO_PRIVILEGES: &str = "The operation lacked the necessary privileges to complete for ";
+/// Classes that bill each object for a month or more, and most of them for at least `BILLED_BYTES_MIN`.
+const COLD_CLASSES: [&str; 7] = ["STANDARD_IA", "ONEZONE_IA", "GLACIER_IR", "NEARLINE", "COLDLINE", "Cool", "Cold"];
+const BILLED_BYTES_MIN: usize = 128 << 10;
 /// Parallel requests of one listing, if the store lists one directory at a time.
 const LEVELS_MAX: usize = 8;
 
@@ -133,6 +136,13 @@ impl RemoteStore {
     /// For a store that lists one directory at a time. Its listings begin with `directory`, and its requests do not.
     pub fn listed_by_level(self, directory: &str) -> Self {
         RemoteStore { levels_below: Some(directory.trim_matches('/').to_owned()), ..self }
+    }
+
+    /// Markers and the small parts of backups are short-lived, so a cold class would make them dearer.
+    fn class_of(&self, key: &str, len: usize) -> Option<&String> {
+        let is_minor = len < BILLED_BYTES_MIN && !key.starts_with(BLOCKS_FOLDER);
+        let is_cold = |class: &str| COLD_CLASSES.iter().any(|cold| cold.eq_ignore_ascii_case(class));
+        self.storage_class.as_ref().filter(|class| !(is_minor && is_cold(class)))
     }
 
     fn path(&self, key: &str) -> Path {
@@ -249,7 +259,7 @@ impl ObjectStore for RemoteStore {
         let payload = PutPayload::from_iter([body.bytes, body.tail]);
         let path = self.path(key);
         let mut attributes = Attributes::new();
-        if let Some(name) = &self.storage_class {
+        if let Some(name) = self.class_of(key, payload.content_length()) {
             attributes.insert(Attribute::StorageClass, name.clone().into());
         }
         let put = self.bucket.put_opts(&path, payload, attributes.into()).await;

@@ -1,23 +1,66 @@
 //! Retries the requests with which a machine gets its credentials. They come before a request is signed, so the
-//! retries of a page of a listing, or of a part of an upload, do not cover them.
+//! retries of a page of a listing, or of a part of an upload, do not cover them. While a renewal fails, the old
+//! credentials serve for as long as they are known to be valid.
 
 use super::remote::Cleaner;
 use super::retry::RetryPolicy;
 use async_trait::async_trait;
 use object_store::CredentialProvider;
+use parking_lot::Mutex;
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Crate object_store hides the expiry. But it repeats credentials of this age only if they last four more minutes.
+const PROVEN_AFTER: Duration = Duration::from_secs(1);
+const VALID_FOR: Duration = Duration::from_secs(200);
+/// After a failure, so that not every request waits for a service that hangs.
+const RENEWAL_PAUSE: Duration = Duration::from_secs(20);
 
 type Provider<C> = Arc<dyn CredentialProvider<Credential = C>>;
 
 pub fn patient<C: Debug + Send + Sync + 'static>(inner: &Provider<C>, policy: RetryPolicy) -> Provider<C> {
-    Arc::new(Patient { inner: inner.clone(), policy })
+    Arc::new(Patient { inner: inner.clone(), policy, last: Mutex::new(None) })
 }
 
 #[derive(Debug)]
 struct Patient<C> {
     inner: Provider<C>,
     policy: RetryPolicy,
+    last: Mutex<Option<Last<C>>>,
+}
+
+#[derive(Debug)]
+struct Last<C> {
+    credential: Arc<C>,
+    fetched: Instant,
+    valid_until: Instant,
+    paused_until: Instant,
+}
+
+impl<C> Patient<C> {
+    fn remember(&self, credential: &Arc<C>) {
+        let now = Instant::now();
+        let mut slot = self.last.lock();
+        match slot.as_mut().filter(|last| Arc::ptr_eq(&last.credential, credential)) {
+            Some(last) if now >= last.fetched + PROVEN_AFTER => last.valid_until = now + VALID_FOR,
+            Some(_) => {}
+            None => {
+                *slot = Some(Last { credential: credential.clone(), fetched: now, valid_until: now, paused_until: now })
+            }
+        }
+    }
+
+    fn pause_renewal(&self) {
+        if let Some(last) = self.last.lock().as_mut() {
+            last.paused_until = last.valid_until.min(Instant::now() + RENEWAL_PAUSE);
+        }
+    }
+
+    fn while_paused(&self) -> Option<Arc<C>> {
+        self.last.lock().as_ref().filter(|last| Instant::now() < last.paused_until).map(|last| last.credential.clone())
+    }
 }
 
 #[async_trait]
@@ -25,13 +68,54 @@ impl<C: Debug + Send + Sync + 'static> CredentialProvider for Patient<C> {
     type Credential = C;
 
     async fn get_credential(&self) -> object_store::Result<Arc<C>> {
+        if let Some(credential) = self.while_paused() {
+            return Ok(credential);
+        }
         // Nearly always, the provider has them already. That must not count as a request in the metrics.
         if let Ok(Ok(credential)) = tokio::time::timeout(self.policy.attempt_max / 2, self.inner.get_credential()).await
         {
+            self.remember(&credential);
+            return Ok(credential);
+        }
+        self.pause_renewal();
+        if let Some(credential) = self.while_paused() {
             return Ok(credential);
         }
         let once = || async { self.inner.get_credential().await.map_err(|error| Cleaner::default().error("", &error)) };
         let renewed = self.policy.persist(None, ("renew", "the machine's credentials"), 0, once).await;
         renewed.map_err(|error| object_store::Error::Generic { store: "credentials", source: error.into() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// None: it fails.
+    #[derive(Debug)]
+    struct Service(Mutex<Option<Arc<u8>>>);
+
+    #[async_trait]
+    impl CredentialProvider for Service {
+        type Credential = u8;
+
+        async fn get_credential(&self) -> object_store::Result<Arc<u8>> {
+            self.0.lock().clone().ok_or_else(|| object_store::Error::Generic { store: "test", source: "down".into() })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_renewal_keeps_a_token_only_while_that_is_known_to_be_valid() {
+        for (used_s, later_s, is_kept) in [(600, 100, true), (600, 240, false), (0, 1, false)] {
+            let service = Arc::new(Service(Mutex::new(Some(Arc::new(7)))));
+            let inner: Provider<u8> = service.clone();
+            let provider = patient(&inner, RetryPolicy::default());
+            for pause_s in [used_s, later_s] {
+                provider.get_credential().await.expect("a token");
+                tokio::time::advance(Duration::from_secs(pause_s)).await;
+            }
+            *service.0.lock() = None;
+            assert_eq!(provider.get_credential().await.is_ok(), is_kept, "{used_s} {later_s}");
+        }
     }
 }

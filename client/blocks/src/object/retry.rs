@@ -343,6 +343,10 @@ impl ObjectStore for RetryStore {
         self.habits.read_settings().await;
     }
 
+    async fn read_backup_rules(&self, folder: &str) {
+        self.habits.read_backup_rules(folder).await;
+    }
+
     fn trust_settings(&self) {
         self.refusals.trust_settings();
     }

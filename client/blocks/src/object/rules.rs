@@ -2,6 +2,7 @@
 //! versioned bucket, Ceph announces an expiry for the rule about noncurrent versions, and none for the one that deletes
 //! current objects.
 
+use super::listing::ARCHIVES;
 use object_store::ClientOptions;
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::{HttpClient, HttpRequest, HttpRequestBody};
@@ -10,11 +11,13 @@ use std::time::Duration;
 /// The settings only give warnings, so nothing waits longer for one.
 const READ_MAX: Duration = Duration::from_secs(5);
 
-/// What the lifecycle rules do with the blocks of a volume.
+/// What the lifecycle rules do with the objects in one folder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lifecycle {
     pub deletes_current: bool,
     pub deletes_noncurrent: bool,
+    /// Current objects move to a class from which they cannot be read.
+    pub archives: bool,
 }
 
 /// Requests the settings of one bucket.
@@ -27,9 +30,9 @@ pub struct RulesReader {
 }
 
 impl RulesReader {
-    /// `blocks`: what the keys of all blocks begin with. None: the store does not tell, or the keys do not allow it.
-    pub async fn lifecycle(&self, blocks: &str) -> Option<Lifecycle> {
-        lifecycle(&self.read("lifecycle").await?, blocks)
+    /// `folder`: what the keys in question begin with. None: the store does not tell, or the keys do not allow it.
+    pub async fn lifecycle(&self, folder: &str) -> Option<Lifecycle> {
+        lifecycle(&self.read("lifecycle").await?, folder)
     }
 
     /// None: as for `lifecycle`.
@@ -64,7 +67,7 @@ fn elements<'a>(xml: &'a str, name: &str) -> impl Iterator<Item = &'a str> + use
 }
 
 /// None: this is no lifecycle configuration.
-fn lifecycle(xml: &str, blocks: &str) -> Option<Lifecycle> {
+fn lifecycle(xml: &str, folder: &str) -> Option<Lifecycle> {
     if xml.contains("<Code>NoSuchLifecycleConfiguration</Code>") {
         return Some(Lifecycle::default());
     }
@@ -72,19 +75,21 @@ fn lifecycle(xml: &str, blocks: &str) -> Option<Lifecycle> {
         return None;
     }
     let mut found = Lifecycle::default();
-    for rule in elements(xml, "Rule").filter(|rule| applies(rule, blocks)) {
+    for rule in elements(xml, "Rule").filter(|rule| applies(rule, folder)) {
         let has_time = |action: &str| action.contains("<Days>") || action.contains("<Date>");
         found.deletes_current |= elements(rule, "Expiration").any(has_time);
+        let mut classes = elements(rule, "Transition").flat_map(|action| elements(action, "StorageClass"));
+        found.archives |= classes.any(|class| ARCHIVES.contains(&class));
         found.deletes_noncurrent |= rule.contains("<NoncurrentVersionExpiration>");
     }
     Some(found)
 }
 
-/// Whether a rule is enabled, and its filter takes some blocks. Blocks have no tags.
-fn applies(rule: &str, blocks: &str) -> bool {
+/// Whether a rule is enabled, and its filter takes some objects of the folder. Ours have no tags.
+fn applies(rule: &str, folder: &str) -> bool {
     let escaped = elements(rule, "Prefix").next().unwrap_or_default();
     let prefix = quick_xml::escape::unescape(escaped).unwrap_or_default();
-    let overlaps = blocks.starts_with(&*prefix) || prefix.starts_with(blocks);
+    let overlaps = folder.starts_with(&*prefix) || prefix.starts_with(folder);
     let has_tag = elements(rule, "Key").any(|key| !key.is_empty());
     overlaps && !has_tag && elements(rule, "Status").any(|status| status == "Enabled")
 }
@@ -114,7 +119,7 @@ mod tests {
         let tidy = "<Status>Enabled</Status><Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>\
                     </Expiration><NoncurrentVersionExpiration><NoncurrentDays>7</NoncurrentDays>\
                     </NoncurrentVersionExpiration>";
-        let harmless = Lifecycle { deletes_current: false, deletes_noncurrent: true };
+        let harmless = Lifecycle { deletes_noncurrent: true, ..Lifecycle::default() };
         assert_eq!(lifecycle(&configuration(tidy), BLOCKS), Some(harmless));
         assert_eq!(lifecycle("<Error><Code>AccessDenied</Code></Error>", BLOCKS), None);
     }

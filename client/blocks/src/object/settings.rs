@@ -1,7 +1,7 @@
 //! The settings of a storage, and the parts of its URL, as every kind of store reads them.
 
 use super::ObjectStore;
-use super::habits::BLOCKS_FOLDER;
+use super::habits::{BLOCKS_FOLDER, RuleFolders};
 use super::remote::{Cleaner, RemoteStore};
 use super::rules::RulesReader;
 use super::spelling;
@@ -122,7 +122,8 @@ impl Settings<'_> {
         let prefix = spelling::key_prefix(&self.storage.url, &opened.path, prefix);
         if let Some(reader) = opened.rules {
             let blocks = prefix.clone().join(BLOCKS_FOLDER);
-            self.connector.habits.read_settings_with(reader, format!("{blocks}/"));
+            let top = spelling::key_prefix(&self.storage.url, &opened.path, "");
+            self.connector.habits.read_settings_with(reader, RuleFolders { top, blocks });
         }
         let store = RemoteStore::new(opened.bucket, prefix, self.cleaner()).with_bulk(opened.bulk);
         let store = store.with_habits(self.connector.habits.clone()).with_storage_class(self.get("storage_class"));

@@ -18,6 +18,12 @@ pub fn unmarked(url: &str) -> &str {
     url.strip_prefix(MARK).unwrap_or(url)
 }
 
+/// A URL without its SAS token. Requests never use the query of a bucket's URL.
+pub fn unsigned(url: &str) -> &str {
+    let is_token = |query: &str| query.split('&').any(|pair| pair.starts_with("sig="));
+    url.split_once('?').filter(|(_, query)| is_token(query)).map_or(url, |(place, _)| place)
+}
+
 /// The folder that the path of a URL names. None: no key can have it, as with a control character.
 pub(super) fn literal(path: &str) -> Option<Path> {
     let decoded = percent_decode_str(path).decode_utf8().ok()?;

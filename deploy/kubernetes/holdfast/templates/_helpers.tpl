@@ -52,6 +52,14 @@
 {{- end }}
 {{- end -}}
 
+{{- /* As JSON. A component's own identity replaces the shared one, but the store's authority stays. */ -}}
+{{- define "holdfast.storeAccess" -}}
+{{- $shared := .shared | default dict -}}
+{{- $own := .own | default $shared | deepCopy -}}
+{{- if not (hasKey $own "caSecret") }}{{ $own = merge $own (pick $shared "caSecret") }}{{ end -}}
+{{- toJson $own -}}
+{{- end -}}
+
 {{- /* For pods that reach the object store. Each takes the value storeAccess. */ -}}
 {{- define "holdfast.storeLabels" -}}
 {{- range $name, $value := .podLabels }}, {{ quote $name }}: {{ quote $value }}{{ end -}}
@@ -160,7 +168,7 @@ spec:
       priorityClassName: system-node-critical
       terminationGracePeriodSeconds: {{ .grace }}
       # Mounts go on while the pods' network is restarted.
-      hostNetwork: true
+      hostNetwork: {{ dig "hostNetwork" true $values.driver }}
       {{- if eq .name "mounts" }}
       # A mount looks up the groups and signals of the processes that use it.
       hostPID: true

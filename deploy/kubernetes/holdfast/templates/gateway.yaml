@@ -3,7 +3,7 @@
 {{- if $own.enabled }}
 {{- $hasMainVolume := eq (toString ($own.volume | default $.Values.volume)) (toString $.Values.volume) }}
 {{- $key := $own.encryptSecret | default (and $hasMainVolume $.Values.encryptSecret) }}
-{{- $access := $own.storeAccess | default $.Values.storeAccess | default dict }}
+{{- $access := include "holdfast.storeAccess" (dict "own" $own.storeAccess "shared" $.Values.storeAccess) | fromJson }}
 ---
 # Serves a volume without a mount, so it needs no privileges.
 apiVersion: apps/v1

@@ -1,4 +1,10 @@
 {{- if not .Values.cluster }}
+{{- $class := .Values.metad.storageClass | default (and .Values.storageClass.default .Values.storageClass.name) }}
+{{- $isOwnClass := and .Values.storageClass.create (eq (toString $class) (toString .Values.storageClass.name)) }}
+{{- /* A release that runs has its disks already. */}}
+{{- if and .Release.IsInstall $isOwnClass }}
+{{- fail "the metadata nodes cannot keep their data on Holdfast: set metad.storageClass to a class of disks" }}
+{{- end }}
 # The metadata cluster: three nodes. Each keeps its name and its disk, and one at a time may be away.
 apiVersion: v1
 kind: Service
@@ -39,6 +45,11 @@ spec:
       terminationGracePeriodSeconds: 30
       {{- include "holdfast.pod" (dict "root" . "on" .Values.metad) | nindent 6 }}
       securityContext: {runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532, runAsNonRoot: true}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {matchLabels: {app: holdfast-metad}}
       affinity:
         podAntiAffinity:
           {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (dict "app" "holdfast-metad")) }}

@@ -1,6 +1,6 @@
 {{- $own := .Values.upkeep | default dict }}
 {{- if $own.enabled }}
-{{- $access := $own.storeAccess | default .Values.storeAccess | default dict }}
+{{- $access := include "holdfast.storeAccess" (dict "own" $own.storeAccess "shared" $.Values.storeAccess) | fromJson }}
 # Backups, checks and a scrub for all volumes. At an update the new pod stands by until the old one has ended.
 apiVersion: apps/v1
 kind: Deployment
