@@ -65,7 +65,7 @@ fn downloaded_keys_work_and_a_mistyped_secret_is_named() {
         printf '\xef\xbb\xbfAccess key ID,Secret access key\r\n%s,%s\r\n' "${keys[@]}" >keys.csv
         printf '{"accessKey":"%s","secretKey":"%s"}' "${keys[@]}" >keys.json
         printf '{"accessKey":"%s","secretKey":"%s-typo"}' "${keys[@]}" >typo.json
-        for file in keys.csv keys.json; do holdfast import /x $FROM --credentials-file $file --dry-run; done
+        for file in keys.csv keys.json; do holdfast format ${file#*.} $FROM --credentials-file $file; done
         fails 1 holdfast restore other $FROM --credentials-file typo.json; says 'the secret key is wrong'"#);
 }
 

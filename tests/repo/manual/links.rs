@@ -89,7 +89,7 @@ fn every_page_that_code_or_configuration_names_exists() {
 #[test]
 fn every_source_file_that_a_page_names_exists() {
     let files = files();
-    let is_source = |word: &&str| word.ends_with(".rs") && !word.contains([' ', '*', '{']) && *word != ".rs";
+    let is_source = |word: &&str| word.ends_with(".rs") && !word.contains([' ', '*', '{', '<']) && *word != ".rs";
     let is_known = |name: &str| files.iter().any(|file| Path::new(file).ends_with(name));
     for file in files.iter().filter(|file| file.starts_with("docs/") && file.ends_with(".md")) {
         for name in read(file).split('`').filter(is_source) {

@@ -2,28 +2,21 @@
 //! runs change only a renewed certificate, the lists of nodes, and `init`.
 
 use super::layout::SYSTEM_CONFIG;
+use super::options::{KEY_VARIABLES, KeyFiles};
 use super::{Invitation, Layout, refuse};
 use crate::authority::{self, Authority, PRIVATE};
 use crate::setup::nodes::{self, Node};
 use crate::setup::{AUTHORITY_DAYS, SEALING_KEY, SHARED, failed, make_dir, read};
-use holdfast_blocks::codec::key::KEY_VARIABLE;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::{certificate, env_file};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::renewal;
-use std::collections::BTreeMap;
 use std::fs::{File, Permissions, TryLockError};
 use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
-pub(super) const BACKUP_KEY_VARIABLE: &str = "HOLDFAST_BACKUP_KEY";
-/// They name files with keys that no invitation contains.
-pub(super) const KEY_VARIABLES: [&str; 2] = [KEY_VARIABLE, BACKUP_KEY_VARIABLE];
 const ADMIN_PORT: u16 = 9470;
-
-/// Paths, by the names in `KEY_VARIABLES`.
-pub(super) type KeyFiles = BTreeMap<String, String>;
 
 /// The usual port, or the next free one. Those are below the range from which the kernel takes the ports of clients.
 pub(super) fn free_port(usual: u16) -> u16 {

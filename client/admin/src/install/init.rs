@@ -1,40 +1,17 @@
 //! `init`: a node, a volume, its backups and its mount. A new machine is not changed before the bucket has passed.
 
-use super::files::{BACKUP_KEY_VARIABLE, KeyFiles, free_port};
-use super::layout::quotable;
+use super::files::free_port;
 use super::services::{self, Waiting};
-use super::{Invitation, Layout, Service, Services, Work, bucket, refuse, summary};
+use super::{Init, Invitation, Layout, Service, Services, Work, bucket, refuse, summary};
 use crate::setup::nodes::{self, Node};
 use crate::{Operator, boxed, create, restore};
-use holdfast_blocks::codec::key::KEY_VARIABLE;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::cluster_status;
 use holdfast_meta::config::{MetaConfig, host};
 use holdfast_proto::{FsErrno, pb};
 use std::net::{TcpListener, ToSocketAddrs};
-use std::path::PathBuf;
 use std::process::Command;
-
-pub struct Init {
-    pub name: String,
-    /// HOST or HOST:PORT of the node. None: this machine's name.
-    pub advertise: Option<String>,
-    pub volume: create::Options,
-    pub backup_key: Option<PathBuf>,
-    /// The volume comes from the backups in its bucket.
-    pub restores: bool,
-    /// No other cluster uses it, so the operator is not asked.
-    pub is_confirmed: bool,
-}
-
-impl Init {
-    fn key_files(&self) -> Result<KeyFiles, ClientError> {
-        let files = [(KEY_VARIABLE, &self.volume.encrypt_key), (BACKUP_KEY_VARIABLE, &self.backup_key)];
-        let given = files.into_iter().filter_map(|(name, file)| Some((name, file.as_deref()?)));
-        given.map(|(name, file)| Ok((name.to_owned(), quotable(file)?))).collect()
-    }
-}
 
 /// Returns when the volume is mounted and has a backup.
 pub fn init<'a>(

@@ -1,7 +1,7 @@
 //! An invitation: all that one machine needs to join a cluster, as JSON. It never has the key of the authority.
 
-use super::files::{KEY_VARIABLES, KeyFiles};
 use super::layout::quotable;
+use super::options::{KEY_VARIABLES, KeyFiles};
 use super::{Layout, refuse};
 use crate::setup::nodes::Node;
 use crate::setup::{DAYS, SEALING_KEY, read};

@@ -1,6 +1,6 @@
 //! `invite`: issues or revokes the invitation of one machine. The cluster learns of a new node only when that joins.
 
-use super::files::BACKUP_KEY_VARIABLE;
+use super::options::BACKUP_KEY_VARIABLE;
 use super::{Invitation, Layout, Work, bucket, refuse, summary};
 use crate::setup::failed;
 use crate::setup::nodes::{Node, is_loopback};

@@ -8,14 +8,16 @@ mod invitation;
 mod invite;
 mod join;
 mod layout;
+mod options;
 mod services;
 mod summary;
 
-pub use init::{Init, init};
+pub use init::init;
 pub use invitation::Invitation;
 pub use invite::{Guest, invite, revoke};
 pub use join::join;
 pub use layout::Layout;
+pub use options::Init;
 pub use services::{Service, Services};
 
 use futures::future::LocalBoxFuture;

@@ -1,6 +1,6 @@
 //! Pure: tells the operator where the files are, which losses they survive, and what to keep elsewhere.
 
-use super::files::KeyFiles;
+use super::options::KeyFiles;
 use super::{Layout, bucket};
 use crate::storage::reach::directory;
 use holdfast_proto::pb;

@@ -1,10 +1,10 @@
 //! Pure: the metadata nodes that `setup` is given, and the lines about them in metad.toml and client.env. An update
 //! leaves all other lines as they are.
 
+use core::net::IpAddr;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::{Identity, Role};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 pub const PORT: u16 = 9460;
 const TEMPLATE: &str = include_str!("../../../../deploy/config/metad.example.toml");

@@ -165,13 +165,13 @@ impl Judge {
                 // A blocked core does not learn that it was deposed.
                 can_elect || term > own.term
             }
-            None => can_elect && self.awaits_successor(&better),
+            None => can_elect && self.waits_for_successor(&better),
         };
         Verdict { loses_large_packets, abstains, dispensable_rounds: self.dispensable_rounds }
     }
 
     /// Counts a round without another leader. False: the others have had their time.
-    fn awaits_successor(&mut self, better: &Voters<'_>) -> bool {
+    fn waits_for_successor(&mut self, better: &Voters<'_>) -> bool {
         if self.standing_rounds > 0 {
             self.standing_rounds -= 1;
             return false;

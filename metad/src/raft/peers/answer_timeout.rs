@@ -1,4 +1,4 @@
-//! Pure: how long a follower may take to answer an append. A half-dead link must not block replication, but a slow
+//! How long a follower may take to answer an append. A half-dead link must not block replication, but a slow
 //! disk must get its time. So the timeout doubles whenever it expires, and falls back when answers are quick again.
 
 use std::time::Duration;

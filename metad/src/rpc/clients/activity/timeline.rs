@@ -1,4 +1,4 @@
-//! Pure: how many requests this node has answered in each minute of the last hour, and how long they took.
+//! How many requests this node has answered in each minute of the last hour, and how long they took.
 
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
