@@ -104,9 +104,14 @@ impl Caller {
         self.uid != 0 && !self.squashed && self.status().is_none()
     }
 
+    /// False with `anonuid=0`, and for a user of the library.
+    pub(crate) fn is_squashed_root(&self) -> bool {
+        self.squashed && self.ids.squash.is_some() && self.uid != 0
+    }
+
     /// What /proc says, if it counts. None also if the thread is gone or hidden.
     pub(crate) fn status(&self) -> Option<Status> {
-        let was_root = self.squashed && self.ids.squash.is_some();
+        let was_root = self.is_squashed_root();
         (self.uid != 0 && self.pid != 0 && !was_root && process::has_own_proc()).then(|| Status::read(self.pid).ok())?
     }
 

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 /// Between two requests of a mount. No program waits for that, because the kernel releases files in the background.
 const PAUSE: Duration = Duration::from_millis(10);
-const EXIT_CODE_FIELD: usize = 52;
 
 #[derive(Debug, Default)]
 pub(crate) struct Finishes {
@@ -42,11 +41,8 @@ fn has_ended(writer: u32, dying: u32) -> bool {
 
 /// Whether a thread that waits for its close was killed, or exits with a failure.
 fn is_failing(thread: u32) -> bool {
-    // `stat` would wait for a thread in execve(2), which an exiting one is not (docs/internals/kernel.md).
-    let exit_code = || process::stat_field(thread, EXIT_CODE_FIELD);
-    // A thread loses its memory before its files.
-    let is_exiting = Status::read(thread).is_ok_and(|status| status.field("VmSize").is_none());
-    is_exiting && process::has_own_proc() && exit_code().is_some_and(|code| code != 0)
+    let exit_code = Status::read(thread).ok().and_then(|status| process::dying::exit_code(thread, &status));
+    exit_code.is_some_and(|code| code != 0) && process::has_own_proc()
 }
 
 impl<M: MetaApi> Vfs<M> {

@@ -6,7 +6,6 @@ use crate::inodes::file_locks::Close;
 use crate::orphans::Use;
 use crate::{Access, Fh, FileHandle, Opened, Vfs, attr_of};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_notes::{Found, Note, kinds, request};
 use holdfast_proto::bugs::{Bug, planted};
@@ -101,10 +100,13 @@ impl<M: MetaApi> Vfs<M> {
         }
         let closed = found.all::<kinds::HeldLocks>().filter(|(_, owner)| owner.is_closed || planted(Bug::DroppedLocks));
         let closed = closed.map(|(key, _)| key).collect();
+        let unsettled =
+            found.all::<kinds::HeldLocks>().filter(|(_, owner)| owner.has_leftovers || !owner.waits.is_empty());
+        let unsettled = unsettled.map(|(key, _)| key).collect();
         let lost = found.all::<kinds::Lost>().map(|((ino, _), _)| ino).collect();
         let delegated = self.locks.resume(found, self.meta.session());
         self.fence.resume(found);
-        Resumed { stale, lost, closed, delegated }
+        Resumed { stale, lost, closed, unsettled, delegated }
     }
 
     fn reopen(&self, fh: Fh, noted: &kinds::Handle) {
@@ -131,16 +133,16 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Begins the work that the earlier process has left. Call it when the parcel is gone and the kernel's cache is
     /// set, before the first request.
-    pub fn go_on(self: &Arc<Self>, Resumed { stale, lost, closed, delegated }: Resumed) {
+    pub fn go_on(self: &Arc<Self>, Resumed { stale, lost, closed, unsettled, delegated }: Resumed) {
         self.lost(&lost);
         stale.into_iter().for_each(|ino| self.pages.invalidate(ino));
         self.data.save_inherited();
         delegated.into_iter().for_each(|ino| self.begin_to_return_locks(ino));
         for (ino, owner) in closed {
             let Some(dropping) = self.locks.begin_release(ino, Close::Descriptor { owner }).dropping else { continue };
-            let vfs = self.clone();
-            task::spawn(async move { vfs.send_release(dropping).await });
+            self.release_in_background(dropping);
         }
+        self.repair_inherited_locks(unsettled);
     }
 }
 
@@ -154,6 +156,8 @@ pub struct Resumed {
     lost: Vec<u64>,
     /// Files and owners whose locks a close has ended.
     closed: Vec<(u64, u64)>,
+    /// Files and owners with leftovers or unanswered requests.
+    unsettled: Vec<(u64, u64)>,
     delegated: Vec<u64>,
 }
 

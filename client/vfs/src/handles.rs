@@ -69,8 +69,7 @@ pub struct FileHandle {
     pub bypasses_pages: bool,
     /// The next read moves the access time.
     pub atime_due: AtomicBool,
-    /// Session under which a lock was taken with this handle. 0: none. If that session was lost, the handle must not
-    /// write until the application has unlocked or locked again.
+    /// Session under which an earlier version has taken a lock with this handle. 0: none.
     pub lock_session: AtomicU64,
     /// Session under which a process attached to shared memory with this handle (mappings/sqlite.rs). 0: none.
     /// The files of LMDB have their role here (mappings/lmdb.rs).
@@ -136,6 +135,7 @@ pub struct DirHandle {
 /// The thread that has opened a file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Opener {
+    pub fh: Fh,
     pub ino: u64,
     /// 0: it is hidden, or the open came before a hand-over.
     pub thread: u32,
@@ -221,7 +221,7 @@ impl Handles {
         let openers = self.openers.lock();
         let thread_of = |fh| openers.get(fh).map_or(0, |(thread, _)| *thread);
         let selected = files.iter().filter(|(fh, handle)| selects(**fh, handle));
-        selected.map(|(fh, handle)| Opener { ino: handle.ino, thread: thread_of(fh) }).collect()
+        selected.map(|(fh, handle)| Opener { fh: *fh, ino: handle.ino, thread: thread_of(fh) }).collect()
     }
 
     pub(crate) fn note_close(&self, fh: Fh) {

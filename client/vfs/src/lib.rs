@@ -1,6 +1,7 @@
 //! The filesystem without a mount: metadata, file data, and the tables of open files and known inodes. Each operation
 //! is a file in `ops`. Nothing here knows fuser, so tests use a `Vfs` without a kernel.
 
+mod abandoned;
 pub mod access_log;
 mod acl_cache;
 pub mod atimes;

@@ -196,7 +196,7 @@ async fn a_wait_that_nobody_answered_is_cancelled_by_the_close_however_late() {
 }
 
 #[tokio::test]
-async fn an_unlock_cancels_what_nobody_answered_about() {
+async fn a_request_that_nobody_answered_is_taken_back_without_a_close() {
     let meta = FakeMeta::new(|call| match call {
         Call::Op(WireOp::SetLock(op)) if op.wait != 0 => Err(ClientError::Unavailable("nobody leads".to_owned())),
         Call::Op(WireOp::CancelLock(_)) => say(&pb::CancelLockReply { cancelled: true }),
@@ -204,6 +204,7 @@ async fn an_unlock_cancels_what_nobody_answered_about() {
     });
     let (vfs, fh) = opened(&meta).await;
     vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Exclusive), true).await.expect_err("nobody answers");
+    vfs.locks.wait_for_releases(INO).await;
     vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("unlocks");
     vfs.close(fh, OWNER).await.expect("closes");
     assert_eq!(names(&meta.take_calls()), ["set_lock", "cancel_lock", "set_lock"]);
@@ -439,5 +440,19 @@ async fn a_timeout_of_the_reclaim_loses_no_lock_and_the_reclaim_is_repeated() {
     meta.push.send(pb::Push { event: Some(Event::SessionLost(pb::SessionLost { session: 1 })) }).unwrap();
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(names(&meta.take_calls()), ["retake_locks", "retake_locks"]);
+    assert_eq!(vfs.may_change(0).await, Ok(Some(2)));
+}
+
+#[tokio::test]
+async fn a_lost_lock_is_never_converted_and_is_granted_again_only_after_an_error() {
+    let meta = FakeMeta::new(|call| answer(call, true));
+    let (vfs, fh) = opened(&meta).await;
+    let lock = async |mode| vfs.set_lock(Caller::ROOT, request(fh, mode), false).await;
+    lock(pb::LockMode::Shared).await.expect("locks");
+    meta.session.store(2, Relaxed);
+    assert_eq!(lock(pb::LockMode::Shared).await, Err(FsErrno::Io.into()));
+    assert_eq!(lock(pb::LockMode::Exclusive).await, Err(FsErrno::Io.into()));
+    assert_eq!(vfs.may_change(0).await, Err(FsErrno::Io.into()));
+    lock(pb::LockMode::Shared).await.expect("locks again");
     assert_eq!(vfs.may_change(0).await, Ok(Some(2)));
 }

@@ -4,12 +4,14 @@
 //!
 //! Long, because it is one trait, and a trait has one impl.
 
+use super::abandoned::{Footprint, Kind, Undelivered};
 use super::capabilities;
 use super::drive::Needs;
 use super::entries::{self, Page};
 use super::failed_lookups::LookupReply;
 use super::idmap::{Judged, as_allowed, with_checked_group};
 use super::ioctl::Ioctl;
+use super::job::{Job, Listing};
 use super::lock::RawLock;
 use super::repeats;
 use super::reply;
@@ -28,6 +30,7 @@ use fuser::{ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrit
 use holdfast_meta::MetaApi;
 use holdfast_proto::lease::covering;
 use holdfast_proto::limits::NAME_BYTES_MAX;
+use holdfast_proto::pb;
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
 use holdfast_vfs::{
@@ -70,13 +73,20 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let parent = self.ino(parent);
         let place = NameInDir { parent, name: bytes(name) };
         let failed_lookups = self.failed_lookups.clone();
+        let moved_dirs = self.moved_dirs.clone();
+        let job = Job::from(Footprint::of(Kind::Observes)).giving(|(_, found): &(_, Option<pb::Attr>)| {
+            found.map_or(Undelivered::Nothing, |attr| Undelivered::Attr(attr.ino))
+        });
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let attr = failed_lookups.lookup(&vfs, caller, &place).await?;
+            if let Some(dir) = attr.filter(|attr| attr.kind() == pb::FileKind::Directory) {
+                moved_dirs.looked_up(&vfs, caller.pid, &place, dir.ino).await;
+            }
             Ok((place, attr))
         };
         let replier = self.replier(req);
         let done = move |view, reply: LookupReply, (place, attr)| replier.lookup(view, reply.entry, &place, attr);
-        self.run(Needs::Names, (req, "lookup", parent), self.failed_lookups.reply(reply), work, done);
+        self.run(job, (req, "lookup", parent), self.failed_lookups.reply(reply), work, done);
     }
 
     // Inode numbers are stable, so there is no table to drop them from.
@@ -84,8 +94,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn getattr(&self, req: &Request, ino: INodeNo, fh: Option<FileHandle>, reply: ReplyAttr) {
         let (caller, ino) = (self.passer_by(req), self.ino(ino));
+        let job = Job::from(Needs::Names).giving(|attr: &pb::Attr| Undelivered::Attr(attr.ino));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.getattr_for_kernel(caller, ino, fh.is_some()).await };
-        self.run(Needs::Names, (req, "getattr", ino), reply, work, self.replier(req).getattr(ino, View::attr));
+        self.run(job, (req, "getattr", ino), reply, work, self.replier(req).getattr(ino, View::attr));
     }
 
     fn statx(
@@ -98,8 +109,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         reply: ReplyStatx,
     ) {
         let (caller, ino) = (self.passer_by(req), self.ino(ino));
+        let job = Job::from(Needs::Names).giving(|attr: &pb::Attr| Undelivered::Attr(attr.ino));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.getattr(caller, ino).await };
-        self.run(Needs::Names, (req, "getattr", ino), reply, work, self.replier(req).getattr(ino, View::statx));
+        self.run(job, (req, "getattr", ino), reply, work, self.replier(req).getattr(ino, View::statx));
     }
 
     fn setattr(
@@ -127,10 +139,11 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (by_handle, lacks_fsetid) = (fh.is_some(), kill_suid_gid || caller.squashed);
         let set = SetattrRequest { mode, uid, gid, size, atime, mtime, by_handle, lacks_fsetid };
         let caller = with_checked_group(caller, ino, &set);
+        let footprint = Footprint { handles: [fh.map(|fh| Fh(fh.0)), None], ..Footprint::of(Kind::ChangesInode) };
         let work = move |vfs: Arc<Vfs<M>>| async move {
             as_allowed((&vfs, caller), Judged::Inode(ino), |caller| vfs.setattr(caller, ino, set.clone())).await
         };
-        self.run_commit((req, "setattr", ino), reply, work, self.with_lifetime(View::attr));
+        self.run_commit(footprint, (req, "setattr", ino), reply, work, self.with_lifetime(View::attr));
     }
 
     fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
@@ -154,9 +167,10 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, parent, name, asked) =
             (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
         let named = name.clone();
+        let footprint = Footprint::changing(parent, &name);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.mknod(caller, parent, name, asked, rdev).await };
         let done = move |view: View, reply, attr| view.of_name(&named).entry(reply, attr);
-        self.run(Needs::Names, (req, "mknod", parent), reply, work, done);
+        self.run(footprint, (req, "mknod", parent), reply, work, done);
     }
 
     fn mkdir(
@@ -171,34 +185,43 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     ) {
         let (caller, parent, name, asked) =
             (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.mkdir(caller, parent, name, asked).await };
-        self.run(Needs::Names, (req, "mkdir", parent), reply, work, View::entry);
+        let footprint = Footprint::changing(parent, &name);
+        let moved_dirs = self.moved_dirs.clone();
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            let attr = vfs.mkdir(caller, parent, name.clone(), asked).await?;
+            moved_dirs.record(&NameInDir { parent, name }, attr.ino);
+            Ok(attr)
+        };
+        self.run(footprint, (req, "mkdir", parent), reply, work, View::entry);
     }
 
     fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
+        let footprint = Footprint::changing(parent, &name);
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let at = [NameInDir { parent, name }];
             as_allowed((&vfs, caller), Judged::Names(&at), |caller| vfs.unlink(caller, parent, at[0].name.clone()))
                 .await
         };
-        self.run(Needs::Names, (req, "unlink", parent), reply, work, View::empty);
+        self.run(footprint, (req, "unlink", parent), reply, work, View::empty);
     }
 
     fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
+        let footprint = Footprint::changing(parent, &name);
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let at = [NameInDir { parent, name }];
             as_allowed((&vfs, caller), Judged::Names(&at), |caller| vfs.rmdir(caller, parent, at[0].name.clone())).await
         };
-        self.run(Needs::Names, (req, "rmdir", parent), reply, work, View::empty);
+        self.run(footprint, (req, "rmdir", parent), reply, work, View::empty);
     }
 
     fn symlink(&self, req: &Request, parent: INodeNo, name: &OsStr, target: &Path, owner: Owner, reply: ReplyEntry) {
         let (caller, parent, name, target) =
             (self.maker(req, owner), self.ino(parent), bytes(name), bytes(target.as_os_str()));
+        let footprint = Footprint::changing(parent, &name);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.symlink(caller, parent, name, target).await };
-        self.run(Needs::Names, (req, "symlink", parent), reply, work, View::entry);
+        self.run(footprint, (req, "symlink", parent), reply, work, View::entry);
     }
 
     fn rename(
@@ -216,19 +239,24 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let to = NameInDir { parent: self.ino(newparent), name: bytes(newname) };
         let caller = owner.map_or_else(|| self.caller(req), |owner| self.maker(req, owner));
         let (flags, parent) = (flags.bits(), from.parent);
+        let moved_dirs = self.moved_dirs.clone();
         let names = self.names.clone();
+        let footprint = Footprint { names: vec![from.clone(), to.clone()], ..Footprint::of(Kind::ChangesNames) };
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let rename = |caller| vfs.rename(caller, from.clone(), to.clone(), flags);
             as_allowed((&vfs, caller), Judged::Names(&[from.clone(), to.clone()]), rename).await?;
+            moved_dirs.renamed(&from, &to, flags & libc::RENAME_EXCHANGE != 0);
             names.renamed((&from, &to), |dir| vfs.meta.has_lease(dir)).await;
             Ok(())
         };
-        self.run(Needs::Names, (req, "rename", parent), reply, work, View::empty);
+        self.run(footprint, (req, "rename", parent), reply, work, View::empty);
     }
 
     fn link(&self, req: &Request, ino: INodeNo, newparent: INodeNo, newname: &OsStr, reply: ReplyEntry) {
         let (caller, ino, parent, name) = (self.caller(req), self.ino(ino), self.ino(newparent), bytes(newname));
         let (names, named) = (self.names.clone(), name.clone());
+        let job = Job::from(Footprint::changing(parent, &name))
+            .giving(|(attr, _): &(pb::Attr, _)| Undelivered::Attr(attr.ino));
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let attr = vfs.link(caller, ino, parent, name).await?;
             if covering(&attr) == 0 {
@@ -237,18 +265,19 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             Ok((attr, vfs.validate_kernel_acls(&attr) && vfs.may_cache_attr(&attr)))
         };
         let done = move |view: View, reply, (attr, is_cached)| view.of_name(&named).entry_with(reply, attr, is_cached);
-        self.run(Needs::Names, (req, "link", ino), reply, work, done);
+        self.run(job, (req, "link", ino), reply, work, done);
     }
 
     // The kernel truncates by setattr, so an open takes no set-ID bits away.
     fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
         let (caller, ino, access) = (self.passer_by(req), self.ino(ino), Access::of_flags(flags.0));
         let names = self.names.clone();
+        let job = Job::from(Footprint::of(Kind::Observes)).giving(|opened: &Opened| Undelivered::Handle(opened.fh));
         let work = move |vfs: Arc<Vfs<M>>| async move { entries::open((&vfs, &names), caller, ino, access).await };
         let done = move |_: View, reply: ReplyOpen, opened: Opened| {
             reply.opened(FileHandle(opened.fh.0), open_flags(opened));
         };
-        self.run(Needs::Names, (req, "open", ino), reply, work, done);
+        self.run(job, (req, "open", ino), reply, work, done);
     }
 
     fn create(
@@ -266,6 +295,8 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, parent, name, asked) =
             (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
         let named = name.clone();
+        let job = Job::from(Footprint::changing(parent, &name))
+            .giving(|((_, opened), _): &((_, Opened), _)| Undelivered::Handle(opened.fh));
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let (attr, opened) = vfs.create(caller, parent, name, asked, flags).await?;
             let is_cached = vfs.validate_kernel_acls(&attr);
@@ -273,7 +304,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         };
         let done =
             move |view: View, reply, (created, is_cached)| view.of_name(&named).created_with(reply, created, is_cached);
-        self.run(Needs::Names, (req, "create", parent), reply, work, done);
+        self.run(job, (req, "create", parent), reply, work, done);
     }
 
     fn read(
@@ -292,8 +323,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let route = if owner.is_some() { Route::Direct } else { Route::Pages };
         let transfer = Transfer { fh: Fh(fh.0), offset, thread: req.pid(), route };
         let keeps_atime = Access::of_flags(flags.0).keeps_atime;
+        let job = Job::new(Needs::Data, Footprint::through(Kind::Unordered, transfer.fh));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.read_for_kernel(transfer, size, keeps_atime).await };
-        self.run(Needs::Data, (req, "read", self.ino(ino)), reply, work, View::data);
+        self.run(job, (req, "read", self.ino(ino)), reply, work, View::data);
     }
 
     fn write(
@@ -320,25 +352,29 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let unprivileged = (lacks_fsetid || writer.squashed).then_some(writer);
         let admitted = self.intake.admit(data.len());
         let (appends, data) = (Access::of_flags(open_flags.0).appends, Bytes::copy_from_slice(data));
+        let kind = if route == Route::Mapping { Kind::WritesBack } else { Kind::ChangesInode };
+        let job = Job::new(Needs::Data, Footprint::through(kind, transfer.fh));
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let _admitted = admitted;
             vfs.write_for_kernel(transfer, appends, data, unprivileged).await
         };
         let done = |_: View, reply: ReplyWrite, written: u32| reply.written(written);
-        self.run(Needs::Data, (req, "write", self.ino(ino)), reply, work, done);
+        self.run(job, (req, "write", self.ino(ino)), reply, work, done);
     }
 
     fn flush(&self, req: &Request, ino: INodeNo, fh: FileHandle, owner: LockOwner, reply: ReplyEmpty) {
         let (fh, owner) = (Fh(fh.0), owner.0);
         self.vfs.note_closer(fh, req.pid());
+        let footprint = Footprint::through(Kind::Observes, fh);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.close(fh, owner).await };
-        self.run_commit((req, "flush", self.ino(ino)), reply, work, View::empty);
+        self.run_commit(footprint, (req, "flush", self.ino(ino)), reply, work, View::empty);
     }
 
     fn fsync(&self, req: &Request, ino: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let fh = Fh(fh.0);
+        let footprint = Footprint::through(Kind::Observes, fh);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.fsync(fh).await };
-        self.run_commit((req, "fsync", self.ino(ino)), reply, work, View::empty);
+        self.run_commit(footprint, (req, "fsync", self.ino(ino)), reply, work, View::empty);
     }
 
     fn release(
@@ -352,8 +388,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         reply: ReplyEmpty,
     ) {
         let fh = Fh(fh.0);
+        let job = Job::new(Needs::Data, Footprint::through(Kind::Releases, fh));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.release(fh).await };
-        self.run(Needs::Data, (req, "release", self.ino(ino)), reply, work, View::empty);
+        self.run(job, (req, "release", self.ino(ino)), reply, work, View::empty);
     }
 
     fn getlk(
@@ -415,30 +452,36 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn opendir(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         let (caller, ino, access) = (self.passer_by(req), self.ino(ino), Access::of_flags(flags.0));
+        let job = Job::from(Footprint::of(Kind::Observes)).giving(|fh| Undelivered::Handle(*fh));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.opendir(caller, ino, access).await };
         let done = |_: View, reply: ReplyOpen, fh: Fh| reply.opened(FileHandle(fh.0), FopenFlags::empty());
-        self.run(Needs::Names, (req, "opendir", ino), reply, work, done);
+        self.run(job, (req, "opendir", ino), reply, work, done);
     }
 
-    fn readdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: u64, mut reply: ReplyDirectory) {
+    fn readdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: u64, reply: ReplyDirectory) {
         let (caller, fh, map) = (self.passer_by(req), Fh(fh.0), self.view.map);
+        let (reply, listing) = Listing::pair(reply);
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let mut fill = |item: &DirItem| {
                 let kind = reply::file_type(item.kind);
-                reply.add(map.to_kernel(item.ino), item.next, kind, OsStr::from_bytes(&item.name))
+                listing.add(|reply| reply.add(map.to_kernel(item.ino), item.next, kind, OsStr::from_bytes(&item.name)))
             };
-            (vfs.readdir(caller, fh, offset, &mut fill).await, reply)
+            vfs.readdir(caller, fh, offset, &mut fill).await
         };
-        self.run_listing((req, "readdir", self.ino(ino)), work, ReplyDirectory::ok);
+        self.run(Needs::Names, (req, "readdir", self.ino(ino)), reply, work, |_, reply, ()| {
+            reply.send(ReplyDirectory::ok)
+        });
     }
 
     fn readdirplus(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: u64, reply: ReplyDirectoryPlus) {
         let (caller, fh, dir) = (self.passer_by(req), Fh(fh.0), self.ino(ino));
-        let mut page = Page::new((self.vfs.clone(), self.names.clone()), self.view, (req.pid(), dir), reply);
+        let page = Page::new((self.vfs.clone(), self.names.clone()), self.view, (req.pid(), dir), reply);
+        let (reply, listing) = Listing::pair(page);
+        let moved_dirs = self.moved_dirs.clone();
         let work = move |vfs: Arc<Vfs<M>>| async move {
-            (vfs.readdir(caller, fh, offset, &mut |item| page.add(item)).await, page)
+            vfs.readdir(caller, fh, offset, &mut |item| listing.add(|page| page.add(item, &moved_dirs))).await
         };
-        self.run_listing((req, "readdirplus", dir), work, Page::send);
+        self.run(Needs::Names, (req, "readdirplus", dir), reply, work, |_, reply, ()| reply.send(Page::send));
     }
 
     fn releasedir(&self, _req: &Request, _ino: INodeNo, fh: FileHandle, _flags: OpenFlags, reply: ReplyEmpty) {
@@ -449,8 +492,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     // A quorum has stored all changes already, except what this mount did ahead of the cluster.
     fn fsyncdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let fh = Fh(fh.0);
+        let footprint = Footprint::of(Kind::Observes);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.fsync_dir(fh).await };
-        self.run(Needs::Names, (req, "fsyncdir", self.ino(ino)), reply, work, View::empty);
+        self.run(footprint, (req, "fsyncdir", self.ino(ino)), reply, work, View::empty);
     }
 
     fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
@@ -502,11 +546,12 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         }
         let value = xattr::to_volume(self.view.ids, name, value);
         let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
+        let footprint = Footprint::of(Kind::ChangesInode);
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let set = |caller| vfs.set_xattr(caller, ino, name.clone(), value.clone(), flags as u32);
             as_allowed((&vfs, caller), Judged::Inode(ino), set).await
         };
-        self.run(Needs::Names, (req, "setxattr", ino), reply, work, View::empty);
+        self.run(footprint, (req, "setxattr", ino), reply, work, View::empty);
     }
 
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
@@ -535,25 +580,28 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn removexattr(&self, req: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
+        let footprint = Footprint::of(Kind::ChangesInode);
         let work = move |vfs: Arc<Vfs<M>>| async move {
             as_allowed((&vfs, caller), Judged::Inode(ino), |caller| vfs.remove_xattr(caller, ino, name.clone())).await
         };
-        self.run(Needs::Names, (req, "removexattr", ino), reply, work, View::empty);
+        self.run(footprint, (req, "removexattr", ino), reply, work, View::empty);
     }
 
     fn fallocate(&self, req: &Request, ino: INodeNo, fh: FileHandle, at: u64, len: u64, mode: i32, reply: ReplyEmpty) {
         let (caller, fh, mode) = (self.caller(req), Fh(fh.0), mode as u32);
+        let job = Job::new(Needs::Data, Footprint::through(Kind::ChangesInode, fh));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.fallocate(caller, fh, at, len, mode).await };
-        self.run(Needs::Data, (req, "fallocate", self.ino(ino)), reply, work, View::empty);
+        self.run(job, (req, "fallocate", self.ino(ino)), reply, work, View::empty);
     }
 
     fn lseek(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
         let (caller, fh, asked) = (self.caller(req), Fh(fh.0), space::seek(offset, whence));
+        let job = Job::new(Needs::Data, Footprint::through(Kind::Observes, fh));
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let (offset, seek) = asked?;
             vfs.lseek(caller, fh, offset, seek).await
         };
-        self.run(Needs::Data, (req, "lseek", self.ino(ino)), reply, work, space::offset);
+        self.run(job, (req, "lseek", self.ino(ino)), reply, work, space::offset);
     }
 
     fn poll(
@@ -585,8 +633,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         reply: ReplyCreate,
     ) {
         let (caller, parent, asked) = (self.maker(req, owner), self.ino(parent), AskedMode { mode, umask });
+        let job = Job::from(Needs::Names).giving(|(_, opened): &(_, Opened)| Undelivered::Handle(opened.fh));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.tmpfile(caller, parent, asked, flags).await };
-        self.run(Needs::Names, (req, "tmpfile", parent), reply, work, View::created);
+        self.run(job, (req, "tmpfile", parent), reply, work, View::created);
     }
 
     // If this overtakes the callback of its request, fuser calls it again afterwards.
@@ -610,10 +659,11 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     ) {
         let caller = self.caller(req);
         let (from, to) = (Spot { fh: Fh(fh_in.0), offset: offset_in }, Spot { fh: Fh(fh_out.0), offset: offset_out });
+        let footprint = Footprint { handles: [Some(from.fh), Some(to.fh)], ..Footprint::of(Kind::ChangesInode) };
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let len = space::copy_len(len, flags)?;
             vfs.copy_file_range(caller, from, to, len).await
         };
-        self.run_commit((req, "copy_file_range", self.ino(ino_out)), reply, work, space::copied);
+        self.run_commit(footprint, (req, "copy_file_range", self.ino(ino_out)), reply, work, space::copied);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::Refuse;
 use super::failed_lookups::FailedLookups;
+use super::moved_dirs::MovedDirs;
 use super::names::{self, KernelNames, Sending};
 use super::view::View;
 use fuser::{Errno, ReplyDirectoryPlus, ReplyEntry};
@@ -145,7 +146,7 @@ impl<M: MetaApi> Page<M> {
     }
 
     /// True when the buffer is full.
-    pub fn add(&mut self, item: &DirItem) -> bool {
+    pub fn add(&mut self, item: &DirItem, moved_dirs: &MovedDirs) -> bool {
         if self.count == 0 {
             self.sending = self.names.sending(self.thread, self.dir, None);
         }
@@ -160,7 +161,11 @@ impl<M: MetaApi> Page<M> {
             self.vfs.leased_attr(self.dir, item)
         });
         let is_cached = leased.or(item.attr).is_some_and(|attr| self.vfs.validate_kernel_acls(&attr));
-        self.view.add_plus_with(&mut self.reply, item, leased, is_cached)
+        let is_full = self.view.add_plus_with(&mut self.reply, item, leased, is_cached);
+        if !is_full && item.kind == pb::FileKind::Directory && leased.or(item.attr).is_some() {
+            moved_dirs.record(&NameInDir { parent: self.dir, name: item.name.clone() }, item.ino);
+        }
+        is_full
     }
 
     pub fn send(self) {

@@ -1,6 +1,8 @@
 //! Ioctl: requests of our own commands, through an open file or directory.
 
+use super::abandoned::{Footprint, Kind};
 use super::drive::Needs;
+use super::job::Job;
 use super::repeats::id_of;
 use super::view::View;
 use super::{Adapter, flags};
@@ -91,7 +93,8 @@ impl<M: MetaApi> Adapter<M> {
             }
         };
         let done = |_: View, reply: ReplyIoctl, answer: Vec<u8>| reply.ioctl(0, &answer);
-        self.run(Needs::Data, (request, "ioctl", ino), reply, work, done);
+        let job = Job::new(Needs::Data, Footprint::through(Kind::Unordered, fh));
+        self.run(job, (request, "ioctl", ino), reply, work, done);
     }
 
     fn answer_relink(&self, (request, new_parent): (&Request, u64), question: &[u8], reply: ReplyIoctl) {

@@ -1,8 +1,9 @@
 //! Lock: locks between the kernel and vfs. flock(2) and fcntl(2) lock different things: neither sees the other's locks.
 
 use super::Adapter;
+use super::abandoned::{Footprint, Kind};
 use super::drive::Needs;
-use super::repeats;
+use super::job::Job;
 use super::view::View;
 use fuser::{Errno, FileHandle, LockOwner, ReplyEmpty, ReplyLock, Request};
 use holdfast_meta::MetaApi;
@@ -48,9 +49,11 @@ impl<M: MetaApi> Adapter<M> {
         };
         let (request, ino) = asked;
         let caller = self.passer_by(request);
-        let interruptible = self.interrupts.register(repeats::id_of(request));
-        let work = move |vfs: Arc<Vfs<M>>| interruptible.run(async move { vfs.set_lock(caller, lock, waits).await });
-        self.run(Needs::Data, (request, "set_lock", ino), reply, work, View::empty);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.set_lock(caller, lock, waits).await };
+        // A write under the lock must not follow its end.
+        let kind = if lock.mode == pb::LockMode::Unlock { Kind::Observes } else { Kind::Unordered };
+        let job = Job::new(Needs::Data, Footprint::through(kind, lock.fh));
+        self.run(job, (request, "set_lock", ino), reply, work, View::empty);
     }
 }
 

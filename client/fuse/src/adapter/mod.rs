@@ -1,5 +1,6 @@
 //! Adapter: runs the work of a FUSE callback on the right runtime, and replies with its value or its errno.
 
+mod abandoned;
 mod call;
 mod callbacks;
 pub mod capabilities;
@@ -11,7 +12,9 @@ pub(crate) mod gate;
 pub(crate) mod idmap;
 mod intake;
 mod ioctl;
+mod job;
 pub mod lock;
+mod moved_dirs;
 pub mod names;
 pub mod notify;
 mod permits;
@@ -26,7 +29,7 @@ mod visibility;
 mod xattr;
 
 use self::call::{Asked, Call};
-use self::drive::{Needs, Runtimes};
+use self::drive::Runtimes;
 use self::failed_lookups::FailedLookups;
 use self::gate::Gate;
 use self::names::KernelNames;
@@ -43,16 +46,14 @@ use fuser::{ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrit
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::Found;
-use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::pb;
 use holdfast_vfs::interrupt::Interrupts;
 use holdfast_vfs::{Caller, Vfs};
 use parking_lot::Mutex;
 use std::ffi::OsStr;
-use std::future::Future;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use tokio::sync::oneshot;
-use tracing::Instrument;
 
 /// The filesystem as fuser sees it.
 pub struct Adapter<M: MetaApi> {
@@ -68,6 +69,8 @@ pub struct Adapter<M: MetaApi> {
     pub(super) repeats: Arc<Repeats>,
     pub(super) gate: Arc<Gate>,
     interrupts: Arc<Interrupts>,
+    abandoned: Arc<abandoned::Abandoned>,
+    moved_dirs: Arc<moved_dirs::MovedDirs>,
     solo: Solo,
     intake: Arc<intake::Intake>,
     /// A new mount asks the kernel to allow idmapped mounts of it.
@@ -105,7 +108,9 @@ impl<M: MetaApi> Adapter<M> {
             sources: permits(true),
             repeats: Arc::new(Repeats::new(vfs.notes.clone())),
             gate: Arc::default(),
-            interrupts: Arc::default(),
+            interrupts: Interrupts::watched(),
+            abandoned: Arc::default(),
+            moved_dirs: Arc::default(),
             solo: Solo::default(),
             intake: Arc::default(),
             may_be_idmapped: false,
@@ -122,70 +127,6 @@ impl<M: MetaApi> Adapter<M> {
         let permits = |are_sources| Permits::new(self.vfs.notes.clone(), are_sources, found);
         let repeats = Arc::new(Repeats::after(self.vfs.notes.clone(), parcel));
         Adapter { permits: permits(false), sources: permits(true), repeats, ..self }
-    }
-
-    /// Runs `work`, then replies: with `done` on success, else with the errno.
-    pub(super) fn run<T, R, F>(
-        &self,
-        needs: Needs,
-        asked: Asked<'_>,
-        reply: R,
-        work: impl FnOnce(Arc<Vfs<M>>) -> F,
-        done: impl FnOnce(View, R, T) + Send + 'static,
-    ) where
-        T: Send,
-        R: Refuse,
-        F: Future<Output = Result<T, ClientError>> + Send + 'static,
-    {
-        let call = self.begin(asked);
-        if self.failed_lookups.refuses(asked) {
-            return refuse(&call, reply, &FsErrno::Access.into());
-        }
-        // An operation's future has up to several KiB. Each layer around it would copy them.
-        let (work, view) = (Box::pin(work(self.vfs.clone())).instrument(call.span.clone()), self.view);
-        self.repeats.drive((&self.runtimes, needs), (asked.0, asked.1), async move {
-            match work.await {
-                Ok(value) => {
-                    call.end(None);
-                    done(view, reply, value);
-                }
-                Err(error) => refuse(&call, reply, &error),
-            }
-        });
-    }
-
-    /// The same for work that starts uploads at most, and then waits for the cluster.
-    pub(super) fn run_commit<T: Send, R: Refuse, F: Future<Output = Result<T, ClientError>> + Send + 'static>(
-        &self,
-        asked: Asked<'_>,
-        reply: R,
-        work: impl FnOnce(Arc<Vfs<M>>) -> F,
-        done: impl FnOnce(View, R, T) + Send + 'static,
-    ) {
-        self.run(Needs::Names, asked, reply, |vfs| self.runtimes.with_data_tasks(work(vfs)), done);
-    }
-
-    /// The same for directory listings, whose work fills the reply itself.
-    pub(super) fn run_listing<R, F>(
-        &self,
-        asked: Asked<'_>,
-        work: impl FnOnce(Arc<Vfs<M>>) -> F,
-        done: impl FnOnce(R) + Send + 'static,
-    ) where
-        R: Refuse,
-        F: Future<Output = (Result<(), ClientError>, R)> + Send + 'static,
-    {
-        let call = self.begin(asked);
-        let work = Box::pin(work(self.vfs.clone())).instrument(call.span.clone());
-        self.repeats.drive((&self.runtimes, Needs::Names), (asked.0, asked.1), async move {
-            match work.await {
-                (Ok(()), reply) => {
-                    call.end(None);
-                    done(reply);
-                }
-                (Err(error), reply) => refuse(&call, reply, &error),
-            }
-        });
     }
 
     /// Replies with attributes that last as long as `Vfs::may_cache_attr` allows.

@@ -38,6 +38,11 @@ pub fn first_id(id: fuser::RequestId) -> u64 {
     id.0 & !RESENT
 }
 
+/// Whether this thread's request comes from the parcel. The last process may have read its interrupt.
+pub fn is_passed_on() -> bool {
+    IS_PASSED_ON.get()
+}
+
 #[derive(Debug, Default)]
 pub struct Repeats {
     notes: Notes,
@@ -93,6 +98,13 @@ impl Repeats {
         };
         if let Some(copy) = copies.lock().get_mut(&u64::from_ne_bytes(*unique)) {
             copy.extend_from_slice(bytes);
+        }
+    }
+
+    /// A request gets its reply before the end of its work. The next process must not repeat it.
+    pub fn answered(&self, id: u64) {
+        if let Some(copies) = self.copies.get() {
+            copies.lock().remove(&id);
         }
     }
 

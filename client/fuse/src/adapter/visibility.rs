@@ -11,7 +11,8 @@ const COST_WITHOUT_DETAILS: &str = "after a truncation on another machine, SEEK_
     size; F_OFD_SETLKW may fail with EDEADLK; a lost lock may fence all programs; the change log misses a writer's \
     death; .stats, .config and .accesslog need the prefix .jfs";
 const COST_IF_HIDDEN: &str = "they are fenced whenever a lock is lost; `holdfast clone`, `rmr` and `summary` ignore \
-    their supplementary groups; a write or setfacl may clear set-group-ID of a file; the kernel caches no names";
+    their supplementary groups; a write or setfacl may clear set-group-ID of a file; the kernel caches no names; \
+    kill -9 does not end their calls in an outage";
 
 pub(super) fn is_in_first_pid_namespace() -> bool {
     std::fs::read_link("/proc/self/ns/pid").is_ok_and(|name| name.as_os_str() == FIRST_PID_NAMESPACE)

@@ -26,6 +26,12 @@ pub struct HeldLocks {
     pub ranges: Vec<pb::DelegatedLock>,
     #[prost(bool, tag = 7)]
     pub has_ranges: bool,
+    /// The cluster may have locks of this owner beyond `ranges`.
+    #[prost(bool, tag = 8)]
+    pub has_leftovers: bool,
+    /// The `waits` whose requests have had their replies.
+    #[prost(uint64, repeated, tag = 9)]
+    pub abandoned: Vec<u64>,
 }
 
 /// The program behind an owner. 0 stands for a process that the mount cannot see.

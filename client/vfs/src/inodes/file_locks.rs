@@ -1,7 +1,12 @@
 //! The state machine of one file's locks on this mount: who may hold which bytes, and what an unlock, a close or a
 //! last close ends. It does no IO and reads no clock.
 //!
-//! Invariant: the cluster has no lock of this mount that is not in a `Mark`, or being released.
+//! Invariant: the cluster has no lock of this mount that is not in a `Mark`, or being released. A lock that no program
+//! was told of is pending or a leftover.
+
+mod leftovers;
+
+pub(crate) use leftovers::Repair;
 
 use crate::Fh;
 use holdfast_notes::kinds::Holder;
@@ -98,13 +103,13 @@ fn unlock_all(ranges: &mut RangeLocks, range: Range) {
 pub(crate) struct Mark {
     /// Requests that are sent or wait.
     pending: Vec<Range>,
-    /// The ranges that the owner may hold. A request without a reply counts.
+    /// The ranges that the owner was granted, and has not unlocked.
     taken: RangeLocks,
-    /// Leftovers: ranges of open files that are gone, whose owner number the kernel has reused.
+    /// Leftovers: ranges in which the cluster may have more than `taken`.
     left: RangeLocks,
-    /// The newest request, by a number that is never used again.
+    /// The newest request, by a number that is never used again. Only `locks::released` needs it.
     newest: u64,
-    /// Two requests were under way at the same time, and nobody knows which was decided last.
+    /// Two requests for the same bytes were under way at the same time, and nobody knows which was decided last.
     overlaps: bool,
     /// A grant is certain, and not all of it is unlocked.
     pub(crate) holds: bool,
@@ -124,7 +129,26 @@ impl Mark {
     }
 
     fn held(&self) -> impl Iterator<Item = &Held> {
-        self.taken.as_slice().iter().chain(self.left.as_slice())
+        self.taken.as_slice().iter()
+    }
+
+    fn end_pending(&mut self, range: Range) {
+        if let Some(at) = self.pending.iter().position(|pending| *pending == range) {
+            self.pending.swap_remove(at);
+        }
+    }
+
+    /// Whether a grant would turn a write lock into a read lock.
+    fn is_weakened_by(&self, claim: Claim) -> bool {
+        let is_replaced = |held: &Held| held.mode > claim.mode && held.range.overlaps(&claim.range);
+        self.holds && self.held().any(is_replaced)
+    }
+
+    fn has_all_of(&self, claim: Claim) -> bool {
+        let mut missing = RangeLocks::default();
+        missing.lock(Held { range: claim.range, owner: taker(claim.fh), mode: claim.mode, pid: 0 });
+        self.held().filter(|held| held.mode >= claim.mode).for_each(|held| unlock_all(&mut missing, held.range));
+        self.holds && missing.is_empty()
     }
 }
 
@@ -135,6 +159,8 @@ pub(crate) struct OwnerLocks {
     pub(crate) marks: [Mark; 2],
     /// The session and the processes, as of the last grant.
     pub(crate) holder: Holder,
+    /// A call has failed with EIO because these locks are lost.
+    pub(crate) knows_loss: bool,
     /// Descriptors that the owner locked with.
     pub(crate) fhs: BTreeSet<Fh>,
     /// The latest close of one of these descriptors. Only FUSE_RELEASE tells whether it was the last one.
@@ -143,7 +169,7 @@ pub(crate) struct OwnerLocks {
     pub(crate) abandoned: BTreeSet<u64>,
     /// The kernel's requests that are under way. Each waits under its own number.
     pub(crate) requests: BTreeSet<u64>,
-    /// Those of an earlier process of the mount that have not come again yet. Only a close cancels their waits.
+    /// Those of an earlier process of the mount that have not come again yet.
     pub(crate) inherited: BTreeSet<u64>,
 }
 
@@ -166,11 +192,29 @@ impl OwnerLocks {
         })
     }
 
+    pub(crate) fn is_lost(&self) -> bool {
+        self.holds() && self.holder.has_lost
+    }
+
+    /// The lost locks that a request is about. A flock of another handle belongs to a closed file with the same number.
+    fn lost_for(&self, claim: Claim) -> impl Iterator<Item = &Held> {
+        let is_own = move |held: &&Held| claim.kind == LockKind::Range || held.owner == taker(claim.fh);
+        self.marks[claim.kind as usize].held().filter(is_own).take_while(|_| self.is_lost())
+    }
+
+    /// Whether a grant would let the owner believe that it has held a lost lock all the time.
+    fn would_hide_loss(&self, claim: Claim) -> bool {
+        let converts = |held: &Held| held.range.overlaps(&claim.range) && held.mode != claim.mode;
+        self.lost_for(claim).any(|held| !self.knows_loss || converts(held))
+    }
+
     /// Call it before the mark has the lock. A loss lasts until a lock replaces all that was lost.
     pub(crate) fn granted(&mut self, claim: Claim, holder: Holder) {
         let is_beside = |held: &Held| held.range.first < claim.range.first || held.range.last > claim.range.last;
-        let has_lost = self.holder.has_lost && self.marks[claim.kind as usize].taken.as_slice().iter().any(is_beside);
+        let is_of_other_kind = self.is_lost() && !self.marks[claim.kind as usize].holds;
+        let has_lost = is_of_other_kind || self.would_hide_loss(claim) || self.lost_for(claim).any(is_beside);
         self.holder = Holder { has_lost, ..holder };
+        self.knows_loss &= has_lost;
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -218,6 +262,18 @@ impl FileLocks {
         self.owners.is_empty() && self.releases.running == 0 && is_plain
     }
 
+    /// Whether the request must fail because its owner has lost a lock.
+    pub(crate) fn would_hide_loss(&self, owner: u64, claim: Claim) -> bool {
+        self.owners.get(&owner).is_some_and(|locks| locks.would_hide_loss(claim))
+    }
+
+    /// Whether the owner holds the bytes already, so that the request would not wait on a local disk.
+    pub(crate) fn has_all_of(&self, owner: u64, claim: Claim) -> bool {
+        self.owners
+            .get(&owner)
+            .is_some_and(|locks| !locks.is_lost() && locks.marks[claim.kind as usize].has_all_of(claim))
+    }
+
     /// `number` is never used again. `request`: the kernel's.
     pub(crate) fn begin(&mut self, owner: u64, claim: Claim, number: u64, request: Option<u64>) {
         let locks = self.owners.entry(owner).or_default();
@@ -228,7 +284,9 @@ impl FileLocks {
         }
         let mark = &mut locks.marks[claim.kind as usize];
         mark.mode = None;
-        mark.overlaps = !mark.pending.is_empty();
+        mark.overlaps &= !mark.pending.is_empty();
+        mark.overlaps |= mark.pending.iter().any(|pending| pending.overlaps(&claim.range));
+        mark.give_up_for(claim);
         mark.newest = number;
         mark.pending.push(claim.range);
     }
@@ -240,25 +298,20 @@ impl FileLocks {
         locks.fhs.insert(fh);
         request.inspect(|id| _ = locks.requests.remove(id));
         let mark = &mut locks.marks[kind as usize];
-        if let Some(at) = mark.pending.iter().position(|pending| *pending == range) {
-            mark.pending.swap_remove(at);
-        }
-        if took != Took::No {
+        mark.end_pending(range);
+        if let Took::Yes(granted) = took {
             // Without a certain order, a write lock may have outlasted this request.
-            let is_sure = took != Took::Perhaps && mark.pending.is_empty() && !mark.overlaps;
-            let earlier = mark.held().filter(|held| !is_sure && held.range.overlaps(&range));
+            let earlier = mark.held().filter(|held| mark.overlaps && held.range.overlaps(&range));
             let mode = earlier.map(|held| held.mode).fold(mode, Mode::max);
             unlock_all(&mut mark.left, range);
             unlock_all(&mut mark.taken, range);
             mark.taken.lock(Held { range, owner: taker(fh), mode, pid: 0 });
-            if let Took::Yes(mode) = took {
-                mark.holds = true;
-                mark.mode = is_sure.then_some(mode);
-            }
+            mark.holds = true;
+            mark.mode = (!mark.overlaps).then_some(granted);
+        } else if took == Took::Perhaps {
+            locks.may_have_got(claim);
         }
-        let has_leftovers = !mark.left.is_empty();
-        self.remove_if_idle(owner);
-        has_leftovers.then(|| self.begin_release(Vec::new()))
+        self.begin_repair(owner)
     }
 
     /// Returns the newest request of an owner that may hold a lock of this kind.
@@ -310,12 +363,11 @@ impl FileLocks {
         let mut has_leftovers = false;
         for (owner, locks) in &mut self.owners {
             staying.extend(locks.fhs.remove(&fh).then_some(*owner));
-            for Mark { taken, left, .. } in locks.marks.iter_mut().filter(|_| !planted(Bug::InheritedRange)) {
-                for held in taken.as_slice().iter().filter(|held| held.owner == taker(fh)) {
-                    left.lock(*held);
-                    has_leftovers = true;
-                }
-                taken.drop_owners(|owner| owner == taker(fh));
+            for mark in locks.marks.iter_mut().filter(|_| !planted(Bug::InheritedRange)) {
+                let ranges: Vec<_> =
+                    mark.held().filter(|held| held.owner == taker(fh)).map(|held| held.range).collect();
+                has_leftovers |= !ranges.is_empty();
+                ranges.into_iter().for_each(|range| mark.give_up(range));
             }
         }
         ((has_leftovers || !gone.is_empty()).then(|| self.begin_release(gone)), staying)
@@ -326,31 +378,6 @@ impl FileLocks {
         self.releases.begun += 1;
         let waits = gone.iter().flat_map(|(_, locks)| locks.abandoned.union(&locks.inherited).copied()).collect();
         ReleasedOwners { owners: gone.into_iter().map(|(owner, _)| owner).collect(), waits }
-    }
-
-    /// The unlocks that end leftovers. They spare the bytes that the new open file is asking for.
-    pub(crate) fn leftovers(&self, ino: u64) -> Vec<(pb::SetLockOp, Range)> {
-        let mut unlocks = Vec::new();
-        for (owner, locks) in &self.owners {
-            for (kind, mark) in [LockKind::Flock, LockKind::Range].into_iter().zip(&locks.marks) {
-                let mut left = mark.left.clone();
-                let kind = kind.to_wire().into();
-                let mode = pb::LockMode::Unlock.into();
-                mark.pending.iter().for_each(|range| unlock_all(&mut left, *range));
-                let op = pb::SetLockOp { ino, owner: *owner, kind, mode, ..Default::default() };
-                let unlock = |held: &Held| (pb::SetLockOp { range: Some(held.range.to_wire()), ..op }, held.range);
-                unlocks.extend(left.as_slice().iter().map(unlock));
-            }
-        }
-        unlocks
-    }
-
-    pub(crate) fn forget_leftover(&mut self, unlock: &pb::SetLockOp, range: Range) {
-        let kind = if unlock.kind() == pb::LockKind::Flock { LockKind::Flock } else { LockKind::Range };
-        if let Some(locks) = self.owners.get_mut(&unlock.owner) {
-            unlock_all(&mut locks.marks[kind as usize].left, range);
-        }
-        self.remove_if_idle(unlock.owner);
     }
 
     fn remove_if_idle(&mut self, owner: u64) {

@@ -3,7 +3,7 @@
 //! itself.
 
 use super::Locks;
-use crate::inodes::file_locks::{Authority, Delegated};
+use crate::inodes::file_locks::{Authority, Delegated, Repair};
 use holdfast_common::error::ClientError;
 use holdfast_proto::delegated_locks::DelegatedLocks;
 use holdfast_proto::limits::DELEGATED_LOCKS_MAX;
@@ -14,7 +14,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A delegation on its way is waited for as long as any operation is.
-const TRANSIT_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TRANSIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// While other requests about the file's locks are at the cluster.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A file that other clients lock, too, is left to the cluster for this long. Each delegation that is recalled costs
 /// two commits more than it saves.
 const SHARED_FOR: Duration = Duration::from_secs(3);
@@ -129,6 +131,17 @@ impl Locks {
         self.find_way(ino, true).await
     }
 
+    /// The same for a request that no other one may pass.
+    pub(crate) async fn way_alone(self: &Arc<Self>, ino: u64) -> Result<Way, ClientError> {
+        loop {
+            match self.find_way(ino, true).await? {
+                Way::Cluster(asking) if !asking.is_alone => drop(asking),
+                way => return Ok(way),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
     async fn find_way(self: &Arc<Self>, ino: u64, may_delegate: bool) -> Result<Way, ClientError> {
         let deadline = Instant::now() + TRANSIT_TIMEOUT;
         loop {
@@ -208,6 +221,23 @@ impl Locks {
             let owner = Owner { session: delegated.session, number: op.owner };
             delegated.locks.of_mut(op.kind()).unlock(owner, range);
         })
+    }
+
+    /// Removes the next leftover from the delegation, if this mount has one.
+    pub(crate) fn repair_here(&self, ino: u64) {
+        self.inodes.with_locks(ino, |file| {
+            let Some(Repair::Weaken { op, range, session }) = file.next_repair(ino) else { return };
+            let Authority::Mount(delegated) = &mut file.authority else { return };
+            let owner = Owner { session: delegated.session, number: op.owner };
+            let locks = delegated.locks.of_mut(op.kind());
+            locks.unlock(owner, range);
+            if session == Some(owner.session) {
+                locks.lock(Held { range, owner, mode: Mode::Shared, pid: op.pid });
+            }
+            self.note_delegation(ino, Some(delegated));
+            file.forget_leftover(&op, range);
+            self.note_owner(ino, op.owner, file);
+        });
     }
 
     /// None: this mount does not decide.

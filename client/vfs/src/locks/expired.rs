@@ -34,11 +34,14 @@ impl Locks {
         expired
     }
 
-    pub(crate) fn end_delegation(&self, ino: u64, file: &mut FileLocks, current: u64) {
-        if matches!(&file.authority, Authority::Mount(delegated) if delegated.session != current) {
+    /// False: the file had no delegation of an earlier session.
+    pub(crate) fn end_delegation(&self, ino: u64, file: &mut FileLocks, current: u64) -> bool {
+        let has_expired = matches!(&file.authority, Authority::Mount(delegated) if delegated.session != current);
+        if has_expired {
             file.authority = Authority::Cluster;
             self.note_delegation(ino, None);
         }
+        has_expired
     }
 
     pub(crate) fn reclaim_op(&self, ExpiredLocks { ino, session }: ExpiredLocks) -> pb::RetakeLocksOp {
@@ -70,8 +73,17 @@ impl Locks {
 
     /// Whether an owner has lost a lock of the file, and not released it.
     pub(crate) fn is_lost(&self, ino: u64, owner: u64) -> bool {
-        let is_lost = |locks: &OwnerLocks| locks.holds() && locks.holder.has_lost;
-        self.inodes.with_locks(ino, |file| file.owners.get(&owner).is_some_and(is_lost)).unwrap_or(false)
+        self.lost_holder(ino, owner).is_some()
+    }
+
+    pub(crate) fn lost_holder(&self, ino: u64, owner: u64) -> Option<Holder> {
+        self.inodes
+            .with_locks(ino, |file| file.owners.get(&owner).filter(|locks| locks.is_lost()).map(|locks| locks.holder))?
+    }
+
+    /// A call fails because of this owner's lost lock.
+    pub(crate) fn tell_loss(&self, ino: u64, owner: u64) {
+        self.inodes.with_locks(ino, |file| file.owners.get_mut(&owner).map(|locks| locks.knows_loss = locks.is_lost()));
     }
 
     /// The handles that an owner has locked the file with.
@@ -80,11 +92,12 @@ impl Locks {
         handles.flatten().unwrap_or_default()
     }
 
-    /// The holders of the file's locks that have used none of these handles.
-    pub(crate) fn holders_without(&self, ino: u64, handles: &BTreeSet<Fh>) -> Vec<Holder> {
-        let holders = |file: &mut FileLocks| {
-            file.owners.values().filter(|locks| locks.fhs.is_disjoint(handles)).map(|locks| locks.holder).collect()
+    /// The handles of the file's locks that a process has opened or locked with.
+    pub(crate) fn handles_of_process(&self, ino: u64, pid: u32) -> Vec<Fh> {
+        let handles = |file: &mut FileLocks| {
+            let owners = file.owners.values().filter(|locks| [locks.holder.opener, locks.holder.locker].contains(&pid));
+            owners.flat_map(|locks| locks.fhs.iter().copied()).collect()
         };
-        self.inodes.with_locks(ino, holders).unwrap_or_default()
+        self.inodes.with_locks(ino, handles).unwrap_or_default()
     }
 }

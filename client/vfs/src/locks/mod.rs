@@ -12,9 +12,12 @@ pub use crate::inodes::file_locks::{LockKind, Took};
 
 use crate::inodes::Inodes;
 use crate::inodes::file_locks::{Claim, FileLocks};
+use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
+use holdfast_meta::{MetaApi, own_creds};
 use holdfast_notes::kinds::Holder;
 use holdfast_notes::{Notes, request};
+use holdfast_proto::Op;
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -100,22 +103,33 @@ impl Locks {
         changed
     }
 
+    /// The same, unless a close has removed the owner. Its note must then stay until its release has ended.
+    fn change_if_known(&self, ino: u64, owner: u64, change: impl FnOnce(&mut FileLocks)) {
+        self.inodes.with_locks(ino, |file| {
+            if file.owners.contains_key(&owner) {
+                change(file);
+                self.note_owner(ino, owner, file);
+            }
+        });
+    }
+
     /// Call it before a request for a lock is sent, and `end_claim` after the answer.
     pub(crate) fn begin_claim(&self, ino: u64, owner: u64, claim: Claim) {
         let number = self.next_request.fetch_add(1, Ordering::Relaxed) + 1;
         self.change(ino, owner, |file| file.begin(owner, claim, number, request::id()));
     }
 
-    /// Returns the leftovers that have waited for this answer.
+    /// Returns the repair that the owner needs. `took` runs under the table's lock, so that `expire` cannot pass it.
     pub(crate) fn end_claim(
         self: &Arc<Self>,
         ino: u64,
         owner: u64,
         holder: Holder,
         claim: Claim,
-        took: Took,
+        took: impl FnOnce() -> Took,
     ) -> Option<Dropping> {
         let end = |file: &mut FileLocks| {
+            let took = took();
             if let Took::Yes(_) = took {
                 file.owners.entry(owner).or_default().granted(claim, holder);
             }
@@ -136,7 +150,7 @@ impl Locks {
     }
 
     pub fn cancelled(&self, ino: u64, owner: u64, wait: u64) {
-        self.inodes.with_locks(ino, |file| file.owners.get_mut(&owner).map(|owner| owner.abandoned.remove(&wait)));
+        self.change_if_known(ino, owner, |file| file.forget_wait(owner, wait));
     }
 
     /// A new number to wait under. In a mount it is that of the request. So the request keeps its place in the
@@ -158,6 +172,12 @@ impl Locks {
             wait.send_replace(WaitState::Granted);
         }
     }
+}
+
+/// Sends a mutation of locks. An earlier one whose caller has given up must not take effect after it.
+pub(crate) async fn send_in_order<O: Op>(meta: &impl MetaApi, op: O) -> Result<O::Reply, ClientError> {
+    meta.outcomes_known().await?;
+    Ok(meta.mutate(&own_creds(), op).await?.reply)
 }
 
 fn unsure(wait: &watch::Sender<WaitState>) {
@@ -209,8 +229,8 @@ mod tests {
 
     fn take(locks: &Arc<Locks>, owner: u64, kind: LockKind, fh: u64, took: Took) {
         locks.begin_claim(FILE, owner, whole(kind, fh));
-        let leftovers = locks.end_claim(FILE, owner, holder(), whole(kind, fh), took);
-        assert!(leftovers.is_none());
+        let leftovers = locks.end_claim(FILE, owner, holder(), whole(kind, fh), || took);
+        assert_eq!(leftovers.is_some(), took == Took::Perhaps);
     }
 
     #[tokio::test(start_paused = true)]
@@ -255,8 +275,8 @@ mod tests {
         locks.begin_claim(FILE, OWNER, whole(LockKind::Flock, 1));
         locks.abandon(FILE, OWNER, 5);
         locks.abandon(FILE, OWNER, 6);
-        let leftovers = locks.end_claim(FILE, OWNER, holder(), whole(LockKind::Flock, 1), Took::Perhaps);
-        assert!(leftovers.is_none());
+        let leftovers = locks.end_claim(FILE, OWNER, holder(), whole(LockKind::Flock, 1), || Took::Perhaps);
+        assert!(leftovers.is_some());
         locks.cancelled(FILE, OWNER, 5);
         assert_eq!(locks.abandoned(FILE, OWNER), BTreeSet::from([6]));
         let dropping = last_close(&locks, 1).expect("it may be held");

@@ -26,6 +26,8 @@ impl OwnerLocks {
             holder: Some(self.holder),
             has_ranges: ranges.len() <= RANGES_MAX,
             ranges,
+            has_leftovers: self.needs_repair(),
+            abandoned: self.abandoned.iter().copied().collect(),
         }
     }
 
@@ -55,9 +57,14 @@ impl OwnerLocks {
         // Without a session, it has never heard of a grant.
         marks.iter_mut().for_each(|mark| mark.holds &= holder.session != 0);
         let fhs = note.handles.iter().copied().map(Fh).collect();
-        let inherited = note.waits.iter().copied().collect();
+        let (abandoned, inherited) = note.waits.iter().partition(|wait| note.abandoned.contains(wait));
         // A release may be among the requests that come again.
-        OwnerLocks { marks, holder, fhs, inherited, closed: Some(Instant::now()), ..OwnerLocks::default() }
+        let closed = Some(Instant::now());
+        let mut locks = OwnerLocks { marks, holder, fhs, abandoned, inherited, closed, ..OwnerLocks::default() };
+        if note.has_leftovers {
+            locks.doubt_all();
+        }
+        locks
     }
 }
 

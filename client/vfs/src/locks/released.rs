@@ -97,7 +97,7 @@ mod tests {
         assert_eq!(dropping.owners, [3]);
         assert!(futures::poll!(Box::pin(locks.closes_have_ended(FILE))).is_pending());
         drop(dropping);
-        assert_eq!(locks.drops_ended(FILE).await, 2);
+        assert_eq!(locks.drops_ended(FILE).await, 3);
 
         let wait = locks.wait();
         assert_eq!(locks.session_is_lost(), BTreeSet::from([Fh(4)]));

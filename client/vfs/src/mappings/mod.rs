@@ -36,8 +36,11 @@ impl<M: MetaApi> Vfs<M> {
         handle: &FileHandle,
         (request, waits): (&LockRequest, bool),
     ) -> Result<(), ClientError> {
-        handle.check_attached(self.session_after_reclaim().await?)?;
         let attaches = attached_by(request, waits).and_then(|kind| Some((kind, self.mappings.get(handle.ino, kind)?)));
+        if attaches.is_some() {
+            self.probe_session_if_idle().await;
+            handle.check_attached(self.session_after_reclaim().await?)?;
+        }
         match attaches {
             Some((Kind::Sqlite, file)) => Box::pin(self.attach_sqlite((caller, handle), &file, request)).await,
             Some((_, file)) => Box::pin(self.attach_lmdb((caller, handle), &file, (request, waits))).await,

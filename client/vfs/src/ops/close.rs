@@ -31,6 +31,8 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         let handle = self.file(fh)?;
+        let may_end = |lost| lost == owner || self.locks.handles_of(handle.ino, lost).contains(&fh);
+        self.discard_fenced_pages(handle.ino, may_end).await;
         let release = self.locks.begin_release(handle.ino, Close::Descriptor { owner });
         let mut flushed = self.flush_for_release(&handle, release.strongest, Unsaved::GoesIfOwn).await;
         if handle.writable {
@@ -41,9 +43,7 @@ impl<M: MetaApi> Vfs<M> {
                 flushed = self.data.secure_staged(&handle.file).await;
             }
         }
-        if let Some(dropping) = release.dropping {
-            self.send_release(dropping).await;
-        }
+        self.finish_release(release).await;
         self.expect_last_close(handle.ino, fh).await;
         flushed
     }

@@ -29,7 +29,8 @@ impl<M: MetaApi> Vfs<M> {
         // Steps may have been lost just before the barrier.
         self.take_unsynced(handle.ino)?;
         self.data.drain_stage(Some(handle.ino)).await?;
-        handle.check_locks(self.session_after_reclaim().await?)?;
+        self.session_after_reclaim().await?;
+        self.check_locks_of(handle.ino, fh)?;
         // The answer to a commit has told of those before it.
         if committed.is_none() && self.kernel().is_some() {
             return self.catch_up(handle.ino, None).await;

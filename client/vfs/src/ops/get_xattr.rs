@@ -20,7 +20,10 @@ impl<M: MetaApi> Vfs<M> {
         if internal::Kind::of_ino(ino).is_some() {
             return Err(FsErrno::NoData.into());
         }
-        self.admit(&caller, ino, R_OK).await?;
+        // Anybody may read ACLs and security labels.
+        if !is_acl(&name) && !name.starts_with(b"security.") {
+            self.admit(&caller, ino, R_OK).await?;
+        }
         if self.inodes.lacks_xattr(ino, &name, Instant::now()) {
             return Err(FsErrno::NoData.into());
         }

@@ -20,6 +20,7 @@ impl<M: MetaApi> Vfs<M> {
         new_name: Bytes,
     ) -> Result<pb::Attr, ClientError> {
         self.writable()?;
+        self.admit_link(&caller, ino).await?;
         self.admit(&caller, new_parent, W_OK | X_OK).await?;
         let from_trash = self.is_named_by_trash(ino);
         // An older cluster would link a file that is in the trash.

@@ -29,6 +29,9 @@ impl<M: MetaApi> Vfs<M> {
             let wanted = if access.reads { R_OK } else { 0 } | if access.writes { W_OK } else { 0 };
             self.admit(&caller, ino, wanted).await?;
         }
+        if access.keeps_atime {
+            self.admit_owner(&caller, ino).await?;
+        }
         // An open that comes again may have its handle already, and only the kernel can release that.
         if !request::is_repeated() {
             self.check_file(ino).await?;
@@ -121,6 +124,9 @@ impl<M: MetaApi> Vfs<M> {
     /// EACCES for a squashed root.
     pub async fn opendir(&self, caller: Caller, ino: u64, access: Access) -> Result<Fh, ClientError> {
         self.admit(&caller, ino, R_OK).await?;
+        if access.keeps_atime {
+            self.admit_owner(&caller, ino).await?;
+        }
         let losses = self.meta.losses();
         let fh = self.handles.insert_dir(ino, access, losses);
         self.notes.put((fh.0, 0), &kinds::Dir { ino, keeps_atime: access.keeps_atime, losses });

@@ -17,6 +17,11 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         let handle = self.file(fh)?;
+        // A close has discarded the pages already, and its program may have made valid changes since.
+        let ends_by_munmap = |lost| {
+            self.locks.handles_of(handle.ino, lost).contains(&fh) && !self.locks.is_just_closed(handle.ino, lost)
+        };
+        self.discard_fenced_pages(handle.ino, ends_by_munmap).await;
         let release = self.locks.begin_release(handle.ino, Close::Last(fh));
         // A mapping may have written after the close. The handle stays in the table until then, so that an unmount
         // finds it.
@@ -25,9 +30,7 @@ impl<M: MetaApi> Vfs<M> {
         if let (Err(error), true) = (&flushed, was_whole && handle.file.check_death().is_err()) {
             tracing::error!(ino = handle.ino, %error, "data written through a mapping was lost");
         }
-        if let Some(dropping) = release.dropping {
-            self.send_release(dropping).await;
-        }
+        self.finish_release(release).await;
         self.finish(fh, &handle, was_whole && flushed.is_ok()).await;
         if self.handles.remove_file(fh).is_none() {
             return Ok(()); // an unmount has taken it

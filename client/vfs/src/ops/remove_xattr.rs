@@ -20,7 +20,7 @@ impl<M: MetaApi> Vfs<M> {
         let creds = self.creds_over(&caller, ino, FOWNER).await;
         match self.change(&caller, &creds, pb::RemoveXattrOp { ino, name }).await {
             Ok(answer) => self.changed_here(&mut attr_of(answer.reply)?),
-            Err(ClientError::Refused(FsErrno::NoData)) if is_acl => {}
+            Err(ClientError::Refused(FsErrno::NoData)) if is_acl => self.admit_owner(&caller, ino).await?,
             Err(error) => return Err(error),
         }
         Ok(())

@@ -21,6 +21,11 @@ impl<M: MetaApi> Vfs<M> {
         }
         self.admit(&caller, from.parent, W_OK | X_OK).await?;
         self.admit(&caller, to.parent, W_OK | X_OK).await?;
+        if caller.squashed && from.parent != to.parent {
+            for place in std::iter::once(&from).chain(exchanges.then_some(&to)) {
+                Box::pin(self.admit_move(&caller, place)).await?;
+            }
+        }
         if two_steps::are_planted() && !exchanges {
             return self.rename_in_two_steps(caller, from, to).await;
         }

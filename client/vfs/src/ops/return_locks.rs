@@ -17,11 +17,6 @@ use std::time::Duration;
 const UNUSED_MAX: Duration = Duration::from_secs(1);
 
 impl<M: MetaApi> Vfs<M> {
-    /// Returns when the cluster decides about the file's locks.
-    pub(crate) async fn return_locks(&self, ino: u64) {
-        return_delegation(&*self.meta, &self.locks, ino).await;
-    }
-
     /// Requests about the file's locks wait from here on, until the cluster decides.
     pub(crate) fn begin_to_return_locks(&self, ino: u64) {
         if let Some(returning) = self.locks.begin_return(ino) {

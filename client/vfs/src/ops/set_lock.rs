@@ -4,20 +4,22 @@
 //!
 //! As on NFS, locks order data. Written data is committed before a lock is released or weakened. The next holder sees
 //! it, also through descriptors that were open before.
+//!
+//! Invariant: a request that fails leaves no lock and no wait behind (locks/release/repair.rs).
 
 use crate::inodes::file_locks::{Claim, Trigger};
-use crate::interrupt::interrupted;
-use crate::locks::delegation::{Asking, Decided, Way, range_of};
-use crate::locks::{LockKind, Took, WaitState, Waiting};
+use crate::interrupt::{EndedBy, interrupted, unless_ended};
+use crate::locks::delegation::{Asking, Decided, TRANSIT_TIMEOUT, Way, range_of};
+use crate::locks::{LockKind, Took, WaitState, Waiting, send_in_order};
 use crate::{Caller, Fh, FileHandle, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_data::Unsaved;
 use holdfast_meta::{MetaApi, own_creds, pinned};
+use holdfast_notes::kinds::Holder;
+use holdfast_notes::request;
 use holdfast_proto::bugs::{Bug, planted};
-use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::range_lock::Mode;
 use holdfast_proto::{FsErrno, pb};
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// How often a waiting request asks whether it still waits. A lost connection or leader may have lost the grant.
@@ -52,8 +54,10 @@ impl LockRequest {
         pb::LockRange { first: self.first, last: self.last }
     }
 
-    fn is_whole(&self) -> bool {
-        self.kind == LockKind::Flock || (self.first == 0 && self.last == LOCK_LAST_BYTE)
+    fn claim(&self) -> Result<Claim, FsErrno> {
+        let range = range_of(&self.op(0)).ok_or(FsErrno::Inval)?;
+        let mode = Mode::from_wire(self.mode).ok_or(FsErrno::Inval)?;
+        Ok(Claim { kind: self.kind, fh: self.fh, range, mode })
     }
 
     fn op(&self, ino: u64) -> pb::SetLockOp {
@@ -104,7 +108,7 @@ impl<M: MetaApi> Vfs<M> {
     /// `waits`: until the lock is granted, or the caller has a pending signal.
     ///
     /// # Errors
-    /// EAGAIN, EDEADLK, ENOLCK, EINTR. EIO: the session was lost, or the cluster does not answer.
+    /// EAGAIN, EDEADLK, ENOLCK, EINTR. EIO: the session or the owner's lock was lost, or the cluster does not answer.
     pub async fn set_lock(&self, caller: Caller, request: LockRequest, waits: bool) -> Result<(), ClientError> {
         let handle = self.file(request.fh)?;
         self.pages.update(handle.ino, |pages| pages.confirm_replies_to(caller.pid));
@@ -112,7 +116,6 @@ impl<M: MetaApi> Vfs<M> {
         if request.mode == pb::LockMode::Unlock {
             return self.unlock(&handle, &request).await;
         }
-        self.probe_session_if_idle().await;
         self.guarded_lock(caller, &handle, (&request, waits)).await
     }
 
@@ -123,57 +126,96 @@ impl<M: MetaApi> Vfs<M> {
         request: &LockRequest,
         waits: bool,
     ) -> Result<(), ClientError> {
-        let LockRequest { fh, owner, kind, .. } = *request;
-        let range = range_of(&request.op(handle.ino)).ok_or(FsErrno::Inval)?;
-        let mode = Mode::from_wire(request.mode).ok_or(FsErrno::Inval)?;
-        let weakens = mode == Mode::Shared
-            && self.locks.strongest_released(handle.ino, Trigger::Unlock { owner, kind, range })
-                == Some(Mode::Exclusive);
+        let ino = handle.ino;
+        let owner = request.owner;
+        let claim = request.claim()?;
+        let replaced = Trigger::Unlock { owner, kind: claim.kind, range: claim.range };
+        let weakens = self.locks.strongest_released(ino, replaced) > Some(claim.mode);
         if weakens && !planted(Bug::UnsavedDowngrade) {
             // After a failure the write lock stays, and so does the data.
-            self.flush_for_release(handle, Some(mode), Unsaved::Stays).await?;
+            self.flush_for_release(handle, Some(claim.mode), Unsaved::Stays).await?;
         }
-        let claim = Claim { kind, fh, range, mode };
-        let holder = self.holder(fh, request.pid).await?;
-        let session = holder.session;
-        self.locks.begin_claim(handle.ino, owner, claim);
-        let taken = pinned::to(Some(session), self.take_lock(caller, handle, request, waits)).await;
+        let may_block =
+            waits && !weakens && self.inodes.with_locks(ino, |file| file.has_all_of(owner, claim)) != Some(true);
+        let ended_by = if may_block { EndedBy::AnySignal { thread: caller.pid } } else { EndedBy::FatalSignal };
+        let repeated = request::id().filter(|_| request::is_repeated());
+        let prepared = unless_ended(ended_by, self.prepare_lock(handle, request, claim)).await;
+        let holder = prepared.unwrap_or(Err(FsErrno::Intr.into())).inspect_err(|error| {
+            // A lock that is reported as lost stays lost.
+            if *error != FsErrno::Io.into() {
+                self.repair_locks(ino, owner, |file| file.fail_unsent(owner, claim, repeated));
+                self.fence_if_lost(ino, owner);
+            }
+        })?;
+
+        self.locks.begin_claim(ino, owner, claim);
+        let mut open_wait = repeated;
+        let taking =
+            pinned::to(Some(holder.session), self.take_and_refresh(caller, handle, request, waits, &mut open_wait));
+        let taken = unless_ended(ended_by, taking).await;
         let took = match &taken {
-            _ if self.meta.session() != session => Took::No,
-            Ok(Attempt::Granted(_)) => Took::Yes(request.mode),
-            Ok(Attempt::Held | Attempt::Undecided) | Err(ClientError::Refused(_) | ClientError::SessionLost) => {
-                Took::No
-            }
-            Err(_) => Took::Perhaps,
+            Some(Ok(())) => Took::Yes(request.mode),
+            Some(Err(ClientError::Refused(_))) if open_wait.is_none() => Took::No,
+            Some(Err(_)) | None => Took::Perhaps,
         };
-        if let Some(dropping) = self.locks.end_claim(handle.ino, owner, holder, claim, took) {
-            self.send_release(dropping).await;
+        if let Some(wait) = open_wait.filter(|_| took == Took::Perhaps) {
+            self.locks.abandon(ino, owner, wait);
         }
-        match taken? {
-            // The fence may have looked for locks before this one was there.
-            _ if self.meta.session() != session => Err(ClientError::SessionLost),
-            Attempt::Granted(attr) => {
-                self.set_lock_session(fh, handle, session);
-                if !planted(Bug::LockWithoutRefresh) {
-                    self.catch_up(handle.ino, attr).await?;
-                    self.pages.shrink(handle.ino, caller.pid).await;
-                }
-                Ok(())
+        let mut result = taken.unwrap_or(Err(FsErrno::Intr.into()));
+        let in_this_session = || {
+            if self.meta.session() == holder.session {
+                return took;
             }
-            Attempt::Held | Attempt::Undecided => Err(FsErrno::Again.into()),
+            result = Err(ClientError::SessionLost);
+            Took::No
+        };
+        if let Some(repair) = self.locks.end_claim(ino, owner, holder, claim, in_this_session) {
+            self.release_in_background(repair);
         }
+        result.inspect_err(|_| self.fence_if_lost(ino, owner))
     }
 
-    fn set_lock_session(&self, fh: Fh, handle: &FileHandle, session: u64) {
-        if handle.lock_session.swap(session, Ordering::Relaxed) != session {
-            self.note_handle(fh, handle);
+    /// Waits until the owner's earlier locks are settled: released, reclaimed, or known to be lost.
+    async fn prepare_lock(
+        &self,
+        handle: &FileHandle,
+        request: &LockRequest,
+        claim: Claim,
+    ) -> Result<Holder, ClientError> {
+        let ino = handle.ino;
+        let away = |_| ClientError::Unavailable("earlier locks of the file are not released yet".into());
+        tokio::time::timeout(TRANSIT_TIMEOUT, self.locks.wait_for_releases(ino)).await.map_err(away)?;
+        self.probe_session_if_idle().await;
+        let holder = self.holder(request.fh, request.pid).await?;
+        handle.check_attached(holder.session).inspect_err(|_| self.locks.tell_loss(ino, request.owner))?;
+        if self.locks.is_lost(ino, request.owner) {
+            Box::pin(self.may_lock_again(ino, request.owner, claim)).await?;
         }
+        Ok(holder)
+    }
+
+    /// `open_wait` has the number of the request's wait for as long as that may stand in the cluster's queue.
+    async fn take_and_refresh(
+        &self,
+        caller: Caller,
+        handle: &FileHandle,
+        request: &LockRequest,
+        waits: bool,
+        open_wait: &mut Option<u64>,
+    ) -> Result<(), ClientError> {
+        let Attempt::Granted(attr) = self.take_lock(caller, handle, request, waits, open_wait).await? else {
+            // An earlier process of the mount cannot have got the lock either.
+            *open_wait = None;
+            return Err(FsErrno::Again.into());
+        };
+        if !planted(Bug::LockWithoutRefresh) {
+            self.catch_up(handle.ino, attr).await?;
+            self.pages.shrink(handle.ino, caller.pid).await;
+        }
+        Ok(())
     }
 
     pub(crate) async fn unlock(&self, handle: &FileHandle, request: &LockRequest) -> Result<(), ClientError> {
-        if request.is_whole() || handle.check_locks(self.meta.session()).is_err() {
-            self.set_lock_session(request.fh, handle, 0);
-        }
         self.release_range(handle, request.kind, request.op(handle.ino)).await
     }
 
@@ -183,6 +225,7 @@ impl<M: MetaApi> Vfs<M> {
         handle: &FileHandle,
         request: &LockRequest,
         waits: bool,
+        open_wait: &mut Option<u64>,
     ) -> Result<Attempt, ClientError> {
         let mut op = request.op(handle.ino);
         let mut backoff = RecallBackoff::new();
@@ -192,7 +235,9 @@ impl<M: MetaApi> Vfs<M> {
             let releases_begun = self.locks.wait_for_releases(handle.ino).await;
             let attempt = match self.locks.way(handle.ino, self.options.leases).await? {
                 Way::Here(()) => self.lock_here(&op, waits).await,
-                Way::Cluster(asking) if waits && !is_queue_full => self.wait_for_lock(caller, &op, asking).await,
+                Way::Cluster(asking) if waits && !is_queue_full => {
+                    self.wait_for_lock(caller, &op, asking, open_wait).await
+                }
                 Way::Cluster(asking) => self.try_lock(op, asking).await,
             };
             match attempt {
@@ -239,7 +284,7 @@ impl<M: MetaApi> Vfs<M> {
             // Who waits stands in the cluster's queue.
             Decided::Held | Decided::NotHere => {
                 self.locks.is_now_shared(op.ino);
-                self.return_locks(op.ino).await;
+                self.begin_to_return_locks(op.ino);
                 Ok(Attempt::Undecided)
             }
         }
@@ -253,7 +298,7 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<pb::SetLockReply, ClientError> {
         let session = self.meta.session();
         let op = pb::SetLockOp { delegate: asking.is_alone, ..op };
-        let reply = self.meta.mutate(&own_creds(), op).await?.reply;
+        let reply = send_in_order(&*self.meta, op).await?;
         if reply.recalls {
             self.locks.is_now_shared(op.ino);
         }
@@ -273,12 +318,19 @@ impl<M: MetaApi> Vfs<M> {
         }
     }
 
-    async fn wait_for_lock(&self, caller: Caller, op: &pb::SetLockOp, asking: Asking) -> Result<Attempt, ClientError> {
+    async fn wait_for_lock(
+        &self,
+        caller: Caller,
+        op: &pb::SetLockOp,
+        asking: Asking,
+        open_wait: &mut Option<u64>,
+    ) -> Result<Attempt, ClientError> {
         let mut waiting = self.locks.wait();
         let op = pb::SetLockOp { wait: waiting.number, ..*op };
+        *open_wait = Some(waiting.number);
         let ended = self.queue_for_lock(caller, op, asking, &mut waiting).await;
-        if matches!(&ended, Err(error) if !matches!(error, ClientError::Refused(_) | ClientError::SessionLost)) {
-            self.locks.abandon(op.ino, op.owner, waiting.number);
+        if matches!(ended, Ok(_) | Err(ClientError::Refused(_))) {
+            *open_wait = None;
         }
         ended
     }

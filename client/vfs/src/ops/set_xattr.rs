@@ -43,7 +43,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Checks a squashed root, whom the kernel does not check. It may change `user` attributes of files that it can
-    /// write to, and ACLs of its own files.
+    /// write to, except on sticky directories of others, and ACLs of its own files.
     pub(crate) async fn admit_xattr_change(&self, caller: &Caller, ino: u64, name: &[u8]) -> Result<(), ClientError> {
         if is_own(name) || self.hides_xattr(name) {
             return Err(FsErrno::OpNotSupp.into());
@@ -52,6 +52,13 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         if !name.starts_with(b"user.") {
+            return Err(FsErrno::Perm.into());
+        }
+        let attr = self.fresh_attr(caller, ino).await?;
+        if attr.kind() == pb::FileKind::Directory
+            && attr.mode & libc::S_ISVTX != 0
+            && ![0, attr.uid].contains(&caller.uid)
+        {
             return Err(FsErrno::Perm.into());
         }
         self.admit(caller, ino, W_OK).await

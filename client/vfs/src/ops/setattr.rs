@@ -89,6 +89,10 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<pb::Attr, ClientError> {
         self.writable()?;
         self.may_change(caller.pid).await?;
+        // The cluster lets anybody clear set-ID bits, as a write does.
+        if set.mode.is_some() {
+            self.admit_owner(&caller, ino).await?;
+        }
         if set.size.is_some_and(|size| size > FILE_BYTES_MAX) {
             return Err(FsErrno::FBig.into());
         }

@@ -76,7 +76,7 @@ impl<M: MetaApi> Vfs<M> {
         let appends = appends || (self.pages.may_be_old_end(handle.ino, offset) && appends_by_flag(thread).await);
         let write = Write { thread, route, range: offset..offset.saturating_add(data.len() as u64), appends };
         let _writing = self.pages.writing(handle.ino, &write);
-        let place = self.take_write((&handle, Some(thread)), (offset, appends), data, unprivileged).await?;
+        let place = self.take_write(fh, (&handle, Some(thread)), (offset, appends), data, unprivileged).await?;
         let len = place.end - place.start;
         self.pages.wrote(handle.ino, &Write { range: offset..offset.saturating_add(len), ..write }, place.start).await;
         Ok(len as u32)
@@ -87,7 +87,13 @@ impl<M: MetaApi> Vfs<M> {
         let handle = self.known_file(transfer.fh).await?;
         // A mapping never extends a file, but the kernel may not know that another client has shortened it.
         let inside = self.data.size(&handle.file).saturating_sub(transfer.offset).min(data.len() as u64);
-        let taken = self.take_write((&handle, None), (transfer.offset, false), data.slice(..inside as usize), None);
+        let taken = self.take_write(
+            transfer.fh,
+            (&handle, None),
+            (transfer.offset, false),
+            data.slice(..inside as usize),
+            None,
+        );
         let place = taken.await?;
         // No close may follow, and munmap(2) does not wait for the release.
         if self.handles.was_closed(transfer.fh) {
@@ -99,6 +105,7 @@ impl<M: MetaApi> Vfs<M> {
     /// Returns where the bytes are that fit. No `thread`: a mapping has them, so they are accepted already.
     async fn take_write(
         &self,
+        fh: Fh,
         (handle, thread): (&FileHandle, Option<u32>),
         (offset, appends): (u64, bool),
         data: Bytes,
@@ -113,7 +120,7 @@ impl<M: MetaApi> Vfs<M> {
         };
         self.hear_losses();
         handle.file.check_death()?;
-        handle.check_locks(self.meta.session())?;
+        self.check_locks_of(handle.ino, fh)?;
         if self.guard_write(handle, offset, &data).await? {
             return Ok(offset..offset + data.len() as u64);
         }

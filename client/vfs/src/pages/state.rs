@@ -281,6 +281,15 @@ impl Pages {
         self.kept.newest = self.kept.newest.min(1);
     }
 
+    /// The kernel got an error in place of a reply that this state has counted. It may have any earlier size.
+    pub fn miss_reply(&mut self) {
+        self.kept.forced = None;
+        self.kept.size_min = 0;
+        self.growth = Growth::default();
+        self.next_size_max = None;
+        self.is_inherited = true;
+    }
+
     /// Done when the kernel may be told to drop the attributes. It may then ignore the last ones.
     pub fn invalidate_attr(&mut self, now: Instant) -> Next<()> {
         if self.barrier.is_pending(now) {

@@ -3,6 +3,8 @@
 //! says what may wait (docs/internals/kernel.md).
 
 mod access;
+pub(crate) mod descriptions;
+pub(crate) mod dying;
 pub(crate) mod open_files;
 pub(crate) mod tree;
 
@@ -140,6 +142,21 @@ pub(crate) fn appends_by_flag(waiting_thread: u32, patience: Duration) -> bool {
     let is_write = words.next().and_then(|number| number.parse().ok()) == Some(libc::SYS_pwritev2);
     let flags = words.nth(5).and_then(|word| u64::from_str_radix(word.trim_start_matches("0x"), 16).ok());
     is_write && flags.is_some_and(|flags| flags & libc::RWF_APPEND as u64 != 0)
+}
+
+/// Whether a thread waits in rename(2). None: /proc does not tell. Call it aside, and with a deadline.
+#[doc(hidden)]
+pub fn is_renaming(waiting_thread: u32, patience: Duration) -> Option<bool> {
+    let call = waiting_call(waiting_thread, patience).filter(|_| has_own_proc())?;
+    Some(match call.split_ascii_whitespace().next()?.parse().ok()? {
+        libc::SYS_renameat2 => true,
+        #[cfg(target_arch = "x86_64")]
+        libc::SYS_rename | libc::SYS_renameat => true,
+        // renameat(2), which the crate libc does not name for each C library.
+        #[cfg(target_arch = "aarch64")]
+        38 => true,
+        _ => false,
+    })
 }
 
 /// A path to the file for whose lock a thread waits. Only root is told. Call it aside, and with a deadline.

@@ -3,6 +3,7 @@
 //!
 //! Invariant: no read sends a request to this mount.
 
+use super::descriptions::{self, Descriptor};
 use super::{Status, has_own_proc, start, with_access_to};
 use holdfast_common::lru::Lru;
 use holdfast_daemon::task;
@@ -27,9 +28,16 @@ const CACHED_PROCESSES_MAX: usize = 256;
 /// Major and minor number.
 type Device = (u32, u32);
 
-/// Files of this mount, by inode. True: the process can change the file through a mapping.
+/// Files of this mount, by inode.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OpenFiles(BTreeMap<u64, bool>);
+pub struct OpenFiles(BTreeMap<u64, OpenFile>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct OpenFile {
+    /// The process can change the file through a mapping.
+    is_mappable: bool,
+    fds: Vec<u32>,
+}
 
 /// Why /proc does not tell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,8 +63,13 @@ impl OpenFiles {
         self.0.contains_key(&ino)
     }
 
+    /// The descriptors of a file.
+    pub fn numbers(&self, ino: u64) -> impl Iterator<Item = u32> {
+        self.0.get(&ino).map(|file| file.fds.clone()).unwrap_or_default().into_iter()
+    }
+
     pub fn mappable(&self) -> Vec<u64> {
-        self.0.iter().filter_map(|(ino, is_mappable)| is_mappable.then_some(*ino)).collect()
+        self.0.iter().filter_map(|(ino, file)| file.is_mappable.then_some(*ino)).collect()
     }
 }
 
@@ -95,9 +108,24 @@ impl Inspector {
         let read = move || {
             let maps = fs::read(format!("/proc/{pid}/maps"))?;
             let maps = String::from_utf8_lossy(&maps);
-            Ok(OpenFiles(maps.lines().filter_map(|line| Some((written_file(line, device)?, true))).collect()))
+            let mapped = OpenFile { is_mappable: true, fds: Vec::new() };
+            Ok(OpenFiles(maps.lines().filter_map(|line| Some((written_file(line, device)?, mapped.clone()))).collect()))
         };
         self.read(pid, read).await
+    }
+
+    /// Whether these descriptors of a process and its descendants are known to come from at most so many opens.
+    pub async fn has_at_most(&self, pid: u32, descriptors: &[Descriptor], opens_count: usize) -> bool {
+        let descriptors = descriptors.to_vec();
+        descriptors.len() <= opens_count
+            || self.read(pid, move || Ok(descriptions::are_at_most(&descriptors, opens_count))).await == Ok(true)
+    }
+
+    /// Whether one of `others` is known to come from the same open.
+    pub async fn is_among(&self, one: Descriptor, others: &[Descriptor]) -> bool {
+        let others = others.to_vec();
+        self.read(one.pid, move || Ok(others.iter().any(|other| one.is_same_as(*other) == Some(true)))).await
+            == Ok(true)
     }
 
     /// When a process has started, since the boot.
@@ -153,7 +181,9 @@ fn read_descriptors(pid: u32, device: Device) -> io::Result<OpenFiles> {
                 let access = fs::symlink_metadata(&link).map_or(0, |link| link.mode() & READ_WRITE);
                 // O_PATH has neither bit, and cannot hold a lock.
                 if access != 0 {
-                    *files.0.entry(file.stx_ino).or_default() |= access == READ_WRITE;
+                    let open = files.0.entry(file.stx_ino).or_default();
+                    open.is_mappable |= access == READ_WRITE;
+                    open.fds.extend(link.file_name().and_then(|name| name.to_str()?.parse::<u32>().ok()));
                 }
             }
             // The refusal may also come from another user's FUSE mount. Then the link itself can be read.

@@ -8,7 +8,7 @@ use holdfast_meta::{Answer, MetaApi, NameCache};
 use holdfast_proto::pb::{self, push::Event};
 use holdfast_proto::{Ask, Op, session_key};
 use holdfast_rules::apply::{self, Verdict};
-use holdfast_rules::store::{KvCommit, mem_store::MemStore};
+use holdfast_rules::store::{KvCommit, lock_record::FileLocks, mem_store::MemStore, read};
 use parking_lot::Mutex;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -104,19 +104,61 @@ pub struct Session {
     cluster: Arc<Mutex<Cluster>>,
     /// Has the session and its key.
     blank: pb::Mutation,
+    volume: u32,
     pushes: Mutex<Option<mpsc::UnboundedReceiver<pb::Push>>>,
 }
 
 impl Session {
     pub fn open(shared: &Arc<Mutex<Cluster>>) -> Arc<Session> {
         let mut cluster = shared.lock();
-        let (uuid, (pushes, receiver)) = ([cluster.log_index as u8; 16], mpsc::unbounded_channel());
+        let (uuid, (pushes, receiver)) = (u128::from(cluster.log_index).to_le_bytes(), mpsc::unbounded_channel());
         let key = session_key::stored(&uuid, "");
         let open = pb::OpenSessionOp { uuid: uuid.to_vec().into(), volume: "v".into(), ..Default::default() };
-        let session = cluster.set_up(open).session;
+        let pb::OpenSessionReply { session, volume, .. } = cluster.set_up(open);
         cluster.clients.insert(session, Client { seq: 0, pushes, cache: None, leased_from: Instant::now() });
         let blank = pb::Mutation { session, key, ..Default::default() };
-        Arc::new(Session { cluster: shared.clone(), blank, pushes: Mutex::new(Some(receiver)) })
+        Arc::new(Session { cluster: shared.clone(), blank, volume, pushes: Mutex::new(Some(receiver)) })
+    }
+
+    pub fn mutate_now<R: Message + Default>(
+        &self,
+        creds: &pb::Creds,
+        op: pb::mutation::Op,
+    ) -> Result<Answer<R>, ClientError> {
+        self.client(|client| client.seq += 1);
+        let seq = self.client(|client| client.seq);
+        let mutation = pb::Mutation { seq, creds: Some(creds.clone()), op: Some(op), ..self.blank.clone() };
+        let verdict = self.cluster.lock().apply(mutation);
+        self.cluster.lock().answer(verdict)
+    }
+
+    pub fn query_now<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
+        let pb::Mutation { session, key, .. } = self.blank.clone();
+        let query =
+            pb::Query { session, key, creds: Some(creds.clone()), ask: Some(ask.into_wire()), ..Default::default() };
+        let verdict = self.cluster.lock().store.view(|view| holdfast_rules::query::answer(view, &query));
+        self.cluster.lock().answer(verdict.expect("answers"))
+    }
+
+    /// Without `timed_out`, this is an eviction.
+    pub fn expire(&self, timed_out: bool) {
+        let mut cluster = self.cluster.lock();
+        if cluster.clients.remove(&self.session()).is_some() {
+            cluster.set_up(pb::ExpireSessionsOp { sessions: vec![self.session()], timed_out });
+        }
+    }
+
+    pub fn is_alive(&self) -> bool {
+        self.cluster.lock().clients.contains_key(&self.session())
+    }
+
+    pub fn push_to(&self, pushes: mpsc::UnboundedSender<pb::Push>) {
+        self.client(|client| client.pushes = pushes);
+    }
+
+    /// The locks of all sessions in a file.
+    pub fn locks(&self, ino: u64) -> FileLocks {
+        self.cluster.lock().store.view(|view| read::locks(view, self.volume, ino)).expect("reads")
     }
 
     fn client<T>(&self, visit: impl FnOnce(&mut Client) -> T) -> T {
@@ -127,20 +169,14 @@ impl Session {
 impl MetaApi for Session {
     async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
         dice::pause().await;
-        self.client(|client| client.seq += 1);
-        let (seq, creds, op) = (self.client(|client| client.seq), Some(creds.clone()), Some(op.into_wire()));
-        let verdict = self.cluster.lock().apply(pb::Mutation { seq, creds, op, ..self.blank.clone() });
-        let answer = self.cluster.lock().answer(verdict);
+        let answer = self.mutate_now(creds, op.into_wire());
         dice::pause().await;
         answer
     }
 
     async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
         dice::pause().await;
-        let (pb::Mutation { session, key, .. }, creds) = (self.blank.clone(), Some(creds.clone()));
-        let query = pb::Query { session, key, creds, ask: Some(ask.into_wire()), ..Default::default() };
-        let verdict = self.cluster.lock().store.view(|view| holdfast_rules::query::answer(view, &query));
-        let answer = self.cluster.lock().answer(verdict.expect("answers"));
+        let answer = self.query_now(creds, ask);
         dice::pause().await;
         answer
     }

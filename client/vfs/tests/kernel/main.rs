@@ -8,6 +8,7 @@ mod cluster;
 mod dice;
 mod followed;
 mod inode;
+mod locks;
 mod oracle;
 #[path = "../../../../tests/sim/os.rs"]
 mod os;
@@ -18,6 +19,7 @@ mod shortened;
 use calls::{File, Lock};
 use cluster::{Cluster, Session, SlowStore};
 use dice::{below, one_in, pick};
+use futures::future::LocalBoxFuture;
 use holdfast_data::{Data, DataConfig};
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{ROOT_INO, pb};
@@ -122,8 +124,13 @@ async fn run() {
     );
 }
 
+/// One run of a model.
+type Model = fn() -> LocalBoxFuture<'static, ()>;
+
+const PAGES: Model = || Box::pin(async { tokio::time::timeout(HANGS_AFTER, run()).await.expect("a hang") });
+
 /// Returns what went wrong, and the trace if one is wanted.
-fn run_seed(seed: u64, traces: bool) -> (Option<String>, Vec<String>) {
+fn run_seed(model: Model, seed: u64, traces: bool) -> (Option<String>, Vec<String>) {
     let run = move || {
         os::seed_process(0);
         os::set_clock(0);
@@ -132,7 +139,7 @@ fn run_seed(seed: u64, traces: bool) -> (Option<String>, Vec<String>) {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
             runtime.expect("a runtime").block_on(async {
                 dice::begin(seed);
-                tokio::time::timeout(HANGS_AFTER, run()).await.expect("a hang");
+                model().await;
             });
         });
         let text = |panic: Box<dyn std::any::Any + Send>| {
@@ -148,12 +155,11 @@ fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
-#[test]
-fn no_seed_reads_wrong_bytes() {
+fn run_seeds(model: Model, usual_count: u64) {
     let first = setting("HOLDFAST_SEED");
-    let count = setting("HOLDFAST_SEEDS").unwrap_or(first.map_or(500, |_| 1));
+    let count = setting("HOLDFAST_SEEDS").unwrap_or(first.map_or(usual_count, |_| 1));
     let failure = |seed| {
-        let (failure, trace) = run_seed(seed, count == 1);
+        let (failure, trace) = run_seed(model, seed, count == 1);
         failure.map(|failure| format!("{}\nHOLDFAST_SEED={seed} {failure}", trace.join("\n")))
     };
     let failures = (first.unwrap_or(1)..).take(count as usize).filter_map(failure);
@@ -162,13 +168,23 @@ fn no_seed_reads_wrong_bytes() {
 }
 
 #[test]
+fn no_seed_reads_wrong_bytes() {
+    run_seeds(PAGES, 500);
+}
+
+#[test]
+fn no_seed_misleads_a_program_about_its_locks() {
+    run_seeds(|| Box::pin(locks::run()), 300);
+}
+
+#[test]
 fn seeds_that_have_failed_once_pass() {
-    assert_eq!([9_570, 10_828].map(|seed| run_seed(seed, false).0), [None, None]);
+    assert_eq!([9_570, 10_828].map(|seed| run_seed(PAGES, seed, false).0), [None, None]);
 }
 
 #[test]
 fn a_seed_always_makes_the_same_run() {
-    (1..=10).for_each(|seed| assert!(run_seed(seed, true) == run_seed(seed, true), "seed {seed}"));
+    (1..=10).for_each(|seed| assert!(run_seed(PAGES, seed, true) == run_seed(PAGES, seed, true), "seed {seed}"));
 }
 
 #[cfg(feature = "faults")]

@@ -5,6 +5,7 @@
 //! allowed in.
 
 mod holders;
+mod lift;
 mod reclaim;
 mod scan;
 
@@ -14,6 +15,7 @@ use crate::process::open_files::Inspector;
 use crate::process::tree;
 use crate::{Caller, Fh, Vfs};
 use holdfast_common::error::ClientError;
+use holdfast_common::metrics;
 use holdfast_common::suspend::{Suspends, since_boot};
 use holdfast_meta::{Answer, MetaApi, pinned};
 use holdfast_notes::Found;
@@ -66,6 +68,8 @@ struct LostLock {
     holders: tokio::sync::watch::Sender<Option<Holders>>,
     /// Open files that a fenced process may have changed through a mapping.
     mapped_files: Mutex<BTreeSet<u64>>,
+    /// Counts the calls of `discard_fenced_pages`. Each has a receiver while it runs.
+    discards: tokio::sync::watch::Sender<u64>,
 }
 
 /// The processes that hold a lost lock. If there are none, all programs are fenced.
@@ -119,6 +123,7 @@ impl Fence {
             path: OnceCell::new(),
             holders: Default::default(),
             mapped_files: Mutex::default(),
+            discards: Default::default(),
         });
         self.lost.lock().insert((ino, owner), lost.clone());
         self.needs_scan.notify_one();
@@ -214,6 +219,29 @@ impl<M: MetaApi> Vfs<M> {
         }
     }
 
+    /// Call it after a request for a lock has failed. An unanswered downgrade loses the lock.
+    pub(crate) fn fence_if_lost(&self, ino: u64, owner: u64) {
+        let Some(holder) = self.locks.lost_holder(ino, owner) else { return };
+        if !self.lost_locks().iter().any(|lost| (lost.ino, lost.owner) == (ino, owner)) {
+            metrics::failed(metrics::LOCK_LOSSES);
+            tracing::error!(pid = holder.locker, ino, "file lock lost: the cluster did not answer its downgrade");
+            self.fence.add(ino, owner, holder);
+        }
+    }
+
+    /// # Errors
+    /// EIO: a lock that was taken with this handle is lost.
+    pub(crate) fn check_locks_of(&self, ino: u64, fh: Fh) -> Result<(), FsErrno> {
+        if !self.fence.may_have_lost_locks() {
+            return Ok(());
+        }
+        let is_of_handle =
+            |lost: &Arc<LostLock>| lost.ino == ino && self.locks.handles_of(ino, lost.owner).contains(&fh);
+        let Some(lost) = self.lost_locks().into_iter().find(is_of_handle) else { return Ok(()) };
+        self.locks.tell_loss(ino, lost.owner);
+        Err(FsErrno::Io)
+    }
+
     /// The lost locks that their owners have not released yet.
     fn lost_locks(&self) -> Vec<Arc<LostLock>> {
         let mut all = self.fence.lost.lock();
@@ -230,12 +258,24 @@ impl<M: MetaApi> Vfs<M> {
 
     async fn is_fenced(&self, writer: Writer) -> bool {
         for lost in self.lost_locks() {
-            if self.is_fenced_by(&lost, writer).await {
+            let discards_count = *lost.discards.borrow();
+            let is_discarded = || {
+                let is_running = lost.discards.receiver_count() > 0;
+                matches!(writer, Writer::Mapping(_)) && (is_running || *lost.discards.borrow() != discards_count)
+            };
+            let was_discarded = is_discarded();
+            if !self.is_fenced_by(&lost, writer).await {
+                continue;
+            }
+            if !was_discarded {
                 // close(2) does not wait for the release that ends its lock.
                 self.locks.wait_for_last_closes(lost.ino).await;
-                if self.locks.is_lost(lost.ino, lost.owner) {
-                    return true;
+            }
+            if was_discarded || is_discarded() || self.locks.is_lost(lost.ino, lost.owner) {
+                if matches!(writer, Writer::Thread(_)) {
+                    self.locks.tell_loss(lost.ino, lost.owner);
                 }
+                return true;
             }
         }
         false

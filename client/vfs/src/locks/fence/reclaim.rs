@@ -5,6 +5,7 @@
 use super::LostLock;
 use crate::locks::delegation::Way;
 use crate::locks::expired::ExpiredLocks;
+use crate::locks::send_in_order;
 use crate::process::Status;
 use crate::{Fh, Vfs, attr_of};
 use holdfast_common::error::ClientError;
@@ -18,8 +19,6 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// While other requests about the file's locks are at the cluster.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Of each directory, so much is searched for the name of a lock file.
 const LISTED_BYTES: u32 = 128 << 10;
 const NAMES_MAX: usize = 32;
@@ -82,18 +81,16 @@ impl<M: MetaApi> Vfs<M> {
     async fn reclaim(&self, expired: ExpiredLocks, session: u64) -> Result<(), ClientError> {
         let ino = expired.ino;
         // No unlock may pass the request.
-        let asking = loop {
-            self.locks.end_delegation(ino, &mut self.inodes.locks(ino), session);
-            match self.locks.way_of_close(ino).await? {
-                Way::Cluster(asking) if asking.is_alone => break Some(asking),
-                Way::Cluster(_) => {}
-                Way::Here(()) => break None,
+        let way = loop {
+            match self.locks.way_alone(ino).await? {
+                // The answer to a request of the expired session has just brought a delegation.
+                Way::Here(()) if self.locks.end_delegation(ino, &mut self.inodes.locks(ino), session) => {}
+                way => break way,
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
         };
-        let is_reclaimed = asking.is_some() && self.send_reclaim(expired).await?;
+        let is_reclaimed = matches!(way, Way::Cluster(_)) && self.send_reclaim(expired).await?;
         let owners = self.locks.end_reclaim(expired, is_reclaimed.then_some(session));
-        drop(asking);
+        drop(way);
         if is_reclaimed {
             tracing::info!(ino, "file locks reclaimed after the session expired: their holders go on");
             for fh in owners.keys().flat_map(|owner| self.locks.handles_of(ino, *owner)) {
@@ -116,7 +113,7 @@ impl<M: MetaApi> Vfs<M> {
         if !Feature::LapsedLocks.is_at(self.meta.level()) {
             return Ok(false);
         }
-        match self.meta.mutate(&own_creds(), self.locks.reclaim_op(expired)).await {
+        match send_in_order(&*self.meta, self.locks.reclaim_op(expired)).await {
             Ok(_) => Ok(true),
             Err(error @ (ClientError::Unavailable(_) | ClientError::SessionLost)) => Err(error),
             Err(_) => Ok(false),
@@ -125,9 +122,7 @@ impl<M: MetaApi> Vfs<M> {
 
     fn renew_handle(&self, fh: Fh, expired: ExpiredLocks, session: u64) {
         let Ok(handle) = self.file(fh) else { return };
-        for under in [&handle.lock_session, &handle.attached_session] {
-            let _ = under.compare_exchange(expired.session, session, SeqCst, SeqCst);
-        }
+        let _ = handle.attached_session.compare_exchange(expired.session, session, SeqCst, SeqCst);
         self.note_handle(fh, &handle);
     }
 

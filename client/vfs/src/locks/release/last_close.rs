@@ -62,6 +62,12 @@ impl Locks {
         });
     }
 
+    /// Whether a close of a descriptor that this owner has locked with has just returned.
+    pub(crate) fn is_just_closed(&self, ino: u64, owner: u64) -> bool {
+        let closed = self.inodes.with_locks(ino, |file| file.owners.get(&owner)?.closed).flatten();
+        closed.is_some_and(|closed| closed.elapsed() < LAST_CLOSE_LAG)
+    }
+
     /// Whether a close has released locks since a request was refused. The request was sent when `begun` closes had
     /// done so. Waits where the release of a descriptor that was just closed may be on its way.
     pub async fn overtaken(&self, ino: u64, owner: u64, begun: u64) -> bool {

@@ -8,17 +8,19 @@
 //! Invariant: no other client gets a lock before the data that was written under it is committed or discarded.
 
 pub(super) mod last_close;
+mod repair;
 
 use super::delegation::{Way, range_of};
-use super::{Dropping, LockKind, Locks};
+use super::{Dropping, LockKind, Locks, send_in_order};
 use crate::inodes::file_locks::{Close, FileLocks, ReleasedOwners, Trigger};
 use crate::{FileHandle, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_data::Unsaved;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::MetaApi;
+use holdfast_notes::request;
 use holdfast_proto::limits::LOCK_OWNERS_MAX;
-use holdfast_proto::range_lock::Mode;
+use holdfast_proto::range_lock::{Mode, Range};
 use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
 use std::time::Duration;
@@ -110,7 +112,7 @@ impl Locks {
 }
 
 impl<M: MetaApi> Vfs<M> {
-    /// All four steps for an unlock. Its caller gets any error, so nothing is retried.
+    /// All four steps for an unlock. The lock ends also if the caller gets an error: then a task retries.
     pub(crate) async fn release_range(
         &self,
         handle: &FileHandle,
@@ -118,27 +120,34 @@ impl<M: MetaApi> Vfs<M> {
         op: pb::SetLockOp,
     ) -> Result<(), ClientError> {
         let pb::SetLockOp { ino, owner, .. } = op;
-        let Some(newest) = self.locks.begin_range_release(ino, owner, kind) else { return Ok(()) };
+        if self.locks.begin_range_release(ino, owner, kind).is_none() {
+            return Ok(());
+        }
         let range = range_of(&op).ok_or(FsErrno::Inval)?;
         let strongest = self.locks.strongest_released(ino, Trigger::Unlock { owner, kind, range });
-
+        // Only an earlier process of the mount can have left an unlock half done.
+        if strongest.is_none() && !request::is_repeated() {
+            return Ok(());
+        }
+        self.discard_fenced_pages(ino, |lost| lost == owner).await;
         let flushed = self.flush_for_release(handle, strongest, Unsaved::Stays).await;
 
-        for wait in self.locks.abandoned(ino, owner) {
-            self.meta.mutate(&own_creds(), pb::CancelLockOp { ino, wait }).await?;
-            self.locks.cancelled(ino, owner, wait);
-        }
-        // Lives until the end, so that no close takes the lock again meanwhile (last_close.rs).
-        let way = self.locks.decide(ino, || self.locks.unlock_here(&op, range)).await?;
+        self.locks.change_if_known(ino, owner, |file| file.begin_unlock(owner, kind, range));
+        let sent = self.send_unlock(op, range).await;
+        self.repair_locks(ino, owner, |file| file.end_unlock(&op, kind, range, sent.is_ok()));
+        sent.and(flushed)
+    }
+
+    async fn send_unlock(&self, op: pb::SetLockOp, range: Range) -> Result<(), ClientError> {
+        // Lives until the end, so that no delegation begins meanwhile.
+        let way = self.locks.decide(op.ino, || self.locks.unlock_here(&op, range)).await?;
         if let Way::Cluster(_) = &way {
-            match self.meta.mutate(&own_creds(), op).await {
+            match send_in_order(&*self.meta, op).await {
                 Ok(_) | Err(ClientError::SessionLost | ClientError::Refused(FsErrno::Stale)) => {}
                 Err(error) => return Err(error),
             }
         }
-
-        self.locks.change(ino, owner, |file| file.end_range_release(owner, kind, range, newest));
-        flushed
+        Ok(())
     }
 
     /// Step 2, which a close takes also without locks. `lock`: the strongest lock that ends. `unsaved`: what becomes of
@@ -159,13 +168,26 @@ impl<M: MetaApi> Vfs<M> {
         Ok(())
     }
 
-    /// Step 3 for a close. If the cluster does not answer, the close returns, and a task retries.
+    /// Step 3 for a close. An owner that was granted nothing does not wait for the cluster.
+    pub(crate) async fn finish_release(&self, release: Release) {
+        match release.dropping {
+            Some(dropping) if release.strongest.is_some() => self.send_release(dropping).await,
+            Some(dropping) => self.release_in_background(dropping),
+            None => {}
+        }
+    }
+
+    pub(crate) fn release_in_background(&self, dropping: Dropping) {
+        dropping.note_closed();
+        task::spawn(retry_send_release(self.meta.clone(), dropping));
+    }
+
+    /// If the cluster does not answer, the close returns, and a task retries.
     pub(crate) async fn send_release(&self, dropping: Dropping) {
         let asked = send_release_once(&*self.meta, &dropping).await;
         if let Err(error @ ClientError::Unavailable(_)) = &asked {
             tracing::warn!(ino = dropping.ino, %error, "cannot release the locks of a closed file; retrying");
-            dropping.note_closed();
-            task::spawn(retry_send_release(self.meta.clone(), dropping));
+            self.release_in_background(dropping);
         } else if let Err(error) = asked {
             log_failure(dropping.ino, &error);
         }
@@ -176,21 +198,15 @@ impl<M: MetaApi> Vfs<M> {
 async fn send_release_once<M: MetaApi>(meta: &M, dropping: &Dropping) -> Result<(), ClientError> {
     let ino = dropping.ino;
     for wait in &dropping.waits {
-        meta.mutate(&own_creds(), pb::CancelLockOp { ino, wait: *wait }).await?;
+        send_in_order(meta, pb::CancelLockOp { ino, wait: *wait }).await?;
     }
-    let leftovers = dropping.locks.inodes.with_locks(ino, |file| file.leftovers(ino)).unwrap_or_default();
-    for (op, range) in leftovers {
-        if let Way::Cluster(_asking) = dropping.locks.decide(ino, || dropping.locks.unlock_here(&op, range)).await? {
-            meta.mutate(&own_creds(), op).await?;
-        }
-        dropping.locks.change(ino, op.owner, |file| file.forget_leftover(&op, range));
-    }
+    repair::run(meta, &dropping.locks, ino).await?;
     let _asking = match dropping.locks.decide(ino, || dropping.locks.drop_here(ino, &dropping.owners)).await? {
         Way::Here(()) => return Ok(()),
         Way::Cluster(asking) => asking,
     };
     for owners in dropping.owners.chunks(LOCK_OWNERS_MAX) {
-        meta.mutate(&own_creds(), pb::DropLocksOp { ino, owners: owners.to_vec() }).await?;
+        send_in_order(meta, pb::DropLocksOp { ino, owners: owners.to_vec() }).await?;
     }
     Ok(())
 }
@@ -198,9 +214,8 @@ async fn send_release_once<M: MetaApi>(meta: &M, dropping: &Dropping) -> Result<
 /// Tries until the cluster answers. A lock that is not released blocks others for as long as the session lasts.
 async fn retry_send_release<M: MetaApi>(meta: Arc<M>, dropping: Dropping) {
     loop {
-        tokio::time::sleep(RETRY_INTERVAL).await;
         match send_release_once(&*meta, &dropping).await {
-            Err(ClientError::Unavailable(_)) => {}
+            Err(ClientError::Unavailable(_)) => tokio::time::sleep(RETRY_INTERVAL).await,
             Ok(()) => return,
             Err(error) => {
                 log_failure(dropping.ino, &error);

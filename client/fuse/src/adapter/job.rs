@@ -1,0 +1,200 @@
+//! A request from its callback to its reply.
+
+use super::abandoned::{Abandoned, Footprint, Kind, Undelivered};
+use super::call::{Asked, Call};
+use super::drive::Needs;
+use super::repeats::{self, Repeats};
+use super::view::View;
+use super::{Adapter, Refuse, refuse};
+use fuser::Errno;
+use futures::future::BoxFuture;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::FsErrno;
+use holdfast_vfs::Vfs;
+use holdfast_vfs::interrupt::{Waiter, killed};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use tracing::Instrument;
+
+/// The kernel sends no FUSE_INTERRUPT for direct IO, and not always for the close of an exiting process.
+const WITHOUT_INTERRUPT: [&str; 3] = ["read", "write", "flush"];
+
+/// How a request runs whose work gives a `T`.
+pub(super) struct Job<T> {
+    needs: Needs,
+    footprint: Footprint,
+    undelivered: fn(&T) -> Undelivered,
+}
+
+impl<T> Job<T> {
+    pub fn new(needs: Needs, footprint: Footprint) -> Job<T> {
+        Job { needs, footprint, undelivered: |_| Undelivered::Nothing }
+    }
+
+    /// Says what the reply gives to the kernel.
+    pub fn giving(self, undelivered: fn(&T) -> Undelivered) -> Job<T> {
+        Job { undelivered, ..self }
+    }
+}
+
+impl<T> From<Needs> for Job<T> {
+    fn from(needs: Needs) -> Job<T> {
+        Job::new(needs, Footprint::default())
+    }
+}
+
+impl<T> From<Footprint> for Job<T> {
+    fn from(footprint: Footprint) -> Job<T> {
+        Job::new(Needs::Names, footprint)
+    }
+}
+
+/// The reply to a directory listing, which the work fills. It is empty once the reply is sent.
+pub(super) struct Listing<R>(Arc<Mutex<Option<R>>>);
+
+impl<R> Listing<R> {
+    /// The reply, and a second reference for the work.
+    pub fn pair(reply: R) -> (Listing<R>, Listing<R>) {
+        let shared = Arc::new(Mutex::new(Some(reply)));
+        (Listing(shared.clone()), Listing(shared))
+    }
+
+    /// True when the reply takes no more entries.
+    pub fn add(&self, add: impl FnOnce(&mut R) -> bool) -> bool {
+        self.0.lock().as_mut().is_none_or(add)
+    }
+
+    pub fn send(self, send: impl FnOnce(R)) {
+        if let Some(reply) = self.0.lock().take() {
+            send(reply);
+        }
+    }
+}
+
+impl<R: Refuse> Refuse for Listing<R> {
+    fn refuse(self, errno: Errno) {
+        self.send(|reply| reply.refuse(errno));
+    }
+}
+
+/// What a request needs to go on without its caller.
+struct Fallback<M: MetaApi> {
+    id: u64,
+    footprint: Footprint,
+    vfs: Arc<Vfs<M>>,
+    abandoned: Arc<Abandoned>,
+    repeats: Arc<Repeats>,
+}
+
+impl<M: MetaApi> Fallback<M> {
+    async fn run(self, call: Call, reply: Box<dyn FnOnce(Errno) + Send>, work: BoxFuture<'_, Option<Undelivered>>) {
+        let running = self.abandoned.add(self.footprint);
+        self.repeats.answered(self.id);
+        // No program sees it. Older kernels unmount all below a name after EIO to a lookup, or EINTR to a rename.
+        let errno = if call.op == "lookup" { Errno::EINTR } else { Errno::EIO };
+        call.end(Some(Errno::EINTR));
+        reply(errno);
+        running.footprint.clean_up(&self.vfs, work.await).await;
+    }
+}
+
+impl<M: MetaApi> Adapter<M> {
+    /// Runs `work`, then replies: with `done` on success, else with the errno.
+    pub(super) fn run<T, R, F>(
+        &self,
+        job: impl Into<Job<T>>,
+        asked: Asked<'_>,
+        reply: R,
+        work: impl FnOnce(Arc<Vfs<M>>) -> F,
+        done: impl FnOnce(View, R, T) + Send + 'static,
+    ) where
+        T: Send + 'static,
+        R: Refuse,
+        F: Future<Output = Result<T, ClientError>> + Send + 'static,
+    {
+        let call = self.begin(asked);
+        if self.failed_lookups.refuses(asked) {
+            return refuse(&call, reply, &FsErrno::Access.into());
+        }
+        let Job { needs, footprint, undelivered } = job.into();
+        let kind = footprint.kind;
+        let fallback = self.fallback(asked, footprint);
+        let earlier = self.abandoned.wait_for_earlier(&fallback.footprint);
+        // An operation's future has up to several KiB. Each layer around it would copy them.
+        let work: BoxFuture<'static, _> = Box::pin(work(self.vfs.clone()));
+        let work = after(earlier, kind, work).instrument(call.span.clone());
+        let view = self.view;
+        let answer = async move {
+            let mut work = std::pin::pin!(work);
+            match unless_killed(&mut work).await {
+                Some(Ok(value)) => {
+                    call.end(None);
+                    done(view, reply, value);
+                }
+                Some(Err(error)) => refuse(&call, reply, &error),
+                None => {
+                    let work = Box::pin(async move { work.await.ok().as_ref().map(undelivered) });
+                    Box::pin(fallback.run(call, Box::new(|errno| reply.refuse(errno)), work)).await;
+                }
+            }
+        };
+        self.drive(needs, kind, asked, Box::pin(answer));
+    }
+
+    /// The same for work that starts uploads at most, and then waits for the cluster.
+    pub(super) fn run_commit<
+        T: Send + 'static,
+        R: Refuse,
+        F: Future<Output = Result<T, ClientError>> + Send + 'static,
+    >(
+        &self,
+        footprint: Footprint,
+        asked: Asked<'_>,
+        reply: R,
+        work: impl FnOnce(Arc<Vfs<M>>) -> F,
+        done: impl FnOnce(View, R, T) + Send + 'static,
+    ) {
+        self.run(footprint, asked, reply, |vfs| self.runtimes.with_data_tasks(work(vfs)), done);
+    }
+
+    fn fallback(&self, (request, _, ino): Asked<'_>, footprint: Footprint) -> Fallback<M> {
+        Fallback {
+            id: repeats::id_of(request),
+            footprint: Footprint { ino, ..footprint },
+            vfs: self.vfs.clone(),
+            abandoned: self.abandoned.clone(),
+            repeats: self.repeats.clone(),
+        }
+    }
+
+    fn drive(&self, needs: Needs, kind: Kind, (request, op, _): Asked<'_>, answer: BoxFuture<'static, ()>) {
+        let needs_polling = WITHOUT_INTERRUPT.contains(&op) || repeats::is_passed_on();
+        // The kernel may name the thread that has caused these, but they are done for all.
+        let thread = if matches!(kind, Kind::Releases | Kind::WritesBack) { 0 } else { request.pid() };
+        let interruptible = self.interrupts.register_for(repeats::id_of(request), Waiter { thread, needs_polling });
+        self.repeats.drive((&self.runtimes, needs), (request, op), interruptible.run(answer));
+    }
+}
+
+/// A change whose caller is killed meanwhile never begins. A close or an unlock must still happen.
+async fn after<T>(
+    earlier: impl Future<Output = ()>,
+    kind: Kind,
+    work: BoxFuture<'static, Result<T, ClientError>>,
+) -> Result<T, ClientError> {
+    if matches!(kind, Kind::ChangesInode | Kind::ChangesNames) {
+        unless_killed(earlier).await.ok_or(FsErrno::Io)?;
+    } else {
+        earlier.await;
+    }
+    work.await
+}
+
+async fn unless_killed<T>(work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        result = work => Some(result),
+        () = killed() => None,
+    }
+}

@@ -1,0 +1,30 @@
+//! The end of a request whose caller was killed. The kernel got an error for it, and does not know what it has done.
+
+use crate::pages::Pages;
+use crate::{Fh, Vfs};
+use holdfast_meta::MetaApi;
+
+impl<M: MetaApi> Vfs<M> {
+    /// The kernel has missed the attributes of an inode. `has_changed`: also a change of its bytes or its size.
+    #[doc(hidden)]
+    pub fn kernel_has_missed(&self, ino: u64, has_changed: bool) {
+        self.pages.update(ino, Pages::miss_reply);
+        if has_changed {
+            self.pages.invalidate(ino);
+            self.pages.drop_attr(ino);
+        }
+    }
+
+    /// Closes a file or directory of which the kernel does not know.
+    #[doc(hidden)]
+    pub async fn undo_open(&self, fh: Fh) {
+        if let Ok(handle) = self.file(fh) {
+            // The reply may have told the kernel to drop its pages.
+            self.kernel_has_missed(handle.ino, true);
+            self.leave_unfinished(fh);
+        }
+        if self.release(fh).await.is_err() {
+            self.releasedir(fh);
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! The connection of one server to the cluster, with outages. As in the real client, a mutation goes on after its
+//! caller has given up, and a client learns of an expired session only by its next request.
+
+use crate::cluster::{Cluster, Session};
+use crate::dice;
+use holdfast_common::error::ClientError;
+use holdfast_meta::{Answer, MetaApi, pinned};
+use holdfast_notes::Notes;
+use holdfast_proto::pb::{self, push::Event};
+use holdfast_proto::{Ask, Op};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+struct State {
+    session: Arc<Session>,
+    away_until: Instant,
+    is_dead: bool,
+    receiver: Option<mpsc::UnboundedReceiver<pb::Push>>,
+}
+
+#[derive(Clone)]
+pub struct Link {
+    cluster: Arc<Mutex<Cluster>>,
+    state: Arc<Mutex<State>>,
+    pushes: mpsc::UnboundedSender<pb::Push>,
+    /// For each mutation in flight, a channel whose receiver lives as long as its caller waits.
+    flights: watch::Sender<Vec<watch::Sender<()>>>,
+    notes: Notes,
+}
+
+async fn in_time<T>(work: impl Future<Output = T>) -> Result<T, ClientError> {
+    timeout(TIMEOUT, work).await.map_err(|_| ClientError::Unavailable("an outage".into()))
+}
+
+impl Link {
+    pub fn new(cluster: &Arc<Mutex<Cluster>>, session: Arc<Session>) -> Link {
+        let (pushes, receiver) = mpsc::unbounded_channel();
+        if session.is_alive() {
+            session.push_to(pushes.clone());
+        }
+        let state = State { session, away_until: Instant::now(), is_dead: false, receiver: Some(receiver) };
+        let notes = Notes::create().expect("shared memory");
+        Link { cluster: cluster.clone(), state: Arc::new(state.into()), pushes, flights: Default::default(), notes }
+    }
+
+    /// The link of the next server. The tasks of this one never get another answer.
+    pub fn replace(&self) -> Link {
+        self.state.lock().is_dead = true;
+        Link::new(&self.cluster, self.current())
+    }
+
+    pub fn current(&self) -> Arc<Session> {
+        self.state.lock().session.clone()
+    }
+
+    pub fn cut_for(&self, time: Duration) {
+        let mut state = self.state.lock();
+        state.away_until = state.away_until.max(Instant::now() + time);
+    }
+
+    /// One way of a message.
+    pub async fn travel(&self) {
+        dice::sleep(4).await;
+        let away_until = || self.state.lock().away_until;
+        while Instant::now() < away_until() {
+            sleep_until(away_until()).await;
+            dice::sleep(20).await;
+        }
+        if self.state.lock().is_dead {
+            std::future::pending().await
+        }
+    }
+
+    fn live_session(&self) -> Arc<Session> {
+        let old = self.current();
+        if !old.is_alive() {
+            let new = Session::open(&self.cluster);
+            new.push_to(self.pushes.clone());
+            self.state.lock().session = new;
+            let lost = Event::SessionLost(pb::SessionLost { session: old.session() });
+            self.pushes.send(pb::Push { event: Some(lost) }).expect("the server listens");
+        }
+        self.current()
+    }
+}
+
+impl MetaApi for Link {
+    async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
+        let under = pinned::check(self.session())?;
+        let (flight, _waiting) = watch::channel(());
+        self.flights.send_modify(|flights| flights.push(flight.clone()));
+        let link = self.clone();
+        let creds = creds.clone();
+        let op = op.into_wire();
+        let sent = tokio::spawn(async move {
+            link.travel().await;
+            let session = link.live_session();
+            let mut answer = Err(ClientError::SessionLost);
+            if session.session() == under {
+                answer = session.mutate_now(&creds, op.clone());
+            }
+            dice::trace(format_args!("    session {under}: {op:?}: {:?}", answer.as_ref().err()));
+            link.travel().await;
+            link.flights.send_modify(|flights| flights.retain(|other| !other.same_channel(&flight)));
+            answer
+        });
+        in_time(sent).await?.expect("the cluster works")
+    }
+
+    async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
+        in_time(self.travel()).await?;
+        let answer = self.live_session().query_now(creds, ask);
+        in_time(self.travel()).await?;
+        answer
+    }
+
+    async fn outcomes_known(&self) -> Result<(), ClientError> {
+        let mut flights = self.flights.subscribe();
+        in_time(flights.wait_for(|flights| !flights.iter().any(watch::Sender::is_closed))).await.map(drop)
+    }
+
+    fn session(&self) -> u64 {
+        self.current().session()
+    }
+
+    fn notes(&self) -> Notes {
+        self.notes.clone()
+    }
+
+    fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
+        self.state.lock().receiver.take()
+    }
+}

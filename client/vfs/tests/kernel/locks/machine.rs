@@ -1,0 +1,93 @@
+//! A mount as its kernel sees it: numbered requests, interrupts, and servers that replace each other.
+
+use super::link::Link;
+use crate::cluster::SlowStore;
+use holdfast_data::{Data, DataConfig};
+use holdfast_notes::{Found, Note, Notes, kinds};
+use holdfast_vfs::interrupt::Interrupts;
+use holdfast_vfs::{Vfs, VfsOptions, pushes};
+use std::cell::Cell;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+#[derive(Clone, Copy, Debug)]
+pub struct Signal {
+    pub at: Instant,
+    /// It kills the caller. That may be a child such as flock(1), whose parent keeps the open file.
+    pub is_fatal: bool,
+}
+
+pub struct Machine {
+    server: watch::Sender<Arc<Vfs<Link>>>,
+    requests_count: Cell<u64>,
+    /// Only outages, kills and expired sessions justify a fence.
+    pub had_fault: Cell<bool>,
+}
+
+fn start_server(link: Link, leases: bool) -> Arc<Vfs<Link>> {
+    let link = Arc::new(link);
+    let data = Data::new(link.clone(), Arc::new(SlowStore::default()), DataConfig::default());
+    let mut options = VfsOptions::default();
+    options.leases = leases;
+    let vfs = Vfs::with_options(link, data, options);
+    tokio::spawn(pushes::run(vfs.clone()));
+    vfs
+}
+
+fn copy<T: Note>(found: &Found, notes: &Notes) {
+    found.all::<T>().for_each(|(key, note)| notes.put(key, &note));
+}
+
+impl Machine {
+    pub fn start(link: Link, leases: bool) -> Machine {
+        let server = watch::Sender::new(start_server(link, leases));
+        Machine { server, requests_count: Cell::new(0), had_fault: Cell::new(false) }
+    }
+
+    pub fn link(&self) -> Arc<Link> {
+        self.server.borrow().meta.clone()
+    }
+
+    /// The next server gets a copy of the notes, because the tasks of the old one cannot be killed.
+    pub fn hand_over(&self) {
+        let old = self.server.borrow().clone();
+        let found = old.notes.read().expect("sound notes");
+        let new = start_server(old.meta.replace(), old.options.leases);
+        copy::<kinds::Handle>(&found, &new.notes);
+        copy::<kinds::HeldLocks>(&found, &new.notes);
+        copy::<kinds::Delegation>(&found, &new.notes);
+        new.go_on(new.resume(&found, None));
+        self.server.send_replace(new);
+    }
+
+    /// Sends a request to each new server until one has answered.
+    pub async fn request<T>(&self, signal: Option<Signal>, work: impl AsyncFn(&Vfs<Link>) -> T) -> T {
+        let id = self.requests_count.get() + 1;
+        self.requests_count.set(id);
+        let mut servers = self.server.subscribe();
+        let mut is_repeated = false;
+        loop {
+            let vfs = servers.borrow_and_update().clone();
+            let interrupts = Arc::new(Interrupts::default());
+            let answer = vfs.notes.request(id, is_repeated).run(interrupts.register(id).run(Box::pin(work(&vfs))));
+            let send_signal = async {
+                if let Some(signal) = signal {
+                    sleep_until(signal.at).await;
+                    interrupts.interrupt(id);
+                    if signal.is_fatal {
+                        self.had_fault.set(true);
+                        interrupts.kill(id);
+                    }
+                }
+                std::future::pending().await
+            };
+            tokio::select! {
+                biased;
+                _ = servers.changed() => is_repeated = true,
+                answer = answer => return answer,
+                () = send_signal => {}
+            }
+        }
+    }
+}

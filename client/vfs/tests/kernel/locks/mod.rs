@@ -1,0 +1,115 @@
+//! The model of locks (docs/internals/locks.md). Programs lock, convert, unlock and close through the real `Vfs`, with
+//! signals, outages, expired sessions and hand-overs.
+//!
+//! Invariant: a program holds exactly the locks that it was told of, or it is fenced. No /proc shows these programs, so
+//! a fence covers their whole mount. A mount whose programs believe that they hold nothing is never fenced.
+
+mod link;
+mod machine;
+mod program;
+
+use crate::cluster::{Cluster, Session};
+use crate::dice::{self, below, one_in, pick};
+use crate::server::NAME;
+use futures::future::{join, join_all};
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::range_lock::Owner;
+use holdfast_proto::{ROOT_INO, pb};
+use holdfast_vfs::locks::LockKind;
+use link::Link;
+use machine::Machine;
+use program::{EIO, Program};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const ROUNDS: usize = 5;
+/// All times are those of the simulated clock.
+const HANGS_AFTER: Duration = Duration::from_secs(3600);
+const SETTLES_WITHIN: Duration = Duration::from_secs(10);
+
+pub async fn run() {
+    let cluster = Cluster::start(0);
+    let judge = Session::open(&cluster);
+    let create = pb::CreateOp { parent: ROOT_INO, name: NAME, mode: 0o644, ..Default::default() };
+    let ino = judge.mutate(&own_creds(), create).await.expect("creates").reply.attr.expect("has attributes").ino;
+    let start = |_| Machine::start(Link::new(&cluster, Session::open(&cluster)), !one_in(4));
+    let machines: Vec<_> = (0..1 + below(3)).map(start).collect();
+    let kind = pick(&[LockKind::Flock, LockKind::Range]);
+    dice::trace(format_args!("{kind:?} on {} machines", machines.len()));
+    let program = |number: usize| Program {
+        machine: &machines[number % machines.len()],
+        owner: 100 + number as u64,
+        kind,
+        ino,
+        fh: None.into(),
+        bytes: Default::default(),
+    };
+    let programs: Vec<_> = (0..machines.len() + below(2)).map(program).collect();
+    for _ in 0..ROUNDS {
+        let work = programs.iter().map(async |program| {
+            for _ in 0..below(7) {
+                dice::sleep(pick(&[0, 10, 30])).await;
+                program.step(&programs).await;
+            }
+        });
+        timeout(HANGS_AFTER, join(join_all(work), disturb(&machines))).await.expect("a hang");
+        if one_in(3) {
+            continue;
+        }
+        timeout(HANGS_AFTER, compare(&judge, ino, &programs)).await.expect("a hang");
+    }
+}
+
+async fn disturb(machines: &[Machine]) {
+    for _ in 0..below(4) {
+        dice::sleep(pick(&[10, 60, 60, 2_000])).await;
+        let number = below(machines.len());
+        let machine = &machines[number];
+        match below(3) {
+            0 => {
+                let time = Duration::from_secs(pick(&[1, 5, 70, 130]));
+                dice::trace(format_args!("machine {number} is cut off for {time:?}"));
+                machine.had_fault.set(true);
+                machine.link().cut_for(time);
+            }
+            1 => {
+                dice::trace(format_args!("machine {number} loses its session"));
+                machine.had_fault.set(true);
+                machine.link().current().expire(!one_in(4));
+            }
+            _ => {
+                machine.link().travel().await;
+                dice::trace(format_args!("machine {number} is handed over"));
+                machine.hand_over();
+            }
+        }
+    }
+}
+
+/// Waits until all is quiet. Then compares the locks of the cluster with what the programs were told.
+async fn compare(judge: &Session, ino: u64, programs: &[Program<'_>]) {
+    for program in programs {
+        let link = program.machine.link();
+        link.travel().await;
+        link.query(&own_creds(), pb::GetattrQuery { ino }).await.expect("the outage is over");
+    }
+    sleep(SETTLES_WITHIN).await;
+    while judge.locks(ino).delegation.is_some() {
+        judge.mutate(&own_creds(), pb::DropLocksOp { ino, owners: Vec::new() }).await.expect("recalls");
+        sleep(Duration::from_secs(2)).await;
+    }
+    for program in programs {
+        let Program { machine, owner, .. } = *program;
+        let is_fenced = program.change().await.inspect_err(|error| assert_eq!(*error, EIO)).is_err();
+        let has_holder = programs.iter().any(|other| std::ptr::eq(other.machine, machine) && other.holds_any());
+        assert!(!is_fenced || (has_holder && machine.had_fault.get()), "a needless fence: {owner}");
+        let locks = judge.locks(ino);
+        assert!(locks.waits.is_empty(), "a wait without a waiter: {:?}", locks.waits);
+        let locks = if program.kind == LockKind::Flock { locks.flocks } else { locks.ranges };
+        for (at, byte) in program.bytes.borrow().iter().enumerate() {
+            let held = locks.mode_at(Owner { session: machine.link().session(), number: owner }, at as u64);
+            assert!(held <= byte.told, "an untold lock: {owner} has {held:?} at {at}");
+            assert!(held == byte.told || is_fenced, "a missing lock: {owner} has {held:?} at {at}");
+        }
+    }
+}

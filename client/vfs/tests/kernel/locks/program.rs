@@ -1,0 +1,150 @@
+//! A program that locks bytes of one file, and remembers what the results of its calls have told it.
+
+use super::machine::{Machine, Signal};
+use crate::dice::{self, below, one_in, pick};
+use holdfast_common::error::ClientError;
+use holdfast_proto::limits::LOCK_LAST_BYTE;
+use holdfast_proto::range_lock::Mode;
+use holdfast_proto::{FsErrno, ROOT_INO, pb};
+use holdfast_vfs::locks::LockKind;
+use holdfast_vfs::ops::set_lock::LockRequest;
+use holdfast_vfs::{Access, Caller, Fh, SetattrRequest};
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::Instant;
+
+pub const BYTES: usize = 4;
+pub const EIO: ClientError = ClientError::Refused(FsErrno::Io);
+/// A second, and the same again after each of two hand-overs.
+const SIGNAL_DELAY_MAX: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Byte {
+    /// The lock that the program believes it holds.
+    pub told: Option<Mode>,
+    /// Another program has got a conflicting lock since.
+    is_overtaken: bool,
+}
+
+pub struct Program<'a> {
+    pub machine: &'a Machine,
+    pub owner: u64,
+    pub kind: LockKind,
+    pub ino: u64,
+    pub fh: Cell<Option<Fh>>,
+    pub bytes: RefCell<[Byte; BYTES]>,
+}
+
+impl Program<'_> {
+    pub async fn step(&self, all: &[Program<'_>]) {
+        let Some(fh) = self.fh.get() else { return self.open().await };
+        let first = below(BYTES);
+        let is_whole = self.kind == LockKind::Flock || one_in(3);
+        let range = if is_whole { 0..BYTES } else { first..first + 1 + below(BYTES - first) };
+        match below(10) {
+            0..5 => self.lock(fh, range, pick(&[Mode::Shared, Mode::Exclusive]), all).await,
+            5..7 => self.unlock(fh, range).await,
+            7 => self.close(fh).await,
+            _ => drop(self.change().await),
+        }
+    }
+
+    pub fn holds_any(&self) -> bool {
+        self.bytes.borrow().iter().any(|byte| byte.told.is_some())
+    }
+
+    fn request(&self, fh: Fh, range: &Range<usize>, mode: pb::LockMode) -> LockRequest {
+        let last = if range.end == BYTES { LOCK_LAST_BYTE } else { range.end as u64 - 1 };
+        LockRequest { fh, owner: self.owner, kind: self.kind, mode, first: range.start as u64, last, pid: 0 }
+    }
+
+    async fn open(&self) {
+        let access = Access::of_flags(libc::O_RDWR);
+        let opened = self.machine.request(None, async |vfs| vfs.open(Caller::ROOT, self.ino, access).await).await;
+        self.fh.set(opened.ok().map(|opened| opened.fh));
+    }
+
+    async fn lock(&self, fh: Fh, range: Range<usize>, mode: Mode, all: &[Program<'_>]) {
+        let before = *self.bytes.borrow();
+        let old_modes = || before[range.clone()].iter().map(|byte| byte.told);
+        // flock(2) gives a shared lock up before it asks for the exclusive one.
+        let starts_anew = self.kind == LockKind::Flock && before[0].told < Some(mode);
+        for byte in &mut self.bytes.borrow_mut()[range.clone()] {
+            *byte = if starts_anew { Byte::default() } else { Byte { told: byte.told.min(Some(mode)), ..*byte } };
+        }
+        let waits = one_in(2);
+        let at = Instant::now() + Duration::from_millis(pick(&[2, 30, 1_000, 1_000, 80_000]));
+        let signal = Signal { at, is_fatal: one_in(6) };
+        let session = self.machine.link().current();
+        let request = self.request(fh, &range, mode.to_wire());
+        dice::trace(format_args!("{} locks {range:?} {mode:?}, waits: {waits}", self.owner));
+        let result =
+            self.machine.request(Some(signal), async |vfs| vfs.set_lock(Caller::ROOT, request, waits).await).await;
+        dice::trace(format_args!("{} is told {result:?}", self.owner));
+
+        if signal.is_fatal || (waits && old_modes().all(|old| old < Some(mode))) {
+            assert!(at.elapsed() < SIGNAL_DELAY_MAX, "a signal is ignored: {}", self.owner);
+        }
+        let repeats = old_modes().flatten().all(|old| old == mode);
+        let may_be_lost = repeats && self.machine.had_fault.get();
+        let may_block = waits && (may_be_lost || old_modes().any(|old| old < Some(mode)));
+        let is_interrupted = result == Err(FsErrno::Intr.into());
+        assert!(!is_interrupted || signal.is_fatal || may_block, "a needless EINTR: {}", self.owner);
+        let mut bytes = self.bytes.borrow_mut();
+        match result {
+            Err(EIO) if starts_anew => *bytes = before,
+            Err(_) if starts_anew => {}
+            Err(_) => range.for_each(|at| bytes[at].told = before[at].told),
+            Ok(()) => {
+                for byte in &mut bytes[range.clone()] {
+                    *byte = Byte { told: Some(mode), is_overtaken: byte.is_overtaken && !repeats };
+                }
+                // A grant under an expired session overtakes nobody.
+                for other in all.iter().filter(|other| other.owner != self.owner && session.is_alive()) {
+                    for byte in &mut other.bytes.borrow_mut()[range.clone()] {
+                        byte.is_overtaken |= byte.told.is_some_and(|told| told.max(mode) == Mode::Exclusive);
+                    }
+                }
+            }
+        }
+    }
+
+    /// An unlock ends the lock, whatever it returns.
+    async fn unlock(&self, fh: Fh, range: Range<usize>) {
+        dice::trace(format_args!("{} unlocks {range:?}", self.owner));
+        let request = self.request(fh, &range, pb::LockMode::Unlock);
+        self.bytes.borrow_mut()[range].fill(Byte::default());
+        let result = self.machine.request(None, async |vfs| vfs.set_lock(Caller::ROOT, request, false).await).await;
+        dice::trace(format_args!("{} is told {result:?}", self.owner));
+    }
+
+    /// Closes the file, or only a duplicate of its descriptor.
+    async fn close(&self, fh: Fh) {
+        let is_last = one_in(2);
+        dice::trace(format_args!("{} closes, last: {is_last}", self.owner));
+        if is_last || self.kind == LockKind::Range {
+            self.bytes.take();
+        }
+        let process = if self.kind == LockKind::Range { self.owner } else { 0 };
+        let _ = self.machine.request(None, async |vfs| vfs.close(fh, process).await).await;
+        if is_last {
+            self.fh.set(None);
+            dice::pause().await;
+            let _ = self.machine.request(None, async |vfs| vfs.release(fh).await).await;
+        }
+    }
+
+    /// Changes another file, and syncs the locked one.
+    pub async fn change(&self) -> Result<(), ClientError> {
+        let is_overtaken = self.bytes.borrow().iter().any(|byte| byte.is_overtaken);
+        let touch = SetattrRequest { mtime: Some(pb::SetTime { now: true, time: None }), ..Default::default() };
+        let result =
+            self.machine.request(None, async |vfs| vfs.setattr(Caller::ROOT, ROOT_INO, touch.clone()).await).await;
+        dice::trace(format_args!("{} changes: {:?}", self.owner, result.as_ref().err()));
+        result?;
+        assert!(!is_overtaken, "a lost lock does not fence: {}", self.owner);
+        let Some(fh) = self.fh.get() else { return Ok(()) };
+        self.machine.request(None, async |vfs| vfs.fsync(fh).await).await
+    }
+}
