@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Mounts on Debian's kernels, in virtual machines that qemu emulates. A machine has only the programs and their
-# libraries, in memory. Needs root, qemu-system-x86, busybox-static and systemd. Each kernel boots two machines:
+# libraries, in memory. Needs root, qemu-system-x86, busybox-static and systemd. Each kernel boots three machines:
 #
 #   files          reads, writes, locks and pjdfstest (tests/suites/machines/old_kernel.sh). Debug builds are too slow for it.
 #   surroundings   automounts, failed lookups, permissions and containers (tests/suites/machines/surroundings.sh)
+#   faults         lost data and locks, changed permissions, signals in an outage (tests/suites/machines/faults.sh)
 #
 #   PROFILE=release tests/suites/kernels.sh [RELEASE...]     default: bullseye (Linux 5.10) and bookworm (6.1)
 #
@@ -15,7 +16,7 @@ mirror=http://deb.debian.org/debian
 libraries=usr/lib/x86_64-linux-gnu
 releases=("$@")
 [ ${#releases[@]} != 0 ] || releases=(bullseye bookworm)
-read -ra machines <<<"${MACHINES:-files surroundings}"
+read -ra machines <<<"${MACHINES:-files surroundings faults}"
 
 fetch_kernel() {
   local dir=$tools/kernels/$1 file
@@ -34,7 +35,7 @@ fetch_autofs() {
     mv "$dir.new" "$dir"
 }
 
-# add_files TREE, add_surroundings TREE: what only that machine has.
+# add_files TREE, add_surroundings TREE, add_faults TREE: what only that machine has.
 add_files() {
   install_pjdfstest
   install_fsx
@@ -49,6 +50,14 @@ add_surroundings() {
     { [ ! -e /lib/systemd/systemd-executor ] || cp /lib/systemd/systemd-executor "$1/lib/systemd"; } &&
     cp "$root/tests/suites/machines/surroundings.sh" "$1/init"
 }
+add_faults() {
+  local library
+  library=$(/usr/bin/python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))') &&
+    cp -r --parents -t "$1" "$library" && rm -rf "$1$library"/{config-*,test} &&
+    cp -t "$1/bin" /usr/bin/python3 "$(type -P sync)" && mkfs.ext4 -q "$1/ext4.img" 8M &&
+    cp -t "$1" "$root"/tests/cluster/{mounts/{permissions,signals},locking/fence_holders}.py &&
+    cp "$root/tests/suites/machines/faults.sh" "$1/init"
+}
 
 # make_image RELEASE MACHINE
 make_image() {
@@ -62,7 +71,7 @@ make_image() {
     xargs cp --parents --target-directory "$tree"
   grep -E '^(root|daemon|nobody):' /etc/passwd >"$tree/etc/passwd"
   grep -E '^(root|daemon|nogroup):' /etc/group >"$tree/etc/group"
-  find "$tools/kernels/$1" -regextype egrep -regex '.*/(fuse|autofs4|overlay)\.ko(\.xz)?' -exec cp -t "$tree" {} + &&
+  find "$tools/kernels/$1" -regextype egrep -regex '.*/(fuse|autofs4|overlay|loop)\.ko(\.xz)?' -exec cp -t "$tree" {} + &&
     find "$tree" -name '*.ko.xz' -exec xz -d {} + &&
     (cd "$tree" && find . | busybox cpio -o -H newc >"$tree.cpio" 2>/dev/null)
 }
@@ -72,9 +81,12 @@ boots() {
   # Races of reads and writes need a second core. One core is cheaper to emulate.
   local cores=1
   [ "$2" != files ] || cores=2
+  # This clock counts instructions, so that a slow emulation causes no timeouts.
+  local clock=()
+  [ "$2" != faults ] || clock=(-icount 'shift=0,sleep=off')
   timeout 1800 qemu-system-x86_64 -accel tcg -cpu max -smp "$cores" -m 2048 -nodefaults -display none -no-reboot \
     -serial "file:$work/$1-$2.log" -kernel "$tools/kernels/$1"/boot/vmlinuz-* -initrd "$work/$1-$2.cpio" \
-    -append 'console=ttyS0 quiet panic=-1' && grep -q '^the end' "$work/$1-$2.log"
+    "${clock[@]}" -append 'console=ttyS0 quiet panic=-1' && grep -q '^the end' "$work/$1-$2.log"
 }
 
 for release in "${releases[@]}"; do

@@ -1,5 +1,6 @@
 """Who is fenced when a daemon loses its lock: fence_holders.py HOLDFAST META MOUNT_POINT. It evicts that mount."""
 
+import contextlib
 import ctypes
 import errno
 import fcntl
@@ -64,6 +65,24 @@ def lock(program):
     fcntl.flock(program.lock, fcntl.LOCK_EX)
 
 
+def open_again(program):
+    program.again = os.open("lock", os.O_RDWR)
+    program.duplicate = os.dup(program.again)
+
+
+def close_again(program):
+    os.close(program.again)
+    os.close(program.duplicate)
+
+
+def lock_shared(program):
+    fcntl.flock(program.lock, fcntl.LOCK_SH)
+
+
+def unlock(program):
+    fcntl.flock(program.lock, fcntl.LOCK_UN)
+
+
 def close_lock(program):
     os.close(program.lock)
 
@@ -108,6 +127,16 @@ def store(program):
     program.mapping.flush()
 
 
+def store_lazily(program):
+    program.mapping[0] = 7
+
+
+def unmap_and_read(program):
+    with contextlib.suppress(OSError):
+        program.mapping.close()
+    return program.data.read_bytes()[0]
+
+
 def holdfast(*words):
     return subprocess.run([HOLDFAST, *words], check=True, stdout=subprocess.PIPE, cwd="/").stdout
 
@@ -116,9 +145,9 @@ def status(key):
     return [entry for entry in json.loads(holdfast("status", META))[key] if entry["mountpoint"] == MOUNT_POINT]
 
 
-def wait_until_fenced(*programs):
+def wait_until_fenced(*programs, locks=1):
     wanted = {(program.ask(pid), "lock") for program in programs}
-    metric = f"holdfast_mount_lost_locks {1 if programs else 0}\n"
+    metric = f"holdfast_mount_lost_locks {locks if programs else 0}\n"
     deadline = time.monotonic() + 120
     while True:
         listed = {(entry["pid"], entry["file"]) for entry in status("fenced")}
@@ -132,9 +161,9 @@ os.chdir(MOUNT_POINT)
 # Orphans get the parent of the bystanders, as in a container.
 ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1)
 sending, receiving = socket.socketpair()
-daemon, receiver, bystander, successor = (Program() for _ in range(4))
+daemon, receiver, bystander, successor, visitor = (Program() for _ in range(5))
 daemon.does(open_lock, lock, send_lock, create_data, map_data, daemonize)
-receiver.does(receive_lock, create_data)
+receiver.does(receive_lock, open_again, create_data)
 bystander.does(create_data, map_data, daemonize)
 
 holdfast("cluster", "evict", META, str(status("sessions")[0]["session"]))
@@ -144,12 +173,27 @@ receiver.expect("EIO", store, change, change_in_child)
 daemon.expect("EIO", change)
 bystander.does(change, change_in_child, store)
 successor.does(open_lock, change, lock, change_in_child)
+visitor.does(open_again, change, close_again)
 assert "holdfast_mount_lock_losses_total 1\n" in Path(".jfs.stats").read_text()
 
 holdfast("remount", MOUNT_POINT)
 daemon.expect("EIO", store, change)
 bystander.does(change, store)
 successor.does(change)
-receiver.does(close_lock, change)
+receiver.does(close_again, close_lock, change)
 daemon.does(close_lock, change)
 wait_until_fenced()
+
+# In whichever way a fence ends, the stores under it never reach their file.
+successor.does(close_lock)
+lifts = {daemon: close_lock, receiver: unlock, visitor: lock_shared}
+for program in lifts:
+    program.does(open_lock, lock_shared, create_data, map_data)
+holdfast("cluster", "evict", META, str(status("sessions")[0]["session"]))
+wait_until_fenced(*lifts, locks=3)
+for program, lift in lifts.items():
+    program.expect("EIO", lock, change)
+    program.does(store_lazily, lift, change)
+    program.expect(0, unmap_and_read)
+visitor.does(close_lock)
+receiver.does(close_lock)
