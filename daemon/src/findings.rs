@@ -100,17 +100,19 @@ fn of_voters(leader: &pb::NodeStatus) -> Option<Finding> {
         2 => (Severity::AvailabilityAtRisk, "two nodes vote, so work stops while either one is down"),
         _ => return None,
     };
-    Some(Finding::new(severity, problem, "grow to three nodes (docs/operate/nodes.md)"))
+    Some(Finding::new(severity, problem, "grow to three nodes (docs/operate/install.md)"))
 }
 
-fn of_precautions(volume: &pb::VolumeStatusReply, now: i64) -> [Option<Finding>; 2] {
-    let pb::VolumeSettings { name, trash_days, .. } = volume.settings.clone().unwrap_or_default();
+fn of_precautions(volume: &pb::VolumeStatusReply, now: i64) -> [Option<Finding>; 3] {
+    let pb::VolumeSettings { name, trash_days, storage, .. } = volume.settings.clone().unwrap_or_default();
     let advice =
         |problem: &str, remedy: &str| Finding::new(Severity::Advice, format!("volume {name} {problem}"), remedy);
     // Without any backup, another finding has the same remedy.
     let is_unattended =
         volume.backed_up.is_some() && volume.upkeep.as_ref().is_none_or(|upkeep| upkeep.leased_until <= now);
+    let has_one_copy = storage.is_some_and(|storage| storage.kind == "file") && volume.replicas.is_empty();
     [
+        has_one_copy.then(|| advice("and its backups are lost with the disk of its bucket", "see `holdfast replica`")),
         is_unattended.then(|| advice("has no upkeep, which makes its backups and checks", START_UPKEEP)),
         (trash_days == 0).then(|| advice("has no trash", &format!("run `holdfast config {name} --trash-days 7`"))),
     ]

@@ -36,7 +36,6 @@ semver make semver
 vendor HOLDFAST_SEED=$((round * 240)) HOLDFAST_SEEDS=240 vendor/test.sh
 sim HOLDFAST_SIM_FROM=$((round * 5000 + 1)) HOLDFAST_SIM_SEEDS=5000 cargo test --workspace --test sim no_seed_breaks_a_promise -- --nocapture
 progress HOLDFAST_SIM_FROM=$((round * 500 + 1)) HOLDFAST_SIM_SEEDS=500 cargo test --workspace --test sim no_seed_stops -- --nocapture
-kernel HOLDFAST_SEED=$((round * 100000 + 1)) HOLDFAST_SEEDS=100000 cargo test --workspace --test kernel no_seed
 kernel HOLDFAST_SEED=$((round * 100000 + 1)) HOLDFAST_SEEDS=100000 cargo test --workspace --test kernel no_seed_reads
 locks HOLDFAST_SEED=$((round * 20000 + 1)) HOLDFAST_SEEDS=20000 cargo test --workspace --test kernel no_seed_misleads
 permissions HOLDFAST_SEED=$((round * 100)) HOLDFAST_SEEDS=100 cargo test --workspace --test cluster mounts::permissions

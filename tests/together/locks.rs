@@ -4,11 +4,20 @@ use crate::Work;
 use crate::world::World;
 use holdfast_tests::mount::Mount;
 
-pub const LANE: &[Work] = &[("lock file", lock_file), ("lmdb", lmdb), ("fence", fence)];
+pub const LANE: &[Work] =
+    &[("lock file", lock_file), ("lmdb", lmdb), ("fence", fence), ("killed waiter", killed_waiter)];
 
 /// A waiter must see that its file is gone, also if the trash has it.
 fn lock_file(world: &World, round: u64) {
     let script = "exec 3>$ONE/upkeep/lock; flock 3; rm $ONE/upkeep/lock; test $(stat -L -c %h /dev/fd/3) = 0";
+    world.sh(round, script);
+}
+
+/// The shell keeps the open file of the killed process, and must not get its lock.
+fn killed_waiter(world: &World, round: u64) {
+    let script = "exec 3>$ONE/upkeep/contested; flock 3; exec 4<$OTHER/upkeep/contested
+        timeout -s KILL 1 flock 4 || flock -u 3
+        flock $ONE/upkeep/contested rm $ONE/upkeep/contested";
     world.sh(round, script);
 }
 
