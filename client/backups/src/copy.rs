@@ -8,7 +8,7 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_common::error::ClientError;
 
 impl Backups {
-    /// Copies the objects of a backup that `target` lacks. Holds and pins are left out. `directory` is the backup's own.
+    /// Copies the objects of a backup that `target` lacks. Holds and pins stay. `directory` is the backup's own.
     /// The caller makes sure that `target` has no other backup of this name.
     ///
     /// # Errors

@@ -114,8 +114,8 @@ impl Survey {
         self.of_volume(uuid).filter(move |(made, directory)| !directory.is_being_pruned() && !is_complete(*made))
     }
 
-    /// Says why the chosen state may be older than the wanted one. A backup without a manifest is damage if it has later
-    /// changes. Any other one may still be written, and is only a warning.
+    /// Says why the chosen state may be older than the wanted one. A backup without a manifest is damage if it has
+    /// later changes. Any other one may still be written, and is only a warning.
     pub fn review(&self, choice: &mut Choice, at: Option<i64>, operator: &dyn Operator) {
         let wanted = at.unwrap_or(i64::MAX);
         for (made, directory) in self.incomplete(&choice.backup.uuid).filter(|(made, _)| *made <= wanted) {

@@ -75,7 +75,7 @@ fn what_cannot_come_back_is_named() {
     assert_eq!(shell(&mount.dir, "ls d"), "kept\n");
 
     cluster.holdfast(&["config", &meta, "--capacity", "1MiB"]).ok("config");
-    shell(&mount.dir, "mkdir -p full/sub; truncate -s 1020K full/sub/large; rm -r full; truncate -s 1M new");
+    shell(&mount.dir, "mkdir -p full/sub; truncate -s 1020K full/sub/large; rm -r full; truncate -s 500K new");
     let is_evicted = || !shell(&mount.dir, "ls -R .trash").contains("large");
     holdfast_tests::process::wait_for("the eviction", || is_evicted().then_some(()));
     on(&mount, "untrash", "full").refused(1, "full/sub: it lacks what the trash did not keep");

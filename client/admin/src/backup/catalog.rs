@@ -48,8 +48,12 @@ impl Catalog<'_> {
         Ok(Some(self.meta.mutate_unbound(pb::CatalogOp { volume: self.settings.id, ..op }).await?.reply))
     }
 
+    /// Also None for a client that is no administrator. The cluster refuses its deletions later, and says why.
     pub async fn fetch(self) -> Result<Option<pb::CatalogReply>, ClientError> {
-        self.send(pb::CatalogOp::default()).await
+        match self.send(pb::CatalogOp::default()).await {
+            Err(ClientError::Refused(FsErrno::Access)) => Ok(None),
+            known => known,
+        }
     }
 
     /// False: another job has changed `old` meanwhile.
@@ -121,7 +125,7 @@ impl Catalog<'_> {
         Err(contended())
     }
 
-    /// Enters the backups and pins of the primary bucket. A backup that a copy of the cluster has made starts a dispute.
+    /// Enters the backups and pins of the primary bucket. A backup by a copy of the cluster starts a dispute.
     /// `new`: the backup that this process has just made.
     pub async fn reconcile(
         self,
@@ -147,7 +151,7 @@ impl Catalog<'_> {
 
     /// The same for a command that only needs to know whether a copy of the cluster uses the bucket.
     pub async fn look_for_copies(self, guard: &Guard) -> Result<(), ClientError> {
-        if !Feature::Catalog.is_at(self.meta.level()) {
+        if self.fetch().await?.is_none() {
             return Ok(());
         }
         let backups = backups_of(self.settings)?;

@@ -276,18 +276,16 @@ impl State {
             Op::SetLock(_) | Op::CancelLock(_) | Op::DropLocks(_) | Op::ReturnLocks(_) => return None,
             Op::RetakeLocks(_) | Op::Hold(_) | Op::Release(_) | Op::PurgeSlices(_) | Op::Pack(_) => return None,
             Op::OpenSession(_) | Op::CloseSession(_) | Op::FormatVolume(_) | Op::ConfigVolume(_) => return None,
-            Op::BeginClone(_) | Op::ContinueClone(_) | Op::CancelClone(_) => return None,
+            Op::BeginClone(_) | Op::ContinueClone(_) | Op::CancelClone(_) | Op::EvictTrash(_) => return None,
             Op::Tmpfile(_) | Op::Finish(_) | Op::TendChanges(_) | Op::RevokeKey(_) => return None,
             Op::NoteCustody(_) | Op::Catalog(_) | Op::ReleaseSlices(_) | Op::AgeBackups(_) => return None,
             Op::NoteCheck(_) | Op::LeaseUpkeep(_) | Op::SetReplica(_) | Op::NoteReplica(_) => return None,
             // A mount does not send these.
             Op::Sweep(_) | Op::CountQuotas(_) | Op::CountTotals(_) | Op::Import(_) | Op::SetSource(_) => return None,
-            Op::Reclaim(_) | Op::ExpireSessions(_) | Op::EmptyTrash(_) | Op::EvictTrash(_) => return None,
+            Op::Reclaim(_) | Op::ExpireSessions(_) | Op::Repair(_) | Op::EmptyTrash(_) => return None,
             Op::Found(_) | Op::AddNode(_) | Op::RemoveNode(_) | Op::JoinNode(_) | Op::AdmitNode(_) => return None,
             Op::RaiseLevel(_) | Op::GrantAccess(_) | Op::RevokeAccess(_) | Op::EnforceAccess(_) => return None,
-            Op::RestoreVolume(_) | Op::RemoveVolume(_) | Op::NoteBackup(_) | Op::Seize(_) | Op::Repair(_) => {
-                return None;
-            }
+            Op::RestoreVolume(_) | Op::RemoveVolume(_) | Op::NoteBackup(_) | Op::Seize(_) => return None,
             // `changing_dirs` notes what its steps change.
             Op::Ahead(_) | Op::Own(_) => return None,
         };

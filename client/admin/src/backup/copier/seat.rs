@@ -38,8 +38,8 @@ impl Seat {
         Seat { store, key: format!("{marker}-{cluster}"), marker }
     }
 
-    /// Gives this cluster its marker. Only the owner of the primary bucket displaces another cluster, and only one whose
-    /// copier does not object. False: the bucket is no replica any more.
+    /// Gives this cluster its marker. Only the owner of the primary bucket displaces another cluster, and only one
+    /// whose copier does not object. False: the bucket is no replica any more.
     pub async fn take(&self, guard: &Guard) -> Result<bool, ClientError> {
         let Some(found) = self.occupants().await? else { return Ok(false) };
         if found.has_own && found.rivals.is_empty() {
