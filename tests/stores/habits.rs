@@ -170,3 +170,14 @@ fn small_backups_and_markers_stay_out_of_a_cold_class() {
         }
     });
 }
+
+#[test]
+fn changes_of_a_backup_that_are_larger_than_any_block_are_read_back() {
+    let server = S3Server::start();
+    let changes = Bytes::from(vec![7; 33 << 20]);
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let store = open(&StoreConfig::s3(&server).storage());
+        store.put("1/changes", changes.clone()).await.unwrap();
+        assert!(store.get("1/changes").await.unwrap() == changes);
+    });
+}

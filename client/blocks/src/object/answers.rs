@@ -3,21 +3,18 @@
 //! the store keeps, also of an object with a Content-Encoding.
 
 use super::ObjectError;
-use super::habits::Habits;
+use super::habits::{BLOCKS_FOLDER, Habits};
 use super::listing::in_ascii;
 use super::progress::Progress;
+use super::sizes;
 use bytes::BytesMut;
 use futures::TryStreamExt;
-use holdfast_proto::limits::BLOCK_BYTES_MAX;
 use object_store::client::{HttpClient, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody};
 use object_store::{Extensions, HeaderMap, HeaderValue};
 use reqwest::{Method, StatusCode};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::UNIX_EPOCH;
-
-/// Of a whole object whose reply does not say its length. No object of a volume is so large.
-const UNSIZED_BYTES_MAX: u64 = 2 * BLOCK_BYTES_MAX as u64;
 
 /// The size of the object as the reader knows it. It counts only if the reply to a range says none.
 #[derive(Clone, Copy)]
@@ -56,7 +53,9 @@ impl Read<'_> {
             response = if self.request.method() == Method::HEAD {
                 self.sized(response).await?
             } else {
-                whole(response).await?
+                let path = self.request.uri().path();
+                let key = &path[path.rfind(BLOCKS_FOLDER).unwrap_or(0)..];
+                whole(response, sizes::bytes_max(key)).await?
             };
         }
         let headers = response.headers_mut();
@@ -207,9 +206,9 @@ pub fn tidy(response: &mut HttpResponse) {
     }
 }
 
-async fn whole(response: HttpResponse) -> Result<HttpResponse, HttpError> {
+async fn whole(response: HttpResponse, bytes_max: u64) -> Result<HttpResponse, HttpError> {
     let ((mut head, body), mut bytes) = (response.into_parts(), BytesMut::new());
-    if take(body, 0, 0..UNSIZED_BYTES_MAX, UNSIZED_BYTES_MAX, &mut bytes).await? >= UNSIZED_BYTES_MAX {
+    if take(body, 0, 0..bytes_max, bytes_max, &mut bytes).await? >= bytes_max {
         return Err(refused("the reply has more bytes than any object of Holdfast"));
     }
     head.headers.insert("content-length", bytes.len().into());

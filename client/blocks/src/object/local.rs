@@ -4,7 +4,7 @@
 //! creates the volume's directory with a marker file. Without the marker, every operation fails: then the disk is not
 //! mounted, or the directory was moved. That must not look like lost objects, and must not start a second tree.
 
-use super::habits::BLOCKS_FOLDER;
+use super::sizes;
 use super::{Body, ObjectError, ObjectStore};
 use crate::buffer::{ALIGN, AlignedBuf, is_aligned};
 use async_trait::async_trait;
@@ -25,11 +25,6 @@ const MARKER: &str = ".holdfast-volume";
 /// Objects from this size on bypass the page cache (O_DIRECT), if the filesystem can do it. On two cores the copy costs
 /// more than the disk, and the data is already in the client's cache and the kernel's.
 const DIRECT_BYTES_MIN: usize = 1 << 20;
-
-/// No encoding doubles a block. A larger object is damaged, and must not fill the memory of its reader.
-const BLOCK_OBJECT_BYTES_MAX: u64 = 2 * holdfast_proto::limits::BLOCK_BYTES_MAX as u64;
-/// The same for other objects. The largest ones are the changes of a backup, with little more than 64 MiB.
-const OTHER_OBJECT_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Clone, Debug)]
 pub struct LocalStore {
@@ -205,8 +200,7 @@ impl LocalStore {
         if range.start > range.end {
             return Err(ObjectError::Refused(format!("object {key} has {size} bytes, asked for {range:?}")));
         }
-        let is_block = key.starts_with(BLOCKS_FOLDER);
-        if range.end - range.start > if is_block { BLOCK_OBJECT_BYTES_MAX } else { OTHER_OBJECT_BYTES_MAX } {
+        if range.end - range.start > sizes::bytes_max(key) {
             return Err(ObjectError::Refused(format!(
                 "object {key} has {size} bytes, more than any object of Holdfast"
             )));

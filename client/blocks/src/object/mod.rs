@@ -43,6 +43,7 @@ pub mod retry;
 pub mod rotation;
 mod rules;
 mod settings;
+mod sizes;
 #[cfg(test)]
 mod slow_deletes_test;
 pub mod source;

@@ -4,14 +4,12 @@
 use super::habits::{BLOCKS_FOLDER, Habits};
 use super::progress::Progress;
 use super::wire::raw_page;
-use super::{Body, ObjectError, ObjectStore, listing, one_by_one, verdict};
+use super::{Body, ObjectError, ObjectStore, listing, one_by_one, sizes, verdict};
 use crate::buffer::AlignedBuf;
-use crate::codec::sums;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_common::error::with_causes;
-use holdfast_proto::limits::BLOCK_BYTES_MAX;
 use object_store::path::Path;
 use object_store::{Attribute, Attributes, GetOptions, GetRange, GetResult, ObjectStoreExt, PutPayload};
 use std::fmt;
@@ -19,9 +17,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
-
-/// Larger objects are not read into memory, whatever the store says.
-const OBJECT_BYTES_MAX: u64 = (BLOCK_BYTES_MAX + sums::tail_len(BLOCK_BYTES_MAX)) as u64;
 
 /// After so many failures in a row, no request to delete several objects is sent any more: the store does not know it.
 const BULK_FAILURES_MAX: usize = 3;
@@ -243,7 +238,7 @@ fn known(error: &object_store::Error) -> Option<&ObjectError> {
 /// Reads the body of a reply.
 pub(super) async fn received(got: GetResult) -> object_store::Result<Bytes> {
     let progress = Progress::current();
-    let size = got.range.end.saturating_sub(got.range.start).min(OBJECT_BYTES_MAX);
+    let size = got.range.end.saturating_sub(got.range.start).min(sizes::BLOCK_OBJECT_BYTES_MAX);
     let mut bytes = AlignedBuf::with_capacity(size as usize);
     let mut pieces = got.into_stream();
     while let Some(piece) = pieces.try_next().await? {
@@ -272,7 +267,7 @@ impl ObjectStore for RemoteStore {
 
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
         let got = self.bucket.get(&self.path(key)).await.map_err(|error| self.error(key, &error))?;
-        if got.meta.size > OBJECT_BYTES_MAX {
+        if got.meta.size > sizes::bytes_max(key) {
             return Err(ObjectError::Refused(format!(
                 "object {key} has {} bytes, more than any object of Holdfast",
                 got.meta.size
