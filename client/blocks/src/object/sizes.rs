@@ -1,6 +1,6 @@
 //! Pure: the largest object that is read into memory, from any kind of store.
 
-use crate::keys::BLOCKS_PREFIX;
+use super::habits::BLOCKS_FOLDER;
 
 /// No encoding doubles a block. A larger object is damaged, and must not fill the memory of its reader.
 pub const BLOCK_OBJECT_BYTES_MAX: u64 = 2 * holdfast_proto::limits::BLOCK_BYTES_MAX as u64;
@@ -8,5 +8,5 @@ pub const BLOCK_OBJECT_BYTES_MAX: u64 = 2 * holdfast_proto::limits::BLOCK_BYTES_
 const OTHER_OBJECT_BYTES_MAX: u64 = 256 << 20;
 
 pub fn bytes_max(key: &str) -> u64 {
-    if key.starts_with(BLOCKS_PREFIX) { BLOCK_OBJECT_BYTES_MAX } else { OTHER_OBJECT_BYTES_MAX }
+    if key.starts_with(BLOCKS_FOLDER) { BLOCK_OBJECT_BYTES_MAX } else { OTHER_OBJECT_BYTES_MAX }
 }
