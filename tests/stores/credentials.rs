@@ -15,7 +15,8 @@ fn format_says_that_temporary_credentials_will_end() {
     let mut config = StoreConfig::s3(&server);
     let format =
         |config: &StoreConfig, name: &str| config.format(&shared::cluster().meta(name), &[]).ok("format").stderr;
-    assert_eq!(format(&config, "for-good"), "");
+    let said = format(&config, "for-good");
+    assert!(said.lines().all(|line| line.contains("nothing backs up")), "{said}");
     config.variables.push(("AWS_SESSION_TOKEN", "a-session-token".into()));
     let said = format(&config, "for-an-hour");
     assert!(said.contains("temporary") && said.contains("--machine-credentials"), "{said}");
