@@ -22,6 +22,7 @@ macro_rules! scenes {
 scenes! {
     fn a_pin_reaches_the_replica_and_costs_only_what_it_names();
     fn the_services_copy_a_new_pin_and_free_what_it_does_not_name();
+    fn backups_that_begin_together_in_two_buckets_get_different_names();
     fn the_changes_of_an_old_pinned_backup_keep_their_data();
     fn a_pin_that_cannot_be_read_frees_nothing_and_is_reported();
     fn a_pin_is_refused_while_its_backup_is_deleted();

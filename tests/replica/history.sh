@@ -32,6 +32,15 @@ the_services_copy_a_new_pin_and_free_what_it_does_not_name() {
   eventually has_blocks home 3; eventually is_copied; reads_right --at "$pinned" --replica far
 }
 
+backups_that_begin_together_in_two_buckets_get_different_names() {
+  begin
+  for _ in 1 2 3; do
+    holdfast backup &
+    copy; wait $!
+    test "$(newest)" != "$(newest --replica far)"
+  done
+}
+
 the_changes_of_an_old_pinned_backup_keep_their_data() {
   on_second; formatted; holdfast config --keep-hourly 1; mounted a; follow_primary
   holdfast backup --pin "$(newest)"; last_change_is_backed_up

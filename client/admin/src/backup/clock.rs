@@ -14,6 +14,20 @@ struct Reading {
     time_ms: i64,
 }
 
+/// The seconds in which the backups of a bucket begin. A backup is named by its second, and a pinned one is copied into
+/// each replica, so its name must be free there.
+#[derive(Clone, Copy)]
+pub enum Seconds {
+    OfReplica = 0,
+    OfPrimary = 1,
+}
+
+impl Seconds {
+    pub fn first_from(self, second: i64) -> i64 {
+        second + (second + self as i64).rem_euclid(2)
+    }
+}
+
 /// Has no reading below feature level 5, and then shows this machine's time.
 #[derive(Default)]
 pub struct Clock(Mutex<Option<Reading>>);

@@ -31,7 +31,7 @@ use crate::time;
 use crate::{Operator, upkeep, waiting};
 use bytes::Bytes;
 use catalog::Catalog;
-use clock::Clock;
+use clock::{Clock, Seconds};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
@@ -173,6 +173,7 @@ pub struct Job {
     /// The cluster id, in hex digits.
     cluster: String,
     clock: Clock,
+    seconds: Seconds,
     sieve: Sieve,
     operator: Arc<dyn Operator>,
 }
@@ -188,7 +189,8 @@ impl Job {
         options: &Options,
         operator: Arc<dyn Operator>,
     ) -> Result<Job, ClientError> {
-        let (job, status) = Job::connect(config, volume, options, operator).await?;
+        let (mut job, status) = Job::connect(config, volume, options, operator).await?;
+        job.seconds = Seconds::OfPrimary;
         job.prepare(&status, &job.backups, &Guard::open(&job.meta, &job.settings)?).await?;
         newer::warn(&status, &*job.operator).await?;
         remark_on_imports(&status, "no backup keeps", &*job.operator);
@@ -225,6 +227,7 @@ impl Job {
             recovery,
             cluster,
             clock,
+            seconds: Seconds::OfReplica,
             sieve,
             operator,
         };
@@ -358,7 +361,10 @@ async fn write_state(
     request: pb::DumpRequest,
     on_frame: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
 ) -> Result<(Backup, Streaming<pb::DumpFrame>), ClientError> {
-    let mut backup = backups.begin(settings, || job.now()).await?;
+    let has_replicas = !job.status_now().await?.replicas.is_empty();
+    let second = || if has_replicas { job.seconds.first_from(job.now()) } else { job.now() };
+    let mut backup = backups.begin(settings, second).await?;
+    job.clock.wait_until_after(backup.made - 1).await;
     let written = write_parts(job, backups, &mut backup, request, on_frame).await;
     if written.is_err() {
         backups.discard(&backup).await;
@@ -378,7 +384,7 @@ async fn write_parts(
     if request.follow {
         backups.mark_followed(backup).await?;
     } else if custody::has_follower(&custody, job.now()) || !status.replicas.is_empty() {
-        // A single backup hides the changes of its second, and stands in for another bucket's backup of that second.
+        // A single backup hides the changes of its second, and so does its pinned copy in a replica.
         job.clock.wait_until_after(backup.made).await;
     }
     let operator = &*job.operator;

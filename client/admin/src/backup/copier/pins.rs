@@ -64,7 +64,7 @@ impl PinCopy<'_> {
         Ok(after)
     }
 
-    /// `there`: the replica's backup of the same second.
+    /// `there`: the replica's backup of the same second: an earlier copy, or one of version 0.6, which stands in.
     async fn copy(
         &self,
         primary: &Backups,
