@@ -248,6 +248,8 @@ comes_back_twice() {
   local first last
   read -r first last < <(blocks home | sed 's|.*/||; s/_.*//' | sort -n | xargs)
   test $(((last - first) >> 32)) -gt 1000000
+  # The lower halves differ too, which protects copies of one cluster.
+  test $(((last - first) % (1 << 32))) != 0
 }
 two_loads_of_one_dump_never_share_object_names() { comes_back_twice holdfast load dump $local home --yes; }
 two_restores_of_one_backup_never_share_object_names() { comes_back_twice holdfast restore $local home --yes; }

@@ -85,8 +85,9 @@ impl<M: MetaApi> Data<M> {
 
     /// Call it after each handle is reopened. Returns the files that have lost data, and whether just now.
     pub fn resume(&self, found: &Found, parcel: Option<&Found>) -> Vec<(u64, bool)> {
-        let ids = found.get::<kinds::SliceIds>(ONLY).filter(|_| !planted(Bug::ReusedIds));
-        self.slice_next.store(ids.map_or(1, |ids| ids.unused), Relaxed);
+        if let Some(ids) = found.get::<kinds::SliceIds>(ONLY).filter(|_| !planted(Bug::ReusedIds)) {
+            self.slice_next.store(ids.unused, Relaxed);
+        }
         self.losses.has_failed.store(found.get::<kinds::Losses>(kinds::OF_DATA).is_some(), Relaxed);
         self.losses.unreported.resume(found);
         self.is_recovering.store(parcel.is_none(), Relaxed);

@@ -13,6 +13,7 @@ use holdfast_blocks::codec::sums;
 use holdfast_blocks::object::Body;
 use holdfast_blocks::staging::disk::{DiskStage, Staged};
 use holdfast_common::error::ClientError;
+use holdfast_common::random;
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, pinned};
 use holdfast_notes::{Edit, kinds, request};
@@ -28,6 +29,8 @@ use std::time::{Duration, Instant};
 const RELIEF_PAUSE: Duration = Duration::from_millis(100);
 /// Slice ids that are left for writes that are running when a mount has used up the others.
 const SLICE_IDS_SPARE: u64 = 1 << 20;
+/// A client begins with one of so many slice ids. At least three times as many follow.
+const FIRST_SLICE_IDS: u64 = slice_id::STAGED / 4;
 /// Slice ids are noted as used so many at a time. The next process of the mount skips the rest.
 const SLICE_IDS_NOTED: u64 = 256;
 /// Smaller blocks leave the arena for the cache. There they have small pages, which cost more than a copy.
@@ -86,6 +89,15 @@ impl<M: MetaApi> Data<M> {
             self.start_uploads(inode, jobs);
         }
         self.bound_slices(inode).await
+    }
+
+    /// Call it before the first write. Copies of a cluster can give out the same session number, and two such sessions
+    /// must still name their objects differently.
+    #[doc(hidden)]
+    pub fn randomize_slice_ids(&self) {
+        if !bugs::planted(Bug::ReusedIds) {
+            self.slice_next.store(1 + random::number() % FIRST_SLICE_IDS, Relaxed);
+        }
     }
 
     /// A new slice id. It contains the session, so it is unique in the cluster.

@@ -111,15 +111,9 @@ impl Authors {
         // A restore or a recovery gives an earlier part numbers beyond those of the last one.
         let has_earlier = parts.iter().any(|first| *first < owns.first_session);
         let end = if has_earlier { owns.first_session + SESSIONS_SKIPPED } else { u64::MAX };
-        let mut next_part = parts.into_iter().filter(|first| *first > owns.first_session).fold(end, u64::min);
+        let next_part = parts.into_iter().filter(|first| *first > owns.first_session).fold(end, u64::min);
         let known = Catalog { meta: &volume.meta, settings: &volume.settings }.fetch().await?.unwrap_or_default();
         let mut gaps = known.gaps;
-        // Restarts of nodes must not use up the part's numbers.
-        for gap in &gaps {
-            if (owns.first_session..next_part).contains(&gap.start) {
-                next_part = next_part.saturating_add(gap.end - gap.start);
-            }
-        }
         let adopted_before = known.catalog.unwrap_or_default().adopted_before;
         gaps.retain(|gap| gap.end > adopted_before);
         Ok(Authors { owns, next_part, gaps })

@@ -253,6 +253,7 @@ impl Parts {
         }
         let data = DataConfig { stage: stores.blocks.disk_stage.clone(), ..data };
         let data = Data::on(meta.clone(), stores.blocks.clone(), data, Tuning::default());
+        data.randomize_slice_ids();
         owner::Guard::new(meta.clone(), &settings, stores.blocks.bucket.objects().clone()).protect(&data);
         let below = |root| {
             let mut options = setup.vfs.clone();

@@ -16,8 +16,7 @@ const TEXT: &[u8] = b"A Holdfast cluster names its objects by session numbers fr
 /// How many numbers to skip after the last known session. A part of it is random, because two commands may run at the
 /// same time, and older versions reserve nothing.
 pub fn gap() -> u64 {
-    // Each start of a node skips some numbers of the range too.
-    2 * SESSIONS_SKIPPED + random::number() % (SESSIONS_SKIPPED / 4)
+    SESSIONS_SKIPPED + random::number() % (SESSIONS_SKIPPED / 4)
 }
 
 /// The first session of the reservation with this key. None for other objects.

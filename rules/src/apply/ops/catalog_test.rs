@@ -3,7 +3,10 @@
 use crate::apply::test_fs::{TestFs, VOLUME};
 use crate::query::upkeep::garbage;
 use crate::store::{KvCommit, gap_record};
+use holdfast_proto::ownership::SESSIONS_SKIPPED;
 use holdfast_proto::{FsErrno, pb, slice_id};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 
 fn store(fs: &mut TestFs, catalog: pb::Catalog) -> Result<(), FsErrno> {
     fs.unsessioned(pb::CatalogOp { volume: VOLUME, catalog: Some(catalog), next_session: 0 }).map(drop)
@@ -98,7 +101,7 @@ fn each_run_of_a_node_skips_once_and_skipped_sessions_leave_no_garbage_until_the
     assert_eq!(open(&mut fs, 1, u64::MAX), 2, "the volume is newer than the process");
     let first = open(&mut fs, 1, 0);
     let second = open(&mut fs, 2, 0);
-    assert!(first > 30_000 && second > first + 30_000);
+    assert!(first > 1000 && second > first + 1000);
     assert_eq!(open(&mut fs, 1, 0), second + 1);
     let count =
         |fs: &TestFs| fs.store().view(|view| garbage(view, VOLUME, &[slice_id::new(3, 1)])).expect("reads").len();
@@ -110,9 +113,18 @@ fn each_run_of_a_node_skips_once_and_skipped_sessions_leave_no_garbage_until_the
 #[test]
 fn restarts_never_use_up_the_session_numbers() {
     let mut fs = TestFs::new();
-    let next_session = gap_record::END_MAX - 100;
+    let next_session = gap_record::END_MAX;
     fs.unsessioned(pb::CatalogOp { volume: VOLUME, catalog: None, next_session }).expect("skips");
     for count in 0..200 {
         assert_eq!(open(&mut fs, u64::MAX - count, 0), next_session + count);
+    }
+}
+
+#[test]
+fn a_thousand_restarts_stay_far_from_the_numbers_of_a_restored_cluster() {
+    let mut fs = TestFs::new();
+    let mut random = StdRng::seed_from_u64(1);
+    for _ in 0..1000 {
+        assert!(open(&mut fs, random.random(), 0) < SESSIONS_SKIPPED / 2);
     }
 }

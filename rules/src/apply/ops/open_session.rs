@@ -10,8 +10,11 @@ use holdfast_proto::{FsErrno, pb, replicas, session_key};
 
 /// Session ids are the upper half of slice ids.
 const SESSION_MAX: u64 = u32::MAX as u64;
-/// A gap takes about this part of the numbers that are left at most, so no count of restarts uses them up.
-const GAP_DIVISOR: u64 = 8192;
+/// The first gap of a cluster is drawn from so many sizes. Later ones shrink, so that a thousand gaps take less than
+/// half of the `SESSIONS_SKIPPED` numbers that keep the cluster apart from a restored one.
+const FIRST_SPAN: u64 = 16_384;
+/// After so many gaps the span is a half, after twice as many a third, and so on.
+const HALVING_GAPS: u64 = 8;
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::OpenSessionOp) -> Ruling<pb::OpenSessionReply> {
     let uuid: [u8; 16] = op.uuid[..].try_into().map_err(|_| FsErrno::Inval)?;
@@ -64,13 +67,14 @@ fn skip_once(txn: &mut Txn<'_>, cx: &Context<'_>, node: pb::NodeProcess) -> Resu
     let volume_age_ms = in_ms(cx.now.into()).saturating_sub(in_ms(created));
     // The disk from which the node has started did not have such a volume.
     let is_new_volume = u64::try_from(volume_age_ms).is_ok_and(|age_ms| age_ms < node.uptime_ms);
-    if is_new_volume || gap_record::all(txn)?.iter().any(|gap| gap.process == node.id) {
+    let gaps = gap_record::all(txn)?;
+    if is_new_volume || gaps.iter().any(|gap| gap.process == node.id) {
         return Ok(());
     }
     let start = read::counters(txn)?.next_session;
-    let span = gap_record::END_MAX.saturating_sub(start) / GAP_DIVISOR;
+    let span = FIRST_SPAN * HALVING_GAPS / (HALVING_GAPS + gaps.len() as u64);
     // The fixed part keeps clear of an original that runs on without a gap.
-    let end = start + span / 8 + node.id % span.max(1);
+    let end = (start + span / 8 + node.id % span).min(gap_record::END_MAX);
     gap_record::skip(txn, pb::SessionGap { start, end, log_index: cx.log_index, process: node.id })
 }
 
