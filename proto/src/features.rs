@@ -94,6 +94,8 @@ pub enum Feature {
     SessionGaps,
     /// The trash of a full volume still takes removals, and evicts first from the user who has the most there.
     FairTrash,
+    /// A clone notes only keys that its source may contain. The sweep of notes continues where it has stopped.
+    FewerCloneNotes,
 }
 
 impl Feature {
@@ -113,7 +115,7 @@ impl Feature {
             RestoredAccess | PlacedBackups | Replicas => 4,
             Checks | AcceptedWrites | LapsedLocks => 4,
             TrashEviction | StrictGrants | Custody | RoleKeys | LapsedDelegations => 5,
-            Catalog | SessionGaps | FairTrash => 6,
+            Catalog | SessionGaps | FairTrash | FewerCloneNotes => 6,
         }
     }
 

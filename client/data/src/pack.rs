@@ -13,6 +13,9 @@ use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::limits::{INLINE_BYTES_MAX, INLINE_KEPT_BYTES, PACK_PIECES_MAX};
 use holdfast_proto::pb;
 
+/// With more inline data in the volume, a clone packs first.
+const CLONED_INLINE_BYTES_MAX: u64 = 1 << 20;
+
 /// Pieces without their data, and their bytes one after the other.
 #[derive(Default)]
 pub(super) struct Pack {
@@ -28,8 +31,26 @@ impl<M: MetaApi> Data<M> {
     /// The store or the cluster failed. The data stays inline.
     pub async fn pack(&self) -> Result<u64, ClientError> {
         let Ok(_turn) = self.packing.try_lock() else { return Ok(0) };
+        self.pack_down_to(if self.config.pack_eagerly { 0 } else { INLINE_KEPT_BYTES / 2 }).await
+    }
+
+    /// A clone shares objects but copies inline bytes, and each copy later becomes an object that no cache has.
+    ///
+    /// # Errors
+    /// As `pack`.
+    #[doc(hidden)]
+    pub async fn pack_for_clone(&self) -> Result<(), ClientError> {
+        let _turn = self.packing.lock().await;
+        let first = pb::InlineQuery { after: None, bytes_max: 0 };
+        if self.meta.query(&own_creds(), first).await?.reply.inline_bytes > CLONED_INLINE_BYTES_MAX {
+            self.pack_down_to(0).await?;
+        }
+        Ok(())
+    }
+
+    async fn pack_down_to(&self, kept_bytes: u64) -> Result<u64, ClientError> {
         let (mut after, mut count) = (None, 0);
-        while let Some(pack) = self.next_pack(&mut after).await? {
+        while let Some(pack) = self.next_pack(&mut after, kept_bytes).await? {
             count += pack.pieces.len() as u64;
             self.store_pack(pack).await?;
             tracing::debug!("packed inline pieces");
@@ -38,7 +59,7 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Gathers the next pieces, at most one block. None if enough is done.
-    async fn next_pack(&self, after: &mut Option<pb::PieceKey>) -> Result<Option<Pack>, ClientError> {
+    async fn next_pack(&self, after: &mut Option<pb::PieceKey>, kept_bytes: u64) -> Result<Option<Pack>, ClientError> {
         let mut pack = Pack::default();
         loop {
             let room = self.config.block_bytes - pack.bytes.len() as u32;
@@ -47,7 +68,6 @@ impl<M: MetaApi> Data<M> {
             }
             let ask = pb::InlineQuery { after: *after, bytes_max: room };
             let reply = self.meta.query(&own_creds(), ask).await?.reply;
-            let kept_bytes = if self.config.pack_eagerly { 0 } else { INLINE_KEPT_BYTES / 2 };
             if pack.pieces.is_empty() && reply.inline_bytes <= kept_bytes {
                 return Ok(None);
             }

@@ -2,7 +2,7 @@
 //! change logs of their volumes. A volume that has none of them costs four lookups for each entry.
 
 use super::changes::log;
-use super::clone::{moment, workshop};
+use super::clone::{notes, workshop};
 use super::context::{Context, Ruling};
 use super::data::imported;
 use super::dispatch;
@@ -20,6 +20,7 @@ use std::collections::btree_map::Entry;
 /// What a volume may have.
 struct Has {
     clones: bool,
+    copies: notes::Copies,
     accounts: bool,
     /// None: it has no change log.
     pending: Option<PendingChanges>,
@@ -54,6 +55,7 @@ impl Bookkeeping {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(Has {
                 clones: txn.get(&keys::clones(volume))?.is_some(),
+                copies: notes::Copies::new(),
                 accounts: account::has_quotas(txn, volume, 1)?,
                 pending: log::is_kept(txn, volume)?.then(PendingChanges::default),
             }),
@@ -93,9 +95,9 @@ impl Bookkeeping {
     /// Call it after the last operation.
     pub fn end(self, txn: &mut Txn<'_>, now: Stamp, is_tight: bool) -> Result<(), StoreError> {
         self.volumes.keys().try_for_each(|volume| imported::count_changes(txn, *volume))?;
-        for (volume, Has { clones, pending, .. }) in self.volumes {
+        for (volume, Has { clones, copies, pending, .. }) in self.volumes {
             if clones {
-                moment::keep(txn, volume)?;
+                notes::take(txn, volume, &copies)?;
             }
             if let Some(PendingChanges { changes, .. }) = pending.filter(|pending| !pending.changes.is_empty()) {
                 log::append(txn, (volume, now, is_tight), changes)?;
@@ -107,8 +109,13 @@ impl Bookkeeping {
 
 fn logged(txn: &mut Txn<'_>, cx: &mut Context<'_>, permit: Permit<'_>, has: &mut Has) -> Ruling<Bytes> {
     txn.pending = has.pending.take();
+    let op = permit.op();
     let reply = dispatch(txn, cx, permit);
     has.pending = txn.pending.take();
+    let copies = std::mem::take(&mut txn.copies);
+    if let (Op::ContinueClone(step), Ok(_)) = (op, &reply) {
+        has.copies.entry(step.id).or_default().extend(copies);
+    }
     reply
 }
 

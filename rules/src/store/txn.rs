@@ -18,6 +18,8 @@ pub struct Txn<'a> {
     undo: Option<Undo>,
     /// None: the volume of the operation has no change log.
     pub(crate) pending: Option<PendingChanges>,
+    /// The inodes of its hidden tree that a step of a clone has written.
+    pub(crate) copies: Vec<u64>,
 }
 
 /// What `rollback` puts back.
@@ -31,7 +33,15 @@ struct Undo {
 
 impl<'a> Txn<'a> {
     pub fn new(view: &'a dyn KvRead) -> Txn<'a> {
-        Txn { view, base: view, changes: Changes::new(), writes_count: 0, undo: None, pending: None }
+        Txn {
+            view,
+            base: view,
+            changes: Changes::new(),
+            writes_count: 0,
+            undo: None,
+            pending: None,
+            copies: Vec::new(),
+        }
     }
 
     /// A state with these changes on top.

@@ -40,6 +40,18 @@ pub fn wait_until_swept(mount: &Mount, left: u64) {
 }
 
 #[test]
+fn clones_of_small_files_store_them_once() {
+    let (meta, _other) = shared::own_volume();
+    shared::cluster().holdfast(&["config", &meta, "--inline-max", "64KiB"]).ok("config");
+    let mount = Mount::start(&meta);
+    let script = "mkdir src; head -c 2000000 /dev/urandom | split -b 50000 - src/; $0 clone src a; $0 clone a b";
+    bash(&mount, script).ok("clones");
+    let status = shared::cluster().holdfast(&["status", &meta]).ok("status").stdout;
+    assert!(status.contains("\"inline_bytes\": 0"), "{status}");
+    bash(&mount, "diff -r src b").ok("compares");
+}
+
+#[test]
 fn a_clone_is_like_its_source_shares_its_objects_and_outlives_it() {
     let (meta, other) = shared::own_volume();
     let mount = Mount::start_with(&meta, &["--entry-cache", "60"]);

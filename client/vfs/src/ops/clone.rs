@@ -1,6 +1,7 @@
 //! `holdfast clone`: asks the cluster for one step of a clone after the other, in the caller's name.
 
 use crate::ops::access::{W_OK, X_OK};
+use crate::pushes::Jobs;
 use crate::{Caller, Vfs, wire_name};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -10,6 +11,8 @@ use std::time::{Duration, Instant};
 
 /// One call takes about so long. Then the caller can show how far it is, and can be stopped.
 const CALL_MAX: Duration = Duration::from_millis(500);
+/// A clone needs no object store, so it does not wait for the end of an outage.
+const PACK_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl<M: MetaApi> Vfs<M> {
     /// Does as much of a clone as can be done in one call. `id` is 0 at first, and then that of the last reply. The
@@ -32,6 +35,7 @@ impl<M: MetaApi> Vfs<M> {
         if id == 0 {
             // The stage would not know that the copies need its blocks.
             self.data.drain_stage(Some(op.ino)).await?;
+            Box::pin(self.pack_for_clone()).await;
         }
         let (creds, parent, name) = (caller.creds_with_groups(), op.parent, wire_name(op.name.clone())?);
         let id = if id == 0 { self.meta.mutate(&creds, op).await?.reply.id } else { id };
@@ -43,6 +47,16 @@ impl<M: MetaApi> Vfs<M> {
             tracing::debug!(%error, "a clone is not cancelled: the leader gives it up by itself");
         }
         done
+    }
+
+    async fn pack_for_clone(&self) {
+        if self.options.jobs != Jobs::All {
+            return;
+        }
+        let packed = tokio::time::timeout(PACK_TIMEOUT, self.data.pack_for_clone()).await;
+        if !matches!(packed, Ok(Ok(()))) {
+            tracing::debug!(?packed, "inline data is not packed, so the clone copies it");
+        }
     }
 
     async fn clone_steps(&self, creds: &pb::Creds, last: pb::FinishCloneOp) -> Result<pb::CloneReply, ClientError> {

@@ -68,6 +68,7 @@ impl Copier<'_, '_, '_> {
 
     fn save(&mut self, copy: &Inode) {
         self.txn.put(&keys::inode(self.cx.volume, copy.ino), copy);
+        self.txn.copies.push(copy.ino);
     }
 
     /// Does a task, and saves the copy. What the budget leaves undone becomes a new task.

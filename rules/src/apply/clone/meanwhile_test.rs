@@ -82,6 +82,32 @@ impl World {
         }
     }
 
+    /// Moves the first inline piece of a snapshot into an object.
+    fn pack(&mut self) {
+        let inline = self.fs.ask(pb::InlineQuery { after: None, bytes_max: 1 << 20 }).expect("lists").pieces;
+        let is_read_only = |piece: &pb::FilePiece| self.fs.attr(piece.key.expect("key").ino).read_only;
+        let Some(mut piece) = inline.into_iter().find(is_read_only) else { return };
+        let data = std::mem::take(&mut piece.slice.as_mut().expect("slice").data);
+        let slice = Some(self.fs.slice(0, data.len() as u32));
+        self.among_others(pb::PackOp { slice, pieces: vec![piece] });
+    }
+
+    /// Clones a snapshot while it is packed, removed and swept.
+    fn clone_and_remove(&mut self, snapshot: u64, name: String) {
+        let wanted = picture(&self.fs, snapshot);
+        let copy = format!("of-{name}");
+        let id = self.among_others(begin(snapshot, &copy, false)).id;
+        self.pack();
+        self.among_others(pb::RemoveSnapshotOp { parent: ROOT_INO, name: name.into() });
+        while !self.among_others(pb::ContinueCloneOp { id }).is_whole {
+            self.background();
+        }
+        self.fs.mutate(finish(id, &copy)).expect("finishes");
+        assert_eq!(picture(&self.fs, id), wanted);
+        assert!(wanted.values().flat_map(|(_, slices)| slices).all(|slice| !self.purged.contains(&slice.slice_id)));
+        self.fs.check();
+    }
+
     /// What the leader and the mounts do unasked.
     fn background(&mut self) {
         let fs = &mut self.fs;
@@ -137,9 +163,11 @@ fn run(seed: u64) -> usize {
             world.background();
         }
     }
-    for (id, name, wanted) in snapshots {
-        assert_eq!(picture(&world.fs, id), wanted);
-        world.among_others(pb::RemoveSnapshotOp { parent: ROOT_INO, name: name.into() });
+    for (id, _, wanted) in &snapshots {
+        assert_eq!(picture(&world.fs, *id), *wanted);
+    }
+    for (id, name, _) in snapshots {
+        world.clone_and_remove(id, name);
     }
     do_chores(&mut world.fs);
     assert!(is_tidy(&world.fs));

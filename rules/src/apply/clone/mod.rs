@@ -3,6 +3,7 @@
 
 pub(super) mod copy;
 pub(super) mod moment;
+pub(super) mod notes;
 pub(super) mod survey;
 pub mod workshop;
 
@@ -90,3 +91,5 @@ fn pop_task(txn: &mut Txn<'_>, cx: &Context<'_>, job: &mut Job) -> Ruling<Option
 mod clone_test;
 #[cfg(test)]
 mod meanwhile_test;
+#[cfg(test)]
+mod notes_test;

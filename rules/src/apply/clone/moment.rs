@@ -1,41 +1,22 @@
-//! The state at the moment of a clone. While a clone is under way, each log entry notes the earlier value of every key
-//! of a file that it is the first to change. These notes on top of the newest state are the state of that moment.
+//! The state at the moment of a clone: the newest state, with the notes of earlier values on top (notes.rs).
 
 use crate::apply::context::{Context, Ruling};
 use crate::store::clone_record::{Earlier, Job, Note};
 use crate::store::codec::Record;
 use crate::store::inode_record::Inode;
-use crate::store::keys::{self, Key, kind};
+use crate::store::keys::{self, Key};
 use crate::store::{KvRead, StoreError, read, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::FsErrno;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-/// What a clone reads. Each of these keys begins with an inode.
-const KINDS: [u8; 5] = [kind::INODE, kind::DENTRY, kind::SLICE, kind::SYMLINK, kind::XATTR];
 const PAGE_PAIRS: usize = 64;
 const PAGE_BYTES: usize = 256 << 10;
 
 /// Makes the state before this log entry the moment of a clone.
 pub fn take(view: &dyn KvRead, cx: &Context<'_>, job: &mut Job) -> Result<(), StoreError> {
     (job.since, job.ino_end) = (cx.log_index, read::usage(view, cx.volume)?.next_ino);
-    Ok(())
-}
-
-/// Notes the earlier values for all clones of a volume. Call it after the last operation of a log entry.
-pub fn keep(txn: &mut Txn<'_>, volume: u32) -> Result<(), StoreError> {
-    let base = txn.base();
-    for job in read::clones(txn, volume)? {
-        for kind in KINDS {
-            for key in txn.changed(&keys::numbered(volume, kind, 0), &keys::numbered(volume, kind, job.ino_end)) {
-                let note = keys::clone_note(volume, &job, Note::Earlier(&key));
-                if base.get(&note)?.is_none() {
-                    txn.put(&note, &Earlier(base.get(&key)?));
-                }
-            }
-        }
-    }
     Ok(())
 }
 

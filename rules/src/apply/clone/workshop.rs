@@ -78,23 +78,6 @@ pub(crate) fn litter(view: &dyn KvRead, volume: u32, max: usize) -> Result<Vec<(
     Ok(found)
 }
 
-/// At most `max` notes that belong to no clone under way.
-pub(crate) fn old_notes(view: &dyn KvRead, volume: u32, max: usize) -> Result<Vec<Key>, StoreError> {
-    let all = keys::all_clone_notes(volume);
-    let (mut start, mut found) = (all.clone(), Vec::new());
-    for used in read::clones(view, volume)?.iter().map(|job| keys::clone_notes(volume, job)).chain([all.end()]) {
-        view.scan(&start, &used, &mut |key, _| {
-            if found.len() == max {
-                return ControlFlow::Break(());
-            }
-            found.push(Key::from_stored(key));
-            ControlFlow::Continue(())
-        })?;
-        start = used.end();
-    }
-    Ok(found)
-}
-
 /// Whether `SweepOp` has something to do.
 ///
 /// # Errors
@@ -102,5 +85,5 @@ pub(crate) fn old_notes(view: &dyn KvRead, volume: u32, max: usize) -> Result<Ve
 pub fn needs_sweeping(view: &dyn KvRead, volume: u32, now: Stamp) -> Result<bool, StoreError> {
     Ok(!super::abandoned(view, volume, now)?.is_empty()
         || !litter(view, volume, 1)?.is_empty()
-        || !old_notes(view, volume, 1)?.is_empty())
+        || super::notes::need_sweeping(view, volume)?)
 }

@@ -17,6 +17,35 @@ use std::ops::ControlFlow;
 /// proposes it again.
 const WORK_MIN: usize = 1024;
 
+/// Whether any inode of a batch may have such records. Few have, and one search saves one for each inode.
+struct MayHave {
+    holds: bool,
+    locks: bool,
+    overhangs: bool,
+    xattrs: bool,
+}
+
+impl MayHave {
+    fn of(view: &dyn KvRead, op: &pb::ReclaimOp) -> Result<MayHave, StoreError> {
+        let first = op.inos.iter().copied().min().unwrap_or(0);
+        let last = op.inos.iter().copied().max().unwrap_or(0);
+        let any = |key_of: fn(u32, u64) -> keys::Key| {
+            let mut is_found = false;
+            view.scan(&key_of(op.volume, first), &key_of(op.volume, last).end(), &mut |_, _| {
+                is_found = true;
+                ControlFlow::Break(())
+            })?;
+            Ok::<_, StoreError>(is_found)
+        };
+        Ok(MayHave {
+            holds: any(keys::holds)?,
+            locks: any(keys::lock)? || any(keys::lapsed)?,
+            overhangs: any(keys::overhang)?,
+            xattrs: any(keys::xattrs)?,
+        })
+    }
+}
+
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ReclaimOp) -> Ruling<pb::Empty> {
     cx.volume = op.volume;
     if txn.get(&keys::usage(op.volume))?.is_none() {
@@ -29,9 +58,10 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ReclaimOp) -> Rul
     };
     let before = usage;
     cx.work.earn(WORK_MIN);
+    let may_have = MayHave::of(txn, op)?;
     for &ino in &op.inos {
         let overhang = keys::overhang(op.volume, ino);
-        let overhangs = txn.get(&overhang)?.is_some();
+        let overhangs = may_have.overhangs && txn.get(&overhang)?.is_some();
         let Some(inode) = read::inode(txn, op.volume, ino)? else {
             if overhangs {
                 // The state is damaged. The leader would propose this inode for ever.
@@ -43,10 +73,13 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ReclaimOp) -> Rul
             truncate::cut(txn, cx, &mut usage, &inode)?;
             continue;
         }
-        if !inode.is_orphan() || !orphan::is_reclaimable(txn, op.volume, inode.orphaned_at, ino, watermark)? {
+        let is_free = !may_have.holds && inode.orphaned_at <= watermark;
+        if !inode.is_orphan()
+            || !(is_free || orphan::is_reclaimable(txn, op.volume, inode.orphaned_at, ino, watermark)?)
+        {
             continue;
         }
-        if !reclaim(txn, cx, &inode, &mut usage)? {
+        if !reclaim(txn, cx, &inode, &may_have, &mut usage)? {
             break;
         }
     }
@@ -57,7 +90,13 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ReclaimOp) -> Rul
 }
 
 /// True if the work budget sufficed to delete all of the inode.
-fn reclaim(txn: &mut Txn<'_>, cx: &mut Context<'_>, inode: &Inode, usage: &mut Usage) -> Result<bool, StoreError> {
+fn reclaim(
+    txn: &mut Txn<'_>,
+    cx: &mut Context<'_>,
+    inode: &Inode,
+    may_have: &MayHave,
+    usage: &mut Usage,
+) -> Result<bool, StoreError> {
     let (volume, work) = (cx.volume, &mut *cx.work);
     let mut freed = Vec::new();
     let mut all = true;
@@ -78,10 +117,16 @@ fn reclaim(txn: &mut Txn<'_>, cx: &mut Context<'_>, inode: &Inode, usage: &mut U
     }
     if all {
         txn.delete(&keys::inode(volume, inode.ino));
-        xattr::delete_all(txn, volume, inode.ino)?;
-        lock::end_file(txn, volume, inode.ino)?;
-        for ended in read::last_numbers(txn, &keys::holds(volume, inode.ino))? {
-            session::drop_hold(txn, volume, ended, inode.ino);
+        if may_have.xattrs {
+            xattr::delete_all(txn, volume, inode.ino)?;
+        }
+        if may_have.locks {
+            lock::end_file(txn, volume, inode.ino)?;
+        }
+        if may_have.holds {
+            for ended in read::last_numbers(txn, &keys::holds(volume, inode.ino))? {
+                session::drop_hold(txn, volume, ended, inode.ino);
+            }
         }
         txn.delete(&keys::orphan(volume, inode.orphaned_at, inode.ino));
         usage.orphans = usage.orphans.saturating_sub(1);

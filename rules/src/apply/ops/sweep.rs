@@ -2,7 +2,7 @@
 //! volume. A directory's subdirectories move up into the workshop, so that no step has to descend.
 
 use crate::apply::changes;
-use crate::apply::clone::{self, workshop};
+use crate::apply::clone::{self, notes, workshop};
 use crate::apply::context::{Context, Ruling};
 use crate::apply::tree::{home, orphan};
 use crate::store::keys::{self, Key};
@@ -11,7 +11,6 @@ use crate::store::{KvRead, StoreError, read, txn::Txn};
 use holdfast_proto::pb;
 
 /// What one step deletes.
-const NOTES_MAX: usize = 1024;
 const NAMES_MAX: usize = 256;
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SweepOp) -> Ruling<pb::Empty> {
@@ -21,7 +20,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SweepOp) -> Rulin
     }
     let abandoned = clone::abandoned(txn, op.volume, cx.now)?;
     clone::end(txn, op.volume, |job| abandoned.contains(&job.id))?;
-    workshop::old_notes(txn, op.volume, NOTES_MAX)?.iter().for_each(|key| txn.delete(key));
+    notes::sweep(txn, cx)?;
     let mut left = NAMES_MAX;
     for (key, top) in workshop::litter(txn, op.volume, NAMES_MAX)? {
         let is_here = read::inode(txn, op.volume, top.ino)?.is_some_and(|top| top.parent == workshop::INO);
