@@ -88,6 +88,17 @@ fn a_read_of_an_empty_file_moves_it() {
     assert!(atime(&path) > before);
 }
 
+#[test]
+fn an_open_of_an_empty_file_leaves_it() {
+    let path = shared::fresh_dir().join("f");
+    fs::write(&path, b"").unwrap();
+    let before = atime(&path);
+    next_instant();
+    fs::File::options().read(true).write(true).open(&path).unwrap();
+    fs::File::open(&path).unwrap().metadata().unwrap();
+    assert_eq!(atime(&path), before);
+}
+
 fn open_quietly(path: &Path) -> fs::File {
     fs::File::options().read(true).custom_flags(libc::O_NOATIME).open(path).unwrap()
 }

@@ -61,7 +61,13 @@ impl<M: MetaApi> Vfs<M> {
     /// need a lease or the leader's invalidations.
     #[doc(hidden)]
     pub fn may_cache_attr(&self, attr: &pb::Attr) -> bool {
-        self.pages.may_cache_attr(attr.ino, || self.is_covered(attr))
+        self.pages.may_cache_attr(attr.ino, || self.is_covered(attr) && !self.pages.awaits_read(attr))
+    }
+
+    /// Whether the kernel must ask for the size of an empty file, so that the mount learns of a read.
+    #[doc(hidden)]
+    pub fn awaits_read(&self, attr: &pb::Attr) -> bool {
+        self.pages.awaits_read(attr)
     }
 
     pub(crate) fn is_covered(&self, attr: &pb::Attr) -> bool {

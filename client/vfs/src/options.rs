@@ -28,6 +28,8 @@ pub struct VfsOptions {
     pub compat32: bool,
     /// False: the kernel checks no ACLs, and calls for them fail with EOPNOTSUPP.
     pub acls: bool,
+    /// The holders of a lost lock can still change all other files.
+    pub fences_only_file: bool,
 }
 
 impl Default for VfsOptions {
@@ -42,6 +44,7 @@ impl Default for VfsOptions {
             jobs: Jobs::All,
             compat32: false,
             acls: true,
+            fences_only_file: false,
         }
     }
 }

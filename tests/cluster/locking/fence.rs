@@ -95,6 +95,27 @@ fn who_has_lost_a_lock_changes_nothing_with_writeback() {
 }
 
 #[test]
+fn with_fence_file_only_the_holder_of_a_lost_lock_changes_all_other_files() {
+    let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() });
+    let meta = cluster.format("served");
+    let mount = Mount::start_with(&meta, &["-o", "fence-file-only"]);
+    let mut server = Service::start(&mount, "share");
+    let status = cluster.holdfast(&["status", &meta]).ok("status").stdout;
+    let session = serde_json::from_str::<serde_json::Value>(&status).unwrap()["sessions"][0]["session"].to_string();
+    cluster.holdfast(&["cluster", "evict", &meta, &session]).ok("evict");
+    wait_for("the loss", || (server.does("touch probe") && mount.log_text().contains("lock lost")).then_some(()));
+    let of_locked_file =
+        ["echo x >&7", "echo x >>lock", ": >lock", "chmod 600 lock", "fallocate -l 9 lock", "setfattr -n user.a lock"];
+    for change in of_locked_file {
+        assert!(!server.does(change), "{change}");
+    }
+    for change in CHANGES {
+        assert!(server.does(change), "{change}");
+    }
+    assert!(server.does("exec 7>&-; echo x >>lock"));
+}
+
+#[test]
 fn a_library_that_is_evicted_changes_nothing_until_it_unlocks() {
     let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() });
     let meta = cluster.format("evicted");

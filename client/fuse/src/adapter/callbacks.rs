@@ -95,7 +95,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     fn getattr(&self, req: &Request, ino: INodeNo, fh: Option<FileHandle>, reply: ReplyAttr) {
         let (caller, ino) = (self.passer_by(req), self.ino(ino));
         let job = Job::from(Needs::Names).giving(|attr: &pb::Attr| Undelivered::Attr(attr.ino));
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.getattr_for_kernel(caller, ino, fh.is_some()).await };
+        let work = move |vfs: Arc<Vfs<M>>| async move { entries::getattr(&vfs, caller, ino, fh).await };
         self.run(job, (req, "getattr", ino), reply, work, self.replier(req).getattr(ino, View::attr));
     }
 

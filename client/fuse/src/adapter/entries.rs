@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, NameCache};
 use holdfast_proto::pb;
-use holdfast_vfs::{Access, Caller, DirItem, NameInDir, Opened, Vfs};
+use holdfast_vfs::{Access, Caller, DirItem, Fh, NameInDir, Opened, Vfs};
 use std::fmt;
 use std::sync::{Arc, Weak};
 
@@ -89,7 +89,7 @@ impl<M: MetaApi> Replier<M> {
         self.vfs.kernel_dropped_acls(ino);
         let was_leased = self.vfs.meta.has_lease(ino);
         move |view, reply, attr| {
-            let may_cache = was_leased && !self.failed_lookups.is_deferred(ino);
+            let may_cache = was_leased && !self.failed_lookups.is_deferred(ino) && !self.vfs.awaits_read(&attr);
             let sending = if may_cache { self.sending_attr(view, ino) } else { None };
             let view = view.of_attr(&self.vfs, &attr);
             match sending.filter(|_| self.vfs.meta.has_lease(ino)) {
@@ -120,6 +120,19 @@ pub async fn open<M: MetaApi>(
         vfs.drop_kernel_attr(ino);
     }
     Ok(opened)
+}
+
+pub async fn getattr<M: MetaApi>(
+    vfs: &Vfs<M>,
+    caller: Caller,
+    ino: u64,
+    fh: Option<fuser::FileHandle>,
+) -> Result<pb::Attr, ClientError> {
+    let mut attr = vfs.getattr_for_kernel(caller, ino, fh.is_some()).await?;
+    if let Some(fh) = fh {
+        vfs.note_size_request(Fh(fh.0), &mut attr);
+    }
+    Ok(attr)
 }
 
 /// A part of a listing, with attributes (readdirplus).

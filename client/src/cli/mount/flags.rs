@@ -92,6 +92,9 @@ pub struct Args {
     /// Keep offsets in directories and the counts of statfs within 32 bits, for programs without large-file support
     #[arg(long)]
     pub compat32: bool,
+    /// After a lost lock, refuse only changes of the locked file; for NFS and SMB servers, which lock for many clients
+    #[arg(long)]
+    pub fence_file_only: bool,
     /// Neither check nor show nor set ACLs, which makes `ls -l` faster; only for volumes without ACLs
     #[arg(long)]
     pub no_acl: bool,

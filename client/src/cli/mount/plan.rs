@@ -205,6 +205,7 @@ impl Plan {
         (setup.vfs.kernel_caches, setup.vfs.open_cache) = (self.ttl.any(), self.open_cache);
         setup.vfs.jobs = if args.no_bgjob { Jobs::None } else { Jobs::All };
         setup.vfs.compat32 = args.compat32;
+        setup.vfs.fences_only_file = args.fence_file_only;
         setup.vfs.acls = !args.no_acl;
         let data = &mut setup.data;
         data.buffer_bytes_max = args.buffer_size.map_or(data.buffer_bytes_max, |size| size as usize);

@@ -40,7 +40,7 @@ impl<M: MetaApi> Vfs<M> {
                 offset_out: to.offset + done,
                 len: len - done,
             };
-            match self.change_range(&caller, op, len - done).await {
+            match self.change_range(&caller, target.ino, op, len - done).await {
                 Ok(0) => break,
                 Ok(more) => done += more,
                 Err(error) if done == 0 => return Err(error),
@@ -58,10 +58,11 @@ impl<M: MetaApi> Vfs<M> {
     pub(crate) async fn change_range<O: Op<Reply = pb::RangeReply>>(
         &self,
         caller: &Caller,
+        ino: u64,
         op: O,
         len: u64,
     ) -> Result<u64, ClientError> {
-        let reply = self.change(caller, &caller.creds(), op).await?.reply;
+        let reply = self.change_file(caller, &caller.creds(), ino, op).await?.reply;
         let (Some(mut attr), true) = (reply.attr, reply.done <= len) else {
             return Err(ClientError::Protocol("a reply about a range contradicts itself".into()));
         };

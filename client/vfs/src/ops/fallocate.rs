@@ -24,7 +24,7 @@ impl<M: MetaApi> Vfs<M> {
         let mut at = offset;
         while at < end {
             let op = pb::FallocateOp { ino: handle.ino, offset: at, len: end - at, mode };
-            match self.change_range(&caller, op, end - at).await? {
+            match self.change_range(&caller, handle.ino, op, end - at).await? {
                 0 => return Err(ClientError::Protocol("an operation on a range makes no progress".into())),
                 done => at += done,
             }

@@ -52,11 +52,11 @@ impl<M: MetaApi> Vfs<M> {
         // New flags come first, so that the file is never unprotected in between.
         for name in among(marks & !old) {
             let set = pb::SetXattrOp { ino, name, ..pb::SetXattrOp::default() };
-            self.changed_here(&mut attr_of(self.change(&caller, &creds, set).await?.reply)?);
+            self.changed_here(&mut attr_of(self.change_file(&caller, &creds, ino, set).await?.reply)?);
         }
         for name in among(old & !marks) {
             self.changed_here(&mut attr_of(
-                self.change(&caller, &creds, pb::RemoveXattrOp { ino, name }).await?.reply,
+                self.change_file(&caller, &creds, ino, pb::RemoveXattrOp { ino, name }).await?.reply,
             )?);
         }
         Ok(())

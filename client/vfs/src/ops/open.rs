@@ -86,7 +86,7 @@ impl<M: MetaApi> Vfs<M> {
             seen?;
         }
         self.pages.refresh(ino).await;
-        if !is_new && !self.is_covered(attr) {
+        if !is_new && (!self.is_covered(attr) || self.pages.awaits_read(attr)) {
             self.pages.drop_attr(ino);
         }
         Ok(opened)
@@ -101,9 +101,16 @@ impl<M: MetaApi> Vfs<M> {
         });
         let mut shown = *attr;
         self.inodes.received(&mut shown, Instant::now());
-        let due = access.reads && self.options.atime.is_due(&shown, clock().sec);
-        // The mount never hears of a read that the kernel answers, so the open counts as the read.
-        let is_read = due && !access.keeps_atime && self.pages.may_answer_reads(attr.ino) && self.note_read(&shown);
+        let is_empty = attr.size == 0;
+        let due = access.reads && !(is_empty && access.keeps_atime) && self.options.atime.is_due(&shown, clock().sec);
+        // The mount never hears of a read that the kernel answers, so the open counts as the read. But before a read
+        // of an empty file, the kernel asks for the size, unless it caches that.
+        let asks_for_size = is_empty && !self.options.kernel_caches;
+        if due && asks_for_size && !access.writes {
+            self.pages.update(attr.ino, |pages| pages.awaits_read = true);
+        }
+        let may_read_unseen = self.pages.may_answer_reads(attr.ino) && !asks_for_size;
+        let is_read = due && !access.keeps_atime && may_read_unseen && self.note_read(&shown);
         let mut handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due, NewPages::default());
         handle.bypasses_pages |= !access.writes && self.pages.is_better_bypassed(attr.ino);
         self.guard_open(&handle);

@@ -6,6 +6,7 @@ use crate::{Caller, Fh, Route, Transfer, Vfs, process};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
+use holdfast_proto::pb;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
@@ -27,6 +28,18 @@ impl<M: MetaApi> Vfs<M> {
     /// written data.
     pub async fn read(&self, fh: Fh, offset: u64, len: u32, keeps_atime: bool) -> Result<Vec<Bytes>, ClientError> {
         self.read_for_kernel(Transfer { fh, offset, thread: 0, route: Route::Direct }, len, keeps_atime).await
+    }
+
+    /// The kernel has asked for the attributes of an open file. For an empty one, that is the only sign of a read.
+    #[doc(hidden)]
+    pub fn note_size_request(&self, fh: Fh, attr: &mut pb::Attr) {
+        // A write causes the same request.
+        let is_first_read = || self.file(fh).is_ok_and(|it| !it.writable && it.atime_due.swap(false, Relaxed));
+        if attr.size == 0 && is_first_read() {
+            self.note_read(attr);
+            self.inodes.received(attr, Instant::now());
+            self.pages.update(attr.ino, |pages| pages.awaits_read = false);
+        }
     }
 
     /// # Errors

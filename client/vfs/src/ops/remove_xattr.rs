@@ -18,7 +18,7 @@ impl<M: MetaApi> Vfs<M> {
         self.admit_xattr_change(&caller, ino, &name).await?;
         let is_acl = is_acl(&name);
         let creds = self.creds_over(&caller, ino, FOWNER).await;
-        match self.change(&caller, &creds, pb::RemoveXattrOp { ino, name }).await {
+        match self.change_file(&caller, &creds, ino, pb::RemoveXattrOp { ino, name }).await {
             Ok(answer) => self.changed_here(&mut attr_of(answer.reply)?),
             Err(ClientError::Refused(FsErrno::NoData)) if is_acl => self.admit_owner(&caller, ino).await?,
             Err(error) => return Err(error),

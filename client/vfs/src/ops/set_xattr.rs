@@ -37,7 +37,7 @@ impl<M: MetaApi> Vfs<M> {
         if name == ACL_ACCESS {
             creds.groups.extend(self.group_for_acl(&caller, ino).await?);
         }
-        let answer = self.change(&caller, &creds, pb::SetXattrOp { ino, name, value, flags }).await?;
+        let answer = self.change_file(&caller, &creds, ino, pb::SetXattrOp { ino, name, value, flags }).await?;
         self.changed_here(&mut attr_of(answer.reply)?);
         Ok(())
     }

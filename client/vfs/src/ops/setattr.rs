@@ -88,7 +88,7 @@ impl<M: MetaApi> Vfs<M> {
         set: SetattrRequest,
     ) -> Result<pb::Attr, ClientError> {
         self.writable()?;
-        self.may_change(caller.pid).await?;
+        self.may_change_file(caller.pid, ino).await?;
         // The cluster lets anybody clear set-ID bits, as a write does.
         if set.mode.is_some() {
             self.admit_owner(&caller, ino).await?;
@@ -131,7 +131,7 @@ impl<M: MetaApi> Vfs<M> {
                     None => None,
                 };
                 let op = pb::SetattrOp { size: cut.as_ref().map(|cut| cut.size).or(op.size), ..op };
-                let attr = attr_of(self.change(&caller, &creds, op).await?.reply)?;
+                let attr = attr_of(self.change_file(&caller, &creds, ino, op).await?.reply)?;
                 self.data.observe(&attr);
                 self.data.cut(cut).await;
                 attr
@@ -160,7 +160,8 @@ impl<M: MetaApi> Vfs<M> {
         op: pb::SetattrOp,
     ) -> Result<Option<pb::Attr>, ClientError> {
         let sets_times = op.atime.is_some() || op.mtime.is_some();
-        let (flushed, set) = futures::future::join(self.data.flush_ino(op.ino), self.change(caller, creds, op)).await;
+        let (flushed, set) =
+            futures::future::join(self.data.flush_ino(op.ino), self.change_file(caller, creds, op.ino, op)).await;
         // Other changes do not depend on the data. Its own next flush tells what is wrong.
         if sets_times {
             flushed?;

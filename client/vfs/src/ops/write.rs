@@ -115,7 +115,7 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::BadF.into());
         }
         let session = match thread {
-            Some(thread) => self.may_change(thread).await?,
+            Some(thread) => self.may_change_file(thread, handle.ino).await?,
             None => self.may_write_back(handle.ino).await?,
         };
         self.hear_losses();

@@ -159,6 +159,11 @@ impl<M: MetaApi> PageCache<M> {
         self.with(ino, |pages, known, _| pages.may_answer_reads(known)) == Some(true)
     }
 
+    /// Then the kernel must not cache the size. Its request for the size is the only sign of a read of an empty file.
+    pub fn awaits_read(&self, attr: &pb::Attr) -> bool {
+        attr.size == 0 && self.table.lock().open.get(&attr.ino).is_some_and(|pages| pages.awaits_read)
+    }
+
     /// The pages of a volatile file would not last, and a direct read does not depend on the kernel's size.
     pub fn is_better_bypassed(&self, ino: u64) -> bool {
         self.kernel.get().is_some_and(|kernel| kernel.maps_direct_files())

@@ -167,6 +167,8 @@ pub struct Pages {
     growth: Growth,
     /// A writer that bypasses the pages may extend the file.
     pub has_direct_writer: bool,
+    /// The file was empty at an open, and the next read must move its access time.
+    pub awaits_read: bool,
     /// Notifications. They make the kernel ignore the size of a short read that it has sent before.
     notifications: Pending,
     /// Forced replies, and those to direct reads. No drop voids them, so they may overtake a read after it.

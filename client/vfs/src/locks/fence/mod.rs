@@ -1,8 +1,7 @@
 //! The fence. A lock often guards other files than its own. So when the session has expired, the mount reclaims its
 //! locks, and a program that has lost one changes nothing until it releases the lock (docs/internals/locks.md).
 //!
-//! Invariant: each change passes `may_change` or `may_write_back`, and takes effect only under the session that it was
-//! allowed in.
+//! Invariant: each change goes through `pass_fence`, and takes effect only under the session that it was allowed in.
 
 mod holders;
 mod lift;
@@ -84,9 +83,19 @@ struct Holders {
 /// The origin of a change.
 #[derive(Clone, Copy, Debug)]
 enum Writer {
-    Thread(u32),
+    /// `file`: the file whose data or attributes it changes, if any.
+    Thread { id: u32, file: Option<u64> },
     /// The kernel writes pages of this inode back. It does not say who has changed them.
     Mapping(u64),
+}
+
+impl Writer {
+    fn file(self) -> Option<u64> {
+        match self {
+            Writer::Thread { file, .. } => file,
+            Writer::Mapping(ino) => Some(ino),
+        }
+    }
 }
 
 impl Fence {
@@ -164,12 +173,28 @@ impl<M: MetaApi> Vfs<M> {
         pinned::to(self.may_change(caller.pid).await?, self.meta.mutate(creds, op)).await
     }
 
+    /// The same for a mutation of a file's data or attributes.
+    pub(crate) async fn change_file<O: Op>(
+        &self,
+        caller: &Caller,
+        creds: &pb::Creds,
+        ino: u64,
+        op: O,
+    ) -> Result<Answer<O::Reply>, ClientError> {
+        pinned::to(self.may_change_file(caller.pid, ino).await?, self.meta.mutate(creds, op)).await
+    }
+
     /// Returns the session to which the change must be pinned.
     ///
     /// # Errors
     /// EIO: the thread is fenced.
     pub(crate) async fn may_change(&self, thread: u32) -> Result<Option<u64>, ClientError> {
-        self.pass_fence(Writer::Thread(thread)).await
+        self.pass_fence(Writer::Thread { id: thread, file: None }).await
+    }
+
+    /// The same for a change of a file's data or attributes.
+    pub(crate) async fn may_change_file(&self, thread: u32, ino: u64) -> Result<Option<u64>, ClientError> {
+        self.pass_fence(Writer::Thread { id: thread, file: Some(ino) }).await
     }
 
     /// The same for pages that were changed through a mapping.
@@ -272,7 +297,7 @@ impl<M: MetaApi> Vfs<M> {
                 self.locks.wait_for_last_closes(lost.ino).await;
             }
             if was_discarded || is_discarded() || self.locks.is_lost(lost.ino, lost.owner) {
-                if matches!(writer, Writer::Thread(_)) {
+                if matches!(writer, Writer::Thread { .. }) {
                     self.locks.tell_loss(lost.ino, lost.owner);
                 }
                 return true;
@@ -282,8 +307,11 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     async fn is_fenced_by(&self, lost: &LostLock, writer: Writer) -> bool {
+        if self.options.fences_only_file && writer.file() != Some(lost.ino) {
+            return false;
+        }
         match writer {
-            Writer::Thread(thread) => self.descends_from_holder(lost, thread).await.unwrap_or(true),
+            Writer::Thread { id, .. } => self.descends_from_holder(lost, id).await.unwrap_or(true),
             Writer::Mapping(ino) => {
                 self.fence.visible_holders(lost).await.is_none() || lost.mapped_files.lock().contains(&ino)
             }
