@@ -69,6 +69,9 @@ release tests/suites/machines.sh release
 real-stores tests/suites/stores.sh
 keys tests/suites/keys.sh
 samba tests/suites/samba.sh
+file-servers tests/suites/file_servers.sh
+workspaces HOLDFAST_SEED=$round tests/suites/workspaces.sh
+milvus tests/suites/milvus.sh
 upgrade tests/suites/upgrade.sh
 builders tests/suites/builders.sh 20
 container tests/suites/container.sh

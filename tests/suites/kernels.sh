@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Mounts on Debian's kernels, in virtual machines that qemu emulates. A machine has only the programs and their
-# libraries, in memory. Needs root, qemu-system-x86, busybox-static and systemd. Each kernel boots three machines:
+# libraries, in memory. Needs root, qemu-system-x86, busybox-static and systemd. Each kernel boots four machines:
 #
 #   files          reads, writes, locks and pjdfstest (tests/suites/machines/old_kernel.sh). Debug builds are too slow for it.
 #   surroundings   automounts, failed lookups, permissions and containers (tests/suites/machines/surroundings.sh)
 #   faults         lost data and locks, changed permissions, signals in an outage (tests/suites/machines/faults.sh)
+#   workspaces     the commands of docs/use/workspaces.md (tests/suites/machines/workspaces.sh)
 #
 #   PROFILE=release tests/suites/kernels.sh [RELEASE...]     default: bullseye (Linux 5.10) and bookworm (6.1)
 #
@@ -16,7 +17,7 @@ mirror=http://deb.debian.org/debian
 libraries=usr/lib/x86_64-linux-gnu
 releases=("$@")
 [ ${#releases[@]} != 0 ] || releases=(bullseye bookworm)
-read -ra machines <<<"${MACHINES:-files surroundings faults}"
+read -ra machines <<<"${MACHINES:-files surroundings faults workspaces}"
 
 fetch_kernel() {
   local dir=$tools/kernels/$1 file
@@ -35,7 +36,7 @@ fetch_autofs() {
     mv "$dir.new" "$dir"
 }
 
-# add_files TREE, add_surroundings TREE, add_faults TREE: what only that machine has.
+# add_MACHINE TREE: what only that machine has.
 add_files() {
   install_pjdfstest
   install_fsx
@@ -50,11 +51,18 @@ add_surroundings() {
     { [ ! -e /lib/systemd/systemd-executor ] || cp /lib/systemd/systemd-executor "$1/lib/systemd"; } &&
     cp "$root/tests/suites/machines/surroundings.sh" "$1/init"
 }
-add_faults() {
+add_python() {
   local library
   library=$(/usr/bin/python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))') &&
-    cp -r --parents -t "$1" "$library" && rm -rf "$1$library"/{config-*,test} &&
-    cp -t "$1/bin" /usr/bin/python3 "$(type -P sync)" && mkfs.ext4 -q "$1/ext4.img" 8M &&
+    cp -r --parents -t "$1" "$library" && rm -rf "$1$library"/{config-*,test} && cp /usr/bin/python3 "$1/bin"
+}
+add_workspaces() {
+  add_python "$1" && type -P git mount umount mv | xargs cp -t "$1/bin" &&
+    (cd "$root" && cp -r --parents -t "$1" tests/suites/recipes docs/use/workspaces.md) &&
+    cp "$root/tests/suites/machines/workspaces.sh" "$1/init"
+}
+add_faults() {
+  add_python "$1" && cp -t "$1/bin" "$(type -P sync)" && mkfs.ext4 -q "$1/ext4.img" 8M &&
     cp -t "$1" "$root"/tests/cluster/{mounts/{permissions,signals},locking/fence_holders}.py &&
     cp "$root/tests/suites/machines/faults.sh" "$1/init"
 }
@@ -83,7 +91,7 @@ boots() {
   [ "$2" != files ] || cores=2
   # This clock counts instructions, so that a slow emulation causes no timeouts.
   local clock=()
-  [ "$2" != faults ] || clock=(-icount 'shift=0,sleep=off')
+  case $2 in faults | workspaces) clock=(-icount 'shift=0,sleep=off') ;; esac
   timeout 1800 qemu-system-x86_64 -accel tcg -cpu max -smp "$cores" -m 2048 -nodefaults -display none -no-reboot \
     -serial "file:$work/$1-$2.log" -kernel "$tools/kernels/$1"/boot/vmlinuz-* -initrd "$work/$1-$2.cpio" \
     "${clock[@]}" -append 'console=ttyS0 quiet panic=-1' && grep -q '^the end' "$work/$1-$2.log"

@@ -287,6 +287,7 @@ a_grant_for_a_directory_shows_no_past() {
   exits 1 as tenant attach new --at latest
   says 'whole volume'
   exits 1 as viewer attach new --at latest
+  says "with a client's keys"
   shows_tree --at latest
 }
 
