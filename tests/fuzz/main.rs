@@ -16,6 +16,7 @@ mod objects;
 mod operator_files;
 mod raft;
 mod records;
+mod replies;
 mod state;
 
 #[global_allocator]

@@ -16,7 +16,9 @@ fn format_says_that_temporary_credentials_will_end() {
     let format =
         |config: &StoreConfig, name: &str| config.format(&shared::cluster().meta(name), &[]).ok("format").stderr;
     let said = format(&config, "for-good");
-    assert!(said.lines().all(|line| line.contains("nothing backs up")), "{said}");
+    let hint = "holdfast: nothing backs up volume \"for-good\", so its files are lost if the metadata nodes are: keep \
+                `holdfast upkeep` running\n";
+    assert_eq!(said, hint);
     config.variables.push(("AWS_SESSION_TOKEN", "a-session-token".into()));
     let said = format(&config, "for-an-hour");
     assert!(said.contains("temporary") && said.contains("--machine-credentials"), "{said}");

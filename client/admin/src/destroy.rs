@@ -180,7 +180,7 @@ struct Rights {
 async fn delete_own_backups(meta: &MetaClient, settings: &pb::VolumeSettings, _: &Permit) -> Result<(), ClientError> {
     let backups = backups_of(settings)?;
     let all = match backups.stored().await {
-        Err(ClientError::Object(why)) if is_absent(&why) => return Ok(()),
+        Err(error) if is_absent(&error) => return Ok(()),
         all => all?,
     };
     let history = History { cluster: meta.cluster_id(), volume_id: settings.id };

@@ -4,6 +4,7 @@
 use super::records::{Expected, Record};
 use super::store::{Backup, Backups};
 use holdfast_backups::survey::Survey;
+use holdfast_blocks::object::Cause;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::{MetaApi, MetaClient};
@@ -157,15 +158,15 @@ impl Catalog<'_> {
         let backups = backups_of(self.settings)?;
         match Box::pin(self.reconcile(&backups, guard, None)).await {
             // A bucket in a directory has no place for backups before the first one. The guard needs the store too.
-            Err(ClientError::Object(why)) if is_absent(&why) => Ok(()),
+            Err(error) if is_absent(&error) => Ok(()),
             reconciled => reconciled.map(drop),
         }
     }
 }
 
 /// Whether a listing has failed because nobody has created the place of the backups.
-pub fn is_absent(why: &str) -> bool {
-    why.contains("has vanished")
+pub fn is_absent(error: &ClientError) -> bool {
+    Cause::of(error) == Some(Cause::NoDirectory)
 }
 
 /// As many entries as the cluster takes. The listing still protects the others.

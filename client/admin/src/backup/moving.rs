@@ -38,7 +38,7 @@ pub async fn bring_along(
     let listed = async { backups_of(&with_short_deadline(&old))?.survey().await };
     let survey = match listed.await {
         Ok(survey) => survey,
-        Err(ClientError::Object(why)) if status.backed_up.is_none() && is_absent(&why) => return Ok(()),
+        Err(error) if status.backed_up.is_none() && is_absent(&error) => return Ok(()),
         Err(error) => {
             operator.remark(&format!(
                 "warning: the old bucket's history cannot be read. Unless the new bucket has {place} already, copy it \

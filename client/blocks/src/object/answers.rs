@@ -3,10 +3,10 @@
 //! the store keeps, also of an object with a Content-Encoding.
 
 use super::ObjectError;
-use super::habits::{BLOCKS_FOLDER, Habits};
+use super::habits::Habits;
 use super::listing::in_ascii;
 use super::progress::Progress;
-use super::sizes;
+use super::sizes::{BLOCK_OBJECT_BYTES_MAX, OTHER_OBJECT_BYTES_MAX};
 use bytes::BytesMut;
 use futures::TryStreamExt;
 use object_store::client::{HttpClient, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody};
@@ -53,9 +53,8 @@ impl Read<'_> {
             response = if self.request.method() == Method::HEAD {
                 self.sized(response).await?
             } else {
-                let path = self.request.uri().path();
-                let key = &path[path.rfind(BLOCKS_FOLDER).unwrap_or(0)..];
-                whole(response, sizes::bytes_max(key)).await?
+                let is_block = self.habits.is_block(self.request.uri().path());
+                whole(response, if is_block { BLOCK_OBJECT_BYTES_MAX } else { OTHER_OBJECT_BYTES_MAX }).await?
             };
         }
         let headers = response.headers_mut();
@@ -198,9 +197,6 @@ impl Read<'_> {
 
 /// What every reply needs, whatever the request was.
 pub fn tidy(response: &mut HttpResponse) {
-    if response.status() == StatusCode::GONE {
-        *response.status_mut() = StatusCode::NOT_FOUND;
-    }
     for value in response.headers_mut().values_mut().filter(|value| value.to_str().is_err()) {
         *value = HeaderValue::from_str(&in_ascii(value.as_bytes())).unwrap_or(HeaderValue::from_static(""));
     }

@@ -6,8 +6,9 @@ use holdfast_common::metrics::OBJECT_EXPIRING;
 use object_store::HeaderMap;
 use object_store::path::Path;
 use parking_lot::Mutex;
-use std::sync::Arc;
+use percent_encoding::percent_decode_str;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 pub const DELETES_BY_AGE: &str =
@@ -43,11 +44,13 @@ pub struct Habits {
     keeps_deleted: AtomicBool,
     deletes_by_age: AtomicBool,
     harms_backups: AtomicBool,
-    /// It is the store of a volume, and no source of an import or target of an export.
-    has_blocks: AtomicBool,
+    /// The path of the volume's blocks in the bucket, between slashes. Unset for an import or an export.
+    blocks: OnceLock<String>,
     has_warned: AtomicBool,
     ignores_ranges: AtomicBool,
     refuses_bulk_deletes: AtomicBool,
+    /// The region of the bucket, if requests are signed for another one.
+    pub other_region: OnceLock<String>,
     /// Replies that have asked to slow down.
     busy: AtomicU64,
     rules_reader: Mutex<Option<(Arc<RulesReader>, RuleFolders)>>,
@@ -62,12 +65,17 @@ fn expires(headers: &HeaderMap) -> bool {
 }
 
 impl Habits {
-    pub fn expect_blocks(&self) {
-        self.has_blocks.store(true, Relaxed);
+    pub fn expect_blocks(&self, folder: &Path) {
+        self.blocks.get_or_init(|| format!("/{folder}/"));
     }
 
     pub fn has_blocks(&self) -> bool {
-        self.has_blocks.load(Relaxed)
+        self.blocks.get().is_some()
+    }
+
+    /// Whether the path of a request is that of a block.
+    pub fn is_block(&self, path: &str) -> bool {
+        self.blocks.get().is_some_and(|folder| percent_decode_str(path).decode_utf8_lossy().contains(folder))
     }
 
     pub fn read_settings_with(&self, reader: RulesReader, folders: RuleFolders) {
@@ -105,9 +113,7 @@ impl Habits {
 
     /// Tells the log and the metrics if a reply says that a block will be deleted. A rule may be added at any time.
     pub async fn warn_if_block_expires(&self, path: &str, headers: &HeaderMap) {
-        // Google's paths have their slashes encoded.
-        let is_block = || self.has_blocks.load(Relaxed) && path.replace("%2F", "/").contains("/chunks/");
-        if !(expires(headers) && is_block()) {
+        if !(expires(headers) && self.is_block(path)) {
             return;
         }
         self.read_rules().await;

@@ -55,9 +55,12 @@ fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     let region = settings.get("region").unwrap_or("us-east-1");
     let bucket_url = s3_bucket_url(&builder, &place, region, settings.flag("virtual_hosted")?);
     let witness = Witness::of_bucket(&bucket_url);
+    let mut connector = settings.connector_to(witness);
+    connector.tries_imds_v1 =
+        builder.get_config_value(&AmazonS3ConfigKey::ImdsV1Fallback).is_some_and(|value| value != "false");
     let mut builder = builder
         .with_client_options(client_options())
-        .with_http_connector(settings.connector_to(witness))
+        .with_http_connector(connector)
         .with_retry(no_retry())
         .with_bucket_name(&place.bucket)
         .with_region(region)

@@ -5,7 +5,7 @@
 //! mounted, or the directory was moved. That must not look like lost objects, and must not start a second tree.
 
 use super::sizes;
-use super::{Body, ObjectError, ObjectStore};
+use super::{Body, Cause, ObjectError, ObjectStore};
 use crate::buffer::{ALIGN, AlignedBuf, is_aligned};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -58,13 +58,12 @@ impl LocalStore {
     }
 
     fn check_marker(&self) -> Result<(), ObjectError> {
-        match fs::symlink_metadata(self.root.join(MARKER)) {
-            Ok(_) => Ok(()),
-            Err(error) => Err(ObjectError::Refused(format!(
-                "the bucket directory {} has vanished (its marker {MARKER}: {error}): is its disk mounted?",
-                self.root.display()
-            ))),
-        }
+        let Err(error) = fs::symlink_metadata(self.root.join(MARKER)) else { return Ok(()) };
+        let root = self.root.display();
+        let text =
+            format!("the bucket directory {root} has vanished (its marker {MARKER}: {error}): is its disk mounted?");
+        let is_missing = matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
+        Err(if is_missing { Cause::NoDirectory.error(text) } else { ObjectError::Refused(text) })
     }
 
     /// The error for a missing object. If the whole bucket is missing, the error says that.
@@ -75,11 +74,10 @@ impl LocalStore {
     fn failed(&self, what: &str, path: &Path, error: &io::Error) -> ObjectError {
         let text = format!("{what} {}: {error}", path.display());
         match error.kind() {
-            io::ErrorKind::PermissionDenied
-            | io::ErrorKind::StorageFull
-            | io::ErrorKind::ReadOnlyFilesystem
-            | io::ErrorKind::QuotaExceeded
-            | io::ErrorKind::NotADirectory => ObjectError::Refused(text),
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Cause::Full.error(text),
+            io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::NotADirectory => {
+                ObjectError::Refused(text)
+            }
             _ => ObjectError::Unavailable(text),
         }
     }

@@ -12,6 +12,9 @@ use std::time::Duration;
 
 mod addresses;
 mod answers;
+#[doc(hidden)]
+pub mod batch;
+mod cause;
 pub mod export;
 #[doc(hidden)]
 pub mod fault;
@@ -28,12 +31,14 @@ mod open;
 #[doc(hidden)]
 pub mod options;
 mod pace;
+mod pending;
 pub mod place;
 mod pool;
 mod progress;
 mod prove;
 mod puts;
 pub mod rates;
+mod receipt;
 mod refusals;
 mod refusing;
 mod remote;
@@ -50,6 +55,7 @@ pub mod source;
 #[doc(hidden)]
 pub mod spelling;
 mod tls;
+mod transport;
 #[doc(hidden)]
 pub mod trial;
 #[doc(hidden)]
@@ -62,6 +68,8 @@ mod witness;
 
 pub use crate::body::Body;
 #[doc(hidden)]
+pub use cause::Cause;
+#[doc(hidden)]
 pub use habits::{DELETES_BY_AGE, HARMFUL_RULES, KEEPS_VERSIONS};
 pub(crate) use line::as_guess;
 pub use local::LocalStore;
@@ -70,6 +78,8 @@ pub use machine::{ENDPOINT, record_endpoint};
 #[doc(hidden)]
 pub use open::open_rotating;
 pub use open::{open, with_bucket_in_host};
+#[doc(hidden)]
+pub use pending::PendingDeletes;
 #[doc(hidden)]
 pub use progress::moves;
 pub use prove::prove;
@@ -96,20 +106,19 @@ impl ObjectError {
     /// Whether a put was refused because a disk or the bucket's quota is full.
     #[doc(hidden)]
     pub fn is_full(&self) -> bool {
-        matches!(self, ObjectError::Refused(why) if verdict::says_full(why))
+        self.kind() == Some(Cause::Full)
     }
 
     /// Whether a put was refused because of a limit for the size of a body.
     #[doc(hidden)]
     pub fn is_too_large(&self) -> bool {
-        matches!(self, ObjectError::Refused(why) if verdict::says_too_large(why))
+        self.kind() == Some(Cause::TooLarge)
     }
 
     /// Whether S3 or Azure has refused a read, because the object is in an archive.
     #[doc(hidden)]
     pub fn is_archived(&self) -> bool {
-        let codes = ["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"];
-        matches!(self, ObjectError::Refused(why) if codes.iter().any(|code| why.contains(code)))
+        self.kind() == Some(Cause::Archived)
     }
 }
 
@@ -134,13 +143,6 @@ pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + '
 pub(crate) fn cut(bytes: &Bytes, range: Range<usize>) -> Bytes {
     let end = range.end.min(bytes.len());
     bytes.slice(range.start.min(end)..end)
-}
-
-async fn one_by_one(store: &(impl ObjectStore + ?Sized), keys: &[String]) -> Result<(), ObjectError> {
-    for some in keys.chunks(DELETES_MAX) {
-        try_join_all(some.iter().map(|key| store.delete(key))).await?;
-    }
-    Ok(())
 }
 
 /// Keys are relative to the volume's prefix. After a put has returned, the object is durable. An object never changes:
@@ -169,7 +171,15 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     async fn delete(&self, key: &str) -> Result<(), ObjectError>;
     /// Deletes some hundred objects. After an error, some of them may be left.
     async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
-        one_by_one(self, keys).await
+        for some in keys.chunks(DELETES_MAX) {
+            try_join_all(some.iter().map(|key| self.delete(key))).await?;
+        }
+        Ok(())
+    }
+    /// One attempt of `delete_all`. After an error, `pending` has all objects that may be left.
+    #[doc(hidden)]
+    async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), ObjectError> {
+        self.delete_all(&pending.keys()).await
     }
     /// Keys and sizes (bytes) below a prefix. It must end at a whole path component; "" lists everything.
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError>;

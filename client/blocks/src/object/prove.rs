@@ -1,6 +1,6 @@
 //! `prove`: tests that a store does everything we need, before a volume uses it. Leaves no object behind.
 
-use super::{ObjectError, ObjectStore, verdict};
+use super::{Cause, ObjectError, ObjectStore};
 use crate::codec::sums;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -24,12 +24,18 @@ pub async fn prove(store: &dyn ObjectStore, block_bytes: u32) -> Result<(), Clie
     random::fill(&mut body);
     let body = Bytes::from(body);
     let key = format!("proof/{:016x}", random::number());
+    if let Err(error) = store.put(&key, body.clone()).await {
+        // At a closed port, the delete would only double the wait.
+        if error.kind() != Some(Cause::PortClosed) {
+            let _ = store.delete(&key).await;
+        }
+        return Err(failed("put", &error, "bucket URL, credentials, region, permission to write"));
+    }
     let result = match steps(store, &key, &body).await {
         Ok(()) => takes_whole_blocks(store, &key, block_bytes).await,
         failed => failed,
     };
-    // At a closed port, the delete would only double the wait.
-    if result.as_ref().is_err_and(|error| !verdict::says_port_closed(&error.to_string())) {
+    if result.is_err() {
         // Best effort: the first error is what matters.
         let _ = store.delete(&key).await;
     }
@@ -37,10 +43,6 @@ pub async fn prove(store: &dyn ObjectStore, block_bytes: u32) -> Result<(), Clie
 }
 
 async fn steps(store: &dyn ObjectStore, key: &str, body: &Bytes) -> Result<(), ClientError> {
-    store
-        .put(key, body.clone())
-        .await
-        .map_err(|error| failed("put", &error, "bucket URL, credentials, region, permission to write"))?;
     let got = store.get(key).await.map_err(|error| failed("get", &error, "permission to read"))?;
     if got != body {
         return Err(ClientError::Object("proof failed at step get: the store returned other bytes".into()));
@@ -94,9 +96,9 @@ async fn is_listed(store: &dyn ObjectStore, key: &str) -> Result<(), ClientError
 }
 
 fn failed(step: &str, error: &ObjectError, check: &str) -> ClientError {
-    let check = match error.to_string().as_str() {
-        text if text.contains("invalid peer certificate") => "the store's certificate",
-        text if verdict::says_port_closed(text) => "bucket URL, and that the store runs: nothing listens on that port",
+    let check = match error.kind() {
+        Some(Cause::Certificate) => "the store's certificate",
+        Some(Cause::PortClosed) => "bucket URL, and that the store runs: nothing listens on that port",
         _ => check,
     };
     ClientError::Object(format!("proof failed at step {step}: {error} (check: {check})"))

@@ -2,7 +2,7 @@
 //! settings fail at once. Afterwards the settings are known to be right, and a refusal may be that of a proxy or of a
 //! store that restarts. Then only the store's own answer about the object is final.
 
-use super::{ObjectError, verdict};
+use super::{Cause, ObjectError};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 #[derive(Debug, Default)]
@@ -42,10 +42,10 @@ impl Refusals {
             self.trust_settings();
         }
         let is_doubted = self.are_doubted && self.has_written.load(Relaxed);
+        let cause = result.as_ref().err().and_then(ObjectError::kind);
+        let may_pass = cause.is_some_and(|cause| !cause.is_final_for_put());
         match result {
-            Err(ObjectError::Refused(why)) if is_doubted && verdict::put_may_pass(&why) => {
-                Err(ObjectError::Unavailable(why))
-            }
+            Err(ObjectError::Refused(why)) if is_doubted && may_pass => Err(ObjectError::Unavailable(why)),
             other => other,
         }
     }
@@ -60,10 +60,9 @@ impl Refusals {
 
     /// The same for a request that has failed.
     pub fn of_error(&self, error: ObjectError) -> ObjectError {
+        let may_pass = error.kind().is_some_and(Cause::may_be_outage);
         match error {
-            ObjectError::Refused(why) if self.need_proof() && verdict::refusal_may_pass(&why) => {
-                ObjectError::Unavailable(why)
-            }
+            ObjectError::Refused(why) if self.need_proof() && may_pass => ObjectError::Unavailable(why),
             other => other,
         }
     }

@@ -1,10 +1,11 @@
 //! A prefix of a bucket behind crate object_store (S3, GCS, Azure Blob, WebDAV). Errors are sorted into our kinds, and
 //! no message of this file contains a credential.
 
+use super::batch::{Item, Undeleted};
 use super::habits::{BLOCKS_FOLDER, Habits};
 use super::progress::Progress;
 use super::wire::raw_page;
-use super::{Body, ObjectError, ObjectStore, listing, one_by_one, sizes, verdict};
+use super::{Body, Cause, DELETE_ALL_MAX, ObjectError, ObjectStore, PendingDeletes, listing, sizes, transport};
 use crate::buffer::AlignedBuf;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -12,16 +13,14 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_common::error::with_causes;
 use object_store::path::Path;
 use object_store::{Attribute, Attributes, GetOptions, GetRange, GetResult, ObjectStoreExt, PutPayload};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::time::Duration;
 
-/// After so many failures in a row, no request to delete several objects is sent any more: the store does not know it.
-const BULK_FAILURES_MAX: usize = 3;
-/// What S3 says about each object of such a request that it had no time for.
-const BUSY_CODES: [&str; 2] = ["SlowDown", "ServiceUnavailable"];
+/// After so many refusals in a row, no request to delete several objects is sent any more: the store does not know it.
+const BULK_REFUSALS_MAX: usize = 3;
 /// Elements in which an error of S3 repeats the credentials of the request, also those that only the machine has.
 const ECHOES: [&str; 7] = [
     "AWSAccessKeyId",
@@ -32,15 +31,6 @@ const ECHOES: [&str; 7] = [
     "CanonicalRequest",
     "CanonicalRequestBytes",
 ];
-const SELF_SIGNED: &str = ": the store's certificate is self-signed or marked as an authority, so this machine must \
-                           trust that very certificate: name its file in SSL_CERT_FILE";
-/// Codes of S3, and what they mean.
-const WRONG_KEYS: [(&str, &str); 2] = [
-    ("SignatureDoesNotMatch", "the secret key is wrong, or a proxy changes the requests"),
-    ("InvalidAccessKeyId", "the store does not know the access key"),
-];
-/// What crate object_store says of every 403, even if no permission is missing.
-const NO_PRIVILEGES: &str = "The operation lacked the necessary privileges to complete for ";
 /// Classes that bill each object for a month or more, and most of them for at least `BILLED_BYTES_MIN`.
 const COLD_CLASSES: [&str; 7] = ["STANDARD_IA", "ONEZONE_IA", "GLACIER_IR", "NEARLINE", "COLDLINE", "Cool", "Cold"];
 const BILLED_BYTES_MIN: usize = 128 << 10;
@@ -51,7 +41,7 @@ pub struct RemoteStore {
     bucket: Arc<dyn object_store::ObjectStore>,
     /// The same bucket, for requests that delete many objects.
     bulk: Option<Arc<dyn object_store::ObjectStore>>,
-    bulk_failures: AtomicUsize,
+    bulk_refusals: AtomicUsize,
     prefix: Path,
     /// The store lists one directory at a time, and puts this one before each path. Without slashes at the ends.
     levels_below: Option<String>,
@@ -105,7 +95,7 @@ impl RemoteStore {
         RemoteStore {
             bucket,
             bulk: None,
-            bulk_failures: AtomicUsize::new(0),
+            bulk_refusals: AtomicUsize::new(0),
             prefix,
             levels_below: None,
             storage_class: None,
@@ -150,89 +140,21 @@ impl RemoteStore {
 }
 
 impl Cleaner {
-    /// An error of the crate as one of ours.
+    /// An error of the crate as one of ours. `wire` has classified it, unless the crate had to see the reply.
     pub fn error(&self, key: &str, error: &object_store::Error) -> ObjectError {
-        let text = with_advice(self.clean(&with_causes(error)));
-        match known(error) {
-            Some(ObjectError::Busy { retry_after, .. }) => {
-                return ObjectError::Busy { reason: text, retry_after: *retry_after };
-            }
-            // These say all by themselves.
-            Some(ObjectError::Refused(why)) => return ObjectError::Refused(with_advice(self.clean(why))),
-            Some(ObjectError::Unavailable(why)) => return ObjectError::Unavailable(with_advice(self.clean(why))),
-            _ => {}
-        }
-        match kind(error, &text) {
-            Kind::Missing => ObjectError::NotFound(key.to_string()),
-            Kind::Refused => ObjectError::Refused(text),
-            Kind::Unavailable => ObjectError::Unavailable(text),
+        use object_store::Error;
+        let classified = match error {
+            Error::Generic { .. } | Error::JoinError { .. } => transport::classify(error),
+            Error::NotFound { .. } => Cause::Missing.error(key),
+            Error::AlreadyExists { .. } => Cause::Unexplained.error(with_causes(error)),
+            Error::Precondition { .. } => Cause::Refused.error(with_causes(error)),
+            _ => ObjectError::Refused(with_causes(error)),
+        };
+        match classified {
+            ObjectError::NotFound(_) => ObjectError::NotFound(key.to_owned()),
+            other => other.map_detail(|detail| self.clean(detail)),
         }
     }
-}
-
-/// Adds the remedy to a message about a key or a certificate.
-fn with_advice(mut text: String) -> String {
-    if let Some((_, cause)) = WRONG_KEYS.iter().find(|(code, _)| text.contains(*code)) {
-        text = format!("{cause}: {}", text.trim_start_matches(NO_PRIVILEGES));
-    }
-    if text.contains("UnknownIssuer") {
-        text.push_str(": this machine does not know the authority of the store's certificate (SSL_CERT_FILE)");
-    }
-    if text.contains("CaUsedAsEndEntity") {
-        text.push_str(SELF_SIGNED);
-    }
-    text
-}
-
-enum Kind {
-    Missing,
-    Refused,
-    Unavailable,
-}
-
-/// What an error of the crate means. Sometimes only the text tells: some stores report a missing bucket with the status
-/// of a missing object, and the crate reports some refused requests as generic errors.
-fn kind(error: &object_store::Error, text: &str) -> Kind {
-    use object_store::Error;
-    let may_pass = verdict::error_may_pass(text);
-    match error {
-        Error::NotFound { .. } if verdict::says_no_bucket(text) => Kind::Refused,
-        Error::NotFound { .. } => Kind::Missing,
-        _ if may_pass == Some(false) => Kind::Refused,
-        Error::AlreadyExists { .. } if may_pass == Some(true) => Kind::Unavailable,
-        Error::PermissionDenied { .. }
-        | Error::Unauthenticated { .. }
-        | Error::InvalidPath { .. }
-        | Error::NotSupported { .. }
-        | Error::NotImplemented { .. }
-        | Error::UnknownConfigurationKey { .. }
-        | Error::AlreadyExists { .. }
-        | Error::Precondition { .. }
-        | Error::NotModified { .. } => Kind::Refused,
-        _ if [
-            "InvalidAccessKeyId",
-            "SignatureDoesNotMatch",
-            "ExpiredToken",
-            "InvalidToken",
-            "NoSuchBucket",
-            "InvalidBucketName",
-            "AuthorizationHeader",
-            "InvalidStorageClass",
-            "KMS.",
-        ]
-        .iter()
-        .any(|code| text.contains(code)) =>
-        {
-            Kind::Refused
-        }
-        _ => Kind::Unavailable,
-    }
-}
-
-/// The error of `wire` that caused this one.
-fn known(error: &object_store::Error) -> Option<&ObjectError> {
-    let first: &(dyn std::error::Error + 'static) = error;
-    std::iter::successors(Some(first), |error| error.source()).find_map(|error| error.downcast_ref())
 }
 
 /// Reads the body of a reply.
@@ -304,22 +226,36 @@ impl ObjectStore for RemoteStore {
     }
 
     async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
-        if let Some(bulk) = &self.bulk
-            && self.bulk_failures.load(Relaxed) < BULK_FAILURES_MAX
-        {
-            let Err(error) = self.delete_at_once(bulk, keys).await else {
-                self.bulk_failures.store(0, Relaxed);
-                return Ok(());
-            };
-            // A busy store must not get hundreds of requests instead of one.
-            if matches!(error, ObjectError::Busy { .. }) {
-                return Err(error);
-            }
-            self.bulk_failures.fetch_add(1, Relaxed);
-            self.habits.notice_refused_bulk_delete();
-            tracing::debug!(%error, "cannot delete many objects at once; trying one by one");
+        self.delete_pending(&PendingDeletes::new(keys)).await
+    }
+
+    async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), ObjectError> {
+        let Some(bulk) = self.bulk.as_ref().filter(|_| self.bulk_refusals.load(Relaxed) < BULK_REFUSALS_MAX) else {
+            return pending.delete_each(self).await;
+        };
+        let keys = pending.keys();
+        let Err(failure) = self.delete_at_once(bulk, &keys).await else {
+            self.bulk_refusals.store(0, Relaxed);
+            return Ok(());
+        };
+        if let Some(left) = self.left_of(&keys, &failure) {
+            pending.narrow_to(left);
         }
-        one_by_one(self, keys).await
+        let error = self.error("", &failure);
+        // A busy store must not get hundreds of requests instead of one.
+        if matches!(error, ObjectError::Busy { .. }) {
+            return Err(error);
+        }
+        tracing::debug!(%error, "cannot delete many objects at once; trying one by one");
+        let is_refused = matches!(error, ObjectError::Refused(_)) && pending.count() == keys.len();
+        pending.delete_each(self).await?;
+        // The store deletes single objects, so it was not away.
+        if is_refused {
+            self.habits.notice_refused_bulk_delete();
+            let is_definite = matches!(error.kind(), Some(Cause::Unsupported | Cause::Refused | Cause::Denied));
+            self.bulk_refusals.fetch_add(is_definite.into(), Relaxed);
+        }
+        Ok(())
     }
 
     fn lists_patiently(&self) -> bool {
@@ -350,20 +286,29 @@ impl RemoteStore {
         &self,
         bulk: &Arc<dyn object_store::ObjectStore>,
         keys: &[String],
-    ) -> Result<(), ObjectError> {
+    ) -> object_store::Result<()> {
         let paths: Vec<_> = keys.iter().map(|key| Ok(self.path(key))).collect();
         let mut deleted = bulk.delete_stream(futures::stream::iter(paths).boxed());
-        let mut result = Ok(());
         while let Some(one) = deleted.next().await {
-            match one.map_err(|error| self.error("", &error)) {
-                Ok(_) | Err(ObjectError::NotFound(_)) => {}
-                Err(ObjectError::Unavailable(reason)) if BUSY_CODES.iter().any(|code| reason.contains(code)) => {
-                    result = Err(ObjectError::Busy { reason, retry_after: Duration::ZERO });
-                }
-                Err(error) => result = Err(error),
+            match one {
+                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => return Err(error),
             }
         }
-        result
+        Ok(())
+    }
+
+    /// The keys that a failed batch has left. None: the reply does not tell.
+    fn left_of(&self, keys: &[String], failure: &object_store::Error) -> Option<BTreeSet<String>> {
+        // The crate may split more keys into several requests.
+        let undeleted = transport::sources::<Undeleted>(failure).next().filter(|_| keys.len() <= DELETE_ALL_MAX)?;
+        let paths: Vec<Path> = keys.iter().map(|key| self.path(key)).collect();
+        let position = |item: &Item| match item {
+            Item::Path(named) => paths.iter().position(|path| path.as_ref() == named),
+            Item::Position(position) => Some(*position),
+            Item::Unknown => None,
+        };
+        undeleted.items.iter().map(|item| keys.get(position(item)?).cloned()).collect()
     }
 
     /// Lists a tree one directory at a time. Many servers refuse to list a whole tree, or list only its first level.
@@ -427,16 +372,5 @@ mod tests {
     fn causes_are_told_once_and_on_one_line() {
         let error = object_store::Error::Generic { store: "S3", source: "disk\n on fire".into() };
         assert_eq!(with_causes(&error), "Generic S3 error: disk on fire");
-    }
-
-    #[test]
-    fn a_bucket_that_is_not_there_is_no_missing_object() {
-        let store = RemoteStore::new(Arc::new(object_store::memory::InMemory::new()), "p".into(), Cleaner::default());
-        let not_found =
-            |why: &str| object_store::Error::NotFound { path: "p/k".into(), source: why.to_string().into() };
-        let refused = store.error("k", &not_found("404 Not Found: <Code>NoSuchBucket</Code>"));
-        assert!(matches!(refused, ObjectError::Refused(text) if text.contains("NoSuchBucket")));
-        let missing = store.error("k", &not_found("404 Not Found: <Code>NoSuchKey</Code>"));
-        assert_eq!(missing, ObjectError::NotFound("k".into()));
     }
 }

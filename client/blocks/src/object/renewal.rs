@@ -4,8 +4,11 @@
 
 use super::remote::Cleaner;
 use super::retry::RetryPolicy;
+use super::{Cause, ObjectError, transport};
 use async_trait::async_trait;
+use holdfast_common::error::with_causes;
 use object_store::CredentialProvider;
+use object_store::client::HttpError;
 use parking_lot::Mutex;
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -81,9 +84,22 @@ impl<C: Debug + Send + Sync + 'static> CredentialProvider for Patient<C> {
         if let Some(credential) = self.while_paused() {
             return Ok(credential);
         }
-        let once = || async { self.inner.get_credential().await.map_err(|error| Cleaner::default().error("", &error)) };
+        let once = || async { self.inner.get_credential().await.map_err(|error| failure(&error)) };
         let renewed = self.policy.persist(None, ("renew", "the machine's credentials"), 0, once).await;
         renewed.map_err(|error| object_store::Error::Generic { store: "credentials", source: error.into() })
+    }
+}
+
+fn failure(error: &object_store::Error) -> ObjectError {
+    let cleaner = Cleaner::default();
+    // Such as a token file that cannot be read.
+    if transport::sources::<HttpError>(error).next().is_none() {
+        return Cause::NoCredentials.error(cleaner.clean(&with_causes(error)));
+    }
+    match cleaner.error("", error) {
+        // A metadata service answers so while it is updated.
+        ObjectError::NotFound(_) => Cause::Transient.error("the service for credentials answers 404 or 410"),
+        other => other,
     }
 }
 

@@ -11,7 +11,7 @@ use super::progress::Progress;
 use super::puts::Puts;
 use super::rates::Rates;
 use super::refusals::Refusals;
-use super::{Body, ObjectError, ObjectStore, verdict};
+use super::{Body, Cause, ObjectError, ObjectStore, PendingDeletes};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
@@ -132,7 +132,8 @@ impl RetryPolicy {
             let pause = self.pause(attempt, asked).min(left);
             attempt += 1;
             if is_last {
-                return Err(ObjectError::Unavailable(format!("{what} {key}: {reason} (tried {attempt} times)")));
+                let error = ObjectError::Unavailable(reason);
+                return Err(error.map_detail(|detail| format!("{what} {key}: {detail} (tried {attempt} times)")));
             }
             explain_wait(&reason);
             tracing::debug!(what, key, attempt, reason, "the object store failed, retrying");
@@ -159,7 +160,7 @@ impl RetryPolicy {
 /// A closed port is retried, because the store may be starting. A person who has mistyped it should not wait for that.
 fn explain_wait(reason: &str) {
     static TOLD: Once = Once::new();
-    if verdict::says_port_closed(reason) && std::io::stderr().is_terminal() {
+    if Cause::heading(reason) == Some(Cause::PortClosed) && std::io::stderr().is_terminal() {
         TOLD.call_once(|| tracing::warn!("the port of the object store is closed, trying again: {reason}"));
     }
 }
@@ -324,7 +325,16 @@ impl ObjectStore for RetryStore {
     async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
         let Some((first, others)) = keys.split_first() else { return Ok(()) };
         let weight = others.len() as u64 * DELETION_BYTES;
-        self.requests.run("delete", first, weight, || self.judged(self.inner.delete_all(keys))).await
+        let pending = PendingDeletes::new(keys);
+        loop {
+            let count = pending.count();
+            match self.requests.run("delete", first, weight, || self.judged(self.inner.delete_pending(&pending))).await
+            {
+                // A store that throttles gets more time for as long as it deletes.
+                Err(ObjectError::Unavailable(_)) if pending.count() < count => {}
+                outcome => return outcome,
+            }
+        }
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {

@@ -3,7 +3,7 @@
 
 use super::settings::Settings;
 use super::wire::Connector;
-use super::{Body, ObjectError, ObjectStore, kinds, machine};
+use super::{Body, Cause, ObjectError, ObjectStore, PendingDeletes, kinds, machine};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -136,13 +136,11 @@ impl RotatingStore {
     /// Amazon and Ceph answer AccessDenied for a missing object if the keys may not list. Readers must take that for
     /// absence: they then wait for a staged block, or look for the new place of a compacted one.
     fn as_missing(&self, key: &str, error: ObjectError) -> ObjectError {
-        match error {
-            ObjectError::Refused(why) if why.contains("<Code>AccessDenied<") && self.rotation.is_limited() => {
-                tracing::debug!(key, why, "keys that may not list cannot tell a denied object from a missing one");
-                ObjectError::NotFound(key.to_owned())
-            }
-            other => other,
+        if error.kind() != Some(Cause::Denied) || !self.rotation.is_limited() {
+            return error;
         }
+        tracing::debug!(key, %error, "keys that may not list cannot tell a denied object from a missing one");
+        ObjectError::NotFound(key.to_owned())
     }
 }
 
@@ -181,6 +179,10 @@ impl ObjectStore for RotatingStore {
 
     async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
         self.run(|store| async move { store.delete_all(keys).await }).await
+    }
+
+    async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), ObjectError> {
+        self.run(|store| async move { store.delete_pending(pending).await }).await
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {

@@ -118,10 +118,10 @@ impl Settings<'_> {
     }
 
     pub fn remote(&self, prefix: &str, opened: Opened) -> Arc<dyn ObjectStore> {
-        self.connector.habits.expect_blocks();
         let prefix = spelling::key_prefix(&self.storage.url, &opened.path, prefix);
+        let blocks = prefix.clone().join(BLOCKS_FOLDER);
+        self.connector.habits.expect_blocks(&blocks);
         if let Some(reader) = opened.rules {
-            let blocks = prefix.clone().join(BLOCKS_FOLDER);
             let top = spelling::key_prefix(&self.storage.url, &opened.path, "");
             self.connector.habits.read_settings_with(reader, RuleFolders { top, blocks });
         }

@@ -5,7 +5,7 @@ use super::habits::BLOCKS_FOLDER;
 /// No encoding doubles a block. A larger object is damaged, and must not fill the memory of its reader.
 pub const BLOCK_OBJECT_BYTES_MAX: u64 = 2 * holdfast_proto::limits::BLOCK_BYTES_MAX as u64;
 /// The same for other objects. The largest ones are the changes of a backup, with little more than 64 MiB.
-const OTHER_OBJECT_BYTES_MAX: u64 = 256 << 20;
+pub const OTHER_OBJECT_BYTES_MAX: u64 = 256 << 20;
 
 pub fn bytes_max(key: &str) -> u64 {
     if key.starts_with(BLOCKS_FOLDER) { BLOCK_OBJECT_BYTES_MAX } else { OTHER_OBJECT_BYTES_MAX }

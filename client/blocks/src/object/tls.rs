@@ -114,7 +114,7 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-fn is_marked_as_authority(error: &Error) -> bool {
+pub fn is_marked_as_authority(error: &Error) -> bool {
     let Error::InvalidCertificate(CertificateError::Other(cause)) = error else { return false };
     matches!(cause.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
 }

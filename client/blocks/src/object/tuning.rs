@@ -7,7 +7,7 @@
 
 use super::open::{open, settings_of};
 use super::settings::{ATOMIC_PUTS, Settings};
-use super::{ObjectError, http, kinds, verdict};
+use super::{Cause, ObjectError, http, kinds};
 use bytes::Bytes;
 use holdfast_common::random;
 use holdfast_proto::pb;
@@ -81,7 +81,7 @@ impl Probe<'_> {
             return false;
         }
         match self.put(unsigned, Transit::Damaged).await {
-            Err(error) => verdict::says_damaged(&error.to_string()),
+            Err(error) => error.kind() == Some(Cause::DamagedBody),
             Ok(()) => self.put(signed, Transit::Damaged).await.is_ok(),
         }
     }

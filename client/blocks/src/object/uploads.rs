@@ -3,20 +3,9 @@
 use super::ObjectError;
 use super::progress::Progress;
 use super::retry::RetryPolicy;
-use holdfast_common::error::with_causes;
-use object_store::client::{HttpError, HttpRequest, HttpResponse};
+use object_store::client::{HttpRequest, HttpResponse};
 use std::time::Duration;
 
-/// Codes of S3 for a failure that may pass, although its status is 400, or even 200.
-const PASSING: [&str; 7] = [
-    "RequestTimeout",
-    "BadDigest",
-    "SHA256Mismatch",
-    "IncompleteBody",
-    "InternalError",
-    "SlowDown",
-    "OperationAborted",
-];
 /// A store may take minutes to join the parts.
 pub const JOINING_MAX: Duration = Duration::from_secs(300);
 
@@ -27,35 +16,18 @@ pub fn is_completion(request: &HttpRequest) -> bool {
         || (request.method() == "PUT" && query.contains("comp=blocklist"))
 }
 
-/// Err: another attempt may succeed.
-pub async fn not_passing(response: HttpResponse) -> Result<HttpResponse, ObjectError> {
-    let (head, body) = response.into_parts();
-    let body = body.bytes().await.map_err(|error| ObjectError::Unavailable(with_causes(&error)))?;
-    let (status, text) = (head.status, String::from_utf8_lossy(&body));
-    let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")).map_or("", |(code, _)| code);
-    let has_failed = (status.is_server_error() && status.as_u16() != 501) || status.as_u16() == 408;
-    if has_failed || PASSING.iter().any(|passing| code.ends_with(passing)) {
-        return Err(ObjectError::Unavailable(format!("the store answers {status} {}", code.escape_debug())));
-    }
-    Ok(HttpResponse::from_parts(head, body.into()))
-}
-
 /// Repeats the request that joins the parts. Crate object_store can make it only once.
 pub async fn complete<F>(
     policy: &RetryPolicy,
-    request: HttpRequest,
-    send: impl Fn(HttpRequest) -> F + Sync,
+    request: &HttpRequest,
+    send: impl Fn() -> F + Sync,
 ) -> Result<HttpResponse, ObjectError>
 where
-    F: Future<Output = Result<HttpResponse, HttpError>> + Send,
+    F: Future<Output = Result<HttpResponse, ObjectError>> + Send,
 {
-    let failed = |error: HttpError| {
-        let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref().cloned());
-        cause.unwrap_or_else(|| ObjectError::Unavailable(with_causes(&error)))
-    };
     let once = || async {
         let (progress, began) = (Progress::current(), tokio::time::Instant::now());
-        let mut answer = std::pin::pin!(async { not_passing(send(request.clone()).await.map_err(failed)?).await });
+        let mut answer = std::pin::pin!(send());
         // The store's work counts as progress.
         while began.elapsed() < JOINING_MAX {
             progress.moved();

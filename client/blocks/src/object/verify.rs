@@ -1,7 +1,7 @@
 //! VerifyStore: after each put, checks that the store has the whole object. Some stores report success too early, such
 //! as a WebDAV server or a proxy. This wrapper is below the retries, so a missing object is put again.
 
-use super::{Body, ObjectError, ObjectStore};
+use super::{Body, ObjectError, ObjectStore, PendingDeletes};
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::ops::Range;
@@ -51,6 +51,10 @@ impl ObjectStore for VerifyStore {
 
     async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
         self.inner.delete_all(keys).await
+    }
+
+    async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), ObjectError> {
+        self.inner.delete_pending(pending).await
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {

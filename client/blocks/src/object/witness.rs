@@ -5,7 +5,7 @@
 //! route refuses that request in the same way, and a store does not.
 
 use super::ObjectError;
-use super::verdict::{self, has_code};
+use super::verdict::{self, Reply};
 use holdfast_common::error::with_causes;
 use object_store::client::{HttpClient, HttpError, HttpRequest, HttpRequestBody, HttpResponse};
 use object_store::{HeaderMap, HeaderValue};
@@ -21,7 +21,7 @@ const STORE_IS_AWAY: &str = "the store is away behind a proxy, or the bucket URL
 pub struct Witness {
     /// Ends with a slash.
     url: Url,
-    is_webdav: bool,
+    pub is_webdav: bool,
 }
 
 impl Witness {
@@ -43,7 +43,7 @@ impl Witness {
 
     /// Whether a reply with this status and no mark can be the store's own.
     pub fn may_be_unmarked(&self, status: StatusCode) -> bool {
-        self.is_webdav || status == StatusCode::NOT_FOUND
+        self.is_webdav || matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE)
     }
 
     /// `refusal`: the status that another request has got.
@@ -60,7 +60,7 @@ impl Witness {
     ) -> Result<(), ObjectError> {
         let reply = self.request(client, &self.url).await?;
         let status = reply.status().as_u16();
-        let has_failed = !reply.status().is_success() && verdict::may_pass(status, "");
+        let has_failed = verdict::may_pass(status);
         let is_absent = has_failed || matches!(status, 404 | 410) || reply.status() == refusal;
         if !is_absent || (status == 404 && has_store_header(reply.headers())) {
             return Ok(());
@@ -101,9 +101,9 @@ fn has_store_header(headers: &HeaderMap) -> bool {
 }
 
 /// Whether a refusal has a mark of a store.
-pub fn is_marked(method: &Method, headers: &HeaderMap, body: &str) -> bool {
+pub fn is_marked(method: &Method, reply: &Reply) -> bool {
     // The reply to HEAD has only the type of the error document.
-    let is_xml = headers.get("content-type").is_some_and(|kind| kind.as_bytes() == b"application/xml");
-    let has_document = if method == Method::HEAD { is_xml } else { has_code(body) };
-    has_document || has_store_header(headers)
+    let is_xml = reply.headers.get("content-type").is_some_and(|kind| kind.as_bytes() == b"application/xml");
+    let has_document = if method == Method::HEAD { is_xml } else { reply.code().is_some() };
+    has_document || has_store_header(&reply.headers)
 }

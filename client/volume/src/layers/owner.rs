@@ -6,7 +6,7 @@ use super::pins::Pins;
 use super::reservations;
 use bytes::Bytes;
 use holdfast_blocks::keys::volume_prefix;
-use holdfast_blocks::object::{self, ObjectError, ObjectStore};
+use holdfast_blocks::object::{self, Cause, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::show::hex;
 use holdfast_data::Data;
@@ -352,9 +352,7 @@ impl Guard {
 
 /// Whether the store has refused a write for lack of space.
 pub fn is_full(error: &ClientError) -> bool {
-    let ClientError::Object(why) = error else { return false };
-    // The second one is Garage's text.
-    ObjectError::Refused(why.clone()).is_full() || why.contains("quota is reached")
+    Cause::of(error) == Some(Cause::Full)
 }
 
 /// Writes what the verdict calls for. Returns the generation in which the party owns the prefix, or why it does not.

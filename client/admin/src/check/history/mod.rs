@@ -148,7 +148,7 @@ impl BucketCheck<'_> {
         let catalog = self.catalog().fetch().await?.and_then(|known| known.catalog).unwrap_or_default();
         let expects_none = self.replica.is_none() && self.status.backed_up.is_none() && catalog.backups.is_empty();
         let contents = match self.contents().await {
-            Err(ClientError::Object(why)) if expects_none && is_absent(&why) => return Ok(()),
+            Err(error) if expects_none && is_absent(&error) => return Ok(()),
             contents => contents?,
         };
         let bucket = self.replica.map_or(0, |replica| replica.id);

@@ -185,7 +185,7 @@ impl Target for Directory {
 
     /// A symbolic link is listed like an object, and never followed.
     fn list<'a>(&'a self, folder: &str) -> Keys<'a> {
-        keys(Listing::of_directory(&self.0.top, folder), |error| error)
+        keys(Listing::of_directory(&self.0.top, folder))
     }
 
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError> {

@@ -172,10 +172,9 @@ fn folders(key: &str) -> impl Iterator<Item = &str> {
     std::iter::once("").chain(key.match_indices('/').map(|(at, _)| &key[..=at]))
 }
 
-/// `explain`: makes the error of a listing.
-fn keys(listing: Listing<'_>, explain: fn(ObjectError) -> ObjectError) -> Keys<'_> {
+fn keys(listing: Listing<'_>) -> Keys<'_> {
     let pages = stream::try_unfold(listing, move |mut listing| async move {
-        let page = listing.page().await.map_err(explain)?;
+        let page = listing.page().await?;
         Ok::<_, ObjectError>(page.map(|page| (stream::iter(paths(page)).map(Ok), listing)))
     });
     pages.try_flatten().boxed()
@@ -213,7 +212,7 @@ mod tests {
     async fn a_directory_is_listed_after_its_contents() {
         let top = tempfile::tempdir().expect("a directory");
         std::fs::create_dir_all(top.path().join("a/b/empty")).expect("makes");
-        let list = |folder| keys(Listing::of_directory(top.path(), folder), |error| error).try_collect::<Vec<_>>();
+        let list = |folder| keys(Listing::of_directory(top.path(), folder)).try_collect::<Vec<_>>();
         assert_eq!(list("").await.expect("lists"), ["a/b/empty/", "a/b/", "a/"]);
         assert!(list("absent/").await.expect("lists").is_empty());
         assert_eq!(folders("a/empty/").collect::<Vec<_>>(), ["", "a/", "a/empty/"]);

@@ -13,14 +13,13 @@ use crate::object::settings::Settings;
 use crate::object::source::Listing;
 use crate::object::source::server::Server;
 use crate::object::uploads::JOINING_MAX;
-use crate::object::{ObjectError, kinds, verdict};
+use crate::object::{ObjectError, kinds};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use holdfast_common::error::{ClientError, with_causes};
+use holdfast_common::error::ClientError;
 use object_store::path::Path;
 use object_store::{Attribute, Attributes, GetOptions, MultipartUpload, ObjectStoreExt};
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,30 +43,6 @@ pub struct Remote {
     cleaner: Cleaner,
     seal: Seal,
     buffers: Buffers,
-}
-
-/// The crate reports a refused listing like any other failure.
-pub fn unlisted(error: ObjectError) -> ObjectError {
-    match error {
-        ObjectError::Unavailable(text) => verdict::failure(text),
-        ObjectError::NotFound(_) => ObjectError::Refused("the bucket does not exist".to_owned()),
-        error => error,
-    }
-}
-
-/// Sorts an error of the crate into our kinds.
-fn failure(cleaner: &Cleaner, error: &object_store::Error) -> ObjectError {
-    let text = cleaner.clean(&with_causes(error));
-    let mut causes = std::iter::successors(Some(error as &(dyn Error + 'static)), |error| (*error).source());
-    let may_pass = verdict::error_may_pass(&text);
-    match (causes.find_map(|cause| cause.downcast_ref::<ObjectError>()), error) {
-        (Some(&ObjectError::Busy { retry_after, .. }), _) => ObjectError::Busy { reason: text, retry_after },
-        (Some(ObjectError::Refused(_)), _) => ObjectError::Refused(text),
-        (Some(ObjectError::Unavailable(_)), _) => ObjectError::Unavailable(text),
-        _ if may_pass == Some(true) => ObjectError::Unavailable(text),
-        (_, object_store::Error::Generic { .. }) if may_pass.is_none() => ObjectError::Unavailable(text),
-        _ => ObjectError::Refused(text),
-    }
 }
 
 /// All parts but the last have this size, as some stores demand.
@@ -112,10 +87,14 @@ impl Remote {
 
     /// None: there is no such object.
     fn unless_missing<T>(&self, answer: object_store::Result<T>) -> Result<Option<T>, ObjectError> {
-        match answer {
-            Err(object_store::Error::NotFound { .. }) => Ok(None),
-            answer => answer.map(Some).map_err(|error| failure(&self.cleaner, &error)),
+        match answer.map_err(|error| self.failure(&error)) {
+            Err(ObjectError::NotFound(_)) => Ok(None),
+            answer => answer.map(Some),
         }
+    }
+
+    fn failure(&self, error: &object_store::Error) -> ObjectError {
+        self.cleaner.error(&self.prefix, error)
     }
 
     async fn head(&self, key: &str) -> Result<Inspected, ObjectError> {
@@ -130,11 +109,7 @@ impl Remote {
         let (path, size) = (self.path(key)?, bytes.size());
         let once = || async {
             let put = self.bucket.put_opts(&path, bytes.clone().into(), self.attributes(key, size, mark).into());
-            match put.await {
-                // The crate says so after a success. Some servers give a folder no ETag.
-                Err(error) if key.ends_with('/') && error.to_string().contains("ETag Header missing") => Ok(()),
-                put => put.map(drop).map_err(|error| failure(&self.cleaner, &error)),
-            }
+            put.await.map(drop).map_err(|error| self.failure(&error))
         };
         self.policy.persist(None, ("put", key), size, once).await
     }
@@ -143,7 +118,7 @@ impl Remote {
         let path = self.path(key)?;
         let begin = || async {
             let begun = self.bucket.put_multipart_opts(&path, self.attributes(key, content.size(), mark).into()).await;
-            begun.map_err(|error| failure(&self.cleaner, &error))
+            begun.map_err(|error| self.failure(&error))
         };
         let mut upload = self.policy.persist(None, ("put", key), 0, begin).await?;
         let sent = self.send_parts(&mut *upload, content).await;
@@ -171,7 +146,7 @@ impl Remote {
             async move {
                 let _room = room;
                 // `wire` watches and repeats each part.
-                put.await.map_err(|error| failure(&self.cleaner, &error))
+                put.await.map_err(|error| self.failure(&error))
             }
         };
         parts.try_for_each_concurrent(PARTS_AT_ONCE, send).boxed().await?;
@@ -186,7 +161,7 @@ impl Remote {
     ) -> Result<T, ObjectError> {
         let answer = Arc::new(Progress::default()).watch(self.policy.attempt_max, answer_max, request).await;
         let answer = answer.ok_or_else(|| ObjectError::Unavailable("no answer in time".to_owned()))?;
-        answer.map_err(|error| failure(&self.cleaner, &error))
+        answer.map_err(|error| self.failure(&error))
     }
 }
 
@@ -207,7 +182,7 @@ impl Target for Remote {
     }
 
     fn list<'a>(&'a self, folder: &str) -> Keys<'a> {
-        keys(Listing::of_server(&self.lister, folder), unlisted)
+        keys(Listing::of_server(&self.lister, folder))
     }
 
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError> {

@@ -2,7 +2,6 @@
 //! property, which outlasts a PUT, so it is sealed with the ETag. Crate object_store can do neither, and only lists.
 
 use super::mark::Seal;
-use super::remote::unlisted;
 use super::{
     Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, folders, inspected, keys, ranges, too_long,
 };
@@ -14,12 +13,13 @@ use crate::object::retry::RetryPolicy;
 use crate::object::settings::Settings;
 use crate::object::source::Listing;
 use crate::object::source::server::Server;
+use crate::object::verdict::{self, Intent, Reply};
 use crate::object::witness::Witness;
-use crate::object::{ObjectError, http, kinds, listing, verdict};
+use crate::object::{Cause, ObjectError, http, kinds, listing, transport};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_common::error::{ClientError, with_causes};
+use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
 use object_store::client::HttpClient;
 use parking_lot::Mutex;
@@ -99,15 +99,14 @@ impl Webdav {
             if reply.status().is_success() {
                 self.refusals.note_success();
             }
-            let (status, says) = (reply.status(), format!("the server answers {} to {method}", reply.status()));
-            match status.as_u16() {
-                code if status.is_success() || expected.contains(&code) => Ok(reply),
-                410 if expected.contains(&404) => Ok(reply),
-                // A proxy answers so while the server is away.
-                404 => Err(ObjectError::Unavailable(says)),
-                code if verdict::may_pass(code, "") => Err(ObjectError::Unavailable(says)),
-                _ => Err(ObjectError::Refused(says)),
+            let status = reply.status();
+            let is_expected = expected.contains(&status.as_u16()) || (status == 410 && expected.contains(&404));
+            if status.is_success() || is_expected {
+                return Ok(reply);
             }
+            // As for a put, an unexpected 404 is that of a proxy whose server is away.
+            let failed = Reply { intent: Intent::Write, status, headers: reply.headers().clone(), ..Reply::default() };
+            Err(failed.error().map_detail(|detail| format!("{detail} to {method}")))
         };
         self.policy.persist(None, (method, key), PART_BYTES, once).await
     }
@@ -124,10 +123,7 @@ impl Webdav {
 
     /// A request has failed on its way, or because its content could not be read.
     fn broken(&self, error: reqwest::Error) -> ObjectError {
-        let error = error.without_url();
-        let mut causes = std::iter::successors(std::error::Error::source(&error), |cause| (*cause).source());
-        let of_content = causes.find_map(|cause| cause.downcast_ref::<ObjectError>()).cloned();
-        of_content.unwrap_or_else(|| verdict::failure(self.cleaner.clean(&with_causes(&error))))
+        transport::classify(&error.without_url()).map_detail(|detail| self.cleaner.clean(detail))
     }
 
     /// Up to about `bytes_max` of a reply.
@@ -172,15 +168,28 @@ impl Webdav {
             return Ok(());
         }
         let set = format!("<D:set><D:prop><{PROPERTY}>{}</mark></D:prop></D:set>", self.seal.text(key, state, mark));
-        let update = |request| xml(request, "propertyupdate", &set);
-        let reply = self.ask(("PROPPATCH", key), &[400, 403, 405, 501], update).await?;
-        let (status, body) = (reply.status(), self.body(reply, REPLY_BYTES_MAX).await?);
-        let is_kept = match status {
-            StatusCode::MULTI_STATUS => String::from_utf8_lossy(&body).contains("HTTP/1.1 200"),
-            status => status.is_success(),
-        };
+        let is_kept = self.policy.persist(None, ("mark", key), PART_BYTES, || self.set_property(key, &set)).await?;
         self.keeps_marks.fetch_and(is_kept, Relaxed);
         Ok(())
+    }
+
+    /// False: the server keeps no such properties.
+    async fn set_property(&self, key: &str, set: &str) -> Result<bool, ObjectError> {
+        let update = |request| xml(request, "propertyupdate", set);
+        let reply = self.ask(("PROPPATCH", key), &[400, 403, 405, 501], update).await?;
+        let status = reply.status();
+        let body = self.body(reply, REPLY_BYTES_MAX).await?;
+        if status != StatusCode::MULTI_STATUS {
+            return Ok(status.is_success());
+        }
+        let body = String::from_utf8_lossy(&body);
+        match body.rsplit_once("HTTP/1.1 ").and_then(|(_, rest)| rest.get(..3)?.parse().ok()) {
+            // Apache answers 500 if it may not write its database of properties.
+            Some(inner) if inner != 500 && verdict::may_pass(inner) => {
+                Err(Cause::Transient.error(format!("the server answers {inner} for a property")))
+            }
+            inner => Ok(inner == Some(200)),
+        }
     }
 
     /// Makes the folders of a key that are missing.
@@ -234,7 +243,7 @@ impl Target for Webdav {
     }
 
     fn list<'a>(&'a self, folder: &str) -> Keys<'a> {
-        keys(Listing::of_server(&self.lister, folder), unlisted)
+        keys(Listing::of_server(&self.lister, folder))
     }
 
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError> {

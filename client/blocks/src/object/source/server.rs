@@ -3,12 +3,12 @@
 
 use super::pages::{self, Entry, Page, bare_etag};
 use super::printable;
-use crate::object::ObjectError;
 use crate::object::answers::{self, RawHeaders};
 use crate::object::kinds::percent_decoded;
 use crate::object::remote::{Cleaner, received};
 use crate::object::settings::Opened;
 use crate::object::wire::raw_page;
+use crate::object::{Cause, ObjectError};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_proto::import::{check_key, split_key};
@@ -97,10 +97,10 @@ impl Server {
         if is_unmet {
             got = get(None).await;
         }
-        let got = got.map_err(|error| match error {
+        let got = got.map_err(|error| match self.error(key, &error) {
             // The object has become shorter.
-            _ if error.to_string().contains("416 Range Not Satisfiable") => changed(),
-            _ => self.error(key, &error),
+            error if error.kind() == Some(Cause::BeyondEnd) => changed(),
+            error => error,
         })?;
         if (got.meta.e_tag.as_deref().map(bare_etag), got.meta.size) != (Some(&origin.version), origin.size) {
             return Err(changed());

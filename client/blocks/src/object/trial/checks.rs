@@ -4,7 +4,7 @@
 use super::{Trial, Verdict, noise, speed, wrong};
 use crate::codec::sums;
 use crate::object::export::{Mark, PART_BYTES};
-use crate::object::{DELETE_ALL_MAX, ObjectError, open};
+use crate::object::{Cause, DELETE_ALL_MAX, ObjectError, open};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -53,13 +53,13 @@ pub async fn all(trial: &Trial) {
 pub async fn first_put(trial: &Trial) -> Verdict {
     let key = "put/a";
     trial.store.prepare().await?;
-    let why = match trial.put(key, noise(1)).await {
-        Err(ObjectError::Refused(why)) if trial.storage.kind == "s3" => why,
+    let error = match trial.put(key, noise(1)).await {
+        Err(error @ ObjectError::Refused(_)) if trial.storage.kind == "s3" => error,
         put => return put.map(|()| None),
     };
-    if let Some((_, region)) = why.split_once("pass --region ") {
-        trial.advise(&format!("--region {}", region.split(',').next().unwrap_or_default()));
-    } else if why.contains("DomainForbidden") {
+    if let Some(region) = trial.habits.other_region.get() {
+        trial.advise(&format!("--region {region}"));
+    } else if error.kind() == Some(Cause::NeedsVirtualHost) {
         trial.advise("--option virtual_hosted=true");
     } else {
         for (name, value) in REMEDIES {
@@ -72,7 +72,7 @@ pub async fn first_put(trial: &Trial) -> Verdict {
             }
         }
     }
-    Err(wrong(why))
+    Err(error)
 }
 
 /// What the replies to all other requests have told.

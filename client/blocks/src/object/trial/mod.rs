@@ -227,7 +227,7 @@ impl Trial {
         if self.storage.kind != "file" {
             // A store may report a bulk delete that it has not done.
             let left: Vec<String> = self.store.list("").await?.into_iter().map(|(key, _)| key).collect();
-            super::one_by_one(&*self.store, &left).await?;
+            super::PendingDeletes::new(&left).delete_each(&*self.store).await?;
             self.lists("", &BTreeSet::new()).await?;
         }
         Ok(())

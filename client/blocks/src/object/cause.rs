@@ -1,0 +1,149 @@
+//! Pure: why a request has failed, and what follows from that.
+//!
+//! `ObjectError` and `ClientError` are released, and have room only for a message. So each cause has a fixed headline,
+//! with which its message begins. Names of files and the words of a store come after it, and decide nothing.
+
+use super::ObjectError;
+use holdfast_common::error::ClientError;
+use std::fmt::Display;
+use std::time::Duration;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cause {
+    Missing,
+    /// A failure of the server or of the network.
+    Transient,
+    Throttled,
+    /// The body did not match its checksum when it arrived.
+    DamagedBody,
+    PortClosed,
+    /// A disk or a quota is full.
+    Full,
+    TooLarge,
+    Archived,
+    BeyondEnd,
+    /// S3's AccessDenied.
+    Denied,
+    WrongSecret,
+    UnknownKey,
+    NoBucket,
+    /// The directory of a `file` store lacks its marker.
+    NoDirectory,
+    NeedsVirtualHost,
+    OtherRegion,
+    /// Status 405 or 501 without an error code, from a simple store or a proxy.
+    Unsupported,
+    /// Any other refusal by the store itself.
+    Refused,
+    /// A refusal without an error code, as a proxy gives it.
+    Unexplained,
+    /// A redirect, a web page, or a port that speaks another protocol.
+    Misdirected,
+    Certificate,
+    NoCredentials,
+}
+
+const HEADLINES: [(Cause, &str); 21] = [
+    (Cause::Transient, "the request has failed: "),
+    (Cause::Throttled, "the store is busy: "),
+    (Cause::DamagedBody, "the body was damaged on its way: "),
+    (Cause::PortClosed, "the port is closed: "),
+    (Cause::Full, "the store is full: "),
+    (Cause::TooLarge, "the request is too large: "),
+    (Cause::Archived, "the object is archived: "),
+    (Cause::BeyondEnd, "the object is too short: "),
+    (Cause::Denied, "access is denied: "),
+    (Cause::WrongSecret, "the secret key is wrong, or a proxy changes the requests: "),
+    (Cause::UnknownKey, "the store does not know the access key: "),
+    (Cause::NoBucket, "the bucket does not exist: "),
+    (Cause::NoDirectory, "the store is missing: "),
+    (Cause::NeedsVirtualHost, "the store wants the bucket in the host name: "),
+    (Cause::OtherRegion, "the region is wrong: "),
+    (Cause::Unsupported, "the server does not support the request: "),
+    (Cause::Refused, "the store refuses: "),
+    (Cause::Unexplained, "the store or a proxy refuses: "),
+    (Cause::Misdirected, "check the bucket's URL: "),
+    (Cause::Certificate, "the store's certificate is not accepted: "),
+    (Cause::NoCredentials, "this machine gets no credentials: "),
+];
+
+impl Cause {
+    /// The cause of an error that was made from an `ObjectError`.
+    pub fn of(error: &ClientError) -> Option<Cause> {
+        let ClientError::Object(message) = error else { return None };
+        Cause::heading(message)
+    }
+
+    pub(super) fn heading(message: &str) -> Option<Cause> {
+        HEADLINES.iter().find(|(_, headline)| message.starts_with(headline)).map(|(cause, _)| *cause)
+    }
+
+    fn headline(self) -> &'static str {
+        HEADLINES.iter().find(|(cause, _)| *cause == self).map_or("", |(_, headline)| headline)
+    }
+
+    pub(super) fn error(self, detail: impl Display) -> ObjectError {
+        let message = format!("{}{detail}", self.headline());
+        match self {
+            Cause::Missing => ObjectError::NotFound(message),
+            Cause::Throttled => ObjectError::Busy { reason: message, retry_after: Duration::ZERO },
+            Cause::Transient | Cause::DamagedBody | Cause::PortClosed => ObjectError::Unavailable(message),
+            _ => ObjectError::Refused(message),
+        }
+    }
+
+    /// Whether the request has not reached the store at all.
+    pub(super) fn is_before_store(self) -> bool {
+        matches!(self, Cause::Misdirected | Cause::Certificate | Cause::NoCredentials)
+    }
+
+    /// Whether a refusal may be an outage, if the same settings have worked. A store that starts may not have loaded
+    /// its buckets and keys yet.
+    pub(super) fn may_be_outage(self) -> bool {
+        self.is_before_store()
+            || matches!(self, Cause::Unexplained | Cause::Unsupported | Cause::NoBucket | Cause::UnknownKey)
+    }
+
+    /// To give up a put loses data, so few refusals are final for it.
+    pub(super) fn is_final_for_put(self) -> bool {
+        matches!(self, Cause::Full | Cause::TooLarge | Cause::OtherRegion)
+    }
+}
+
+impl ObjectError {
+    /// None: the error is not that of a request.
+    pub(super) fn kind(&self) -> Option<Cause> {
+        match self {
+            ObjectError::NotFound(_) => Some(Cause::Missing),
+            ObjectError::Busy { .. } => Some(Cause::Throttled),
+            ObjectError::Refused(message) | ObjectError::Unavailable(message) => Cause::heading(message),
+        }
+    }
+
+    /// Changes the message, and keeps the cause.
+    pub(super) fn map_detail(mut self, change: impl FnOnce(&str) -> String) -> ObjectError {
+        use ObjectError::{Busy, Refused, Unavailable};
+        if let Refused(message) | Unavailable(message) | Busy { reason: message, .. } = &mut self {
+            let headline = Cause::heading(message).map_or("", Cause::headline);
+            *message = format!("{headline}{}", change(&message[headline.len()..]));
+        }
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_detail_changes_a_cause() {
+        for (cause, _) in HEADLINES {
+            for (_, detail) in HEADLINES {
+                let error = cause.error(detail);
+                assert_eq!(error.kind(), Some(cause));
+                assert_eq!(Cause::of(&error.map_detail(str::to_uppercase).into()), Some(cause));
+            }
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The objects of one batch of deletions that are not gone yet. Each attempt goes on where the last one has stopped.
+
+use super::progress::Progress;
+use super::{DELETES_MAX, ObjectError, ObjectStore};
+use futures::future::join_all;
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+
+#[derive(Debug)]
+pub struct PendingDeletes(Mutex<BTreeSet<String>>);
+
+impl PendingDeletes {
+    pub(super) fn new(keys: &[String]) -> PendingDeletes {
+        PendingDeletes(Mutex::new(keys.iter().cloned().collect()))
+    }
+
+    pub(super) fn keys(&self) -> Vec<String> {
+        self.0.lock().iter().cloned().collect()
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.0.lock().len()
+    }
+
+    pub(super) fn narrow_to(&self, keys: BTreeSet<String>) {
+        *self.0.lock() = keys;
+    }
+
+    /// One attempt with a request for each object. It ends early when a whole group fails: the store needs a pause.
+    pub(super) async fn delete_each(&self, store: &dyn ObjectStore) -> Result<(), ObjectError> {
+        let mut outcome = Ok(());
+        for group in self.keys().chunks(DELETES_MAX) {
+            let results = join_all(group.iter().map(|key| self.delete(store, key))).await;
+            let have_all_failed = results.iter().all(Result::is_err);
+            outcome = results.into_iter().fold(outcome, Result::and);
+            if have_all_failed {
+                break;
+            }
+        }
+        outcome
+    }
+
+    async fn delete(&self, store: &dyn ObjectStore, key: &str) -> Result<(), ObjectError> {
+        store.delete(key).await?;
+        self.0.lock().remove(key);
+        Progress::current().moved();
+        Ok(())
+    }
+}
