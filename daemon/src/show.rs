@@ -32,6 +32,7 @@ pub fn settings(settings: &pb::VolumeSettings) -> Value {
     },
             "keep_backups": settings.retention.map(retention),
             "history_seconds": settings.history_s,
+            "backup_interval_seconds": settings.backup_interval_s,
             "backup_key": settings.backup_key.filter(|key| *key != 0).map(|key| format!("{key:08x}")),
             "created": settings.created.as_ref().map(time),
         })

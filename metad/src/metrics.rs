@@ -149,7 +149,7 @@ fn describe_state() {
     describe_gauge!(FOLLOWER_LAG, "Log entries that a member does not have yet, on the leader; elsewhere NaN");
     describe_gauge!(FOLLOWER_ANSWERS, "1 while a member answers the leader, on the leader; elsewhere NaN");
     let backup =
-        "When the newest backup of a volume was made, since 1970, on the leader; elsewhere NaN; 0: there is none";
+        "When the newest backup was made or renewed, since 1970, on the leader; elsewhere NaN; 0: there is none";
     describe_gauge!(BACKUP_TIME, Unit::Seconds, backup);
     describe_gauge!(DISK_FREE_BYTES, Unit::Bytes, "Free space for this node's data");
     describe_gauge!(DISK_FULL, "1 while that is less than the reserve");

@@ -12,6 +12,9 @@ pub const WEEK_S: i64 = 7 * DAY_S;
 pub const INHERITANCE_S: i64 = WEEK_S;
 /// A following backup that is further behind has stopped. As the alert in deploy/monitoring.
 pub const FOLLOW_LAG_MAX_S: i64 = 300;
+/// With a longer interval between writes, a following backup would count as stopped.
+#[doc(hidden)]
+pub const BACKUP_INTERVAL_MAX_S: u64 = 240;
 /// Pinned backups of one volume that the cluster records.
 pub const PINS_MAX: usize = 1000;
 /// Backups in one catalog, and results of checks there.

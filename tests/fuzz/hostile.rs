@@ -344,6 +344,7 @@ fn of_leaders_and_operators(random: &mut StdRng) -> Op {
             }),
             backup_key: maybe(random, small),
             history_s: maybe(random, number),
+            backup_interval_s: maybe(random, number),
             role_keys: maybe(random, |random| {
                 let reader = maybe(random, |_| pb::Storage::default());
                 let writer = maybe(random, |_| pb::Storage::default());

@@ -3,6 +3,7 @@
 mod disasters;
 mod failures;
 mod history;
+mod idle;
 mod old_clients;
 mod owners;
 mod past;

@@ -69,7 +69,7 @@ class World:
 
     def step(self):
         weights = {self.write: 5, self.back_up: 4, self.copy: 2, self.pin: 3, self.unpin: 1, self.hold: 1}
-        weights |= {self.switch_service: 2, self.outage: 2, self.move: 1, self.damage: 3}
+        weights |= {self.switch_service: 2, self.outage: 2, self.move: 1, self.damage: 3, self.idle: 2}
         action = self.random.choices(list(weights), list(weights.values()))[0]
         print(f"  {action.__name__}", flush=True)
         before = set(self.objects())
@@ -158,18 +158,44 @@ class World:
         made = self.random.choice(self.listed("home"))
         self.held = made if self.mount("held", "home", made) else None
 
+    def start_service(self, bucket, variables):
+        log = self.top / f"service-{bucket}.log"
+        command = ["setpriv", "--pdeathsig", "KILL", "holdfast", "backup", "vol", "--follow", *FLAGS[bucket]]
+        environment = {**os.environ, "HOLDFAST_CLUSTER": self.cluster.address, **variables}
+        with log.open("w") as output:
+            service = subprocess.Popen(command, env=environment, stdout=output, stderr=output)
+        eventually("the service follows", lambda: "following all changes" in log.read_text())
+        return service
+
+    def await_renewals(self, bucket):
+        def stamps():
+            return set(self.buckets[bucket].glob("backup-vol/*/changes-*"))
+
+        before = stamps()
+        eventually("the service renews its backup", lambda: len(stamps() - before) >= 2)
+
+    def idle(self):
+        """A service renews its backup, and prunes by a new retention without making another one."""
+        self.stop_clients()
+        bucket = self.random.choice(list(self.buckets))
+        before = {*self.listed("home"), *self.listed("far")}
+        # No new backup may share its second with one of those.
+        time.sleep(1)
+        self.service = self.start_service(bucket, {"HOLDFAST_TEST_BACKUP_HOUR_S": "1"})
+        self.await_renewals(bucket)
+        self.cluster.must("config", "vol", "--keep-daily", self.random.choice("012"))
+        self.await_renewals(bucket)
+        self.stop_clients()
+        for made in set(self.listed(bucket)) - before:
+            self.states[bucket, made] = self.files
+
     def switch_service(self):
         if self.service:
             self.service.terminate()
             self.service.wait()
             self.service = None
             return
-        log = self.top / "service.log"
-        command = ["setpriv", "--pdeathsig", "KILL", "holdfast", "backup", "vol", "--follow"]
-        environment = {**os.environ, "HOLDFAST_CLUSTER": self.cluster.address}
-        with log.open("w") as output:
-            self.service = subprocess.Popen(command, env=environment, stdout=output, stderr=output)
-        eventually("the service follows", lambda: "following all changes" in log.read_text())
+        self.service = self.start_service("home", {})
         made = self.listed("home")[-1]
         self.states["home", made] = self.files
         self.followed[made] = set()

@@ -10,7 +10,7 @@ pub const FLAG: &str = "--replica far";
 /// Unlike a backup at home, the replica never names a block that is still staged.
 pub fn follow_and_restore(world: &World, round: u64) {
     let script = format!(
-        "drill=${{HOLDFAST_META%/*}}/drill; mkdir -p drill
+        "drill=${{HOLDFAST_META%/*}}/drill; mkdir -p drill; holdfast config --backup-interval $((2 - N % 2 * 2)) >&2
         env -u HOLDFAST_ENCRYPT_KEY holdfast backup --follow --replica far >>copier.log 2>&1 &
         trap 'kill $!; wait $!; holdfast umount drill >&2; holdfast destroy $drill --confirm drill >&2' EXIT
         holdfast replica wait far; echo $N >$ONE/upkeep/awaited; sync $ONE/upkeep/awaited; holdfast replica wait far

@@ -208,7 +208,7 @@ pub(crate) fn remains(volume: &pb::VolumeSettings, replica: &pb::Replica) -> Str
     format!("the data of replica {} stays in {url}, below {prefix} and {BACKUPS_PREFIX}{}/", replica.name, volume.name)
 }
 
-/// Returns when the replica has all that was committed before the call. Any client of the volume may wait.
+/// Returns when the replica has all that was committed or pinned before the call. Any client of the volume may wait.
 ///
 /// # Errors
 /// The replica is removed, or its state lacks blocks.
@@ -220,8 +220,11 @@ pub async fn wait(meta: &MetaClient, volume: &str, name: &str, operator: &dyn Op
     remark_on_imports(&answer.reply, "no replica gets", operator);
     loop {
         let progress = named(&answer.reply, name)?.progress.clone().unwrap_or_default();
-        match (progress.stored.is_some_and(|stored| stored.index >= wanted), progress.lacking) {
+        let has_state = progress.stored.is_some_and(|stored| stored.index >= wanted);
+        let has_pins = answer.reply.custody.as_ref().is_some_and(|custody| !custody.pins.is_empty());
+        match (has_state, progress.lacking) {
             (false, _) => {}
+            (true, 0) if has_pins && progress.pins_index < wanted => {}
             (true, 0) => return Ok(()),
             (true, count) => {
                 return Err(ClientError::Failed(format!(
@@ -229,12 +232,14 @@ pub async fn wait(meta: &MetaClient, volume: &str, name: &str, operator: &dyn Op
                 )));
             }
         }
-        let obstacle = match progress.problem.is_empty()
-            && !has_copier(&progress, time::now())
-            && began.elapsed() > START_MAX
-        {
-            true => format!("no copier runs: start `holdfast upkeep`, or `holdfast backup --follow --replica {name}`"),
-            false => progress.problem,
+        let obstacle = if !progress.problem.is_empty() || began.elapsed() <= START_MAX {
+            progress.problem
+        } else if !has_copier(&progress, time::now()) {
+            format!("no copier runs: start `holdfast upkeep`, or `holdfast backup --follow --replica {name}`")
+        } else if has_state {
+            "a pinned backup is not copied yet: if that lasts, see the log of the copier".to_owned()
+        } else {
+            String::new()
         };
         if !obstacle.is_empty() && obstacle != told {
             operator.remark(&format!("waiting, but {obstacle}"));

@@ -151,7 +151,7 @@ pub struct History {
 }
 
 /// All of `whole.json`. `Backup` cannot grow, because programs build it.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Manifest {
     #[serde(flatten)]
     pub backup: Backup,

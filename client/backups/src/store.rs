@@ -34,10 +34,10 @@ use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::pb;
 use prost::Message;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// Before the volume's name, in the bucket.
@@ -152,6 +152,8 @@ pub struct Backups {
     pub store: Arc<dyn ObjectStore>,
     /// The keys that encrypt backups. Empty: backups are not encrypted.
     keys: Arc<KeyRing>,
+    /// The manifests of the last listing, by key and size. They never change, so each is read once.
+    manifests: Mutex<BTreeMap<(String, u64), Manifest>>,
 }
 
 impl Backups {
@@ -168,7 +170,7 @@ impl Backups {
         rotation: Option<&Arc<object::rotation::Rotation>>,
     ) -> Result<Backups, ClientError> {
         let store = object::open_rotating(storage, &format!("{BACKUPS_PREFIX}{volume}/"), Arc::default(), rotation)?;
-        Ok(Backups { store, keys })
+        Ok(Backups { store, keys, manifests: Mutex::default() })
     }
 
     /// Creates the place for backups.
@@ -199,11 +201,17 @@ impl Backups {
         segments::drop_incomplete(&mut listed);
         listed.sort_unstable();
         let manifests = listed.iter().filter(|(key, size)| key.ends_with(MANIFEST) && *size <= MANIFEST_BYTES_MAX);
-        let keys: Vec<String> = manifests.map(|(key, _)| key.clone()).collect();
-        let read = |key: String| async move { self.manifest(&key).await.map(|manifest| (key, manifest)) };
-        let mut manifests = futures::stream::iter(keys).map(read).buffered(REQUESTS_MAX);
+        let objects: Vec<(String, u64)> = manifests.cloned().collect();
+        let cache = || self.manifests.lock().unwrap_or_else(PoisonError::into_inner);
+        cache().retain(|object, _| objects.binary_search(object).is_ok());
+        let read = |object: (String, u64)| async move {
+            let cached = cache().get(&object).cloned();
+            let manifest = if cached.is_some() { cached } else { self.manifest(&object.0).await? };
+            Ok::<_, ClientError>((object, manifest))
+        };
+        let mut manifests = futures::stream::iter(objects).map(read).buffered(REQUESTS_MAX);
         let mut found = Vec::new();
-        while let Some((key, manifest)) = manifests.try_next().await? {
+        while let Some(((key, size), manifest)) = manifests.try_next().await? {
             let Some(manifest) = manifest else { continue };
             if manifest.backup.version > VERSION {
                 let version = manifest.backup.version;
@@ -211,10 +219,19 @@ impl Backups {
                     "{key} has version {version}, this program knows only {VERSION}: upgrade it"
                 )));
             }
+            cache().insert((key, size), manifest.clone());
             found.push(Stored::of(manifest, &listed));
         }
         found.sort_by_key(|stored| stored.backup.made);
         Ok(found)
+    }
+
+    /// One backup as the bucket has it now. None: its manifest is missing or damaged.
+    #[doc(hidden)]
+    pub async fn reread(&self, backup: &Backup) -> Result<Option<Stored>, ClientError> {
+        let listed = self.store.list(&backup.name()).await.map_err(store_error)?;
+        let uncached = Backups { store: self.store.clone(), keys: self.keys.clone(), manifests: Mutex::default() };
+        Ok(uncached.stored_among(listed).await?.pop())
     }
 
     /// Reads a manifest. None: it is damaged, or another command has deleted it since the listing.
@@ -374,7 +391,7 @@ impl Backups {
     pub async fn frame_of(&self, backup: &Backup, key: &str) -> Result<Option<pb::DumpFrame>, ClientError> {
         let body = self.body(key).await?;
         let keys = if backup.is_encrypted { self.keys.clone() } else { Arc::default() };
-        let reader = Backups { store: self.store.clone(), keys };
+        let reader = Backups { store: self.store.clone(), keys, manifests: Mutex::default() };
         let frame = match reader.unpack(key, body, FRAME_BYTES_MAX) {
             Err(_) if backup.is_encrypted => return Ok(None),
             frame => frame?,

@@ -153,6 +153,7 @@ fn changed_settings(op: &pb::ConfigVolumeOp) -> String {
         keep_changes_bytes,
         retention,
         history_s,
+        backup_interval_s,
         backup_key,
         role_keys,
     } = op;
@@ -164,6 +165,7 @@ fn changed_settings(op: &pb::ConfigVolumeOp) -> String {
         (storage.is_some(), "store and credentials"),
         (*moves, "bucket"),
         (retention.is_some() || history_s.is_some(), "retention of backups"),
+        (backup_interval_s.is_some(), "interval of backups"),
         (backup_key.is_some(), "key of backups"),
         (role_keys.is_some(), "keys of roles"),
         (keep_changes_s.is_some() || keep_changes_bytes.is_some(), "keep-changes"),

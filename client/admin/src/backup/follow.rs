@@ -1,7 +1,8 @@
-//! Makes a backup every hour, and adds all changes in between within seconds, until it is stopped.
+//! Makes a backup after each hour with changes, and appends all changes in between, until it is stopped.
 //! Each backup follows the state by itself. The old one goes on until the new one is ready, so no change is missed.
 
 use super::changes::Changes;
+use super::prune::{LastPruning, note_of};
 use super::release::Release;
 use super::store::{Backup, Backups, MANIFEST};
 use super::stream::{self, ChangeWriter, Destination};
@@ -13,15 +14,13 @@ use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, LogPosition};
 use holdfast_volume::layers::owner::Guard;
 use holdfast_volume::layers::rotation;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-/// Time between two backups.
-const BACKUP_INTERVAL: Duration = Duration::from_secs(3600);
 /// How often the cluster is told how far the backup is. Each heartbeat causes a frame.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// The owner of the prefix is looked up once in so many heartbeats.
@@ -78,7 +77,7 @@ impl Job {
 pub(super) struct Signals {
     /// The task reports its full backup here, and then follows the changes.
     pub ready: oneshot::Sender<Backup>,
-    /// The task requests the next full backup early.
+    /// The task requests the next full backup.
     pub due: Arc<Notify>,
     /// The task is told to write its last changes, and to end.
     pub stop: Arc<Notify>,
@@ -134,7 +133,7 @@ async fn run(job: &Job, start: impl Fn() -> BackupTask, stop: impl Future) {
                 if let Some(before) = current.replace(next) {
                     before.stop().await;
                 }
-                BACKUP_INTERVAL
+                Duration::MAX
             }
             Err(_) => {
                 log_exit(next.task.await);
@@ -152,7 +151,7 @@ async fn run(job: &Job, start: impl Fn() -> BackupTask, stop: impl Future) {
     }
 }
 
-/// Returns when the current backup has ended, or has so many changes that a new one is due.
+/// Returns when the current backup has ended, or a new one is due.
 async fn until_needed(current: &mut Option<BackupTask>) {
     let Some(running) = current else { return std::future::pending().await };
     tokio::select! {
@@ -177,15 +176,16 @@ async fn follow(
     let backups = Backups::open_rotating(&storage, &job.settings.name, job.keys.clone(), Some(&rotation))?;
     let guard = Guard::open(&job.meta, &settings)?;
     job.prepare(&status, &backups, &guard).await?;
-    let NewBackup { backup, changes: frames, release, .. } = job.make(&backups, &guard, &settings, true).await?;
+    let NewBackup { backup, changes: frames, release, pruning, .. } =
+        job.make(&backups, &guard, &settings, true).await?;
     // The receiver is gone if a signal came.
     let _ = ready.send(backup.clone());
-    if let Some(release) = release {
-        // While an earlier one waits, the next backup finds these slices again.
-        let _ = releases.try_send(release);
-    }
     let primary = Primary {
         job: &job,
+        backups: &backups,
+        backup: &backup,
+        releases,
+        pruning: RefCell::new(pruning),
         guard,
         storage,
         rotation,
@@ -194,15 +194,16 @@ async fn follow(
         newest_state: Cell::new(backup.made),
         has_appended: Cell::new(false),
     };
+    primary.queue(release);
     let start = LogPosition { index: backup.log_index, time_ms: backup.made * 1000 };
-    let writer = ChangeWriter::new(&job, &backups, &backup, &due);
+    let writer = ChangeWriter::new(&job, &backups, &backup, &due, settings.backup_interval_s);
     tokio::select! {
         ended = stream::follow(&primary, frames, start, writer, &stop) => {
             ended?;
-            let _ = tokio::time::timeout(RETRY_PAUSE, primary.report_last_changes(&backups, &backup)).await;
+            let _ = tokio::time::timeout(RETRY_PAUSE, primary.report_last_changes()).await;
             Ok(())
         }
-        () = primary.until_deleted(&backups, &backup) => {
+        () = primary.until_deleted() => {
             Err(ClientError::Failed(format!("the backup of {} was deleted while it received changes", backup.made())))
         }
     }
@@ -211,6 +212,10 @@ async fn follow(
 /// The volume's own bucket, as the destination of its changes.
 struct Primary<'a> {
     job: &'a Job,
+    backups: &'a Backups,
+    backup: &'a Backup,
+    releases: mpsc::Sender<Release>,
+    pruning: RefCell<LastPruning>,
     guard: Guard,
     /// The bucket, key and format when the backup began.
     storage: pb::Storage,
@@ -226,9 +231,17 @@ struct Primary<'a> {
 }
 
 impl Primary<'_> {
+    fn queue(&self, release: Option<Release>) {
+        if let Some(release) = release {
+            // While an earlier one waits, the next pruning finds these slices again.
+            let _ = self.releases.try_send(release);
+        }
+    }
+
     /// Returns when the backup has lost its manifest. Clients up to version 0.6 prune it, after they have told the
     /// cluster of their own backup. Only such a note or a write causes a request, so an idle volume costs none.
-    async fn until_deleted(&self, backups: &Backups, backup: &Backup) {
+    async fn until_deleted(&self) {
+        let Primary { backups, backup, .. } = self;
         let manifest = format!("{}/{MANIFEST}", backup.name());
         let mut newest_index = backup.log_index;
         let mut next_check = Instant::now();
@@ -252,7 +265,8 @@ impl Primary<'_> {
     }
 
     /// Lets checks notice the loss of the last changes. The job's next backup may have pruned this one already.
-    async fn report_last_changes(&self, backups: &Backups, backup: &Backup) -> Result<(), ClientError> {
+    async fn report_last_changes(&self) -> Result<(), ClientError> {
+        let Primary { backups, backup, .. } = self;
         if self.newest_state.get() == backup.made {
             return Ok(());
         }
@@ -302,6 +316,33 @@ impl Destination for Primary<'_> {
         }
         self.saved_until.set(reached.time_ms / 1000);
         Ok(())
+    }
+
+    async fn renew(&self) -> Result<bool, ClientError> {
+        let Primary { job, backups, guard, .. } = self;
+        let Some(backup) = job.renewable(backups, self.backup, 0).await? else { return Ok(false) };
+        let status = job.status_now().await?;
+        let settings = status.settings.clone().unwrap_or_default();
+        let has_moved = settings.storage.as_ref().is_none_or(|storage| storage.url != self.storage.url);
+        if has_moved || status.backed_up.is_none() {
+            return Ok(false);
+        }
+        job.prepare(&status, backups, guard).await?;
+        let last = self.pruning.borrow().clone();
+        if last.is_current(&status, job.now()) {
+            job.upkeep.note_backup(note_of(&settings, last.indexes)).await?;
+            return Ok(true);
+        }
+        let deleted = job.deleted_slices(&status).await?;
+        let contents = job.catalog(&settings).reconcile(backups, guard, Some(&backup)).await?;
+        let mut plan = job.plan(contents, guard, true).await?;
+        if !plan.is_continuous(&backup) {
+            return Ok(false);
+        }
+        job.prune(&mut plan, backups, &settings, &backup, deleted.bytes).await?;
+        self.queue(Release::after(&plan, deleted));
+        self.pruning.replace(plan.finish(&backup));
+        Ok(true)
     }
 
     async fn run_background(&self) {

@@ -6,6 +6,7 @@ mod clock;
 #[doc(hidden)]
 pub mod copier;
 mod follow;
+mod idle;
 #[doc(hidden)]
 pub mod marks;
 pub(crate) mod moving;
@@ -41,6 +42,7 @@ use holdfast_meta::upkeep::Upkeep;
 use holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S;
 use holdfast_proto::{custody, pb};
 use holdfast_volume::layers::owner::{COPY_HAS_TAKEN, Guard, is_full};
+use prune::LastPruning;
 use release::{DeletedSlices, Release};
 use sparse::Sieve;
 
@@ -302,8 +304,12 @@ impl Job {
         backups.finish(&backup, &self.history(settings)).await?;
         let contents = self.catalog(settings).reconcile(backups, guard, Some(&backup)).await?;
         let mut plan = self.plan(contents, guard, true).await?;
+        plan.conditions.newest_index = backup.log_index;
         self.prune(&mut plan, backups, settings, &backup, deleted.bytes).await?;
-        Ok(NewBackup { backup, kept: plan.kept_backups(), changes, release: Release::after(&plan, deleted) })
+        let kept = plan.kept_backups();
+        let release = Release::after(&plan, deleted);
+        let pruning = plan.finish(&backup);
+        Ok(NewBackup { backup, kept, changes, release, pruning })
     }
 
     fn catalog<'a>(&'a self, settings: &'a pb::VolumeSettings) -> Catalog<'a> {
@@ -341,6 +347,7 @@ struct NewBackup {
     /// Has all later changes, if the job follows.
     changes: Streaming<pb::DumpFrame>,
     release: Option<Release>,
+    pruning: LastPruning,
 }
 
 /// Tells the operator that imported objects are not protected. `nothing_has` begins that sentence.

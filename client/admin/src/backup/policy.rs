@@ -24,6 +24,8 @@ pub struct Change {
     pub weekly: Option<u32>,
     /// Seconds of which every moment is kept.
     pub history_s: Option<u64>,
+    /// Least time between two writes of changes.
+    pub interval_s: Option<u64>,
     /// Drops the fingerprint, so that the next backup may have any key.
     pub forgets_key: bool,
 }
@@ -39,9 +41,11 @@ pub async fn configure(config: MetaConfig, name: &str, change: Change) -> Result
         let why = "settings of backups need feature level 5: upgrade all nodes, and see `holdfast cluster status`";
         return Err(ClientError::Failed(why.to_owned()));
     }
-    if change.history_s.is_some() && !Feature::Catalog.is_at(meta.level()) {
-        let why = "--history needs feature level 6: try again an hour after all nodes have version 0.7";
-        return Err(ClientError::Failed(why.to_owned()));
+    for (flag, value) in [("--history", change.history_s), ("--backup-interval", change.interval_s)] {
+        if value.is_some() && !Feature::Catalog.is_at(meta.level()) {
+            let why = format!("{flag} needs feature level 6: try again an hour after all nodes have version 0.7");
+            return Err(ClientError::Failed(why));
+        }
     }
     let new = Retention {
         hourly: change.hourly.unwrap_or(old.hourly),
@@ -52,6 +56,7 @@ pub async fn configure(config: MetaConfig, name: &str, change: Change) -> Result
         name: name.to_owned(),
         retention: change.hourly.or(change.daily).or(change.weekly).map(|_| new),
         history_s: change.history_s,
+        backup_interval_s: change.interval_s,
         backup_key: change.forgets_key.then_some(FORGOTTEN),
         ..Default::default()
     };

@@ -10,15 +10,52 @@ use holdfast_backups::holds::PINNED_UNTIL;
 use holdfast_backups::survey::Survey;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::show::hex;
-use holdfast_proto::custody::{DAY_S, has_follower};
+use holdfast_proto::custody::{DAY_S, HOUR_S, has_follower};
 use holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S;
 use holdfast_proto::pb::{self, Retention};
 use holdfast_volume::layers::owner::{Guard, Permit};
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 pub use super::marks::pin;
 
 const SHORTEST: Retention = Retention { hourly: 1, daily: 0, weekly: 0 };
+
+/// The facts in the cluster on which a plan depends.
+#[derive(Clone, PartialEq)]
+pub(super) struct Conditions {
+    retention: Option<Retention>,
+    history_s: u64,
+    pins: Vec<i64>,
+    doubt: String,
+    inherits_until: i64,
+    /// The log index of the newest backup in the primary bucket.
+    pub newest_index: u64,
+}
+
+impl Conditions {
+    fn of(status: &pb::VolumeStatusReply) -> Conditions {
+        let pb::VolumeSettings { retention, history_s, .. } = status.settings.clone().unwrap_or_default();
+        let pb::Custody { pins, doubt, inherits_until, newest_backup_index, .. } =
+            status.custody.clone().unwrap_or_default();
+        Conditions { retention, history_s, pins, doubt, inherits_until, newest_index: newest_backup_index }
+    }
+}
+
+/// Spares an idle volume the listings of a pruning that would delete nothing.
+#[derive(Clone)]
+pub(super) struct LastPruning {
+    conditions: Conditions,
+    valid_until: i64,
+    /// The log indexes of the kept backups.
+    pub indexes: RangeInclusive<u64>,
+}
+
+impl LastPruning {
+    pub fn is_current(&self, status: &pb::VolumeStatusReply, now: i64) -> bool {
+        now < self.valid_until && self.conditions == Conditions::of(status)
+    }
+}
 
 /// The backups of a volume in one bucket, each with its fate.
 pub(super) struct Plan {
@@ -28,6 +65,7 @@ pub(super) struct Plan {
     rules: Rules,
     /// The retention is a setting of the volume, and no default or flag.
     is_configured: bool,
+    pub conditions: Conditions,
     /// The right to delete. None: the owner is in doubt, and all backups are kept.
     pub permit: Option<Permit>,
 }
@@ -55,6 +93,19 @@ impl Plan {
 
     fn oldest_index(&self) -> Option<u64> {
         self.kept().map(|record| record.entry.log_index).min()
+    }
+
+    pub fn is_continuous(&self, backup: &Backup) -> bool {
+        self.continuous().any(|record| record.made() == backup.made)
+    }
+
+    /// After `execute`. `followed`: the backup that gets this job's changes.
+    pub fn finish(self, followed: &Backup) -> LastPruning {
+        let indexes = self.oldest_index().unwrap_or(0).min(followed.log_index)..=self.conditions.newest_index;
+        let kept = self.backups.into_iter().filter(|(_, fate)| *fate != Fate::Expired).map(|(record, _)| record);
+        // The job's hours did not begin exactly with this plan.
+        let valid_until = self.rules.next_change(kept.collect(), followed.made) - HOUR_S / 2;
+        LastPruning { conditions: self.conditions, valid_until, indexes }
     }
 
     /// Protects the kept backups from clients that read no catalog: puts lost pins back, and holds what versions
@@ -138,6 +189,7 @@ impl Job {
             |doubt: &String| self.operator.remark(&format!("warning: no backup or object is deleted, because {doubt}"));
         let permit = standing.inspect_err(warn).ok();
         let status = self.status_now().await?;
+        let conditions = Conditions::of(&status);
         let settings = status.settings.unwrap_or_default();
         let present: Vec<&Stored> = records.iter().filter(|it| !it.is_lost()).map(|record| &record.stored).collect();
         let retention = self.retention(&settings, &present).await?;
@@ -162,10 +214,10 @@ impl Job {
         };
         let fates = if permit.is_some() { rules.fates(&records) } else { vec![Fate::Continuous; records.len()] };
         let is_configured = settings.retention.is_some() || settings.history_s > 0;
-        Ok(Plan { backups: records.into_iter().zip(fates).collect(), survey, rules, is_configured, permit })
+        Ok(Plan { backups: records.into_iter().zip(fates).collect(), survey, rules, is_configured, conditions, permit })
     }
 
-    /// After a new backup in the volume's own bucket. `deleted_bytes`: of the slices that it lists as deleted.
+    /// After a new or renewed backup in the primary bucket. `deleted_bytes`: of the slices that it lists as deleted.
     pub(super) async fn prune(
         &self,
         plan: &mut Plan,
@@ -174,21 +226,16 @@ impl Job {
         made: &Backup,
         deleted_bytes: u64,
     ) -> Result<(), ClientError> {
-        let note = |oldest_index: Option<u64>| pb::NoteBackupOp {
-            name: made.volume.clone(),
-            oldest_index: oldest_index.unwrap_or(0).min(made.log_index),
-            newest_index: made.log_index,
-            uuid: settings.uuid.clone(),
-            url: settings.storage.as_ref().map(|storage| storage.url.clone()).unwrap_or_default(),
-            recovery: None,
-        };
+        let newest_index = plan.conditions.newest_index;
+        let note =
+            |oldest_index: Option<u64>| note_of(settings, oldest_index.unwrap_or(0).min(made.log_index)..=newest_index);
         // This fails if the volume has left the bucket.
         let oldest_index = plan.backups.iter().map(|(record, _)| record.entry.log_index).min();
         self.upkeep.note_backup(note(oldest_index)).await?;
         let custody = pb::NoteCustodyOp {
             history_bytes: Some(deleted_bytes + plan.kept().map(|record| record.stored.backup.bytes).sum::<u64>()),
             backup_cluster: Some(self.cluster.clone()),
-            newest_state: Some(made.made),
+            newest_state: Some(made.until()),
             ..Default::default()
         };
         self.update_custody(custody).await?;
@@ -240,6 +287,18 @@ impl Job {
             "{obstacles}; to free the data of removed files, shorten the history (`holdfast config {name}{history} \
              --keep-hourly 1 --keep-daily 0 --keep-weekly 0`), and run `holdfast backup` by hand"
         ))
+    }
+}
+
+/// Tells the cluster that the volume is backed up now, and which log indexes its backups have.
+pub(super) fn note_of(settings: &pb::VolumeSettings, indexes: RangeInclusive<u64>) -> pb::NoteBackupOp {
+    pb::NoteBackupOp {
+        name: settings.name.clone(),
+        oldest_index: *indexes.start(),
+        newest_index: *indexes.end(),
+        uuid: settings.uuid.clone(),
+        url: settings.storage.as_ref().map(|storage| storage.url.clone()).unwrap_or_default(),
+        recovery: None,
     }
 }
 

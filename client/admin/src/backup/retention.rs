@@ -1,9 +1,13 @@
 //! Pure: which backups are kept, and what they keep. Backups by hand, followers and copiers all use these rules.
+//! The one backup of an idle volume counts as the hourly backups that it has made unnecessary.
 
 use super::records::Record;
 use holdfast_proto::custody::{DAY_S, DEFAULT_RETENTION, HOUR_S, WEEK_S};
 use holdfast_proto::pb::Retention;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A backup gets changes for an hour, and while the next one is written. Only that of an idle volume lasts longer.
+const USUAL_SPAN_S: i64 = HOUR_S + 600;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
@@ -66,12 +70,34 @@ impl Rules {
         fates
     }
 
+    /// The first of the next 24 hours at which a fate changes, or the last one. The volume stays idle meanwhile, so
+    /// the backup of the time `followed` is renewed each hour.
+    pub fn next_change(mut self, mut all: Vec<Record>, followed: i64) -> i64 {
+        let present = self.fates(&all);
+        for _ in 0..DAY_S / HOUR_S {
+            self.now += HOUR_S;
+            if let Some(record) = all.iter_mut().find(|record| record.made() == followed) {
+                record.stored.backup.changes_until = Some(self.now);
+            }
+            if self.fates(&all) != present {
+                break;
+            }
+        }
+        self.now
+    }
+
+    /// The time from which a backup ages.
+    fn renewed(&self, record: &Record) -> i64 {
+        let until = record.stored.backup.until().min(self.now);
+        if until.saturating_sub(record.made()) > USUAL_SPAN_S { until } else { record.made() }
+    }
+
     fn fate(&self, record: &Record, chosen: &Chosen) -> Fate {
         let made = record.made();
         let until = record.stored.backup.until();
         let is_followed = record.entry.is_followed;
-        let is_hourly =
-            made >= self.hours_since() && ((is_followed && !self.counts_only) || chosen.newest.contains(&made));
+        let is_hourly = self.renewed(record) >= self.hours_since()
+            && ((is_followed && !self.counts_only) || chosen.newest.contains(&made));
         if is_hourly || made >= self.since || self.history_since().is_some_and(|since| until >= since) {
             return Fate::Continuous;
         }
@@ -96,13 +122,13 @@ impl Rules {
         // A busy follower makes several backups an hour, which must not push out recent single ones.
         let singles =
             all.iter().rev().filter(|record| !record.entry.is_followed && record.made() >= self.hours_since());
-        let newest = all.iter().rev().take(count).map(|record| record.made()).collect();
+        let newest = self.newest(all);
         let complete = all.iter().filter(|record| record.is_complete());
-        let mut others = self.firsts(complete.clone().map(|record| record.made()).collect());
+        let mut others = self.firsts(complete.clone().copied().collect());
         others.extend(complete.clone().next_back().map(|record| record.made()));
         others.extend(singles.take(count).map(|record| record.made()));
         // A damaged backup takes the place of no complete one. It stays too, so that checks report it.
-        others.extend(self.firsts(all.iter().filter(|it| !it.stored.lacks_blocks).map(|it| it.made()).collect()));
+        others.extend(self.firsts(all.iter().filter(|it| !it.stored.lacks_blocks).copied().collect()));
         if let Some(since) = self.history_since() {
             // This one has the state at the beginning of the history.
             let earlier = complete.filter(|record| record.made() <= since);
@@ -111,13 +137,31 @@ impl Rules {
         Chosen { newest, others }
     }
 
-    /// The first time of each day and week that is kept.
-    fn firsts(&self, times: Vec<i64>) -> BTreeSet<i64> {
+    fn newest(&self, all: &[&Record]) -> BTreeSet<i64> {
+        let mut chosen = BTreeSet::new();
+        let mut hours_left = i64::from(self.retention.hourly);
+        for record in all.iter().rev() {
+            if hours_left <= 0 {
+                break;
+            }
+            chosen.insert(record.made());
+            hours_left -= (self.renewed(record).saturating_sub(record.made()) / HOUR_S).max(1);
+        }
+        chosen
+    }
+
+    /// The time of the first backup of each day and week that is kept.
+    fn firsts(&self, all: Vec<&Record>) -> BTreeSet<i64> {
         let mut chosen = BTreeSet::new();
         for (period_s, count) in [(DAY_S, self.retention.daily), (WEEK_S, self.retention.weekly)] {
-            let mut firsts = times.clone();
-            firsts.dedup_by_key(|made| made.div_euclid(period_s));
-            chosen.extend(firsts.into_iter().rev().take(count as usize));
+            let mut firsts = BTreeMap::new();
+            for record in &all {
+                let periods = record.made().div_euclid(period_s)..=self.renewed(record).div_euclid(period_s);
+                for period in periods.rev().take(count as usize) {
+                    firsts.entry(period).or_insert(record.made());
+                }
+            }
+            chosen.extend(firsts.into_values().rev().take(count as usize));
         }
         chosen
     }

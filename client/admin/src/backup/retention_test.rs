@@ -84,6 +84,38 @@ fn a_longer_history_is_recognised_and_does_not_grow_with_restarts() {
     assert_eq!([hourly(168, 3601), hourly(169, 3600), hourly(30, 86_400)], [168, 168, 30]);
 }
 
+fn idle(made: i64, until: i64) -> Record {
+    let mut record = followed(made);
+    record.stored.backup.changes_until = Some(until);
+    record
+}
+
+#[test]
+fn the_moments_before_the_first_change_in_weeks_are_kept_for_a_day() {
+    let mut all = vec![idle(0, 3 * WEEK_S)];
+    all.extend((1..100).map(|second| single(3 * WEEK_S + second)));
+    let after = |hours| Rules { retention: DEFAULT_RETENTION, ..rules(3 * WEEK_S + hours * HOUR_S) }.fates(&all)[0];
+    assert_eq!([after(24), after(25)], [Continuous, Expired]);
+}
+
+#[test]
+fn idle_hours_push_out_older_backups_and_need_few_prunings() {
+    for (daily, expected) in [(0, DAY_S + HOUR_S), (3, 3 * DAY_S)] {
+        let at = |now| Rules { retention: Retention { daily, ..DEFAULT_RETENTION }, ..rules(now) };
+        let mut now = HOUR_S;
+        let mut all = vec![followed(0), followed(now)];
+        let mut prunings = 0;
+        while all.len() > 1 {
+            now = at(now).next_change(all.clone(), HOUR_S);
+            all[1] = idle(HOUR_S, now);
+            prune(&mut all, &at(now));
+            prunings += 1;
+            assert!(prunings <= 3);
+        }
+        assert_eq!(now, expected);
+    }
+}
+
 /// The time of the state that a restore gives.
 fn state_at(all: &[Record], at: i64) -> Option<i64> {
     let stored: Vec<_> = all.iter().map(|record| record.stored.clone()).collect();
@@ -122,7 +154,7 @@ fn no_seed_loses_a_promised_state_or_keeps_without_a_bound() {
             rules.has_follower = following.is_some();
             prune(&mut kept, &rules);
             for record in &ever {
-                let is_recent = record.entry.is_followed && record.made() >= rules.hours_since();
+                let is_recent = record.entry.is_followed && rules.renewed(record) >= rules.hours_since();
                 let is_promised = is_recent || record.is_pinned() || Some(record.made()) == following;
                 assert!(!is_promised || kept.iter().any(|it| it.made() == record.made()), "seed {seed}");
             }

@@ -3,10 +3,11 @@
 
 use super::changes::{Changes, FrameAssembler};
 use super::store::{Backup, Backups, Sequence};
-use super::{Job, PART_BYTES};
-use futures::future::LocalBoxFuture;
+use super::{Job, PART_BYTES, idle};
+use futures::future::{LocalBoxFuture, join};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use holdfast_common::error::ClientError;
+use holdfast_proto::custody::BACKUP_INTERVAL_MAX_S;
 use holdfast_proto::pb::{self, LogPosition};
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
@@ -23,11 +24,13 @@ pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const DRAIN_IDLE: Duration = Duration::from_secs(1);
 /// A new backup is due early when the changes are larger than this and than the backup: a restore has to sort them.
 const CHANGES_BYTES_MIN: u64 = 64 << 20;
+/// A long pruning must not hold up the next backup.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(3600);
 const POLL: Duration = Duration::from_millis(20);
 
 /// The bucket that gets the changes. The default methods suit the primary bucket, which has all objects already.
 pub(super) trait Destination {
-    /// How often changes are written.
+    /// How often changes are written, unless the volume has a longer interval.
     const WRITE_INTERVAL: Duration;
 
     /// Each heartbeat causes a frame, so a node that sends none for this long is cut off from its cluster.
@@ -55,6 +58,9 @@ pub(super) trait Destination {
         None
     }
 
+    /// Does the hourly work of an idle volume. False: a new backup is needed after all.
+    async fn renew(&self) -> Result<bool, ClientError>;
+
     /// Work that runs beside the stream. It is cancelled when the stream ends.
     async fn run_background(&self);
 }
@@ -72,6 +78,10 @@ struct Follower<'a, D> {
     write_now: Notify,
     /// No more changes will be queued, so the next write is the last one.
     has_ended: Cell<bool>,
+    /// Files have changed since the full backup.
+    has_changed: Cell<bool>,
+    /// The next write adds an object even without changes, which shows that the state is still current.
+    is_stamp_due: Cell<bool>,
 }
 
 /// Polls until a condition holds.
@@ -96,9 +106,13 @@ pub(super) async fn follow(
         last_active: Cell::new(Instant::now()),
         write_now: Notify::new(),
         has_ended: Cell::new(false),
+        has_changed: Cell::new(false),
+        is_stamp_due: Cell::new(false),
     };
+    let due = writer.due;
     let receive = async {
-        let background = Box::pin(destination.run_background()).then(|()| std::future::pending());
+        let hourly = follower.renew_while_idle().map(|()| due.notify_one());
+        let background = Box::pin(join(destination.run_background(), hourly)).then(|_| std::future::pending());
         let received = tokio::select! {
             // After a long write, frames that have arrived must count before the stream is taken for idle.
             biased;
@@ -131,6 +145,7 @@ impl<D: Destination> Follower<'_, D> {
         let mut assembler = FrameAssembler::default();
         while let Some(mut frame) = copied.try_next().await? {
             self.destination.accept(&mut frame);
+            self.has_changed.update(|before| before || idle::changes_files(&frame));
             match frame.reached {
                 // Positions also come for the changes of other volumes, so they are no activity.
                 Some(LogPosition { index, time_ms }) => {
@@ -144,6 +159,24 @@ impl<D: Destination> Follower<'_, D> {
             }
         }
         Ok(())
+    }
+
+    /// Returns when a new backup is due.
+    async fn renew_while_idle(&self) {
+        for _ in 0..idle::RENEWALS_MAX {
+            sleep(idle::hour()).await;
+            if self.has_changed.get() {
+                return;
+            }
+            self.is_stamp_due.set(true);
+            self.write_now.notify_one();
+            until(|| !self.is_stamp_due.get()).await;
+            match timeout(RENEWAL_TIMEOUT, self.destination.renew()).await {
+                Ok(Ok(true)) => {}
+                Ok(Ok(false)) | Err(_) => return,
+                Ok(Err(error)) => return tracing::warn!("{error}; making a new backup"),
+            }
+        }
     }
 
     fn is_full(&self) -> bool {
@@ -174,7 +207,15 @@ impl<D: Destination> Follower<'_, D> {
                 () = self.write_now.notified() => {}
             }
             let is_last = self.has_ended.get();
+            writer.stamps = self.is_stamp_due.get();
+            let is_urgent = is_last || writer.stamps || self.is_full();
+            if !is_urgent && writer.defers(&self.pending.borrow()) {
+                continue;
+            }
             self.destination.save(&mut writer, self.pending.take(), self.reached.get()).await?;
+            if writer.stamps {
+                self.is_stamp_due.set(false);
+            }
             if is_last {
                 return Ok(());
             }
@@ -210,23 +251,53 @@ pub(super) struct ChangeWriter<'a> {
     changes_count: u64,
     /// Size of the changes since the last request for a full backup.
     bytes: u64,
+    /// The volume's least time between two objects with changes.
+    interval_s: u64,
+    last_write: Option<Instant>,
+    /// An object is written even if there are no changes.
+    stamps: bool,
 }
 
 impl<'a> ChangeWriter<'a> {
-    pub fn new(job: &'a Job, backups: &'a Backups, backup: &'a Backup, due: &'a Notify) -> ChangeWriter<'a> {
-        ChangeWriter { backups, backup, cluster: &job.cluster, due, settings_count: 1, changes_count: 0, bytes: 0 }
+    pub fn new(
+        job: &'a Job,
+        backups: &'a Backups,
+        backup: &'a Backup,
+        due: &'a Notify,
+        interval_s: u64,
+    ) -> ChangeWriter<'a> {
+        ChangeWriter {
+            backups,
+            backup,
+            cluster: &job.cluster,
+            due,
+            settings_count: 1,
+            changes_count: 0,
+            bytes: 0,
+            interval_s,
+            last_write: None,
+            stamps: false,
+        }
+    }
+
+    /// New settings never wait, because they may shorten the interval.
+    fn defers(&self, changes: &Changes) -> bool {
+        let interval = Duration::from_secs(self.interval_s.min(BACKUP_INTERVAL_MAX_S));
+        !changes.is_empty() && changes.settings.is_none() && self.last_write.is_some_and(|at| at.elapsed() < interval)
     }
 
     /// `time` is that of the state which the changes lead to, in seconds since 1970.
     pub async fn append(&mut self, mut changes: Changes, time: i64) -> Result<(), ClientError> {
         if let Some(settings) = changes.settings.take() {
+            self.interval_s = settings.volume.as_ref().map_or(0, |volume| volume.backup_interval_s);
             let settings = pb::BackupSettings { cluster: self.cluster.to_owned(), ..settings };
             self.backups.add_settings(self.backup, Sequence { time, number: self.settings_count }, settings).await?;
             self.settings_count += 1;
         }
-        if changes.is_empty() {
+        if changes.is_empty() && !self.stamps {
             return Ok(());
         }
+        self.last_write = Some(Instant::now());
         self.backups.add_changes(self.backup, Sequence { time, number: self.changes_count }, &changes).await?;
         self.changes_count += 1;
         self.bytes += changes.bytes() as u64;

@@ -21,6 +21,8 @@ const DIRECTORY: &str = "replica";
 const TEXT: &[u8] = b"This is a replica of a Holdfast volume. Its copier stops when this object is gone.\n";
 /// A write may begin for this long after a look at the marker. Whoever deletes the marker waits as long.
 const LEASE: Duration = Duration::from_secs(2);
+/// An idle copier looks at its marker less and less often, but at least once in this time.
+pub const IDLE_PAUSE_MAX: Duration = Duration::from_secs(40);
 pub const GONE: &str = "its bucket is no longer this volume's replica: it was restored, taken over or emptied; \
                         run `holdfast replica remove`, and add a replica in a new place";
 
@@ -99,20 +101,33 @@ pub struct Fence {
     key: String,
     /// When the last request began that has found the marker.
     seen: Mutex<Option<Instant>>,
+    last_write: Mutex<Instant>,
     is_closed: AtomicBool,
 }
 
 impl Fence {
     pub fn new(store: Arc<dyn ObjectStore>, key: String) -> Arc<Fence> {
-        Arc::new(Fence { store, key, seen: Mutex::default(), is_closed: AtomicBool::new(false) })
+        Arc::new(Fence {
+            store,
+            key,
+            seen: Mutex::default(),
+            last_write: Instant::now().into(),
+            is_closed: AtomicBool::new(false),
+        })
     }
 
     pub fn is_closed(&self) -> bool {
         self.is_closed.load(Relaxed)
     }
 
-    /// Looks for the marker now, so that writes need not wait for that.
+    /// Looks for the marker ahead of time, so that writes need not wait for that. The pauses double while nothing is
+    /// written.
     pub async fn renew(&self) -> Result<(), ObjectError> {
+        let last_write = *self.last_write.lock().await;
+        let is_recent = |seen: Instant| seen.elapsed() < seen.duration_since(last_write).min(IDLE_PAUSE_MAX);
+        if !self.is_closed() && self.seen.lock().await.is_some_and(is_recent) {
+            return Ok(());
+        }
         let began = self.look().await?;
         *self.seen.lock().await = Some(began);
         Ok(())
@@ -137,6 +152,7 @@ impl Fence {
     async fn pass(&self) -> Result<(), ObjectError> {
         // From the call on, or no write would pass on a line where a look takes longer than the lease.
         let asked = Instant::now();
+        *self.last_write.lock().await = asked;
         let mut seen = self.seen.lock().await;
         if self.is_closed() || seen.is_none_or(|seen| seen + LEASE <= asked) {
             *seen = Some(self.look().await?);
@@ -189,5 +205,27 @@ impl ObjectStore for FencedStore {
 
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
         self.inner.list(prefix).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_blocks::object::LocalStore;
+
+    #[tokio::test]
+    async fn an_idle_fence_looks_seldom_but_before_each_write() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = Arc::new(LocalStore::new(dir.path().to_owned(), false));
+        store.prepare().await.expect("prepares");
+        let idle = async |seen_ago: Duration| {
+            let fence = Fence::new(store.clone(), "missing".to_owned());
+            *fence.seen.lock().await = Some(Instant::now() - seen_ago);
+            *fence.last_write.lock().await -= 3 * IDLE_PAUSE_MAX;
+            fence
+        };
+        assert!(idle(LEASE).await.renew().await.is_ok());
+        assert!(idle(LEASE).await.pass().await.is_err());
+        assert!(idle(IDLE_PAUSE_MAX).await.renew().await.is_err());
     }
 }

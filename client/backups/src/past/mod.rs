@@ -218,6 +218,8 @@ async fn expiry(backups: &Backups, backup: &Backup, all: &[Stored], listed: &[(S
     };
     let settings = saved.and_then(|saved| saved.volume).unwrap_or_default();
     let hours_s = u64::from(settings.retention.unwrap_or(DEFAULT_RETENTION).hourly) * HOUR_S as u64;
-    let by_retention = backup.made.saturating_add_unsigned(hours_s.max(settings.history_s));
+    // The backup of an idle volume ages from its last hour on.
+    let renewed = backup.made.max(backup.until().saturating_sub(HOUR_S));
+    let by_retention = renewed.saturating_add_unsigned(hours_s.max(settings.history_s));
     by_retention.max(backup.held_until.unwrap_or(0)).max(time::now())
 }

@@ -62,7 +62,7 @@ pub struct Args {
     /// Delete the backup of this time, for example a damaged one, and make none
     #[arg(long, value_name = "TIME", conflicts_with_all = ["keep", "follow", "list", "json", "pin", "unpin", "release"])]
     delete: Option<String>,
-    /// Keep running: copy all changes within seconds, and make a new backup every hour
+    /// Keep running: copy all changes within seconds, and make a new backup after each hour with changes
     #[arg(long, conflicts_with_all = ["list", "json"])]
     follow: bool,
     /// Back up into this replica, and copy the objects there too

@@ -10,6 +10,7 @@ use holdfast_admin::storage::names;
 use holdfast_blocks::codec::formats::Compression;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
+use holdfast_proto::custody::BACKUP_INTERVAL_MAX_S;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -57,15 +58,28 @@ struct BackupFlags {
     /// The same for weeks
     #[arg(long, value_name = "COUNT")]
     keep_weekly: Option<u32>,
+    /// Write changes to backups and replicas at most once in this time, up to 4m. That saves requests, and a disaster
+    /// loses as much more; 0: within two seconds
+    #[arg(long, value_name = "TIME", value_parser = backup_interval)]
+    backup_interval: Option<u64>,
     /// Let the next backup have any key, or none
     #[arg(long)]
     forget_backup_key: bool,
+}
+
+fn backup_interval(text: &str) -> Result<u64, String> {
+    let seconds = units::whole_seconds(text)?;
+    if seconds > BACKUP_INTERVAL_MAX_S {
+        return Err(format!("choose at most {BACKUP_INTERVAL_MAX_S} seconds, or the backup would count as stopped"));
+    }
+    Ok(seconds)
 }
 
 impl BackupFlags {
     fn change(&self) -> policy::Change {
         let mut change = policy::Change::default();
         change.history_s = self.history;
+        change.interval_s = self.backup_interval;
         change.hourly = self.keep_hourly;
         change.daily = self.keep_daily;
         change.weekly = self.keep_weekly;

@@ -294,6 +294,16 @@ impl Guard {
         Ok(doubt == COPY_HAS_TAKEN || last.is_some_and(|last| last.kind == Kind::Taken && last.party != claims.own))
     }
 
+    /// Whether the operator has decided for this cluster.
+    ///
+    /// # Errors
+    /// As `check`.
+    #[doc(hidden)]
+    pub async fn is_taken(&self) -> Result<bool, ClientError> {
+        let (_, claims) = self.read().await?;
+        Ok(claims.entries.first().is_some_and(|last| last.kind == Kind::Taken && last.party == claims.own))
+    }
+
     /// A permit for the objects that a new owner has written itself, although earlier owners dispute its claim. They
     /// cannot know those objects. None: a later owner or a copy may know them.
     ///

@@ -58,6 +58,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -
     }
     if cx.supports(Feature::Catalog) {
         settings.history_s = op.history_s.unwrap_or(settings.history_s);
+        settings.backup_interval_s = op.backup_interval_s.unwrap_or(settings.backup_interval_s);
     }
     if let Some(new) = op.role_keys.as_deref().filter(|_| cx.supports(Feature::RoleKeys)) {
         set_role_keys(&mut settings, new);

@@ -4,6 +4,7 @@
 use crate::apply::context::{Context, Ruling};
 use crate::store::replica_record::{self, Replicas};
 use crate::store::{keys, txn::Txn};
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb, replicas};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteReplicaOp) -> Ruling<pb::NoteReplicaReply> {
@@ -21,6 +22,9 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteReplicaOp) ->
     }
     if new.needs.is_some_and(|needs| replicas::needed_after(&old, cx.now.sec).is_none_or(|kept| needs.index < kept)) {
         return Err(FsErrno::Stale.into());
+    }
+    if !cx.supports(Feature::Catalog) {
+        new.pins_index = 0;
     }
     new.noted = Some(replicas::position(cx.log_index, cx.now.into()));
     new.needs = new.needs.or(new.noted).filter(|_| !op.ends);

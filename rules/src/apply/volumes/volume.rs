@@ -23,6 +23,7 @@ pub(in crate::apply) fn at_level(cx: &Context<'_>, wanted: &pb::VolumeSettings) 
     }
     if !cx.supports(Feature::Catalog) {
         settings.history_s = 0;
+        settings.backup_interval_s = 0;
     }
     if !cx.supports(Feature::RoleKeys) {
         settings.role_keys = None;

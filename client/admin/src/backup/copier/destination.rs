@@ -36,6 +36,8 @@ struct Replica<'a> {
     lacks_blocks: bool,
     /// The volume has another key or format now. Only the next backup will have the newest state.
     is_outdated: Cell<bool>,
+    /// The first pruning is over, or has failed.
+    has_pruned: Cell<bool>,
 }
 
 /// Runs until `stop`, or until the stream ends. Then it writes the changes whose objects are copied.
@@ -49,8 +51,9 @@ pub async fn follow(pass: &SyncPass<'_>, made: SyncedBackup, due: &Notify, stop:
         unneeded: RefCell::new(made.unneeded),
         lacks_blocks: made.lacks_blocks,
         is_outdated: Cell::new(false),
+        has_pruned: Cell::new(false),
     };
-    let writer = ChangeWriter::new(pass.job, &pass.backups, &made.backup, due);
+    let writer = ChangeWriter::new(pass.job, &pass.backups, &made.backup, due, pass.settings.backup_interval_s);
     stream::follow(&replica, made.changes, pass.progress.get().position, writer, stop).await?;
     timeout(DRAIN_TIMEOUT, pass.heartbeats.send()).await.map_or(Ok(()), |sent| sent.map(drop))
 }
@@ -102,6 +105,11 @@ impl Destination for Replica<'_> {
         Some(self.pass.heartbeats.send().await.unwrap_or_default().index)
     }
 
+    async fn renew(&self) -> Result<bool, ClientError> {
+        until(|| self.has_pruned.get()).await;
+        Ok(!self.lacks_blocks && self.pass.renew(self.backup).await?)
+    }
+
     async fn run_background(&self) {
         let pass = self.pass;
         let watch_settings = async {
@@ -115,12 +123,11 @@ impl Destination for Replica<'_> {
                 let _ = pass.mark_lacking(self.backup, false).await;
             }
         };
-        let prune = async {
-            self.prune().await;
+        let watch_pins = async {
             pass.until_new_pin().await;
             self.due.notify_one();
         };
-        tokio::join!(watch_settings, clear_mark, prune, pass.transfer.retry_lacking());
+        tokio::join!(watch_settings, clear_mark, self.prune(), watch_pins, pass.transfer.retry_lacking());
     }
 }
 
@@ -156,5 +163,6 @@ impl Replica<'_> {
             let warning = format!("warning: cannot delete old backups and objects of the replica: {error}");
             pass.job.operator.remark(&warning);
         }
+        self.has_pruned.set(true);
     }
 }

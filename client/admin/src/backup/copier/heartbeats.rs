@@ -49,6 +49,8 @@ pub struct Heartbeats {
     passes: RefCell<Vec<Weak<Cell<PassProgress>>>>,
     /// Why the last pass has failed, for `holdfast replica list`.
     pub problem: RefCell<String>,
+    /// The replica has all backups that were pinned at this log index.
+    pub pins_index: Cell<u64>,
     /// Why no later pass can succeed.
     fatal_error: RefCell<Option<ClientError>>,
     /// Gets that error after it was reported to the cluster. The copier then exits.
@@ -66,6 +68,7 @@ impl Heartbeats {
             takes_over: Mutex::new(true),
             passes: RefCell::default(),
             problem: RefCell::default(),
+            pins_index: Cell::new(0),
             fatal_error: RefCell::default(),
             end: SetOnce::new(),
         }
@@ -142,6 +145,7 @@ impl Heartbeats {
             stored: newest.map(|pass| pass.position),
             lacking: newest.map_or(0, |pass| pass.lacking),
             problem: self.problem.borrow().clone(),
+            pins_index: self.pins_index.get(),
         };
         let pb::Replica { volume, id, .. } = self.replica;
         let op = pb::NoteReplicaOp {

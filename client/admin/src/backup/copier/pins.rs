@@ -14,9 +14,30 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::show::hex;
 use holdfast_proto::custody::HOUR_S;
 use holdfast_proto::date::rfc3339;
+use std::collections::BTreeMap;
 
-/// A followed backup gets changes for an hour. Passes within this time after its beginning look for more.
+/// A followed backup gets an object at least each hour. Passes within this time after the last one look for more.
 const GROWS_FOR_S: i64 = 3 * HOUR_S;
+
+/// The pins of the volume at one moment.
+#[derive(Default)]
+pub struct Pins {
+    /// Since when each backup is pinned, by its time. A pin that was removed and set again must be copied again.
+    pub since: BTreeMap<i64, i64>,
+    pub log_index: u64,
+}
+
+impl Pins {
+    pub async fn fetch(job: &Job) -> Result<Pins, ClientError> {
+        let known = job.catalog(&job.settings).fetch().await?.unwrap_or_default();
+        let pinned = known.catalog.unwrap_or_default().backups.into_iter().filter(|entry| entry.pinned != 0);
+        Ok(Pins { since: pinned.map(|entry| (entry.made, entry.pinned)).collect(), log_index: known.log_index })
+    }
+
+    pub fn are_among(&self, others: &Pins) -> bool {
+        self.since.iter().all(|(made, since)| others.since.get(made) == Some(since))
+    }
+}
 
 pub struct PinCopy<'a> {
     pub job: &'a Job,
@@ -28,17 +49,18 @@ pub struct PinCopy<'a> {
 }
 
 impl PinCopy<'_> {
-    /// Returns the replica's backups afterwards.
-    pub async fn run(&self) -> Result<Contents, ClientError> {
+    /// Returns the replica's backups afterwards, and removes from `pins` those that could not be copied.
+    pub async fn run(&self, pins: &mut Pins) -> Result<Contents, ClientError> {
         let status = self.job.status_now().await?;
         let settings = status.settings.unwrap_or_default();
         let catalog = self.job.catalog(&settings);
         let before = catalog.read_replica(self.replica).await?;
         let find = |made: i64| before.records.iter().find(|record| record.made() == made && !record.is_lost());
         let last_pass = before.records.iter().rev().nth(1).map_or(0, Record::made);
-        let is_done =
-            |it: &Record| it.is_pinned() && it.stored.damage().is_none() && it.made() + GROWS_FOR_S < last_pass;
-        let mut due = status.custody.unwrap_or_default().pins;
+        let is_done = |it: &Record| {
+            it.is_pinned() && it.stored.damage().is_none() && it.stored.backup.until() + GROWS_FOR_S < last_pass
+        };
+        let mut due: Vec<i64> = pins.since.keys().copied().collect();
         due.retain(|made| !find(*made).is_some_and(is_done));
         if due.is_empty() {
             return Ok(before);
@@ -56,6 +78,7 @@ impl PinCopy<'_> {
         }
         let mut after = catalog.read_replica(self.replica).await?;
         for made in failed {
+            pins.since.remove(&made);
             // The nearest state stands in until a later pass succeeds.
             if let Some(nearest) = after.records.iter_mut().rfind(|it| it.made() <= made && it.is_complete()) {
                 nearest.stored.backup.held_until = Some(PINNED_UNTIL);

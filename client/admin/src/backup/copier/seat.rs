@@ -7,11 +7,12 @@ use holdfast_blocks::object::ObjectStore;
 use holdfast_common::error::ClientError;
 use holdfast_volume::layers::owner::Guard;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const TEXT: &[u8] = b"The name of this object ends with the id of the Holdfast cluster that writes to this replica.\n";
-/// A running copier misses its marker within two seconds, and puts it back within this time.
-const CHALLENGE: Duration = Duration::from_secs(8);
+/// A running copier that has missed its marker puts it back within this time.
+const OBJECTION_MAX: Duration = Duration::from_secs(8);
+const POLL: Duration = Duration::from_secs(1);
 
 pub struct Seat {
     /// Has the volume's prefix in the replica.
@@ -52,9 +53,14 @@ impl Seat {
         if !found.rivals.is_empty() {
             guard.check().await?.map_err(|_| occupied())?;
             self.store.delete_all(&found.rivals).await?;
-            tokio::time::sleep(CHALLENGE).await;
-            if self.occupants().await?.is_some_and(|later| !later.rivals.is_empty()) {
-                return Err(occupied());
+            // After the operator's decision, nobody needs to wait for an idle copier. It looks before its next write.
+            let notice_max = if guard.is_taken().await? { Duration::ZERO } else { marker::IDLE_PAUSE_MAX };
+            let deadline = Instant::now() + notice_max + OBJECTION_MAX;
+            while Instant::now() < deadline {
+                tokio::time::sleep(POLL).await;
+                if self.occupants().await?.is_some_and(|later| !later.rivals.is_empty()) {
+                    return Err(occupied());
+                }
             }
         }
         self.store.put(&self.key, Bytes::from_static(TEXT)).await?;

@@ -2,10 +2,10 @@
 
 use super::heartbeats::{Heartbeats, PassProgress};
 use super::inventory::{self, Difference, Entry, Inventory, Slices};
-use super::pins::PinCopy;
+use super::pins::{PinCopy, Pins};
 use super::seat::Seat;
 use super::transfer::{BLOCKS_MAX, InFlightLimit, Transfer};
-use crate::backup::prune::Plan;
+use crate::backup::prune::{LastPruning, Plan};
 use crate::backup::records::{Record, has_passed_through};
 use crate::backup::store::{Backup, Backups, LACKING, Stored};
 use crate::backup::{Job, write_state};
@@ -22,19 +22,19 @@ use holdfast_blocks::object::{self, rotation::Rotation};
 use holdfast_blocks::replica::{named, settings_in};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, LogPosition};
-use holdfast_volume::layers::owner::{COPY_IS_ALIVE, Claims, Guard, is_about_copy};
+use holdfast_volume::layers::owner::{COPY_IS_ALIVE, Claims, Guard, Permit, is_about_copy};
 use holdfast_volume::layers::{self, limits};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tonic::Streaming;
 
-/// Longest time between two heartbeats, and between two checks of the marker.
+/// Longest time between two heartbeats.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1200);
 /// How often the cluster is asked for new pins.
-const PINS_INTERVAL: Duration = Duration::from_secs(5);
+const PINS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// One sync pass: the stores and settings with which it began, and its progress.
 pub struct SyncPass<'a> {
@@ -51,8 +51,12 @@ pub struct SyncPass<'a> {
     /// How far the job's clock, which names the backups, is ahead of the times in the log.
     pub clock_ahead_ms: i64,
     replica: pb::Replica,
-    /// The times of the pinned backups when the pass began.
-    pins: Vec<i64>,
+    /// The pins when the pass began.
+    pins: Pins,
+    /// Those that the replica is known to have.
+    copied_pins: RefCell<Pins>,
+    /// None until a pruning has succeeded.
+    pruned: RefCell<Option<Pruned>>,
     /// Of the primary bucket.
     guard: Guard,
     seat: Seat,
@@ -60,6 +64,13 @@ pub struct SyncPass<'a> {
     fence: Arc<Fence>,
     /// Triggers a heartbeat at once.
     has_advanced: Notify,
+}
+
+/// The result of a pruning, from which the next one goes on while the volume is idle.
+struct Pruned {
+    last: LastPruning,
+    /// The blocks that only earlier backups need.
+    unneeded: Spill<Entry>,
 }
 
 /// A new full backup in the replica, whose objects are copied.
@@ -92,7 +103,7 @@ impl<'a> SyncPass<'a> {
         let status = job.status_now().await?;
         let replica = named(&status, &heartbeats.replica.name)?.clone();
         let settings = status.settings.unwrap_or_default();
-        let pb::Custody { doubt, pins, .. } = status.custody.unwrap_or_default();
+        let doubt = status.custody.unwrap_or_default().doubt;
         // Both have the same marker.
         if is_about_copy(&doubt) {
             return Err(ClientError::Failed(doubt));
@@ -123,7 +134,9 @@ impl<'a> SyncPass<'a> {
             progress,
             clock_ahead_ms,
             replica,
-            pins,
+            pins: Pins::fetch(job).await?,
+            copied_pins: RefCell::default(),
+            pruned: RefCell::default(),
             guard,
             seat,
             fence,
@@ -156,15 +169,28 @@ impl<'a> SyncPass<'a> {
     }
 
     async fn take_seat(&self) -> Result<(), ClientError> {
-        if Box::pin(self.seat.take(&self.guard)).await? { Ok(()) } else { Err(self.heartbeats.fatal(marker::GONE)) }
+        let mut taking = Box::pin(self.seat.take(&self.guard));
+        loop {
+            // A challenge of another cluster takes longer than the lease.
+            match tokio::time::timeout(HEARTBEAT_INTERVAL, &mut taking).await {
+                Ok(is_replica) => return is_replica?.then_some(()).ok_or_else(|| self.heartbeats.fatal(marker::GONE)),
+                Err(_) => self.heartbeats.send().await?,
+            };
+        }
     }
 
-    /// Returns when the volume has a pin that it lacked when the pass began.
+    /// Confirms the copied pins to `replica wait`. Returns when a new pin needs another pass.
     pub async fn until_new_pin(&self) {
         loop {
             tokio::time::sleep(PINS_INTERVAL).await;
             let custody = self.job.status_now().await.ok().and_then(|status| status.custody).unwrap_or_default();
-            if custody.pins.iter().any(|made| !self.pins.contains(made)) {
+            if custody.pins.is_empty() {
+                continue;
+            }
+            let Ok(pins) = Pins::fetch(self.job).await else { continue };
+            if pins.are_among(&self.copied_pins.borrow()) {
+                self.heartbeats.pins_index.set(pins.log_index);
+            } else if !pins.are_among(&self.pins) {
                 return;
             }
         }
@@ -188,7 +214,7 @@ impl<'a> SyncPass<'a> {
     async fn delete_unfinished(&self, survey: &Survey, like: &Backup) -> Result<(), ClientError> {
         let unfinished = survey.incomplete(&like.uuid).filter(|(_, directory)| !directory.was_complete());
         // The pass before may be copying a pinned backup.
-        let times = unfinished.map(|(made, _)| made).filter(|made| !self.pins.contains(made));
+        let times = unfinished.map(|(made, _)| made).filter(|made| !self.pins.since.contains_key(made));
         let names: Vec<String> = times.map(|made| Backup::of(&self.settings, made).name()).collect();
         if names.is_empty() {
             return Ok(());
@@ -307,41 +333,88 @@ impl<'a> SyncPass<'a> {
         if self.is_claimed().await? {
             return self.backups.list().await;
         }
-        let pins = PinCopy { job: self.job, replica: &self.backups, transfer: self.transfer.sibling(), slices };
-        let mut plan = self.job.plan(Box::pin(pins.run()).await?, &self.guard, false).await?;
-        plan.protect(&self.backups).await?;
-        plan.execute(&self.backups, None).await?;
-        let Some(permit) = &plan.permit else { return Ok(plan.kept_backups()) };
-        let mut deletion = Deletion::new(&*self.transfer.replica, permit, &*self.job.operator);
-        for due in self.due_blocks(&plan, made, unneeded).await? {
-            let mut due = due.sorted()?;
-            while let Some(page) = due.page().await? {
-                deletion.add(page.into_iter().map(|entry| self.transfer.primary.key(entry.block))).await?;
-            }
+        let mut pins = Pins::fetch(self.job).await?;
+        let wanted_count = pins.since.len();
+        let copy = PinCopy { job: self.job, replica: &self.backups, transfer: self.transfer.sibling(), slices };
+        let contents = Box::pin(copy.run(&mut pins)).await?;
+        if pins.since.len() == wanted_count {
+            self.heartbeats.pins_index.set(pins.log_index);
         }
-        deletion.finish().await.map(|_| plan.kept_backups())
+        self.copied_pins.replace(pins);
+        self.execute(self.job.plan(contents, &self.guard, false).await?, made, unneeded).await
     }
 
-    /// The blocks that are unneeded since the oldest backup, and those that are unneeded since the continuous window
-    /// began and that no older backup names.
-    async fn due_blocks(
+    /// The hourly work for an idle volume, which lists no blocks. False: a new pass is needed after all.
+    pub async fn renew(&self, backup: &Backup) -> Result<bool, ClientError> {
+        let SyncPass { job, backups, .. } = self;
+        let Some(pruned) = self.pruned.take() else { return Ok(false) };
+        job.update_custody(pb::NoteCustodyOp::default()).await?;
+        let status = job.status_now().await?;
+        let pins = Pins::fetch(job).await?.since;
+        // Only a listing finds the blocks of a pin that was removed.
+        let has_same_pins = pins == self.copied_pins.borrow().since;
+        let has_same_store = named(&status, &self.replica.name)?.storage == self.replica.storage;
+        let has_copy = status.custody.as_ref().is_some_and(|custody| is_about_copy(&custody.doubt));
+        if !has_same_pins
+            || !has_same_store
+            || has_copy
+            || job.renewable(backups, backup, self.replica.id).await?.is_none()
+        {
+            return Ok(false);
+        }
+        if pruned.last.is_current(&status, job.now()) {
+            self.pruned.replace(Some(pruned));
+            return Ok(true);
+        }
+        let contents = job.catalog(&self.settings).read_replica(backups).await?;
+        let has_pin = |made: &i64| {
+            contents.records.iter().any(|it| it.made() == *made && it.is_pinned() && it.stored.damage().is_none())
+        };
+        let is_newest = contents.records.last().is_some_and(|newest| newest.made() == backup.made);
+        if !is_newest || !pins.keys().all(has_pin) || self.is_claimed().await? {
+            return Ok(false);
+        }
+        self.execute(job.plan(contents, &self.guard, false).await?, backup, pruned.unneeded).await?;
+        Ok(true)
+    }
+
+    async fn execute(
+        &self,
+        mut plan: Plan,
+        made: &Backup,
+        mut unneeded: Spill<Entry>,
+    ) -> Result<Vec<Backup>, ClientError> {
+        plan.protect(&self.backups).await?;
+        plan.execute(&self.backups, None).await?;
+        if let Some(permit) = &plan.permit {
+            unneeded = Box::pin(self.delete_blocks(&plan, permit, made, unneeded)).await?;
+        }
+        let kept = plan.kept_backups();
+        self.pruned.replace(Some(Pruned { last: plan.finish(made), unneeded }));
+        Ok(kept)
+    }
+
+    /// Deletes the blocks that are unneeded since the oldest backup, and those that are unneeded since the continuous
+    /// window began and that no older backup names. Returns the others.
+    async fn delete_blocks(
         &self,
         plan: &Plan,
+        permit: &Permit,
         made: &Backup,
         unneeded: Spill<Entry>,
-    ) -> Result<[Spill<Entry>; 2], ClientError> {
+    ) -> Result<Spill<Entry>, ClientError> {
         let window = plan.continuous().map(Record::made).fold(made.made, i64::min);
         // The times in the list say nothing about a pinned backup, which is a copy from the primary bucket.
         let oldest = plan.kept().map(|it| if it.is_pinned() { 0 } else { it.made() }).fold(window, i64::min);
         let sparse = plan.kept().filter(|record| record.made() < window || record.is_pinned());
         let sparse: Vec<Stored> = sparse.map(|record| record.stored.clone()).collect();
         let mut unneeded = unneeded.sorted()?;
-        let mut expired = Spill::one_of(2);
+        let mut all = Spill::one_of(2);
         let mut candidates = Spill::one_of(2);
+        let is_expired = |entry: &Entry| entry.number <= oldest as u64;
         while let Some(entry) = unneeded.next().await? {
-            if entry.number <= oldest as u64 {
-                expired.push(entry)?;
-            } else if entry.number <= window as u64 {
+            all.push(entry)?;
+            if !is_expired(&entry) && entry.number <= window as u64 {
                 candidates.push(entry)?;
             }
         }
@@ -349,6 +422,21 @@ impl<'a> SyncPass<'a> {
         if let Err(error) = &unnamed {
             self.job.operator.remark(&format!("warning: the replica keeps all data since its oldest backup: {error}"));
         }
-        Ok([expired, unnamed.unwrap_or_default()])
+        let mut unnamed = unnamed.unwrap_or_default().sorted()?;
+        let mut all = all.sorted()?;
+        let mut left = Spill::one_of(2);
+        let mut deletion = Deletion::new(&*self.transfer.replica, permit, &*self.job.operator);
+        while let Some(page) = all.page().await? {
+            let mut keys = Vec::new();
+            for entry in page {
+                if is_expired(&entry) || unnamed.pop_if(|other| *other == entry)?.is_some() {
+                    keys.push(self.transfer.primary.key(entry.block));
+                } else {
+                    left.push(entry)?;
+                }
+            }
+            deletion.add(keys).await?;
+        }
+        deletion.finish().await.map(|_| left)
     }
 }
