@@ -6,7 +6,7 @@ use super::pins::Pins;
 use super::reservations;
 use bytes::Bytes;
 use holdfast_blocks::keys::volume_prefix;
-use holdfast_blocks::object::{self, ObjectError, ObjectStore};
+use holdfast_blocks::object::{self, Cause, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::show::hex;
 use holdfast_data::Data;
@@ -294,6 +294,16 @@ impl Guard {
         Ok(doubt == COPY_HAS_TAKEN || last.is_some_and(|last| last.kind == Kind::Taken && last.party != claims.own))
     }
 
+    /// Whether the operator has decided for this cluster.
+    ///
+    /// # Errors
+    /// As `check`.
+    #[doc(hidden)]
+    pub async fn is_taken(&self) -> Result<bool, ClientError> {
+        let (_, claims) = self.read().await?;
+        Ok(claims.entries.first().is_some_and(|last| last.kind == Kind::Taken && last.party == claims.own))
+    }
+
     /// A permit for the objects that a new owner has written itself, although earlier owners dispute its claim. They
     /// cannot know those objects. None: a later owner or a copy may know them.
     ///
@@ -352,9 +362,7 @@ impl Guard {
 
 /// Whether the store has refused a write for lack of space.
 pub fn is_full(error: &ClientError) -> bool {
-    let ClientError::Object(why) = error else { return false };
-    // The second one is Garage's text.
-    ObjectError::Refused(why.clone()).is_full() || why.contains("quota is reached")
+    Cause::of(error) == Some(Cause::Full)
 }
 
 /// Writes what the verdict calls for. Returns the generation in which the party owns the prefix, or why it does not.
