@@ -45,7 +45,8 @@ use planted::Planted;
 
 /// Seeds that once failed. 8: a torn log was taken for a damaged one. 163: entries replaced by a
 /// checkpoint were taken for committed. 670: a voter did not know yet that it had been admitted.
-const FAILED_ONCE: [u64; 4] = [8, 163, 528, 670];
+/// 1000000965: a second transfer removed the checkpoint that a node was installing.
+const FAILED_ONCE: [u64; 5] = [8, 163, 528, 670, 1_000_000_965];
 
 #[test]
 fn seeds_that_failed_once_pass() {

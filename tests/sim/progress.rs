@@ -95,8 +95,17 @@ fn settle(world: &mut World, calm_ms: u64) -> Option<Leader> {
     None
 }
 
-/// Begins and ends with healthy machines.
-pub fn check(world: &mut World) {
+pub fn do_all_vote(world: &World) -> bool {
+    let mut views = world.nodes().into_iter().filter_map(|node| node.member_view());
+    views.any(|view| view.is_committed && !view.joint && view.voters.len() == world.members.len())
+}
+
+/// Begins and ends with healthy machines. `has_formed`: all members have become voters. Before that, a majority of the
+/// machines need not be a quorum.
+pub fn check(world: &mut World, has_formed: bool) {
+    if !has_formed && !world.until(CALL_MS, do_all_vote) {
+        return world.wrong.push("progress: a healthy cluster does not form".to_owned());
+    }
     world.crowd.calls.lock().are_timed = true;
     // Otherwise the condition meets whatever the faults have left: elections, and logs that differ.
     let settled = if world.rng.random() { settle(world, SETTLED_AFTER) } else { None };

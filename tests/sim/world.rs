@@ -348,14 +348,16 @@ impl World {
         }
         let mut faults = Faults::new(&mut self.rng, self.now, self.is_long);
         let mut members = Members::new(self, self.is_long);
+        let mut has_formed = false;
         while self.wrong.is_empty() && !self.crowd.is_calm && !faults.is_over(self.now) {
             faults.strike(self);
             members.step(self, !self.has_lasting_condition);
             self.step();
+            has_formed = has_formed || progress::do_all_vote(self);
         }
         self.heal();
         if self.has_lasting_condition {
-            progress::check(self);
+            progress::check(self, has_formed);
         }
         let deadline = self.now + SETTLED_WITHIN;
         while self.wrong.is_empty() && !members.are_settled() && self.now < deadline {

@@ -11,11 +11,12 @@ use crate::raft::state::snapshot_inbox::SnapshotInbox;
 use crate::raft::types::{AppendRequest, AppendResult, Vote};
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt, Stream, StreamExt};
+use holdfast_daemon::task;
 use holdfast_proto::pb::RaftFrame;
 use std::fmt::Display;
 use std::pin::Pin;
 use std::sync::Arc;
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 use tonic::{Request, Status, Streaming};
 
 /// An election adds one to the term. A term this far ahead is a mistake or an attack, and would use up all later terms.
@@ -25,7 +26,8 @@ pub type Frames = Pin<Box<dyn Stream<Item = Result<RaftFrame, Status>> + Send>>;
 
 pub struct PeerCalls {
     node: Arc<RaftNode>,
-    inbox: SnapshotInbox,
+    /// Locked until a received checkpoint is installed, because the next transfer may remove its file.
+    inbox: Arc<Mutex<SnapshotInbox>>,
     intake: Arc<Intake>,
 }
 
@@ -61,7 +63,27 @@ fn encode_result<E: Display>(result: Result<AppendResult, E>) -> Result<RaftFram
 impl PeerCalls {
     pub fn new(node: Arc<RaftNode>) -> PeerCalls {
         let inbox = SnapshotInbox::new(node.store().checkpoints().path()).stopping(node.fatal.clone());
-        PeerCalls { node, inbox, intake: Arc::default() }
+        PeerCalls { node, inbox: Arc::new(Mutex::new(inbox)), intake: Arc::default() }
+    }
+
+    fn inbox(&self) -> Result<OwnedMutexGuard<SnapshotInbox>, Status> {
+        let busy = |_| Status::unavailable("another checkpoint is being received or installed");
+        self.inbox.clone().try_lock_owned().map_err(busy)
+    }
+
+    /// Raft goes on with the installation if the leader hangs up, so a task keeps the inbox locked.
+    async fn install(
+        &self,
+        inbox: OwnedMutexGuard<SnapshotInbox>,
+        vote: Vote,
+        snapshot: Snapshot,
+    ) -> Result<Vote, Status> {
+        let node = self.node.clone();
+        let installation = task::spawn(async move {
+            let _inbox = inbox;
+            node.take_snapshot(vote, snapshot).await
+        });
+        installation.await.map_err(fatal)?
     }
 
     /// Answers each append or heartbeat of a stream. A frame that cannot be decoded ends the stream, after the answers
@@ -137,7 +159,7 @@ impl PeerCalls {
     /// The request is malformed, another snapshot is arriving, or the disk failed.
     pub async fn offer_snapshot(&self, request: RaftFrame) -> Result<RaftFrame, Status> {
         let (_, meta, body_bytes) = convert::decode_snapshot_head(request.data).map_err(malformed)?;
-        let offset = self.inbox.offered(&meta, body_bytes).await?;
+        let offset = self.inbox()?.offered(&meta, body_bytes).await?;
         Ok(frame(convert::encode_offset(offset)))
     }
 
@@ -151,8 +173,9 @@ impl PeerCalls {
         check_term(&self.node, &vote)?;
         // This node is not ready until the snapshot is installed.
         let _rebuilding = self.node.rebuilding();
-        let snapshot = self.inbox.receive(&meta, body_bytes, &mut frames).await?;
-        let vote = self.node.take_snapshot(vote, Snapshot { meta, snapshot }).await?;
+        let inbox = self.inbox()?;
+        let snapshot = inbox.receive(&meta, body_bytes, &mut frames).await?;
+        let vote = self.install(inbox, vote, Snapshot { meta, snapshot }).await?;
         let mut data = BytesMut::new();
         convert::put_vote(&mut data, &vote);
         Ok(frame(data.freeze()))

@@ -77,12 +77,17 @@ async fn a_snapshot_of_known_entries_is_acknowledged_only_when_they_are_synced()
 
     let meta = SnapshotMeta { last_log_id: Some(id(1)), last_membership: StoredMembership::default() };
     let snapshot = SnapshotFile::open(Path::new("/dev/null")).expect("opens");
-    let mut taken = Box::pin(node.take_snapshot(vote, Snapshot { meta, snapshot }));
+    let calls = PeerCalls::new(node.clone());
+    let offer = frame(convert::encode_snapshot_head(&vote, &meta, 100));
+    let mut taken = Box::pin(calls.install(calls.inbox().expect("is free"), vote, Snapshot { meta, snapshot }));
     let early = tokio::time::timeout(moment, &mut taken).await;
+    let offered_meanwhile = calls.offer_snapshot(offer.clone()).await;
     let held = disk.0.lock().take();
     held.into_iter().flatten().for_each(FlushEnd::complete);
     assert!(early.is_err(), "acknowledged while the disk has not synced");
     assert_eq!(taken.await.expect("is taken"), vote);
+    assert!(offered_meanwhile.is_err(), "an offer removes the file that is being installed");
+    calls.offer_snapshot(offer).await.expect("the inbox is free again");
     raft.stop().await;
 }
 
