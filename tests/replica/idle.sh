@@ -48,7 +48,9 @@ changes_wait_for_the_interval_but_not_for_a_stop() {
   eventually differs 0 change_count home; eventually differs 0 change_count far
   write two; fails 1 holdfast replica wait far --timeout 4
   test "$(change_count home) $(change_count far)" = '1 1'
-  last_change_is_backed_up
+  local moment
+  moment=$(date -u +%FT%TZ); sleep 2; last_change_is_backed_up
+  works holdfast restore --as earlier --at "$moment"; says 'warning: the last saved state'
   holdfast config --backup-interval 0; caught_up; write three; caught_up; drill
 }
 

@@ -2,7 +2,7 @@
 //! interrupted copy does not count.
 
 use crate::segments;
-use crate::store::{Backups, MANIFEST, REQUESTS_MAX, Stored, store_error};
+use crate::store::{Backups, DEFERRED, MANIFEST, REQUESTS_MAX, Stored, store_error};
 use crate::survey::Directory;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_common::error::ClientError;
@@ -37,6 +37,9 @@ impl Backups {
         let text = self.store.get(&manifest).await.map_err(store_error)?;
         if target.store.get(&manifest).await.ok().as_ref() != Some(&text) {
             target.store.put(&manifest, text).await.map_err(store_error)?;
+        }
+        if directory.has(DEFERRED) {
+            target.mark_deferred(&stored.backup).await?;
         }
         copy_all(changes).await
     }

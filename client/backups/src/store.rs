@@ -51,6 +51,7 @@ pub(crate) const BEGUN: &str = "begun-";
 pub const HELD: &str = "held-";
 pub const OLD_CLIENTS: &str = "-old-clients";
 pub const FOLLOWED: &str = "followed";
+pub(crate) const DEFERRED: &str = "deferred";
 pub const LACKING: &str = "lacking";
 pub const UNNEEDED: &str = "unneeded-";
 
@@ -437,6 +438,16 @@ impl Backups {
     pub async fn mark_followed(&self, backup: &Backup) -> Result<(), ClientError> {
         let text = Bytes::from_static(b"Changes are appended to this backup.\n");
         self.store.put(&format!("{}/{FOLLOWED}", backup.name()), text).await.map_err(store_error)
+    }
+
+    /// Tells readers that the backup lacks the states between two objects with changes.
+    ///
+    /// # Errors
+    /// The store refuses it.
+    #[doc(hidden)]
+    pub async fn mark_deferred(&self, backup: &Backup) -> Result<(), ClientError> {
+        let text = Bytes::from_static(b"Changes are appended to this backup at longer intervals.\n");
+        self.store.put(&format!("{}/{DEFERRED}", backup.name()), text).await.map_err(store_error)
     }
 
     /// # Errors

@@ -4,7 +4,9 @@
 use crate::chain::Numbered;
 use crate::choice::Choice;
 use crate::holds::Held;
-use crate::store::{BEGUN, Backup, Backups, CHANGES, FOLLOWED, HELD, INDEX, MANIFEST, PART, Stored, store_error};
+use crate::store::{
+    BEGUN, Backup, Backups, CHANGES, DEFERRED, FOLLOWED, HELD, INDEX, MANIFEST, PART, Stored, store_error,
+};
 use crate::{Operator, time};
 use holdfast_common::error::ClientError;
 use holdfast_proto::date::rfc3339;
@@ -126,6 +128,10 @@ impl Survey {
             } else if made > choice.time {
                 operator.remark(&format!("warning: {problem}, or not written yet, so an earlier state is taken"));
             }
+        }
+        if self.directory(&choice.backup).has(DEFERRED) {
+            // The next object may have changes from before the wanted time.
+            choice.time = choice.changes.last().map_or(choice.backup.made, |object| object.time);
         }
         if at.is_some_and(|at| at.saturating_sub(choice.time) > LAG_S) && choice.damage.is_none() {
             operator.remark(&format!(

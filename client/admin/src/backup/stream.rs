@@ -253,6 +253,7 @@ pub(super) struct ChangeWriter<'a> {
     bytes: u64,
     /// The volume's least time between two objects with changes.
     interval_s: u64,
+    is_marked_deferred: bool,
     last_write: Option<Instant>,
     /// An object is written even if there are no changes.
     stamps: bool,
@@ -275,6 +276,7 @@ impl<'a> ChangeWriter<'a> {
             changes_count: 0,
             bytes: 0,
             interval_s,
+            is_marked_deferred: false,
             last_write: None,
             stamps: false,
         }
@@ -288,6 +290,10 @@ impl<'a> ChangeWriter<'a> {
 
     /// `time` is that of the state which the changes lead to, in seconds since 1970.
     pub async fn append(&mut self, mut changes: Changes, time: i64) -> Result<(), ClientError> {
+        if self.interval_s > 0 && !self.is_marked_deferred {
+            self.backups.mark_deferred(self.backup).await?;
+            self.is_marked_deferred = true;
+        }
         if let Some(settings) = changes.settings.take() {
             self.interval_s = settings.volume.as_ref().map_or(0, |volume| volume.backup_interval_s);
             let settings = pb::BackupSettings { cluster: self.cluster.to_owned(), ..settings };
