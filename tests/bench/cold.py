@@ -93,6 +93,11 @@ def load(top: Path, rank: int = 0, ranks: int = 1, is_backward: bool = False) ->
     return size
 
 
+def cat(top: Path) -> int:
+    subprocess.run(["cat", top / MODELS[0]], stdout=subprocess.DEVNULL, check=True)
+    return HEADER_BYTES + sum(SIZES.values())
+
+
 def shards(top: Path) -> int:
     with Pool(4) as pool:
         return sum(pool.starmap(load, [(top, rank, 4) for rank in range(4)]))
@@ -109,6 +114,7 @@ def epoch(top: Path) -> int:
 
 
 WORKS: dict[str, Callable[[Path], int]] = {
+    "cat: 1 GiB": cat,
     "stream: 2 GiB in order": lambda top: sum(read(top / model) for model in MODELS),
     "model: through mmap, by layers": load,
     "backwards: each tensor from its end": lambda top: load(top, is_backward=True),

@@ -299,3 +299,21 @@ fn shuffled_pages_of_a_mapping_and_shuffled_tensors_of_a_large_file_are_fetched_
     let loaded = counts(&mount);
     assert!(loaded.used > bytes.len() / 2 && loaded.fetched < 3 * bytes.len(), "{loaded:?}");
 }
+
+#[test]
+fn a_scan_of_heads_and_tails_fetches_a_small_part_of_the_files() {
+    const FILES: usize = 16;
+    let (meta, writer) = shared::own_volume();
+    let song = content(3 * MIB, 0);
+    (0..FILES).for_each(|number| fs::write(writer.path(&format!("{number:02}")), &song).expect("writes"));
+    let reader = Mount::start(&meta);
+    for number in 0..FILES {
+        let file = File::open(reader.path(&format!("{number:02}"))).expect("opens");
+        let mut tag = [0; 8192];
+        for at in (0..64 << 10).step_by(tag.len()).chain([song.len() - tag.len()]) {
+            file.read_exact_at(&mut tag, at as u64).expect("reads");
+            assert!(song[at..].starts_with(&tag));
+        }
+    }
+    assert!(counts(&reader).fetched < FILES * song.len() / 2, "{:?}", counts(&reader));
+}

@@ -8,6 +8,7 @@ mod planner;
 mod planner_test;
 mod ranges;
 mod runs;
+mod usage;
 mod waits;
 
 pub use guesser::Guesser;
@@ -126,9 +127,13 @@ impl<M: MetaApi> Data<M> {
         }
     }
 
-    /// The bytes that are worth as much as one wait for the store, by the shortest reads that it has served.
+    /// The bytes that are worth as much as one wait for the store, by the shortest reads that it has served. None
+    /// are while prefetched bytes stay unused.
     #[doc(hidden)]
     pub fn bytes_a_wait(&self) -> u64 {
+        if self.planner.lock().is_sparing() {
+            return 0;
+        }
         let lengths = std::iter::successors(Some(PART_BYTES), |len| (*len < self.config.block_bytes).then(|| 2 * len));
         let wait = lengths.into_iter().find_map(|len| self.blocks.store.read_time(len.into()));
         waits::worth(wait.unwrap_or_default().min(2 * FETCH_TIME))

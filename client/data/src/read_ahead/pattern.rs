@@ -3,6 +3,7 @@
 
 use super::ranges::Ranges;
 use super::runs::{LONG_BYTES, Run, Runs, STREAM_BYTES_MIN, Stride};
+use super::usage::Usage;
 use super::waits::Waits;
 use holdfast_blocks::read::Manner;
 use std::ops::Range;
@@ -35,6 +36,13 @@ const REPEATED_BYTES_MAX: u64 = 4 << 20;
 const SHORT_BYTES: u64 = 3 << 19;
 /// Memory holds too little of a shuffled file that is larger than so many of its shares.
 const SHUFFLED_SHARES_MAX: u64 = 4;
+/// A run of this length from the beginning of a file probably reads all of it. That counts in files of which the
+/// window is a small part.
+const SCAN_BYTES: u64 = 2 << 20;
+const SCAN_FILE_BYTES_MIN: u64 = 8 * WINDOW_BYTES_MIN;
+/// A file is judged by those before it until so much of it is read, or so many places.
+const PROBATION_BYTES: u64 = 16 << 20;
+const PROBATION_PLACES: usize = 8;
 
 /// What the mount allows one file now.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +58,8 @@ pub struct Terms {
     pub fetch_time: Duration,
     /// Of the last files, only so many first bytes were read.
     pub head_bytes: Option<u64>,
+    /// The last files have left most bytes of their blocks and prefetches unused.
+    pub is_sparing: bool,
 }
 
 /// What to do about a read.
@@ -83,6 +93,8 @@ pub struct Pattern {
     recent: f64,
     pub read_at: Duration,
     is_trusted: bool,
+    /// It was read since the last `take_usage`.
+    has_new_reads: bool,
     /// Bytes of `read` that were read once more.
     repeated: u64,
     /// A second reader is behind the first, and does not share the kernel's pages with it.
@@ -116,6 +128,9 @@ impl Pattern {
 
     pub fn on_read(&mut self, read: Range<u64>, now: Duration, terms: Terms) -> Advice {
         let solid = self.note(&read, now, terms);
+        let is_sparing =
+            terms.is_sparing && self.read.bytes() < PROBATION_BYTES && self.read.count() < PROBATION_PLACES;
+        let terms = Terms { is_sparing, stake: if is_sparing { 1 } else { terms.stake }, ..terms };
         // A second pass would evict the end of such a file before it gets there.
         let spent = if self.size > terms.cache_bytes && !self.has_follower { solid } else { 0..0 };
         let run = self.runs.add(&read);
@@ -134,7 +149,8 @@ impl Pattern {
             return Advice { manner: Manner::Whole, guesses, urgent, spent };
         }
         let is_asked = (has_waited || len >= STREAM_BYTES_MIN) && (!self.has_loader || self.makes_passes);
-        let paid = (is_asked && is_thrifty).then(|| self.waits.paid(&self.read, &read, self.size)).flatten();
+        let paid =
+            (is_asked && is_thrifty && !is_sparing).then(|| self.waits.paid(&self.read, &read, self.size)).flatten();
         let (manner, wanted) = if let Some(paid) = paid {
             (Manner::Whole, self.for_any_order(&run, window.max(paid), has_waited, terms))
         } else if let Some(evidence) = loading {
@@ -144,6 +160,8 @@ impl Pattern {
         } else if let Some(usual) = self.short_bytes(&run, terms) {
             let rest = run.range.end..run.first + usual;
             (Manner::Exact, Vec::from_iter((len >= STREAM_BYTES_MIN && terms.share > 0).then_some(rest)))
+        } else if is_sparing && run.bytes <= SHORT_BYTES {
+            (Manner::Exact, Vec::new())
         } else if run.is_stream() || (len >= LONG_BYTES && self.runs.usual_bytes() > 2 * LONG_BYTES) {
             let window = window.min(terms.share / self.runs.streams().max(1));
             (Manner::Whole, vec![beyond(&run, self.earned(&run, window, terms), run.is_backward, terms)])
@@ -167,6 +185,15 @@ impl Pattern {
     pub fn head_bytes(&self) -> Option<u64> {
         let bytes = self.read.bytes();
         (bytes <= SHORT_BYTES.min(self.size / 2) && self.read.bytes_in(&(0..bytes)) == bytes).then_some(bytes)
+    }
+
+    /// The bytes that were read, and the others in their blocks and in prefetches. Blocks count whole also if only
+    /// parts were fetched, or sparing would end by its own success. None: nothing was read since the last call.
+    pub fn take_usage(&mut self, block_bytes: u64) -> Option<Usage> {
+        let used = self.read.bytes();
+        let in_blocks = self.read.bytes_of_blocks(block_bytes);
+        let brought = in_blocks.max(used + self.guessed.bytes()).min(self.size);
+        std::mem::take(&mut self.has_new_reads).then_some(Usage { used, unused: brought.saturating_sub(used) })
     }
 
     /// If the runs or the files before were short, and this run is no longer yet: how long it will probably be.
@@ -198,6 +225,7 @@ impl Pattern {
             (self.longest, self.wasted, self.runs.have_met, self.has_loader) = (0, 0, false, false);
             self.is_shuffled = false;
         }
+        self.has_new_reads = true;
         self.guessed.remove(read);
         let solid = self.read.insert(read.clone());
         self.longest = self.longest.max(solid.end - solid.start);
@@ -293,7 +321,10 @@ impl Pattern {
     fn earned(&self, run: &Run, window: u64, terms: Terms) -> u64 {
         let own = self.guessed.bytes_in(&beyond(run, window, run.is_backward, terms));
         let debt = (self.guessed.bytes() - own + self.wasted).saturating_sub(self.read.bytes() / 8);
-        let by_length = (run.bytes * terms.stake).saturating_sub(debt).max(run.bytes.min(terms.block_bytes) / 2);
+        // A scan gets its window at once, because each step towards it takes a round trip.
+        let is_scan = run.first == 0 && run.bytes >= SCAN_BYTES && self.size >= SCAN_FILE_BYTES_MIN;
+        let stake = if is_scan { terms.stake * terms.stake } else { terms.stake };
+        let by_length = (run.bytes * stake).saturating_sub(debt).max(run.bytes.min(terms.block_bytes) / 2);
         by_length.max(self.runs.usual_bytes().saturating_sub(run.bytes)).min(window)
     }
 

@@ -2,6 +2,7 @@
 //! read, and lowers the stake when guesses are wasted.
 
 use super::pattern::{Advice, Pattern, Terms};
+use super::usage::Usage;
 use holdfast_blocks::read::{Manner, Outcome};
 use holdfast_common::lru::Lru;
 use std::ops::Range;
@@ -46,6 +47,7 @@ pub struct Planner {
     streams: (u64, Duration),
     /// Of the last two files that were closed, as `Pattern::head_bytes`.
     heads: [Option<u64>; 2],
+    of_closed: Usage,
     used: u64,
     wasted: u64,
 }
@@ -53,7 +55,7 @@ pub struct Planner {
 impl Planner {
     pub fn new(bounds: Bounds) -> Planner {
         let (files, loaded, streams, heads) = Default::default();
-        Planner { bounds, files, loaded, streams, heads, used: 0, wasted: 0 }
+        Planner { bounds, files, loaded, streams, heads, of_closed: Usage::default(), used: 0, wasted: 0 }
     }
 
     /// `fetch_time`: how long the store takes for a block.
@@ -63,7 +65,15 @@ impl Planner {
         // The blocks that are being read come first.
         let share = budget_bytes.min(cache_bytes.saturating_sub(2 * streams * block_bytes)) / streams;
         let head_bytes = self.heads[0].zip(self.heads[1]).map(|(older, newer)| older.max(newer));
-        let terms = Terms { block_bytes, share, cache_bytes, stake: self.stake(), fetch_time, head_bytes };
+        let terms = Terms {
+            block_bytes,
+            share,
+            cache_bytes,
+            stake: self.stake(),
+            fetch_time,
+            head_bytes,
+            is_sparing: self.is_sparing(),
+        };
         let pattern = self.pattern(file, now);
         let was_streaming = pattern.is_streaming;
         let mut advice = pattern.on_read(read, now, terms);
@@ -121,7 +131,15 @@ impl Planner {
     pub fn closed(&mut self, ino: u64) {
         if let Some((_, pattern)) = self.files.peek_mut(&ino) {
             (pattern.is_streaming, self.heads) = (false, [self.heads[1], pattern.head_bytes()]);
+            if let Some(usage) = pattern.take_usage(self.bounds.block_bytes) {
+                self.of_closed.add(usage);
+            }
         }
+    }
+
+    /// As `Terms::is_sparing`.
+    pub fn is_sparing(&self) -> bool {
+        self.of_closed.is_wasteful()
     }
 
     fn stake(&self) -> u64 {

@@ -350,3 +350,31 @@ fn a_second_pass_and_a_refused_guess_are_fetched_again() {
     replay.forwards(1, 100..256);
     assert_eq!(replay.misses, 1);
 }
+
+#[test]
+fn files_that_leave_their_blocks_unused_shrink_the_fetches_of_the_next_ones_until_files_are_read_whole() {
+    for size_mib in [3, 500] {
+        let mut replay = Replay::new(size_mib);
+        for ino in 1..=60 {
+            for part in 0..2 + ino % 7 {
+                replay.read(ino, part << 16, 1 << 16);
+            }
+            replay.read(ino, replay.size / 2, 4096);
+            replay.read(ino, replay.size - 4096, 4096);
+            replay.planner.closed(ino);
+        }
+        replay.assert(u64::MAX, 180);
+        for ino in 61..=63 {
+            replay.forwards(ino, 0..size_mib);
+            replay.planner.closed(ino);
+        }
+        assert_eq!(replay.read(64, 0, 4096), Manner::Whole);
+    }
+}
+
+#[test]
+fn a_scan_of_a_large_file_gets_the_whole_window_within_its_first_block() {
+    let mut replay = Replay::new(1024);
+    replay.forwards(1, 0..2);
+    assert_eq!(replay.fetched_bytes(), 36 * MIB);
+}
