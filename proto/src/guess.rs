@@ -10,7 +10,7 @@ pub const BUDGET_MAX: usize = 2 << 20;
 pub const LIST_MAX: usize = 1_024;
 /// Most guesses that one client has under way.
 pub const UNDER_WAY_MAX: usize = 3;
-/// A client caches no more names of one directory, so a larger one is not guessed.
+/// A directory with more names is not guessed: a few lookups say little about the rest of it.
 pub const DIR_ENTRIES_MAX: usize = 8_192;
 /// Inline data is only copied, so this many bytes of it cost as much as one byte of records.
 const INLINE_SHARE: usize = 8;

@@ -1,9 +1,15 @@
 //! Pure: what a client's lease of a directory covers. The leader and the client must agree on it.
 
+use crate::TRASH_INO;
 use crate::pb::{self, FileKind};
 
 /// Set in the number of a link group. No inode has it.
 const LINK_GROUP: u64 = 1 << 63;
+/// Both bits are set in the scope of a path lease.
+const PATH: u64 = LINK_GROUP | TRASH_INO;
+/// The leases of one client, if it or the leader does not know `Promise::leases_max`.
+#[doc(hidden)]
+pub const FIXED_LEASES_MAX: usize = 16_384;
 /// Inode numbers in one link group.
 const LINK_GROUP_INOS: u64 = 4_096;
 /// Clients cache no longer value of an extended attribute.
@@ -28,7 +34,13 @@ pub fn link_group(ino: u64) -> u64 {
 
 #[doc(hidden)]
 pub fn is_link_group(scope: u64) -> bool {
-    scope & LINK_GROUP != 0
+    scope & PATH == LINK_GROUP
+}
+
+/// The scope of a directory's path lease, which covers only its name, owner, mode and ACL. The trash has none.
+#[doc(hidden)]
+pub fn path_scope(dir: u64) -> Option<u64> {
+    (dir < TRASH_INO).then_some(PATH | dir)
 }
 
 /// The directory or link group whose lease covers these attributes; 0: none.

@@ -53,6 +53,7 @@ fn what_clients_send() {
     let frame = |random: &mut StdRng| pb::ClientFrame {
         hello: random.random::<bool>().then(|| pb::Hello {
             inode_recalls: random.random(),
+            path_leases: random.random(),
             protocol: 1,
             quiet: true,
             relay: random.random(),

@@ -26,6 +26,8 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 /// With the writer.
 pub const CLIENTS: u64 = 3;
 const DIRS: usize = 10;
+/// Holds about half of the directories, so that others are evicted and returned.
+const SMALL_CACHE_BYTES: usize = 12 << 10;
 const READ_EVERY: Duration = Duration::from_millis(15);
 const PATIENCE: Duration = Duration::from_millis(300);
 
@@ -96,6 +98,9 @@ async fn read(client: &mut Client, tree: &Tree) -> Option<()> {
     let line = timeout(PATIENCE, client.attach_for_leases()).await.ok()??;
     let (leases, asked, next, requests) = Default::default();
     let mut reader = Reader { client, line, leases, asked, next, requests };
+    if turns % 4 == 0 {
+        reader.leases.set_bytes_max(SMALL_CACHE_BYTES);
+    }
     for turn in 0..turns {
         // The last directories stay unused for a while.
         let name = reader.client.rng.random_range(0..DIRS.min(3 + turn / 4)).to_string();

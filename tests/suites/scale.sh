@@ -224,7 +224,8 @@ step_walk() {
   found=$(tops "$count" | xargs -P 2 -I {} find "$mnt/{}" -type f -size +0 -printf . | wc -c)
   mib=$(for pid in $(pgrep -f "mount .*$mnt"); do peak_mib "$pid"; done | sort -n | tail -n 1)
   row "a mount that walks $found files" "$(since "$from"), $mib MiB"
-  ((found == count * most[2] && mib <= 300)) || fail "wanted $((count * most[2])) files, and 300 MiB at most"
+  # The metadata cache takes 512 MiB of that.
+  ((found == count * most[2] && mib <= 750)) || fail "wanted $((count * most[2])) files, and 750 MiB at most"
 }
 
 # into ID COMMAND [ARGUMENT...]: makes the volume again in an empty cluster. Both commands end with a check.

@@ -75,6 +75,8 @@ impl World {
             let group = setup.group_flags(["--fill-group-cache", "--copy-group-cache"][at]);
             Mount::start_as(&meta, &words(&format!("{flags} {group} {key}")), |mut command| {
                 command.env("HOLDFAST_LOG", "holdfast_data=debug,info");
+                // Smaller than the trees of the programs, so that directories are evicted.
+                command.env("HOLDFAST_TEST_META_CACHE_BYTES", ["200000", "2000000"][at]);
                 lasting(command)
             })
         });

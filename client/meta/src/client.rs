@@ -414,6 +414,12 @@ impl MetaApi for MetaClient {
         self.writeback().is_some_and(|writeback| writeback.owns_for(dir, Duration::ZERO))
     }
 
+    fn attr_for_path(&self, dir: u64, name: Option<&Bytes>) -> Option<pb::Attr> {
+        let attr = self.leases.as_ref()?.attr_for_path(dir, name)?;
+        let is_ahead = self.writeback().is_some_and(|writeback| writeback.knows(dir) || writeback.knows(attr.ino));
+        (!is_ahead).then_some(attr)
+    }
+
     fn leased_attr(&self, parent: u64, name: &Bytes) -> Option<pb::Attr> {
         let leased = || self.leases.as_ref()?.leased_attr(parent, name);
         match self.writeback() {

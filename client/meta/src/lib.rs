@@ -118,6 +118,13 @@ pub trait MetaApi: Send + Sync + 'static {
         None
     }
 
+    /// A busy directory, for the kernel's walk through it: `dir` itself, or its subdirectory of this name. Only the
+    /// owner, the mode and the marks of ACLs are current. None: send the query.
+    #[doc(hidden)]
+    fn attr_for_path(&self, _dir: u64, _name: Option<&Bytes>) -> Option<pb::Attr> {
+        None
+    }
+
     /// The next query for the slices of this file goes to the cluster. Any mount may pack them without asking the
     /// owner of the file, and without a new data version.
     fn forget_slices(&self, _ino: u64) {}

@@ -6,6 +6,7 @@ pub mod access_log;
 mod acl_cache;
 pub mod atimes;
 mod attributes;
+mod busy_dirs;
 pub mod caller;
 pub mod dir_stream;
 mod fh;

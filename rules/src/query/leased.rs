@@ -3,7 +3,7 @@
 
 use crate::apply::tree::trash;
 use crate::apply::{Outcome, Verdict};
-use holdfast_proto::lease::{is_link_group, scope};
+use holdfast_proto::lease::{is_link_group, path_scope, scope};
 use holdfast_proto::pb::mutation::Op;
 use holdfast_proto::pb::query::Ask;
 use holdfast_proto::{FsErrno, pb};
@@ -71,6 +71,34 @@ pub fn dirs(ask: &Ask, verdict: &Verdict) -> Option<Vec<u64>> {
 pub fn is_recalled_by_inode(op: &Op, outcome: &Outcome) -> bool {
     // Writeback also relies on these operations to name every inode that they change.
     crate::apply::ahead::is_possible(op) && outcome.effects.inos.len() <= RECALLED_INOS_MAX
+}
+
+/// The scopes of the path leases that an operation ends. Such a lease outlasts changes of its directory's entries,
+/// of the files in it, and of its access time.
+#[doc(hidden)]
+pub fn ended_paths(op: Option<&Op>, outcome: &Outcome) -> impl Iterator<Item = u64> {
+    let stays = move |dir: u64| match op {
+        Some(Op::TouchAtimes(_)) => true,
+        Some(op) if is_parent_in(op, dir) => true,
+        Some(op) => is_recalled_by_inode(op, outcome) && !outcome.effects.inos.contains(&dir),
+        None => false,
+    };
+    outcome.effects.dirs.iter().copied().filter(move |dir| !stays(*dir)).filter_map(path_scope)
+}
+
+/// Whether an operation adds or removes entries of this directory.
+fn is_parent_in(op: &Op, dir: u64) -> bool {
+    match op {
+        Op::Create(pb::CreateOp { parent, .. })
+        | Op::Mkdir(pb::MkdirOp { parent, .. })
+        | Op::Mknod(pb::MknodOp { parent, .. })
+        | Op::Symlink(pb::SymlinkOp { parent, .. })
+        | Op::Link(pb::LinkOp { new_parent: parent, .. })
+        | Op::Unlink(pb::UnlinkOp { parent, .. })
+        | Op::Rmdir(pb::RmdirOp { parent, .. }) => *parent == dir,
+        Op::Rename(op) => op.parent == dir || op.new_parent == dir,
+        _ => false,
+    }
 }
 
 /// The inode that an operation has created. Only its sender knows it yet.

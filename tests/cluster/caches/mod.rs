@@ -3,4 +3,5 @@
 pub mod cache_groups;
 pub mod cache_room;
 pub mod disk_cache;
+pub mod metadata;
 pub mod warmup;

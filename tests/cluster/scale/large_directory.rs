@@ -59,7 +59,11 @@ fn list(dir: &Path, count: usize) {
 
 #[test]
 fn a_large_directory_is_made_listed_and_removed_in_bounded_memory() {
-    let (meta, mount) = shared::own_volume();
+    let meta = shared::own_volume().0;
+    let mount = Mount::start_as(&meta, &[], |mut command| {
+        command.env("HOLDFAST_TEST_META_CACHE_BYTES", "4000000");
+        command
+    });
     let count = env_number("HOLDFAST_ENTRIES", ENTRIES_COUNT) as usize;
     fs::create_dir(mount.path("large")).unwrap();
     let parent = std::os::unix::fs::MetadataExt::ino(&fs::metadata(mount.path("large")).unwrap());

@@ -275,6 +275,7 @@ impl Outbound {
             reads,
             newest_level,
             inode_recalls: leases,
+            path_leases: leases,
             follows_members: true,
             ..news(jobs)
         };

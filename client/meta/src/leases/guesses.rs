@@ -5,9 +5,10 @@
 use super::contents::KEPT_FOR;
 use super::planner::{Access, Demand, PrefetchKind, Tree, credit_for};
 use super::returns::Era;
-use super::{Answered, DIR_ENTRIES_MAX, Dir, Known, Leases, Listed, State};
+use super::{Answered, Dir, Known, Leases, Listed, State};
 use bytes::Bytes;
-use holdfast_proto::guess::{self, ENTRY_BYTES};
+use holdfast_common::lru::Lru;
+use holdfast_proto::guess::{self, DIR_ENTRIES_MAX, ENTRY_BYTES};
 use holdfast_proto::lease::scope;
 use holdfast_proto::name::cookie;
 use holdfast_proto::pb::{self, query::Ask};
@@ -67,6 +68,11 @@ impl Leases {
         let mut state = self.lock();
         let now = state.now;
         let cached = state.cached(ask);
+        if cached.is_none()
+            && let Some(demand) = state.demand(ask)
+        {
+            state.budget.missed(demand.dir);
+        }
         // Older nodes may end all leases of a client and say nothing.
         state.validity.grace = if has_guesses { state.grace } else { Duration::ZERO };
         let guess = if has_guesses { state.plan_prefetch(ask, cached.as_ref()) } else { None };
@@ -133,7 +139,9 @@ impl State {
         match ask {
             Ask::Readlink(link) => self.contents.target(&self.attr(link.ino)?, self.now).map(Cached::Target),
             Ask::ReadSlices(read) => self.contents.slices(&self.attr(read.ino)?, read, self.now).map(Cached::Slices),
-            Ask::GetXattr(xattr) => self.known(ask).map(Cached::Known).or_else(|| self.cached_xattr(xattr)),
+            Ask::GetXattr(xattr) => {
+                self.known(ask).map(Cached::Known).or_else(|| self.cached_xattr(xattr)).or_else(|| self.path_acl(xattr))
+            }
             Ask::ListXattr(list) => self.known(ask).map(Cached::Known).or_else(|| self.cached_xattr_names(list.ino)),
             _ => self.known(ask).map(Cached::Known),
         }
@@ -167,7 +175,7 @@ impl State {
             *credit_left -= bytes;
         }
         let room = self.prefetch_budget_max();
-        let tree = CachedTree { dirs: &self.dirs, now: self.now };
+        let tree = CachedTree { dirs: &self.dirs, ghosts: &self.budget.ghosts, now: self.now };
         let ask = self.planner.add_credit(&tree, demand, bytes, room, self.now)?;
         Some(pb::GuessQuery { unwanted: self.returns.unwanted(), ..ask })
     }
@@ -223,6 +231,7 @@ impl State {
 /// The planner's view of the cache.
 struct CachedTree<'a> {
     dirs: &'a HashMap<u64, Dir>,
+    ghosts: &'a Lru<u64, Instant>,
     now: Instant,
 }
 
@@ -236,6 +245,9 @@ impl Tree for CachedTree<'_> {
     }
 
     fn missing_after(&self, dir: u64, kind: PrefetchKind) -> Option<u64> {
+        if self.ghosts.peek(&dir).is_some() {
+            return None;
+        }
         let Some(dir) = self.dirs.get(&dir) else { return Some(0) };
         let fetched = dir.fetched[kind as usize];
         match fetched.listed {

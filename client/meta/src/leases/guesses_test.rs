@@ -1,10 +1,13 @@
 //! The read-ahead of metadata against the real rules. Each wait for the leader is counted, and each answer of the cache
 //! is compared with the leader's.
 
+#[path = "model_test.rs"]
+mod model;
+
 use super::*;
 use holdfast_proto::pb::FileKind;
 use holdfast_proto::{Op, ROOT_INO, session_key};
-use holdfast_rules::apply::{Verdict, apply_entry};
+use holdfast_rules::apply::{Outcome, Verdict, apply_entry};
 use holdfast_rules::query::{self, guess::Walk};
 use holdfast_rules::store::{KvCommit, mem_store::MemStore};
 
@@ -21,6 +24,7 @@ struct Scene {
     guesses: Vec<(pb::GuessQuery, Era, Answered)>,
     waits: usize,
     guessed_bytes: usize,
+    guesses_count: usize,
 }
 
 impl Scene {
@@ -34,20 +38,24 @@ impl Scene {
         scene.apply(pb::FormatVolumeOp { settings, root: None });
         let open = pb::OpenSessionOp { uuid: UUID.to_vec().into(), volume: "v".into(), ..Default::default() };
         (scene.session, scene.seq) = (scene.apply(open).session, 0);
-        scene.leases.promised(&pb::Promise { moment_us: 1, lasts_us: u32::MAX, generation: 1, crowd: 0 });
+        scene.leases.promised(&pb::Promise { moment_us: 1, lasts_us: u32::MAX, generation: 1, ..Default::default() });
         scene.leases.lock().validity.round_trip = Duration::from_micros(round_trip_us);
         scene
     }
 
-    /// As another client would.
-    fn apply<O: Op>(&mut self, op: O) -> O::Reply {
+    fn commit(&mut self, op: pb::mutation::Op) -> Outcome {
         (self.index, self.seq) = (self.index + 1, self.seq + 1);
-        let (key, creds, op) = (session_key::stored(&UUID, ""), Some(Default::default()), Some(op.into_wire()));
+        let (key, creds, op) = (session_key::stored(&UUID, ""), Some(Default::default()), Some(op));
         let mutation = pb::Mutation { session: self.session, seq: self.seq, key, creds, op, ..Default::default() };
         let entry = pb::LogEntry { time: Some(Default::default()), mutations: vec![mutation], ..Default::default() };
         let mut applied = self.store.view(|view| apply_entry(view, self.index, &entry)).expect("applies");
         self.store.commit(self.index, applied.batch).expect("commits");
-        let outcome = applied.outcomes.remove(0);
+        applied.outcomes.remove(0)
+    }
+
+    /// As another client would.
+    fn apply<O: Op>(&mut self, op: O) -> O::Reply {
+        let outcome = self.commit(op.into_wire());
         self.leases.recalled(&pb::Recall { log_index: self.index, dirs: outcome.effects.dirs, inos: Vec::new() });
         let Verdict::Reply(reply) = outcome.verdict else { panic!("{:?}", outcome.verdict) };
         Message::decode(reply).expect("decodes")
@@ -104,6 +112,7 @@ impl Scene {
             self.store.view(|view| walk.step(view, log_index, &mut |_| true)).expect("reads");
         }
         let reply = walk.into_reply().encode_to_vec();
+        self.guesses_count += 1;
         self.guessed_bytes += reply.len();
         self.guesses.push((guess, era, Answered { reply: Ok(reply.into()), log_index, lease: 1 }));
     }
@@ -116,6 +125,15 @@ impl Scene {
     fn stat(&mut self, path: &[usize]) -> u64 {
         let lookup = |parent, name: &usize| pb::LookupQuery { parent, name: name.to_string().into() };
         path.iter().fold(ROOT_INO, |parent, name| self.ask(lookup(parent, name)).attr.expect("is there").ino)
+    }
+
+    /// The requests for a stat of 20 files in each of 10 directories below each of these.
+    fn pass(&mut self, tops: std::ops::Range<usize>) -> usize {
+        let before = self.waits + self.guesses_count;
+        for number in 200 * tops.start..200 * tops.end {
+            self.stat(&[number / 200, number / 20 % 10, number % 20]);
+        }
+        self.waits + self.guesses_count - before
     }
 
     fn read(&mut self, path: &[usize]) {
@@ -214,4 +232,16 @@ fn a_guess_that_a_recall_has_overtaken_teaches_nothing_old() {
     scene.wait();
     let is_cached = |at: usize| scene.leases.cached(&Ask::Getattr(pb::GetattrQuery { ino: files[at].ino })).is_some();
     assert_eq!([7, 8].map(is_cached), [true, false]);
+}
+
+#[test]
+fn beyond_the_budget_later_passes_are_cheaper_than_the_first_and_another_tree_becomes_warm() {
+    let mut scene = Scene::at(200);
+    scene.leases.set_bytes_max(2 << 20);
+    scene.make(ROOT_INO, &[32, 10, 20]);
+    let [cold, second, third] = [(); 3].map(|()| scene.pass(0..32));
+    assert!(second < cold && third < cold, "{cold}, {second}, {third} requests");
+    assert!(scene.leases.lock().bytes <= 2 << 20);
+    let smaller = [(); 4].map(|()| scene.pass(20..32));
+    assert_eq!(smaller[3], 0, "{smaller:?}");
 }

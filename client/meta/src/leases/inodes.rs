@@ -4,7 +4,7 @@
 
 use super::planner::PrefetchKind;
 use super::xattrs::Xattrs;
-use super::{DIR_ENTRIES_MAX, Dir, Listed, Name, State};
+use super::{Dir, Listed, Name, State};
 use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::pb;
 use std::time::Duration;
@@ -12,6 +12,8 @@ use std::time::Duration;
 /// After the recall of a directory's inode, the kernel caches nothing of it for so long. Each further recall would
 /// otherwise wait until the kernel's entries have expired.
 const CONTENDED_FOR: Duration = Duration::from_secs(3);
+/// Memory of a file, with its slots in two tables.
+pub(super) const FILE_BYTES: usize = size_of::<Held>() + 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Held {
@@ -22,13 +24,6 @@ pub(super) struct Held {
     pub xattrs: Xattrs,
     /// The directory in which it was last found, or 0. Only a hint for prefetching.
     pub found_in: u64,
-}
-
-impl Held {
-    /// Its share of `State::entries_count`, as a file.
-    pub fn weight(&self) -> usize {
-        1 + self.xattrs.weight()
-    }
 }
 
 impl Dir {
@@ -47,13 +42,13 @@ impl State {
     pub(super) fn held(&self, ino: u64) -> Option<&Held> {
         let scope = self.scope_of(ino);
         let dir = self.used(scope)?;
-        if scope == ino { dir.own.as_ref() } else { dir.files.get(&ino) }
+        if scope == ino { dir.own.as_ref() } else { dir.files.get(&ino).map(Box::as_ref) }
     }
 
     pub(super) fn held_mut(&mut self, ino: u64) -> Option<&mut Held> {
         let scope = self.scope_of(ino);
         let dir = self.dirs.get_mut(&scope)?;
-        if scope == ino { dir.own.as_mut() } else { dir.files.get_mut(&ino) }
+        if scope == ino { dir.own.as_mut() } else { dir.files.get_mut(&ino).map(Box::as_mut) }
     }
 
     pub(super) fn is_held_since(&self, ino: u64, log_index: u64) -> bool {
@@ -73,20 +68,23 @@ impl State {
         if scope == 0 || !self.can_cache(scope, log_index) || !self.can_cache(ino, log_index) {
             return None;
         }
-        self.make_room();
         let new = || Held { since: log_index, ..Held::default() };
         if scope == ino {
             self.leased(scope, log_index).own.get_or_insert_with(new);
         } else {
-            let held = self.release(ino).unwrap_or_else(new);
-            let weight = held.weight();
-            let files = &mut self.leased(scope, log_index).files;
-            if files.len() >= DIR_ENTRIES_MAX {
-                return None;
+            let dir = self.leased(scope, log_index);
+            if !dir.files.contains_key(&ino) {
+                let is_full = dir.bytes() >= self.budget.dir_bytes_max();
+                let held = self.release(ino).unwrap_or_else(|| Box::new(new()));
+                if is_full {
+                    return None;
+                }
+                self.resize(scope, |dir| {
+                    dir.xattr_bytes += held.xattrs.bytes();
+                    dir.files.insert(ino, held);
+                });
+                self.dir_of_file.insert(ino, scope);
             }
-            files.insert(ino, held);
-            self.dir_of_file.insert(ino, scope);
-            self.entries_count += weight;
         }
         let held = self.held_mut(ino)?;
         held.since = held.since.min(log_index);
@@ -94,11 +92,16 @@ impl State {
     }
 
     /// Stops holding a file.
-    pub(super) fn release(&mut self, ino: u64) -> Option<Held> {
+    pub(super) fn release(&mut self, ino: u64) -> Option<Box<Held>> {
         let scope = self.dir_of_file.remove(&ino)?;
-        let held = self.dirs.get_mut(&scope)?.files.remove(&ino)?;
-        self.entries_count -= held.weight();
-        Some(held)
+        self.resize(scope, |dir| {
+            let held = dir.files.remove(&ino)?;
+            dir.xattr_bytes -= held.xattrs.bytes();
+            if dir.files.len() < dir.files.capacity() / 4 {
+                dir.files.shrink_to_fit();
+            }
+            Some(held)
+        })?
     }
 
     /// Another client changes an inode. The lease that covers it stays.
@@ -106,27 +109,29 @@ impl State {
         let scope = self.scope_of(ino);
         self.release(ino);
         let Some(dir) = self.dirs.get_mut(&scope) else { return };
-        dir.has_stale_names = true;
+        dir.offers_since_recall.get_or_insert(0);
         if scope == ino {
-            self.entries_count -= dir.own.take().map_or(0, |own| own.xattrs.weight());
             dir.listed = Listed::Some;
             dir.fetched[PrefetchKind::Names as usize].listed = Listed::Some;
             dir.misses = 0;
             dir.contended_until = Some(self.now + CONTENDED_FOR);
+            self.resize(ino, |dir| dir.xattr_bytes -= dir.own.take().map_or(0, |own| own.xattrs.bytes()));
+            self.ignore_path_unless_busy(ino);
         }
     }
 
-    /// Makes room in a full directory.
+    /// Call it for each name that is offered. It searches the directory so seldom that each call costs little.
     pub(super) fn drop_stale_names(&mut self, ino: u64) {
-        let is_due = |dir: &&Dir| dir.has_stale_names && dir.names.len() >= DIR_ENTRIES_MAX;
-        let Some(dir) = self.dirs.get(&ino).filter(is_due) else { return };
-        let stale = dir.names.iter().filter(|(_, name)| !self.is_current(dir, name));
-        let stale: Vec<_> = stale.map(|(text, _)| text.clone()).collect();
         let Some(dir) = self.dirs.get_mut(&ino) else { return };
-        dir.has_stale_names = false;
-        self.entries_count -= stale.len();
-        for text in stale {
-            dir.names.remove(&text);
+        let Some(offers) = &mut dir.offers_since_recall else { return };
+        *offers += 1;
+        if *offers <= dir.names.len() / 2 {
+            return;
         }
+        dir.offers_since_recall = None;
+        let dir = &self.dirs[&ino];
+        let stale = dir.names.after(0).filter(|(_, name)| !self.is_current(dir, name));
+        let stale: Vec<_> = stale.map(|(text, _)| text.to_vec()).collect();
+        self.resize(ino, |dir| stale.iter().for_each(|text| dir.names.remove(text)));
     }
 }

@@ -3,9 +3,8 @@
 
 use super::planner::PrefetchKind;
 use super::returns::Era;
-use super::{Answered, DIR_ENTRIES_MAX, Dir, ENTRIES_MAX, EVERYTHING, LINK_GROUPS, Leases, Listed, Name, State};
+use super::{Answered, LINK_GROUPS, Leases, Listed, Name, State};
 use bytes::Bytes;
-use holdfast_common::memory;
 use holdfast_proto::guess;
 use holdfast_proto::lease::{is_link_group, scope};
 use holdfast_proto::name::cookie;
@@ -43,7 +42,16 @@ impl Leases {
         if !state.is_valid(answered.lease, era) {
             return;
         }
-        let Ok(terms) = pb::LeaseTerms::decode(answered.reply.clone().unwrap_or_default()) else { return };
+        let encoded = answered.reply.clone().unwrap_or_default();
+        let Ok(terms) = pb::LeaseTerms::decode(encoded.clone()) else { return };
+        if terms.covers_paths
+            && let Ok(reply) = pb::EntryReply::decode(encoded)
+        {
+            state.learn_path(ask, &reply, index);
+        }
+        if terms.only_paths {
+            return;
+        }
         let covers = |attr: &pb::Attr| {
             !terms.withheld.contains(&attr.ino) && (terms.covers_links || !is_link_group(scope(attr)))
         };
@@ -92,7 +100,7 @@ impl State {
     pub(super) fn can_cache(&self, ino: u64, log_index: u64) -> bool {
         let is_newer = |ino| self.changes.get(&ino).is_none_or(|change| log_index >= change.log_index);
         let is_settled = |ino| !self.is_changing(ino) && is_newer(ino);
-        let is_recent = log_index >= self.log_index_min && is_newer(EVERYTHING);
+        let is_recent = log_index >= self.log_index_min;
         is_recent && is_settled(ino) && (!is_link_group(ino) || is_settled(LINK_GROUPS))
     }
 
@@ -106,24 +114,18 @@ impl State {
         if !self.can_cache(parent, log_index) {
             return false;
         }
-        self.make_room();
+        let bytes_max = self.budget.dir_bytes_max();
         self.drop_stale_names(parent);
         let dir = self.leased(parent, log_index);
         if dir.names.get(name).is_some_and(|cached| cached.log_index > log_index) {
             return true;
         }
         if entry.ino == 0 && (dir.listed == Listed::All || dir.own.is_none()) {
-            let had = usize::from(dir.names.remove(name).is_some());
-            self.entries_count -= had;
+            self.resize(parent, |dir| dir.names.remove(name));
             return true;
         }
-        let has_room = dir.names.len() < DIR_ENTRIES_MAX || dir.names.contains_key(name);
-        if has_room {
-            // A copy: the name may be a part of a large reply.
-            let is_new = dir.names.insert(Bytes::copy_from_slice(name), entry).is_none();
-            self.entries_count += usize::from(is_new);
-        }
-        has_room
+        let has_room = dir.bytes() < bytes_max || dir.names.get(name).is_some();
+        has_room && self.resize(parent, |dir| dir.names.insert(name, entry)) == Some(true)
     }
 
     /// A part of a listing, which begins after a cookie.
@@ -142,9 +144,8 @@ impl State {
             }
         }
         let Some(dir) = self.dirs.get_mut(&ino) else { return };
-        // A full cache may have been emptied meanwhile.
         is_whole &= dir.is_held_since(log_index);
-        is_whole &= page.entries.iter().all(|entry| dir.names.contains_key(&entry.name));
+        is_whole &= page.entries.iter().all(|entry| dir.names.get(&entry.name).is_some());
         let reached = Listed::reached(after, &page);
         dir.fetched[PrefetchKind::Names as usize].listed.extend(after, reached);
         if is_whole {
@@ -165,15 +166,6 @@ impl State {
             dir.parent = attr.parent;
         }
         true
-    }
-
-    pub(super) fn make_room(&mut self) {
-        if self.entries_count >= memory::fitted(ENTRIES_MAX) {
-            self.evict_and_return(Dir::is_unused);
-            if self.entries_count >= memory::fitted(ENTRIES_MAX) {
-                self.clear();
-            }
-        }
     }
 
     /// Records the hints for prefetching.

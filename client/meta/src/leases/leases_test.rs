@@ -22,7 +22,12 @@ fn lookup(name: &'static str) -> query::Ask {
 }
 
 fn promise(leases: &Leases, generation: u32) {
-    leases.promised(&pb::Promise { moment_us: leases.moment_us(), lasts_us: 60_000_000, generation, crowd: 0 });
+    leases.promised(&pb::Promise {
+        moment_us: leases.moment_us(),
+        lasts_us: 60_000_000,
+        generation,
+        ..Default::default()
+    });
 }
 
 /// Knows the file "f" in a directory, since log index 10.
@@ -59,7 +64,7 @@ fn what_was_learnt_is_known_until_it_is_recalled() {
 #[test]
 fn nothing_is_known_without_a_promise() {
     let leases = holder();
-    leases.promised(&pb::Promise { moment_us: 1, lasts_us: 0, generation: 1, crowd: 0 });
+    leases.promised(&pb::Promise { moment_us: 1, lasts_us: 0, generation: 1, ..Default::default() });
     assert_eq!(knows(&leases, "f"), None);
     promise(&leases, 1);
     assert!(knows(&leases, "f").is_some(), "nobody recalled it meanwhile");
@@ -100,7 +105,7 @@ fn an_own_change_from_before_the_lease_does_not_count() {
 }
 
 #[test]
-fn a_removed_name_that_is_unknown_makes_everything_unknown() {
+fn a_removed_name_that_is_unknown_makes_its_neighbours_unknown() {
     let leases = holder();
     let unlink = |name: &'static str| pb::UnlinkOp { parent: DIR, name: name.into() }.into_wire();
     let changing = leases.changing(&unlink("other")).expect("it changes the directory");
@@ -319,12 +324,13 @@ fn the_tables_are_bounded() {
         leases.recalled(&pb::Recall { log_index: 100 + ino, dirs: vec![1000 + ino], inos: Vec::new() });
     }
     assert!(leases.state.lock().changes.len() <= CHANGES_MAX);
-    for ino in 0..DIR_ENTRIES_MAX as u64 + 10 {
+    leases.set_bytes_max(1 << 20);
+    for ino in 0..5_000 {
         let ask = pb::LookupQuery { parent: 3, name: ino.to_string().into() }.into_wire();
         leases.learn(&ask, &answered(attr(100 + ino, 3, FileKind::Regular), 1_000_000));
     }
     let state = leases.state.lock();
-    assert_eq!((state.dirs[&3].names.len(), state.dir_of_file.len()), (DIR_ENTRIES_MAX, DIR_ENTRIES_MAX));
+    assert!(state.bytes <= 1 << 20 && state.attr(100).is_some(), "a huge directory keeps its first files");
     drop(state);
     leases.learn(&lookup("f"), &answered(attr(FILE, DIR, FileKind::Regular), 101));
     assert_eq!(knows(&leases, "f"), None, "older than what is forgotten");
@@ -360,7 +366,7 @@ fn a_recalled_file_is_cached_again_neither_from_an_own_change_nor_if_it_is_withh
     recall_inodes(&leases, 11, &[FILE]);
     let write = pb::CommitWriteOp { ino: FILE, ..Default::default() }.into_wire();
     leases.changed(leases.changing(&write).expect("it changes the file"), &answered(file, 12));
-    let terms = pb::LeaseTerms { withheld: vec![FILE], covers_links: false };
+    let terms = pb::LeaseTerms { withheld: vec![FILE], ..Default::default() };
     leases.learn(&lookup("f"), &with_terms(answered(file, 12), terms));
     assert_eq!(knows(&leases, "f"), None);
 }
@@ -371,7 +377,7 @@ fn a_linked_file_is_cached_only_if_the_leader_leases_link_groups() {
     let linked = answered(attr(9, 0, FileKind::Regular), 10);
     leases.learn(&lookup("linked"), &linked);
     assert_eq!(knows(&leases, "linked"), None);
-    leases.learn(&lookup("linked"), &with_terms(linked, pb::LeaseTerms { withheld: vec![], covers_links: true }));
+    leases.learn(&lookup("linked"), &with_terms(linked, pb::LeaseTerms { covers_links: true, ..Default::default() }));
     assert!(knows(&leases, "linked").is_some());
     leases.recalled(&pb::Recall { log_index: 11, dirs: vec![holdfast_proto::lease::link_group(9)], inos: vec![] });
     assert!(knows(&leases, "linked").is_none() && knows(&leases, "f").is_some());
@@ -429,4 +435,26 @@ fn a_new_file_stays_cached_if_the_same_log_entry_changes_only_its_directory() {
     recall_inodes(&leases, 15, &[DIR]);
     leases.changed(changing, &answered(attr(9, DIR, FileKind::Regular), 15));
     assert_eq!(knows(&leases, "new"), Some(Known::Attr(attr(9, DIR, FileKind::Regular))));
+}
+
+#[test]
+fn an_evicted_lease_is_returned_only_when_the_kernel_has_forgotten_its_names() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let leases = holder();
+    leases.learn(&pb::GetattrQuery { ino: 9 }.into_wire(), &answered(attr(9, 6, FileKind::Regular), 10));
+    leases.lock().dirs[&DIR].used.set(Some(Instant::now() + HOUR));
+    leases.set_bytes_max(0);
+    let mut polls = (0..6_000).map(|_| {
+        std::thread::sleep(Duration::from_millis(10));
+        leases.take_returned()
+    });
+    assert_eq!(polls.find(|returned| !returned.is_empty()), Some(vec![6]));
+}
+
+#[test]
+fn half_a_million_files_fit_the_budget_of_a_machine_with_4_gib() {
+    let leases = holder();
+    let files = 500_000 * (inodes::FILE_BYTES + names::NAME_BYTES + 30);
+    let dirs = 100_000 * leases.lock().dirs[&DIR].bytes();
+    assert!(files + dirs < 480 << 20, "{files} + {dirs}");
 }

@@ -6,12 +6,15 @@
 //! before a change may still arrive later, so each change records the log index from which replies can be cached.
 
 mod contents;
+mod eviction;
 #[doc(hidden)]
 pub mod guesses;
 mod holes;
 mod inodes;
 mod learn;
+mod names;
 mod own_changes;
+mod paths;
 mod planner;
 #[doc(hidden)]
 pub mod returns;
@@ -21,18 +24,20 @@ mod xattrs;
 use crate::outcome::Answered;
 use bytes::Bytes;
 use contents::Contents;
+use eviction::Budget;
 use guesses::Fetched;
 use holdfast_common::lru::Lru;
 use holdfast_common::memory;
 use holdfast_common::suspend::Suspends;
 use holdfast_proto::bugs::{self, Bug};
-use holdfast_proto::guess::DIR_ENTRIES_MAX;
+use holdfast_proto::lease::FIXED_LEASES_MAX;
 use holdfast_proto::name::cookie;
 use holdfast_proto::pb::{self, query};
 use holdfast_proto::xattr::{self, is_acl};
 use holdfast_proto::{FsErrno, ROOT_INO, TRASH_INO, limits};
 use holes::Holes;
 use inodes::Held;
+use names::{Name, Names};
 pub use own_changes::{Changing, Unsent};
 use parking_lot::{Mutex, MutexGuard};
 use planner::{Planner, PrefetchKind};
@@ -43,8 +48,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use validity::Validity;
 
-/// Names and attributes in the cache. With more, it starts again from none: about 60 MiB.
-const ENTRIES_MAX: usize = 200_000;
 /// Memory for prefetched slice lists and link targets.
 const CONTENT_BYTES_MAX: usize = 32 << 20;
 /// Entries in one part of a listing, which waits in memory until it is read. About as many as the leader sends.
@@ -55,9 +58,7 @@ const CHANGES_MAX: usize = 16_384;
 const MADE_MAX: usize = 4_096;
 /// After this many lookups of absent names, the whole directory is listed.
 const MISSES_MAX: u32 = 2;
-/// Stands for all directories and files in the table of changes.
-const EVERYTHING: u64 = 0;
-/// Stands for all link groups there.
+/// Stands for all link groups in the table of changes.
 const LINK_GROUPS: u64 = u64::MAX;
 /// The kernel may cache a name only if the leases stay valid for this long. Its own timeout is shorter
 /// (client/fuse/src/adapter/names.rs).
@@ -78,15 +79,6 @@ enum Listed {
     All,
 }
 
-/// A cached name. It counts only while `State::is_current`.
-#[derive(Clone, Copy, Debug)]
-struct Name {
-    /// 0: the name is absent.
-    ino: u64,
-    /// When that was true.
-    log_index: u64,
-}
-
 /// The cached part of one leased directory. A link group has only `files`.
 #[derive(Debug, Default)]
 struct Dir {
@@ -94,13 +86,18 @@ struct Dir {
     since: u64,
     /// The directory's own inode.
     own: Option<Held>,
-    names: HashMap<Bytes, Name>,
-    /// A recall has left names that are not current.
-    has_stale_names: bool,
+    names: Names,
+    /// The names that were offered since a recall has left some that are not current. None: all are current.
+    offers_since_recall: Option<usize>,
+    /// Memory of the extended attributes of `own` and `files`.
+    xattr_bytes: usize,
+    cached_at: Option<Instant>,
+    /// Only for a path lease that is in use.
+    path_granted_at: Option<Instant>,
     /// The kernel must not cache the directory until then.
     contended_until: Option<Instant>,
     /// Files whose names are all in this directory.
-    files: HashMap<u64, Held>,
+    files: HashMap<u64, Box<Held>>,
     /// More than `Some` only while `own` is held.
     listed: Listed,
     /// Lookups of absent names so far.
@@ -145,9 +142,12 @@ struct State {
     dirs: HashMap<u64, Dir>,
     /// In which directory or link group a file is held.
     dir_of_file: HashMap<u64, u64>,
-    /// Names, files and extended attributes in all of `dirs`.
-    entries_count: usize,
-    /// By inode number, or `EVERYTHING`.
+    /// Memory of all `dirs`.
+    bytes: usize,
+    budget: Budget,
+    /// Directories in which an own operation in flight removes a name whose inode is unknown, once for each.
+    blind_removals: Vec<u64>,
+    /// By inode number, or `LINK_GROUPS`.
     changes: HashMap<u64, Change>,
     /// Changes before this log index were evicted from `changes`, so no older reply is cached.
     log_index_min: u64,
@@ -213,7 +213,9 @@ impl Default for Leases {
             generation: 0,
             dirs: HashMap::new(),
             dir_of_file: HashMap::new(),
-            entries_count: 0,
+            bytes: 0,
+            budget: Budget::new(now),
+            blind_removals: Vec::new(),
             changes: HashMap::new(),
             log_index_min: 0,
             epoch: 0,
@@ -229,9 +231,11 @@ impl Default for Leases {
 }
 
 impl Leases {
+    /// Evicts only here, so no directory vanishes in the middle of an update.
     fn lock(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
         state.now = Instant::now();
+        state.keep_to_budget();
         state
     }
 
@@ -262,6 +266,7 @@ impl Leases {
             state.generation = generation;
             state.clear();
         }
+        state.budget.leases_max = if promise.leases_max == 0 { FIXED_LEASES_MAX } else { promise.leases_max as usize };
         let lasts = Duration::from_micros(promise.lasts_us.into());
         let now = state.now;
         let had_gap = state.last_query_at.is_some() && !state.validity.serves(now);
@@ -361,7 +366,11 @@ impl State {
 
     /// The entry of a leased directory, which is added if necessary. Marks it as used.
     fn leased(&mut self, dir: u64, since: u64) -> &mut Dir {
-        let dir = self.dirs.entry(dir).or_insert_with(|| Dir { since, ..Dir::default() });
+        let dir = self.dirs.entry(dir).or_insert_with(|| {
+            let new = Dir { since, cached_at: Some(self.now), ..Dir::default() };
+            self.bytes += new.bytes();
+            new
+        });
         dir.used.set(Some(self.now));
         dir
     }
@@ -392,7 +401,7 @@ impl State {
     }
 
     fn attr(&self, ino: u64) -> Option<pb::Attr> {
-        self.held(ino)?.attr
+        self.held(ino)?.attr.filter(|attr| !self.may_be_losing_name(attr))
     }
 
     /// The inode of a name; 0: there is none.
@@ -406,39 +415,32 @@ impl State {
     /// The entries after a cookie, as the leader lists them. None: a name may be unknown, or what it leads to.
     fn page(&self, ino: u64, after: u64) -> Option<pb::ReaddirReply> {
         let dir = self.used(ino).filter(|dir| dir.listed == Listed::All && !self.is_changing(ino))?;
-        let mut names = Vec::with_capacity(dir.names.len());
-        let current = dir.names.iter().filter(|(_, name)| self.is_current(dir, name));
-        names.extend(current.map(|(text, name)| (cookie(text), text, name.ino)));
         // Lookups have learnt names that the leader does not list. A file in the root may be called like the trash.
-        let is_listed = |name: &[u8], ino| !matches!(name, b"." | b"..") && ino != TRASH_INO;
-        names.retain(|(cookie, name, ino)| *cookie > after && *ino != 0 && is_listed(name, *ino));
-        names.sort_unstable();
-        // No cookie leads between two entries that share one, so they stay together.
-        let is_cut = |at: &usize| names[*at].0 != names[*at - 1].0;
-        let len = (PAGE_ENTRIES..names.len()).find(is_cut).unwrap_or(names.len());
-        let end = len == names.len();
-        names.truncate(len);
-        let mut entries = Vec::with_capacity(len);
-        for (cookie, name, ino) in names {
+        let is_listed = |text: &[u8], ino| !matches!(text, b"." | b"..") && ![0, TRASH_INO].contains(&ino);
+        let mut names =
+            dir.names.after(after).filter(|(text, name)| is_listed(text, name.ino) && self.is_current(dir, name));
+        let mut entries = Vec::new();
+        for (text, &Name { ino, .. }) in names.by_ref().take(PAGE_ENTRIES) {
             let attr = self.attr(ino)?;
-            entries.push(pb::DirEntry { name: name.clone(), ino, kind: attr.kind, cookie, attr: Some(attr) });
+            let name = Bytes::copy_from_slice(text);
+            entries.push(pb::DirEntry { name, ino, kind: attr.kind, cookie: cookie(text), attr: Some(attr) });
         }
-        Some(pb::ReaddirReply { entries, end })
+        Some(pb::ReaddirReply { entries, end: names.next().is_none() })
     }
 
     /// Whether an own operation on this directory or file has no outcome yet.
     fn is_changing(&self, ino: u64) -> bool {
-        [ino, EVERYTHING].iter().any(|ino| self.changes.get(ino).is_some_and(|change| change.in_flight > 0))
+        self.changes.get(&ino).is_some_and(|change| change.in_flight > 0)
     }
 
     fn clear(&mut self) {
         if !self.dirs.is_empty() {
             self.returns.wait_for_kernel(self.now);
         }
-        self.evict_and_return(Dir::is_unused);
+        self.evict_all(Dir::is_unused);
         self.dirs.clear();
         self.dir_of_file.clear();
-        self.entries_count = 0;
+        self.bytes = 0;
     }
 
     fn note_change(&mut self, ino: u64, note: impl FnOnce(&mut Change)) {
@@ -452,9 +454,8 @@ impl State {
 
     fn invalidate_dir(&mut self, dir: u64) {
         let Some(gone) = self.dirs.remove(&dir) else { return };
-        self.entries_count -= gone.names.len() + gone.own.map_or(0, |own| own.xattrs.weight());
-        for (ino, held) in &gone.files {
-            self.entries_count -= held.weight();
+        self.bytes -= gone.bytes();
+        for ino in gone.files.keys() {
             self.dir_of_file.remove(ino);
         }
     }

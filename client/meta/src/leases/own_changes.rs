@@ -5,9 +5,9 @@
 //! Queries and recalls with the same log index are therefore newer. So what the reply teaches is dated one index back.
 
 use super::holes::{Written, last_range};
-use super::{Answered, EVERYTHING, LINK_GROUPS, Leases, Listed, Name, State};
+use super::{Answered, LINK_GROUPS, Leases, Listed, Name, State};
 use bytes::Bytes;
-use holdfast_proto::lease::scope;
+use holdfast_proto::lease::{is_link_group, scope};
 use holdfast_proto::pb::{self, FileKind, mutation};
 use prost::Message;
 use std::ops::Range;
@@ -37,6 +37,8 @@ pub struct Changing {
     epoch: u64,
     /// The directories and files that it may change.
     touched: Vec<u64>,
+    /// Its entries in `State::blind_removals`.
+    blind: Vec<u64>,
     names: Vec<NameChange>,
     /// Its reply is a `RemovedReply`.
     removes: bool,
@@ -95,6 +97,7 @@ impl Leases {
         for ino in &changing.touched {
             state.note_change(*ino, |change| change.in_flight += 1);
         }
+        state.blind_removals.extend(&changing.blind);
         Some(changing)
     }
 
@@ -108,7 +111,7 @@ impl Leases {
         let epoch = state.epoch;
         let touched = dirs.to_vec();
         let names = Vec::new();
-        Changing { epoch, touched, names, removes: false, written: 0..0, ignores_answer: true }
+        Changing { epoch, touched, blind: Vec::new(), names, removes: false, written: 0..0, ignores_answer: true }
     }
 
     /// The operation was done, or refused. Remembers what it made, if the directory is leased.
@@ -118,6 +121,7 @@ impl Leases {
         if !state.end_change(&changing, index) {
             return;
         }
+        let victims = state.invalidate_victims(&changing, answered);
         let before = index.saturating_sub(1);
         let reply = answered.reply.as_ref().ok().filter(|_| !changing.ignores_answer);
         let pb::EntryReply { attr, dirs: others, found_version, created } =
@@ -163,7 +167,7 @@ impl Leases {
         }
         // A file that gains or loses a name may now be under a lease that this client lacks.
         if !changing.names.is_empty() {
-            for ino in changing.touched.iter().filter(|ino| !cached.contains(ino)) {
+            for ino in changing.touched.iter().chain(&victims).filter(|ino| !cached.contains(ino)) {
                 state.release(*ino);
             }
         }
@@ -182,6 +186,7 @@ impl Leases {
         let mut state = self.lock();
         state.clear();
         state.changes.clear();
+        state.blind_removals.clear();
         state.epoch += 1;
         state.log_index_min = state.log_index_min.max(log_index);
     }
@@ -197,7 +202,47 @@ impl State {
                 change.log_index = change.log_index.max(log_index);
             });
         }
+        for dir in changing.blind.iter().filter(|_| counts) {
+            if let Some(at) = self.blind_removals.iter().position(|other| other == dir) {
+                self.blind_removals.swap_remove(at);
+            }
+        }
         counts
+    }
+
+    /// Whether an own operation in flight may remove a name of this inode. Only its reply will tell.
+    pub(super) fn may_be_losing_name(&self, attr: &pb::Attr) -> bool {
+        self.blind_removals.iter().any(|dir| attr.parent == *dir || is_link_group(scope(attr)))
+    }
+
+    /// Forgets the attributes of the inodes that have lost a name, and returns those that the reply names.
+    fn invalidate_victims(&mut self, changing: &Changing, answered: &Answered) -> Vec<u64> {
+        if !changing.removes || (answered.reply.is_err() && !changing.ignores_answer) {
+            return Vec::new();
+        }
+        let encoded = answered.reply.clone().ok().filter(|_| !changing.ignores_answer);
+        let reply = encoded.and_then(|encoded| pb::RemovedReply::decode(encoded).ok()).unwrap_or_default();
+        let named = reply.attrs.iter().map(|attr| attr.ino).chain([reply.ino]);
+        let victims: Vec<u64> = named.filter(|ino| *ino != 0).collect();
+        for ino in &victims {
+            self.invalidate_attr(*ino);
+            self.note_change(*ino, |change| change.log_index = change.log_index.max(answered.log_index));
+        }
+        // The reply to an exchange names nothing.
+        if victims.is_empty() && !changing.blind.is_empty() {
+            self.invalidate_children(&changing.blind);
+            self.log_index_min = self.log_index_min.max(answered.log_index);
+        }
+        victims
+    }
+
+    /// Forgets the attributes of every inode that may have a name in one of these directories.
+    fn invalidate_children(&mut self, parents: &[u64]) {
+        for own in self.dirs.values_mut().filter_map(|dir| dir.own.as_mut()) {
+            own.attr.take_if(|attr| parents.contains(&attr.parent));
+        }
+        let link_groups: Vec<u64> = self.dirs.keys().copied().filter(|scope| is_link_group(*scope)).collect();
+        parents.iter().chain(&link_groups).for_each(|scope| self.evict(*scope));
     }
 
     fn names_are_unknown(&mut self, dir: u64) {
@@ -213,10 +258,7 @@ impl State {
         let ino = self.find(parent, name);
         self.invalidate_attr(parent);
         self.planner.leave_out(parent, self.now);
-        if let Some(dir) = self.dirs.get_mut(&parent) {
-            let had = usize::from(dir.names.remove(name).is_some());
-            self.entries_count -= had;
-        }
+        self.resize(parent, |dir| dir.names.remove(name));
         ino.inspect(|ino| self.invalidate_attr(*ino))
     }
 
@@ -224,7 +266,8 @@ impl State {
     fn invalidate_changed(&mut self, op: &mutation::Op) -> Option<Changing> {
         use mutation::Op;
         let mut names = Vec::new();
-        let mut removes = false;
+        let removes = matches!(op, Op::Unlink(_) | Op::Rmdir(_) | Op::RemoveSnapshot(_) | Op::Rename(_));
+        let mut blind = Vec::new();
         let mut written = 0..0;
         let touched = match op {
             Op::Create(pb::CreateOp { parent, name, .. })
@@ -239,15 +282,13 @@ impl State {
             Op::Unlink(pb::UnlinkOp { parent, name })
             | Op::Rmdir(pb::RmdirOp { parent, name })
             | Op::RemoveSnapshot(pb::RemoveSnapshotOp { parent, name }) => {
-                removes = true;
                 names.push(NameChange { parent: *parent, name: name.clone(), to: To::Ino(0) });
-                self.removed(&[(*parent, name)])
+                self.removed(&[(*parent, name)], &mut blind)
             }
             Op::UnlinkMany(op) => return Some(self.invalidate_unlinked(op)),
             Op::Rename(op) => {
-                removes = true;
                 names.extend(self.moved(op));
-                self.removed(&[(op.parent, &op.name), (op.new_parent, &op.new_name)])
+                self.removed(&[(op.parent, &op.name), (op.new_parent, &op.new_name)], &mut blind)
             }
             Op::Link(pb::LinkOp { ino, new_parent, new_name, .. }) => {
                 self.invalidate_name(*new_parent, new_name);
@@ -289,17 +330,18 @@ impl State {
             // `changing_dirs` notes what its steps change.
             Op::Ahead(_) | Op::Own(_) => return None,
         };
-        Some(Changing { epoch: self.epoch, touched, names, removes, written, ignores_answer: false })
+        Some(Changing { epoch: self.epoch, touched, blind, names, removes, written, ignores_answer: false })
     }
 
     /// The operation may leave some of its names.
     fn invalidate_unlinked(&mut self, op: &pb::UnlinkManyOp) -> Changing {
-        let mut touched = self.removed(&op.names.iter().map(|name| (op.parent, name)).collect::<Vec<_>>());
+        let mut blind = Vec::new();
+        let mut touched = self.removed(&op.names.iter().map(|name| (op.parent, name)).collect::<Vec<_>>(), &mut blind);
         touched.sort_unstable();
         touched.dedup();
         let names =
             op.names.iter().map(|name| NameChange { parent: op.parent, name: name.clone(), to: To::Unknown }).collect();
-        Changing { epoch: self.epoch, touched, names, removes: true, written: 0..0, ignores_answer: true }
+        Changing { epoch: self.epoch, touched, blind, names, removes: true, written: 0..0, ignores_answer: true }
     }
 
     fn invalidate_relinked(&mut self, op: &pb::RelinkOp) -> Changing {
@@ -310,7 +352,15 @@ impl State {
             self.invalidate_name(*parent, name);
             touched.push(*parent);
         }
-        Changing { epoch: self.epoch, touched, names, removes: false, written: 0..0, ignores_answer: true }
+        Changing {
+            epoch: self.epoch,
+            touched,
+            blind: Vec::new(),
+            names,
+            removes: false,
+            written: 0..0,
+            ignores_answer: true,
+        }
     }
 
     fn invalidate_attrs(&mut self, inos: &[u64]) -> Vec<u64> {
@@ -334,9 +384,9 @@ impl State {
         ]
     }
 
-    /// For names that go away. If it is unknown what they lead to, everything is forgotten: it may be cached under
-    /// another name, or by its number. Returns the directories and files that are touched.
-    fn removed(&mut self, names: &[(u64, &Bytes)]) -> Vec<u64> {
+    /// For names that go away. Returns the directories and files that are touched. Adds the directories to `blind` in
+    /// which the inode of such a name is unknown: it may be cached under another name, or by its number.
+    fn removed(&mut self, names: &[(u64, &Bytes)], blind: &mut Vec<u64>) -> Vec<u64> {
         // Another client may point such a name to any linked file, which must not be cached again meanwhile.
         let mut touched = vec![LINK_GROUPS];
         for (parent, name) in names {
@@ -344,10 +394,8 @@ impl State {
             match self.invalidate_name(*parent, name) {
                 Some(0) => {}
                 Some(ino) => touched.push(ino),
-                None => {
-                    self.clear();
-                    touched.push(EVERYTHING);
-                }
+                None if blind.contains(parent) => {}
+                None => blind.push(*parent),
             }
         }
         touched

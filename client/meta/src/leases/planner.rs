@@ -70,9 +70,7 @@ struct Credit {
 #[derive(Debug, Default)]
 pub struct Planner {
     credits: Lru<(u64, PrefetchKind), Credit, 4_096>,
-    /// Directories that are not prefetched until the given time.
-    postponed: Lru<u64, Instant, 16_384>,
-    /// The same for directories that the leader would exclude. A prefetch cannot help there, so queries add no credit.
+    /// Directories that the leader would exclude until the given time. Queries in them add no credit.
     left_out: Lru<u64, Instant, 4_096>,
     /// The start directories of the prefetches in flight.
     starts_in_flight: HashSet<(u64, PrefetchKind)>,
@@ -176,9 +174,7 @@ impl Planner {
             if self.starts_in_flight.contains(&(ino, kind)) {
                 continue;
             }
-            let is_postponed = self.postponed.peek(&ino).is_some_and(|until| now < *until);
-            if let Some(after) = tree.missing_after(ino, kind).filter(|_| !is_postponed && !self.is_left_out(ino, now))
-            {
+            if let Some(after) = tree.missing_after(ino, kind).filter(|_| !self.is_left_out(ino, now)) {
                 ask.starts.push(pb::GuessStart { ino, after });
                 let is_known = |dir: &u64| {
                     tree.missing_after(*dir, kind) != Some(0) || self.starts_in_flight.contains(&(*dir, kind))
@@ -210,9 +206,5 @@ impl Planner {
 
     fn is_left_out(&self, dir: u64, now: Instant) -> bool {
         self.left_out.peek(&dir).is_some_and(|until| now < *until)
-    }
-
-    pub fn postpone(&mut self, dir: u64, until: Instant) {
-        self.postponed.insert(dir, until);
     }
 }

@@ -1,18 +1,16 @@
-//! Returns the leases of prefetched directories, so that they cost writers and the cache little. The leader never
+//! Returns the leases of evicted directories, so that they cost writers and the leader nothing. The leader never
 //! recalls a returned lease. So a directory is evicted first, and no reply to an earlier query is cached afterwards.
 
-use super::{Dir, ENTRIES_MAX, Leases, State};
-use holdfast_common::memory;
+use super::{Dir, Leases, State};
 use holdfast_proto::guess::{ENTRY_BYTES, LIST_MAX};
-use std::collections::{BTreeSet, VecDeque};
+use holdfast_proto::lease::FIXED_LEASES_MAX;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-/// No prefetch starts with more cached directories. The leader grants 16 384 leases.
-const DIRS_MAX: usize = 12_288;
+/// One prefetch fills at most one part in so many of the cache.
+const PREFETCH_DIVISOR: usize = 16;
 /// A prefetched directory that nobody has used is returned after this time.
 const UNUSED_FOR: Duration = Duration::from_secs(20);
-/// A full cache returns the prefetched directories that were not used for this long.
-const IDLE_FOR: Duration = Duration::from_secs(3);
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// Prefetch backs off after it has made a writer wait. The backoff doubles, unless the last one ended `BACKOFF_MAX`
 /// ago.
@@ -31,6 +29,8 @@ pub(super) struct Returns {
     pub era: Era,
     /// Directories that are evicted, but still leased as far as the leader knows.
     due: BTreeSet<u64>,
+    /// The same for those of which the kernel may cache names until the given time.
+    in_kernel: BTreeMap<u64, Instant>,
     /// Nothing is returned before this time, because the kernel may still cache names.
     not_before: Instant,
     /// When the cache was last searched for idle directories.
@@ -47,6 +47,7 @@ impl Returns {
         Returns {
             era: Era::default(),
             due: BTreeSet::new(),
+            in_kernel: BTreeMap::new(),
             not_before: now,
             swept: now,
             backoff: Duration::ZERO,
@@ -83,15 +84,19 @@ impl Leases {
         if state.now < state.returns.not_before {
             return Vec::new();
         }
+        let pause = if state.is_short_of_leases() { KERNEL_KEEPS / 2 } else { SWEEP_EVERY };
         // A return would invalidate the prefetches in flight.
-        if state.planner.is_idle() && state.now >= state.returns.swept + SWEEP_EVERY {
+        if state.planner.is_idle() && state.now >= state.returns.swept + pause {
             state.sweep();
         }
         if !state.planner.is_idle() && state.now >= state.returns.backoff_until {
             return Vec::new();
         }
-        let due = std::mem::take(&mut state.returns.due);
-        let returned: Vec<u64> = due.into_iter().filter(|dir| !state.dirs.contains_key(dir)).collect();
+        let Returns { due, in_kernel, .. } = &mut state.returns;
+        let is_forgotten = |dir: &u64| !state.dirs.contains_key(dir) && !in_kernel.contains_key(dir);
+        // A leader of version 0.6 takes no more from one frame.
+        let returned: Vec<u64> =
+            std::iter::from_fn(|| due.pop_first()).filter(is_forgotten).take(FIXED_LEASES_MAX).collect();
         state.returns.era.0 += u64::from(!returned.is_empty());
         returned
     }
@@ -106,14 +111,20 @@ impl Leases {
 }
 
 impl State {
-    /// The largest budget for a new prefetch. A file takes two entries.
+    /// The largest budget for a new prefetch.
     pub(super) fn prefetch_budget_max(&self) -> usize {
-        let entries = (memory::fitted(ENTRIES_MAX) / 4 * 3).saturating_sub(self.entries_count);
-        if self.dirs.len() < DIRS_MAX && self.accepts_prefetches() { entries / 2 * ENTRY_BYTES } else { 0 }
+        if !self.accepts_prefetches() || self.is_short_of_leases() {
+            return 0;
+        }
+        self.budget.files_max() / PREFETCH_DIVISOR * ENTRY_BYTES
     }
 
     pub(super) fn accepts_prefetches(&self) -> bool {
-        self.entries_count < memory::fitted(ENTRIES_MAX) / 8 * 7 && self.now >= self.returns.backoff_until
+        self.now >= self.returns.backoff_until
+    }
+
+    fn is_short_of_leases(&self) -> bool {
+        self.dirs.len() + self.returns.due.len() + self.returns.in_kernel.len() > self.budget.leases_max / 8 * 7
     }
 
     /// Call it before recalled directories are invalidated. A writer that has waited for one unused prefetched
@@ -132,31 +143,31 @@ impl State {
             BACKOFF_MIN
         };
         *backoff_until = self.now + *backoff;
-        self.evict_and_return(Dir::is_unused);
+        self.evict_all(Dir::is_unused);
     }
 
     fn sweep(&mut self) {
-        let is_full = self.entries_count > memory::fitted(ENTRIES_MAX) / 3 * 2 || self.dirs.len() >= DIRS_MAX;
         let now = self.now;
-        self.returns.swept = now;
-        let gone = self.evict_and_return(|dir| {
-            let idle = dir.prefetched_at.map_or(Duration::ZERO, |at| now.duration_since(dir.used.get().unwrap_or(at)));
-            (is_full && idle >= IDLE_FOR) || (dir.is_unused() && idle >= UNUSED_FOR)
-        });
-        // Or a walk of a large tree would fetch again what it has left behind.
-        gone.into_iter().filter(|_| is_full).for_each(|dir| self.planner.postpone(dir, now + UNUSED_FOR));
+        let Returns { due, in_kernel, swept, .. } = &mut self.returns;
+        *swept = now;
+        due.extend(in_kernel.iter().filter(|(_, until)| now >= **until).map(|(dir, _)| *dir));
+        in_kernel.retain(|_, until| now < *until);
+        self.evict_all(|dir| dir.is_unused() && dir.prefetched_at.is_some_and(|at| now >= at + UNUSED_FOR));
     }
 
-    /// Evicts the matching directories, and queues their leases for the return. The result lists those that had been
-    /// used.
-    pub(super) fn evict_and_return(&mut self, is_evicted: impl Fn(&Dir) -> bool) -> Vec<u64> {
-        let mut gone: Vec<_> = self.dirs.iter().filter(|(_, dir)| is_evicted(dir)).map(|(ino, _)| *ino).collect();
-        self.returns.due.extend(&gone);
-        gone.retain(|ino| {
-            let was_used = !self.dirs[ino].is_unused();
-            self.invalidate_dir(*ino);
-            was_used
-        });
-        gone
+    pub(super) fn evict_all(&mut self, is_evicted: impl Fn(&Dir) -> bool) {
+        let gone: Vec<_> = self.dirs.iter().filter(|(_, dir)| is_evicted(dir)).map(|(ino, _)| *ino).collect();
+        gone.into_iter().for_each(|ino| self.evict(ino));
+    }
+
+    /// Forgets a directory, and queues its lease for the return.
+    pub(super) fn evict(&mut self, ino: u64) {
+        let Some(dir) = self.dirs.get(&ino) else { return };
+        if let Some(used) = dir.used.get() {
+            self.returns.in_kernel.insert(ino, used + KERNEL_KEEPS);
+        } else {
+            self.returns.add(ino);
+        }
+        self.invalidate_dir(ino);
     }
 }

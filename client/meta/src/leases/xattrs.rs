@@ -4,14 +4,15 @@ use super::guesses::Cached;
 use super::{Answered, Known, Leases, State, is_plain};
 use bytes::Bytes;
 use holdfast_proto::bugs::{self, Bug};
-use holdfast_proto::lease::XATTR_BYTES_MAX;
+use holdfast_proto::lease::{XATTR_BYTES_MAX, path_scope};
+use holdfast_proto::xattr::ACL_ACCESS;
 use holdfast_proto::{FsErrno, pb};
 use prost::Message;
 
 /// Cached values of one inode.
 const VALUES_MAX: usize = 8;
-/// So many bytes count as one entry of the cache.
-const ENTRY_BYTES: usize = 256;
+/// Memory of a value without its bytes and its name.
+const VALUE_BYTES: usize = 128;
 
 /// What is known about the extended attributes of one inode.
 #[derive(Debug, Default)]
@@ -23,9 +24,9 @@ pub(super) struct Xattrs {
 }
 
 impl Xattrs {
-    pub fn weight(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let values = self.values.iter().map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len));
-        values.chain(self.list.iter().map(|(list, _)| list.len())).map(|bytes| 1 + bytes / ENTRY_BYTES).sum()
+        values.chain(self.list.iter().map(|(list, _)| list.len())).map(|bytes| VALUE_BYTES + bytes).sum()
     }
 }
 
@@ -69,6 +70,9 @@ impl State {
             Err(FsErrno::NoData) => None,
             _ => return,
         };
+        if let Some(scope) = path_scope(ask.ino).filter(|_| ask.name == ACL_ACCESS) {
+            self.cache_xattr(scope, Bytes::from_static(ACL_ACCESS), value.clone(), answered.log_index);
+        }
         if is_plain(&ask.name) {
             self.cache_xattr(ask.ino, Bytes::copy_from_slice(&ask.name), value, answered.log_index);
         }
@@ -88,17 +92,16 @@ impl State {
         if !self.can_cache(ino, log_index) {
             return;
         }
-        self.make_room();
         let Some(held) = self.held_mut(ino).filter(|held| held.since <= log_index) else { return };
-        let before = held.xattrs.weight();
+        let before = held.xattrs.bytes();
         edit(&mut held.xattrs);
-        let after = held.xattrs.weight();
-        self.entries_count = self.entries_count + after - before;
+        let after = held.xattrs.bytes();
+        self.resize(self.scope_of(ino), |dir| dir.xattr_bytes = dir.xattr_bytes + after - before);
     }
 
     pub(super) fn invalidate_xattrs(&mut self, ino: u64) {
         let Some(held) = self.held_mut(ino).filter(|_| !bugs::planted(Bug::KeptXattr)) else { return };
         let gone = std::mem::take(&mut held.xattrs);
-        self.entries_count -= gone.weight();
+        self.resize(self.scope_of(ino), |dir| dir.xattr_bytes -= gone.bytes());
     }
 }

@@ -9,7 +9,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENOENT or ESTALE: the inode is gone.
     pub async fn getattr(&self, caller: Caller, ino: u64) -> Result<pb::Attr, ClientError> {
-        self.getattr_for_kernel(caller, ino, false).await
+        self.current_attr(caller, ino, false).await
     }
 
     /// `is_for_size`: the kernel asks for itself, before a read behind its end of the file or a seek to it.
@@ -20,6 +20,14 @@ impl<M: MetaApi> Vfs<M> {
         ino: u64,
         is_for_size: bool,
     ) -> Result<pb::Attr, ClientError> {
+        if let Some(mut dir) = self.attr_for_permission(&caller, ino).await {
+            self.hide_trash(&mut dir);
+            return Ok(dir);
+        }
+        self.current_attr(caller, ino, is_for_size).await
+    }
+
+    async fn current_attr(&self, caller: Caller, ino: u64, is_for_size: bool) -> Result<pb::Attr, ClientError> {
         if let Some(kind) = internal::Kind::of_ino(ino) {
             return Ok(kind.attr());
         }

@@ -15,6 +15,10 @@ impl<M: MetaApi> Vfs<M> {
         parent: u64,
         name: Bytes,
     ) -> Result<Option<pb::Attr>, ClientError> {
+        if let Some(dir) = self.attr_for_path(&caller, parent, Some(&name)) {
+            self.visited.note(&dir);
+            return Ok(Some(dir));
+        }
         let internal = (parent == self.root() && internal::Kind::of_name(&name).is_some()).then(|| name.clone());
         match (self.lookup(caller, parent, name).await, internal) {
             (Err(error @ ClientError::Refused(FsErrno::NoEnt)), Some(name)) => {

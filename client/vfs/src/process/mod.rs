@@ -14,6 +14,7 @@ pub use access::with_access_to;
 use std::fs;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 /// /proc/N/status of a thread.
@@ -142,6 +143,20 @@ pub(crate) fn appends_by_flag(waiting_thread: u32, patience: Duration) -> bool {
     let is_write = words.next().and_then(|number| number.parse().ok()) == Some(libc::SYS_pwritev2);
     let flags = words.nth(5).and_then(|word| u64::from_str_radix(word.trim_start_matches("0x"), 16).ok());
     is_write && flags.is_some_and(|flags| flags & libc::RWF_APPEND as u64 != 0)
+}
+
+/// Only root is shown them, and only by a kernel with CONFIG_STACKTRACE.
+pub(crate) fn shows_kernel_stacks() -> bool {
+    static SHOWS: LazyLock<bool> = LazyLock::new(|| has_own_proc() && fs::read("/proc/thread-self/stack").is_ok());
+    *SHOWS
+}
+
+/// Whether a thread waits in a permission check of FUSE. Call it aside, and with a deadline.
+pub(crate) fn checks_permission(waiting_thread: u32, patience: Duration) -> bool {
+    // The stack of a running thread may show the frames of its previous request.
+    let sleeps = waiting_call(waiting_thread, patience).is_some_and(|call| !call.starts_with("running"));
+    let stack = || fs::read_to_string(format!("/proc/{waiting_thread}/stack")).unwrap_or_default();
+    sleeps && stack().contains(" fuse_permission+")
 }
 
 /// Whether a thread waits in rename(2). None: /proc does not tell. Call it aside, and with a deadline.

@@ -14,6 +14,7 @@
 mod budget;
 mod guessed;
 mod inodes;
+mod paths;
 mod table;
 
 use super::barriers::{ANY_VOLUME, Barriers, ChangeId, Needs};
@@ -30,8 +31,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// Directories of one client. With more, it starts again from none.
-const DIRS_MAX: usize = 16_384;
+/// Leases of one client. A recall of all of them fits into a frame.
+const DIRS_MAX: usize = 196_608;
 /// Clients learn how many they are from this number on.
 const CROWD_MIN: usize = 100;
 /// Remembered directories with a pause.
@@ -55,6 +56,8 @@ struct Client {
     generation: u32,
     /// It gets no new promise. When the old one has run out, it starts again from none.
     is_full: bool,
+    /// Since when it is refused further leases, because it holds its allowance.
+    refused_since: Option<Instant>,
     /// Those that it has not confirmed. Their log indexes and deadlines ascend.
     recalls: VecDeque<Recall>,
 }
@@ -150,6 +153,7 @@ impl Leases {
             dirs: HashSet::new(),
             generation: 1,
             is_full: false,
+            refused_since: None,
             recalls: VecDeque::new(),
         };
         let mut table = self.table.lock();
@@ -184,8 +188,9 @@ impl Leases {
         if client.is_full && client.promised_until <= now {
             table.forget_dirs(outbox.number());
         }
+        let leases_max = table.allowance(outbox).max(1) as u32;
         if let Some(client) = table.clients.get_mut(&outbox.number()).filter(|client| !client.is_full) {
-            client.promise(frame, (now, lasts), crowd);
+            client.promise(frame, (now, lasts), crowd, leases_max);
         }
         table.end_recalls(outbox.number(), (now, true), |recall| recall.change.0 <= recalled);
         self.publish(&table);
@@ -228,10 +233,11 @@ impl Leases {
             let effects = &change.outcome.effects;
             let volume = effects.volume;
             change.dirs().for_each(|dir| table.last_changes.note(dir, index, now));
-            let count = match table.recall_inodes(&change, now, &mut recalls) {
+            let mut count = match table.recall_inodes(&change, now, &mut recalls) {
                 Some(count) => count,
                 None => table.recall_dirs(&change, now, &mut recalls),
             };
+            count += table.recall_paths(&change, now, &mut recalls);
             if count > 0 || (volume != ANY_VOLUME && table.barriers.has_open(volume)) {
                 let depends = change.op.map_or(Depends::OnVolume, |op| depends::of_mutation(op, change.outcome));
                 let needs = table.barriers.needs(volume, change.id, depends);
@@ -354,10 +360,10 @@ fn pop_due(times: &mut BTreeSet<(Instant, u64)>, now: Instant) -> Option<u64> {
 }
 
 impl Client {
-    fn promise(&mut self, frame: &pb::ClientFrame, (now, lasts): (Instant, Duration), crowd: u32) {
+    fn promise(&mut self, frame: &pb::ClientFrame, (now, lasts): (Instant, Duration), crowd: u32, leases_max: u32) {
         self.promised_until = self.promised_until.max(now + lasts);
         let (moment_us, lasts_us) = (frame.moment_us, lasts.as_micros() as u32);
-        let promise = pb::Promise { moment_us, lasts_us, generation: self.generation, crowd };
+        let promise = pb::Promise { moment_us, lasts_us, generation: self.generation, crowd, leases_max };
         self.outbox.promise(promise, frame.requests.is_empty());
     }
 }

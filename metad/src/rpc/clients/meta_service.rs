@@ -151,6 +151,9 @@ impl MetaService {
         if hello.reads {
             outbox.set_reads();
         }
+        if hello.path_leases {
+            outbox.set_path_leases();
+        }
         if hello.inode_recalls {
             outbox.set_inode_recalls();
         }

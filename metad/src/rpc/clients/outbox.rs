@@ -94,6 +94,7 @@ pub struct Outbox {
     quiet: AtomicBool,
     leases: AtomicBool,
     inode_recalls: AtomicBool,
+    path_leases: AtomicBool,
     reads: AtomicBool,
     pub(crate) offer: Mutex<Offer>,
     pub(super) recalls: Mutex<Recalls>,
@@ -179,6 +180,15 @@ impl Outbox {
 
     pub(crate) fn takes_inode_recalls(&self) -> bool {
         self.inode_recalls.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_path_leases(&self) {
+        self.path_leases.store(true, Ordering::Relaxed);
+    }
+
+    /// As `Hello::path_leases`.
+    pub(crate) fn takes_path_leases(&self) -> bool {
+        self.path_leases.load(Ordering::Relaxed)
     }
 
     /// The client asks questions that a follower may answer.

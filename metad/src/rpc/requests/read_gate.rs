@@ -356,7 +356,15 @@ impl ReadGate {
             return self.leases.grant(outbox, &dirs, index);
         }
         let Some(inodes) = query::leased::inodes(ask, verdict) else { return 0 };
-        let Some((generation, terms)) = self.leases.grant_inodes(outbox, volume, &inodes, index) else { return 0 };
+        let is_entry = matches!(ask, pb::query::Ask::Lookup(_) | pb::query::Ask::Getattr(_));
+        let may_be_path = is_entry && matches!(verdict, Verdict::Reply(_));
+        let of_paths = if may_be_path { self.leases.grant_paths(outbox, volume, &inodes, index) } else { None };
+        let (generation, mut terms) = match (self.leases.grant_inodes(outbox, volume, &inodes, index), of_paths) {
+            (Some(granted), _) => granted,
+            (None, Some(generation)) => (generation, pb::LeaseTerms { only_paths: true, ..Default::default() }),
+            (None, None) => return 0,
+        };
+        terms.covers_paths = of_paths == Some(generation);
         if let Verdict::Reply(reply) = verdict
             && terms != pb::LeaseTerms::default()
         {

@@ -48,6 +48,10 @@ impl Inodes {
         self.tracked.get(&inode).and_then(|tracked| tracked.pause).is_some_and(|pause| now < pause.until)
     }
 
+    pub fn was_recalled(&self, inode: Inode) -> bool {
+        self.tracked.get(&inode).is_some_and(|tracked| tracked.was_recalled)
+    }
+
     pub fn add_cacher(&mut self, inode: Inode, stream: u64) {
         let Some(tracked) = self.tracked.get_mut(&inode) else { return };
         match &mut tracked.cachers {
@@ -99,6 +103,7 @@ impl Leases {
         let terms = pb::LeaseTerms {
             withheld: withheld.iter().map(|inode| inode.ino).collect(),
             covers_links: granted.iter().any(|inode| is_link_group(inode.scope)),
+            ..Default::default()
         };
         Some((generation, terms))
     }

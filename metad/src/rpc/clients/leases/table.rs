@@ -4,17 +4,28 @@ use super::budget::Pause;
 use super::{CONFIRM_WITHIN, Change, DIRS_MAX, Dir, PAUSES_MAX, Recall, Recalled, Table};
 use crate::rpc::clients::barriers::ChangeId;
 use crate::rpc::clients::outbox::Outbox;
+use holdfast_proto::lease::FIXED_LEASES_MAX;
 use holdfast_rules::apply::EVERY_DIR;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// A client that is refused leases for so long, and returns none, has lost track of some. It starts again from none.
+const RETURN_WITHIN: Duration = Duration::from_secs(5);
+
+/// The leases of one client where the table has room.
+pub(super) fn dirs_max(outbox: &Outbox) -> usize {
+    if outbox.takes_path_leases() { DIRS_MAX } else { FIXED_LEASES_MAX }
+}
 
 impl Table {
-    /// Directories that one client may hold now. When half of the table is used, each gets an equal share of the rest.
-    fn dirs_max(&self) -> usize {
-        match self.leased_max {
-            Some(max) if self.leased_count >= max => 0,
-            Some(max) if self.leased_count >= max / 2 => (max / 2 / self.clients.len().max(1)).min(DIRS_MAX),
-            _ => DIRS_MAX,
-        }
+    /// The leases that a client may hold now: the part of half the table that others do not use, or an equal share of
+    /// the other half.
+    pub fn allowance(&self, outbox: &Outbox) -> usize {
+        let Some(max) = self.leased_max else { return dirs_max(outbox) };
+        let held = self.clients.get(&outbox.number()).map_or(0, |client| client.dirs.len());
+        let of_others = self.leased_count - held;
+        let share = max / 2 / self.clients.len().max(1);
+        let fair = (max / 2).saturating_sub(of_others).max(share);
+        fair.min(max.saturating_sub(of_others)).min(dirs_max(outbox))
     }
 
     /// Leases all of these, as they are at `index`, or none. Returns the generation of the client's leases.
@@ -23,11 +34,16 @@ impl Table {
         if index < self.latest || dirs.iter().any(|dir| self.is_paused(*dir, now)) {
             return None;
         }
-        let dirs_max = self.dirs_max();
+        let allowance = self.allowance(outbox);
         let client = self.clients.get_mut(&outbox.number()).filter(|client| !client.is_full)?;
-        client.is_full = client.dirs.len() + dirs.len() > dirs_max;
-        if client.is_full {
-            return None;
+        let added = dirs.iter().filter(|dir| !client.dirs.contains(dir)).count();
+        if added > 0 {
+            if client.dirs.len() + added > allowance {
+                let since = *client.refused_since.get_or_insert(now);
+                client.is_full = !outbox.takes_path_leases() || now >= since + RETURN_WITHIN;
+                return None;
+            }
+            client.refused_since = None;
         }
         let generation = client.generation;
         dirs.iter().for_each(|dir| self.add_holder(*dir, outbox));
@@ -149,11 +165,17 @@ impl Table {
     pub fn forget_dirs(&mut self, number: u64) {
         let Some(client) = self.clients.get_mut(&number) else { return };
         (client.generation, client.is_full) = (client.generation + 1, false);
+        client.refused_since = None;
         std::mem::take(&mut client.dirs).into_iter().for_each(|dir| self.remove_holder(dir, number));
     }
 
     pub fn remove_holder(&mut self, dir: Dir, number: u64) {
         self.leased_count -= 1;
+        if let Some(client) = self.clients.get_mut(&number)
+            && client.dirs.len() < client.dirs.capacity() / 4
+        {
+            client.dirs.shrink_to_fit();
+        }
         let Some(holders) = self.holders.get_mut(&dir) else { return };
         holders.streams.remove(&number);
         if holders.streams.is_empty() {
