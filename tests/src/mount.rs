@@ -162,6 +162,11 @@ impl Mount {
         self.count("requests", &[name])
     }
 
+    /// How many requests of this name the object store has answered.
+    pub fn object_count(&self, name: &str) -> u64 {
+        self.count("objects", &[name])
+    }
+
     fn count(&self, group: &str, names: &[&str]) -> u64 {
         let mut stats = process::command("holdfast");
         stats.arg("stats").arg(&self.dir).arg("--json");

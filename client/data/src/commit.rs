@@ -99,6 +99,7 @@ impl<M: MetaApi> Data<M> {
             tokio::time::sleep(FULL_PAUSE).await;
             flushed = self.flush_inode(inode).await;
         }
+        inode.state.lock().streamed_bytes = 0;
         let Err(error) = &flushed else { return flushed };
         if unsaved == Unsaved::Stays || (unsaved == Unsaved::GoesIfOwn && (!wrote || is_lack_of_room(error))) {
             file.wrote.fetch_or(wrote, Relaxed);
@@ -176,6 +177,7 @@ impl<M: MetaApi> Data<M> {
         kill_priv: bool,
     ) -> Result<Option<pb::Attr>, ClientError> {
         let op = self.commit_op(inode, batch, kill_priv);
+        let size_before = inode.state.lock().size;
         let _choice = TimeChoice(inode);
         crash_point(Point::CommitBegin);
         let (creds, again) = (own_creds(), pb::CommitWriteOp { is_accepted: true, ..op.clone() });
@@ -191,7 +193,7 @@ impl<M: MetaApi> Data<M> {
             Ok(answer) => {
                 crash_point(Point::CommitDone);
                 self.committed(inode, batch, &answer.reply);
-                self.compact_after(inode, batch.seqs.len(), false);
+                self.compact_after_commit(inode.ino, &batch.slices, size_before);
                 Ok(answer.reply.attr)
             }
             Err(error @ ClientError::Refused(FsErrno::NoBufs)) => {

@@ -3,10 +3,10 @@
 //! Readers and writers go on meanwhile.
 
 mod copy_in;
+pub(crate) mod schedule;
 
 use super::Data;
-use super::effort::{ASKED, AT_REST, EAGER, Effort, THRIFTY};
-use super::inode::Inode;
+use super::effort::{ASKED, AT_REST, EAGER, Effort};
 use super::layout::{chunk_of, chunk_start, len_of, range_of};
 use super::pack::Pack;
 use super::patience::Patience;
@@ -17,19 +17,16 @@ use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::{CHUNK_BYTES, PACK_PIECES_MAX};
 use holdfast_proto::{SETTLED, pb};
+use schedule::Change;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// Larger pieces stay. So a byte that is appended to a log in small steps is rewritten a few times, and not each time.
 const SMALL_BYTES: u32 = 256 << 10;
 const PAGE_PIECES: u32 = 4096;
-/// After so many commits of slices, a file is looked through.
-const COMMITS_MAX: u32 = 1024;
-/// A file that rests is looked through after fewer ones.
-const COMMITS_AT_REST: u32 = 64;
-/// Without a commit for so long, a file rests.
-const REST: Duration = Duration::from_secs(30);
+/// How often the mount looks for files that have come to rest.
+const RESTS_EVERY: Duration = Duration::from_secs(1);
 /// Objects that one request of a user rewrites, so that he sees progress.
 const REPACKS_A_CALL: usize = 8;
 
@@ -104,6 +101,7 @@ impl<M: MetaApi> Data<M> {
         self.crypt_inline(pieces.iter_mut().filter_map(|piece| piece.slice.as_mut()));
         let mut plan = Vec::new();
         for (key, slice) in pieces.iter().filter_map(|piece| Some((piece.key?, piece.slice.clone()?))) {
+            self.streams.note_read(key.ino);
             self.reach_sources(key.ino, std::slice::from_ref(&slice)).await?;
             plan.extend(self.plan_of(range_of(&slice), vec![slice])?);
         }
@@ -123,57 +121,65 @@ impl<M: MetaApi> Data<M> {
         Ok(())
     }
 
-    /// Counts commits, and looks through the file after many. `is_last`: nobody has the file open any more.
-    pub(super) fn compact_after(&self, inode: &Arc<Inode>, commits: usize, is_last: bool) {
-        let effort = {
-            let mut state = inode.state.lock();
-            state.commits_since += commits as u32;
-            if commits > 0 {
-                state.committed_at = Some(Instant::now());
-            }
-            let due_after = if is_last { COMMITS_MAX / 4 } else { COMMITS_MAX.max(state.compact_after) };
-            match () {
-                () if state.compacting || state.commits_since == 0 => return,
-                () if self.config.pack_eagerly => EAGER,
-                () if state.commits_since < due_after => return,
-                () if is_last => AT_REST,
-                () => THRIFTY,
-            }
-        };
-        self.compact_in_background(inode, effort);
+    /// Counts a commit, and compacts the file after many.
+    pub(super) fn compact_after_commit(&self, ino: u64, slices: &[pb::Piece], size_before: u64) {
+        let hidden_bytes = slices.iter().map(|slice| bytes_before(range_of(slice), size_before)).sum();
+        let change = Change { slices: slices.len() as u32, hidden_bytes, size_before };
+        let effort = self.schedule.lock().changed(ino, change, self.eager_effort(), Instant::now());
+        self.compact_in_background(ino, effort);
     }
 
-    /// Looks through files that have not been written for a while.
-    pub(super) fn compact_at_rest(&self, inode: &Arc<Inode>) {
-        let is_due = {
-            let state = inode.state.lock();
-            let rests = state.committed_at.is_some_and(|at| at.elapsed() >= REST);
-            rests && state.commits_since >= COMMITS_AT_REST && !state.compacting
-        };
-        if is_due {
-            self.compact_in_background(inode, AT_REST);
+    /// The same for a range that is removed. The size of a file that is not open is unknown.
+    pub(super) fn compact_after_cut(&self, ino: u64, range: Range<u64>) {
+        let size_before = self.inode(ino).map_or(u64::MAX, |inode| inode.state.lock().size_now());
+        let hidden_bytes = bytes_before(range, size_before);
+        if (1..size_before).contains(&hidden_bytes) {
+            self.start_flusher();
+            let change = Change { slices: 0, hidden_bytes, size_before };
+            let effort = self.schedule.lock().changed(ino, change, None, Instant::now());
+            self.compact_in_background(ino, effort);
         }
     }
 
-    fn compact_in_background(&self, inode: &Arc<Inode>, effort: Effort) {
-        let Some(data) = self.me.upgrade() else { return };
-        let inode = inode.clone();
-        {
-            let mut state = inode.state.lock();
-            (state.commits_since, state.compacting) = (0, true);
-        }
+    pub(super) fn compact_after_close(&self, ino: u64) {
+        let effort = self.schedule.lock().closed(ino, self.eager_effort());
+        self.compact_in_background(ino, effort);
+    }
+
+    fn eager_effort(&self) -> Option<Effort> {
+        self.config.pack_eagerly.then_some(EAGER)
+    }
+
+    /// Compacts files that have not changed for a while, one at a time, until the mount ends.
+    pub(super) fn start_compacting_at_rest(&self) {
+        let me = self.me.clone();
         task::spawn(async move {
-            let compacted = data.compact_all(inode.ino, effort).await;
-            let mut state = inode.state.lock();
-            state.compacting = false;
-            match compacted {
-                // So that looking stays cheap beside writing.
-                Ok(pieces_count) => state.compact_after = (pieces_count / 4) as u32,
-                Err(error) => {
-                    tracing::debug!(ino = inode.ino, %error, "compaction failed; it is tried again after more writes");
+            while let Some(data) = me.upgrade() {
+                let next = data.schedule.lock().next_at_rest(Instant::now());
+                if let Some(ino) = next {
+                    data.compact_as_scheduled(ino, AT_REST).await;
+                } else {
+                    drop(data);
+                    tokio::time::sleep(RESTS_EVERY).await;
                 }
             }
         });
+    }
+
+    fn compact_in_background(&self, ino: u64, effort: Option<Effort>) {
+        if let Some(effort) = effort
+            && let Some(data) = self.me.upgrade()
+        {
+            task::spawn(async move { data.compact_as_scheduled(ino, effort).await });
+        }
+    }
+
+    async fn compact_as_scheduled(&self, ino: u64, effort: Effort) {
+        let compacted = self.compact_all(ino, effort).await;
+        if let Err(error) = &compacted {
+            tracing::debug!(ino, %error, "compaction failed; it is tried again after more writes");
+        }
+        self.schedule.lock().ended(ino, compacted.unwrap_or(0) as u32);
     }
 
     /// Returns how many pieces it has looked at.
@@ -190,6 +196,10 @@ impl<M: MetaApi> Data<M> {
         }
         Ok(self.repack(scope, effort, usize::MAX).await?.looked_at)
     }
+}
+
+fn bytes_before(range: Range<u64>, end: u64) -> u64 {
+    range.end.min(end).saturating_sub(range.start)
 }
 
 /// Where a piece begins in the file.

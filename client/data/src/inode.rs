@@ -4,6 +4,7 @@ use super::chunk_writer::Dirty;
 use super::layout::{overlap, range_of};
 use super::loss::{Losses, TRACKED_LOSS};
 use super::read_plan::SliceMap;
+use super::upload_places::Uploader;
 use super::write_time::WriteTime;
 use holdfast_blocks::keys::BlockName;
 use holdfast_common::error::ClientError;
@@ -47,6 +48,7 @@ pub struct Inode {
     pub times_turn: tokio::sync::Mutex<()>,
     /// Held by `Data::flush_together`, and by an attempt to save a closed file.
     pub flush_turn: tokio::sync::Mutex<()>,
+    pub uploader: Uploader,
     notes: Notes,
     losses: Arc<Losses>,
 }
@@ -97,12 +99,8 @@ pub struct State {
     pub flushes: usize,
     /// A background commit is running.
     pub committing: bool,
-    /// Slices that were committed since the last compaction began.
-    pub commits_since: u32,
-    pub committed_at: Option<Instant>,
-    /// The next compaction of a file in use waits for so many.
-    pub compact_after: u32,
-    pub compacting: bool,
+    /// Bytes that were uploaded behind the end of the file since the last overwrite, fsync or close.
+    pub streamed_bytes: u64,
     pub compacted_bytes: u64,
     /// Blocks went to the stage on disk.
     pub has_staged: bool,
@@ -135,10 +133,7 @@ impl State {
             is_released: false,
             flushes: 0,
             committing: false,
-            commits_since: 0,
-            committed_at: None,
-            compact_after: 0,
-            compacting: false,
+            streamed_bytes: 0,
             compacted_bytes: 0,
             has_staged: false,
             in_commit: Vec::new(),
@@ -309,6 +304,7 @@ impl Inode {
             appends: tokio::sync::Mutex::default(),
             flush_turn: tokio::sync::Mutex::default(),
             times_turn: tokio::sync::Mutex::default(),
+            uploader: Uploader::default(),
         }
     }
 

@@ -28,12 +28,14 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
-use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use upload_places::UploadPlaces;
 
 pub use config::{DataConfig, Tuning};
 pub use inode::Times;
 pub use near::{Aim, Near};
+#[doc(hidden)]
+pub use payload::Payload;
 pub use read_ahead::{Guesser, Reading};
 pub use released::End;
 #[doc(hidden)]
@@ -55,6 +57,7 @@ pub mod memory_meta;
 mod near;
 mod pack;
 mod patience;
+mod payload;
 mod read_ahead;
 mod read_plan;
 mod reclaim;
@@ -62,9 +65,11 @@ mod released;
 mod repack;
 mod shortage;
 mod shown;
+mod streams;
 mod times;
 mod unreported;
 mod upload;
+mod upload_places;
 mod write_time;
 
 #[cfg(test)]
@@ -129,7 +134,8 @@ pub struct Data<M: MetaApi> {
     guesser: Arc<Guesser<M>>,
     _ends_guesses: DropGuard,
     pool: BufferPool,
-    upload_places: Semaphore,
+    upload_places: UploadPlaces,
+    streams: streams::Streams,
     /// Running uploads.
     uploading: AtomicUsize,
     /// Most bytes that a write takes in one step.
@@ -146,6 +152,7 @@ pub struct Data<M: MetaApi> {
     reclaiming: tokio::sync::Mutex<()>,
     deletion_guard: std::sync::OnceLock<reclaim::DeletionGuard>,
     packing: tokio::sync::Mutex<()>,
+    schedule: Mutex<compact::schedule::Schedule>,
     compacting: tokio::sync::Mutex<()>,
     repacking: tokio::sync::Mutex<()>,
     /// When the metadata last had no room for inline data.
@@ -194,7 +201,8 @@ impl<M: MetaApi> Data<M> {
             _ends_guesses: stop.drop_guard(),
             blocks,
             pool,
-            upload_places: Semaphore::new(config.uploads_max.max(1)),
+            upload_places: UploadPlaces::new(config.uploads_max),
+            streams: Default::default(),
             uploading: AtomicUsize::new(0),
             part_max,
             inodes: Mutex::default(),
@@ -203,6 +211,7 @@ impl<M: MetaApi> Data<M> {
             deletion_guard: std::sync::OnceLock::new(),
             reclaiming: tokio::sync::Mutex::default(),
             packing: tokio::sync::Mutex::default(),
+            schedule: Mutex::default(),
             compacting: tokio::sync::Mutex::default(),
             repacking: tokio::sync::Mutex::default(),
             inline_refused: Mutex::default(),
@@ -248,28 +257,39 @@ impl<M: MetaApi> Data<M> {
         data: Bytes,
         kill_priv: bool,
     ) -> Result<(), ClientError> {
-        if data.is_empty() {
-            return Ok(());
-        }
-        self.start_flusher();
-        file.wrote.store(true, Relaxed);
-        self.take(&file.inode, (offset, None), &data, kill_priv).await
+        self.write_payload(file, Some(offset), data.into(), kill_priv).await.map(drop)
     }
 
     /// Buffers `data` behind the end of the file (O_APPEND), where this mount knows it, and returns that offset. If
     /// others have moved the end, the commit moves the data. Needs feature level 1.
     pub async fn append_by(&self, file: &OpenFile, data: Bytes, kill_priv: bool) -> Result<u64, ClientError> {
+        self.write_payload(file, None, data.into(), kill_priv).await
+    }
+
+    /// `write_by`, or without an offset `append_by`. Returns the offset of the data.
+    #[doc(hidden)]
+    pub async fn write_payload(
+        &self,
+        file: &OpenFile,
+        offset: Option<u64>,
+        data: Payload,
+        kill_priv: bool,
+    ) -> Result<u64, ClientError> {
         if data.is_empty() {
-            return Ok(self.size(file));
+            return Ok(offset.unwrap_or_else(|| self.size(file)));
         }
         self.start_flusher();
         file.wrote.store(true, Relaxed);
-        self.take_at_end(&file.inode, &data, kill_priv).await
+        match offset {
+            Some(offset) => self.take(&file.inode, (offset, None), &data, kill_priv).await.map(|()| offset),
+            None => self.take_at_end(&file.inode, &data, kill_priv).await,
+        }
     }
 
     /// Bytes [offset, offset + len) in pieces, fewer at the end of the file. Includes all earlier writes of this mount.
     pub async fn read(&self, file: &OpenFile, offset: u64, len: u32) -> Result<Vec<Bytes>, ClientError> {
         file.inode.check()?;
+        self.streams.note_read(file.ino);
         let read = self.read_range(file, offset, len).await;
         file.inode.check().and(read)
     }
@@ -370,7 +390,7 @@ impl<M: MetaApi> Data<M> {
         }
         self.planner.lock().closed(inode.ino);
         self.guesser.guesses.closed(inode.ino);
-        self.compact_after(inode, 0, true);
+        self.compact_after_close(inode.ino);
         self.forget_if_closed(inode);
     }
 
@@ -429,6 +449,7 @@ impl<M: MetaApi> Data<M> {
         if self.flusher_started.swap(true, Relaxed) {
             return;
         }
+        self.start_compacting_at_rest();
         let me = self.me.clone();
         let dirty_max = self.tuning.dirty_max;
         task::spawn(async move {
@@ -441,7 +462,6 @@ impl<M: MetaApi> Data<M> {
                     } else if inode.is_flush_due(dirty_max) {
                         data.flush_in_background(&inode);
                     }
-                    data.compact_at_rest(&inode);
                 }
             }
         });

@@ -4,6 +4,7 @@
 
 use super::Data;
 use bytes::Bytes;
+use holdfast_blocks::cache::BlockId;
 use holdfast_blocks::codec::sums;
 use holdfast_blocks::keys::BlockName;
 use holdfast_common::error::ClientError;
@@ -71,6 +72,10 @@ impl<M: MetaApi> Data<M> {
         crash_point(Point::UploadBegin);
         for (index, block) in (0..).zip(bytes.chunks(self.config.block_bytes as usize)) {
             block_crc32c.push(self.put_packed(slice_id, index, bytes.slice_ref(block)).await?);
+            // The next compaction or read of these pieces would download the block.
+            if self.config.caches_uploads {
+                self.blocks.cache.insert(BlockId { slice_id, index }, Bytes::copy_from_slice(block));
+            }
         }
         self.exchange(pack.pieces, (slice_id, bytes.len() as u32), block_crc32c).await
     }

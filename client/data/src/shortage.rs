@@ -157,6 +157,7 @@ impl<M: MetaApi> Data<M> {
     /// As `flush_ino`.
     #[doc(hidden)]
     pub async fn flush_for_cut(&self, ino: u64, range: Range<u64>) -> Result<Option<Cut>, ClientError> {
+        self.compact_after_cut(ino, range.clone());
         let Some(inode) = self.inode(ino) else { return Ok(None) };
         let removal = Removal { range, through: inode.state.lock().dirty.last_seq() };
         let error = match self.flush_inode(&inode).await {

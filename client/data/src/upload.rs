@@ -6,6 +6,7 @@
 use super::buffer_pool::Memory;
 use super::chunk_writer::{UploadJob, Writer};
 use super::inode::Inode;
+use super::payload::Payload;
 use super::shortage::is_lack_of_room;
 use super::{Data, OpenFile, layout};
 use bytes::Bytes;
@@ -42,38 +43,40 @@ impl<M: MetaApi> Data<M> {
     pub(super) async fn take_at_end(
         &self,
         inode: &Arc<Inode>,
-        data: &Bytes,
+        data: &Payload,
         kill_priv: bool,
     ) -> Result<u64, ClientError> {
         let _turn = inode.appends.lock().await;
         let offset = inode.state.lock().size_now();
         // An earlier process of the mount may have taken it, or a part of it.
         let taken = request::earlier::<kinds::Appended>(0).map_or(0, |earlier| data.len().min(earlier.len as usize));
-        self.take(inode, (offset, Some(taken)), &data.slice(taken..), kill_priv).await?;
+        self.take(inode, (offset, Some(taken)), data, kill_priv).await?;
         Ok(offset.saturating_sub(taken as u64))
     }
 
-    /// Takes `data` into memory. `appended`: with O_APPEND, the bytes of this write that were taken before.
+    /// Takes `data` into memory. `appended`: with O_APPEND, its first bytes that were taken before, and are skipped.
     pub(super) async fn take(
         &self,
         inode: &Arc<Inode>,
         (offset, appended): (u64, Option<usize>),
-        data: &Bytes,
+        data: &Payload,
         kill_priv: bool,
     ) -> Result<(), ClientError> {
         inode.check()?;
-        let end = offset.checked_add(data.len() as u64).filter(|end| *end <= FILE_BYTES_MAX);
+        let skipped = appended.unwrap_or(0);
+        let len = data.len() - skipped;
+        let end = offset.checked_add(len as u64).filter(|end| *end <= FILE_BYTES_MAX);
         end.ok_or(ClientError::Refused(FsErrno::FBig))?;
         let ids = if self.open_stage().is_some() { slice_id::STAGED } else { slice_id::ENCODED };
         if self.slice_next.load(Relaxed) > ids - SLICE_IDS_SPARE {
             return Err(ClientError::Unavailable("this mount has used up its slice ids: mount again".into()));
         }
-        for part in layout::split(offset, data.len(), self.part_max) {
+        for part in layout::split(offset, len, self.part_max) {
             let memory = self.memory(part.len).await?;
             let writer = Writer { session: pinned::check(self.meta.session())?, appends: appended.is_some() };
-            let bytes = &data[part.at..part.at + part.len as usize];
-            let progress = appended.and_then(|before| {
-                let (key, len) = (request::key::<kinds::Appended>(0)?, (before + part.at + bytes.len()) as u64);
+            let in_data = skipped + part.at..skipped + part.at + part.len as usize;
+            let progress = appended.and_then(|_| {
+                let (key, len) = (request::key::<kinds::Appended>(0)?, in_data.end as u64);
                 Some(move |edit: &mut Edit| edit.put(key, &kinds::Appended { len }))
             });
             let jobs = inode.change_with(progress, |state| {
@@ -81,7 +84,10 @@ impl<M: MetaApi> Data<M> {
                 state.dirty_since.get_or_insert_with(Instant::now);
                 state.kill_priv |= kill_priv;
                 state.wrote();
-                Ok::<_, ClientError>(state.dirty.write(&part, bytes, memory, writer, || self.slice_id(writer.session)))
+                let new_id = || self.slice_id(writer.session);
+                Ok::<_, ClientError>(
+                    data.with(|bytes| state.dirty.write(&part, &bytes[in_data], memory, writer, new_id)),
+                )
             })?;
             self.start_uploads(inode, jobs);
         }
@@ -160,7 +166,7 @@ impl<M: MetaApi> Data<M> {
             self.uploading.fetch_add(1, Relaxed);
             let inode = inode.clone();
             task::spawn(async move {
-                data.upload(&inode, job).await;
+                inode.uploader.flow.scope(data.upload(&inode, job)).await;
                 data.uploading.fetch_sub(1, Relaxed);
                 inode.progress.notify_waiters();
                 data.commit_in_background(&inode);
@@ -170,8 +176,8 @@ impl<M: MetaApi> Data<M> {
 
     /// Uploads one block. Frees its memory once the block is durable.
     async fn upload(&self, inode: &Arc<Inode>, job: UploadJob) {
-        let Ok(_place) = self.upload_places.acquire().await else { return };
         let len = job.bytes.len() as u32;
+        let _place = self.upload_places.take(&inode.uploader, len == self.config.block_bytes).await;
         let name = job.id.name(len);
         let (body, crc32c) = sums::seal(job.bytes.clone());
         if bugs::planted(Bug::LateUpload) {
@@ -196,7 +202,7 @@ impl<M: MetaApi> Data<M> {
         match stored {
             Ok(()) => {
                 crash_point(Point::UploadDone);
-                self.cache_upload(&job);
+                self.cache_upload(inode, &job, extends);
                 let wanted = inode.change(|state| state.dirty.stored(job.seq, job.id, len, crc32c));
                 if !wanted {
                     // The slice was dropped during the upload, so no commit refers to this block.
@@ -214,8 +220,16 @@ impl<M: MetaApi> Data<M> {
         }
     }
 
-    fn cache_upload(&self, job: &UploadJob) {
-        if self.config.caches_uploads && !self.is_recovering.load(Relaxed) {
+    fn cache_upload(&self, inode: &Inode, job: &UploadJob, extends: bool) {
+        let streamed_bytes = {
+            let mut state = inode.state.lock();
+            state.streamed_bytes = if extends { state.streamed_bytes + job.bytes.len() as u64 } else { 0 };
+            state.streamed_bytes
+        };
+        if self.config.caches_uploads
+            && !self.is_recovering.load(Relaxed)
+            && self.streams.caches(inode.ino, streamed_bytes)
+        {
             let is_copied = job.bytes.len() < STAYS_KEPT_BYTES_MIN && self.notes.arena().is_some();
             self.blocks
                 .cache

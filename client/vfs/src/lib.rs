@@ -57,6 +57,8 @@ pub use dir_stream::DirItem;
 pub use fh::Fh;
 pub use hand_over::Resumed;
 pub use handles::{Access, DirHandle, FileHandle, Opened};
+#[doc(hidden)]
+pub use holdfast_data::Payload;
 pub use ops::copy_file_range::Spot;
 pub use ops::lseek::Seek;
 pub use ops::setattr::SetattrRequest;

@@ -109,3 +109,32 @@ fn objects_of_small_files_go_when_most_of_the_files_are_gone() {
     });
     cluster.holdfast(&["fsck", &meta, "--deep"]).ok("fsck");
 }
+
+#[test]
+fn files_that_are_reopened_for_each_change_are_compacted_at_rest_without_a_download() {
+    const BYTES: usize = 2 << 20;
+    let cluster = Cluster::start_as(Shape::any_size());
+    let meta = cluster.format("reopened");
+    let mount = Mount::start(&meta);
+    let open = |name| File::options().write(true).open(mount.path(name)).expect("opens");
+    let mut random = StdRng::seed_from_u64(5);
+    let mut content = vec![1; BYTES];
+    for name in ["db", "overwritten", "shortened"] {
+        fs::write(mount.path(name), &content).expect("writes");
+    }
+    open("overwritten").write_all_at(&content[PAGE..], 0).expect("writes");
+    open("shortened").set_len(PAGE as u64).expect("truncates");
+    // Enough for one compaction meanwhile, whose objects the one at rest reads.
+    for _ in 0..50 {
+        let file = open("db");
+        for _ in 0..32 {
+            let at = random.random_range(0..BYTES / PAGE) * PAGE;
+            random.fill_bytes(&mut content[at..at + PAGE]);
+            file.write_all_at(&content[at..at + PAGE], at as u64).expect("writes");
+        }
+    }
+    let bucket = cluster.bucket("reopened");
+    process::wait_for("old objects to go", || (stored_bytes(&bucket) < 2 * BYTES as u64 * 12 / 10).then_some(()));
+    assert_eq!(mount.object_count("get"), 0);
+    assert!(fs::read(Mount::start(&meta).path("db")).expect("reads") == content);
+}

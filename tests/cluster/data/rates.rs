@@ -1,5 +1,6 @@
 //! Limits of the bandwidth, on a running mount.
 
+use crate::security::encryption::format;
 use holdfast_tests::files::write_alone;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
@@ -41,4 +42,22 @@ fn with_writeback_a_close_does_not_run_ahead_of_the_limit() {
     let began = Instant::now();
     write_alone(mount.path("d/f"), vec![7; 16 << 20]);
     assert!(began.elapsed() >= Duration::from_secs(2), "the last of four blocks has its turn after three seconds");
+}
+
+#[test]
+fn a_small_file_does_not_wait_for_the_backlog_of_a_large_one() {
+    const BLOCK_BYTES: usize = 256 << 10;
+    const LARGE_BYTES: usize = 100 * BLOCK_BYTES;
+    let meta = format(shared::cluster(), "backlog", &["--block-size", "256KiB"]);
+    let mount = Mount::start_with(&meta, &["--upload-limit", "256K"]);
+    let large = mount.path("large");
+    let copy = process::spawn_with_own_fds(move || fs::write(large, vec![7; LARGE_BYTES]).expect("writes"));
+    wait_for("the backlog", || (mount.object_count("put") >= 2).then_some(()));
+    let before = mount.object_count("put");
+    write_alone(mount.path("small"), vec![8; 100_000]);
+    let passed = mount.object_count("put") - before;
+    shared::cluster().holdfast(&["config", &meta, "--upload-limit", "0"]).ok("config");
+    process::signal(mount.pid().expect("it is served"), libc::SIGHUP);
+    copy.join().expect("has written");
+    assert!(passed < 25, "it has waited for {passed} blocks");
 }

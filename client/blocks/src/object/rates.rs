@@ -1,9 +1,29 @@
 //! Rates: keep the transfers of a volume below what somebody has chosen, so that it leaves room on the line.
 
 use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// A flow books its next turn so long before its last one, so that coarse timers waste no bandwidth.
+const BOOKS_AHEAD: Duration = Duration::from_millis(100);
+
+tokio::task_local! {
+    static FLOW: Flow;
+}
+
+/// The transfers of one file. They book their turns one at a time, so those of other files get in between.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Flow(Arc<tokio::sync::Mutex<()>>);
+
+impl Flow {
+    /// Runs work whose transfers belong to this flow.
+    pub fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        FLOW.scope(self.clone(), work)
+    }
+}
 
 /// Unlimited at first.
 #[derive(Debug, Default)]
@@ -71,6 +91,11 @@ impl Rate {
 
     /// Waits for the turn of a transfer.
     pub async fn wait(&self, bytes: u64) {
+        if self.time_of(bytes).is_none() {
+            return;
+        }
+        let flow = FLOW.try_with(Flow::clone).unwrap_or_default();
+        let booking = flow.0.lock().await;
         let Some(time) = self.time_of(bytes) else { return };
         let turn = {
             let mut spare = self.spare.lock();
@@ -80,6 +105,10 @@ impl Rate {
             *next = turn.checked_add(time);
             turn
         };
+        if turn > Instant::now() + BOOKS_AHEAD {
+            tokio::time::sleep_until(turn - BOOKS_AHEAD).await;
+        }
+        drop(booking);
         tokio::time::sleep_until(turn).await;
     }
 }

@@ -4,6 +4,7 @@
 
 use super::ledger::{Bet, Key, Ledger, len_of};
 use super::{Block, Blocks, Manner, Parts};
+use crate::buffer::AlignedBuf;
 use crate::cache::BlockId;
 use crate::object::{ObjectError, as_guess};
 use crate::{BlockError, Flaw};
@@ -208,7 +209,7 @@ impl Guesses {
             true if transfers > 1 => {
                 let border = |number: u32| u64::from(block.len.min(number * TRANSFER_BYTES));
                 let get = |number| self.blocks.store.get_range(block.name(), border(number)..border(number + 1));
-                futures::future::try_join_all((0..transfers).map(get)).await.map(|pieces| pieces.concat().into())
+                futures::future::try_join_all((0..transfers).map(get)).await.map(|pieces| joined(&pieces))
             }
             true => self.blocks.store.get(block.name()).await,
             false => return self.parts.fetch(block, range).await,
@@ -261,6 +262,13 @@ impl State {
             self.outcome.lost.push((entry.bet, wasted));
         }
     }
+}
+
+/// In memory that earlier blocks have used.
+fn joined(pieces: &[Bytes]) -> Bytes {
+    let mut block = AlignedBuf::with_capacity(pieces.iter().map(Bytes::len).sum());
+    pieces.iter().for_each(|piece| block.extend(piece, 0));
+    block.freeze()
 }
 
 /// Drops the guesses that nobody comes for. Ends when there are none left.

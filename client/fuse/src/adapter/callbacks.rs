@@ -31,6 +31,7 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::lease::covering;
 use holdfast_proto::limits::NAME_BYTES_MAX;
 use holdfast_proto::pb;
+use holdfast_vfs::Payload;
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
 use holdfast_vfs::{
@@ -351,15 +352,17 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let lacks_fsetid = flags.contains(fuser::WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let unprivileged = (lacks_fsetid || writer.squashed).then_some(writer);
         let admitted = self.intake.admit(data.len());
-        let (appends, data) = (Access::of_flags(open_flags.0).appends, Bytes::copy_from_slice(data));
+        let appends = Access::of_flags(open_flags.0).appends;
         let kind = if route == Route::Mapping { Kind::WritesBack } else { Kind::ChangesInode };
         let job = Job::new(Needs::Data, Footprint::through(kind, transfer.fh));
-        let work = move |vfs: Arc<Vfs<M>>| async move {
-            let _admitted = admitted;
-            vfs.write_for_kernel(transfer, appends, data, unprivileged).await
-        };
-        let done = |_: View, reply: ReplyWrite, written: u32| reply.written(written);
-        self.run(job, (req, "write", self.ino(ino)), reply, work, done);
+        Payload::lend(data, |data| {
+            let work = move |vfs: Arc<Vfs<M>>| async move {
+                let _admitted = admitted;
+                vfs.write_payload(transfer, appends, data, unprivileged).await
+            };
+            let done = |_: View, reply: ReplyWrite, written: u32| reply.written(written);
+            self.run(job, (req, "write", self.ino(ino)), reply, work, done);
+        });
     }
 
     fn flush(&self, req: &Request, ino: INodeNo, fh: FileHandle, owner: LockOwner, reply: ReplyEmpty) {

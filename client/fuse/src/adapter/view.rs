@@ -10,6 +10,7 @@ use holdfast_proto::{pb, stat};
 use holdfast_vfs::ids::IdMap;
 use holdfast_vfs::{DirItem, Opened, Vfs, internal, mappings};
 use std::ffi::OsStr;
+use std::io::IoSlice;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -193,7 +194,7 @@ impl View {
     pub fn data(self, reply: ReplyData, pieces: Vec<Bytes>) {
         match &pieces[..] {
             [one] => reply.data(one),
-            many => reply.data(&many.concat()),
+            many => reply.data_vectored(&Vec::from_iter(many.iter().map(|piece| IoSlice::new(piece)))),
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::ops::set_lock::LockRequest;
 use crate::{Caller, Fh, FileHandle, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_data::Payload;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
@@ -257,7 +258,7 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// As `check_lmdb_write`. EFBIG. EIO: the stored file cannot be read.
-    pub(crate) async fn guard_write(&self, handle: &FileHandle, at: u64, data: &[u8]) -> Result<bool, ClientError> {
+    pub(crate) async fn guard_write(&self, handle: &FileHandle, at: u64, data: &Payload) -> Result<bool, ClientError> {
         self.check_lmdb_write(handle)?;
         if role_of(handle, 0) != Some(READER) {
             return Ok(false);
@@ -268,7 +269,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         let is_copied = self.mappings.private.lock().contains_key(&handle.ino);
         let stored = if is_copied { Vec::new() } else { self.data.read(&handle.file, 0, size as u32).await?.concat() };
-        self.mappings.change_private(handle.ino, stored, (at as usize, data));
+        data.with(|bytes| self.mappings.change_private(handle.ino, stored, (at as usize, bytes)));
         Ok(true)
     }
 

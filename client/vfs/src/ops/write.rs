@@ -5,6 +5,7 @@ use crate::{Caller, Fh, FileHandle, Vfs, process};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
+use holdfast_data::Payload;
 use holdfast_meta::{MetaApi, own_creds, pinned};
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::FILE_BYTES_MAX;
@@ -66,6 +67,18 @@ impl<M: MetaApi> Vfs<M> {
         data: Bytes,
         unprivileged: Option<Caller>,
     ) -> Result<u32, ClientError> {
+        self.write_payload(transfer, appends, data.into(), unprivileged).await
+    }
+
+    /// The same for bytes that may be borrowed.
+    #[doc(hidden)]
+    pub async fn write_payload(
+        &self,
+        transfer: Transfer,
+        appends: bool,
+        data: Payload,
+        unprivileged: Option<Caller>,
+    ) -> Result<u32, ClientError> {
         let Transfer { fh, offset, thread, route } = transfer;
         if route == Route::Mapping {
             let ino = self.file(fh)?.ino;
@@ -83,23 +96,19 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Takes pages that a mapping has changed.
-    async fn write_back(&self, transfer: Transfer, data: Bytes) -> Result<u32, ClientError> {
+    async fn write_back(&self, transfer: Transfer, mut data: Payload) -> Result<u32, ClientError> {
         let handle = self.known_file(transfer.fh).await?;
+        let len = data.len() as u64;
         // A mapping never extends a file, but the kernel may not know that another client has shortened it.
-        let inside = self.data.size(&handle.file).saturating_sub(transfer.offset).min(data.len() as u64);
-        let taken = self.take_write(
-            transfer.fh,
-            (&handle, None),
-            (transfer.offset, false),
-            data.slice(..inside as usize),
-            None,
-        );
+        let inside = self.data.size(&handle.file).saturating_sub(transfer.offset).min(len);
+        data.truncate(inside as usize);
+        let taken = self.take_write(transfer.fh, (&handle, None), (transfer.offset, false), data, None);
         let place = taken.await?;
         // No close may follow, and munmap(2) does not wait for the release.
         if self.handles.was_closed(transfer.fh) {
             self.pages.commit_mapped(&handle.file, &place).await;
         }
-        Ok((data.len() as u64 - inside + (place.end - place.start)) as u32)
+        Ok((len - inside + (place.end - place.start)) as u32)
     }
 
     /// Returns where the bytes are that fit. No `thread`: a mapping has them, so they are accepted already.
@@ -108,7 +117,7 @@ impl<M: MetaApi> Vfs<M> {
         fh: Fh,
         (handle, thread): (&FileHandle, Option<u32>),
         (offset, appends): (u64, bool),
-        data: Bytes,
+        mut data: Payload,
         unprivileged: Option<Caller>,
     ) -> Result<Range<u64>, ClientError> {
         if !handle.writable {
@@ -136,13 +145,9 @@ impl<M: MetaApi> Vfs<M> {
             self.drop_set_id(writer, &mut pb::Attr { ino: handle.ino, mode, gid, ..pb::Attr::default() }).await?;
         }
         let (fits, _arriving) = if thread.is_some() { self.room_for(handle, start, len).await? } else { (len, None) };
-        let (data, kill_priv) = (data.slice(..fits as usize), unprivileged.is_some());
-        let taken = async {
-            match appends && Feature::MovedAppends.is_at(self.meta.level()) {
-                true => self.data.append_by(&handle.file, data, kill_priv).await,
-                false => self.data.write_by(&handle.file, start, data, kill_priv).await.map(|()| start),
-            }
-        };
+        data.truncate(fits as usize);
+        let is_movable = appends && Feature::MovedAppends.is_at(self.meta.level());
+        let taken = self.data.write_payload(&handle.file, (!is_movable).then_some(start), data, unprivileged.is_some());
         let found_place = pinned::to(session, taken).await?;
         self.inodes.wrote(handle.ino);
         handle.atime_due.store(true, Relaxed);
