@@ -37,8 +37,8 @@ const SHORT_BYTES: u64 = 3 << 19;
 /// Memory holds too little of a shuffled file that is larger than so many of its shares.
 const SHUFFLED_SHARES_MAX: u64 = 4;
 /// A run of this length from the beginning of a file probably reads all of it. That counts in files of which the
-/// window is a small part.
-const SCAN_BYTES: u64 = 2 << 20;
+/// window is a small part. The first three requests of the kernel for `cat` add up to this length.
+const SCAN_BYTES: u64 = 7 << 18;
 const SCAN_FILE_BYTES_MIN: u64 = 8 * WINDOW_BYTES_MIN;
 /// A file is judged by those before it until so much of it is read, or so many places.
 const PROBATION_BYTES: u64 = 16 << 20;
