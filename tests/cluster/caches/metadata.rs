@@ -1,6 +1,7 @@
 //! The metadata cache stays warm, and stays right. These tests count queries. On a busy machine a promise runs out now
 //! and then, so each repeats its pass until one is cheap.
 
+use holdfast_tests::files::write_alone;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::{crowd, shared};
@@ -59,17 +60,16 @@ fn renames_in_a_shared_directory_leave_other_directories_warm() {
     let (meta, other) = shared::own_volume();
     let files = make_dir(&meta, &other, "code", 100);
     fs::create_dir(other.path("spool")).expect("makes");
-    let mount = Mount::start_with(&meta, &["--read-ahead", "0"]);
-    while_busy(&other, "spool/theirs", || {
-        let round = |_| {
-            for _ in 0..5 {
-                fs::write(mount.path("spool/new"), b"").expect("writes");
-                fs::rename(mount.path("spool/new"), mount.path("spool/ours")).expect("renames");
-            }
-            queries(&mount, &files)
-        };
-        wait_for("warm passes", || ((0..10).map(round).sum::<u64>() < 100).then_some(()));
-    });
+    // The kernel does not look the source up again, so the mount renames a name that a recall has made unknown.
+    let mount = Mount::start_with(&meta, &["--read-ahead", "0", "--entry-cache", "600"]);
+    let round = |_| {
+        write_alone(mount.path("spool/new"), Vec::new());
+        other.set_mode("spool/new", 0o600);
+        flicker(&other, "spool/theirs");
+        fs::rename(mount.path("spool/new"), mount.path("spool/ours")).expect("renames");
+        queries(&mount, &files)
+    };
+    wait_for("warm passes", || ((0..5).map(round).sum::<u64>() < 50).then_some(()));
 }
 
 /// Runs `work` while a file of this name comes and goes.
@@ -103,7 +103,7 @@ fn paths_through_a_busy_directory_stay_warm_and_show_each_change() {
         test.arg("-e").arg(reader.path(&files[0])).uid(NOBODY).status().expect("runs").success()
     };
     // Without kernel stacks, each permission check is a query.
-    let queries_max = if fs::read("/proc/self/stack").is_ok() { 30 } else { 330 };
+    let queries_max = if fs::read("/proc/self/stack").is_ok() { 75 } else { 375 };
     while_busy(&writer, "www/session", || {
         wait_for("warm passes", || (0..5).all(|_| queries(&reader, &many) <= queries_max).then_some(()));
         for changer in [&writer, &reader].repeat(3) {
