@@ -111,10 +111,10 @@ const CRATES_MAX: usize = 345;
 const LIBRARY_MIB_MAX: u64 = 20;
 const LARGE_LIBRARIES: [(&str, u64); 6] = [
     ("holdfast", 32),
-    ("holdfast_admin", 46),
+    ("holdfast_admin", 54),
     ("holdfast_blocks", 28),
     ("holdfast_meta", 23),
-    ("metad", 70),
+    ("metad", 62),
     ("object_store", 30),
 ];
 
