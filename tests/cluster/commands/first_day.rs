@@ -78,8 +78,6 @@ fn a_closed_port_and_a_node_without_init_are_named() {
         export AWS_ACCESS_KEY_ID=a AWS_SECRET_ACCESS_KEY=b HOLDFAST_LOG=info
         works on_terminal holdfast format other --storage s3 --bucket http://$FREE/b --option retry_deadline_ms=1000
         says 'is closed, trying again'; says 'nothing listens on that port'
-        fails 1 holdfast format other --storage s3 --bucket http://$FREE/b --option retry_deadline_ms=9000
-        says 'is closed, trying again'
         metad --id 1 --listen $FREE --peers 1=$FREE --data-dir node --admin-listen off --reserve-mib 8 &>said &
         trap "kill $!" EXIT
         until says 'exactly one node with --init'; do kill -0 $!; sleep 0.1; done

@@ -135,7 +135,7 @@ impl RetryPolicy {
                 let error = ObjectError::Unavailable(reason);
                 return Err(error.map_detail(|detail| format!("{what} {key}: {detail} (tried {attempt} times)")));
             }
-            explain_wait(&reason, self.deadline.saturating_sub(left));
+            explain_wait(&reason);
             tracing::debug!(what, key, attempt, reason, "the object store failed, retrying");
             tokio::time::sleep(pause).await;
             left -= pause;
@@ -158,11 +158,9 @@ impl RetryPolicy {
 }
 
 /// A closed port is retried, because the store may be starting. A person who has mistyped it should not wait for that.
-fn explain_wait(reason: &str, waited: Duration) {
-    /// A script is not told of a short restart.
-    const QUIET_FOR: Duration = Duration::from_secs(3);
+fn explain_wait(reason: &str) {
     static TOLD: Once = Once::new();
-    if Cause::heading(reason) == Some(Cause::PortClosed) && (waited > QUIET_FOR || std::io::stderr().is_terminal()) {
+    if Cause::heading(reason) == Some(Cause::PortClosed) && std::io::stderr().is_terminal() {
         TOLD.call_once(|| tracing::warn!("the port of the object store is closed, trying again: {reason}"));
     }
 }
