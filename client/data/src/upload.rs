@@ -30,8 +30,8 @@ use std::time::{Duration, Instant};
 const RELIEF_PAUSE: Duration = Duration::from_millis(100);
 /// Slice ids that are left for writes that are running when a mount has used up the others.
 const SLICE_IDS_SPARE: u64 = 1 << 20;
-/// A client begins with one of so many slice ids. At least three times as many follow.
-const FIRST_SLICE_IDS: u64 = slice_id::STAGED / 4;
+/// A client skips fewer than so many thousands of slice ids, each a directory of the bucket. Three quarters are left.
+const SKIPPED_THOUSANDS: u64 = slice_id::STAGED / 4 / 1000;
 /// Slice ids are noted as used so many at a time. The next process of the mount skips the rest.
 const SLICE_IDS_NOTED: u64 = 256;
 /// Smaller blocks leave the arena for the cache. There they have small pages, which cost more than a copy.
@@ -102,7 +102,7 @@ impl<M: MetaApi> Data<M> {
     #[doc(hidden)]
     pub fn randomize_slice_ids(&self) {
         if !bugs::planted(Bug::ReusedIds) {
-            self.slice_next.store(1 + random::number() % FIRST_SLICE_IDS, Relaxed);
+            self.slice_next.store(1 + random::number() % SKIPPED_THOUSANDS * 1000, Relaxed);
         }
     }
 

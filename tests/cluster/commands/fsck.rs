@@ -1,6 +1,7 @@
 //! `holdfast fsck` on damaged metadata and objects: it must name each damage, and repair it or give advice. On a
 //! healthy volume it must find nothing, even while writers run. rules/src/apply/repair tests the single rules.
 
+use holdfast_blocks::keys::BlockName;
 use holdfast_rules::store::inode_record::SlicePiece;
 use holdfast_rules::store::keys::{self, Key};
 use holdfast_rules::store::read;
@@ -100,7 +101,9 @@ fn break_all(txn: &mut Txn<'_>, inos: &Inos) {
 /// Adds an object that no file uses, under the name of the first session, which has ended.
 fn put_leak(cluster: &Cluster) {
     let some = &objects(cluster, "v")[0];
-    let name = format!("{}_0_7", (1_u64 << 32) + 703);
+    let used = BlockName::of_last_part(some.file_name().unwrap().to_str().unwrap()).unwrap();
+    // The last slice of that directory.
+    let name = format!("{}_0_7", used.slice_id / 1000 * 1000 + 999);
     fs::write(some.with_file_name(name), b"garbage").unwrap();
 }
 
