@@ -295,6 +295,8 @@ a_grant_for_a_directory_shows_no_past() {
 the_full_keys_serve_backups_checks_and_restores() {
   holdfast config --keep-hourly 1
   holdfast backup --replica far
+  # No backup by hand prunes the one that the copier has followed.
+  holdfast backup --list --replica far | head -n -1 | cut -d ' ' -f 1 | xargs -rn 1 holdfast backup --replica far --delete
   holdfast config --keep-daily 2
   date --utc +%FT%TZ >yesterday
   holdfast upkeep --once
