@@ -10,7 +10,7 @@ programs=(metad holdfast holdfast-gateway)
 
 if [ -z "${HOLDFAST_BIN_DIR:-}" ]; then
   command -v cargo >/dev/null || { echo "cargo is missing: install Rust, and run this without sudo" >&2; exit 1; }
-  cargo build --locked --release "${programs[@]/#/--bin=}"
+  cargo build --locked --release --features jemalloc "${programs[@]/#/--bin=}"
   export HOLDFAST_BIN_DIR=${CARGO_TARGET_DIR:-target}/release
 fi
 
