@@ -79,6 +79,15 @@ pub fn limit() -> u64 {
     LOWERED.load(Relaxed).min(*LIMIT)
 }
 
+/// The budget for cached names and attributes: an eighth of the memory, within two bounds.
+#[doc(hidden)]
+pub fn metadata_cache_bytes() -> usize {
+    const BYTES_MIN: u64 = 2 << 20;
+    const BYTES_MAX: u64 = 512 << 20;
+    let share = limit().saturating_sub(FIXED_BYTES) / 8;
+    share.clamp(BYTES_MIN, BYTES_MAX) as usize
+}
+
 /// For a further limit that only the program can judge. Call it before any cache is made.
 #[doc(hidden)]
 pub fn lower_limit(bytes: u64) {

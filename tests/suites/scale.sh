@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # What a volume of FILES files costs: time, memory and disk of a node, and of each command that reads the whole volume.
 # Prints the figures of docs/operate/sizing.md. Fails if a node takes more than its `memory-mib`, a command more than
-# 1 GiB, or a mount more than 300 MiB.
+# 1 GiB, or a mount more than 750 MiB.
 #
 #   tests/suites/scale.sh FILES            all steps
 #   tests/suites/scale.sh FILES STEP...    only these: a large run takes hours

@@ -87,7 +87,8 @@ def run(scene):
         for work, count, size in (write_all, 1500, 1), (write_all, 200, 6), (read_all, 200, 6):
             work(mount, count, size)
             group.check(f"{work.__name__} by {count}")
-    scene.mount("greedy", "--cache-size", "300MiB", preexec_fn=Group(scene, "greedy", 256).enter)
+    # This would fit without the cache of names and attributes.
+    scene.mount("greedy", "--cache-size", "100MiB", preexec_fn=Group(scene, "greedy", 256).enter)
     until(lambda: "do not fit into memory" in scene.log("greedy").read_text(), "a warning")
     assert "do not fit" not in scene.log("256").read_text()
 

@@ -12,11 +12,7 @@ use holdfast_common::memory;
 use holdfast_proto::lease::FIXED_LEASES_MAX;
 use std::time::Instant;
 
-/// The cache takes one part in so many of the client's memory, within two bounds.
-const MEMORY_DIVISOR: u64 = 8;
-const BYTES_MIN: u64 = 2 << 20;
-const BYTES_MAX: u64 = 512 << 20;
-/// Overrides that, so that tests reach the budget with few files.
+/// Overrides the size of the cache, so that tests reach the budget with few files.
 const BYTES_VARIABLE: &str = "HOLDFAST_TEST_META_CACHE_BYTES";
 /// Memory of an empty directory: its slot in a table that may be half empty, and the first nodes of its trees.
 const DIR_BYTES: usize = 2 * size_of::<Dir>() + 512;
@@ -59,10 +55,9 @@ pub(super) struct Budget {
 
 impl Budget {
     pub fn new(now: Instant) -> Budget {
-        let share = memory::limit().saturating_sub(memory::FIXED_BYTES) / MEMORY_DIVISOR;
         let of_test = std::env::var(BYTES_VARIABLE).ok().and_then(|text| text.parse().ok());
         Budget {
-            bytes_max: of_test.unwrap_or(share.clamp(BYTES_MIN, BYTES_MAX) as usize),
+            bytes_max: of_test.unwrap_or(memory::metadata_cache_bytes()),
             leases_max: FIXED_LEASES_MAX,
             ghosts: Lru::new(memory::fitted(GHOSTS_MAX)),
             cold_before: now,

@@ -132,7 +132,8 @@ impl Setup {
         /// Blocks on their way, and spare ones.
         const OTHER_BYTES: usize = 384 << 20;
         let sizes = self.data.cache_bytes_max.saturating_add(self.data.buffer_bytes_max as u64);
-        let needed = sizes.saturating_add(memory::FIXED_BYTES + memory::fitted(OTHER_BYTES) as u64);
+        let others = memory::fitted(OTHER_BYTES) + memory::metadata_cache_bytes();
+        let needed = sizes.saturating_add(memory::FIXED_BYTES + others as u64);
         if needed > memory::limit() {
             let (needed, limit) = (needed >> 20, memory::limit() >> 20);
             tracing::warn!(
