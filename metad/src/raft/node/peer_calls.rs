@@ -71,7 +71,7 @@ impl PeerCalls {
         self.inbox.clone().try_lock_owned().map_err(busy)
     }
 
-    /// Raft goes on with the installation if the leader hangs up, so a task keeps the inbox locked.
+    /// Raft goes on with the installation if the leader hangs up, so a task keeps the inbox locked and the node unready.
     async fn install(
         &self,
         inbox: OwnedMutexGuard<SnapshotInbox>,
@@ -79,8 +79,9 @@ impl PeerCalls {
         snapshot: Snapshot,
     ) -> Result<Vote, Status> {
         let node = self.node.clone();
+        let rebuilding = node.rebuilding();
         let installation = task::spawn(async move {
-            let _inbox = inbox;
+            let _held = (inbox, rebuilding);
             node.take_snapshot(vote, snapshot).await
         });
         installation.await.map_err(fatal)?

@@ -82,11 +82,13 @@ async fn a_snapshot_of_known_entries_is_acknowledged_only_when_they_are_synced()
     let mut taken = Box::pin(calls.install(calls.inbox().expect("is free"), vote, Snapshot { meta, snapshot }));
     let early = tokio::time::timeout(moment, &mut taken).await;
     let offered_meanwhile = calls.offer_snapshot(offer.clone()).await;
+    let was_rebuilding = node.rebuilds.load(Ordering::SeqCst) > 0;
     let held = disk.0.lock().take();
     held.into_iter().flatten().for_each(FlushEnd::complete);
     assert!(early.is_err(), "acknowledged while the disk has not synced");
     assert_eq!(taken.await.expect("is taken"), vote);
     assert!(offered_meanwhile.is_err(), "an offer removes the file that is being installed");
+    assert!(was_rebuilding, "the node would be ready during the installation if the leader hung up");
     calls.offer_snapshot(offer).await.expect("the inbox is free again");
     raft.stop().await;
 }
