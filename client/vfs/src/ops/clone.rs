@@ -33,9 +33,9 @@ impl<M: MetaApi> Vfs<M> {
         }
         self.access(caller, op.parent, W_OK | X_OK).await?;
         if id == 0 {
+            Box::pin(self.pack_for_clone()).await;
             // The stage would not know that the copies need its blocks.
             self.data.drain_stage(Some(op.ino)).await?;
-            Box::pin(self.pack_for_clone()).await;
         }
         let (creds, parent, name) = (caller.creds_with_groups(), op.parent, wire_name(op.name.clone())?);
         let id = if id == 0 { self.meta.mutate(&creds, op).await?.reply.id } else { id };
