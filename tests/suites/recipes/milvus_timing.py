@@ -1,14 +1,18 @@
 """Seconds from the call of flush to the first search on a cold query node, with the object store 20 ms away.
 
-Each round has a new collection, so the query node and its mount have seen none of the files.
+Each round has a new collection, so the query node and its mount have seen none of the files. Most of the time
+is spent inside Milvus, so the access logs of both mounts show how long it waits for files.
 """
 
 import atexit
 import copy
 import os
+import re
 import statistics
+import subprocess
 import tempfile
 import time
+from contextlib import contextmanager
 from pathlib import Path
 
 import numpy
@@ -31,7 +35,25 @@ def second_mount(writer):
     return reader
 
 
-def one_round(name):
+@contextmanager
+def access_log(system):
+    """Yields a function that returns the seconds of all file calls since it was last called."""
+    with tempfile.NamedTemporaryFile(dir=BASE) as log, open(log.name) as unread:
+        copier = subprocess.Popen(["cat", system.mount_point / ".accesslog"], stdout=log)
+
+        def seconds():
+            # A mount may hold its lines back for a second.
+            time.sleep(1.2)
+            return sum(map(float, re.findall(r"<([\d.]+)>$", unread.read(), re.MULTILINE)))
+
+        try:
+            yield seconds
+        finally:
+            copier.kill()
+            copier.wait()
+
+
+def one_round(name, writer_seconds, reader_seconds):
     collection = new_collection(name)
     ids = numpy.arange(len(VECTORS))
     insert(collection, ids)
@@ -42,9 +64,16 @@ def one_round(name):
     collection.load(timeout=TIMEOUT_S)
     search(collection, VECTORS[:1])
     ended = time.monotonic()
+    figures = {
+        "flush and index": indexed - began,
+        "load and search": ended - indexed,
+        "all": ended - began,
+        "file calls of the writer": writer_seconds(),
+        "file calls of the query node": reader_seconds(),
+    }
     compare_with_brute_force(collection, ids)
     collection.release(timeout=TIMEOUT_S)
-    return {"flush and index": indexed - began, "load and search": ended - indexed, "all": ended - began}
+    return figures
 
 
 def measure(writer):
@@ -55,10 +84,11 @@ def measure(writer):
         cluster.start(writer.mount_point)
         cluster.start_node("query", reader.mount_point)
         cluster.wait_for_query_nodes(1)
-        rounds = [one_round(f"round{number}") for number in range(ROUNDS)]
+        with access_log(writer) as writer_seconds, access_log(reader) as reader_seconds:
+            rounds = [one_round(f"round{number}", writer_seconds, reader_seconds) for number in range(ROUNDS)]
     for step in rounds[0]:
         times = sorted(one[step] for one in rounds)
-        print(f"{writer.name}, {step}: median {statistics.median(times):.1f} s, {times[0]:.1f} to {times[-1]:.1f}")
+        print(f"{writer.name}, {step}: median {statistics.median(times):.2f} s, {times[0]:.2f} to {times[-1]:.2f}")
 
 
 print(find_juicefs(BASE))
