@@ -71,7 +71,7 @@ impl PeerCalls {
         self.inbox.clone().try_lock_owned().map_err(busy)
     }
 
-    /// Raft goes on with the installation if the leader hangs up, so a task keeps the inbox locked and the node unready.
+    /// Raft goes on installing if the leader hangs up, so a task keeps the inbox locked and the node unready.
     async fn install(
         &self,
         inbox: OwnedMutexGuard<SnapshotInbox>,
