@@ -58,7 +58,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// # Errors
-    /// As `write`.
+    /// As `write`. EINTR: another client has just shortened the file, and the kernel may have cleared the bytes.
     #[doc(hidden)]
     pub async fn write_for_kernel(
         &self,
@@ -88,7 +88,7 @@ impl<M: MetaApi> Vfs<M> {
         let handle = self.known_file(fh).await?;
         let appends = appends || (self.pages.may_be_old_end(handle.ino, offset) && appends_by_flag(thread).await);
         let write = Write { thread, route, range: offset..offset.saturating_add(data.len() as u64), appends };
-        let _writing = self.pages.writing(handle.ino, &write);
+        let _writing = self.pages.writing(handle.ino, &write, &data)?;
         let place = self.take_write(fh, (&handle, Some(thread)), (offset, appends), data, unprivileged).await?;
         let len = place.end - place.start;
         self.pages.wrote(handle.ino, &Write { range: offset..offset.saturating_add(len), ..write }, place.start).await;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
 use holdfast_daemon::task;
-use holdfast_data::{Data, OpenFile};
+use holdfast_data::{Data, OpenFile, Payload};
 use holdfast_meta::MetaApi;
 use holdfast_notes::request;
 use holdfast_proto::bugs::{Bug, planted};
@@ -189,8 +189,13 @@ impl<M: MetaApi> PageCache<M> {
         self.run(ino, |pages, known, now| pages.refresh(&mut goal, known, now)).await;
     }
 
-    /// After the refresh for a lock: returns when the kernel has no larger size either.
-    pub async fn shrink(&self, ino: u64, thread: u32) {
+    /// After the refresh for a lock: returns when the kernel has no larger size either, and has cleared its last page.
+    pub async fn shrink(self: &Arc<Self>, ino: u64, thread: u32) {
+        self.lower_size(ino, thread).await;
+        self.run(ino, |pages, _, now| pages.wait_for_tails(now)).await;
+    }
+
+    async fn lower_size(&self, ino: u64, thread: u32) {
         let wanted = self.with(ino, |pages, _, _| pages.wants_shrink()).flatten();
         let (Some(kernel), Some(version)) = (self.kernel.get(), wanted) else { return };
         let (done, ended) = oneshot::channel();
@@ -317,7 +322,7 @@ impl<M: MetaApi> PageCache<M> {
         let len = range.end - range.start;
         let fill = Fill { thread, range, is_ahead: len > page_bytes(), arrived: now() };
         self.update(ino, |pages| pages.begin_fill(&fill));
-        let _open = DropGuard(|| _ = self.with(ino, |pages, _, _| pages.end_fill(&fill)));
+        let _open = DropGuard(|| _ = self.with(ino, |pages, _, now| pages.end_fill(&fill, now)));
         loop {
             let pieces = self.data.read(file, offset, len as u32).await?;
             let end = offset + pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
@@ -352,9 +357,24 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Counts a write while the result lives.
-    pub fn writing(&self, ino: u64, write: &Write) -> DropGuard<impl FnMut()> {
-        self.update(ino, |pages| pages.begin_write(write));
-        DropGuard(move || _ = self.with(ino, |pages, _, _| pages.end_write(write)))
+    ///
+    /// # Errors
+    /// EINTR: `Pages::may_be_cleared`.
+    pub fn writing<'a>(
+        &'a self,
+        ino: u64,
+        write: &'a Write,
+        data: &Payload,
+    ) -> Result<DropGuard<impl FnMut() + use<'a, M>>, ClientError> {
+        let may_be_cleared = self.update(ino, |pages| {
+            pages.begin_write(write);
+            data.with(|bytes| pages.may_be_cleared(write, bytes))
+        });
+        let guard = DropGuard(move || _ = self.with(ino, |pages, _, _| pages.end_write(write)));
+        if may_be_cleared == Some(true) {
+            return Err(FsErrno::Intr.into());
+        }
+        Ok(guard)
     }
 
     /// `data` has the bytes of a write at `place`. Returns when the kernel may get the reply.

@@ -5,6 +5,7 @@
 
 mod refresh;
 mod replies;
+mod tails;
 mod transfers;
 #[cfg(test)]
 mod versions_test;
@@ -173,12 +174,15 @@ pub struct Pages {
     notifications: Pending,
     /// Forced replies, and those to direct reads. No drop voids them, so they may overtake a read after it.
     unvoidable_replies: Pending,
+    /// Replies with a larger size than `size`. They may overtake a short read, and not lower the size in its place.
+    longer_replies: Pending,
     /// While it is pending, messages that could overtake a short read wait, so that the read lowers the kernel's size.
     barrier: Pending,
     /// The end of that short read. It becomes `size_max` when the barrier has ended.
     next_size_max: Option<u64>,
     /// The end of the last drop. Reads behind the end wait for it, so that a new lock holder's seek comes first.
     last_drop: Pending,
+    tails: tails::Tails,
     transfers: transfers::Transfers,
 }
 
@@ -198,6 +202,9 @@ impl Pages {
         }
         self.is_inherited = !may_drop;
         self.set_size(known.size);
+        if self.may_be_long() && self.kept.forced.is_none_or(|it| it.size > known.size) {
+            self.tails.shorten(known.size);
+        }
         self.leave_blank(self.kept.cached.end.max(self.kept.blank_end));
         let kept = &mut self.kept;
         let has_size = (kept.newest, kept.size_min, kept.size_max) == (known.version, known.size, known.size);
@@ -249,6 +256,7 @@ impl Pages {
         if let Some(next_size_max) = self.next_size_max.take_if(|_| !self.barrier.is_pending(now)) {
             self.kept.size_max = next_size_max;
         }
+        self.expire_tails(now);
         // What this mount has written is in the pages, or has dropped them.
         if self.handles > 0 && self.invalidations_done == self.invalidations && self.kept.version >= known.own_since {
             self.kept.version = self.kept.version.max(known.version);
@@ -265,6 +273,7 @@ impl Pages {
             self.end_forced();
         }
         self.barrier.confirm_by(thread);
+        self.tails.confirm_by(thread);
         self.transfers.write_replies.confirm_by(thread);
         self.transfers.append_replies.confirm_by(thread);
     }
@@ -348,6 +357,7 @@ impl Pages {
     /// The kernel was seen to have the size of a reply since `version`.
     pub fn shrunk(&mut self, version: u64, now: Instant) {
         self.is_inherited = false;
+        self.tails.shrunk();
         let is_quiet = self.running.is_none() && self.kept.forced.is_none() && self.kept.resizes == 0;
         if is_quiet && self.kept.version == version && !self.transfers.is_writing(now) {
             self.kept.size_max = self.size;
@@ -371,6 +381,10 @@ impl Pages {
     }
 
     fn set_size(&mut self, size: u64) {
+        if size < self.size {
+            self.longer_replies = self.kept.attr_replies;
+            self.tails.shorten(size);
+        }
         self.size = size;
         self.kept.size_min = self.kept.size_min.min(size);
         self.growth.size = self.growth.size.min(size);

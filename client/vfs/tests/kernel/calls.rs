@@ -227,10 +227,22 @@ impl File {
     // ---- writing -----------------------------------------------------------------------------------------------
 
     /// Without `at`, it writes at the kernel's end of the file: O_APPEND, or RWF_APPEND, of which no request tells.
-    pub async fn write(&self, at: Option<usize>, cells: &[Cell], is_direct: bool) {
+    /// Returns how often it had to repeat the call after EINTR or a short count.
+    pub async fn write(&self, at: Option<usize>, cells: &[Cell], is_direct: bool) -> usize {
+        let mut written = self.write_once(at, cells, is_direct).await;
+        let mut interruptions = 0;
+        while written < cells.len() {
+            interruptions += 1;
+            written += self.write_once(at.map(|at| at + written), &cells[written..], is_direct).await;
+        }
+        interruptions
+    }
+
+    /// Returns how many cells it has written.
+    async fn write_once(&self, at: Option<usize>, cells: &[Cell], is_direct: bool) -> usize {
         let (inode, _lock) = (&self.inode, self.inode.lock.lock().await);
         let start = at.unwrap_or(inode.size());
-        let end = start + cells.len();
+        let mut end = start + cells.len();
         if is_direct || self.bypasses_pages {
             if inode.is_new || !self.bypasses_pages {
                 inode.invalidate(start..end).await;
@@ -241,15 +253,20 @@ impl File {
             inode.state.lock().is_size_unstable = end > inode.size();
             let mut at = start;
             while at < end {
-                at += self.write_pages(at, &cells[at - start..]).await;
+                match self.write_pages(at, &cells[at - start..]).await {
+                    Some(len) => at += len,
+                    None => end = at,
+                }
             }
         }
-        inode.state.lock().extend(end);
+        inode.state.lock().extend(if end > start { end } else { 0 });
         inode.state.lock().is_size_unstable = false;
+        end - start
     }
 
     /// `fuse_fill_write_pages`: pages that are up to date are unlocked before the request. Any other one ends it.
-    async fn write_pages(&self, start: usize, cells: &[Cell]) -> usize {
+    /// None: EINTR.
+    async fn write_pages(&self, start: usize, cells: &[Cell]) -> Option<usize> {
         let (inode, mut len, mut locked) = (&self.inode, 0, None);
         while len < cells.len() && locked.is_none() {
             let (index, from) = ((start + len) / PAGE, (start + len) % PAGE);
@@ -260,6 +277,7 @@ impl File {
                 page.is_uptodate |= part.len() == PAGE;
                 page.is_uptodate
             });
+            inode.state.lock().unsent.extend((start + len..).zip(part.iter().copied()));
             if is_uptodate {
                 inode.unlock_page(index)
             } else {
@@ -268,9 +286,14 @@ impl File {
             len += part.len();
             pause().await;
         }
-        inode.server.write(self.thread, self.fh, Route::Pages, start, self.access.appends, &cells[..len]).await;
+        let sent: Vec<_> = std::mem::take(&mut inode.state.lock().unsent).into_values().collect();
+        let is_taken = inode.server.write(self.thread, self.fh, Route::Pages, start, self.access.appends, &sent).await;
+        if !is_taken {
+            let pages = start / PAGE..(start + len).div_ceil(PAGE);
+            inode.state.lock().pages.range_mut(pages).for_each(|(_, page)| page.is_uptodate = false);
+        }
         locked.inspect(|index| inode.unlock_page(*index));
-        len
+        is_taken.then_some(len)
     }
 
     /// A store through a mapping. None: a read of the page has failed.

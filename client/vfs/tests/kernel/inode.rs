@@ -38,6 +38,8 @@ pub struct State {
     /// It has ignored a short read because of that, or one that the mount could not refuse without cutting a read(2).
     pub has_missed_end: bool,
     pub pages: BTreeMap<usize, Page>,
+    /// The cells of a write that the server has not read yet. The request refers to the pages, and has no copy.
+    pub unsent: BTreeMap<usize, Cell>,
     /// Of open files. They name the owners of locks, and the next open takes the lowest free one.
     pub addresses: BTreeSet<u64>,
     /// How often the mount has had all pages dropped.
@@ -134,8 +136,15 @@ impl Inode {
         let mut rest = cells.clone();
         while let Some(index) = self.lock_next(&mut rest).await {
             let inside: Vec<_> = (0..PAGE).filter(|at| cells.contains(&(index * PAGE + at))).collect();
-            inside.iter().for_each(|at| self.page(index, |page| page.cells[*at] = 0));
-            if inside.len() == PAGE { self.remove_page(index) } else { self.unlock_page(index) }
+            if inside.len() == PAGE {
+                self.remove_page(index);
+                continue;
+            }
+            for at in inside {
+                self.page(index, |page| page.cells[at] = 0);
+                self.state.lock().unsent.entry(index * PAGE + at).and_modify(|cell| *cell = 0);
+            }
+            self.unlock_page(index);
         }
     }
 

@@ -9,6 +9,7 @@ mod dice;
 mod followed;
 mod inode;
 mod locks;
+mod new_end;
 mod oracle;
 #[path = "../../../../tests/sim/os.rs"]
 mod os;

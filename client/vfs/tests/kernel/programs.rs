@@ -15,6 +15,8 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering::Relaxed};
 
 const TURNS: usize = 4;
 const RECORD: usize = 3;
+/// Some writes have only zeros, like one that the kernel has cleared.
+const ZEROS_EVERY: Cell = 10;
 pub const WHOLE: Range<usize> = 0..CELLS_MAX;
 /// The first cell, if a bystander writes it again and again.
 pub const HEADER: Cell = 1;
@@ -186,7 +188,9 @@ impl Process {
     }
 
     fn announce(&self, at: usize, len: usize) -> Vec<Cell> {
-        let cells = vec![self.world.last_cell.fetch_add(1, Relaxed) + 1; len.min(CELLS_MAX - at)];
+        let number = self.world.last_cell.fetch_add(1, Relaxed) + 1;
+        let cell = if number.is_multiple_of(ZEROS_EVERY) { 0 } else { number };
+        let cells = vec![cell; len.min(CELLS_MAX - at)];
         self.say(("writes", at, &cells));
         self.world.oracle.lock().write(at, &cells);
         cells
@@ -194,7 +198,8 @@ impl Process {
 
     async fn write(&self, file: &File, at: Option<usize>, len: usize) {
         let size = self.world.oracle.lock().size;
-        file.write(at, &self.announce(at.unwrap_or(size), len), one_in(5)).await;
+        let interruptions = file.write(at, &self.announce(at.unwrap_or(size), len), one_in(5)).await;
+        assert!(interruptions == 0 || self.may_find_old_end(), "EINTR: the kernel's size was right");
     }
 
     async fn change(&self, file: &File) {

@@ -89,13 +89,20 @@ impl Server {
         thread.ask(("read", route, at, len), work).await
     }
 
-    pub async fn write(&self, thread: Thread, fh: Fh, route: Route, at: usize, appends: bool, cells: &[Cell]) {
+    /// False: EINTR.
+    pub async fn write(&self, thread: Thread, fh: Fh, route: Route, at: usize, appends: bool, cells: &[Cell]) -> bool {
         let mut bytes = vec![0; bytes_of(cells.len()) as usize];
         for (place, cell) in bytes.chunks_mut(bytes_of(1) as usize).zip(cells) {
             place[..2].copy_from_slice(&cell.to_le_bytes());
         }
-        let work = self.vfs.write_for_kernel(thread.transfer(fh, route, at), appends, bytes.into(), None);
-        assert_eq!(u64::from(thread.ask(("write", route, at, cells), work).await), bytes_of(cells.len()));
+        let work = async {
+            match self.vfs.write_for_kernel(thread.transfer(fh, route, at), appends, bytes.into(), None).await {
+                Err(ClientError::Refused(FsErrno::Intr)) if route == Route::Pages => return Ok(false),
+                written => assert_eq!(u64::from(written?), bytes_of(cells.len())),
+            }
+            Ok(true)
+        };
+        thread.ask(("write", route, at, cells), work).await
     }
 }
 

@@ -71,6 +71,7 @@ impl Pages {
         // The drop has waited for each read that these could overtake.
         self.notifications = Pending::default();
         self.kept.attr_replies = Pending::default();
+        self.longer_replies = Pending::default();
         self.transfers.blank_end = blank_end;
         self.last_drop.add(0, now);
         self.dropped(&WHOLE, fills);

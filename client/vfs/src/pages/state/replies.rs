@@ -33,6 +33,7 @@ impl Pages {
             return Next::Wait(self.barrier.until);
         }
         self.kept.attr_replies.add(thread, now);
+        self.add_tail(thread, size, now);
         Next::Done(size)
     }
 
@@ -46,6 +47,7 @@ impl Pages {
         if shows {
             self.cut(attr.size, now);
             self.kept.attr_replies.add(thread, now);
+            self.add_tail(thread, attr.size, now);
         }
         shows
     }
@@ -71,6 +73,8 @@ impl Pages {
                 _ => {}
             }
         }
+        self.tails.is_shortened &= !is_truncation;
+        self.add_tail(thread, self.size, now);
         self.raise_size_max(self.size);
         self.kept.forced =
             Some(ForcedSize { reply: Pending { thread, until: Some(now + REPLY_TIMEOUT) }, size: self.size });

@@ -101,7 +101,7 @@ impl Transfers {
     }
 }
 
-fn overlap(a: &Range<u64>, b: &Range<u64>) -> Option<Range<u64>> {
+pub(super) fn overlap(a: &Range<u64>, b: &Range<u64>) -> Option<Range<u64>> {
     Some(a.start.max(b.start)..a.end.min(b.end)).filter(|both| !both.is_empty())
 }
 
@@ -157,7 +157,8 @@ impl Pages {
         open_fills.push(fill.range.clone());
     }
 
-    pub fn end_fill(&mut self, fill: &Fill) {
+    pub fn end_fill(&mut self, fill: &Fill, now: Instant) {
+        self.tails.end_fill(fill, now);
         remove(&mut self.transfers.open_fills, &fill.range);
     }
 
@@ -189,11 +190,10 @@ impl Pages {
                 return Next::Wait(self.last_drop.until);
             }
             // The answer must lower the kernel's size, and does so only if nothing overtakes it.
-            let shown = (self.size > end).then_some(self.kept.attr_replies);
+            let longer = if self.size > end { self.kept.attr_replies } else { self.longer_replies };
             let short = (self.transfers.short_end != end).then_some(self.transfers.short_reply);
-            let racing = [self.notifications, self.unvoidable_replies, self.transfers.write_replies]
+            let racing = [self.notifications, self.unvoidable_replies, self.transfers.write_replies, longer]
                 .into_iter()
-                .chain(shown)
                 .chain(short);
             let quiet_at =
                 racing.filter(|message| !message.is_of(fill.thread)).filter_map(|message| message.until).max();

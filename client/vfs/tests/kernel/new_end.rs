@@ -1,0 +1,83 @@
+//! Short runs in which several processes meet at the new end of a file, just when another machine shortens it. The
+//! general runs reach these races too seldom.
+
+use crate::calls::{File, Lock, Read, setattr};
+use crate::dice::{self, one_in, pick};
+use crate::inode::Inode;
+use crate::server::{PAGE, Thread};
+use crate::{run_seeds, start_machines};
+use futures::future::join_all;
+use holdfast_proto::limits::LOCK_LAST_BYTE;
+use holdfast_proto::pb::LockMode;
+use std::sync::Arc;
+use std::time::Duration;
+
+const NEW_END: usize = PAGE / 2;
+/// Until the mount counts all its replies as taken.
+const REST: Duration = Duration::from_secs(1);
+
+fn thread(number: u32) -> Thread {
+    Thread { number, is_hidden: false }
+}
+
+/// Two machines, and a file of one page that some readers have open on the second.
+async fn start() -> (Vec<Arc<Inode>>, Vec<File>) {
+    let machines = start_machines(2).await;
+    let writer = File::open(&machines[0], thread(1), libc::O_RDWR).await;
+    writer.write(Some(0), &[1; PAGE], false).await;
+    writer.close().await;
+    let readers = join_all((101..105).map(|number| File::open(&machines[1], thread(number), libc::O_RDONLY))).await;
+    tokio::time::sleep(REST).await;
+    (machines, readers)
+}
+
+async fn read_beside_others() {
+    let (machines, readers) = start().await;
+    let follow = async |reader: &File| {
+        for _ in 0..6 {
+            reader.read(Read::Plain, PAGE..2 * PAGE).await;
+        }
+    };
+    let read = async {
+        dice::sleep(10).await;
+        let cells = readers[0].read(Read::Sendfile, 0..PAGE).await.unwrap_or_default();
+        assert!(!cells.contains(&0), "zeros: {cells:?}");
+    };
+    tokio::join!(read, join_all(readers[1..].iter().map(follow)), setattr(&machines[0], thread(1), Some(NEW_END)));
+}
+
+async fn write_beside_readers() {
+    let (machines, readers) = start().await;
+    let writer = File::open(&machines[1], thread(100), libc::O_RDWR).await;
+    setattr(&machines[0], thread(1), Some(NEW_END)).await;
+    let read = async |reader: &File| {
+        dice::sleep(10).await;
+        reader.fstat().await;
+        reader.read(pick(&[Read::Plain, Read::Sendfile]), 0..2 * PAGE).await;
+    };
+    let cell = pick(&[0, 2, 2, 2]);
+    let write = async {
+        let locks = one_in(2);
+        if locks {
+            writer.lock(Lock::Flock, LockMode::Exclusive, &(0..=LOCK_LAST_BYTE)).await;
+        } else {
+            writer.fstat().await;
+        }
+        let interruptions = writer.write(Some(NEW_END), &[cell], false).await;
+        assert!(interruptions <= usize::from(!locks), "EINTR {interruptions} times, with a lock: {locks}");
+        writer.fsync().await;
+    };
+    tokio::join!(join_all(readers.iter().map(read)), write);
+    let checker = File::open(&machines[0], thread(1), libc::O_RDONLY).await;
+    assert_eq!(checker.read(Read::Direct, NEW_END..PAGE).await, Some(vec![cell]), "a lost write");
+}
+
+#[test]
+fn a_reply_with_the_old_size_brings_a_reader_no_zeros() {
+    run_seeds(|| Box::pin(read_beside_others()), 500);
+}
+
+#[test]
+fn a_reader_that_lowers_the_size_clears_no_write() {
+    run_seeds(|| Box::pin(write_beside_readers()), 500);
+}
