@@ -3,9 +3,12 @@
 
 use super::Data;
 use super::inode::{Inode, Times};
+use futures::future::join;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
+use holdfast_meta::cork::corked;
 use holdfast_proto::pb;
+use std::pin::pin;
 use std::sync::Arc;
 
 impl Times {
@@ -59,7 +62,7 @@ impl<M: MetaApi> Data<M> {
         let times = inode.state.lock().times.clone();
         let Some(times) = times else { return self.flush_written(inode).await };
         let set = || self.meta.mutate(&times.creds, times.clone().into_op(inode.ino));
-        let (flushed, mut answer) = futures::future::join(self.flush_written(inode), set()).await;
+        let (flushed, mut answer) = corked(pin!(join(self.flush_written(inode), set()))).await;
         let flushed = flushed?;
         // The data came second, and its commit has set other times. Newer data keeps those.
         let is_overtaken = |attr: &pb::Attr| {

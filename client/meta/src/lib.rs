@@ -11,6 +11,8 @@ pub mod client;
 mod client_test;
 pub mod config;
 pub mod connection;
+#[doc(hidden)]
+pub mod cork;
 pub mod leases;
 pub mod outcome;
 #[doc(hidden)]

@@ -122,7 +122,7 @@ impl Link {
         let poke = std::mem::take(&mut core.driver_idle);
         drop(core);
         if let Some(waker) = waker {
-            waker.wake();
+            crate::cork::wake(waker);
         }
         if poke {
             self.poke.notify_one();

@@ -4,11 +4,14 @@
 use crate::pages::Pages;
 use crate::privileges::{CHOWN, DAC_OVERRIDE, FOWNER, FSETID};
 use crate::{Caller, Vfs, attr_of};
+use futures::future::join;
 use holdfast_common::error::ClientError;
 use holdfast_data::Times;
 use holdfast_meta::MetaApi;
+use holdfast_meta::cork::corked;
 use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::{FsErrno, pb};
+use std::pin::pin;
 use std::time::Instant;
 
 /// The attributes to change.
@@ -161,7 +164,7 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<Option<pb::Attr>, ClientError> {
         let sets_times = op.atime.is_some() || op.mtime.is_some();
         let (flushed, set) =
-            futures::future::join(self.data.flush_ino(op.ino), self.change_file(caller, creds, op.ino, op)).await;
+            corked(pin!(join(self.data.flush_ino(op.ino), self.change_file(caller, creds, op.ino, op)))).await;
         // Other changes do not depend on the data. Its own next flush tells what is wrong.
         if sets_times {
             flushed?;
