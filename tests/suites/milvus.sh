@@ -28,6 +28,11 @@ packages etcd-server redis-server || die "etcd or Redis does not install"
 virtualenv "$MILVUS_TOOLS" milvus==2.3.5 pymilvus==2.3.8 'marshmallow<4' 'setuptools<80' 'numpy<2' pyyaml ||
   die "Milvus does not install"
 install_kafka || die "Kafka does not install"
+if [[ " $* " == *" timing "* && ! -x $BIN/examples/far_store ]]; then
+  [ "${PROFILE:-}" = release ] || die "timing needs PROFILE=release"
+  (cd "$root" && cargo build --release --workspace --features jemalloc --example far_store) ||
+    die "the store does not build"
+fi
 # Milvus listens on all addresses.
 isolate "$@"
 volume_start vectors

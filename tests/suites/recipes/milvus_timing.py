@@ -57,6 +57,9 @@ def one_round(name, writer_seconds, reader_seconds):
     collection = new_collection(name)
     ids = numpy.arange(len(VECTORS))
     insert(collection, ids)
+    # Earlier calls do not count.
+    writer_seconds()
+    reader_seconds()
     began = time.monotonic()
     collection.flush(timeout=TIMEOUT_S)
     utility.wait_for_index_building_complete(name, timeout=TIMEOUT_S)
