@@ -1,7 +1,7 @@
 //! Pure: a thread that takes a smaller size from a reply clears the tail of the new last page. It does not lock the
 //! inode, so it may clear the bytes of a write that the mount has not read yet.
 //!
-//! Invariant: no write that may have been cleared is accepted.
+//! Invariant: a write with only zeros in a tail is accepted only as the retry of a refused one.
 
 use super::transfers::overlap;
 use super::{Fill, Next, Pages, Pending, REPLY_TIMEOUT, Route, Write};
@@ -18,6 +18,14 @@ struct Tail {
     unlock: Pending,
 }
 
+/// An attempt to write into one tail.
+#[derive(Debug, PartialEq, Eq)]
+struct Attempt {
+    tail_start: u64,
+    /// The part of the write in that tail.
+    part: Range<u64>,
+}
+
 /// What the kernel may still clear of one file.
 #[derive(Debug, Default)]
 pub(super) struct Tails {
@@ -26,13 +34,14 @@ pub(super) struct Tails {
     /// Since then, no page behind this offset was filled.
     filled_end: u64,
     pending: Vec<Tail>,
-    /// The last write to a tail was refused. The kernel clears a tail only once, so the next one is sound.
-    has_refused: bool,
+    /// The last write to a tail, if it was refused. The kernel clears a tail only once, so its retry is sound.
+    refused: Option<Attempt>,
 }
 
 impl Tails {
     pub fn shorten(&mut self, size: u64) {
         self.is_shortened = true;
+        self.refused = None;
         self.filled_end = size.next_multiple_of(page_bytes());
     }
 
@@ -78,7 +87,9 @@ impl Pages {
         self.tails.is_shortened &= self.may_be_long();
         let mut pending = std::mem::take(&mut self.tails.pending);
         pending.retain(|it| it.replies.is_pending(now) || it.unlock.is_pending(now) || self.is_filling(&it.range));
-        self.tails.has_refused &= !pending.is_empty();
+        if pending.is_empty() {
+            self.tails.refused = None;
+        }
         self.tails.pending = pending;
     }
 
@@ -99,17 +110,27 @@ impl Pages {
             is_whole || page_end <= self.tails.filled_end
         };
         let unlocked = self.tails.pending.iter().filter(|tail| is_unlocked(tail.range.end));
-        let mut parts = unlocked.filter_map(|tail| overlap(&tail.range, &write.range)).peekable();
-        if write.route != Route::Pages || parts.peek().is_none() {
+        let attempt = |tail: &Tail| {
+            let part = overlap(&tail.range, &write.range)?;
+            Some(Attempt { tail_start: tail.range.start, part })
+        };
+        let mut attempts: Vec<Attempt> = unlocked.filter_map(attempt).collect();
+        if write.route != Route::Pages || attempts.is_empty() {
             return false;
         }
         let index = |offset: u64| (offset - write.range.start) as usize;
-        let has_zeros = parts.any(|part| bytes[index(part.start)..index(part.end)].iter().all(|byte| *byte == 0));
-        self.tails.has_refused = has_zeros && !self.tails.has_refused;
-        if self.tails.has_refused {
-            self.leave_blank(write.range.end);
+        let is_zeros = |part: &Range<u64>| bytes[index(part.start)..index(part.end)].iter().all(|byte| *byte == 0);
+        let refused = self.tails.refused.take();
+        let is_retry = attempts == refused.as_slice();
+        if is_retry || !attempts.iter().any(|attempt| is_zeros(&attempt.part)) {
+            return false;
         }
-        self.tails.has_refused
+        // With several tails, another one may clear the retry.
+        if attempts.len() == 1 {
+            self.tails.refused = attempts.pop();
+        }
+        self.leave_blank(write.range.end);
+        true
     }
 }
 
@@ -117,15 +138,56 @@ impl Pages {
 mod tests {
     use super::*;
 
+    /// Another client shortens the file, and this thread gets the new size.
+    fn shorten(pages: &mut Pages, thread: u32, size: u64) {
+        pages.kept.size_max = 1 << 30;
+        pages.tails.shorten(size);
+        pages.add_tail(thread, size, Instant::now());
+    }
+
+    fn refuses_zeros(pages: &mut Pages, range: Range<u64>) -> bool {
+        let zeros = vec![0; (range.end - range.start) as usize];
+        pages.may_be_cleared(&Write { thread: 1, route: Route::Pages, range, appends: false }, &zeros)
+    }
+
     #[test]
     fn a_file_that_is_written_anew_beside_a_watcher_gets_no_refusal() {
         let mut pages = Pages::default();
-        pages.kept.size_max = 1 << 30;
-        pages.tails.shorten(0);
-        let write = |range| Write { thread: 1, route: Route::Pages, range, appends: false };
-        let zeros = vec![0; page_bytes() as usize];
+        shorten(&mut pages, 2, 0);
         pages.add_tail(2, 100, Instant::now());
-        assert!(!pages.may_be_cleared(&write(100..100 + page_bytes()), &zeros));
-        assert!(pages.may_be_cleared(&write(0..page_bytes()), &zeros), "a whole page is unlocked");
+        assert!(!refuses_zeros(&mut pages, 100..100 + page_bytes()));
+        assert!(refuses_zeros(&mut pages, 0..page_bytes()), "a whole page is unlocked");
+    }
+
+    #[test]
+    fn a_refusal_vouches_for_no_other_write() {
+        let mut pages = Pages::default();
+        shorten(&mut pages, 2, 100);
+        assert!(refuses_zeros(&mut pages, 100..110));
+        assert!(refuses_zeros(&mut pages, 200..210));
+        assert!(!refuses_zeros(&mut pages, 200..210));
+        assert!(refuses_zeros(&mut pages, 200..210), "this is a new write");
+    }
+
+    #[test]
+    fn a_second_shortening_may_clear_the_retry() {
+        for size in [100, 50] {
+            let mut pages = Pages::default();
+            shorten(&mut pages, 2, 100);
+            assert!(refuses_zeros(&mut pages, 100..110));
+            shorten(&mut pages, 3, size);
+            assert!(refuses_zeros(&mut pages, 100..110), "at {size}");
+        }
+    }
+
+    #[test]
+    fn each_of_two_tails_may_clear_one_attempt() {
+        let mut pages = Pages::default();
+        shorten(&mut pages, 2, 100);
+        shorten(&mut pages, 3, 50);
+        assert!(refuses_zeros(&mut pages, 100..110));
+        pages.confirm_replies_to(2);
+        assert!(refuses_zeros(&mut pages, 100..110));
+        assert!(!refuses_zeros(&mut pages, 100..110));
     }
 }
