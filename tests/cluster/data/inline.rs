@@ -69,6 +69,9 @@ fn small_files_share_objects_and_leave_none_behind() {
     check_all(&loaded.dir, FILES * 3 / 4);
     other.holdfast(&["fsck", &copy, "--deep"]).ok("fsck of the copy");
     loaded.umount_when_idle();
+    // The load has made the other cluster the owner of the objects.
+    drop(other);
+    cluster.holdfast(&["owner", &meta, "--take"]).ok("owner");
 
     (0..10).for_each(|number| fs::remove_dir_all(writer.path(&format!("d{number}"))).expect("removes"));
     let is_empty = || object_count(&bucket) == 0 && status(&cluster, &meta)["inline_bytes"] == 0;

@@ -17,7 +17,9 @@ const FILES_COUNT: usize = LIMIT_BYTES / DIRTY_BYTES + 1;
 #[test]
 fn a_new_process_takes_over_after_the_oom_killer() {
     let ((_cluster, meta), cgroup) = (volume(), Cgroup::new(LIMIT_BYTES));
-    let (mount, other) = (Mount::start_lasting(&meta, &[]), Mount::start(&meta));
+    // The default would shrink to fit the limit.
+    let mount = Mount::start_lasting(&meta, &["--buffer-size", "256MiB"]);
+    let other = Mount::start(&meta);
     let paths: Vec<_> = (0..FILES_COUNT).map(|number| mount.path(&number.to_string())).collect();
     paths.iter().for_each(|path| write_alone(path.clone(), Vec::new()));
     let program = Locker::new(&paths.iter().map(PathBuf::as_path).collect::<Vec<_>>());

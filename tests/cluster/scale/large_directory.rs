@@ -59,6 +59,7 @@ fn list(dir: &Path, count: usize) {
 
 #[test]
 fn a_large_directory_is_made_listed_and_removed_in_bounded_memory() {
+    shared::replicated_cluster();
     let meta = shared::own_volume().0;
     let mount = Mount::start_as(&meta, &[], |mut command| {
         command.env("HOLDFAST_TEST_META_CACHE_BYTES", "4000000");
