@@ -5,6 +5,7 @@
 
 mod refresh;
 mod replies;
+mod retries;
 mod tails;
 mod transfers;
 #[cfg(test)]

@@ -72,6 +72,36 @@ async fn write_beside_readers() {
     assert_eq!(checker.read(Read::Direct, NEW_END..PAGE).await, Some(vec![cell]), "a lost write");
 }
 
+/// A reader's next request proves that it has cleared the tail, but it may overtake the write that it has cleared.
+async fn write_beside_an_opener() {
+    let (machines, readers) = start().await;
+    let writer = File::open(&machines[1], thread(100), libc::O_RDWR).await;
+    setattr(&machines[0], thread(1), Some(NEW_END)).await;
+    let open = async {
+        readers[0].fstat().await;
+        File::open(&machines[1], thread(101), libc::O_RDONLY).await
+    };
+    let write = async {
+        dice::sleep(10).await;
+        writer.write(Some(0), &[2; PAGE], false).await;
+        writer.fsync().await;
+    };
+    tokio::join!(open, write);
+    let checker = File::open(&machines[0], thread(1), libc::O_RDONLY).await;
+    assert_eq!(checker.read(Read::Direct, 0..PAGE).await, Some(vec![2; PAGE]), "a lost write");
+}
+
+async fn write_zeros_in_turns() {
+    let (machines, readers) = start().await;
+    let first = File::open(&machines[1], thread(99), libc::O_RDWR).await;
+    let second = File::open(&machines[1], thread(100), libc::O_RDWR).await;
+    setattr(&machines[0], thread(1), Some(NEW_END)).await;
+    readers[0].fstat().await;
+    let writes = [first.write(Some(NEW_END), &[0], false), second.write(Some(NEW_END + 1), &[0], false)];
+    let interruptions = join_all(writes).await;
+    assert!(interruptions.iter().all(|count| *count <= 1), "EINTR {interruptions:?} times");
+}
+
 #[test]
 fn a_reply_with_the_old_size_brings_a_reader_no_zeros() {
     run_seeds(|| Box::pin(read_beside_others()), 500);
@@ -80,4 +110,14 @@ fn a_reply_with_the_old_size_brings_a_reader_no_zeros() {
 #[test]
 fn a_reader_that_lowers_the_size_clears_no_write() {
     run_seeds(|| Box::pin(write_beside_readers()), 500);
+}
+
+#[test]
+fn a_request_that_overtakes_a_cleared_write_does_not_hide_it() {
+    run_seeds(|| Box::pin(write_beside_an_opener()), 2000);
+}
+
+#[test]
+fn two_writers_of_zeros_do_not_starve_each_other() {
+    run_seeds(|| Box::pin(write_zeros_in_turns()), 50);
 }

@@ -1,8 +1,9 @@
 //! Pure: a thread that takes a smaller size from a reply clears the tail of the new last page. It does not lock the
 //! inode, so it may clear the bytes of a write that the mount has not read yet.
 //!
-//! Invariant: a write with only zeros in a tail is accepted only as the retry of a refused one.
+//! Invariant: a write with only zeros in a tail is accepted only when `retries` has proved them real.
 
+use super::retries::{Retries, TailId};
 use super::transfers::overlap;
 use super::{Fill, Next, Pages, Pending, REPLY_TIMEOUT, Route, Write};
 use crate::pages::page_bytes;
@@ -12,18 +13,13 @@ use std::time::Instant;
 /// The bytes from the size in a reply to the end of their page.
 #[derive(Debug)]
 struct Tail {
+    id: TailId,
     range: Range<u64>,
     replies: Pending,
     /// The end of a fill for which the threads may have waited.
     unlock: Pending,
-}
-
-/// An attempt to write into one tail.
-#[derive(Debug, PartialEq, Eq)]
-struct Attempt {
-    tail_start: u64,
-    /// The part of the write in that tail.
-    part: Range<u64>,
+    /// The thread has sent its next request. That may have overtaken a write which the thread has cleared.
+    is_confirmed: bool,
 }
 
 /// What the kernel may still clear of one file.
@@ -34,19 +30,26 @@ pub(super) struct Tails {
     /// Since then, no page behind this offset was filled.
     filled_end: u64,
     pending: Vec<Tail>,
-    /// The last write to a tail, if it was refused. The kernel clears a tail only once, so its retry is sound.
-    refused: Option<Attempt>,
+    shortenings: u64,
+    retries: Retries,
 }
 
 impl Tails {
     pub fn shorten(&mut self, size: u64) {
         self.is_shortened = true;
-        self.refused = None;
+        self.shortenings += 1;
         self.filled_end = size.next_multiple_of(page_bytes());
     }
 
     pub fn confirm_by(&mut self, thread: u32) {
-        self.pending.retain(|tail| !tail.replies.is_of(thread));
+        for tail in &mut self.pending {
+            tail.is_confirmed |= tail.replies.is_of(thread);
+        }
+    }
+
+    /// They cannot clear a write that begins from now on.
+    fn forget_confirmed(&mut self) {
+        self.pending.retain(|tail| !tail.is_confirmed);
     }
 
     /// The mount's own stat(2) has seen the smaller size, and has ended. If only one thread got replies, that was it.
@@ -63,6 +66,17 @@ impl Tails {
             }
         }
     }
+
+    fn may_have_cleared(&self, tail: &Tail, write: &Write, bytes: &[u8]) -> bool {
+        let Some(part) = overlap(&tail.range, &write.range) else { return false };
+        // The kernel keeps a page locked during the request, unless it has all the bytes of that page.
+        let page_end = tail.range.end;
+        let is_whole = write.range.start <= page_end - page_bytes() && page_end <= write.range.end;
+        let is_unlocked = is_whole || page_end <= self.filled_end;
+        let index = |offset: u64| (offset - write.range.start) as usize;
+        let is_zeros = bytes[index(part.start)..index(part.end)].iter().all(|byte| *byte == 0);
+        is_unlocked && is_zeros && !tail.replies.is_of(write.thread)
+    }
 }
 
 impl Pages {
@@ -75,8 +89,10 @@ impl Pages {
         if range.is_empty() {
             return;
         }
-        let same = self.tails.pending.pop_if(|tail| tail.range == range);
-        let mut tail = same.unwrap_or(Tail { range, replies: Pending::default(), unlock: Pending::default() });
+        let id = TailId { shortenings: self.tails.shortenings, start: size };
+        let same = self.tails.pending.pop_if(|tail| tail.id == id);
+        let new = Tail { id, range, replies: Pending::default(), unlock: Pending::default(), is_confirmed: false };
+        let mut tail = same.filter(|tail| !tail.is_confirmed).unwrap_or(new);
         // An earlier thread may wait for the page beyond its timeout.
         let is_alone = tail.replies.until.is_none() || tail.replies.is_of(thread);
         tail.replies.add(if is_alone { thread } else { 0 }, now);
@@ -87,14 +103,12 @@ impl Pages {
         self.tails.is_shortened &= self.may_be_long();
         let mut pending = std::mem::take(&mut self.tails.pending);
         pending.retain(|it| it.replies.is_pending(now) || it.unlock.is_pending(now) || self.is_filling(&it.range));
-        if pending.is_empty() {
-            self.tails.refused = None;
-        }
         self.tails.pending = pending;
     }
 
     /// Done when the holder of a lock may write. While further replies may lower the size, waiting is of no use.
-    pub fn wait_for_tails(&self, now: Instant) -> Next<()> {
+    pub fn wait_for_tails(&mut self, now: Instant) -> Next<()> {
+        self.tails.forget_confirmed();
         if self.tails.is_shortened || self.tails.pending.is_empty() {
             return Next::Done(());
         }
@@ -104,30 +118,15 @@ impl Pages {
     /// Whether the program must repeat a write, because it has only zeros in a tail.
     pub fn may_be_cleared(&mut self, write: &Write, bytes: &[u8]) -> bool {
         self.tails.confirm_by(write.thread);
-        // The kernel keeps a page locked during the request, unless it has all the bytes of that page.
-        let is_unlocked = |page_end: u64| {
-            let is_whole = write.range.start <= page_end - page_bytes() && page_end <= write.range.end;
-            is_whole || page_end <= self.tails.filled_end
-        };
-        let unlocked = self.tails.pending.iter().filter(|tail| is_unlocked(tail.range.end));
-        let attempt = |tail: &Tail| {
-            let part = overlap(&tail.range, &write.range)?;
-            Some(Attempt { tail_start: tail.range.start, part })
-        };
-        let mut attempts: Vec<Attempt> = unlocked.filter_map(attempt).collect();
-        if write.route != Route::Pages || attempts.is_empty() {
+        if write.route != Route::Pages {
             return false;
         }
-        let index = |offset: u64| (offset - write.range.start) as usize;
-        let is_zeros = |part: &Range<u64>| bytes[index(part.start)..index(part.end)].iter().all(|byte| *byte == 0);
-        let refused = self.tails.refused.take();
-        let is_retry = attempts == refused.as_slice();
-        if is_retry || !attempts.iter().any(|attempt| is_zeros(&attempt.part)) {
+        let suspects = self.tails.pending.iter().filter(|tail| self.tails.may_have_cleared(tail, write, bytes));
+        let suspects = suspects.map(|tail| tail.id).collect();
+        // This write has locked the inode, so no other one is on its way.
+        self.tails.forget_confirmed();
+        if self.tails.retries.is_intact(write, bytes, suspects) {
             return false;
-        }
-        // With several tails, another one may clear the retry.
-        if attempts.len() == 1 {
-            self.tails.refused = attempts.pop();
         }
         self.leave_blank(write.range.end);
         true
@@ -182,12 +181,21 @@ mod tests {
 
     #[test]
     fn each_of_two_tails_may_clear_one_attempt() {
+        for size in [100, 50] {
+            let mut pages = Pages::default();
+            shorten(&mut pages, 2, 100);
+            shorten(&mut pages, 3, size);
+            let refusals = [(); 3].map(|()| refuses_zeros(&mut pages, 100..110));
+            assert_eq!(refusals, [true, true, false], "at {size}");
+        }
+    }
+
+    #[test]
+    fn a_confirmed_tail_concerns_only_the_next_write() {
         let mut pages = Pages::default();
         shorten(&mut pages, 2, 100);
-        shorten(&mut pages, 3, 50);
-        assert!(refuses_zeros(&mut pages, 100..110));
         pages.confirm_replies_to(2);
         assert!(refuses_zeros(&mut pages, 100..110));
-        assert!(!refuses_zeros(&mut pages, 100..110));
+        assert!(!refuses_zeros(&mut pages, 200..210));
     }
 }
