@@ -12,6 +12,7 @@ use holdfast_notes::{Edit, Notes, kinds};
 use holdfast_proto::pb;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -198,9 +199,9 @@ impl State {
         }
     }
 
-    /// Whether `own_since` may still move back.
-    pub fn is_overtaken(&self) -> bool {
-        self.overtaken.is_some()
+    /// From `own_since` to the newest version. None: `own_since` may still move back.
+    pub fn settled_versions(&self) -> Option<RangeInclusive<u64>> {
+        self.overtaken.is_none().then_some(self.own_since..=self.version)
     }
 
     /// With an answer or without.

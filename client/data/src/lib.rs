@@ -341,12 +341,16 @@ impl<M: MetaApi> Data<M> {
         Some((state.own_since..=state.version, state.size_now()))
     }
 
-    /// Waits for the answer to a commit that newer attributes have overtaken.
+    /// The versions of `known`, at a moment when no commit of this mount looks like another client's. If newer
+    /// attributes have overtaken the answer to a commit, it waits for that answer.
     #[doc(hidden)]
-    pub async fn settle(&self, ino: u64) {
-        if let Some(inode) = self.inode(ino).filter(|inode| inode.state.lock().is_overtaken()) {
-            drop(inode.commits.lock().await);
+    pub async fn settled_versions(&self, ino: u64) -> Option<RangeInclusive<u64>> {
+        let inode = self.inode(ino)?;
+        if let Some(versions) = inode.state.lock().settled_versions() {
+            return Some(versions);
         }
+        let _no_commit = inode.commits.lock().await;
+        inode.state.lock().settled_versions()
     }
 
     /// Newest known data version of an open inode.

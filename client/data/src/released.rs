@@ -1,4 +1,4 @@
-//! What version 0.4 offered and the client no longer uses.
+//! What earlier versions offered and the client no longer uses.
 
 use super::{Data, OpenFile, Unsaved};
 use holdfast_common::error::ClientError;
@@ -46,5 +46,11 @@ impl<M: MetaApi> Data<M> {
     /// the data.
     pub fn own_versions(&self, ino: u64) -> Option<RangeInclusive<u64>> {
         self.known(ino).map(|(own, _)| own)
+    }
+
+    /// Waits for the answer to a commit that newer attributes have overtaken.
+    #[doc(hidden)]
+    pub async fn settle(&self, ino: u64) {
+        self.settled_versions(ino).await;
     }
 }

@@ -78,6 +78,7 @@ fn own_commits_cost_no_pages_while_other_threads_open_lock_and_stat_the_file() {
     let mut mapping = Mapping::of(&written);
     // SAFETY: the range is mapped, and mlock does not change it.
     assert_eq!(unsafe { libc::mlock(mapping.bytes().as_ptr().cast(), 4096) }, 0, "mlock");
+    let reads_before = mount.request_count("read");
     let look = || {
         while !is_done.load(Relaxed) {
             let file = File::open(&path).expect("opens");
@@ -92,6 +93,5 @@ fn own_commits_cost_no_pages_while_other_threads_open_lock_and_stat_the_file() {
         is_done.store(true, Relaxed);
         committed.expect("commits");
     });
-    let reads = mount.request_count("read");
-    assert!(reads < COMMITS / 20, "{reads} reads");
+    assert_eq!(mount.request_count("read"), reads_before);
 }

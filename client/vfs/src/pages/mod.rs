@@ -142,9 +142,14 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Attributes may overtake the answer to a commit. Until that answer, the commit looks like another client's.
-    async fn wait_for_own_commit(&self, ino: u64) {
-        if self.kernel.get().is_some() && !planted(Bug::OwnCommitIsForeign) {
-            self.data.settle(ino).await;
+    /// So the goal comes from a moment without such a commit, if `data` knew of `version_min` by then.
+    async fn refresh_goal(&self, ino: u64, version_min: u64) -> RefreshGoal {
+        if self.kernel.get().is_none() || planted(Bug::OwnCommitIsForeign) {
+            return RefreshGoal::default();
+        }
+        match self.data.settled_versions(ino).await {
+            Some(own) if *own.end() >= version_min => RefreshGoal::of_version(*own.start()),
+            _ => RefreshGoal::default(),
         }
     }
 
@@ -184,8 +189,7 @@ impl<M: MetaApi> PageCache<M> {
 
     /// Returns when the kernel shows all that `data` knows of an open file now.
     pub async fn refresh(self: &Arc<Self>, ino: u64) {
-        let mut goal = RefreshGoal::default();
-        self.wait_for_own_commit(ino).await;
+        let mut goal = self.refresh_goal(ino, 0).await;
         self.run(ino, |pages, known, now| pages.refresh(&mut goal, known, now)).await;
     }
 
@@ -218,8 +222,7 @@ impl<M: MetaApi> PageCache<M> {
     /// Prepares the kernel for a reply to a lookup or a getattr. `is_for_size`: no program sees the reply.
     pub async fn show(self: &Arc<Self>, thread: u32, attr: &mut pb::Attr, is_for_size: bool) {
         let Some(shown) = known_of(attr) else { return };
-        let mut goal = RefreshGoal::default();
-        self.wait_for_own_commit(attr.ino).await;
+        let mut goal = self.refresh_goal(attr.ino, shown.version).await;
         let decide = |pages: &mut Pages, known: Known, now| {
             pages.confirm_replies_to(thread);
             if pages.handles > 0 && known.version < shown.version && self.data.is_open(attr.ino) {

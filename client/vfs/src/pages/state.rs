@@ -147,6 +147,12 @@ pub struct RefreshGoal {
     second_drop: Option<u64>,
 }
 
+impl RefreshGoal {
+    pub fn of_version(version: u64) -> RefreshGoal {
+        RefreshGoal { version: Some(version), ..RefreshGoal::default() }
+    }
+}
+
 /// The mount's model of the kernel's cache of one file. Each `Pending` is a timer for one kind of message.
 #[derive(Debug, Default)]
 pub struct Pages {
