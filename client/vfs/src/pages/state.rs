@@ -212,7 +212,7 @@ impl Pages {
         if self.may_be_long() && self.kept.forced.is_none_or(|it| it.size > known.size) {
             self.tails.shorten(known.size);
         }
-        self.leave_blank(self.kept.cached.end.max(self.kept.blank_end));
+        self.leave_blank(self.kept.blank_end);
         let kept = &mut self.kept;
         let has_size = (kept.newest, kept.size_min, kept.size_max) == (known.version, known.size, known.size);
         if kept.version == known.version && kept.version != 0 {

@@ -154,7 +154,7 @@ impl File {
 
     // ---- reading -----------------------------------------------------------------------------------------------
 
-    /// None: a read of a page has failed. After the first page, read(2) returns what it has instead.
+    /// None: a read of a page has failed. The program gets EINTR or SIGBUS, or after the first page a short count.
     pub async fn read(&self, way: Read, cells: Range<usize>) -> Option<Vec<Cell>> {
         let inode = &self.inode;
         if way == Read::Direct || (self.bypasses_pages && way != Read::Mapped) {
@@ -173,9 +173,7 @@ impl File {
         let (mut read, mut at) = (Vec::new(), cells.start);
         while at < end() {
             // `filemap_read` looks at the size again when it has the page.
-            let Some(page) = self.get_page(at / PAGE, way == Read::Mapped).await else {
-                return (way != Read::Mapped && !read.is_empty()).then_some(read);
-            };
+            let page = self.get_page(at / PAGE, way == Read::Mapped).await?;
             let stop = end().min((at / PAGE + 1) * PAGE);
             read.extend((at..stop).map(|at| page[at % PAGE]));
             at = at.max(stop);
@@ -197,7 +195,10 @@ impl File {
                 let next = self.read_ahead(index);
                 dice::one_in(3).then(|| self.read_ahead(next));
             }
-            if !inode.lock_page(index, !reads_ahead || index * PAGE >= inode.size()).await {
+            pause().await;
+            // `filemap_create_folio`: the page may have been dropped since the read-ahead.
+            let is_missing = !inode.state.lock().pages.contains_key(&index);
+            if !inode.lock_page(index, is_missing).await {
                 continue;
             }
             match inode.page(index, |page| page.is_uptodate) {

@@ -9,6 +9,7 @@ use crate::{run_seeds, start_machines};
 use futures::future::join_all;
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::pb::LockMode;
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,6 +45,35 @@ async fn read_beside_others() {
         assert!(!cells.contains(&0), "zeros: {cells:?}");
     };
     tokio::join!(read, join_all(readers[1..].iter().map(follow)), setattr(&machines[0], thread(1), Some(NEW_END)));
+}
+
+/// The end moves up and down within the second page, which the kernel then reads alone.
+async fn read_a_later_page() {
+    let (machines, readers) = start().await;
+    let writer = File::open(&machines[0], thread(1), libc::O_RDWR).await;
+    let is_over = Cell::new(false);
+    let resize = async {
+        for _ in 0..4 {
+            writer.write(Some(PAGE), &[1; PAGE], false).await;
+            writer.fsync().await;
+            dice::sleep(pick(&[3, 200])).await;
+            setattr(&machines[0], thread(1), Some(PAGE + NEW_END)).await;
+            dice::sleep(pick(&[3, 200])).await;
+        }
+        is_over.set(true);
+    };
+    let read = async |reader: &File| {
+        while !is_over.get() {
+            if one_in(2) {
+                reader.fstat().await;
+            }
+            let way = pick(&[Read::Plain, Read::Sendfile, Read::Direct]);
+            let cells = reader.read(way, 0..2 * PAGE).await.unwrap_or_default();
+            assert!(!cells.contains(&0), "zeros: {cells:?}");
+            dice::sleep(30).await;
+        }
+    };
+    tokio::join!(resize, join_all(readers.iter().map(read)));
 }
 
 async fn write_beside_readers() {
@@ -105,6 +135,11 @@ async fn write_zeros_in_turns() {
 #[test]
 fn a_reply_with_the_old_size_brings_a_reader_no_zeros() {
     run_seeds(|| Box::pin(read_beside_others()), 500);
+}
+
+#[test]
+fn a_machine_that_only_reads_gets_no_zeros_in_a_later_page() {
+    run_seeds(|| Box::pin(read_a_later_page()), 300);
 }
 
 #[test]

@@ -111,7 +111,7 @@ impl Bytes {
         let last = std::mem::replace(&mut client.shared, current.clone());
         drop(current);
         let file = file.filter(|_| last.number == client.shared.number);
-        if client.thread % 2 == 1 {
+        if client.is_bystander() {
             return client.look(file);
         }
         // After a failure nobody knows what the file has.
@@ -122,9 +122,19 @@ impl Bytes {
     }
 }
 
+/// If a later page of a read fails, the kernel returns the count of the bytes before it.
+fn may_hide_error(asked: &Range<usize>, count: usize) -> bool {
+    const PAGE_BYTES_MIN: usize = 4096;
+    (1..asked.len() * CELL).contains(&count) && (asked.start * CELL + count).is_multiple_of(PAGE_BYTES_MIN)
+}
+
 impl Client {
     fn new(dir: &Path, thread: u64, dice: StdRng, recorder: &Arc<Recorder>) -> Client {
         Client { dir: dir.into(), thread, syncs: false, dice, log: recorder.client_log(), shared: Arc::default() }
+    }
+
+    fn is_bystander(&self) -> bool {
+        self.thread % 2 == 1
     }
 
     /// None: the call has failed.
@@ -156,11 +166,24 @@ impl Client {
     fn read(&mut self, file: &File, cells: Range<usize>) -> Option<()> {
         let (way, shrinks, records) = (self.way(), self.shared.shrinks(), self.shared.has_records());
         let input = json!({"at": cells.start, "len": cells.len(), "way": format!("{way:?}"), "records": records});
-        let read = |way| loop {
-            match ways::read(file, way, cells.start * CELL, cells.len() * CELL) {
+        let read_once = |way, skipped| loop {
+            match ways::read(file, way, cells.start * CELL + skipped, cells.len() * CELL - skipped) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted && shrinks => {}
                 read => return read,
             }
+        };
+        let may_be_interrupted = shrinks && self.is_bystander();
+        let read = |way| -> io::Result<Vec<u8>> {
+            let mut bytes = read_once(way, 0)?;
+            // Only the next call tells the end of the file from an error, such as that of a killed mount.
+            while may_hide_error(&cells, bytes.len()) {
+                let rest = read_once(way, bytes.len())?;
+                if rest.is_empty() || !may_be_interrupted {
+                    break;
+                }
+                bytes.extend(rest);
+            }
+            Ok(bytes)
         };
         self.record("read", input, || {
             let mut bytes = read(way)?;

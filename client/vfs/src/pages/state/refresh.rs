@@ -42,7 +42,6 @@ impl Pages {
         }
         if let Step::Grow(size) = step {
             self.raise_size_max(size);
-            self.leave_blank(size);
         }
         self.notifications.add(0, now);
         self.running = Some(RunningStep {

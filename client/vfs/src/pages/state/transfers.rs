@@ -50,7 +50,7 @@ pub enum ShortRead {
     Answer,
     /// The size has changed since the read.
     ReadAgain,
-    /// The kernel might ignore that the answer is short, and show zeros. It asks again after an error.
+    /// The kernel might ignore that the answer is short, and show zeros. After an error, it or the program asks again.
     Refuse,
 }
 
@@ -81,7 +81,7 @@ pub(super) struct Transfers {
     short_reply: Pending,
     /// The size that this reply sets.
     short_end: u64,
-    /// Before this offset, the kernel may have pages without bytes. It reads those without read-ahead.
+    /// Before this offset, writes may have left pages without their other bytes. The kernel reads those only once.
     pub blank_end: u64,
     /// Direct writes that had to drop pages since the last fill.
     idle_drops: u32,
@@ -198,7 +198,7 @@ impl Pages {
             let quiet_at =
                 racing.filter(|message| !message.is_of(fill.thread)).filter_map(|message| message.until).max();
             if let Some(quiet_at) = quiet_at.filter(|quiet_at| *quiet_at > fill.arrived) {
-                // An error for a later page of a read(2) cuts it short, which programs take for the end of the file.
+                // The race may be only with the reader's own write, and an error would cut its read(2) short.
                 if !fill.is_ahead && (1..end.min(self.transfers.blank_end)).contains(&fill.range.start) {
                     self.cut(end, now);
                     return Next::Done(ShortRead::Answer);
@@ -227,7 +227,6 @@ impl Pages {
 
     fn refuse(&mut self, fill: &Fill) -> Next<ShortRead> {
         self.transfers.fills.retain(|(_, other)| other != fill);
-        self.leave_blank(fill.range.end);
         Next::Done(ShortRead::Refuse)
     }
 
