@@ -367,7 +367,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn flush(&self, req: &Request, ino: INodeNo, fh: FileHandle, owner: LockOwner, reply: ReplyEmpty) {
         let (fh, owner) = (Fh(fh.0), owner.0);
-        self.vfs.note_closer(fh, req.pid());
+        self.vfs.begin_close(fh, req.pid());
         let footprint = Footprint::through(Kind::Observes, fh);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.close(fh, owner).await };
         self.run_commit(footprint, (req, "flush", self.ino(ino)), reply, work, View::empty);

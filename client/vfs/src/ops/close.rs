@@ -22,6 +22,17 @@ impl<M: MetaApi> Vfs<M> {
         Ok(())
     }
 
+    /// Call it before `close`, while the thread waits. The request proves that its writes have returned.
+    #[doc(hidden)]
+    pub fn begin_close(&self, fh: Fh, thread: u32) {
+        self.note_closer(fh, thread);
+        if let Ok(handle) = self.file(fh)
+            && handle.writable
+        {
+            self.pages.update(handle.ino, |pages| pages.confirm_replies_to(thread));
+        }
+    }
+
     /// Flushes, then ends all range locks of the process in this file, taken with whichever descriptor (fcntl(2)).
     ///
     /// # Errors

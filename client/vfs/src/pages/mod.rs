@@ -199,7 +199,12 @@ impl<M: MetaApi> PageCache<M> {
         self.run(ino, |pages, _, now| pages.wait_for_tails(now)).await;
     }
 
-    async fn lower_size(&self, ino: u64, thread: u32) {
+    async fn lower_size(self: &Arc<Self>, ino: u64, thread: u32) {
+        // The descriptor of a hidden thread cannot be found.
+        if thread == 0 {
+            return;
+        }
+        self.run(ino, |pages, _, _| pages.wait_for_longer_forced()).await;
         let wanted = self.with(ino, |pages, _, _| pages.wants_shrink()).flatten();
         let (Some(kernel), Some(version)) = (self.kernel.get(), wanted) else { return };
         let (done, ended) = oneshot::channel();

@@ -61,9 +61,13 @@ struct Pending {
 }
 
 impl Pending {
+    fn to(thread: u32, now: Instant) -> Pending {
+        Pending { thread, until: Some(now + REPLY_TIMEOUT) }
+    }
+
     fn add(&mut self, thread: u32, now: Instant) {
         let is_alone = self.thread == thread || !self.is_pending(now);
-        *self = Pending { thread: if is_alone { thread } else { 0 }, until: Some(now + REPLY_TIMEOUT) };
+        *self = Pending::to(if is_alone { thread } else { 0 }, now);
     }
 
     fn is_pending(&self, now: Instant) -> bool {
@@ -116,7 +120,8 @@ struct ForcedSize {
 /// The size that the kernel has at least when the current call of a thread has returned.
 #[derive(Clone, Copy, Debug, Default)]
 struct Growth {
-    thread: u32,
+    /// The last reply that moves the size. Such calls lock the inode, so the earlier ones have returned.
+    reply: Pending,
     size: u64,
 }
 
@@ -273,8 +278,8 @@ impl Pages {
 
     /// A request that is neither a read nor a write: the thread's earlier calls have returned.
     pub fn confirm_replies_to(&mut self, thread: u32) {
-        if thread != 0 && self.growth.thread == thread {
-            self.raise_size_min(self.growth.size);
+        if self.growth.reply.is_of(thread) {
+            self.end_growth();
         }
         if self.kept.forced.is_some_and(|forced| forced.reply.is_of(thread)) {
             self.end_forced();
@@ -282,12 +287,11 @@ impl Pages {
         self.barrier.confirm_by(thread);
         self.tails.confirm_by(thread);
         self.transfers.write_replies.confirm_by(thread);
-        self.transfers.append_replies.confirm_by(thread);
     }
 
     /// A request for which the kernel has locked the inode: all earlier writes and truncations have returned.
     pub fn confirm_all_replies(&mut self) {
-        self.raise_size_min(self.growth.size);
+        self.end_growth();
         self.end_forced();
         self.transfers.forget_fills();
     }
@@ -334,16 +338,16 @@ impl Pages {
     /// A fallocate or a copy gets its reply. The kernel then raises its size to `end` by itself.
     pub fn extended(&mut self, thread: u32, end: u64, known: Known, now: Instant) {
         self.confirm_all_replies();
-        self.grown(thread, end, end.min(known.size));
+        self.grown(Pending::to(thread, now), end, end.min(known.size));
         self.transfers.write_replies.add(thread, now);
     }
 
     /// The kernel will take `kernel_end` for the end of a change that ends at `end`.
-    fn grown(&mut self, thread: u32, kernel_end: u64, end: u64) {
+    fn grown(&mut self, reply: Pending, kernel_end: u64, end: u64) {
         self.raise_size_max(kernel_end);
         self.size = self.size.max(end);
         self.running.iter_mut().for_each(|running| running.known.size = running.known.size.max(end));
-        self.growth = Growth { thread, size: self.growth.size.max(end.min(kernel_end)) };
+        self.growth = Growth { reply, size: self.growth.size.max(end.min(kernel_end)) };
     }
 
     fn raise_size_max(&mut self, size: u64) {
@@ -356,6 +360,14 @@ impl Pages {
         self.kept.size_max > self.running.as_ref().map_or(self.size, |running| running.known.size.min(self.size))
     }
 
+    /// Done when no forced reply can bring the kernel an old, larger size.
+    pub fn wait_for_longer_forced(&self) -> Next<()> {
+        match self.kept.forced {
+            Some(forced) if forced.size > self.size => Next::Wait(forced.reply.until),
+            _ => Next::Done(()),
+        }
+    }
+
     /// The argument for `shrunk`, if the holder of a lock might get an old, larger size.
     pub fn wants_shrink(&self) -> Option<u64> {
         (self.may_be_long() || self.is_inherited).then_some(self.kept.version)
@@ -366,7 +378,8 @@ impl Pages {
         self.is_inherited = false;
         self.tails.shrunk();
         let is_quiet = self.running.is_none() && self.kept.forced.is_none() && self.kept.resizes == 0;
-        if is_quiet && self.kept.version == version && !self.transfers.is_writing(now) {
+        let may_grow = self.transfers.is_writing() || self.growth.reply.is_pending(now);
+        if is_quiet && self.kept.version == version && !may_grow {
             self.kept.size_max = self.size;
             self.next_size_max = None;
         }
@@ -379,6 +392,11 @@ impl Pages {
 
     fn is_dropping(&self) -> bool {
         self.running.as_ref().is_some_and(|running| running.step == Step::Drop)
+    }
+
+    fn end_growth(&mut self) {
+        self.growth.reply = Pending::default();
+        self.raise_size_min(self.growth.size);
     }
 
     fn end_forced(&mut self) {

@@ -94,7 +94,11 @@ impl File {
         let File { inode, thread, fh, address, in_use, .. } = self;
         inode.write_back().await;
         drop(inode.lock.lock().await);
-        thread.ask("flush", inode.server.vfs.close(fh, thread.number.into())).await;
+        let flush = async {
+            inode.server.vfs.begin_close(fh, thread.caller().pid);
+            inode.server.vfs.close(fh, thread.number.into()).await
+        };
+        thread.ask("flush", flush).await;
         inode.state.lock().addresses.remove(&address);
         tokio::spawn(async move {
             drop(in_use.write().await);

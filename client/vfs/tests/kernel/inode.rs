@@ -265,9 +265,6 @@ impl KernelCache for Notifier {
 
     /// As client/fuse/src/adapter/restat.rs.
     fn shrink(&self, _: u64, thread: u32, done: oneshot::Sender<()>) {
-        if thread == 0 {
-            return;
-        }
         self.aside(done, move |inode| async move {
             loop {
                 let version = inode.state.lock().attr_version;

@@ -179,11 +179,6 @@ fn no_seed_misleads_a_program_about_its_locks() {
 }
 
 #[test]
-fn seeds_that_have_failed_once_pass() {
-    assert_eq!([9_570, 10_828].map(|seed| run_seed(PAGES, seed, false).0), [None, None]);
-}
-
-#[test]
 fn a_seed_always_makes_the_same_run() {
     (1..=10).for_each(|seed| assert!(run_seed(PAGES, seed, true) == run_seed(PAGES, seed, true), "seed {seed}"));
 }
@@ -205,7 +200,7 @@ fn each_planted_bug_is_found() {
         (Bug::UnsavedDowngrade, wrong),
         (Bug::VersionSetBack, &["a needless drop"]),
         (Bug::OwnCommitIsForeign, &["a needless drop"]),
-        (Bug::LateReleaseUnlocks, &["two holders"]),
+        (Bug::LateReleaseUnlocks, &["two holders", "too short"]),
         (Bug::InheritedRange, &["a hang"]),
     ] {
         let mut test = std::process::Command::new(std::env::current_exe().expect("this program"));

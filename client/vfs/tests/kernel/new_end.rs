@@ -5,7 +5,7 @@ use crate::calls::{File, Lock, Read, setattr};
 use crate::dice::{self, one_in, pick};
 use crate::inode::Inode;
 use crate::server::{PAGE, Thread};
-use crate::{run_seeds, start_machines};
+use crate::{run_seed, run_seeds, start_machines};
 use futures::future::join_all;
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::pb::LockMode;
@@ -76,6 +76,38 @@ async fn read_a_later_page() {
     tokio::join!(resize, join_all(readers.iter().map(read)));
 }
 
+/// Other threads have just changed the file. The lock must leave no doubt that they have taken their replies.
+async fn read_under_a_lock() {
+    let (machines, readers) = start().await;
+    for number in [98, 99] {
+        let writer = File::open(&machines[1], thread(number), libc::O_RDWR).await;
+        writer.write(Some(0), &[1], false).await;
+        if one_in(2) {
+            setattr(&machines[1], thread(number), Some(PAGE - 1)).await;
+        }
+        writer.close().await;
+    }
+    if one_in(2) {
+        setattr(&machines[1], thread(97), None).await;
+    }
+    setattr(&machines[0], thread(1), Some(NEW_END)).await;
+    readers[0].lock(Lock::Flock, LockMode::Shared, &(0..=LOCK_LAST_BYTE)).await;
+    assert_eq!(readers[0].read(Read::Mapped, 0..NEW_END).await, Some(vec![1; NEW_END]), "SIGBUS");
+}
+
+/// The mount cannot tell that both calls come from one thread.
+async fn read_back_in_hiding() {
+    let machines = start_machines(2).await;
+    let first = File::open(&machines[0], thread(1), libc::O_RDWR).await;
+    first.write(Some(0), &[1; 2 * PAGE], false).await;
+    first.close().await;
+    let file = File::open(&machines[1], Thread { number: 100, is_hidden: true }, libc::O_RDWR).await;
+    setattr(&machines[0], thread(1), Some(PAGE + NEW_END)).await;
+    file.fsync().await;
+    file.write(Some(PAGE), &[2], false).await;
+    assert_eq!(file.read(Read::Plain, PAGE - 1..2 * PAGE).await, Some(vec![1, 2, 1]));
+}
+
 async fn write_beside_readers() {
     let (machines, readers) = start().await;
     let writer = File::open(&machines[1], thread(100), libc::O_RDWR).await;
@@ -140,6 +172,21 @@ fn a_reply_with_the_old_size_brings_a_reader_no_zeros() {
 #[test]
 fn a_machine_that_only_reads_gets_no_zeros_in_a_later_page() {
     run_seeds(|| Box::pin(read_a_later_page()), 300);
+}
+
+#[test]
+fn a_growth_uncovers_no_tail_that_a_waiting_thread_clears() {
+    assert_eq!(run_seed(|| Box::pin(read_a_later_page()), 7869, false).0, None);
+}
+
+#[test]
+fn finished_changes_of_other_threads_interrupt_no_holder_of_a_lock() {
+    run_seeds(|| Box::pin(read_under_a_lock()), 100);
+}
+
+#[test]
+fn a_hidden_program_reads_back_its_write_to_a_later_page_in_one_call() {
+    run_seeds(|| Box::pin(read_back_in_hiding()), 50);
 }
 
 #[test]

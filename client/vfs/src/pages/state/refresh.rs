@@ -41,6 +41,9 @@ impl Pages {
             return Next::Wait(self.barrier.until);
         }
         if let Step::Grow(size) = step {
+            if let Some(until) = self.tails.late_until(now) {
+                return Next::Wait(Some(until));
+            }
             self.raise_size_max(size);
         }
         self.notifications.add(0, now);

@@ -2,7 +2,7 @@
 //!
 //! Invariant: no reply about an open file has a larger size than the one that goes with the kernel's pages.
 
-use super::{ForcedSize, Growth, Known, Next, Pages, Pending, REPLY_TIMEOUT, RefreshGoal, Step};
+use super::{ForcedSize, Growth, Known, Next, Pages, Pending, RefreshGoal, Step};
 use holdfast_proto::bugs::{Bug, planted};
 use std::time::Instant;
 
@@ -76,9 +76,9 @@ impl Pages {
         self.tails.is_shortened &= !is_truncation;
         self.add_tail(thread, self.size, now);
         self.raise_size_max(self.size);
-        self.kept.forced =
-            Some(ForcedSize { reply: Pending { thread, until: Some(now + REPLY_TIMEOUT) }, size: self.size });
-        self.growth = Growth { thread, size: self.size };
+        self.kept.forced = Some(ForcedSize { reply: Pending::to(thread, now), size: self.size });
+        // `forced` has the timer for this reply.
+        self.growth = Growth { reply: Pending { thread, until: None }, size: self.size };
         Next::Done(self.size)
     }
 }

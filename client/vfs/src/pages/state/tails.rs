@@ -67,6 +67,12 @@ impl Tails {
         }
     }
 
+    /// Until then, a thread that has waited for a fill may clear the new bytes of its page.
+    pub fn late_until(&self, now: Instant) -> Option<Instant> {
+        let late = self.pending.iter().filter(|tail| !tail.is_confirmed && tail.unlock.is_pending(now));
+        late.filter_map(|tail| tail.unlock.until).max()
+    }
+
     fn may_have_cleared(&self, tail: &Tail, write: &Write, bytes: &[u8]) -> bool {
         let Some(part) = overlap(&tail.range, &write.range) else { return false };
         // The kernel keeps a page locked during the request, unless it has all the bytes of that page.
@@ -188,6 +194,17 @@ mod tests {
             let refusals = [(); 3].map(|()| refuses_zeros(&mut pages, 100..110));
             assert_eq!(refusals, [true, true, false], "at {size}");
         }
+    }
+
+    #[test]
+    fn a_tail_that_is_confirmed_between_two_attempts_still_counts() {
+        let mut pages = Pages::default();
+        shorten(&mut pages, 2, 100);
+        shorten(&mut pages, 3, 50);
+        assert!(refuses_zeros(&mut pages, 100..110));
+        pages.confirm_replies_to(2);
+        assert!(refuses_zeros(&mut pages, 100..110));
+        assert!(!refuses_zeros(&mut pages, 100..110));
     }
 
     #[test]

@@ -75,8 +75,6 @@ pub(super) struct Transfers {
     open_writes: Vec<Range<u64>>,
     /// Replies to writes at an offset. They may overtake a short read.
     pub write_replies: Pending,
-    /// Replies to appends, which no barrier holds back.
-    pub append_replies: Pending,
     /// The last reply to a short read that lowers the kernel's size.
     short_reply: Pending,
     /// The size that this reply sets.
@@ -92,8 +90,8 @@ pub(super) struct Transfers {
 }
 
 impl Transfers {
-    pub fn is_writing(&self, now: Instant) -> bool {
-        !self.open_writes.is_empty() || self.append_replies.is_pending(now) || self.write_replies.is_pending(now)
+    pub fn is_writing(&self) -> bool {
+        !self.open_writes.is_empty()
     }
 
     pub fn forget_fills(&mut self) {
@@ -264,9 +262,6 @@ impl Pages {
             self.transfers.write_replies.add(write.thread, now);
             return true;
         }
-        if write.appends {
-            self.transfers.append_replies.add(write.thread, now);
-        }
         write.appends
     }
 
@@ -313,7 +308,7 @@ impl Pages {
         }
         // The file may have been cut since.
         let end = known.size.min(place + (write.range.end - write.range.start));
-        self.grown(write.thread, write.range.end, end);
+        self.grown(Pending::to(write.thread, now), write.range.end, end);
         Next::Done(())
     }
 }
@@ -328,7 +323,8 @@ mod tests {
             let mut pages = Pages::default();
             let now = Instant::now();
             pages.kept.size_max = 100;
-            assert!(pages.passes_barrier(&Write { thread: 1, route: Route::Pages, range: 0..1, appends }, now));
+            let write = Write { thread: 1, route: Route::Pages, range: 0..1, appends };
+            assert!(matches!(pages.wrote(&write, 0, Known::default(), now), Next::Done(())));
             pages.confirm_replies_to(locker);
             pages.shrunk(pages.wants_shrink().expect("may be long"), now);
             assert_eq!(pages.wants_shrink().is_some(), locker != 1, "appends: {appends}");
