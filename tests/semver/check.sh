@@ -10,8 +10,8 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 if [ -n "${SEMVER_IS_RUSTDOC:-}" ]; then RUSTC_BOOTSTRAP=1 exec rustdoc "$@"; fi
 cd "$here/../.."
 
-# Versions 0.3.0 to 0.6.0.
-released=(afe836a7 08538c42 3798df4a f8d23cc3)
+# Versions 0.3.0 to 0.7.0.
+released=(afe836a7 08538c42 3798df4a f8d23cc3 bf1beaea)
 if [ $# = 0 ]; then
   for commit in "${released[@]}"; do "$here/check.sh" "$commit"; done
   exit
