@@ -1,7 +1,7 @@
 //! No modules side by side in the client or the gateway import each other, directly or through others. A folder counts
 //! with all its files. A child may use what its parent defines, as the operations use `Vfs`.
 
-use super::{Source, report, sources};
+use super::{Source, code, report, sources};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The source folder of a crate, and the names below it.
@@ -15,9 +15,9 @@ fn module_of(source: &Source) -> Option<Module> {
     Some([format!("{folder}/src")].into_iter().chain(names).collect())
 }
 
-/// All paths in the `use` statements before a file's own tests.
+/// All paths in the `use` statements of a file, without those of its tests.
 fn used(text: &str) -> Vec<Vec<String>> {
-    let mut lines = text.lines().take_while(|line| *line != "mod tests {").map(str::trim);
+    let mut lines = code::lines(text).map(|(_, line)| line.trim());
     let mut paths = Vec::new();
     while let Some(line) = lines.next() {
         let starts = ["use ", "pub use ", "pub(crate) use ", "pub(super) use "];
@@ -126,4 +126,5 @@ fn circles_are_found_through_folders_groups_and_reexports() {
     assert_eq!(found("use super::a::A;"), ["x/src: a b c"]);
     assert_eq!(found("use crate::b::inner::B;"), ["x/src: b c"]);
     assert!(found("use crate::Root;\n#[cfg(test)]\nmod tests {\n    use crate::a::A;\n}").is_empty());
+    assert_eq!(found("#[cfg(test)]\nmod tests {\n}\nuse super::a::A;"), ["x/src: a b c"]);
 }

@@ -2,6 +2,7 @@
 //! nothing.
 
 mod circles;
+mod code;
 
 use std::path::{Path, PathBuf};
 
@@ -69,11 +70,9 @@ struct Source {
 }
 
 impl Source {
-    /// Lines that are neither comments nor after the beginning of the file's own tests.
+    /// Lines with their numbers, without comments and without the items that have `#[cfg(test)]`.
     fn code(&self) -> impl Iterator<Item = (usize, &str)> {
-        let lines = self.text.lines().enumerate().map(|(index, line)| (index + 1, line));
-        let before_tests = lines.take_while(|(_, line)| !line.starts_with("#[cfg(test)]"));
-        before_tests.filter(|(_, line)| !line.trim_start().starts_with("//"))
+        code::lines(&self.text)
     }
 
     /// Compiled for tests only: a `_test.rs`, a helper whose name begins with `test_`, or a folder of tests.
