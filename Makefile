@@ -92,8 +92,8 @@ bench: demo
 	. target/demo/env && holdfast bench-meta && holdfast bench $(BENCH_DIR)
 
 bench-peers: demo
-	cargo build --release --workspace --features jemalloc --bin holdfast-gateway --example s3_server --example distance \
-		--example far_store
+	cargo build --release -p holdfast-metad -p holdfast-client -p holdfast-gateway --features jemalloc --bin holdfast-gateway
+	cargo build --release --workspace --example s3_server --example distance --example far_store
 	tests/bench/peers.py $(PARTS)
 
 # Needs root. Histories and reports are in target/jepsen.

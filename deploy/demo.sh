@@ -63,7 +63,9 @@ build() {
   [ -z "${HOLDFAST_BIN_DIR:-}" ] || return 0
   [ -x "$bin/metad" ] || say "cargo builds the programs: several minutes, and only this once."
   case $profile in
-    release) (cd "$root" && cargo build --release --workspace --bin metad --bin holdfast --features jemalloc) ;;
+    # The features of `make install`.
+    release) (cd "$root" && cargo build --release --features jemalloc --bin metad --bin holdfast \
+      -p holdfast-metad -p holdfast-client -p holdfast-gateway) ;;
     # The features of the tests, so that no dependency is compiled twice.
     debug) (cd "$root" && cargo build --workspace --bin metad --bin holdfast) ;;
     *) fail "PROFILE is $profile: it must be release or debug" ;;

@@ -10,7 +10,9 @@ programs=(metad holdfast holdfast-gateway)
 
 if [ -z "${HOLDFAST_BIN_DIR:-}" ]; then
   command -v cargo >/dev/null || { echo "cargo is missing: install Rust, and run this without sudo" >&2; exit 1; }
-  cargo build --locked --release --features jemalloc "${programs[@]/#/--bin=}"
+  # With the whole workspace, the programs would get the features that the tests enable.
+  cargo build --locked --release -p holdfast-metad -p holdfast-client -p holdfast-gateway --features jemalloc \
+    "${programs[@]/#/--bin=}"
   export HOLDFAST_BIN_DIR=${CARGO_TARGET_DIR:-target}/release
 fi
 

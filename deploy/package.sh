@@ -16,7 +16,8 @@ version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 read -ra runner <<<"${HOLDFAST_RUNNER:-}"
 package=${1:-target/holdfast_${version}_$architecture.deb}
 bin=${HOLDFAST_BIN_DIR:-target/dist}
-[ -n "${HOLDFAST_BIN_DIR:-}" ] || cargo build --profile dist --workspace --features jemalloc --bin metad --bin holdfast --bin holdfast-gateway
+[ -n "${HOLDFAST_BIN_DIR:-}" ] || cargo build --profile dist --features jemalloc \
+  -p holdfast-metad -p holdfast-client -p holdfast-gateway --bin metad --bin holdfast --bin holdfast-gateway
 
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT

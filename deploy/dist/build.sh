@@ -38,8 +38,8 @@ install_tools() {
 }
 
 build_deb() {
-  cargo zigbuild --locked --profile dist --target "$target.$glibc" --workspace --features jemalloc \
-    --bin metad --bin holdfast --bin holdfast-gateway
+  cargo zigbuild --locked --profile dist --target "$target.$glibc" --features jemalloc \
+    -p holdfast-metad -p holdfast-client -p holdfast-gateway --bin metad --bin holdfast --bin holdfast-gateway
   deploy/dist/credits.py "$target" "$out/THIRD-PARTY-LICENSES.txt" "$out/holdfast-$version.cdx.json"
   HOLDFAST_BIN_DIR=target/$target/dist HOLDFAST_CREDITS=$out/THIRD-PARTY-LICENSES.txt \
     deploy/package.sh "$out/holdfast_${version}_$architecture.deb"

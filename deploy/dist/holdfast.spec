@@ -10,7 +10,7 @@ Summary: Distributed POSIX filesystem on any object store
 License: Apache-2.0
 URL: %{holdfast_url}
 AutoReqProv: no
-Requires: glibc >= %{holdfast_glibc}, fuse3, ca-certificates, shadow-utils
+Requires: glibc >= %{holdfast_glibc}, fuse3, ca-certificates, shadow-utils, procps-ng, util-linux
 Recommends: logrotate
 
 %description

@@ -3,4 +3,5 @@
 mod dependencies;
 mod deploy;
 mod manual;
+mod shipped;
 mod tidy;

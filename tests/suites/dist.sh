@@ -10,14 +10,15 @@
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 files=$(realpath "${1:-$root/target/dist-files}")
 architecture=$(dpkg-deb --field "$files"/*.deb Architecture)
-image=$tools/bullseye-$architecture
+packages=fuse3,ca-certificates,procps,rpm
+image=$tools/bullseye-$architecture-${packages//,/-}
 top=$(mktemp -d)
 trap 'rm -rf --one-file-system "$top"' EXIT
 
 old_system() {
   [ -d "$image" ] && return
   rm -rf "$image.new" && mkdir -p "$tools" &&
-    debootstrap --arch="$architecture" --variant=minbase --include=fuse3,ca-certificates,rpm bullseye "$image.new" >"$top/log" &&
+    debootstrap --arch="$architecture" --variant=minbase --include="$packages" bullseye "$image.new" >"$top/log" &&
     mv "$image.new" "$image"
 }
 

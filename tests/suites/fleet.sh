@@ -7,7 +7,8 @@
 # Prints the figures as JSON, and ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 if [ -z "${HOLDFAST_BIN_DIR:-}" ]; then
-  (cd "$root" && cargo build --release --workspace --features jemalloc --bin metad --bin holdfast) || die "no build"
+  (cd "$root" && cargo build --release --features jemalloc --bin metad --bin holdfast \
+    -p holdfast-metad -p holdfast-client -p holdfast-gateway) || die "no build"
 fi
 PATH=${HOLDFAST_BIN_DIR:-${CARGO_TARGET_DIR:-$root/target}/release}:$PATH
 port=${FLEET_PORT:-23740} counts=("$@")
