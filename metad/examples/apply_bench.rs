@@ -46,6 +46,7 @@ impl<S: KvCommit> Load<'_, S> {
             creds: Some(pb::Creds::default()),
             key: key(),
             fingerprint: 0,
+            expires_ms: 0,
             op: Some(op),
         }
     }

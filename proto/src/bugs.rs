@@ -97,6 +97,18 @@ pub enum Bug {
     KeptName,
     /// Mount: a cached extended attribute outlives the mount's own change of it.
     KeptXattr,
+    /// Mount: a killed process does not wait for its changes, although the store makes progress.
+    HastyDeath,
+    /// Mount: a lock is released while the work of a killed process goes on.
+    EarlyRelease,
+    /// Mount: an exiting process releases its locks before its other files are saved.
+    UnsavedExit,
+    /// Mount: the mutation of a killed process is sent again.
+    LateMutation,
+    /// Mount: the data of a killed process is committed over later writes.
+    LateCommit,
+    /// Mount: a process that takes over forgets the work of killed processes.
+    ForgottenWork,
 }
 
 impl Bug {
@@ -148,6 +160,12 @@ impl Bug {
         ("unrecalled-link", Bug::UnrecalledLink),
         ("kept-name", Bug::KeptName),
         ("kept-xattr", Bug::KeptXattr),
+        ("hasty-death", Bug::HastyDeath),
+        ("early-release", Bug::EarlyRelease),
+        ("unsaved-exit", Bug::UnsavedExit),
+        ("late-mutation", Bug::LateMutation),
+        ("late-commit", Bug::LateCommit),
+        ("forgotten-work", Bug::ForgottenWork),
     ];
 
     pub fn name(self) -> &'static str {

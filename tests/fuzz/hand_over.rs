@@ -129,6 +129,11 @@ fn filled_today(n: u64) -> Notes {
         edit.put(key, &kinds::KeptUpload { at: n, len: 30, tail });
         edit.put(key, &kinds::SharedMemory {});
         edit.put(key, &kinds::Lmdb { ino: n, bytes: Bytes::from_static(b"data.mdb") });
+        edit.put(key, &kinds::Late { version: n, since: Some(Default::default()) });
+        let names = vec![kinds::ChangedName { parent: n, name: Bytes::from_static(b"name") }];
+        let closing = Some(kinds::Closing { fh: n, owner: 31, saves_all: true });
+        let unlocking = Some(kinds::Unlocking { fh: n, op: Default::default() });
+        edit.put(key, &kinds::Abandoned { ino: n, changes_inode: true, names, closing, unlocking });
         let logs = vec!["/log".into()];
         edit.put(ONLY, &kinds::Inputs { files, cache_dirs: vec![1], logs, ..Default::default() });
     });

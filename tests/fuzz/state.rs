@@ -60,8 +60,16 @@ impl State {
         self.log_index += 1;
         let seq = self.seqs.entry(session).or_default();
         *seq += 1;
-        let mutation =
-            pb::Mutation { session, slot: 0, seq: *seq, creds: Some(creds), key: key(), fingerprint: 0, op: Some(op) };
+        let mutation = pb::Mutation {
+            session,
+            slot: 0,
+            seq: *seq,
+            creds: Some(creds),
+            key: key(),
+            fingerprint: 0,
+            expires_ms: 0,
+            op: Some(op),
+        };
         let time = Some(pb::TimeSpec { sec: 1_000 + self.log_index as i64 * 1000, nsec: 0 });
         let entry = pb::LogEntry { time, mutations: vec![mutation], ..Default::default() };
         let mut applied = apply::apply_entry(&self.pairs, self.log_index, &entry)?;

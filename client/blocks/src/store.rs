@@ -164,6 +164,12 @@ impl BlockStore {
         self.bucket.objects().is_uploading()
     }
 
+    /// As `ObjectStore::upload_stall`.
+    #[doc(hidden)]
+    pub fn upload_stall(&self) -> std::time::Duration {
+        self.bucket.objects().upload_stall()
+    }
+
     /// Whether the cache on disk has this range, as `get_range` takes it. Waits for that disk.
     pub async fn is_on_disk(&self, name: BlockName, range: Range<u64>) -> bool {
         let Some(disk) = self.disk_cache.clone() else { return false };

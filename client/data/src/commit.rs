@@ -164,6 +164,14 @@ impl<M: MetaApi> Data<M> {
                 return Err(FsErrno::NoSpc.into());
             }
             let Some(batch) = self.resolve_doubt(inode, batch).await? else { continue };
+            if batch.appended_at.is_none() && inode.state.lock().late.is_some() {
+                match Box::pin(self.check_not_truncated(inode)).await {
+                    Err(error @ ClientError::Refused(_)) => {
+                        return Err(self.commit_failed(inode, &batch.seqs, error).await);
+                    }
+                    checked => checked?,
+                }
+            }
             // The next process of the mount finds the answer by the inode. It stays until the notes say what follows.
             let request = self.notes.request(COMMIT + inode.ino, false);
             last = request.run(self.commit(inode, &batch, kill_priv)).await?.or(last);
@@ -176,17 +184,19 @@ impl<M: MetaApi> Data<M> {
         batch: &Batch,
         kill_priv: bool,
     ) -> Result<Option<pb::Attr>, ClientError> {
+        // Taken first, so that it is withdrawn if the data becomes late after `commit_op`.
+        let withdrawal = inode.state.lock().withdrawal.clone();
         let op = self.commit_op(inode, batch, kill_priv);
         let size_before = inode.state.lock().size;
         let _choice = TimeChoice(inode);
         crash_point(Point::CommitBegin);
         let (creds, again) = (own_creds(), pb::CommitWriteOp { is_accepted: true, ..op.clone() });
-        let mut answer = self.meta.mutate(&creds, op).await;
+        let mut answer = withdrawal.scope(self.meta.mutate(&creds, op)).await;
         // The refusal tells this mount to accept no more.
         if answer.as_ref().is_err_and(is_lack_of_room) {
             self.shortage.at_cluster.store(true, Relaxed);
             if self.shortage.has_ledger.load(Relaxed) && Feature::AcceptedWrites.is_at(self.meta.level()) {
-                answer = Box::pin(self.meta.mutate(&creds, again)).await;
+                answer = Box::pin(withdrawal.scope(self.meta.mutate(&creds, again))).await;
             }
         }
         match answer {
@@ -196,6 +206,8 @@ impl<M: MetaApi> Data<M> {
                 self.compact_after_commit(inode.ino, &batch.slices, size_before);
                 Ok(answer.reply.attr)
             }
+            // It has not happened. The next commit has the same slices, on a condition.
+            Err(ClientError::Refused(_)) if withdrawal.is_withdrawn() => Ok(None),
             Err(error @ ClientError::Refused(FsErrno::NoBufs)) => {
                 *self.inline_refused.lock() = Some(Instant::now());
                 let jobs = inode.change(|state| state.dirty.refuse_inline(|session| self.slice_id(session)));
@@ -210,9 +222,9 @@ impl<M: MetaApi> Data<M> {
         let (written, found_version, is_late) = inode.change(|state| {
             state.in_commit.clone_from(&batch.seqs);
             // Appended data hides nothing.
-            let closed_at = state.closed_at.filter(|_| batch.appended_at.is_none());
-            let found = closed_at.filter(|version| *version < state.own_since).unwrap_or(state.version);
-            (state.write_time.commit_begins(), found, closed_at.is_some())
+            let late = state.late.map(|late| late.version).filter(|_| batch.appended_at.is_none());
+            let found = late.filter(|version| *version < state.own_since).unwrap_or(state.version);
+            (state.write_time.commit_begins(), found, late.is_some())
         });
         let mut slices = batch.slices.clone();
         self.crypt_inline(&mut slices);
@@ -259,7 +271,7 @@ impl<M: MetaApi> Data<M> {
             }
             state.dirty.remove(&batch.seqs);
             state.commit_ended();
-            state.closed_at.take_if(|_| state.dirty.is_empty());
+            state.late.take_if(|_| state.dirty.is_empty());
             state.kill_priv &= !state.dirty.is_empty();
             state.dirty_since = if state.dirty.is_empty() { None } else { Some(Instant::now()) };
         });

@@ -102,6 +102,7 @@ impl<M: MetaApi> Data<M> {
             let forget = |edit: &mut Edit| {
                 found.all_of::<KeptBlock>(ino).for_each(|(key, _)| edit.remove::<KeptBlock>(key));
                 edit.remove::<KeptFile>((ino, 0));
+                edit.remove::<kinds::Late>((ino, 0));
                 edit.remove::<kinds::File>((ino, 0));
             };
             if noted.is_dirty
@@ -111,7 +112,8 @@ impl<M: MetaApi> Data<M> {
                 // It is closed, and its data waits for room.
                 let file = self.open(&pb::Attr { ino, ..pb::Attr::default() });
                 let state = &mut *file.inode.state.lock();
-                (state.handles, state.closed_at) = (0, Some(left.file.version));
+                state.handles = 0;
+                state.late = Some(kinds::Late { version: left.file.version, since: None });
             }
             let commit = found.get::<kinds::Answer>((COMMIT + ino, 0));
             let commit = commit.map(|answer| answer.reply.and_then(|reply| pb::EntryReply::decode(reply).ok()));
@@ -137,7 +139,10 @@ impl<M: MetaApi> Data<M> {
             };
             inode.change_with(Some(forget), |state| match (loss, left) {
                 (Some(loss), _) => drop(state.lose(loss)),
-                (None, Some(left)) => self.unpack(state, left, commit),
+                (None, Some(left)) => {
+                    self.unpack(state, left, commit);
+                    state.late = found.get((ino, 0)).or(state.late).filter(|_| !state.dirty.is_empty());
+                }
                 (None, None) => {}
             });
         }

@@ -8,6 +8,7 @@ use super::upload_places::Uploader;
 use super::write_time::WriteTime;
 use holdfast_blocks::keys::BlockName;
 use holdfast_common::error::ClientError;
+use holdfast_meta::withdrawal::Withdrawal;
 use holdfast_notes::{Edit, Notes, kinds};
 use holdfast_proto::pb;
 use parking_lot::Mutex;
@@ -70,8 +71,10 @@ pub struct State {
     pub quota: u64,
     /// Its user and group then.
     pub owners: (u32, u32),
-    /// A writer has left unsaved data behind, at this data version. It must not arrive over later changes of others.
-    pub closed_at: Option<u64>,
+    /// A writer has left unsaved data behind. It must not arrive over later changes of others (late.rs).
+    pub late: Option<kinds::Late>,
+    /// Covers the commits that are under way.
+    pub withdrawal: Withdrawal,
     /// Data version of `size` and `maps`.
     pub version: u64,
     /// Since this data version, nobody but this mount has changed the data.
@@ -109,6 +112,7 @@ pub struct State {
     pub in_commit: Vec<u64>,
     /// What the notes say of the file.
     pub noted: (Option<kinds::File>, Option<kinds::KeptFile>),
+    noted_late: Option<kinds::Late>,
 }
 
 impl State {
@@ -118,7 +122,8 @@ impl State {
             size: 0,
             quota: 0,
             owners: (0, 0),
-            closed_at: None,
+            late: None,
+            withdrawal: Withdrawal::default(),
             version: 0,
             own_since: 0,
             overtaken: None,
@@ -139,6 +144,7 @@ impl State {
             has_staged: false,
             in_commit: Vec::new(),
             noted: (None, None),
+            noted_late: None,
         }
     }
 
@@ -288,6 +294,9 @@ impl State {
     pub fn lose(&mut self, error: ClientError) -> (u64, Vec<BlockName>) {
         self.loss.get_or_insert(error);
         (self.in_commit, self.times, self.dirty_since) = (Vec::new(), None, None);
+        self.late = None;
+        // A commit that has timed out may still be on its way.
+        std::mem::take(&mut self.withdrawal).withdraw();
         self.dirty.drop_all()
     }
 }
@@ -322,7 +331,8 @@ impl Inode {
         let result = change(&mut state);
         let (blocks, notes) = (state.dirty.take_changes(), state.to_notes());
         let loss = state.loss.clone().filter(|_| was_whole);
-        if notes != state.noted || !blocks.is_empty() || also.is_some() || loss.is_some() {
+        let is_noted = notes == state.noted && state.late == state.noted_late;
+        if !is_noted || !blocks.is_empty() || also.is_some() || loss.is_some() {
             self.notes.edit(|edit| {
                 also.into_iter().for_each(|also| also(edit));
                 blocks.into_iter().for_each(|block| block.note(self.ino, edit));
@@ -333,7 +343,11 @@ impl Inode {
                 if notes.1 != state.noted.1 {
                     edit.set((self.ino, 0), notes.1.as_ref());
                 }
+                if state.late != state.noted_late {
+                    edit.set((self.ino, 0), state.late.as_ref());
+                }
             });
+            state.noted_late = state.late;
             state.noted = notes;
         }
         drop(state);

@@ -51,6 +51,7 @@ mod config;
 mod effort;
 mod hand_over;
 mod inode;
+mod late;
 mod layout;
 mod loss;
 pub mod memory_meta;
@@ -376,14 +377,13 @@ impl<M: MetaApi> Data<M> {
     /// Gives a handle back. The last one flushes remaining dirty data, and logs a failure.
     pub async fn release(&self, file: Arc<OpenFile>) {
         let inode = &file.inode;
-        let last = {
-            let mut state = inode.state.lock();
+        let last = inode.change(|state| {
             state.handles = state.handles.saturating_sub(1);
             if file.wrote.load(Relaxed) && !state.dirty.is_empty() && self.was_short() {
-                state.closed_at = state.closed_at.or(Some(state.version));
+                state.late = state.late.or_else(|| Some(self.late_from_now(state)));
             }
             state.handles == 0
-        };
+        });
         if !last {
             return;
         }

@@ -190,7 +190,7 @@ impl<M: MetaApi> Data<M> {
                 }
                 parted.iter().for_each(|(_, block)| self.blocks.cache.remove(block.id));
                 let unnamed = state.dirty.cut(removal, parted.into_iter().zip(bytes).collect());
-                state.closed_at = state.closed_at.filter(|_| !state.dirty.is_empty()).map(|_| state.version);
+                state.late = state.late.filter(|_| !state.dirty.is_empty()).map(|_| self.late_from_now(state));
                 state.dirty_since.take_if(|_| state.dirty.is_empty());
                 Some(unnamed)
             });

@@ -59,11 +59,15 @@ impl<M: MetaApi> Data<M> {
         }
         // One flush sends them, and the others wait until they are set.
         let _turn = inode.times_turn.lock().await;
+        let withdrawal = inode.state.lock().withdrawal.clone();
         let times = inode.state.lock().times.clone();
         let Some(times) = times else { return self.flush_written(inode).await };
-        let set = || self.meta.mutate(&times.creds, times.clone().into_op(inode.ino));
+        let set = || withdrawal.scope(self.meta.mutate(&times.creds, times.clone().into_op(inode.ino)));
         let (flushed, mut answer) = corked(pin!(join(self.flush_written(inode), set()))).await;
         let flushed = flushed?;
+        if withdrawal.is_withdrawn() {
+            return Ok(flushed);
+        }
         // The data came second, and its commit has set other times. Newer data keeps those.
         let is_overtaken = |attr: &pb::Attr| {
             let state = inode.state.lock();

@@ -16,7 +16,7 @@ use holdfast_blocks::staging::disk::{DiskStage, Staged};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_daemon::task;
-use holdfast_meta::{MetaApi, pinned};
+use holdfast_meta::{MetaApi, pinned, withdrawal};
 use holdfast_notes::{Edit, kinds, request};
 use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::crash_points::{Point, crash_point};
@@ -76,6 +76,7 @@ impl<M: MetaApi> Data<M> {
         }
         for part in layout::split(offset, len, self.part_max) {
             let memory = self.memory(part.len).await?;
+            withdrawal::check()?;
             let writer = Writer { session: pinned::check(self.meta.session())?, appends: appended.is_some() };
             let in_data = skipped + part.at..skipped + part.at + part.len as usize;
             let progress = appended.and_then(|_| {

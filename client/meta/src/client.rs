@@ -380,6 +380,11 @@ impl MetaApi for MetaClient {
         Ok(())
     }
 
+    fn longest_wait(&self) -> Duration {
+        let core = self.link.core.lock();
+        core.flights.iter().map(|(_, flight)| flight.submitted.elapsed()).max().unwrap_or_default()
+    }
+
     fn session(&self) -> u64 {
         self.link.session.load(Ordering::Acquire)
     }

@@ -1,6 +1,6 @@
 //! Tests of MetaClient with the fake cluster: operations while the transport or the server misbehaves.
 
-use super::requests::core::{Core, Effects};
+use super::requests::core::{Core, Effects, Origin};
 use super::test_fake::{Fault, Node, Shared, start};
 use super::{MetaApi, MetaClient};
 use crate::config::MetaConfig;
@@ -281,6 +281,40 @@ async fn what_became_of_an_operation_past_its_deadline_is_known_in_the_end() {
     assert_eq!(world.lock().applied.len(), 1);
 }
 
+#[tokio::test]
+async fn a_mutation_is_repeated_with_a_new_expiry_until_it_is_withdrawn() {
+    let config = MetaConfig::new(&"holdfast://a:1/v".parse().unwrap(), None);
+    let mut core = Core::new(&config);
+    let began = Instant::now();
+    core.install(1, 0, began);
+    let withdrawal = crate::withdrawal::Withdrawal::default();
+    let origin = Origin { session: 1, answer: None, withdrawal: Some(withdrawal.clone()) };
+    let unlink = pb::mutation::Op::Unlink(pb::UnlinkOp::default());
+    let submit = |core: &mut Core| {
+        let limits = super::outcome::Limits { began, wait: Duration::from_secs(60) };
+        let (waiter, _) = tokio::sync::oneshot::channel();
+        core.take_mutation(&origin, &pb::Creds::default(), (&mut Some(unlink.clone()), &mut None), waiter, limits)
+    };
+    let sent = |core: &mut Core| match <pb::Request as prost::Message>::decode(core.outbox.pop_back().unwrap()) {
+        Ok(pb::Request { body: Some(pb::request::Body::Mutation(mutation)), .. }) => mutation,
+        other => panic!("{other:?}"),
+    };
+    submit(&mut core).unwrap();
+    let first = sent(&mut core);
+
+    let later = began + Duration::from_secs(10);
+    core.begin_stream(1, later);
+    let second = sent(&mut core);
+    assert!(first.expires_ms != 0 && second.expires_ms > first.expires_ms);
+    assert_eq!(pb::Mutation { expires_ms: first.expires_ms, ..second }, first);
+
+    assert_eq!(withdrawal.withdraw(), Some((later + Duration::from_secs(1)).into()));
+    core.begin_stream(2, later);
+    let probe = sent(&mut core);
+    assert_eq!((probe.slot, probe.seq, probe.op), (first.slot, first.seq, Some(crate::requests::answers::probe())));
+    assert!(submit(&mut core).is_err() && core.outbox.is_empty());
+}
+
 #[test]
 fn time_in_which_the_client_itself_did_not_run_is_not_counted() {
     let config = MetaConfig::new(&"holdfast://a:1/v".parse().unwrap(), None);
@@ -291,7 +325,7 @@ fn time_in_which_the_client_itself_did_not_run_is_not_counted() {
     let (waiter, mut outcome) = tokio::sync::oneshot::channel();
     let mut op = Some(pb::mutation::Op::Release(pb::ReleaseOp::default()));
     core.take_mutation(
-        (1, None),
+        &Origin { session: 1, ..Default::default() },
         &pb::Creds::default(),
         (&mut op, &mut None),
         waiter,

@@ -28,6 +28,8 @@ pub mod transport;
 pub mod upkeep;
 pub mod url;
 pub mod verify;
+#[doc(hidden)]
+pub mod withdrawal;
 pub mod writeback;
 
 pub use client::MetaClient;
@@ -42,7 +44,7 @@ use holdfast_proto::{Ask, Op, pb};
 use std::fmt::Debug;
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
 /// A reply, and the log index at which it was applied or read.
@@ -71,6 +73,12 @@ pub trait MetaApi: Send + Sync + 'static {
     /// Waits until it is known of each operation whose caller was told `Unavailable` whether it has happened. Until
     /// then, a query may say that it has not, and it happens afterwards.
     fn outcomes_known(&self) -> impl Future<Output = Result<(), ClientError>> + Send;
+
+    /// The age of the oldest request that the cluster has not answered.
+    #[doc(hidden)]
+    fn longest_wait(&self) -> Duration {
+        Duration::ZERO
+    }
 
     /// Number of the live session, below 2^32. It changes when a new session replaces a lost one. Operations that began
     /// under the old session must fail (promise 5).

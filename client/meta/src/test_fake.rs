@@ -156,7 +156,7 @@ impl World {
                 let failure = pb::Failure {
                     code: pb::FailureCode::NotLeader.into(),
                     leader: leader.clone(),
-                    message: String::new(),
+                    ..Default::default()
                 };
                 out.responses.push(response(request.id, Some(Wire::Failure(failure))));
                 continue;
@@ -252,7 +252,7 @@ impl World {
 }
 
 fn failure(code: pb::FailureCode) -> Wire {
-    Wire::Failure(pb::Failure { code: code.into(), leader: String::new(), message: "fake".to_owned() })
+    Wire::Failure(pb::Failure { code: code.into(), message: "fake".to_owned(), ..Default::default() })
 }
 
 fn response(id: u64, result: Option<Wire>) -> pb::Response {

@@ -106,7 +106,8 @@ impl<M: MetaApi> Vfs<M> {
         let lost = found.all::<kinds::Lost>().map(|((ino, _), _)| ino).collect();
         let delegated = self.locks.resume(found, self.meta.session());
         self.fence.resume(found);
-        Resumed { stale, lost, closed, unsettled, delegated }
+        let abandoned = found.all().map(|((id, _), note)| (id, note)).collect();
+        Resumed { stale, lost, closed, unsettled, delegated, abandoned }
     }
 
     fn reopen(&self, fh: Fh, noted: &kinds::Handle) {
@@ -133,7 +134,8 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Begins the work that the earlier process has left. Call it when the parcel is gone and the kernel's cache is
     /// set, before the first request.
-    pub fn go_on(self: &Arc<Self>, Resumed { stale, lost, closed, unsettled, delegated }: Resumed) {
+    pub fn go_on(self: &Arc<Self>, resumed: Resumed) {
+        let Resumed { stale, lost, closed, unsettled, delegated, abandoned } = resumed;
         self.lost(&lost);
         stale.into_iter().for_each(|ino| self.pages.invalidate(ino));
         self.data.save_inherited();
@@ -143,6 +145,7 @@ impl<M: MetaApi> Vfs<M> {
             self.release_in_background(dropping);
         }
         self.repair_inherited_locks(unsettled);
+        self.resume_abandoned(abandoned);
     }
 }
 
@@ -159,6 +162,8 @@ pub struct Resumed {
     /// Files and owners with leftovers or unanswered requests.
     unsettled: Vec<(u64, u64)>,
     delegated: Vec<u64>,
+    /// The work of killed callers, by request.
+    abandoned: Vec<(u64, kinds::Abandoned)>,
 }
 
 impl Resumed {

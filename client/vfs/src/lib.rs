@@ -1,7 +1,8 @@
 //! The filesystem without a mount: metadata, file data, and the tables of open files and known inodes. Each operation
 //! is a file in `ops`. Nothing here knows fuser, so tests use a `Vfs` without a kernel.
 
-mod abandoned;
+#[doc(hidden)]
+pub mod abandoned;
 pub mod access_log;
 mod acl_cache;
 pub mod atimes;
@@ -103,6 +104,7 @@ pub struct Vfs<M: MetaApi> {
     pub(crate) locks: Arc<Locks>,
     pub(crate) fence: fence::Fence,
     pub(crate) under_way: UnderWay,
+    pub(crate) abandoned: Arc<abandoned::Table>,
     pub internal: internal::Internal,
     pub(crate) acl_cache: Mutex<acl_cache::AclCache>,
     pub(crate) room: Room,
@@ -143,6 +145,7 @@ impl<M: MetaApi> Vfs<M> {
             mappings: mappings::Table::new(inodes.clone(), notes.clone()),
             inodes,
             under_way: UnderWay::default(),
+            abandoned: Arc::new(abandoned::Table::new(notes.clone())),
             internal: internal::Internal::new(notes.clone()),
             acl_cache: Mutex::default(),
             room: Room::default(),

@@ -1,6 +1,9 @@
 //! Lock: files that are written under flock(2). A counter in the file is the fencing token: whoever gets the lock reads
 //! it, and writes and syncs the next number. A holder whose mount sleeps past the end of its lease must not change the
 //! file any more. In `lock-file`, the locked file stays empty, and the counter is in another one beside it.
+//!
+//! Some holders start a job that writes their token again, and kill it. If its work came late, the counter would go
+//! back.
 
 use super::{Scene, Workload, about, attempt};
 use crate::run::recorder::{ClientLog, Done};
@@ -12,7 +15,8 @@ use serde_json::{Value, json};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 const LOCKS: u64 = 2;
@@ -24,6 +28,11 @@ const HOLDS: Duration = Duration::from_millis(300);
 const PAUSE: Duration = Duration::from_millis(50);
 /// The file begins with the counter, in decimal. What is written under the lock follows.
 const TOKEN_LEN: usize = 16;
+/// One in so many holders ends with a killed job.
+const KILLS_ONE_IN: u32 = 4;
+/// A job that writes a token into a file, and keeps the file open. The padding is too large for inline data, so the
+/// job's exit waits for the store.
+const OVERWRITING_JOB: &str = r#"exec 1<>"$1" && printf '%16s%70000s' "$2" '' && exec sleep 10"#;
 
 pub struct Lock {
     pub has_lock_file: bool,
@@ -48,7 +57,7 @@ impl Workload for Lock {
             let lock = format!("l{}", dice.random_range(0..LOCKS));
             if let Some(file) = attempt(&mut log, "open", json!({ "lock": lock }), || open(&dir.join(&lock))) {
                 let beside = self.has_lock_file.then(|| dir.join(format!("{lock}.data")));
-                hold(scene, &mut log, &lock, (&file, beside.as_deref()), &mut dice);
+                hold(scene, &mut log, &dir.join(&lock), (&file, beside.as_deref()), &mut dice);
             }
         }
     }
@@ -58,9 +67,10 @@ fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)
 }
 
-/// Holds the lock once, from acquire to release or to the first call that fails. Closing the file releases the lock as
-/// well.
-fn hold(scene: &Scene, log: &mut ClientLog, lock: &str, (file, beside): (&File, Option<&Path>), dice: &mut StdRng) {
+/// Holds the lock once: from acquire to release, to the death of a job, or to the first call that fails. Closing the
+/// file releases the lock as well.
+fn hold(scene: &Scene, log: &mut ClientLog, path: &Path, (file, beside): (&File, Option<&Path>), dice: &mut StdRng) {
+    let lock = path.file_name().unwrap_or_default().to_string_lossy();
     let write = |token, number| match beside {
         Some(path) if number % 2 == 1 => replace(path, token),
         Some(path) => write(&open(path)?, token, number),
@@ -92,6 +102,21 @@ fn hold(scene: &Scene, log: &mut ClientLog, lock: &str, (file, beside): (&File, 
         if !act("write", about_it.clone(), &mut || write(token, number).map(|()| json!({}))) {
             return;
         }
+    }
+    if dice.random_ratio(1, KILLS_ONE_IN) {
+        let replaces = beside.is_some() && dice.random();
+        let mut job = None;
+        act("start", about_it.clone(), &mut || {
+            job = Some(start_job(file, beside.unwrap_or(path), token, replaces)?);
+            Ok(json!({}))
+        });
+        let Some(mut job) = job else { return };
+        scene.pause(about(HOLDS, dice));
+        act("kill", about_it, &mut || {
+            job.kill()?;
+            job.wait().map(|_| json!({}))
+        });
+        return;
     }
     // The last write shows that the lock was held until now.
     act("release", about_it, &mut || {
@@ -126,10 +151,26 @@ fn write(file: &File, token: u64, number: u32) -> io::Result<()> {
 }
 
 fn replace(path: &Path, token: u64) -> io::Result<()> {
+    let (file, temporary) = write_replacement(path, token)?;
+    std::fs::rename(temporary, path)?;
+    file.sync_all()
+}
+
+fn write_replacement(path: &Path, token: u64) -> io::Result<(File, PathBuf)> {
     let temporary = path.with_extension("new");
     let file = File::create(&temporary)?;
     file.write_all_at(format!("{token:TOKEN_LEN$}").as_bytes(), 0)?;
     file.sync_all()?;
-    std::fs::rename(temporary, path)?;
-    file.sync_all()
+    Ok((file, temporary))
+}
+
+/// Starts a process that puts the token into a file. It inherits the lock, as from flock(1).
+fn start_job(locked: &File, path: &Path, token: u64, replaces: bool) -> io::Result<Child> {
+    let mut job = Command::new(if replaces { "mv" } else { "sh" });
+    if replaces {
+        job.arg(write_replacement(path, token)?.1).arg(path);
+    } else {
+        job.args(["-c", OVERWRITING_JOB, "job"]).arg(path).arg(token.to_string());
+    }
+    job.stdin(locked.try_clone()?).stderr(Stdio::null()).spawn()
 }

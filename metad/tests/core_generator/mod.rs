@@ -98,6 +98,7 @@ impl Generator {
             creds,
             key: session_key::stored(&uuid(0), ""),
             fingerprint: 0,
+            expires_ms: 0,
             op,
         };
         // A mutation with a seq that is too early is refused now. Later it would be taken for another one.

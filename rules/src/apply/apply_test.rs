@@ -56,9 +56,17 @@ fn fingerprints_tell_a_copy_from_a_retry_from_level_3_on() {
         fs.store().commit(0, raised).expect("commits");
         let (session, key, creds) = (fs.session(), fs.key(), Some(pb::Creds::default()));
         let probe = pb::ReturnLocksOp::default().into_wire();
-        let mutations = [(7, create("a")), (8, create("b")), (7, create("a")), (9, probe)].map(|(fingerprint, op)| {
-            pb::Mutation { session, slot: 0, seq: 1, creds: creds.clone(), key, fingerprint, op: Some(op) }
-        });
+        let mutations =
+            [(7, create("a")), (8, create("b")), (7, create("a")), (9, probe)].map(|(fingerprint, op)| pb::Mutation {
+                session,
+                slot: 0,
+                seq: 1,
+                creds: creds.clone(),
+                key,
+                fingerprint,
+                expires_ms: 0,
+                op: Some(op),
+            });
         let entry = pb::LogEntry { mutations: mutations.into(), ..Default::default() };
         let applied = fs.store().view(|view| apply_entry(view, 100, &entry)).expect("applies");
         let verdict = |at: usize| applied.outcomes[at].verdict.clone();
@@ -104,7 +112,8 @@ fn what_breaks_the_protocol_is_malformed() {
     let early = pb::HoldOp { through_index: u64::MAX, inos: vec![] };
     assert_eq!(fs.send(session, 1, early.into_wire()), Verdict::Failed(Malformed));
     let key = fs.key();
-    let mutation = |slot, op| pb::Mutation { session, slot, seq: 1, creds: None, key, fingerprint: 0, op };
+    let mutation =
+        |slot, op| pb::Mutation { session, slot, seq: 1, creds: None, key, fingerprint: 0, expires_ms: 0, op };
     let bad = vec![
         mutation(0, None),
         mutation(0, Some(create("a"))),
@@ -132,6 +141,7 @@ fn an_entry_keeps_the_bounds_under_which_it_was_acknowledged() {
             creds,
             key,
             fingerprint: 0,
+            expires_ms: 0,
             op: Some(op.clone().into_wire()),
         };
         let entry = pb::LogEntry { mutations: vec![mutation], ..Default::default() };
@@ -146,8 +156,16 @@ fn mutations_of_one_entry_see_one_another() {
     let session = fs.session();
     let creds = Some(pb::Creds::default());
     let key = fs.key();
-    let mutation =
-        |slot, op| pb::Mutation { session, slot, seq: 1, creds: creds.clone(), key, fingerprint: 0, op: Some(op) };
+    let mutation = |slot, op| pb::Mutation {
+        session,
+        slot,
+        seq: 1,
+        creds: creds.clone(),
+        key,
+        fingerprint: 0,
+        expires_ms: 0,
+        op: Some(op),
+    };
     let mutations = vec![mutation(0, create("a")), mutation(1, create("a")), mutation(0, create("a"))];
     let entry = pb::LogEntry { time: None, mutations, ..Default::default() };
     let applied = fs.store().view(|view| apply_entry(view, 100, &entry)).expect("applies");
@@ -180,8 +198,16 @@ fn while_the_disk_is_nearly_full_files_can_be_removed_and_nothing_grows() {
     let ino = fs.create("old", 0o644).expect("creates").ino;
     let creds = Some(pb::Creds::default());
     let (session, key) = (fs.session(), fs.key());
-    let of =
-        |slot, seq, op| pb::Mutation { session, slot, seq, creds: creds.clone(), key, fingerprint: 0, op: Some(op) };
+    let of = |slot, seq, op| pb::Mutation {
+        session,
+        slot,
+        seq,
+        creds: creds.clone(),
+        key,
+        fingerprint: 0,
+        expires_ms: 0,
+        op: Some(op),
+    };
     let named = |name: &'static str| pb::CreateOp { parent: ROOT_INO, name: name.into(), ..Default::default() };
     let slice = pb::Piece {
         len: 1,
@@ -321,6 +347,7 @@ fn volumes_do_not_see_one_another() {
             creds: creds.clone(),
             key,
             fingerprint: 0,
+            expires_ms: 0,
             op: Some(create("same")),
         };
         let entry = pb::LogEntry { time: None, mutations: vec![mutation], ..Default::default() };

@@ -117,6 +117,7 @@ impl TestFs {
             creds: creds.clone(),
             key,
             fingerprint: 0,
+            expires_ms: 0,
             op: Some(op),
         };
         let mutations = ops.into_iter().map(mutation).collect();

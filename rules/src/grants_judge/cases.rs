@@ -94,7 +94,16 @@ impl Scene {
 
     fn mutation(&self, session: u64, op: Op) -> pb::Mutation {
         let key = read::session(&self.world.state, session).expect("reads").map_or(1, |session| session.key);
-        pb::Mutation { session, seq: 1, slot: 1, key, creds: Some(pb::Creds::default()), op: Some(op), fingerprint: 7 }
+        pb::Mutation {
+            session,
+            seq: 1,
+            slot: 1,
+            key,
+            creds: Some(pb::Creds::default()),
+            op: Some(op),
+            fingerprint: 7,
+            expires_ms: 0,
+        }
     }
 }
 

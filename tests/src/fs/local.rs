@@ -119,7 +119,16 @@ impl MetaApi for LocalMeta {
         let (session, seq) = (self.session, state.seq);
         let creds = Some(creds.clone());
         let key = session_key::stored(&UUID, "");
-        reply(state.apply(pb::Mutation { session, slot: 0, seq, creds, key, fingerprint: 0, op: Some(op.into_wire()) }))
+        reply(state.apply(pb::Mutation {
+            session,
+            slot: 0,
+            seq,
+            creds,
+            key,
+            fingerprint: 0,
+            expires_ms: 0,
+            op: Some(op.into_wire()),
+        }))
     }
 
     async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {

@@ -191,6 +191,11 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     fn is_uploading(&self) -> bool {
         false
     }
+    /// For how long puts have waited without progress.
+    #[doc(hidden)]
+    fn upload_stall(&self) -> Duration {
+        Duration::ZERO
+    }
     /// How long a read of `len` bytes takes on a free line, as far as it was measured.
     fn read_time(&self, _len: u64) -> Option<Duration> {
         None

@@ -289,6 +289,10 @@ impl ObjectStore for RetryStore {
         self.puts.are_moving()
     }
 
+    fn upload_stall(&self) -> Duration {
+        self.puts.stall()
+    }
+
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
         self.get_sized(key, 0).await
     }

@@ -4,7 +4,6 @@
 //!
 //! Long, because it is one trait, and a trait has one impl.
 
-use super::abandoned::{Footprint, Kind, Undelivered};
 use super::capabilities;
 use super::drive::Needs;
 use super::entries::{self, Page};
@@ -32,10 +31,11 @@ use holdfast_proto::lease::covering;
 use holdfast_proto::limits::NAME_BYTES_MAX;
 use holdfast_proto::pb;
 use holdfast_vfs::Payload;
+use holdfast_vfs::abandoned::{Footprint, Kind, Undelivered};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
 use holdfast_vfs::{
-    Access, AskedMode, DirItem, Fh, FsUsage, NameInDir, Opened, Route, SetattrRequest, Spot, Transfer, Vfs,
+    Access, AskedMode, DirItem, Fh, FsUsage, NameInDir, Opened, Route, SetattrRequest, Spot, Transfer, Vfs, process,
 };
 use std::ffi::OsStr;
 use std::io;
@@ -273,7 +273,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
         let (caller, ino, access) = (self.passer_by(req), self.ino(ino), Access::of_flags(flags.0));
         let names = self.names.clone();
-        let job = Job::from(Footprint::of(Kind::Observes)).giving(|opened: &Opened| Undelivered::Handle(opened.fh));
+        let job = Job::from(Footprint::of(Kind::Opens)).giving(|opened: &Opened| Undelivered::Handle(opened.fh));
         let work = move |vfs: Arc<Vfs<M>>| async move { entries::open((&vfs, &names), caller, ino, access).await };
         let done = move |_: View, reply: ReplyOpen, opened: Opened| {
             reply.opened(FileHandle(opened.fh.0), open_flags(opened));
@@ -368,14 +368,15 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     fn flush(&self, req: &Request, ino: INodeNo, fh: FileHandle, owner: LockOwner, reply: ReplyEmpty) {
         let (fh, owner) = (Fh(fh.0), owner.0);
         self.vfs.begin_close(fh, req.pid());
-        let footprint = Footprint::through(Kind::Observes, fh);
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.close(fh, owner).await };
+        let closing = self.vfs.closing(fh, owner, || process::is_exiting(req.pid()));
+        let footprint = Footprint::through(Kind::Closes(closing), fh);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.close_as(closing).await };
         self.run_commit(footprint, (req, "flush", self.ino(ino)), reply, work, View::empty);
     }
 
     fn fsync(&self, req: &Request, ino: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let fh = Fh(fh.0);
-        let footprint = Footprint::through(Kind::Observes, fh);
+        let footprint = Footprint::through(Kind::Syncs, fh);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.fsync(fh).await };
         self.run_commit(footprint, (req, "fsync", self.ino(ino)), reply, work, View::empty);
     }
@@ -455,7 +456,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn opendir(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         let (caller, ino, access) = (self.passer_by(req), self.ino(ino), Access::of_flags(flags.0));
-        let job = Job::from(Footprint::of(Kind::Observes)).giving(|fh| Undelivered::Handle(*fh));
+        let job = Job::from(Footprint::of(Kind::Opens)).giving(|fh| Undelivered::Handle(*fh));
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.opendir(caller, ino, access).await };
         let done = |_: View, reply: ReplyOpen, fh: Fh| reply.opened(FileHandle(fh.0), FopenFlags::empty());
         self.run(job, (req, "opendir", ino), reply, work, done);
@@ -495,7 +496,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     // A quorum has stored all changes already, except what this mount did ahead of the cluster.
     fn fsyncdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let fh = Fh(fh.0);
-        let footprint = Footprint::of(Kind::Observes);
+        let footprint = Footprint::of(Kind::Syncs);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.fsync_dir(fh).await };
         self.run(footprint, (req, "fsyncdir", self.ino(ino)), reply, work, View::empty);
     }

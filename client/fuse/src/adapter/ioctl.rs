@@ -1,6 +1,5 @@
 //! Ioctl: requests of our own commands, through an open file or directory.
 
-use super::abandoned::{Footprint, Kind};
 use super::drive::Needs;
 use super::job::Job;
 use super::repeats::id_of;
@@ -12,6 +11,7 @@ use fuser::{Errno, ReplyIoctl, Request};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
+use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::ops::info::Aim;
 use holdfast_vfs::{Fh, Vfs};
 use prost::Message;

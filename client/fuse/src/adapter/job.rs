@@ -1,9 +1,8 @@
 //! A request from its callback to its reply.
 
-use super::abandoned::{Abandoned, Footprint, Kind, Undelivered};
-use super::call::{Asked, Call};
+use super::call::Asked;
 use super::drive::Needs;
-use super::repeats::{self, Repeats};
+use super::repeats;
 use super::view::View;
 use super::{Adapter, Refuse, refuse};
 use fuser::Errno;
@@ -12,7 +11,8 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_vfs::Vfs;
-use holdfast_vfs::interrupt::{Waiter, killed};
+use holdfast_vfs::abandoned::{Ended, Footprint, Killable, Kind, Undelivered};
+use holdfast_vfs::interrupt::Waiter;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tracing::Instrument;
@@ -78,27 +78,6 @@ impl<R: Refuse> Refuse for Listing<R> {
     }
 }
 
-/// What a request needs to go on without its caller.
-struct Fallback<M: MetaApi> {
-    id: u64,
-    footprint: Footprint,
-    vfs: Arc<Vfs<M>>,
-    abandoned: Arc<Abandoned>,
-    repeats: Arc<Repeats>,
-}
-
-impl<M: MetaApi> Fallback<M> {
-    async fn run(self, call: Call, reply: Box<dyn FnOnce(Errno) + Send>, work: BoxFuture<'_, Option<Undelivered>>) {
-        let running = self.abandoned.add(self.footprint);
-        self.repeats.answered(self.id);
-        // No program sees it. Older kernels unmount all below a name after EIO to a lookup, or EINTR to a rename.
-        let errno = if call.op == "lookup" { Errno::EINTR } else { Errno::EIO };
-        call.end(Some(Errno::EINTR));
-        reply(errno);
-        running.footprint.clean_up(&self.vfs, work.await).await;
-    }
-}
-
 impl<M: MetaApi> Adapter<M> {
     /// Runs `work`, then replies: with `done` on success, else with the errno.
     pub(super) fn run<T, R, F>(
@@ -119,23 +98,25 @@ impl<M: MetaApi> Adapter<M> {
         }
         let Job { needs, footprint, undelivered } = job.into();
         let kind = footprint.kind;
-        let fallback = self.fallback(asked, footprint);
-        let earlier = self.abandoned.wait_for_earlier(&fallback.footprint);
+        let (request, _, ino) = asked;
+        let id = repeats::id_of(request);
+        let killable = Killable::begin(self.vfs.clone(), id, Footprint { ino, thread: request.pid(), ..footprint });
         // An operation's future has up to several KiB. Each layer around it would copy them.
-        let work: BoxFuture<'static, _> = Box::pin(work(self.vfs.clone()));
-        let work = after(earlier, kind, work).instrument(call.span.clone());
+        let work = Box::pin(work(self.vfs.clone()).instrument(call.span.clone()));
         let view = self.view;
+        let repeats = self.repeats.clone();
         let answer = async move {
-            let mut work = std::pin::pin!(work);
-            match unless_killed(&mut work).await {
-                Some(Ok(value)) => {
+            match killable.run(work, undelivered).await {
+                Ended::Done(Ok(value)) => {
                     call.end(None);
                     done(view, reply, value);
                 }
-                Some(Err(error)) => refuse(&call, reply, &error),
-                None => {
-                    let work = Box::pin(async move { work.await.ok().as_ref().map(undelivered) });
-                    Box::pin(fallback.run(call, Box::new(|errno| reply.refuse(errno)), work)).await;
+                Ended::Done(Err(error)) => refuse(&call, reply, &error),
+                Ended::Abandoned(rest) => {
+                    repeats.answered(id);
+                    call.end(Some(Errno::EINTR));
+                    reply.refuse(errno_for_killed(call.op));
+                    rest.await;
                 }
             }
         };
@@ -158,16 +139,6 @@ impl<M: MetaApi> Adapter<M> {
         self.run(footprint, asked, reply, |vfs| self.runtimes.with_data_tasks(work(vfs)), done);
     }
 
-    fn fallback(&self, (request, _, ino): Asked<'_>, footprint: Footprint) -> Fallback<M> {
-        Fallback {
-            id: repeats::id_of(request),
-            footprint: Footprint { ino, ..footprint },
-            vfs: self.vfs.clone(),
-            abandoned: self.abandoned.clone(),
-            repeats: self.repeats.clone(),
-        }
-    }
-
     fn drive(&self, needs: Needs, kind: Kind, (request, op, _): Asked<'_>, answer: BoxFuture<'static, ()>) {
         let needs_polling = WITHOUT_INTERRUPT.contains(&op) || repeats::is_passed_on();
         // The kernel may name the thread that has caused these, but they are done for all.
@@ -177,24 +148,7 @@ impl<M: MetaApi> Adapter<M> {
     }
 }
 
-/// A change whose caller is killed meanwhile never begins. A close or an unlock must still happen.
-async fn after<T>(
-    earlier: impl Future<Output = ()>,
-    kind: Kind,
-    work: BoxFuture<'static, Result<T, ClientError>>,
-) -> Result<T, ClientError> {
-    if matches!(kind, Kind::ChangesInode | Kind::ChangesNames) {
-        unless_killed(earlier).await.ok_or(FsErrno::Io)?;
-    } else {
-        earlier.await;
-    }
-    work.await
-}
-
-async fn unless_killed<T>(work: impl Future<Output = T>) -> Option<T> {
-    tokio::select! {
-        biased;
-        result = work => Some(result),
-        () = killed() => None,
-    }
+/// No program sees it. Older kernels unmount all below a name after EIO to a lookup, or EINTR to a rename.
+fn errno_for_killed(op: &str) -> Errno {
+    if op == "lookup" { Errno::EINTR } else { Errno::EIO }
 }

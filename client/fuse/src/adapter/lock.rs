@@ -1,13 +1,13 @@
 //! Lock: locks between the kernel and vfs. flock(2) and fcntl(2) lock different things: neither sees the other's locks.
 
 use super::Adapter;
-use super::abandoned::{Footprint, Kind};
 use super::drive::Needs;
 use super::job::Job;
 use super::view::View;
 use fuser::{Errno, FileHandle, LockOwner, ReplyEmpty, ReplyLock, Request};
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
+use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::set_lock::LockRequest;
 use holdfast_vfs::{Fh, Vfs};
@@ -51,7 +51,7 @@ impl<M: MetaApi> Adapter<M> {
         let caller = self.passer_by(request);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.set_lock(caller, lock, waits).await };
         // A write under the lock must not follow its end.
-        let kind = if lock.mode == pb::LockMode::Unlock { Kind::Observes } else { Kind::Unordered };
+        let kind = if lock.mode == pb::LockMode::Unlock { Kind::Unlocks(lock) } else { Kind::Unordered };
         let job = Job::new(Needs::Data, Footprint::through(kind, lock.fh));
         self.run(job, (request, "set_lock", ino), reply, work, View::empty);
     }

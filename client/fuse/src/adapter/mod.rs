@@ -1,6 +1,5 @@
 //! Adapter: runs the work of a FUSE callback on the right runtime, and replies with its value or its errno.
 
-mod abandoned;
 mod call;
 mod callbacks;
 pub mod capabilities;
@@ -69,7 +68,6 @@ pub struct Adapter<M: MetaApi> {
     pub(super) repeats: Arc<Repeats>,
     pub(super) gate: Arc<Gate>,
     interrupts: Arc<Interrupts>,
-    abandoned: Arc<abandoned::Abandoned>,
     moved_dirs: Arc<moved_dirs::MovedDirs>,
     solo: Solo,
     intake: Arc<intake::Intake>,
@@ -109,7 +107,6 @@ impl<M: MetaApi> Adapter<M> {
             repeats: Arc::new(Repeats::new(vfs.notes.clone())),
             gate: Arc::default(),
             interrupts: Interrupts::watched(),
-            abandoned: Arc::default(),
             moved_dirs: Arc::default(),
             solo: Solo::default(),
             intake: Arc::default(),

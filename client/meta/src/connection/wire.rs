@@ -4,7 +4,8 @@ use super::link::Link;
 use crate::leases::{Changing, Leases, Unsent};
 use crate::outcome::{Limits, Outcome, Waiter};
 use crate::requests::answers;
-use crate::requests::core::{Core, NotTaken, closed};
+use crate::requests::core::{Core, NotTaken, Origin, closed};
+use crate::withdrawal;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_notes::Key;
@@ -29,7 +30,8 @@ impl Wire {
         let session = crate::pinned::check(self.link.session.load(Ordering::Acquire))?;
         let (unsent, answer) = (Unsent::new(self.leases.as_deref(), &op), answers::key(&op));
         answer.inspect(|_| crash_point(Point::RequestSend));
-        let outcome = self.send((session, answer), creds, op, unsent, limits).await;
+        let origin = Origin { session, answer, withdrawal: withdrawal::covering(&op) };
+        let outcome = self.send(origin, creds, op, unsent, limits).await;
         answer.inspect(|_| crash_point(Point::RequestAnswered));
         outcome
     }
@@ -45,12 +47,13 @@ impl Wire {
     ) -> Outcome {
         let changing: Option<Changing> = self.leases.as_ref().map(|leases| leases.changing_dirs(dirs));
         let unsent = Unsent::of(self.leases.as_deref(), changing);
-        self.send((session, Some(answer)), &crate::own_creds(), op, unsent, limits).await
+        let origin = Origin { session, answer: Some(answer), withdrawal: None };
+        self.send(origin, &crate::own_creds(), op, unsent, limits).await
     }
 
     async fn send(
         &self,
-        under: (u64, Option<Key>),
+        origin: Origin,
         creds: &pb::Creds,
         op: pb::mutation::Op,
         mut unsent: Unsent<'_>,
@@ -58,7 +61,7 @@ impl Wire {
     ) -> Outcome {
         let mut op = Some(op);
         self.launch(limits, |core, waiter| {
-            core.take_mutation(under, creds, (&mut op, &mut unsent.changing), waiter, limits)
+            core.take_mutation(&origin, creds, (&mut op, &mut unsent.changing), waiter, limits)
         })
         .await
     }

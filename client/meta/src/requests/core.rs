@@ -7,6 +7,7 @@
 
 use super::answers;
 use super::clock::ClusterClock;
+use super::expiry::{self, Expiring, Lifetime};
 use super::flight::{Flight, Flights, Kind};
 use super::interest::Shown;
 use super::retry::{self, Decision, Progress, SlotFate, Trouble};
@@ -17,6 +18,7 @@ use crate::config::{MetaConfig, ReadFrom};
 use crate::leases::{Changing, Leases};
 use crate::outcome::{Answered, Limits, Outcome, Waiter};
 use crate::transport::codec::{check_size, encode};
+use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
@@ -54,6 +56,16 @@ pub trait OwnedDirs: Debug + Send + Sync {
     /// Others ask for directories. Returns which: call `forgotten` when the kernel has no names of them.
     fn recalled(&self, dirs: &[u64]) -> Vec<u64>;
     fn forgotten(&self, dirs: &[u64]);
+}
+
+/// What ties a mutation to the work that has asked for it.
+#[derive(Debug, Default)]
+pub struct Origin {
+    /// The session when the work began. Under another one, the mutation must not take effect.
+    pub session: u64,
+    /// Where its answer is noted.
+    pub answer: Option<Key>,
+    pub withdrawal: Option<Withdrawal>,
 }
 
 /// Why a request was not queued.
@@ -125,6 +137,7 @@ pub struct Core {
     /// This client has asked for a lock, so others may have to wait for its answers.
     pub(crate) has_locked: bool,
     pub(crate) slow_disks: SlowDisks,
+    lifetime: Lifetime,
     shown: Shown,
     notes: Notes,
     pid: u32,
@@ -158,6 +171,7 @@ impl Core {
             crowd: 0,
             has_locked: false,
             slow_disks: SlowDisks::new(config),
+            lifetime: Lifetime::default(),
             shown: Shown::new(config.read_from != ReadFrom::Leader),
             notes: config.notes.clone(),
             pid: config.pid,
@@ -168,14 +182,13 @@ impl Core {
         }
     }
 
-    /// Queues a mutation. `seen` is the session when the caller began: under another session it must not take effect.
-    /// `answer`: where its answer is noted.
+    /// Queues a mutation.
     ///
     /// # Errors
     /// If the error is Full, `op` is still there for the next try.
     pub fn take_mutation(
         &mut self,
-        (seen, answer): (u64, Option<Key>),
+        origin: &Origin,
         creds: &pb::Creds,
         (op, changing): (&mut Option<pb::mutation::Op>, &mut Option<Changing>),
         waiter: Waiter,
@@ -183,26 +196,38 @@ impl Core {
     ) -> Result<(), NotTaken> {
         let id = self.next_id()?;
         let live = self.session.for_mutation().map_err(NotTaken::Never)?;
-        if live.id != seen {
+        if live.id != origin.session {
             return Err(NotTaken::Never(ClientError::SessionLost));
         }
         let ticket = live.slots.take().ok_or(NotTaken::Full)?;
+        let mut expires_ms = 0;
+        if let Some(withdrawal) = &origin.withdrawal {
+            let expiry = Instant::now() + self.lifetime.get();
+            if !withdrawal.begin(expiry.into()) {
+                live.slots.not_recorded(ticket);
+                return Err(NotTaken::Never(FsErrno::Io.into()));
+            }
+            expires_ms = expiry::to_ms(self.clock.at(expiry));
+        }
         self.shown.expect(id, op.as_ref().map(Shows::of_op).unwrap_or_default());
         self.has_locked |= matches!(op, Some(pb::mutation::Op::SetLock(_)));
         let (session, key) = (live.id, live.key);
         let (slot, seq, creds) = (ticket.slot, ticket.seq, Some(creds.clone()));
-        let mutation = pb::Mutation { session, slot, seq, creds, key, fingerprint: random::number(), op: op.take() };
+        let fingerprint = random::number();
+        let mutation = pb::Mutation { session, slot, seq, creds, key, fingerprint, expires_ms, op: op.take() };
         let request = encode(id, Body::Mutation(mutation));
         if let Err(error) = check_size(&request) {
             live.slots.not_recorded(ticket);
             return Err(NotTaken::Never(error));
         }
-        let (of_request, tag) = answer.unwrap_or_default();
+        let (of_request, tag) = origin.answer.unwrap_or_default();
         self.notes.put((slot.into(), 0), &kinds::Slot { seq, is_open: true, request: of_request, tag });
         self.launch(id, Kind::Bound { session, ticket }, request, Some(waiter), limits, true);
         if let Some(flight) = self.flights.get_mut(id) {
-            (flight.changing, flight.answer) = (changing.take(), answer);
+            (flight.changing, flight.answer) = (changing.take(), origin.answer);
         }
+        let expiring = origin.withdrawal.clone().map(|withdrawal| Expiring { withdrawal, lifetime: self.lifetime });
+        self.flights.set_expiring(id, expiring);
         Ok(())
     }
 
@@ -222,7 +247,7 @@ impl Core {
                 continue;
             }
             let (Ticket { slot, seq }, creds, op) = (ticket, Some(pb::Creds::default()), Some(answers::probe()));
-            let probe = pb::Mutation { session, slot, seq, creds, key, fingerprint: 0, op };
+            let probe = pb::Mutation { session, slot, seq, creds, key, fingerprint: 0, expires_ms: 0, op };
             let request = encode(id, Body::Mutation(probe));
             let ((waiter, outcome), limits) = (oneshot::channel(), Limits { began: now, wait: FOREVER });
             self.launch(id, Kind::Bound { session, ticket }, request, Some(waiter), limits, true);
@@ -336,8 +361,25 @@ impl Core {
             if flight.kind == (Kind::Query { session: 0 }) {
                 continue;
             }
-            self.outbox.push_back(flight.repeat(now));
+            self.repeat(id, now);
         }
+    }
+
+    /// Sends a request once more, if there is a stream. A withdrawn mutation only asks for its outcome.
+    fn repeat(&mut self, id: u64, now: Instant) {
+        let Some(mut request) = self.flights.get_mut(id).map(|flight| flight.repeat(now)) else { return };
+        if self.active_stream.is_none() {
+            return;
+        }
+        if let Some(expiring) = self.flights.expiring(id) {
+            expiring.lifetime = self.lifetime;
+            let expiry = now + self.lifetime.get();
+            request = match expiring.withdrawal.renew(expiry.into()) {
+                true => expiry::renewed(&request, expiry::to_ms(self.clock.at(expiry))),
+                false => expiry::withdrawn(&request),
+            };
+        }
+        self.outbox.push_back(request);
     }
 
     /// The stream is gone. The outcome of the requests in flight is unknown.
@@ -419,6 +461,9 @@ impl Core {
                 .map(Err)
                 .ok_or_else(|| ClientError::Protocol(format!("the server refused with the unknown errno {number}"))),
             Some(Wire::Failure(failure)) => {
+                if let Some(expiring) = self.flights.expiring(response.id).filter(|_| failure.has_expired) {
+                    self.lifetime.lengthen(expiring.lifetime);
+                }
                 let code = pb::FailureCode::try_from(failure.code).unwrap_or(pb::FailureCode::Unspecified);
                 let trouble = Trouble::Failure { code, leader: failure.leader, message: failure.message };
                 return self.on_trouble(response.id, &trouble, now, jitter, effects);
@@ -450,6 +495,7 @@ impl Core {
             && live.id == session
         {
             live.slots.answered(ticket);
+            self.lifetime.shorten(now.saturating_duration_since(flight.submitted));
             self.notes.edit(|edit| {
                 answers::note_settled(edit, ticket.slot, ticket.seq);
                 // A refusal has changed nothing.
@@ -575,10 +621,7 @@ impl Core {
                     }
                 }
             }
-            let request = flight.repeat(now);
-            if self.active_stream.is_some() {
-                self.outbox.push_back(request);
-            }
+            self.repeat(id, now);
         }
         self.note_wakeups(effects);
     }

@@ -1,6 +1,7 @@
 //! Pure: the table of requests in flight, by request id. An id has the place in the table and a counter. So a lookup is
 //! an index and a comparison, and an answer that comes twice finds nothing.
 
+use super::expiry::Expiring;
 use super::slots::Ticket;
 use crate::leases::Changing;
 use crate::outcome::Waiter;
@@ -35,7 +36,7 @@ pub enum Kind {
 #[derive(Debug)]
 pub struct Flight {
     pub kind: Kind,
-    /// The encoded pb::Request. A retry sends the same bytes.
+    /// The encoded pb::Request. A retry sends the same bytes, apart from the expiry of a mutation.
     pub request: Bytes,
     /// None if the caller gave up. The request stays here until its slot is resolved.
     pub waiter: Option<Waiter>,
@@ -75,6 +76,8 @@ impl Flight {
 #[derive(Debug, Default)]
 pub struct Flights {
     places: Vec<Option<(u64, Flight)>>,
+    /// By place, for the mutations that can be withdrawn.
+    expiring: Vec<Option<Expiring>>,
     vacant: Vec<u32>,
     counter: u64,
 }
@@ -103,8 +106,22 @@ impl Flights {
         self.counter += 1;
         match self.vacant.pop() {
             Some(place) => self.places[place as usize] = Some((id, flight)),
-            None => self.places.push(Some((id, flight))),
+            None => {
+                self.places.push(Some((id, flight)));
+                self.expiring.push(None);
+            }
         }
+    }
+
+    /// Call it after `insert`.
+    pub(super) fn set_expiring(&mut self, id: u64, expiring: Option<Expiring>) {
+        self.expiring[place_of(id)] = expiring;
+    }
+
+    /// None: there is no such request, or it cannot be withdrawn.
+    pub(super) fn expiring(&mut self, id: u64) -> Option<&mut Expiring> {
+        self.get_mut(id)?;
+        self.expiring[place_of(id)].as_mut()
     }
 
     pub fn get_mut(&mut self, id: u64) -> Option<&mut Flight> {
@@ -116,6 +133,7 @@ impl Flights {
 
     pub fn remove(&mut self, id: u64) -> Option<Flight> {
         let entry = self.places.get_mut(place_of(id))?.take_if(|(found, _)| *found == id)?;
+        self.expiring[place_of(id)] = None;
         self.vacant.push(place_of(id) as u32);
         Some(entry.1)
     }

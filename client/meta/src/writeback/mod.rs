@@ -15,10 +15,10 @@ mod worth;
 #[cfg(test)]
 mod writeback_test;
 
-use crate::Answer;
 use crate::connection::wire::Wire;
 use crate::outcome::{Answered, AnsweredBy, Limits, Outcome};
 use crate::requests::core::OwnedDirs;
+use crate::{Answer, withdrawal};
 use bytes::Bytes;
 use engine::{Asked, Engine, Tried};
 use futures::future::BoxFuture;
@@ -220,7 +220,7 @@ impl Writeback {
             self.work.notify_one();
             return Some(Tried::Unsure);
         }
-        if state.is_paused || crate::pinned::check(state.engine.session()).is_err() {
+        if state.is_paused || crate::pinned::check(state.engine.session()).is_err() || withdrawal::check().is_err() {
             return Some(Tried::Unsure);
         }
         let (had_work, count) = (state.has_work(), state.engine.queue.count());

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A request has this long to end by itself. So the files of a killed process are usually saved when it is gone.
+/// Most requests end by themselves within this time, and cost no look at /proc.
 const GRACE: Duration = Duration::from_millis(500);
 /// With so many requests that go on without their callers, further callers wait.
 const ABANDONED_MAX: usize = 4096;

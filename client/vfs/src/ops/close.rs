@@ -2,11 +2,17 @@
 //! its writer or the holder of a write lock could not save is dropped: it must not arrive later, over the writes of
 //! others. Data that only lacks room waits for it (client/data/src/shortage.rs).
 
-use crate::inodes::file_locks::Close;
+use crate::inodes::file_locks::{Close, Trigger};
 use crate::{Fh, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_data::Unsaved;
 use holdfast_meta::MetaApi;
+use holdfast_notes::kinds::Closing;
+use holdfast_proto::bugs::{Bug, planted};
+use holdfast_proto::range_lock::Mode;
+
+/// The owner for a close that ends no lock.
+const NO_OWNER: u64 = 0;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
@@ -31,6 +37,29 @@ impl<M: MetaApi> Vfs<M> {
         {
             self.pages.update(handle.ino, |pages| pages.confirm_replies_to(thread));
         }
+    }
+
+    /// Describes a close for `close_as`. `is_exiting` is asked only if the close ends a write lock.
+    #[doc(hidden)]
+    pub fn closing(&self, fh: Fh, owner: u64, is_exiting: impl FnOnce() -> bool) -> Closing {
+        let ino = self.file(fh).map_or(0, |handle| handle.ino);
+        // The kernel soon gives the number of a dead owner to a new process, which must not wait for those locks.
+        let owner = if self.abandoned.is_closing(ino, owner) { NO_OWNER } else { owner };
+        let ending = self.locks.strongest_released(ino, Trigger::Close(Close::Descriptor { owner }));
+        Closing { fh: fh.0, owner, saves_all: ending == Some(Mode::Exclusive) && is_exiting() }
+    }
+
+    /// As `close`. An exiting process closes its descriptors in the order of their numbers, so its lock file may come
+    /// before the files that the lock guards. The kernel does not say which those are, so all files are saved first.
+    ///
+    /// # Errors
+    /// As `flush`.
+    #[doc(hidden)]
+    pub async fn close_as(&self, closing: Closing) -> Result<(), ClientError> {
+        if closing.saves_all && !planted(Bug::UnsavedExit) {
+            Box::pin(self.data.flush_all()).await;
+        }
+        self.close(Fh(closing.fh), closing.owner).await
     }
 
     /// Flushes, then ends all range locks of the process in this file, taken with whichever descriptor (fcntl(2)).

@@ -60,7 +60,12 @@ impl LockRequest {
         Ok(Claim { kind: self.kind, fh: self.fh, range, mode })
     }
 
-    fn op(&self, ino: u64) -> pb::SetLockOp {
+    /// Selects the owner's locks that the claim replaces.
+    fn replacing(&self, claim: Claim) -> Trigger {
+        Trigger::Unlock { owner: self.owner, kind: claim.kind, range: claim.range }
+    }
+
+    pub(crate) fn op(&self, ino: u64) -> pb::SetLockOp {
         pb::SetLockOp {
             ino,
             owner: self.owner,
@@ -129,8 +134,7 @@ impl<M: MetaApi> Vfs<M> {
         let ino = handle.ino;
         let owner = request.owner;
         let claim = request.claim()?;
-        let replaced = Trigger::Unlock { owner, kind: claim.kind, range: claim.range };
-        let weakens = self.locks.strongest_released(ino, replaced) > Some(claim.mode);
+        let weakens = self.locks.strongest_released(ino, request.replacing(claim)) > Some(claim.mode);
         if weakens && !planted(Bug::UnsavedDowngrade) {
             // After a failure the write lock stays, and so does the data.
             self.flush_for_release(handle, Some(claim.mode), Unsaved::Stays).await?;
@@ -183,6 +187,10 @@ impl<M: MetaApi> Vfs<M> {
         claim: Claim,
     ) -> Result<Holder, ClientError> {
         let ino = handle.ino;
+        let held = self.locks.strongest_released(ino, request.replacing(claim));
+        // flock(2) gives its lock up before it asks for another one.
+        let converts = held > Some(claim.mode) || (held.is_some() && claim.kind == LockKind::Flock);
+        self.abandoned.before_lock(ino, converts).ended().await;
         let away = |_| ClientError::Unavailable("earlier locks of the file are not released yet".into());
         tokio::time::timeout(TRANSIT_TIMEOUT, self.locks.wait_for_releases(ino)).await.map_err(away)?;
         self.probe_session_if_idle().await;

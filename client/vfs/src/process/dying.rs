@@ -1,6 +1,6 @@
 //! Whether a thread that waits for the mount will never return to its program. FUSE does not name the signal.
 
-use super::{Status, stat_field};
+use super::{Status, has_own_proc, stat_field};
 use libc::{SIGCHLD, SIGCONT, SIGKILL, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG, SIGWINCH};
 
 /// By default, these are ignored or stop the process.
@@ -25,6 +25,11 @@ fn has_fatal_signal(status: &Status) -> bool {
 pub fn exit_code(thread: u32, status: &Status) -> Option<i32> {
     // A thread loses its memory before its files. `stat` would wait for one in execve(2), which an exiting one is not.
     status.field("VmSize").is_none().then(|| stat_field(thread, EXIT_CODE_FIELD))?.map(|code| code as i32)
+}
+
+/// Whether a thread that waits for its close is exiting, by itself or by a signal. False for a hidden thread.
+pub fn is_exiting(thread: u32) -> bool {
+    Status::read(thread).is_ok_and(|status| exit_code(thread, &status).is_some()) && has_own_proc()
 }
 
 /// False for a process that exits by itself: its parent relies on its files being saved.

@@ -10,6 +10,8 @@ pub(crate) mod tree;
 
 #[doc(hidden)]
 pub use access::with_access_to;
+#[doc(hidden)]
+pub use dying::is_exiting;
 
 use std::fs;
 use std::io;

@@ -52,6 +52,11 @@ impl Cluster {
         Arc::new(Mutex::new(cluster))
     }
 
+    /// Each log entry moves the clock.
+    pub fn time(&self) -> pb::TimeSpec {
+        pb::TimeSpec { sec: 1_780_000_000, nsec: self.log_index as u32 }
+    }
+
     fn set_up<O: Op>(&mut self, op: O) -> O::Reply {
         let mutation = pb::Mutation { op: Some(op.into_wire()), creds: Some(Default::default()), ..Default::default() };
         let verdict = self.apply(mutation);
@@ -60,8 +65,8 @@ impl Cluster {
 
     fn apply(&mut self, mutation: pb::Mutation) -> Verdict {
         self.log_index += 1;
-        let (author, time) = (mutation.session, Some(pb::TimeSpec { sec: 1_780_000_000, nsec: self.log_index as u32 }));
-        let entry = pb::LogEntry { time, mutations: vec![mutation], ..Default::default() };
+        let author = mutation.session;
+        let entry = pb::LogEntry { time: Some(self.time()), mutations: vec![mutation], ..Default::default() };
         let mut applied = self.store.view(|view| apply::apply_entry(view, self.log_index, &entry)).expect("applies");
         self.store.commit(self.log_index, applied.batch).expect("commits");
         let apply::Outcome { verdict, effects } = applied.outcomes.remove(0);

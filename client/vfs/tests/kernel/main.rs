@@ -179,6 +179,11 @@ fn no_seed_misleads_a_program_about_its_locks() {
 }
 
 #[test]
+fn no_seed_lets_a_killed_job_replace_later_work() {
+    run_seeds(|| Box::pin(locks::jobs::run()), 80);
+}
+
+#[test]
 fn a_seed_always_makes_the_same_run() {
     (1..=10).for_each(|seed| assert!(run_seed(PAGES, seed, true) == run_seed(PAGES, seed, true), "seed {seed}"));
 }
@@ -187,7 +192,6 @@ fn a_seed_always_makes_the_same_run() {
 #[test]
 fn each_planted_bug_is_found() {
     use holdfast_proto::bugs::Bug;
-    use holdfast_proto::faults::PLANTED;
     let wrong = &["zeros", "old bytes", "too short", "too long", "SIGBUS"][..];
     for (bug, symptoms) in [
         (Bug::UnpushedSize, wrong),
@@ -203,12 +207,35 @@ fn each_planted_bug_is_found() {
         (Bug::LateReleaseUnlocks, &["two holders", "too short"]),
         (Bug::InheritedRange, &["a hang"]),
     ] {
-        let mut test = std::process::Command::new(std::env::current_exe().expect("this program"));
-        test.arg("no_seed_reads_wrong_bytes").env(PLANTED, bug.name());
-        let output = test.env("HOLDFAST_SEED", "1").env("HOLDFAST_SEEDS", "5000").output().expect("runs");
-        let output = String::from_utf8_lossy(&output.stdout);
-        let found = output.lines().find(|line| line.starts_with("HOLDFAST_SEED=")).unwrap_or("nothing");
-        println!("{}: {found}", bug.name());
-        assert!(symptoms.iter().any(|symptom| found.contains(symptom)), "{}: found {found}", bug.name());
+        assert_found("no_seed_reads_wrong_bytes", bug, symptoms);
     }
+}
+
+#[cfg(feature = "faults")]
+#[test]
+fn each_planted_bug_of_killed_jobs_is_found() {
+    use holdfast_proto::bugs::Bug;
+    let overwritten = &["lost work", "a change under the lock"][..];
+    for (bug, symptoms) in [
+        (Bug::HastyDeath, &["given up without an outage"][..]),
+        (Bug::EarlyRelease, overwritten),
+        (Bug::UnsavedExit, overwritten),
+        (Bug::LateMutation, overwritten),
+        (Bug::LateCommit, overwritten),
+        (Bug::ForgottenWork, &["a hang", "a change under the lock"]),
+    ] {
+        assert_found("no_seed_lets_a_killed_job", bug, symptoms);
+    }
+}
+
+/// Runs a test with a planted bug, until a seed fails.
+#[cfg(feature = "faults")]
+fn assert_found(name: &str, bug: holdfast_proto::bugs::Bug, symptoms: &[&str]) {
+    let mut test = std::process::Command::new(std::env::current_exe().expect("this program"));
+    test.arg(name).env(holdfast_proto::faults::PLANTED, bug.name());
+    let output = test.env("HOLDFAST_SEED", "1").env("HOLDFAST_SEEDS", "5000").output().expect("runs");
+    let output = String::from_utf8_lossy(&output.stdout);
+    let found = output.lines().find(|line| line.starts_with("HOLDFAST_SEED=")).unwrap_or("nothing");
+    println!("{}: {found}", bug.name());
+    assert!(symptoms.iter().any(|symptom| found.contains(symptom)), "{}: found {found}", bug.name());
 }

@@ -67,8 +67,12 @@ impl Signature {
 }
 
 /// The same for each retry, and never 0. It is logged, so that all nodes agree, whichever fields they can decode.
-fn fingerprint(mutation: &pb::Mutation) -> u64 {
-    crc_fast::checksum(CrcAlgorithm::Crc64Nvme, &mutation.encode_to_vec()).max(1)
+fn fingerprint(mutation: &mut pb::Mutation) -> u64 {
+    // Each retry expires at another moment.
+    let expires_ms = std::mem::take(&mut mutation.expires_ms);
+    let checksum = crc_fast::checksum(CrcAlgorithm::Crc64Nvme, &mutation.encode_to_vec());
+    mutation.expires_ms = expires_ms;
+    checksum.max(1)
 }
 
 #[cfg(test)]
@@ -95,5 +99,17 @@ mod tests {
         let mut ask = request::Body::Query(pb::Query { session: 1, key: 7, ..Default::default() });
         signature.sign(&mut ask);
         assert!(matches!(ask, request::Body::Query(query) if query.key == session_key::bound(7, "client/a")));
+    }
+
+    #[test]
+    fn copies_that_expire_at_different_moments_have_one_fingerprint() {
+        let signature = Signature { identity: "client/a".into(), sealing: Arc::default() };
+        let [unlimited, expiring] = [0, 77].map(|expires_ms| {
+            let mut copy = request::Body::Mutation(pb::Mutation { session: 1, expires_ms, ..Default::default() });
+            signature.sign(&mut copy);
+            let request::Body::Mutation(signed) = copy else { panic!("{copy:?}") };
+            signed
+        });
+        assert_eq!(expiring, pb::Mutation { expires_ms: 77, ..unlimited });
     }
 }

@@ -10,7 +10,13 @@ const REPLY_BYTES_MAX: usize = FRAME_BYTES_MAX / 2 - 1024;
 /// Creates a failure, and counts it in the metrics.
 pub fn failure(code: FailureCode, leader: String, message: impl Into<String>) -> pb::Failure {
     metrics::counter!(crate::metrics::FAILURES, "code" => code.as_str_name()).increment(1);
-    pb::Failure { code: code as i32, leader, message: message.into() }
+    pb::Failure { code: code as i32, leader, message: message.into(), has_expired: false }
+}
+
+/// For a mutation that is too late to be proposed.
+pub(crate) fn expired() -> pb::Failure {
+    let failure = failure(FailureCode::Unavailable, String::new(), "the change has reached the leader too late");
+    pb::Failure { has_expired: true, ..failure }
 }
 
 /// Not done: another node leads, or none does.

@@ -1,26 +1,37 @@
 //! The connection of one server to the cluster, with outages. As in the real client, a mutation goes on after its
-//! caller has given up, and a client learns of an expired session only by its next request.
+//! caller has given up unless it is withdrawn, and a client learns of an expired session only by its next request.
 
 use crate::cluster::{Cluster, Session};
 use crate::dice;
 use holdfast_common::error::ClientError;
+use holdfast_meta::withdrawal::{self, Withdrawal};
 use holdfast_meta::{Answer, MetaApi, pinned};
 use holdfast_notes::Notes;
 use holdfast_proto::pb::{self, push::Event};
-use holdfast_proto::{Ask, Op};
+use holdfast_proto::{Ask, FsErrno, Op};
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Of one copy of a mutation that can be withdrawn.
+const LIFETIME: Duration = Duration::from_secs(1);
 
 struct State {
     session: Arc<Session>,
     away_until: Instant,
     is_dead: bool,
+    /// The requests whose callers do not have their answers yet.
+    requests: Vec<Weak<Request>>,
     receiver: Option<mpsc::UnboundedReceiver<pb::Push>>,
+}
+
+struct Request {
+    began: Instant,
+    is_applied: AtomicBool,
 }
 
 #[derive(Clone)]
@@ -43,7 +54,8 @@ impl Link {
         if session.is_alive() {
             session.push_to(pushes.clone());
         }
-        let state = State { session, away_until: Instant::now(), is_dead: false, receiver: Some(receiver) };
+        let receiver = Some(receiver);
+        let state = State { session, away_until: Instant::now(), is_dead: false, requests: Vec::new(), receiver };
         let notes = Notes::create().expect("shared memory");
         Link { cluster: cluster.clone(), state: Arc::new(state.into()), pushes, flights: Default::default(), notes }
     }
@@ -76,6 +88,32 @@ impl Link {
         }
     }
 
+    /// Whether a mutation has happened, and its caller does not know yet.
+    pub fn awaits_answer(&self) -> bool {
+        self.state.lock().requests.iter().filter_map(Weak::upgrade).any(|request| request.is_applied.load(Relaxed))
+    }
+
+    fn begin_request(&self) -> Arc<Request> {
+        let request = Arc::new(Request { began: Instant::now(), is_applied: false.into() });
+        let requests = &mut self.state.lock().requests;
+        requests.retain(|request| request.strong_count() > 0);
+        requests.push(Arc::downgrade(&request));
+        request
+    }
+
+    /// Sends copies of a mutation until one arrives in time. False: it was withdrawn first.
+    async fn deliver(&self, withdrawal: Option<&Withdrawal>, mut expiry: Instant) -> bool {
+        loop {
+            self.travel().await;
+            let Some(withdrawal) = withdrawal.filter(|_| Instant::now() > expiry) else { return true };
+            self.travel().await;
+            expiry = Instant::now() + LIFETIME;
+            if !withdrawal.renew(expiry) {
+                return false;
+            }
+        }
+    }
+
     fn live_session(&self) -> Arc<Session> {
         let old = self.current();
         if !old.is_alive() {
@@ -92,18 +130,26 @@ impl Link {
 impl MetaApi for Link {
     async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
         let under = pinned::check(self.session())?;
+        let op = op.into_wire();
+        let withdrawal = withdrawal::covering(&op);
+        let expiry = Instant::now() + LIFETIME;
+        if withdrawal.as_ref().is_some_and(|withdrawal| !withdrawal.begin(expiry)) {
+            return Err(FsErrno::Io.into());
+        }
+        let request = self.begin_request();
+        let _unanswered = request.clone();
         let (flight, _waiting) = watch::channel(());
         self.flights.send_modify(|flights| flights.push(flight.clone()));
         let link = self.clone();
         let creds = creds.clone();
-        let op = op.into_wire();
         let sent = tokio::spawn(async move {
-            link.travel().await;
+            let is_delivered = link.deliver(withdrawal.as_ref(), expiry).await;
             let session = link.live_session();
             let mut answer = Err(ClientError::SessionLost);
             if session.session() == under {
-                answer = session.mutate_now(&creds, op.clone());
+                answer = if is_delivered { session.mutate_now(&creds, op.clone()) } else { Err(FsErrno::Inval.into()) };
             }
+            request.is_applied.store(true, Relaxed);
             dice::trace(format_args!("    session {under}: {op:?}: {:?}", answer.as_ref().err()));
             link.travel().await;
             link.flights.send_modify(|flights| flights.retain(|other| !other.same_channel(&flight)));
@@ -113,6 +159,7 @@ impl MetaApi for Link {
     }
 
     async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
+        let _unanswered = self.begin_request();
         in_time(self.travel()).await?;
         let answer = self.live_session().query_now(creds, ask);
         in_time(self.travel()).await?;
@@ -124,8 +171,17 @@ impl MetaApi for Link {
         in_time(flights.wait_for(|flights| !flights.iter().any(watch::Sender::is_closed))).await.map(drop)
     }
 
+    fn longest_wait(&self) -> Duration {
+        let requests = &self.state.lock().requests;
+        requests.iter().filter_map(Weak::upgrade).map(|request| request.began.elapsed()).max().unwrap_or_default()
+    }
+
     fn session(&self) -> u64 {
         self.current().session()
+    }
+
+    fn time_at(&self, _: std::time::Instant) -> pb::TimeSpec {
+        self.cluster.lock().time()
     }
 
     fn notes(&self) -> Notes {

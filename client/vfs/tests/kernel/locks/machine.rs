@@ -1,7 +1,7 @@
 //! A mount as its kernel sees it: numbered requests, interrupts, and servers that replace each other.
 
 use super::link::Link;
-use crate::cluster::SlowStore;
+use super::uplink::Uplink;
 use holdfast_data::{Data, DataConfig};
 use holdfast_notes::{Found, Note, Notes, kinds};
 use holdfast_vfs::interrupt::Interrupts;
@@ -20,14 +20,17 @@ pub struct Signal {
 
 pub struct Machine {
     server: watch::Sender<Arc<Vfs<Link>>>,
+    pub uplink: Arc<Uplink>,
     requests_count: Cell<u64>,
     /// Only outages, kills and expired sessions justify a fence.
     pub had_fault: Cell<bool>,
+    /// Only an outage of the cluster or the store justifies that a change is given up.
+    pub had_outage: Cell<bool>,
 }
 
-fn start_server(link: Link, leases: bool) -> Arc<Vfs<Link>> {
+fn start_server(link: Link, uplink: Arc<Uplink>, leases: bool) -> Arc<Vfs<Link>> {
     let link = Arc::new(link);
-    let data = Data::new(link.clone(), Arc::new(SlowStore::default()), DataConfig::default());
+    let data = Data::new(link.clone(), uplink, DataConfig::default());
     let mut options = VfsOptions::default();
     options.leases = leases;
     let vfs = Vfs::with_options(link, data, options);
@@ -40,9 +43,16 @@ fn copy<T: Note>(found: &Found, notes: &Notes) {
 }
 
 impl Machine {
-    pub fn start(link: Link, leases: bool) -> Machine {
-        let server = watch::Sender::new(start_server(link, leases));
-        Machine { server, requests_count: Cell::new(0), had_fault: Cell::new(false) }
+    pub fn start(link: Link, uplink: Uplink, leases: bool) -> Machine {
+        let uplink = Arc::new(uplink);
+        let server = watch::Sender::new(start_server(link, uplink.clone(), leases));
+        Machine {
+            server,
+            uplink,
+            requests_count: Cell::new(0),
+            had_fault: Cell::new(false),
+            had_outage: Cell::new(false),
+        }
     }
 
     pub fn link(&self) -> Arc<Link> {
@@ -52,17 +62,27 @@ impl Machine {
     /// The next server gets a copy of the notes, because the tasks of the old one cannot be killed.
     pub fn hand_over(&self) {
         let old = self.server.borrow().clone();
+        let mut parcel = old.notes.begin_parcel().expect("shared memory");
+        old.data.pack_dirty(&mut parcel);
+        parcel.leave().expect("shared memory");
         let found = old.notes.read().expect("sound notes");
-        let new = start_server(old.meta.replace(), old.options.leases);
+        let parcel = old.notes.read_parcel(&found).expect("a sound parcel");
+        let new = start_server(old.meta.replace(), self.uplink.clone(), old.options.leases);
         copy::<kinds::Handle>(&found, &new.notes);
         copy::<kinds::HeldLocks>(&found, &new.notes);
         copy::<kinds::Delegation>(&found, &new.notes);
-        new.go_on(new.resume(&found, None));
+        copy::<kinds::SliceIds>(&found, &new.notes);
+        copy::<kinds::Abandoned>(&found, &new.notes);
+        new.go_on(new.resume(&found, parcel.as_ref()));
         self.server.send_replace(new);
     }
 
+    pub fn vfs(&self) -> Arc<Vfs<Link>> {
+        self.server.borrow().clone()
+    }
+
     /// Sends a request to each new server until one has answered.
-    pub async fn request<T>(&self, signal: Option<Signal>, work: impl AsyncFn(&Vfs<Link>) -> T) -> T {
+    pub async fn request<T>(&self, signal: Option<Signal>, work: impl AsyncFn(&Arc<Vfs<Link>>) -> T) -> T {
         let id = self.requests_count.get() + 1;
         self.requests_count.set(id);
         let mut servers = self.server.subscribe();

@@ -4,9 +4,12 @@
 //! Invariant: a program holds exactly the locks that it was told of, or it is fenced. No /proc shows these programs, so
 //! a fence covers their whole mount. A mount whose programs believe that they hold nothing is never fenced.
 
+pub mod jobs;
 mod link;
 mod machine;
+mod process;
 mod program;
+mod uplink;
 
 use crate::cluster::{Cluster, Session};
 use crate::dice::{self, below, one_in, pick};
@@ -21,6 +24,7 @@ use machine::Machine;
 use program::{EIO, Program};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
+use uplink::Uplink;
 
 const ROUNDS: usize = 5;
 /// All times are those of the simulated clock.
@@ -32,7 +36,8 @@ pub async fn run() {
     let judge = Session::open(&cluster);
     let create = pb::CreateOp { parent: ROOT_INO, name: NAME, mode: 0o644, ..Default::default() };
     let ino = judge.mutate(&own_creds(), create).await.expect("creates").reply.attr.expect("has attributes").ino;
-    let start = |_| Machine::start(Link::new(&cluster, Session::open(&cluster)), !one_in(4));
+    let uplink = || Uplink::new(Default::default(), Duration::ZERO);
+    let start = |_| Machine::start(Link::new(&cluster, Session::open(&cluster)), uplink(), !one_in(4));
     let machines: Vec<_> = (0..1 + below(3)).map(start).collect();
     let kind = pick(&[LockKind::Flock, LockKind::Range]);
     dice::trace(format_args!("{kind:?} on {} machines", machines.len()));

@@ -1,10 +1,34 @@
 //! The end of a request whose caller was killed. The kernel got an error for it, and does not know what it has done.
 
+use super::{Footprint, Kind};
 use crate::pages::Pages;
 use crate::{Fh, Vfs};
 use holdfast_meta::MetaApi;
 
+/// What a reply would have given to the kernel.
+#[derive(Clone, Copy, Debug)]
+pub enum Undelivered {
+    Nothing,
+    Attr(u64),
+    Handle(Fh),
+}
+
 impl<M: MetaApi> Vfs<M> {
+    /// Brings the kernel up to date after the work has ended. `result`: None if it has failed, perhaps half done.
+    pub(super) async fn clean_up(&self, footprint: &Footprint, result: Option<Undelivered>) {
+        if matches!(footprint.kind, Kind::ChangesInode) {
+            self.kernel_has_missed(footprint.ino, true);
+        }
+        match result {
+            None | Some(Undelivered::Nothing) => {}
+            Some(Undelivered::Attr(ino)) => self.kernel_has_missed(ino, false),
+            Some(Undelivered::Handle(fh)) => Box::pin(self.undo_open(fh)).await,
+        }
+        if let Some(kernel) = self.kernel() {
+            footprint.names.iter().for_each(|place| kernel.drop_name(place.parent, &place.name));
+        }
+    }
+
     /// The kernel has missed the attributes of an inode. `has_changed`: also a change of its bytes or its size.
     #[doc(hidden)]
     pub fn kernel_has_missed(&self, ino: u64, has_changed: bool) {

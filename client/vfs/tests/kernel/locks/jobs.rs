@@ -1,0 +1,232 @@
+//! Jobs on several machines replace one file in turn, and many are killed (docs/internals/killed-calls.md). A lock file
+//! orders them, or only a scheduler that waits for each death. Uploads are slow, and there are outages and hand-overs.
+//!
+//! Invariant: the file has what the last job wrote, if that job has succeeded. It never changes under a lock.
+
+use super::link::Link;
+use super::machine::Machine;
+use super::process::{self, File, Process, Result};
+use super::uplink::Uplink;
+use crate::cluster::{Cluster, Session, SlowStore};
+use crate::dice::{self, below, one_in, pick};
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::channel::mpsc::{UnboundedSender, unbounded};
+use futures::future::{join, join_all};
+use holdfast_common::error::ClientError;
+use holdfast_proto::FsErrno;
+use holdfast_proto::pb::LockMode;
+use holdfast_vfs::locks::LockKind;
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+const ROUNDS: usize = 3;
+const JOBS_A_ROUND: usize = 3;
+const LOCK: Bytes = Bytes::from_static(b"lock");
+const REPORT: Bytes = Bytes::from_static(b"report");
+/// All times are those of the simulated clock.
+const HANGS_AFTER: Duration = Duration::from_secs(3600);
+/// Longer than all outages of a round.
+const SETTLES_WITHIN: Duration = Duration::from_secs(100);
+
+struct World<'a> {
+    machines: &'a [Machine],
+    /// None: only the scheduler orders the jobs.
+    lock: Option<LockKind>,
+    processes_count: Cell<u32>,
+    /// The result of the last job. None: it has not succeeded, so the file may have anything.
+    expected: RefCell<Option<Bytes>>,
+    releases: UnboundedSender<(&'a Machine, File)>,
+}
+
+pub async fn run() {
+    let cluster = Cluster::start(0);
+    let store = Arc::new(SlowStore::default());
+    let start = |_| {
+        let uplink = Uplink::new(store.clone(), Duration::from_millis(pick(&[0, 300, 3_000])));
+        Machine::start(Link::new(&cluster, Session::open(&cluster)), uplink, !one_in(4))
+    };
+    let machines: Vec<_> = (0..2 + below(2)).map(start).collect();
+    let lock = pick(&[None, Some(LockKind::Flock), Some(LockKind::Range)]);
+    dice::trace(format_args!("{lock:?} on {} machines", machines.len()));
+    let (releases, due) = unbounded();
+    let world = World { machines: &machines, lock, processes_count: 0.into(), expected: None.into(), releases };
+    let kernels = due.for_each_concurrent(None, |(machine, file)| process::release(machine, file));
+    timeout(HANGS_AFTER, join(world.run_rounds(), kernels)).await.expect("a hang");
+}
+
+impl<'a> World<'a> {
+    async fn run_rounds(self) {
+        let schedulers_count = if self.lock.is_some() { 2 } else { 1 };
+        for _ in 0..ROUNDS {
+            let schedule = async |_| {
+                for _ in 0..JOBS_A_ROUND {
+                    self.run_job().await;
+                }
+            };
+            join(join_all((0..schedulers_count).map(schedule)), self.disturb()).await;
+            sleep(SETTLES_WITHIN).await;
+            for machine in self.machines {
+                self.check(&self.spawn(machine)).await.expect("all outages are over");
+            }
+        }
+    }
+
+    async fn disturb(&self) {
+        for _ in 0..below(4) {
+            dice::sleep(pick(&[100, 3_000, 6_000])).await;
+            let number = below(self.machines.len());
+            let machine = &self.machines[number];
+            let time = Duration::from_secs(pick(&[1, 8, 30]));
+            if one_in(2) {
+                dice::trace(format_args!("machine {number} is cut off from the cluster for {time:?}"));
+                machine.link().cut_for(time);
+            } else {
+                dice::trace(format_args!("machine {number} is cut off from the store for {time:?}"));
+                machine.uplink.cut_for(time);
+            }
+            machine.had_outage.set(true);
+            if one_in(2) {
+                dice::sleep(8_000).await;
+                hand_over(machine).await;
+                dice::trace(format_args!("machine {number} is handed over"));
+            }
+        }
+    }
+
+    fn spawn(&self, machine: &'a Machine) -> Process<'a> {
+        self.processes_count.set(self.processes_count.get() + 1);
+        Process { machine, number: self.processes_count.get(), killed_at: None }
+    }
+
+    /// A parent starts the job, and waits for its end. It holds a flock for the job, as flock(1) does. A range lock is
+    /// the job's own, on a descriptor that it has inherited.
+    async fn run_job(&self) {
+        let place = below(self.machines.len());
+        let parent = self.spawn(&self.machines[place]);
+        let mut job = self.spawn(parent.machine);
+        let mut lock_file = None;
+        if let Some(kind) = self.lock {
+            let file = self.open_anew(&parent, &LOCK, true).await.expect("opens the lock file");
+            let holder = if kind == LockKind::Flock { &parent } else { &job };
+            holder.set_lock(file, kind, LockMode::Exclusive).await.expect("locks");
+            lock_file = Some(file);
+        }
+        dice::trace(format_args!("job {} begins on machine {place}", job.number));
+        let before = self.check(&parent).await;
+        if self.lock.is_some() {
+            dice::sleep(pick(&[0, 4_000])).await;
+            assert!(before == self.check(&parent).await, "a change under the lock of {}", job.number);
+        }
+
+        self.expected.take();
+        if one_in(2) {
+            job.killed_at = Some(Instant::now() + Duration::from_millis(below(pick(&[40, 400, 5_000])) as u64));
+        }
+        let mut open = Vec::from_iter(lock_file);
+        let worked = self.work(&job, &mut open).await;
+        dice::trace(format_args!("job {} ends: {:?}", job.number, worked.as_ref().err()));
+        assert!(worked.is_ok() || job.is_killed() || self.lock.is_none(), "job {} fails: {worked:?}", job.number);
+        self.expected.replace(worked.ok());
+        for file in open {
+            let _ = job.close(file).await;
+            if lock_file.is_none_or(|lock_file| lock_file.fh != file.fh) {
+                self.release(&job, file);
+            }
+        }
+        let Some(file) = lock_file else { return };
+        if self.lock == Some(LockKind::Range) {
+            // The next child inherits the descriptor, and gets the job's number from the kernel. It holds no lock.
+            let next_child = Process { killed_at: None, ..job };
+            timeout(Duration::from_secs(1), next_child.close(file)).await.expect("a needless wait").expect("closes");
+        }
+        if self.lock == Some(LockKind::Flock) && one_in(2) {
+            parent.set_lock(file, LockKind::Flock, LockMode::Unlock).await.expect("unlocks");
+        }
+        // A parent that keeps the file open for good does not keep the range lock of its child.
+        if self.lock == Some(LockKind::Flock) || one_in(2) {
+            parent.close(file).await.expect("closes the lock file");
+            self.release(&parent, file);
+        }
+    }
+
+    /// Writes the report in one of three ways, and syncs it. `open` gets the files that the exit must close.
+    async fn work(&self, job: &Process<'a>, open: &mut Vec<File>) -> Result<Bytes> {
+        let text = Bytes::from(vec![job.number as u8; 1 + below(300)]);
+        let name = if one_in(3) { Bytes::from(format!("new-{}", job.number)) } else { REPORT };
+        if name == REPORT && one_in(2) {
+            maybe_cut_off(job);
+            job.unlink(&name).await.or_else(|error| if is_missing(&error) { Ok(()) } else { Err(error) })?;
+        }
+        let file = self.open_anew(job, &name, true).await?;
+        open.push(file);
+        maybe_cut_off(job);
+        job.truncate(file).await?;
+        job.write(file, &text).await?;
+        dice::sleep(pick(&[0, 2_000])).await;
+        maybe_cut_off(job);
+        job.fsync(file).await?;
+        if name != REPORT {
+            maybe_cut_off(job);
+            job.rename(&name, &REPORT).await?;
+        }
+        Ok(text)
+    }
+
+    /// The kernel tries once more after ESTALE.
+    async fn open_anew(&self, process: &Process<'a>, name: &Bytes, creates: bool) -> Result<File> {
+        match process.open(name, creates).await {
+            Err(ClientError::Refused(FsErrno::Stale)) => process.open(name, creates).await,
+            opened => opened,
+        }
+    }
+
+    /// Reads the report. None: it does not exist.
+    async fn check(&self, reader: &Process<'a>) -> Result<Option<Vec<u8>>> {
+        let mut found = None;
+        match self.open_anew(reader, &REPORT, false).await {
+            Ok(file) => {
+                let read = reader.read(file).await;
+                let _ = reader.close(file).await;
+                self.release(reader, file);
+                found = Some(read?);
+            }
+            Err(error) if is_missing(&error) => {}
+            Err(error) => return Err(error),
+        }
+        if let Some(expected) = &*self.expected.borrow() {
+            let writers = found.as_ref().map(|text| (text.first(), text.last()));
+            let is_intact = found.as_deref() == Some(&expected[..]);
+            assert!(is_intact, "lost work: {} reads {writers:?} in place of {}", reader.number, expected[0]);
+        }
+        Ok(found)
+    }
+
+    fn release(&self, process: &Process<'a>, file: File) {
+        self.releases.unbounded_send((process.machine, file)).expect("the kernels run");
+    }
+}
+
+/// Few outages at random times begin just before a mutation of a job that is about to be killed.
+fn maybe_cut_off(job: &Process<'_>) {
+    if job.killed_at.is_some() && one_in(6) {
+        dice::trace(format_args!("the machine of job {} is cut off from the cluster", job.number));
+        job.machine.had_outage.set(true);
+        job.machine.link().cut_for(Duration::from_secs(10));
+    }
+}
+
+fn is_missing(error: &ClientError) -> bool {
+    *error == FsErrno::NoEnt.into()
+}
+
+/// The model does not pass the answers of mutations on, so it waits for a moment without one.
+async fn hand_over(machine: &Machine) {
+    machine.link().travel().await;
+    while machine.link().awaits_answer() {
+        sleep(Duration::from_millis(1)).await;
+    }
+    machine.hand_over();
+}

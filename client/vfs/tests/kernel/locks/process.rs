@@ -1,0 +1,172 @@
+//! A process that may be killed: its system calls as the adapter runs them, and its exit as the kernel does it.
+
+use super::link::Link;
+use super::machine::{Machine, Signal};
+use crate::dice;
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_notes::request;
+use holdfast_proto::limits::LOCK_LAST_BYTE;
+use holdfast_proto::{FsErrno, ROOT_INO, pb};
+use holdfast_vfs::abandoned::{Ended, Footprint, Killable, Kind, Undelivered};
+use holdfast_vfs::locks::LockKind;
+use holdfast_vfs::ops::set_lock::LockRequest;
+use holdfast_vfs::{Access, AskedMode, Caller, Fh, NameInDir, SetattrRequest, Vfs};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The mount notices a kill after this time.
+const GRACE: Duration = Duration::from_millis(500);
+/// Several slow uploads in a row, and less than a long outage.
+const DEATH_MAX: Duration = Duration::from_secs(20);
+
+type Server = Arc<Vfs<Link>>;
+pub type Result<T> = std::result::Result<T, ClientError>;
+
+#[derive(Clone, Copy, Debug)]
+pub struct File {
+    pub ino: u64,
+    pub fh: Fh,
+}
+
+pub struct Process<'a> {
+    pub machine: &'a Machine,
+    /// Of its thread, and of it as an owner of locks.
+    pub number: u32,
+    pub killed_at: Option<Instant>,
+}
+
+impl Process<'_> {
+    pub fn is_killed(&self) -> bool {
+        self.killed_at.is_some_and(|at| at <= Instant::now())
+    }
+
+    /// A system call, which a killed process does not begin.
+    async fn call<T, F>(&self, footprint: Footprint, work: impl Fn(Server) -> F) -> Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        if self.is_killed() {
+            return Err(FsErrno::Intr.into());
+        }
+        self.request(footprint, work).await
+    }
+
+    async fn request<T, F>(&self, footprint: Footprint, work: impl Fn(Server) -> F) -> Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        let footprint = Footprint { thread: self.number, ..footprint };
+        let signal = self.killed_at.map(|at| Signal { at: at.max(Instant::now() + GRACE), is_fatal: true });
+        let run = async |vfs: &Server| {
+            let id = request::id().expect("a request");
+            let killable = Killable::begin(vfs.clone(), id, footprint.clone());
+            killable.run(Box::pin(work(vfs.clone())), |_| Undelivered::Nothing).await
+        };
+        let ended = self.machine.request(signal, run).await;
+        assert!(signal.is_none_or(|signal| signal.at.elapsed() < DEATH_MAX), "a kill is ignored: {}", self.number);
+        let rest = match ended {
+            Ended::Done(result) => return result,
+            Ended::Abandoned(rest) => rest,
+        };
+        dice::trace(format_args!("{} abandons {footprint:?}", self.number));
+        let is_change = !matches!(footprint.kind, Kind::Unordered | Kind::Observes | Kind::Opens);
+        assert!(!is_change || self.machine.had_outage.get(), "a change is given up without an outage: {}", self.number);
+        tokio::spawn(rest);
+        Err(FsErrno::Io.into())
+    }
+
+    /// open(2) with O_RDWR. `creates`: and with O_CREAT.
+    pub async fn open(&self, name: &Bytes, creates: bool) -> Result<File> {
+        let place = Footprint { ino: ROOT_INO, ..Footprint::changing(ROOT_INO, name) };
+        let lookup = |vfs: Server| {
+            let name = name.clone();
+            async move { vfs.lookup(Caller::ROOT, ROOT_INO, name).await }
+        };
+        match self.call(Footprint { kind: Kind::Observes, names: Vec::new(), ..place.clone() }, lookup).await {
+            Ok(pb::Attr { ino, .. }) => {
+                let access = Access::of_flags(libc::O_RDWR);
+                let open = |vfs: Server| async move { vfs.open(Caller::ROOT, ino, access).await };
+                Ok(File { ino, fh: self.call(Footprint { ino, ..Footprint::of(Kind::Opens) }, open).await?.fh })
+            }
+            Err(ClientError::Refused(FsErrno::NoEnt)) if creates => {
+                let create = |vfs: Server| {
+                    let name = name.clone();
+                    let asked = AskedMode { mode: 0o644, umask: 0 };
+                    async move { vfs.create(Caller::ROOT, ROOT_INO, name, asked, libc::O_RDWR).await }
+                };
+                self.call(place, create).await.map(|(attr, opened)| File { ino: attr.ino, fh: opened.fh })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    pub async fn read(&self, file: File) -> Result<Vec<u8>> {
+        let read = |vfs: Server| async move { vfs.read(file.fh, 0, 1 << 16, true).await };
+        Ok(self.call(on(file, Kind::Unordered), read).await?.concat())
+    }
+
+    pub async fn truncate(&self, file: File) -> Result<()> {
+        let set = || SetattrRequest { size: Some(0), by_handle: true, ..Default::default() };
+        let truncate = |vfs: Server| async move { vfs.setattr(Caller::ROOT, file.ino, set()).await };
+        self.call(on(file, Kind::ChangesInode), truncate).await.map(drop)
+    }
+
+    pub async fn write(&self, file: File, bytes: &Bytes) -> Result<()> {
+        let write = |vfs: Server| {
+            let bytes = bytes.clone();
+            async move { vfs.write(file.fh, (0, false), bytes, None).await }
+        };
+        self.call(on(file, Kind::ChangesInode), write).await.map(drop)
+    }
+
+    pub async fn fsync(&self, file: File) -> Result<()> {
+        self.call(on(file, Kind::Syncs), |vfs| async move { vfs.fsync(file.fh).await }).await
+    }
+
+    pub async fn rename(&self, from: &Bytes, to: &Bytes) -> Result<()> {
+        let names = [from, to].map(|name| NameInDir { parent: ROOT_INO, name: name.clone() });
+        let footprint = Footprint { ino: ROOT_INO, names: names.to_vec(), ..Footprint::of(Kind::ChangesNames) };
+        let rename = |vfs: Server| {
+            let [from, to] = names.clone();
+            async move { vfs.rename(Caller::ROOT, from, to, 0).await }
+        };
+        self.call(footprint, rename).await
+    }
+
+    pub async fn unlink(&self, name: &Bytes) -> Result<()> {
+        let unlink = |vfs: Server| {
+            let name = name.clone();
+            async move { vfs.unlink(Caller::ROOT, ROOT_INO, name).await }
+        };
+        self.call(Footprint { ino: ROOT_INO, ..Footprint::changing(ROOT_INO, name) }, unlink).await
+    }
+
+    /// Waits for a lock of the whole file, or unlocks it.
+    pub async fn set_lock(&self, file: File, kind: LockKind, mode: pb::LockMode) -> Result<()> {
+        let owner = self.number.into();
+        let request = LockRequest { fh: file.fh, owner, kind, mode, first: 0, last: LOCK_LAST_BYTE, pid: 0 };
+        let kind = if mode == pb::LockMode::Unlock { Kind::Unlocks(request) } else { Kind::Unordered };
+        self.call(on(file, kind), |vfs| async move { vfs.set_lock(Caller::ROOT, request, true).await }).await
+    }
+
+    /// Closes a descriptor. A killed process does so at its exit.
+    pub async fn close(&self, file: File) -> Result<()> {
+        let closing = self.machine.vfs().closing(file.fh, self.number.into(), || self.is_killed());
+        self.request(on(file, Kind::Closes(closing)), |vfs| async move { vfs.close_as(closing).await }).await
+    }
+}
+
+/// The kernel's message that an open file has no descriptor left. No process waits for it.
+pub async fn release(machine: &Machine, file: File) {
+    let kernel = Process { machine, number: 0, killed_at: None };
+    let released = kernel.request(on(file, Kind::Releases), |vfs| async move { vfs.release(file.fh).await }).await;
+    dice::trace(format_args!("{file:?} is released: {released:?}"));
+}
+
+fn on(file: File, kind: Kind) -> Footprint {
+    Footprint { ino: file.ino, ..Footprint::through(kind, file.fh) }
+}
