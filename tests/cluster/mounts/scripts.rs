@@ -41,6 +41,35 @@ fn a_mount_by_root_is_open_to_others_unless_the_option_says_no() {
     with_mount_point("", "", script);
 }
 
+/// As in `sudo -u postgres pg_dump >FILE`.
+#[test]
+fn another_user_works_with_a_descriptor_that_the_owner_of_a_closed_mount_has_passed_on() {
+    let mut scene = Scene::start("");
+    scene.mount("-o allow_other=false");
+    scene.mount("");
+    scene.sh(r#"setpriv --reuid 4001 --regid 4001 --clear-groups seq 3 >$A/file
+        python3 -S - $A <<'END'
+import fcntl, os, struct, sys
+file, copy = (os.open(f"{sys.argv[1]}/{name}", os.O_RDWR | os.O_CREAT) for name in ("file", "copy"))
+log = os.open(f"{sys.argv[1]}/file", os.O_WRONLY | os.O_APPEND)
+os.setgid(4001)
+os.setuid(4001)
+fcntl.flock(file, fcntl.LOCK_EX)
+fcntl.lockf(copy, fcntl.LOCK_EX)
+fcntl.fcntl(copy, fcntl.F_GETLK, struct.pack("hhqqi4x", fcntl.F_WRLCK, 0, 0, 0, 0))
+os.write(log, b"4\n")
+os.fsync(log)
+assert os.lseek(file, 0, os.SEEK_END) == os.lseek(file, 0, os.SEEK_HOLE) == 8
+assert os.pread(file, 100, 0) == b"1\n2\n3\n4\n"
+os.posix_fallocate(copy, 0, 8)
+assert os.copy_file_range(file, copy, 8, 0, 0) == 8
+for descriptor in file, copy, log:
+    os.close(descriptor)
+assert not os.access(f"{sys.argv[1]}/file", os.F_OK)
+END
+        seq 4 | cmp - $B/copy; flock -n $B/file true"#);
+}
+
 #[test]
 fn a_directory_that_another_mount_has_moved_can_be_renamed_unless_it_is_in_use() {
     let mut scene = Scene::start("");
