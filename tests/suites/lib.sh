@@ -53,8 +53,11 @@ tool() {
 install_pjdfstest() { tool pjdfstest 0.2.2; }
 install_fsx() { tool fsx 0.3.2; }
 
+# The highest feature level of this checkout. Not every release raises it.
+newest_level() { sed -n 's/^const LEVELS: .* newest: \([0-9]*\) .*/\1/p' "$root/proto/src/version.rs" | grep .; }
+
 # Builds the programs and the package of the release before in $release_before, once.
-release_before=$tools/released/f8d23cc3
+release_before=$tools/released/bf1beaea
 build_release_before() {
   local commit=${release_before##*/}
   [ -e "$release_before/holdfast.deb" ] && return

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Upgrades a cluster node by node from the release before, while mounts of both releases write. On the way a leader is
-# killed, and a node goes back. Then the feature level rises, and the old release must refuse the data at its start.
+# killed, and a node goes back. If the new release has a higher feature level, the cluster then takes it, and the old
+# release must refuse the data at its start. Otherwise each node must be able to go back.
 #
 #   tests/suites/upgrade.sh       after a build; builds the release before once, from this repository's history
 #
@@ -78,7 +79,13 @@ rolling() {
   for id in 1 3; do replace "$bin" "$id" || return 1; done
 }
 
-level_rises() { [ "$(field '["nodes"][0]["level"]')" = 6 ]; }
+level() { field '["nodes"][0]["level"]'; }
+level_is_newest() { [ "$(level)" = "$new_level" ]; }
+
+old_is_accepted() {
+  local id
+  for id in 1 2 3; do replace "$old" "$id" && replace "$bin" "$id" || return 1; done
+}
 
 old_is_refused() {
   local id
@@ -165,6 +172,7 @@ trap end_all EXIT
 for id in 1 2 3; do start "$old" $id; done
 within 30 all_ready || die "the old cluster does not start"
 "$old/holdfast" format "$meta" --storage file --bucket "$home/objects" >/dev/null
+{ old_level=$(level) && new_level=$(newest_level); } || die "the feature levels are unknown"
 "$old/holdfast" mount "$meta" "$home/mnt-old" -d --log "$home/old.log"
 "$old/holdfast" mount "$meta" "$home/mnt-old-ahead" -d --writeback --log "$home/old-ahead.log"
 "$bin/holdfast" mount "$meta" "$home/mnt-new" -d --log "$home/new.log"
@@ -172,8 +180,12 @@ writer "$home/mnt-old/a" >"$home/writer-old" 2>&1 & writer_old=$!
 writer "$home/mnt-old-ahead/c" >"$home/writer-ahead" 2>&1 & writer_ahead=$!
 writer "$home/mnt-new/b" >"$home/writer-new" 2>&1 & writer_new=$!
 check "the nodes are replaced one by one" rolling
-check "the feature level rises" within $((hold_s + 30)) level_rises
-check "the release before refuses the data" old_is_refused
+check "the feature level is $new_level" within $((hold_s + 30)) level_is_newest
+if [ "$new_level" = "$old_level" ]; then
+  check "the release before still opens the data" old_is_accepted
+else
+  check "the release before refuses the data" old_is_refused
+fi
 check "its client mounts a loaded volume that is encrypted" old_client_mounts_a_loaded_volume
 check "its mount is handed over" old_mount_is_handed_over rw
 check "so is one with writeback" old_mount_is_handed_over writeback

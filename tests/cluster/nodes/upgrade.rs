@@ -61,7 +61,7 @@ struct Released {
     level: u32,
 }
 
-const RELEASES: [Released; 7] = [
+const RELEASES: [Released; 8] = [
     Released {
         archive: "b71b13f.tar.xz",
         first_port: 24001,
@@ -111,6 +111,13 @@ const RELEASES: [Released; 7] = [
         pages_count: 1500,
         level: 5,
     },
+    Released {
+        archive: "bf1beaea.tar.xz",
+        first_port: 32751,
+        home: "/tmp/holdfast-released-bf1beaea",
+        pages_count: 1500,
+        level: 6,
+    },
 ];
 
 impl Released {
@@ -159,8 +166,13 @@ fn a_cluster_of_version_0_5_opens_whole_and_is_raised() {
 }
 
 #[test]
-fn a_cluster_of_version_0_6_opens_whole() {
+fn a_cluster_of_version_0_6_opens_whole_and_is_raised() {
     open_and_raise(&RELEASES[6]);
+}
+
+#[test]
+fn a_cluster_of_version_0_7_opens_whole() {
+    open_and_raise(&RELEASES[7]);
 }
 
 fn open_and_raise(release: &Released) {

@@ -33,11 +33,10 @@ gets_new_package() {
 node_runs_installed() { inside "$1" test "/proc/$(process_of "$1")/exe" -ef /usr/bin/metad; }
 holds_briefly() { inside "$1" sed -i 's/^upgrade-hold-s = .*/upgrade-hold-s = 10/' /etc/holdfast/metad.toml; }
 level() { inside client1 holdfast cluster status --json | sed -n 's/.*"level": *\([0-9]*\).*/\1/p' | head -n 1; }
-level_is_above() { [ "$(level)" -gt "$1" ]; }
+level_is_newest() { [ "$(level)" -eq "$(newest_level)" ]; }
 
 run_release() {
-  local name before
-  before=$(level)
+  local name
   check "the new package" new_package "$machines/shared/holdfast_new.deb"
   check "programs begin to write" everywhere writer_starts
   for name in "${nodes[@]}"; do
@@ -46,7 +45,7 @@ run_release() {
     check "it runs the new program" node_runs_installed "$name"
     check "the programs go on" everywhere writer_goes_on
   done
-  check "the feature level rises above $before" within 120 level_is_above "$before"
+  check "the cluster has the newest feature level" within 120 level_is_newest
   for name in "${clients[@]}"; do
     check "$name is upgraded" gets_new_package "$name"
     check "its mount runs the new program" runs_installed "$name" root "$mount"
