@@ -1,6 +1,6 @@
 # Commands for contributors. They need Rust, a C compiler and fuse3. The demo installs what is missing, or names it.
 
-# Build that the demo uses: release or debug. debug is built much sooner, and `cargo test` reuses it.
+# Build that the demo uses: release or debug. debug is built much sooner, and `make test` reuses it.
 PROFILE ?= debug
 # Mounted directory in which `make bench` runs.
 BENCH_DIR ?= target/demo/mnt
@@ -8,6 +8,8 @@ BENCH_DIR ?= target/demo/mnt
 PARTS ?=
 # Hours that `make jepsen` runs (default 2), and after which `make soak` begins nothing new.
 HOURS ?=
+# `make test` runs only the tests with this text in their names.
+ONLY =
 # Number of simulations that `make sim` runs, and the first seed.
 SEEDS ?= 1000
 FROM ?= 1
@@ -20,9 +22,9 @@ help:
 	@echo 'make install     builds and installs the programs and units; without root: PREFIX=~/.local'
 	@echo 'make package     a Debian package of the programs, with their units'
 	@echo 'make dist        the files of a release in target/dist-files: tar, deb, rpm, wheel, chart'
-	@echo 'make ci          make test, with a log and a clean-up (root)'
 	@echo 'make unit        the unit tests; needs neither root nor a mount'
-	@echo 'make test        installs what the tests need on Debian 12, and runs the gate (root)'
+	@echo 'make test [ONLY=TEXT]  rules, POSIX, failover, locks, backups and the simulation, on the demo'"'"'s build'
+	@echo 'make ci          the gate: installs packages on Debian 12, runs make test and then all other tests (root)'
 	@echo 'make slow        the Rust tests that are too slow for the gate (root)'
 	@echo 'make soak [HOURS=N]  everything at full size, beside your work (root)'
 	@echo 'make verify      formatting, clippy, tidy, ruff and mypy; writes nothing'
@@ -57,8 +59,7 @@ unit:
 	cargo test --workspace --lib
 
 test:
-	@tests/run/install.sh
-	@tests/run/gate.sh
+	@tests/run/quick.sh '$(ONLY)'
 
 slow:
 	@tests/run/install.sh

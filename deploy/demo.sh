@@ -5,6 +5,7 @@
 #   deploy/demo.sh start          builds, starts what is missing, shows a tour the first time (TOUR=1: again; 0: never)
 #   deploy/demo.sh kill-leader    kills the leader with kill -9, starts it again, and says which node it was
 #   deploy/demo.sh stop           leaves nothing behind
+#   deploy/demo.sh prepare        only installs what the machine lacks, or names it
 #
 # PROFILE=debug (default) or release chooses the build. HOLDFAST_BIN_DIR=DIR uses the binaries in DIR, and builds none.
 # DEMO_DIR, an absolute path, is the directory of the demo instead of target/demo. Each demo has its own ports.
@@ -364,5 +365,6 @@ case ${1:-start} in
   start) start ;;
   kill-leader) kill_leader ;;
   stop) stop ;;
-  *) fail "usage: deploy/demo.sh start|kill-leader|stop" ;;
+  prepare) need ;;
+  *) fail "usage: deploy/demo.sh start|kill-leader|stop|prepare" ;;
 esac

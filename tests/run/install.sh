@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Installs the packages of Debian 12 that the tests need and this machine lacks. `make test` calls it. Needs root.
+# Installs the packages of Debian 12 that the gate needs and this machine lacks. `make ci` calls it. Needs root.
 set -euo pipefail
-[ "$(id -u)" = 0 ] || { echo 'the tests need root; `cargo test` runs without it' >&2; exit 1; }
+[ "$(id -u)" = 0 ] || { echo 'these tests need root; `make test` runs without it' >&2; exit 1; }
 export DEBIAN_FRONTEND=noninteractive
 
 missing=()
@@ -18,7 +18,7 @@ done
 /usr/bin/python3 -c 'import lmdb' 2>/dev/null || missing+=(python3-lmdb)
 [ -e /usr/include/sys/acl.h ] || missing+=(libacl1-dev)
 if [ ${#missing[@]} != 0 ]; then
-  hash apt-get || { echo "install what Debian calls ${missing[*]}, or run tests/run/gate.sh without it" >&2; exit 1; }
+  hash apt-get || { echo "install what Debian calls ${missing[*]}, or run: make ci INSTALL=0" >&2; exit 1; }
   # Keeps Debian from starting a PostgreSQL server of its own. The tests start theirs.
   mkdir -p /etc/postgresql-common
   [ -e /etc/postgresql-common/createcluster.conf ] ||

@@ -1,5 +1,6 @@
-//! `isolate PROGRAM [ARGUMENT...]` runs one test for cargo-nextest. The test gets its own mount namespace, so no other
-//! test can copy its mounts. No process of the test outlives this one, and all of them count in its processor time.
+//! `isolate PROGRAM [ARGUMENT...]` runs one test for cargo-nextest or `make test`. Under root, the test gets its own
+//! mount namespace, so no other test can copy its mounts. No process of the test outlives this one, and all of them
+//! count in its processor time.
 
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};

@@ -7,6 +7,6 @@ shellcheck --shell bash --severity error "${scripts[@]}"
 # A negated command, a status that `local` or `export` hides, and conditions that are constant.
 shellcheck --shell bash --include SC2251,SC2155,SC2050,SC2078,SC2193 "${scripts[@]}"
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-shellcheck --external-sources tests/run/{build,deps,env,gate,rustc,slow,steps,test,tools}.sh
+shellcheck --external-sources .ci/run tests/run/{build,deps,env,quick,rustc,slow,steps,test,tools}.sh
 shellcheck --external-sources deploy/install.sh tests/suites/machines/{faults,init,workspaces}.sh
 shellcheck --external-sources tests/suites/{file_servers,milvus,workspaces,recipes/*}.sh

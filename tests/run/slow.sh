@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests that .config/nextest.toml keeps out of the gate. `make slow` calls it. After `make test`, it compiles
+# Runs the tests that .config/nextest.toml keeps out of the gate. `make slow` calls it. After `make ci`, it compiles
 # nothing. Needs root. Ends with "N passed, N failed".
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."

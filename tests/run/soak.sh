@@ -25,7 +25,7 @@ export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=1 PROFILE=debug
 export HOLDFAST_NODES=3
 . tests/run/steps.sh
 
-# Prints one part a line: NAME COMMAND. The commands work in any checkout that `make soak` or `make test` has built.
+# Prints one part a line: NAME COMMAND. The commands work in any checkout that `make soak` or `make ci` has built.
 # $round gives new seeds.
 parts() {
   cat <<END

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Runs commands as steps that are timed and counted. Sourced by gate.sh, slow.sh and soak.sh.
+# Runs commands as steps that are timed and counted. Sourced by .ci/run, slow.sh and soak.sh.
 log=$PWD/target/test-log
 passed=0
 failed=0
@@ -18,10 +18,10 @@ export HOLDFAST_TEST_TIMES=$log/test-times
 sum_of() { { grep -oE "[0-9]+ $1" || true; } | awk '{sum += $1} END {print sum + 0}'; }
 
 # Prints the lines of a log that count its tests: nextest's summary, or else cargo's "test result:" lines, or else a
-# last line "N passed, N failed".
+# last line "N passed, N failed", after which only make may print something.
 result_lines() {
   grep -aE '^ +Summary \[.* run: ' "$1" || grep -aE '^test result:' "$1" ||
-    tail -n 1 "$1" | grep -aE '^[0-9]+ passed, [0-9]+ failed' || true
+    grep -avE '^make(\[[0-9]+\])?: ' "$1" | tail -n 1 | grep -aE '^[0-9]+ passed, [0-9]+ failed' || true
 }
 
 # record NAME STATUS: counts the results of a finished step. A command that prints no counts is one test.

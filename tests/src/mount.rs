@@ -269,13 +269,21 @@ pub fn detach(dir: &Path) {
     // Mounts may be stacked on one directory. umount2 fails with EINVAL when none is left.
     for _ in 0..4 {
         // SAFETY: a valid C string, and a call that touches no memory of ours.
-        if unsafe { libc::umount2(path.as_ptr(), libc::MNT_DETACH) } != 0 {
+        let is_detached = unsafe { libc::umount2(path.as_ptr(), libc::MNT_DETACH) } == 0;
+        if !is_detached && !detach_as_user(dir) {
             break;
         }
         if let Some(pid) = pid {
             process::signal(pid, libc::SIGKILL);
         }
     }
+}
+
+/// Only root may call umount2(2).
+fn detach_as_user(dir: &Path) -> bool {
+    let mut helper = Command::new("fusermount3");
+    helper.arg("-uzq").arg(dir);
+    !nix::unistd::geteuid().is_root() && is_mounted(dir) && helper.status().is_ok_and(|status| status.success())
 }
 
 /// Kills the keeper, which would start a new process, and then whatever it has started.

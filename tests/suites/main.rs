@@ -17,12 +17,7 @@ fn run(line: &str) {
     assert!(status.success(), "{status}: {line}");
 }
 
-#[test]
-fn posix() {
-    run(r#"HOLDFAST_NODES=3 "$HOLDFAST_BIN_DIR/posix-tests" --test-threads=1 \
-        --skip a_database_in_wal_mode_refuses_a_second_machine_and_loses_nothing"#);
-}
-
+/// `make test` runs the same tests without that option.
 #[test]
 fn posix_with_writeback() {
     run(r#"HOLDFAST_NODES=3 MOUNT_OPTIONS=writeback "$HOLDFAST_BIN_DIR/posix-tests" --test-threads=1 mount::"#);

@@ -3,7 +3,7 @@
 
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;
-use holdfast_tests::process::report;
+use holdfast_tests::process::{env_number, report};
 use holdfast_tests::proxy::Proxy;
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
@@ -53,7 +53,7 @@ fn no_lost_reply_becomes_an_error() {
             let dir = mount.path(&format!("w{worker}"));
             scope.spawn(move || {
                 fs::create_dir(&dir).unwrap();
-                for number in 0..50 {
+                for number in 0..env_number("HOLDFAST_LOSSY_ROUNDS", 50) as usize {
                     round(&dir, number).unwrap_or_else(|error| panic!("worker {worker}, round {number}: {error}"));
                 }
             });
