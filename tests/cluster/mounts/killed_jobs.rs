@@ -97,10 +97,11 @@ fn a_job_dies_in_an_outage_of_the_store_and_a_lock_stays_until_its_data_is_saved
 #[test]
 fn the_next_server_of_the_mount_ends_the_lock_of_a_killed_job() {
     run_with_outage(
-        "ln -f $A/report $A/lock
-        start_job; kill -9 $job; fails 137 wait $job
+        "start_job; kill -9 $job; fails 137 wait $job
         sleep 600 >/dev/null 2>&1 & echo $! >parent
-        holdfast remount $A 3>&-",
+        holdfast remount $A 3>&-
+        fails 1 python3 -c 'import fcntl; fcntl.lockf(0, fcntl.LOCK_EX | fcntl.LOCK_NB)' <>$B/lock
+        says BlockingIOError",
         "next_job; kill $(cat parent); cmp first found",
     );
 }
