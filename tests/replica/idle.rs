@@ -18,6 +18,7 @@ scenes! {
     fn only_a_change_or_damage_causes_a_new_backup();
     fn an_idle_volume_frees_what_has_expired_and_keeps_its_pins();
     fn changes_wait_for_the_interval_but_not_for_a_stop();
+    fn an_interval_hides_no_backup_by_hand();
     fn a_wait_for_the_replica_includes_its_pins();
 }
 

@@ -60,3 +60,15 @@ a_wait_for_the_replica_includes_its_pins() {
   holdfast backup --unpin "$pinned"; holdfast backup --pin "$pinned"; is_copied
   reads_right --at "$pinned" --replica far
 }
+
+an_interval_hides_no_backup_by_hand() {
+  formatted; holdfast config --backup-interval 4m; mounted a; follow_primary
+  write one; eventually differs 0 change_count home
+  write two; holdfast backup
+  local made
+  made=$(date -d "$(newest)" +%s)
+  until ((EPOCHSECONDS > made + 4)); do sleep 0.2; done
+  echo later >a/later; kill "${follower:?}"; wait "$follower"
+  reads_right --at "@$((made + 4))"
+  works holdfast restore --as earlier --at "@$((made + 4))"; says 'warning: the last saved state'; says 'with 2 files'
+}

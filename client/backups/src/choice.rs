@@ -38,21 +38,43 @@ pub fn choose(all: &[Stored], name: &str, at: Option<i64>) -> Result<Choice, Cli
         |backup: &Backup| (&backup.formats, backup.is_encrypted) == (&last.backup.formats, last.backup.is_encrypted);
     let candidates = old_enough.filter(|stored| stored.backup.uuid == last.backup.uuid);
     let whole = candidates.clone().filter(|stored| stored.missing_part.is_none());
-    let Some(best) = whole.max_by_key(|stored| (is_alike(&stored.backup), stored.backup.until().min(at))) else {
+    // Changes reach the bucket late if the volume has an interval, or if a copier lags. So a backup that has later
+    // changes may still have an older state at this time than a single one.
+    let saved = |stored: &Stored| saved_at(&stored.backup, changes_until(stored, at));
+    let has_spanning = whole.clone().any(|stored| stored.backup.until() >= at && !may_be_later(stored, at));
+    let rank =
+        |stored: &&Stored| (is_alike(&stored.backup), !(has_spanning && may_be_later(stored, at)), saved(stored));
+    let Some(best) = whole.clone().max_by_key(rank) else {
         return Err(ClientError::Failed(format!(
             "{}, and no earlier one is complete",
             last.damage().unwrap_or_default()
         )));
     };
-    let time = best.backup.until().min(at);
+    let equals = whole.filter(|stored| is_alike(&stored.backup) == is_alike(&best.backup));
+    let time = equals.map(|stored| stored.backup.until().min(at)).fold(best.backup.made, i64::max);
     let hides_more =
         |stored: &&Stored| at > time && stored.changes.gap.map_or(stored.backup.until(), |gap| gap.last_time) >= time;
     Ok(Choice {
         backup: best.backup.clone(),
-        changes: best.changes.usable.iter().take_while(|object| object.time <= at).cloned().collect(),
+        changes: changes_until(best, at).cloned().collect(),
         time,
         damage: candidates.filter(hides_more).find_map(Stored::damage),
     })
+}
+
+/// Whether the backup was still reading its state at this time. It may have waited for the node, and have a later
+/// state. Its first settings were written when it had read everything. The backup's own second always means the backup.
+fn may_be_later(stored: &Stored, at: i64) -> bool {
+    at > stored.backup.made && stored.settings.as_ref().is_some_and(|first| first.number == 0 && first.time > at)
+}
+
+fn changes_until(stored: &Stored, at: i64) -> impl Iterator<Item = &Numbered> {
+    stored.changes.usable.iter().take_while(move |object| object.time <= at)
+}
+
+/// When the state that these changes lead to was saved.
+pub(crate) fn saved_at<'a>(backup: &Backup, changes: impl IntoIterator<Item = &'a Numbered>) -> i64 {
+    changes.into_iter().map(|object| object.time).fold(backup.made, i64::max)
 }
 
 impl Choice {
@@ -121,6 +143,24 @@ mod tests {
         let all = [stored(0, &[(0, 5), (1, 30)]), stored(10, &[])];
         assert_eq!(chosen(&all, None), Ok((0, 30, 2)));
         assert_eq!(chosen(&all, Some(10)), Ok((10, 10, 0)));
+    }
+
+    #[test]
+    fn late_changes_do_not_hide_a_single_backup_between_them() {
+        let all = [stored(0, &[(0, 5), (1, 35), (3, 50)]), stored(10, &[])];
+        assert_eq!(chosen(&all, Some(9)), Ok((0, 9, 1)));
+        assert_eq!(chosen(&all, Some(15)), Ok((10, 15, 0)));
+        assert_eq!(chosen(&all, Some(35)), Ok((0, 35, 2)));
+    }
+
+    #[test]
+    fn a_backup_that_has_waited_for_its_state_yields_to_one_that_followed_meanwhile() {
+        let settings = Some(Numbered { number: 0, time: 60, key: String::new() });
+        let all = [stored(0, &[(0, 5), (1, 90)]), Stored { settings, ..stored(10, &[(0, 70)]) }];
+        assert_eq!(chosen(&all, Some(10)), Ok((10, 10, 0)));
+        assert_eq!(chosen(&all, Some(30)), Ok((0, 30, 1)));
+        assert_eq!(chosen(&all, Some(60)), Ok((10, 60, 0)));
+        assert_eq!(chosen(&all[1..], Some(30)), Ok((10, 30, 0)));
     }
 
     #[test]

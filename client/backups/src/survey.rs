@@ -2,7 +2,7 @@
 //! deletions and lost manifests.
 
 use crate::chain::Numbered;
-use crate::choice::Choice;
+use crate::choice::{Choice, saved_at};
 use crate::holds::Held;
 use crate::store::{
     BEGUN, Backup, Backups, CHANGES, DEFERRED, FOLLOWED, HELD, INDEX, MANIFEST, PART, Stored, store_error,
@@ -129,9 +129,13 @@ impl Survey {
                 operator.remark(&format!("warning: {problem}, or not written yet, so an earlier state is taken"));
             }
         }
-        if self.directory(&choice.backup).has(DEFERRED) {
+        let spans = |backup: &&Backup| {
+            backup.uuid == choice.backup.uuid && (backup.made..=backup.until()).contains(&choice.time)
+        };
+        let mut spanning = self.stored.iter().map(|stored| &stored.backup).filter(spans);
+        if spanning.any(|backup| self.directory(backup).has(DEFERRED)) {
             // The next object may have changes from before the wanted time.
-            choice.time = choice.changes.last().map_or(choice.backup.made, |object| object.time);
+            choice.time = saved_at(&choice.backup, &choice.changes);
         }
         if at.is_some_and(|at| at.saturating_sub(choice.time) > LAG_S) && choice.damage.is_none() {
             operator.remark(&format!(

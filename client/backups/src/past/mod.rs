@@ -13,7 +13,7 @@ pub use hold::Hold;
 pub use request::{Living, Pinned, Request, parse_at};
 pub use state::State;
 
-use crate::choice::{Choice, take_key};
+use crate::choice::{Choice, saved_at, take_key};
 use crate::store::{Backup, Backups, Stored, load_keys};
 use crate::survey::Survey;
 use crate::{Operator, time};
@@ -108,7 +108,7 @@ impl Past {
             hold.release().await;
         }
         let state = state?;
-        let time = changes.iter().map(|object| object.time).fold(backup.made, i64::max);
+        let time = saved_at(&backup, &changes);
         operator.tell(&format!("volume \"{volume}\" as it was at {}", time::show(time)));
         let pinned = Pinned { backup: backup.name(), changes: changes.len() as u64, hold_id };
         Ok(Past { state, settings, time, pinned, hold })
