@@ -31,6 +31,8 @@ scenes! {
     fn a_damaged_backup_is_reported_until_it_is_deleted();
     fn a_change_that_keeps_the_checksum_is_found_by_comparison();
     fn no_restore_takes_an_older_state_in_silence();
+    fn a_cut_object_of_changes_gives_the_last_whole_state();
+    fn a_cut_part_gives_the_backup_before();
     fn a_move_takes_the_history_along();
     fn a_former_replica_keeps_the_data_of_its_own_backups();
     fn a_mount_respects_a_pin_that_the_cluster_does_not_know();

@@ -123,6 +123,31 @@ no_restore_takes_an_older_state_in_silence() {
   rm -r "$last"; works holdfast restore --as three; says 'was saved, but is missing'
 }
 
+a_cut_object_of_changes_gives_the_last_whole_state() {
+  local kept moment
+  has_changes() { test "$(find home -name 'changes-*' | wc -l)" -gt "$1"; }
+  formatted; mounted a; follow_primary; write one
+  is_saved() { mounted b --at latest; diff -r model b; local code=$?; holdfast umount b; return $code; }
+  eventually is_saved; kept=$(find home -name 'changes-*' | wc -l)
+  echo lost >a/lost; kill "${follower:?}"; wait "$follower"; has_changes "$kept"
+  find home -name 'changes-*' | sort | tail -n "+$((kept + 1))" | xargs truncate -s 20
+  fails 1 mounted b --at latest; says checksum
+  moment=$(grep -o -- '--at 2[^ ]*' said); reads_right $moment
+  fails 1 holdfast restore $local home --as one; says checksum; says "$moment"
+  works holdfast restore $local home --as one --incomplete; says 'later changes are lost'
+  HOLDFAST_META=${HOLDFAST_META%/*}/one reads_right
+}
+
+a_cut_part_gives_the_backup_before() {
+  formatted; mounted a; write one; holdfast backup
+  local first
+  first=$(newest); echo lost >a/lost; holdfast backup; holdfast umount a
+  truncate -s 20 "$(find home -name 'part-*' | sort | tail -n 1)"
+  fails 1 mounted b --at latest; says "--at $first"
+  on_second; fails 1 holdfast restore $local home --yes; says "--at $first"
+  holdfast restore $local home --yes --incomplete; reads_right
+}
+
 a_move_takes_the_history_along() {
   formatted; mounted a; pin_one; holdfast umount a
   mkdir new; cp -r home/myvolume-* new; holdfast config --bucket new; rm -r home

@@ -42,6 +42,13 @@ impl Chain {
         Chain { usable, gap }
     }
 
+    /// Makes a gap of the usable object with this number.
+    pub(crate) fn end_before(&mut self, number: usize) {
+        let later = self.usable.drain(number..).map(|object| object.time);
+        let last_time = later.chain(self.gap.map(|gap| gap.last_time)).max();
+        self.gap = last_time.map(|last_time| Gap { number: number as u64, last_time });
+    }
+
     /// Time of the newest usable changes.
     pub fn until(&self) -> Option<i64> {
         self.usable.iter().map(|object| object.time).max()

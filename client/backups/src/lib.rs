@@ -7,6 +7,8 @@ pub mod changes;
 mod check;
 pub mod choice;
 mod copy;
+#[doc(hidden)]
+pub mod damaged;
 mod deletion;
 pub mod holds;
 mod manifest;

@@ -22,6 +22,7 @@ pub use super::manifest::{Backup, History};
 
 use super::chain::{Chain, Numbered};
 use super::changes::Changes;
+use super::damaged::DamagedObjects;
 use super::manifest::{Manifest, VERSION};
 use super::replay::{Recording, Replay};
 use super::segments;
@@ -129,12 +130,24 @@ impl Stored {
         }
     }
 
+    /// Makes its damaged parts and changes count as missing.
+    fn leave_out(&mut self, damaged: &DamagedObjects) {
+        let name = self.backup.name();
+        if let Some(part) = self.backup.parts.iter().find(|part| damaged.contains(&format!("{name}/{part}"))) {
+            self.missing_part = Some(part.clone());
+        }
+        if let Some(number) = self.changes.usable.iter().position(|object| damaged.contains(&object.key)) {
+            self.changes.end_before(number);
+            self.backup.changes_until = self.changes.until();
+        }
+    }
+
     /// Says which of its objects is missing.
     pub fn damage(&self) -> Option<String> {
         let gap = self.changes.gap.map(|gap| format!("{CHANGES}*-{:08}_*", gap.number));
         let object = self.missing_part.clone().or(gap)?;
         let made = self.backup.made();
-        Some(format!("the object {object} of the backup of {made} is missing"))
+        Some(format!("the object {object} of the backup of {made} is missing or damaged"))
     }
 }
 
@@ -155,6 +168,8 @@ pub struct Backups {
     keys: Arc<KeyRing>,
     /// The manifests of the last listing, by key and size. They never change, so each is read once.
     manifests: Mutex<BTreeMap<(String, u64), Manifest>>,
+    /// None: listings do not depend on earlier reads.
+    damaged: Option<DamagedObjects>,
 }
 
 impl Backups {
@@ -171,7 +186,17 @@ impl Backups {
         rotation: Option<&Arc<object::rotation::Rotation>>,
     ) -> Result<Backups, ClientError> {
         let store = object::open_rotating(storage, &format!("{BACKUPS_PREFIX}{volume}/"), Arc::default(), rotation)?;
-        Ok(Backups { store, keys, manifests: Mutex::default() })
+        Ok(Backups { store, keys, manifests: Mutex::default(), damaged: None })
+    }
+
+    /// Reads add the objects with a wrong checksum to `damaged`, and listings treat those as missing.
+    #[doc(hidden)]
+    pub fn avoiding(self, damaged: &DamagedObjects) -> Backups {
+        Backups { damaged: Some(damaged.clone()), ..self }
+    }
+
+    fn uncached(&self, keys: Arc<KeyRing>) -> Backups {
+        Backups { store: self.store.clone(), keys, manifests: Mutex::default(), damaged: self.damaged.clone() }
     }
 
     /// Creates the place for backups.
@@ -221,7 +246,11 @@ impl Backups {
                 )));
             }
             cache().insert((key, size), manifest.clone());
-            found.push(Stored::of(manifest, &listed));
+            let mut stored = Stored::of(manifest, &listed);
+            if let Some(damaged) = &self.damaged {
+                stored.leave_out(damaged);
+            }
+            found.push(stored);
         }
         found.sort_by_key(|stored| stored.backup.made);
         Ok(found)
@@ -231,8 +260,7 @@ impl Backups {
     #[doc(hidden)]
     pub async fn reread(&self, backup: &Backup) -> Result<Option<Stored>, ClientError> {
         let listed = self.store.list(&backup.name()).await.map_err(store_error)?;
-        let uncached = Backups { store: self.store.clone(), keys: self.keys.clone(), manifests: Mutex::default() };
-        Ok(uncached.stored_among(listed).await?.pop())
+        Ok(self.uncached(self.keys.clone()).stored_among(listed).await?.pop())
     }
 
     /// Reads a manifest. None: it is damaged, or another command has deleted it since the listing.
@@ -392,8 +420,7 @@ impl Backups {
     pub async fn frame_of(&self, backup: &Backup, key: &str) -> Result<Option<pb::DumpFrame>, ClientError> {
         let body = self.body(key).await?;
         let keys = if backup.is_encrypted { self.keys.clone() } else { Arc::default() };
-        let reader = Backups { store: self.store.clone(), keys, manifests: Mutex::default() };
-        let frame = match reader.unpack(key, body, FRAME_BYTES_MAX) {
+        let frame = match self.uncached(keys).unpack(key, body, FRAME_BYTES_MAX) {
             Err(_) if backup.is_encrypted => return Ok(None),
             frame => frame?,
         };
@@ -404,6 +431,9 @@ impl Backups {
     pub async fn body(&self, key: &str) -> Result<Bytes, ClientError> {
         let body = segments::get(&*self.store, key).await.map_err(store_error)?;
         if !key.ends_with(&format!("_{:08x}", crc32c(&body))) {
+            if let Some(damaged) = &self.damaged {
+                damaged.add(key);
+            }
             return Err(ClientError::Damaged(format!("{key}: the checksum does not match the name")));
         }
         Ok(body)

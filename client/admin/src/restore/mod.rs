@@ -25,6 +25,7 @@ use crate::objects::sharing;
 use crate::storage::BucketOptions;
 use crate::{Operator, load, owner, time, upkeep, waiting};
 use holdfast_backups::choice;
+use holdfast_backups::damaged::DamagedObjects;
 use holdfast_backups::survey::{Survey, warn_of_lost_state};
 use holdfast_common::error::ClientError;
 use holdfast_meta::admin::check_admin;
@@ -36,6 +37,7 @@ use holdfast_proto::{FsErrno, pb};
 use lineage::Lineage;
 use source::Source;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 
 /// What to restore, and how.
@@ -82,30 +84,12 @@ pub async fn run(
     let meta = Arc::new(MetaClient::connect(config.clone()).await?);
     check_admin(&config).await?;
     refuse_existing(&meta, name, request.beside.as_deref()).await?;
-    let (mut from, saved) = find(&meta, config.clone(), name, request, operator).await?;
     let new_name = request.beside.as_deref().unwrap_or(name);
-    let plan = match request.without_grants {
-        true => access::Plan::default(),
-        false => saved::plan_access(&meta, &config, saved.as_ref(), name, new_name).await?,
-    };
-    (from.access, from.path) = (plan.added, request.path.as_deref());
-    if request.beside.is_none() {
-        let advice = format!("to get an earlier state as another volume, add --as {name}-restored");
-        sharing::refuse(&meta, &from.settings, &advice).await?;
-        let question = format!("are you sure that no other cluster uses the volume \"{name}\"?");
-        if !request.is_confirmed && !operator.confirm(&question)? {
-            return Err(ClientError::Failed("nothing was changed".to_owned()));
-        }
-    }
-    let roles_note = crate::keys::note_after_restore(&from.settings, new_name);
-    saved::revoke(&config, &plan.revoked, operator).await?;
-    match request.beside {
-        Some(_) => from.restore_beside(new_name, interruption).await?,
-        None => from.restore(&meta, interruption).await?,
-    }
+    let Restored { from, saved, notes } =
+        choose_and_fill(&meta, &config, name, request, operator, interruption).await?;
     owner::record(&meta, new_name, operator).await;
-    roles_note.iter().for_each(|note| operator.remark(note));
-    plan.notes.iter().for_each(|note| operator.tell(note));
+    crate::keys::note_after_restore(&from.settings, new_name).iter().for_each(|note| operator.remark(note));
+    notes.iter().for_each(|note| operator.tell(note));
     for replica in saved.iter().flat_map(|saved| &saved.replicas).filter(|_| request.beside.is_none()) {
         let (name, url) = (&replica.name, replica.storage.clone().unwrap_or_default().url);
         operator.remark(&format!("warning: replica {name} in {url} is left out: `holdfast replica add` takes it over"));
@@ -128,17 +112,69 @@ pub async fn run(
     report(&meta, from.upkeep, new_name, (&state, request.incomplete), operator).await
 }
 
+/// A volume that has just become visible.
+struct Restored<'a> {
+    from: Source<'a>,
+    /// None: the cluster has the original volume.
+    saved: Option<pb::BackupSettings>,
+    /// For the operator, about the grants.
+    notes: Vec<String>,
+}
+
+/// Chooses a state and restores it. If an object of the backup proves damaged, it chooses again without that object.
+async fn choose_and_fill<'a>(
+    meta: &MetaClient,
+    config: &MetaConfig,
+    name: &str,
+    request: &'a Request,
+    operator: &'a dyn Operator,
+    interruption: impl Future<Output = ClientError>,
+) -> Result<Restored<'a>, ClientError> {
+    let new_name = request.beside.as_deref().unwrap_or(name);
+    let damaged = DamagedObjects::default();
+    let mut interruption = pin!(interruption);
+    let mut is_confirmed = request.is_confirmed;
+    loop {
+        let known_count = damaged.count();
+        let (mut from, saved) = find(meta, config.clone(), name, request, &damaged, operator).await?;
+        let plan = match request.without_grants {
+            true => access::Plan::default(),
+            false => saved::plan_access(meta, config, saved.as_ref(), name, new_name).await?,
+        };
+        from.access = plan.added;
+        from.path = request.path.as_deref();
+        if request.beside.is_none() {
+            let advice = format!("to get an earlier state as another volume, add --as {name}-restored");
+            sharing::refuse(meta, &from.settings, &advice).await?;
+            let question = format!("are you sure that no other cluster uses the volume \"{name}\"?");
+            if !is_confirmed && !operator.confirm(&question)? {
+                return Err(ClientError::Failed("nothing was changed".to_owned()));
+            }
+            is_confirmed = true;
+        }
+        saved::revoke(config, &plan.revoked, operator).await?;
+        let restored = match request.beside {
+            Some(_) => from.restore_beside(new_name, &mut interruption).await,
+            None => from.restore(meta, &mut interruption).await,
+        };
+        if !damaged.explain(&restored, known_count, operator) {
+            return restored.map(|()| Restored { from, saved, notes: plan.notes });
+        }
+    }
+}
+
 /// Chooses the state, and changes nothing. Also returns the saved settings, unless the cluster has the volume.
 async fn find<'a>(
     meta: &MetaClient,
     config: MetaConfig,
     name: &str,
     request: &Request,
+    damaged: &DamagedObjects,
     operator: &'a dyn Operator,
 ) -> Result<(Source<'a>, Option<pb::BackupSettings>), ClientError> {
     let Origin { storage, living } = origin(meta, name, request, operator).await?;
     let keys = Arc::new(load_keys(request.key_file.as_deref())?);
-    let backups = Backups::open(&storage, name, keys.clone())?;
+    let backups = Backups::open(&storage, name, keys.clone())?.avoiding(damaged);
     let survey = match backups.survey().await {
         Ok(survey) if !survey.stored.is_empty() => survey,
         other => return Err(names::none_of(name, &storage, other.err()).await),
@@ -180,7 +216,7 @@ async fn find<'a>(
     let source = Source {
         upkeep: upkeep(config, 0),
         // The bucket may refuse puts without the volume's options.
-        backups: Backups::open(&settings.storage.clone().unwrap_or_default(), name, keys)?,
+        backups: Backups::open(&settings.storage.clone().unwrap_or_default(), name, keys)?.avoiding(damaged),
         choice,
         cluster,
         path: None,

@@ -14,6 +14,7 @@ pub use request::{Living, Pinned, Request, parse_at};
 pub use state::State;
 
 use crate::choice::{Choice, saved_at, take_key};
+use crate::damaged::DamagedObjects;
 use crate::store::{Backup, Backups, Stored, load_keys};
 use crate::survey::Survey;
 use crate::{Operator, time};
@@ -61,12 +62,29 @@ impl Past {
     /// # Errors
     /// One line that names what to do.
     pub async fn open(place: Place<'_>, request: &Request, operator: &dyn Operator) -> Result<Past, ClientError> {
+        let damaged = DamagedObjects::default();
+        loop {
+            let known_count = damaged.count();
+            match Past::open_avoiding(&place, request, &damaged, operator).await {
+                opened if damaged.explain(&opened, known_count, operator) => {}
+                Err(ClientError::Failed(why)) if known_count > 0 => return Err(ClientError::Damaged(why)),
+                opened => return opened,
+            }
+        }
+    }
+
+    async fn open_avoiding(
+        place: &Place<'_>,
+        request: &Request,
+        damaged: &DamagedObjects,
+        operator: &dyn Operator,
+    ) -> Result<Past, ClientError> {
         let volume = place.volume;
         let keys = match &request.backup_key {
             KeyFile::None => KeyRing::default(),
             KeyFile::IfNeeded(path) | KeyFile::Chosen(path) => load_keys(Some(path))?,
         };
-        let backups = Backups::open(&place.storage, volume, keys)?;
+        let backups = Backups::open(&place.storage, volume, keys)?.avoiding(damaged);
         let listed = backups.store.list("").await.map_err(|error| place.no_backups(&format!(" ({error})")))?;
         objects::check_manifests(&listed)?;
         let mut all = backups.stored_among(listed.clone()).await?;
