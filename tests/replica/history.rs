@@ -33,6 +33,8 @@ scenes! {
     fn no_restore_takes_an_older_state_in_silence();
     fn a_cut_object_of_changes_gives_the_last_whole_state();
     fn a_cut_part_gives_the_backup_before();
+    fn a_killed_backup_keeps_data_for_a_day();
+    fn a_killed_backup_does_not_keep_a_bucket_full();
     fn a_move_takes_the_history_along();
     fn a_former_replica_keeps_the_data_of_its_own_backups();
     fn a_mount_respects_a_pin_that_the_cluster_does_not_know();

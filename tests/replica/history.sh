@@ -148,6 +148,25 @@ a_cut_part_gives_the_backup_before() {
   holdfast restore $local home --yes --incomplete; reads_right
 }
 
+# killed_backup AGE: leaves what a job leaves that was killed so many seconds ago.
+killed_backup() {
+  killed=home/backup-myvolume/$(printf %012d $((EPOCHSECONDS - $1)))-$(shows uuid | cut -c -8)
+  mkdir "$killed"; echo begun >"$killed/begun-0"; echo part >"$killed/part-00000_0"
+}
+
+a_killed_backup_keeps_data_for_a_day() {
+  backed_up_once; holdfast config --keep-hourly 1; rm a/one; eventually has_deleted 1
+  killed_backup 80000; works holdfast backup; says 'is unfinished'; test "$(backups)" = 2
+  rm -r "$killed"; killed_backup 90000; holdfast backup; test "$(backups)" = 1
+  test ! -e "$killed/part-00000_0"; eventually has_blocks home 0
+}
+
+a_killed_backup_does_not_keep_a_bucket_full() {
+  mkdir home; mount -t tmpfs -o size=8m tmpfs home; points+=("$PWD/home")
+  backed_up_once; killed_backup 60; rm a/one; eventually has_deleted 1; cat /dev/zero >home/filler || true
+  fails 1 holdfast backup --keep 1; says 'mounts now delete'; eventually has_blocks home 0
+}
+
 a_move_takes_the_history_along() {
   formatted; mounted a; pin_one; holdfast umount a
   mkdir new; cp -r home/myvolume-* new; holdfast config --bucket new; rm -r home

@@ -7,6 +7,7 @@ mod idle;
 mod old_clients;
 mod owners;
 mod past;
+mod races;
 
 use async_trait::async_trait;
 use holdfast_tests::cluster::{Cluster, Shape};

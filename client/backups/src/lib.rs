@@ -21,5 +21,7 @@ pub mod spill;
 pub mod store;
 pub mod survey;
 pub mod time;
+#[doc(hidden)]
+pub mod unfinished;
 
 pub use operator::Operator;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   backup-VOLUME/<seconds since 1970>-<8 digits of the volume's uuid>/
-//!     begun-<random>            written first: no other backup may use this directory
+//!     begun-<random>            written first: no other backup may use this directory; without it, it is given up
 //!     part-<number>_<crc32c>    pb::DumpFrame: pairs of the state, in order; compressed
 //!     index-<seconds since 1970>-0_<crc32c>   pb::DumpFrame: the first key of each part, if there are several
 //!     whole.json                written last: without it, the backup is incomplete
@@ -31,7 +31,6 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::codec::sums::crc32c;
 use holdfast_blocks::object::{self, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
-use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::pb;
 use prost::Message;
@@ -39,7 +38,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 /// Before the volume's name, in the bucket.
 pub const BACKUPS_PREFIX: &str = "backup-";
@@ -275,20 +273,6 @@ impl Backups {
         };
         let manifest = serde_json::from_slice(&text);
         Ok(manifest.inspect_err(|error| tracing::warn!("{key} is damaged, so that backup is left out: {error}")).ok())
-    }
-
-    /// A new backup with a directory of its own. Two of the same second would mix their parts and changes.
-    pub async fn begin(&self, settings: &pb::VolumeSettings, now: impl Fn() -> i64) -> Result<Backup, ClientError> {
-        loop {
-            let backup = Backup::of(settings, now());
-            let claim = format!("{}/{BEGUN}{:016x}", backup.name(), random::number());
-            self.store.put(&claim, Bytes::from_static(b"A backup has begun here.\n")).await.map_err(store_error)?;
-            if self.store.list(&backup.name()).await.map_err(store_error)?.iter().all(|(key, _)| *key == claim) {
-                return Ok(backup);
-            }
-            self.release(&claim).await?;
-            tokio::time::sleep(Duration::from_millis(random::number() % 1000)).await;
-        }
     }
 
     /// Writes the next part of the state.

@@ -55,8 +55,10 @@ impl Directory {
         self.holds(0).any(|held| held.is_pin())
     }
 
+    /// Whether a job may have read a state for this backup, and has not written its manifest. An empty claim is what a
+    /// full disk leaves of a job that has not got so far.
     pub fn is_unfinished(&self) -> bool {
-        !self.was_complete() && self.names(BEGUN).chain(self.names(PART)).next().is_some()
+        !self.was_complete() && (self.names(BEGUN).any(|claim| self.has(claim)) || self.names(PART).next().is_some())
     }
 
     pub fn is_being_pruned(&self) -> bool {

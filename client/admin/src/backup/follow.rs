@@ -6,6 +6,7 @@ use super::prune::{LastPruning, note_of};
 use super::release::Release;
 use super::store::{Backup, Backups, MANIFEST};
 use super::stream::{self, ChangeWriter, Destination};
+use super::unfinished::Bucket;
 use super::{Job, NewBackup};
 use holdfast_blocks::codec::formats::options_of;
 use holdfast_blocks::object::ObjectError;
@@ -335,7 +336,7 @@ impl Destination for Primary<'_> {
         }
         let deleted = job.deleted_slices(&status).await?;
         let contents = job.catalog(&settings).reconcile(backups, guard, Some(&backup)).await?;
-        let mut plan = job.plan(contents, guard, true).await?;
+        let mut plan = job.plan(contents, guard, Bucket::Primary(backups)).await?;
         if !plan.is_continuous(&backup) {
             return Ok(false);
         }

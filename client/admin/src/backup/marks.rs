@@ -172,6 +172,10 @@ impl Selected {
     /// # Errors
     /// The backup is still needed, or the owner is in doubt.
     pub async fn delete(&self) -> Result<(), ClientError> {
+        if !self.is_in_replica && self.record().is_err() && self.contents.survey.directory(&self.backup).is_unfinished()
+        {
+            return self.delete_unfinished().await;
+        }
         let record = self.record()?;
         let permit = self.guard.permit().await?;
         let now = self.catalog().fetch().await?.map_or_else(time::now, |known| known.now);
@@ -195,5 +199,15 @@ impl Selected {
         }
         let name = self.backup.name();
         self.backups.delete(&self.backup, |other, _| other == name).await
+    }
+
+    /// A job that still writes the backup fails.
+    async fn delete_unfinished(&self) -> Result<(), ClientError> {
+        self.guard.permit().await?;
+        if !self.backups.give_up(&self.backup).await? {
+            return Err(self.refusal("has just become complete: see `holdfast backup --list`"));
+        }
+        let name = self.backup.name();
+        self.backups.delete(&self.backup, |other, is_complete| other == name && !is_complete).await
     }
 }

@@ -21,6 +21,7 @@ mod release;
 pub(crate) mod retention;
 pub(crate) mod sparse;
 mod stream;
+mod unfinished;
 
 pub(crate) use holdfast_backups::{changes, replay, store};
 pub use store::Backup;
@@ -33,6 +34,7 @@ use crate::{Operator, upkeep, waiting};
 use bytes::Bytes;
 use catalog::Catalog;
 use clock::{Clock, Seconds};
+use holdfast_backups::unfinished::Claim;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
@@ -52,6 +54,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use store::{Backups, History, Sequence, Stored, load_keys, locate};
 use tonic::Streaming;
+use unfinished::Bucket;
 
 /// Approximate size of a backup's objects.
 const PART_BYTES: usize = 8 << 20;
@@ -296,18 +299,22 @@ impl Job {
             frame.pairs.iter().for_each(|pair| deleted.take(pair));
             Ok(())
         };
-        let (backup, changes) = match write_state(self, backups, settings, request, on_frame).await {
+        let completed = async {
+            let written = write_state(self, backups, settings, request, on_frame).await?;
+            backups.complete(&written.backup, &written.claim, &self.history(settings)).await.map(|()| written)
+        };
+        let WrittenState { backup, changes, .. } = match completed.await {
             Err(error) if is_full(&error) => {
                 let contents = self.catalog(settings).reconcile(backups, guard, None).await?;
-                let advice = self.free_space(self.plan(contents, guard, true).await?, backups).await?;
+                let bucket = if self.is_single { Bucket::FullPrimary(backups) } else { Bucket::Primary(backups) };
+                let advice = self.free_space(self.plan(contents, guard, bucket).await?, backups).await?;
                 return Err(ClientError::Failed(format!("{error}{advice}")));
             }
             written => written?,
         };
-        backups.finish(&backup, &self.history(settings)).await?;
         let contents = self.catalog(settings).reconcile(backups, guard, Some(&backup)).await?;
-        let mut plan = self.plan(contents, guard, true).await?;
-        plan.conditions.newest_index = backup.log_index;
+        let mut plan = self.plan(contents, guard, Bucket::Primary(backups)).await?;
+        plan.set_newest_index(&backup);
         self.prune(&mut plan, backups, settings, &backup, deleted.bytes).await?;
         let kept = plan.kept_backups();
         let release = Release::after(&plan, deleted);
@@ -360,6 +367,14 @@ pub(crate) fn remark_on_imports(status: &pb::VolumeStatusReply, nothing_has: &st
     }
 }
 
+/// A backup that lacks only its manifest.
+struct WrittenState {
+    backup: Backup,
+    claim: Claim,
+    /// Has all later changes, if the job follows.
+    changes: Streaming<pb::DumpFrame>,
+}
+
 /// Writes a backup without its manifest. `on_frame` gets each frame first. A failure leaves no objects behind.
 async fn write_state(
     job: &Job,
@@ -367,16 +382,16 @@ async fn write_state(
     settings: &pb::VolumeSettings,
     request: pb::DumpRequest,
     on_frame: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
-) -> Result<(Backup, Streaming<pb::DumpFrame>), ClientError> {
+) -> Result<WrittenState, ClientError> {
     let has_replicas = !job.status_now().await?.replicas.is_empty();
     let second = || if has_replicas { job.seconds.first_from(job.now()) } else { job.now() };
-    let mut backup = backups.begin(settings, second).await?;
+    let (mut backup, claim) = backups.claim(settings, second).await?;
     job.clock.wait_until_after(backup.made - 1).await;
     let written = write_parts(job, backups, &mut backup, request, on_frame).await;
     if written.is_err() {
         backups.discard(&backup).await;
     }
-    written.map(|frames| (backup, frames))
+    written.map(|changes| WrittenState { backup, claim, changes })
 }
 
 async fn write_parts(

@@ -3,14 +3,15 @@
 
 use super::catalog::{Catalog, Contents};
 use super::records::Record;
-use super::retention::{Fate, Rules};
+use super::retention::{Fate, Rules, has_earlier_state};
 use super::store::{Backup, Backups, Stored};
+use super::unfinished::{Bucket, Unfinished};
 use super::{Job, newer};
 use holdfast_backups::holds::PINNED_UNTIL;
 use holdfast_backups::survey::Survey;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::show::hex;
 use holdfast_proto::custody::{DAY_S, HOUR_S, has_follower};
+use holdfast_proto::date::rfc3339;
 use holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S;
 use holdfast_proto::pb::{self, Retention};
 use holdfast_volume::layers::owner::{Guard, Permit};
@@ -23,14 +24,14 @@ const SHORTEST: Retention = Retention { hourly: 1, daily: 0, weekly: 0 };
 
 /// The facts in the cluster on which a plan depends.
 #[derive(Clone, PartialEq)]
-pub(super) struct Conditions {
+struct Conditions {
     retention: Option<Retention>,
     history_s: u64,
     pins: Vec<i64>,
     doubt: String,
     inherits_until: i64,
     /// The log index of the newest backup in the primary bucket.
-    pub newest_index: u64,
+    newest_index: u64,
 }
 
 impl Conditions {
@@ -62,10 +63,11 @@ pub(super) struct Plan {
     /// Oldest first.
     backups: Vec<(Record, Fate)>,
     survey: Survey,
+    unfinished: Unfinished,
     rules: Rules,
     /// The retention is a setting of the volume, and no default or flag.
     is_configured: bool,
-    pub conditions: Conditions,
+    conditions: Conditions,
     /// The right to delete. None: the owner is in doubt, and all backups are kept.
     pub permit: Option<Permit>,
 }
@@ -91,8 +93,24 @@ impl Plan {
         self.kept().filter(|record| !record.is_lost()).map(|record| record.stored.backup.clone()).collect()
     }
 
+    /// Whether an unfinished backup may have an older state than all others. Then it may need any deleted slice.
+    pub fn needs_all_slices(&self) -> bool {
+        self.rules.unfinished.is_some_and(|made| !self.kept().any(|record| has_earlier_state(record, made)))
+    }
+
+    /// The log index after which these backups and the unfinished ones need deleted slices.
+    fn oldest_index_of<'a>(&self, records: impl Iterator<Item = &'a Record>) -> Option<u64> {
+        if self.needs_all_slices() { Some(0) } else { records.map(|record| record.entry.log_index).min() }
+    }
+
     fn oldest_index(&self) -> Option<u64> {
-        self.kept().map(|record| record.entry.log_index).min()
+        self.oldest_index_of(self.kept())
+    }
+
+    /// Takes the log index of a new backup. A slow one ends after those with later states.
+    pub fn set_newest_index(&mut self, made: &Backup) {
+        let own = self.kept().filter(|record| record.is_own && !record.is_lost());
+        self.conditions.newest_index = own.map(|record| record.entry.log_index).fold(made.log_index, u64::max);
     }
 
     pub fn is_continuous(&self, backup: &Backup) -> bool {
@@ -146,11 +164,15 @@ impl Plan {
         }
         let name_of = |record: &Record| record.stored.backup.name();
         let expired: BTreeSet<String> = self.expired().map(name_of).collect();
-        let spared: BTreeSet<String> = self.kept().map(name_of).collect();
-        // A later one may still be written.
-        let given_up = Backup { made: oldest.made.max(newest.made - DAY_S), ..newest.clone() }.name();
-        let is_given_up = |name: &str| name < given_up.as_str() && !spared.contains(name);
-        backups.delete(newest, |name, is_complete| expired.contains(name) || (!is_complete && is_given_up(name))).await
+        let Unfinished { running, given_up } = &self.unfinished;
+        // A directory that has appeared since the listing is being written, however old its name is.
+        let listed = self.survey.of_volume(&newest.uuid).map(|(made, _)| made);
+        let is_spared = |made: &i64| running.contains(made) || self.kept().any(|record| record.made() == *made);
+        let old = listed.filter(|made| *made < oldest.made.max(newest.made - DAY_S) && !is_spared(made));
+        let remains: BTreeSet<String> =
+            old.chain(given_up.iter().copied()).map(|made| Backup { made, ..newest.clone() }.name()).collect();
+        let is_due = |name: &str, is_complete: bool| expired.contains(name) || (!is_complete && remains.contains(name));
+        backups.delete(newest, is_due).await
     }
 
     /// Names the oldest pins and holds, with the commands that end them.
@@ -182,8 +204,13 @@ impl Plan {
 
 impl Job {
     /// Decides which backups stay. `guard`: of the volume's own bucket, also for a replica.
-    pub(super) async fn plan(&self, contents: Contents, guard: &Guard, is_primary: bool) -> Result<Plan, ClientError> {
-        let Contents { records, survey } = contents;
+    pub(super) async fn plan(
+        &self,
+        contents: Contents,
+        guard: &Guard,
+        bucket: Bucket<'_>,
+    ) -> Result<Plan, ClientError> {
+        let is_primary = !matches!(bucket, Bucket::Replica);
         let standing = guard.check().await?;
         let warn =
             |doubt: &String| self.operator.remark(&format!("warning: no backup or object is deleted, because {doubt}"));
@@ -191,9 +218,11 @@ impl Job {
         let status = self.status_now().await?;
         let conditions = Conditions::of(&status);
         let settings = status.settings.unwrap_or_default();
+        let now = self.now();
+        let unfinished = Unfinished::sort_out(&contents, &settings, bucket, permit.is_some(), now).await?;
+        let Contents { records, survey } = contents;
         let present: Vec<&Stored> = records.iter().filter(|it| !it.is_lost()).map(|record| &record.stored).collect();
         let retention = self.retention(&settings, &present).await?;
-        let now = self.now();
         // The operator needs some days to get back what a recovery has lost.
         let recovery = self.recovery.filter(|recovery| now - recovery.recovered < BACKUP_KEEPS_OBJECTS_S);
         let plain: Vec<Backup> = present.iter().map(|stored| stored.backup.clone()).collect();
@@ -206,15 +235,13 @@ impl Job {
             inherits: permit.as_ref().is_some_and(|permit| permit.first_own_session.is_some()),
             // The lease of a replica admits one job at a time, and that follows the newest backup.
             has_follower: is_primary && has_follower(&status.custody.unwrap_or_default(), now),
-            unfinished: survey
-                .incomplete(&hex(&settings.uuid))
-                .find(|(made, directory)| *made > now - DAY_S && directory.is_unfinished())
-                .map(|(made, _)| made),
+            unfinished: unfinished.running.first().copied(),
             now,
         };
         let fates = if permit.is_some() { rules.fates(&records) } else { vec![Fate::Continuous; records.len()] };
         let is_configured = settings.retention.is_some() || settings.history_s > 0;
-        Ok(Plan { backups: records.into_iter().zip(fates).collect(), survey, rules, is_configured, conditions, permit })
+        let backups = records.into_iter().zip(fates).collect();
+        Ok(Plan { backups, survey, unfinished, rules, is_configured, conditions, permit })
     }
 
     /// After a new or renewed backup in the primary bucket. `deleted_bytes`: of the slices that it lists as deleted.
@@ -230,7 +257,7 @@ impl Job {
         let note =
             |oldest_index: Option<u64>| note_of(settings, oldest_index.unwrap_or(0).min(made.log_index)..=newest_index);
         // This fails if the volume has left the bucket.
-        let oldest_index = plan.backups.iter().map(|(record, _)| record.entry.log_index).min();
+        let oldest_index = plan.oldest_index_of(plan.backups.iter().map(|(record, _)| record));
         self.upkeep.note_backup(note(oldest_index)).await?;
         let custody = pb::NoteCustodyOp {
             history_bytes: Some(deleted_bytes + plan.kept().map(|record| record.stored.backup.bytes).sum::<u64>()),
@@ -243,6 +270,13 @@ impl Job {
         plan.execute(backups, Some(self.catalog(settings))).await?;
         for damage in plan.kept().filter(|it| it.stored.missing_part.is_some()).filter_map(|it| it.stored.damage()) {
             self.operator.remark(&format!("warning: {damage}: run `holdfast fsck`"));
+        }
+        if let Some(made) = plan.rules.unfinished.map(rfc3339) {
+            self.operator.remark(&format!(
+                "note: the backup of {made} is unfinished, so the data that it may need stays for up to a day; if its \
+                 process has ended, run `holdfast backup {} --delete {made}`",
+                settings.name
+            ));
         }
         if plan.oldest_index() != oldest_index {
             self.upkeep.note_backup(note(plan.oldest_index())).await?;
@@ -260,7 +294,8 @@ impl Job {
         let obstacles = plan.obstacles(name);
         let rules = &plan.rules;
         let is_shortest = rules.retention == SHORTEST && rules.history_s == 0;
-        let is_protected = !obstacles.is_empty() || rules.inherits || rules.since != i64::MAX;
+        let is_protected =
+            !obstacles.is_empty() || rules.inherits || rules.since != i64::MAX || rules.unfinished.is_some();
         // The next backup would have released deleted data anyway. The old one still restores all unchanged files.
         let may_give_up = self.is_single && is_shortest && !is_protected && self.has_custody();
         if may_give_up {

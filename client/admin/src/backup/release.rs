@@ -49,9 +49,9 @@ pub(super) struct Release {
 }
 
 impl Release {
-    /// None: no backup is older than the window, or the owner is in doubt.
+    /// None: no backup is older than the window, an unfinished one may be, or the owner is in doubt.
     pub fn after(plan: &Plan, deleted: DeletedSlices) -> Option<Release> {
-        plan.permit.as_ref()?;
+        plan.permit.as_ref().filter(|_| !plan.needs_all_slices())?;
         let window_index = plan.continuous().map(|record| record.entry.log_index).min()?;
         let sparse = plan.kept().filter(|record| record.entry.log_index < window_index);
         let oldest_index = sparse.clone().map(|record| record.entry.log_index).min()?;

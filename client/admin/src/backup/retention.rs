@@ -59,10 +59,10 @@ impl Rules {
         };
         let mut fates: Vec<Fate> = all.iter().map(fate).collect();
         if let Some(unfinished) = self.unfinished {
-            // A backup that began shortly before may have waited for its state, and have the later one.
-            for (fate, record) in fates.iter_mut().zip(all).rev().filter(|(fate, _)| **fate != Fate::Expired) {
+            // The unfinished backup needs no data that the last earlier state does not keep.
+            for (fate, record) in fates.iter_mut().zip(all).rev() {
                 *fate = Fate::Continuous;
-                if record.made() < unfinished - HOUR_S {
+                if has_earlier_state(record, unfinished) {
                     break;
                 }
             }
@@ -76,6 +76,9 @@ impl Rules {
         let present = self.fates(&all);
         for _ in 0..DAY_S / HOUR_S {
             self.now += HOUR_S;
+            if self.unfinished.is_some_and(|made| made <= self.now - DAY_S) {
+                break;
+            }
             if let Some(record) = all.iter_mut().find(|record| record.made() == followed) {
                 record.stored.backup.changes_until = Some(self.now);
             }
@@ -165,6 +168,12 @@ impl Rules {
         }
         chosen
     }
+}
+
+/// Whether a backup surely has an earlier state than the one that began at `made`. One that began shortly before may
+/// have waited for its state, and have the later one.
+pub fn has_earlier_state(record: &Record, made: i64) -> bool {
+    record.made() < made - HOUR_S
 }
 
 /// The smallest hourly retention with which a job that follows would have left backups of these times, oldest first.

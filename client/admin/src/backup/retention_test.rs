@@ -78,6 +78,14 @@ fn a_backup_that_may_name_more_slices_releases_nothing() {
 }
 
 #[test]
+fn an_unfinished_backup_keeps_the_last_earlier_state_for_a_day() {
+    let all = [0, HOUR_S, 3 * HOUR_S, 4 * HOUR_S].map(single);
+    let rules = Rules { unfinished: Some(3 * HOUR_S + 1), ..rules(5 * HOUR_S) };
+    assert_eq!(rules.fates(&all), [Expired, Continuous, Continuous, Continuous]);
+    assert_eq!(rules.next_change(all[1..].to_vec(), 4 * HOUR_S), DAY_S + 4 * HOUR_S);
+}
+
+#[test]
 fn a_longer_history_is_recognised_and_does_not_grow_with_restarts() {
     let hourly = |count: i64, step_s: i64| hourly_of(&(0..count).map(|at| at * step_s).collect::<Vec<_>>());
     assert_eq!([hourly(0, 0), hourly(25, 3600), hourly(145, 600)], [24; 3]);

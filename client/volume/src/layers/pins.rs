@@ -1,12 +1,13 @@
-//! Looks for pins and holds in the bucket before a mount deletes what expired backups need. The cluster knows of no
-//! hold, and of no pin below feature level 6 or before its next backup.
+//! Looks for pins, holds and unfinished backups in the bucket before a mount deletes what expired backups need. The
+//! cluster knows of no hold, and of no pin below feature level 6 or before its next backup.
 
 use holdfast_backups::store::Backups;
-use holdfast_backups::survey::Survey;
+use holdfast_backups::survey::{Directory, Survey};
 use holdfast_backups::time;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_daemon::show::hex;
+use holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S;
 use holdfast_proto::{custody, pb};
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -36,7 +37,7 @@ impl Pins {
         let found = has_holds(status.settings.clone().unwrap_or_default(), now).await;
         match &found {
             Ok(false) => {}
-            Ok(true) => tracing::warn!("deletions wait for a new backup, because an expired one is pinned or held"),
+            Ok(true) => tracing::warn!("deletions wait for a new backup, because one is pinned or held, or unfinished"),
             Err(error) => tracing::warn!(%error, "deletions wait, because the expired backups cannot be listed"),
         }
         let is_held = found.unwrap_or(true);
@@ -50,5 +51,10 @@ async fn has_holds(settings: pb::VolumeSettings, now: i64) -> Result<bool, Clien
     // An operator may have removed the directory of the expired backups. A full disk refuses this, and is still listed.
     let _ = backups.prepare().await;
     let survey = Survey::new(Vec::new(), &backups.store.list("").await?);
-    Ok(survey.of_volume(&hex(&settings.uuid)).any(|(_, directory)| directory.holds(now).next().is_some()))
+    // The earlier backups may expire while a slow one is written.
+    let is_written =
+        |made: i64, directory: &Directory| made > now - BACKUP_KEEPS_OBJECTS_S && directory.is_unfinished();
+    let is_kept =
+        |(made, directory): (i64, &Directory)| is_written(made, directory) || directory.holds(now).next().is_some();
+    Ok(survey.of_volume(&hex(&settings.uuid)).any(is_kept))
 }

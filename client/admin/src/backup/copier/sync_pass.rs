@@ -8,7 +8,7 @@ use super::transfer::{BLOCKS_MAX, InFlightLimit, Transfer};
 use crate::backup::prune::{LastPruning, Plan};
 use crate::backup::records::{Record, has_passed_through};
 use crate::backup::store::{Backup, Backups, LACKING, Stored};
-use crate::backup::{Job, write_state};
+use crate::backup::{Job, WrittenState, unfinished, write_state};
 use crate::objects::deletion::Deletion;
 use crate::objects::marker::{self, Fence};
 use crate::spill::Spill;
@@ -283,7 +283,7 @@ impl<'a> SyncPass<'a> {
             self.adapt_settings(frame);
             frame.pairs.iter().try_for_each(|pair| inventory.take(pair))
         };
-        let (backup, changes) = write_state(job, backups, settings, request, on_frame).await?;
+        let WrittenState { backup, changes, .. } = write_state(job, backups, settings, request, on_frame).await?;
         if backup.log_index < listed.index {
             return Err(ClientError::Unavailable("a node that lags has answered: run the command again".to_owned()));
         }
@@ -341,7 +341,7 @@ impl<'a> SyncPass<'a> {
             self.heartbeats.pins_index.set(pins.log_index);
         }
         self.copied_pins.replace(pins);
-        self.execute(self.job.plan(contents, &self.guard, false).await?, made, unneeded).await
+        self.execute(self.job.plan(contents, &self.guard, unfinished::Bucket::Replica).await?, made, unneeded).await
     }
 
     /// The hourly work for an idle volume, which lists no blocks. False: a new pass is needed after all.
@@ -374,7 +374,8 @@ impl<'a> SyncPass<'a> {
         if !is_newest || !pins.keys().all(has_pin) || self.is_claimed().await? {
             return Ok(false);
         }
-        self.execute(job.plan(contents, &self.guard, false).await?, backup, pruned.unneeded).await?;
+        self.execute(job.plan(contents, &self.guard, unfinished::Bucket::Replica).await?, backup, pruned.unneeded)
+            .await?;
         Ok(true)
     }
 

@@ -1,0 +1,70 @@
+//! Jobs that overtake each other. A proxy holds one request of the first, while the second runs.
+
+use crate::scene;
+use holdfast_tests::faulty_http::{Fault, FaultyHttp};
+use holdfast_tests::process::wait_for;
+use holdfast_tests::scene::Scene;
+
+const FUNCTIONS: &str = ". $TESTS/replica/owners.sh; . $TESTS/replica/history.sh";
+
+/// A volume in `s3/my-bucket`, which is reached through the proxy. It is mounted at `a`.
+struct Race {
+    scene: Scene,
+    proxy: FaultyHttp,
+}
+
+impl Race {
+    fn new() -> Race {
+        let mut scene = scene();
+        let (_, url) = scene.variables.iter().find(|(name, _)| name == "S3").expect("a server");
+        let port = url.rsplit(':').next().and_then(|port| port.parse().ok()).expect("its port");
+        let proxy = FaultyHttp::start(port, false);
+        let place = format!("--storage s3 --bucket http://127.0.0.1:{}/my-bucket", proxy.port);
+        scene.sh(&format!("holdfast format {place} --block-size 256KiB --inline-max 0 --trash-days 0; mkdir model"));
+        scene.mount("");
+        scene.sh("ln -s $A a");
+        Race { scene, proxy }
+    }
+
+    fn run(&self, script: &str) {
+        // Scripts run side by side, so each has its own directory for the files of scenes.sh.
+        let enter = "cd $(mktemp -d -p .); ln -s ../a ../model ../s3 .";
+        self.scene.sh(&format!("{enter}; . $TESTS/replica/scenes.sh; {FUNCTIONS}; {script}"));
+    }
+
+    /// Runs `second` while `first` waits for its PUT of a key with this text.
+    fn overtake(&self, key: &str, first: &str, second: &str) {
+        let held_count = self.proxy.count(&Fault::Held);
+        self.proxy.inject("PUT", key, Fault::Held, 1);
+        std::thread::scope(|scope| {
+            scope.spawn(|| self.run(first));
+            wait_for("the held request", || (self.proxy.count(&Fault::Held) > held_count).then_some(()));
+            let overtaken = scope.spawn(|| self.run(second)).join();
+            self.proxy.heal();
+            assert!(overtaken.is_ok(), "{second}");
+        });
+    }
+}
+
+#[test]
+fn a_slow_backup_keeps_its_data_while_a_later_one_prunes() {
+    let race = Race::new();
+    race.run("write one");
+    // Nothing shows that the mount has decided to keep the objects, so it gets time to delete them.
+    let later = "rm a/one; eventually has_deleted 1; holdfast backup; sleep 3";
+    race.overtake("/part-", "holdfast backup", later);
+    race.run(
+        r#"test "$(backups)" = 2; reads_right --at "$(holdfast backup --list | sed -n '1s/ .*//p')"
+        holdfast backup --keep 1; eventually has_blocks s3/my-bucket 0"#,
+    );
+}
+
+#[test]
+fn a_slow_backup_that_was_given_up_fails_and_is_not_listed() {
+    let race = Race::new();
+    let give_up = "works holdfast backup; holdfast backup $(grep -o -- '--delete [^`]*' said)";
+    for key in ["/part-", "/whole.json"] {
+        race.overtake(key, "fails 1 holdfast backup; says 'was given up'", give_up);
+    }
+    race.run(r#"test "$(backups) $(find s3/my-bucket/backup-myvolume -name 'part-*' | wc -l)" = '2 2'"#);
+}
