@@ -60,7 +60,7 @@ a_pin_that_cannot_be_read_frees_nothing_and_is_reported() {
     cp sound "$object"
   done
   has_blocks home 4; rm "$(oldest_object home '*-pinned')"
-  holdfast backup; works holdfast backup --list; says '(pinned)'
+  holdfast backup; works holdfast backup --list; says '(pinned)'; test -e "$(oldest_object home '*-pinned')"
   eventually has_blocks home 3; holdfast fsck --deep; is_green
   rm -r "$(dirname "$object")"; holdfast backup; holdfast fsck; status_says "the backup of $pinned"
   holdfast backup --unpin "$pinned"; holdfast backup; holdfast fsck; is_green

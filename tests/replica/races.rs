@@ -68,3 +68,24 @@ fn a_slow_backup_that_was_given_up_fails_and_is_not_listed() {
     }
     race.run(r#"test "$(backups) $(find s3/my-bucket/backup-myvolume -name 'part-*' | wc -l)" = '2 2'"#);
 }
+
+#[test]
+fn a_job_that_puts_a_lost_pin_back_does_not_undo_its_removal() {
+    let race = Race::new();
+    race.run(
+        r#"holdfast backup; holdfast backup --pin "$(newest)"; rm s3/my-bucket/backup-myvolume/*/*-pinned
+        works holdfast backup --list; says '(pinned)'"#,
+    );
+    let unpin = r#"holdfast backup --unpin "$(holdfast backup --list | sed -n '1s/ .*//p')""#;
+    race.overtake("-pinned", "holdfast backup", unpin);
+    race.run(r#"holdfast backup --keep 1; test "$(backups)" = 1"#);
+}
+
+#[test]
+fn a_copier_does_not_bring_a_removed_pin_into_its_replica() {
+    let race = Race::new();
+    let far = format!("--storage s3 --bucket http://127.0.0.1:{}/far-bucket", race.proxy.port);
+    race.run(&format!(r#"holdfast replica add far {far}; holdfast backup; holdfast backup --pin "$(newest)""#));
+    race.overtake("-pinned", "copy", r#"holdfast backup --unpin "$(newest)""#);
+    race.run(r#"test -z "$(find s3/far-bucket -name '*-pinned')""#);
+}

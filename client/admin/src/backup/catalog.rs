@@ -3,6 +3,7 @@
 
 use super::records::{Expected, Record};
 use super::store::{Backup, Backups};
+use holdfast_backups::holds::pin_key;
 use holdfast_backups::survey::Survey;
 use holdfast_blocks::object::Cause;
 use holdfast_common::error::ClientError;
@@ -94,6 +95,21 @@ impl Catalog<'_> {
         let stays = |entry: &pb::CatalogEntry| entry.pinned != 0 || !times.contains(&entry.made);
         let left = self.update(&|catalog, _| catalog.backups.retain(stays)).await?.unwrap_or_default();
         Ok(left.backups.iter().map(|entry| entry.made).filter(|made| times.contains(made)).collect())
+    }
+
+    /// Writes the object of a pin into a bucket, if the catalog has that pin. An `--unpin` may run at any moment, so
+    /// the catalog is asked again afterwards. Otherwise the next job would enter the object as a new pin.
+    pub async fn mirror_pin(self, backups: &Backups, backup: &Backup) -> Result<(), ClientError> {
+        if !self.has_pin(backup.made).await? {
+            return Ok(());
+        }
+        backups.pin(backup).await?;
+        if self.has_pin(backup.made).await? { Ok(()) } else { backups.release(&pin_key(backup)).await }
+    }
+
+    async fn has_pin(self, made: i64) -> Result<bool, ClientError> {
+        let known = self.send(pb::CatalogOp::default()).await?.and_then(|known| known.catalog).unwrap_or_default();
+        Ok(known.backups.iter().any(|entry| entry.made == made && entry.pinned != 0))
     }
 
     fn merge(self, survey: Survey, known: Option<&pb::CatalogReply>, new: Option<&Backup>) -> Contents {

@@ -97,6 +97,8 @@ impl Selected {
     async fn set_pin(&self, is_wanted: bool) -> Result<bool, ClientError> {
         let made = self.backup.made;
         let set = |catalog: &mut pb::Catalog, now: i64| {
+            // A job that has listed the pin's object must start again, even if the entry stays as it is.
+            catalog.version += 1;
             for entry in catalog.backups.iter_mut().filter(|entry| entry.made == made) {
                 entry.pinned = if is_wanted { now } else { 0 };
             }
@@ -126,11 +128,12 @@ impl Selected {
     }
 
     async fn unpin_in_primary(&self) -> Result<(), ClientError> {
-        let key = pin_key(&self.backup);
-        self.backups.release(&key).await?;
-        self.set_pin(false).await?;
-        // A job may have put it back in between.
-        self.backups.release(&key).await
+        // During the first round, one job may put the object back, and another one may enter that.
+        for _ in 0..2 {
+            self.backups.release(&pin_key(&self.backup)).await?;
+            self.set_pin(false).await?;
+        }
+        Ok(())
     }
 
     async fn unpin(&self) -> Result<(), ClientError> {

@@ -34,9 +34,11 @@ use crate::{Operator, upkeep, waiting};
 use bytes::Bytes;
 use catalog::Catalog;
 use clock::{Clock, Seconds};
+use holdfast_backups::holds::PINNED_UNTIL;
 use holdfast_backups::unfinished::Claim;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::show::hex;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{check_admin, cluster_status, leader_of};
 use holdfast_meta::config::MetaConfig;
@@ -123,8 +125,15 @@ pub async fn list_with_holders(
     let all = &survey.stored;
     all.iter().filter_map(Stored::damage).for_each(|damage| operator.remark(&format!("warning: {damage}")));
     warn_of_expired(&status, all, operator);
-    let listed =
-        |it: &Stored| Listed { backup: it.backup.clone(), holders: survey.directory(&it.backup).holders(time::now()) };
+    let uuid = status.settings.as_ref().map(|settings| hex(&settings.uuid));
+    let pins = status.custody.as_ref().map_or(&[][..], |custody| &custody.pins);
+    let listed = |Stored { backup, .. }: &Stored| {
+        // The catalog decides, also if the bucket has lost the object of a pin.
+        let is_pinned = Some(&backup.uuid) == uuid.as_ref() && pins.contains(&backup.made);
+        let held_until = if is_pinned { Some(PINNED_UNTIL) } else { backup.held_until };
+        let holders = survey.directory(backup).holders(time::now());
+        Listed { backup: Backup { held_until, ..backup.clone() }, holders }
+    };
     Ok(all.iter().filter(|stored| stored.missing_part.is_none()).map(listed).collect())
 }
 

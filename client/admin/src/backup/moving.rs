@@ -69,7 +69,7 @@ pub async fn bring_along(
         if directory.has(FOLLOWED) {
             target.mark_followed(backup).await?;
         }
-        if directory.is_pinned() {
+        if directory.is_pinned() || status.custody.as_ref().is_some_and(|it| it.pins.contains(&backup.made)) {
             target.pin(backup).await?;
         }
         count += 1;

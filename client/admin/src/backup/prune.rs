@@ -128,7 +128,7 @@ impl Plan {
 
     /// Protects the kept backups from clients that read no catalog: puts lost pins back, and holds what versions
     /// before 0.6 would prune.
-    pub async fn protect(&self, backups: &Backups) -> Result<(), ClientError> {
+    pub async fn protect(&self, backups: &Backups, catalog: Catalog<'_>) -> Result<(), ClientError> {
         let is_sole_owner = self.permit.as_ref().is_some_and(|permit| permit.first_own_session.is_none());
         if let Some(oldest) = self.kept_backups().first()
             && (self.is_configured || !is_sole_owner)
@@ -137,7 +137,7 @@ impl Plan {
         }
         for (record, _) in &self.backups {
             if record.is_pinned() && !record.is_lost() && !is_pinned(&record.stored.backup) {
-                backups.pin(&record.stored.backup).await?;
+                catalog.mirror_pin(backups, &record.stored.backup).await?;
             }
         }
         Ok(())
@@ -266,7 +266,7 @@ impl Job {
             ..Default::default()
         };
         self.update_custody(custody).await?;
-        plan.protect(backups).await?;
+        plan.protect(backups, self.catalog(settings)).await?;
         plan.execute(backups, Some(self.catalog(settings))).await?;
         for damage in plan.kept().filter(|it| it.stored.missing_part.is_some()).filter_map(|it| it.stored.damage()) {
             self.operator.remark(&format!("warning: {damage}: run `holdfast fsck`"));

@@ -114,9 +114,8 @@ impl PinCopy<'_> {
             let state = Stored { settings: None, ..source.clone() };
             primary.copy_to(self.replica, &state, survey.directory(&source.backup)).await?;
         }
-        let is_wanted = self.job.status_now().await?.custody.is_some_and(|custody| custody.pins.contains(&made));
-        if is_wanted && !there.is_some_and(Record::is_pinned) {
-            self.replica.pin(&source.backup).await?;
+        if !there.is_some_and(Record::is_pinned) {
+            self.job.catalog(&self.job.settings).mirror_pin(self.replica, &source.backup).await?;
         }
         Ok(())
     }
