@@ -12,6 +12,7 @@ pub mod marks;
 pub(crate) mod moving;
 pub(crate) mod needs;
 pub(crate) mod newer;
+pub(crate) mod older_levels;
 #[doc(hidden)]
 pub mod policy;
 #[doc(hidden)]

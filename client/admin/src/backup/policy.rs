@@ -2,7 +2,7 @@
 //! but only `holdfast config` shortens the history or drops the key.
 
 use super::Job;
-use super::retention::hourly_of;
+use super::older_levels::opens_newest;
 use super::store::{Backups, Stored};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::show::hex;
@@ -64,11 +64,6 @@ pub async fn configure(config: MetaConfig, name: &str, change: Change) -> Result
 }
 
 impl Job {
-    /// Whether the cluster has custody records, and stores these settings.
-    pub(super) fn has_custody(&self) -> bool {
-        Feature::Custody.is_at(self.meta.level())
-    }
-
     async fn store(&self, retention: Option<Retention>, backup_key: Option<u32>) -> Result<(), ClientError> {
         if self.has_custody() {
             let name = self.settings.name.clone();
@@ -105,10 +100,7 @@ impl Job {
         {
             return Ok(retention);
         }
-        // Before level 5, only the backups themselves show how many their operator wants.
-        let earlier = all.iter().filter(|stored| stored.history.cluster.is_empty() || !self.has_custody());
-        let made: Vec<i64> = earlier.map(|stored| stored.backup.made).collect();
-        let retention = Retention { hourly: hourly_of(&made), ..DEFAULT_RETENTION };
+        let retention = self.retention_of_older_levels(all);
         // The default leaves one backup more while a job follows.
         if retention.hourly > DEFAULT_RETENTION.hourly + 1 {
             self.store(Some(retention), None).await?;
@@ -136,17 +128,5 @@ impl Job {
             Some(newest) if settings.backup_key != Some(*newest) => self.store(None, Some(*newest)).await,
             _ => Ok(()),
         }
-    }
-}
-
-/// False if a version without fingerprints has encrypted the newest backup with another key.
-async fn opens_newest(backups: &Backups, uuid: &str) -> Result<bool, ClientError> {
-    let all = backups.stored().await?;
-    let newest = all.iter().rfind(|stored| stored.backup.uuid == uuid);
-    let encrypted = newest.filter(|newest| newest.backup.is_encrypted && newest.history.cluster.is_empty());
-    let Some(object) = encrypted.and_then(|newest| newest.settings.as_ref()) else { return Ok(true) };
-    match backups.settings(object).await {
-        Err(ClientError::Damaged(_)) => Ok(false),
-        read => read.map(|_| true),
     }
 }

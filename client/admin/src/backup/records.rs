@@ -1,6 +1,7 @@
 //! Pure: merges the listing of a bucket with the cluster's catalog, into one record for each backup. If the two
 //! disagree, the backup and its pin count.
 
+use super::older_levels;
 use super::store::{Backup, History, MANIFEST, Stored};
 use holdfast_backups::survey::Survey;
 use holdfast_daemon::show::hex;
@@ -73,11 +74,7 @@ impl Expected<'_> {
         let last_known = missing.keys().next_back().copied();
         let listed = survey.stored.iter().filter(|stored| stored.backup.uuid == uuid);
         let mut records: Vec<Record> = listed.map(|it| self.record(it, missing.remove(&it.backup.made))).collect();
-        // A client that keeps no catalog has made a backup, and has pruned by its own rules.
-        let was_pruned = records
-            .iter()
-            .map(|record| Some(record.made()))
-            .any(|made| made > last_known && made != self.new.map(|new| new.made));
+        let was_pruned = older_levels::may_have_pruned(records.iter().map(Record::made), last_known, self.new);
         let now = self.known.map_or(0, |known| known.now);
         let history_since = now.saturating_sub_unsigned(self.settings.history_s);
         missing.retain(|made, entry| {
@@ -93,9 +90,7 @@ impl Expected<'_> {
         for record in &mut records {
             let directory = survey.directory(&record.stored.backup);
             record.entry.is_followed |= directory.is_followed();
-            if directory.is_pinned() && !record.is_pinned() {
-                record.entry.pinned = now.max(1);
-            }
+            older_levels::enter_pin(&mut record.entry, directory, now);
         }
         records.sort_by_key(Record::made);
         records
@@ -108,10 +103,7 @@ impl Expected<'_> {
         // The verdict stays, because this cluster's log and sessions will pass those of the backup.
         entry.is_of_copy |= has_own_id && self.known.is_some_and(|known| !has_passed_through(known, backup));
         let is_own = has_own_id && !entry.is_of_copy;
-        // Versions before 0.6 record no history. A restore shows as a jump of the session numbers.
-        let precedes =
-            |new: &Backup| backup.log_index <= new.log_index && !backup.is_of_another_history(new.next_session);
-        let is_of_this_log = is_own || (stored.history.cluster.is_empty() && self.new.is_some_and(precedes));
+        let is_of_this_log = is_own || self.new.is_some_and(|new| older_levels::precedes(stored, new));
         entry.made = backup.made;
         entry.log_index = if is_of_this_log { backup.log_index } else { 0 };
         Record { stored: stored.clone(), entry, is_own }

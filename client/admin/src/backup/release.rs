@@ -6,8 +6,6 @@ use super::store::{Backups, Stored};
 use super::{Job, needs};
 use crate::spill::Spill;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
 use holdfast_rules::store::codec::Record;
@@ -67,7 +65,7 @@ impl Release {
 impl Job {
     /// A failure only keeps data for longer, so it is a warning.
     pub(super) async fn release(&self, release: Release) {
-        if Feature::Catalog.is_at(self.meta.level())
+        if self.has_catalog()
             && let Err(error) = Box::pin(self.try_release(release)).await
         {
             self.operator.remark(&format!("warning: all data that was deleted since the oldest backup stays: {error}"));

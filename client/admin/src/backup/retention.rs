@@ -2,7 +2,7 @@
 //! The one backup of an idle volume counts as the hourly backups that it has made unnecessary.
 
 use super::records::Record;
-use holdfast_proto::custody::{DAY_S, DEFAULT_RETENTION, HOUR_S, WEEK_S};
+use holdfast_proto::custody::{DAY_S, HOUR_S, WEEK_S};
 use holdfast_proto::pb::Retention;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -174,14 +174,6 @@ impl Rules {
 /// have waited for its state, and have the later one.
 pub fn has_earlier_state(record: &Record, made: i64) -> bool {
     record.made() < made - HOUR_S
-}
-
-/// The smallest hourly retention with which a job that follows would have left backups of these times, oldest first.
-/// It is the default at least.
-pub fn hourly_of(made: &[i64]) -> u32 {
-    let span_s = made.first().zip(made.last()).map_or(0, |(oldest, newest)| newest.abs_diff(*oldest));
-    let hours = span_s.div_ceil(HOUR_S as u64).min(made.len() as u64);
-    u32::try_from(hours).unwrap_or(u32::MAX).max(DEFAULT_RETENTION.hourly)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use super::Fate::{Continuous, Expired, Sparse};
 use super::*;
 use holdfast_backups::choice::choose;
+use holdfast_proto::custody::DEFAULT_RETENTION;
 use holdfast_proto::pb;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -83,13 +84,6 @@ fn an_unfinished_backup_keeps_the_last_earlier_state_for_a_day() {
     let rules = Rules { unfinished: Some(3 * HOUR_S + 1), ..rules(5 * HOUR_S) };
     assert_eq!(rules.fates(&all), [Expired, Continuous, Continuous, Continuous]);
     assert_eq!(rules.next_change(all[1..].to_vec(), 4 * HOUR_S), DAY_S + 4 * HOUR_S);
-}
-
-#[test]
-fn a_longer_history_is_recognised_and_does_not_grow_with_restarts() {
-    let hourly = |count: i64, step_s: i64| hourly_of(&(0..count).map(|at| at * step_s).collect::<Vec<_>>());
-    assert_eq!([hourly(0, 0), hourly(25, 3600), hourly(145, 600)], [24; 3]);
-    assert_eq!([hourly(168, 3601), hourly(169, 3600), hourly(30, 86_400)], [168, 168, 30]);
 }
 
 fn idle(made: i64, until: i64) -> Record {

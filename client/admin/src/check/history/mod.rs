@@ -13,16 +13,14 @@ use super::replicas::Replicas;
 use super::unreadable::store_answers;
 use crate::backup::catalog::{Catalog, Contents, is_absent};
 use crate::backup::records::Record;
-use crate::backup::sparse;
 use crate::backup::store::{BACKUPS_PREFIX, Backup, Backups, load_keys};
+use crate::backup::{older_levels, sparse};
 use crate::inspection::Inspection;
 use crate::time;
 use holdfast_blocks::replica::settings_in;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::custody::{HOUR_S, have_backups_expired};
 use holdfast_proto::date::rfc3339;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
 use needs::Needs;
 use std::collections::BTreeMap;
@@ -162,8 +160,8 @@ impl BucketCheck<'_> {
             causes.retain(|made, _| staying.iter().any(|record| record.made() == *made));
             causes.extend(self.missing(&later, &catalog).into_iter().filter(|(made, _)| missing.contains_key(made)));
         }
-        if causes.is_empty() {
-            causes.extend(self.newest_without_catalog().await);
+        if causes.is_empty() && self.replica.is_none() {
+            causes.extend(older_levels::check_newest(&self.volume.meta, self.status, &self.backups).await);
         }
         for (made, cause) in &causes {
             let why = format!("the backup of {} in {} does not restore ({cause})", rfc3339(*made), self.holder.name);
@@ -217,18 +215,6 @@ impl BucketCheck<'_> {
             }
         }
         causes
-    }
-
-    /// Below feature level 6, the cluster knows only the log index of its newest backup.
-    async fn newest_without_catalog(&self) -> Option<(i64, String)> {
-        let meta = &self.volume.meta;
-        let noted =
-            self.status.backed_up.filter(|_| self.replica.is_none() && !Feature::Catalog.is_at(meta.level()))?;
-        let index = self.status.custody.as_ref().map_or(0, |custody| custody.newest_backup_index);
-        let check = || self.backups.check_newest(&self.settings, meta.cluster_id(), index);
-        // A job may replace the backup while it is read.
-        check().await.err()?;
-        Some((noted.sec, check().await.err()?.to_string()))
     }
 
     async fn read_all(&self, contents: &Contents, due: &[&Record], report: &mut Report) -> Result<Causes, ClientError> {
