@@ -186,6 +186,13 @@ a_mount_respects_a_pin_that_the_cluster_does_not_know() {
   eventually grep -q 'is pinned or held' a.log; reads_right --at "$pinned"
 }
 
+a_running_service_enters_old_pins_when_the_level_rises() {
+  has_pin() { test "$(shows history pins)" != '[]'; }
+  metad() { HOLDFAST_AS_RELEASED=yes exec metad-faulty "$@"; }
+  on_second; formatted; holdfast backup; holdfast backup --pin "$(newest)"; fails 1 has_pin; stop_node
+  unset -f metad; second_cluster --upgrade-hold-s 3; follow_primary; eventually has_pin
+}
+
 a_hold_in_a_full_bucket_is_named_and_released() {
   mkdir home; mount -t tmpfs -o size=8m tmpfs home; points+=("$PWD/home")
   backed_up_once; mounted past --at latest; works holdfast backup --list; says "on $HOSTNAME"

@@ -9,6 +9,12 @@ use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::custody::{DEFAULT_RETENTION, HOUR_S};
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, Retention};
+use holdfast_volume::layers::owner::Guard;
+use std::time::Duration;
+
+/// Between two looks at the feature level, which cost no request.
+const LEVEL_POLL: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 impl Job {
     /// Whether the cluster has custody records, and stores these settings.
@@ -18,6 +24,18 @@ impl Job {
 
     pub(super) fn has_catalog(&self) -> bool {
         Feature::Catalog.is_at(self.meta.level())
+    }
+
+    /// Waits for feature level 6, and enters the backups and pins of the primary bucket into the new catalog. The next
+    /// pruning of an idle volume would do that up to a day later. `followed`: the backup that gets this job's changes.
+    pub(super) async fn fill_new_catalog(&self, backups: &Backups, guard: &Guard, followed: &Backup) {
+        while !self.has_catalog() {
+            tokio::time::sleep(LEVEL_POLL).await;
+        }
+        while let Err(error) = self.catalog(&self.settings).reconcile(backups, guard, Some(followed)).await {
+            tracing::warn!(%error, "cannot enter the backups into the new catalog; trying again in a minute");
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
     }
 
     /// Before level 5, only the backups themselves show how many their operator wants. `all`: those of one bucket.

@@ -4,6 +4,7 @@
 use super::outbox::Outbox;
 use crate::raft::node::RaftNode;
 use holdfast_proto::pb::{Hello, Welcome};
+use holdfast_proto::version::levels;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -12,6 +13,7 @@ use tonic::Status;
 /// Less than a client waits for its welcome.
 const LEVEL_WAIT_MAX: Duration = Duration::from_millis(800);
 const LEVEL_POLL: Duration = Duration::from_millis(5);
+const RISE_POLL: Duration = Duration::from_secs(1);
 
 /// The first leader of a new cluster records the feature level just after its election. A client keeps the level of its
 /// welcome, so that must not come earlier.
@@ -32,6 +34,9 @@ pub(super) fn welcome(node: &Arc<RaftNode>, outbox: &Arc<Outbox>, hello: &Hello,
         tasks.spawn(announce_leader(node.clone(), outbox.clone(), welcome.leader));
         return tasks;
     }
+    if welcome.is_leader && welcome.level < hello.newest_level.min(levels().newest) {
+        tasks.spawn(announce_rise(node.clone(), outbox.clone(), welcome.level));
+    }
     // Clients of 0.3 take the members only from the first welcome of a stream.
     let (follows, reconnects) = (hello.follows_members, hello.newest_level != 0);
     if !welcome.is_leader || !(follows || reconnects) {
@@ -50,6 +55,20 @@ pub(super) fn welcome(node: &Arc<RaftNode>, outbox: &Arc<Outbox>, hello: &Hello,
         }
     });
     tasks
+}
+
+/// Ends a stream without a session when the feature level has risen above that of its welcome. Services such as backup
+/// jobs have such streams. The hub ends the others.
+async fn announce_rise(node: Arc<RaftNode>, outbox: Arc<Outbox>, welcomed: u32) {
+    loop {
+        tokio::time::sleep(RISE_POLL).await;
+        if outbox.session() != 0 {
+            return;
+        }
+        if node.level() > welcomed {
+            return outbox.close(Status::unavailable("the cluster's feature level has changed"));
+        }
+    }
 }
 
 /// Ends the stream when this node leads, or knows another leader than the one that it has `named`.
