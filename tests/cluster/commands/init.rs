@@ -8,6 +8,8 @@ use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::time::Duration;
 
+const RESTORE: [&str; 4] = ["--bucket", "./bucket", "--restore", "--yes"];
+
 struct Home {
     root: PathBuf,
     dir: PathBuf,
@@ -49,13 +51,18 @@ impl Home {
         fs::read_to_string(self.root.join("said")).unwrap()
     }
 
-    /// Runs `work` between the start and Ctrl-C.
-    fn running(&self, flags: &[&str], work: impl FnOnce()) {
+    fn start(&self, flags: &[&str]) -> Child {
         let mut init = self.spawn(flags);
         wait_for("the summary", || {
             assert_eq!(init.try_wait().unwrap(), None, "{}", self.said());
             self.said().contains("export HOLDFAST_ENV_FILE").then_some(())
         });
+        init
+    }
+
+    /// Runs `work` between the start and Ctrl-C.
+    fn running(&self, flags: &[&str], work: impl FnOnce()) {
+        let mut init = self.start(flags);
         let worked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
         process::signal(init.id(), libc::SIGINT);
         assert!(init.wait().unwrap().success() && worked.is_ok(), "{}", self.said());
@@ -131,6 +138,17 @@ fn lost_metadata_comes_back_from_the_bucket_and_only_on_request() {
         process::run(home.init(&flags)).refused(1, "init --restore");
         home.running(&restore, || assert!(fs::read(home.path("file")).unwrap() == data));
     }
+}
+
+#[test]
+fn an_init_that_resumes_after_a_kill_backs_up_from_the_moment_it_is_ready() {
+    let home = Home::new();
+    let mut init = home.start(&["--bucket", "./bucket"]);
+    init.kill().unwrap();
+    init.wait().unwrap();
+    home.running(&[], || fs::write(home.path("file"), "text").unwrap());
+    fs::remove_dir_all(&home.dir).unwrap();
+    home.running(&RESTORE, || assert_eq!(fs::read_to_string(home.path("file")).unwrap(), "text"));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::files::free_port;
 use super::services::{self, Waiting};
 use super::{Init, Invitation, Layout, Service, Services, Work, bucket, refuse, summary};
 use crate::setup::nodes::{self, Node};
-use crate::{Operator, boxed, create, restore};
+use crate::{Operator, boxed, create, restore, schedule};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::cluster_status;
@@ -13,7 +13,7 @@ use holdfast_proto::{FsErrno, pb};
 use std::net::{TcpListener, ToSocketAddrs};
 use std::process::Command;
 
-/// Returns when the volume is mounted and has a backup.
+/// Returns when the volume is mounted, has a backup, and its changes are saved.
 pub fn init<'a>(
     layout: &'a Layout,
     init: &'a Init,
@@ -49,12 +49,18 @@ pub fn init<'a>(
             // It reads its keys when it starts.
             services.stop(&Service::Upkeep)?;
         }
-        let made = if existing.is_none() { make_volume(config, init, operator).await } else { Ok(()) };
+        let made = if existing.is_none() { make_volume(config.clone(), init, operator).await } else { Ok(()) };
+        let before = meta.volume(&init.name).await.unwrap_or_default();
+        // If this fails, the lease runs out.
+        let _ = schedule::end_dead_lease(&config, before.upkeep.unwrap_or_default()).await;
         // Also after a failure, for the other volumes.
         services.start(&Service::Upkeep)?;
         made?;
         services::mount(services, &init.name, operator).await?;
-        let volume = first_backup(&meta, &init.name, services, operator).await?;
+        let followed = before.custody.map(|custody| custody.followed);
+        // An operator may have told systemd's service to leave an existing volume out.
+        let followed = followed.filter(|time| *time != 0 || existing.is_none() || !layout.is_system());
+        let volume = until_backed_up(&meta, &init.name, followed, services, operator).await?;
         summary::of_init(layout, &node, &volume, &layout.key_files()?).iter().for_each(|line| operator.tell(line));
         Ok(())
     })
@@ -156,18 +162,24 @@ async fn make_volume(config: MetaConfig, init: &Init, operator: &dyn Operator) -
     boxed::restore(config, &init.name, &request, operator, Box::pin(std::future::pending())).await
 }
 
-async fn first_backup(
+/// `followed`: until when changes were saved before the service started. A later time shows that a job is alive.
+/// None: any backup is enough.
+async fn until_backed_up(
     meta: &MetaClient,
     name: &str,
+    followed: Option<i64>,
     services: &mut dyn Services,
     operator: &dyn Operator,
 ) -> Result<pb::VolumeSettings, ClientError> {
     let mut waiting = Waiting::new(Service::Upkeep, operator);
     loop {
         let volume = meta.volume(name).await?;
-        if volume.backed_up.is_some() {
-            return Ok(volume.settings.unwrap_or_default());
-        }
-        waiting.pause(services, format!("volume {name} has no backup yet")).await?;
+        let is_followed = followed.zip(volume.custody).is_none_or(|(before, custody)| custody.followed > before);
+        let reason = match volume.backed_up {
+            Some(_) if is_followed => return Ok(volume.settings.unwrap_or_default()),
+            Some(_) => format!("the changes of volume {name} are not backed up yet"),
+            None => format!("volume {name} has no backup yet"),
+        };
+        waiting.pause(services, reason).await?;
     }
 }

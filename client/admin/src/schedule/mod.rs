@@ -19,7 +19,7 @@ use holdfast_meta::config::{MetaConfig, host};
 use holdfast_proto::checks::LEASE_S;
 use holdfast_proto::pb::{self, Check};
 use keys::MissingKeys;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Between two looks for new work.
@@ -51,6 +51,21 @@ pub struct Runner<'a> {
 
 fn is_among(patterns: &[Wildcard], volume: &pb::VolumeSettings) -> bool {
     patterns.iter().any(|pattern| pattern.matches(volume.name.as_bytes()))
+}
+
+/// How a lease names a process of this machine, up to its id.
+fn runner_prefix() -> String {
+    format!("{}, process ", host())
+}
+
+/// Ends the lease of a process of this machine that no longer runs, so that its successor need not wait.
+pub(crate) async fn end_dead_lease(config: &MetaConfig, state: pb::UpkeepState) -> Result<(), ClientError> {
+    let is_dead = |id: &str| matches!(Path::new("/proc").join(id).try_exists(), Ok(false));
+    if !state.runner.strip_prefix(&runner_prefix()).is_some_and(is_dead) {
+        return Ok(());
+    }
+    let end = pb::LeaseUpkeepOp { runner: state.runner, periods: state.periods, ends: true, ..Default::default() };
+    lease(config, &end).await.map(drop)
 }
 
 /// None: the end has come first.
@@ -93,7 +108,7 @@ impl<'a> Runner<'a> {
     /// A new cluster has replaced the nodes. Only a new process can work for that one.
     pub async fn run(&self, stop: impl Future) -> Result<(), ClientError> {
         let stop = stop.map(drop).boxed_local().shared();
-        let runner = format!("{}, process {}", host(), std::process::id());
+        let runner = format!("{}{}", runner_prefix(), std::process::id());
         let offer = pb::LeaseUpkeepOp { runner, periods: Some(self.options.periods), ..Default::default() };
         while before(&stop, self.until_lease(&offer, true)).await.is_some() {
             self.meta.dead_end().map_or(Ok(()), Err)?;
