@@ -1,6 +1,7 @@
 //! Writes what the machines of a cluster need in /etc/holdfast, one directory for each machine.
 //! Invariant: a later run changes only certificates and the lists of nodes.
 
+pub(crate) mod node_config;
 pub(crate) mod nodes;
 #[cfg(test)]
 mod setup_test;
@@ -10,6 +11,7 @@ use crate::authority::{self, Authority, PRIVATE};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::{self, CACHE_PREFIX, Identity, Role};
 use holdfast_daemon::key_ring::FALLBACK;
+use node_config::NodeConfig;
 use nodes::Node;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -26,7 +28,7 @@ pub(crate) const SEALING_KEY: &str = "secrets.key";
 /// Usage, if `given` cannot be the nodes of a cluster.
 pub fn configuration(id: usize, given: &[String]) -> Result<String, ClientError> {
     let nodes = nodes::parse(given)?;
-    Ok(nodes::configuration(&nodes[id - 1], &nodes))
+    Ok(NodeConfig::new(&nodes[id - 1], &nodes, &[])?.text())
 }
 
 /// The directory to write to.
@@ -61,8 +63,17 @@ impl Setup<'_> {
         if file.exists() && key.exists() {
             std::fs::rename(&key, &fallback).map_err(|error| failed(&key, &error))?;
         }
-        write_once(&file, &nodes::configuration(node, &self.nodes), SHARED)?;
-        if update(&file, SHARED, |text| nodes::with_peers(text, node, &self.nodes, &self.hosts()))? {
+        write_once(&file, &NodeConfig::new(node, &self.nodes, &[])?.text(), SHARED)?;
+        let mut config = match NodeConfig::parse(&read(&file)?, &file) {
+            Ok(config) => config,
+            // The certificates must still be renewed.
+            Err(error) => {
+                self.operator.remark(&format!("warning: the peers were not updated in {error}"));
+                return Ok(owner);
+            }
+        };
+        config.update_peers(node, &self.nodes, &self.hosts());
+        if update(&file, SHARED, |_| config.text())? {
             self.operator.remark(&format!(
                 "{} has new peers: copy it to /etc/holdfast on {}. Without them, that node may not find the cluster \
                  after the loss of its disk",
@@ -185,9 +196,12 @@ pub fn set_up_with(
             return Err(ClientError::Usage(format!("the name \"{name}\" is taken: choose another one")));
         }
     }
-    let known = |node: &Node| read(&dir.join(&node.given).join("metad.toml")).unwrap_or_default();
+    let known = |node: &Node| {
+        let file = dir.join(&node.given).join("metad.toml");
+        NodeConfig::parse(&read(&file).ok()?, &file).ok()
+    };
     let configurations: Vec<_> = nodes.iter().map(known).collect();
-    nodes::recognise(&mut nodes, &configurations);
+    node_config::recognise(&mut nodes, &configurations);
     nodes.sort_by_key(|node| node.id);
     let (local, remote): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| nodes::is_loopback(&node.host));
     if let Some((local, remote)) = local.first().zip(remote.first()) {

@@ -152,6 +152,17 @@ fn an_init_that_resumes_after_a_kill_backs_up_from_the_moment_it_is_ready() {
 }
 
 #[test]
+fn a_restore_needs_no_line_init_in_the_configuration() {
+    let home = Home::new();
+    home.running(&["--bucket", "./bucket"], || fs::write(home.path("file"), "text").unwrap());
+    let config = fs::read_to_string(home.dir.join("metad.toml")).unwrap();
+    assert!(config.contains("\ninit = false\n"));
+    fs::write(home.dir.join("metad.toml"), config.replace("\ninit = false\n", "\n")).unwrap();
+    fs::remove_dir_all(home.dir.join("metadata")).unwrap();
+    home.running(&RESTORE, || assert_eq!(fs::read_to_string(home.path("file")).unwrap(), "text"));
+}
+
+#[test]
 fn init_overwrites_and_hides_nothing() {
     let home = Home::new();
     for (file, words) in

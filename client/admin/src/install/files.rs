@@ -5,6 +5,7 @@ use super::layout::SYSTEM_CONFIG;
 use super::options::{KEY_VARIABLES, KeyFiles};
 use super::{Invitation, Layout, refuse};
 use crate::authority::{self, Authority, PRIVATE};
+use crate::setup::node_config::NodeConfig;
 use crate::setup::nodes::{self, Node};
 use crate::setup::{AUTHORITY_DAYS, SEALING_KEY, SHARED, failed, make_dir, read};
 use holdfast_common::error::ClientError;
@@ -101,7 +102,7 @@ impl Layout {
         }
         if let Some((own, invited)) = own.zip(invitation.node.as_ref()) {
             write_new(&self.config.join(SEALING_KEY), &invited.sealing_key, mode)?;
-            write_new(&self.node_config(), &self.configuration(own, nodes), mode)?;
+            write_new(&self.node_config(), &self.configuration(own, nodes)?, mode)?;
         }
         write_new(&self.client_config(), &self.environment(nodes, stem), mode)?;
         self.add_key_files(&invitation.key_files)?;
@@ -110,16 +111,29 @@ impl Layout {
     }
 
     /// A node that is alone founds the cluster.
-    fn configuration(&self, own: &Node, nodes: &[Node]) -> String {
-        let text = nodes::configuration(own, nodes).replace("# grow-in-pairs", "grow-in-pairs");
-        let text = nodes::with_setting(&text, "init", &(nodes.len() == 1).to_string());
+    fn configuration(&self, own: &Node, nodes: &[Node]) -> Result<String, ClientError> {
+        let mut config = NodeConfig::new(own, nodes, &["grow-in-pairs"])?;
+        config.set_founds(nodes.len() == 1);
         if self.is_system() {
-            return text;
+            return Ok(config.text());
         }
-        let text = text.replace(SYSTEM_CONFIG, &self.config.to_string_lossy());
-        let text = nodes::with_setting(&text, "data-dir", &format!("\"{}\"", self.metadata.display()));
-        let text = nodes::with_setting(&text, "listen", &format!("\"{}\"", own.addr));
-        nodes::with_setting(&text, "admin-listen", &format!("\"127.0.0.1:{}\"", free_port(ADMIN_PORT)))
+        let relocated = config.text().replace(SYSTEM_CONFIG, &self.config.to_string_lossy());
+        let mut config = NodeConfig::parse(&relocated, &self.node_config())?;
+        config.set("data-dir", &*self.metadata.to_string_lossy());
+        config.set("listen", &own.addr);
+        config.set("admin-listen", format!("127.0.0.1:{}", free_port(ADMIN_PORT)));
+        Ok(config.text())
+    }
+
+    fn read_node_config(&self) -> Result<NodeConfig, ClientError> {
+        let path = self.node_config();
+        NodeConfig::parse(&read(&path)?, &path)
+    }
+
+    fn edit_node_config(&self, edit: impl FnOnce(&mut NodeConfig)) -> Result<(), ClientError> {
+        let mut config = self.read_node_config()?;
+        edit(&mut config);
+        change(&self.node_config(), &|_| config.text())
     }
 
     fn environment(&self, nodes: &[Node], stem: &str) -> String {
@@ -142,10 +156,9 @@ impl Layout {
 
     /// This machine's node, and all nodes that it knows.
     pub(super) fn nodes(&self) -> Result<(Node, Vec<Node>), ClientError> {
-        let text = read(&self.node_config())?;
-        let peers = nodes::peers(&text)?;
-        let id = nodes::value_of(&text, "id").and_then(|id| id.parse().ok());
-        match peers.iter().find(|node| Some(node.id) == id) {
+        let config = self.read_node_config()?;
+        let peers = config.peers()?;
+        match peers.iter().find(|node| Some(node.id) == config.id()) {
             Some(own) => Ok((own.clone(), peers)),
             None => refuse(format!("{} lacks this node among its [peers]: add it", self.node_config().display())),
         }
@@ -156,18 +169,18 @@ impl Layout {
         let hosts: Vec<String> = nodes.iter().map(|node| node.host.as_str()).chain(gone).map(str::to_owned).collect();
         if self.node_config().exists() {
             let (own, _) = self.nodes()?;
-            change(&self.node_config(), &|text| nodes::with_peers(text, &own, nodes, &hosts))?;
+            self.edit_node_config(|config| config.update_peers(&own, nodes, &hosts))?;
         }
         change(&self.client_config(), &|text| nodes::with_cluster(text, nodes, &hosts))
     }
 
     /// Whether the node creates a cluster if its disk is empty.
     pub(super) fn founds(&self) -> Result<bool, ClientError> {
-        Ok(nodes::value_of(&read(&self.node_config())?, "init") == Some("true"))
+        Ok(self.read_node_config()?.founds())
     }
 
     pub(super) fn set_founds(&self, founds: bool) -> Result<(), ClientError> {
-        change(&self.node_config(), &|text| nodes::with_setting(text, "init", &founds.to_string()))?;
+        self.edit_node_config(|config| config.set_founds(founds))?;
         sync_dir(&self.config)
     }
 
