@@ -163,6 +163,25 @@ fn a_restore_needs_no_line_init_in_the_configuration() {
 }
 
 #[test]
+fn a_restore_takes_the_flags_that_it_asks_for() {
+    let home = Home::new();
+    home.running(&["--bucket", "./bucket"], || {
+        fs::write(home.path("file"), "text").unwrap();
+        home.command(&["backup", "data"]).ok("backup");
+        fs::write(home.path("file"), "later").unwrap();
+    });
+    let listed = home.command(&["backup", "data", "--list", "--storage", "file", "--bucket", "bucket"]);
+    let listed = listed.ok("list").stdout;
+    let made = listed.lines().last().and_then(|line| line.split(' ').next()).unwrap();
+    fs::remove_dir_all(&home.dir).unwrap();
+    process::run(home.init(&["--at", made])).refused(2, "--restore");
+    process::run(home.init(&[&RESTORE[..], &["--of-cluster", "x"]].concat())).refused(1, "that cluster x has made");
+    process::run(home.init(&[&RESTORE[..], &["--uuid", "x"]].concat())).refused(1, "with the UUID x");
+    let flags = [&RESTORE[..], &["--at", made, "--incomplete", "--without-grants"]].concat();
+    home.running(&flags, || assert_eq!(fs::read_to_string(home.path("file")).unwrap(), "text"));
+}
+
+#[test]
 fn init_overwrites_and_hides_nothing() {
     let home = Home::new();
     for (file, words) in

@@ -20,6 +20,17 @@ pub fn init<'a>(
     services: &'a mut dyn Services,
     operator: &'a dyn Operator,
 ) -> Work<'a> {
+    init_choosing(layout, init, restore::Request::default(), services, operator)
+}
+
+/// The same. `choice` says which state a restore takes; its bucket and its key come from `init`.
+pub fn init_choosing<'a>(
+    layout: &'a Layout,
+    init: &'a Init,
+    choice: restore::Request,
+    services: &'a mut dyn Services,
+    operator: &'a dyn Operator,
+) -> Work<'a> {
     Box::pin(async move {
         let key_files = init.key_files()?;
         services::check_mount_point(layout, services, &init.name)?;
@@ -45,11 +56,18 @@ pub fn init<'a>(
             None if is_new => {}
             None => bucket::check_for(layout, init, operator).await?,
         }
+        if existing.is_some() && init.restores {
+            operator.remark(&format!(
+                "note: volume {0} exists, so nothing is restored; `holdfast restore {0} --as NAME --at TIME` makes a \
+                 second volume of an earlier state",
+                init.name
+            ));
+        }
         if layout.add_key_files(&key_files)? {
             // It reads its keys when it starts.
             services.stop(&Service::Upkeep)?;
         }
-        let made = if existing.is_none() { make_volume(config.clone(), init, operator).await } else { Ok(()) };
+        let made = if existing.is_none() { make_volume(config.clone(), init, choice, operator).await } else { Ok(()) };
         let before = meta.volume(&init.name).await.unwrap_or_default();
         // If this fails, the lease runs out.
         let _ = schedule::end_dead_lease(&config, before.upkeep.unwrap_or_default()).await;
@@ -148,7 +166,12 @@ async fn find(meta: &MetaClient, name: &str) -> Result<Option<pb::Storage>, Clie
     }
 }
 
-async fn make_volume(config: MetaConfig, init: &Init, operator: &dyn Operator) -> Result<(), ClientError> {
+async fn make_volume(
+    config: MetaConfig,
+    init: &Init,
+    choice: restore::Request,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
     if !init.restores {
         return create::create(config, &init.name, &init.volume, operator).await.map(drop);
     }
@@ -157,7 +180,7 @@ async fn make_volume(config: MetaConfig, init: &Init, operator: &dyn Operator) -
         key_file: init.backup_key.clone(),
         // `bucket::check_for` has asked.
         is_confirmed: true,
-        ..Default::default()
+        ..choice
     };
     boxed::restore(config, &init.name, &request, operator, Box::pin(std::future::pending())).await
 }

@@ -12,7 +12,7 @@ mod options;
 mod services;
 mod summary;
 
-pub use init::init;
+pub use init::{init, init_choosing};
 pub use invitation::Invitation;
 pub use invite::{Guest, invite, revoke};
 pub use join::join;

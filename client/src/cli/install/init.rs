@@ -8,9 +8,9 @@ use crate::cli::flags::volume::trash_days;
 use crate::cli::owner::{self, Owner};
 use crate::cli::stop::Stop;
 use crate::cli::{block_on, print_line};
-use holdfast_admin::create;
-use holdfast_admin::install::{Init, Layout, init};
+use holdfast_admin::install::{Init, Layout, init_choosing};
 use holdfast_admin::storage::{BucketOptions, names};
+use holdfast_admin::{create, restore, time};
 use holdfast_blocks::codec::key::KEY_VARIABLE;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::text_file;
@@ -61,6 +61,8 @@ pub struct Args {
     /// Bring the volume back from the backups in its bucket
     #[arg(long, conflicts_with_all = ["trash_days", "owner", "mode"])]
     restore: bool,
+    #[command(flatten)]
+    choice: ChoiceFlags,
     /// Do not ask whether another cluster still uses the volume
     #[arg(long)]
     yes: bool,
@@ -71,7 +73,7 @@ pub struct Args {
     #[arg(long, value_name = "FILE", env = KEY_VARIABLE)]
     encrypt_key: Option<PathBuf>,
     /// Encrypt backups with the key in this file
-    #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY")]
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY", alias = "key")]
     backup_key: Option<PathBuf>,
     /// Owner of the volume's root directory [default: you]
     #[arg(long, value_name = "USER[:GROUP]", value_parser = owner::parse)]
@@ -81,6 +83,38 @@ pub struct Args {
     mode: u32,
     #[command(flatten)]
     store: StoreFlags,
+}
+
+// The flags of `holdfast restore` that its messages ask for.
+#[derive(Debug, clap::Args)]
+struct ChoiceFlags {
+    /// With --restore: take the state of this time, e.g. '2026-12-17 21:00' [default: the newest state]
+    #[arg(long, value_name = "TIME", requires = "restore")]
+    at: Option<String>,
+    /// With --restore: take the volume with this UUID, if the bucket has several of the name
+    #[arg(long, value_name = "UUID", requires = "restore")]
+    uuid: Option<String>,
+    /// With --restore: take what the cluster with this id has backed up, if several have
+    #[arg(long, value_name = "ID", requires = "restore")]
+    of_cluster: Option<String>,
+    /// With --restore: leave out the grants and the revoked certificates of the backup
+    #[arg(long, requires = "restore")]
+    without_grants: bool,
+    /// With --restore: take what is there if the backup or files lack objects
+    #[arg(long, requires = "restore")]
+    incomplete: bool,
+}
+
+impl ChoiceFlags {
+    fn request(&self) -> Result<restore::Request, ClientError> {
+        let mut request = restore::Request::default();
+        request.at = self.at.as_deref().map(time::parse).transpose()?;
+        request.uuid = self.uuid.clone();
+        request.cluster = self.of_cluster.clone();
+        request.without_grants = self.without_grants;
+        request.incomplete = self.incomplete;
+        Ok(request)
+    }
 }
 
 impl Args {
@@ -125,26 +159,27 @@ fn buffer_pipe(path: &mut PathBuf) -> Result<File, ClientError> {
 pub fn run(mut args: Args) -> Result<ExitCode, ClientError> {
     let pipe = args.store.credentials_file.as_mut().filter(|path| path.exists() && !path.is_file());
     let _credentials = pipe.map(buffer_pipe).transpose()?;
+    let choice = args.choice.request()?;
     if let Some(dir) = &args.dir {
         let layout = Layout::below(dir)?;
-        block_on(in_foreground(&layout, &args.request(&layout)?))?;
+        block_on(in_foreground(&layout, &args.request(&layout)?, choice))?;
     } else {
         let layout = Layout::system();
         let request = args.request(&layout)?;
         let mut systemd = Systemd::find("without them, add --dir ~/holdfast")?;
-        block_on(init(&layout, &request, &mut systemd, &Once::default()))?;
+        block_on(init_choosing(&layout, &request, choice, &mut systemd, &Once::default()))?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn in_foreground(layout: &Layout, request: &Init) -> Result<(), ClientError> {
+async fn in_foreground(layout: &Layout, request: &Init, choice: restore::Request) -> Result<(), ClientError> {
     let mut children = Foreground::new(layout.clone())?;
     let mut stop = Stop::listen()?;
     let mut hangup = signal(SignalKind::hangup()).map_err(|error| ClientError::Failed(format!("SIGHUP: {error}")))?;
     // nohup takes the terminal away.
     let has_terminal = std::io::stdout().is_terminal();
     let work = async {
-        init(layout, request, &mut children, &Once::default()).await?;
+        init_choosing(layout, request, choice, &mut children, &Once::default()).await?;
         children.watch().await
     };
     let worked = tokio::select! {
