@@ -60,7 +60,7 @@ a_pin_that_cannot_be_read_frees_nothing_and_is_reported() {
     cp sound "$object"
   done
   has_blocks home 4; rm "$(oldest_object home '*-pinned')"
-  holdfast backup; works holdfast backup --list; says '(pinned)'
+  holdfast backup; works holdfast backup --list; says '(pinned)'; test -e "$(oldest_object home '*-pinned')"
   eventually has_blocks home 3; holdfast fsck --deep; is_green
   rm -r "$(dirname "$object")"; holdfast backup; holdfast fsck; status_says "the backup of $pinned"
   holdfast backup --unpin "$pinned"; holdfast backup; holdfast fsck; is_green
@@ -123,6 +123,50 @@ no_restore_takes_an_older_state_in_silence() {
   rm -r "$last"; works holdfast restore --as three; says 'was saved, but is missing'
 }
 
+a_cut_object_of_changes_gives_the_last_whole_state() {
+  local kept moment
+  has_changes() { test "$(find home -name 'changes-*' | wc -l)" -gt "$1"; }
+  formatted; mounted a; follow_primary; write one
+  is_saved() { mounted b --at latest; diff -r model b; local code=$?; holdfast umount b; return $code; }
+  eventually is_saved; kept=$(find home -name 'changes-*' | wc -l)
+  echo lost >a/lost; kill "${follower:?}"; wait "$follower"; has_changes "$kept"
+  find home -name 'changes-*' | sort | tail -n "+$((kept + 1))" | xargs truncate -s 20
+  fails 1 mounted b --at latest; says checksum
+  moment=$(grep -o -- '--at 2[^ ]*' said); reads_right $moment
+  fails 1 holdfast restore $local home --as one; says checksum; says "$moment"
+  works holdfast restore $local home --as one --incomplete; says 'later changes are lost'
+  HOLDFAST_META=${HOLDFAST_META%/*}/one reads_right
+}
+
+a_cut_part_gives_the_backup_before() {
+  formatted; mounted a; write one; holdfast backup
+  local first
+  first=$(newest); echo lost >a/lost; holdfast backup; holdfast umount a
+  truncate -s 20 "$(find home -name 'part-*' | sort | tail -n 1)"
+  fails 1 mounted b --at latest; says "--at $first"
+  on_second; fails 1 holdfast restore $local home --yes; says "--at $first"
+  holdfast restore $local home --yes --incomplete; reads_right
+}
+
+# killed_backup AGE: leaves what a job leaves that was killed so many seconds ago.
+killed_backup() {
+  killed=home/backup-myvolume/$(printf %012d $((EPOCHSECONDS - $1)))-$(shows uuid | cut -c -8)
+  mkdir "$killed"; echo begun >"$killed/begun-0"; echo part >"$killed/part-00000_0"
+}
+
+a_killed_backup_keeps_data_for_a_day() {
+  backed_up_once; holdfast config --keep-hourly 1; rm a/one; eventually has_deleted 1
+  killed_backup 80000; works holdfast backup; says 'is unfinished'; test "$(backups)" = 2
+  rm -r "$killed"; killed_backup 90000; holdfast backup; test "$(backups)" = 1
+  test ! -e "$killed/part-00000_0"; eventually has_blocks home 0
+}
+
+a_killed_backup_does_not_keep_a_bucket_full() {
+  mkdir home; mount -t tmpfs -o size=8m tmpfs home; points+=("$PWD/home")
+  backed_up_once; killed_backup 60; rm a/one; eventually has_deleted 1; cat /dev/zero >home/filler || true
+  fails 1 holdfast backup --keep 1; says 'mounts now delete'; eventually has_blocks home 0
+}
+
 a_move_takes_the_history_along() {
   formatted; mounted a; pin_one; holdfast umount a
   mkdir new; cp -r home/myvolume-* new; holdfast config --bucket new; rm -r home
@@ -140,6 +184,13 @@ a_mount_respects_a_pin_that_the_cluster_does_not_know() {
   on_second; formatted; mounted a; pin_one; holdfast umount a; stop_node
   export ${AHEAD?}; second_cluster; mounted a
   eventually grep -q 'is pinned or held' a.log; reads_right --at "$pinned"
+}
+
+a_running_service_enters_old_pins_when_the_level_rises() {
+  has_pin() { test "$(shows history pins)" != '[]'; }
+  metad() { HOLDFAST_AS_RELEASED=yes exec metad-faulty "$@"; }
+  on_second; formatted; holdfast backup; holdfast backup --pin "$(newest)"; fails 1 has_pin; stop_node
+  unset -f metad; second_cluster --upgrade-hold-s 3; follow_primary; eventually has_pin
 }
 
 a_hold_in_a_full_bucket_is_named_and_released() {

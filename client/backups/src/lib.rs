@@ -7,6 +7,8 @@ pub mod changes;
 mod check;
 pub mod choice;
 mod copy;
+#[doc(hidden)]
+pub mod damaged;
 mod deletion;
 pub mod holds;
 mod manifest;
@@ -19,5 +21,7 @@ pub mod spill;
 pub mod store;
 pub mod survey;
 pub mod time;
+#[doc(hidden)]
+pub mod unfinished;
 
 pub use operator::Operator;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   backup-VOLUME/<seconds since 1970>-<8 digits of the volume's uuid>/
-//!     begun-<random>            written first: no other backup may use this directory
+//!     begun-<random>            written first: no other backup may use this directory; without it, it is given up
 //!     part-<number>_<crc32c>    pb::DumpFrame: pairs of the state, in order; compressed
 //!     index-<seconds since 1970>-0_<crc32c>   pb::DumpFrame: the first key of each part, if there are several
 //!     whole.json                written last: without it, the backup is incomplete
@@ -22,6 +22,7 @@ pub use super::manifest::{Backup, History};
 
 use super::chain::{Chain, Numbered};
 use super::changes::Changes;
+use super::damaged::DamagedObjects;
 use super::manifest::{Manifest, VERSION};
 use super::replay::{Recording, Replay};
 use super::segments;
@@ -30,7 +31,6 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::codec::sums::crc32c;
 use holdfast_blocks::object::{self, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
-use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::pb;
 use prost::Message;
@@ -38,7 +38,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 /// Before the volume's name, in the bucket.
 pub const BACKUPS_PREFIX: &str = "backup-";
@@ -129,12 +128,24 @@ impl Stored {
         }
     }
 
+    /// Makes its damaged parts and changes count as missing.
+    fn leave_out(&mut self, damaged: &DamagedObjects) {
+        let name = self.backup.name();
+        if let Some(part) = self.backup.parts.iter().find(|part| damaged.contains(&format!("{name}/{part}"))) {
+            self.missing_part = Some(part.clone());
+        }
+        if let Some(number) = self.changes.usable.iter().position(|object| damaged.contains(&object.key)) {
+            self.changes.end_before(number);
+            self.backup.changes_until = self.changes.until();
+        }
+    }
+
     /// Says which of its objects is missing.
     pub fn damage(&self) -> Option<String> {
         let gap = self.changes.gap.map(|gap| format!("{CHANGES}*-{:08}_*", gap.number));
         let object = self.missing_part.clone().or(gap)?;
         let made = self.backup.made();
-        Some(format!("the object {object} of the backup of {made} is missing"))
+        Some(format!("the object {object} of the backup of {made} is missing or damaged"))
     }
 }
 
@@ -155,6 +166,8 @@ pub struct Backups {
     keys: Arc<KeyRing>,
     /// The manifests of the last listing, by key and size. They never change, so each is read once.
     manifests: Mutex<BTreeMap<(String, u64), Manifest>>,
+    /// None: listings do not depend on earlier reads.
+    damaged: Option<DamagedObjects>,
 }
 
 impl Backups {
@@ -171,7 +184,17 @@ impl Backups {
         rotation: Option<&Arc<object::rotation::Rotation>>,
     ) -> Result<Backups, ClientError> {
         let store = object::open_rotating(storage, &format!("{BACKUPS_PREFIX}{volume}/"), Arc::default(), rotation)?;
-        Ok(Backups { store, keys, manifests: Mutex::default() })
+        Ok(Backups { store, keys, manifests: Mutex::default(), damaged: None })
+    }
+
+    /// Reads add the objects with a wrong checksum to `damaged`, and listings treat those as missing.
+    #[doc(hidden)]
+    pub fn avoiding(self, damaged: &DamagedObjects) -> Backups {
+        Backups { damaged: Some(damaged.clone()), ..self }
+    }
+
+    fn uncached(&self, keys: Arc<KeyRing>) -> Backups {
+        Backups { store: self.store.clone(), keys, manifests: Mutex::default(), damaged: self.damaged.clone() }
     }
 
     /// Creates the place for backups.
@@ -221,7 +244,11 @@ impl Backups {
                 )));
             }
             cache().insert((key, size), manifest.clone());
-            found.push(Stored::of(manifest, &listed));
+            let mut stored = Stored::of(manifest, &listed);
+            if let Some(damaged) = &self.damaged {
+                stored.leave_out(damaged);
+            }
+            found.push(stored);
         }
         found.sort_by_key(|stored| stored.backup.made);
         Ok(found)
@@ -231,8 +258,7 @@ impl Backups {
     #[doc(hidden)]
     pub async fn reread(&self, backup: &Backup) -> Result<Option<Stored>, ClientError> {
         let listed = self.store.list(&backup.name()).await.map_err(store_error)?;
-        let uncached = Backups { store: self.store.clone(), keys: self.keys.clone(), manifests: Mutex::default() };
-        Ok(uncached.stored_among(listed).await?.pop())
+        Ok(self.uncached(self.keys.clone()).stored_among(listed).await?.pop())
     }
 
     /// Reads a manifest. None: it is damaged, or another command has deleted it since the listing.
@@ -247,20 +273,6 @@ impl Backups {
         };
         let manifest = serde_json::from_slice(&text);
         Ok(manifest.inspect_err(|error| tracing::warn!("{key} is damaged, so that backup is left out: {error}")).ok())
-    }
-
-    /// A new backup with a directory of its own. Two of the same second would mix their parts and changes.
-    pub async fn begin(&self, settings: &pb::VolumeSettings, now: impl Fn() -> i64) -> Result<Backup, ClientError> {
-        loop {
-            let backup = Backup::of(settings, now());
-            let claim = format!("{}/{BEGUN}{:016x}", backup.name(), random::number());
-            self.store.put(&claim, Bytes::from_static(b"A backup has begun here.\n")).await.map_err(store_error)?;
-            if self.store.list(&backup.name()).await.map_err(store_error)?.iter().all(|(key, _)| *key == claim) {
-                return Ok(backup);
-            }
-            self.release(&claim).await?;
-            tokio::time::sleep(Duration::from_millis(random::number() % 1000)).await;
-        }
     }
 
     /// Writes the next part of the state.
@@ -392,8 +404,7 @@ impl Backups {
     pub async fn frame_of(&self, backup: &Backup, key: &str) -> Result<Option<pb::DumpFrame>, ClientError> {
         let body = self.body(key).await?;
         let keys = if backup.is_encrypted { self.keys.clone() } else { Arc::default() };
-        let reader = Backups { store: self.store.clone(), keys, manifests: Mutex::default() };
-        let frame = match reader.unpack(key, body, FRAME_BYTES_MAX) {
+        let frame = match self.uncached(keys).unpack(key, body, FRAME_BYTES_MAX) {
             Err(_) if backup.is_encrypted => return Ok(None),
             frame => frame?,
         };
@@ -404,6 +415,9 @@ impl Backups {
     pub async fn body(&self, key: &str) -> Result<Bytes, ClientError> {
         let body = segments::get(&*self.store, key).await.map_err(store_error)?;
         if !key.ends_with(&format!("_{:08x}", crc32c(&body))) {
+            if let Some(damaged) = &self.damaged {
+                damaged.add(key);
+            }
             return Err(ClientError::Damaged(format!("{key}: the checksum does not match the name")));
         }
         Ok(body)

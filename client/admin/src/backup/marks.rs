@@ -97,6 +97,8 @@ impl Selected {
     async fn set_pin(&self, is_wanted: bool) -> Result<bool, ClientError> {
         let made = self.backup.made;
         let set = |catalog: &mut pb::Catalog, now: i64| {
+            // A job that has listed the pin's object must start again, even if the entry stays as it is.
+            catalog.version += 1;
             for entry in catalog.backups.iter_mut().filter(|entry| entry.made == made) {
                 entry.pinned = if is_wanted { now } else { 0 };
             }
@@ -126,11 +128,12 @@ impl Selected {
     }
 
     async fn unpin_in_primary(&self) -> Result<(), ClientError> {
-        let key = pin_key(&self.backup);
-        self.backups.release(&key).await?;
-        self.set_pin(false).await?;
-        // A job may have put it back in between.
-        self.backups.release(&key).await
+        // During the first round, one job may put the object back, and another one may enter that.
+        for _ in 0..2 {
+            self.backups.release(&pin_key(&self.backup)).await?;
+            self.set_pin(false).await?;
+        }
+        Ok(())
     }
 
     async fn unpin(&self) -> Result<(), ClientError> {
@@ -172,6 +175,10 @@ impl Selected {
     /// # Errors
     /// The backup is still needed, or the owner is in doubt.
     pub async fn delete(&self) -> Result<(), ClientError> {
+        if !self.is_in_replica && self.record().is_err() && self.contents.survey.directory(&self.backup).is_unfinished()
+        {
+            return self.delete_unfinished().await;
+        }
         let record = self.record()?;
         let permit = self.guard.permit().await?;
         let now = self.catalog().fetch().await?.map_or_else(time::now, |known| known.now);
@@ -195,5 +202,15 @@ impl Selected {
         }
         let name = self.backup.name();
         self.backups.delete(&self.backup, |other, _| other == name).await
+    }
+
+    /// A job that still writes the backup fails.
+    async fn delete_unfinished(&self) -> Result<(), ClientError> {
+        self.guard.permit().await?;
+        if !self.backups.give_up(&self.backup).await? {
+            return Err(self.refusal("has just become complete: see `holdfast backup --list`"));
+        }
+        let name = self.backup.name();
+        self.backups.delete(&self.backup, |other, is_complete| other == name && !is_complete).await
     }
 }

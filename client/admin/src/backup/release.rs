@@ -6,8 +6,6 @@ use super::store::{Backups, Stored};
 use super::{Job, needs};
 use crate::spill::Spill;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
 use holdfast_rules::store::codec::Record;
@@ -49,9 +47,9 @@ pub(super) struct Release {
 }
 
 impl Release {
-    /// None: no backup is older than the window, or the owner is in doubt.
+    /// None: no backup is older than the window, an unfinished one may be, or the owner is in doubt.
     pub fn after(plan: &Plan, deleted: DeletedSlices) -> Option<Release> {
-        plan.permit.as_ref()?;
+        plan.permit.as_ref().filter(|_| !plan.needs_all_slices())?;
         let window_index = plan.continuous().map(|record| record.entry.log_index).min()?;
         let sparse = plan.kept().filter(|record| record.entry.log_index < window_index);
         let oldest_index = sparse.clone().map(|record| record.entry.log_index).min()?;
@@ -67,7 +65,7 @@ impl Release {
 impl Job {
     /// A failure only keeps data for longer, so it is a warning.
     pub(super) async fn release(&self, release: Release) {
-        if Feature::Catalog.is_at(self.meta.level())
+        if self.has_catalog()
             && let Err(error) = Box::pin(self.try_release(release)).await
         {
             self.operator.remark(&format!("warning: all data that was deleted since the oldest backup stays: {error}"));

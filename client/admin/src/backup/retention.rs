@@ -2,7 +2,7 @@
 //! The one backup of an idle volume counts as the hourly backups that it has made unnecessary.
 
 use super::records::Record;
-use holdfast_proto::custody::{DAY_S, DEFAULT_RETENTION, HOUR_S, WEEK_S};
+use holdfast_proto::custody::{DAY_S, HOUR_S, WEEK_S};
 use holdfast_proto::pb::Retention;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,10 +59,10 @@ impl Rules {
         };
         let mut fates: Vec<Fate> = all.iter().map(fate).collect();
         if let Some(unfinished) = self.unfinished {
-            // A backup that began shortly before may have waited for its state, and have the later one.
-            for (fate, record) in fates.iter_mut().zip(all).rev().filter(|(fate, _)| **fate != Fate::Expired) {
+            // The unfinished backup needs no data that the last earlier state does not keep.
+            for (fate, record) in fates.iter_mut().zip(all).rev() {
                 *fate = Fate::Continuous;
-                if record.made() < unfinished - HOUR_S {
+                if has_earlier_state(record, unfinished) {
                     break;
                 }
             }
@@ -76,6 +76,9 @@ impl Rules {
         let present = self.fates(&all);
         for _ in 0..DAY_S / HOUR_S {
             self.now += HOUR_S;
+            if self.unfinished.is_some_and(|made| made <= self.now - DAY_S) {
+                break;
+            }
             if let Some(record) = all.iter_mut().find(|record| record.made() == followed) {
                 record.stored.backup.changes_until = Some(self.now);
             }
@@ -167,12 +170,10 @@ impl Rules {
     }
 }
 
-/// The smallest hourly retention with which a job that follows would have left backups of these times, oldest first.
-/// It is the default at least.
-pub fn hourly_of(made: &[i64]) -> u32 {
-    let span_s = made.first().zip(made.last()).map_or(0, |(oldest, newest)| newest.abs_diff(*oldest));
-    let hours = span_s.div_ceil(HOUR_S as u64).min(made.len() as u64);
-    u32::try_from(hours).unwrap_or(u32::MAX).max(DEFAULT_RETENTION.hourly)
+/// Whether a backup surely has an earlier state than the one that began at `made`. One that began shortly before may
+/// have waited for its state, and have the later one.
+pub fn has_earlier_state(record: &Record, made: i64) -> bool {
+    record.made() < made - HOUR_S
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use super::files::free_port;
 use super::services::{self, Waiting};
 use super::{Init, Invitation, Layout, Service, Services, Work, bucket, refuse, summary};
 use crate::setup::nodes::{self, Node};
-use crate::{Operator, boxed, create, restore};
+use crate::{Operator, boxed, create, restore, schedule};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::cluster_status;
@@ -13,10 +13,21 @@ use holdfast_proto::{FsErrno, pb};
 use std::net::{TcpListener, ToSocketAddrs};
 use std::process::Command;
 
-/// Returns when the volume is mounted and has a backup.
+/// Returns when the volume is mounted, has a backup, and its changes are saved.
 pub fn init<'a>(
     layout: &'a Layout,
     init: &'a Init,
+    services: &'a mut dyn Services,
+    operator: &'a dyn Operator,
+) -> Work<'a> {
+    init_choosing(layout, init, restore::Request::default(), services, operator)
+}
+
+/// The same. `choice` says which state a restore takes; its bucket and its key come from `init`.
+pub fn init_choosing<'a>(
+    layout: &'a Layout,
+    init: &'a Init,
+    choice: restore::Request,
     services: &'a mut dyn Services,
     operator: &'a dyn Operator,
 ) -> Work<'a> {
@@ -45,16 +56,29 @@ pub fn init<'a>(
             None if is_new => {}
             None => bucket::check_for(layout, init, operator).await?,
         }
+        if existing.is_some() && init.restores {
+            operator.remark(&format!(
+                "note: volume {0} exists, so nothing is restored; `holdfast restore {0} --as NAME --at TIME` makes a \
+                 second volume of an earlier state",
+                init.name
+            ));
+        }
         if layout.add_key_files(&key_files)? {
             // It reads its keys when it starts.
             services.stop(&Service::Upkeep)?;
         }
-        let made = if existing.is_none() { make_volume(config, init, operator).await } else { Ok(()) };
+        let made = if existing.is_none() { make_volume(config.clone(), init, choice, operator).await } else { Ok(()) };
+        let before = meta.volume(&init.name).await.unwrap_or_default();
+        // If this fails, the lease runs out.
+        let _ = schedule::end_dead_lease(&config, before.upkeep.unwrap_or_default()).await;
         // Also after a failure, for the other volumes.
         services.start(&Service::Upkeep)?;
         made?;
         services::mount(services, &init.name, operator).await?;
-        let volume = first_backup(&meta, &init.name, services, operator).await?;
+        let followed = before.custody.map(|custody| custody.followed);
+        // An operator may have told systemd's service to leave an existing volume out.
+        let followed = followed.filter(|time| *time != 0 || existing.is_none() || !layout.is_system());
+        let volume = until_backed_up(&meta, &init.name, followed, services, operator).await?;
         summary::of_init(layout, &node, &volume, &layout.key_files()?).iter().for_each(|line| operator.tell(line));
         Ok(())
     })
@@ -142,7 +166,12 @@ async fn find(meta: &MetaClient, name: &str) -> Result<Option<pb::Storage>, Clie
     }
 }
 
-async fn make_volume(config: MetaConfig, init: &Init, operator: &dyn Operator) -> Result<(), ClientError> {
+async fn make_volume(
+    config: MetaConfig,
+    init: &Init,
+    choice: restore::Request,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
     if !init.restores {
         return create::create(config, &init.name, &init.volume, operator).await.map(drop);
     }
@@ -151,23 +180,29 @@ async fn make_volume(config: MetaConfig, init: &Init, operator: &dyn Operator) -
         key_file: init.backup_key.clone(),
         // `bucket::check_for` has asked.
         is_confirmed: true,
-        ..Default::default()
+        ..choice
     };
     boxed::restore(config, &init.name, &request, operator, Box::pin(std::future::pending())).await
 }
 
-async fn first_backup(
+/// `followed`: until when changes were saved before the service started. A later time shows that a job is alive.
+/// None: any backup is enough.
+async fn until_backed_up(
     meta: &MetaClient,
     name: &str,
+    followed: Option<i64>,
     services: &mut dyn Services,
     operator: &dyn Operator,
 ) -> Result<pb::VolumeSettings, ClientError> {
     let mut waiting = Waiting::new(Service::Upkeep, operator);
     loop {
         let volume = meta.volume(name).await?;
-        if volume.backed_up.is_some() {
-            return Ok(volume.settings.unwrap_or_default());
-        }
-        waiting.pause(services, format!("volume {name} has no backup yet")).await?;
+        let is_followed = followed.zip(volume.custody).is_none_or(|(before, custody)| custody.followed > before);
+        let reason = match volume.backed_up {
+            Some(_) if is_followed => return Ok(volume.settings.unwrap_or_default()),
+            Some(_) => format!("the changes of volume {name} are not backed up yet"),
+            None => format!("volume {name} has no backup yet"),
+        };
+        waiting.pause(services, reason).await?;
     }
 }
