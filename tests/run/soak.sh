@@ -38,6 +38,7 @@ sim HOLDFAST_SIM_FROM=$((round * 5000 + 1)) HOLDFAST_SIM_SEEDS=5000 cargo test -
 progress HOLDFAST_SIM_FROM=$((round * 500 + 1)) HOLDFAST_SIM_SEEDS=500 cargo test --workspace --test sim no_seed_stops -- --nocapture
 kernel HOLDFAST_SEED=$((round * 100000 + 1)) HOLDFAST_SEEDS=100000 cargo test --workspace --test kernel no_seed_reads
 locks HOLDFAST_SEED=$((round * 20000 + 1)) HOLDFAST_SEEDS=20000 cargo test --workspace --test kernel no_seed_misleads
+jobs HOLDFAST_SEED=$((round * 3000 + 1)) HOLDFAST_SEEDS=3000 cargo test --workspace --test kernel no_seed_lets
 leases HOLDFAST_SEEDS=1000 cargo test --workspace --lib no_answer_is_stale
 permissions HOLDFAST_SEED=$((round * 100)) HOLDFAST_SEEDS=100 cargo test --workspace --test cluster mounts::permissions
 bytes for setup in usual writeback cached; do target/debug/jepsen run --workload bytes --setup \$setup --time 1200 --seed $round --nemesis kill-leader,client-remount,client-take-over || exit; done
