@@ -287,6 +287,7 @@ async fn a_mutation_is_repeated_with_a_new_expiry_until_it_is_withdrawn() {
     let mut core = Core::new(&config);
     let began = Instant::now();
     core.install(1, 0, began);
+    core.clock.heard(&pb::TimeSpec { sec: 100, nsec: 0 }, began, began);
     let withdrawal = crate::withdrawal::Withdrawal::default();
     let origin = Origin { session: 1, answer: None, withdrawal: Some(withdrawal.clone()) };
     let unlink = pb::mutation::Op::Unlink(pb::UnlinkOp::default());
@@ -305,7 +306,8 @@ async fn a_mutation_is_repeated_with_a_new_expiry_until_it_is_withdrawn() {
     let later = began + Duration::from_secs(10);
     core.begin_stream(1, later);
     let second = sent(&mut core);
-    assert!(first.expires_ms != 0 && second.expires_ms > first.expires_ms);
+    assert!(first.expires_ms >= 101_000);
+    assert_eq!(second.expires_ms, 111_000);
     assert_eq!(pb::Mutation { expires_ms: first.expires_ms, ..second }, first);
 
     assert_eq!(withdrawal.withdraw(), Some((later + Duration::from_secs(1)).into()));

@@ -202,12 +202,12 @@ impl Core {
         let ticket = live.slots.take().ok_or(NotTaken::Full)?;
         let mut expires_ms = 0;
         if let Some(withdrawal) = &origin.withdrawal {
-            let expiry = Instant::now() + self.lifetime.get();
-            if !withdrawal.begin(expiry.into()) {
+            let now = Instant::now();
+            if !withdrawal.begin((now + self.lifetime.get()).into()) {
                 live.slots.not_recorded(ticket);
                 return Err(NotTaken::Never(FsErrno::Io.into()));
             }
-            expires_ms = expiry::to_ms(self.clock.at(expiry));
+            expires_ms = self.lifetime.end_ms(self.clock.at(now));
         }
         self.shown.expect(id, op.as_ref().map(Shows::of_op).unwrap_or_default());
         self.has_locked |= matches!(op, Some(pb::mutation::Op::SetLock(_)));
@@ -375,7 +375,7 @@ impl Core {
             expiring.lifetime = self.lifetime;
             let expiry = now + self.lifetime.get();
             request = match expiring.withdrawal.renew(expiry.into()) {
-                true => expiry::renewed(&request, expiry::to_ms(self.clock.at(expiry))),
+                true => expiry::renewed(&request, self.lifetime.end_ms(self.clock.at(now))),
                 false => expiry::withdrawn(&request),
             };
         }

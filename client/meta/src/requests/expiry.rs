@@ -43,11 +43,12 @@ impl Lifetime {
     pub fn shorten(&mut self, answered_after: Duration) {
         self.0 = self.0.min(answered_after * 2).max(LIFETIME_MIN);
     }
-}
 
-/// The value of `Mutation.expires_ms` for a time of the cluster's clock.
-pub fn to_ms(time: pb::TimeSpec) -> u64 {
-    u64::try_from(time.sec).unwrap_or_default().saturating_mul(1_000).saturating_add(u64::from(time.nsec / 1_000_000))
+    /// The value of `Mutation.expires_ms` for a copy that is sent at this time of the cluster's clock.
+    pub fn end_ms(self, sent: pb::TimeSpec) -> u64 {
+        let sent_ms = u64::try_from(sent.sec).unwrap_or_default().saturating_mul(1_000);
+        sent_ms.saturating_add(u64::from(sent.nsec / 1_000_000) + self.0.as_millis() as u64)
+    }
 }
 
 /// The same request with another expiry.
