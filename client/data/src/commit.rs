@@ -143,6 +143,9 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Commits the stored slices up to `through`.
+    ///
+    /// # Errors
+    /// ENOBUFS: some of them must be uploaded first.
     async fn commit_through(&self, inode: &Arc<Inode>, through: u64) -> Result<Option<pb::Attr>, ClientError> {
         let _turn = inode.commits.lock().await;
         let mut last = None;
@@ -155,7 +158,12 @@ impl<M: MetaApi> Data<M> {
                     inode.give_up(&ClientError::SessionLost, |state| state.is_dirty());
                     return Err(ClientError::SessionLost);
                 }
-                (state.dirty.ready(through, self.config.inline_max), state.kill_priv)
+                let batch = state.dirty.ready(through, self.config.inline_max);
+                // The cluster may have refused inline data to the commit that had the turn before this one.
+                if batch.seqs.is_empty() && state.dirty.uploads(through) != Uploads::Stored {
+                    return Err(FsErrno::NoBufs.into());
+                }
+                (batch, state.kill_priv)
             };
             if batch.seqs.is_empty() {
                 return Ok(last);

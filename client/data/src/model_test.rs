@@ -225,6 +225,21 @@ async fn a_store_that_fails_now_and_then_changes_nothing_but_the_answers() {
     }
 }
 
+#[tokio::test]
+async fn a_flush_waits_for_inline_data_that_the_cluster_has_refused_to_another_flush() {
+    let fixture = fixture(DataConfig { inline_max: 4096, ..small() }, Tuning::default()).await;
+    let file = fixture.data.open(&fixture.meta.create(INO));
+    fixture.data.write(&file, 0, vec![7; 100].into()).await.expect("write");
+    fixture.meta.fail_next_commit(ClientError::Refused(FsErrno::NoBufs), false);
+    let flush = async || {
+        fixture.data.flush(&file).await.expect("flush");
+        assert_eq!(fixture.meta.attr(INO).expect("attr").size, 100);
+    };
+    // Both flushes find the data ready for a commit, and queue for their turn.
+    let turn = file.inode.commits.lock().await;
+    futures::join!(flush(), flush(), async { drop(turn) });
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn writers_and_readers_of_one_file_at_once_see_whole_writes() {
     const STRIDE: u64 = 100_000;
