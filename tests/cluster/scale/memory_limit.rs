@@ -47,10 +47,13 @@ fn a_node_sizes_itself_by_its_cgroup_and_warns_when_that_is_nearly_full() {
     assert!(!log.contains(TOO_SMALL) && !log.contains(NEARLY_REACHED), "{log}");
 
     // Another process of the cgroup takes memory, and an operator lowers the limit.
+    let before = wait_for("the metric of the use", || gauge(&cluster, "memory_used_bytes"));
     let mut ballast = Command::new("python3");
     ballast.args(["-c", &format!("import signal; held = b'x' * {BALLAST_BYTES}; signal.pause()")]);
     let mut ballast = process::spawn(cgroup.inside(&ballast)).expect("starts");
-    let used = wait_for("the ballast", || gauge(&cluster, "memory_used_bytes").filter(|bytes| *bytes > BALLAST_BYTES));
+    // A limit that follows an earlier sample has no room for the rest of the ballast, and the kernel kills it.
+    let has_ballast = |bytes: &usize| *bytes > before + BALLAST_BYTES - 8 * MIB;
+    let used = wait_for("the ballast", || gauge(&cluster, "memory_used_bytes").filter(has_ballast));
     cgroup.set_limit(used + used / 10);
     wait_logged(&cluster, NEARLY_REACHED);
     ballast.kill().and(ballast.wait()).expect("ends");
