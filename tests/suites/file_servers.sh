@@ -29,7 +29,27 @@ reconnects() {
   done
 }
 
-packages nfs-ganesha nfs-ganesha-vfs libnfs13 samba samba-testsuite || die "the servers do not install"
+smb() { smbclient //127.0.0.1/data -U root%secret --command "$1"; }
+# version_has VERSION FILE TEXT
+version_has() { smb "get $1/$2 /run/version" && [ "$(cat /run/version)" = "$3" ]; }
+previous_versions() {
+  local day versions
+  mkdir /mnt/other/home || return
+  for day in monday tuesday; do
+    echo $day | tee /mnt/other/home/{changed,removed} >/dev/null && holdfast snapshot /mnt/other --label auto || return
+    # The name of a snapshot has whole seconds.
+    sleep 1
+  done
+  echo today >/mnt/other/home/changed && rm /mnt/other/home/removed || return
+  holdfast snapshot /mnt/other --label hourly || return
+  mapfile -t versions < <(smb 'allinfo home/changed' | grep '^@GMT-' | sort)
+  say "previous versions: ${versions[*]}"
+  [ ${#versions[@]} = 2 ] && version_has "${versions[0]}" home/changed monday &&
+    version_has "${versions[1]}" home/changed tuesday && version_has "${versions[1]}" home/removed tuesday
+}
+
+packages nfs-ganesha nfs-ganesha-vfs libnfs13 samba samba-vfs-modules samba-testsuite smbclient ||
+  die "the servers do not install"
 virtualenv "$venv" smbprotocol==1.16.0 || die "smbprotocol does not install"
 isolate "$@"
 private /etc/samba /etc/ganesha /var/lib/samba /var/lib/nfs
@@ -38,5 +58,6 @@ volume_start data
 check "two mounts" mounts
 check "SMB beside another mount" with_samba '' "$venv/bin/python" "$recipes/smb.py"
 check "SMB with oplocks keeps durable handles" with_samba /oplocks/d reconnects
+check "SMB shows snapshots as Previous Versions" with_samba '' previous_versions
 check "NFS beside another mount" timeout 600 python3 "$recipes/nfs.py"
 finish
