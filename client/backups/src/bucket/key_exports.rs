@@ -5,6 +5,7 @@ use serde_json::Value;
 
 const ACCESS_KEY: &str = "AWS_ACCESS_KEY_ID";
 const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
+const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 
 /// None: the text is no such file.
 ///
@@ -16,7 +17,7 @@ pub fn parse(text: &str) -> Result<Option<Vec<Setting>>, String> {
 
 /// The variable for the name of a column or a member.
 fn variable(label: &str) -> Option<&'static str> {
-    match label.to_ascii_lowercase().replace([' ', '_'], "").as_str() {
+    match label.to_ascii_lowercase().replace([' ', '\u{a0}', '_', '-'], "").as_str() {
         "accesskeyid" | "accesskey" => Some(ACCESS_KEY),
         "secretaccesskey" | "secretkey" => Some(SECRET_KEY),
         "sessiontoken" => Some("AWS_SESSION_TOKEN"),
@@ -37,30 +38,46 @@ fn json(text: &str) -> Option<Vec<Setting>> {
 }
 
 fn csv(text: &str) -> Result<Option<Vec<Setting>>, String> {
-    let mut lines = text.lines().zip(1_usize..).filter(|(line, _)| !line.trim().is_empty());
-    let Some((header, header_line)) = lines.next() else { return Ok(None) };
-    let labels = cells(header);
-    let has_column = |name: &str| labels.iter().any(|label| variable(label) == Some(name));
-    if header.contains(['=', '#', ';']) || !has_column(ACCESS_KEY) || !has_column(SECRET_KEY) {
+    let is_blank = |line: &str| line.chars().all(|letter| letter.is_whitespace() || ",;|\"".contains(letter));
+    let mut lines = text.lines().zip(1_usize..).filter(|(line, _)| !is_blank(line) && !line.starts_with('#'));
+    // A title, or Excel's line `sep=;`, may stand above the header.
+    let Some((header_line, (separator, labels))) = lines.find_map(|(line, number)| Some((number, header(line)?)))
+    else {
         return Ok(None);
-    }
+    };
     let (row, line) = lines.next().ok_or_else(|| format!("line {header_line}: no row with keys follows"))?;
     if let Some((_, line)) = lines.next() {
-        return Err(format!("line {line}: the file has several keys; keep only one row"));
+        return Err(format!("line {line}: the file has several keys, or other text below them; keep only one row"));
     }
-    let values = cells(row);
-    if values.len() != labels.len() {
+    let values = cells(row, separator);
+    let filled = |cells: &[String]| cells.iter().rposition(|cell| !cell.is_empty()).map_or(0, |last| last + 1);
+    if values.len() < filled(&labels) || filled(&values) > labels.len() {
         return Err(format!("line {line}: the row does not have the {} columns of the header", labels.len()));
     }
-    Ok(Some(labels.iter().zip(&values).filter_map(|(label, value)| setting(line, label, value)).collect()))
+    let found: Vec<_> = labels.iter().zip(&values).filter_map(|(label, value)| setting(line, label, value)).collect();
+    // A secret may begin with +.
+    if found.iter().any(|key| key.value.starts_with("=+") || ["#NAME?", "#ERROR!"].contains(&key.value.as_str())) {
+        return Err(format!("line {line}: a spreadsheet has taken a key for a formula; use the file as downloaded"));
+    }
+    Ok(Some(found))
+}
+
+/// The separator and the labels of a line that names both keys. A comment in a file of variables is no header.
+fn header(line: &str) -> Option<(char, Vec<String>)> {
+    let has_keys = |(separator, labels): &(char, Vec<String>)| {
+        let has_column = |name| labels.iter().any(|label| variable(label) == Some(name));
+        has_column(ACCESS_KEY) && has_column(SECRET_KEY) && (*separator == ';' || !line.contains(';'))
+    };
+    let mut readings = SEPARATORS.into_iter().map(|separator| (separator, cells(line, separator)));
+    readings.find(has_keys).filter(|_| !line.contains(['=', '#']))
 }
 
 /// A cell in quotes may have commas, as a password beside the keys does.
-fn cells(line: &str) -> Vec<String> {
+fn cells(line: &str, separator: char) -> Vec<String> {
     let mut is_quoted = false;
     let ends_cell = |letter: char| {
         is_quoted ^= letter == '"';
-        letter == ',' && !is_quoted
+        letter == separator && !is_quoted
     };
     line.split(ends_cell).map(|cell| unquoted(cell.trim())).collect()
 }
@@ -80,6 +97,8 @@ mod tests {
         for text in [
             "Access key ID,Secret access key\r\nid,s/+\r\n",
             "User name,Password,Access key ID,Secret access key,Console login link\nu,\"a,\"\"b\",id,\"s/+\",x\n\n",
+            "sep=;\nKeys of May;\n;\nAccess key ID;Secret access key;\nid;s/+\n;;\n",
+            "\"Access key ID\"\t\"Secret access key\"\n\"id\"\t\"s/+\"\t\n",
             r#"{"AccessKey": {"UserName": "u", "AccessKeyId": "id", "SecretAccessKey": "s/+"}}"#,
             r#"{"Credentials": {"AccessKeyId": "id", "SecretAccessKey": "s/+", "SessionToken": "t"}}"#,
             r#"{"url": "x", "accessKey": "id", "secretKey": "s/+", "api": "s3v4", "path": "auto"}"#,
@@ -95,7 +114,7 @@ mod tests {
         for text in ["", "ACCESS_KEY=a", "# user, access key, secret key\nA=b", r#"{"private_key": "k"}"#] {
             assert_eq!(parse(text), Ok(None), "{text}");
         }
-        for rows in ["", "hush", "a,hush\nb,hush"] {
+        for rows in ["", "hush", "a,#NAME?", "a,=+hush", "a,hush\nb,hush"] {
             let why = parse(&format!("Access key ID,Secret access key\n{rows}")).expect_err(rows);
             assert!(why.starts_with("line ") && !why.contains("hush"), "{why}");
         }
