@@ -32,6 +32,7 @@ use holdfast_daemon::task;
 use holdfast_proto::limits::{FRAME_BYTES_MAX, UPKEEP_MESSAGE_BYTES_MAX};
 use holdfast_proto::pb::admin_server::AdminServer as AdminRpc;
 use holdfast_proto::pb::checks_server::ChecksServer as ChecksRpc;
+use holdfast_proto::pb::machines_server::MachinesServer as MachinesRpc;
 use holdfast_proto::pb::meta_server::MetaServer as MetaRpc;
 use holdfast_proto::pb::raft_server::RaftServer as RaftRpc;
 use holdfast_proto::pb::top_server::TopServer as TopRpc;
@@ -230,6 +231,7 @@ async fn serve_clients(
     let http = Routes::from(Routes::default().into_axum_router().merge(http));
     let server = server_builder().add_routes(http).add_service(health_service).add_service(checks);
     let server = server.add_service(TrustRpc::new(TrustServer(parts.admin.0.clone())));
+    let server = server.add_service(MachinesRpc::new(TrustServer(parts.admin.0.clone())));
     let server = server.add_service(AdminRpc::new(parts.admin)).add_service(upkeep).add_service(top);
     if let Err(error) = handshake::serve(server.add_service(meta), streams, certificates).await {
         tracing::error!(%error, "clients' server ended");

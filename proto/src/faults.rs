@@ -13,6 +13,7 @@ compile_error!("the feature `faults` is for tests: no release build has it");
 pub const PLANTED: &str = "HOLDFAST_PLANTED";
 
 /// Environment variable: the process behaves as the release before does towards other nodes and its data directory.
+/// A number as its value names the feature level of an earlier release.
 pub const AS_RELEASED: &str = "HOLDFAST_AS_RELEASED";
 
 /// Whether this process behaves as the release before.

@@ -96,10 +96,12 @@ pub enum Feature {
     FairTrash,
     /// A clone notes only keys that its source may contain. The sweep of notes continues where it has stopped.
     FewerCloneNotes,
+    /// The cluster knows the keys of invited machines. It revokes them by name, and when their invitations expire.
+    Machines,
 }
 
 impl Feature {
-    /// The level that brings the feature. Version 0.1 has level 0, and each minor version up to 0.7 has one more.
+    /// The level that brings the feature. Version 0.1 has level 0, and each minor version up to 0.8 has one more.
     pub const fn level(self) -> u32 {
         use Feature::*;
         match self {
@@ -116,6 +118,7 @@ impl Feature {
             Checks | AcceptedWrites | LapsedLocks => 4,
             TrashEviction | StrictGrants | Custody | RoleKeys | LapsedDelegations => 5,
             Catalog | SessionGaps | FairTrash | FewerCloneNotes => 6,
+            Machines => 7,
         }
     }
 

@@ -154,6 +154,7 @@ operations! {
     GrantAccessOp => GrantAccess, "grant_access", Empty, Admin, Keeps;
     RevokeAccessOp => RevokeAccess, "revoke_access", Empty, Admin, Keeps;
     RevokeKeyOp => RevokeKey, "revoke_key", Empty, Admin, Keeps;
+    ChangeMachineOp => ChangeMachine, "change_machine", Empty, Admin, Keeps;
     EnforceAccessOp => EnforceAccess, "enforce_access", Empty, Admin, Keeps;
     RestoreVolumeOp => RestoreVolume, "restore_volume", Empty, Admin, Grows;
     RemoveVolumeOp => RemoveVolume, "remove_volume", RemoveVolumeReply, Admin, Changes;

@@ -180,7 +180,7 @@ a_former_replica_keeps_the_data_of_its_own_backups() {
 }
 
 a_mount_respects_a_pin_that_the_cluster_does_not_know() {
-  metad() { HOLDFAST_AS_RELEASED=yes exec metad-faulty "$@"; }
+  metad() { HOLDFAST_AS_RELEASED=5 exec metad-faulty "$@"; }
   on_second; formatted; mounted a; pin_one; holdfast umount a; stop_node
   export ${AHEAD?}; second_cluster; mounted a
   eventually grep -q 'is pinned or held' a.log; reads_right --at "$pinned"
@@ -188,7 +188,7 @@ a_mount_respects_a_pin_that_the_cluster_does_not_know() {
 
 a_running_service_enters_old_pins_when_the_level_rises() {
   has_pin() { test "$(shows history pins)" != '[]'; }
-  metad() { HOLDFAST_AS_RELEASED=yes exec metad-faulty "$@"; }
+  metad() { HOLDFAST_AS_RELEASED=5 exec metad-faulty "$@"; }
   on_second; formatted; holdfast backup; holdfast backup --pin "$(newest)"; fails 1 has_pin; stop_node
   unset -f metad; second_cluster --upgrade-hold-s 3; follow_primary; eventually has_pin
 }

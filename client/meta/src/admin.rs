@@ -309,7 +309,9 @@ pub async fn revoke_key(config: &MetaConfig, revocation: pb::Revocation, undo: b
     call_leader(config, async |channel| TrustClient::new(channel).revoke_key(op.clone()).await).await.map(drop)
 }
 
-pub(crate) async fn call_leader<T>(
+/// As `ask_leader`, for any service.
+#[doc(hidden)]
+pub async fn call_leader<T>(
     config: &MetaConfig,
     ask: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
 ) -> Result<T, ClientError> {

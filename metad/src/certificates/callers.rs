@@ -4,7 +4,7 @@
 use futures::task::AtomicWaker;
 use holdfast_daemon::certificate::{self, Identity};
 use holdfast_proto::pb;
-use holdfast_rules::store::{KvRead, revocation_record};
+use holdfast_rules::store::{KvRead, machine_record, revocation_record};
 use parking_lot::Mutex;
 use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
@@ -51,11 +51,18 @@ struct State {
     open: BTreeMap<(u64, u64), Arc<Caller>>,
     entered_count: u64,
     revoked: BTreeSet<String>,
-    /// Of `revoked`.
+    /// By identity.
+    revoked_names: BTreeMap<String, pb::Machine>,
+    /// Of `revoked` and `revoked_names`.
     version: u64,
 }
 
 impl State {
+    fn refuses(&self, identity: &str, key_id: &str) -> bool {
+        self.revoked.contains(key_id)
+            || self.revoked_names.get(identity).is_some_and(|machine| machine_record::excludes(machine, key_id))
+    }
+
     fn clients(&self, before: u64) -> impl Iterator<Item = &Arc<Caller>> {
         let all = self.open.range(..(before, 0)).map(|(_, caller)| caller);
         all.filter(|caller| caller.is_client.load(Ordering::Relaxed))
@@ -71,7 +78,8 @@ impl Callers {
         let mut state = self.0.lock();
         state.entered_count += 1;
         // A resumed TLS session has not passed the verifier.
-        let (number, is_cut) = (state.entered_count, state.revoked.contains(&key_id).into());
+        let is_cut = state.refuses(&identity, &key_id).into();
+        let number = state.entered_count;
         let caller = Arc::new(Caller { key_id, identity, ends, number, address, is_cut, ..Caller::default() });
         state.open.insert((ends, number), caller.clone());
         caller
@@ -86,18 +94,22 @@ impl Callers {
         let version = revocation_record::version(view).unwrap_or_default();
         let mut state = self.0.lock();
         let Some(Ok(revoked)) = (version > state.version).then(|| revocation_record::all(view)) else { return };
-        let revoked: BTreeSet<_> = revoked.into_iter().map(|revocation| revocation.key_id).collect();
-        for caller in state.open.values().filter(|caller| revoked.contains(&caller.key_id)) {
+        let Ok(mut machines) = machine_record::all(view) else { return };
+        machines.retain(|machine| machine.was_revoked);
+        state.version = version;
+        state.revoked_names = machines.into_iter().map(|machine| (machine.identity.clone(), machine)).collect();
+        state.revoked = revoked.into_iter().map(|revocation| revocation.key_id).collect();
+        for caller in state.open.values().filter(|caller| state.refuses(&caller.identity, &caller.key_id)) {
             caller.is_cut.store(true, Ordering::Release);
             caller.waker.wake();
         }
-        (state.revoked, state.version) = (revoked, version);
     }
 
     /// # Errors
     /// The certificate is revoked.
     pub fn check(&self, shown: &CertificateDer<'_>) -> Result<(), rustls::Error> {
-        let is_revoked = certificate::key_id(shown).is_some_and(|key_id| self.0.lock().revoked.contains(&key_id));
+        let identity = Identity::of(shown).map(|identity| identity.to_string()).unwrap_or_default();
+        let is_revoked = certificate::key_id(shown).is_some_and(|key_id| self.0.lock().refuses(&identity, &key_id));
         if is_revoked { Err(CertificateError::Revoked.into()) } else { Ok(()) }
     }
 

@@ -183,6 +183,7 @@ fn level_of(op: &Op) -> u32 {
         Op::Relink(_) => Feature::TrashNotes.level(),
         Op::Import(_) | Op::SetSource(_) => Feature::Imports.level(),
         Op::RevokeKey(_) => Feature::Revocations.level(),
+        Op::ChangeMachine(_) => Feature::Machines.level(),
         Op::NoteCheck(_) | Op::LeaseUpkeep(_) => Feature::Checks.level(),
         Op::SetReplica(_) | Op::NoteReplica(_) => Feature::Replicas.level(),
         Op::NoteCustody(_) => Feature::Custody.level(),
@@ -307,6 +308,7 @@ fn dispatch_permitted(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Rulin
         Op::Own(op) => reply(ops::own::apply(txn, cx, op)),
         Op::Ahead(op) => reply(ops::ahead::apply(txn, cx, op)),
         Op::Seize(op) => reply(ops::seize::apply(txn, cx, op)),
+        Op::ChangeMachine(op) => reply(ops::change_machine::apply(txn, cx, op)),
         Op::GrantAccess(_) | Op::RevokeAccess(_) | Op::RevokeKey(_) | Op::EnforceAccess(_) => dispatch_access(txn, op),
     }
 }

@@ -136,6 +136,7 @@ generators! { OPS, blank_ops, Op:
     RevokeAccess => |_| pb::RevokeAccessOp { client: "two".into(), volume: None },
     GrantAccess => blank,
     RevokeKey => blank,
+    ChangeMachine => blank,
     OpenSession => blank,
     FormatVolume => blank,
     RestoreVolume => blank,

@@ -9,7 +9,7 @@ use crate::apply::tree::orphan;
 use crate::store::codec::Record;
 use crate::store::records::{Access, Session, Stamp, VolumeRef};
 use crate::store::totals_record::{self, Counted};
-use crate::store::{KvRead, StoreError, custody_record, keys, read};
+use crate::store::{KvRead, StoreError, custody_record, keys, machine_record, read};
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, mutation, push};
 use holdfast_proto::{limits, role_keys};
@@ -292,6 +292,12 @@ pub fn chores(view: &dyn KvRead, now: Stamp) -> Result<Vec<mutation::Op>, StoreE
         }
         if Feature::Totals.is_at(level) && totals_record::counted(view, volume)? != Some(Counted::ALL) {
             due.push(mutation::Op::CountTotals(pb::CountTotalsOp { volume }));
+        }
+    }
+    for pb::Machine { identity, keys, .. } in machine_record::all(view)? {
+        if keys.iter().any(|key| machine_record::has_expired(key, now.sec)) {
+            let change = pb::MachineChange::Expire.into();
+            due.push(mutation::Op::ChangeMachine(pb::ChangeMachineOp { change, identity, ..Default::default() }));
         }
     }
     Ok(due)

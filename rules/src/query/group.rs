@@ -3,7 +3,7 @@
 use super::View;
 use crate::apply::context::Ruling;
 use crate::apply::sessions::access;
-use crate::store::{read, revocation_record};
+use crate::store::{machine_record, read, revocation_record};
 use holdfast_daemon::certificate::Identity;
 use holdfast_proto::pb::GroupRight;
 use holdfast_proto::pb::group_query::About;
@@ -27,7 +27,7 @@ pub fn answer(view: &View<'_>, session: u64, query: &pb::GroupQuery) -> Ruling<p
             member_session(view, session)?;
             reply.set_right(match access::of(view.kv, identity, &read::settings(view.kv, view.volume)?.name)? {
                 None => GroupRight::None,
-                Some(_) if revocation_record::is_revoked(view.kv, &query.reader_key_id)? => GroupRight::None,
+                Some(_) if machine_record::is_refused(view.kv, identity, &query.reader_key_id)? => GroupRight::None,
                 Some(access) if access.root != ROOT_INO => GroupRight::Directory,
                 Some(access) if access.read_only => GroupRight::Read,
                 Some(_) => GroupRight::Write,

@@ -21,7 +21,8 @@
 //!   00000000 10                                   RAFT_APPLIED  opaque, written by raft/state/state_machine
 //!   00000000 11                                   RAFT_MEMBERSHIP
 //!   00000000 41 | key id                          REVOKED       certificates with this key are refused
-//!   00000000 42                                   REVOCATIONS   how often those have changed
+//!   00000000 42                                   REVOCATIONS   how often those or the machines have changed
+//!   00000000 43 | identity                        MACHINE       the keys that were invited under this name
 //!   00000000 4c                                   SESSION_GAPS  session numbers that were skipped
 //!   00000000 50 | node u64                        NODE          a member of the cluster, and the id of its store
 //!   00000000 51                                   FOUNDING      exists while the cluster is being created
@@ -155,6 +156,10 @@ pub fn grants() -> Key {
 /// With an empty id: all revoked keys.
 pub(crate) fn revoked(key_id: &str) -> Key {
     Key::new(CLUSTER, kind::REVOKED).with(key_id.as_bytes())
+}
+/// With an empty identity: all machines.
+pub(crate) fn machine(identity: &str) -> Key {
+    Key::new(CLUSTER, kind::MACHINE).with(identity.as_bytes())
 }
 pub(crate) fn revocations() -> Key {
     Key::new(CLUSTER, kind::REVOCATIONS)

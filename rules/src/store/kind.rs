@@ -82,4 +82,6 @@ kinds! {
     REVOKED = 0x41,
     #[doc(hidden)]
     REVOCATIONS = 0x42,
+    #[doc(hidden)]
+    MACHINE = 0x43,
 }

@@ -21,6 +21,8 @@ pub mod kind;
 pub mod known;
 pub mod level_record;
 pub mod lock_record;
+#[doc(hidden)]
+pub mod machine_record;
 pub mod mem_store;
 pub mod memtable;
 pub mod node_record;

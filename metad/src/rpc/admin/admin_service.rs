@@ -208,7 +208,7 @@ impl AdminService {
     pub(super) async fn change_access(&self, who: &str, op: Op) -> Result<Response<ChangeAccessReply>, Status> {
         self.lead()?;
         let did = format!("{op:?}");
-        let is_of_grants = !matches!(op, Op::RevokeKey(_));
+        let is_of_grants = !matches!(op, Op::RevokeKey(_) | Op::ChangeMachine(_));
         let changed = self.propose(op).await;
         self.hub.fleet.grants_changed.fetch_or(is_of_grants && changed.is_ok(), Ordering::AcqRel);
         audit::note(who, did, &changed);

@@ -22,6 +22,13 @@ const MEMBER_DEADLINE: Duration = Duration::from_secs(2);
 pub struct TrustServer(pub Arc<AdminService>);
 
 impl TrustServer {
+    /// The leader applies the change to its connections before it answers.
+    pub(super) async fn change(&self, who: &str, op: Op) -> Result<Response<pb::ChangeAccessReply>, Status> {
+        let changed = self.0.change_access(who, op).await;
+        self.0.dial.certificates.iter().for_each(|own| self.0.node.store().view(|view| own.callers.follow(view)));
+        changed
+    }
+
     /// None: the node does not answer.
     async fn key_id_of(&self, id: u64, addr: &str) -> Option<String> {
         let certificates = self.0.dial.certificates.clone()?;
@@ -34,7 +41,7 @@ impl TrustServer {
     }
 
     /// A silent member is recognised by its name, if at all. So those that have another key must be a majority.
-    async fn check_members(&self, revocation: &pb::Revocation) -> Result<(), Status> {
+    pub(super) async fn check_members(&self, revocation: &pb::Revocation) -> Result<(), Status> {
         let (voters, members) = (self.0.lead()?.voters, self.0.node.members());
         let host = Identity::parse(&revocation.identity).filter(|owner| owner.role == Role::Node);
         let is_named = |addr: &str| host.as_ref().is_some_and(|host| addr.starts_with(&format!("{}:", host.name)));
@@ -85,9 +92,6 @@ impl Trust for TrustServer {
             }
             self.check_members(revocation).await?;
         }
-        let changed = self.0.change_access(&who, Op::RevokeKey(op)).await;
-        // So that the leader refuses the key when the command ends.
-        self.0.dial.certificates.iter().for_each(|own| self.0.node.store().view(|view| own.callers.follow(view)));
-        changed
+        self.change(&who, Op::RevokeKey(op)).await
     }
 }

@@ -30,7 +30,7 @@ use holdfast_proto::version::{PROTOCOL, level_for_client};
 use holdfast_rules::apply::Verdict;
 use holdfast_rules::apply::sessions::access;
 use holdfast_rules::store::records::Session;
-use holdfast_rules::store::{KvCommit, read, revocation_record};
+use holdfast_rules::store::{KvCommit, machine_record, read};
 use prost::Message;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -118,7 +118,7 @@ impl MetaService {
             let Some(signature) = &greeted else {
                 return Err(Status::invalid_argument("the first frame of a stream says hello"));
             };
-            self.check_relayed(&relayed_key_id)?;
+            self.check_relayed(&signature.identity, &relayed_key_id)?;
             let interest = frame.hello.as_ref().and_then(|news| news.interest.clone());
             self.take_frame(frame, signature, outbox).await?;
             interest.inspect(|interest| self.hub.declare(outbox, interest, reign));
@@ -128,9 +128,10 @@ impl MetaService {
     }
 
     /// A relay that lags may not know of a revocation. `key_id` is empty for other streams.
-    fn check_relayed(&self, key_id: &str) -> Result<(), Status> {
+    fn check_relayed(&self, identity: &str, key_id: &str) -> Result<(), Status> {
         // A state that cannot be read stops the node elsewhere.
-        let is_revoked = || self.node.store().view(|view| revocation_record::is_revoked(view, key_id)).unwrap_or(true);
+        let is_revoked =
+            || self.node.store().view(|view| machine_record::is_refused(view, identity, key_id)).unwrap_or(true);
         match is_key_id(key_id) && is_revoked() {
             true => Err(Status::permission_denied("your certificate is revoked")),
             false => Ok(()),

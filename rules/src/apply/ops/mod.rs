@@ -9,6 +9,7 @@ pub mod begin_clone;
 pub mod cancel_clone;
 pub mod cancel_lock;
 pub(crate) mod catalog;
+pub(crate) mod change_machine;
 pub mod close_session;
 pub mod commit_write;
 pub mod config_volume;

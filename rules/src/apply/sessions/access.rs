@@ -222,7 +222,7 @@ pub(super) fn check_op_by(
         Op::Found(_) | Op::AddNode(_) | Op::RemoveNode(_) | Op::JoinNode(_) | Op::AdmitNode(_) => denied(),
         Op::RaiseLevel(_) | Op::Seize(_) | Op::Sweep(_) | Op::CountQuotas(_) | Op::CountTotals(_) => denied(),
         Op::GrantAccess(_) | Op::RevokeAccess(_) | Op::EnforceAccess(_) | Op::NoteBackup(_) => denied(),
-        Op::RevokeKey(_) => denied(),
+        Op::RevokeKey(_) | Op::ChangeMachine(_) => denied(),
     }
 }
 
