@@ -5,7 +5,7 @@ use crate::text_file;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::digest::{SHA256, digest};
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// A node that has no `secrets.key` reads the file with this further extension. So copying that one replaces no key.
 #[doc(hidden)]
@@ -47,6 +47,25 @@ impl Key {
     }
 }
 
+/// A line without the quotes and the empty cells that a spreadsheet adds.
+fn cell(line: &str) -> &str {
+    let is_padding = |letter: char| letter.is_whitespace() || matches!(letter, '"' | ',');
+    // At the start of a line, a semicolon begins a comment.
+    line.trim_end_matches(|letter| is_padding(letter) || letter == ';').trim_start_matches(is_padding)
+}
+
+/// The first of these files that can be read, and has the key with this fingerprint.
+#[doc(hidden)]
+pub fn file_with(fingerprint: u32, files: &[PathBuf]) -> Option<PathBuf> {
+    files.iter().find(|file| KeyRing::load(file).is_ok_and(|keys| keys.fingerprints().contains(&fingerprint))).cloned()
+}
+
+/// The fingerprint of the key that has encrypted this value.
+#[doc(hidden)]
+pub fn fingerprint_in(sealed: &[u8]) -> Option<u32> {
+    sealed.first_chunk().copied().map(u32::from_be_bytes)
+}
+
 /// The first key encrypts, and every key decrypts. So a new key is written in front of the old ones.
 #[derive(Default)]
 pub struct KeyRing(Vec<Key>);
@@ -74,10 +93,18 @@ impl KeyRing {
     /// # Errors
     /// The number of the first line that is not a key.
     pub fn parse(text: &str) -> Result<KeyRing, usize> {
-        let lines = text.lines().map(text_file::without_comment).enumerate();
+        let lines = text.lines().map(|line| cell(text_file::without_comment(cell(line)))).enumerate();
         let meant = lines.filter(|(_, line)| !line.is_empty());
         let keys: Vec<_> = meant.map(|(at, line)| Key::parse(line).ok_or(at + 1)).collect::<Result<_, _>>()?;
         if keys.is_empty() { Err(1) } else { Ok(KeyRing(keys)) }
+    }
+
+    /// Adds the keys of this machine's key files. Only for decrypting: they belong to different volumes.
+    #[doc(hidden)]
+    pub fn with_those_of_machine(mut self) -> KeyRing {
+        let rings = crate::machine::key_files().into_iter().filter_map(|file| KeyRing::load(&file).ok());
+        self.0.extend(rings.flat_map(|ring| ring.0));
+        self
     }
 
     pub fn is_empty(&self) -> bool {
@@ -131,6 +158,14 @@ mod tests {
         assert!(one.is_newest(&sealed) && !both.is_newest(&sealed));
         assert_eq!(one.open("here", &sealed[..9]), None);
         assert!(KeyRing::default().seal("here", b"x").is_none());
+    }
+
+    #[test]
+    fn a_key_survives_a_spreadsheet() {
+        for form in ["\"KEY\"", "KEY,,\n,,", "\"# old, new\";\n\"KEY\";\n;", ",KEY\t"] {
+            let keys = KeyRing::parse(&form.replace("KEY", &"1".repeat(64))).expect(form);
+            assert_eq!(keys.fingerprints(), ring("1").fingerprints());
+        }
     }
 
     #[test]

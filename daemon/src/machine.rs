@@ -12,6 +12,9 @@ const FILE: &str = "/etc/holdfast/client.env";
 const FILE_ENV: &str = "HOLDFAST_ENV_FILE";
 /// Variables of other programs are ignored.
 const OURS: &str = "HOLDFAST_";
+/// Settings whose names begin like this name key files. Each is used only for the volumes that need its key.
+#[doc(hidden)]
+pub const KEY_FILE_PREFIX: &str = "HOLDFAST_KEY_FILE_";
 
 fn path() -> PathBuf {
     std::env::var_os(FILE_ENV).map_or_else(|| PathBuf::from(FILE), PathBuf::from)
@@ -51,6 +54,14 @@ pub fn variable(name: &str) -> Option<String> {
 pub fn setting(name: &str) -> Option<String> {
     let (settings, _) = ours(&text_file::read(&path()).ok()?);
     env_file::value_of(&settings, name).map(|setting| setting.value.clone())
+}
+
+/// The key files that the file names now.
+#[doc(hidden)]
+pub fn key_files() -> Vec<PathBuf> {
+    let (settings, _) = ours(&text_file::read(&path()).unwrap_or_default());
+    let named = settings.into_iter().filter(|setting| setting.name.starts_with(KEY_FILE_PREFIX));
+    named.map(|setting| setting.value.into()).collect()
 }
 
 /// The settings of Holdfast, and the mistakes in lines about it. The shell may read the file too.

@@ -99,6 +99,15 @@ pub fn take_key(living: &pb::Storage, backup: &mut Backup) -> bool {
     is_same
 }
 
+/// Whoever can write to the bucket can forge a plain backup. One that follows an encrypted backup is suspect.
+#[doc(hidden)]
+pub fn warn_if_unvouched(chosen: &Backup, all: &[Stored], operator: &dyn crate::Operator) {
+    if !chosen.is_encrypted && all.iter().any(|other| other.backup.is_encrypted && other.backup.made < chosen.made) {
+        let made = chosen.made();
+        operator.remark(&format!("warning: the backup of {made} is not encrypted, although earlier ones are"));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -31,7 +31,8 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::codec::sums::crc32c;
 use holdfast_blocks::object::{self, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::key_ring::{self, KeyRing};
+use holdfast_daemon::machine;
 use holdfast_proto::pb;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,6 +68,15 @@ pub(crate) const REQUESTS_MAX: usize = 16;
 /// Usage, if the file has no key.
 pub fn load_keys(file: Option<&Path>) -> Result<KeyRing, ClientError> {
     file.map_or(Ok(KeyRing::default()), KeyRing::load).map_err(ClientError::Usage)
+}
+
+/// The keys for a volume's backups: those of `file`, unless only a key file of this machine has the volume's key.
+#[doc(hidden)]
+pub fn keys_of(volume: &pb::VolumeSettings, file: Option<&Path>) -> Result<KeyRing, ClientError> {
+    let given = load_keys(file)?;
+    let lacking = volume.backup_key.filter(|key| !given.fingerprints().contains(key));
+    let other = lacking.and_then(|key| key_ring::file_with(key, &machine::key_files()));
+    other.map_or(Ok(given), |other| load_keys(Some(&other)))
 }
 
 /// The storage whose folder is spelled like the one that has the backups of a volume.

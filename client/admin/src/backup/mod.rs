@@ -55,7 +55,7 @@ use holdfast_blocks::replica::named;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
-use store::{Backups, History, Sequence, Stored, load_keys, locate};
+use store::{Backups, History, Sequence, Stored, keys_of, load_keys, locate};
 use tonic::Streaming;
 use unfinished::Bucket;
 
@@ -222,7 +222,7 @@ impl Job {
         let meta = Arc::new(MetaClient::connect(config.clone()).await?);
         let status = meta.volume(volume).await?;
         let settings = status.settings.clone().unwrap_or_default();
-        let keys = Arc::new(load_keys(options.key_file.as_deref())?);
+        let keys = Arc::new(keys_of(&settings, options.key_file.as_deref())?);
         let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), volume, keys.clone())?;
         check_admin(&config).await?;
         let upkeep = upkeep(config, settings.id);

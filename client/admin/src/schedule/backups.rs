@@ -3,6 +3,8 @@
 
 use super::{End, POLL, Runner, before, is_among};
 use crate::backup::copier::{self, Copier};
+use crate::backup::policy::FORGOTTEN;
+use crate::backup::store::keys_of;
 use crate::backup::{self, Job, Options};
 use crate::operator::Unattended;
 use futures::StreamExt;
@@ -12,6 +14,7 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::show::hex;
 use holdfast_proto::pb;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,11 +29,31 @@ struct Target {
     volume: pb::VolumeSettings,
     /// None: into the volume's own bucket.
     replica: Option<pb::Replica>,
+    key: KeyState,
+}
+
+/// A job reads its keys once. It starts again when this changes, so it never goes on without a key that was added.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum KeyState {
+    Plain,
+    Missing,
+    /// With the key of this fingerprint.
+    Encrypts(u32),
+}
+
+impl KeyState {
+    fn of(volume: &pb::VolumeSettings, key_file: Option<&Path>) -> KeyState {
+        let own = keys_of(volume, key_file).unwrap_or_default().fingerprints();
+        match volume.backup_key {
+            Some(needed) if needed != FORGOTTEN && !own.contains(&needed) => KeyState::Missing,
+            _ => own.first().copied().map_or(KeyState::Plain, KeyState::Encrypts),
+        }
+    }
 }
 
 impl Target {
-    fn id(&self) -> (u32, Option<u64>) {
-        (self.volume.id, self.replica.as_ref().map(|replica| replica.id))
+    fn id(&self) -> (u32, Option<u64>, KeyState) {
+        (self.volume.id, self.replica.as_ref().map(|replica| replica.id), self.key)
     }
 
     fn label(&self) -> String {
@@ -103,7 +126,12 @@ impl Runner<'_> {
         for volume in listed.volumes.iter().filter(|volume| !is_among(&self.options.excluded, volume)) {
             let home = (!is_among(&self.options.without_backups, volume)).then_some(None);
             let replicas = listed.replicas.iter().filter(|replica| replica.volume == volume.id).cloned().map(Some);
-            targets.extend(home.into_iter().chain(replicas).map(|replica| Target { volume: volume.clone(), replica }));
+            let key = KeyState::of(volume, self.options.backup_key.as_deref());
+            targets.extend(home.into_iter().chain(replicas).map(|replica| Target {
+                volume: volume.clone(),
+                replica,
+                key,
+            }));
         }
         Ok(targets)
     }
@@ -128,7 +156,7 @@ impl Runner<'_> {
         }
     }
 
-    async fn begin(&self, Target { volume, replica }: &Target) -> Result<Begun, ClientError> {
+    async fn begin(&self, Target { volume, replica, .. }: &Target) -> Result<Begun, ClientError> {
         // The operator may have changed them since the last attempt.
         let volume = &self.meta.settings(&volume.name).await?;
         let (config, key_file) = (self.config.clone(), self.options.backup_key.clone());

@@ -2,7 +2,7 @@
 //! machine with a wrong key yields to one with the right key, and still does all other work while it is alone.
 
 use crate::backup::policy::FORGOTTEN;
-use crate::backup::store::load_keys;
+use crate::backup::store::keys_of;
 use holdfast_proto::pb;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -28,14 +28,13 @@ impl MissingKeys {
 
     /// `volumes` must be all of the cluster, so that the counts of processes with different flags are comparable.
     pub fn count(&self, key_file: Option<&Path>, volumes: &[pb::VolumeSettings]) -> u32 {
-        // Each backup reports a file that cannot be read.
-        let own = load_keys(key_file).unwrap_or_default().fingerprints();
         let existing: BTreeSet<u32> = volumes.iter().map(|volume| volume.id).collect();
         let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         refused.retain(|id| existing.contains(id));
         let is_missing = |volume: &&pb::VolumeSettings| match volume.backup_key {
             None | Some(FORGOTTEN) => refused.contains(&volume.id),
-            Some(fingerprint) => !own.contains(&fingerprint),
+            // Each backup reports a file that cannot be read.
+            Some(key) => !keys_of(volume, key_file).unwrap_or_default().fingerprints().contains(&key),
         };
         volumes.iter().filter(is_missing).count() as u32
     }

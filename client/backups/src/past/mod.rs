@@ -25,6 +25,7 @@ use holdfast_blocks::keys::volume_prefix;
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::machine;
 use holdfast_proto::custody::{DEFAULT_RETENTION, HOUR_S};
 use holdfast_proto::pb;
 use holdfast_rules::apply::volumes::check_settings;
@@ -80,11 +81,7 @@ impl Past {
         operator: &dyn Operator,
     ) -> Result<Past, ClientError> {
         let volume = place.volume;
-        let keys = match &request.backup_key {
-            KeyFile::None => KeyRing::default(),
-            KeyFile::IfNeeded(path) | KeyFile::Chosen(path) => load_keys(Some(path))?,
-        };
-        let backups = Backups::open(&place.storage, volume, keys)?.avoiding(damaged);
+        let backups = Backups::open(&place.storage, volume, keys_in(&request.backup_key)?)?.avoiding(damaged);
         let listed = backups.store.list("").await.map_err(|error| place.no_backups(&format!(" ({error})")))?;
         objects::check_manifests(&listed)?;
         let mut all = backups.stored_among(listed.clone()).await?;
@@ -98,6 +95,9 @@ impl Past {
         let survey = Survey::new(all.clone(), &listed);
         let review = move |choice: &mut Choice| survey.review(choice, request.at, operator);
         let Choice { backup, changes, .. } = request.choose(&mut all, volume, place.living.as_ref(), review)?;
+        if request.backup_key == KeyFile::None {
+            crate::choice::warn_if_unvouched(&backup, &all, operator);
+        }
         let backups = with_fitting_key(backups, &backup, &request.backup_key, operator)?;
         let settings = place.settings(&backup, &all)?;
         let hold_id = request.pinned.as_ref().map_or_else(random::number, |pinned| pinned.hold_id);
@@ -196,6 +196,13 @@ impl Place<'_> {
     }
 }
 
+fn keys_in(file: &KeyFile) -> Result<KeyRing, ClientError> {
+    match file {
+        KeyFile::None => Ok(KeyRing::default()),
+        KeyFile::IfNeeded(path) | KeyFile::Chosen(path) => load_keys(Some(path)),
+    }
+}
+
 fn with_fitting_key(
     backups: Backups,
     backup: &Backup,
@@ -203,6 +210,12 @@ fn with_fitting_key(
     operator: &dyn Operator,
 ) -> Result<Backups, ClientError> {
     let made = backup.made();
+    if backup.is_encrypted && !matches!(key, KeyFile::Chosen(_)) && !machine::key_files().is_empty() {
+        let keys = keys_in(key)?.with_those_of_machine();
+        if !keys.is_empty() {
+            return Ok(backups.with_keys(keys));
+        }
+    }
     let problem = match (backup.is_encrypted, key) {
         (true, KeyFile::None) => "is encrypted: name the file with its key, by --backup-key or HOLDFAST_BACKUP_KEY",
         (false, KeyFile::Chosen(_)) => "is not encrypted: leave out --backup-key",

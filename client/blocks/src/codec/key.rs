@@ -8,7 +8,8 @@ use super::juicefs_key::JuicefsKey;
 use crate::keys::BlockName;
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::key_ring::{self, KeyRing};
+use holdfast_daemon::machine;
 use holdfast_proto::pb;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -72,11 +73,23 @@ impl From<KeyError> for ClientError {
 }
 
 impl Cipher {
-    /// That of a volume. None: the volume is not encrypted.
+    /// That of a volume. None: the volume is not encrypted. Unless a file was chosen, the key may also be in one that
+    /// `holdfast init`, `join` or `attach` has recorded for this machine.
     ///
     /// # Errors
     /// There is no key, it is the wrong one, or one was chosen for a volume without encryption.
     pub fn open(storage: &pb::Storage, file: &KeyFile) -> Result<Option<Arc<Cipher>>, KeyError> {
+        let opened = Cipher::open_with(storage, file);
+        if opened.is_err()
+            && !matches!(file, KeyFile::Chosen(_))
+            && let Some(path) = fingerprint(storage).and_then(|key| key_ring::file_with(key, &machine::key_files()))
+        {
+            return Cipher::open_with(storage, &KeyFile::Chosen(path));
+        }
+        opened
+    }
+
+    fn open_with(storage: &pb::Storage, file: &KeyFile) -> Result<Option<Arc<Cipher>>, KeyError> {
         let (text, path) = match (storage.options.get(DATA_KEY), file) {
             (None, KeyFile::Chosen(_)) => return Err(KeyError::NotNeeded),
             (None, _) => return Ok(None),
@@ -103,6 +116,12 @@ impl Cipher {
     pub fn of(storage: &pb::Storage) -> Result<Option<Arc<Cipher>>, ClientError> {
         Ok(Cipher::open(storage, &KeyFile::or_variable(None))?)
     }
+}
+
+/// The fingerprint of the key of the users. None: the volume is not encrypted.
+#[doc(hidden)]
+pub fn fingerprint(storage: &pb::Storage) -> Option<u32> {
+    key_ring::fingerprint_in(&base64::decode(split_key(storage.options.get(DATA_KEY)?).0)?)
 }
 
 fn juicefs_key(cipher: &Cipher, text: &str, algorithm: &str) -> Option<JuicefsKey> {

@@ -13,7 +13,7 @@ use super::replicas::Replicas;
 use super::unreadable::store_answers;
 use crate::backup::catalog::{Catalog, Contents, is_absent};
 use crate::backup::records::Record;
-use crate::backup::store::{BACKUPS_PREFIX, Backup, Backups, load_keys};
+use crate::backup::store::{BACKUPS_PREFIX, Backup, Backups, keys_of};
 use crate::backup::{older_levels, sparse};
 use crate::inspection::Inspection;
 use crate::time;
@@ -89,7 +89,7 @@ pub(super) async fn check(
     let mut report = Report::default();
     // Most of the check needs no key.
     let warn = |error: &ClientError| volume.operator.remark(&format!("warning: {error}"));
-    let keys = Arc::new(load_keys(options.key_file.as_deref()).inspect_err(warn).unwrap_or_default());
+    let keys = Arc::new(keys_of(&volume.settings, options.key_file.as_deref()).inspect_err(warn).unwrap_or_default());
     let places = std::iter::once(None).chain(replicas.replicas.iter().map(Some));
     for (replica, holder) in places.zip(&replicas.holders) {
         let status = &volume.meta.volume(&volume.settings.name).await?;

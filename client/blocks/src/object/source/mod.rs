@@ -157,6 +157,15 @@ impl Source {
         })
     }
 
+    /// The same. A bucket leaves out the keys that do not begin with `prefix`, which need not end with a slash.
+    #[doc(hidden)]
+    pub fn list_narrowed(&self, prefix: &str) -> Listing<'_> {
+        match &self.backend {
+            Backend::Server(server) if self.is_bucket() => Listing::of_server(server, prefix),
+            _ => self.list(),
+        }
+    }
+
     /// How long a read of `len` bytes takes on a free line, as far as it was measured.
     pub fn read_time(&self, len: u64) -> Option<Duration> {
         self.requests.line.read_time(len)
