@@ -16,6 +16,8 @@ const POLL: Duration = Duration::from_millis(50);
 const WATCH_EVERY: Duration = Duration::from_millis(500);
 /// For the children of a killed run to stop.
 const ORPHANS_WAIT_MAX: Duration = Duration::from_secs(90);
+/// A child of a killed run has the lock of its parent until it executes its program.
+const EXEC_WAIT_MAX: Duration = Duration::from_secs(2);
 /// A longer log becomes NAME.log.1.
 const LOG_BYTES_MAX: u64 = 16 << 20;
 /// Variables that would lead a child to another cluster.
@@ -58,20 +60,27 @@ fn terminate(child: &mut Child) {
     }
 }
 
+fn lock_within(file: &File, timeout: Duration) -> bool {
+    let began = Instant::now();
+    while file.try_lock().is_err() {
+        if began.elapsed() > timeout {
+            return false;
+        }
+        std::thread::sleep(POLL);
+    }
+    true
+}
+
 impl Locks {
     fn take(dir: &Path) -> Result<Locks, ClientError> {
         let busy = |what: &str| Err(ClientError::Failed(format!("{what} in {}: stop that first", dir.display())));
         let own = open_to_append(&dir.join(".init.lock"))?;
-        if own.try_lock().is_err() {
+        if !lock_within(&own, EXEC_WAIT_MAX) {
             return busy("`holdfast init` is running already");
         }
         let of_children = open_to_append(&dir.join(".services.lock"))?;
-        let began = Instant::now();
-        while of_children.try_lock().is_err() {
-            if began.elapsed() > ORPHANS_WAIT_MAX {
-                return busy("a process of the last `holdfast init` still runs");
-            }
-            std::thread::sleep(POLL);
+        if !lock_within(&of_children, ORPHANS_WAIT_MAX) {
+            return busy("a process of the last `holdfast init` still runs");
         }
         Ok(Locks { _of_this_process: own, of_children })
     }
@@ -176,6 +185,9 @@ fn rotate(log: &Path) {
 
 impl Services for Foreground {
     fn start(&mut self, service: &Service) -> Result<(), ClientError> {
+        if self.children.iter().any(|(running, _)| running == service) {
+            return Ok(());
+        }
         let mut command = self.command(service);
         let log = self.log(service);
         let locks = match &self.locks {
