@@ -2,6 +2,7 @@
 
 use crate::records::number;
 use holdfast_admin::authority::{self, Authority, subject::Subject};
+use holdfast_admin::install::{Invitation, armor};
 use holdfast_admin::storage::names as store_names;
 use holdfast_backups::bucket::key_exports;
 use holdfast_daemon::certificate::Identity;
@@ -124,6 +125,20 @@ fn certificates_that_are_renewed() {
     // It has no encoder: no input may panic, or take much memory.
     let read = |bytes: &[u8]| Subject::of(bytes).map(|_| bytes.to_vec()).ok_or_else(|| "refused".to_owned());
     Decoder { name: "subject", law: Law::Normal, cases: 2000, valid: &|_| made.to_vec(), read: &read }.run();
+}
+
+#[test]
+fn invitations() {
+    let valid = |random: &mut StdRng| {
+        armor::encode(format!("{{\"holdfast_invitation\": {}}}", number(random)).as_bytes()).into_bytes()
+    };
+    let read = |bytes: &[u8]| {
+        let text = String::from_utf8_lossy(bytes);
+        assert!(Invitation::parse(&text).is_err(), "it has no certificate");
+        assert!(Invitation::parse(&format!("{text}\"holdfast_invitation\"{text}")).is_err());
+        Ok(armor::encode(&armor::decode(&text)?).into_bytes())
+    };
+    Decoder { name: "invitation", law: Law::Normal, cases: 2000, valid: &valid, read: &read }.run();
 }
 
 #[test]

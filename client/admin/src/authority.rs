@@ -159,6 +159,16 @@ impl Authority {
         self.sign(&self.issuer()?, &params, &subject.key, &path)
     }
 
+    /// The same certificate for `days` from now. The caller must have verified the old one. Writes no file.
+    pub(crate) fn extend(&self, old: &CertificateDer<'_>, days: u32) -> Result<CertificateDer<'static>, ClientError> {
+        let unreadable = || ClientError::Failed("the certificate cannot be read, so it is not renewed".to_owned());
+        let owner = Identity::of(old).map_err(|_| unreadable())?;
+        let subject = Subject::of(old).ok_or_else(unreadable)?;
+        let issuer = self.issuer()?;
+        let signed = owner_params(&owner, &subject.hosts, days).and_then(|new| new.signed_by(&subject.key, &issuer));
+        Ok(signed.map_err(|error| failed(&self.dir, error))?.der().clone())
+    }
+
     fn issuer(&self) -> Result<Issuer<'static, KeyPair>, ClientError> {
         let key = self.path("ca", "key");
         let text = pem_file::read(&key, Wanted::Key).map_err(|error| match error.kind() {
@@ -191,12 +201,22 @@ impl Authority {
     }
 }
 
+pub(crate) fn new_key() -> Result<KeyPair, ClientError> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+        .map_err(|error| ClientError::Failed(format!("cannot make a key: {error}")))
+}
+
+/// The key id that all certificates of this key have.
+pub(crate) fn id_of(key: &KeyPair) -> Option<String> {
+    certificate::key_id(valid_for(0).self_signed(key).ok()?.der())
+}
+
 /// Reads the key, or creates one.
 pub(crate) fn key_of(path: &Path) -> Result<KeyPair, ClientError> {
     match pem_file::read(path, Wanted::Key) {
         Ok(text) => KeyPair::from_pem(&text).map_err(|error| failed(path, error)),
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| failed(path, error))?;
+            let key = new_key()?;
             write(path, &key.serialize_pem(), PRIVATE)?;
             Ok(key)
         }

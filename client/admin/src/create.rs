@@ -54,9 +54,21 @@ pub async fn create(
     options: &Options,
     operator: &dyn Operator,
 ) -> Result<pb::VolumeSettings, ClientError> {
+    create_with(config, name, options, None, operator).await
+}
+
+/// The same, with the fingerprint of the key of backups. No machine without that key makes the first backup.
+pub(crate) async fn create_with(
+    config: MetaConfig,
+    name: &str,
+    options: &Options,
+    backup_key: Option<u32>,
+    operator: &dyn Operator,
+) -> Result<pb::VolumeSettings, ClientError> {
     let meta = Arc::new(MetaClient::connect(config).await?);
     refuse_existing(&meta, name).await?;
     let mut settings = new_settings(name, options, operator)?;
+    settings.backup_key = backup_key;
     prove_new(&mut settings, meta.level(), operator).await?;
     place::tune(&mut settings).await;
     prove_backups(&settings, operator).await?;

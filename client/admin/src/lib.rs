@@ -21,6 +21,8 @@ pub mod install;
 #[doc(hidden)]
 pub mod keys;
 pub mod load;
+#[doc(hidden)]
+pub mod machines;
 mod objects;
 #[doc(hidden)]
 pub mod owner;

@@ -51,7 +51,7 @@ impl Options {
             || store.region.is_some()
     }
 
-    fn renews_credentials(&self) -> bool {
+    pub(crate) fn renews_credentials(&self) -> bool {
         let store = &self.store;
         let named = store.machine_credentials
             || store.credentials_file.is_some()

@@ -72,6 +72,14 @@ enum Command {
     Invite(install::invite::Args),
     /// Add this machine to a cluster, with its invitation
     Join(install::join::Args),
+    /// Mount a volume on this machine, now and at each boot
+    Attach(install::attach::Args),
+    /// Remove the mount of a volume from this machine, with its unit
+    Detach(install::detach::Args),
+    /// Take this machine out of its cluster, with its units and mount points
+    Leave(install::leave::Args),
+    /// Renew this machine's certificate, and update its list of nodes
+    Renew(install::renew::Args),
     /// List all that puts data or availability at risk, each with its remedy
     Doctor(doctor::Args),
     /// Create a volume on an object store
@@ -194,6 +202,10 @@ impl Command {
             Command::Doctor(args) => doctor::run(&args),
             Command::Invite(args) => install::invite::run(args),
             Command::Join(args) => install::join::run(&args),
+            Command::Attach(args) => install::attach::run(&args),
+            Command::Detach(args) => install::detach::run(&args),
+            Command::Leave(args) => install::leave::run(&args),
+            Command::Renew(args) => install::renew::run(args),
             Command::Format(args) => volumes::format::run(args),
             Command::Status(args) => volumes::status::run(args),
             Command::Volumes(args) => volumes::list::run(&args),

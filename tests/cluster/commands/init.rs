@@ -1,4 +1,7 @@
-//! `holdfast init --dir`. tests/suites/machines/init.sh has the form with systemd, and `invite` and `join`.
+//! `holdfast init --dir`. tests/suites/machines/init.sh has the form with systemd.
+
+mod invitations;
+mod keys;
 
 use holdfast_tests::mount::{detach, is_mounted};
 use holdfast_tests::process::{self, Ended, wait_for};
@@ -13,6 +16,8 @@ const RESTORE: [&str; 4] = ["--bucket", "./bucket", "--restore", "--yes"];
 struct Home {
     root: PathBuf,
     dir: PathBuf,
+    /// Or `--all`.
+    volume: &'static str,
 }
 
 impl Home {
@@ -21,11 +26,15 @@ impl Home {
         unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace");
         assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().expect("ip runs").success());
         let root = process::scratch_dir("init");
-        Home { dir: root.join("Jo's files #1"), root }
+        Home { dir: root.join("Jo's files #1"), root, volume: "data" }
+    }
+
+    fn beside(&self, dir: &str) -> Home {
+        Home { root: self.root.clone(), dir: self.root.join(dir), volume: self.volume }
     }
 
     fn path(&self, relative: &str) -> PathBuf {
-        self.dir.join("mnt/data").join(relative)
+        self.dir.join("mnt").join(self.volume).join(relative)
     }
 
     fn holdfast(&self, args: &[&str]) -> Command {
@@ -35,7 +44,7 @@ impl Home {
     }
 
     fn init(&self, flags: &[&str]) -> Command {
-        let mut command = self.holdfast(&["init", "data", "--dir"]);
+        let mut command = self.holdfast(&["init", self.volume, "--dir"]);
         command.arg(&self.dir).args(flags).env("HOLDFAST_META", "holdfast://127.0.0.1:1/other");
         command
     }
@@ -97,7 +106,7 @@ fn one_command_gives_a_volume_with_a_trash_and_a_backup_and_resumes_it() {
     home.running(&[], || assert_eq!(fs::read_to_string(home.path("kept")).unwrap(), "kept"));
     process::run(home.init(&["--bucket", "./other"])).refused(1, "exists already");
 
-    let moved = Home { root: home.root.clone(), dir: home.root.join("moved") };
+    let moved = home.beside("moved");
     fs::rename(&home.dir, &moved.dir).unwrap();
     process::run(moved.init(&[])).refused(1, "move it back");
 }

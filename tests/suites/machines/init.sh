@@ -1,6 +1,7 @@
 # shellcheck shell=bash disable=SC2154,SC2016
-# The path of docs/operate/install.md under a writer: `init`, a reboot, two nodes and a client join, the first machine
-# is destroyed and replaced, all machines are lost, and `init --restore`. tests/suites/machines.sh sources this file.
+# The path of docs/operate/install.md under a writer: `init`, a reboot, two nodes and a client join, the first month,
+# the first machine is destroyed and replaced, all machines are lost, and `init --restore`.
+# tests/suites/machines.sh sources this file.
 
 # by_install_page MACHINE WORDS [FLAG...]: runs a block of the page with the test's credentials, and more flags at its end.
 by_install_page() {
@@ -110,6 +111,8 @@ growth() {
   check "and refused" refused revoked joins meta2
   check "nothing was installed" is_untouched meta2
   check "a new invitation" invite meta1 meta2.example.net
+  check "it does not fit another address" refused 'no address of this machine' joins meta3
+  check "and installs nothing there" is_untouched meta3
   check "the second node joins, after kills" joins_after_kills meta2
   check "its invitation serves no other machine" refused 'in use' joins meta3
   check "it does not vote" sees_voters meta1 1
@@ -120,6 +123,61 @@ growth() {
   check "the writer has gone on" goes_on meta1
   check "no other installation is overwritten" refused 'another installation' joins client1
   check "the authority is kept elsewhere" save_authority
+}
+
+# copy_key NAME MACHINE
+copy_key() { inside meta1 scp -pq "/etc/holdfast/$1" "root@$2.example.net:/etc/holdfast/"; }
+has_only_encrypted_backups() {
+  local manifests=("$machines"/objects/my-bucket/backup-payroll/*/whole.json)
+  [ -e "${manifests[0]}" ] && ! grep -L 'encrypted": true' "${manifests[@]}" | grep .
+}
+has_no_units() { inside "$1" bash -c '! find /etc/systemd/system /mnt | grep -E "holdfast|metad|/mnt/"'; }
+runs_upkeep_elsewhere() { inside meta1 holdfast status data | grep -E 'meta[23].*, process'; }
+hands_upkeep_over() {
+  inside meta1 systemctl stop holdfast-upkeep && within 60 runs_upkeep_elsewhere &&
+    inside meta1 systemctl start holdfast-upkeep
+}
+renews_by_itself() {
+  inside meta1 bash -euc 'cd /etc/holdfast/setup/authority
+    holdfast cert client client1 --dir . --days 3 >/dev/null
+    scp -q client1.pem root@client1.example.net:/etc/holdfast/client.pem' &&
+    inside client1 bash -euc 'systemctl is-active --quiet holdfast-renew.timer
+      systemctl start holdfast-renew
+      openssl x509 -checkend 60000000 -in /etc/holdfast/client.pem'
+}
+replaces_store_keys() {
+  s3_key=${s3_key/TESTACCESS/TESTACCESS2}
+  echo HOLDFASTTESTACCESS >"$machines/objects.disabled"
+  by_install_page meta1 'holdfast init'
+}
+
+first_month() {
+  check "another node runs the upkeep" hands_upkeep_over
+  check "a second volume with keys" by_install_page meta1 'init payroll'
+  check "no node has made a plain backup of it" has_only_encrypted_backups
+  check "no client mounts it without its key" refused 'lacks the data key' inside client1 holdfast attach payroll
+  check "the client gets the key" copy_key payroll.key client1
+  check "and mounts it" by_install_page client1 'holdfast attach'
+  check "a node leaves" inside meta3 holdfast leave --yes
+  check "with its units and mount points" has_no_units meta3
+  check "it is invited again" invite meta1 meta3.example.net
+  check "it needs the backup key" refused 'lacks the backup key' joins meta3
+  check "it gets that" copy_key payroll-backup.key meta3
+  check "and joins without the data key" joins meta3
+  check "a mounted volume is not removed" refused 'there first' inside meta1 holdfast detach payroll --destroy --yes
+  check "the client detaches it" inside client1 holdfast detach payroll
+  check "the volume is removed" inside meta1 holdfast detach payroll --destroy --yes
+  check "and its backups" rm -r "$machines/objects/my-bucket/backup-payroll"
+  check "a user" inside meta1 useradd ann
+  check "gets a directory and snapshots" by_install_page meta1 'install -d'
+  check "and writes there" inside meta1 runuser -u ann touch /mnt/data/ann/file
+  check "a certificate renews itself" renews_by_itself
+  check "the client leaves" inside client1 holdfast leave --yes
+  check "without a trace in systemd" has_no_units client1
+  check "it gets another invitation" invite meta1 --client client1
+  check "and is back" joins client1
+  check "init takes new keys of the store" replaces_store_keys
+  check "the writer uses them" goes_on meta1
 }
 
 losses() {
@@ -133,8 +191,11 @@ losses() {
   check "another node gets the authority" inside meta2 tar -C /etc/holdfast -xf shared/setup.tar
   check "and invites" invite meta2 meta1.example.net
   check "the new machine joins" joins meta1
+  check "another node is destroyed" destroy meta3
+  check "and removed" inside meta2 holdfast invite meta3.example.net --remove
+  check "two nodes vote" sees_voters meta2 2
   check "the backup has followed" is_backed_up
-  check "all machines are lost" destroy "${nodes[@]}" client1
+  check "all machines are lost" destroy meta1 meta2 client1
   check "a new machine" new_machines client1
   check "init --restore" by_install_page client1 --restore --yes --advertise localhost
   check "the files are back" has_files client1 "$machines/backed-up"
@@ -150,5 +211,6 @@ run_init() {
   check "an S3 server" start_s3
   first_machine
   growth
+  first_month
   losses
 }

@@ -1,28 +1,40 @@
-//! What `init`, `invite` and `join` find out about a bucket before they change anything.
+//! What `init`, `invite` and `join` find out about a bucket, its backups and its credentials.
 
-use super::{Init, Layout, refuse};
-use crate::backup::store::{BACKUPS_PREFIX, Backups, load_keys, locate};
+use super::keys::{Keys, Kind};
+use super::{Init, Layout, Work, refuse};
+use crate::backup::store::{BACKUPS_PREFIX, Backup, Backups, locate};
+use crate::operator::Unattended;
 use crate::setup::nodes::is_loopback;
 use crate::setup::{failed, make_dir};
+use crate::storage::credentials::gather;
 use crate::storage::reach::{self, directory, hasty};
 use crate::storage::read_bucket_quietly;
-use crate::{Operator, create};
-use holdfast_blocks::codec::cipher::Cipher;
-use holdfast_blocks::codec::key::KeyFile;
+use crate::{Operator, create, reconfigure, restore, storage, time};
+use holdfast_blocks::codec::formats::is_encrypted;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::spelling;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::key_ring::{self, KeyRing};
+use holdfast_daemon::show::hex;
 use holdfast_proto::pb;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const MOVING: &str = "move it to a shared bucket first (docs/operate/moving.md)";
 /// The unit of upkeep has its own temporary directories, and the others are read-only for it.
 const HIDDEN_FROM_UNITS: [&str; 5] = ["/tmp", "/var/tmp", "/usr", "/boot", "/etc"];
+/// A backup that was written within so many seconds suggests that its cluster still runs.
+const FRESH_S: i64 = 120;
 
 /// The credentials must work. The bucket must have backups of the name for a restore, and none for a new volume.
-pub(super) async fn check_for(layout: &Layout, init: &Init, operator: &dyn Operator) -> Result<(), ClientError> {
+/// Returns the file with the key of the backups.
+pub(super) async fn check_for(
+    layout: &Layout,
+    init: &Init,
+    choice: &restore::Request,
+    keys: &Keys,
+    operator: &dyn Operator,
+) -> Result<Option<PathBuf>, ClientError> {
     let Init { name, volume, .. } = init;
-    let keys = load_keys(init.backup_key.as_deref())?;
     let mut settings = create::new_settings(name, volume, operator)?;
     if let Some(dir) = settings.storage.as_ref().and_then(directory) {
         if layout.is_system() && HIDDEN_FROM_UNITS.iter().any(|hidden| dir.starts_with(hidden)) {
@@ -38,20 +50,78 @@ pub(super) async fn check_for(layout: &Layout, init: &Init, operator: &dyn Opera
     prove(&mut settings, operator).await?;
     let storage = locate(hasty(settings.storage.unwrap_or_default()), &volume.bucket.url, name, operator).await?;
     let lacks_folder = directory(&storage).is_some_and(|dir| !dir.join(format!("{BACKUPS_PREFIX}{name}")).exists());
-    let has_backups = !lacks_folder && !Backups::open(&storage, name, keys)?.stored().await?.is_empty();
+    let backups =
+        if lacks_folder { Vec::new() } else { Backups::open(&storage, name, KeyRing::default())?.list().await? };
     let url = &storage.url;
-    match (has_backups, init.restores) {
+    match (!backups.is_empty(), init.restores) {
         (true, false) => refuse(format!(
             "{url} has backups of a volume \"{name}\": if its nodes are lost, `holdfast init --restore` brings it back; \
              if they run, use `holdfast invite` and `join`; for a new volume, choose another name"
         )),
-        (false, true) => refuse(format!("{url} has no backup of a volume \"{name}\": check the name and --bucket")),
-        (true, true) if !init.is_confirmed => {
-            let question = format!("are you sure that no other cluster uses the volume \"{name}\"?");
-            if operator.confirm(&question)? { Ok(()) } else { refuse("nothing was changed".to_owned()) }
+        (false, true) => Err(restore::names::none_of(name, &storage, None).await),
+        (false, false) => Ok(init.backup_key.clone()),
+        (true, true) => {
+            let key_file = match &init.backup_key {
+                Some(given) => Some(given.clone()),
+                None => key_of_backups(&storage, name, &backups, choice, keys).await?,
+            };
+            confirm_restore(init, &backups, operator).map(|()| key_file)
         }
-        _ => Ok(()),
     }
+}
+
+/// The file with the key of the backup that a restore will most likely take.
+async fn key_of_backups(
+    storage: &pb::Storage,
+    name: &str,
+    backups: &[Backup],
+    choice: &restore::Request,
+    keys: &Keys,
+) -> Result<Option<PathBuf>, ClientError> {
+    let is_wanted = |backup: &&Backup| {
+        choice.at.is_none_or(|at| backup.made <= at) && backup.uuid.starts_with(choice.uuid.as_deref().unwrap_or(""))
+    };
+    let mut damage = None;
+    for backup in backups.iter().rev().filter(is_wanted).take_while(|backup| backup.is_encrypted) {
+        let Some(part) = backup.parts.last() else { continue };
+        let object = format!("{}/{part}", backup.name());
+        match Backups::open(storage, name, KeyRing::default())?.body(&object).await {
+            Ok(sealed) => {
+                let file = key_ring::fingerprint_in(&sealed).and_then(|key| key_ring::file_with(key, &keys.files));
+                return file.map(Some).ok_or_else(|| keys.lacking(name, Kind::Backup));
+            }
+            Err(error) => damage = Some(error),
+        }
+    }
+    damage.map_or(Ok(None), Err)
+}
+
+fn confirm_restore(init: &Init, backups: &[Backup], operator: &dyn Operator) -> Result<(), ClientError> {
+    let name = &init.name;
+    let written = backups.iter().map(|backup| backup.changes_until.unwrap_or(backup.made)).max().unwrap_or(0);
+    let age_s = time::now().saturating_sub(written).max(0);
+    if age_s < FRESH_S {
+        operator.tell(&format!(
+            "Warning: the newest backup of volume {name} is only {age_s} s old, so its cluster may still run. If it \
+             does, use `holdfast invite` and `join`."
+        ));
+    }
+    let question = format!("are you sure that no other cluster uses the volume \"{name}\"?");
+    if init.is_confirmed || operator.confirm(&question)? { Ok(()) } else { refuse("nothing was changed".to_owned()) }
+}
+
+/// The names of the volumes that have backups in a bucket. Fails if there are none.
+pub fn restorable<'a>(bucket: &'a storage::BucketOptions, operator: &'a dyn Operator) -> Work<'a, Vec<String>> {
+    Box::pin(async move {
+        let mut storage = hasty(bucket.storage(operator)?);
+        let region = storage::credentials::usual_region(&storage);
+        storage.options.extend(region.map(|region| ("region".to_owned(), region)));
+        let names = restore::names::all(&storage).await?;
+        if names.is_empty() {
+            return refuse(format!("{} has no backup of any volume: check --bucket", storage.url));
+        }
+        Ok(names.into_iter().collect())
+    })
 }
 
 /// The volume will get another UUID, so the folder of this test must not stay in a directory.
@@ -63,13 +133,65 @@ async fn prove(settings: &mut pb::VolumeSettings, operator: &dyn Operator) -> Re
     made.map_or(Ok(()), |folder| std::fs::remove_dir_all(&folder).map_err(|error| failed(&folder, &error)))
 }
 
-/// A repeated `init` must not seem to have moved or encrypted the volume.
-pub(super) fn check_same(
+/// For a repeated `init`. Stores new credentials, and fails if the volume's credentials do not work.
+pub(super) async fn check_existing(
     layout: &Layout,
     init: &Init,
-    storage: &pb::Storage,
+    volume: &pb::VolumeSettings,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
+    let name = &init.name;
+    let stored = volume.storage.clone().unwrap_or_default();
+    check_same(layout, init, &stored, operator)?;
+    if init.restores {
+        operator.remark(&format!(
+            "note: volume {name} exists, so nothing is restored; `holdfast restore {name} --as NAME --at TIME` makes a \
+             second volume of an earlier state"
+        ));
+    }
+    if directory(&stored).is_some() {
+        return Ok(());
+    }
+    let store = init.volume.bucket.store.clone();
+    let mut given = stored.clone();
+    given.secrets.clear();
+    let has_others =
+        gather(&mut given, &store, &Unattended).is_ok() && !given.secrets.is_empty() && given.secrets != stored.secrets;
+    let mut change = reconfigure::Options { store, ..Default::default() };
+    // Without --bucket, the variables of the environment may be meant for something else.
+    let names_bucket = Path::new(&init.volume.bucket.url) != layout.objects;
+    if !(change.renews_credentials() || (has_others && names_bucket)) {
+        let Err(error) = storage::prove(volume, operator).await else {
+            if has_others {
+                operator
+                    .remark(&format!("note: volume {name} keeps its credentials; add --bucket to store the new ones"));
+            }
+            return Ok(());
+        };
+        if !has_others {
+            return refuse(format!(
+                "the bucket of volume {name} fails ({error}): repair it, or repeat this command with new credentials"
+            ));
+        }
+    }
+    change.update_credentials = true;
+    Box::pin(reconfigure::reconfigure(layout.cluster()?, name, &change, operator)).await?;
+    operator.tell(&format!("Volume {name} now uses the given credentials of its bucket."));
+    Ok(())
+}
+
+/// Whether the volume has a backup key, but its newest backup is from before that.
+pub(super) async fn lacks_encrypted_backup(volume: &pb::VolumeSettings) -> Result<bool, ClientError> {
+    if Kind::Backup.fingerprint(volume).is_none() {
+        return Ok(false);
+    }
+    let storage = hasty(volume.storage.clone().unwrap_or_default());
+    let all = Backups::open(&storage, &volume.name, KeyRing::default())?.list().await?;
+    Ok(all.iter().rfind(|backup| backup.uuid == hex(&volume.uuid)).is_none_or(|newest| !newest.is_encrypted))
+}
+
+/// A repeated `init` must not seem to have moved or encrypted the volume.
+fn check_same(layout: &Layout, init: &Init, storage: &pb::Storage, operator: &dyn Operator) -> Result<(), ClientError> {
     let Init { name, volume, .. } = init;
     let mut given = pb::Storage { url: volume.bucket.url.clone(), ..storage.clone() };
     let is_readable = read_bucket_quietly(&mut given, &volume.bucket.kind, &volume.bucket.store).is_ok();
@@ -81,7 +203,7 @@ pub(super) fn check_same(
             "volume \"{name}\" exists already, in {url}: leave out --bucket, or choose another name"
         ));
     }
-    if volume.encrypt_key.is_some() && matches!(Cipher::open(storage, &KeyFile::None), Ok(None)) {
+    if volume.encrypt_key.is_some() && !is_encrypted(storage) {
         operator.remark(&format!("warning: volume {name} exists without encryption, which cannot be added"));
     }
     Ok(())

@@ -1,7 +1,7 @@
-//! Reads and writes the configuration of an installation. No key and no setting of the operator is overwritten: later
-//! runs change only a renewed certificate, the lists of nodes, and `init`.
+//! Reads and writes the configuration of an installation. No setting of the operator is overwritten: later runs change
+//! only the machine's certificate and its key, the lists of nodes and of key files, and `init`.
 
-use super::layout::SYSTEM_CONFIG;
+use super::layout::{SYSTEM_CONFIG, quotable};
 use super::options::{KEY_VARIABLES, KeyFiles};
 use super::{Invitation, Layout, refuse};
 use crate::authority::{self, Authority, PRIVATE};
@@ -9,13 +9,15 @@ use crate::setup::node_config::NodeConfig;
 use crate::setup::nodes::{self, Node};
 use crate::setup::{AUTHORITY_DAYS, SEALING_KEY, SHARED, failed, make_dir, read};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::{certificate, env_file};
+use holdfast_daemon::certificate::{self, Identity};
+use holdfast_daemon::env_file;
+use holdfast_daemon::machine::KEY_FILE_PREFIX;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::renewal;
 use std::fs::{File, Permissions, TryLockError};
 use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const ADMIN_PORT: u16 = 9470;
 
@@ -25,7 +27,7 @@ pub(super) fn free_port(usual: u16) -> u16 {
     ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).unwrap_or(usual)
 }
 
-fn sync_dir(dir: &Path) -> Result<(), ClientError> {
+pub(super) fn sync_dir(dir: &Path) -> Result<(), ClientError> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(|error| failed(dir, &error))
 }
 
@@ -72,20 +74,25 @@ impl Layout {
         sync_dir(&self.setup())
     }
 
-    /// Whether the machine has the key of this invitation. Fails if it has another key or authority.
-    pub(super) fn has_key_of(&self, invitation: &Invitation) -> Result<bool, ClientError> {
+    /// Whether the machine is the owner of this invitation already, with any key. Fails if it has another identity or
+    /// authority.
+    pub(super) fn is_owner_of(&self, invitation: &Invitation) -> Result<bool, ClientError> {
         let key = self.config.join(invitation.role().name()).with_extension("key");
-        for (path, text) in [(&key, &invitation.key), (&self.config.join("ca.pem"), &invitation.authority)] {
-            if path.exists() && read(path)?.trim() != text.trim() {
-                return refuse(format!(
-                    "nothing was changed: {} is of another installation; if that is obsolete, stop its services and \
-                     empty {}",
-                    path.display(),
-                    self.config.display()
-                ));
-            }
-        }
-        Ok(key.exists())
+        let trusted = self.config.join("ca.pem");
+        let owner = authority::read(&key.with_extension("pem")).ok().and_then(|own| Identity::of(&own).ok());
+        let is_owner = trusted.exists() && owner == invitation.owner();
+        let foreign = if differs(&trusted, &invitation.authority)? {
+            trusted
+        } else if !is_owner && differs(&key, &invitation.key)? {
+            key
+        } else {
+            return Ok(is_owner || key.exists());
+        };
+        let advice = if self.is_system() { "`holdfast leave` puts it aside" } else { "choose another directory" };
+        refuse(format!(
+            "nothing was changed: {} is of another installation; if that is obsolete, {advice}",
+            foreign.display()
+        ))
     }
 
     /// Writes the files of a machine. client.env comes last. `nodes`: all of the cluster, with this machine's own.
@@ -94,10 +101,15 @@ impl Layout {
         let own = nodes.iter().find(|node| invitation.node.as_ref().is_some_and(|own| own.id == node.id));
         let mode = if own.is_some() { SHARED } else { PRIVATE };
         let certificate = self.config.join(stem).with_extension("pem");
-        write_new(&certificate.with_extension("key"), &invitation.key, mode)?;
+        let key = certificate.with_extension("key");
+        write_new(&key, &invitation.key, mode)?;
         write_new(&self.config.join("ca.pem"), &invitation.authority, 0o644)?;
         write_new(&certificate, &invitation.certificate, mode)?;
-        if certificate::ends(&authority::read(&certificate)?) < invitation.ends() {
+        // The key comes last, so a repeated run replaces both. Running services wait for a pair that matches.
+        if differs(&key, &invitation.key)? {
+            replace(&certificate, &invitation.certificate, mode)?;
+            replace(&key, &invitation.key, mode)?;
+        } else if certificate::ends(&authority::read(&certificate)?) <= invitation.ends() {
             replace(&certificate, &invitation.certificate, mode)?;
         }
         if let Some((own, invited)) = own.zip(invitation.node.as_ref()) {
@@ -198,25 +210,55 @@ impl Layout {
         Ok(files)
     }
 
-    /// Returns whether one of them is new.
-    pub(super) fn add_key_files(&self, files: &KeyFiles) -> Result<bool, ClientError> {
+    /// Sets the variables that the machine lacks, if it has their files.
+    fn add_key_files(&self, files: &KeyFiles) -> Result<(), ClientError> {
         let known = self.key_files()?;
-        for (name, path) in files {
-            match known.get(name) {
-                None => change(&self.client_config(), &|text| format!("{}\n{name}=\"{path}\"\n", text.trim_end()))?,
-                Some(old) if old == path => {}
-                Some(old) => return refuse(format!("this machine has {name}={old}: use that file instead of {path}")),
+        let mut new = files.iter().filter(|(name, path)| !known.contains_key(*name) && Path::new(path).exists());
+        new.try_for_each(|(name, path)| self.add_variable(name, path))
+    }
+
+    fn add_variable(&self, name: &str, value: &str) -> Result<(), ClientError> {
+        change(&self.client_config(), &|text| format!("{}\n{name}=\"{value}\"\n", text.trim_end()))
+    }
+
+    /// The key files that count only for the volumes that need them.
+    pub(super) fn recorded_keys(&self) -> Result<Vec<PathBuf>, ClientError> {
+        let text = read(&self.client_config())?;
+        let named = env_file::parse(&text).flatten().filter(|setting| setting.name.starts_with(KEY_FILE_PREFIX));
+        Ok(named.map(|setting| setting.value.into()).collect())
+    }
+
+    /// Running services find the files without a restart.
+    pub(super) fn record_keys(&self, files: impl IntoIterator<Item = PathBuf>) -> Result<(), ClientError> {
+        for file in files {
+            let path = quotable(&file)?;
+            if self.recorded_keys()?.contains(&PathBuf::from(&path)) {
+                continue;
             }
+            let mut number = 1;
+            while self.variable(&format!("{KEY_FILE_PREFIX}{number}"))?.is_some() {
+                number += 1;
+            }
+            self.add_variable(&format!("{KEY_FILE_PREFIX}{number}"), &path)?;
         }
-        Ok(files.keys().any(|name| !known.contains_key(name)))
+        sync_dir(&self.config)
+    }
+
+    pub(super) fn needed_variable(&self, name: &str) -> Result<String, ClientError> {
+        let path = self.client_config();
+        if matches!(path.try_exists(), Ok(false)) {
+            return refuse(format!("there is no {}: run `holdfast init` or `join` first", path.display()));
+        }
+        self.variable(name)?.map_or_else(|| refuse(format!("{} lacks {name}: add it", path.display())), Ok)
+    }
+
+    pub(super) fn certificate_file(&self) -> Result<PathBuf, ClientError> {
+        self.needed_variable("HOLDFAST_TLS_CERT").map(PathBuf::from)
     }
 
     /// How this machine reaches its cluster.
     pub(super) fn cluster(&self) -> Result<MetaConfig, ClientError> {
-        let needed = |name: &str| match self.variable(name)? {
-            Some(value) => Ok(value),
-            None => refuse(format!("{} lacks {name}: add it", self.client_config().display())),
-        };
+        let needed = |name: &str| self.needed_variable(name);
         let [ca, cert, key] = ["HOLDFAST_TLS_CA", "HOLDFAST_TLS_CERT", "HOLDFAST_TLS_KEY"].map(needed);
         let tls = renewal::load(ca?.as_ref(), cert?.as_ref(), key?.as_ref())?;
         Ok(MetaConfig::new(&format!("holdfast://{}", needed(nodes::CLUSTER)?).parse()?, Some(tls)))
@@ -225,7 +267,7 @@ impl Layout {
 
 /// Writes the whole file or nothing. A running metad reads its files through their group. So the umask does not count,
 /// and a file that is replaced keeps its group and its mode.
-fn replace(path: &Path, text: &str, mode: u32) -> Result<(), ClientError> {
+pub(super) fn replace(path: &Path, text: &str, mode: u32) -> Result<(), ClientError> {
     let new = path.with_added_extension("new");
     authority::write(&new, text, PRIVATE)?;
     let old = path.metadata().ok();
@@ -235,6 +277,10 @@ fn replace(path: &Path, text: &str, mode: u32) -> Result<(), ClientError> {
         std::fs::rename(&new, path)
     };
     install().map_err(|error| failed(path, &error))
+}
+
+fn differs(path: &Path, text: &str) -> Result<bool, ClientError> {
+    Ok(path.exists() && read(path)?.trim() != text.trim())
 }
 
 fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), ClientError> {

@@ -1,124 +1,153 @@
 //! `init`: a node, a volume, its backups and its mount. A new machine is not changed before the bucket has passed.
 
-use super::files::free_port;
+use super::keys::{self, Keys, Kind};
 use super::services::{self, Waiting};
-use super::{Init, Invitation, Layout, Service, Services, Work, bucket, refuse, summary};
-use crate::setup::nodes::{self, Node};
+use super::{Init, Invitation, Layout, Service, Services, Work, address, bucket, refuse, renew, summary};
+use crate::backup::store::load_keys;
 use crate::{Operator, boxed, create, restore, schedule};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::cluster_status;
-use holdfast_meta::config::{MetaConfig, host};
+use holdfast_meta::config::MetaConfig;
 use holdfast_proto::{FsErrno, pb};
-use std::net::{TcpListener, ToSocketAddrs};
-use std::process::Command;
+use std::path::PathBuf;
+use std::time::Duration;
 
-/// Returns when the volume is mounted, has a backup, and its changes are saved.
-pub fn init<'a>(
-    layout: &'a Layout,
-    init: &'a Init,
-    services: &'a mut dyn Services,
-    operator: &'a dyn Operator,
-) -> Work<'a> {
-    init_choosing(layout, init, restore::Request::default(), services, operator)
+/// A store may charge for each listing.
+const LISTING_PAUSE: Duration = Duration::from_millis(500);
+
+/// A volume that is mounted and backed up.
+struct Ready {
+    node: pb::NodeStatus,
+    volume: pb::VolumeSettings,
 }
 
-/// The same. `choice` says which state a restore takes; its bucket and its key come from `init`.
-pub fn init_choosing<'a>(
+/// Returns when each volume is mounted, has a backup, and its changes are saved. One that fails does not stop the
+/// others. `choice` says which state a restore takes. `key_files` may have the keys of existing volumes.
+pub fn init_volumes<'a>(
     layout: &'a Layout,
-    init: &'a Init,
+    volumes: &'a [Init],
     choice: restore::Request,
+    key_files: &'a [PathBuf],
     services: &'a mut dyn Services,
     operator: &'a dyn Operator,
 ) -> Work<'a> {
     Box::pin(async move {
-        let key_files = init.key_files()?;
-        services::check_mount_point(layout, services, &init.name)?;
-        let own = own_node(layout, init)?;
-        let is_new = !layout.client_config().exists();
-        if is_new {
-            bucket::check_for(layout, init, operator).await?;
+        let mut failed = Vec::new();
+        let mut last_node = None;
+        for init in volumes {
+            let given: Vec<_> =
+                init.backup_key.iter().chain(&init.volume.encrypt_key).chain(key_files).cloned().collect();
+            let keys = Keys::of(layout, &given)?;
+            match init_volume(layout, init, choice.clone(), &keys, services, operator).await {
+                Ok(Ready { node, volume }) => {
+                    summary::of_volume(layout, &node, &volume, &keys).iter().for_each(|line| operator.tell(line));
+                    last_node = Some(node);
+                }
+                Err(error) if volumes.len() == 1 => return Err(error),
+                Err(error) => {
+                    operator.remark(&format!("volume {}: {error}", init.name));
+                    failed.push(init.name.as_str());
+                }
+            }
         }
-        let _lock = layout.lock()?;
-        if is_new {
-            layout.found_authority()?;
-            let invitation = Invitation::issue(layout, &own.identity(), Some(&own))?;
-            layout.has_key_of(&invitation)?;
-            layout.write(&invitation, std::slice::from_ref(&own))?;
+        if !failed.is_empty() {
+            return refuse(format!("these volumes are not ready, for the reasons above: {}", failed.join(", ")));
         }
-        layout.check_not_moved()?;
-        let node = start_node(layout, init, services, operator).await?;
-        let config = layout.cluster()?;
-        let meta = MetaClient::connect(config.clone()).await?;
-        let existing = find(&meta, &init.name).await?;
-        match &existing {
-            Some(storage) => bucket::check_same(layout, init, storage, operator)?,
-            None if is_new => {}
-            None => bucket::check_for(layout, init, operator).await?,
-        }
-        if existing.is_some() && init.restores {
-            operator.remark(&format!(
-                "note: volume {0} exists, so nothing is restored; `holdfast restore {0} --as NAME --at TIME` makes a \
-                 second volume of an earlier state",
-                init.name
-            ));
-        }
-        if layout.add_key_files(&key_files)? {
-            // It reads its keys when it starts.
-            services.stop(&Service::Upkeep)?;
-        }
-        let made = if existing.is_none() { make_volume(config.clone(), init, choice, operator).await } else { Ok(()) };
-        let before = meta.volume(&init.name).await.unwrap_or_default();
-        // If this fails, the lease runs out.
-        let _ = schedule::end_dead_lease(&config, before.upkeep.unwrap_or_default()).await;
-        // Also after a failure, for the other volumes.
-        services.start(&Service::Upkeep)?;
-        made?;
-        services::mount(services, &init.name, operator).await?;
-        let followed = before.custody.map(|custody| custody.followed);
-        // An operator may have told systemd's service to leave an existing volume out.
-        let followed = followed.filter(|time| *time != 0 || existing.is_none() || !layout.is_system());
-        let volume = until_backed_up(&meta, &init.name, followed, services, operator).await?;
-        summary::of_init(layout, &node, &volume, &layout.key_files()?).iter().for_each(|line| operator.tell(line));
+        last_node.iter().flat_map(|node| summary::of_machine(layout, node)).for_each(|line| operator.tell(&line));
         Ok(())
     })
 }
 
-/// The node that this machine has, or gets.
-fn own_node(layout: &Layout, init: &Init) -> Result<Node, ClientError> {
-    let given = init.advertise.as_deref().map(|given| Node::parse(given, 1)).transpose()?;
-    if layout.authority().dir.exists() && layout.node_config().exists() {
-        let (own, _) = layout.nodes()?;
-        return match given.is_none_or(|given| given.addr == own.addr) {
-            true => Ok(own),
-            false => refuse(format!("this node has the address {}: {}", own.addr, summary::NEW_ADDRESS)),
-        };
+async fn init_volume(
+    layout: &Layout,
+    init: &Init,
+    mut choice: restore::Request,
+    keys: &Keys,
+    services: &mut dyn Services,
+    operator: &dyn Operator,
+) -> Result<Ready, ClientError> {
+    init.backup_key.iter().try_for_each(|file| keys::check_visible_to_upkeep(layout, file))?;
+    services::check_mount_point(layout, services, &init.name)?;
+    let own = address::own_node(layout, init, operator)?;
+    let is_new = !layout.client_config().exists();
+    if is_new {
+        choice.key_file = bucket::check_for(layout, init, &choice, keys, operator).await?;
+    } else {
+        layout.check_not_moved()?;
+        renew::with_own_authority(layout)?;
     }
-    layout.check_unused("`holdfast format` adds a volume to that")?;
-    let own = match given {
-        Some(given) => given,
-        None if layout.is_system() => Node::parse(&host_name(), 1)?,
-        None => Node::parse(&format!("127.0.0.1:{}", free_port(nodes::PORT)), 1)?,
+    let _lock = layout.lock()?;
+    if is_new {
+        layout.found_authority()?;
+        let invitation = Invitation::issue(layout, &own.identity(), Some(&own))?;
+        layout.is_owner_of(&invitation)?;
+        layout.write(&invitation, std::slice::from_ref(&own))?;
+    }
+    let node = start_node(layout, init, services, operator).await?;
+    let config = layout.cluster()?;
+    let meta = MetaClient::connect(config.clone()).await?;
+    let existing = find(&meta, &init.name).await?;
+    match &existing {
+        Some(volume) => bucket::check_existing(layout, init, volume, operator).await?,
+        None if is_new => {}
+        None => choice.key_file = bucket::check_for(layout, init, &choice, keys, operator).await?,
+    }
+    let made = async {
+        if existing.is_none() {
+            layout.record_keys(choice.key_file.iter().chain(&init.volume.encrypt_key).cloned())?;
+            make_volume(config.clone(), init, choice, operator).await?;
+        }
+        settle_keys(layout, &meta, init, keys, operator).await
     };
-    if let Err(error) = own.addr.to_socket_addrs() {
-        return refuse(format!("--advertise {}: {error}; add the name to DNS first", own.host));
-    }
-    if let Err(error) = TcpListener::bind(("127.0.0.1", own.port)) {
-        return refuse(format!(
-            "cannot listen on port {} ({error}): choose another with --advertise HOST:PORT",
-            own.port
-        ));
-    }
-    Ok(own)
+    let made = made.await;
+    let before = meta.volume(&init.name).await.unwrap_or_default();
+    // If this fails, the lease runs out.
+    let _ = schedule::end_dead_lease(&config, before.upkeep.unwrap_or_default()).await;
+    // Also after a failure, for the other volumes.
+    services.start(&Service::Upkeep)?;
+    made?;
+    services::mount(services, &init.name, operator).await?;
+    let followed = before.custody.map(|custody| custody.followed);
+    // An operator may have told systemd's service to leave an existing volume out.
+    let followed = followed.filter(|time| *time != 0 || existing.is_none() || !layout.is_system());
+    let volume = until_backed_up(&meta, &init.name, followed, services, operator).await?;
+    Ok(Ready { node, volume })
 }
 
-/// The longest name of this machine that has an address.
-fn host_name() -> String {
-    let qualified =
-        Command::new("hostname").arg("--fqdn").output().ok().and_then(|said| String::from_utf8(said.stdout).ok());
-    let mut names = qualified.into_iter().chain([host()]).map(|name| name.trim().to_owned());
-    let is_usable = |node: Node| !nodes::is_loopback(&node.host) && node.addr.to_socket_addrs().is_ok();
-    names.find(|name| Node::parse(name, 1).is_ok_and(is_usable)).unwrap_or_else(|| "localhost".to_owned())
+/// Checks the keys against the volume, and records their files. A volume with plain backups gets the backup key.
+async fn settle_keys(
+    layout: &Layout,
+    meta: &MetaClient,
+    init: &Init,
+    keys: &Keys,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
+    let name = &init.name;
+    let volume = meta.settings(name).await?;
+    let defaults = layout.key_files()?;
+    for (kind, file) in [(Kind::Data, &init.volume.encrypt_key), (Kind::Backup, &init.backup_key)] {
+        // A default of the machine may be meant for its other volumes.
+        if let Some(file) = file.as_ref().filter(|file| defaults.values().all(|path| file.as_os_str() != path.as_str()))
+            && let Some(needed) = kind.fingerprint(&volume)
+            && !load_keys(Some(file))?.fingerprints().contains(&needed)
+        {
+            return refuse(format!("volume {name} has another {} than {}: name its own", kind.name(), file.display()));
+        }
+    }
+    layout.record_keys(keys.find_for_upkeep(layout, &volume)?.or_else(|| init.backup_key.clone()))?;
+    if init.backup_key.is_some() && Kind::Backup.fingerprint(&volume).is_none() {
+        let backup_key = new_fingerprint(init)?;
+        meta.mutate_unbound(pb::ConfigVolumeOp { name: name.clone(), backup_key, ..Default::default() }).await?;
+        operator.remark(&format!(
+            "warning: earlier backups of volume {name} stay readable without the key until they expire"
+        ));
+    }
+    layout.record_keys(keys.find(&volume, Kind::Data)?)
+}
+
+fn new_fingerprint(init: &Init) -> Result<Option<u32>, ClientError> {
+    Ok(load_keys(init.backup_key.as_deref())?.fingerprints().first().copied())
 }
 
 /// Returns when the node is ready. From then on it never creates a cluster by itself, not even with an empty disk.
@@ -159,10 +188,10 @@ async fn start_node(
     }
 }
 
-async fn find(meta: &MetaClient, name: &str) -> Result<Option<pb::Storage>, ClientError> {
+async fn find(meta: &MetaClient, name: &str) -> Result<Option<pb::VolumeSettings>, ClientError> {
     match meta.query_unbound(pb::VolumeQuery { name: name.to_owned(), without_sessions: true }).await {
         Err(ClientError::Refused(FsErrno::NoEnt)) => Ok(None),
-        answer => Ok(answer?.reply.settings.and_then(|settings| settings.storage)),
+        answer => Ok(answer?.reply.settings),
     }
 }
 
@@ -173,11 +202,10 @@ async fn make_volume(
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
     if !init.restores {
-        return create::create(config, &init.name, &init.volume, operator).await.map(drop);
+        return create::create_with(config, &init.name, &init.volume, new_fingerprint(init)?, operator).await.map(drop);
     }
     let request = restore::Request {
         bucket: Some(init.volume.bucket.clone()),
-        key_file: init.backup_key.clone(),
         // `bucket::check_for` has asked.
         is_confirmed: true,
         ..choice
@@ -198,8 +226,13 @@ async fn until_backed_up(
     loop {
         let volume = meta.volume(name).await?;
         let is_followed = followed.zip(volume.custody).is_none_or(|(before, custody)| custody.followed > before);
+        let settings = volume.settings.unwrap_or_default();
         let reason = match volume.backed_up {
-            Some(_) if is_followed => return Ok(volume.settings.unwrap_or_default()),
+            Some(_) if is_followed && bucket::lacks_encrypted_backup(&settings).await? => {
+                tokio::time::sleep(LISTING_PAUSE).await;
+                format!("volume {name} has no encrypted backup yet")
+            }
+            Some(_) if is_followed => return Ok(settings),
             Some(_) => format!("the changes of volume {name} are not backed up yet"),
             None => format!("volume {name} has no backup yet"),
         };

@@ -1,8 +1,8 @@
-//! An invitation: all that one machine needs to join a cluster, as JSON. It never has the key of the authority.
+//! An invitation: all that one machine needs to join a cluster. It never has the key of the authority.
 
 use super::layout::quotable;
 use super::options::{KEY_VARIABLES, KeyFiles};
-use super::{Layout, refuse};
+use super::{Layout, armor};
 use crate::setup::nodes::Node;
 use crate::setup::{DAYS, SEALING_KEY, read};
 use holdfast_common::error::ClientError;
@@ -10,6 +10,7 @@ use holdfast_daemon::certificate::{self, Identity, Role};
 use holdfast_daemon::key_ring::FALLBACK;
 use holdfast_meta::config::{MetaConfig, TlsConfig};
 use holdfast_proto::limits::volume_name_ok;
+use rcgen::{KeyPair, PublicKeyData};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,12 @@ pub struct Invitation {
     pub(super) volumes: Vec<String>,
     /// The operator copies these files.
     pub(super) key_files: KeyFiles,
+    /// Where the inviting machine has the keys of single volumes.
+    #[serde(default)]
+    pub(super) key_paths: Vec<String>,
+    /// Seconds since 1970. Only for messages: the cluster enforces it.
+    #[serde(default)]
+    pub(super) expires: Option<i64>,
     /// None: the machine becomes a client.
     pub(super) node: Option<InvitedNode>,
     pub(super) authority: String,
@@ -40,6 +47,12 @@ pub(super) struct InvitedNode {
     pub id: u64,
     pub addr: String,
     pub sealing_key: String,
+}
+
+/// The first certificate in a text, if it is complete.
+fn der(pem: &str) -> Option<CertificateDer<'static>> {
+    let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
+    yasna::parse_der(&certificate, |reader| reader.read_der()).is_ok().then_some(certificate)
 }
 
 impl Invitation {
@@ -64,6 +77,8 @@ impl Invitation {
             cluster: Vec::new(),
             volumes: Vec::new(),
             key_files: KeyFiles::new(),
+            key_paths: Vec::new(),
+            expires: None,
             node: node.map(invited).transpose()?,
             authority: read(&authority.path("ca", "pem"))?,
             certificate: read(&authority.path(&owner.name, "pem"))?,
@@ -71,6 +86,11 @@ impl Invitation {
         })
     }
 
+    pub fn to_text(&self) -> String {
+        armor::encode(&serde_json::to_vec(self).expect("all keys are strings"))
+    }
+
+    /// The form of version 0.7.
     pub fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).expect("all keys are strings")
     }
@@ -84,9 +104,16 @@ impl Invitation {
     }
 
     /// Checks all that is written into a configuration, or becomes the name of a unit.
-    fn parse(text: &str) -> Result<Invitation, String> {
+    pub fn parse(text: &str) -> Result<Invitation, String> {
         // serde's own message may quote a secret.
-        let invitation: Invitation = serde_json::from_str(text).map_err(|error| format!("line {}", error.line()))?;
+        let invitation: Invitation = match text.split_once("\"holdfast_invitation\"") {
+            Some((before, _)) => {
+                let json = &text[before.find('{').unwrap_or(0)..];
+                let parsed = Invitation::deserialize(&mut serde_json::Deserializer::from_str(json));
+                parsed.map_err(|_| "its JSON is damaged, as by lines that were wrapped or cut off")?
+            }
+            None => serde_json::from_slice(&armor::decode(text)?).map_err(|_| "a later version has made it")?,
+        };
         let Invitation { format, cluster, volumes, key_files, node, .. } = &invitation;
         let mut addrs = cluster.iter().chain(node.as_ref().map(|node| &node.addr));
         let is_key_file = |(name, path): (&String, &String)| {
@@ -97,7 +124,9 @@ impl Invitation {
             (!cluster.is_empty() && addrs.all(|addr| Node::parse(addr, 0).is_ok()), "an address is wrong"),
             (volumes.iter().all(|name| volume_name_ok(name)), "the name of a volume is wrong"),
             (key_files.iter().all(is_key_file), "the file of a key is wrong"),
-            (invitation.ends().is_some(), "its certificate is damaged"),
+            (invitation.ends().is_some() && invitation.owner().is_some(), "its certificate is damaged"),
+            (invitation.has_matching_key(), "its key is damaged"),
+            (der(&invitation.authority).is_some(), "the certificate of its authority is damaged"),
         ];
         match checks.into_iter().find(|(holds, _)| !holds) {
             Some((_, why)) => Err(why.to_owned()),
@@ -110,7 +139,7 @@ impl Invitation {
     }
 
     pub(super) fn ends(&self) -> Option<UnixTime> {
-        certificate::ends(&CertificateDer::from_pem_slice(self.certificate.as_bytes()).ok()?)
+        certificate::ends(&der(&self.certificate)?)
     }
 
     pub(super) fn config(&self) -> Result<MetaConfig, ClientError> {
@@ -120,13 +149,13 @@ impl Invitation {
         Ok(MetaConfig::new(&url, Some(TlsConfig { ca_pem, cert_pem, key_pem })))
     }
 
-    pub(super) fn check_key_files(&self) -> Result<(), ClientError> {
-        match self.key_files.iter().find(|(_, path)| !Path::new(path).exists()) {
-            Some((name, path)) => {
-                refuse(format!("no invitation has the key of {name}: copy {path} to this machine first"))
-            }
-            None => Ok(()),
-        }
+    pub(super) fn owner(&self) -> Option<Identity> {
+        Identity::of(&der(&self.certificate)?).ok()
+    }
+
+    fn has_matching_key(&self) -> bool {
+        let Ok(public) = KeyPair::from_pem(&self.key).map(|key| key.subject_public_key_info()) else { return false };
+        der(&self.certificate).is_some_and(|certificate| certificate.windows(public.len()).any(|part| part == public))
     }
 }
 
@@ -149,6 +178,10 @@ mod tests {
         assert!(!text.contains(secret.lines().nth(2).unwrap()));
         assert!(Invitation::parse(&text).is_ok());
         assert!((0..text.len()).all(|length| Invitation::parse(&text[..length]).is_err()));
+        let damaged = |pem: &str| text.replace(&pem[40..60], &pem[41..60]);
+        for pem in [&invitation.key, &invitation.authority, &invitation.certificate] {
+            assert!(Invitation::parse(&damaged(pem)).err().unwrap().contains("damaged"));
+        }
         for (good, bad) in [("photos", "../etc"), ("meta2:", "a\\n:"), ("{}", r#"{"PATH": "/x"}"#), (": 1,", ": 2,")] {
             assert!(Invitation::parse(&text.replace(good, bad)).is_err(), "{bad}");
         }

@@ -1,76 +1,142 @@
 //! `join`: makes this machine a node or a client of a cluster. Nothing is changed before the machine has reached the
-//! cluster and its buckets.
+//! cluster and its buckets, and has shown its address and its keys.
 
+use super::cluster::{leader, members, volumes};
 use super::invitation::InvitedNode;
-use super::invite::{leader, members, volumes};
+use super::keys::{Keys, Kind};
+use super::options::BACKUP_KEY_VARIABLE;
 use super::services::{self, Waiting};
-use super::{Invitation, Layout, Service, Services, Work, bucket, refuse, summary};
-use crate::Operator;
+use super::{Attach, Invitation, Join, Layout, Service, Services, Work, address, bucket, refuse, summary};
+use crate::backup::store::load_keys;
 use crate::setup::nodes::Node;
+use crate::{Operator, machines, time};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{Change, change};
 use holdfast_meta::config::MetaConfig;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 /// Log entries that a learner may lack under load.
 const LAG_MAX: u64 = 500;
 
 /// Returns when the volumes are mounted, and a node has the metadata.
-pub fn join<'a>(
+pub fn join_with<'a>(
     layout: &'a Layout,
     invitation: &'a Invitation,
+    options: Join,
     services: &'a mut dyn Services,
     operator: &'a dyn Operator,
 ) -> Work<'a> {
     Box::pin(async move {
-        let is_repeated = layout.has_key_of(invitation)?;
+        let is_repeated = layout.is_owner_of(invitation)?;
         if !is_repeated {
-            layout.check_unused("a machine belongs to one cluster")?;
+            layout.check_unused("a machine belongs to one cluster, and `holdfast leave` takes it out")?;
         }
-        invitation.check_key_files()?;
-        invitation.volumes.iter().try_for_each(|volume| services::check_mount_point(layout, services, volume))?;
         let config = invitation.config()?;
-        check_buckets(&config, invitation).await?;
+        if invitation.expires.is_some_and(|expires| expires <= time::now()) {
+            // A refusal is likely, so it is not retried.
+            leader(&config).await.map_err(|error| explain(invitation, &error))?;
+        }
+        let meta = MetaClient::connect(config.clone()).await.map_err(|error| explain(invitation, &error))?;
         let mut leader = leader(&config).await?;
         let mut nodes = members(&leader)?;
         if let Some(own) = &invitation.node {
             nodes.extend(new_member(&leader, own, is_repeated)?);
+            if !is_repeated && !options.any_address {
+                address::check_is_own(&own.addr)?;
+            }
         }
+        let plan = plan(layout, &meta, invitation, &options.volumes, operator).await?;
+        plan.mounts.iter().try_for_each(|volume| services::check_mount_point(layout, services, volume))?;
 
         let _lock = layout.lock()?;
+        if Feature::Machines.is_at(leader.level) {
+            let confirmed = machines::change(&config, machines::own_op(pb::MachineChange::Confirm)).await;
+            confirmed.map_err(|error| explain(invitation, &error))?;
+        }
         layout.write(invitation, &nodes)?;
+        layout.record_keys(plan.key_files)?;
         if let Some(own) = &invitation.node {
             leader = become_member(&config, own, services, operator).await?;
             services.start(&Service::Upkeep)?;
         }
-        for volume in &invitation.volumes {
+        for volume in &plan.mounts {
             services::mount(services, volume, operator).await?;
             operator.tell(&summary::mounted(layout, volume));
         }
         operator.tell(&summary::availability(&leader));
         if invitation.node.is_none() && nodes.len() == 1 {
-            operator.tell(
-                "When more nodes have joined, repeat this command, so that this machine can boot without the first.",
-            );
+            operator.tell("This machine learns of further nodes each night, or when you run `holdfast renew`.");
         }
         Ok(())
     })
 }
 
-/// A node needs all buckets, because it makes backups.
-async fn check_buckets(config: &MetaConfig, invitation: &Invitation) -> Result<(), ClientError> {
-    let advice = "this machine must find the nodes in DNS or /etc/hosts, and reach their port";
-    let unreached = |error| ClientError::Unavailable(format!("nothing was changed: {error}; {advice}"));
-    let meta = MetaClient::connect(config.clone()).await.map_err(unreached)?;
-    let mut names = std::collections::BTreeSet::from_iter(invitation.volumes.iter().cloned());
-    if invitation.node.is_some() {
-        names.extend(volumes(&meta).await?.into_iter().map(|volume| volume.name));
+fn explain(invitation: &Invitation, error: &ClientError) -> ClientError {
+    let advice = match invitation.expires.filter(|expires| *expires <= time::now()) {
+        Some(expires) => {
+            format!("unless it was used, the invitation has expired at {}: make a new one", time::show(expires))
+        }
+        None => "this machine needs a valid invitation, the nodes in DNS or /etc/hosts, and their port".to_owned(),
+    };
+    ClientError::Unavailable(format!("nothing was changed: {error}; {advice}"))
+}
+
+#[derive(Default)]
+struct Plan {
+    mounts: Vec<String>,
+    key_files: Vec<PathBuf>,
+}
+
+/// A node needs all buckets and backup keys, because it makes backups. Only a mount needs a data key.
+async fn plan(
+    layout: &Layout,
+    meta: &MetaClient,
+    invitation: &Invitation,
+    options: &Attach,
+    operator: &dyn Operator,
+) -> Result<Plan, ClientError> {
+    let is_node = invitation.node.is_some();
+    let mut keys = Keys::of(layout, &options.key_files)?;
+    keys.files.extend(invitation.key_paths.iter().chain(invitation.key_files.values()).map(PathBuf::from));
+    // This key is also for volumes that have no fingerprint yet.
+    if let Err(error) = load_keys(invitation.key_files.get(BACKUP_KEY_VARIABLE).map(Path::new)) {
+        return refuse(format!(
+            "no invitation has the key of {BACKUP_KEY_VARIABLE}: copy its file here first ({error})"
+        ));
     }
+    let wanted = if options.without_mount { &[][..] } else { &invitation.volumes };
+    let mut names: BTreeSet<String> = wanted.iter().cloned().collect();
+    if is_node {
+        names.extend(volumes(meta).await?.into_iter().map(|volume| volume.name));
+    }
+    let mut plan = Plan::default();
     for name in names {
-        bucket::check_reachable(&meta.settings(&name).await?).await?;
+        let volume = meta.settings(&name).await?;
+        bucket::check_reachable(&volume).await?;
+        if is_node {
+            plan.key_files.extend(keys.find_for_upkeep(layout, &volume)?);
+        }
+        if !wanted.contains(&name) {
+            continue;
+        }
+        match keys.find(&volume, Kind::Data) {
+            Ok(file) => {
+                plan.key_files.extend(file);
+                plan.mounts.push(name);
+            }
+            Err(_) if is_node => operator.tell(&format!(
+                "Volume {name} is not mounted, because this machine lacks its data key. A node does not need that."
+            )),
+            Err(error) => {
+                return refuse(format!("{error}; or add --no-mount, and use `holdfast attach` for the others"));
+            }
+        }
     }
-    Ok(())
+    Ok(plan)
 }
 
 /// None: the cluster knows this node already, perhaps with a disk that is lost.

@@ -70,6 +70,10 @@ impl Layout {
         self.config.join("setup")
     }
 
+    pub(super) fn has_authority(&self) -> bool {
+        self.authority().path("ca", "key").exists()
+    }
+
     pub(super) fn authority(&self) -> Authority {
         Authority { dir: self.setup().join("authority") }
     }

@@ -30,6 +30,14 @@ pub trait Services {
     fn is_mounted(&self, volume: &str) -> bool;
 }
 
+/// The units of systemd, for their removal. A pattern is a name that may have a `*`.
+pub trait Units {
+    /// The names of the matching units that are enabled or loaded.
+    fn matching(&self, pattern: &str) -> Result<Vec<String>, ClientError>;
+    /// Disables and stops the matching units. Fails if one has not stopped cleanly; a second call then goes on.
+    fn remove(&mut self, pattern: &str) -> Result<(), ClientError>;
+}
+
 /// The pauses of a loop that waits for a service.
 pub(super) struct Waiting<'a> {
     service: Service,

@@ -19,6 +19,7 @@ pub struct Plan {
     pub added: pb::VolumeAccess,
     /// Keys that the old cluster has refused.
     pub revoked: Vec<pb::Revocation>,
+    pub revoked_names: Vec<pb::Machine>,
     /// For the operator.
     pub notes: Vec<String>,
 }

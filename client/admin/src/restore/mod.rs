@@ -5,7 +5,7 @@
 mod access;
 mod copies;
 mod lineage;
-mod names;
+pub(crate) mod names;
 mod part;
 mod released;
 mod saved;
@@ -141,7 +141,7 @@ async fn choose_and_fill<'a>(
             true => access::Plan::default(),
             false => saved::plan_access(meta, config, saved.as_ref(), name, new_name).await?,
         };
-        from.access = plan.added;
+        from.access = plan.added.clone();
         from.path = request.path.as_deref();
         if request.beside.is_none() {
             let advice = format!("to get an earlier state as another volume, add --as {name}-restored");
@@ -152,7 +152,7 @@ async fn choose_and_fill<'a>(
             }
             is_confirmed = true;
         }
-        saved::revoke(config, &plan.revoked, operator).await?;
+        saved::revoke(config, &plan, operator).await?;
         let restored = match request.beside {
             Some(_) => from.restore_beside(new_name, &mut interruption).await,
             None => from.restore(meta, &mut interruption).await,
@@ -173,8 +173,8 @@ async fn find<'a>(
     operator: &'a dyn Operator,
 ) -> Result<(Source<'a>, Option<pb::BackupSettings>), ClientError> {
     let Origin { storage, living } = origin(meta, name, request, operator).await?;
-    let keys = Arc::new(load_keys(request.key_file.as_deref())?);
-    let backups = Backups::open(&storage, name, keys.clone())?.avoiding(damaged);
+    let mut keys = Arc::new(load_keys(request.key_file.as_deref())?);
+    let mut backups = Backups::open(&storage, name, keys.clone())?.avoiding(damaged);
     let survey = match backups.survey().await {
         Ok(survey) if !survey.stored.is_empty() => survey,
         other => return Err(names::none_of(name, &storage, other.err()).await),
@@ -192,7 +192,12 @@ async fn find<'a>(
     lineage.name_rival(&all, &preference, at, request.beside.is_some())?;
     let mut choice = choose(preference.narrow(&all, at), &survey, name, &lineage)?;
     let shares_streams = living.is_some() && choice::take_key(&storage, &mut choice.backup);
+    if choice.backup.is_encrypted && !holdfast_daemon::machine::key_files().is_empty() {
+        keys = Arc::new(load_keys(request.key_file.as_deref())?.with_those_of_machine());
+        backups = Backups::open(&storage, name, keys.clone())?.avoiding(damaged);
+    }
     backups.check_key(&choice.backup)?;
+    choice::warn_if_unvouched(&choice.backup, &all, operator);
     operator.tell(&format!("restoring \"{name}\" as it was at {}", time::show(choice.time)));
     let chosen = all.iter().find(|stored| stored.backup.name() == choice.backup.name());
     let cluster = chosen.map(|stored| stored.history.cluster.clone()).unwrap_or_default();

@@ -1,23 +1,21 @@
-//! Finds out of which volumes a bucket has backups, so that a wrong name can be corrected.
+//! Finds out of which volumes a bucket has backups.
 
-use crate::backup::store::{BACKUPS_PREFIX, MANIFEST};
-use holdfast_blocks::object;
+use crate::backup::store::{BACKUPS_PREFIX, MANIFEST, store_error};
+use holdfast_blocks::object::source::Source;
 use holdfast_common::error::ClientError;
+use holdfast_proto::limits::volume_name_ok;
 use holdfast_proto::pb;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Only a list of the whole bucket finds names, and a large one takes too long.
+/// An error message does not wait longer for the names.
 const LIST_MAX: Duration = Duration::from_secs(10);
 
 /// The error for a volume without backups. `error`: what the search for them said, if it failed.
 pub async fn none_of(name: &str, storage: &pb::Storage, error: Option<ClientError>) -> ClientError {
-    let found = match storage.kind.as_str() {
-        "file" => in_directory(Path::new(storage.url.trim().trim_start_matches("file://"))),
-        _ => in_bucket(storage).await,
-    };
+    let found = tokio::time::timeout(LIST_MAX, all(storage)).await.ok().and_then(Result::ok);
     let others = match (found, error) {
         (None, Some(error)) => return error,
         // A volume whose own backups cannot be read.
@@ -40,15 +38,26 @@ fn in_directory(bucket: &Path) -> Option<BTreeSet<String>> {
     Some(places.filter_map(|entry| volume_of(&entry.file_name().to_string_lossy())).collect())
 }
 
-async fn in_bucket(storage: &pb::Storage) -> Option<BTreeSet<String>> {
-    let store = object::open(storage, "", Arc::default()).ok()?;
-    let listed = tokio::time::timeout(LIST_MAX, store.list("")).await.ok()?.ok()?;
-    Some(listed.iter().filter(|(key, _)| key.ends_with(MANIFEST)).filter_map(|(key, _)| volume_of(key)).collect())
+/// The volumes with a complete backup. The objects with their data are not listed.
+pub async fn all(storage: &pb::Storage) -> Result<BTreeSet<String>, ClientError> {
+    if storage.kind == "file" {
+        let found = in_directory(Path::new(storage.url.trim().trim_start_matches("file://")));
+        return found.ok_or_else(|| ClientError::Failed(format!("cannot read {}: is its disk mounted?", storage.url)));
+    }
+    let bucket = Source::open(storage, Arc::default())?;
+    let mut listing = bucket.list_narrowed(BACKUPS_PREFIX);
+    let mut names = BTreeSet::new();
+    while let Some(page) = listing.page().await.map_err(store_error)? {
+        let manifests = page.iter().filter(|entry| entry.key.ends_with(MANIFEST.as_bytes()));
+        names.extend(manifests.filter_map(|entry| volume_of(&String::from_utf8_lossy(&entry.key))));
+        listing.prune(|folder| folder.starts_with(BACKUPS_PREFIX.as_bytes()));
+    }
+    Ok(names)
 }
 
 /// The volume whose backups are at this place of the bucket.
 fn volume_of(place: &str) -> Option<String> {
-    place.split('/').next()?.strip_prefix(BACKUPS_PREFIX).map(str::to_owned)
+    place.split('/').next()?.strip_prefix(BACKUPS_PREFIX).filter(|name| volume_name_ok(name)).map(str::to_owned)
 }
 
 #[cfg(test)]

@@ -1,15 +1,16 @@
 //! Reads the settings, grants and revocations that backups have saved, and compares them with the cluster.
 
 use super::access::{Plan, Target};
-use crate::Operator;
 use crate::backup::cluster_id;
 use crate::backup::store::{Backup, Backups, Stored};
+use crate::{Operator, machines};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::certificate::{Identity, Role};
 use holdfast_meta::admin::{ask_leader, certificates, revoke_key};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::features::Feature;
-use holdfast_proto::pb;
+use holdfast_proto::pb::{self, MachineChange};
 
 const NONE: &str = "warning: the backup has no settings, as before version 0.5. Set these again if the volume had them: \
                     grants and their enforcement (`holdfast access`); options of the store such as encryption, \
@@ -57,7 +58,7 @@ pub async fn plan_access(
     let plan = match saved {
         Some(saved) if saved.cluster.is_empty() || saved.cluster != cluster_id(config).await => {
             let plan = target.plan(&saved.access.clone().unwrap_or_default(), old, new);
-            plan.map(|plan| Plan { revoked: saved.revoked.clone(), ..plan })
+            plan.map(|plan| Plan { revoked: saved.revoked.clone(), revoked_names: saved.revoked_names.clone(), ..plan })
         }
         _ => target.plan_at_home(old, new),
     };
@@ -69,9 +70,9 @@ pub async fn plan_access(
     })
 }
 
-/// Revokes the keys that this cluster still accepts. Call it before the volume exists.
-pub async fn revoke(config: &MetaConfig, keys: &[pb::Revocation], operator: &dyn Operator) -> Result<(), ClientError> {
-    if keys.is_empty() {
+/// Revokes the keys and names that this cluster still accepts. Call it before the volume exists.
+pub async fn revoke(config: &MetaConfig, plan: &Plan, operator: &dyn Operator) -> Result<(), ClientError> {
+    if plan.revoked.is_empty() && plan.revoked_names.is_empty() {
         return Ok(());
     }
     let failed = |error| {
@@ -81,9 +82,28 @@ pub async fn revoke(config: &MetaConfig, keys: &[pb::Revocation], operator: &dyn
         ))
     };
     let known = certificates(config).await.map_err(failed)?.revoked;
-    for key in keys.iter().filter(|key| !known.iter().any(|known| known.key_id == key.key_id)) {
+    for key in plan.revoked.iter().filter(|key| !known.iter().any(|known| known.key_id == key.key_id)) {
         revoke_key(config, key.clone(), false).await.map_err(failed)?;
         operator.tell(&format!("revoked again: {} {}", key.key_id, key.identity));
+    }
+    for machine in &plan.revoked_names {
+        revoke_name(config, machine).await.map_err(failed)?;
+    }
+    Ok(())
+}
+
+/// This cluster's own record of the name is newer, and stays.
+async fn revoke_name(config: &MetaConfig, saved: &pb::Machine) -> Result<(), ClientError> {
+    let is_node = Identity::parse(&saved.identity).is_some_and(|owner| owner.role == Role::Node);
+    let known = machines::get(config, &saved.identity).await?;
+    // Nodes are refused only by key.
+    if is_node || known.was_revoked || !known.keys.is_empty() {
+        return Ok(());
+    }
+    machines::change(config, machines::op(MachineChange::Revoke, &saved.identity, "")).await?;
+    let revoked = certificates(config).await?.revoked;
+    for key in saved.keys.iter().filter(|key| revoked.iter().all(|revoked| revoked.key_id != key.key_id)) {
+        machines::change(config, machines::op(MachineChange::Invite, &saved.identity, &key.key_id)).await?;
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Flags and kinds of values that several commands have.
 
 pub mod backup_key;
+pub(crate) mod installation;
 pub mod owner;
 pub mod store;
 pub mod volume;

@@ -8,7 +8,7 @@ use crate::cli::flags::volume::trash_days;
 use crate::cli::owner::{self, Owner};
 use crate::cli::stop::Stop;
 use crate::cli::{block_on, print_line};
-use holdfast_admin::install::{Init, Layout, init_choosing};
+use holdfast_admin::install::{Init, Layout, Services, init_volumes, restorable};
 use holdfast_admin::storage::{BucketOptions, names};
 use holdfast_admin::{create, restore, time};
 use holdfast_blocks::codec::key::KEY_VARIABLE;
@@ -31,7 +31,7 @@ systemd runs all of that now and at each boot, and the mount is /mnt/NAME. You c
 Examples:
   holdfast init data --bucket s3://my-bucket               # credentials: see `holdfast format --help`
   holdfast init data --dir ~/holdfast                      # without root; Ctrl-C stops it, the same command resumes
-  holdfast init data --bucket s3://my-bucket --restore     # all nodes are lost
+  holdfast init --bucket s3://my-bucket --restore --all    # all nodes are lost
 
 `holdfast invite` adds a machine, and `holdfast config` changes the settings of the volume.
 
@@ -43,8 +43,9 @@ const INLINE_BYTES: u32 = 64 << 10;
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Args {
-    /// Name of the volume
-    name: String,
+    /// Name of the volume; without it, --restore lists the volumes of the bucket
+    #[arg(required_unless_present = "restore")]
+    name: Option<String>,
     /// Where data and backups go: s3://bucket, http(s)://endpoint/bucket, gs://bucket, az://container, /directory
     /// [default: a directory on this machine]
     #[arg(long, value_name = "URL")]
@@ -61,6 +62,12 @@ pub struct Args {
     /// Bring the volume back from the backups in its bucket
     #[arg(long, conflicts_with_all = ["trash_days", "owner", "mode"])]
     restore: bool,
+    /// With --restore: take all volumes of the bucket
+    #[arg(long, requires = "restore", conflicts_with_all = ["name", "uuid"])]
+    all: bool,
+    /// File with a data key or backup key of an existing or restored volume; may be repeated
+    #[arg(long, value_name = "FILE")]
+    key_file: Vec<PathBuf>,
     #[command(flatten)]
     choice: ChoiceFlags,
     /// Do not ask whether another cluster still uses the volume
@@ -72,7 +79,7 @@ pub struct Args {
     /// Encrypt contents with the key in this file, made by `holdfast cert sealing-key`; this cannot be added later
     #[arg(long, value_name = "FILE", env = KEY_VARIABLE)]
     encrypt_key: Option<PathBuf>,
-    /// Encrypt backups with the key in this file
+    /// Encrypt the backups of this volume with the key in this file
     #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY", alias = "key")]
     backup_key: Option<PathBuf>,
     /// Owner of the volume's root directory [default: you]
@@ -118,11 +125,10 @@ impl ChoiceFlags {
 }
 
 impl Args {
-    fn request(self, layout: &Layout) -> Result<Init, ClientError> {
-        if !volume_name_ok(&self.name) {
+    fn request(self, layout: &Layout) -> Result<Request, ClientError> {
+        if let Some(name) = self.name.as_ref().filter(|name| !volume_name_ok(name)) {
             return Err(ClientError::Usage(format!(
-                "{:?} cannot name a volume: use a to z, digits and -, and begin with a letter",
-                self.name
+                "{name:?} cannot name a volume: use a to z, digits and -, and begin with a letter"
             )));
         }
         let url = self.bucket.unwrap_or_else(|| layout.objects.display().to_string());
@@ -139,8 +145,46 @@ impl Args {
             encrypt_key: self.encrypt_key,
             root: pb::RootDirectory { uid, gid, mode: self.mode },
         };
-        let Args { name, advertise, backup_key, restore, yes, .. } = self;
-        Ok(Init { name, advertise, volume, backup_key, restores: restore, is_confirmed: yes })
+        let Args { name, advertise, backup_key, restore, yes, all, key_file, choice, .. } = self;
+        let init = Init {
+            name: name.unwrap_or_default(),
+            advertise,
+            volume,
+            backup_key,
+            restores: restore,
+            is_confirmed: yes,
+        };
+        Ok(Request { init, takes_all: all, key_files: key_file, choice: choice.request()? })
+    }
+}
+
+struct Request {
+    /// Without a name, it stands for the volumes of the bucket.
+    init: Init,
+    takes_all: bool,
+    key_files: Vec<PathBuf>,
+    choice: restore::Request,
+}
+
+impl Request {
+    async fn run(self, layout: &Layout, services: &mut dyn Services) -> Result<(), ClientError> {
+        let Request { mut init, takes_all, mut key_files, choice } = self;
+        let operator = Once::default();
+        let mut names = vec![init.name.clone()];
+        if init.name.is_empty() {
+            names = restorable(&init.volume.bucket, &operator).await?;
+            print_line(&format!("The bucket has backups of: {}", names.join(", ")));
+            if !takes_all {
+                return Err(ClientError::Usage(
+                    "nothing was restored: name one of these volumes, or add --all".to_owned(),
+                ));
+            }
+            // Each volume takes only the keys that it had.
+            key_files.extend(init.backup_key.take());
+            key_files.extend(init.volume.encrypt_key.take());
+        }
+        let volumes: Vec<Init> = names.into_iter().map(|name| Init { name, ..init.clone() }).collect();
+        init_volumes(layout, &volumes, choice, &key_files, services, &operator).await
     }
 }
 
@@ -159,27 +203,27 @@ fn buffer_pipe(path: &mut PathBuf) -> Result<File, ClientError> {
 pub fn run(mut args: Args) -> Result<ExitCode, ClientError> {
     let pipe = args.store.credentials_file.as_mut().filter(|path| path.exists() && !path.is_file());
     let _credentials = pipe.map(buffer_pipe).transpose()?;
-    let choice = args.choice.request()?;
     if let Some(dir) = &args.dir {
         let layout = Layout::below(dir)?;
-        block_on(in_foreground(&layout, &args.request(&layout)?, choice))?;
+        block_on(in_foreground(&layout, args.request(&layout)?))?;
     } else {
         let layout = Layout::system();
         let request = args.request(&layout)?;
         let mut systemd = Systemd::find("without them, add --dir ~/holdfast")?;
-        block_on(init_choosing(&layout, &request, choice, &mut systemd, &Once::default()))?;
+        block_on(request.run(&layout, &mut systemd))?;
+        systemd.enable_renewal()?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn in_foreground(layout: &Layout, request: &Init, choice: restore::Request) -> Result<(), ClientError> {
+async fn in_foreground(layout: &Layout, request: Request) -> Result<(), ClientError> {
     let mut children = Foreground::new(layout.clone())?;
     let mut stop = Stop::listen()?;
     let mut hangup = signal(SignalKind::hangup()).map_err(|error| ClientError::Failed(format!("SIGHUP: {error}")))?;
     // nohup takes the terminal away.
     let has_terminal = std::io::stdout().is_terminal();
     let work = async {
-        init_choosing(layout, request, choice, &mut children, &Once::default()).await?;
+        request.run(layout, &mut children).await?;
         children.watch().await
     };
     let worked = tokio::select! {

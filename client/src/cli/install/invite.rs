@@ -1,10 +1,12 @@
 //! `holdfast invite`: prints the invitation of one machine, or revokes it.
 
+use crate::cli::flags::installation::layout;
 use crate::cli::terminal::Terminal;
 use crate::cli::{block_on, print_line};
 use holdfast_admin::Operator;
-use holdfast_admin::install::{Guest, Layout, invite, revoke};
+use holdfast_admin::install::{Guest, Invite, Revoke, invite_with, revoke_with};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::units;
 use std::fs::{File, Permissions};
 use std::io::{self, Write};
 use std::os::fd::AsFd;
@@ -14,12 +16,13 @@ use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
 Run it as root on the machine of `holdfast init`. An invitation is a secret: it has the key of one machine, and for a node
-also the key that protects the credentials of buckets. Inviting a machine again renews its certificate.
+also the key that protects the credentials of buckets. It survives mail and chat, with any text around it.
 
 Examples:
   holdfast invite meta2.example.net >invitation     # then, on that machine: holdfast join invitation
   holdfast invite --client laptop | ssh root@laptop holdfast join -
   holdfast invite --client laptop --revoke
+  holdfast invite meta2.example.net --remove        # a node that is lost; a running one has `holdfast leave`
 
 Exit codes: 0 done, 1 failed, 2 wrong usage.";
 
@@ -35,15 +38,25 @@ pub struct Args {
     /// Shut that machine out, whether it has joined or not
     #[arg(long)]
     revoke: bool,
+    /// Take that node out of the cluster, and revoke it
+    #[arg(long, conflicts_with = "client")]
+    remove: bool,
+    /// With --revoke: also refuse the name of a client that the cluster has never seen
+    #[arg(long, requires = "revoke")]
+    force: bool,
+    /// Revoke the invitation if nobody has joined with it within this time; 0: never [default: 1d]
+    #[arg(long, value_name = "TIME", value_parser = lifetime, conflicts_with_all = ["revoke", "remove"])]
+    expires: Option<u32>,
+    /// Print JSON, which `join` of version 0.7 needs; such an invitation does not expire
+    #[arg(long, conflicts_with_all = ["revoke", "remove", "expires"])]
+    json: bool,
     /// The directory of `holdfast init --dir` [default: that of $HOLDFAST_ENV_FILE, or the system's installation]
     #[arg(long)]
     dir: Option<PathBuf>,
 }
 
-fn layout(dir: Option<PathBuf>) -> Result<Layout, ClientError> {
-    let of_variable = || Some(PathBuf::from(std::env::var_os("HOLDFAST_ENV_FILE")?).parent()?.join("."));
-    let dir = dir.or_else(of_variable).filter(|dir| *dir != Layout::system().config);
-    dir.map_or_else(|| Ok(Layout::system()), |dir| Layout::below(&dir))
+fn lifetime(text: &str) -> Result<u32, String> {
+    u32::try_from(units::whole_seconds(text)?).map_err(|_| "that is too long: 0 means never".to_owned())
 }
 
 /// The shell creates a file that everybody can read.
@@ -58,12 +71,15 @@ fn print_secret(text: &str) -> io::Result<()> {
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let layout = layout(args.dir)?;
     let guest = args.node.map_or_else(|| Guest::Client(args.client.unwrap_or_default()), Guest::Node);
-    if args.revoke {
-        block_on(revoke(&layout, &guest))?;
+    if args.revoke || args.remove {
+        let options = Revoke { removes_node: args.remove, is_forced: args.force };
+        block_on(revoke_with(&layout, &guest, options, &Terminal))?;
         print_line("The invitation is revoked.");
     } else {
-        let invitation = block_on(invite(&layout, &guest, &Terminal))?;
-        let printed = print_secret(&invitation.to_json());
+        let options =
+            Invite { lifetime_s: if args.json { Some(0) } else { args.expires }, is_for_old_version: args.json };
+        let invitation = block_on(invite_with(&layout, &guest, options, &Terminal))?;
+        let printed = print_secret(&if args.json { invitation.to_json() } else { invitation.to_text() });
         printed.map_err(|error| ClientError::Failed(format!("cannot write the invitation: {error}")))?;
     }
     Ok(ExitCode::SUCCESS)

@@ -1,9 +1,10 @@
 //! `holdfast join`: makes this machine the node or the client that an invitation names.
 
+use super::attach::VolumeFlags;
 use super::systemd::Systemd;
 use crate::cli::block_on;
 use crate::cli::terminal::Terminal;
-use holdfast_admin::install::{Invitation, Layout, join};
+use holdfast_admin::install::{Invitation, Join, Layout, join_with};
 use holdfast_common::error::ClientError;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,6 +13,9 @@ const EXAMPLES: &str = "\
 Checks that this machine reaches the cluster and its buckets, writes /etc/holdfast, and mounts the volumes now and at each
 boot. A node also gets the metadata, and stands by to make backups. The second node votes only when the third has joined.
 You can repeat the command after any failure, or to update this machine's list of nodes.
+
+No invitation has the keys of volumes. Copy them to the same paths as on the inviting machine, or name them with
+--key-file. A node needs the backup keys. It mounts only the volumes whose data keys it has.
 
 Example:
   holdfast join invitation
@@ -23,12 +27,19 @@ Exit codes: 0 done, 1 failed, 2 wrong usage.";
 pub struct Args {
     /// File with the output of `holdfast invite`; - reads standard input
     invitation: PathBuf,
+    #[command(flatten)]
+    volumes: VolumeFlags,
+    /// Become the invited node although its address is not one of this machine, as behind NAT
+    #[arg(long)]
+    any_address: bool,
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let file = if args.invitation == Path::new("-") { Path::new("/dev/stdin") } else { &args.invitation };
     let invitation = Invitation::read(file)?;
     let mut systemd = Systemd::find("docs/operate/install.md has the installation by hand")?;
-    block_on(join(&Layout::system(), &invitation, &mut systemd, &Terminal))?;
+    let options = Join { volumes: args.volumes.options(), any_address: args.any_address };
+    block_on(join_with(&Layout::system(), &invitation, options, &mut systemd, &Terminal))?;
+    systemd.enable_renewal()?;
     Ok(ExitCode::SUCCESS)
 }

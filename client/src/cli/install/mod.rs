@@ -1,8 +1,12 @@
-//! `holdfast init`, `invite` and `join`, and the two ways in which they run the processes of an installation.
+//! The commands that install and remove machines, and the two ways in which they run the processes of an installation.
 
+pub mod attach;
+pub mod detach;
 mod foreground;
 pub mod init;
 pub mod invite;
 pub mod join;
+pub mod leave;
 mod once;
+pub mod renew;
 mod systemd;

@@ -1,9 +1,13 @@
 //! Runs the processes of an installation by the units in deploy/systemd, now and at each boot.
 
-use holdfast_admin::install::{Service, Services};
+use holdfast_admin::install::{Service, Services, Units};
+use holdfast_admin::wildcard::Wildcard;
 use holdfast_common::error::ClientError;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
+
+const WANTS: [&str; 2] = ["/etc/systemd/system/multi-user.target.wants", "/etc/systemd/system/timers.target.wants"];
 
 pub struct Systemd;
 
@@ -16,9 +20,13 @@ fn unit(service: &Service) -> String {
 }
 
 fn systemctl(args: &[&str], service: &Service) -> Result<(), ClientError> {
-    let unit = unit(service);
-    let why = match Command::new("systemctl").args(args).arg(&unit).output() {
-        Ok(ended) if ended.status.success() => return Ok(()),
+    run(args, &unit(service)).map(drop)
+}
+
+/// Returns the output of systemctl.
+fn run(args: &[&str], unit: &str) -> Result<String, ClientError> {
+    let why = match Command::new("systemctl").args(args).arg(unit).output() {
+        Ok(ended) if ended.status.success() => return Ok(String::from_utf8_lossy(&ended.stdout).into_owned()),
         Ok(ended) => String::from_utf8_lossy(&ended.stderr).trim().to_owned(),
         Err(error) => error.to_string(),
     };
@@ -36,6 +44,49 @@ impl Systemd {
         systemctl(&["cat"], &Service::Node).map_err(lacking)?;
         Ok(Systemd)
     }
+
+    pub fn enable_renewal(&self) -> Result<(), ClientError> {
+        run(&["enable", "--now"], "holdfast-renew.timer")?;
+        sync_links()
+    }
+}
+
+/// So that a power loss does not undo `enable` or `disable`.
+fn sync_links() -> Result<(), ClientError> {
+    for wants in WANTS.into_iter().filter(|wants| Path::new(wants).exists()) {
+        let synced = std::fs::File::open(wants).and_then(|dir| dir.sync_all());
+        synced.map_err(|error| ClientError::Failed(format!("{wants}: {error}")))?;
+    }
+    Ok(())
+}
+
+impl Units for Systemd {
+    fn matching(&self, pattern: &str) -> Result<Vec<String>, ClientError> {
+        let loaded = run(&["list-units", "--plain", "--no-legend", "--full"], pattern)?;
+        let mut names: BTreeSet<String> =
+            loaded.lines().filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect();
+        // systemctl lists no enabled instances of a template.
+        let links = WANTS.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+        names.extend(links.map(|link| link.file_name().to_string_lossy().into_owned()));
+        let pattern = Wildcard::new(pattern);
+        Ok(names.into_iter().filter(|name| pattern.matches(name.as_bytes())).collect())
+    }
+
+    fn remove(&mut self, pattern: &str) -> Result<(), ClientError> {
+        for unit in self.matching(pattern)? {
+            let was_active = run(&["is-active"], &unit).is_ok();
+            run(&["stop"], &unit)?;
+            if was_active && run(&["is-failed"], &unit).is_ok() {
+                return Err(ClientError::Failed(format!(
+                    "{unit} has failed while it stopped, and may not have saved everything: see `journalctl -u {unit}`"
+                )));
+            }
+            // A unit that is not loaded has no failure.
+            let _ = run(&["reset-failed"], &unit);
+            run(&["disable"], &unit)?;
+        }
+        sync_links()
+    }
 }
 
 impl Services for Systemd {
@@ -43,10 +94,7 @@ impl Services for Systemd {
         systemctl(&["enable"], service)?;
         // Otherwise `check` could see the failure of an earlier start. A unit that is not loaded has none.
         let _ = systemctl(&["reset-failed"], service);
-        // So that a power loss keeps the link that `enable` has made.
-        let wants = "/etc/systemd/system/multi-user.target.wants";
-        let synced = std::fs::File::open(wants).and_then(|dir| dir.sync_all());
-        synced.map_err(|error| ClientError::Failed(format!("{wants}: {error}")))?;
+        sync_links()?;
         systemctl(&["start", "--no-block"], service)
     }
 

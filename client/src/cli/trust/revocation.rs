@@ -5,7 +5,7 @@ use crate::cli::terminal::confirmed;
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line};
 use comfy_table::{ContentArrangement, Table, presets};
-use holdfast_admin::authority;
+use holdfast_admin::{authority, machines};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::{Identity, is_key_id, key_id};
 use holdfast_daemon::nodes::{certificate_as_json, users};
@@ -71,7 +71,10 @@ pub fn revoke(args: &RevokeArgs) -> Result<(), ClientError> {
     let (meta, word) = split(&args.words);
     let (mut revocation, (_, config)) = (revocation_of(word)?, ClusterFlags { meta, tls: args.tls.clone() }.load()?);
     let pb::ListCertificatesReply { mut used, revoked } = block_on(certificates(&config))?;
-    if args.undo && revoked.iter().all(|known| known.key_id != revocation.key_id) {
+    let known = revoked.iter().find(|known| known.key_id == revocation.key_id);
+    known.filter(|_| revocation.identity.is_empty()).inspect(|known| revocation.identity.clone_from(&known.identity));
+    let is_name_revoked = args.undo && block_on(machines::is_excluded(&config, &revocation))?;
+    if args.undo && known.is_none() && !is_name_revoked {
         return Err(ClientError::Failed(format!("{word} is not revoked: see `holdfast cert list`")));
     }
     used.retain(|used| used.key_id == revocation.key_id);
@@ -81,7 +84,11 @@ pub fn revoke(args: &RevokeArgs) -> Result<(), ClientError> {
     if is_shared && !args.undo && !args.yes && !confirmed(&format!("{machines} use it: shut them all out?"))? {
         return Err(ClientError::Failed("nothing was changed".to_owned()));
     }
-    block_on(revoke_key(&config, revocation, args.undo))?;
+    block_on(revoke_key(&config, revocation.clone(), args.undo))?;
+    if is_name_revoked {
+        let accept = machines::op(pb::MachineChange::Invite, &revocation.identity, &revocation.key_id);
+        block_on(machines::change(&config, accept))?;
+    }
     print_line(&match (args.undo, used.is_empty()) {
         (true, _) => format!("{word}: accepted again"),
         (false, true) => format!("{word}: revoked; no client of the leader was using it"),

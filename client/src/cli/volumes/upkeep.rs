@@ -1,10 +1,12 @@
 //! `holdfast upkeep`: runs backups, `cluster verify`, `fsck`, `gc` and a scrub for all volumes of a cluster.
 
 use crate::cli::flags::backup_key::KeyFlag;
+use crate::cli::flags::installation::layout;
 use crate::cli::stop::Stop;
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, size};
 use holdfast_admin::boxed;
+use holdfast_admin::install::{Layout, sign_renewals};
 use holdfast_admin::schedule::{Options, Runner};
 use holdfast_admin::wildcard::Wildcard;
 use holdfast_common::error::ClientError;
@@ -19,6 +21,7 @@ period, which your store may charge for. Encrypted volumes need their keys for t
 repaired. In volumes with keys for writers (`holdfast keys`), it also deletes the objects of removed data.
 
 Run it on several machines if you like: one works, and the others stand by. `holdfast volumes` shows the results.
+On a machine with /etc/holdfast/setup, it also signs the certificates that `holdfast renew` asks for.
 
 Examples:
   systemctl enable --now holdfast-upkeep      # flags: UPKEEP_FLAGS in /etc/holdfast/upkeep.conf
@@ -79,11 +82,15 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         excluded: wildcards(&args.exclude),
         without_backups: wildcards(&args.no_backup),
     };
+    let layout = layout(None).unwrap_or_else(|_| Layout::system());
     block_on(async {
-        let (runner, mut stop) = (Runner::new(config, options, &Terminal).await?, Stop::listen()?);
+        let (runner, mut stop) = (Runner::new(config.clone(), options, &Terminal).await?, Stop::listen()?);
         match args.once {
             true => boxed::upkeep(&runner, Box::pin(stop.told())).await?,
-            false => boxed::upkeep_continuously(&runner, Box::pin(stop.told())).await?,
+            false => tokio::select! {
+                ended = boxed::upkeep_continuously(&runner, Box::pin(stop.told())) => ended?,
+                never = sign_renewals(&layout, &config, &Terminal) => match never {},
+            },
         }
         Ok(ExitCode::SUCCESS)
     })

@@ -1,0 +1,76 @@
+//! `attach` and `detach`: add a volume of the cluster to this machine, or remove it from there. No file is deleted.
+
+use super::keys::{Keys, Kind};
+use super::{Attach, Layout, Services, Units, Work, bucket, refuse, services, summary};
+use crate::Operator;
+use crate::setup::failed;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaClient;
+use holdfast_meta::config::{MetaConfig, host};
+use std::process::Command;
+
+/// Records the volume's keys, and mounts it now and at each boot.
+pub fn attach<'a>(
+    layout: &'a Layout,
+    name: &'a str,
+    options: &'a Attach,
+    services: &'a mut dyn Services,
+    operator: &'a dyn Operator,
+) -> Work<'a> {
+    Box::pin(async move {
+        let volume = MetaClient::connect(layout.cluster()?).await?.settings(name).await?;
+        bucket::check_reachable(&volume).await?;
+        let keys = Keys::of(layout, &options.key_files)?;
+        let backup_key = match keys.find_for_upkeep(layout, &volume) {
+            Err(_) if !layout.node_config().exists() => None,
+            found => found?,
+        };
+        let data_key = match keys.find(&volume, Kind::Data) {
+            Err(_) if options.without_mount => None,
+            found => found?,
+        };
+        let _lock = layout.lock()?;
+        layout.record_keys(backup_key.into_iter().chain(data_key))?;
+        if options.without_mount {
+            summary::keys(&volume, &keys).iter().for_each(|line| operator.tell(line));
+            return Ok(());
+        }
+        services::check_mount_point(layout, services, name)?;
+        services::mount(services, name, operator).await?;
+        operator.tell(&summary::mounted(layout, name));
+        Ok(())
+    })
+}
+
+/// Removes the unit of the mount, its timer of snapshots and its mount point. Returns whether there was anything.
+///
+/// # Errors
+/// A unit does not stop cleanly, or the mount point is not empty.
+pub fn detach(layout: &Layout, name: &str, units: &mut dyn Units) -> Result<bool, ClientError> {
+    let unit = format!("holdfast@{name}.service");
+    let was_attached = !units.matching(&unit)?.is_empty();
+    units.remove(&format!("holdfast-snapshot@{name}.*"))?;
+    units.remove(&unit)?;
+    let dir = layout.mount_point(name);
+    if matches!(dir.try_exists(), Ok(false)) {
+        return Ok(was_attached);
+    }
+    // The unit has made the directory immutable. If this fails, so does the removal.
+    let _ = Command::new("chattr").arg("-i").arg(&dir).output();
+    std::fs::remove_dir(&dir).map(|()| true).map_err(|error| failed(&dir, &error))
+}
+
+/// Returns how to reach the cluster. Fails if another machine mounts the volume.
+pub fn check_unmounted_elsewhere<'a>(layout: &'a Layout, name: &'a str) -> Work<'a, MetaConfig> {
+    Box::pin(async move {
+        let config = layout.cluster()?;
+        let sessions = MetaClient::connect(config.clone()).await?.volume(name).await?.sessions;
+        match sessions.iter().find(|session| session.host != host() && session.mountpoint.starts_with('/')) {
+            Some(other) => refuse(format!(
+                "nothing was changed: {} mounts the volume: run `holdfast detach {name}` there first",
+                other.host
+            )),
+            None => Ok(config),
+        }
+    })
+}

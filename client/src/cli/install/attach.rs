@@ -1,0 +1,49 @@
+//! `holdfast attach`: mounts a volume on this machine, now and at each boot.
+
+use super::systemd::Systemd;
+use crate::cli::block_on;
+use crate::cli::terminal::Terminal;
+use holdfast_admin::install::{Attach, Layout, attach};
+use holdfast_common::error::ClientError;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+const EXAMPLES: &str = "\
+Checks the bucket and the keys, and enables the unit that mounts /mnt/VOLUME. A node also needs the backup key.
+
+Examples:
+  holdfast attach photos
+  holdfast attach payroll --no-mount --key-file /etc/holdfast/payroll-backup.key     # so that this node backs it up
+
+Exit codes: 0 done, 1 failed, 2 wrong usage.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    /// Name of the volume
+    volume: String,
+    #[command(flatten)]
+    flags: VolumeFlags,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct VolumeFlags {
+    /// File with a data key or a backup key, which must stay there; may be repeated
+    #[arg(long, value_name = "FILE")]
+    key_file: Vec<PathBuf>,
+    /// Mount nothing
+    #[arg(long)]
+    no_mount: bool,
+}
+
+impl VolumeFlags {
+    pub fn options(&self) -> Attach {
+        Attach { key_files: self.key_file.clone(), without_mount: self.no_mount }
+    }
+}
+
+pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    let mut systemd = Systemd::find("without them, use `holdfast mount`")?;
+    block_on(attach(&Layout::system(), &args.volume, &args.flags.options(), &mut systemd, &Terminal))?;
+    Ok(ExitCode::SUCCESS)
+}

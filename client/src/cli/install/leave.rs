@@ -1,0 +1,39 @@
+//! `holdfast leave`: takes this node or client out of its cluster.
+
+use super::systemd::Systemd;
+use crate::cli::terminal::{Terminal, confirmed};
+use crate::cli::{block_on, print_line};
+use holdfast_admin::install::{Layout, leave};
+use holdfast_common::error::ClientError;
+use std::process::ExitCode;
+
+const EXAMPLES: &str = "\
+Removes the units and mount points of this machine, ends the membership of its node, and revokes its key. The
+configuration and the metadata are put aside, so the machine can join again. A node that the quorum needs is refused.
+
+Examples:
+  holdfast leave
+  holdfast leave --force     # the cluster is gone, or has revoked this machine
+
+Exit codes: 0 done, 1 failed, 2 wrong usage.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    /// Change only this machine, and do not ask the cluster
+    #[arg(long)]
+    force: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    let mut systemd = Systemd::find("an installation of `init --dir` ends with Ctrl-C")?;
+    if !args.yes && !confirmed("unmount all volumes, and take this machine out of its cluster?")? {
+        return Err(ClientError::Failed("nothing was changed".to_owned()));
+    }
+    block_on(leave(&Layout::system(), args.force, &mut systemd, &Terminal))?;
+    print_line("This machine belongs to no cluster now.");
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,31 @@
+//! `holdfast renew`: renews this machine's certificate, and updates its list of nodes.
+
+use crate::cli::block_on;
+use crate::cli::flags::installation::layout;
+use crate::cli::terminal::Terminal;
+use holdfast_admin::install::renew;
+use holdfast_common::error::ClientError;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+const EXAMPLES: &str = "\
+For machines of `init` and `join`, where holdfast-renew.timer runs it each night. A certificate is renewed in its last
+year, and running services take it within seconds. The upkeep of a node with /etc/holdfast/setup signs it.
+
+Example:
+  holdfast renew
+
+Exit codes: 0 done, 1 failed, 2 wrong usage.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    /// The directory of `holdfast init --dir` [default: that of $HOLDFAST_ENV_FILE, or the system's installation]
+    #[arg(long)]
+    dir: Option<PathBuf>,
+}
+
+pub fn run(args: Args) -> Result<ExitCode, ClientError> {
+    block_on(renew(&layout(args.dir)?, &Terminal))?;
+    Ok(ExitCode::SUCCESS)
+}
