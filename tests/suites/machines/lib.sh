@@ -54,7 +54,8 @@ build_network() {
   printf '%s\n' "nameserver $machines_net.$own" 'search example.net' >"$machines/resolv.conf"
   ip netns add "$switch"
   ip -n "$switch" link set lo up
-  ip -n "$switch" link add br0 type bridge
+  # By default a bridge takes the lowest MAC address of its ports, so a new machine could make all ARP caches stale.
+  ip -n "$switch" link add br0 address 02:00:00:00:00:01 type bridge
   ip -n "$switch" addr add "$machines_net.$own/24" dev br0
   ip -n "$switch" addr add "$machines_net6:$own/64" dev br0 nodad
   ip -n "$switch" link set br0 up
