@@ -45,6 +45,9 @@ fn csv(text: &str) -> Result<Option<Vec<Setting>>, String> {
     else {
         return Ok(None);
     };
+    if let Some(name) = [ACCESS_KEY, SECRET_KEY].into_iter().find(|name| !has_column(&labels, name)) {
+        return Err(format!("line {header_line}: no column has the {name}"));
+    }
     let (row, line) = lines.next().ok_or_else(|| format!("line {header_line}: no row with keys follows"))?;
     if let Some((_, line)) = lines.next() {
         return Err(format!("line {line}: the file has several keys, or other text below them; keep only one row"));
@@ -62,11 +65,14 @@ fn csv(text: &str) -> Result<Option<Vec<Setting>>, String> {
     Ok(Some(found))
 }
 
-/// The separator and the labels of a line that names both keys. A comment in a file of variables is no header.
+fn has_column(labels: &[String], name: &str) -> bool {
+    labels.iter().any(|label| variable(label) == Some(name))
+}
+
+/// The separator and the labels of a line that names a key. A comment in a file of variables is no header.
 fn header(line: &str) -> Option<(char, Vec<String>)> {
     let has_keys = |(separator, labels): &(char, Vec<String>)| {
-        let has_column = |name| labels.iter().any(|label| variable(label) == Some(name));
-        has_column(ACCESS_KEY) && has_column(SECRET_KEY) && (*separator == ';' || !line.contains(';'))
+        (has_column(labels, ACCESS_KEY) || has_column(labels, SECRET_KEY)) && (*separator == ';' || !line.contains(';'))
     };
     let mut readings = SEPARATORS.into_iter().map(|separator| (separator, cells(line, separator)));
     readings.find(has_keys).filter(|_| !line.contains(['=', '#']))
@@ -114,6 +120,7 @@ mod tests {
         for text in ["", "ACCESS_KEY=a", "# user, access key, secret key\nA=b", r#"{"private_key": "k"}"#] {
             assert_eq!(parse(text), Ok(None), "{text}");
         }
+        assert!(parse("User,Access key ID\nu,id").expect_err("no secret").contains("no column"));
         for rows in ["", "hush", "a,#NAME?", "a,=+hush", "a,hush\nb,hush"] {
             let why = parse(&format!("Access key ID,Secret access key\n{rows}")).expect_err(rows);
             assert!(why.starts_with("line ") && !why.contains("hush"), "{why}");
