@@ -85,6 +85,12 @@ impl Runner<'_> {
                 },
                 Some(_) = jobs.next() => continue,
             };
+            // A job that has the volume's key goes on, whatever happens to the file.
+            for target in &mut targets {
+                let (volume, replica, _) = target.id();
+                let right = target.volume.backup_key.map(KeyState::Encrypts);
+                target.key = right.filter(|key| running.contains_key(&(volume, replica, *key))).unwrap_or(target.key);
+            }
             let ids: BTreeSet<_> = targets.iter().map(Target::id).collect();
             running.extract_if(.., |id, _| !ids.contains(id)).for_each(|(_, job)| job.abort());
             targets.retain(|target| !running.contains_key(&target.id()));
