@@ -1,7 +1,7 @@
 //! Chooses and checks the address of this machine's node, before anything is changed.
 
 use super::files::free_port;
-use super::{Init, Layout, refuse, summary};
+use super::{Guest, Init, Layout, refuse, summary};
 use crate::Operator;
 use crate::setup::nodes::{self, Node};
 use holdfast_common::error::ClientError;
@@ -25,6 +25,7 @@ pub(super) fn own_node(layout: &Layout, init: &Init, operator: &dyn Operator) ->
         None if layout.is_system() => Node::parse(&host_name(operator), 1)?,
         None => Node::parse(&format!("127.0.0.1:{}", free_port(nodes::PORT)), 1)?,
     };
+    Guest::Node(own.addr.clone()).identity()?;
     if let Err(error) = own.addr.to_socket_addrs() {
         return refuse(format!("--advertise {}: {error}; add the name to DNS first", own.host));
     }

@@ -4,7 +4,7 @@ use super::keys::{self, Keys, Kind};
 use super::services::{self, Waiting};
 use super::{Init, Invitation, Layout, Service, Services, Work, address, bucket, refuse, renew, summary};
 use crate::backup::store::load_keys;
-use crate::{Operator, boxed, create, restore, schedule};
+use crate::{Operator, authority, boxed, create, restore, schedule};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::cluster_status;
@@ -80,6 +80,11 @@ async fn init_volume(
     let _lock = layout.lock()?;
     if is_new {
         layout.found_authority()?;
+        // A copy of the authority may have the revoked key of a lost machine of this name.
+        if !layout.config.join("node.key").exists() {
+            let key = authority::new_key()?.serialize_pem();
+            authority::write(&layout.authority().path(&own.host, "key"), &key, authority::PRIVATE)?;
+        }
         let invitation = Invitation::issue(layout, &own.identity(), Some(&own))?;
         layout.is_owner_of(&invitation)?;
         layout.write(&invitation, std::slice::from_ref(&own))?;

@@ -132,6 +132,18 @@ fn a_restored_cluster_refuses_revoked_names_and_unused_invitations() {
 }
 
 #[test]
+fn a_new_machine_with_a_copy_of_the_authority_does_not_take_the_key_of_the_lost_one() {
+    let home = Home::new();
+    home.running(&["--bucket", "./bucket"], || {});
+    let new = home.beside("new");
+    fs::create_dir(&new.dir).unwrap();
+    fs::rename(home.dir.join("setup"), new.dir.join("setup")).unwrap();
+    new.running(&super::RESTORE, || {});
+    let is_same = |file: &str| fs::read(home.dir.join(file)).unwrap() == fs::read(new.dir.join(file)).unwrap();
+    assert!(is_same("ca.pem") && !is_same("node.key"));
+}
+
+#[test]
 fn the_cluster_revokes_an_invitation_that_nobody_has_used() {
     with_cluster(|home, guest| {
         let invitation = home.invite("laptop", &["--expires", "1s"]);
