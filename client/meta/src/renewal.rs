@@ -120,7 +120,9 @@ pub(crate) async fn follow(mut current: TlsConfig, renew: impl Fn(&TlsConfig)) {
         if look % LOOKS_A_DAY == 1
             && let Some(ending) = tls::ending(ends(&current), UnixTime::now().as_secs())
         {
-            tracing::warn!("the certificate of this client {ending}: renew it with `holdfast setup`");
+            tracing::warn!(
+                "the certificate of this client {ending}: renew it with `holdfast setup` or `holdfast renew`"
+            );
         }
         tokio::time::sleep(INTERVAL).await;
     }

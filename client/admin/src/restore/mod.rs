@@ -207,17 +207,8 @@ async fn find<'a>(
         None => Some(saved::newest(&backups, &preference.narrow(&all, i64::MAX), &choice.backup, operator).await?),
     };
     let last = living.map(|living| living.settings).or_else(|| saved.as_ref()?.volume.clone()).unwrap_or_default();
-    let (settings, settings::Earlier { taken, left_out }) = settings::merged(&choice.backup, storage, last);
-    if !taken.is_empty() {
-        operator.tell(&format!("the store gets its options again: {}", taken.join(", ")));
-    }
-    if !left_out.is_empty() {
-        operator.remark(&format!(
-            "warning: these options belong to the old bucket or its credentials, and are left out: {}; `holdfast \
-             config --option` sets them",
-            left_out.join(", ")
-        ));
-    }
+    let (settings, earlier) = settings::merged(&choice.backup, storage, last);
+    name_options(&earlier, operator);
     let source = Source {
         upkeep: upkeep(config, 0),
         // The bucket may refuse puts without the volume's options.
@@ -234,6 +225,19 @@ async fn find<'a>(
         operator,
     };
     Ok((source, saved))
+}
+
+fn name_options(settings::Earlier { taken, left_out }: &settings::Earlier, operator: &dyn Operator) {
+    if !taken.is_empty() {
+        operator.tell(&format!("the store gets its options again: {}", taken.join(", ")));
+    }
+    if !left_out.is_empty() {
+        operator.remark(&format!(
+            "warning: these options belong to the old bucket or its credentials, and are left out: {}; `holdfast \
+             config --option` sets them",
+            left_out.join(", ")
+        ));
+    }
 }
 
 /// `all`: the backups of one history.
