@@ -3,7 +3,7 @@
 
 use crate::backup::catalog::{Catalog, backups_of, is_absent};
 use crate::backup::prune::is_pinned;
-use crate::backup::store::{Backup, History};
+use crate::backup::store::{BACKUPS_PREFIX, Backup, History};
 use crate::check::mentions::Mentions;
 use crate::inspection::Inspection;
 use crate::load::owners::{self, Authors};
@@ -26,7 +26,10 @@ use holdfast_volume::layers::reservations;
 use std::cell::Cell;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
+/// Upkeep ends the backup job of a destroyed volume within this time.
+const UPKEEP_DELAY: Duration = Duration::from_secs(3);
 /// How the names of objects begin that Holdfast and JuiceFS put below a volume's prefix, beside its blocks. Anything
 /// else there may be somebody's own, such as another volume.
 const OF_VOLUMES: [&str; 4] = ["loads/", "proof/", "meta/dump-", "juicefs_uuid"];
@@ -37,6 +40,7 @@ pub struct Destruction {
     meta: Arc<MetaClient>,
     settings: pb::VolumeSettings,
     keep_objects: bool,
+    deletes_backups: bool,
     /// Where the data of its replicas stays.
     replicas: Vec<String>,
     /// Number of its files and directories.
@@ -74,7 +78,20 @@ impl Destruction {
             refuse_halted_replica(name, &there.replicas)?;
         }
         let replicas = there.replicas.iter().map(|replica| crate::replica::remains(&settings, replica)).collect();
-        Ok(Destruction { config, meta, settings, keep_objects, replicas, files: there.used_inodes })
+        Ok(Destruction {
+            config,
+            meta,
+            settings,
+            keep_objects,
+            deletes_backups: false,
+            replicas,
+            files: there.used_inodes,
+        })
+    }
+
+    /// Also deletes the volume's backups, unless another cluster may need them.
+    pub(crate) fn with_backups(self) -> Destruction {
+        Destruction { deletes_backups: true, ..self }
     }
 
     /// `interruption` is polled once the volume may be gone.
@@ -87,7 +104,7 @@ impl Destruction {
         interruption: impl Future<Output = ClientError>,
     ) -> Result<Destroyed, ClientError> {
         let Rights { permit, shares_claims } = self.rights(operator).await?;
-        let Destruction { config, meta, settings, keep_objects, replicas, .. } = self;
+        let Destruction { config, meta, settings, keep_objects, deletes_backups, replicas, .. } = self;
         let deleting = permit.as_ref().filter(|_| !keep_objects);
         let own = match deleting {
             Some(permit) => Own::of(config.clone(), &settings, permit, operator).await?,
@@ -134,6 +151,9 @@ impl Destruction {
         let (deleted, listed) = deleted.map_err(left)?;
         if deleting.first_own_session.is_some() && deleted > 0 {
             delete_own_backups(&meta, &settings, deleting).await.map_err(left)?;
+        }
+        if deletes_backups {
+            delete_all_backups(&settings, deleting, operator).await?;
         }
         give_up_claims(&meta, &settings, Some(deleting), deleted == listed, operator).await;
         Ok(Destroyed { url, prefix, deleted: Some(deleted), kept: listed - deleted })
@@ -187,6 +207,25 @@ async fn delete_own_backups(meta: &MetaClient, settings: &pb::VolumeSettings, _:
     let own = all.iter().filter(|stored| stored.history == history && !is_pinned(&stored.backup));
     let names: Vec<String> = own.map(|stored| stored.backup.name()).collect();
     backups.delete(&Backup::of(settings, 0), |name, _| names.iter().any(|own| own == name)).await
+}
+
+async fn delete_all_backups(
+    settings: &pb::VolumeSettings,
+    permit: &Permit,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
+    let folder = format!("{BACKUPS_PREFIX}{}/", settings.name);
+    if permit.first_own_session.is_some() {
+        operator.remark(&format!("note: the backups below {folder} stay, because another cluster may need them"));
+        return Ok(());
+    }
+    tokio::time::sleep(UPKEEP_DELAY).await;
+    match backups_of(settings)?.delete(&Backup::of(settings, 0), |_, _| true).await {
+        Err(error) if !is_absent(&error) => Err(ClientError::Failed(format!(
+            "the volume is gone, but its backups are left below {folder}: delete them there ({error})"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// `is_empty`: no object is left below the prefix.

@@ -2,6 +2,7 @@
 
 mod invitations;
 mod keys;
+mod removal;
 
 use holdfast_tests::mount::{detach, is_mounted};
 use holdfast_tests::process::{self, Ended, wait_for};

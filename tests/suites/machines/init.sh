@@ -92,6 +92,8 @@ is_backed_up() {
 first_machine() {
   check "four machines with the package" new_machines "${nodes[@]}" client1
   check "wrong credentials fail" refused holdfast: with_wrong_secret
+  check "a host name that does not resolve is named" refused 'does not resolve' inside meta1 \
+    unshare --uts bash -c 'hostname nowhere && holdfast init data --bucket /tmp/refused'
   check "and install nothing" is_untouched meta1
   check "init" by_install_page meta1 'holdfast init'
   check "init again" by_install_page meta1 'holdfast init'
@@ -167,7 +169,7 @@ first_month() {
   check "a mounted volume is not removed" refused 'there first' inside meta1 holdfast detach payroll --destroy --yes
   check "the client detaches it" inside client1 holdfast detach payroll
   check "the volume is removed" inside meta1 holdfast detach payroll --destroy --yes
-  check "and its backups" rm -r "$machines/objects/my-bucket/backup-payroll"
+  check "with its backups" test -z "$(find "$machines/objects/my-bucket" -type f -path '*/backup-payroll/*')"
   check "a user" inside meta1 useradd ann
   check "gets a directory and snapshots" by_install_page meta1 'install -d'
   check "and writes there" inside meta1 runuser -u ann touch /mnt/data/ann/file

@@ -1,12 +1,14 @@
-//! `attach` and `detach`: add a volume of the cluster to this machine, or remove it from there. No file is deleted.
+//! `attach` and `detach`: add a volume of the cluster to this machine, or remove it from there.
+//! Only `destroy` deletes files.
 
 use super::keys::{Keys, Kind};
 use super::{Attach, Layout, Services, Units, Work, bucket, refuse, services, summary};
-use crate::Operator;
+use crate::destroy::{Destroyed, Destruction};
 use crate::setup::failed;
+use crate::{Operator, boxed};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaClient;
-use holdfast_meta::config::{MetaConfig, host};
+use holdfast_meta::config::host;
 use std::process::Command;
 
 /// Records the volume's keys, and mounts it now and at each boot.
@@ -60,17 +62,36 @@ pub fn detach(layout: &Layout, name: &str, units: &mut dyn Units) -> Result<bool
     std::fs::remove_dir(&dir).map(|()| true).map_err(|error| failed(&dir, &error))
 }
 
-/// Returns how to reach the cluster. Fails if another machine mounts the volume.
-pub fn check_unmounted_elsewhere<'a>(layout: &'a Layout, name: &'a str) -> Work<'a, MetaConfig> {
+/// Detaches the volume, and deletes it with its backups. Nothing is changed while another machine mounts it.
+pub fn destroy<'a>(
+    layout: &'a Layout,
+    name: &'a str,
+    is_confirmed: bool,
+    units: &'a mut dyn Units,
+    operator: &'a dyn Operator,
+) -> Work<'a> {
     Box::pin(async move {
         let config = layout.cluster()?;
-        let sessions = MetaClient::connect(config.clone()).await?.volume(name).await?.sessions;
-        match sessions.iter().find(|session| session.host != host() && session.mountpoint.starts_with('/')) {
-            Some(other) => refuse(format!(
-                "nothing was changed: {} mounts the volume: run `holdfast detach {name}` there first",
-                other.host
-            )),
-            None => Ok(config),
+        let status = MetaClient::connect(config.clone()).await?.volume(name).await?;
+        if let Some(other) =
+            status.sessions.iter().find(|other| other.host != host() && other.mountpoint.starts_with('/'))
+        {
+            let host = &other.host;
+            return refuse(format!("nothing was changed: {host} mounts it: run `holdfast detach {name}` there first"));
         }
+        let destruction = Destruction::plan(config, name, None, false).await?.with_backups();
+        let question = format!("delete volume {name} for good, with {} files and its backups?", destruction.files);
+        if !is_confirmed && !operator.confirm(&question)? {
+            return refuse("nothing was changed".to_owned());
+        }
+        detach(layout, name, units)?;
+        units.remove(&format!("holdfast-*@{name}.service"))?;
+        let Destroyed { url, prefix, deleted, kept } =
+            boxed::destroy(destruction, operator, Box::pin(std::future::pending())).await?;
+        operator.tell(&format!("Volume {name} is gone."));
+        if deleted.is_none() || kept > 0 {
+            operator.tell(&format!("Objects that another cluster may need stay in {url} below {prefix}."));
+        }
+        Ok(())
     })
 }

@@ -21,7 +21,7 @@ mod revoke;
 mod services;
 mod summary;
 
-pub use attach::{attach, check_unmounted_elsewhere, detach};
+pub use attach::{attach, destroy, detach};
 pub use bucket::restorable;
 pub use init::init_volumes;
 pub use invitation::Invitation;

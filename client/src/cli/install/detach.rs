@@ -1,11 +1,9 @@
 //! `holdfast detach`: removes the mount of a volume from this machine, and on request the volume itself.
 
 use super::systemd::Systemd;
-use crate::cli::terminal::{Terminal, confirmed};
+use crate::cli::terminal::Terminal;
 use crate::cli::{block_on, print_line};
-use holdfast_admin::boxed;
-use holdfast_admin::destroy::{Destroyed, Destruction};
-use holdfast_admin::install::{Layout, Units, check_unmounted_elsewhere, detach};
+use holdfast_admin::install::{Layout, destroy, detach};
 use holdfast_common::error::ClientError;
 use holdfast_proto::limits::volume_name_ok;
 use std::process::ExitCode;
@@ -24,7 +22,7 @@ Exit codes: 0 done, 1 failed, 2 wrong usage.";
 pub struct Args {
     /// Name of the volume
     volume: String,
-    /// Also remove its other units, and delete the volume with all its files, as `holdfast destroy` does
+    /// Also remove its other units, and delete the volume with all its files and backups
     #[arg(long)]
     destroy: bool,
     /// Do not ask for confirmation
@@ -39,30 +37,11 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     }
     let mut systemd = Systemd::find("without them, use `holdfast umount`")?;
     if args.destroy {
-        block_on(destroy(name, args.yes, &mut systemd))?;
+        block_on(destroy(&Layout::system(), name, args.yes, &mut systemd, &Terminal))?;
     } else if detach(&Layout::system(), name, &mut systemd)? {
         print_line(&format!("Volume {name} is detached. `holdfast attach {name}` mounts it again."));
     } else {
         print_line(&format!("This machine has no unit and no mount point for a volume {name}."));
     }
     Ok(ExitCode::SUCCESS)
-}
-
-async fn destroy(name: &str, is_confirmed: bool, systemd: &mut Systemd) -> Result<(), ClientError> {
-    let layout = Layout::system();
-    let config = check_unmounted_elsewhere(&layout, name).await?;
-    let destruction = Destruction::plan(config, name, None, false).await?;
-    let question = format!("delete volume {name} for good, with {} files and directories?", destruction.files);
-    if !is_confirmed && !confirmed(&question)? {
-        return Err(ClientError::Failed("nothing was changed".to_owned()));
-    }
-    detach(&layout, name, systemd)?;
-    systemd.remove(&format!("holdfast-*@{name}.service"))?;
-    let Destroyed { url, prefix, deleted, kept } =
-        boxed::destroy(destruction, &Terminal, Box::pin(std::future::pending())).await?;
-    print_line(&format!("Volume {name} is gone. Its backups stay in {url} below backup-{name}/."));
-    if deleted.is_none() || kept > 0 {
-        print_line(&format!("Objects that another cluster may need stay below {prefix}."));
-    }
-    Ok(())
 }
