@@ -6,6 +6,8 @@
 //! Each subdirectory is a bucket; the key is in tests/src/s3.rs. Each request waits DELAY_MS (0 by default). The file
 //! DIRECTORY.requests says how many requests of each kind there were, and how many bytes GETs asked for.
 //! The access key is also valid with any ending, unless it is a line of the file DIRECTORY.disabled.
+//! While the file DIRECTORY.read-only exists, all keys may only read. While DIRECTORY.full exists, PUTs fail as at a
+//! quota of Ceph.
 
 use async_trait::async_trait;
 use holdfast_tests::s3;
@@ -70,6 +72,14 @@ impl S3Access for Gate {
     async fn check(&self, context: &mut S3AccessContext<'_>) -> S3Result<()> {
         self.count(context);
         tokio::time::sleep(self.delay).await;
+        if !context.method().is_safe() && self.directory.with_extension("read-only").exists() {
+            return Err(s3s::s3_error!(AccessDenied));
+        }
+        if context.method().as_str() == "PUT" && self.directory.with_extension("full").exists() {
+            let mut error = s3s::S3Error::new(s3s::S3ErrorCode::Custom("QuotaExceeded".into()));
+            error.set_status_code(s3s::S3ErrorCode::AccessDenied.status_code().expect("403"));
+            return Err(error);
+        }
         Ok(())
     }
 }
