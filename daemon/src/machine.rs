@@ -16,7 +16,12 @@ const OURS: &str = "HOLDFAST_";
 #[doc(hidden)]
 pub const KEY_FILE_PREFIX: &str = "HOLDFAST_KEY_FILE_";
 
-fn path() -> PathBuf {
+/// Whether commands use the installation in the system's directories, which systemd runs.
+pub fn is_system() -> bool {
+    path().as_os_str() == FILE
+}
+
+pub fn path() -> PathBuf {
     std::env::var_os(FILE_ENV).map_or_else(|| PathBuf::from(FILE), PathBuf::from)
 }
 

@@ -1,12 +1,11 @@
 //! Pure: what the nodes say of themselves, as JSON and as warnings. The command line and the page show the same.
 
-use crate::findings::{Finding, Severity};
+use crate::findings::{self, Finding, Kind};
 use crate::sickness::Sickness;
-use crate::units::show_size;
 use crate::{clusters, tls};
 use holdfast_proto::pb;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// With this header, a node passes a query for its status on to the member with that id.
@@ -62,28 +61,6 @@ pub fn time_for_syncs(quorum_sync_ms: u32) -> Duration {
     /// An election, and then a change. The simulation checks this bound (tests/sim/progress.rs).
     const SYNCS_MAX: u32 = 10;
     Duration::from_millis(quorum_sync_ms.into()) * SYNCS_MAX
-}
-
-/// One line for each node whose disk works, but slowly.
-fn slow_disks(views: &[NodeView]) -> impl Iterator<Item = String> {
-    const SLOW_MS: u32 = 750;
-    let nodes = views.iter().filter_map(|view| view.status.as_ref().ok());
-    nodes.filter(|node| node.sync_ms >= SLOW_MS && !is_sick(node)).map(|node| {
-        let seconds = f64::from(node.sync_ms) / 1000.0;
-        format!(
-            "node {} has a slow disk, which needs {seconds:.1} s for a sync: check its load and its IOPS limit",
-            node.id
-        )
-    })
-}
-
-/// One line for each node whose lookups of other members fail.
-fn dns_failures(views: &[NodeView]) -> impl Iterator<Item = String> {
-    views.iter().filter_map(|view| {
-        let node = view.status.as_ref().ok()?;
-        let member = node.members.iter().find(|member| !member.dns_failure.is_empty())?;
-        Some(format!("on node {}, the {}: repair DNS before you restart that node", node.id, member.dns_failure))
-    })
 }
 
 /// The node's state by the leader's word: voter, learner, joining, returning or leaving. None if no leader knows it.
@@ -177,52 +154,12 @@ pub fn users(used: &pb::UsedCertificate) -> String {
 
 /// Says why applications get ENOSPC although the volumes have room: the voters with free space are no majority.
 pub fn no_room(views: &[NodeView]) -> Option<String> {
-    let voters: Vec<_> =
-        leader_of(views)?.members.iter().filter(|member| member.voter).map(|member| member.id).collect();
-    let statuses = views.iter().filter_map(|view| view.status.as_ref().ok());
-    let (tight, roomy): (Vec<_>, Vec<_>) =
-        statuses.filter(|node| voters.contains(&node.id)).partition(|node| node.tight);
-    if tight.is_empty() || roomy.len() > voters.len() / 2 {
-        return None;
-    }
-    let free = tight.iter().map(|node| format!("node {} has {} left", node.id, show_size(node.free_bytes)));
-    Some(format!(
-        "nothing can be written (ENOSPC), whatever df shows for a volume: most metadata nodes have nearly full disks, \
-         or are down ({}): make room there; files can still be removed",
-        free.collect::<Vec<_>>().join(", ")
-    ))
+    findings::cluster::no_room(views).as_ref().map(Finding::line)
 }
 
 /// Warnings for the operator, one per line.
 pub fn notes(views: &[NodeView], now: u64) -> Vec<String> {
-    findings(views, now).iter().map(Finding::line).collect()
-}
-
-pub(crate) fn findings(views: &[NodeView], now: u64) -> Vec<Finding> {
-    let nodes = || views.iter().filter_map(|view| view.status.as_ref().ok());
-    let unfit = nodes().filter(|node| !node.unfit.is_empty());
-    let sick = sick_members(views).into_iter();
-    let mut notes: Vec<_> = sick.map(|(id, cause)| format!("node {id} is sick: {}", cause.explanation())).collect();
-    notes.extend(dns_failures(views));
-    notes.extend(nodes().filter_map(|node| {
-        let ending = tls::ending(node.certificate_ends, now)?;
-        Some(format!("the certificate of node {} {ending}: renew it with `holdfast cert node`", node.id))
-    }));
-    let of_clients = nodes().flat_map(|node| &node.ending).filter_map(|used| {
-        let (owner, ending) = (&used.identity, tls::ending(used.ends, now)?);
-        Some(format!("the certificate of {owner} at {} {ending}: renew it with `holdfast setup`", users(used)))
-    });
-    notes.extend(of_clients.collect::<BTreeSet<_>>());
-    let mut found = Vec::from_iter(no_room(views).map(|line| Finding::of_line(Severity::Outage, &line)));
-    found.extend(notes.iter().map(|line| Finding::of_line(Severity::AvailabilityAtRisk, line)));
-    found.extend(unfit.map(|node| {
-        let Finding { severity, problem, remedy } = Finding::of_line(Severity::AvailabilityAtRisk, &node.unfit);
-        Finding::new(severity, format!("node {} should not lead: {problem}", node.id), remedy)
-    }));
-    found.extend(slow_disks(views).map(|line| Finding::of_line(Severity::Advice, &line)));
-    if leader_of(views).is_some_and(|leader| leader.certificate_ends != 0 && !leader.enforced) {
-        let problem = "every certificate of the authority may do everything";
-        found.push(Finding::new(Severity::Advice, problem, "see `holdfast access`"));
-    }
-    found
+    // The node's own words include what to do.
+    let line = |finding: Finding| if finding.kind == Kind::NodeUnfit { finding.problem } else { finding.line() };
+    findings::cluster::warnings(views, now).into_iter().map(line).collect()
 }

@@ -1,8 +1,11 @@
 //! Pure: volumes and sessions as JSON, for people and scripts. Secrets are left out here.
 
 use holdfast_proto::date::rfc3339;
-use holdfast_proto::{checks, pb, role_keys};
+use holdfast_proto::{checks, pb, probes, role_keys};
 use serde_json::{Value, json};
+
+/// The option of a store that has the sealed key of an encrypted volume.
+const DATA_KEY: &str = "data_key";
 
 /// A volume's settings. Shows the names of the credentials, but not their values.
 pub fn settings(settings: &pb::VolumeSettings) -> Value {
@@ -34,6 +37,7 @@ pub fn settings(settings: &pb::VolumeSettings) -> Value {
             "history_seconds": settings.history_s,
             "backup_interval_seconds": settings.backup_interval_s,
             "backup_key": settings.backup_key.filter(|key| *key != 0).map(|key| format!("{key:08x}")),
+            "encrypted": storage.options.contains_key(DATA_KEY),
             "created": settings.created.as_ref().map(time),
         })
 }
@@ -130,6 +134,7 @@ fn upkeep(status: &pb::VolumeStatusReply) -> Option<Value> {
     let mut value = json!({
         "runner": runner.map(|upkeep| &upkeep.runner),
         "leased_until": runner.map(|upkeep| rfc3339(upkeep.leased_until)),
+        "probe": status.upkeep.as_ref()?.probe.as_ref().map(probe),
     });
     for (state, deadline) in checks::with_deadlines(status) {
         let shown = &mut value[checks::name(state.check())];
@@ -145,6 +150,11 @@ fn upkeep(status: &pb::VolumeStatusReply) -> Option<Value> {
         }
     }
     Some(value)
+}
+
+fn probe(probe: &pb::Probe) -> Value {
+    let fault = |fault: &pb::ProbeFault| json!({ "step": probes::name(fault.step()), "error": fault.error });
+    json!({ "tried": rfc3339(probe.time), "faults": probe.faults.iter().map(fault).collect::<Vec<_>>() })
 }
 
 /// A bucket from which files were imported.

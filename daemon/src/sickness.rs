@@ -11,6 +11,12 @@ pub enum Sickness {
     LargePacketsLost,
 }
 
+pub(crate) struct Words {
+    pub cause: &'static str,
+    pub remedy: &'static str,
+    both: &'static str,
+}
+
 impl Sickness {
     pub const ALL: [Sickness; 5] = [
         Sickness::DiskWritesHang,
@@ -35,15 +41,26 @@ impl Sickness {
         Sickness::ALL.into_iter().find(|sickness| sickness.code() == code)
     }
 
+    pub(crate) fn words(self) -> Words {
+        macro_rules! words {
+            ($cause:literal, $remedy:literal) => {
+                Words { cause: $cause, remedy: $remedy, both: concat!($cause, ": ", $remedy) }
+            };
+        }
+        match self {
+            Sickness::DiskWritesHang => words!("writes to its disk hang", "see the kernel's log on that machine"),
+            Sickness::DiskReadsHang => words!("reads from its disk hang", "see the kernel's log on that machine"),
+            Sickness::DiskFails => words!("its disk reports errors", "see the kernel's log on that machine"),
+            Sickness::ThreadsBlocked => words!("its threads are blocked", "restart it, and report this as a bug"),
+            Sickness::LargePacketsLost => {
+                words!("its network loses large packets", "check the MTU of its links and tunnels")
+            }
+        }
+    }
+
     /// The cause, and after a colon what to do.
     pub fn explanation(self) -> &'static str {
-        match self {
-            Sickness::DiskWritesHang => "writes to its disk hang: see the kernel's log on that machine",
-            Sickness::DiskReadsHang => "reads from its disk hang: see the kernel's log on that machine",
-            Sickness::DiskFails => "its disk reports errors: see the kernel's log on that machine",
-            Sickness::ThreadsBlocked => "its threads are blocked: restart it, and report this as a bug",
-            Sickness::LargePacketsLost => "its network loses large packets: check the MTU of its links and tunnels",
-        }
+        self.words().both
     }
 
     pub fn is_of_disk(self) -> bool {

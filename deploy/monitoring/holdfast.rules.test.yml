@@ -182,6 +182,7 @@ tests:
     input_series:
       - {series: 'holdfast_metad_is_leader{instance="a"}', values: '1x100'}
       - {series: 'holdfast_metad_check_failed{volume="v", check="scrub"}', values: '0x30 1x70'}
+      - {series: 'holdfast_metad_probe_failed{volume="v", step="blocks"}', values: '0x30 1x70'}
       - {series: 'holdfast_metad_check_deadline_timestamp_seconds{volume="v", check="gc"}', values: '9000x100'}
       - {series: 'holdfast_mount_object_expiring_total{instance="c"}', values: '0x30 1+1x70'}
     promql_expr_test:
@@ -192,6 +193,7 @@ tests:
           - {labels: '{alertname="HoldfastCheckFails"}', value: 1}
           - {labels: '{alertname="HoldfastCheckOverdue"}', value: 1}
           - {labels: '{alertname="HoldfastObjectsExpire"}', value: 1}
+          - {labels: '{alertname="HoldfastProbeFails"}', value: 1}
 
   - name: one schedule of snapshots fails, one has stopped, and one works
     interval: 5m

@@ -191,6 +191,14 @@ groups:
           summary: "{{ $labels.check }} of volume {{ $labels.volume }} has found a problem, or cannot finish."
           action: "`holdfast volumes` says what is wrong."
 
+      - alert: HoldfastProbeFails
+        expr: max without (instance) (holdfast_metad_probe_failed) == 1
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "The bucket of volume {{ $labels.volume }} fails the step {{ $labels.step }} of its probe."
+          action: "`holdfast doctor` says what is wrong."
+
       - alert: HoldfastCheckOverdue
         expr: time() > max without (instance) (holdfast_metad_check_deadline_timestamp_seconds)
         for: 1h

@@ -79,6 +79,10 @@ pub(crate) const FOLLOWED_TIME: (&str, &str) = (
     "holdfast_metad_backup_followed_timestamp_seconds",
     "Until when a following backup has saved all changes of a volume, since 1970; absent if none follows",
 );
+pub(crate) const PROBE_FAILED: (&str, &str) = (
+    "holdfast_metad_probe_failed",
+    "1 while a step (reach, write, owner, backup, blocks) of upkeep's probe of a volume fails",
+);
 pub(crate) const CHECK_FAILED: (&str, &str) =
     ("holdfast_metad_check_failed", "1 while that check has found a problem, or cannot finish");
 /// Name and description. Only the leader has these series, and only for groups with members.

@@ -99,7 +99,9 @@ pub fn complaints(volume: &VolumeStatusReply, now: i64) -> impl Iterator<Item = 
         Some(format!("{}: {}", name(state.check()), problem(state).or(overdue)?))
     });
     let of_replicas = volume.replicas.iter().filter_map(move |replica| crate::replicas::complaint(replica, now));
-    crate::custody::complaints(volume, now).into_iter().chain(of_checks).chain(of_replicas)
+    let faults = crate::probes::recent(volume, now).into_iter().flat_map(|probe| &probe.faults);
+    let of_probe = faults.map(|fault| format!("probe, {}: {}", crate::probes::name(fault.step()), fault.error));
+    crate::custody::complaints(volume, now).into_iter().chain(of_checks).chain(of_probe).chain(of_replicas)
 }
 
 #[cfg(test)]

@@ -41,7 +41,8 @@ pub fn have_backups_expired(volume: &VolumeStatusReply, now: i64) -> bool {
     }
 }
 
-fn is_backup_overdue(volume: &VolumeStatusReply, now: i64) -> bool {
+#[doc(hidden)]
+pub fn is_backup_overdue(volume: &VolumeStatusReply, now: i64) -> bool {
     let (Some(last), Some(settings)) = (volume.backed_up, &volume.settings) else { return false };
     now.saturating_sub(last.sec) >= objects_kept_s(settings)
 }

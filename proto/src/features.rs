@@ -98,6 +98,8 @@ pub enum Feature {
     FewerCloneNotes,
     /// The cluster knows the keys of invited machines. It revokes them by name, and when their invitations expire.
     Machines,
+    /// The cluster records the last probe of each volume.
+    Probes,
 }
 
 impl Feature {
@@ -118,7 +120,7 @@ impl Feature {
             Checks | AcceptedWrites | LapsedLocks => 4,
             TrashEviction | StrictGrants | Custody | RoleKeys | LapsedDelegations => 5,
             Catalog | SessionGaps | FairTrash | FewerCloneNotes => 6,
-            Machines => 7,
+            Machines | Probes => 7,
         }
     }
 

@@ -30,6 +30,8 @@ pub mod op;
 pub mod overlay;
 pub mod ownership;
 pub mod places;
+#[doc(hidden)]
+pub mod probes;
 pub mod range_lock;
 mod redact;
 mod released;

@@ -31,13 +31,19 @@ pub fn needed_after(progress: &ReplicaProgress, now: i64) -> Option<u64> {
     progress.needs.filter(|_| keeps).map(|needs| needs.index)
 }
 
+/// What is wrong with a replica, as the rest of a sentence about it.
+#[doc(hidden)]
+pub fn problem(replica: &Replica, now: i64) -> Option<&'static str> {
+    let progress = replica.progress.clone().unwrap_or_default();
+    match progress.lacking {
+        1.. => Some("lacks blocks that were never uploaded"),
+        0 if is_within(progress.stored, AGE_MAX_S, now) => None,
+        0 => Some("has no state of the last 15 minutes"),
+    }
+}
+
 /// What an operator should look at.
 pub fn complaint(replica: &Replica, now: i64) -> Option<String> {
-    let progress = replica.progress.clone().unwrap_or_default();
-    let what = match progress.lacking {
-        1.. => "lacks blocks that were never uploaded",
-        0 if is_within(progress.stored, AGE_MAX_S, now) => return None,
-        0 => "has no state of the last 15 minutes",
-    };
+    let what = problem(replica, now)?;
     Some(format!("replica {} {what}: see `holdfast replica list`, and the log of its copier", replica.name))
 }

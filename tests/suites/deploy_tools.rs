@@ -18,6 +18,8 @@ fn systemd_finds_nothing_wrong_in_the_units() {
     let services = ["metad.service", "holdfast@.service", "holdfast-gateway@.service", "holdfast-webdav@.service"];
     for name in services.into_iter().chain([
         "holdfast-cache@.service",
+        "holdfast-doctor.service",
+        "holdfast-doctor.timer",
         "holdfast-upkeep.service",
         "holdfast-snapshot@.service",
         "holdfast-snapshot@.timer",

@@ -32,7 +32,7 @@ use std::time::Duration;
 const UPKEEP_DELAY: Duration = Duration::from_secs(3);
 /// How the names of objects begin that Holdfast and JuiceFS put below a volume's prefix, beside its blocks. Anything
 /// else there may be somebody's own, such as another volume.
-const OF_VOLUMES: [&str; 4] = ["loads/", "proof/", "meta/dump-", "juicefs_uuid"];
+const OF_VOLUMES: [&str; 5] = ["loads/", "proof/", crate::probe::WRITERS_KEY, "meta/dump-", "juicefs_uuid"];
 
 /// A volume that is to be deleted. Nothing is changed before [`Destruction::run`].
 pub struct Destruction {

@@ -28,6 +28,7 @@ mod objects;
 pub mod owner;
 mod path_search;
 mod places;
+mod probe;
 pub mod reconfigure;
 #[doc(hidden)]
 pub mod replica;

@@ -64,6 +64,8 @@ pub async fn gather(parts: &Parts) -> Result<Value, StdError> {
     facts["time"] = rfc3339(now as i64).into();
     facts["problems"] = findings::problems(&views, &volumes, now).iter().map(Finding::line).collect();
     facts["findings"] = findings::all(&views, &volumes, now).iter().map(Finding::as_json).collect();
+    let unprobed = volumes.iter().filter_map(|volume| findings::volume::unprobed(volume, now as i64));
+    facts["not_checked"] = unprobed.map(|gap| gap.as_json()).collect();
     facts["last_hour"] = json!(last_hour(parts, &views).await);
     facts["slow"] = json!(report.slow);
     // With thousands of sessions, this would hold up the clients of its thread.
@@ -169,6 +171,9 @@ fn volumes(
 fn without_errors(mut upkeep: pb::UpkeepState) -> pb::UpkeepState {
     for state in upkeep.checks.iter_mut().filter(|state| !state.error.is_empty()) {
         state.error = "it has failed: `holdfast volumes` says why".to_owned();
+    }
+    for fault in upkeep.probe.iter_mut().flat_map(|probe| &mut probe.faults) {
+        fault.error = "`holdfast volumes` says why".to_owned();
     }
     upkeep
 }

@@ -80,7 +80,13 @@ fn table<const N: usize>(title: &str, heads: [&str; N], rows: Vec<[String; N]>, 
 pub fn page(facts: &Value) -> String {
     let is_advice = |finding: &&Value| finding["severity"] == Severity::Advice.code();
     let (advice, failures): (Vec<_>, Vec<_>) = items(&facts["findings"]).iter().partition(is_advice);
+    let gaps = items(&facts["not_checked"]);
+    let verdict = match gaps {
+        [] => "<p class=\"box good\">Nothing is wrong.</p>\n",
+        _ => "<p class=\"box advice\">No problem was found, but not everything was checked.</p>\n",
+    };
     let state = match failures.len() {
+        0 if !gaps.is_empty() => "not fully checked".to_owned(),
         0 => "healthy".to_owned(),
         1 => "1 problem".to_owned(),
         count => format!("{count} problems"),
@@ -91,12 +97,13 @@ pub fn page(facts: &Value) -> String {
     };
     let (node, time) = (text(&facts["node"]), time(&facts["time"]));
     let parts = [
-        findings("What is wrong", "bad", &failures)
-            .unwrap_or_else(|| "<p class=\"box good\">Nothing is wrong.</p>\n".to_owned()),
+        findings("What is wrong", "bad", &failures).unwrap_or_else(|| verdict.to_owned()),
+        not_checked(gaps),
         findings("Advice", "advice", &advice).unwrap_or_default(),
         super::plot::last_hour(facts),
         nodes(facts),
         volumes(facts),
+        upkeep(facts),
         groups(facts),
         unsaved(facts),
         late(facts),
@@ -132,6 +139,15 @@ fn findings(title: &str, class: &str, all: &[&Value]) -> Option<String> {
     (!all.is_empty()).then(|| format!("<h2>{title}</h2>\n<ul class=\"box {class}\">\n{items}</ul>\n"))
 }
 
+fn not_checked(gaps: &[Value]) -> String {
+    let row = |gap: &Value| [text(&gap["what"]), with_commands(&gap["why"])];
+    if gaps.is_empty() {
+        String::new()
+    } else {
+        table("Not checked", ["What", "Why"], gaps.iter().map(row).collect(), "")
+    }
+}
+
 fn nodes(facts: &Value) -> String {
     let row = |node: &Value| {
         let [id, addr, role, member, last, lag, checkpoint, version] =
@@ -164,16 +180,43 @@ fn volumes(facts: &Value) -> String {
             usage(&volume["used_inodes"], &volume["inodes_max"], text),
             count("mount").to_string(),
             count("gateway").to_string(),
-            time(&volume["backed_up"]),
+            encryption(volume).to_owned(),
         ]
     };
-    let heads = ["Volume", "Store", "#Used", "#Files", "#Mounts", "#Gateways", "Last backup"];
+    let heads = ["Volume", "Store", "#Used", "#Files", "#Mounts", "#Gateways", "Encrypted"];
     table(
         "Volumes",
         heads,
         items(&facts["volumes"]).iter().map(row).collect(),
         "None. <code>holdfast format</code> makes one.",
     )
+}
+
+fn encryption(volume: &Value) -> &'static str {
+    match (volume["encrypted"] == true, volume["backup_key"].is_string()) {
+        (true, true) => "data and backups",
+        (true, false) => "data",
+        (false, true) => "backups",
+        (false, false) => "no",
+    }
+}
+
+fn upkeep(facts: &Value) -> String {
+    let row = |volume: &Value| {
+        let upkeep = &volume["upkeep"];
+        // Times of RFC 3339 in UTC sort as text.
+        let is_running = upkeep["leased_until"].as_str() > facts["time"].as_str();
+        let has_faults = !items(&upkeep["probe"]["faults"]).is_empty();
+        [
+            text(&volume["name"]),
+            time(&volume["backed_up"]),
+            time(&volume["history"]["followed_until"]),
+            time(&upkeep["probe"]["tried"]) + if has_faults { " <strong class=bad>failed</strong>" } else { "" },
+            if is_running { text(&upkeep["runner"]) } else { "<strong class=bad>nobody</strong>".to_owned() },
+        ]
+    };
+    let heads = ["Volume", "Last full backup", "Changes backed up until", "Last probe", "Upkeep is run by"];
+    table("Backups and upkeep", heads, items(&facts["volumes"]).iter().map(row).collect(), "None.")
 }
 
 /// Most clusters have none.

@@ -73,7 +73,8 @@ fn hide_others(status: &mut pb::VolumeStatusReply, identity: &str) {
     }
     let Some(upkeep) = &mut status.upkeep else { return };
     let problems = upkeep.checks.iter_mut().flat_map(|check| [&mut check.error, &mut check.finding]);
-    for text in problems.chain([&mut upkeep.runner]).filter(|text| !text.is_empty()) {
+    let faults = upkeep.probe.iter_mut().flat_map(|probe| &mut probe.faults).map(|fault| &mut fault.error);
+    for text in problems.chain(faults).chain([&mut upkeep.runner]).filter(|text| !text.is_empty()) {
         HIDDEN.clone_into(text);
     }
 }

@@ -44,7 +44,8 @@ pub fn status(view: &dyn KvRead, volume: u32) -> Result<Option<pb::UpkeepState>,
         return Ok(None);
     }
     let mut all = Upkeep::of(view, keys::CLUSTER)?;
-    all.0.checks.extend(Upkeep::of(view, volume)?.0.checks);
+    let own = Upkeep::of(view, volume)?.0;
+    all.0.checks.extend(own.checks);
     let checks = checks::ALL.map(|check| all.take(check)).into();
-    Ok(Some(pb::UpkeepState { checks, ..all.0 }))
+    Ok(Some(pb::UpkeepState { checks, probe: own.probe, ..all.0 }))
 }

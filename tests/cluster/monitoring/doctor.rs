@@ -2,8 +2,11 @@
 
 use super::page;
 use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, Ended, wait_for};
+use holdfast_tests::scene::{OpenBucket, Scene};
+use holdfast_tests::shim::Shim;
 use holdfast_tests::tls::make_certificates;
 use serde_json::Value;
 use std::fs;
@@ -23,7 +26,12 @@ fn risks(ended: &Ended) -> Vec<String> {
 fn doctor_names_each_fault_of_a_cluster_worst_first() {
     let cluster = Cluster::start_as(Shape::without_sync());
     let volume = cluster.format("v");
-    let doctor = || cluster.holdfast(&["doctor", &volume, "--json"]);
+    // With META as an argument, the commands of remedies would name the cluster, unlike those of the dashboard.
+    let doctor = || {
+        let mut command = process::command("holdfast");
+        command.env("HOLDFAST_META", &volume).args(["doctor", "--json"]);
+        process::run(command)
+    };
     let worst_is = |start: &str| wait_for(start, || risks(&doctor()).first()?.starts_with(start).then_some(()));
     worst_is("data-at-risk: volume v has no backup");
     cluster.holdfast(&["backup", &volume]).ok("backup");
@@ -41,7 +49,8 @@ fn doctor_names_each_fault_of_a_cluster_worst_first() {
     let prefixes = fs::read_dir(cluster.bucket("v")).unwrap().map(|entry| entry.unwrap().path().join("chunks"));
     prefixes.filter(|blocks| blocks.exists()).for_each(|blocks| fs::remove_dir_all(blocks).unwrap());
     assert_eq!(cluster.holdfast(&["fsck", &volume]).code, Some(1));
-    worst_is("data-at-risk: volume v, fsck");
+    worst_is("data-at-risk: this machine cannot read the data of volume v");
+    assert!(risks(&doctor())[1].starts_with("data-at-risk: volume v, fsck"));
 
     for pid in [mount.keeper_pid(), mount.serving_pid()] {
         process::signal(pid, libc::SIGKILL);
@@ -73,4 +82,113 @@ fn without_a_node_doctor_checks_this_machine() {
     assert!(with_authority(&other.join("ca.pem").to_string_lossy()).starts_with("outage: this machine's certificate"));
     let found = with_authority("ca.pem");
     assert!(found.starts_with("outage: no node leads") && found.contains(&stopped.node(1).addr()), "{found}");
+}
+
+/// `finds KIND` and `lacks KIND` ask doctor. `cure KIND` runs the finding's command, which must end it.
+const FUNCTIONS: &str = r#"
+    trap 'kill -9 $(jobs -p) 2>/dev/null || true; cat ./*.log >&2 || true' EXIT
+    soon() { for _ in $(seq 300); do "$@" && return; sleep 0.3; done 2>/dev/null; false; }
+    meta=$HOLDFAST_META
+    ask() { env -u HOLDFAST_META holdfast doctor $meta --json >report || true; cat report >&2; }
+    finds() { ask; grep -q "\"kind\": \"$1\"" report; }
+    lacks() { ! finds $1 && grep -q at_risk report; }
+    cure() {
+        finds $1
+        line=$(python3 -c "import json
+print(next(it['command'] for it in json.load(open('report'))['findings'] if it['kind'] == '$1'))")
+        env -u HOLDFAST_META sh -ec "$line"; lacks $1
+    }
+"#;
+
+fn sh(scene: &Scene, script: &str) {
+    scene.sh(&format!("{FUNCTIONS}{script}"));
+}
+
+#[test]
+fn doctor_finds_what_a_bucket_has_lost_and_its_commands_end_their_findings() {
+    let mut scene = Scene::start("--inline-max 0 --capacity 1MiB");
+    scene.mount("");
+    let script = r#"
+        head -c 1000000 /dev/urandom >$A/old; echo right >$A/new
+        cure no-backup; cure no-trash; cure capacity-used
+        works holdfast doctor; says 'Nothing is wrong'; test -z "$(find $BUCKET -name 'probe*')"
+        for object in $BUCKET/*/chunks/*/*/*; do
+            cp $object good; printf 'changed' | dd of=$object conv=notrunc; finds blocks-unreadable
+            rm $object; finds blocks-unreadable; mv good $object
+        done
+        find $BUCKET -path '*/owner*' -type f -delete; cure owner-in-doubt
+        for part in $BUCKET/backup-vol/*/part-*; do echo more >>$part; done; finds backup-unreadable
+        rm -r $BUCKET/backup-vol/*; sleep 1; cure backup-unreadable
+        holdfast fsck; cure check-fails; works holdfast doctor; says 'Nothing is wrong'"#;
+    sh(&scene, script);
+}
+
+#[test]
+fn doctor_finds_a_bucket_that_refuses_writes() {
+    let scene = Scene::start("");
+    let bucket = OpenBucket::start();
+    let proxy = FaultyHttp::start(bucket.port, false);
+    let flags = ["--option", "retry_deadline_ms=500"];
+    bucket.config.through(proxy.port).format(&scene.cluster.meta("far"), &flags).ok("format");
+    for refusal in ["<Error><Code>AccessDenied</Code></Error>", "<Error><Code>QuotaExceeded</Code></Error>"] {
+        proxy.inject("PUT", "", Fault::Says(403, refusal), u32::MAX);
+        sh(&scene, "finds bucket-unwritable");
+        proxy.heal();
+        sh(&scene, "soon lacks bucket-unwritable");
+    }
+}
+
+#[test]
+fn without_the_keys_doctor_does_not_say_that_nothing_is_wrong() {
+    let mut scene = Scene::start("--inline-max 0 --encrypt-key key");
+    scene.mount("--encrypt-key $DIR/key");
+    let script = r#"
+        echo secret >$A/f; holdfast backup --key key
+        works holdfast doctor; says 'not checked: the data'; says 'not checked: the newest backup'
+        if says 'Nothing is wrong'; then exit 1; fi
+        works env HOLDFAST_ENCRYPT_KEY=key HOLDFAST_BACKUP_KEY=key holdfast doctor; says 'Nothing is wrong'
+        works holdfast status; says '"encrypted": true'
+        touch client.env; chmod 0 client.env
+        fails 1 env -u HOLDFAST_META HOLDFAST_ENV_FILE=client.env \
+            setpriv --bounding-set -dac_override,-dac_read_search holdfast doctor
+        says 'you may not read client.env'; if says outage; then exit 1; fi"#;
+    sh(&scene, script);
+}
+
+#[test]
+fn doctor_names_a_clock_that_differs_from_that_of_the_cluster() {
+    let mut scene = Scene::start("");
+    let shim = Shim::new(&scene.dir, [1].into_iter());
+    shim.set_clocks(1, -30_000_000_000, 1.0);
+    scene.variables.push(("BEHIND".to_owned(), shim.env("1").map(|(name, value)| format!("{name}={value}")).join(" ")));
+    sh(&scene, "holdfast backup; lacks clock; fails 1 env $BEHIND holdfast doctor; says 's behind the cluster'");
+}
+
+#[test]
+fn each_change_of_the_findings_is_delivered_once_also_after_a_failed_command() {
+    let script = r#"
+        look() { holdfast doctor --state state --on-change "$1"; }
+        look 'cat >mail'; grep 'has no backup' mail; look false
+        holdfast backup; fails 1 look false; says 'tries it again'
+        look 'cat >mail'; grep 'Nothing is wrong' mail; look false
+        fails 2 holdfast doctor --on-change true"#;
+    sh(&Scene::start(""), script);
+}
+
+#[test]
+fn a_loss_that_upkeep_finds_starts_an_fsck_and_reaches_the_dashboard_and_the_metrics() {
+    let mut scene = Scene::start("--inline-max 0");
+    scene.mount("");
+    scene.variables.push(("NODE".into(), format!("127.0.0.1:{}", scene.cluster.node(1).admin_port)));
+    let script = r#"
+        shows() { curl -sf --noproxy '*' $NODE/$1 >said && says "$2"; }
+        echo data >$A/f; shows '' 'Not checked'; holdfast upkeep --once
+        shows metrics 'probe_failed{volume="vol",step="blocks"} 0'; shows '' 'Nothing is wrong'
+        find $BUCKET -type f ! -name .holdfast-volume -delete
+        setpriv --pdeathsig KILL holdfast upkeep >upkeep.log 2>&1 &
+        soon shows metrics 'check_failed{volume="vol",check="fsck"} 1'
+        soon shows metrics 'probe_failed{volume="vol",step="blocks"} 1'; says 'step="owner"} 1'
+        shows '' 'Upkeep cannot read the data of volume vol'; says "process $!"; if says chunks/; then exit 1; fi
+        works holdfast volumes; says 'vol: probe, blocks: object chunks/'"#;
+    sh(&scene, script);
 }

@@ -12,7 +12,8 @@ use holdfast_blocks::codec::formats::options_of;
 use holdfast_blocks::object::ObjectError;
 use holdfast_blocks::object::rotation::Rotation;
 use holdfast_common::error::ClientError;
-use holdfast_proto::pb::{self, LogPosition};
+use holdfast_proto::pb::{self, LogPosition, ProbeStep};
+use holdfast_proto::probes;
 use holdfast_volume::layers::owner::Guard;
 use holdfast_volume::layers::rotation;
 use std::cell::{Cell, RefCell};
@@ -244,7 +245,7 @@ impl Primary<'_> {
     }
 
     /// Returns when the backup has lost its manifest. Clients up to version 0.6 prune it, after they have told the
-    /// cluster of their own backup. Only such a note or a write causes a request, so an idle volume costs none.
+    /// cluster of their own backup. Only such a note, a write or a failed probe causes a request.
     async fn until_deleted(&self) {
         let Primary { backups, backup, .. } = self;
         let manifest = format!("{}/{MANIFEST}", backup.name());
@@ -262,9 +263,10 @@ impl Primary<'_> {
                 next_check = Instant::now() + if is_suspect { Duration::ZERO } else { EXISTENCE_PAUSE };
                 self.has_appended.set(false);
             }
-            let custody = self.job.status_now().await.ok().and_then(|status| status.custody);
-            let noted_index = custody.map_or(newest_index, |custody| custody.newest_backup_index);
-            is_suspect = noted_index != newest_index;
+            let status = self.job.status_now().await.unwrap_or_default();
+            let noted_index = status.custody.as_ref().map_or(newest_index, |custody| custody.newest_backup_index);
+            let probe = probes::recent(&status, self.job.now());
+            is_suspect = noted_index != newest_index || probe.is_some_and(|it| probes::has_failed(it, ProbeStep::Backup));
             newest_index = noted_index;
         }
     }

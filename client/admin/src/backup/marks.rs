@@ -187,7 +187,8 @@ impl Selected {
             return Err(self.refusal("is the newest one: run `holdfast backup` first"));
         }
         let has_job = !self.is_in_replica && self.status.custody.as_ref().is_some_and(|it| has_follower(it, now));
-        if has_job && record.entry.is_followed && !later.any(|other| other.entry.is_followed) {
+        // A job replaces a lost backup by itself.
+        if has_job && record.entry.is_followed && !record.is_lost() && !later.any(|other| other.entry.is_followed) {
             return Err(self.refusal("still gets changes: restart the service that makes backups"));
         }
         if permit.first_own_session.is_some() && !record.is_own {

@@ -89,9 +89,11 @@ impl Runner<'_> {
         let status = self.meta.query_unbound(pb::VolumeQuery { name: volume.name.clone(), without_sessions: true });
         let states = status.await.ok().and_then(|answer| answer.reply.upkeep).unwrap_or_default().checks;
         let task = |state: &pb::CheckState| {
-            let (check, is_due) = (state.check(), checks::due(state, self.options.periods)? <= now());
+            let check = Some(state.check()).filter(|check| kinds.contains(check))?;
+            let is_suspect = check == Check::Fsck && self.suspects().remove(&volume.id);
+            let is_due = is_suspect || checks::due(state, self.options.periods)? <= now();
             let part = (check == Check::Scrub).then_some(state.next_part);
-            (is_due && kinds.contains(&check)).then_some(Task { volume, check, part })
+            is_due.then_some(Task { volume, check, part })
         };
         states.iter().filter_map(task).collect()
     }

@@ -5,6 +5,7 @@ mod backups;
 mod checks;
 mod deletions;
 mod keys;
+mod probes;
 
 use crate::Operator;
 use crate::wildcard::Wildcard;
@@ -19,7 +20,9 @@ use holdfast_meta::config::{MetaConfig, host};
 use holdfast_proto::checks::LEASE_S;
 use holdfast_proto::pb::{self, Check};
 use keys::MissingKeys;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Between two looks for new work.
@@ -46,6 +49,8 @@ pub struct Runner<'a> {
     options: Options,
     scrub_rate: Rate,
     missing_keys: MissingKeys,
+    /// Ids of the volumes whose fsck is due at once, because a probe has found a loss.
+    suspects: Mutex<BTreeSet<u32>>,
     operator: &'a dyn Operator,
 }
 
@@ -84,7 +89,19 @@ impl<'a> Runner<'a> {
         let (meta, scrub_rate) = (MetaClient::connect(config.clone()).await?, Rate::default());
         check_admin(&config).await?;
         scrub_rate.set(options.scrub_rate);
-        Ok(Runner { config, meta, options, scrub_rate, missing_keys: MissingKeys::default(), operator })
+        Ok(Runner {
+            config,
+            meta,
+            options,
+            scrub_rate,
+            missing_keys: MissingKeys::default(),
+            suspects: Mutex::default(),
+            operator,
+        })
+    }
+
+    fn suspects(&self) -> MutexGuard<'_, BTreeSet<u32>> {
+        self.suspects.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Makes one backup of each volume, and runs each check that is switched on as a whole, due or not.
@@ -94,7 +111,7 @@ impl<'a> Runner<'a> {
     pub async fn once(&self, stop: impl Future) -> Result<(), ClientError> {
         let (end, volumes) = (stop.map(drop).boxed_local().shared(), self.volumes().await?);
         let failed = self.back_up_once(&end).await? + self.check_once(&volumes, &end).await;
-        let failed = failed + self.delete_once(&volumes, &end).await;
+        let failed = failed + self.delete_once(&volumes, &end).await + self.probe_once(&volumes, &end).await;
         match failed {
             0 => Ok(()),
             _ if end.peek().is_some() => Err(ClientError::Failed("interrupted".to_owned())),
@@ -117,6 +134,7 @@ impl<'a> Runner<'a> {
             // A part of a scrub may take hours, and must not delay the other checks.
             tokio::join!(
                 self.back_up(&end),
+                self.probe_when_due(&end),
                 self.delete_for_writers(&end),
                 self.check_when_due(&[Check::Verify, Check::Fsck, Check::Gc], &end),
                 self.check_when_due(&[Check::Scrub], &end)

@@ -24,7 +24,7 @@ pub async fn check(volume: &pb::VolumeSettings) -> Result<(), String> {
     asked.map_err(|why| format!("this machine cannot reach volume {} in {} ({why})", volume.name, storage.url))
 }
 
-async fn ask(storage: &pb::Storage, prefix: &str) -> Result<(), String> {
+pub async fn ask(storage: &pb::Storage, prefix: &str) -> Result<(), String> {
     // Another machine may have a directory of the same name.
     if let Some(dir) = directory(storage) {
         return dir.join(prefix).metadata().map(drop).map_err(|error| error.to_string());

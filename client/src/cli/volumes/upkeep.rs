@@ -41,7 +41,7 @@ pub struct Args {
     /// says]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
-    /// Period of `cluster verify`, `fsck` and `gc --delete`; 0: never
+    /// Period of `cluster verify`, `fsck` and `gc --delete`. Probes run at least once an hour; 0: none of them
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = period)]
     check_every: u64,
     /// Read each object once in this period; 0: never

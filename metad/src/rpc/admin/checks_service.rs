@@ -2,14 +2,15 @@
 
 use super::upkeep::UpkeepServer;
 use crate::metrics::{
-    CHECK_DEADLINE, CHECK_FAILED, CHECK_TIME, FOLLOWED_TIME, OWNER_IN_DOUBT, REPLICA_LACKING, REPLICA_TIME,
+    CHECK_DEADLINE, CHECK_FAILED, CHECK_TIME, FOLLOWED_TIME, OWNER_IN_DOUBT, PROBE_FAILED, REPLICA_LACKING,
+    REPLICA_TIME,
 };
 use crate::rpc::connections::principal::Principal;
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::checks_server::Checks;
-use holdfast_proto::{Op, checks, pb};
+use holdfast_proto::{Op, checks, pb, probes};
 use holdfast_rules::query::background;
-use holdfast_rules::store::{KvCommit, KvRead, StoreError, custody_record, replica_record, upkeep_record};
+use holdfast_rules::store::{KvCommit, KvRead, StoreError, custody_record, read, replica_record, upkeep_record};
 use tonic::{Request, Response, Status};
 
 pub struct ChecksServer(pub UpkeepServer);
@@ -42,6 +43,8 @@ pub fn metrics(view: &dyn KvRead) -> Result<String, StoreError> {
     let mut families = [CHECK_TIME, CHECK_DEADLINE, CHECK_FAILED].map(family);
     let mut of_replicas = [REPLICA_TIME, REPLICA_LACKING].map(family);
     let mut of_custody = [OWNER_IN_DOUBT, FOLLOWED_TIME].map(family);
+    let mut of_probes = family(PROBE_FAILED);
+    let now = read::clock(view)?.sec;
     for settings in background::volumes(view)? {
         let (volume, upkeep) = (settings.name.clone(), upkeep_record::status(view, settings.id)?);
         let custody = custody_record::status(view, settings.id)?.unwrap_or_default();
@@ -57,6 +60,13 @@ pub fn metrics(view: &dyn KvRead) -> Result<String, StoreError> {
             }
         }
         let status = pb::VolumeStatusReply { settings: Some(settings), upkeep, ..Default::default() };
+        if let Some(probe) = probes::recent(&status, now) {
+            let (name, text) = &mut of_probes;
+            for step in probes::STEPS {
+                let value = u8::from(probes::has_failed(probe, step));
+                *text += &format!("{name}{{volume=\"{volume}\",step=\"{}\"}} {value}\n", probes::name(step));
+            }
+        }
         for (state, deadline) in checks::with_deadlines(&status) {
             let labels = format!("volume=\"{volume}\",check=\"{}\"", checks::name(state.check()));
             let values = [state.succeeded.or(Some(0)), deadline, Some(checks::problem(state).is_some().into())];
@@ -65,5 +75,5 @@ pub fn metrics(view: &dyn KvRead) -> Result<String, StoreError> {
             }
         }
     }
-    Ok(families.into_iter().chain(of_replicas).chain(of_custody).map(|(_, text)| text).collect())
+    Ok(families.into_iter().chain(of_replicas).chain(of_custody).chain([of_probes]).map(|(_, text)| text).collect())
 }

@@ -46,9 +46,18 @@ impl<'a> Sender<'a> {
             return Err(interrupted("the volume was removed"));
         }
         let (index, next_session) = (applied_index(view)?, read::counters(view)?.next_session);
-        let (head, (block, waiting)) = (pb::DumpFrame { index, next_session, ..Default::default() }, <_>::default());
+        let state_time = read::clock(view)?.sec;
+        let head = pb::DumpFrame { index, next_session, state_time, ..Default::default() };
         let settings = backup_settings::of(view, volume)?;
-        let mut sender = Sender { scratch, frames, head, settings, is_readable: request.readable, block, waiting };
+        let mut sender = Sender {
+            scratch,
+            frames,
+            head,
+            settings,
+            is_readable: request.readable,
+            block: Vec::new(),
+            waiting: VecDeque::new(),
+        };
         let (all, shared) = (keys::all_of(volume), keys::all_slice_refs(volume));
         let ranges = match request.readable {
             // `holdfast load` has to know which slices are shared before it sees their pieces.

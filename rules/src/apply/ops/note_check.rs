@@ -5,9 +5,12 @@ use crate::store::upkeep_record::Upkeep;
 use crate::store::{KvRead, keys, txn::Txn};
 use holdfast_proto::checks::{self, PARTS, TEXT_BYTES_MAX};
 use holdfast_proto::features::Feature;
-use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::{FsErrno, pb, probes};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteCheckOp) -> Ruling<pb::NoteCheckReply> {
+    if let Some(probe) = op.probe.as_ref().filter(|_| cx.supports(Feature::Probes)) {
+        return note_probe(txn, op.volume, pb::Probe { time: cx.now.sec, ..probe.clone() });
+    }
     let check = pb::Check::try_from(op.check).map_err(|_| FsErrno::Inval)?;
     if op.part >= Some(PARTS) || op.error.len().max(op.finding.len()) > TEXT_BYTES_MAX {
         return Err(FsErrno::Inval.into());
@@ -23,6 +26,17 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteCheckOp) -> R
     let without_key = op.without_key && cx.supports(Feature::Custody);
     checks::note(&mut state, &pb::NoteCheckOp { without_key, ..op.clone() }, cx.now.sec);
     record.0.checks.push(state);
+    txn.put(&keys::upkeep(volume), &record);
+    Ok(pb::NoteCheckReply {})
+}
+
+fn note_probe(txn: &mut Txn<'_>, volume: u32, probe: pb::Probe) -> Ruling<pb::NoteCheckReply> {
+    if probe.faults.len() > probes::STEPS.len() || probe.faults.iter().any(|fault| fault.error.len() > TEXT_BYTES_MAX) {
+        return Err(FsErrno::Inval.into());
+    }
+    txn.get(&keys::settings(volume))?.ok_or(FsErrno::NoEnt)?;
+    let mut record = Upkeep::of(txn, volume)?;
+    record.0.probe = Some(probe);
     txn.put(&keys::upkeep(volume), &record);
     Ok(pb::NoteCheckReply {})
 }

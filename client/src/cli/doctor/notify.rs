@@ -1,0 +1,82 @@
+//! Runs the operator's command when the findings have changed, and installs the timer for that. A change counts as
+//! delivered only after the command has succeeded, so none is lost.
+
+use super::units::{self, TIMER, systemctl};
+use crate::cli::print_line;
+use holdfast_admin::doctor::Report;
+use holdfast_common::error::ClientError;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// deploy/systemd has this unit, which names the three files.
+const SERVICE: &str = "holdfast-doctor.service";
+const SCRIPT: &str = "/etc/holdfast/on-change.sh";
+const FLAGS: &str = "/etc/holdfast/doctor.conf";
+const STATE: &str = "/var/lib/holdfast-doctor/findings";
+
+/// Leaves out the words of problems, whose numbers change at each run.
+fn identities(report: &Report) -> String {
+    let found =
+        report.findings.iter().map(|it| format!("{} {} {:?}\n", it.severity.code(), it.kind.code(), it.subject));
+    let gaps = report.not_checked.iter().map(|gap| format!("not-checked {:?}\n", gap.subject));
+    found.chain(gaps).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// Writes the whole file or nothing. Only its owner can read it: the URL of a webhook is a secret.
+fn replace(path: &Path, text: &str) -> Result<(), ClientError> {
+    let new = path.with_added_extension("new");
+    let write = || {
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&new, path)
+    };
+    write().map_err(|error| ClientError::Failed(format!("cannot write {}: {error}", path.display())))
+}
+
+fn deliver(command: &str, text: &str) -> io::Result<()> {
+    let mut child = Command::new("/bin/sh").args(["-c", command]).stdin(Stdio::piped()).spawn()?;
+    if let Some(mut input) = child.stdin.take() {
+        // The command need not read its input.
+        let _ = writeln!(input, "{text}");
+    }
+    let status = child.wait()?;
+    if status.success() { Ok(()) } else { Err(io::Error::other(status.to_string())) }
+}
+
+pub fn if_changed(report: &Report, text: &str, command: &str, state: &Path) -> Result<(), ClientError> {
+    let identities = identities(report);
+    if fs::read_to_string(state).is_ok_and(|delivered| delivered == identities) {
+        return Ok(());
+    }
+    deliver(command, text).map_err(|error| {
+        ClientError::Failed(format!("the command of --on-change has failed ({error}): the next run tries it again"))
+    })?;
+    replace(state, &identities)
+}
+
+pub fn install_timer(command: &str, as_json: bool) -> Result<(), ClientError> {
+    if !nix::unistd::geteuid().is_root() || !units::has_systemd() {
+        let advice = "let cron run `holdfast doctor --state FILE --on-change COMMAND`";
+        return Err(ClientError::Usage(format!("--install-timer needs root, systemd and /etc/holdfast: {advice}")));
+    }
+    // A run that is under way has the old command.
+    systemctl(&["stop", SERVICE])?;
+    replace(SCRIPT.as_ref(), &format!("{command}\n"))?;
+    replace(FLAGS.as_ref(), &format!("DOCTOR_FLAGS={}\n", if as_json { "--json" } else { "" }))?;
+    if Path::new(STATE).exists() {
+        fs::remove_file(STATE).map_err(|error| ClientError::Failed(format!("cannot remove {STATE}: {error}")))?;
+    }
+    systemctl(&["enable", "--now", TIMER])?;
+    systemctl(&["start", SERVICE]).map_err(|_| {
+        ClientError::Failed(format!(
+            "the first report was not delivered: see `journalctl -u {SERVICE}`, and repeat this"
+        ))
+    })?;
+    print_line(&format!("The command has got a first report. {TIMER} runs it again when the findings change."));
+    Ok(())
+}

@@ -1,0 +1,76 @@
+//! Pure: the kinds of findings. Scripts depend on their codes, so a released code never changes.
+
+macro_rules! kinds {
+    ($($name:ident = $code:literal,)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum Kind {
+            $($name,)*
+        }
+
+        impl Kind {
+            pub fn code(self) -> &'static str {
+                match self {
+                    $(Kind::$name => $code,)*
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    // The cluster.
+    NoLeader = "no-leader",
+    NoRoom = "no-room",
+    FewVoters = "few-voters",
+    VersionsDiffer = "versions-differ",
+    GrantsNotEnforced = "grants-not-enforced",
+    ClientCertificate = "client-certificate",
+    // One node.
+    NodeDown = "node-down",
+    NodeOfOtherCluster = "node-of-other-cluster",
+    NodeNoMember = "node-no-member",
+    NodeSick = "node-sick",
+    NodeDiskFull = "node-disk-full",
+    NodeDiskSlow = "node-disk-slow",
+    NodeLearner = "node-learner",
+    NodeNotReady = "node-not-ready",
+    NodeBehind = "node-behind",
+    NodeUnfit = "node-unfit",
+    NodeCertificate = "node-certificate",
+    LinkCut = "link-cut",
+    DnsFails = "dns-fails",
+    // One volume.
+    CapacityUsed = "capacity-used",
+    InodesUsed = "inodes-used",
+    UnsavedData = "unsaved-data",
+    NoBackup = "no-backup",
+    BackupOld = "backup-old",
+    BackupStopped = "backup-stopped",
+    OwnerInDoubt = "owner-in-doubt",
+    CheckFails = "check-fails",
+    CheckOverdue = "check-overdue",
+    ReplicaBehind = "replica-behind",
+    OneCopy = "one-copy",
+    NoUpkeep = "no-upkeep",
+    NoTrash = "no-trash",
+    WrongRights = "wrong-rights",
+    // The probe of a volume.
+    BucketUnreachable = "bucket-unreachable",
+    BucketUnwritable = "bucket-unwritable",
+    BackupUnreadable = "backup-unreadable",
+    BlocksUnreadable = "blocks-unreadable",
+    // The machine of `holdfast doctor`.
+    NotConfigured = "not-configured",
+    TlsFiles = "tls-files",
+    OwnCertificate = "own-certificate",
+    VolumesUnavailable = "volumes-unavailable",
+    Clock = "clock",
+    NoFuse = "no-fuse",
+    DeadMount = "dead-mount",
+    UnitMissing = "unit-missing",
+    UnitDisabled = "unit-disabled",
+    UnitStopped = "unit-stopped",
+    UnitFails = "unit-fails",
+    UnitOptions = "unit-options",
+}
