@@ -30,6 +30,9 @@ const RESTS_EVERY: Duration = Duration::from_secs(1);
 /// Objects that one request of a user rewrites, so that he sees progress.
 const REPACKS_A_CALL: usize = 8;
 
+/// Pieces that show the same range of one slice, as those of clones do. They share its bytes after a rewrite too.
+pub(super) type Twins = Vec<pb::FilePiece>;
+
 /// The first place in some pieces of a file that is worth a rewrite.
 struct Choice {
     /// Empty if there is none.
@@ -90,22 +93,24 @@ impl<M: MetaApi> Data<M> {
         let reply = self.meta.query(&own_creds(), ask).await?.reply;
         let Choice { pieces, next } = choose(reply, ino, effort, self.config.block_bytes);
         if !pieces.is_empty() {
-            self.rewrite(pieces).await?;
+            self.rewrite(pieces.into_iter().map(|piece| vec![piece]).collect()).await?;
             tracing::debug!(ino, "joined small pieces");
         }
         Ok(next)
     }
 
     /// Writes the bytes of some pieces into a new slice.
-    pub(super) async fn rewrite(&self, mut pieces: Vec<pb::FilePiece>) -> Result<(), ClientError> {
-        self.crypt_inline(pieces.iter_mut().filter_map(|piece| piece.slice.as_mut()));
+    pub(super) async fn rewrite(&self, mut ranges: Vec<Twins>) -> Result<(), ClientError> {
+        self.crypt_inline(ranges.iter_mut().flatten().filter_map(|piece| piece.slice.as_mut()));
+        let firsts = ranges.iter().filter_map(|twins| twins.first());
         let mut plan = Vec::new();
-        for (key, slice) in pieces.iter().filter_map(|piece| Some((piece.key?, piece.slice.clone()?))) {
+        for (key, slice) in firsts.filter_map(|piece| Some((piece.key?, piece.slice.clone()?))) {
             self.streams.note_read(key.ino);
             self.reach_sources(key.ino, std::slice::from_ref(&slice)).await?;
             plan.extend(self.plan_of(range_of(&slice), vec![slice])?);
         }
         let bytes = self.gather(plan, Manner::Sparing).await?.concat();
+        let mut pieces: Vec<_> = ranges.into_iter().flatten().collect();
         pieces.iter_mut().filter_map(|piece| piece.slice.as_mut()).for_each(|slice| slice.data.clear());
         let mut moved = BTreeMap::<u64, u64>::new();
         for piece in &pieces {

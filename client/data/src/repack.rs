@@ -1,19 +1,25 @@
 //! Frees objects of which little is left: writes their last pieces into new objects. First looks through the pieces of
 //! a file, or of all files, and counts how much of each slice they show. A slice that others show as well is left
-//! alone.
+//! alone. A range that several clones show counts once, and is written once.
 
 use super::Data;
+use super::compact::Twins;
 use super::effort::{AT_REST, Effort};
 use super::layout::len_of;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::PACK_PIECES_MAX;
 use holdfast_proto::pb;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Instant;
 
 /// Slices that one look remembers, about 30 MiB. A longer list is looked through in several parts.
 const LOOKED_MAX: usize = 1 << 19;
+/// Ranges that one look remembers, about 15 MiB. Further ones count once for each piece.
+const RANGES_MAX: usize = 1 << 19;
+/// Pieces of clones that one scan gathers, about 30 MiB.
+const GATHERED_MAX: u64 = 1 << 17;
 const PAGE_PIECES: u32 = 4096;
 
 /// Whose pieces are looked at.
@@ -40,11 +46,112 @@ struct Shown {
     found: u64,
     /// Pieces in all files.
     count: u64,
+    has_twins: bool,
 }
 
 impl Shown {
     fn is_little(&self, percent: u64) -> bool {
-        self.found == self.count && self.bytes * 100 < u64::from(self.slice_len) * percent
+        self.found == self.count && self.is_below(percent)
+    }
+
+    fn is_below(&self, percent: u64) -> bool {
+        self.bytes * 100 < u64::from(self.slice_len) * percent
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct SliceRange {
+    slice_id: u64,
+    offset: u32,
+    len: u32,
+}
+
+impl SliceRange {
+    fn of(piece: &pb::Piece) -> SliceRange {
+        SliceRange { slice_id: piece.slice_id, offset: piece.slice_offset, len: piece.len }
+    }
+
+    fn all_of(slice_id: u64) -> std::ops::RangeInclusive<SliceRange> {
+        SliceRange { slice_id, offset: 0, len: 0 }..=SliceRange { slice_id, offset: u32::MAX, len: u32::MAX }
+    }
+}
+
+/// The pieces of a scope between two keys.
+#[derive(Clone, Copy)]
+struct Span {
+    scope: Scope,
+    /// None: all pages were read.
+    after: Option<pb::PieceKey>,
+    /// Inclusive. None: the end of the scope.
+    end: Option<pb::PieceKey>,
+}
+
+/// Fills new slices, and writes each when it is full.
+struct Packer<'a, M: MetaApi> {
+    data: &'a Data<M>,
+    effort: Effort,
+    /// When this is 0, further pieces are left as they are.
+    packs_left: usize,
+    ranges: Vec<Twins>,
+    bytes: u32,
+    piece_count: usize,
+}
+
+impl<M: MetaApi> Packer<'_, M> {
+    async fn add(&mut self, twins: Twins) -> Result<(), ClientError> {
+        let len = twins.first().map_or(0, len_of);
+        if self.bytes + len > self.data.config.block_bytes || self.piece_count + twins.len() > PACK_PIECES_MAX {
+            self.flush().await?;
+        }
+        self.bytes += len;
+        self.piece_count += twins.len();
+        self.ranges.push(twins);
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), ClientError> {
+        let ranges = std::mem::take(&mut self.ranges);
+        self.bytes = 0;
+        self.piece_count = 0;
+        if ranges.is_empty() || self.packs_left == 0 {
+            return Ok(());
+        }
+        self.packs_left -= 1;
+        self.data.rewrite_in_turn(ranges, self.effort).await
+    }
+
+    /// Takes the pieces of slices without twins in the order of their files, so that neighbours become one piece.
+    async fn add_unshared(&mut self, mut span: Span, slices: &HashMap<u64, Shown>) -> Result<(), ClientError> {
+        while span.after.is_some() && self.packs_left > 0 && !slices.is_empty() {
+            for piece in self.data.next_pieces(&mut span, slices).await? {
+                self.add(vec![piece]).await?;
+            }
+        }
+        // The cluster would take equal ranges that follow each other for twins, if the same pack had real ones.
+        self.flush().await
+    }
+
+    /// The cluster lets twins share their bytes only if they follow each other in one operation.
+    async fn add_shared(&mut self, mut span: Span, slices: &HashMap<u64, Shown>) -> Result<(), ClientError> {
+        let mut gathered = BTreeMap::<SliceRange, Twins>::new();
+        while span.after.is_some() && self.packs_left > 0 {
+            for piece in self.data.next_pieces(&mut span, slices).await? {
+                let Some(range) = piece.slice.as_ref().map(SliceRange::of) else { continue };
+                gathered.entry(range).or_default().push(piece);
+            }
+        }
+        for slice_id in slices.keys().collect::<BTreeSet<_>>() {
+            // Twins that do not fit into one operation need another copy.
+            let copies = gathered.range(SliceRange::all_of(*slice_id)).flat_map(|(_, all)| all.chunks(PACK_PIECES_MAX));
+            let copies: Vec<Twins> = copies.map(<[_]>::to_vec).collect();
+            let bytes = copies.iter().map(|twins| u64::from(len_of(&twins[0]))).sum();
+            if (Shown { bytes, ..slices[slice_id] }).is_below(self.effort.shown_min) {
+                for twins in copies {
+                    self.add(twins).await?;
+                }
+            }
+        }
+        Ok(())
     }
 }
 
@@ -81,7 +188,8 @@ impl<M: MetaApi> Data<M> {
             let (sparse, end, looked_at) = self.look(scope, begin, effort).await?;
             done.looked_at += looked_at;
             if !sparse.is_empty() {
-                done.packs += self.rewrite_slices(scope, (begin, end), &sparse, effort, packs_max - done.packs).await?;
+                let span = Span { scope, after: Some(begin), end };
+                done.packs += self.rewrite_slices(span, sparse, effort, packs_max - done.packs).await?;
             }
             next = end;
         }
@@ -97,6 +205,9 @@ impl<M: MetaApi> Data<M> {
         effort: Effort,
     ) -> Result<(HashMap<u64, Shown>, Option<pb::PieceKey>, usize), ClientError> {
         let (mut shown, mut at, mut looked_at) = (HashMap::<u64, Shown>::new(), Some(begin), 0);
+        // Of the slices that may still turn out to be sparse.
+        let mut ranges = BTreeSet::new();
+        let twins_share = Feature::Imports.is_at(self.meta.level());
         while let Some(after) = at
             && shown.len() < LOOKED_MAX
         {
@@ -107,8 +218,18 @@ impl<M: MetaApi> Data<M> {
                 let Some(slice) = &piece.slice else { continue };
                 let shown = shown.entry(slice.slice_id).or_default();
                 (shown.slice_len, shown.count) = (slice.slice_len, *count);
-                shown.bytes += u64::from(slice.len);
                 shown.found += 1;
+                let range = SliceRange::of(slice);
+                if ranges.contains(&range) {
+                    shown.has_twins = true;
+                } else {
+                    shown.bytes += u64::from(slice.len);
+                }
+                if shown.found >= shown.count || !shown.is_below(effort.shown_min) {
+                    ranges.extract_if(SliceRange::all_of(slice.slice_id), |_| true).for_each(drop);
+                } else if twins_share && shown.count <= GATHERED_MAX && ranges.len() < RANGES_MAX {
+                    ranges.insert(range);
+                }
             }
         }
         shown.retain(|_, shown| shown.is_little(effort.shown_min));
@@ -118,45 +239,51 @@ impl<M: MetaApi> Data<M> {
     /// Writes all pieces of these slices anew. Returns the number of new slices.
     async fn rewrite_slices(
         &self,
-        scope: Scope,
-        (begin, end): (pb::PieceKey, Option<pb::PieceKey>),
-        sparse: &HashMap<u64, Shown>,
+        span: Span,
+        mut sparse: HashMap<u64, Shown>,
         effort: Effort,
         packs_max: usize,
     ) -> Result<usize, ClientError> {
-        let order = |key: &pb::PieceKey| (key.ino, key.chunk, key.order);
-        let (mut pieces, mut bytes, mut packs, mut at) = (Vec::new(), 0, 0, Some(begin));
-        while let Some(after) = at {
-            let mut page = self.pieces_after(scope, after).await?;
-            page.retain(|(key, ..)| end.is_none_or(|end| order(key) <= order(&end)));
-            at = page.last().map(|(key, ..)| *key);
-            let is_wanted =
-                |piece: &pb::FilePiece| piece.slice.as_ref().is_some_and(|s| sparse.contains_key(&s.slice_id));
-            for (_, piece, _) in page.into_iter().filter(|(_, piece, _)| is_wanted(piece)) {
-                let is_full = bytes + len_of(&piece) > self.config.block_bytes || pieces.len() == PACK_PIECES_MAX;
-                if is_full && !pieces.is_empty() {
-                    self.rewrite_in_turn(std::mem::take(&mut pieces), effort).await?;
-                    (bytes, packs) = (0, packs + 1);
-                    if packs == packs_max {
-                        return Ok(packs);
-                    }
-                }
-                bytes += len_of(&piece);
-                pieces.push(piece);
+        let mut shared: Vec<_> = sparse.extract_if(|_, shown| shown.has_twins).collect();
+        shared.sort_unstable_by_key(|(slice_id, _)| *slice_id);
+        let mut packer =
+            Packer { data: self, effort, packs_left: packs_max, ranges: Vec::new(), bytes: 0, piece_count: 0 };
+        packer.add_unshared(span, &sparse).await?;
+        while !shared.is_empty() {
+            let mut batch = HashMap::new();
+            let mut piece_count = 0;
+            while let Some((slice_id, shown)) =
+                shared.pop_if(|(_, it)| piece_count == 0 || piece_count + it.count <= GATHERED_MAX)
+            {
+                piece_count += shown.count;
+                batch.insert(slice_id, shown);
             }
+            packer.add_shared(span, &batch).await?;
         }
-        if !pieces.is_empty() {
-            self.rewrite_in_turn(pieces, effort).await?;
-            packs += 1;
-        }
-        Ok(packs)
+        packer.flush().await?;
+        Ok(packs_max - packer.packs_left)
     }
 
-    async fn rewrite_in_turn(&self, pieces: Vec<pb::FilePiece>, effort: Effort) -> Result<(), ClientError> {
+    /// The pieces of these slices in the next page of the span.
+    async fn next_pieces(
+        &self,
+        span: &mut Span,
+        slices: &HashMap<u64, Shown>,
+    ) -> Result<Vec<pb::FilePiece>, ClientError> {
+        let order = |key: &pb::PieceKey| (key.ino, key.chunk, key.order);
+        let mut page = self.pieces_after(span.scope, span.after.unwrap_or_default()).await?;
+        page.retain(|(key, ..)| span.end.is_none_or(|end| order(key) <= order(&end)));
+        span.after = page.last().map(|(key, ..)| *key);
+        let is_wanted =
+            |piece: &pb::FilePiece| piece.slice.as_ref().is_some_and(|it| slices.contains_key(&it.slice_id));
+        Ok(page.into_iter().map(|(_, piece, _)| piece).filter(is_wanted).collect())
+    }
+
+    async fn rewrite_in_turn(&self, ranges: Vec<Twins>, effort: Effort) -> Result<(), ClientError> {
         let begun = Instant::now();
         {
             let _turn = self.compacting.lock().await;
-            self.rewrite(pieces).await?;
+            self.rewrite(ranges).await?;
         }
         tracing::debug!("repacked objects of which little was left");
         effort.pause(begun).await;
@@ -180,7 +307,7 @@ mod tests {
 
     #[test]
     fn a_slice_counts_as_little_only_if_all_its_pieces_were_seen() {
-        let shown = Shown { bytes: 40, slice_len: 100, found: 2, count: 2 };
+        let shown = Shown { bytes: 40, slice_len: 100, found: 2, count: 2, has_twins: false };
         assert!(shown.is_little(50) && !shown.is_little(40));
         assert!(!Shown { count: 3, ..shown }.is_little(50), "another file shows it, too");
     }

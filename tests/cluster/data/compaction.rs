@@ -138,3 +138,23 @@ fn files_that_are_reopened_for_each_change_are_compacted_at_rest_without_a_downl
     assert_eq!(mount.object_count("get"), 0);
     assert!(fs::read(Mount::start(&meta).path("db")).expect("reads") == content);
 }
+
+#[test]
+fn an_object_that_clones_share_is_freed_and_its_rest_is_stored_once() {
+    let mut scene = holdfast_tests::scene::Scene::start("--inline-max 0 --trash-days 0");
+    scene.mount("");
+    let script = r#"
+        stored() { find $BUCKET -path '*/chunks/*' -type f -printf '%f\n' | awk -F_ '{sum += $3} END {print sum}'; }
+        mkdir $A/d; head -c 1000000 /dev/urandom >many; head -c 1000000 /dev/urandom >few
+        for name in many few; do dd if=$name of=$A/d/$name bs=1M; done
+        for clone in e f g; do holdfast clone $A/d $A/$clone; done
+        # Four times the rest of `many` exceeds its object. Four times the rest of `few` does not.
+        for file in many $A/?/many; do fallocate --punch-hole --offset 100000 --length 700000 $file; done
+        truncate -s 50000 few $A/?/few
+        holdfast compact $A
+        for _ in $(seq 100); do test "$(stored)" = 350000 && break; sleep 0.3; done; test "$(stored)" = 350000
+        holdfast fsck --deep"#;
+    scene.sh(script);
+    scene.mount("");
+    scene.sh("for dir in d e f g; do cmp many $B/$dir/many; cmp few $B/$dir/few; done");
+}
