@@ -89,3 +89,25 @@ fn a_copier_does_not_bring_a_removed_pin_into_its_replica() {
     race.overtake("-pinned", "copy", r#"holdfast backup --unpin "$(newest)""#);
     race.run(r#"test -z "$(find s3/far-bucket -name '*-pinned')""#);
 }
+
+#[test]
+fn the_object_of_a_removed_pin_keeps_nothing() {
+    // A job that is killed while it puts a lost pin back leaves such an object.
+    Race::new().run(
+        r#"holdfast backup; holdfast backup --pin "$(newest)"; object=$(oldest_object s3/my-bucket '*-pinned')
+        holdfast backup --unpin "$(newest)"; echo late >"$object"
+        works holdfast backup --list; if says '(pinned)'; then exit 1; fi
+        holdfast backup --keep 1; test "$(backups)" = 1"#,
+    );
+}
+
+#[test]
+fn a_backup_that_has_waited_is_named_by_the_time_of_its_state() {
+    let race = Race::new();
+    race.run("write one; holdfast backup; sleep 1");
+    race.overtake("/begun-", "holdfast backup", "date -u +%FT%TZ >../before; sleep 2; rm a/one");
+    race.run(
+        r#"reads_right --at "$(cat ../before)"
+        test "$(backups) $(find s3/my-bucket/backup-myvolume -name 'begun-*' | wc -l)" = '2 2'"#,
+    );
+}

@@ -39,6 +39,16 @@ impl Backups {
         }
     }
 
+    /// Gives up a claim that has no other objects yet, after its writer has made a second one.
+    ///
+    /// # Errors
+    /// Another job has given it up before, so the data of the state may be gone.
+    #[doc(hidden)]
+    pub async fn withdraw(&self, backup: &Backup, claim: &Claim) -> Result<(), ClientError> {
+        self.check_claim(backup, claim).await?;
+        self.release(&claim.0).await
+    }
+
     /// Writes the manifest, unless the backup was given up. A failure leaves no objects behind.
     #[doc(hidden)]
     pub async fn complete(&self, backup: &Backup, claim: &Claim, history: &History) -> Result<(), ClientError> {

@@ -98,7 +98,7 @@ impl Catalog<'_> {
     }
 
     /// Writes the object of a pin into a bucket, if the catalog has that pin. An `--unpin` may run at any moment, so
-    /// the catalog is asked again afterwards. Otherwise the next job would enter the object as a new pin.
+    /// the catalog is asked again afterwards. In a replica, the object would stay for ever.
     pub async fn mirror_pin(self, backups: &Backups, backup: &Backup) -> Result<(), ClientError> {
         if !self.has_pin(backup.made).await? {
             return Ok(());

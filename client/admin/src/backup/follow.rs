@@ -266,7 +266,8 @@ impl Primary<'_> {
             let status = self.job.status_now().await.unwrap_or_default();
             let noted_index = status.custody.as_ref().map_or(newest_index, |custody| custody.newest_backup_index);
             let probe = probes::recent(&status, self.job.now());
-            is_suspect = noted_index != newest_index || probe.is_some_and(|it| probes::has_failed(it, ProbeStep::Backup));
+            is_suspect =
+                noted_index != newest_index || probe.is_some_and(|it| probes::has_failed(it, ProbeStep::Backup));
             newest_index = noted_index;
         }
     }

@@ -121,14 +121,15 @@ impl Selected {
         self.backups.pin(&self.backup).await?;
         let directory = self.backups.directory(&self.backup.name()).await?;
         if directory.has(MANIFEST) && !directory.is_being_pruned() && self.set_pin(true).await? {
-            return Ok(());
+            // A job may have removed the object before the catalog had the pin.
+            return self.catalog().mirror_pin(&self.backups, &self.backup).await;
         }
         self.unpin_in_primary().await?;
         Err(self.refusal("is being deleted: choose a later one"))
     }
 
     async fn unpin_in_primary(&self) -> Result<(), ClientError> {
-        // During the first round, one job may put the object back, and another one may enter that.
+        // During the first round, one job may put the object back, and one of version 0.7 may enter that.
         for _ in 0..2 {
             self.backups.release(&pin_key(&self.backup)).await?;
             self.set_pin(false).await?;

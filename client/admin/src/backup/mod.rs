@@ -21,6 +21,7 @@ pub(crate) mod records;
 mod release;
 pub(crate) mod retention;
 pub(crate) mod sparse;
+mod state;
 mod stream;
 mod unfinished;
 
@@ -31,12 +32,10 @@ use crate::objects::marker;
 use crate::operator::Unattended;
 use crate::storage::BucketOptions;
 use crate::time;
-use crate::{Operator, upkeep, waiting};
-use bytes::Bytes;
+use crate::{Operator, upkeep};
 use catalog::Catalog;
 use clock::{Clock, Seconds};
 use holdfast_backups::holds::PINNED_UNTIL;
-use holdfast_backups::unfinished::Claim;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_daemon::show::hex;
@@ -50,17 +49,15 @@ use holdfast_volume::layers::owner::{COPY_HAS_TAKEN, Guard, is_full};
 use prune::LastPruning;
 use release::{DeletedSlices, Release};
 use sparse::Sieve;
+use state::{WrittenState, write_state};
 
 use holdfast_blocks::replica::named;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
-use store::{Backups, History, Sequence, Stored, keys_of, load_keys, locate};
+use store::{Backups, History, Stored, keys_of, load_keys, locate};
 use tonic::Streaming;
 use unfinished::Bucket;
-
-/// Approximate size of a backup's objects.
-const PART_BYTES: usize = 8 << 20;
 
 /// The backups of a volume, oldest first.
 ///
@@ -109,12 +106,12 @@ pub async fn list_with_holders(
     let mut status = pb::VolumeStatusReply::default();
     let storage = match (&bucket, replica) {
         (Some(bucket), _) => locate(bucket.storage(operator)?, &bucket.url, volume, operator).await?,
-        (None, Some(replica)) => named(&MetaClient::connect(config).await?.volume(volume).await?, replica)?
+        (None, Some(replica)) => named(&MetaClient::connect(config.clone()).await?.volume(volume).await?, replica)?
             .storage
             .clone()
             .unwrap_or_default(),
         (None, None) => {
-            status = MetaClient::connect(config).await?.volume(volume).await?;
+            status = MetaClient::connect(config.clone()).await?.volume(volume).await?;
             status.settings.clone().and_then(|settings| settings.storage).unwrap_or_default()
         }
     };
@@ -128,7 +125,17 @@ pub async fn list_with_holders(
     warn_of_expired(&status, all, operator);
     let uuid = status.settings.as_ref().map(|settings| hex(&settings.uuid));
     let pins = status.custody.as_ref().map_or(&[][..], |custody| &custody.pins);
+    let mut records = Vec::new();
+    if let Some(settings) = &status.settings
+        && all.iter().any(|stored| prune::is_pinned(&stored.backup) && !pins.contains(&stored.backup.made))
+    {
+        let catalog = Catalog { meta: &MetaClient::connect(config).await?, settings };
+        records = catalog.read_primary(&backups).await.map(|contents| contents.records).unwrap_or_default();
+    }
     let listed = |Stored { backup, .. }: &Stored| {
+        // A record lacks the pin that only an object has.
+        let mut recorded = records.iter().map(|record| &record.stored.backup);
+        let backup = recorded.find(|it| it.made == backup.made && it.uuid == backup.uuid).unwrap_or(backup);
         // The catalog decides, also if the bucket has lost the object of a pin.
         let is_pinned = Some(&backup.uuid) == uuid.as_ref() && pins.contains(&backup.made);
         let held_until = if is_pinned { Some(PINNED_UNTIL) } else { backup.held_until };
@@ -375,86 +382,4 @@ pub(crate) fn remark_on_imports(status: &pb::VolumeStatusReply, nothing_has: &st
     for pb::Source { url, .. } in status.sources.iter().filter(|source| source.shown_bytes > 0) {
         operator.remark(&format!("note: {nothing_has} the imported objects of {url}; `import --copy` ends that need"));
     }
-}
-
-/// A backup that lacks only its manifest.
-struct WrittenState {
-    backup: Backup,
-    claim: Claim,
-    /// Has all later changes, if the job follows.
-    changes: Streaming<pb::DumpFrame>,
-}
-
-/// Writes a backup without its manifest. `on_frame` gets each frame first. A failure leaves no objects behind.
-async fn write_state(
-    job: &Job,
-    backups: &Backups,
-    settings: &pb::VolumeSettings,
-    request: pb::DumpRequest,
-    on_frame: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
-) -> Result<WrittenState, ClientError> {
-    let has_replicas = !job.status_now().await?.replicas.is_empty();
-    let second = || if has_replicas { job.seconds.first_from(job.now()) } else { job.now() };
-    let (mut backup, claim) = backups.claim(settings, second).await?;
-    job.clock.wait_until_after(backup.made - 1).await;
-    let written = write_parts(job, backups, &mut backup, request, on_frame).await;
-    if written.is_err() {
-        backups.discard(&backup).await;
-    }
-    written.map(|changes| WrittenState { backup, claim, changes })
-}
-
-async fn write_parts(
-    job: &Job,
-    backups: &Backups,
-    backup: &mut Backup,
-    request: pb::DumpRequest,
-    mut on_frame: impl FnMut(&mut pb::DumpFrame) -> Result<(), ClientError>,
-) -> Result<Streaming<pb::DumpFrame>, ClientError> {
-    let status = job.status_now().await?;
-    let custody = status.custody.unwrap_or_default();
-    if request.follow {
-        backups.mark_followed(backup).await?;
-    } else if custody::has_follower(&custody, job.now()) || !status.replicas.is_empty() {
-        // A single backup hides the changes of its second, and so does its pinned copy in a replica.
-        job.clock.wait_until_after(backup.made).await;
-    }
-    let operator = &*job.operator;
-    let mut frames = waiting::dump(&job.upkeep, operator, request).await?;
-    let progress = operator.stage("copying metadata", None);
-    let mut pairs: Vec<pb::StatePair> = Vec::new();
-    let mut first_keys = Vec::new();
-    let mut bytes = 0;
-    let mut is_complete = false;
-    let broken =
-        |status: tonic::Status| ClientError::Unavailable(format!("the backup was interrupted: {}", status.message()));
-    while !is_complete && let Some(mut frame) = frames.message().await.map_err(broken)? {
-        on_frame(&mut frame)?;
-        bytes += frame.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum::<usize>();
-        progress.advance(frame.pairs.len() as u64);
-        pairs.extend(frame.pairs);
-        is_complete = frame.is_end;
-        backup.log_index = frame.index;
-        backup.next_session = frame.next_session;
-        if let Some(settings) = frame.settings {
-            let settings = pb::BackupSettings { cluster: job.cluster.clone(), ..settings };
-            backups.add_settings(backup, Sequence { time: job.now(), number: 0 }, settings).await?;
-        }
-        if bytes >= PART_BYTES || is_complete {
-            bytes = 0;
-            // A copy: the key is a part of a whole frame.
-            first_keys.extend(pairs.first().map(|pair| Bytes::copy_from_slice(&pair.key)));
-            backups.add_part(backup, std::mem::take(&mut pairs)).await?;
-        }
-    }
-    drop(progress);
-    if !is_complete {
-        return Err(ClientError::Unavailable("the backup was interrupted: run the command again".to_owned()));
-    }
-    // The slices of an earlier state may be released already.
-    if backup.log_index < custody.newest_backup_index {
-        return Err(ClientError::Unavailable("a node that lags has answered: run the command again".to_owned()));
-    }
-    backups.add_index(backup, first_keys).await?;
-    Ok(frames)
 }

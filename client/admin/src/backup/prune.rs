@@ -7,7 +7,7 @@ use super::retention::{Fate, Rules, has_earlier_state};
 use super::store::{Backup, Backups, Stored};
 use super::unfinished::{Bucket, Unfinished};
 use super::{Job, newer};
-use holdfast_backups::holds::PINNED_UNTIL;
+use holdfast_backups::holds::{PINNED_UNTIL, pin_key};
 use holdfast_backups::survey::Survey;
 use holdfast_common::error::ClientError;
 use holdfast_proto::custody::{DAY_S, HOUR_S, has_follower};
@@ -150,6 +150,10 @@ impl Plan {
         let (Some(_), Some(oldest), Some(newest)) = (&self.permit, kept.first(), kept.last()) else { return Ok(()) };
         for (record, fate) in &mut self.backups {
             let backup = &record.stored.backup;
+            if !record.is_pinned() && self.survey.directory(backup).is_pinned() {
+                tracing::warn!(backup = backup.made(), "removing the object of a pin that the catalog does not have");
+                backups.release(&pin_key(backup)).await?;
+            }
             if *fate != Fate::Expired {
                 backups.remove_stale_marks(backup, self.survey.directory(backup), self.rules.now).await?;
             } else if !backups.condemn(backup, self.rules.now).await? {

@@ -1,5 +1,5 @@
 //! Pure: merges the listing of a bucket with the cluster's catalog, into one record for each backup. If the two
-//! disagree, the backup and its pin count.
+//! disagree, the backup counts, and the catalog decides about its pin.
 
 use super::older_levels;
 use super::store::{Backup, History, MANIFEST, Stored};
@@ -87,10 +87,20 @@ impl Expected<'_> {
             missing.entry(made).or_insert(pb::CatalogEntry { made, ..Default::default() });
         }
         records.extend(missing.into_values().map(|entry| Record::lost(self.settings, entry)));
+        let catalog = self.known.and_then(|known| known.catalog.as_ref());
+        let decided = catalog.map(|it| older_levels::decided_pins(it, &records, survey)).unwrap_or_default();
         for record in &mut records {
             let directory = survey.directory(&record.stored.backup);
             record.entry.is_followed |= directory.is_followed();
-            older_levels::enter_pin(&mut record.entry, directory, now);
+            if record.is_pinned() || !directory.is_pinned() {
+                continue;
+            }
+            if decided.contains(&record.made()) {
+                let holds = directory.holds(0).filter(|held| !held.is_pin());
+                record.stored.backup.held_until = holds.map(|held| held.until).max();
+            } else {
+                record.entry.pinned = now.max(1);
+            }
         }
         records.sort_by_key(Record::made);
         records

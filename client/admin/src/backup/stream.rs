@@ -2,8 +2,9 @@
 //! after the objects that it and all earlier frames name, so each state in the backup can be restored.
 
 use super::changes::{Changes, FrameAssembler};
+use super::state::PART_BYTES;
 use super::store::{Backup, Backups, Sequence};
-use super::{Job, PART_BYTES, idle};
+use super::{Job, idle};
 use futures::future::{LocalBoxFuture, join};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use holdfast_common::error::ClientError;
