@@ -223,6 +223,21 @@ upkeep_deletes() {
   exits 1 grep -E 'AccessDenied|cannot delete|suspended' mount-laptop.log
 }
 
+doctor_probes_as_far_as_the_keys_allow() {
+  # probes GAPS [as CLIENT]. The volume has no backup yet, so doctor exits with 1.
+  probes() {
+    "${@:2}" holdfast doctor --json >report || true
+    jq --exit-status --argjson gaps "$1" '(.not_checked | length) == $gaps
+      and all(.findings[]; .kind | test("^(bucket|blocks)-") | not)' report
+  }
+  seq 30000 >mnt-laptop/probed
+  probes 3 as viewer
+  probes 2 as laptop
+  probes 0
+  rm mnt-laptop/probed
+  within 90 has_blocks 0
+}
+
 # field NUMBER HEX, text NUMBER TEXT: a field of protobuf with less than 128 bytes, in hex.
 field() { printf %02X%02X%s $(($1 << 3 | 2)) $((${#2} / 2)) "$2"; }
 text() { field "$1" "$(printf %s "$2" | basenc --base16 --wrap 0)"; }
@@ -410,6 +425,7 @@ try_store() {
   step status_says_that_space_is_not_freed_without_upkeep
   launch upkeep holdfast upkeep --no-backup vol --check-every 0 --scrub-every 0
   step upkeep_deletes
+  step doctor_probes_as_far_as_the_keys_allow
   as laptop launch csi-mounts holdfast csi mounts --kubelet-dir "$store/kubelet"
   as laptop launch csi-node holdfast csi node --kubelet-dir "$store/kubelet" --node-name one
   as laptop launch csi-controller holdfast csi controller --listen "$store/controller.sock"

@@ -8,7 +8,7 @@ pub(crate) mod schedule;
 use super::Data;
 use super::effort::{ASKED, AT_REST, EAGER, Effort};
 use super::layout::{chunk_of, chunk_start, len_of, range_of};
-use super::pack::Pack;
+use super::pack::{Pack, Twins};
 use super::patience::Patience;
 use super::repack::Scope;
 use holdfast_blocks::read::Manner;
@@ -29,9 +29,6 @@ const PAGE_PIECES: u32 = 4096;
 const RESTS_EVERY: Duration = Duration::from_secs(1);
 /// Objects that one request of a user rewrites, so that he sees progress.
 const REPACKS_A_CALL: usize = 8;
-
-/// Pieces that show the same range of one slice, as those of clones do. They share its bytes after a rewrite too.
-pub(super) type Twins = Vec<pb::FilePiece>;
 
 /// The first place in some pieces of a file that is worth a rewrite.
 struct Choice {

@@ -17,6 +17,9 @@ use holdfast_proto::pb;
 /// With more inline data in the volume, a clone packs first.
 const CLONED_INLINE_BYTES_MAX: u64 = 1 << 20;
 
+/// Pieces that show the same range of one slice, as those of clones do. They share its bytes after a rewrite too.
+pub(super) type Twins = Vec<pb::FilePiece>;
+
 /// Pieces without their data, and their bytes one after the other.
 #[derive(Default)]
 pub(super) struct Pack {

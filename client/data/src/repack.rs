@@ -3,9 +3,9 @@
 //! alone. A range that several clones show counts once, and is written once.
 
 use super::Data;
-use super::compact::Twins;
 use super::effort::{AT_REST, Effort};
 use super::layout::len_of;
+use super::pack::Twins;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::features::Feature;

@@ -2,16 +2,13 @@
 //! this module infers from its objects what the catalog and the volume's settings would say.
 
 use super::Job;
-use super::records::Record;
 use super::store::{Backup, Backups, Stored};
-use holdfast_backups::survey::Survey;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, MetaClient};
-use holdfast_proto::custody::{DEFAULT_RETENTION, HOUR_S, PINS_MAX};
+use holdfast_proto::custody::{DEFAULT_RETENTION, HOUR_S};
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, Retention};
 use holdfast_volume::layers::owner::Guard;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Between two looks at the feature level, which cost no request.
@@ -54,18 +51,6 @@ fn hourly_of(made: &[i64]) -> u32 {
     let span_s = made.first().zip(made.last()).map_or(0, |(oldest, newest)| newest.abs_diff(*oldest));
     let hours = span_s.div_ceil(HOUR_S as u64).min(made.len() as u64);
     u32::try_from(hours).unwrap_or(u32::MAX).max(DEFAULT_RETENTION.hourly)
-}
-
-/// The backups whose pins the catalog alone decides. A pin object of any other backup is the only trace of a pin from
-/// a time without this catalog: before level 6, a restore, a recovery, or the fork of a copy of the cluster.
-pub(super) fn decided_pins(catalog: &pb::Catalog, records: &[Record], survey: &Survey) -> BTreeSet<i64> {
-    let known: BTreeSet<i64> = catalog.backups.iter().map(|entry| entry.made).collect();
-    let is_current = records.iter().any(|record| record.is_own && !record.is_lost() && known.contains(&record.made()));
-    let has_new_copy = records.iter().any(|record| record.entry.is_of_copy && !known.contains(&record.made()));
-    let objects = records.iter().filter(|record| survey.directory(&record.stored.backup).is_pinned());
-    // The catalog has no room for more pins.
-    let may_lack_pins = objects.count() >= PINS_MAX;
-    if is_current && !has_new_copy && !may_lack_pins { known } else { BTreeSet::new() }
 }
 
 /// Whether a client that keeps no catalog has made one of the `listed` backups, and so has pruned by its own rules.

@@ -5,8 +5,9 @@ use super::older_levels;
 use super::store::{Backup, History, MANIFEST, Stored};
 use holdfast_backups::survey::Survey;
 use holdfast_daemon::show::hex;
+use holdfast_proto::custody::PINS_MAX;
 use holdfast_proto::pb;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// All that is known about one backup in one bucket.
 #[derive(Clone, Debug)]
@@ -88,7 +89,7 @@ impl Expected<'_> {
         }
         records.extend(missing.into_values().map(|entry| Record::lost(self.settings, entry)));
         let catalog = self.known.and_then(|known| known.catalog.as_ref());
-        let decided = catalog.map(|it| older_levels::decided_pins(it, &records, survey)).unwrap_or_default();
+        let decided = catalog.map(|it| decided_pins(it, &records, survey)).unwrap_or_default();
         for record in &mut records {
             let directory = survey.directory(&record.stored.backup);
             record.entry.is_followed |= directory.is_followed();
@@ -118,6 +119,18 @@ impl Expected<'_> {
         entry.log_index = if is_of_this_log { backup.log_index } else { 0 };
         Record { stored: stored.clone(), entry, is_own }
     }
+}
+
+/// The backups whose pins the catalog alone decides. A pin object of any other backup is the only trace of a pin from
+/// a time without this catalog: before level 6, a restore, a recovery, or the fork of a copy of the cluster.
+fn decided_pins(catalog: &pb::Catalog, records: &[Record], survey: &Survey) -> BTreeSet<i64> {
+    let known: BTreeSet<i64> = catalog.backups.iter().map(|entry| entry.made).collect();
+    let is_current = records.iter().any(|record| record.is_own && !record.is_lost() && known.contains(&record.made()));
+    let has_new_copy = records.iter().any(|record| record.entry.is_of_copy && !known.contains(&record.made()));
+    let objects = records.iter().filter(|record| survey.directory(&record.stored.backup).is_pinned());
+    // The catalog has no room for more pins.
+    let may_lack_pins = objects.count() >= PINS_MAX;
+    if is_current && !has_new_copy && !may_lack_pins { known } else { BTreeSet::new() }
 }
 
 /// Whether the cluster can have had the backup's session counter at the backup's log index.

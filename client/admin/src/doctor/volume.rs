@@ -60,7 +60,7 @@ impl Examiner<'_> {
                     let fault = pb::ProbeFault { step: step.into(), error };
                     report.findings.push(volume::of_probe(name, "this machine", &fault));
                 }
-                Outcome::NotChecked(why) => {
+                Outcome::NotChecked(why) | Outcome::Interrupted(why) => {
                     report.not_checked.push(NotChecked::new(
                         name,
                         format!("{} of volume {name}", object_of(step)),

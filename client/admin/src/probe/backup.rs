@@ -37,7 +37,12 @@ impl Probe<'_> {
         {
             return Ok(outcome);
         }
-        self.open_newest(&backups, &backups.stored().await?, &custody).await
+        let among_all = async || self.open_newest(&backups, &backups.stored().await?, &custody).await;
+        match among_all().await {
+            // A job may have replaced the backup while it was read.
+            Err(_) => among_all().await,
+            opened => opened,
+        }
     }
 
     /// `custody` was read before the listing, so the bucket must have all that it records.

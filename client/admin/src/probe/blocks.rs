@@ -119,7 +119,7 @@ impl Probe<'_> {
             match self.read_sample(session, bucket, sample).await? {
                 Outcome::Passed => {}
                 failed @ Outcome::Failed(_) => return Ok(failed),
-                gap @ Outcome::NotChecked(_) => outcome = gap,
+                gap => outcome = gap,
             }
         }
         Ok(outcome)

@@ -28,6 +28,8 @@ pub enum Outcome {
     Failed(String),
     /// Says why the step, or a part of it, could not be made.
     NotChecked(String),
+    /// An error has ended the step, and says nothing about what it checks.
+    Interrupted(String),
 }
 
 pub struct Probe<'a> {
@@ -79,7 +81,7 @@ impl<'a> Probe<'a> {
             Ok(Ok(outcome)) => return outcome,
             Ok(Err(error @ (ClientError::Object(_) | ClientError::Damaged(_)))) => error.to_string(),
             // The cluster has not answered or has refused, which says nothing about the bucket.
-            Ok(Err(error)) => return Outcome::NotChecked(error.to_string()),
+            Ok(Err(error)) => return Outcome::Interrupted(error.to_string()),
             Err(_) => format!("no answer within {} s", STEP_TIMEOUT.as_secs()),
         };
         match reach::directory(&self.storage).filter(|dir| is_of_another_user(dir)) {
@@ -108,7 +110,7 @@ impl<'a> Probe<'a> {
             Ok(claims) if claims.entries.is_empty() => Outcome::Failed("the bucket has lost that object".to_owned()),
             Ok(_) => Outcome::Passed,
             // The remedy for a lost claim would be wrong here.
-            Err(error) => Outcome::NotChecked(error.to_string()),
+            Err(error) => Outcome::Interrupted(error.to_string()),
         })
     }
 }

@@ -130,6 +130,10 @@ impl Runner<'_> {
                 is_loss_new |= has_lost_backup && !history.had_lost_backup;
                 history.had_lost_backup = has_lost_backup;
             }
+            if let Outcome::Interrupted(why) = &outcome {
+                self.operator.remark(&format!("{}: probe, {}: not checked: {why}", volume.name, probes::name(step)));
+                continue;
+            }
             let Outcome::Failed(error) = outcome else {
                 history.faults.remove(&step);
                 continue;
