@@ -81,11 +81,17 @@ impl<M: MetaApi> Data<M> {
         offset: u64,
         len: u64,
     ) -> Result<(Vec<Span>, u64), ClientError> {
-        self.find_place(inode).await;
         let (mut reached, mut attempts) = (None, 0);
         while attempts < LIST_ATTEMPTS_MAX {
+            // Each answer may tell of a truncation. Appends in their old place would then follow a hole.
+            let has_place = self.find_place(inode).await;
             let (from, to) = {
                 let state = inode.state.lock();
+                if has_place && state.is_displaced() && state.dirty.appended_at().is_some_and(|(at, _)| at > state.size)
+                {
+                    attempts += 1;
+                    continue;
+                }
                 match self.plan_now(inode.ino, &state, offset, len) {
                     Ok(plan) => return Ok(plan),
                     Err(unknown) => (unknown, offset.saturating_add(len).min(state.size)),

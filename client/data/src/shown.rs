@@ -52,17 +52,19 @@ impl<M: MetaApi> Data<M> {
         match has_times {
             // The writer gets the error from its own flush.
             true => drop(self.flush_inode(&inode).await),
-            false => self.find_place(&inode).await,
+            false => _ = self.find_place(&inode).await,
         }
         Some(inode.commits.clone().lock_owned().await)
     }
 
     /// If others have moved the end of the file since data was appended here, commits that data, which moves it to its
-    /// place. After a failure it stays where it is.
-    pub(super) async fn find_place(&self, inode: &Arc<Inode>) {
+    /// place. After a failure it stays where it is, and the result is false.
+    pub(super) async fn find_place(&self, inode: &Arc<Inode>) -> bool {
         let is_displaced = inode.state.lock().is_displaced();
         if is_displaced && let Err(error) = self.flush_written(inode).await {
             tracing::warn!(ino = inode.ino, %error, "appended data has no final place yet");
+            return false;
         }
+        true
     }
 }
