@@ -109,6 +109,12 @@ pub enum Bug {
     LateCommit,
     /// Mount: a process that takes over forgets the work of killed processes.
     ForgottenWork,
+    /// Mount: it drops the pages of each write that another thread has read, although the kernel has kept them.
+    NeedlessDrop,
+    /// Mount: it lowers the kernel's size while a program may write into the pages.
+    UnlockedLowering,
+    /// Mount: the reply to a lookup or a getattr may change the kernel's size of an open file.
+    UnvoidedReply,
 }
 
 impl Bug {
@@ -166,6 +172,9 @@ impl Bug {
         ("late-mutation", Bug::LateMutation),
         ("late-commit", Bug::LateCommit),
         ("forgotten-work", Bug::ForgottenWork),
+        ("needless-drop", Bug::NeedlessDrop),
+        ("unlocked-lowering", Bug::UnlockedLowering),
+        ("unvoided-reply", Bug::UnvoidedReply),
     ];
 
     pub fn name(self) -> &'static str {

@@ -7,6 +7,7 @@ use holdfast::fuse::options::MountOptions;
 use holdfast::meta::url::MetaUrl;
 use holdfast::object::keys::{self, BlockName};
 use holdfast::object::sums::crc32c;
+use holdfast::vfs::process::system_call::SystemCall;
 use holdfast_proto::pb;
 use holdfast_tests::fuzz::{Decoder, Law};
 use rand::Rng;
@@ -102,7 +103,7 @@ fn mount_options() {
         "cache-size=1G",
         "x-systemd.automount",
         "defaults",
-        "subdir=/a",
+        "subdir=/a,context=\"u:r:t:s0:c1,c2\"",
         "",
     ];
     let make = |random: &mut StdRng| {
@@ -119,6 +120,20 @@ fn mount_options() {
         Ok(bytes.to_vec())
     };
     Decoder { name: "mount-options", law: Law::Normal, cases: 6000, valid: &valid, read: &read }.run();
+}
+
+#[test]
+fn system_calls_in_proc() {
+    let valid = |random: &mut StdRng| {
+        let values = [(); 8].map(|()| format!("{:#x}", number(random)));
+        format!("{} {}", random.random_range(-1..400), values.join(" ")).into_bytes()
+    };
+    // There is no encoder, so an accepted input counts as its own encoding.
+    let read = |bytes: &[u8]| {
+        let call = SystemCall::parse(&String::from_utf8_lossy(bytes), || bytes.len().is_multiple_of(2));
+        call.map(|_| bytes.to_vec()).ok_or_else(|| "no system call".to_owned())
+    };
+    Decoder { name: "system-calls", law: Law::Normal, cases: 3000, valid: &valid, read: &read }.run();
 }
 
 #[test]

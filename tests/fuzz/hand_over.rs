@@ -133,6 +133,7 @@ fn filled_today(n: u64) -> Notes {
         let names = vec![kinds::ChangedName { parent: n, name: Bytes::from_static(b"name") }];
         let closing = Some(kinds::Closing { fh: n, owner: 31, saves_all: true });
         let unlocking = Some(kinds::Unlocking { fh: n, op: Default::default() });
+        edit.put(key, &kinds::Lowering { size: n });
         edit.put(key, &kinds::Abandoned { ino: n, changes_inode: true, names, closing, unlocking });
         let logs = vec!["/log".into()];
         edit.put(ONLY, &kinds::Inputs { files, cache_dirs: vec![1], logs, ..Default::default() });

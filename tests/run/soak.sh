@@ -37,6 +37,8 @@ vendor HOLDFAST_SEED=$((round * 240)) HOLDFAST_SEEDS=240 vendor/test.sh
 sim HOLDFAST_SIM_FROM=$((round * 5000 + 1)) HOLDFAST_SIM_SEEDS=5000 cargo test --workspace --test sim no_seed_breaks_a_promise -- --nocapture
 progress HOLDFAST_SIM_FROM=$((round * 500 + 1)) HOLDFAST_SIM_SEEDS=500 cargo test --workspace --test sim no_seed_stops -- --nocapture
 kernel HOLDFAST_SEED=$((round * 100000 + 1)) HOLDFAST_SEEDS=100000 cargo test --workspace --test kernel no_seed_reads
+shapes HOLDFAST_SEED=$((round * 10000 + 1)) HOLDFAST_SEEDS=10000 cargo test --workspace --test kernel shapes::
+rotation HOLDFAST_ROUNDS=2000 cargo test --workspace --test cluster shrinking::
 locks HOLDFAST_SEED=$((round * 20000 + 1)) HOLDFAST_SEEDS=20000 cargo test --workspace --test kernel no_seed_misleads
 jobs HOLDFAST_SEED=$((round * 3000 + 1)) HOLDFAST_SEEDS=3000 cargo test --workspace --test kernel no_seed_lets
 leases HOLDFAST_SEEDS=1000 cargo test --workspace --lib no_answer_is_stale

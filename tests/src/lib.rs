@@ -30,6 +30,7 @@ pub mod process;
 pub mod proxy;
 pub mod relay;
 pub mod replica;
+pub mod rotation;
 pub mod s3;
 pub mod scene;
 pub mod shared;

@@ -106,6 +106,13 @@ impl Mount {
         self.dir.with_extension("crash")
     }
 
+    /// The mount leaves its directory, and goes on serving its open files.
+    pub fn umount_lazily(&self) {
+        let mut command = Command::new("fusermount3");
+        command.arg("-uz").arg(&self.dir);
+        process::run(command).ok("fusermount3");
+    }
+
     pub fn umount(&self) -> Ended {
         let mut command = process::command("holdfast");
         command.arg("umount").arg(&self.dir);

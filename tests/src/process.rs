@@ -454,3 +454,11 @@ fn close_inherited() {
         }
     }
 }
+
+/// The same command, run by another program such as setpriv(1).
+pub fn below(wrapper: &[&str], command: &Command) -> Command {
+    let mut wrapped = Command::new(wrapper[0]);
+    copy_env(command, &mut wrapped);
+    wrapped.args(&wrapper[1..]).arg(command.get_program()).args(command.get_args());
+    wrapped
+}

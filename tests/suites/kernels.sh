@@ -12,7 +12,7 @@
 # MACHINES=NAME boots only that machine. HOLDFAST_BIN_DIR names other programs. Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 bin=${HOLDFAST_BIN_DIR:-$bin}
-workload=$root/target/debug/examples/bytes
+examples=$root/target/debug/examples
 mirror=http://deb.debian.org/debian
 libraries=usr/lib/x86_64-linux-gnu
 releases=("$@")
@@ -40,8 +40,9 @@ fetch_autofs() {
 add_files() {
   install_pjdfstest
   install_fsx
-  [ -x "$workload" ] || cargo build --manifest-path "$root/Cargo.toml" --workspace --example bytes
-  cp "$(type -P sqlite3)" "$workload" "$tools"/bin/{pjdfstest,fsx} "$1/bin" &&
+  [[ -x $examples/bytes && -x $examples/rotation ]] ||
+    cargo build --manifest-path "$root/Cargo.toml" --workspace --example bytes --example rotation
+  cp "$(type -P sqlite3)" "$examples"/{bytes,rotation} "$tools"/bin/{pjdfstest,fsx} "$1/bin" &&
     cp "$root/tests/suites/pjdfstest.toml" "$1" && cp "$root/tests/suites/machines/old_kernel.sh" "$1/init"
 }
 add_surroundings() {

@@ -4,7 +4,8 @@ use crate::Work;
 use crate::world::World;
 use holdfast_tests::replica::Replica;
 
-pub const LANE: &[Work] = &[("chattr and tmpfile", protect), ("open reader", follow), ("diff", diff)];
+pub const LANE: &[Work] =
+    &[("chattr and tmpfile", protect), ("open reader", follow), ("rotated log", rotate), ("diff", diff)];
 
 fn protect(world: &World, round: u64) {
     let script = r#"
@@ -27,6 +28,21 @@ fn follow(world: &World, round: u64) {
 reader, writer = os.open(sys.argv[1], 0), os.open(sys.argv[2], os.O_WRONLY)
 os.pread(reader, 3, 0); os.write(writer, b"new"); os.fsync(writer)
 while os.pread(reader, 3, 0) != b"new": time.sleep(0.1)' $OTHER/upkeep/followed $ONE/upkeep/followed"#;
+    world.sh(round, script);
+}
+
+/// The reader keeps its descriptor while the other mount shortens the file.
+fn rotate(world: &World, round: u64) {
+    let script = r#"
+        mkdir -p $ONE/upkeep; seq 3000 >$ONE/upkeep/rotated
+        python3 -c 'import fcntl, os, sys
+log = os.open(sys.argv[1], os.O_RDWR)
+old = os.pread(log, 20000, 0)
+os.truncate(sys.argv[2], 5000)
+assert old.startswith(os.pread(log, 8192, 0))
+fcntl.flock(log, fcntl.LOCK_EX)
+os.pwritev(log, [b"+"], 0, os.RWF_APPEND)
+assert os.pread(log, 20000, 0) == old[:5000] + b"+"' $OTHER/upkeep/rotated $ONE/upkeep/rotated"#;
     world.sh(round, script);
 }
 

@@ -53,6 +53,18 @@ impl Drop for TimeChoice<'_> {
 }
 
 impl<M: MetaApi> Data<M> {
+    /// Commits the data of all files. Data that cannot be saved stays for the next flush.
+    ///
+    /// # Errors
+    /// That of the first such file.
+    #[doc(hidden)]
+    pub async fn try_flush_all(&self) -> Result<(), ClientError> {
+        let mut inodes = self.all_inodes();
+        inodes.retain(|inode| inode.state.lock().is_dirty());
+        let results = futures::future::join_all(inodes.iter().map(|inode| self.flush_inode(inode))).await;
+        results.into_iter().try_for_each(|result| result.map(drop))
+    }
+
     /// Uploads and commits all data written before the call.
     ///
     /// # Errors

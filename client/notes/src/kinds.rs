@@ -34,7 +34,7 @@ kinds! {
     1 Connection, 2 Volume, 3 Session, 4 Slot, 5 Owner, 6 Step, 7 Losses, 8 Lost, 9 Unstored, 10 SliceIds, 11 File,
     12 Handle, 13 Dir, 14 Internal, 15 HeldLocks, 16 Delegation, 17 Orphan, 18 Permit, 19 Parcel,
     20 Unsynced, 30 KeptFile, 31 KeptBlock, 32 KeptUpload, 33 Inputs, 34 SharedMemory, 35 Lmdb, 36 Late,
-    37 Abandoned,
+    37 Abandoned, 38 Lowering,
     64 Answer, 65 Appended, 66 Failed, 67 Tries,
     128 DirtyFile, 129 DirtySlice, 130 Block, 131 Request, 132 Payload,
 }
@@ -447,6 +447,14 @@ pub struct DirtyBlock {
     /// The number of the `Payload` that has the bytes. 0: they are here.
     #[prost(uint64, tag = 6)]
     pub payload: u64,
+}
+
+/// By inode and process: the agent has got a smaller size, and its stat(2) has not returned.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Lowering {
+    #[prost(uint64, tag = 1)]
+    pub size: u64,
 }
 
 /// In a parcel, by slice and index: the bytes of an `Unstored` block.

@@ -35,8 +35,7 @@ struct Writer {
 /// Whether `writer` is gone, or belongs to the process of the `dying` thread. It reads no file of the writer, which
 /// could delay the mount.
 fn has_ended(writer: u32, dying: u32) -> bool {
-    let exists = |path: String| std::fs::exists(path).unwrap_or_default();
-    exists(format!("/proc/{dying}/task/{writer}")) || !exists(format!("/proc/{writer}"))
+    process::tree::is_thread_of(writer, dying) || !process::is_visible(writer)
 }
 
 /// Whether a thread that waits for its close was killed, or exits with a failure.

@@ -69,6 +69,7 @@ impl<M: MetaApi> Vfs<M> {
             let asked = Box::pin(async { self.meta.query(&own_creds(), pb::GetattrQuery { ino: handle.ino }).await });
             let mut attr = attr_of(asked.await?.reply)?;
             self.data.learn(&handle.file, &attr);
+            self.pages.update(handle.ino, |pages| pages.generation = attr.generation);
             self.inodes.received(&mut attr, Instant::now());
             handle.is_inherited.store(false, Relaxed);
         }
@@ -107,7 +108,8 @@ impl<M: MetaApi> Vfs<M> {
         let delegated = self.locks.resume(found, self.meta.session());
         self.fence.resume(found);
         let abandoned = found.all().map(|((id, _), note)| (id, note)).collect();
-        Resumed { stale, lost, closed, unsettled, delegated, abandoned }
+        let lowerings = found.all::<kinds::Lowering>().map(|(key, _)| key).collect();
+        Resumed { stale, lost, closed, unsettled, delegated, abandoned, lowerings }
     }
 
     fn reopen(&self, fh: Fh, noted: &kinds::Handle) {
@@ -135,7 +137,8 @@ impl<M: MetaApi> Vfs<M> {
     /// Begins the work that the earlier process has left. Call it when the parcel is gone and the kernel's cache is
     /// set, before the first request.
     pub fn go_on(self: &Arc<Self>, resumed: Resumed) {
-        let Resumed { stale, lost, closed, unsettled, delegated, abandoned } = resumed;
+        let Resumed { stale, lost, closed, unsettled, delegated, abandoned, lowerings } = resumed;
+        lowerings.into_iter().for_each(|(ino, process)| self.pages.inherit_lowering(ino, process as u32));
         self.lost(&lost);
         stale.into_iter().for_each(|ino| self.pages.invalidate(ino));
         self.data.save_inherited();
@@ -164,6 +167,8 @@ pub struct Resumed {
     delegated: Vec<u64>,
     /// The work of killed callers, by request.
     abandoned: Vec<(u64, kinds::Abandoned)>,
+    /// Files, and the agent's processes that may still clear their pages.
+    lowerings: Vec<(u64, u64)>,
 }
 
 impl Resumed {

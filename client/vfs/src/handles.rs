@@ -185,6 +185,10 @@ impl Handles {
         self.files.read().values().map(|handle| handle.ino).collect()
     }
 
+    pub(crate) fn all_files(&self) -> Vec<(Fh, Arc<FileHandle>)> {
+        self.files.read().iter().map(|(fh, handle)| (*fh, handle.clone())).collect()
+    }
+
     /// User and group of an open file, as some open has found them.
     pub(crate) fn owners_of(&self, ino: u64) -> Option<(u32, u32)> {
         self.files.read().values().find(|handle| handle.ino == ino).map(|handle| handle.owners)

@@ -1,5 +1,8 @@
 //! What a mount can tell its kernel unasked.
 
+use crate::process::system_call::{Callers, Proc};
+use futures::future::BoxFuture;
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// The kernel's caches of a mount. Calls must not wait for a request to this filesystem.
@@ -22,10 +25,28 @@ pub trait KernelCache: Send + Sync + 'static {
     fn grow(&self, ino: u64, _size: u64, done: oneshot::Sender<()>) {
         self.refresh(ino, false, None, done);
     }
-    /// Makes the kernel ask for attributes until it has taken them, while a thread waits for a lock of the file.
-    /// Reports to `done` only if that has worked.
+    /// Not called: the agent lowers sizes.
     #[doc(hidden)]
     fn shrink(&self, _ino: u64, _thread: u32, _done: oneshot::Sender<()>) {}
+    /// None: replies lower the kernel's sizes, and a reader may get zeros.
+    #[doc(hidden)]
+    fn agent(&self) -> Option<&dyn Agent> {
+        None
+    }
+    #[doc(hidden)]
+    fn callers(&self) -> &dyn Callers {
+        &Proc
+    }
+    /// Whether a store into a mapping can make the kernel write other pages back too.
+    #[doc(hidden)]
+    fn has_large_folios(&self) -> bool {
+        false
+    }
+    /// Whether a request for a new inode says if its caller is in the directory's group (FUSE_CREATE_SUPP_GROUP).
+    #[doc(hidden)]
+    fn names_groups(&self) -> bool {
+        false
+    }
     /// False if the inode is certainly not in the kernel's cache. Invalidates nothing.
     #[doc(hidden)]
     fn may_have_inode(&self, _ino: u64) -> bool {
@@ -36,6 +57,35 @@ pub trait KernelCache: Send + Sync + 'static {
     fn maps_direct_files(&self) -> bool {
         false
     }
+}
+
+/// Makes system calls on the mount's own files. No notification can lower the kernel's size of a file, or read it.
+#[doc(hidden)]
+pub trait Agent: Send + Sync {
+    /// Gets a descriptor of a file that a program has open.
+    fn attach(&self, ino: u64, generation: u64) -> BoxFuture<'static, Result<Arc<dyn AgentFile>, AgentError>>;
+    /// Returns when a process of the last server's agent has ended.
+    fn wait_for_exit(&self, process: u32) -> BoxFuture<'static, ()>;
+}
+
+/// The agent's descriptor of a file.
+#[doc(hidden)]
+pub trait AgentFile: Send + Sync {
+    /// The kernel's size. It needs neither a request nor a lock.
+    fn size(&self) -> Result<u64, AgentError>;
+    /// Causes a call of `Vfs::getattr_for_agent`. Returns when the kernel has acted on the reply.
+    fn stat(self: Arc<Self>) -> BoxFuture<'static, Result<(), AgentError>>;
+    /// Causes a call of `Vfs::lock_for_agent`, during which the kernel holds the inode's lock.
+    fn lock(self: Arc<Self>) -> BoxFuture<'static, Result<(), AgentError>>;
+}
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AgentError {
+    /// The agent cannot work on this mount, as after `umount -l`. Replies lower the size in its place.
+    Unreachable,
+    /// This call has failed, as in an outage. Reads that need it fail too.
+    Failed,
 }
 
 /// The last byte of a file.

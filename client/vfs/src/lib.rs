@@ -24,6 +24,8 @@ pub mod internal;
 #[doc(hidden)]
 pub mod interrupt;
 mod kernel;
+#[doc(hidden)]
+pub mod linux;
 #[cfg(test)]
 mod lock_test;
 pub mod locks;
@@ -59,7 +61,11 @@ pub use fh::Fh;
 pub use hand_over::Resumed;
 pub use handles::{Access, DirHandle, FileHandle, Opened};
 #[doc(hidden)]
+pub use hidden::{AclChange, Maker};
+#[doc(hidden)]
 pub use holdfast_data::Payload;
+#[doc(hidden)]
+pub use kernel::{Agent, AgentError, AgentFile};
 pub use ops::copy_file_range::Spot;
 pub use ops::lseek::Seek;
 pub use ops::setattr::SetattrRequest;
@@ -84,6 +90,7 @@ use holdfast_proto::{FsErrno, Name, pb};
 use inodes::{Closed, Inodes};
 use locks::{Locks, fence};
 use orphans::Use;
+use pages::AttrRequest;
 use parking_lot::Mutex;
 use pushes::KernelCache;
 use room::Room;
@@ -136,7 +143,7 @@ impl<M: MetaApi> Vfs<M> {
         data.trust_writers();
         Arc::new(Vfs {
             neighbours: neighbours::Neighbours::new(meta.clone(), &data, options.root),
-            pages: pages::PageCache::new(data.clone(), inodes::unused_max(options.open_cache)),
+            pages: pages::PageCache::new(data.clone(), notes.clone(), inodes::unused_max(options.open_cache)),
             fence: fence::Fence::new(meta.session()),
             meta,
             data,
@@ -175,7 +182,10 @@ impl<M: MetaApi> Vfs<M> {
             return;
         }
         // Those of an earlier process of the mount.
-        self.handles.inos().into_iter().for_each(|ino| _ = self.pages.open(ino, false));
+        for (fh, handle) in self.handles.all_files() {
+            self.pages.open(handle.ino, false);
+            self.pages.add_use(fh, &handle, false);
+        }
         // Or programs would go on reading the lost data from the kernel's pages.
         let pages = Arc::downgrade(&self.pages);
         self.data.on_loss(Box::new(move |ino| pages.upgrade().iter().for_each(|pages| pages.invalidate(ino))));
@@ -183,6 +193,12 @@ impl<M: MetaApi> Vfs<M> {
 
     pub fn kernel(&self) -> Option<&dyn KernelCache> {
         self.pages.kernel.get().map(|kernel| &**kernel)
+    }
+
+    /// Tells in which system call a thread waits.
+    #[doc(hidden)]
+    pub fn callers(&self) -> &dyn process::system_call::Callers {
+        self.pages.callers()
     }
 
     /// Makes all written data durable, at unmount. Failures are logged. True if there were none, and a mount has lost

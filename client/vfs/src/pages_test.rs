@@ -135,6 +135,14 @@ async fn a_lock_waits_for_those_pages_also_when_the_stat_has_stopped_waiting() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn syncfs_commits_the_data_of_an_open_file_and_keeps_its_pages() {
+    let scene = Scene::new().await;
+    scene.vfs.syncfs().await.expect("syncs");
+    assert_eq!(scene.version.load(Relaxed), 2);
+    assert!(scene.open_keeps_pages().await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_end_of_the_session_drops_the_pages_of_an_open_file() {
     let scene = Scene::new().await;
     scene.vfs.data.flush_ino(INO).await.expect("commits");

@@ -102,8 +102,8 @@ fn paths_through_a_busy_directory_stay_warm_and_show_each_change() {
         let mut test = Command::new("test");
         test.arg("-e").arg(reader.path(&files[0])).uid(NOBODY).status().expect("runs").success()
     };
-    // Without kernel stacks, each permission check is a query.
-    let queries_max = if fs::read("/proc/self/stack").is_ok() { 75 } else { 375 };
+    // Each permission check of the busy directory is a query, and no lookup is.
+    let queries_max = 375;
     while_busy(&writer, "www/session", || {
         wait_for("warm passes", || (0..5).all(|_| queries(&reader, &many) <= queries_max).then_some(()));
         for changer in [&writer, &reader].repeat(3) {

@@ -170,15 +170,14 @@ assert rival.is_alive()
 
 /// Python would repeat a write after EINTR.
 #[test]
-fn zeros_at_a_new_end_are_refused_at_most_once_and_never_under_a_lock_or_without_a_race() {
+fn zeros_at_a_new_end_are_never_refused() {
     let program = r#"
 for locks, races in itertools.product([False, True], repeat=2):
     there.write_bytes(b"x" * 4096); fd = os.open(here, os.O_RDWR); os.pread(fd, 4096, 0)
     os.truncate(there, 100); os.fstat(fd)
     if races: rival = threading.Thread(target=os.fstat, args=[fd]); rival.start(); rival.join()
     if locks: fcntl.flock(fd, fcntl.LOCK_EX)
-    tries = 2 if races and not locks else 1
-    assert any(libc.pwrite(fd, bytes(10), 10, ctypes.c_long(100)) == 10 for _ in range(tries)), (locks, races)
+    assert libc.pwrite(fd, bytes(10), 10, ctypes.c_long(100)) == 10, (locks, races)
     os.close(fd)
     assert there.read_bytes() == b"x" * 100 + bytes(10)
     there.unlink()

@@ -6,6 +6,7 @@ pub mod file_times;
 pub mod followed;
 pub mod leases;
 pub mod readers;
+pub mod shrinking;
 pub mod turns;
 pub mod two_mounts;
 pub mod unlinked;

@@ -6,6 +6,7 @@ use holdfast_tests::process::{self, Leftover, wait_for};
 use holdfast_tests::shared;
 use holdfast_tests::shell;
 use std::fs::{self, File};
+use std::io::{Seek, SeekFrom};
 use std::os::unix::fs::chown;
 use std::process::{Child, Command};
 
@@ -24,9 +25,7 @@ impl Limited {
         let dir = process::scratch_dir("mnt");
         let log = dir.with_extension("log");
         process::register(Leftover::Mount(dir.clone()));
-        let mut command = Command::new(wrapper[0]);
-        process::copy_env(&process::command("holdfast"), &mut command);
-        command.args(&wrapper[1..]).arg(process::bin("holdfast"));
+        let mut command = process::below(wrapper, &process::command("holdfast"));
         command.args(["mount", meta, "-o", options]).arg(&dir);
         process::log_to(&mut command, &log);
         let parent = process::spawn(lasting(command)).expect("starts");
@@ -80,6 +79,8 @@ fn groups_count(volume: &str, options: &str, has_privileges: bool) {
         assert!(hidden.does(MEMBER, script), "a member: {script}");
     }
     assert!(hidden.does(MEMBER, "setfacl -m u:2002:rx dir; test -g dir"));
+    assert!(hidden.does(MEMBER, "setfacl -m u:2002:r own; test -g own"));
+    assert!(hidden.does(STRANGER, "setfacl -m u:2002:r dir; test ! -g dir"));
     assert!(hidden.does(STRANGER, "setfacl -m u:2002:rx own; test ! -g own"));
     for script in ["chmod 666 shared", "touch -d 2001-01-01 shared", "chgrp 3001 own", "chown 2002 own"] {
         assert!(!hidden.does(MEMBER, script), "{script}");
@@ -145,8 +146,20 @@ fn root_without_ptrace_appends_at_the_new_end_of_a_file() {
     let mut python = Command::new("python3");
     python.args(["-c", APPENDER]).arg(limited.mount.path("f")).arg(plain.path("f"));
     process::run(python).ok("the appender");
-    // Yama hides all system calls from such a mount. Then the log has named the limit.
-    let has_yama = fs::read_to_string("/proc/sys/kernel/yama/ptrace_scope").is_ok_and(|scope| scope.trim() != "0");
-    let size = fs::metadata(plain.path("f")).unwrap().len();
-    assert!(size == 11 || (has_yama && size == 9001), "{size} bytes");
+    assert_eq!(fs::metadata(plain.path("f")).unwrap().len(), 11);
+}
+
+#[test]
+fn a_hidden_caller_finds_the_new_end_of_a_file() {
+    let meta = shared::cluster().format("hidden-end");
+    let plain = Mount::start(&meta);
+    let hidden = Limited::in_pid_namespace(&meta, "allow_other");
+    fs::write(plain.path("f"), [b'x'; 9000]).unwrap();
+    let mut python = Command::new("python3");
+    python.args(["-c", APPENDER]).arg(hidden.mount.path("f")).arg(plain.path("f"));
+    process::run(python).ok("the appender");
+    let mut file = locker::open(&hidden.mount.path("f"));
+    assert_eq!(file.seek(SeekFrom::End(0)).unwrap(), 11);
+    fs::write(plain.path("f"), "x").unwrap();
+    assert_eq!(file.seek(SeekFrom::End(0)).unwrap(), 1);
 }

@@ -6,6 +6,7 @@ pub mod fstab;
 pub mod guard;
 pub mod hidden_callers;
 pub mod internal_files;
+pub mod kernels;
 pub mod killed_jobs;
 pub mod limits;
 pub mod options;

@@ -285,6 +285,20 @@ fn each_foreign_crate_is_named_in_one_place() {
 }
 
 #[test]
+fn only_one_module_of_a_mount_reads_the_files_of_other_processes() {
+    let mut complaints = Vec::new();
+    let is_of_mount =
+        |path: &str| ["client/vfs/", "client/fuse/", "client/mount/"].iter().any(|dir| path.starts_with(dir));
+    for source in sources().iter().filter(|it| is_of_mount(&it.path) && !it.path.starts_with("client/vfs/src/process/"))
+    {
+        for (number, _) in source.code().filter(|(_, line)| line.contains("/proc/{") || line.contains("/proc/1/")) {
+            complaints.push(format!("{}:{number}: this belongs to client/vfs/src/process", source.path));
+        }
+    }
+    report(&complaints);
+}
+
+#[test]
 fn the_work_of_commands_neither_reads_arguments_nor_prints() {
     let mut complaints = Vec::new();
     let is_work = |source: &&Source| ["client/admin/", "client/bench/"].iter().any(|dir| source.path.starts_with(dir));

@@ -80,6 +80,7 @@ check "chattr needs CAP_LINUX_IMMUTABLE" flags
 check "appends under a lock, from two mounts" locks
 check "every read gives the right bytes" right_bytes /a 1
 check "the same with --writeback" right_bytes /w 2
+check "no reader of a rotated log gets zeros" rotation /a /b 60
 check "SQLite" database
 check "a removed file stays while it is open" removed_while_open
 check "another mount sees what --writeback holds" writeback

@@ -4,6 +4,7 @@
 //!
 //! Long, because it is one trait, and a trait has one impl.
 
+use super::agent::{self, Purpose};
 use super::capabilities;
 use super::drive::Needs;
 use super::entries::{self, Page};
@@ -35,7 +36,8 @@ use holdfast_vfs::abandoned::{Footprint, Kind, Undelivered};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
 use holdfast_vfs::{
-    Access, AskedMode, DirItem, Fh, FsUsage, NameInDir, Opened, Route, SetattrRequest, Spot, Transfer, Vfs, process,
+    Access, AclChange, AskedMode, DirItem, Fh, FsUsage, NameInDir, Opened, Route, SetattrRequest, Spot, Transfer, Vfs,
+    process,
 };
 use std::ffi::OsStr;
 use std::io;
@@ -70,6 +72,11 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     }
 
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        if let Some(Purpose::Open { ino, name: wanted }) = agent::purpose_of(req.pid())
+            && wanted.as_bytes() == name.as_bytes()
+        {
+            return self.answer_agent_lookup(req, ino, reply);
+        }
         let caller = self.passer_by(req);
         let parent = self.ino(parent);
         let place = NameInDir { parent, name: bytes(name) };
@@ -94,6 +101,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     fn forget(&self, _req: &Request, _ino: INodeNo, _nlookup: u64) {}
 
     fn getattr(&self, req: &Request, ino: INodeNo, fh: Option<FileHandle>, reply: ReplyAttr) {
+        if agent::purpose_of(req.pid()) == Some(Purpose::Stat) {
+            return self.answer_agent_stat(req, self.ino(ino), reply);
+        }
         let (caller, ino) = (self.passer_by(req), self.ino(ino));
         let job = Job::from(Needs::Names).giving(|attr: &pb::Attr| Undelivered::Attr(attr.ino));
         let work = move |vfs: Arc<Vfs<M>>| async move { entries::getattr(&vfs, caller, ino, fh).await };
@@ -169,7 +179,8 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
         let named = name.clone();
         let footprint = Footprint::changing(parent, &name);
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.mknod(caller, parent, name, asked, rdev).await };
+        let maker = self.with_group(caller, owner);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.mknod_by(maker, parent, name, asked, rdev).await };
         let done = move |view: View, reply, attr| view.of_name(&named).entry(reply, attr);
         self.run(footprint, (req, "mknod", parent), reply, work, done);
     }
@@ -298,8 +309,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let named = name.clone();
         let job = Job::from(Footprint::changing(parent, &name))
             .giving(|((_, opened), _): &((_, Opened), _)| Undelivered::Handle(opened.fh));
+        let maker = self.with_group(caller, owner);
         let work = move |vfs: Arc<Vfs<M>>| async move {
-            let (attr, opened) = vfs.create(caller, parent, name, asked, flags).await?;
+            let (attr, opened) = vfs.create_by(maker, parent, name, asked, flags).await?;
             let is_cached = vfs.validate_kernel_acls(&attr);
             Ok(((attr, opened), is_cached))
         };
@@ -501,6 +513,11 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         self.run(footprint, (req, "fsyncdir", self.ino(ino)), reply, work, View::empty);
     }
 
+    fn syncfs(&self, req: &Request, ino: INodeNo, reply: ReplyEmpty) {
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.syncfs().await };
+        self.run_commit(Footprint::of(Kind::Syncs), (req, "syncfs", self.ino(ino)), reply, work, View::empty);
+    }
+
     fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
         let caller = self.caller(req);
         let done = |_: View, reply: ReplyStatfs, usage: FsUsage| {
@@ -534,7 +551,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         self.answer_ioctl(req, Ioctl { ino: self.ino(ino), fh: Fh(fh.0), command, question, out_size }, reply);
     }
 
-    fn setxattr(
+    fn setxattr_ext(
         &self,
         req: &Request,
         ino: INodeNo,
@@ -542,6 +559,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         value: &[u8],
         flags: i32,
         _position: u32,
+        kills_sgid: Option<bool>,
         reply: ReplyEmpty,
     ) {
         if name.as_bytes() == control::PERMIT_XATTR.to_bytes() {
@@ -551,8 +569,14 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let value = xattr::to_volume(self.view.ids, name, value);
         let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
         let footprint = Footprint::of(Kind::ChangesInode);
+        let op = pb::SetXattrOp { ino, name, value, flags: flags as u32 };
+        let acl = match kills_sgid {
+            Some(true) => AclChange::ClearsSetGid,
+            Some(false) => AclChange::KeepsSetGid,
+            None => AclChange::Unchecked,
+        };
         let work = move |vfs: Arc<Vfs<M>>| async move {
-            let set = |caller| vfs.set_xattr(caller, ino, name.clone(), value.clone(), flags as u32);
+            let set = |caller| vfs.set_xattr_for_kernel(caller, op.clone(), acl);
             as_allowed((&vfs, caller), Judged::Inode(ino), set).await
         };
         self.run(footprint, (req, "setxattr", ino), reply, work, View::empty);
@@ -583,6 +607,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     }
 
     fn removexattr(&self, req: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        if name.as_bytes() == agent::LOCK_XATTR.to_bytes() {
+            return self.answer_agent_lock(req, self.ino(ino), reply);
+        }
         let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
         let footprint = Footprint::of(Kind::ChangesInode);
         let work = move |vfs: Arc<Vfs<M>>| async move {
@@ -638,7 +665,8 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     ) {
         let (caller, parent, asked) = (self.maker(req, owner), self.ino(parent), AskedMode { mode, umask });
         let job = Job::from(Needs::Names).giving(|(_, opened): &(_, Opened)| Undelivered::Handle(opened.fh));
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.tmpfile(caller, parent, asked, flags).await };
+        let maker = self.with_group(caller, owner);
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.tmpfile(maker, parent, asked, flags).await };
         self.run(job, (req, "tmpfile", parent), reply, work, View::created);
     }
 

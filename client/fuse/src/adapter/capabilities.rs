@@ -27,6 +27,7 @@ pub(super) fn ask_except(config: &mut KernelConfig, caches_names: bool, unwanted
     // FUSE_DONT_MASK: the server applies the umask, because a default ACL replaces it.
     // FUSE_HANDLE_KILLPRIV_V2: a write or truncation says whether it clears set-ID bits. Otherwise the kernel would
     // ask for file capabilities before each write.
+    // FUSE_SETXATTR_EXT, FUSE_CREATE_SUPP_GROUP: the kernel says whether a caller is in the group of a file.
     // FUSE_CACHE_SYMLINKS: the target of a symbolic link never changes.
     // Not FUSE_ATOMIC_O_TRUNC: without it the kernel truncates by setattr, which comes after earlier local writes.
     let rules = InitFlags::FUSE_DONT_MASK | InitFlags::FUSE_POSIX_ACL | InitFlags::FUSE_HANDLE_KILLPRIV_V2;
@@ -35,6 +36,9 @@ pub(super) fn ask_except(config: &mut KernelConfig, caches_names: bool, unwanted
         | InitFlags::FUSE_FLOCK_LOCKS
         | InitFlags::FUSE_PARALLEL_DIROPS
         | InitFlags::FUSE_EXPORT_SUPPORT
+        | InitFlags::FUSE_SETXATTR_EXT
+        | InitFlags::FUSE_CREATE_SUPP_GROUP
+        | InitFlags::FUSE_HAS_SYNCFS
         | InitFlags::FUSE_ASYNC_DIO
         | InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP
         | InitFlags::FUSE_CACHE_SYMLINKS;

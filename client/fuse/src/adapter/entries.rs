@@ -128,7 +128,7 @@ pub async fn getattr<M: MetaApi>(
     ino: u64,
     fh: Option<fuser::FileHandle>,
 ) -> Result<pb::Attr, ClientError> {
-    let mut attr = vfs.getattr_for_kernel(caller, ino, fh.is_some()).await?;
+    let mut attr = vfs.getattr_for_kernel(caller, ino, fh.map(|fh| Fh(fh.0))).await?;
     if let Some(fh) = fh {
         vfs.note_size_request(Fh(fh.0), &mut attr);
     }

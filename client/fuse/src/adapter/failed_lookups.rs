@@ -11,13 +11,12 @@ use super::call::Asked;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
-use holdfast_vfs::{Caller, NameInDir, Vfs};
+use holdfast_vfs::{Caller, NameInDir, Vfs, linux};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::ffi::CStr;
 
 /// The oldest Linux that is known to keep a cached name after an error.
-const KEEPS_NAMES_SINCE: (u32, u32) = (7, 3);
+const KEEPS_NAMES_SINCE: linux::Version = (7, 3);
 /// Refusals that are remembered. Each is needed only until its system call ends, which the mount cannot see.
 const DEFERRED_MAX: usize = 1024;
 /// The requests with which a system call can go on after a lookup. All others follow a permission check, which asks for
@@ -53,7 +52,7 @@ pub(super) struct FailedLookups {
 
 impl FailedLookups {
     pub fn for_this_kernel() -> FailedLookups {
-        FailedLookups { drops_names: drops_names(&kernel_release()), deferred: Mutex::default() }
+        FailedLookups { drops_names: drops_names(linux::version()), deferred: Mutex::default() }
     }
 
     /// `Vfs::lookup_for_kernel`. The kernel must not cache the attributes of an inode that `is_deferred`.
@@ -142,20 +141,9 @@ impl super::Refuse for LookupReply {
     }
 }
 
-/// As `uname -r` prints it.
-fn kernel_release() -> String {
-    // SAFETY: utsname consists of bytes. `release` ends with a zero, whether or not the call fills it.
-    unsafe {
-        let mut names: libc::utsname = std::mem::zeroed();
-        libc::uname(&raw mut names);
-        CStr::from_ptr(names.release.as_ptr()).to_string_lossy().into_owned()
-    }
-}
-
 /// No feature flag of FUSE tells this. An unknown release counts as an old one.
-fn drops_names(release: &str) -> bool {
-    let mut numbers = release.split(|letter: char| !letter.is_ascii_digit()).map_while(|part| part.parse::<u32>().ok());
-    numbers.next().zip(numbers.next()).is_none_or(|version| version < KEEPS_NAMES_SINCE)
+fn drops_names(version: linux::Version) -> bool {
+    version < KEEPS_NAMES_SINCE
 }
 
 #[cfg(test)]
@@ -164,7 +152,9 @@ mod tests {
 
     #[test]
     fn kernels_before_7_3_and_unknown_ones_drop_names() {
-        assert!(["5.10.0-32-amd64", "6.12.9+deb13", "7.2", "", "7", "x.y"].into_iter().all(drops_names));
-        assert!(!["7.3.0", "7.10-rc1", "10.0.1"].into_iter().any(drops_names));
+        assert!(
+            ["5.10.0-32-amd64", "6.12.9+deb13", "7.2", "", "7", "x.y"].into_iter().map(linux::parse).all(drops_names)
+        );
+        assert!(!["7.3.0", "7.10-rc1", "10.0.1"].into_iter().map(linux::parse).any(drops_names));
     }
 }

@@ -10,18 +10,14 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::xattr::mark;
 use holdfast_vfs::process::{self, Status};
-use holdfast_vfs::{Caller, Vfs};
-use std::fs;
-use std::sync::{Arc, LazyLock};
+use holdfast_vfs::{Caller, Vfs, linux};
+use std::sync::Arc;
 
 /// Bits of capabilities(7).
 const FOWNER: u64 = 1 << 3;
 const LINUX_IMMUTABLE: u64 = 1 << 9;
 
-static KERNEL_CHECKS: LazyLock<bool> = LazyLock::new(|| {
-    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    release.split('.').map_while(|number| number.parse::<u32>().ok()).ge([5, 13])
-});
+const KERNEL_CHECKS_SINCE: linux::Version = (5, 13);
 
 /// One of the two interfaces of linux/fs.h. Its structure begins with the flags.
 pub(super) struct Interface {
@@ -49,14 +45,14 @@ fn translated(flags: u32, from: [u32; 2], to: [u32; 2]) -> u32 {
 /// The capabilities of a thread in the first user namespace. Everybody can have all of them in another one.
 fn capabilities(thread: u32) -> Option<u64> {
     // Reading this file never waits for the thread.
-    let map = fs::read_to_string(format!("/proc/{thread}/uid_map")).ok()?;
+    let map = process::id_map(thread, "uid_map").ok()?;
     let counts = process::has_own_proc() && map.split_ascii_whitespace().eq(["0", "0", "4294967295"]);
     u64::from_str_radix(Status::read(thread).ok().filter(|_| counts)?.field("CapEff")?, 16).ok()
 }
 
 /// A caller that /proc does not show has no capability.
 async fn set_checked<M: MetaApi>(vfs: &Vfs<M>, caller: Caller, ino: u64, marks: u32) -> Result<(), ClientError> {
-    if !*KERNEL_CHECKS {
+    if linux::version() < KERNEL_CHECKS_SINCE {
         let (attr, has) = (vfs.getattr(caller, ino).await?, capabilities(caller.pid).unwrap_or(0));
         if attr.uid != caller.uid && has & FOWNER == 0 {
             return Err(FsErrno::Perm.into());

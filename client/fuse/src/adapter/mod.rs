@@ -1,5 +1,6 @@
 //! Adapter: runs the work of a FUSE callback on the right runtime, and replies with its value or its errno.
 
+pub(crate) mod agent;
 mod call;
 mod callbacks;
 pub mod capabilities;
@@ -17,9 +18,9 @@ mod moved_dirs;
 pub mod names;
 pub mod notify;
 mod permits;
+mod pool;
 pub(crate) mod repeats;
 pub mod reply;
-mod restat;
 pub(crate) mod solo;
 mod space;
 mod thread;
@@ -47,7 +48,7 @@ use holdfast_meta::MetaApi;
 use holdfast_notes::Found;
 use holdfast_proto::pb;
 use holdfast_vfs::interrupt::Interrupts;
-use holdfast_vfs::{Caller, Vfs};
+use holdfast_vfs::{Caller, Maker, Vfs};
 use parking_lot::Mutex;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -158,6 +159,10 @@ impl<M: MetaApi> Adapter<M> {
     /// The caller of a request that makes an inode, as its mount maps it.
     pub(super) fn maker(&self, req: &Request, owner: fuser::Owner) -> Caller {
         Caller::local(owner.uid, owner.gid, req.pid(), self.view.ids)
+    }
+
+    fn with_group(&self, caller: Caller, owner: fuser::Owner) -> Maker {
+        Maker { caller, group: owner.supplementary_group.map(|gid| self.view.ids.gid_to_volume(gid)) }
     }
 
     /// For frequent requests whose answer is the same for everybody. The kernel may not have named the caller.

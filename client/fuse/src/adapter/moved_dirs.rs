@@ -6,7 +6,8 @@
 use bytes::Bytes;
 use holdfast_common::lru::Lru;
 use holdfast_meta::MetaApi;
-use holdfast_vfs::{NameInDir, Vfs, process};
+use holdfast_vfs::process::system_call::SystemCall;
+use holdfast_vfs::{NameInDir, Vfs};
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -71,8 +72,8 @@ impl MovedDirs {
 async fn drop_old_name<M: MetaApi>(vfs: &Vfs<M>, thread: u32, old: &NameInDir) {
     let Some(kernel) = vfs.kernel() else { return };
     // Any other call moves the name, together with what is mounted below it.
-    let is_renaming = tokio::task::spawn_blocking(move || process::is_renaming(thread, TIMEOUT));
-    if let Ok(Ok(Some(false))) = timeout(TIMEOUT, is_renaming).await {
+    let call = timeout(TIMEOUT, vfs.callers().system_call(thread)).await.ok().flatten();
+    if call.is_some_and(|call| call != SystemCall::Rename) {
         return;
     }
     let (done, dropped) = oneshot::channel();

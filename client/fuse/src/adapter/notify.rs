@@ -2,20 +2,24 @@
 //! name in it, and an application may hold that lock while it waits for our reply. So no thread that replies may do it.
 //! A notification about pages waits for reads of them, so each gets a thread, and holds up no other file.
 
+use super::agent::MountAgent;
+use super::pool::Pool;
+pub(crate) use super::pool::THREAD_NAME;
 use super::reply::InoMap;
 use fuser::{INodeNo, InitFlags, Notifier};
 use holdfast_vfs::orphans::KernelUse;
 use holdfast_vfs::pushes::{KernelCache, LastByte};
+use holdfast_vfs::{Agent, linux};
 use nix::errno::Errno;
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
 use std::sync::{Arc, mpsc};
-use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
-pub(crate) const THREAD_NAME: &str = "notify";
+/// No feature flag announces large folios.
+const LARGE_FOLIOS_SINCE: linux::Version = (7, 4);
 /// Notifications about pages that may wait at the same time.
 const THREADS_MAX: usize = 64;
 /// Of the FUSE protocol.
@@ -34,17 +38,12 @@ pub struct KernelNotifier {
     queue: mpsc::Sender<Notice>,
     notifier: Notifier,
     map: InoMap,
-    /// Only its pool of threads is used. None after the drop.
-    pool: Option<Runtime>,
+    pool: Pool,
     /// `/dev/fuse`
     device: Option<Arc<OwnedFd>>,
-    maps_direct_files: bool,
-}
-
-impl Drop for KernelNotifier {
-    fn drop(&mut self) {
-        self.pool.take().into_iter().for_each(Runtime::shutdown_background);
-    }
+    /// The features of the connection.
+    agreed: InitFlags,
+    agent: Option<MountAgent>,
 }
 
 impl KernelNotifier {
@@ -54,25 +53,19 @@ impl KernelNotifier {
         let (queue, notices) = mpsc::channel();
         let of_thread = notifier.clone();
         std::thread::Builder::new().name(THREAD_NAME.into()).spawn(move || serve(&of_thread, map, &notices))?;
-        let pool = Builder::new_current_thread().thread_name(THREAD_NAME).max_blocking_threads(THREADS_MAX).build()?;
-        Ok(KernelNotifier { queue, notifier, map, pool: Some(pool), device: None, maps_direct_files: false })
+        let pool = Pool::new(THREADS_MAX)?;
+        Ok(KernelNotifier { queue, notifier, map, pool, device: None, agreed: InitFlags::empty(), agent: None })
     }
 
-    /// `agreed`: the features of the connection.
-    pub(crate) fn on(mut self, device: OwnedFd, agreed: InitFlags) -> KernelNotifier {
-        self.device = Some(Arc::new(device));
-        self.maps_direct_files = agreed.contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP);
-        self
+    pub(crate) fn on(self, device: OwnedFd, agreed: InitFlags, agent: MountAgent) -> KernelNotifier {
+        KernelNotifier { device: Some(Arc::new(device)), agreed, agent: Some(agent), ..self }
     }
 
     fn send_aside(&self, done: oneshot::Sender<()>, send: impl FnOnce() -> io::Result<()> + Send + 'static) {
-        let Some(pool) = &self.pool else { return };
-        pool.spawn_blocking(move || {
+        self.pool.run_for(done, move || {
             if let Err(error) = send() {
                 tracing::debug!(%error, "the kernel refused a notification");
             }
-            // The caller may have given up.
-            let _ = done.send(());
         });
     }
 
@@ -109,12 +102,16 @@ impl KernelCache for KernelNotifier {
         self.send_aside(done, move || grow(&device, ino, size));
     }
 
-    fn shrink(&self, _ino: u64, thread: u32, done: oneshot::Sender<()>) {
-        let Some(pool) = &self.pool else { return };
-        pool.spawn_blocking(move || match super::restat::file_of(thread) {
-            Ok(true) => _ = done.send(()),
-            outcome => tracing::debug!(?outcome, "the kernel may keep an old, larger size"),
-        });
+    fn agent(&self) -> Option<&dyn Agent> {
+        Some(self.agent.as_ref()?)
+    }
+
+    fn has_large_folios(&self) -> bool {
+        linux::version() >= LARGE_FOLIOS_SINCE
+    }
+
+    fn names_groups(&self) -> bool {
+        self.agreed.contains(InitFlags::FUSE_CREATE_SUPP_GROUP)
     }
 
     // A store of no bytes only looks the inode up. It locks no page, so it needs no other thread.
@@ -124,7 +121,7 @@ impl KernelCache for KernelNotifier {
     }
 
     fn maps_direct_files(&self) -> bool {
-        self.maps_direct_files
+        self.agreed.contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP)
     }
 
     fn drop_name(&self, parent: u64, name: &[u8]) {

@@ -5,7 +5,7 @@ use super::held::Held;
 use crate::adapter::notify;
 use crate::mount::process::is_alive;
 use holdfast_common::error::ClientError;
-use holdfast_vfs::process::{Status, has_own_proc};
+use holdfast_vfs::process::{Status, has_own_proc, program_file, threads_of};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -73,7 +73,7 @@ impl Server {
     }
 
     pub fn program_file(&self) -> Option<File> {
-        has_own_proc().then(|| File::open(format!("/proc/{}/exe", self.child.id())).ok())?
+        has_own_proc().then(|| program_file(self.child.id()).ok())?
     }
 
     pub fn signal(&mut self, signal: Signal) {
@@ -106,11 +106,9 @@ impl Server {
     /// the mount itself ends only when the next server answers.
     pub fn silence(&mut self, deadline: Instant) -> Result<(), ClientError> {
         self.signal(Signal::SIGKILL);
-        let (began, tasks) = (Instant::now(), format!("/proc/{}/task", self.child.id()));
+        let began = Instant::now();
         while !self.is_reaped() {
-            let threads = std::fs::read_dir(&tasks).into_iter().flatten().flatten();
-            let mut threads =
-                threads.filter_map(|thread| Status::read(thread.file_name().to_str()?.parse().ok()?).ok());
+            let mut threads = threads_of(self.child.id()).filter_map(|thread| Status::read(thread).ok());
             if has_own_proc() && threads.all(|thread| is_silent(&thread, began.elapsed())) {
                 break;
             }

@@ -68,8 +68,8 @@ impl Unmount<'_> {
                 // Once the mount has ended, its number may be that of another one.
                 let has_ended = inquiry.as_mut().is_some_and(|inquiry| inquiry.ends_within(POLL));
                 if !has_ended && let Some(user) = table::users_of(device).next() {
-                    let name = std::fs::read_to_string(format!("/proc/{user}/comm")).unwrap_or_default();
-                    let name = name.trim();
+                    let status = holdfast_vfs::process::Status::read(user).ok();
+                    let name = status.as_ref().and_then(|status| status.field("Name")).unwrap_or_default();
                     return Err(ClientError::Failed(format!(
                         "{shown} is unmounted here, but process {user} ({name}) still has it in its own mount \
                          namespace, perhaps in a container: stop that process, or run `kill {pid}` to end the mount \

@@ -6,7 +6,7 @@
 use super::process::is_alive;
 use crate::adapter::notify;
 use holdfast_common::error::ClientError;
-use holdfast_vfs::process::Status;
+use holdfast_vfs::process::{Status, threads_of};
 use nix::mount::{MntFlags, umount2};
 use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal};
@@ -60,7 +60,7 @@ pub fn start(device: (u32, u32), dir: &Path) -> Option<Guard> {
 }
 
 /// Waits for the children of killed servers that have ended, if this process has adopted them: guards, and those of
-/// adapter/restat, which have the name of their thread.
+/// the agent, which have the name of their thread.
 pub fn reap() {
     let is_orphan = |status: &Status| status.is_called(TITLE) || status.is_called(notify::THREAD_NAME);
     let tasks = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
@@ -101,8 +101,7 @@ pub fn watch(process: u32, device: u32, dir: &Path, keeper: u32) -> Result<(), C
 
 /// Whether the main thread has ended, and others have not. As long as one is left, the mount's numbers belong to it.
 fn hangs(process: u32) -> bool {
-    let threads = std::fs::read_dir(format!("/proc/{process}/task"));
-    threads.is_ok_and(|threads| threads.count() > 1) && !is_alive(process)
+    threads_of(process).count() > 1 && !is_alive(process)
 }
 
 /// Aborts the connection between the kernel and the mount's process. All who wait for it get an error.

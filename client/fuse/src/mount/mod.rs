@@ -1,5 +1,6 @@
 //! The life of a mount. This file mounts a Vfs on a directory, and unmounts it.
 
+mod apparmor;
 pub mod ask;
 #[doc(hidden)]
 pub mod automount;
@@ -8,6 +9,7 @@ pub mod end;
 pub mod fstab;
 pub mod guard;
 pub mod hand_over;
+mod kernel_support;
 pub mod options;
 pub mod process;
 pub mod scope;
@@ -17,6 +19,7 @@ pub mod verdict;
 
 use self::hand_over::Threads;
 use self::options::MountOptions;
+use crate::adapter::agent::MountAgent;
 use crate::adapter::capabilities::REQUEST_BYTES_MAX;
 use crate::adapter::drive::Runtimes;
 use crate::adapter::notify::KernelNotifier;
@@ -28,7 +31,7 @@ use fuser::{BackgroundSession, Config, InitFlags, MountOption, Session, SessionA
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds;
-use holdfast_vfs::Vfs;
+use holdfast_vfs::{Vfs, linux};
 use nix::mount::{MntFlags, umount2};
 use std::io;
 use std::mem::ManuallyDrop;
@@ -138,9 +141,16 @@ fn serve<M: MetaApi>(
         threads.repeats.keep_copies();
     }
     let fuse = session.as_fd().try_clone_to_owned()?;
-    let notifier = KernelNotifier::start(session.notifier(), InoMap { root: vfs.root() })?;
-    vfs.set_kernel_cache(Box::new(notifier.on(fuse.try_clone()?, InitFlags::from_bits_retain(connection.agreed))));
-    vfs.set_device((connection.device_major, connection.device_minor));
+    let map = InoMap { root: vfs.root() };
+    let device = (connection.device_major, connection.device_minor);
+    let agent = MountAgent::new(&config.dir, device, map)?;
+    let agreed = InitFlags::from_bits_retain(connection.agreed);
+    let notifier = KernelNotifier::start(session.notifier(), map)?;
+    vfs.set_kernel_cache(Box::new(notifier.on(fuse.try_clone()?, agreed, agent)));
+    vfs.set_device(device);
+    for warning in kernel_support::warnings(linux::version(), InitFlags::from_bits_retain(connection.offered)) {
+        tracing::warn!("{warning}");
+    }
     first(&session)?;
     Ok(Mounted {
         dir: config.dir.clone(),
@@ -154,8 +164,9 @@ fn serve<M: MetaApi>(
 
 impl MountConfig {
     fn failure(&self, error: &io::Error) -> ClientError {
-        let said = error.to_string();
-        ClientError::Failed(format!("cannot mount on {}: {}", self.dir.display(), said.trim_end().replace('\n', " ")))
+        let said = error.to_string().trim_end().replace('\n', " ");
+        let advice = apparmor::advice(error).map(|advice| format!(". {advice}")).unwrap_or_default();
+        ClientError::Failed(format!("cannot mount on {}: {said}{advice}", self.dir.display()))
     }
 }
 
@@ -170,12 +181,20 @@ fn fuser_config(config: &MountConfig) -> Config {
         options.push(MountOption::RO);
     }
     // fuser's default is nosuid and nodev. That keeps root of one client from becoming root on the others.
-    options.extend(config.options.flags.iter().filter(|flag| **flag != options::owner_only()).cloned());
+    options.extend(config.options.flags.iter().filter(|flag| **flag != options::owner_only()).flat_map(without_commas));
     let mut fuser = Config::default();
     fuser.mount_options = options;
     fuser.acl = if root || config.options.allow_other { SessionACL::All } else { SessionACL::Owner };
     fuser.n_threads = Some(READERS_COUNT);
     fuser
+}
+
+/// fuser refuses the commas in an SELinux label. It joins the parts again.
+fn without_commas(flag: &MountOption) -> Vec<MountOption> {
+    match flag {
+        MountOption::CUSTOM(option) => option.split(',').map(|part| MountOption::CUSTOM(part.to_owned())).collect(),
+        other => vec![other.clone()],
+    }
 }
 
 impl Mounted {

@@ -25,11 +25,13 @@ const FOR_OTHERS: [&str; 15] = [
 ];
 const KNOWN: &str = "ro, rw, [no]exec, [no]suid, [no]dev, [no]atime, [no]relatime, strictatime, nodiratime, export, \
                      sync, dirsync, allow_other, [no_]root_squash, anonuid=, anongid=, uidmap=LOCAL:VOLUME[:COUNT], \
-                     gidmap=";
+                     gidmap=, [fs|def|root]context=";
 
 /// Options that map users and groups, named as in exports(5) and mount(8).
 const OF_IDS: [&str; 4] = ["uidmap", "gidmap", "anonuid", "anongid"];
 const SQUASH: [&str; 2] = ["root_squash", "no_root_squash"];
+/// Labels for SELinux, which only the kernel reads.
+const CONTEXTS: [&str; 4] = ["context", "fscontext", "defcontext", "rootcontext"];
 
 /// The parsed options.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,13 +57,13 @@ pub enum OptionError {
 }
 
 impl MountOptions {
-    /// Parses comma-separated lists. As in fstab, a value cannot contain a comma.
+    /// Parses comma-separated lists. As in fstab, only an SELinux label in double quotes can contain a comma.
     ///
     /// # Errors
     /// An option that is unknown, lacks its value, or has an invalid one.
     pub fn parse(lists: &[String]) -> Result<MountOptions, OptionError> {
         let mut options = MountOptions::default();
-        let words = || lists.iter().flat_map(|list| list.split(',')).map(str::trim);
+        let words = || lists.iter().flat_map(|list| split(list)).map(str::trim);
         for option in words() {
             options.add(option)?;
         }
@@ -80,7 +82,10 @@ impl MountOptions {
         if option.split_once('=').is_some_and(|(name, _)| OF_IDS.contains(&name)) || SQUASH.contains(&option) {
             return Ok(());
         }
-        if OF_IDS.contains(&option) {
+        if let Some(name) = context_name(option) {
+            return self.set_context(name, option);
+        }
+        if OF_IDS.contains(&option) || CONTEXTS.contains(&option) {
             return Err(OptionError::NoValue(option.to_owned()));
         }
         match option {
@@ -93,6 +98,16 @@ impl MountOptions {
             "noatime" => self.set_atime(AtimePolicy::Noatime),
             _ => self.set_flag(flag(option).ok_or_else(|| OptionError::Unknown(option.to_owned()))?),
         }
+        Ok(())
+    }
+
+    /// The kernel refuses two labels of one kind.
+    fn set_context(&mut self, name: &'static str, option: &str) -> Result<(), OptionError> {
+        if !option.matches('"').count().is_multiple_of(2) {
+            return Err(OptionError::BadValue { name, problem: format!("{option} lacks its closing quote") });
+        }
+        self.flags.retain(|given| !matches!(given, MountOption::CUSTOM(given) if context_name(given) == Some(name)));
+        self.flags.push(MountOption::CUSTOM(option.to_owned()));
         Ok(())
     }
 
@@ -115,6 +130,29 @@ impl MountOptions {
     pub fn waits(&self) -> bool {
         self.flags.iter().any(|flag| matches!(flag, MountOption::Sync | MountOption::DirSync))
     }
+}
+
+fn context_name(option: &str) -> Option<&'static str> {
+    let (name, _) = option.trim_start().split_once('=')?;
+    CONTEXTS.into_iter().find(|known| *known == name)
+}
+
+/// The options in a list. A label such as `context="system_u:object_r:nfs_t:s0:c1,c2"` stays whole.
+#[doc(hidden)]
+pub fn split(list: &str) -> Vec<&str> {
+    let mut options = Vec::new();
+    let mut start = 0;
+    let mut is_quoted = false;
+    for (at, letter) in list.char_indices() {
+        if letter == '"' && context_name(&list[start..at]).is_some() {
+            is_quoted = !is_quoted;
+        } else if letter == ',' && !is_quoted {
+            options.push(&list[start..at]);
+            start = at + 1;
+        }
+    }
+    options.push(&list[start..]);
+    options
 }
 
 /// The option that also closes a mount by root to other users.
@@ -211,6 +249,15 @@ mod tests {
     fn an_fstab_line_passes_what_is_meant_for_others() {
         let options = parse("defaults,_netdev,nofail,x-systemd.automount,comment=hello,noatime").expect("parses");
         assert_eq!(options.flags, [MountOption::NoAtime]);
+    }
+
+    #[test]
+    fn the_last_selinux_label_of_each_kind_goes_to_the_kernel_with_its_commas() {
+        let options = parse(r#"context=a,fscontext=b,context="u:r:t:s0:c1,c2",ro"#).expect("parses");
+        let expected = ["fscontext=b", r#"context="u:r:t:s0:c1,c2""#].map(|label| MountOption::CUSTOM(label.into()));
+        assert_eq!(options.flags, expected);
+        assert!(options.read_only);
+        assert!(matches!(parse(r#"context="a,ro"#), Err(OptionError::BadValue { name: "context", .. })));
     }
 
     #[test]

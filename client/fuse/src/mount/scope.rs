@@ -2,6 +2,7 @@
 //! for the mount's process at a shutdown: a mount unit has stopped as soon as its directory is unmounted.
 
 use holdfast_common::random;
+use holdfast_vfs::process::{Status, shares_mount_namespace};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -46,11 +47,10 @@ pub fn command(program: &Path, dir: &Path, is_kept: bool) -> Option<Command> {
 /// A service that runs `holdfast mount -d` keeps the process: its limits and its order are meant for the mount.
 fn wants_scope(is_kept: bool) -> bool {
     // A container may see the machine's /run, or its processes.
-    let has_systemd = Path::new("/run/systemd/system").is_dir()
-        && std::fs::read_to_string("/proc/1/comm").is_ok_and(|name| name.trim() == "systemd");
+    let has_systemd =
+        Path::new("/run/systemd/system").is_dir() && Status::read(1).is_ok_and(|init| init.is_called("systemd"));
     // A mount in a namespace of its own ends with the unit that has made the namespace.
-    let namespace = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/mnt")).ok();
-    let is_of_machine = nix::unistd::geteuid().is_root() && has_systemd && namespace("self") == namespace("1");
+    let is_of_machine = nix::unistd::geteuid().is_root() && has_systemd && shares_mount_namespace(1);
     let is_kept = is_kept || std::env::var_os("INVOCATION_ID").is_some();
     is_of_machine && (is_helper() || !is_kept)
 }

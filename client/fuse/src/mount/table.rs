@@ -2,6 +2,7 @@
 
 use super::SUBTYPE;
 use holdfast_common::error::ClientError;
+use holdfast_vfs::process;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
@@ -64,21 +65,20 @@ fn unescape(field: &str) -> OsString {
 /// # Errors
 /// Failed, if /proc cannot be read.
 pub fn read() -> Result<Vec<MountEntry>, ClientError> {
-    read_of("self").map_err(|error| ClientError::Failed(format!("cannot read /proc/self/mountinfo: {error}")))
+    std::fs::read("/proc/self/mountinfo")
+        .map(parse_all)
+        .map_err(|error| ClientError::Failed(format!("cannot read /proc/self/mountinfo: {error}")))
 }
 
-fn read_of(process: &str) -> std::io::Result<Vec<MountEntry>> {
-    let text = std::fs::read(format!("/proc/{process}/mountinfo"))?;
-    Ok(String::from_utf8_lossy(&text).lines().filter_map(MountEntry::parse).collect())
+fn parse_all(text: Vec<u8>) -> Vec<MountEntry> {
+    String::from_utf8_lossy(&text).lines().filter_map(MountEntry::parse).collect()
 }
 
 /// Processes that have the filesystem in their mount namespaces.
 pub fn users_of(device: (u32, u32)) -> impl Iterator<Item = u32> {
-    let entries = std::fs::read_dir("/proc").into_iter().flatten();
-    let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
     // The link ns/mnt would tell which processes share a table. But reading it may wait for a process that hangs.
-    pids.filter(move |pid: &u32| {
-        read_of(&pid.to_string()).is_ok_and(|table| table.iter().any(|entry| entry.device == device))
+    process::all().filter(move |pid: &u32| {
+        process::mount_table(*pid).map(parse_all).is_ok_and(|table| table.iter().any(|entry| entry.device == device))
     })
 }
 

@@ -208,7 +208,9 @@ impl FromArgMatches for Line {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Line, clap::Error> {
         let (command, mut line) = (command(), Line::default());
         for list in matches.get_many::<String>("options").into_iter().flatten() {
-            list.split(',').for_each(|option| line.add_option(&command, option.trim()));
+            holdfast_fuse::mount::options::split(list)
+                .into_iter()
+                .for_each(|option| line.add_option(&command, option.trim()));
         }
         // Flags win over options.
         for flag in command.get_arguments() {

@@ -143,6 +143,7 @@ impl<M: MetaApi> Killable<M> {
     /// Records the work, so that later requests and the next process of the mount find it. Returns its rest.
     fn abandon(self, mut work: BoxFuture<'static, Result<Undelivered, ClientError>>) -> BoxFuture<'static, ()> {
         let has_sent = self.withdrawal.last_begun().is_some();
+        self.vfs.pages.abandon_lock(self.footprint.ino, self.id);
         let running = self.vfs.abandoned.add(self.id, self.footprint.clone(), has_sent);
         Box::pin(async move {
             let result = self.attempt(&mut work).await;

@@ -181,7 +181,7 @@ impl<M: MetaApi> Vfs<M> {
     /// The kernel writes its changed pages of the lock file, and forgets all. Those of earlier readers are void.
     async fn begin_role(&self, lock_ino: u64) {
         self.pages.invalidate(lock_ino);
-        self.pages.refresh(lock_ino).await;
+        self.pages.drop_stale(lock_ino).await;
         self.mappings.drop_private(|ino| ino == lock_ino || !self.inodes.is_open(ino));
     }
 

@@ -32,11 +32,11 @@ impl<M: MetaApi> Vfs<M> {
     #[doc(hidden)]
     pub fn begin_close(&self, fh: Fh, thread: u32) {
         self.note_closer(fh, thread);
-        if let Ok(handle) = self.file(fh)
-            && handle.writable
-        {
-            self.pages.update(handle.ino, |pages| pages.confirm_replies_to(thread));
-        }
+        let Ok(handle) = self.file(fh) else { return };
+        self.pages.update(handle.ino, |pages| {
+            pages.confirm_replies_to(thread);
+            pages.detach_if_idle();
+        });
     }
 
     /// Describes a close for `close_as`. `is_exiting` is asked only if the close ends a write lock.

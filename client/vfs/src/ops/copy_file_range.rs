@@ -23,7 +23,8 @@ impl<M: MetaApi> Vfs<M> {
         if !target.writable {
             return Err(FsErrno::BadF.into());
         }
-        let _resizing = self.pages.resizing(target.ino);
+        let _resizing = self.pages.resizing(target.ino).await;
+        let _unrecorded = self.pages.forgetting_pages(target.ino, to.offset..to.offset.saturating_add(len));
         // The server knows only committed data. And earlier writes to the target must not hide the copy.
         self.data.flush_ino(source.ino).await?;
         self.data.flush_ino(target.ino).await?;

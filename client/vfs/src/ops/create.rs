@@ -3,10 +3,11 @@
 use crate::Opened;
 use crate::ops::access::{R_OK, W_OK, X_OK};
 use crate::ops::flags::check_flags;
-use crate::{Access, AskedMode, Caller, SetattrRequest, Vfs, attr_of, wire_name};
+use crate::{Access, AskedMode, Caller, Maker, SetattrRequest, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
+use holdfast_notes::request;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, Op};
 use std::time::Instant;
@@ -24,12 +25,26 @@ impl<M: MetaApi> Vfs<M> {
         asked: AskedMode,
         flags: i32,
     ) -> Result<(pb::Attr, Opened), ClientError> {
+        self.create_by(caller.into(), parent, name, asked, flags).await
+    }
+
+    /// The same with the group that the kernel has checked.
+    #[doc(hidden)]
+    pub async fn create_by(
+        &self,
+        maker: Maker,
+        parent: u64,
+        name: Bytes,
+        asked: AskedMode,
+        flags: i32,
+    ) -> Result<(pb::Attr, Opened), ClientError> {
+        let caller = maker.caller;
         self.writable()?;
         self.admit(&caller, parent, W_OK | X_OK).await?;
         let AskedMode { mode, umask } = asked.clean();
         let exclusive = flags & libc::O_EXCL != 0;
         let op = pb::CreateOp { parent, name: wire_name(name.clone())?, mode, exclusive, umask };
-        let reply = self.create_counted(&caller, parent, mode, op).await?;
+        let reply = self.create_counted(&maker, parent, mode, op).await?;
         let created = reply.created;
         let mut attr = attr_of(reply)?;
         self.mappings.note(parent, &name, attr.ino);
@@ -40,10 +55,7 @@ impl<M: MetaApi> Vfs<M> {
             self.inodes.stamped(attr.ino, Instant::now());
         }
         opening.keep();
-        let opened = self.opened(caller.pid, &attr, Access::of_flags(flags), created).await?;
-        if !created {
-            self.pages.force(caller.pid, &mut attr, false).await;
-        }
+        let opened = self.opened_by_create(caller.pid, &attr, Access::of_flags(flags), created).await;
         Ok((attr, opened))
     }
 
@@ -51,14 +63,14 @@ impl<M: MetaApi> Vfs<M> {
     /// it.
     pub(super) async fn create_counted(
         &self,
-        caller: &Caller,
+        maker: &Maker,
         parent: u64,
         mode: u32,
         op: impl Op<Reply = pb::EntryReply>,
     ) -> Result<pb::EntryReply, ClientError> {
-        let creds = self.creds_for_new(caller, parent, mode).await?;
+        let creds = self.creds_for_new(maker, parent, mode).await?;
         let _ticket = self.under_way.begin();
-        let answer = self.change(caller, &creds, op).await;
+        let answer = self.change(&maker.caller, &creds, op).await;
         if let Ok(answer) = &answer
             && let Some(attr) = &answer.reply.attr
         {
@@ -75,6 +87,10 @@ impl<M: MetaApi> Vfs<M> {
             FileKind::Directory => return Err(FsErrno::IsDir.into()),
             // After ESTALE the kernel looks the name up again.
             _ => return Err(FsErrno::Stale.into()),
+        }
+        // The reply would set the size without the inode's lock, under the programs that use the file.
+        if self.pages.is_open(attr.ino) && !request::is_repeated() {
+            return Err(FsErrno::Stale.into());
         }
         let wanted = match flags & libc::O_ACCMODE {
             libc::O_RDONLY => R_OK,

@@ -15,7 +15,8 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::BadF.into());
         }
         let end = offset.checked_add(len).filter(|end| *end <= FILE_BYTES_MAX).ok_or(FsErrno::FBig)?;
-        let _resizing = self.pages.resizing(handle.ino);
+        let _resizing = self.pages.resizing(handle.ino).await;
+        let _unrecorded = self.pages.forgetting_pages(handle.ino, offset..end);
         // Earlier writes are committed first. A later commit would fill a punched hole again.
         let cut = match mode & libc::FALLOC_FL_PUNCH_HOLE as u32 {
             0 => self.data.flush_ino(handle.ino).await.map(|()| None)?,

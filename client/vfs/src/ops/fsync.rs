@@ -2,8 +2,7 @@
 //! Without `writeback`, operations on names are there when they return. Afterwards the file shows all earlier commits.
 
 use crate::hand_over::reported_earlier;
-use crate::pages::Pages;
-use crate::{Fh, Vfs};
+use crate::{Fh, FileHandle, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds;
@@ -15,7 +14,10 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn fsync(&self, fh: Fh) -> Result<(), ClientError> {
         reported_earlier()?;
         let handle = self.file(fh)?;
-        self.pages.update(handle.ino, Pages::confirm_all_replies);
+        self.pages.holding_lock(handle.ino, || self.save_and_refresh(fh, &handle)).await
+    }
+
+    async fn save_and_refresh(&self, fh: Fh, handle: &FileHandle) -> Result<(), ClientError> {
         self.hear_losses();
         let flushed = match handle.writable {
             true => self.data.flush(&handle.file).await,

@@ -1,6 +1,6 @@
 //! stat(2) of an inode, with uncommitted writes of this mount. Afterwards open descriptors read what it tells of.
 
-use crate::{Caller, Vfs, internal};
+use crate::{AttrRequest, Caller, Fh, Vfs, internal};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
@@ -9,30 +9,26 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENOENT or ESTALE: the inode is gone.
     pub async fn getattr(&self, caller: Caller, ino: u64) -> Result<pb::Attr, ClientError> {
-        self.current_attr(caller, ino, false).await
+        self.current_attr(caller, ino, AttrRequest::Getattr).await
     }
 
-    /// `is_for_size`: the kernel asks for itself, before a read behind its end of the file or a seek to it.
+    /// `fh`: the kernel asks for itself, before a read behind its end of the file or a seek to it.
     #[doc(hidden)]
-    pub async fn getattr_for_kernel(
-        &self,
-        caller: Caller,
-        ino: u64,
-        is_for_size: bool,
-    ) -> Result<pb::Attr, ClientError> {
-        if let Some(mut dir) = self.attr_for_permission(&caller, ino).await {
-            self.hide_trash(&mut dir);
-            return Ok(dir);
-        }
-        self.current_attr(caller, ino, is_for_size).await
+    pub async fn getattr_for_kernel(&self, caller: Caller, ino: u64, fh: Option<Fh>) -> Result<pb::Attr, ClientError> {
+        let request = match fh.map(|fh| self.file(fh)) {
+            Some(Ok(handle)) if handle.bypasses_pages => AttrRequest::Seek,
+            Some(_) => AttrRequest::ReadOrSeek,
+            None => AttrRequest::Getattr,
+        };
+        self.current_attr(caller, ino, request).await
     }
 
-    async fn current_attr(&self, caller: Caller, ino: u64, is_for_size: bool) -> Result<pb::Attr, ClientError> {
+    async fn current_attr(&self, caller: Caller, ino: u64, request: AttrRequest) -> Result<pb::Attr, ClientError> {
         if let Some(kind) = internal::Kind::of_ino(ino) {
             return Ok(kind.attr());
         }
         let mut attr = self.fresh_attr(&caller, ino).await?;
-        self.pages.show(caller.pid, &mut attr, is_for_size).await;
+        self.pages.show(caller.pid, &mut attr, request).await;
         Ok(attr)
     }
 }

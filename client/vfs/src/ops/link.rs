@@ -1,7 +1,6 @@
 //! link(2): another name for a file. `holdfast untrash` also gives files the names that they had.
 
 use crate::ops::access::{W_OK, X_OK};
-use crate::pages::Pages;
 use crate::{Caller, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -13,6 +12,16 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EEXIST, EPERM (a directory), EMLINK, ENOENT (also: the file has no name left), EROFS, ENAMETOOLONG.
     pub async fn link(
+        &self,
+        caller: Caller,
+        ino: u64,
+        new_parent: u64,
+        new_name: Bytes,
+    ) -> Result<pb::Attr, ClientError> {
+        self.pages.keeping_size(ino, caller.pid, || self.add_name(caller, ino, new_parent, new_name)).await
+    }
+
+    async fn add_name(
         &self,
         caller: Caller,
         ino: u64,
@@ -37,10 +46,7 @@ impl<M: MetaApi> Vfs<M> {
         if is_first {
             self.has_got_name(ino);
         }
-        let mut attr = self.checked_attr(&caller, attr).await?;
-        self.pages.update(ino, Pages::confirm_all_replies);
-        self.pages.force(caller.pid, &mut attr, false).await;
-        Ok(attr)
+        self.checked_attr(&caller, attr).await
     }
 
     /// # Errors

@@ -1,7 +1,7 @@
 //! Finds the inode of a name, with its attributes, in one round trip.
 
 use crate::ops::access::X_OK;
-use crate::{Caller, Vfs, attr_of, internal, wire_name};
+use crate::{AttrRequest, Caller, Vfs, attr_of, internal, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -27,7 +27,7 @@ impl<M: MetaApi> Vfs<M> {
             (Err(ClientError::Refused(FsErrno::NoEnt)), None) => Ok(None),
             (found, _) => {
                 let mut attr = found?;
-                self.pages.show(caller.pid, &mut attr, false).await;
+                self.pages.show(caller.pid, &mut attr, AttrRequest::Lookup).await;
                 Ok(Some(attr))
             }
         }

@@ -1,7 +1,7 @@
 //! mknod(2): fifos, sockets, devices, and regular files.
 
 use crate::ops::access::{W_OK, X_OK};
-use crate::{AskedMode, Caller, Vfs, attr_of, wire_name};
+use crate::{AskedMode, Caller, Maker, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -21,6 +21,20 @@ impl<M: MetaApi> Vfs<M> {
         asked: AskedMode,
         rdev: u32,
     ) -> Result<pb::Attr, ClientError> {
+        self.mknod_by(caller.into(), parent, name, asked, rdev).await
+    }
+
+    /// The same with the group that the kernel has checked.
+    #[doc(hidden)]
+    pub async fn mknod_by(
+        &self,
+        maker: Maker,
+        parent: u64,
+        name: Bytes,
+        asked: AskedMode,
+        rdev: u32,
+    ) -> Result<pb::Attr, ClientError> {
+        let caller = maker.caller;
         self.writable()?;
         let kind = match asked.mode & libc::S_IFMT {
             libc::S_IFREG | 0 => FileKind::Regular,
@@ -33,7 +47,7 @@ impl<M: MetaApi> Vfs<M> {
         self.admit(&caller, parent, W_OK | X_OK).await?;
         let AskedMode { mode, umask } = asked.clean();
         let op = pb::MknodOp { parent, name: wire_name(name)?, mode, kind: kind as i32, rdev, umask };
-        let creds = self.creds_for_new(&caller, parent, mode).await?;
+        let creds = self.creds_for_new(&maker, parent, mode).await?;
         attr_of(self.change(&caller, &creds, op).await?.reply)
     }
 }

@@ -35,6 +35,7 @@ mod set_xattr;
 pub mod setattr;
 pub mod statfs;
 mod symlink;
+mod syncfs;
 mod tmpfile;
 mod totals;
 mod unlink;

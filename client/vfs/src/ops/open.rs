@@ -55,25 +55,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         check_flags(&attr, access)?;
         opening.keep();
-        self.opened(caller.pid, &attr, access, false).await
-    }
-
-    /// Makes the handle of an open that is counted already, and brings the kernel up to date. A failure ends the count.
-    /// `is_new`: the open has made the file.
-    pub(crate) async fn opened(
-        &self,
-        thread: u32,
-        attr: &pb::Attr,
-        access: Access,
-        is_new: bool,
-    ) -> Result<Opened, ClientError> {
-        let ino = attr.ino;
-        is_new.then(|| self.pages.show_closed(attr));
-        self.data.observe(attr);
-        let opened = self.opened_earlier(attr).unwrap_or_else(|| self.new_handle(thread, attr, access, is_new));
-        if access.reads && access.writes {
-            self.fence_mappings(thread, ino).await;
-        }
+        let opened = self.opened(caller.pid, &attr, access, false).await;
         if planted(Bug::OpenWithoutRefresh) {
             return Ok(opened);
         }
@@ -86,10 +68,28 @@ impl<M: MetaApi> Vfs<M> {
             seen?;
         }
         self.pages.refresh(ino).await;
-        if !is_new && (!self.is_covered(attr) || self.pages.awaits_read(attr)) {
+        if !self.is_covered(&attr) || self.pages.awaits_read(&attr) {
             self.pages.drop_attr(ino);
         }
         Ok(opened)
+    }
+
+    /// As `opened`, for a create. It has no refresh: its reply gives the kernel the inode and the size.
+    pub(crate) async fn opened_by_create(&self, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
+        self.pages.show_created(attr);
+        let opened = self.opened(thread, attr, access, is_new).await;
+        self.pages.drop_stale(attr.ino).await;
+        opened
+    }
+
+    /// Makes the handle of an open that is counted already. `is_new`: the open has made the file.
+    async fn opened(&self, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
+        self.data.observe(attr);
+        let opened = self.opened_earlier(attr).unwrap_or_else(|| self.new_handle(thread, attr, access, is_new));
+        if access.reads && access.writes {
+            self.fence_mappings(thread, attr.ino).await;
+        }
+        opened
     }
 
     fn new_handle(&self, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
@@ -97,6 +97,7 @@ impl<M: MetaApi> Vfs<M> {
         let keep_cache = self.pages.open(attr.ino, true);
         self.pages.update(attr.ino, |pages| {
             pages.confirm_replies_to(thread);
+            pages.generation = attr.generation;
             pages.has_direct_writer |= access.bypasses_pages(is_new);
         });
         let mut shown = *attr;
@@ -116,6 +117,9 @@ impl<M: MetaApi> Vfs<M> {
         self.guard_open(&handle);
         let (bypasses_pages, note) = (handle.bypasses_pages, self.note_of(&handle));
         let fh = self.handles.insert_file(handle);
+        if let Ok(handle) = self.file(fh) {
+            self.pages.add_use(fh, &handle, !keep_cache);
+        }
         self.handles.note_opener(fh, thread);
         if access.reads && !attr.read_only && self.kernel().is_some() {
             self.followed.opened(attr.ino);

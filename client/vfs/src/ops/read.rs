@@ -1,7 +1,7 @@
 //! read(2): bytes of an open file, with all earlier writes of this mount.
 
 use crate::atimes::{AtimePolicy, clock};
-use crate::pages::page_bytes;
+use crate::pages::{Fill, page_bytes};
 use crate::{Caller, Fh, Route, Transfer, Vfs, process};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -43,7 +43,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// # Errors
-    /// As `read`. EINTR: another client has just shortened the file, and the kernel must ask again.
+    /// As `read`. EIO also if another client has shortened the file, and the kernel's size cannot be lowered.
     #[doc(hidden)]
     pub async fn read_for_kernel(
         &self,
@@ -57,8 +57,13 @@ impl<M: MetaApi> Vfs<M> {
         }
         let handle = self.known_file(fh).await?;
         self.hear_losses();
+        let end = offset.saturating_add(len.into());
         if let Some(private) = self.guard_read(&handle, offset, len) {
-            return Ok(vec![private]);
+            let pieces = vec![private];
+            if route == Route::Pages {
+                self.pages.record_pages(handle.ino, &(offset..end), &pieces);
+            }
+            return Ok(pieces);
         }
         let counts = match self.options.atime {
             _ if keeps_atime => false,
@@ -70,12 +75,11 @@ impl<M: MetaApi> Vfs<M> {
             self.inodes.read(handle.ino, Instant::now(), clock());
         }
         self.neighbours.on_read(&self.data, &handle.file, offset, len);
-        let end = offset.saturating_add(len.into());
         if route == Route::Pages {
             if u64::from(len) == page_bytes() {
                 self.data.count_lone_page(&handle.file, move || process::waits_in_fault(thread));
             }
-            return self.pages.fill(thread, &handle.file, offset..end).await;
+            return self.pages.fill(&handle.file, Fill { fh, thread, range: offset..end }).await;
         }
         // For other handles, the kernel asks whether the file has grown.
         if handle.bypasses_pages && !handle.writable && end > self.data.size(&handle.file) {

@@ -35,7 +35,7 @@ impl<M: MetaApi> Vfs<M> {
         if self.handles.remove_file(fh).is_none() {
             return Ok(()); // an unmount has taken it
         }
-        self.pages.release(handle.ino).await;
+        self.pages.release(fh, &handle).await;
         self.data.release(handle.file.clone()).await;
         self.notes.remove::<kinds::Handle>((fh.0, 0));
         self.closed(handle.ino);

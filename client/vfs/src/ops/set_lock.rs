@@ -11,6 +11,7 @@ use crate::inodes::file_locks::{Claim, Trigger};
 use crate::interrupt::{EndedBy, interrupted, unless_ended};
 use crate::locks::delegation::{Asking, Decided, TRANSIT_TIMEOUT, Way, range_of};
 use crate::locks::{LockKind, Took, WaitState, Waiting, send_in_order};
+use crate::process::system_call::SystemCall;
 use crate::{Caller, Fh, FileHandle, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_data::Unsaved;
@@ -218,7 +219,6 @@ impl<M: MetaApi> Vfs<M> {
         };
         if !planted(Bug::LockWithoutRefresh) {
             self.catch_up(handle.ino, attr).await?;
-            self.pages.shrink(handle.ino, caller.pid).await;
         }
         Ok(())
     }
@@ -271,7 +271,10 @@ impl<M: MetaApi> Vfs<M> {
                 }
                 // A close on this mount has released locks meanwhile.
                 Ok(Attempt::Held) if self.locks.overtaken(handle.ino, op.owner, releases_begun).await => {}
-                Err(ClientError::Refused(FsErrno::Deadlk)) if !op.no_deadlock && caller.locks_by_description() => {
+                Err(ClientError::Refused(FsErrno::Deadlk))
+                    if !op.no_deadlock
+                        && self.callers().system_call(caller.pid).await == Some(SystemCall::OfdLockWait) =>
+                {
                     op.no_deadlock = true;
                 }
                 ended => return ended,

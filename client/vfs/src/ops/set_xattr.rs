@@ -2,7 +2,7 @@
 
 use crate::ops::access::W_OK;
 use crate::privileges::FOWNER;
-use crate::{Caller, Vfs, attr_of};
+use crate::{AclChange, Caller, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -23,6 +23,18 @@ impl<M: MetaApi> Vfs<M> {
         value: Bytes,
         flags: u32,
     ) -> Result<(), ClientError> {
+        self.set_xattr_for_kernel(caller, pb::SetXattrOp { ino, name, value, flags }, AclChange::Unchecked).await
+    }
+
+    /// The same with the kernel's verdict on set-group-ID, which counts if the attribute is an ACL.
+    #[doc(hidden)]
+    pub async fn set_xattr_for_kernel(
+        &self,
+        caller: Caller,
+        op: pb::SetXattrOp,
+        acl: AclChange,
+    ) -> Result<(), ClientError> {
+        let pb::SetXattrOp { ino, name, value, flags } = op;
         self.writable()?;
         self.admit_xattr_change(&caller, ino, &name).await?;
         if value.len() > XATTR_VALUE_BYTES_MAX {
@@ -35,7 +47,7 @@ impl<M: MetaApi> Vfs<M> {
         // With groups: an ACL clears set-group-ID if the caller is not in the file's group.
         let mut creds = self.creds_over(&caller, ino, FOWNER).await;
         if name == ACL_ACCESS {
-            creds.groups.extend(self.group_for_acl(&caller, ino).await?);
+            creds.groups.extend(self.group_for_acl(&caller, ino, acl).await?);
         }
         let answer = self.change_file(&caller, &creds, ino, pb::SetXattrOp { ino, name, value, flags }).await?;
         self.changed_here(&mut attr_of(answer.reply)?);

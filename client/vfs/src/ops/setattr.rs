@@ -1,7 +1,6 @@
 //! chmod(2), chown(2), truncate(2) and utimensat(2). The server and the kernel check permission. This file keeps the
 //! order of earlier writes.
 
-use crate::pages::Pages;
 use crate::privileges::{CHOWN, DAC_OVERRIDE, FOWNER, FSETID};
 use crate::{Caller, Vfs, attr_of};
 use futures::future::join;
@@ -76,10 +75,12 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EPERM, EACCES, EROFS, EFBIG, ENOSPC, EINVAL. EIO: earlier writes could not be made durable.
     pub async fn setattr(&self, caller: Caller, ino: u64, set: SetattrRequest) -> Result<pb::Attr, ClientError> {
-        self.pages.update(ino, Pages::confirm_all_replies);
-        let truncating = set.size.map(|_| self.pages.resizing(ino));
+        if set.size.is_none() {
+            return self.pages.keeping_size(ino, caller.pid, || self.change_attr(caller, ino, set)).await;
+        }
+        let _resizing = self.pages.resizing(ino).await;
         let mut attr = self.change_attr(caller, ino, set).await?;
-        self.pages.force(caller.pid, &mut attr, truncating.is_some()).await;
+        self.pages.truncated(caller.pid, &mut attr);
         Ok(attr)
     }
 

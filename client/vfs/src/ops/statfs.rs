@@ -1,7 +1,7 @@
 //! statfs(2): usage and limits of the volume, or of the quota that leaves the caller less room.
 
 use crate::interrupt::interrupted;
-use crate::process::Status;
+use crate::process::{self, Status};
 use crate::{Caller, Vfs, narrow};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -28,7 +28,7 @@ impl<M: MetaApi> Vfs<M> {
     /// EIO: the cluster does not answer.
     pub async fn statfs(&self, caller: Caller, ino: u64) -> Result<FsUsage, ClientError> {
         if ino == self.root() && Status::read(caller.pid).is_ok_and(|status| status.is_called("umount")) {
-            return Err(self.before_umount(caller).await.into());
+            self.before_umount(caller).await?;
         }
         let mut usage = usage(&self.meta.query(&caller.creds(), pb::StatfsQuery { ino }).await?.reply);
         if self.options.compat32 {
@@ -40,13 +40,18 @@ impl<M: MetaApi> Vfs<M> {
 
     /// The kernel ends a FUSE mount without a word to it. But umount(8) first asks statfs(2) for the type, so it waits
     /// here until all is saved, also on a machine without our helper. The answer would name the type "fuse", which has
-    /// no helper. After a refusal, umount(8) finds the whole type in the mount table.
-    async fn before_umount(&self, caller: Caller) -> FsErrno {
-        let saved = async { self.meta.barrier().await.and(self.data.drain_stage(None).await) };
+    /// no helper. After a refusal, umount(8) finds the whole type in the mount table. Other programs of that name get
+    /// their answer.
+    async fn before_umount(&self, caller: Caller) -> Result<(), FsErrno> {
         tokio::select! {
             // The end of the mount tries again, and reports a failure.
-            _ = saved => FsErrno::OpNotSupp,
-            () = interrupted(caller.pid) => FsErrno::Intr,
+            _ = self.save_closed_work() => {}
+            () = interrupted(caller.pid) => return Err(FsErrno::Intr),
+        }
+        // umount(8) is set-user-ID, so only root may see its program.
+        match process::program_path(caller.pid) {
+            Ok(program) if !program.ends_with("bin/umount") => Ok(()),
+            _ => Err(FsErrno::OpNotSupp),
         }
     }
 }

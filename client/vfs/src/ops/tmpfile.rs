@@ -2,7 +2,7 @@
 
 use crate::ops::access::{W_OK, X_OK};
 use crate::orphans::Use;
-use crate::{Access, AskedMode, Caller, Opened, Vfs, attr_of};
+use crate::{Access, AskedMode, Caller, Maker, Opened, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::features::Feature;
@@ -15,21 +15,23 @@ impl<M: MetaApi> Vfs<M> {
     #[doc(hidden)]
     pub async fn tmpfile(
         &self,
-        caller: Caller,
+        maker: impl Into<Maker>,
         parent: u64,
         asked: AskedMode,
         flags: i32,
     ) -> Result<(pb::Attr, Opened), ClientError> {
+        let maker = maker.into();
+        let caller = maker.caller;
         self.writable()?;
         if !Feature::Tmpfiles.is_at(self.meta.level()) {
             return Err(FsErrno::OpNotSupp.into());
         }
         self.admit(&caller, parent, W_OK | X_OK).await?;
         let (AskedMode { mode, umask }, ticket) = (asked.clean(), self.under_way.begin());
-        let attr = attr_of(self.create_counted(&caller, parent, mode, pb::TmpfileOp { parent, mode, umask }).await?)?;
+        let attr = attr_of(self.create_counted(&maker, parent, mode, pb::TmpfileOp { parent, mode, umask }).await?)?;
         self.inodes.removed_here(attr.ino);
         drop(ticket);
-        let opened = self.opened(caller.pid, &attr, Access::of_flags(flags), true).await?;
+        let opened = self.opened_by_create(caller.pid, &attr, Access::of_flags(flags), true).await;
         Ok((attr, opened))
     }
 

@@ -1,10 +1,10 @@
 //! write(2): buffers bytes of an open file. They are durable after `flush`, `close` or `fsync`.
 
 use crate::pages::{Route, Write};
-use crate::{Caller, Fh, FileHandle, Vfs, process};
+use crate::process::system_call::SystemCall;
+use crate::{Caller, Fh, FileHandle, Vfs};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
 use holdfast_data::Payload;
 use holdfast_meta::{MetaApi, own_creds, pinned};
 use holdfast_proto::features::Feature;
@@ -12,7 +12,6 @@ use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::{FsErrno, pb};
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 /// A read or a write of the kernel.
 #[doc(hidden)]
@@ -23,16 +22,6 @@ pub struct Transfer {
     /// As `Caller::pid`.
     pub thread: u32,
     pub route: Route,
-}
-
-/// No request tells of RWF_APPEND.
-async fn appends_by_flag(thread: u32) -> bool {
-    const PATIENCE: Duration = Duration::from_secs(1);
-    if !process::is_visible(thread) {
-        return false;
-    }
-    let asked = task::spawn_blocking(move || process::appends_by_flag(thread, PATIENCE));
-    matches!(Box::pin(tokio::time::timeout(PATIENCE, asked)).await, Ok(Ok(true)))
 }
 
 impl<M: MetaApi> Vfs<M> {
@@ -58,7 +47,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// # Errors
-    /// As `write`. EINTR: another client has just shortened the file, and the kernel may have cleared the bytes.
+    /// As `write`.
     #[doc(hidden)]
     pub async fn write_for_kernel(
         &self,
@@ -86,13 +75,19 @@ impl<M: MetaApi> Vfs<M> {
             return Box::pin(self.write_back(transfer, data)).await.inspect_err(|_| self.data.lost(ino));
         }
         let handle = self.known_file(fh).await?;
-        let appends = appends || (self.pages.may_be_old_end(handle.ino, offset) && appends_by_flag(thread).await);
-        let write = Write { thread, route, range: offset..offset.saturating_add(data.len() as u64), appends };
-        let _writing = self.pages.writing(handle.ino, &write, &data)?;
+        let appends = appends || (self.pages.may_be_old_end(handle.ino, offset) && self.appends_by_flag(thread).await);
+        let write = Write { fh, thread, route, range: offset..offset.saturating_add(data.len() as u64), appends };
+        let _writing = self.pages.writing(handle.ino, &write);
+        self.pages.record_write(handle.ino, offset, &data);
         let place = self.take_write(fh, (&handle, Some(thread)), (offset, appends), data, unprivileged).await?;
         let len = place.end - place.start;
         self.pages.wrote(handle.ino, &Write { range: offset..offset.saturating_add(len), ..write }, place.start).await;
         Ok(len as u32)
+    }
+
+    /// No request tells of RWF_APPEND.
+    async fn appends_by_flag(&self, thread: u32) -> bool {
+        self.callers().system_call(thread).await == Some(SystemCall::AppendByFlag)
     }
 
     /// Takes pages that a mapping has changed.
@@ -102,13 +97,14 @@ impl<M: MetaApi> Vfs<M> {
         // A mapping never extends a file, but the kernel may not know that another client has shortened it.
         let inside = self.data.size(&handle.file).saturating_sub(transfer.offset).min(len);
         data.truncate(inside as usize);
-        let taken = self.take_write(transfer.fh, (&handle, None), (transfer.offset, false), data, None);
-        let place = taken.await?;
+        for (offset, part) in self.pages.changed_parts(handle.ino, transfer.offset, data) {
+            self.take_write(transfer.fh, (&handle, None), (offset, false), part, None).await?;
+        }
         // No close may follow, and munmap(2) does not wait for the release.
         if self.handles.was_closed(transfer.fh) {
-            self.pages.commit_mapped(&handle.file, &place).await;
+            self.pages.commit_mapped(&handle.file, &(transfer.offset..transfer.offset + inside)).await;
         }
-        Ok((len - inside + (place.end - place.start)) as u32)
+        Ok(len as u32)
     }
 
     /// Returns where the bytes are that fit. No `thread`: a mapping has them, so they are accepted already.

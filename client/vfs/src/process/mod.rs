@@ -6,6 +6,8 @@ mod access;
 pub(crate) mod descriptions;
 pub(crate) mod dying;
 pub(crate) mod open_files;
+#[doc(hidden)]
+pub mod system_call;
 pub(crate) mod tree;
 
 #[doc(hidden)]
@@ -16,8 +18,9 @@ pub use dying::is_exiting;
 use std::fs;
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::sync::LazyLock;
-use std::time::{Duration, Instant};
+use std::path::PathBuf;
+use std::time::Duration;
+use system_call::SystemCall;
 
 /// /proc/N/status of a thread.
 #[derive(Debug)]
@@ -83,8 +86,47 @@ pub fn command_line(process: u32) -> io::Result<Vec<String>> {
     Ok(text.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).into_owned()).collect())
 }
 
+/// The numbers in a directory of /proc.
+fn numbers_in(dir: String) -> impl Iterator<Item = u32> {
+    fs::read_dir(dir).into_iter().flatten().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+}
+
+/// All visible processes.
+#[doc(hidden)]
+pub fn all() -> impl Iterator<Item = u32> {
+    numbers_in("/proc".to_owned())
+}
+
+#[doc(hidden)]
+pub fn threads_of(process: u32) -> impl Iterator<Item = u32> {
+    numbers_in(format!("/proc/{process}/task"))
+}
+
+/// The text of a process's mount table.
+#[doc(hidden)]
+pub fn mount_table(process: u32) -> io::Result<Vec<u8>> {
+    fs::read(format!("/proc/{process}/mountinfo"))
+}
+
+/// Whether a process has the mount namespace of this one. It waits for a process in execve(2).
+#[doc(hidden)]
+pub fn shares_mount_namespace(process: u32) -> bool {
+    fs::read_link("/proc/self/ns/mnt").ok() == fs::read_link(format!("/proc/{process}/ns/mnt")).ok()
+}
+
+/// Opens the program that a process runs, also if it was removed. It waits for a process in execve(2).
+#[doc(hidden)]
+pub fn program_file(process: u32) -> io::Result<fs::File> {
+    fs::File::open(format!("/proc/{process}/exe"))
+}
+
+pub(crate) fn program_path(waiting_thread: u32) -> io::Result<PathBuf> {
+    with_access_to(waiting_thread, || fs::read_link(format!("/proc/{waiting_thread}/exe")))
+}
+
 /// `uid_map` or `gid_map` of a thread.
-pub(crate) fn id_map(thread: u32, map: &str) -> io::Result<String> {
+#[doc(hidden)]
+pub fn id_map(thread: u32, map: &str) -> io::Result<String> {
     fs::read_to_string(format!("/proc/{thread}/{map}"))
 }
 
@@ -96,11 +138,7 @@ pub fn ran_ns(thread: u32) -> Option<u64> {
 /// Whether a thread waits in fcntl(2) with F_OFD_SETLKW. Only root is told. Call it only for a thread that waits for
 /// this mount: its process cannot be in execve(2), which would hold this file back.
 pub fn locks_by_description(waiting_thread: u32) -> bool {
-    system_call(waiting_thread).is_ok_and(|call| is_ofd_wait(&call))
-}
-
-fn system_call(thread: u32) -> io::Result<String> {
-    with_access_to(thread, || fs::read_to_string(format!("/proc/{thread}/syscall")))
+    SystemCall::read(waiting_thread, Duration::ZERO) == Some(SystemCall::OfdLockWait)
 }
 
 /// A field of /proc/N/stat by its number in proc(5), from 3 on. It waits for a process in execve(2).
@@ -123,103 +161,18 @@ pub(crate) fn is_visible(thread: u32) -> bool {
 /// Whether a thread waits outside of any system call. Only root is told. It waits as `stat_field` does.
 pub(crate) fn waits_in_fault(thread: u32) -> bool {
     const PATIENCE: Duration = Duration::from_millis(20);
-    waiting_call(thread, PATIENCE).is_some_and(|call| call.starts_with("-1 "))
-}
-
-fn waiting_call(waiting_thread: u32, patience: Duration) -> Option<String> {
-    let began = Instant::now();
-    loop {
-        let call = system_call(waiting_thread).ok()?;
-        // The thread has sent its request, and does not sleep yet.
-        if !call.starts_with("running") || began.elapsed() > patience {
-            return Some(call);
-        }
-        std::thread::sleep(Duration::from_millis(1));
-    }
-}
-
-/// Whether a thread waits in pwritev2(2) with RWF_APPEND. Only root is told. Call it aside, and with a deadline.
-pub(crate) fn appends_by_flag(waiting_thread: u32, patience: Duration) -> bool {
-    let call = waiting_call(waiting_thread, patience).unwrap_or_default();
-    let mut words = call.split_ascii_whitespace();
-    let is_write = words.next().and_then(|number| number.parse().ok()) == Some(libc::SYS_pwritev2);
-    let flags = words.nth(5).and_then(|word| u64::from_str_radix(word.trim_start_matches("0x"), 16).ok());
-    is_write && flags.is_some_and(|flags| flags & libc::RWF_APPEND as u64 != 0)
-}
-
-/// Only root is shown them, and only by a kernel with CONFIG_STACKTRACE.
-pub(crate) fn shows_kernel_stacks() -> bool {
-    static SHOWS: LazyLock<bool> = LazyLock::new(|| has_own_proc() && fs::read("/proc/thread-self/stack").is_ok());
-    *SHOWS
-}
-
-/// Whether a thread waits in a permission check of FUSE. Call it aside, and with a deadline.
-pub(crate) fn checks_permission(waiting_thread: u32, patience: Duration) -> bool {
-    // The stack of a running thread may show the frames of its previous request.
-    let sleeps = waiting_call(waiting_thread, patience).is_some_and(|call| !call.starts_with("running"));
-    let stack = || fs::read_to_string(format!("/proc/{waiting_thread}/stack")).unwrap_or_default();
-    sleeps && stack().contains(" fuse_permission+")
-}
-
-/// Whether a thread waits in rename(2). None: /proc does not tell. Call it aside, and with a deadline.
-#[doc(hidden)]
-pub fn is_renaming(waiting_thread: u32, patience: Duration) -> Option<bool> {
-    let call = waiting_call(waiting_thread, patience).filter(|_| has_own_proc())?;
-    Some(match call.split_ascii_whitespace().next()?.parse().ok()? {
-        libc::SYS_renameat2 => true,
-        #[cfg(target_arch = "x86_64")]
-        libc::SYS_rename | libc::SYS_renameat => true,
-        // renameat(2), which the crate libc does not name for each C library.
-        #[cfg(target_arch = "aarch64")]
-        38 => true,
-        _ => false,
-    })
-}
-
-/// A path to the file for whose lock a thread waits. Only root is told. Call it aside, and with a deadline.
-#[doc(hidden)]
-pub fn file_being_locked(waiting_thread: u32, patience: Duration) -> Option<String> {
-    let call = waiting_call(waiting_thread, patience).filter(|_| has_own_proc())?;
-    let mut words = call.split_ascii_whitespace();
-    words.next()?.parse().ok().filter(|number| [libc::SYS_flock, libc::SYS_fcntl].contains(number))?;
-    let fd = u64::from_str_radix(words.next()?.trim_start_matches("0x"), 16).ok()? as u32;
-    Some(format!("/proc/{waiting_thread}/fd/{fd}"))
+    SystemCall::read(thread, PATIENCE) == Some(SystemCall::PageFault)
 }
 
 /// The path that a thread opens only to read it. None: it does something else, or /proc does not tell. Call it only for
 /// a thread that waits for this mount, and with a deadline: the memory of its process may be busy.
 pub fn path_opened_to_read(waiting_thread: u32, patience: Duration) -> Option<Vec<u8>> {
-    let address = address_opened_to_read(&waiting_call(waiting_thread, patience)?)?;
+    let SystemCall::OpenToRead { path_address } = SystemCall::read(waiting_thread, patience)? else { return None };
     let mut path = vec![0; libc::PATH_MAX as usize];
     let memory = with_access_to(waiting_thread, || fs::File::open(format!("/proc/{waiting_thread}/mem"))).ok()?;
-    memory.read_at(&mut path, address).ok()?;
+    memory.read_at(&mut path, path_address).ok()?;
     path.truncate(path.iter().position(|byte| *byte == 0)?);
     Some(path)
-}
-
-/// Where the path is, if a line of /proc/N/syscall opens a file only to read it.
-fn address_opened_to_read(syscall: &str) -> Option<u64> {
-    let mut words = syscall.split_ascii_whitespace();
-    let before_path = match words.next()?.parse().ok()? {
-        libc::SYS_openat => 1,
-        #[cfg(target_arch = "x86_64")]
-        libc::SYS_open => 0,
-        _ => return None,
-    };
-    let mut numbers = words.skip(before_path).map(|word| u64::from_str_radix(word.trim_start_matches("0x"), 16).ok());
-    let (address, flags) = (numbers.next()??, numbers.next()?? as i32);
-    (flags & (libc::O_ACCMODE | libc::O_CREAT | libc::O_DIRECTORY | libc::O_PATH) == 0).then_some(address)
-}
-
-/// fcntl(2)'s F_OFD_SETLKW.
-const F_OFD_SETLKW: u64 = 38;
-
-/// Whether a line of /proc/N/syscall is fcntl(2) with F_OFD_SETLKW.
-fn is_ofd_wait(syscall: &str) -> bool {
-    let mut words = syscall.split_ascii_whitespace();
-    let number = words.next().and_then(|number| number.parse().ok());
-    let command = words.nth(1).and_then(|word| u64::from_str_radix(word.trim_start_matches("0x"), 16).ok());
-    number == Some(libc::SYS_fcntl) && command == Some(F_OFD_SETLKW)
 }
 
 #[cfg(test)]
@@ -254,13 +207,5 @@ mod tests {
         assert!(!signals(2, 0, 2, 0).has_signal());
         assert!(!signals(0, 2, 0, 2).has_signal());
         assert!(!status("Name:\tx\n").has_signal());
-    }
-
-    #[test]
-    fn a_lock_by_description_is_told_from_one_by_process() {
-        assert!(is_ofd_wait(&format!("{} 0x3 0x26 0x7ffd 0x0 0x0 0x0 0x7ffe 0x7f35", libc::SYS_fcntl)));
-        assert!(!is_ofd_wait(&format!("{} 0x3 0x7 0x7ffd 0x0 0x0 0x0 0x7ffe 0x7f35", libc::SYS_fcntl)));
-        assert!(!is_ofd_wait("73 0x3 0x26"));
-        assert!(!is_ofd_wait("running"));
     }
 }

@@ -58,11 +58,7 @@ impl Process {
 
 impl Table {
     pub async fn read() -> Table {
-        let read = || {
-            let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-            let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-            Table(pids.filter_map(|pid| Some((pid, Process::read(pid)?))).collect())
-        };
+        let read = || Table(super::all().filter_map(|pid| Some((pid, Process::read(pid)?))).collect());
         task::spawn_blocking(read).await.unwrap_or_default()
     }
 

@@ -1,17 +1,20 @@
 //! System calls on one file, as the kernel's FUSE turns them into work on its inode and into requests.
 
 use crate::dice::{self, pause};
-use crate::inode::{ALL, Inode, Page};
+use crate::inode::{ALL, Inode, Linux, Page};
 use crate::server::{Cell, PAGE, Route, Thread, bytes_of, cells_of};
-use holdfast_proto::FsErrno;
 use holdfast_proto::pb::LockMode;
+use holdfast_proto::{FsErrno, ROOT_INO};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::set_lock::LockRequest;
+use holdfast_vfs::process::system_call::SystemCall;
 use holdfast_vfs::{Access, Fh, SetattrRequest};
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
-use tokio::sync::RwLock;
+use tokio::sync::{RwLock, oneshot};
 use tokio::time::Instant;
+
+const FOLIO_PAGES: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lock {
@@ -44,19 +47,22 @@ pub struct File {
 
 /// stat(2) by name.
 pub async fn stat(inode: &Inode, thread: Thread) -> usize {
+    inode.state.lock().references += 1;
     let version = inode.state.lock().attr_version;
     let (size, has_lifetime) = inode.server.lookup(thread).await;
     inode.take_attr(version, size, has_lifetime).await;
-    update_attr(inode, thread, false).await
+    let size = update_attr(inode, thread, None).await;
+    inode.state.lock().references -= 1;
+    size
 }
 
 /// `fuse_update_get_attr`: the caller gets the size of the reply, also if the inode does not.
-async fn update_attr(inode: &Inode, thread: Thread, has_fh: bool) -> usize {
+async fn update_attr(inode: &Inode, thread: Thread, fh: Option<Fh>) -> usize {
     if inode.state.lock().attr_until > Some(Instant::now()) {
         return inode.size();
     }
     let version = inode.state.lock().attr_version;
-    let size = inode.server.getattr(thread, has_fh).await;
+    let size = inode.server.getattr(thread, fh).await;
     inode.take_attr(version, size, false).await;
     size
 }
@@ -67,20 +73,39 @@ pub async fn setattr(inode: &Inode, thread: Thread, size: Option<usize>) {
     let no_write_backs = if size.is_some() { Some(inode.write_backs.write().await) } else { None };
     inode.state.lock().is_size_unstable = size.is_some();
     let set = SetattrRequest { size: size.map(bytes_of), mode: size.is_none().then_some(0o644), ..Default::default() };
-    let work = async { Ok(cells_of(server.vfs.setattr(thread.caller(), server.ino, set).await?.size)) };
-    let size = thread.ask(("setattr", size), work).await;
+    let set = &set;
+    let reply = server.ask(thread, ("setattr", size), |vfs| async move {
+        Ok(cells_of(vfs.setattr(thread.caller(), server.ino, set.clone()).await?.size))
+    });
+    let size = reply.await;
     inode.state.lock().invalidate_attr();
     drop(no_write_backs);
     inode.resize(size).await;
     inode.state.lock().is_size_unstable = false;
 }
 
+/// `fuse_link`: it holds the inode's lock, and nothing makes the kernel ignore its reply.
+pub async fn link(inode: &Inode, thread: Thread) {
+    let _lock = inode.lock.lock().await;
+    let reply = inode.server.ask(thread, "link", |vfs| async move {
+        let name = dice::below(usize::MAX).to_string();
+        Ok(cells_of(vfs.link(thread.caller(), inode.server.ino, ROOT_INO, name.into()).await?.size))
+    });
+    let size = reply.await;
+    inode.state.lock().invalidate_attr();
+    inode.resize(size).await;
+}
+
 impl File {
     pub async fn open(inode: &Arc<Inode>, thread: Thread, flags: i32) -> File {
         let address = (1 << 32..).find(|address| inode.state.lock().addresses.insert(*address)).expect("a free one");
+        inode.state.lock().references += 1;
         stat(inode, thread).await;
         let (access, server) = (Access::of_flags(flags), &inode.server);
-        let opened = thread.ask(("open", flags), server.vfs.open(thread.caller(), server.ino, access)).await;
+        let opened = server
+            .ask(thread, ("open", flags), |vfs| async move { vfs.open(thread.caller(), server.ino, access).await });
+        let opened = opened.await;
+        inode.state.lock().files_count += 1;
         if !opened.keep_cache {
             inode.state.lock().drops_count += 1;
             inode.invalidate(ALL).await;
@@ -94,56 +119,65 @@ impl File {
         let File { inode, thread, fh, address, in_use, .. } = self;
         inode.write_back().await;
         drop(inode.lock.lock().await);
-        let flush = async {
-            inode.server.vfs.begin_close(fh, thread.caller().pid);
-            inode.server.vfs.close(fh, thread.number.into()).await
-        };
-        thread.ask("flush", flush).await;
+        let flush = inode.server.ask(thread, "flush", |vfs| async move {
+            vfs.begin_close(fh, thread.caller().pid);
+            vfs.close(fh, thread.number.into()).await
+        });
+        flush.await;
+        inode.state.lock().files_count -= 1;
         inode.state.lock().addresses.remove(&address);
         tokio::spawn(async move {
             drop(in_use.write().await);
             dice::sleep(dice::pick(&[0, 0, 40])).await;
-            Thread::KERNEL.ask(("release", inode.machine, fh), inode.server.vfs.release(fh)).await;
+            let what = ("release", inode.machine, fh);
+            inode.server.ask(Thread::KERNEL, what, |vfs| async move { vfs.release(fh).await }).await;
+            inode.state.lock().references -= 1;
         });
     }
 
     pub async fn fstat(&self) -> usize {
-        update_attr(&self.inode, self.thread, false).await
+        update_attr(&self.inode, self.thread, None).await
     }
 
     pub async fn seek_end(&self) -> usize {
         let _lock = self.inode.lock.lock().await;
-        update_attr(&self.inode, self.thread, true).await;
+        let update = update_attr(&self.inode, self.thread, Some(self.fh));
+        self.inode.in_system_call(self.thread, SystemCall::Seek, update).await;
         self.inode.size()
     }
 
     pub async fn fsync(&self) {
         let _lock = self.inode.lock.lock().await;
         self.inode.write_back().await;
-        self.thread.ask("fsync", self.inode.server.vfs.fsync(self.fh)).await;
+        self.inode.server.ask(self.thread, "fsync", |vfs| async move { vfs.fsync(self.fh).await }).await;
     }
 
     pub async fn lock(&self, lock: Lock, mode: LockMode, bytes: &RangeInclusive<u64>) {
         let owner = if lock == Lock::Fcntl { self.thread.number.into() } else { self.address };
         let kind = if lock == Lock::Flock { LockKind::Flock } else { LockKind::Range };
         let request = LockRequest { fh: self.fh, owner, kind, mode, first: *bytes.start(), last: *bytes.end(), pid: 0 };
-        let work = async {
+        let locked = self.inode.server.ask(self.thread, (lock, mode, owner, bytes), |vfs| async move {
             loop {
-                match self.inode.server.vfs.set_lock(self.thread.caller(), request, true).await {
-                    // A real mount learns from /proc that the lock is of an open file, and looks for no deadlock.
-                    Err(error) if lock == Lock::Ofd && error.errno() == FsErrno::Deadlk => dice::sleep(99).await,
+                match vfs.set_lock(self.thread.caller(), request, true).await {
+                    // Only /proc tells that the lock is of an open file, which has no deadlocks.
+                    Err(error) if self.thread.is_hidden && lock == Lock::Ofd && error.errno() == FsErrno::Deadlk => {
+                        dice::sleep(99).await
+                    }
                     ended => return ended,
                 }
             }
-        };
-        self.thread.ask((lock, mode, owner, bytes), work).await;
+        });
+        let call = if lock == Lock::Ofd { SystemCall::OfdLockWait } else { SystemCall::Other };
+        self.inode.in_system_call(self.thread, call, locked).await;
     }
 
     pub async fn fallocate(&self, end: usize) {
         let (inode, _lock) = (&self.inode, self.inode.lock.lock().await);
         inode.state.lock().is_size_unstable = true;
-        let work = inode.server.vfs.fallocate(self.thread.caller(), self.fh, 0, bytes_of(end), 0);
-        self.thread.ask(("fallocate", end), work).await;
+        let reply = inode.server.ask(self.thread, ("fallocate", end), |vfs| async move {
+            vfs.fallocate(self.thread.caller(), self.fh, 0, bytes_of(end), 0).await
+        });
+        reply.await;
         self.clear_gap(end).await;
         inode.state.lock().extend(end);
         inode.state.lock().is_size_unstable = false;
@@ -151,14 +185,14 @@ impl File {
 
     /// New kernels clear what their pages have between the old end and a place behind it.
     async fn clear_gap(&self, to: usize) {
-        if self.inode.is_new && to > self.inode.size() {
+        if self.inode.linux >= Linux::V7_3 && to > self.inode.size() {
             self.inode.truncate_pages(self.inode.size()..to).await;
         }
     }
 
     // ---- reading -----------------------------------------------------------------------------------------------
 
-    /// None: a read of a page has failed. The program gets EINTR or SIGBUS, or after the first page a short count.
+    /// None: a read of a page has failed. The program gets EIO or SIGBUS, or after the first page a short count.
     pub async fn read(&self, way: Read, cells: Range<usize>) -> Option<Vec<Cell>> {
         let inode = &self.inode;
         if way == Read::Direct || (self.bypasses_pages && way != Read::Mapped) {
@@ -171,7 +205,7 @@ impl File {
             inode.invalidate(ALL).await;
         }
         if way == Read::Plain && cells.end > inode.size() {
-            update_attr(inode, self.thread, true).await;
+            update_attr(inode, self.thread, Some(self.fh)).await;
         }
         let end = || cells.end.min(inode.size().next_multiple_of(if way == Read::Mapped { PAGE } else { 1 }));
         let (mut read, mut at) = (Vec::new(), cells.start);
@@ -205,9 +239,18 @@ impl File {
             if !inode.lock_page(index, is_missing).await {
                 continue;
             }
-            match inode.page(index, |page| page.is_uptodate) {
-                true => inode.unlock_page(index),
-                false => inode.fill(self.thread, self.fh, index..index + 1).await.then_some(())?,
+            if inode.page(index, |page| page.is_uptodate) {
+                inode.unlock_page(index);
+                continue;
+            }
+            let (holder, mut removed) = oneshot::channel();
+            inode.page(index, |page| page.holders.push(holder));
+            inode.fill(self.thread, self.fh, index..index + 1).await.then_some(())?;
+            if !is_fault && inode.state.lock().stalls_readers {
+                dice::sleep(12).await;
+                if let Ok(cells) = removed.try_recv() {
+                    return Some(cells);
+                }
             }
         }
     }
@@ -232,46 +275,53 @@ impl File {
     // ---- writing -----------------------------------------------------------------------------------------------
 
     /// Without `at`, it writes at the kernel's end of the file: O_APPEND, or RWF_APPEND, of which no request tells.
-    /// Returns how often it had to repeat the call after EINTR or a short count.
-    pub async fn write(&self, at: Option<usize>, cells: &[Cell], is_direct: bool) -> usize {
-        let mut written = self.write_once(at, cells, is_direct).await;
-        let mut interruptions = 0;
-        while written < cells.len() {
-            interruptions += 1;
-            written += self.write_once(at.map(|at| at + written), &cells[written..], is_direct).await;
+    pub async fn write(&self, at: Option<usize>, cells: &[Cell], is_direct: bool) {
+        let inode = &self.inode;
+        let _lock = inode.lock.lock().await;
+        let start = at.unwrap_or(inode.size());
+        let call = if at.is_none() && !self.access.appends { SystemCall::AppendByFlag } else { SystemCall::Other };
+        if is_direct || self.bypasses_pages {
+            inode.in_system_call(self.thread, call, self.write_directly(start, cells)).await;
+        } else {
+            inode.in_system_call(self.thread, call, self.write_through_pages(start, cells)).await;
         }
-        interruptions
     }
 
-    /// Returns how many cells it has written.
-    async fn write_once(&self, at: Option<usize>, cells: &[Cell], is_direct: bool) -> usize {
-        let (inode, _lock) = (&self.inode, self.inode.lock.lock().await);
-        let start = at.unwrap_or(inode.size());
-        let mut end = start + cells.len();
-        if is_direct || self.bypasses_pages {
-            if inode.is_new || !self.bypasses_pages {
-                inode.invalidate(start..end).await;
-            }
-            inode.server.write(self.thread, self.fh, Route::Direct, start, self.access.appends, cells).await;
-        } else {
-            self.clear_gap(start).await;
-            inode.state.lock().is_size_unstable = end > inode.size();
-            let mut at = start;
-            while at < end {
-                match self.write_pages(at, &cells[at - start..]).await {
-                    Some(len) => at += len,
-                    None => end = at,
-                }
-            }
+    /// `fuse_direct_write_iter`, or with O_DIRECT `generic_file_direct_write`, which raises the size twice.
+    async fn write_directly(&self, start: usize, cells: &[Cell]) {
+        let inode = &self.inode;
+        let end = start + cells.len();
+        let drops_pages = inode.linux >= Linux::V7_3 || !self.bypasses_pages;
+        if drops_pages {
+            inode.invalidate(start..end).await;
         }
-        inode.state.lock().extend(if end > start { end } else { 0 });
+        inode.server.write(self.thread, self.fh, Route::Direct, start, self.access.appends, cells).await;
+        inode.state.lock().extend(end);
+        if drops_pages {
+            pause().await;
+            inode.invalidate(start..end).await;
+        }
+        if !self.bypasses_pages {
+            inode.state.lock().extend(end);
+        }
+    }
+
+    /// `fuse_perform_write`
+    async fn write_through_pages(&self, start: usize, cells: &[Cell]) {
+        let inode = &self.inode;
+        let end = start + cells.len();
+        self.clear_gap(start).await;
+        inode.state.lock().is_size_unstable = end > inode.size();
+        let mut at = start;
+        while at < end {
+            at += self.write_pages(at, &cells[at - start..]).await;
+        }
+        inode.state.lock().extend(end);
         inode.state.lock().is_size_unstable = false;
-        end - start
     }
 
     /// `fuse_fill_write_pages`: pages that are up to date are unlocked before the request. Any other one ends it.
-    /// None: EINTR.
-    async fn write_pages(&self, start: usize, cells: &[Cell]) -> Option<usize> {
+    async fn write_pages(&self, start: usize, cells: &[Cell]) -> usize {
         let (inode, mut len, mut locked) = (&self.inode, 0, None);
         while len < cells.len() && locked.is_none() {
             let (index, from) = ((start + len) / PAGE, (start + len) % PAGE);
@@ -291,14 +341,11 @@ impl File {
             len += part.len();
             pause().await;
         }
-        let sent: Vec<_> = std::mem::take(&mut inode.state.lock().unsent).into_values().collect();
-        let is_taken = inode.server.write(self.thread, self.fh, Route::Pages, start, self.access.appends, &sent).await;
-        if !is_taken {
-            let pages = start / PAGE..(start + len).div_ceil(PAGE);
-            inode.state.lock().pages.range_mut(pages).for_each(|(_, page)| page.is_uptodate = false);
-        }
+        let sent: Vec<_> = inode.state.lock().unsent.values().copied().collect();
+        inode.server.write(self.thread, self.fh, Route::Pages, start, self.access.appends, &sent).await;
+        inode.state.lock().unsent.clear();
         locked.inspect(|index| inode.unlock_page(*index));
-        is_taken.then_some(len)
+        len
     }
 
     /// A store through a mapping. None: a read of the page has failed.
@@ -312,8 +359,22 @@ impl File {
                 let stored = inode.page(index, |page| page.is_uptodate.then(|| store(page)));
                 inode.unlock_page(index);
                 if stored.is_some() {
+                    self.dirty_folio(index);
                     return stored;
                 }
+            }
+        }
+    }
+
+    /// `folio_mark_dirty`. Pages that are being read or dropped count as folios of their own.
+    fn dirty_folio(&self, index: usize) {
+        if self.inode.linux < Linux::V7_4 {
+            return;
+        }
+        let first = index - index % FOLIO_PAGES;
+        for (_, page) in self.inode.state.lock().pages.range_mut(first..first + FOLIO_PAGES) {
+            if page.is_uptodate && !page.is_locked {
+                page.dirty = Some(self.fh);
             }
         }
     }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use holdfast_blocks::object::{Body, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{Answer, MetaApi, NameCache};
+use holdfast_notes::Notes;
 use holdfast_proto::pb::{self, push::Event};
 use holdfast_proto::{Ask, Op, session_key};
 use holdfast_rules::apply::{self, Verdict};
@@ -14,6 +15,7 @@ use prost::Message;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -105,7 +107,22 @@ impl Client {
     }
 }
 
+/// How long a mutation takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pace {
+    Usual,
+    /// The answer comes at once, as with `--writeback`.
+    Ahead,
+    /// Some take longer than the mount's short timeouts.
+    Slow,
+}
+
 pub struct Session {
+    pace: Pace,
+    notes: Notes,
+    mutations_count: AtomicU32,
+    /// Another server has taken the session over.
+    is_replaced: AtomicBool,
     cluster: Arc<Mutex<Cluster>>,
     /// Has the session and its key.
     blank: pb::Mutation,
@@ -115,6 +132,10 @@ pub struct Session {
 
 impl Session {
     pub fn open(shared: &Arc<Mutex<Cluster>>) -> Arc<Session> {
+        Session::open_with(shared, Pace::Usual, Notes::default())
+    }
+
+    pub fn open_with(shared: &Arc<Mutex<Cluster>>, pace: Pace, notes: Notes) -> Arc<Session> {
         let mut cluster = shared.lock();
         let (uuid, (pushes, receiver)) = (u128::from(cluster.log_index).to_le_bytes(), mpsc::unbounded_channel());
         let key = session_key::stored(&uuid, "");
@@ -122,7 +143,53 @@ impl Session {
         let pb::OpenSessionReply { session, volume, .. } = cluster.set_up(open);
         cluster.clients.insert(session, Client { seq: 0, pushes, cache: None, leased_from: Instant::now() });
         let blank = pb::Mutation { session, key, ..Default::default() };
-        Arc::new(Session { cluster: shared.clone(), blank, volume, pushes: Mutex::new(Some(receiver)) })
+        Arc::new(Session {
+            cluster: shared.clone(),
+            blank,
+            volume,
+            pushes: Mutex::new(Some(receiver)),
+            pace,
+            notes,
+            mutations_count: 0.into(),
+            is_replaced: false.into(),
+        })
+    }
+
+    /// The same session for the next server. The tasks of this one never get another answer.
+    pub fn replace(&self) -> Arc<Session> {
+        self.is_replaced.store(true, Relaxed);
+        let (pushes, receiver) = mpsc::unbounded_channel();
+        self.push_to(pushes);
+        Arc::new(Session {
+            pace: self.pace,
+            notes: Notes::create().expect("shared memory"),
+            mutations_count: 0.into(),
+            is_replaced: false.into(),
+            cluster: self.cluster.clone(),
+            blank: self.blank.clone(),
+            volume: self.volume,
+            pushes: Mutex::new(Some(receiver)),
+        })
+    }
+
+    pub fn is_replaced(&self) -> bool {
+        self.is_replaced.load(Relaxed)
+    }
+
+    pub fn is_mutating(&self) -> bool {
+        self.mutations_count.load(Relaxed) > 0
+    }
+
+    /// One way of a message.
+    async fn travel(&self, pace: Pace) {
+        match pace {
+            Pace::Ahead => {}
+            Pace::Slow if dice::one_in(6) => dice::sleep(150).await,
+            _ => dice::pause().await,
+        }
+        if self.is_replaced() {
+            std::future::pending().await
+        }
     }
 
     pub fn mutate_now<R: Message + Default>(
@@ -173,16 +240,18 @@ impl Session {
 
 impl MetaApi for Session {
     async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
-        dice::pause().await;
+        self.mutations_count.fetch_add(1, Relaxed);
+        self.travel(self.pace).await;
         let answer = self.mutate_now(creds, op.into_wire());
-        dice::pause().await;
+        self.travel(self.pace).await;
+        self.mutations_count.fetch_sub(1, Relaxed);
         answer
     }
 
     async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
-        dice::pause().await;
+        self.travel(Pace::Usual).await;
         let answer = self.query_now(creds, ask);
-        dice::pause().await;
+        self.travel(Pace::Usual).await;
         answer
     }
 
@@ -192,6 +261,10 @@ impl MetaApi for Session {
 
     fn session(&self) -> u64 {
         self.blank.session
+    }
+
+    fn notes(&self) -> Notes {
+        self.notes.clone()
     }
 
     fn has_lease(&self, _: u64) -> bool {

@@ -1,15 +1,13 @@
-//! The kernel's inode of one file: its size, its attributes and its pages, and what notifications do to them. Comments
-//! name the functions of Linux whose behaviour this follows.
+//! The kernel's inode of one file: its size, its attributes and its pages. Comments name
+//! the functions of Linux whose behaviour this follows.
 
 use crate::dice::{self, pause};
-use crate::server::{Cell, PAGE, Route, Server, Thread, bytes_of, cells_of};
+use crate::server::{Cell, PAGE, Route, Server, Thread};
 use holdfast_vfs::Fh;
-use holdfast_vfs::orphans::KernelUse;
-use holdfast_vfs::pushes::{KernelCache, LastByte};
+use holdfast_vfs::process::system_call::SystemCall;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, RwLock, oneshot};
 use tokio::time::Instant;
@@ -18,8 +16,18 @@ pub const ALL: Range<usize> = 0..usize::MAX;
 /// Attributes with the shortest lifetime last for some requests.
 const TICKS: Duration = Duration::from_millis(30);
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Linux {
+    V5_10,
+    V7_3,
+    /// A store dirties all pages of its folio.
+    V7_4,
+}
+
 #[derive(Debug, Default)]
 pub struct Page {
+    /// Readers that keep a reference to it. They get its cells when it is removed.
+    pub holders: Vec<oneshot::Sender<[Cell; PAGE]>>,
     pub cells: [Cell; PAGE],
     pub is_uptodate: bool,
     pub is_locked: bool,
@@ -35,8 +43,17 @@ pub struct State {
     pub attr_until: Option<Instant>,
     /// A truncation or an extending write is under way.
     pub is_size_unstable: bool,
-    /// It has ignored a short read because of that, or one that the mount could not refuse without cutting a read(2).
-    pub has_missed_end: bool,
+    /// The kernel has evicted the inode. The next reply to a lookup makes a new one.
+    pub is_evicted: bool,
+    /// System calls and open files that refer to the inode.
+    pub references: u32,
+    /// Open files whose open(2) has returned.
+    pub files_count: u32,
+    /// A reader may sleep between the read of its page and its look at the size (`filemap_read_folio`).
+    pub stalls_readers: bool,
+    /// What /proc shows of each thread.
+    pub system_calls: BTreeMap<u32, SystemCall>,
+    pub agents_count: u32,
     pub pages: BTreeMap<usize, Page>,
     /// The cells of a write that the server has not read yet. The request refers to the pages, and has no copy.
     pub unsent: BTreeMap<usize, Cell>,
@@ -51,6 +68,17 @@ impl State {
         (self.attr_version, self.attr_until) = (self.attr_version + 1, None);
     }
 
+    /// Frees memory: some clean pages to which no write refers, and the inode if it is unused.
+    pub fn reclaim(&mut self) {
+        let State { pages, unsent, .. } = self;
+        let is_unsent = |index: &usize| unsent.keys().any(|at| at / PAGE == *index);
+        pages.retain(|index, page| page.is_locked || page.dirty.is_some() || is_unsent(index) || dice::one_in(2));
+        if self.references == 0 && self.pages.values().all(|page| !page.is_locked) {
+            self.pages.clear();
+            self.is_evicted = true;
+        }
+    }
+
     /// `fuse_write_update_attr`
     pub fn extend(&mut self, end: usize) {
         self.size = self.size.max(end);
@@ -61,8 +89,7 @@ impl State {
 pub struct Inode {
     pub machine: usize,
     pub server: Server,
-    /// Linux 7 rather than 5.10.
-    pub is_new: bool,
+    pub linux: Linux,
     pub state: Mutex<State>,
     /// `i_rwsem`
     pub lock: tokio::sync::Mutex<()>,
@@ -72,13 +99,21 @@ pub struct Inode {
 }
 
 impl Inode {
-    pub fn new(machine: usize, server: Server, is_new: bool) -> Inode {
+    pub fn new(machine: usize, server: Server, linux: Linux) -> Inode {
         let (state, lock, write_backs, unlocked) = Default::default();
-        Inode { machine, server, is_new, state, lock, write_backs, unlocked }
+        Inode { machine, server, linux, state, lock, write_backs, unlocked }
     }
 
     pub fn size(&self) -> usize {
         self.state.lock().size
+    }
+
+    /// /proc shows the call while `work` runs.
+    pub async fn in_system_call<T>(&self, thread: Thread, call: SystemCall, work: impl Future<Output = T>) -> T {
+        self.state.lock().system_calls.insert(thread.caller().pid, call);
+        let output = work.await;
+        self.state.lock().system_calls.remove(&thread.caller().pid);
+        output
     }
 
     /// A page that the caller has locked.
@@ -107,7 +142,8 @@ impl Inode {
     }
 
     fn remove_page(&self, index: usize) {
-        self.state.lock().pages.remove(&index);
+        let page = self.state.lock().pages.remove(&index).expect("a locked page stays");
+        page.holders.into_iter().for_each(|holder| _ = holder.send(page.cells));
         self.unlocked.notify_waiters();
     }
 
@@ -181,8 +217,6 @@ impl Inode {
             if cells.len() < len && end < state.size && state.attr_version == version && !state.is_size_unstable {
                 (state.size, state.attr_version) = (end, version + 1);
             }
-            let is_lone_last = len == PAGE && at > 0 && !cells.is_empty();
-            state.has_missed_end |= cells.len() < len && end < state.size && (state.is_size_unstable || is_lone_last);
             dice::trace(format_args!("{}   filled {pages:?}, size {}", thread.number, state.size));
             cells.resize(len, 0);
             for ((_, page), cells) in state.pages.range_mut(pages.clone()).zip(cells.chunks(PAGE)) {
@@ -198,6 +232,9 @@ impl Inode {
     pub async fn take_attr(&self, version: u64, size: usize, has_lifetime: bool) {
         {
             let state = &mut *self.state.lock();
+            if std::mem::take(&mut state.is_evicted) {
+                state.size = size;
+            }
             if state.attr_version != version || state.is_size_unstable {
                 return;
             }
@@ -210,86 +247,13 @@ impl Inode {
     pub async fn resize(&self, size: usize) {
         if std::mem::replace(&mut self.state.lock().size, size) != size {
             dice::trace(format_args!("{}x   size {size}", self.machine));
+            // A limit: the mount cannot wait for a thread that has got a new size before the first open.
+            if self.state.lock().files_count > 0 {
+                pause().await;
+            }
             self.truncate_pages(size..usize::MAX).await;
             pause().await;
             self.invalidate(ALL).await;
         }
     }
-}
-
-/// Each notification has a thread of its own.
-pub struct Notifier(pub Weak<Inode>);
-
-impl Notifier {
-    fn aside<F: Future + Send>(&self, done: oneshot::Sender<()>, work: impl FnOnce(Arc<Inode>) -> F + Send + 'static) {
-        let Some(inode) = self.0.upgrade() else { return };
-        tokio::spawn(async move {
-            pause().await;
-            work(inode.clone()).await;
-            pause().await;
-            dice::trace(format_args!("{}x   notified", inode.machine));
-            let _ = done.send(());
-        });
-    }
-}
-
-impl KernelCache for Notifier {
-    fn drop_attr(&self, _: u64) {
-        self.0.upgrade().inspect(|inode| inode.state.lock().invalidate_attr());
-    }
-
-    /// `fuse_reverse_inval_inode`
-    fn drop_pages(&self, _: u64, offset: u64, len: u32, done: oneshot::Sender<()>) {
-        let end = if len == 0 { usize::MAX } else { cells_of(offset + u64::from(len) + bytes_of(1) - 1) };
-        let cells = cells_of(offset)..end;
-        self.aside(done, move |inode| async move {
-            dice::trace(format_args!("{}x   drop {cells:?}", inode.machine));
-            inode.state.lock().invalidate_attr();
-            inode.state.lock().drops_count += u32::from(cells == ALL);
-            inode.invalidate(cells).await;
-        });
-    }
-
-    /// `fuse_notify_store`
-    fn grow(&self, _: u64, size: u64, done: oneshot::Sender<()>) {
-        let size = cells_of(size);
-        self.aside(done, move |inode| async move {
-            dice::trace(format_args!("{}x   grow {size}", inode.machine));
-            if size > inode.size() {
-                inode.state.lock().extend(size);
-            }
-            inode.lock_page((size - 1) / PAGE, true).await;
-            inode.unlock_page((size - 1) / PAGE);
-        });
-    }
-
-    /// As client/fuse/src/adapter/restat.rs.
-    fn shrink(&self, _: u64, thread: u32, done: oneshot::Sender<()>) {
-        self.aside(done, move |inode| async move {
-            loop {
-                let version = inode.state.lock().attr_version;
-                let size = inode.server.getattr(Thread { number: thread + 50, is_hidden: false }, false).await;
-                inode.take_attr(version, size, false).await;
-                if inode.size() <= size {
-                    break;
-                }
-            }
-        });
-    }
-
-    fn maps_direct_files(&self) -> bool {
-        self.0.upgrade().is_some_and(|inode| inode.is_new)
-    }
-
-    fn drop_inode(&self, _: u64) {
-        panic!("only `pages` may drop the pages of a file");
-    }
-
-    fn refresh(&self, _: u64, _: bool, _: Option<LastByte>, _: oneshot::Sender<()>) {
-        panic!("only `pages` may refresh a file");
-    }
-
-    fn drop_name(&self, _: u64, _: &[u8]) {}
-
-    fn find_used(&self, _: Vec<u64>, _: oneshot::Sender<KernelUse>) {}
 }

@@ -6,29 +6,30 @@
 mod calls;
 mod cluster;
 mod dice;
+mod folios;
 mod followed;
 mod inode;
 mod locks;
 mod new_end;
+mod notifier;
 mod oracle;
 #[path = "../../../../tests/sim/os.rs"]
 mod os;
 mod programs;
 mod server;
-mod shortened;
+mod shapes;
 
 use calls::{File, Lock};
-use cluster::{Cluster, Session, SlowStore};
+use cluster::{Cluster, Pace, Session, SlowStore};
 use dice::{below, one_in, pick};
 use futures::future::LocalBoxFuture;
-use holdfast_data::{Data, DataConfig};
 use holdfast_meta::{MetaApi, own_creds};
+use holdfast_notes::{Found, Notes};
 use holdfast_proto::{ROOT_INO, pb};
-use holdfast_vfs::{Vfs, VfsOptions, follow, pushes};
-use inode::{Inode, Notifier};
+use inode::{Inode, Linux};
 use oracle::Oracle;
 use programs::{HEADER, Plan, Process, WHOLE, World};
-use server::{NAME, Recalls, Server, Thread};
+use server::{NAME, Server, Setup, Thread};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -36,6 +37,8 @@ use tokio::task::JoinSet;
 
 /// Of the simulated clock. A run takes a few seconds.
 const HANGS_AFTER: Duration = Duration::from_secs(60);
+const KERNELS: &[Linux] = &[Linux::V5_10, Linux::V7_3, Linux::V7_4];
+const PACES: &[Pace] = &[Pace::Usual, Pace::Usual, Pace::Usual, Pace::Ahead, Pace::Slow];
 
 fn draw() -> Plan {
     let lock = pick(&[None, None, Some(Lock::Flock), Some(Lock::Fcntl), Some(Lock::Ofd)]);
@@ -52,22 +55,22 @@ fn draw() -> Plan {
 }
 
 async fn start_machines(count: usize) -> Vec<Arc<Inode>> {
+    start_machines_with(count, KERNELS, &[Pace::Usual]).await
+}
+
+/// Each machine draws one of the kernels, and one of the paces.
+async fn start_machines_with(count: usize, kernels: &[Linux], paces: &[Pace]) -> Vec<Arc<Inode>> {
     let (inline_max, store) = (pick(&[0, 4096]), Arc::new(SlowStore::default()));
     let cluster = Cluster::start(inline_max);
     let create = pb::CreateOp { parent: ROOT_INO, name: NAME, mode: 0o644, ..Default::default() };
     let created = Session::open(&cluster).mutate(&own_creds(), create).await.expect("creates");
     let ino = created.reply.attr.expect("has attributes").ino;
     let start = |machine| {
-        let meta = Session::open(&cluster);
-        let data = Data::new(meta.clone(), store.clone(), DataConfig { inline_max, ..DataConfig::default() });
-        let mut options = VfsOptions::default();
-        options.leases = !one_in(4);
-        let vfs = Vfs::with_options(meta.clone(), data, options);
-        let inode = Arc::new(Inode::new(machine, Server { vfs: vfs.clone(), ino }, one_in(2)));
-        vfs.set_kernel_cache(Box::new(Notifier(Arc::downgrade(&inode))));
-        meta.set_name_cache(Box::new(Recalls(Arc::downgrade(&vfs))));
-        tokio::spawn(pushes::run(vfs.clone()));
-        tokio::spawn(follow::run(vfs));
+        let meta = Session::open_with(&cluster, pick(paces), Notes::create().expect("shared memory"));
+        let setup = Setup { store: store.clone(), inline_max, leases: !one_in(4) };
+        let inode = Arc::new(Inode::new(machine, Server::new(setup, ino), pick(kernels)));
+        dice::trace(format_args!("{machine}x   {:?}", inode.linux));
+        inode.server.start(&inode, meta, &Found::default(), None);
         inode
     };
     (0..count).map(start).collect()
@@ -76,7 +79,7 @@ async fn start_machines(count: usize) -> Vec<Arc<Inode>> {
 async fn run() {
     let (plan, is_hidden) = (draw(), one_in(4));
     dice::trace(format_args!("{plan:?}, hidden threads: {is_hidden}"));
-    let machines = start_machines(plan.machines_count).await;
+    let machines = start_machines_with(plan.machines_count, KERNELS, PACES).await;
     let (oracle, (turns, is_over)) = (Oracle::new(machines.len(), plan.has_records).into(), Default::default());
     let world = Arc::new(World { plan, oracle, turns, last_cell: HEADER.into(), is_over });
     let process = |machine: usize, number: usize| {
@@ -209,6 +212,9 @@ fn each_planted_bug_is_found() {
     ] {
         assert_found("no_seed_reads_wrong_bytes", bug, symptoms);
     }
+    assert_found("a_follower_of_a_local_log", Bug::NeedlessDrop, wrong);
+    assert_found("a_reader_beside_unlocked_appends", Bug::UnvoidedReply, wrong);
+    assert_found("a_request_that_overtakes", Bug::UnlockedLowering, &["a lost write"]);
 }
 
 #[cfg(feature = "faults")]

@@ -5,7 +5,7 @@ use crate::calls::{File, Lock, Read, setattr};
 use crate::dice::{self, one_in, pick};
 use crate::inode::Inode;
 use crate::server::{PAGE, Thread};
-use crate::{run_seed, run_seeds, start_machines};
+use crate::{run_seeds, start_machines};
 use futures::future::join_all;
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::pb::LockMode;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const NEW_END: usize = PAGE / 2;
-/// Until the mount counts all its replies as taken.
+/// Until the mount follows the open files.
 const REST: Duration = Duration::from_secs(1);
 
 fn thread(number: u32) -> Thread {
@@ -41,7 +41,7 @@ async fn read_beside_others() {
     };
     let read = async {
         dice::sleep(10).await;
-        let cells = readers[0].read(Read::Sendfile, 0..PAGE).await.unwrap_or_default();
+        let cells = readers[0].read(Read::Sendfile, 0..PAGE).await.expect("reads");
         assert!(!cells.contains(&0), "zeros: {cells:?}");
     };
     tokio::join!(read, join_all(readers[1..].iter().map(follow)), setattr(&machines[0], thread(1), Some(NEW_END)));
@@ -68,7 +68,7 @@ async fn read_a_later_page() {
                 reader.fstat().await;
             }
             let way = pick(&[Read::Plain, Read::Sendfile, Read::Direct]);
-            let cells = reader.read(way, 0..2 * PAGE).await.unwrap_or_default();
+            let cells = reader.read(way, 0..2 * PAGE).await.expect("reads");
             assert!(!cells.contains(&0), "zeros: {cells:?}");
             dice::sleep(30).await;
         }
@@ -119,14 +119,12 @@ async fn write_beside_readers() {
     };
     let cell = pick(&[0, 2, 2, 2]);
     let write = async {
-        let locks = one_in(2);
-        if locks {
+        if one_in(2) {
             writer.lock(Lock::Flock, LockMode::Exclusive, &(0..=LOCK_LAST_BYTE)).await;
         } else {
             writer.fstat().await;
         }
-        let interruptions = writer.write(Some(NEW_END), &[cell], false).await;
-        assert!(interruptions <= usize::from(!locks), "EINTR {interruptions} times, with a lock: {locks}");
+        writer.write(Some(NEW_END), &[cell], false).await;
         writer.fsync().await;
     };
     tokio::join!(join_all(readers.iter().map(read)), write);
@@ -134,7 +132,7 @@ async fn write_beside_readers() {
     assert_eq!(checker.read(Read::Direct, NEW_END..PAGE).await, Some(vec![cell]), "a lost write");
 }
 
-/// A reader's next request proves that it has cleared the tail, but it may overtake the write that it has cleared.
+/// The kernel clears the tail of the page for a reader, while a write without a lock refers to that page.
 async fn write_beside_an_opener() {
     let (machines, readers) = start().await;
     let writer = File::open(&machines[1], thread(100), libc::O_RDWR).await;
@@ -160,8 +158,8 @@ async fn write_zeros_in_turns() {
     setattr(&machines[0], thread(1), Some(NEW_END)).await;
     readers[0].fstat().await;
     let writes = [first.write(Some(NEW_END), &[0], false), second.write(Some(NEW_END + 1), &[0], false)];
-    let interruptions = join_all(writes).await;
-    assert!(interruptions.iter().all(|count| *count <= 1), "EINTR {interruptions:?} times");
+    join_all(writes).await;
+    assert_eq!(readers[0].read(Read::Plain, NEW_END..PAGE).await, Some(vec![0, 0]));
 }
 
 #[test]
@@ -172,11 +170,6 @@ fn a_reply_with_the_old_size_brings_a_reader_no_zeros() {
 #[test]
 fn a_machine_that_only_reads_gets_no_zeros_in_a_later_page() {
     run_seeds(|| Box::pin(read_a_later_page()), 300);
-}
-
-#[test]
-fn a_growth_uncovers_no_tail_that_a_waiting_thread_clears() {
-    assert_eq!(run_seed(|| Box::pin(read_a_later_page()), 7869, false).0, None);
 }
 
 #[test]

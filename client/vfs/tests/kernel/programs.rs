@@ -35,8 +35,9 @@ pub struct Plan {
 }
 
 impl Plan {
-    fn is_cut_elsewhere(self) -> bool {
-        self.resizes && self.machines_count > 1
+    /// A limit of FUSE: a program writes through the pages without a lock, while another machine shortens the file.
+    fn is_wild(self) -> bool {
+        self.resizes && self.machines_count > 1 && self.has_header
     }
 }
 
@@ -64,9 +65,8 @@ impl Process {
         dice::trace(format_args!("{} {what:?}", self.thread.number));
     }
 
-    /// Only after another machine has shortened the file may a read have to be repeated.
-    fn was_interrupted(&self) {
-        assert!(self.world.plan.is_cut_elsewhere(), "EINTR: nobody else has cut the file");
+    fn has_failed(&self) {
+        assert!(self.world.plan.is_wild(), "EIO: no writer can have kept the agent from its lock");
     }
 
     pub async fn read(&self, file: &File, horizon: Horizon, cells: Range<usize>) -> usize {
@@ -75,13 +75,11 @@ impl Process {
             self.say((way, &cells));
             if let Some(read) = file.read(way, cells.clone()).await {
                 self.say(("has read", &read));
-                // A limit of FUSE: no answer is safe for some reads at an end that another machine has lowered.
-                let has_tail = way == Read::Mapped
-                    || (self.world.plan.is_cut_elsewhere() && self.inode.state.lock().has_missed_end);
+                let has_tail = way == Read::Mapped;
                 self.world.oracle.lock().check_read(&horizon, &cells, &read, has_tail);
                 return read.len();
             }
-            self.was_interrupted();
+            self.has_failed();
         }
     }
 
@@ -91,18 +89,14 @@ impl Process {
         size
     }
 
-    /// The mount lowers the kernel's size only for a lock of a thread that it can see.
+    /// An fstat does not wait for ever if the agent cannot get the inode's lock.
     fn may_find_old_end(&self) -> bool {
-        self.world.plan.is_cut_elsewhere() && (self.world.plan.lock.is_none() || self.thread.is_hidden)
+        self.world.plan.is_wild() && self.world.plan.lock.is_none() && self.thread.is_hidden
     }
 
     async fn seek_end(&self, file: &File, horizon: Horizon) {
-        let (plan, mut end) = (self.world.plan, file.seek_end().await);
-        // A limit of FUSE: the kernel ignores a smaller size if the call of another process overtakes it.
-        while (plan.has_header || plan.bystanders_count > 0)
-            && self.may_find_old_end()
-            && end > self.world.oracle.lock().size
-        {
+        let mut end = file.seek_end().await;
+        while self.may_find_old_end() && end > self.world.oracle.lock().size {
             end = file.seek_end().await;
         }
         self.check_size(horizon, end);
@@ -113,7 +107,12 @@ impl Process {
         let flags = if self.world.plan.has_records { O_RDWR } else { pick(&modes) };
         match kept {
             Some(file) => file,
-            None => File::open(&self.inode, self.thread, flags).await,
+            None => {
+                if one_in(3) {
+                    self.inode.state.lock().reclaim();
+                }
+                File::open(&self.inode, self.thread, flags).await
+            }
         }
     }
 
@@ -198,8 +197,7 @@ impl Process {
 
     async fn write(&self, file: &File, at: Option<usize>, len: usize) {
         let size = self.world.oracle.lock().size;
-        let interruptions = file.write(at, &self.announce(at.unwrap_or(size), len), one_in(5)).await;
-        assert!(interruptions == 0 || self.may_find_old_end(), "EINTR: the kernel's size was right");
+        file.write(at, &self.announce(at.unwrap_or(size), len), one_in(5)).await;
     }
 
     async fn change(&self, file: &File) {
@@ -217,15 +215,14 @@ impl Process {
             2 if at < size && file.access.reads => {
                 let cell = self.announce(at, 1)[0];
                 while file.store(at, cell).await.is_none() {
-                    self.was_interrupted();
+                    self.has_failed();
                 }
                 dice::pause().await;
                 file.fsync().await;
             }
             0..4 if !file.access.appends => self.write(file, Some(at), 1 + below(6)).await,
             _ if size < CELLS_MAX => {
-                // A limit of FUSE: nothing lowers the kernel's size before it has asked.
-                if self.may_find_old_end() && (plan.bystanders_count > 0 || !file.access.appends) {
+                if self.may_find_old_end() {
                     self.seek_end(file, self.horizon()).await;
                 }
                 self.write(file, None, 1 + below(2)).await;
@@ -249,7 +246,8 @@ impl Process {
                 4 => (horizon, ()) = (now, file.fsync().await),
                 5 => _ = self.check_size(now, calls::stat(inode, thread).await),
                 6 => calls::setattr(inode, thread, None).await,
-                7 => inode.state.lock().pages.retain(|_, page| page.is_locked || page.dirty.is_some() || one_in(2)),
+                7 => inode.state.lock().reclaim(),
+                8 => calls::link(inode, thread).await,
                 _ => {}
             }
             let from = pick(&[0, below(inode.size()), inode.size().saturating_sub(1)]);

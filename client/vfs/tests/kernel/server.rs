@@ -1,20 +1,29 @@
 //! A mount's server as the kernel sees it: requests about one file, answered by the real `Vfs` and `Data`. Offsets and
 //! sizes count cells. A cell is a quarter of a page, and holds one number.
 
-use crate::cluster::Session;
+use crate::cluster::{Session, SlowStore};
 use crate::dice;
+use crate::inode::Inode;
+use crate::notifier::Notifier;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
-use holdfast_meta::NameCache;
+use holdfast_data::{Data, DataConfig};
+use holdfast_meta::{MetaApi, NameCache};
+use holdfast_notes::{Found, Note, Notes, kinds};
 use holdfast_proto::{FsErrno, ROOT_INO};
-use holdfast_vfs::{Caller, Fh, Vfs};
+use holdfast_vfs::{Caller, Fh, Vfs, VfsOptions, follow, pushes};
 pub use holdfast_vfs::{Route, Transfer};
 use std::fmt::{self, Debug};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::watch;
 
 pub const PAGE: usize = 4;
 pub const NAME: Bytes = Bytes::from_static(b"f");
+/// The start of a new server takes longer than any pause of a thread.
+const RESTART: Duration = Duration::from_millis(40);
 pub type Cell = u16;
 
 pub fn bytes_of(cells: usize) -> u64 {
@@ -41,68 +50,142 @@ impl Thread {
         Caller { pid: if self.is_hidden { 0 } else { 1 << 24 | self.number }, ..Caller::ROOT }
     }
 
-    /// A request waits in the kernel's queue, and its thread takes the reply when it runs again.
-    pub async fn ask<T: Debug>(self, what: impl Debug, work: impl Future<Output = Result<T, ClientError>>) -> T {
-        dice::trace(format_args!("{}   sends {what:?}", self.number));
-        dice::pause().await;
-        let reply = Box::pin(work).await.unwrap_or_else(|error| panic!("{what:?} fails: {error}"));
-        dice::trace(format_args!("{}   reply {what:?}: {reply:?}", self.number));
-        dice::pause().await;
-        reply
-    }
-
     fn transfer(self, fh: Fh, route: Route, at: usize) -> Transfer {
         Transfer { fh, offset: bytes_of(at), thread: self.caller().pid, route }
     }
 }
 
+/// The settings of a mount.
+#[derive(Clone)]
+pub struct Setup {
+    pub store: Arc<SlowStore>,
+    pub inline_max: u32,
+    pub leases: bool,
+}
+
 pub struct Server {
-    pub vfs: Arc<Vfs<Session>>,
+    /// None during a hand-over.
+    current: watch::Sender<Option<Arc<Vfs<Session>>>>,
+    setup: Setup,
+    requests_count: AtomicU64,
     pub ino: u64,
 }
 
+pub fn copy_notes<T: Note>(found: &Found, notes: &Notes) {
+    found.all::<T>().for_each(|(key, note)| notes.put(key, &note));
+}
+
 impl Server {
+    pub fn new(setup: Setup, ino: u64) -> Server {
+        Server { current: watch::Sender::new(None), setup, requests_count: AtomicU64::new(0), ino }
+    }
+
+    /// `found` and `parcel`: what the last server has left.
+    pub fn start(&self, inode: &Arc<Inode>, meta: Arc<Session>, found: &Found, parcel: Option<&Found>) {
+        let Setup { store, inline_max, leases } = self.setup.clone();
+        let data = Data::new(meta.clone(), store, DataConfig { inline_max, ..DataConfig::default() });
+        let mut options = VfsOptions::default();
+        options.leases = leases;
+        let vfs = Vfs::with_options(meta.clone(), data, options);
+        let resumed = parcel.is_some().then(|| vfs.resume(found, parcel));
+        vfs.set_kernel_cache(Box::new(Notifier::new(inode, &meta)));
+        meta.set_name_cache(Box::new(Recalls(Arc::downgrade(&vfs))));
+        resumed.into_iter().for_each(|resumed| vfs.go_on(resumed));
+        tokio::spawn(pushes::run(vfs.clone()));
+        tokio::spawn(follow::run(vfs.clone()));
+        self.current.send_replace(Some(vfs));
+    }
+
+    /// The next server gets a copy of the notes, because the tasks of the old one cannot be killed.
+    pub async fn hand_over(&self, inode: &Arc<Inode>) {
+        let old = self.current.borrow().clone().expect("one hand-over at a time");
+        // The model's sessions do not recognise a repeated mutation.
+        while old.meta.is_mutating() {
+            dice::sleep(2).await;
+        }
+        dice::trace(format_args!("{}x   hand-over", inode.machine));
+        let mut parcel = old.notes.begin_parcel().expect("shared memory");
+        old.data.pack_dirty(&mut parcel);
+        parcel.leave().expect("shared memory");
+        let found = old.notes.read().expect("sound notes");
+        let parcel = old.notes.read_parcel(&found).expect("a sound parcel");
+        let meta = old.meta.replace();
+        self.current.send_replace(None);
+        tokio::time::sleep(RESTART).await;
+        let notes = meta.notes();
+        copy_notes::<kinds::Handle>(&found, &notes);
+        copy_notes::<kinds::SliceIds>(&found, &notes);
+        copy_notes::<kinds::Appended>(&found, &notes);
+        copy_notes::<kinds::Lowering>(&found, &notes);
+        notes.inherit_requests(&found);
+        self.start(inode, meta, &found, parcel.as_ref());
+    }
+
+    /// A request waits in the kernel's queue, and goes to each new server until one has answered. Its thread takes the
+    /// reply when it runs again.
+    pub async fn ask<T: Debug, F: Future<Output = Result<T, ClientError>>>(
+        &self,
+        thread: Thread,
+        what: impl Debug,
+        work: impl Fn(Arc<Vfs<Session>>) -> F,
+    ) -> T {
+        dice::trace(format_args!("{}   sends {what:?}", thread.number));
+        dice::pause().await;
+        let id = self.requests_count.fetch_add(1, Relaxed) + 1;
+        let mut servers = self.current.subscribe();
+        let mut is_repeated = false;
+        let reply = loop {
+            let vfs = servers.wait_for(Option::is_some).await.expect("it lives").clone().expect("it serves");
+            let answer = vfs.notes.request(id, is_repeated).run(Box::pin(work(vfs.clone())));
+            tokio::select! {
+                biased;
+                _ = servers.changed() => is_repeated = true,
+                answer = answer => break answer.unwrap_or_else(|error| panic!("{what:?} fails: {error}")),
+            }
+        };
+        dice::trace(format_args!("{}   reply {what:?}: {reply:?}", thread.number));
+        dice::pause().await;
+        reply
+    }
+
     /// The size, and whether the attributes have a lifetime.
     pub async fn lookup(&self, thread: Thread) -> (usize, bool) {
-        let work = async {
-            let attr = self.vfs.lookup_for_kernel(thread.caller(), ROOT_INO, NAME).await?.expect("it exists");
-            Ok((cells_of(attr.size), self.vfs.may_cache_attr(&attr)))
-        };
-        thread.ask("lookup", work).await
+        self.ask(thread, "lookup", |vfs| async move {
+            let attr = vfs.lookup_for_kernel(thread.caller(), ROOT_INO, NAME).await?.expect("it exists");
+            Ok((cells_of(attr.size), vfs.may_cache_attr(&attr)))
+        })
+        .await
     }
 
-    pub async fn getattr(&self, thread: Thread, has_fh: bool) -> usize {
-        let work = async { Ok(cells_of(self.vfs.getattr_for_kernel(thread.caller(), self.ino, has_fh).await?.size)) };
-        thread.ask("getattr", work).await
+    pub async fn getattr(&self, thread: Thread, fh: Option<Fh>) -> usize {
+        self.ask(thread, ("getattr", fh), |vfs| async move {
+            Ok(cells_of(vfs.getattr_for_kernel(thread.caller(), self.ino, fh).await?.size))
+        })
+        .await
     }
 
-    /// None: EINTR.
+    /// None: EIO.
     pub async fn read(&self, thread: Thread, fh: Fh, route: Route, at: usize, len: usize) -> Option<Vec<Cell>> {
-        let work = async {
-            let bytes = match self.vfs.read_for_kernel(thread.transfer(fh, route, at), bytes_of(len) as u32, true).await
-            {
-                Err(ClientError::Refused(FsErrno::Intr)) => return Ok(None),
+        self.ask(thread, ("read", route, at, len), |vfs| async move {
+            let bytes = match vfs.read_for_kernel(thread.transfer(fh, route, at), bytes_of(len) as u32, true).await {
+                Err(ClientError::Refused(FsErrno::Io)) => return Ok(None),
                 read => read?.concat(),
             };
             Ok(Some(bytes.chunks(bytes_of(1) as usize).map(|cell| Cell::from_le_bytes([cell[0], cell[1]])).collect()))
-        };
-        thread.ask(("read", route, at, len), work).await
+        })
+        .await
     }
 
-    /// False: EINTR.
-    pub async fn write(&self, thread: Thread, fh: Fh, route: Route, at: usize, appends: bool, cells: &[Cell]) -> bool {
+    pub async fn write(&self, thread: Thread, fh: Fh, route: Route, at: usize, appends: bool, cells: &[Cell]) {
         let mut bytes = vec![0; bytes_of(cells.len()) as usize];
         for (place, cell) in bytes.chunks_mut(bytes_of(1) as usize).zip(cells) {
             place[..2].copy_from_slice(&cell.to_le_bytes());
         }
-        let work = async {
-            match self.vfs.write_for_kernel(thread.transfer(fh, route, at), appends, bytes.into(), None).await {
-                Err(ClientError::Refused(FsErrno::Intr)) if route == Route::Pages => return Ok(false),
-                written => assert_eq!(u64::from(written?), bytes_of(cells.len())),
-            }
-            Ok(true)
-        };
-        thread.ask(("write", route, at, cells), work).await
+        let bytes = &Bytes::from(bytes);
+        let written = self.ask(thread, ("write", route, at, cells), |vfs| async move {
+            vfs.write_for_kernel(thread.transfer(fh, route, at), appends, bytes.clone(), None).await
+        });
+        assert_eq!(written.await as usize, bytes.len());
     }
 }
 

@@ -164,33 +164,24 @@ impl Client {
     }
 
     fn read(&mut self, file: &File, cells: Range<usize>) -> Option<()> {
-        let (way, shrinks, records) = (self.way(), self.shared.shrinks(), self.shared.has_records());
+        let way = self.way();
+        let records = self.shared.has_records();
         let input = json!({"at": cells.start, "len": cells.len(), "way": format!("{way:?}"), "records": records});
-        let read_once = |way, skipped| loop {
-            match ways::read(file, way, cells.start * CELL + skipped, cells.len() * CELL - skipped) {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted && shrinks => {}
-                read => return read,
-            }
-        };
-        let may_be_interrupted = shrinks && self.is_bystander();
+        let read_once =
+            |way, skipped| ways::read(file, way, cells.start * CELL + skipped, cells.len() * CELL - skipped);
         let read = |way| -> io::Result<Vec<u8>> {
-            let mut bytes = read_once(way, 0)?;
+            let bytes = read_once(way, 0)?;
             // Only the next call tells the end of the file from an error, such as that of a killed mount.
-            while may_hide_error(&cells, bytes.len()) {
-                let rest = read_once(way, bytes.len())?;
-                if rest.is_empty() || !may_be_interrupted {
-                    break;
-                }
-                bytes.extend(rest);
+            if may_hide_error(&cells, bytes.len()) {
+                read_once(way, bytes.len())?;
             }
             Ok(bytes)
         };
         self.record("read", input, || {
-            let mut bytes = read(way)?;
+            let bytes = read(way)?;
             // SIGBUS does not tell the end of the file from an error.
             if way == Way::Mapped && bytes.len() < cells.len() * CELL {
-                let plain = read(Way::Plain)?;
-                bytes = if shrinks && plain.len() > bytes.len() { plain } else { bytes };
+                read(Way::Plain)?;
             }
             let values = |cell: &[u8]| match cell[1..] == cell[..cell.len() - 1] {
                 true => json!(cell[0]),

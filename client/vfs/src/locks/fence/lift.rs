@@ -57,7 +57,7 @@ impl<M: MetaApi> Vfs<M> {
         };
         inos.iter().for_each(|ino| self.pages.invalidate(*ino));
         for ino in inos {
-            self.pages.refresh(ino).await;
+            self.pages.drop_stale(ino).await;
         }
     }
 }

@@ -1,12 +1,19 @@
 //! Pure: the rules of `Pages` for reads that fill pages, and for writes.
 //!
-//! Invariant: when a write has its reply, no page has the bytes from before it.
+//! Invariant: when a write has its reply, no page has the bytes from before it. The zeros of a short fill lie
+//! behind the kernel's size.
 
-use super::{Known, Next, Pages, Pending, REPLY_TIMEOUT, WHOLE};
+use super::{Known, Next, Pages, Stall, Step, WHOLE, poll};
+use crate::Fh;
+use crate::kernel::AgentError;
 use holdfast_proto::bugs::{Bug, planted};
 use std::ops::Range;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+/// A held fill fails if the agent cannot begin for so long. The holder of the inode's lock then waits for its page.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(2);
+/// Write-backs with shorter pauses belong to one series.
+const SERIES_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Fills that are remembered for the next write. Only those between its copy into the pages and its request matter.
 const FILLS_MAX: usize = 256;
 /// After so many direct writes without a fill, all pages go, so that later writes have nothing to drop.
@@ -27,6 +34,7 @@ pub enum Route {
 /// A write request of the kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
+    pub fh: Fh,
     pub thread: u32,
     pub route: Route,
     /// The place of the bytes in the kernel's view. An append may land elsewhere.
@@ -37,20 +45,25 @@ pub struct Write {
 /// A read into the kernel's pages, which stay locked until its reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fill {
+    pub fh: Fh,
     pub thread: u32,
     pub range: Range<u64>,
-    /// It has several pages, so it is read-ahead. The kernel reports its error to nobody.
-    pub is_ahead: bool,
-    pub arrived: Instant,
+}
+
+/// The wait of a short fill for a smaller size.
+#[derive(Debug, Default)]
+pub struct Hold {
+    is_held: bool,
+    stall: Stall,
 }
 
 /// What to do with the bytes for a fill that has met the end of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShortRead {
     Answer,
-    /// The size has changed since the read.
+    /// The file may have changed since the read.
     ReadAgain,
-    /// The kernel might ignore that the answer is short, and show zeros. After an error, it or the program asks again.
+    /// The kernel's size cannot be lowered now, so it would show zeros.
     Refuse,
 }
 
@@ -73,14 +86,20 @@ pub(super) struct Transfers {
     open_fills: Vec<Range<u64>>,
     /// Writes without a reply.
     open_writes: Vec<Range<u64>>,
-    /// Replies to writes at an offset. They may overtake a short read.
-    pub write_replies: Pending,
-    /// The last reply to a short read that lowers the kernel's size.
-    short_reply: Pending,
-    /// The size that this reply sets.
-    short_end: u64,
-    /// Before this offset, writes may have left pages without their other bytes. The kernel reads those only once.
-    pub blank_end: u64,
+    /// The open fills that wait for a smaller size. Each reads again before its reply.
+    held_fills: Vec<Range<u64>>,
+    /// How often a fill has begun to wait.
+    holds_count: u64,
+    /// There was a fill since the first open.
+    pub has_filled: bool,
+    /// The kernel may have dropped pages since the last request with the inode's lock.
+    pub may_have_dropped: bool,
+    /// It may do so at any time, without a request.
+    pub has_unseen_drops: bool,
+    /// It does so when this open returns.
+    pub dropping_open: Option<Fh>,
+    /// Running drops of written ranges.
+    range_drops: u32,
     /// Direct writes that had to drop pages since the last fill.
     idle_drops: u32,
     /// The last reply to a write-back, if none has come since, and where it ended.
@@ -94,12 +113,17 @@ impl Transfers {
         !self.open_writes.is_empty()
     }
 
-    pub fn forget_fills(&mut self) {
-        self.fills.clear();
+    /// Whether a write without a reply reaches this offset.
+    pub fn is_writing_to(&self, end: u64) -> bool {
+        self.open_writes.iter().any(|write| write.end >= end)
+    }
+
+    pub fn holds_fills(&self) -> bool {
+        !self.held_fills.is_empty()
     }
 }
 
-pub(super) fn overlap(a: &Range<u64>, b: &Range<u64>) -> Option<Range<u64>> {
+fn overlap(a: &Range<u64>, b: &Range<u64>) -> Option<Range<u64>> {
     Some(a.start.max(b.start)..a.end.min(b.end)).filter(|both| !both.is_empty())
 }
 
@@ -120,9 +144,24 @@ impl Pages {
         self.transfers.idle_drops = 0;
     }
 
-    pub(super) fn leave_blank(&mut self, end: u64) {
-        self.transfers.blank_end = self.transfers.blank_end.max(end);
-        self.running.iter_mut().for_each(|running| running.blank_end = running.blank_end.max(end));
+    /// A request through a handle proves that its open has returned.
+    pub(super) fn confirm_open(&mut self, fh: Fh) {
+        if self.transfers.dropping_open.take_if(|dropping| *dropping == fh).is_some() {
+            self.transfers.may_have_dropped |= self.handles > 1;
+        }
+    }
+
+    /// Whether the kernel may drop pages now. It does at each mmap(2) of a handle that bypasses them.
+    fn may_be_dropping(&self) -> bool {
+        let Transfers { has_unseen_drops, dropping_open, range_drops, .. } = self.transfers;
+        let is_asked = range_drops > 0 || self.running.as_ref().is_some_and(|running| running.step == Step::Drop);
+        is_asked || self.agent.is_lowering() || has_unseen_drops || dropping_open.is_some() || self.direct_readers > 0
+    }
+
+    /// No write is between its copy into the pages and its request.
+    pub(super) fn forget_fills(&mut self) {
+        self.transfers.fills.clear();
+        self.transfers.may_have_dropped = self.may_be_dropping();
     }
 
     /// The kernel has dropped these pages. `fills_count`: as of the beginning of the drop.
@@ -142,9 +181,8 @@ impl Pages {
         if planted(Bug::VersionSetBack) && self.transfers.fills.is_empty() {
             self.kept.version = 1;
         }
-        if self.kept.forced.is_some_and(|forced| forced.reply.is_of(fill.thread)) {
-            self.end_forced();
-        }
+        self.confirm_open(fill.fh);
+        self.transfers.has_filled = true;
         self.cache(&fill.range);
         let Transfers { fills, fills_count, open_fills, open_writes, .. } = &mut self.transfers;
         if fills.len() >= FILLS_MAX {
@@ -155,8 +193,8 @@ impl Pages {
         open_fills.push(fill.range.clone());
     }
 
-    pub fn end_fill(&mut self, fill: &Fill, now: Instant) {
-        self.tails.end_fill(fill, now);
+    pub fn end_fill(&mut self, fill: &Fill) {
+        remove(&mut self.transfers.held_fills, &fill.range);
         remove(&mut self.transfers.open_fills, &fill.range);
     }
 
@@ -165,67 +203,59 @@ impl Pages {
     }
 
     /// The bytes for a fill stop at `end`, and the kernel will put zeros behind them. Those must lie behind its size.
-    pub fn check_short_read(&mut self, fill: &Fill, end: u64, known: Known, now: Instant) -> Next<ShortRead> {
+    pub fn hold_short_fill(
+        &mut self,
+        fill: &Fill,
+        end: u64,
+        hold: &mut Hold,
+        known: Known,
+        now: Instant,
+    ) -> Next<ShortRead> {
         let coming = self.running.as_ref().map_or(0, |running| running.known.size);
-        if end >= self.kept.size_max.max(self.size).max(coming) || planted(Bug::HastyShortRead) {
-            return Next::Done(ShortRead::Answer);
-        }
-        if end != known.size.max(fill.range.start) {
+        let is_safe = end >= self.kept.bounds.max.max(self.size).max(coming) || planted(Bug::HastyShortRead);
+        let verdict = match self.agent.error(now) {
+            _ if is_safe => ShortRead::Answer,
+            _ if end != known.size.max(fill.range.start) => ShortRead::ReadAgain,
+            Some(AgentError::Failed) => ShortRead::Refuse,
+            Some(AgentError::Unreachable) => {
+                self.kept.bounds.offer(end);
+                ShortRead::Answer
+            }
+            None if hold.stall.measure(!self.is_attaching() && !self.agent.needs_quiet(), now) > HOLD_TIMEOUT => {
+                ShortRead::Refuse
+            }
+            None => {
+                if !std::mem::replace(&mut hold.is_held, true) {
+                    self.transfers.held_fills.push(fill.range.clone());
+                    self.transfers.holds_count += 1;
+                }
+                return self.lower(known, now).unwrap_or(poll(now));
+            }
+        };
+        if std::mem::take(&mut hold.is_held) && verdict != ShortRead::Refuse {
+            // Writes have not dropped these pages meanwhile.
+            remove(&mut self.transfers.held_fills, &fill.range);
             return Next::Done(ShortRead::ReadAgain);
         }
-        if end < self.kept.size_max {
-            if self.kept.resizes > 0 || self.kept.forced.is_some() {
-                return Next::Wait(self.kept.forced.and_then(|forced| forced.reply.until));
-            }
-            if end > known.size && fill.is_ahead {
-                return self.refuse(fill);
-            }
-            if self.next_size_max.is_some_and(|next_size_max| next_size_max < end) {
-                return Next::Wait(self.barrier.until);
-            }
-            // It would overtake the seek to the end with which a new holder of a lock may begin.
-            if end > known.size && self.last_drop.is_pending(now) && fill.arrived + REPLY_TIMEOUT > now {
-                return Next::Wait(self.last_drop.until);
-            }
-            // The answer must lower the kernel's size, and does so only if nothing overtakes it.
-            let longer = if self.size > end { self.kept.attr_replies } else { self.longer_replies };
-            let short = (self.transfers.short_end != end).then_some(self.transfers.short_reply);
-            let racing = [self.notifications, self.unvoidable_replies, self.transfers.write_replies, longer]
-                .into_iter()
-                .chain(short);
-            let quiet_at =
-                racing.filter(|message| !message.is_of(fill.thread)).filter_map(|message| message.until).max();
-            if let Some(quiet_at) = quiet_at.filter(|quiet_at| *quiet_at > fill.arrived) {
-                // The race may be only with the reader's own write, and an error would cut its read(2) short.
-                if !fill.is_ahead && (1..end.min(self.transfers.blank_end)).contains(&fill.range.start) {
-                    self.cut(end, now);
-                    return Next::Done(ShortRead::Answer);
-                }
-                self.barrier = Pending { thread: 0, until: Some(quiet_at.max(now) + REPLY_TIMEOUT) };
-                return if quiet_at > now { Next::Wait(Some(quiet_at)) } else { self.refuse(fill) };
-            }
-            self.barrier.add(fill.thread, now);
-            self.transfers.short_reply = Pending { thread: 0, ..self.barrier };
-            self.transfers.short_end = end;
-            self.next_size_max = (end == known.size).then_some(end);
-        }
-        self.cut(end, now);
-        Next::Done(ShortRead::Answer)
+        Next::Done(verdict)
     }
 
-    /// The reply to an asynchronous read overtakes a short one, as that to a write does. Any direct read may be
-    /// asynchronous, and no request says whether it is.
-    pub fn end_direct_read(&mut self, now: Instant) -> Next<()> {
-        if self.barrier.is_pending(now) {
-            return Next::Wait(self.barrier.until);
-        }
-        self.unvoidable_replies.add(0, now);
-        Next::Done(())
+    pub fn holds_fills(&self) -> bool {
+        self.transfers.holds_fills()
     }
 
-    fn refuse(&mut self, fill: &Fill) -> Next<ShortRead> {
-        self.transfers.fills.retain(|(_, other)| other != fill);
-        Next::Done(ShortRead::Refuse)
+    pub fn holds_count(&self) -> u64 {
+        self.transfers.holds_count
+    }
+
+    /// Whether a write or a resize may hold the inode's lock: it has a request, or may wait for a page.
+    pub fn may_have_active_writer(&self) -> bool {
+        self.transfers.is_writing() || self.kept.resizes > 0 || self.is_filling(&WHOLE)
+    }
+
+    /// The reply to an asynchronous read makes the kernel ignore the agent's. No request says whether a read is one.
+    pub fn end_direct_read(&self, now: Instant) -> Next<()> {
+        if self.agent.needs_quiet() { poll(now) } else { Next::Done(()) }
     }
 
     // ---- writes of mappings ------------------------------------------------------------------------------------
@@ -233,7 +263,7 @@ impl Pages {
     /// Whether the write-back may come from an munmap(2).
     pub fn begin_write_back(&mut self, offset: u64, is_one_page: bool, now: Instant) -> bool {
         let Transfers { written_back, lone_pages, .. } = &mut self.transfers;
-        let follows = written_back.take().is_some_and(|(at, end)| now < at + REPLY_TIMEOUT && offset >= end);
+        let follows = written_back.take().is_some_and(|(at, end)| now < at + SERIES_PAUSE_MAX && offset >= end);
         *lone_pages = if follows && is_one_page { lone_pages.saturating_add(1) } else { 0 };
         *lone_pages < LONE_PAGES_MAX
     }
@@ -246,8 +276,10 @@ impl Pages {
 
     pub fn begin_write(&mut self, write: &Write) {
         self.is_drop_unconfirmed = false;
-        self.end_forced();
-        self.barrier.confirm_by(write.thread);
+        self.confirm_open(write.fh);
+        self.kept.bounds.confirm_set();
+        // An asynchronous write drops its pages when it ends.
+        self.transfers.has_unseen_drops |= write.route == Route::Direct;
         self.transfers.open_writes.push(write.range.clone());
     }
 
@@ -255,30 +287,14 @@ impl Pages {
         remove(&mut self.transfers.open_writes, &write.range);
     }
 
-    /// Whether a write may now do what overtakes a short read. To hold an append back is of no use: the kernel would
-    /// take its end for the size afterwards.
-    fn passes_barrier(&mut self, write: &Write, now: Instant) -> bool {
-        if !write.appends && !self.barrier.is_pending(now) {
-            self.transfers.write_replies.add(write.thread, now);
-            return true;
-        }
-        write.appends
-    }
-
     /// `data` has the bytes, at `place`. Gives the pages that must go before the reply.
     /// `is_repeated`: an earlier process of the mount has seen the request, and perhaps fills.
-    pub fn stale_after_write(
-        &mut self,
-        write: &Write,
-        place: u64,
-        is_repeated: bool,
-        now: Instant,
-    ) -> Next<StalePages> {
-        if !self.passes_barrier(write, now) {
-            return Next::Wait(self.barrier.until);
+    pub fn stale_after_write(&mut self, write: &Write, place: u64, is_repeated: bool) -> Next<StalePages> {
+        if write.route == Route::Direct && self.agent.is_lowering() {
+            return Next::Wait(None);
         }
         let range = &write.range;
-        self.raise_size_max(range.end);
+        self.kept.bounds.expect_raise(0, range.end, write.appends);
         let stale = if write.route == Route::Direct {
             let end = if write.appends || range.end >= self.size { u64::MAX } else { range.end };
             self.has_direct_writer |= range.end > self.size;
@@ -288,8 +304,11 @@ impl Pages {
             stale.filter(|_| !planted(Bug::DirectWriteKeepsPages))
         } else {
             self.cache(range);
-            self.leave_blank(range.end);
-            let fills = self.transfers.fills.drain(..).map(|(_, fill)| fill);
+            // Only a drop can remove a page that a write refers to. And a needless drop does harm: a reader may keep
+            // the removed page until the next write has raised the size, and then copies the zeros of its tail.
+            let is_exposed = self.transfers.may_have_dropped || self.may_be_dropping() || planted(Bug::NeedlessDrop);
+            self.transfers.may_have_dropped = false;
+            let fills = self.transfers.fills.drain(..).map(|(_, fill)| fill).filter(|_| is_exposed);
             let of_others = fills.filter(|fill| fill.thread == 0 || fill.thread != write.thread);
             let refilled = of_others.filter_map(|fill| overlap(&fill.range, range)).reduce(hull);
             match refilled {
@@ -301,33 +320,28 @@ impl Pages {
         Next::Done(StalePages { range: stale.unwrap_or_default(), fills_count: self.transfers.fills_count })
     }
 
+    /// The parts of a range to drop. A drop would wait for the pages of held fills, and those may wait for the write.
+    pub fn begin_range_drops(&mut self, range: &Range<u64>) -> Vec<Range<u64>> {
+        let mut parts = vec![range.clone()];
+        for held in &self.transfers.held_fills {
+            let around = |part: Range<u64>| [part.start..part.end.min(held.start), part.start.max(held.end)..part.end];
+            parts = parts.into_iter().flat_map(around).filter(|part| !part.is_empty()).collect();
+        }
+        self.transfers.range_drops += 1;
+        parts
+    }
+
+    pub fn end_range_drops(&mut self) {
+        self.transfers.range_drops = self.transfers.range_drops.saturating_sub(1);
+    }
+
     /// The write gets its reply.
-    pub fn wrote(&mut self, write: &Write, place: u64, known: Known, now: Instant) -> Next<()> {
-        if !self.passes_barrier(write, now) {
-            return Next::Wait(self.barrier.until);
+    pub fn wrote(&mut self, write: &Write, place: u64, known: Known) {
+        self.transfers.may_have_dropped |= self.may_be_dropping();
+        if self.kept.bounds.pending_set().is_none() {
+            self.kept.bounds.reply.iter_mut().for_each(|reply| reply.thread = write.thread);
         }
         // The file may have been cut since.
-        let end = known.size.min(place + (write.range.end - write.range.start));
-        self.grown(Pending::to(write.thread, now), write.range.end, end);
-        Next::Done(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_write_of_another_thread_makes_the_next_lock_shrink_the_file_again() {
-        for (appends, locker) in [(false, 1), (true, 1), (false, 2), (true, 2)] {
-            let mut pages = Pages::default();
-            let now = Instant::now();
-            pages.kept.size_max = 100;
-            let write = Write { thread: 1, route: Route::Pages, range: 0..1, appends };
-            assert!(matches!(pages.wrote(&write, 0, Known::default(), now), Next::Done(())));
-            pages.confirm_replies_to(locker);
-            pages.shrunk(pages.wants_shrink().expect("may be long"), now);
-            assert_eq!(pages.wants_shrink().is_some(), locker != 1, "appends: {appends}");
-        }
+        self.grown(known.size.min(place + (write.range.end - write.range.start)));
     }
 }

@@ -17,6 +17,10 @@ fn refresh_drops(pages: &mut Pages, known: Known) -> bool {
         pages.advance(known, now);
         match pages.refresh(&mut goal, known, now) {
             Next::Done(_) => return has_dropped,
+            Next::Take(Step::Attach) => {
+                pages.end_attach(Ok(()), now);
+                pages.observe(Ok(known.size), now);
+            }
             Next::Take(step) => has_dropped |= step == Step::Drop,
             Next::Wait(_) => panic!("no other request is running"),
         }

@@ -2,8 +2,9 @@
 
 use super::link::Link;
 use super::uplink::Uplink;
+use crate::server::copy_notes;
 use holdfast_data::{Data, DataConfig};
-use holdfast_notes::{Found, Note, Notes, kinds};
+use holdfast_notes::kinds;
 use holdfast_vfs::interrupt::Interrupts;
 use holdfast_vfs::{Vfs, VfsOptions, pushes};
 use std::cell::Cell;
@@ -38,10 +39,6 @@ fn start_server(link: Link, uplink: Arc<Uplink>, leases: bool) -> Arc<Vfs<Link>>
     vfs
 }
 
-fn copy<T: Note>(found: &Found, notes: &Notes) {
-    found.all::<T>().for_each(|(key, note)| notes.put(key, &note));
-}
-
 impl Machine {
     pub fn start(link: Link, uplink: Uplink, leases: bool) -> Machine {
         let uplink = Arc::new(uplink);
@@ -68,11 +65,11 @@ impl Machine {
         let found = old.notes.read().expect("sound notes");
         let parcel = old.notes.read_parcel(&found).expect("a sound parcel");
         let new = start_server(old.meta.replace(), self.uplink.clone(), old.options.leases);
-        copy::<kinds::Handle>(&found, &new.notes);
-        copy::<kinds::HeldLocks>(&found, &new.notes);
-        copy::<kinds::Delegation>(&found, &new.notes);
-        copy::<kinds::SliceIds>(&found, &new.notes);
-        copy::<kinds::Abandoned>(&found, &new.notes);
+        copy_notes::<kinds::Handle>(&found, &new.notes);
+        copy_notes::<kinds::HeldLocks>(&found, &new.notes);
+        copy_notes::<kinds::Delegation>(&found, &new.notes);
+        copy_notes::<kinds::SliceIds>(&found, &new.notes);
+        copy_notes::<kinds::Abandoned>(&found, &new.notes);
         new.go_on(new.resume(&found, parcel.as_ref()));
         self.server.send_replace(new);
     }

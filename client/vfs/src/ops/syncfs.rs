@@ -1,0 +1,20 @@
+//! sync(2) and syncfs(2). They return when all that programs have written on this mount is durable.
+
+use crate::Vfs;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+
+impl<M: MetaApi> Vfs<M> {
+    /// # Errors
+    /// The first one of a file that cannot be saved, after all others were tried.
+    #[doc(hidden)]
+    pub async fn syncfs(&self) -> Result<(), ClientError> {
+        let flushed = self.data.try_flush_all().await;
+        flushed.and(self.save_closed_work().await)
+    }
+
+    /// Returns when the cluster and the store have all that `--writeback` has answered ahead of them.
+    pub(super) async fn save_closed_work(&self) -> Result<(), ClientError> {
+        self.meta.barrier().await.and(self.data.drain_stage(None).await)
+    }
+}

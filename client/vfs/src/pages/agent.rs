@@ -1,0 +1,139 @@
+//! Starts the calls of the agent, and answers its requests. `state/resize.rs` has their rules.
+//!
+//! Invariant: the agent's lookup and getattr wait only for the cluster, never for a page or for another request.
+
+use super::state::LockHolder;
+use super::{DropGuard, PageCache, Pages, now};
+use crate::kernel::{AgentError, AgentFile, KernelCache};
+use crate::{Caller, Vfs};
+use futures::future::{BoxFuture, ready};
+use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
+use holdfast_meta::MetaApi;
+use holdfast_notes::{kinds, request};
+use holdfast_proto::pb;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// An idle descriptor is closed within this time. A new one costs a process.
+const LINGER: Duration = Duration::from_millis(50);
+
+type Call<T> = BoxFuture<'static, Result<T, AgentError>>;
+
+fn fails<T: Send + 'static>(error: AgentError) -> Call<T> {
+    Box::pin(ready(Err(error)))
+}
+
+impl<M: MetaApi> PageCache<M> {
+    pub(super) fn start_attach(self: &Arc<Self>, kernel: &dyn KernelCache, ino: u64) {
+        let generation = self.update(ino, |pages| pages.generation).unwrap_or(0);
+        let call = kernel.agent().map_or_else(|| fails(AgentError::Unreachable), |agent| agent.attach(ino, generation));
+        let cache = self.clone();
+        task::spawn(async move {
+            let result = call.await.map(|descriptor| drop(cache.table.lock().attached.insert(ino, descriptor)));
+            cache.update(ino, |pages| pages.end_attach(result, now()));
+            loop {
+                tokio::time::sleep(LINGER).await;
+                if cache.with(ino, |pages, _, _| pages.detach_if_idle()) != Some(false) {
+                    return;
+                }
+            }
+        });
+    }
+
+    fn call(&self, ino: u64, start: fn(Arc<dyn AgentFile>) -> Call<()>) -> Call<()> {
+        let descriptor = self.table.lock().attached.get(&ino).cloned();
+        descriptor.map_or_else(|| fails(AgentError::Failed), start)
+    }
+
+    pub(super) fn start_lock(self: &Arc<Self>, ino: u64) {
+        let call = self.call(ino, AgentFile::lock);
+        let cache = self.clone();
+        task::spawn(async move {
+            let result = call.await;
+            cache.update(ino, |pages| pages.end_lock(result, now()));
+        });
+        // A waiting request may be the holder of that lock.
+        self.changed.notify_waiters();
+    }
+
+    pub(super) fn start_lowering(self: &Arc<Self>, ino: u64, id: u64) {
+        self.follow_lowering(ino, id, self.call(ino, AgentFile::stat));
+    }
+
+    /// As `Pages::inherit_lowering`.
+    pub fn inherit_lowering(self: &Arc<Self>, ino: u64, process: u32) {
+        let Some(agent) = self.kernel.get().and_then(|kernel| kernel.agent()) else { return };
+        let Some(id) = self.update(ino, |pages| pages.inherit_lowering(process)) else { return };
+        let exit = agent.wait_for_exit(process);
+        let call = async move {
+            exit.await;
+            Ok(())
+        };
+        self.follow_lowering(ino, id, Box::pin(call));
+    }
+
+    fn follow_lowering(self: &Arc<Self>, ino: u64, id: u64, call: Call<()>) {
+        let cache = self.clone();
+        task::spawn(async move {
+            let result = call.await;
+            cache.update(ino, |pages| {
+                if let Some(process) = pages.end_lowering(id, result, now()) {
+                    cache.notes.remove::<kinds::Lowering>((ino, process.into()));
+                }
+            });
+        });
+    }
+
+    /// Runs the work of a request that holds the inode's lock and writes nothing. Meanwhile the agent needs no lock.
+    pub async fn holding_lock<F: Future>(self: &Arc<Self>, ino: u64, work: impl FnOnce() -> F) -> F::Output {
+        let holder = LockHolder { token: self.lock_holders_count.fetch_add(1, Relaxed), request: request::id() };
+        self.update(ino, |pages| pages.hold_lock(holder));
+        let forget = |pages: &mut Pages| pages.kept.lock_holder.take_if(|current| *current == holder);
+        let _held = DropGuard(|| _ = self.update(ino, forget));
+        let output = work().await;
+        self.run(ino, |pages, _, _| pages.release_lock(holder)).await;
+        output
+    }
+
+    /// A request gets its reply before its work has ended, so the kernel releases the lock.
+    pub fn abandon_lock(&self, ino: u64, request: u64) {
+        self.update(ino, |pages| pages.kept.lock_holder.take_if(|holder| holder.request == Some(request)));
+    }
+}
+
+/// The kernel must not cache the attributes in these replies.
+impl<M: MetaApi> Vfs<M> {
+    /// The reply to the lookup by which the agent reaches a file. It changes no size.
+    #[doc(hidden)]
+    pub async fn lookup_for_agent(&self, ino: u64) -> Result<pb::Attr, ClientError> {
+        let attr = self.fresh_attr(&Caller::ROOT, ino).await?;
+        if !self.pages.show_closed(&attr) {
+            self.kernel().inspect(|kernel| kernel.drop_attr(ino));
+        }
+        Ok(attr)
+    }
+
+    /// The reply to `AgentFile::stat`.
+    #[doc(hidden)]
+    pub async fn getattr_for_agent(&self, process: u32, ino: u64) -> Result<pb::Attr, ClientError> {
+        let mut attr = self.fresh_attr(&Caller::ROOT, ino).await?;
+        let reply = |pages: &mut Pages, known, _| {
+            let size = pages.reply_to_agent(process, known)?;
+            self.notes.put((ino, process.into()), &kinds::Lowering { size });
+            Some(size)
+        };
+        match self.pages.with(ino, reply).flatten() {
+            Some(size) => attr.size = size,
+            None => _ = self.kernel().inspect(|kernel| kernel.drop_attr(ino)),
+        }
+        Ok(attr)
+    }
+
+    /// The work of `AgentFile::lock`. Returns when the lock is no longer needed.
+    #[doc(hidden)]
+    pub async fn lock_for_agent(&self, ino: u64) {
+        self.pages.holding_lock(ino, || self.pages.refresh(ino)).await;
+    }
+}

@@ -1,0 +1,148 @@
+//! Reads that fill the kernel's pages, and writes. `state/transfers.rs` has their rules.
+
+use super::state::{Fill, Hold, Next, ShortRead};
+use super::{DropGuard, PageCache, Pages, Route, Write, page_bytes};
+use bytes::Bytes;
+use futures::future::join_all;
+use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
+use holdfast_data::OpenFile;
+use holdfast_meta::MetaApi;
+use holdfast_notes::request;
+use holdfast_proto::FsErrno;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// A drop that takes longer without a fill waits for the write's own last page.
+const DROP_TIMEOUT: Duration = Duration::from_millis(100);
+
+impl<M: MetaApi> PageCache<M> {
+    /// Reads for the kernel's pages.
+    ///
+    /// # Errors
+    /// As `Data::read`. EIO: `ShortRead::Refuse`.
+    pub async fn fill(self: &Arc<Self>, file: &OpenFile, fill: Fill) -> Result<Vec<Bytes>, ClientError> {
+        let ino = file.ino;
+        let offset = fill.range.start;
+        let len = fill.range.end - offset;
+        self.with(ino, |pages, _, _| pages.begin_fill(&fill));
+        let _open = DropGuard(|| _ = self.with(ino, |pages, _, _| pages.end_fill(&fill)));
+        let mut hold = Hold::default();
+        let pieces = loop {
+            let pieces = self.data.read(file, offset, len as u32).await?;
+            let end = offset + pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
+            if end == fill.range.end {
+                break pieces;
+            }
+            let decide = |pages: &mut Pages, known, now| {
+                let holds_count = pages.holds_count();
+                let next = pages.hold_short_fill(&fill, end, &mut hold, known, now);
+                if pages.holds_count() != holds_count {
+                    self.changed.notify_waiters();
+                }
+                next
+            };
+            match self.run(ino, decide).await {
+                Some(ShortRead::ReadAgain) => {}
+                Some(ShortRead::Answer) | None => break pieces,
+                Some(ShortRead::Refuse) => {
+                    tracing::warn!(
+                        ino,
+                        "a read at the new end of a shortened file fails: the kernel keeps the old size"
+                    );
+                    return Err(FsErrno::Io.into());
+                }
+            }
+        };
+        self.record_pages(ino, &fill.range, &pieces);
+        Ok(pieces)
+    }
+
+    /// Returns when a read of `Route::Direct` may get its reply.
+    pub async fn end_direct_read(self: &Arc<Self>, ino: u64) {
+        self.run(ino, |pages, _, now| pages.end_direct_read(now)).await;
+    }
+
+    /// Commits what a mapping has changed, if munmap(2) may be waiting for it.
+    pub async fn commit_mapped(&self, file: &OpenFile, range: &Range<u64>) {
+        let is_one_page = range.end - range.start <= page_bytes();
+        if self.with(file.ino, |pages, _, now| pages.begin_write_back(range.start, is_one_page, now)) == Some(true) {
+            self.data.flush_together(file).await;
+        }
+        self.with(file.ino, |pages, _, now| pages.end_write_back(range.end, now));
+    }
+
+    /// Whether the kernel may take this offset for the end of a file that another client has shortened.
+    pub fn may_be_old_end(&self, ino: u64, offset: u64) -> bool {
+        self.with(ino, |pages, known, _| offset > known.size && pages.may_be_long(known)) == Some(true)
+    }
+
+    /// Counts a write while the result lives.
+    pub fn writing<'a>(&'a self, ino: u64, write: &'a Write) -> DropGuard<impl FnMut() + use<'a, M>> {
+        self.update(ino, |pages| pages.begin_write(write));
+        DropGuard(move || _ = self.with(ino, |pages, _, _| pages.end_write(write)))
+    }
+
+    /// `data` has the bytes of a write at `place`. Returns when the kernel may get the reply.
+    pub async fn wrote(self: &Arc<Self>, ino: u64, write: &Write, place: u64) {
+        let is_repeated = request::is_repeated();
+        let stale = self.run(ino, |pages, _, _| pages.stale_after_write(write, place, is_repeated)).await;
+        if let Some(stale) = stale.filter(|stale| !stale.range.is_empty())
+            && Box::pin(self.drop_written(ino, write.route, &stale.range)).await == Some(true)
+        {
+            self.update(ino, |pages| pages.dropped(&stale.range, stale.fills_count));
+        }
+        self.with(ino, |pages, known, _| pages.wrote(write, place, known));
+    }
+
+    /// Returns whether all pages of the range are gone. Those that stay have no old bytes: the pages of held fills, and
+    /// the write's last page if the kernel keeps it locked.
+    async fn drop_written(self: &Arc<Self>, ino: u64, route: Route, stale: &Range<u64>) -> Option<bool> {
+        loop {
+            let begin = |pages: &mut Pages, _, _| (pages.begin_range_drops(stale), pages.holds_count());
+            let (parts, holds_count) = self.with(ino, begin)?;
+            let dropped = self.start_drops(ino, &parts)?;
+            let new_hold =
+                self.run(
+                    ino,
+                    |pages, _, _| {
+                        if pages.holds_count() == holds_count { Next::Wait(None) } else { Next::Done(()) }
+                    },
+                );
+            tokio::select! {
+                biased;
+                _ = dropped => return Some(parts.first() == Some(stale)),
+                _ = new_hold => {}
+                () = self.wait_without_fill(ino, &parts), if route == Route::Pages => return Some(false),
+            }
+        }
+    }
+
+    /// The drops end also if their caller stops waiting.
+    fn start_drops(self: &Arc<Self>, ino: u64, parts: &[Range<u64>]) -> Option<impl Future + use<M>> {
+        let kernel = self.kernel.get()?;
+        let start = |part: &Range<u64>| {
+            let (done, dropped) = oneshot::channel();
+            kernel.drop_pages(ino, part.start, u32::try_from(part.end - part.start).unwrap_or(0), done);
+            dropped
+        };
+        let drops = join_all(parts.iter().map(start));
+        let cache = self.clone();
+        Some(task::spawn(async move {
+            drops.await;
+            cache.with(ino, |pages, _, _| pages.end_range_drops());
+        }))
+    }
+
+    async fn wait_without_fill(&self, ino: u64, parts: &[Range<u64>]) {
+        loop {
+            let is_filling = self.with(ino, |pages, _, _| parts.iter().any(|part| pages.is_filling(part)));
+            tokio::time::sleep(DROP_TIMEOUT).await;
+            if is_filling != Some(true) {
+                return;
+            }
+        }
+    }
+}

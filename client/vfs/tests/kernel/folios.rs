@@ -1,0 +1,41 @@
+//! Two machines lock different pages of one folio, and change them through mappings.
+
+use crate::calls::{File, Lock, Read};
+use crate::inode::Linux;
+use crate::server::{Cell, PAGE, Thread, bytes_of};
+use crate::{PACES, dice, run_seeds, start_machines_with};
+use holdfast_proto::pb::LockMode;
+
+const TURNS: Cell = 5;
+
+async fn run() {
+    let machines = start_machines_with(2, &[Linux::V7_4], PACES).await;
+    let open = async |machine: usize, flags| {
+        File::open(&machines[machine], Thread { number: 100 * machine as u32 + 1, is_hidden: false }, flags).await
+    };
+    let first = open(0, libc::O_RDWR).await;
+    first.write(Some(0), &[1; 2 * PAGE], false).await;
+    first.close().await;
+    let count = async |machine: usize| {
+        let reader = open(machine, libc::O_RDONLY).await;
+        reader.read(Read::Plain, 0..2 * PAGE).await;
+        let file = open(machine, libc::O_RDWR).await;
+        let at = machine * PAGE;
+        let page = bytes_of(at)..=bytes_of(at + PAGE) - 1;
+        for turn in 1..=TURNS {
+            file.lock(Lock::Fcntl, LockMode::Exclusive, &page).await;
+            let cells = file.read(Read::Mapped, 0..2 * PAGE).await.expect("reads");
+            assert_eq!(cells[at], turn, "a lost store");
+            file.store(at, turn + 1).await.expect("stores");
+            dice::sleep(dice::pick(&[0, 20, 400])).await;
+            file.fsync().await;
+            file.lock(Lock::Fcntl, LockMode::Unlock, &page).await;
+        }
+    };
+    tokio::join!(count(0), count(1));
+}
+
+#[test]
+fn a_store_into_a_large_folio_overwrites_no_page_of_another_machine() {
+    run_seeds(|| Box::pin(run()), 100);
+}
