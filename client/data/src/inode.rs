@@ -77,6 +77,8 @@ pub struct State {
     pub withdrawal: Withdrawal,
     /// Data version of `size` and `maps`.
     pub version: u64,
+    /// The file's ctime when this mount learnt of that version.
+    pub version_ctime: pb::TimeSpec,
     /// Since this data version, nobody but this mount has changed the data.
     pub own_since: u64,
     /// Newer attributes have overtaken the answer to a commit. Only that answer tells whose change they show.
@@ -125,6 +127,7 @@ impl State {
             late: None,
             withdrawal: Withdrawal::default(),
             version: 0,
+            version_ctime: pb::TimeSpec::default(),
             own_since: 0,
             overtaken: None,
             maps: BTreeMap::new(),
@@ -199,6 +202,7 @@ impl State {
             let State { version, own_since, .. } = *self;
             self.overtaken = (!self.in_commit.is_empty()).then_some(Before { version, own_since });
             self.write_time.observe(attr);
+            self.version_ctime = attr.ctime.unwrap_or_default();
             (self.version, self.own_since) = (attr.data_version, attr.data_version);
             self.forget_slices();
             self.size = attr.size;
@@ -236,6 +240,7 @@ impl State {
             return self.observe(attr);
         }
         self.version = attr.data_version;
+        self.version_ctime = attr.ctime.unwrap_or_default();
         let old_size = std::mem::replace(&mut self.size, attr.size);
         self.added_bytes += slices.iter().map(bytes_of).sum::<usize>();
         if self.added_bytes > ADDED_BYTES_MAX {

@@ -5,6 +5,7 @@
 
 use super::Data;
 use super::inode::{Inode, State};
+use super::write_time::later;
 use futures::future::join_all;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
@@ -17,7 +18,9 @@ use tokio::time::Instant;
 impl<M: MetaApi> Data<M> {
     /// The condition for data whose writer goes now.
     pub(super) fn late_from_now(&self, state: &State) -> Late {
-        Late { version: state.version, since: Some(self.meta.time_at(std::time::Instant::now())) }
+        // The estimate of the cluster's clock may be behind a change that this mount knows already.
+        let since = later(self.meta.time_at(std::time::Instant::now()), state.version_ctime);
+        Late { version: state.version, since: Some(since) }
     }
 
     /// The writer of the file will not wait for its data. Returns when the last unconditional commit expires.
@@ -28,8 +31,10 @@ impl<M: MetaApi> Data<M> {
                 return None;
             }
             state.late = (!state.dirty.is_empty()).then(|| self.late_from_now(state));
-            // The cluster cannot make these conditional.
-            state.times = None;
+            // The cluster cannot make these conditional. The program that has set them may be alive.
+            if state.times.take().is_some() {
+                state.times_refused = Some(FsErrno::Io.into());
+            }
             std::mem::take(&mut state.withdrawal).withdraw()
         })
     }

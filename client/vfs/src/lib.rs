@@ -24,6 +24,8 @@ pub mod internal;
 #[doc(hidden)]
 pub mod interrupt;
 mod kernel;
+#[cfg(test)]
+mod late_test;
 #[doc(hidden)]
 pub mod linux;
 #[cfg(test)]
