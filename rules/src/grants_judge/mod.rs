@@ -173,15 +173,15 @@ fn seeds(usual_count: u64) -> std::ops::Range<u64> {
 }
 
 fn judge(guard: Guard, seeds: std::ops::Range<u64>) {
-    let mut answered = BTreeSet::new();
-    for seed in seeds.clone() {
+    let run = |seed| {
         println!("HOLDFAST_SEED={seed}");
         let mut trial = Trial::new(seed, guard);
         if let Err(why) = trial.run() {
             panic!("HOLDFAST_SEED={seed}: {why}");
         }
-        answered.append(&mut trial.answered);
-    }
+        trial.answered
+    };
+    let mut answered: BTreeSet<_> = seeds.clone().flat_map(run).collect();
     if seeds.end - seeds.start < SEEDS {
         return;
     }
@@ -190,6 +190,12 @@ fn judge(guard: Guard, seeds: std::ops::Range<u64>) {
     let ops = requests::blank_ops();
     wanted.extend(ops.iter().filter(|op| matches!(op_sender(op), Sender::User | Sender::Session)).map(op_name));
     wanted.extend(requests::blank_asks().iter().map(ask_name));
+    // Each new kind of request shifts all draws, and a rare success may then come some seeds later.
+    for seed in seeds.end..seeds.end + 2 * SEEDS {
+        if !wanted.is_subset(&answered) {
+            answered.extend(run(seed));
+        }
+    }
     let missing: Vec<_> = wanted.difference(&answered).collect();
     assert!(missing.is_empty(), "these requests have never succeeded: {missing:?}");
 }
