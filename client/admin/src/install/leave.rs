@@ -8,7 +8,10 @@ use crate::{Operator, authority, machines, time};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb::MachineChange;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
+const REVOCATION_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(500);
 /// The directories with what was put aside have this name, and a time.
 const ASIDE: &str = "left-";
 /// The operator's own files stay, such as the keys of volumes.
@@ -91,7 +94,16 @@ async fn revoke_own_key(layout: &Layout) -> Result<bool, ClientError> {
     if recorded_key(&config, &authority::read(&layout.certificate_file()?)?).await?.is_none() {
         return Ok(false);
     }
-    machines::change(&config, machines::own_op(MachineChange::Leave)).await.map(|()| true)
+    machines::change(&config, machines::own_op(MachineChange::Leave)).await?;
+    // The leader revokes the key a few seconds after its reply.
+    let began = Instant::now();
+    while leader(&config).await.is_ok() {
+        if began.elapsed() > REVOCATION_TIMEOUT {
+            return Ok(false);
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(true)
 }
 
 /// Moves entries into a subdirectory, because `dir` may be a filesystem of its own.

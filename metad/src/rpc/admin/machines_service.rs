@@ -63,11 +63,7 @@ impl Machines for TrustServer {
                     self.check_no_member(&op.identity, &key.key_id).await?;
                 }
             }
-            MachineChange::Leave => {
-                self.check_no_member(&op.identity, &op.key_id).await?;
-                // `change` would cut the connection before the reply.
-                return self.0.change_access(&who, Op::ChangeMachine(op)).await;
-            }
+            MachineChange::Leave => self.check_no_member(&op.identity, &op.key_id).await?,
             _ => {}
         }
         self.change(&who, Op::ChangeMachine(op)).await

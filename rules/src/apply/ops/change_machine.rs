@@ -14,6 +14,8 @@ const MACHINES_MAX: usize = 16_384;
 /// Of one machine.
 const KEYS_MAX: usize = 64;
 const CERTIFICATE_BYTES_MAX: usize = 2048;
+/// A revocation cuts the connection of the machine that leaves, so its reply needs a head start.
+const LEAVE_DELAY_S: i64 = 3;
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ChangeMachineOp) -> Ruling<pb::Empty> {
     let names_key = !matches!(op.change(), MachineChange::Revoke | MachineChange::Expire);
@@ -29,7 +31,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ChangeMachineOp) 
     let old = machine_record::of(txn, &op.identity)?;
     let mut machine = old.clone();
     let revoked = change(&mut machine, op, cx.now.sec)?;
-    if machine == old && revoked.is_empty() {
+    if machine == old {
         return Ok(pb::Empty {});
     }
     // A recorded key can always be revoked. So the limit of revocations applies when a key is first seen.
@@ -71,14 +73,16 @@ fn change(machine: &mut pb::Machine, op: &pb::ChangeMachineOp, now: i64) -> Resu
         (MachineChange::Invite, Some(_)) | (MachineChange::Confirm, None) => {}
         (MachineChange::Confirm, Some(key)) if has_expired(key, now) => return Err(FsErrno::Perm),
         (MachineChange::Confirm, Some(key)) => *key = plain,
-        (MachineChange::RequestRenewal | MachineChange::Renew, None) => return Err(FsErrno::NoEnt),
+        (MachineChange::RequestRenewal | MachineChange::Renew | MachineChange::Leave, None) => {
+            return Err(FsErrno::NoEnt);
+        }
         (MachineChange::RequestRenewal | MachineChange::Renew, Some(key)) => {
             key.certificate = op.certificate.clone();
             key.is_renewed = op.change() == MachineChange::Renew;
         }
-        (MachineChange::Leave, _) => {
-            machine.keys.retain(|key| key.key_id != op.key_id);
-            return Ok(vec![plain.key_id]);
+        (MachineChange::Leave, Some(key)) => {
+            let soon = now.saturating_add(LEAVE_DELAY_S);
+            key.expires = if key.expires == 0 { soon } else { key.expires.min(soon) };
         }
         (MachineChange::Expire, _) => {
             return Ok(machine.keys.extract_if(.., |key| has_expired(key, now)).map(|key| key.key_id).collect());
@@ -99,7 +103,7 @@ mod tests {
     use super::*;
     use crate::apply::test_fs::TestFs;
     use crate::store::KvCommit;
-    use MachineChange::{Confirm, Expire, Invite, RequestRenewal, Revoke};
+    use MachineChange::{Confirm, Expire, Invite, Leave, RequestRenewal, Revoke};
 
     /// Each operation takes a second here, and an invitation lasts three.
     fn send(fs: &mut TestFs, change: MachineChange, identity: &str, key: &str) -> Result<(), FsErrno> {
@@ -129,6 +133,17 @@ mod tests {
         assert_eq!(send(&mut fs, RequestRenewal, "client/x", "c"), Err(FsErrno::NoEnt));
         assert_eq!(send(&mut fs, Expire, "client/x", ""), Ok(()));
         assert_eq!(refused(&fs, "client/x"), ["b"]);
+    }
+
+    #[test]
+    fn the_key_of_a_machine_that_leaves_outlasts_the_reply() {
+        let mut fs = TestFs::new();
+        for change in [Invite, Confirm, Leave, Leave, Expire] {
+            assert_eq!(send(&mut fs, change, "node/x", "a"), Ok(()));
+        }
+        assert!(refused(&fs, "node/x").is_empty());
+        assert_eq!(send(&mut fs, Expire, "node/x", ""), Ok(()));
+        assert_eq!(refused(&fs, "node/x"), ["a"]);
     }
 
     #[test]
