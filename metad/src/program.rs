@@ -1,6 +1,7 @@
 //! metad: reads the settings, sets up logging, and runs one node. Exit codes: 0 stopped in order, 1 failure, 2 usage.
 
-use crate::config::LogFormat;
+use crate::certificates::Certificates;
+use crate::config::{Config, LogFormat};
 use crate::error::MetadError;
 use crate::settings::{AllFlags, Settings};
 use clap::{CommandFactory, Parser};
@@ -39,10 +40,24 @@ fn keep_to_ourselves() {
     }
 }
 
+fn install_tls() -> Result<(), MetadError> {
+    let installed = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    installed.map_err(|_| MetadError::Tls("a provider is installed already".to_owned()))
+}
+
+/// The settings have read the sealing key already. The data directory is left alone.
+fn check_files(config: &Config) -> Result<(), MetadError> {
+    install_tls()?;
+    config.tls.as_ref().map(Certificates::open).transpose().map(drop)
+}
+
 fn run(flags: AllFlags) -> Result<(), MetadError> {
     if let Some(dir) = &flags.released.manual {
         let written = manual::write(AllFlags::command(), dir);
         return written.map_err(|source| MetadError::Start { what: "writing of the manual", source });
+    }
+    if flags.check_config {
+        return check_files(&Settings::load(flags)?.config);
     }
     let (recover, confirmed) = (flags.released.recover, flags.released.yes);
     if !recover {
@@ -58,9 +73,7 @@ fn run(flags: AllFlags) -> Result<(), MetadError> {
     crate::priority::raise();
     keep_to_ourselves();
     holdfast_daemon::resources::allow_all_descriptors();
-    if rustls::crypto::aws_lc_rs::default_provider().install_default().is_err() {
-        return Err(MetadError::Tls("a provider is installed already".to_owned()));
-    }
+    install_tls()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(config.rpc_threads)
         .thread_name("rpc")

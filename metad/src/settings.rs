@@ -24,6 +24,9 @@ pub struct AllFlags {
     /// A cluster of one keeps its second node a learner until a third has joined
     #[arg(long)]
     pub grow_in_pairs: bool,
+    /// Read the settings, the certificates and the keys, and exit. It is safe beside a running node
+    #[arg(long)]
+    pub check_config: bool,
 }
 
 #[derive(Clone, Debug)]

@@ -24,10 +24,12 @@ use volume::Examiner;
 const CLOCK_OFFSET_MAX_MS: i64 = 1000;
 const BUCKETS_AT_ONCE: usize = 16;
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Report {
     pub findings: Vec<Finding>,
     pub not_checked: Vec<NotChecked>,
+    /// The volumes that were examined.
+    pub volumes: Vec<pb::VolumeSettings>,
 }
 
 impl Report {
@@ -95,6 +97,7 @@ async fn with_leader(
     let mut recorded = findings::all(views, &volumes, now.unsigned_abs());
     recorded.retain(|finding| !is_probed(finding));
     report.add(probed);
+    report.volumes = volumes.into_iter().filter_map(|status| status.settings).collect();
     report.findings.extend(recorded);
     for Finding { remedy, .. } in &mut report.findings {
         if !is_admin && remedy.commands.iter().any(|command| matches!(command, Command::Admin(_))) {

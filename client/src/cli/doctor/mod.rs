@@ -2,6 +2,7 @@
 //! nothing is wrong only if it has checked everything.
 
 mod machine;
+mod next_start;
 mod notify;
 mod remedies;
 mod units;
@@ -89,12 +90,18 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     // The units come first, because a stopped one explains many other findings.
     let mut report = units::examine();
     let config = machine::configuration(&args.cluster, &mut report);
+    let mut own_volumes = Vec::new();
     if let Some(config) = &config {
         let key = holdfast_daemon::environment::variable("HOLDFAST_BACKUP_KEY").map(PathBuf::from);
         let mut found = block_on(async { Ok(holdfast_admin::doctor::examine(config, key.as_deref()).await) })?;
         remedies::adapt(&mut found.findings, &args.cluster, config);
+        // A URL may name another cluster than the units use.
+        if args.cluster.meta.as_ref().is_none_or(|meta| !meta.contains(':')) {
+            own_volumes = std::mem::take(&mut found.volumes);
+        }
         report.add(found);
     }
+    next_start::examine(&own_volumes, &mut report);
     machine::examine_mounts(&mut report);
     report.findings.sort_by_key(|finding| finding.severity);
 

@@ -1,19 +1,18 @@
 //! Asks systemd whether the units of this installation run, and will start at the next boot. A unit that is both
 //! disabled and stopped counts as removed, except that of a configured node.
 
-use crate::cli::mount::line::Line;
 use holdfast_admin::doctor::Report;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::findings::{Command, Finding, Kind, NotChecked, Remedy, Severity, quote};
-use holdfast_daemon::{env_file, machine};
+use holdfast_daemon::machine;
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::path::Path;
 
 pub const TIMER: &str = "holdfast-doctor.timer";
-const NODE: &str = "metad.service";
+pub const NODE_CONFIG: &str = "/etc/holdfast/metad.toml";
+pub const NODE: &str = "metad.service";
 const UPKEEP: &str = "holdfast-upkeep.service";
-const MOUNT: &str = "holdfast@";
+pub const MOUNT: &str = "holdfast@";
 const BACKUP: &str = "holdfast-backup@";
 const TEMPLATES: [&str; 5] = [MOUNT, BACKUP, "holdfast-gateway@", "holdfast-webdav@", "holdfast-cache@"];
 const WANTED: [&str; 2] = ["/etc/systemd/system/multi-user.target.wants", "/etc/systemd/system/timers.target.wants"];
@@ -25,7 +24,7 @@ pub fn has_systemd() -> bool {
 }
 
 pub fn is_node() -> bool {
-    has_systemd() && Path::new("/etc/holdfast/metad.toml").exists()
+    has_systemd() && Path::new(NODE_CONFIG).exists()
 }
 
 /// Returns the output.
@@ -87,21 +86,8 @@ impl<'a> Unit<'a> {
     }
 }
 
-/// A mount that runs does not show that its options have become wrong since its start.
-fn wrong_options(unit: &str) -> Option<Finding> {
-    let volume = unit.strip_prefix(MOUNT)?.strip_suffix(".service")?;
-    let path = format!("/etc/holdfast/{volume}.env");
-    let settings: Vec<_> = env_file::parse(&std::fs::read_to_string(&path).ok()?).flatten().collect();
-    let options = &env_file::value_of(&settings, "HOLDFAST_MOUNT_OPTIONS")?.value;
-    let arguments = [volume, "/mnt", "-o", options].map(OsString::from);
-    let error = Line::of(&arguments).and_then(|line| line.parse()).err()?;
-    let problem = format!("the unit {unit} cannot start with its options ({error})");
-    let remedy = format!("correct HOLDFAST_MOUNT_OPTIONS in {path}");
-    Some(Finding::new(Kind::UnitOptions, Severity::AvailabilityAtRisk, problem, remedy).about(unit))
-}
-
 /// The units that the boot asks for, also masked and missing ones.
-fn wanted() -> BTreeSet<String> {
+pub fn wanted() -> BTreeSet<String> {
     let names = WANTED.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
     let names = names.filter_map(|entry| entry.file_name().into_string().ok());
     let is_timer = |name: &str| name.starts_with("holdfast-") && name.ends_with(".timer");
@@ -127,7 +113,6 @@ pub fn examine() -> Report {
     for unit in shown.split_terminator("\n\n").map(Unit).filter(|unit| seen.insert(unit.get("Id"))) {
         report.findings.extend(unit.finding(wanted.contains(unit.get("Id"))));
     }
-    report.findings.extend(wanted.iter().filter_map(|unit| wrong_options(unit)));
     // The start of a mount waits for the node, so the node's remedy must come first.
     if let Some(at) = report.findings.iter().position(|it| it.subject == NODE) {
         let worst = report.findings.iter().map(|finding| finding.severity).min();
