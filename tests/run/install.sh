@@ -6,7 +6,7 @@ export DEBIAN_FRONTEND=noninteractive
 
 missing=()
 for pair in fusermount3:fuse3 sqlite3:sqlite3 rsync:rsync git:git cc:build-essential make:make cmake:cmake \
-  openssl:openssl pgrep:procps curl:curl litmus:litmus fio:fio chromium:chromium \
+  openssl:openssl pgrep:procps curl:curl litmus:litmus fio:fio chromium:chromium jq:jq \
   setfattr:attr setfacl:acl setcap:libcap2-bin vim.tiny:vim-tiny shellcheck:shellcheck psql:postgresql mkfs.ext4:e2fsprogs \
   flock:util-linux xz:xz-utils strace:strace ip:iproute2 nft:nftables promtool:prometheus debootstrap:debootstrap \
   systemd-nspawn:systemd-container /usr/bin/time:time eu-stack:elfutils /usr/sbin/apache2:apache2-bin \

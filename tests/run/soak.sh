@@ -69,6 +69,7 @@ machines tests/suites/machines.sh long
 subnet tests/suites/machines.sh subnet
 pauses tests/suites/machines.sh pauses
 years HOLDFAST_SEED=$round HOLDFAST_ROUNDS=2 tests/suites/machines.sh years
+judge for i in 1 2 3; do HOLDFAST_SEED=\$(($round * 3 + i)) tests/suites/machines.sh judge || exit; done
 release tests/suites/machines.sh release
 real-stores tests/suites/stores.sh
 keys tests/suites/keys.sh

@@ -6,14 +6,15 @@
 #
 #   tests/suites/machines.sh [short|long|install|RUN...]     default: short. Each begins with the installation
 #   tests/suites/machines.sh init       installs by `init`, `invite` and `join` instead, and loses machines
+#   tests/suites/machines.sh judge      compares what they and `doctor` say with the facts (machines/judge/run.sh)
 #   tests/suites/machines.sh release    installs the release before, and upgrades it under load
 #   tests/suites/machines.sh subnet     moves all nodes to new addresses under load
 #   tests/suites/machines.sh years      the manual's procedures in a random order (tests/suites/machines/years.sh)
 #   PACKAGE=FILE.deb tests/suites/machines.sh     installs this package, not one of the debug build
 #   KEEP=1 tests/suites/machines.sh     leaves the machines running; tests/suites/machines/lib.sh says how to enter them
 #
-# Needs root and debootstrap, systemd-container, iproute2. The first run builds the machines' image (a minute). Ends
-# with "N passed, N failed".
+# Needs root and debootstrap, systemd-container, iproute2; the judge also curl, jq and zstd. The first run builds the
+# machines' image (a minute). Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 . "$root/tests/suites/machines/lib.sh"
 . "$root/tests/suites/machines/hand_over.sh"
@@ -24,6 +25,7 @@
 . "$root/tests/suites/machines/subnet.sh"
 . "$root/tests/suites/machines/years.sh"
 . "$root/tests/suites/machines/years_replica.sh"
+for part in "$root"/tests/suites/machines/judge/*.sh; do . "$part"; done
 mount=/mnt/myvolume
 nodes=(meta1 meta2 meta3)
 clients=(client1 client2)
@@ -404,7 +406,7 @@ cluster_verified() { inside client1 holdfast cluster verify; }
 remove_all
 [ -n "${KEEP:-}" ] || trap remove_all EXIT
 build_image && build_network || die "no machines: see $machines_image.log"
-[ "${runs[0]}" = init ] || run_install
+[[ ${runs[0]} = init || ${runs[0]} = judge ]] || run_install
 for run in "${runs[@]}"; do
   case $run in
     install) ;;

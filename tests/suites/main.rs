@@ -58,6 +58,13 @@ fn machines() {
     run("tests/suites/machines.sh init");
 }
 
+/// A few of the judge's steps. The soak draws all of them.
+#[test]
+fn operator_judge() {
+    let steps = "revoke backup_key emptied_bucket disabled_unit";
+    run(&format!("MACHINES_SET=judge DNS_DELAY=0 HOLDFAST_SEED=1 STEPS='{steps}' tests/suites/machines.sh judge"));
+}
+
 #[test]
 fn python_package() {
     run("TIMEOUT=600 tests/suites/python.sh");

@@ -8,12 +8,12 @@
 #   tests/suites/machines/lib.sh remove_all
 #
 # All changes of the machines are below target/machines. All clones of this repository share the image in
-# ~/.cache/holdfast.
+# ~/.cache/holdfast. With MACHINES_SET=NAME, a run has machines of its own below target/machines-NAME.
 set -uo pipefail
 machines_root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../.." && pwd)
-machines=$machines_root/target/machines
+machines=$machines_root/target/machines${MACHINES_SET:+-$MACHINES_SET}
 # Prefix of namespaces and control groups: their names are global, so each clone needs another one.
-machines_tag=hf$(cksum <<<"$machines_root" | head -c 5)
+machines_tag=hf$(cksum <<<"$machines_root${MACHINES_SET:-}" | head -c 5)
 machines_net=10.213.79
 machines_net6=fd00:213:79:
 # Seconds until the name server answers.
