@@ -77,7 +77,10 @@ pub fn destroy<'a>(
             status.sessions.iter().find(|other| other.host != host() && other.mountpoint.starts_with('/'))
         {
             let host = &other.host;
-            return refuse(format!("nothing was changed: {host} mounts it: run `holdfast detach {name}` there first"));
+            return refuse(format!(
+                "nothing was changed: {host} mounts it: run `holdfast detach {name}` there first; if that machine is \
+                 gone, wait a minute"
+            ));
         }
         let destruction = Destruction::plan(config, name, None, false).await?.with_backups();
         let question = format!("delete volume {name} for good, with {} files and its backups?", destruction.files);
