@@ -103,12 +103,8 @@ bucket_shows() {
 }
 
 keeps_its_secrets() {
-  if [ -z "${backup_keys[$1]:-}" ]; then
-    # This also proves that the search works.
-    bucket_shows "$1" "$name_marker" || verdict "volume $1 has no backup key, but no name is readable" || return 1
-  else
-    ! bucket_shows "$1" "$name_marker" || verdict "volume $1 has a backup key, but names are readable" || return 1
-  fi
+  [ -z "${backup_keys[$1]:-}" ] || ! bucket_shows "$1" "$name_marker" ||
+    verdict "volume $1 has a backup key, but names are readable" || return 1
   [ -z "${data_keys[$1]:-}" ] || ! bucket_shows "$1" "$content_marker" ||
     verdict "volume $1 is encrypted, but contents are readable"
 }
@@ -119,8 +115,11 @@ has_newer_backup() { [ -n "$(find "$objects/backup-$1" -type f -newer "$machines
 is_protected() {
   sync_files meta1 "$1" || return 1
   within 150 has_newer_backup "$1" || verdict "the changes of volume $1 are not backed up" || return 1
+  eventually copy_bucket && keeps_its_secrets "$1" || return 1
   eventually restores_on_spare "$1" || verdict "an empty machine cannot restore the files of volume $1" || return 1
-  keeps_its_secrets "$1"
+  # The copy now has the new files. Without a key their names must be found, which proves that the search works.
+  keeps_its_secrets "$1" || return 1
+  [ -n "${backup_keys[$1]:-}" ] || bucket_shows "$1" "$name_marker" || verdict "no name of volume $1 is readable"
 }
 
 # keep_certificate MACHINE: copies its files to the spare machine, where no command removes them.

@@ -77,9 +77,8 @@ step_remove_volume() {
 }
 
 # The store disables its key. The new one comes in the environment, or in a file as a spreadsheet saves it.
-step_store_keys() {
-  local old new=HOLDFASTTESTACCESS$step_number source volume
-  draw source environment spreadsheet
+replace_store_keys() {
+  local source=$1 old new=HOLDFASTTESTACCESS$step_number volume
   old=$(grep -o 'HOLDFASTTESTACCESS[0-9]*' <<<"$s3_key")
   s3_key=${s3_key/$old/$new}
   echo "$old" >>"$machines/objects.disabled"
@@ -92,6 +91,8 @@ step_store_keys() {
     esac && sync_files client1 "$volume" && is_protected "$volume" || return 1
   done
 }
+step_store_keys() { replace_store_keys environment; }
+step_spreadsheet_keys() { replace_store_keys spreadsheet; }
 
 # ---- machines --------------------------------------------------------------------------------------------------------
 
