@@ -341,6 +341,10 @@ impl File {
             len += part.len();
             pause().await;
         }
+        let delay = inode.state.lock().write_delay;
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
         let sent: Vec<_> = inode.state.lock().unsent.values().copied().collect();
         inode.server.write(self.thread, self.fh, Route::Pages, start, self.access.appends, &sent).await;
         inode.state.lock().unsent.clear();

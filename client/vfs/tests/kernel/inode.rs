@@ -51,6 +51,8 @@ pub struct State {
     pub files_count: u32,
     /// A reader may sleep between the read of its page and its look at the size (`filemap_read_folio`).
     pub stalls_readers: bool,
+    /// A write's request waits so long in the kernel's queue.
+    pub write_delay: Duration,
     /// What /proc shows of each thread.
     pub system_calls: BTreeMap<u32, SystemCall>,
     pub agents_count: u32,

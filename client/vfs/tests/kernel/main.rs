@@ -213,8 +213,8 @@ fn each_planted_bug_is_found() {
         assert_found("no_seed_reads_wrong_bytes", bug, symptoms);
     }
     assert_found("a_follower_of_a_local_log", Bug::NeedlessDrop, wrong);
-    assert_found("a_reader_beside_unlocked_appends", Bug::UnvoidedReply, wrong);
-    assert_found("a_request_that_overtakes", Bug::UnlockedLowering, &["a lost write"]);
+    assert_found("a_stat_that_gives_up", Bug::UnvoidedReply, &["a lost write"]);
+    assert_found("a_stat_that_gives_up", Bug::UnlockedLowering, &["a lost write"]);
 }
 
 #[cfg(feature = "faults")]

@@ -133,8 +133,9 @@ async fn write_beside_readers() {
 }
 
 /// The kernel clears the tail of the page for a reader, while a write without a lock refers to that page.
-async fn write_beside_an_opener() {
+async fn write_beside_an_opener(write_delay: Duration) {
     let (machines, readers) = start().await;
+    machines[1].state.lock().write_delay = write_delay;
     let writer = File::open(&machines[1], thread(100), libc::O_RDWR).await;
     setattr(&machines[0], thread(1), Some(NEW_END)).await;
     let open = async {
@@ -189,7 +190,12 @@ fn a_reader_that_lowers_the_size_clears_no_write() {
 
 #[test]
 fn a_request_that_overtakes_a_cleared_write_does_not_hide_it() {
-    run_seeds(|| Box::pin(write_beside_an_opener()), 2000);
+    run_seeds(|| Box::pin(write_beside_an_opener(Duration::ZERO)), 2000);
+}
+
+#[test]
+fn a_stat_that_gives_up_waiting_for_a_slow_write_does_not_clear_it() {
+    run_seeds(|| Box::pin(write_beside_an_opener(2 * REST)), 20);
 }
 
 #[test]
