@@ -95,9 +95,19 @@ fn the_object_of_a_removed_pin_keeps_nothing() {
     // A job that is killed while it puts a lost pin back leaves such an object.
     Race::new().run(
         r#"holdfast backup; holdfast backup --pin "$(newest)"; object=$(oldest_object s3/my-bucket '*-pinned')
-        holdfast backup --unpin "$(newest)"; echo late >"$object"
+        cp "$object" saved; holdfast backup --unpin "$(newest)"; cp saved "$object"
         works holdfast backup --list; if says '(pinned)'; then exit 1; fi
         holdfast backup --keep 1; test "$(backups)" = 1"#,
+    );
+}
+
+#[test]
+fn the_pin_of_a_client_without_a_catalog_keeps_its_backup() {
+    // Version 0.6 writes only this object.
+    Race::new().run(
+        r#"holdfast backup; holdfast backup --pin "$(newest)"; object=$(oldest_object s3/my-bucket '*-pinned')
+        holdfast backup --unpin "$(newest)"; echo 'This backup is pinned.' >"$object"
+        holdfast backup --keep 1; test "$(backups)" = 2; test -e "$object""#,
     );
 }
 

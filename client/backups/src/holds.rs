@@ -7,6 +7,8 @@ use holdfast_common::random;
 
 /// A pin is a hold that never ends, so older versions respect it too.
 pub const PINNED_UNTIL: i64 = 999_999_999_999;
+/// The object of a pin that the catalog has. Its length tells it from the pin of a client without a catalog.
+pub(crate) const MIRRORED_PIN: &[u8] = b"This backup is pinned in the catalog of its cluster.\n";
 
 /// A hold or a pin, by the name of its object: `held-<until>-[<host>-]<id>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,5 +63,14 @@ impl Backups {
     /// The store refuses it.
     pub async fn pin(&self, backup: &Backup) -> Result<(), ClientError> {
         self.store.put(&pin_key(backup), Bytes::from_static(b"This backup is pinned.\n")).await.map_err(store_error)
+    }
+
+    /// The same for a pin that ends when the catalog no longer has it.
+    ///
+    /// # Errors
+    /// The store refuses it.
+    #[doc(hidden)]
+    pub async fn mirror_pin(&self, backup: &Backup) -> Result<(), ClientError> {
+        self.store.put(&pin_key(backup), Bytes::from_static(MIRRORED_PIN)).await.map_err(store_error)
     }
 }

@@ -55,6 +55,13 @@ impl Directory {
         self.holds(0).any(|held| held.is_pin())
     }
 
+    /// Whether it has a pin that does not just mirror the catalog, such as one by version 0.6.
+    #[doc(hidden)]
+    pub fn has_own_pin(&self) -> bool {
+        let is_mirrored = |object| self.objects.get(&object) == Some(&(crate::holds::MIRRORED_PIN.len() as u64));
+        self.holds(0).any(|held| held.is_pin() && !is_mirrored(held.object))
+    }
+
     /// Whether a job may have read a state for this backup, and has not written its manifest. An empty claim is what a
     /// full disk leaves of a job that has not got so far.
     pub fn is_unfinished(&self) -> bool {

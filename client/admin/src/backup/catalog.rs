@@ -103,7 +103,7 @@ impl Catalog<'_> {
         if !self.has_pin(backup.made).await? {
             return Ok(());
         }
-        backups.pin(backup).await?;
+        backups.mirror_pin(backup).await?;
         if self.has_pin(backup.made).await? { Ok(()) } else { backups.release(&pin_key(backup)).await }
     }
 

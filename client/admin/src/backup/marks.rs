@@ -121,7 +121,7 @@ impl Selected {
         self.backups.pin(&self.backup).await?;
         let directory = self.backups.directory(&self.backup.name()).await?;
         if directory.has(MANIFEST) && !directory.is_being_pruned() && self.set_pin(true).await? {
-            // A job may have removed the object before the catalog had the pin.
+            // From now on the object only mirrors the catalog.
             return self.catalog().mirror_pin(&self.backups, &self.backup).await;
         }
         self.unpin_in_primary().await?;

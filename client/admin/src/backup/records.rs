@@ -96,7 +96,7 @@ impl Expected<'_> {
             if record.is_pinned() || !directory.is_pinned() {
                 continue;
             }
-            if decided.contains(&record.made()) {
+            if decided.contains(&record.made()) && !directory.has_own_pin() {
                 let holds = directory.holds(0).filter(|held| !held.is_pin());
                 record.stored.backup.held_until = holds.map(|held| held.until).max();
             } else {
