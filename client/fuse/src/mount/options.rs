@@ -25,7 +25,7 @@ const FOR_OTHERS: [&str; 15] = [
 ];
 const KNOWN: &str = "ro, rw, [no]exec, [no]suid, [no]dev, [no]atime, [no]relatime, strictatime, nodiratime, export, \
                      sync, dirsync, allow_other, [no_]root_squash, anonuid=, anongid=, uidmap=LOCAL:VOLUME[:COUNT], \
-                     gidmap=, [fs|def|root]context=";
+                     gidmap=, context=, fscontext=, defcontext=, rootcontext=";
 
 /// Options that map users and groups, named as in exports(5) and mount(8).
 const OF_IDS: [&str; 4] = ["uidmap", "gidmap", "anonuid", "anongid"];
