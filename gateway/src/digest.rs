@@ -4,6 +4,7 @@ pub use crate::algorithm::{Algorithm, Hasher};
 
 use crate::algorithm::HEADER_PREFIX;
 use crate::asked::Asked;
+use crate::checksum::{self, ObjectChecksum};
 use bytes::Bytes;
 
 use holdfast_blocks::codec::base64;
@@ -54,11 +55,17 @@ impl Said {
         })
     }
 
+    /// The algorithm that the client has chosen for its data. `Content-MD5` and the hash of a signature choose none.
+    pub(crate) fn chosen(&self, asked: &Asked) -> Option<Algorithm> {
+        let in_header = claims(asked).next().map(|(algorithm, _)| algorithm);
+        in_header.or(self.trailing.first().or(self.wanted.first()).copied())
+    }
+
     /// None: the body is no XML.
     pub fn of_xml(method: &Method, asked: &Asked) -> S3Result<Option<Said>> {
         match *method {
             Method::POST if asked.query.has("delete") => Said::of(asked).map(Some),
-            Method::PUT if asked.query.has("cors") => Said::of(asked).map(Some),
+            Method::PUT if asked.query.has("cors") || asked.query.has("tagging") => Said::of(asked).map(Some),
             // The other checksums are those of the object.
             Method::POST if asked.query.has("uploadId") => {
                 Ok(Some(Said { sums: content_md5(asked).into_iter().collect(), ..Said::default() }))
@@ -88,6 +95,10 @@ pub struct Digested {
 impl Digested {
     pub fn etag(&self) -> String {
         hex(&self.md5)
+    }
+
+    pub(crate) fn checksum(&self, algorithm: Algorithm) -> Option<ObjectChecksum> {
+        Some(ObjectChecksum { algorithm, value: self.all.get(algorithm.name())?.clone() })
     }
 }
 
@@ -133,15 +144,6 @@ impl Digest {
         if let Some((algorithm, sum)) = said.sums.iter().find(|(one, sum)| all.get(one.name()) != Some(sum)) {
             return Err(s3_error!(BadDigest, "the body does not have the {} checksum {sum:?}", algorithm.name()));
         }
-        let sum = |algorithm: Algorithm| all.get(algorithm.name()).cloned();
-        let sums = Checksum {
-            checksum_crc32: sum(Algorithm::Crc32),
-            checksum_crc32c: sum(Algorithm::Crc32c),
-            checksum_crc64nvme: sum(Algorithm::Crc64Nvme),
-            checksum_sha1: sum(Algorithm::Sha1),
-            checksum_sha256: sum(Algorithm::Sha256),
-            checksum_type: None,
-        };
-        Ok(Digested { md5, sums, all })
+        Ok(Digested { md5, sums: checksum::fields(&all), all })
     }
 }

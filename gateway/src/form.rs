@@ -16,7 +16,7 @@ const FILENAME: &str = "${filename}";
 pub fn boundary(method: &Method, headers: &HeaderMap) -> Option<String> {
     let mut types = headers.get_all(CONTENT_TYPE).iter();
     let only = types.next().filter(|_| method == Method::POST && types.next().is_none())?;
-    let kind: Mime = only.to_str().ok()?.parse().ok()?;
+    let kind: Mime = std::str::from_utf8(only.as_bytes()).ok()?.parse().ok()?;
     let is_form = kind.type_() == mime::MULTIPART && kind.subtype() == mime::FORM_DATA;
     kind.get_param(mime::BOUNDARY).filter(|_| is_form).map(|boundary| boundary.as_str().to_owned())
 }

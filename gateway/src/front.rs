@@ -1,15 +1,19 @@
 //! Front: what happens to an S3 request before and after s3s. It finds the bucket, answers for CORS, holds signatures
 //! to their rules, and gathers what the request asks for.
 
+use crate::anonymous::PublicDir;
 use crate::asked::{Asked, Query};
 use crate::cors::{self, Wish};
 use crate::digest::{Digest, Said};
+use crate::errors;
 use crate::form::{self, Reader};
 use crate::hosts::{self, Style};
 use crate::http::plain;
 use crate::ops::failure;
-use crate::service::{Call, Service};
+use crate::service::{Authentication, Call, Service};
 use crate::signature::{Kind, Signature};
+use crate::signature_v2::SignatureV2;
+use crate::tree::fresh_name;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
@@ -46,6 +50,7 @@ pub struct Front {
     domains: Vec<String>,
     /// For buckets without rules of their own.
     usual_rules: [CORSRule; 1],
+    public_dirs: Arc<[PublicDir]>,
 }
 
 /// Where a request goes, as far as its head says.
@@ -67,10 +72,36 @@ fn refusal(error: S3Error) -> Response<Body> {
 
 impl Front {
     pub fn new(service: Service, flags: FrontFlags) -> Front {
-        Front { service, domains: flags.domains, usual_rules: [cors::rule_for(flags.origins)] }
+        Front {
+            service,
+            domains: flags.domains,
+            usual_rules: [cors::rule_for(flags.origins)],
+            public_dirs: Arc::default(),
+        }
+    }
+
+    pub(crate) fn with_public_dirs(self, dirs: Vec<PublicDir>) -> Front {
+        Front { public_dirs: dirs.into(), ..self }
     }
 
     pub async fn answer(&self, request: Request<Body>) -> Response<Body> {
+        let request_id = fresh_name();
+        let uri = request.uri().clone();
+        let mut response = self.answer_with_cors(request).await;
+        if response.status() >= StatusCode::BAD_REQUEST
+            && let Some(xml) = response.body().bytes().and_then(|xml| errors::completed(&xml, uri.path(), &request_id))
+        {
+            tracing::debug!(error = %String::from_utf8_lossy(&xml), "refused a request");
+            *response.body_mut() = xml.into();
+            response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/xml"));
+        }
+        if let Ok(request_id) = HeaderValue::from_str(&request_id) {
+            response.headers_mut().insert("x-amz-request-id", request_id);
+        }
+        response
+    }
+
+    async fn answer_with_cors(&self, request: Request<Body>) -> Response<Body> {
         let (head, body) = request.into_parts();
         let wish = Wish::of(&head.method, &head.headers);
         let found = async {
@@ -121,7 +152,11 @@ impl Front {
     async fn dirs(&self, bucket: &str, signature: &Signature) -> S3Result<Vec<u64>> {
         let (tree, mut dirs) = (&self.service.tree, Vec::new());
         let Some(below) = self.service.path_of(bucket) else { return Ok(dirs) };
-        for root in self.service.secrets.roots(signature.access_key.as_deref()) {
+        let mut roots = self.service.secrets.roots(signature.access_key.as_deref());
+        if signature.kind == Kind::Anonymous && !self.public_dirs.is_empty() && !roots.contains(&Vec::new()) {
+            roots.push(Vec::new());
+        }
+        for root in roots {
             dirs.extend(tree.walk(tree.root(), &[root, below.clone()].concat()).await.map_err(failure)?);
         }
         Ok(dirs)
@@ -166,8 +201,10 @@ impl Front {
                 frame
             }));
         }
+        let signature_v2 = SignatureV2::of(&kind, &head, &asked, aim.hosted.as_deref());
+        let authentication = Authentication { signature_v2, public_dirs: self.public_dirs.clone() };
         let call = Call { service: self.service.clone(), asked, hosted: aim.hosted, path: aim.path, xml };
-        call.build().call(Request::from_parts(head, body)).await.map_err(|error| {
+        call.build_with(authentication).call(Request::from_parts(head, body)).await.map_err(|error| {
             tracing::error!(?error, "cannot make a response");
             s3_error!(InternalError, "cannot make a response")
         })

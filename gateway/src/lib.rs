@@ -5,14 +5,17 @@
 
 pub mod accounts;
 mod algorithm;
+mod anonymous;
 pub mod asked;
 pub mod body;
 mod buckets;
+mod checksum;
 pub mod chores;
 pub mod chunks;
 pub mod cors;
 pub mod dav;
 pub mod digest;
+mod errors;
 pub mod file;
 pub mod form;
 pub mod front;
@@ -22,11 +25,15 @@ pub mod honoured;
 pub mod hosts;
 mod http;
 pub mod keys;
+#[doc(hidden)]
+pub mod lenient;
 pub mod listing;
 pub mod metrics;
 pub mod names;
 pub mod object_info;
 pub mod ops;
+#[doc(hidden)]
+pub mod part_list;
 pub mod prefix;
 #[doc(hidden)]
 pub mod program;
@@ -35,6 +42,7 @@ pub mod secrets;
 pub mod server;
 pub mod service;
 pub mod signature;
+mod signature_v2;
 pub mod token;
 pub mod tree;
 

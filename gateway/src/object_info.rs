@@ -58,7 +58,7 @@ pub struct ObjectInfo {
     pub checksum_algorithm: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checksum_type: Option<String>,
-    /// Of a part: its checksums in Base64, by the name of the algorithm.
+    /// Checksums in Base64, by the name of the algorithm. Read that of an object with `ObjectChecksum::stored`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub sums: BTreeMap<String, String>,
     /// The upload in parts that made an object.

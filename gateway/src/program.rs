@@ -1,5 +1,6 @@
 //! `holdfast-gateway`, which `holdfast gateway` and `holdfast webdav` start: serves a volume without a mount.
 
+use crate::anonymous::PublicDir;
 use crate::chores::{self, Chores};
 use crate::dav::Dav;
 use crate::front::{Front, FrontFlags};
@@ -78,6 +79,10 @@ struct Args {
     secrets: SecretFlags,
     #[command(flatten)]
     front: FrontFlags,
+    /// Let anybody get the objects below this directory of the volume, without a signature; repeat it, or use commas
+    #[arg(long, value_name = "PATH", env = "HOLDFAST_GATEWAY_ANONYMOUS_READ", conflicts_with = "webdav")]
+    #[arg(value_delimiter = ',', value_parser = PublicDir::parse)]
+    anonymous_read: Vec<PublicDir>,
     /// Refuse all changes
     #[arg(long, env = "HOLDFAST_GATEWAY_READ_ONLY")]
     read_only: bool,
@@ -181,7 +186,7 @@ async fn run(args: Args) -> Result<(), ClientError> {
             let (tree, secrets, has_many) = (tree.clone(), secrets.clone(), args.multi_buckets);
             task::spawn(forget_tokens(tree.clone()));
             let service = Service { tree, secrets, names: Arc::default(), name: bucket, has_many };
-            Protocol::S3(Box::new(Front::new(service, args.front)))
+            Protocol::S3(Box::new(Front::new(service, args.front).with_public_dirs(args.anonymous_read)))
         }
     };
     let chores = Chores::start(&tree, &secrets, &name).await;

@@ -1,13 +1,17 @@
-//! The public names of version 0.2 that have changed. Nothing in the gateway uses these.
+//! The public names of earlier versions that have changed. Nothing in the gateway uses these.
 
+use crate::algorithm::Algorithm;
 use crate::front::{Front, FrontFlags};
 use crate::object_info::ObjectInfo;
-use crate::service::Service;
+use crate::part_list::ListedPart;
+use crate::service::{Authentication, Call, Gateway, Service};
 use crate::tree::Tree;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use hyper::{Request, Response};
 use s3s::auth::{S3Auth, SecretKey};
+use s3s::dto::*;
+use s3s::service::S3Service;
 use s3s::{Body, HttpError, S3Result, s3_error};
 
 pub mod about {
@@ -45,6 +49,56 @@ impl Front {
     pub async fn call(&self, request: Request<Body>) -> Result<Response<Body>, HttpError> {
         Ok(self.answer(request).await)
     }
+}
+
+impl Call {
+    /// An s3s for this request alone, without anonymous reads.
+    pub fn build(self) -> S3Service {
+        self.build_with(Authentication::default())
+    }
+}
+
+/// Operations in the types of s3s, which lack some checksums.
+impl Gateway<'_> {
+    pub async fn get(&self, input: GetObjectInput) -> S3Result<GetObjectOutput> {
+        Ok(self.get_object(input).await?.output)
+    }
+
+    pub async fn head(&self, input: HeadObjectInput) -> S3Result<HeadObjectOutput> {
+        Ok(self.head_object(input).await?.output)
+    }
+
+    pub async fn put(&self, input: PutObjectInput) -> S3Result<PutObjectOutput> {
+        Ok(self.put_object(input).await?.output)
+    }
+
+    pub async fn put_part(&self, input: UploadPartInput) -> S3Result<UploadPartOutput> {
+        Ok(self.upload_part(input).await?.output)
+    }
+
+    pub async fn end_upload(&self, input: CompleteMultipartUploadInput) -> S3Result<CompleteMultipartUploadOutput> {
+        let parts = input.multipart_upload.and_then(|upload| upload.parts).unwrap_or_default();
+        let parts: Vec<ListedPart> = parts.into_iter().map(listed).collect();
+        let completed = self.complete(&input.upload_id, &input.bucket, &input.key, &parts).await?;
+        Ok(CompleteMultipartUploadOutput {
+            bucket: Some(input.bucket),
+            key: Some(input.key),
+            e_tag: Some(completed.etag),
+            ..CompleteMultipartUploadOutput::default()
+        })
+    }
+}
+
+fn listed(part: CompletedPart) -> ListedPart {
+    let sums = [
+        (Algorithm::Crc32, part.checksum_crc32),
+        (Algorithm::Crc32c, part.checksum_crc32c),
+        (Algorithm::Crc64Nvme, part.checksum_crc64nvme),
+        (Algorithm::Sha1, part.checksum_sha1),
+        (Algorithm::Sha256, part.checksum_sha256),
+    ];
+    let sums = sums.into_iter().filter_map(|(algorithm, sum)| Some((algorithm, sum?))).collect();
+    ListedPart { number: part.part_number, etag: part.e_tag, sums }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use holdfast_gateway::chunks::Chunks;
 use holdfast_gateway::dav::guard;
 use holdfast_gateway::signature::Signature;
 use holdfast_gateway::token::Token;
-use holdfast_gateway::{accounts, cors, form, honoured, hosts, keys};
+use holdfast_gateway::{accounts, cors, form, honoured, hosts, keys, lenient, part_list};
 use holdfast_tests::fuzz::{Decoder, Law};
 use rand::rngs::StdRng;
 use tonic::codegen::http;
@@ -103,6 +103,35 @@ fn heads_of_requests() {
         Some(text.to_owned())
     };
     texts("gateway_head", valid, read);
+}
+
+#[test]
+fn corrected_headers_need_no_further_correction() {
+    let corrections = |text: &str| {
+        let headers = [("if-modified-since".to_owned(), text.to_owned())].into();
+        lenient::corrections(&Asked { only_reads: true, headers, ..Asked::default() })
+    };
+    let read = |text: &str| {
+        let corrected = corrections(text).pop()?.1?;
+        assert_eq!(corrections(&corrected), []);
+        Some(text.to_owned())
+    };
+    let dates = ["1 Jan 2019 00:00 +0100", "Tue Jan  1 00:00:00 2019", "9999-12-31T23:59:59-00:00"];
+    texts("gateway_date", |number| dates[number as usize % dates.len()].to_owned(), read);
+}
+
+#[test]
+fn lists_of_parts() {
+    let valid = |number: u64| {
+        let part = format!("<PartNumber>1</PartNumber><ETag>&quot;a&quot;</ETag><ChecksumMD5>{number}</ChecksumMD5>");
+        format!("<CompleteMultipartUpload><Part>{part}</Part><Other><A/></Other></CompleteMultipartUpload>")
+    };
+    let read = |text: &str| {
+        let parts = part_list::parse(text.as_bytes()).ok()?;
+        assert!(parts.len() <= text.matches("Part").count());
+        Some(text.to_owned())
+    };
+    texts("gateway_parts", valid, read);
 }
 
 #[test]

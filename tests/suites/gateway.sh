@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Other people's clients on the gateways of a three-node cluster, beside a mount. They talk to this machine only.
 #
-#   tests/suites/gateway.sh [aws|rclone|python|hadoop|spark|s3tests]...      default: all
+#   tests/suites/gateway.sh [aws|rclone|python|minio_js|minio_java|hadoop|spark|s3tests]...      default: all
 #
-# hadoop and spark need Java and Maven. s3tests needs your own checkout of ceph/s3-tests: S3_TESTS is its directory, and
-# S3_TESTS_PYTHON a Python that can run it. Ends with "N passed, N failed".
+# minio_js needs npm. minio_java, hadoop and spark need a JDK and Maven. s3tests needs your own checkout of
+# ceph/s3-tests: S3_TESTS is its directory, and S3_TESTS_PYTHON a Python that can run it.
+# Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 here=$root/tests/suites/gateway
 gateways=()
@@ -76,6 +77,20 @@ use_python() {
     AWS_CA_BUNDLE=$PWD/ca.pem "$tools/s3fs/bin/python" "$here/clients.py" "https://$secure" "$mnt"
 }
 
+use_minio_js() {
+  [ -e "$tools/minio-js/node_modules/.package-lock.json" ] ||
+    npm install --silent --ignore-scripts --no-audit --prefix "$tools/minio-js" minio@8.0.7 || return
+  NODE_PATH=$tools/minio-js/node_modules node "$here/minio_sdk.js" "${plain#*:}" photos/film "$mnt"
+}
+
+use_minio_java() {
+  local jar=$tools/minio-java/minio-8.5.17-all.jar
+  [ -e "$jar" ] ||
+    mvn --quiet --batch-mode dependency:copy -Dartifact=io.minio:minio:8.5.17:jar:all \
+      "-DoutputDirectory=${jar%/*}" || return
+  java -enableassertions -cp "$jar" -XX:TieredStopAtLevel=1 "$here/MinioSdk.java" "http://$plain" photos/film "$mnt"
+}
+
 hadoop_fs() {
   java -cp "$tools/hadoop/*:." -XX:TieredStopAtLevel=1 org.apache.hadoop.fs.FsShell -D "fs.s3a.endpoint=http://$plain" \
     -D fs.s3a.endpoint.region=us-east-1 -D fs.s3a.path.style.access=true -D fs.s3a.multipart.size=8M \
@@ -117,7 +132,8 @@ no_errors() { ! grep -E 'panicked|ERROR' "$work"/{plain,secure,single,dav}.log; 
 
 if [ $# = 0 ]; then
   set -- aws rclone python
-  if command -v mvn >/dev/null; then set -- "$@" hadoop spark; else say "without Maven, Hadoop and Spark are not tested"; fi
+  if command -v npm >/dev/null; then set -- "$@" minio_js; else say "without npm, no JavaScript client is tested"; fi
+  if command -v mvn >/dev/null; then set -- "$@" minio_java hadoop spark; else say "without Maven, no Java is run"; fi
   if [ -n "${S3_TESTS:-}" ]; then set -- "$@" s3tests; else say "without S3_TESTS, ceph/s3-tests is not run"; fi
 fi
 cluster_start

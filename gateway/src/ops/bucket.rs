@@ -1,7 +1,7 @@
 //! Buckets: the directory of an account, or each directory in it.
 
-use super::failure;
 use super::gateway::Gateway;
+use super::{acl, failure};
 use crate::keys::Key;
 use crate::listing::{self, Ask};
 use crate::object_info;
@@ -15,6 +15,8 @@ use s3s::{S3Result, s3_error};
 
 /// As many as S3 gives at once.
 const BUCKETS_MAX: i32 = 10_000;
+/// The meaning of the empty response to GetBucketLocation. Signatures may name any region.
+const REGION: &str = "us-east-1";
 
 fn shown(name: &str, attr: &pb::Attr) -> Bucket {
     Bucket {
@@ -26,11 +28,12 @@ fn shown(name: &str, attr: &pb::Attr) -> Bucket {
 
 impl Gateway<'_> {
     pub async fn buckets(&self, input: ListBucketsInput) -> S3Result<ListBucketsOutput> {
+        let empty = ListBucketsOutput { owner: Some(acl::owner()), prefix: input.prefix.clone(), ..Default::default() };
         if !self.service.has_many {
             let root = self.tree.vfs.getattr(CALLER, self.root).await.map_err(failure)?;
             let is_asked = self.service.name.starts_with(input.prefix.as_deref().unwrap_or_default());
             let buckets = Vec::from_iter(is_asked.then(|| shown(&self.service.name, &root)));
-            return Ok(ListBucketsOutput { buckets: Some(buckets), ..Default::default() });
+            return Ok(ListBucketsOutput { buckets: Some(buckets), ..empty });
         }
         let ask = Ask {
             prefix: input.prefix.unwrap_or_default(),
@@ -46,11 +49,12 @@ impl Gateway<'_> {
             buckets.extend(attr.map(|attr| shown(name, &attr)));
         }
         let continuation_token = page.next.map(|next| next.after);
-        Ok(ListBucketsOutput { buckets: Some(buckets), continuation_token, ..Default::default() })
+        Ok(ListBucketsOutput { buckets: Some(buckets), continuation_token, ..empty })
     }
 
     pub async fn head_bucket(&self, input: HeadBucketInput) -> S3Result<HeadBucketOutput> {
-        self.bucket(&input.bucket).await.map(|_| Default::default())
+        self.bucket(&input.bucket).await?;
+        Ok(HeadBucketOutput { bucket_region: Some(REGION.to_owned()), ..Default::default() })
     }
 
     pub async fn location(&self, input: GetBucketLocationInput) -> S3Result<GetBucketLocationOutput> {

@@ -1,7 +1,8 @@
 //! Copy: the new object shares the data of the old one.
 
 use super::gateway::Gateway;
-use super::{Conditions, failure, info_of};
+use super::{Conditions, failure, info_of, with_sums};
+use crate::checksum::{self, ObjectChecksum};
 use crate::file::File;
 use crate::keys::Key;
 use crate::object_info::ObjectInfo;
@@ -56,11 +57,13 @@ impl Gateway<'_> {
             }
             _ => info.tags.clone(),
         };
-        let info = ObjectInfo { etag, tags, upload: None, ..if replaces { info_of!(input)? } else { info } };
+        let sums = ObjectChecksum::stored(&attr, &info).map(|checksum| checksum.to_store(&etag)).unwrap_or_default();
+        let shown = checksum::fields(&sums);
+        let info = ObjectInfo { etag, tags, sums, upload: None, ..if replaces { info_of!(input)? } else { info } };
         let file = self.copy_of(file, 0..attr.size).await?;
         let etag = self.publish(file, (bucket, &key), info).await?;
         let last_modified = Some(std::time::SystemTime::now().into());
-        let result = CopyObjectResult { e_tag: Some(etag), last_modified, ..CopyObjectResult::default() };
+        let result = CopyObjectResult { e_tag: Some(etag), last_modified, ..with_sums!(CopyObjectResult, shown) };
         Ok(CopyObjectOutput { copy_object_result: Some(result), ..CopyObjectOutput::default() })
     }
 }

@@ -2,6 +2,7 @@
 
 use super::failure;
 use super::gateway::Gateway;
+use crate::errors::default_message;
 use crate::keys::Key;
 use crate::object_info;
 use crate::ops::get::Found;
@@ -67,7 +68,7 @@ impl Gateway<'_> {
                 Err(error) => errors.push(Error {
                     code: Some(error.code().as_str().to_owned()),
                     key: Some(key),
-                    message: error.message().map(str::to_owned),
+                    message: Some(error.message().unwrap_or(default_message(error.code().as_str())).to_owned()),
                     version_id: None,
                 }),
             }

@@ -2,6 +2,7 @@
 
 use super::gateway::Gateway;
 use super::{ATTEMPTS_MAX, Conditions, failure};
+use crate::checksum::ObjectChecksum;
 use crate::file::File;
 use crate::keys::Key;
 use crate::object_info::{self, ObjectInfo};
@@ -9,8 +10,9 @@ use crate::tree::or_none;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_proto::pb;
+use hyper::HeaderMap;
 use s3s::dto::*;
-use s3s::{S3Result, s3_error};
+use s3s::{S3Response, S3Result, s3_error};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -40,6 +42,7 @@ macro_rules! headers {
         let Found { attr, about: info, file } = $gateway.found_if(&$input.bucket, &$input.key, &conditions).await?;
         let range = $gateway.range(($input.range, $input.part_number), &attr, &info)?;
         let part = range.clone().unwrap_or(0..attr.size);
+        let headers = $gateway.checksum_and_tag_count(&attr, &info, &part);
         let output = $output {
             accept_ranges: Some("bytes".to_owned()),
             content_length: i64::try_from(part.end - part.start).ok(),
@@ -55,7 +58,7 @@ macro_rules! headers {
             metadata: Some(info.metadata.into_iter().collect()),
             ..$output::default()
         };
-        (output, file, part)
+        (S3Response::with_headers(output, headers), file, part)
     }};
 }
 
@@ -114,16 +117,29 @@ impl Gateway<'_> {
         Ok(range.filter(|range| !range.is_empty()))
     }
 
-    pub async fn get(&self, input: GetObjectInput) -> S3Result<GetObjectOutput> {
-        let (output, file, part) = headers!(self, input, GetObjectOutput);
+    fn checksum_and_tag_count(&self, attr: &pb::Attr, info: &ObjectInfo, part: &Span) -> HeaderMap {
+        let is_asked =
+            self.asked.header("x-amz-checksum-mode").is_some_and(|mode| mode.eq_ignore_ascii_case("enabled"));
+        // SDKs compare the checksum with the bytes that they receive.
+        let checksum = ObjectChecksum::stored(attr, info).filter(|_| is_asked && *part == (0..attr.size));
+        let mut headers = checksum.map(|checksum| checksum.headers()).unwrap_or_default();
+        if !info.tags.is_empty() {
+            headers.insert(s3s::header::X_AMZ_TAGGING_COUNT, info.tags.len().into());
+        }
+        headers
+    }
+
+    pub(crate) async fn get_object(&self, input: GetObjectInput) -> S3Result<S3Response<GetObjectOutput>> {
+        let (mut response, file, part) = headers!(self, input, GetObjectOutput);
         let body = match file.filter(|_| !part.is_empty()) {
             Some(file) => read(file, part).await.map_err(failure)?,
             None => s3s::Body::empty().into(),
         };
-        Ok(GetObjectOutput { body: Some(body), ..output })
+        response.output.body = Some(body);
+        Ok(response)
     }
 
-    pub async fn head(&self, input: HeadObjectInput) -> S3Result<HeadObjectOutput> {
+    pub(crate) async fn head_object(&self, input: HeadObjectInput) -> S3Result<S3Response<HeadObjectOutput>> {
         Ok(headers!(self, input, HeadObjectOutput).0)
     }
 }

@@ -1,7 +1,7 @@
 //! List: objects in both versions of the request.
 
-use super::failure;
 use super::gateway::Gateway;
+use super::{acl, failure};
 use crate::listing::{self, Ask};
 use crate::object_info;
 use crate::token::Token;
@@ -68,6 +68,7 @@ impl Gateway<'_> {
             last_modified: Some(object_info::modified(&attr)),
             size: i64::try_from(size).ok(),
             storage_class: Some(ObjectStorageClass::from_static(ObjectStorageClass::STANDARD)),
+            owner: Some(acl::owner()),
             ..Object::default()
         })
     }
@@ -82,7 +83,10 @@ impl Gateway<'_> {
         };
         let prefix = input.prefix.clone().unwrap_or_default();
         let ask = Ask { prefix, delimiter: delimiter.clone(), from, max: max as usize };
-        let listed = self.list(&input.bucket, ask, input.encoding_type.as_ref()).await?;
+        let mut listed = self.list(&input.bucket, ask, input.encoding_type.as_ref()).await?;
+        if input.fetch_owner != Some(true) {
+            listed.objects.iter_mut().for_each(|object| object.owner = None);
+        }
         Ok(ListObjectsV2Output {
             key_count: i32::try_from(listed.objects.len() + listed.prefixes.len()).ok(),
             max_keys: Some(max),
@@ -131,6 +135,8 @@ impl Gateway<'_> {
             key: object.key,
             last_modified: object.last_modified,
             size: object.size,
+            owner: object.owner,
+            storage_class: Some(ObjectVersionStorageClass::from_static(ObjectVersionStorageClass::STANDARD)),
             is_latest: Some(true),
             version_id: Some(ONLY_VERSION.to_owned()),
             ..ObjectVersion::default()
@@ -145,7 +151,8 @@ impl Gateway<'_> {
             name: Some(input.bucket),
             prefix: Some(encoded(input.prefix.unwrap_or_default(), input.encoding_type.as_ref())),
             delimiter: delimiter.map(|text| encoded(text, input.encoding_type.as_ref())),
-            key_marker: input.key_marker,
+            key_marker: Some(encoded(input.key_marker.unwrap_or_default(), input.encoding_type.as_ref())),
+            version_id_marker: Some(input.version_id_marker.unwrap_or_default()),
             encoding_type: input.encoding_type,
             ..ListObjectVersionsOutput::default()
         })

@@ -1,6 +1,9 @@
 //! The operations of S3, each on the files that it is about.
 
+mod acl;
+mod attributes;
 pub mod bucket;
+mod complete;
 pub mod copy;
 pub mod cors;
 pub mod delete;
@@ -19,7 +22,8 @@ use holdfast_proto::limits::XATTR_NAME_BYTES_MAX;
 use holdfast_proto::{FsErrno, pb};
 use hyper::{StatusCode, header};
 use s3s::dto::{ETag, ETagCondition, Timestamp};
-use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
+use s3s::xml::{SerResult, Serializer};
+use s3s::{Body, S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
 
 /// How often a request begins again because others have removed a file or directory under it.
 pub const ATTEMPTS_MAX: usize = 32;
@@ -67,6 +71,20 @@ fn to_store(info: ObjectInfo) -> S3Result<ObjectInfo> {
     let said = info.content_encoding.iter().flat_map(|said| said.split(','));
     let stored: Vec<&str> = said.map(str::trim).filter(|one| *one != "aws-chunked").collect();
     Ok(ObjectInfo { content_encoding: (!stored.is_empty()).then(|| stored.join(", ")), ..info })
+}
+
+/// A response for which s3s has no fitting type. `content` writes the children of the element `root`.
+fn xml_response(
+    root: &str,
+    content: impl FnOnce(&mut Serializer<&mut Vec<u8>>) -> SerResult,
+) -> S3Result<S3Response<Body>> {
+    let mut body = Vec::new();
+    let mut xml = Serializer::new(&mut body);
+    xml.decl().map_err(S3Error::internal_error)?;
+    xml.element_with_ns(root, "http://s3.amazonaws.com/doc/2006-03-01/", content).map_err(S3Error::internal_error)?;
+    let mut response = S3Response::new(Body::from(body));
+    response.headers.insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/xml"));
+    Ok(response)
 }
 
 fn not_modified(etag: &ETag) -> S3Error {

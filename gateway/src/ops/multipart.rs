@@ -1,25 +1,23 @@
 //! Uploads in parts. Each has a directory, and each part is a file there. The whole object shares their data.
 
 use super::gateway::Gateway;
-use super::{Conditions, failure, info_of, with_sums};
-use crate::digest::{Algorithm, Said, hex, unhex};
+use super::{Conditions, acl, failure, info_of, with_sums};
+use crate::checksum;
+use crate::digest::{Algorithm, Said};
 use crate::file::File;
 use crate::keys::Key;
 use crate::object_info::{self, ObjectInfo};
 use crate::ops::get::Found;
+use crate::part_list::PARTS_MAX;
 use crate::tree::{CALLER, fresh_name, place};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use holdfast_proto::pb;
-use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::*;
-use s3s::{S3Result, s3_error};
+use s3s::{S3Response, S3Result, s3_error};
 use std::collections::BTreeMap;
 use std::pin::pin;
 
-/// All parts but the last one have so many bytes.
-const PART_BYTES_MIN: u64 = 5 << 20;
-const PARTS_MAX: i32 = 10_000;
 const LISTED_MAX: i32 = 1000;
 /// Parts whose ETags are asked for at the same time.
 const ETAGS_MAX: usize = 64;
@@ -36,6 +34,22 @@ pub(super) struct Part {
     pub number: i32,
     pub attr: pb::Attr,
     pub info: ObjectInfo,
+}
+
+fn shown(part: &Part) -> s3s::dto::Part {
+    use s3s::dto::Part as Shown;
+    let sums = checksum::fields(&part.info.sums);
+    Shown {
+        e_tag: Some(ETag::Strong(part.info.etag.clone())),
+        last_modified: Some(object_info::modified(&part.attr)),
+        part_number: Some(part.number),
+        size: i64::try_from(part.attr.size).ok(),
+        ..with_sums!(Shown, sums)
+    }
+}
+
+fn algorithm_of(upload: &ObjectInfo) -> Option<ChecksumAlgorithm> {
+    upload.checksum_algorithm.as_ref().map(|name| name.to_ascii_uppercase().into())
 }
 
 impl Gateway<'_> {
@@ -57,12 +71,14 @@ impl Gateway<'_> {
             bucket: Some(input.bucket),
             key: Some(input.key),
             upload_id: Some(id),
+            checksum_algorithm: algorithm_of(&info),
+            checksum_type: info.checksum_type.map(ChecksumType::from),
             ..CreateMultipartUploadOutput::default()
         })
     }
 
     /// The directory of an upload, and what was said at its beginning.
-    async fn upload(&self, id: &str, bucket: &str, key: &str) -> S3Result<(u64, ObjectInfo)> {
+    pub(super) async fn upload(&self, id: &str, bucket: &str, key: &str) -> S3Result<(u64, ObjectInfo)> {
         let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         let found = match self.tree.own("uploads").await.map_err(failure)? {
             Some(all) if is_id => self.tree.lookup(all, &id.to_owned().into()).await.map_err(failure)?,
@@ -74,12 +90,14 @@ impl Gateway<'_> {
         if is_same { Ok((attr.ino, info)) } else { Err(s3_error!(NoSuchUpload)) }
     }
 
-    pub async fn put_part(&self, input: UploadPartInput) -> S3Result<UploadPartOutput> {
+    pub(crate) async fn upload_part(&self, input: UploadPartInput) -> S3Result<S3Response<UploadPartOutput>> {
         let (dir, upload) = self.upload(&input.upload_id, &input.bucket, &input.key).await?;
         let name = part_name(input.part_number)?;
         let mut said = Said::of(self.asked)?;
         said.wanted.extend(upload.checksum_algorithm.as_deref().and_then(Algorithm::named));
+        let algorithm = said.chosen(self.asked);
         let (file, digested) = self.receive(input.body, input.content_length, said).await?;
+        let header = algorithm.and_then(|algorithm| digested.checksum(algorithm)?.header());
         let etag = digested.etag();
         self.keep_part(
             file,
@@ -87,7 +105,9 @@ impl Gateway<'_> {
             ObjectInfo { etag: etag.clone(), sums: digested.all, ..ObjectInfo::default() },
         )
         .await?;
-        Ok(UploadPartOutput { e_tag: Some(ETag::Strong(etag)), ..with_sums!(UploadPartOutput, digested.sums) })
+        let output =
+            UploadPartOutput { e_tag: Some(ETag::Strong(etag)), ..with_sums!(UploadPartOutput, digested.sums) };
+        Ok(S3Response::with_headers(output, header.into_iter().collect()))
     }
 
     /// A part that shares the data of an object.
@@ -124,7 +144,7 @@ impl Gateway<'_> {
         file.publish(place(dir, name), false).await.map_err(failure)
     }
 
-    async fn parts(&self, dir: u64) -> S3Result<Vec<Part>> {
+    pub(super) async fn parts(&self, dir: u64) -> S3Result<Vec<Part>> {
         let parts = self.tree.entries(dir, true).map_ok(|entry| async move {
             let number = std::str::from_utf8(&entry.name).ok().and_then(|name| name.parse().ok()).unwrap_or(0);
             let attr = entry.attr.unwrap_or_default();
@@ -136,26 +156,24 @@ impl Gateway<'_> {
     }
 
     pub async fn list_parts(&self, input: ListPartsInput) -> S3Result<ListPartsOutput> {
-        let (dir, _) = self.upload(&input.upload_id, &input.bucket, &input.key).await?;
+        let (dir, upload) = self.upload(&input.upload_id, &input.bucket, &input.key).await?;
         let (after, max) = (input.part_number_marker.unwrap_or(0), input.max_parts.unwrap_or(LISTED_MAX));
         let max = max.clamp(0, LISTED_MAX) as usize;
         let mut parts = self.parts(dir).await?;
         parts.retain(|part| part.number > after);
         let is_truncated = parts.len() > max;
         parts.truncate(max);
-        let shown = parts.iter().map(|part| s3s::dto::Part {
-            e_tag: Some(ETag::Strong(part.info.etag.clone())),
-            last_modified: Some(object_info::modified(&part.attr)),
-            part_number: Some(part.number),
-            size: i64::try_from(part.attr.size).ok(),
-            ..s3s::dto::Part::default()
-        });
         Ok(ListPartsOutput {
-            next_part_number_marker: parts.last().map(|part| part.number).filter(|_| is_truncated),
-            parts: Some(shown.collect()),
+            next_part_number_marker: Some(parts.last().map_or(after, |part| part.number)),
+            parts: Some(parts.iter().map(shown).collect()),
             is_truncated: Some(is_truncated),
             max_parts: i32::try_from(max).ok(),
-            part_number_marker: input.part_number_marker,
+            part_number_marker: Some(after),
+            initiator: Some(acl::initiator()),
+            owner: Some(acl::owner()),
+            storage_class: Some(StorageClass::from_static(StorageClass::STANDARD)),
+            checksum_algorithm: algorithm_of(&upload),
+            checksum_type: upload.checksum_type.map(ChecksumType::from),
             bucket: Some(input.bucket),
             key: Some(input.key),
             upload_id: Some(input.upload_id),
@@ -163,60 +181,7 @@ impl Gateway<'_> {
         })
     }
 
-    pub async fn end_upload(&self, input: CompleteMultipartUploadInput) -> S3Result<CompleteMultipartUploadOutput> {
-        let (bucket, key) = (self.bucket(&input.bucket).await?, Key::parse(&input.key)?);
-        let done = |etag| CompleteMultipartUploadOutput {
-            bucket: Some(input.bucket.clone()),
-            key: Some(input.key.clone()),
-            e_tag: Some(etag),
-            ..CompleteMultipartUploadOutput::default()
-        };
-        let (dir, info) = match self.upload(&input.upload_id, &input.bucket, &input.key).await {
-            Ok(upload) => upload,
-            // The first answer was lost.
-            Err(error) => match self.found(bucket, &key).await? {
-                Some(Found { attr, about: info, .. }) if info.upload.as_ref() == Some(&input.upload_id) => {
-                    return Ok(done(info.etag_of(&attr)));
-                }
-                _ => return Err(error),
-            },
-        };
-        let wanted = input.multipart_upload.and_then(|upload| upload.parts).unwrap_or_default();
-        if wanted.is_empty() {
-            return Err(s3_error!(MalformedXML, "an object has at least one part"));
-        }
-        let (parts, mut chosen) = (self.parts(dir).await?, Vec::new());
-        for part in &wanted {
-            let number = part.part_number.ok_or_else(|| s3_error!(InvalidPart))?;
-            if chosen.last().is_some_and(|last: &&Part| last.number >= number) {
-                return Err(s3_error!(InvalidPartOrder));
-            }
-            let found = parts.binary_search_by_key(&number, |found| found.number).ok().map(|at| &parts[at]);
-            let is_it = |found: &&Part| part.e_tag.as_ref().is_none_or(|etag| etag.value() == found.info.etag);
-            chosen.push(found.filter(is_it).ok_or_else(|| s3_error!(InvalidPart))?);
-        }
-        if chosen.iter().rev().skip(1).any(|part| part.attr.size < PART_BYTES_MIN) {
-            return Err(s3_error!(EntityTooSmall));
-        }
-        self.check_sums(&info, &wanted, &chosen).await?;
-        let info = ObjectInfo { checksum_algorithm: None, checksum_type: None, ..info };
-        let mut md5 = Md5::new();
-        chosen.iter().for_each(|part| md5.update(&unhex(&part.info.etag)));
-        let (file, mut at) = (File::hidden(self.tree, self.owner).await.map_err(failure)?, 0);
-        for part in &chosen {
-            let source = File::open(self.tree, part.attr.ino, libc::O_RDONLY).await.map_err(failure)?;
-            at = file.copy(at, &source, 0..part.attr.size).await.map_err(failure)?;
-        }
-        let etag = format!("{}-{}", hex(&md5.finalize()), chosen.len());
-        let info = ObjectInfo { etag, key: None, root: 0, upload: Some(input.upload_id.clone()), ..info };
-        let etag = self.publish(file, (bucket, &key), info).await?;
-        if let Err(error) = self.drop_upload(&input.upload_id).await {
-            tracing::warn!(%error, "cannot remove the parts of an upload: they stay for a week");
-        }
-        Ok(done(etag))
-    }
-
-    async fn drop_upload(&self, id: &str) -> S3Result<()> {
+    pub(super) async fn drop_upload(&self, id: &str) -> S3Result<()> {
         let all = self.tree.make_own("uploads").await.map_err(failure)?;
         self.tree.remove_all(all, &id.to_owned().into()).await.map_err(failure)
     }
@@ -256,6 +221,9 @@ impl Gateway<'_> {
             initiated: Some(began.into()),
             key: Some(key),
             upload_id: Some(id),
+            initiator: Some(acl::initiator()),
+            owner: Some(acl::owner()),
+            storage_class: Some(StorageClass::from_static(StorageClass::STANDARD)),
             ..MultipartUpload::default()
         });
         Ok(ListMultipartUploadsOutput {
@@ -265,6 +233,8 @@ impl Gateway<'_> {
             common_prefixes: Some(prefixes.collect()),
             is_truncated: Some(is_truncated),
             max_uploads: Some(max),
+            key_marker: Some(input.key_marker.unwrap_or_default()),
+            upload_id_marker: Some(input.upload_id_marker.unwrap_or_default()),
             next_key_marker,
             next_upload_id_marker,
             uploads: Some(uploads.collect()),

@@ -8,8 +8,9 @@ use crate::keys::Key;
 use crate::object_info::{ObjectInfo, exact_mtime};
 use crate::tree::{or_none, place};
 use futures::StreamExt;
+use hyper::header::{ETAG, HeaderMap};
 use s3s::dto::*;
-use s3s::{S3Result, s3_error};
+use s3s::{S3Response, S3Result, s3_error};
 
 impl Gateway<'_> {
     /// Returns whether the object must be new.
@@ -82,11 +83,21 @@ impl Gateway<'_> {
         Ok((file, digest.finish(self.trailers.as_ref())?))
     }
 
-    pub async fn put(&self, input: PutObjectInput) -> S3Result<PutObjectOutput> {
+    pub(crate) async fn put_object(&self, input: PutObjectInput) -> S3Result<S3Response<PutObjectOutput>> {
         let (bucket, key, info) = (self.bucket(&input.bucket).await?, Key::parse(&input.key)?, info_of!(input)?);
         let said = Said::of(self.asked)?;
+        let algorithm = said.chosen(self.asked);
         let (file, digested) = self.receive(input.body, input.content_length, said).await?;
-        let etag = self.publish(file, (bucket, &key), ObjectInfo { etag: digested.etag(), ..info }).await?;
-        Ok(PutObjectOutput { e_tag: Some(etag), ..with_sums!(PutObjectOutput, digested.sums) })
+        let mut info = ObjectInfo { etag: digested.etag(), ..info };
+        let mut headers = HeaderMap::new();
+        if let Some(checksum) = algorithm.and_then(|algorithm| digested.checksum(algorithm)) {
+            info.sums = checksum.to_store(&info.etag);
+            headers = checksum.headers();
+        }
+        let etag = self.publish(file, (bucket, &key), info).await?;
+        // s3s would leave the ETag out of the response to a form.
+        headers.extend(etag.to_http_header().map(|etag| (ETAG, etag)));
+        let output = PutObjectOutput { e_tag: Some(etag), ..with_sums!(PutObjectOutput, digested.sums) };
+        Ok(S3Response::with_headers(output, headers))
     }
 }

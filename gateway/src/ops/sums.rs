@@ -4,12 +4,14 @@
 use super::failure;
 use super::gateway::Gateway;
 use super::multipart::Part;
+use crate::checksum::ObjectChecksum;
 use crate::digest::{Algorithm, claims};
 use crate::file::File;
 use crate::object_info::ObjectInfo;
+use crate::part_list::ListedPart;
 use crc_fast::CrcAlgorithm;
 use holdfast_blocks::codec::base64;
-use s3s::dto::{ChecksumType, CompletedPart};
+use s3s::dto::ChecksumType;
 use s3s::{S3Result, s3_error};
 
 /// The CRC of all data, from the CRC and the size of each part.
@@ -37,29 +39,22 @@ impl Gateway<'_> {
     }
 
     /// `upload`: what was said at the beginning. `listed` and `parts`: the same parts, as named and as found.
+    /// Returns the checksum that the object stores.
     ///
     /// # Errors
     /// InvalidPart: a part has another checksum. BadDigest: the object has. InvalidRequest: it has another size.
     pub(super) async fn check_sums(
         &self,
         upload: &ObjectInfo,
-        listed: &[CompletedPart],
+        listed: &[ListedPart],
         parts: &[&Part],
-    ) -> S3Result<()> {
+    ) -> S3Result<Option<ObjectChecksum>> {
         let size: u64 = parts.iter().map(|part| part.attr.size).sum();
         if let Some(said) = self.asked.header("x-amz-mp-object-size").filter(|said| said.parse() != Ok(size)) {
             return Err(s3_error!(InvalidRequest, "the parts have {size} bytes, and not {said}"));
         }
         for (said, part) in listed.iter().zip(parts) {
-            let said = [
-                (Algorithm::Crc32, &said.checksum_crc32),
-                (Algorithm::Crc32c, &said.checksum_crc32c),
-                (Algorithm::Crc64Nvme, &said.checksum_crc64nvme),
-                (Algorithm::Sha1, &said.checksum_sha1),
-                (Algorithm::Sha256, &said.checksum_sha256),
-            ];
-            for (algorithm, sum) in said {
-                let Some(sum) = sum.as_ref().filter(|sum| !sum.is_empty()) else { continue };
+            for (&algorithm, sum) in said.sums.iter().filter(|(_, sum)| !sum.is_empty()) {
                 if base64::encode(&self.sum_of(part, algorithm).await?) != *sum {
                     return Err(s3_error!(InvalidPart, "part {} has another {}", part.number, algorithm.name()));
                 }
@@ -71,24 +66,43 @@ impl Gateway<'_> {
             }
             (first, now) => first.or(now),
         };
+        let mut verified = None;
         for (algorithm, said) in claims(self.asked) {
-            let mut sums = Vec::new();
-            for part in parts {
-                sums.push(self.sum_of(part, algorithm).await?);
-            }
             // S3 shows a composite checksum with the number of parts. Clients send it with or without.
-            let of_sums = said.strip_suffix(&format!("-{}", parts.len())).unwrap_or(&said);
-            let is_composite = kind != Some(ChecksumType::FULL_OBJECT) && algorithm.encoded(&sums.concat()) == of_sums;
-            let whole = algorithm.crc().filter(|_| kind != Some(ChecksumType::COMPOSITE));
-            if !is_composite && whole.is_none_or(|crc| combined(crc, &sums, parts) != said) {
-                return Err(s3_error!(
-                    BadDigest,
-                    "the object does not have the {} checksum {said:?}",
-                    algorithm.name()
-                ));
-            }
+            let with_count = format!("{said}-{}", parts.len());
+            let values = self.object_sums(algorithm, kind, parts).await?;
+            let Some(value) = values.into_iter().find(|value| *value == said || *value == with_count) else {
+                let name = algorithm.name();
+                return Err(s3_error!(BadDigest, "the object does not have the {name} checksum {said:?}"));
+            };
+            verified = Some(ObjectChecksum { algorithm, value });
         }
-        Ok(())
+        // No data is read for a checksum that the client has not stated.
+        let is_stored = |algorithm: Algorithm| parts.iter().all(|part| part.info.sums.contains_key(algorithm.name()));
+        match upload.checksum_algorithm.as_deref().and_then(Algorithm::named) {
+            Some(algorithm) if verified.is_none() && is_stored(algorithm) => {
+                let kind = kind.or((algorithm == Algorithm::Crc64Nvme).then_some(ChecksumType::FULL_OBJECT));
+                let values = self.object_sums(algorithm, kind, parts).await?;
+                Ok(values.into_iter().next().map(|value| ObjectChecksum { algorithm, value }))
+            }
+            _ => Ok(verified),
+        }
+    }
+
+    /// The composite and the full-object checksum, as far as the algorithm and the checksum type `kind` allow them.
+    async fn object_sums(&self, algorithm: Algorithm, kind: Option<&str>, parts: &[&Part]) -> S3Result<Vec<String>> {
+        let mut sums = Vec::new();
+        for part in parts {
+            sums.push(self.sum_of(part, algorithm).await?);
+        }
+        let mut values = Vec::new();
+        if kind != Some(ChecksumType::FULL_OBJECT) {
+            values.push(format!("{}-{}", algorithm.encoded(&sums.concat()), parts.len()));
+        }
+        if kind != Some(ChecksumType::COMPOSITE) {
+            values.extend(algorithm.crc().map(|crc| combined(crc, &sums, parts)));
+        }
+        Ok(values)
     }
 
     fn checksum_type(&self) -> Option<&'static str> {

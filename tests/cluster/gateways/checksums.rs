@@ -6,6 +6,7 @@ use holdfast_tests::gateway::Gateway;
 use holdfast_tests::{process, shared};
 use std::fs;
 
+const WITH_CHECKSUM: &str = "x-amz-checksum-mode: ENABLED";
 /// Of the text "precious".
 const SUMS: [(&str, &str); 10] = [
     ("crc32", "qs+FLg=="),
@@ -98,5 +99,55 @@ fn a_multipart_upload_is_completed_only_with_its_checksums() {
         assert_eq!(complete("x-amz-mp-object-size: 8", SUMS[0].1).all("Code"), ["InvalidRequest"]);
         assert!(!mount.path(&number.to_string()).exists());
         complete(&right, SUMS[0].1).is(200);
+        let stored = gateway.ask(&format!("HEAD /{number}"), &["--head", "-H", WITH_CHECKSUM]).is(200);
+        assert!(stored.head.contains(&right), "{stored:?}");
+        assert_eq!(stored.header("x-amz-checksum-type"), kind);
+    }
+}
+
+#[test]
+fn each_checksum_works_in_a_multipart_upload() {
+    let gateway = Gateway::s3(&shared::own_volume().0, &[]);
+    for (algorithm, sum) in SUMS {
+        let element = format!("Checksum{}", algorithm.to_uppercase());
+        let header = format!("x-amz-checksum-{algorithm}");
+        let begun = gateway.ask("POST /film?uploads=", &["-H", &format!("x-amz-checksum-algorithm: {algorithm}")]);
+        let id = begun.all("UploadId").remove(0);
+        let part = gateway.ask(&format!("PUT /film?partNumber=1&uploadId={id}"), &["-d", "precious"]);
+        assert_eq!(part.header(&header), sum);
+        let complete = |sum: &str| {
+            let part = format!("<Part><PartNumber>1</PartNumber><{element}>{sum}</{element}></Part>");
+            let body = format!("<CompleteMultipartUpload><New>a<B/></New>{part}</CompleteMultipartUpload>");
+            gateway.ask(&format!("POST /film?uploadId={id}"), &["-d", &body])
+        };
+        assert_eq!(complete("AAAA").all("Code"), ["InvalidPart"]);
+        let of_object = complete(sum).is(200).all(&element);
+        assert_eq!(of_object, [gateway.ask("GET /film", &["-H", WITH_CHECKSUM]).header(&header)]);
+    }
+}
+
+#[test]
+fn a_stored_checksum_is_returned_only_with_its_own_data() {
+    let (meta, mount) = shared::own_volume();
+    let gateway = Gateway::s3(&meta, &[]);
+    let source = format!("x-amz-copy-source: {}/file", bucket_of(&gateway));
+    for (algorithm, sum) in SUMS {
+        let name = format!("x-amz-checksum-{algorithm}");
+        assert_eq!(gateway.ask("PUT /file", &["-H", &format!("{name}: {sum}"), "-d", "precious"]).header(&name), sum);
+        gateway.ask("PUT /copy", &["-H", &source, "-H", "x-amz-metadata-directive: REPLACE"]).is(200);
+        let copy = gateway.ask("GET /copy", &["-H", WITH_CHECKSUM]);
+        assert_eq!(copy.header(&name), sum);
+        let found = gateway.ask("GET /file?attributes=", &["-H", "x-amz-object-attributes: ETag,Checksum,ObjectSize"]);
+        assert_eq!(found.all(&format!("Checksum{}", algorithm.to_uppercase())), [sum]);
+        assert_eq!(found.all("ETag"), [copy.header("etag").trim_matches('"')]);
+        assert_eq!(found.all("ObjectSize"), ["8"]);
+    }
+    let unasked = gateway.ask("GET /file", &[]);
+    let range = gateway.ask("GET /file", &["-H", WITH_CHECKSUM, "-H", "Range: bytes=1-"]);
+    fs::write(mount.path("file"), "previous").expect("writes");
+    gateway.ask("PUT /copy", &["-H", &source]).is(200);
+    let changed = ["GET /file", "GET /copy"].map(|request| gateway.ask(request, &["-H", WITH_CHECKSUM]));
+    for answer in changed.into_iter().chain([unasked, range]) {
+        assert!(answer.body.ends_with("ious") && !answer.head.contains("checksum"), "{answer:?}");
     }
 }

@@ -1,6 +1,6 @@
 //! The S3 gateway obeys a request, or refuses it. It never takes a request for another one.
 
-use crate::gateways::signatures::{bucket_of, curl};
+use crate::gateways::signatures::{bucket_of, curl, presigned};
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::gateway::Gateway;
 use holdfast_tests::process::wait_for;
@@ -8,7 +8,7 @@ use holdfast_tests::shared;
 use std::fs;
 
 /// The sub-resources in Amazon's model of S3 (botocore 1.43.115) that the gateway has for no method.
-const ABSENT: &str = "abac,accelerate,acl,analytics,annotation,attributes,encryption,intelligent-tiering,inventory,\
+const ABSENT: &str = "abac,accelerate,analytics,annotation,encryption,intelligent-tiering,inventory,\
     legal-hold,lifecycle,logging,metadataAnnotationTable,metadataConfiguration,metadataInventoryTable,\
     metadataJournalTable,metadataTable,metrics,notification,object-lock,ownershipControls,policy,policyStatus,\
     publicAccessBlock,replication,requestPayment,restore,retention,select,session,torrent,website";
@@ -28,7 +28,7 @@ fn a_sub_resource_is_not_taken_for_its_object() {
     let (meta, mount) = shared::own_volume();
     fs::write(mount.path("file"), "precious").expect("writes");
     let gateway = Gateway::s3(&meta, &[]);
-    let of_others = "ofTomorrow,tagging,uploads,versions,cors,partNumber=1,versionId=old";
+    let of_others = "ofTomorrow,acl,attributes,uploads,versions,cors,partNumber=1,versionId=old";
     all_are_refused(&gateway, "PUT /file", &format!("{ABSENT},{of_others},uploadId=abc"));
     all_are_refused(&gateway, "DELETE /file", &format!("{ABSENT},{of_others},renameObject"));
     all_are_refused(&gateway, "GET /file", &format!("{ABSENT},versionId=old"));
@@ -41,9 +41,9 @@ fn a_sub_resource_is_not_taken_for_its_bucket() {
     fs::create_dir(mount.path("empty")).expect("makes");
     let mut gateway = Gateway::s3(&meta, &["--multi-buckets"]);
     gateway.url = format!("http://{}", gateway.address);
-    all_are_refused(&gateway, "DELETE /empty", &format!("{ABSENT},ofTomorrow,versioning,uploads"));
-    all_are_refused(&gateway, "PUT /new", &format!("{ABSENT},ofTomorrow,renameObject"));
-    all_are_refused(&gateway, "GET /empty", &format!("{ABSENT},list-type=3,start-after=a"));
+    all_are_refused(&gateway, "DELETE /empty", &format!("{ABSENT},acl,attributes,ofTomorrow,versioning,uploads"));
+    all_are_refused(&gateway, "PUT /new", &format!("{ABSENT},acl,attributes,ofTomorrow,renameObject"));
+    all_are_refused(&gateway, "GET /empty", &format!("{ABSENT},attributes,list-type=3,start-after=a"));
     assert!(mount.path("empty").exists() && !mount.path("new").exists());
 }
 
@@ -113,6 +113,58 @@ fn an_object_keeps_the_tags_with_which_it_was_written() {
     let parts = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
     gateway.ask(&format!("POST /parts?uploadId={id}"), &["-d", &parts]).is(200);
     assert_eq!(tags("parts"), ["c", "3"]);
+}
+
+#[test]
+fn a_change_of_tags_changes_nothing_else() {
+    let (meta, mount) = shared::own_volume();
+    let gateway = Gateway::s3(&meta, &[]);
+    fs::write(mount.path("written"), "data").expect("writes");
+    gateway.ask("PUT /put", &["-H", "x-amz-tagging: old=1", "-H", "x-amz-meta-colour: red", "-d", "data"]).is(200);
+    let xml = "<Tagging><TagSet><Tag><Key>new</Key><Value>2</Value></Tag></TagSet></Tagging>";
+    for key in ["put", "written"] {
+        let tagging = |method: &str, args: &[&str]| gateway.ask(&format!("{method} /{key}?tagging="), args);
+        let before = gateway.ask(&format!("GET /{key}"), &[]);
+        tagging("PUT", &["-d", xml]).is(200);
+        tagging("PUT", &[]).is(400);
+        assert_eq!(tagging("PUT", &["-d", &xml.replace("new", "")]).all("Code"), ["InvalidTag"]);
+        assert_eq!(tagging("PUT", &["-d", xml, "-H", "x-amz-checksum-crc32: AAAAAQ=="]).all("Code"), ["BadDigest"]);
+        assert_eq!(tagging("GET", &[]).all("Key"), ["new"]);
+        assert_eq!(gateway.ask(&format!("GET /{key}"), &[]).header("x-amz-tagging-count"), "1");
+        tagging("DELETE", &[]).is(204);
+        assert!(tagging("GET", &[]).is(200).all("Key").is_empty());
+        let after = gateway.ask(&format!("GET /{key}"), &[]);
+        for name in ["etag", "last-modified", "content-type", "x-amz-meta-colour"] {
+            assert_eq!(after.header(name), before.header(name), "{name} of {key}");
+        }
+        assert_eq!(after.body, "data");
+    }
+    gateway.ask("PUT /absent?tagging=", &["-d", xml]).is(404);
+}
+
+#[test]
+fn headers_that_http_lets_a_server_ignore_fail_no_request_and_bypass_no_check() {
+    let gateway = Gateway::s3(&shared::own_volume().0, &[]);
+    gateway.ask("PUT /file", &["-H", "Expires: 0", "-d", "precious"]).is(200);
+    let url = format!("{}/file", gateway.url);
+    for header in ["Range: bytes=0-1,4-5", "Range: lines=1-2", "If-Modified-Since: 0", "If-Unmodified-Since: never"] {
+        let answer = gateway.ask("GET /file?response-content-language=a%20b%2Bc", &["-H", header]).is(200);
+        assert_eq!(answer.body, "precious");
+        assert_eq!(answer.header("content-language"), "a b+c");
+        assert_eq!(answer.header("expires"), "Thu, 01 Jan 1970 00:00:00 GMT");
+        gateway.ask("GET /file", &["-H", header, "-u", "access:wrong"]).is(403);
+        curl(&url, &["-H", header]).is(403);
+    }
+    for date in ["Tue, 1 Jan 2019 00:00:00 GMT", "Tuesday, 01-Jan-19 00:00:00 GMT", "Tue Jan 15 00:00:00 2019"] {
+        gateway.ask("GET /file", &["-H", &format!("If-Unmodified-Since: {date}")]).is(412);
+    }
+    let put = ["-X", "PUT", "-H", "Expires: 0", "-d", "other"];
+    curl(&url, &put).is(403);
+    let wrong_hash = format!("x-amz-content-sha256: {}", "0".repeat(64));
+    gateway.ask("PUT /file", &[&put[..], &["-H", &wrong_hash]].concat()).is(400);
+    gateway.ask("PUT /file?ofTomorrow=", &put).is(501);
+    assert_eq!(gateway.ask("GET /file", &[]).body, "precious");
+    curl(&presigned(&gateway, "file", 600, &[]), &put).is(200);
 }
 
 #[test]

@@ -166,3 +166,18 @@ fn a_url_of_version_2_carries_only_the_headers_that_it_has_signed() {
     curl(&format!("{url}&x-amz-meta-colour=red"), &["-X", "PUT"]).is(200);
     assert_eq!(gateway.ask("GET /file", &[]).is(200).header("x-amz-meta-colour"), "red");
 }
+
+#[test]
+fn a_signature_of_version_2_covers_the_bucket_in_the_host_and_sub_resources() {
+    let gateway = Gateway::s3(&shared::own_volume().0, &["--domain", "s3.test"]);
+    gateway.ask("PUT /a%20b", &["-d", "data"]).is(200);
+    let bucket = bucket_of(&gateway);
+    let date = Utc::now().to_rfc2822();
+    let signature = sign_v2(&format!("GET\n\n\n{date}\nx-amz-a:1,2\n/{bucket}/a%20b?tagging&versionId=null"));
+    let authorization = format!("Authorization: AWS {}:{signature}", ACCOUNT.0);
+    let headers: [&str; 5] =
+        [&authorization, &format!("Date: {date}"), &format!("Host: {bucket}.s3.test"), "x-amz-a: 1", "x-amz-a: 2"];
+    let args: Vec<&str> = headers.into_iter().flat_map(|header| ["-H", header]).collect();
+    curl(&format!("http://{}/a%20b?versionId=null&x-id=1&tagging", gateway.address), &args).is(200);
+    curl(&format!("http://{}/a%20b?versionId=null", gateway.address), &args).is(403);
+}

@@ -22,6 +22,10 @@ def use_boto3(endpoint: str, mount: Path) -> None:
     bucket.download_fileobj("copy", back)
     assert back.getvalue() == LARGE
     assert [found.key for found in bucket.objects.page_size(1)] == ["a/large", "a/small", "copy"]
+    for algorithm in ("CRC32", "SHA512"):
+        bucket.upload_fileobj(io.BytesIO(LARGE), "summed", ExtraArgs={"ChecksumAlgorithm": algorithm})
+        found = bucket.Object("summed").get()
+        assert found[f"Checksum{algorithm}"].endswith("-3") and found["Body"].read() == LARGE
     begun = {bucket.Object(key).initiate_multipart_upload().id for key in ("x", "x", "y")}
     assert sorted(upload.id for upload in bucket.multipart_uploads.page_size(1)) == sorted(begun)
     bucket.objects.delete()

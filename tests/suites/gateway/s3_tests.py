@@ -25,7 +25,7 @@ def reason_for(item: pytest.Item, kind: str) -> str | None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    items[:] = [item for item in items if not reason_for(item, "absent")]
+    items[:] = [item for item in items if reason_for(item, "present") or not reason_for(item, "absent")]
     for item in items:
         if reason := reason_for(item, "different"):
             item.add_marker(pytest.mark.xfail(reason=reason, strict=True))
@@ -37,7 +37,7 @@ def configuration(address: str) -> str:
     settings = {
         "host": host, "port": port, "is_secure": False, "ssl_verify": False, "bucket prefix": "test-{random}-",
         "access_key": os.environ["AWS_ACCESS_KEY_ID"], "secret_key": os.environ["AWS_SECRET_ACCESS_KEY"],
-        **dict.fromkeys(["display_name", "user_id", "email", "tenant"], "team"),
+        **dict.fromkeys(["display_name", "user_id", "email", "tenant"], "holdfast"),
     }
     sections = ["fixtures", "s3 main", "s3 alt", "s3 tenant", "iam", "iam root", "iam alt root"]
     lines = [f"{name} = {value}" for name, value in settings.items()]

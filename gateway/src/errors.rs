@@ -1,0 +1,55 @@
+//! Pure: completes the XML of S3 errors. SDKs show the `Message` to their users, and many errors of s3s have none.
+
+use s3s::xml::Serializer;
+
+/// The message of an error that has only its code.
+pub fn default_message(code: &str) -> &str {
+    match code {
+        "AccessDenied" => "access denied",
+        "BucketNotEmpty" => "the bucket is not empty: delete its objects first",
+        "EntityTooSmall" => "each part but the last one must have at least 5 MiB",
+        "IncompleteBody" => "the body does not have the announced length",
+        "InternalError" => "the gateway has failed: try again",
+        "InvalidAccessKeyId" => "no account has this access key",
+        "InvalidArgument" => "a header or parameter has an invalid value",
+        "InvalidBucketName" => "a bucket name has 3 to 63 small letters, digits, dots and hyphens",
+        "InvalidPart" => "a listed part was not uploaded, or has another ETag",
+        "InvalidPartOrder" => "list the parts in ascending order",
+        "InvalidPolicyDocument" => "the policy of the form is invalid",
+        "InvalidRange" => "the range is outside of the object",
+        "InvalidURI" => "the URL cannot be decoded",
+        "KeyTooLongError" => "a key has at most 1024 bytes",
+        "MalformedPOSTRequest" => "the body is not valid multipart/form-data",
+        "MalformedXML" => "the XML is malformed, or does not match the schema of this operation",
+        "MaxMessageLengthExceeded" => "the body is too long",
+        "MetadataTooLarge" => "the metadata of the object is too large",
+        "MethodNotAllowed" => "this resource does not allow the method",
+        "MissingContentLength" => "the request needs the header Content-Length",
+        "MissingRequestBodyError" => "the request needs a body",
+        "NoSuchBucket" => "the bucket does not exist",
+        "NoSuchCORSConfiguration" => "the bucket has no CORS rules",
+        "NoSuchKey" => "the key does not exist",
+        "NoSuchUpload" => "the multipart upload does not exist: it may have been completed or aborted",
+        "NotImplemented" => "this gateway does not support the request",
+        "PreconditionFailed" => "a condition of the request does not hold",
+        "SignatureDoesNotMatch" => {
+            "the signature is wrong: check the secret key, and that no proxy changes the request"
+        }
+        other => other,
+    }
+}
+
+/// Adds the missing elements to an error that s3s has serialised. Returns None for any other body.
+pub fn completed(xml: &[u8], resource: &str, request_id: &str) -> Option<Vec<u8>> {
+    let open = std::str::from_utf8(xml).ok()?.strip_suffix("</Error>")?;
+    let (code, behind_code) = open.split_once("<Code>")?.1.split_once("</Code>")?;
+    let mut whole = Vec::from(open);
+    let mut writer = Serializer::new(&mut whole);
+    if behind_code.is_empty() {
+        writer.content("Message", default_message(code)).ok()?;
+    }
+    writer.content("Resource", resource).ok()?;
+    writer.content("RequestId", request_id).ok()?;
+    whole.extend_from_slice(b"</Error>");
+    Some(whole)
+}

@@ -1,0 +1,43 @@
+//! Pure: corrects the headers that s3s refuses, although HTTP tells a server to accept or ignore them.
+
+use crate::asked::Asked;
+use chrono::{DateTime, NaiveDateTime};
+use s3s::dto::{Range, Timestamp, TimestampFormat};
+
+/// A header, and its new value. None removes the header.
+pub type Correction = (&'static str, Option<String>);
+
+/// RFC 9111, 5.3: an invalid `Expires`, such as 0, means a time in the past.
+const EXPIRED: &str = "Thu, 01 Jan 1970 00:00:00 GMT";
+/// RFC 9110, 5.6.7.
+const OBSOLETE_DATES: [&str; 2] = ["%A, %d-%b-%y %T GMT", "%a %b %e %T %Y"];
+
+fn is_http_date(text: &str) -> bool {
+    Timestamp::parse(TimestampFormat::HttpDate, text).is_ok()
+}
+
+fn as_http_date(text: &str) -> Option<String> {
+    let time = match DateTime::parse_from_rfc2822(text).or_else(|_| DateTime::parse_from_rfc3339(text)) {
+        Ok(time) => time.naive_utc(),
+        Err(_) => OBSOLETE_DATES.iter().find_map(|format| NaiveDateTime::parse_from_str(text, format).ok())?,
+    };
+    Some(time.format("%a, %d %b %Y %T GMT").to_string()).filter(|date| is_http_date(date))
+}
+
+/// No condition of a write is ever dropped.
+pub fn corrections(asked: &Asked) -> Vec<Correction> {
+    let unusual_date = |name: &str| asked.header(name).filter(|text| !is_http_date(text));
+    let mut corrections = Vec::new();
+    if asked.only_reads {
+        // RFC 9110, 14.2 and 13.1.3.
+        if asked.header("range").is_some_and(|text| Range::parse(text).is_err()) {
+            corrections.push(("range", None));
+        }
+        for name in ["if-modified-since", "if-unmodified-since"] {
+            corrections.extend(unusual_date(name).map(|text| (name, as_http_date(text))));
+        }
+    } else if let Some(text) = unusual_date("expires") {
+        corrections.push(("expires", Some(as_http_date(text).unwrap_or_else(|| EXPIRED.to_owned()))));
+    }
+    corrections
+}
