@@ -1,36 +1,34 @@
 //! Pure: sizes as Kubernetes writes them, such as 10Gi, 500M and 1e9.
 
-const UNITS: [(&str, u32, u32); 13] = [
-    ("Ki", 2, 10),
-    ("Mi", 2, 20),
-    ("Gi", 2, 30),
-    ("Ti", 2, 40),
-    ("Pi", 2, 50),
-    ("Ei", 2, 60),
-    ("k", 10, 3),
-    ("M", 10, 6),
-    ("G", 10, 9),
-    ("T", 10, 12),
-    ("P", 10, 15),
-    ("E", 10, 18),
-    ("", 10, 0),
-];
+/// Each is 1024 times the one before.
+const BINARY_SUFFIXES: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
+/// With their powers of ten. The API server writes 1.2Gi as 1288490188800m.
+const DECIMAL_SUFFIXES: [(&str, i32); 10] =
+    [("n", -9), ("u", -6), ("m", -3), ("", 0), ("k", 3), ("M", 6), ("G", 9), ("T", 12), ("P", 15), ("E", 18)];
 
-/// Bytes, rounded up. None for anything else, and for what is too large.
+/// Bytes, rounded up. None for anything else, and for what is negative or too large.
 pub fn parse(text: &str) -> Option<u64> {
-    let (number, base, power) = match text.split_once(['e', 'E']) {
-        Some((number, power)) if !power.is_empty() => (number, 10, power.parse().ok()?),
-        _ => {
-            let (unit, base, power) = UNITS.iter().find(|(unit, ..)| text.ends_with(unit))?;
-            (text.strip_suffix(unit)?, *base, *power)
-        }
-    };
-    let factor = u64::from(base).checked_pow(power)?;
-    if let Ok(whole) = number.parse::<u64>() {
-        return whole.checked_mul(factor);
+    let text = text.strip_prefix('+').unwrap_or(text);
+    let suffix = text.trim_start_matches(|one: char| one.is_ascii_digit() || one == '.');
+    let number = text.strip_suffix(suffix)?;
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let (factor, exponent) = scale(suffix)?;
+    let mantissa = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_mul(factor)?;
+    let exponent = exponent.checked_sub(fraction.len().try_into().ok()?)?;
+    let power = 10_u128.saturating_pow(exponent.unsigned_abs());
+    let bytes = if exponent < 0 { mantissa.div_ceil(power) } else { mantissa.checked_mul(power)? };
+    bytes.try_into().ok()
+}
+
+/// The binary factor and the decimal exponent of a suffix.
+fn scale(suffix: &str) -> Option<(u128, i32)> {
+    if let Some(index) = BINARY_SUFFIXES.iter().position(|known| *known == suffix) {
+        return Some((1024 << (10 * index), 0));
     }
-    let bytes = (number.parse::<f64>().ok()? * factor as f64).ceil();
-    (0.0..u64::MAX as f64).contains(&bytes).then_some(bytes as u64)
+    match DECIMAL_SUFFIXES.iter().find(|(known, _)| *known == suffix) {
+        Some((_, exponent)) => Some((1, *exponent)),
+        None => Some((1, suffix.strip_prefix(['e', 'E'])?.parse().ok()?)),
+    }
 }
 
 #[cfg(test)]
@@ -45,13 +43,35 @@ mod tests {
             ("10Gi", 10 << 30),
             ("500M", 500_000_000),
             ("1.5Ki", 1536),
+            ("1.2Gi", 1_288_490_189),
+            ("1288490188800m", 1_288_490_189),
+            ("1Ei", 1 << 60),
+            ("+.5k", 500),
+            ("1.1k", 1100),
+            ("5.", 5),
+            ("1500000u", 2),
+            ("1n", 1),
+            ("25E-1", 3),
+            ("1e+2", 100),
+            ("1e-99", 1),
             ("2e3", 2000),
             ("3E", 3_000_000_000_000_000_000),
         ] {
             assert_eq!(parse(text), Some(bytes), "{text}");
         }
-        for text in ["", "Gi", "-1", "99Ei", "ten", "1GiB"] {
+        for text in ["", "Gi", "-1", "99Ei", "ten", "1GiB", ".", "1.2.3", "1e", "1e99"] {
             assert_eq!(parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn each_short_sequence_of_tokens_is_refused_or_means_the_same_with_a_leading_zero() {
+        let tokens = ["", "0", "7", "2147483648", "99999999999999999999", ".", "-", "e", "E", "Ei", "m", "é"];
+        for number in 0..tokens.len().pow(5) {
+            let text: String = (0..5).map(|place| tokens[number / tokens.len().pow(place) % tokens.len()]).collect();
+            if let Some(bytes) = parse(&text) {
+                assert_eq!(parse(&format!("0{text}")), Some(bytes), "{text}");
+            }
         }
     }
 }
