@@ -8,6 +8,7 @@ use serde_json::Value;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::Read;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
@@ -218,4 +219,25 @@ fn rmr_takes_a_large_directory_that_was_made_ahead_and_each_name_is_audited() {
     assert_eq!(fs::metadata(mount.path("kept")).expect("is there").nlink(), 1);
     let lines = || cluster.node(1).log().matches("did=\"unlink ").count();
     process::wait_for("a line for each name", || (lines() == 300).then_some(()));
+}
+
+/// The chain is deeper than the cluster's totals reach, and its path is longer than PATH_MAX.
+#[test]
+fn the_lookups_of_a_walk_grow_with_the_number_of_entries() {
+    const DEPTH: u64 = 300;
+    let (_meta, mount) = shared::own_volume();
+    let mut dir = File::open(&mount.dir).expect("opens");
+    for _ in 0..DEPTH {
+        let below = format!("/proc/self/fd/{}/one-level-further", dir.as_raw_fd());
+        fs::create_dir(&below).expect("makes");
+        dir = File::open(below).expect("opens");
+    }
+    fs::write(format!("/proc/self/fd/{}/file", dir.as_raw_fd()), vec![7; 100 << 10]).expect("writes");
+    drop(dir);
+    for (command, result) in [("summary", "100.0 KiB"), ("compact", "of 1 files"), ("warmup", "1 files")] {
+        let before = mount.request_count("lookup");
+        let said = holdfast(&[command, &mount.dir.to_string_lossy()], 0).ok(command).stdout;
+        let lookups = mount.request_count("lookup") - before;
+        assert!(said.contains(result) && lookups < 8 * DEPTH, "{command}: {lookups} lookups, {said}");
+    }
 }

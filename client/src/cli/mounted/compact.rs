@@ -1,6 +1,7 @@
 //! `holdfast compact`: rewrites files that random writes have left in many small pieces, place by place. Mounts do the
 //! same by themselves after many writes. The mount that has the file does the work, so no credentials are needed.
 
+use super::entry::Entry;
 use super::files::{self, Failures, failed, is_passed_over};
 use crate::cli::terminal::{bar, spinner};
 use crate::cli::{print_json, print_line};
@@ -45,14 +46,14 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let (mut seen_count, mut changed_count) = (0, 0);
     let mut failures = Failures::default();
     for path in &args.paths {
-        let walked = files::each(path, &mut |path, metadata| {
+        let walked = files::each(path, &mut |Entry { path, short_path, .. }, metadata| {
             if metadata.len() < FILE_BYTES_MIN {
                 return Ok(());
             }
             seen_count += 1;
-            let (before, after) = match compact(path, metadata.len()) {
+            let (before, after) = match compact(short_path, metadata.len()) {
                 Ok(counts) => counts,
-                Err(error) if is_passed_over(&error) || is_in_snapshot(path, &error) => return Ok(()),
+                Err(error) if is_passed_over(&error) || is_in_snapshot(short_path, &error) => return Ok(()),
                 Err(error) if error.raw_os_error() == Some(libc::ENOTTY) => return Err(failed(path, &error)),
                 Err(error) => {
                     failures.add(failed(path, &error));

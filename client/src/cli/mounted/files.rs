@@ -1,5 +1,6 @@
 //! Files below the paths that a command is given, and the failures of such a command.
 
+use super::entry::{self, Entry};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::journal;
 use nix::errno::Errno;
@@ -66,32 +67,27 @@ pub fn open_above(path: &Path) -> io::Result<(File, &[u8])> {
 ///
 /// # Errors
 /// Failed, with the path: there is nothing, or a directory cannot be read. Or what `visit` returns.
-pub fn each(
-    path: &Path,
-    visit: &mut impl FnMut(&Path, &Metadata) -> Result<(), ClientError>,
-) -> Result<(), ClientError> {
+pub fn each(path: &Path, visit: &mut Visit<'_>) -> Result<(), ClientError> {
     let device = fs::metadata(path).map_err(|error| failed(path, &error))?.dev();
-    below(path, device, visit)
+    entry::walk(|| below(&Entry::top(path), device, visit))
 }
 
-fn below(
-    path: &Path,
-    device: u64,
-    visit: &mut impl FnMut(&Path, &Metadata) -> Result<(), ClientError>,
-) -> Result<(), ClientError> {
-    let metadata = match fs::symlink_metadata(path) {
-        Ok(metadata) => metadata,
+type Visit<'a> = dyn FnMut(&Entry, &Metadata) -> Result<(), ClientError> + Send + 'a;
+
+fn below(entry: &Entry, device: u64, visit: &mut Visit<'_>) -> Result<(), ClientError> {
+    let with_path = |error| failed(&entry.path, &error);
+    let metadata = match fs::symlink_metadata(&entry.short_path) {
         Err(error) if is_passed_over(&error) => return Ok(()),
-        Err(error) => return Err(failed(path, &error)),
+        metadata => metadata.map_err(with_path)?,
     };
     if metadata.is_file() {
-        return visit(path, &metadata);
+        return visit(entry, &metadata);
     }
     if !metadata.is_dir() || metadata.dev() != device {
         return Ok(());
     }
-    for entry in fs::read_dir(path).map_err(|error| failed(path, &error))? {
-        below(&entry.map_err(|error| failed(path, &error))?.path(), device, visit)?;
+    for child in entry.children().map_err(with_path)? {
+        below(&child.map_err(with_path)?, device, visit)?;
     }
     Ok(())
 }

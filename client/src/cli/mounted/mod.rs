@@ -4,6 +4,7 @@ pub mod clone;
 pub mod compact;
 pub mod debug;
 pub mod diff;
+mod entry;
 mod files;
 pub mod info;
 pub mod profile;

@@ -1,5 +1,6 @@
 //! `holdfast summary`: how many files are in a tree, how large they are, and where the largest parts are.
 
+use super::entry::{self, Entry};
 use super::files::{failed, is_passed_over};
 use crate::cli::terminal::spinner;
 use crate::cli::{print_json, print_line, size};
@@ -105,7 +106,7 @@ impl Part {
     }
 }
 
-type Dir = (PathBuf, Metadata);
+type Dir = (Entry, Metadata);
 
 /// What all threads share.
 struct Search<'a> {
@@ -153,7 +154,7 @@ pub fn total(
     let (seen, threads) = (Mutex::default(), AtomicUsize::new(threads.saturating_sub(1)));
     let asks_totals = AtomicBool::new(!counts_sources);
     let search = Search { device: metadata.dev(), entries, counts_sources, asks_totals, seen, threads, progress };
-    search.look(path, &metadata, depth)
+    entry::walk(|| search.look(&Entry::top(path), &metadata, depth))
 }
 
 /// What its mount says about a regular file.
@@ -166,17 +167,18 @@ pub fn info(path: &Path) -> io::Result<Value> {
 }
 
 /// The bytes of a file that are in sources, by URL.
-fn imported(path: &Path) -> Result<BTreeMap<String, u64>, ClientError> {
-    match info(path) {
+fn imported(file: &Entry) -> Result<BTreeMap<String, u64>, ClientError> {
+    match info(&file.short_path) {
         Ok(mut said) => Ok(serde_json::from_value(said["imported_bytes"].take()).unwrap_or_default()),
         // Somebody has removed it.
         Err(error) if is_passed_over(&error) => Ok(BTreeMap::new()),
-        Err(error) => Err(failed(path, &error)),
+        Err(error) => Err(failed(&file.path, &error)),
     }
 }
 
 impl Search<'_> {
-    fn look(&self, path: &Path, metadata: &Metadata, depth: u8) -> Result<Part, ClientError> {
+    fn look(&self, entry: &Entry, metadata: &Metadata, depth: u8) -> Result<Part, ClientError> {
+        let path = &entry.path;
         let mut total =
             Part { path: path.to_owned(), imported: self.counts_sources.then(BTreeMap::new), ..Part::default() };
         if !metadata.is_dir() {
@@ -186,7 +188,7 @@ impl Search<'_> {
                 (total.bytes, total.used) = (metadata.len(), metadata.blocks() * BLOCK_BYTES);
             }
             if is_first && self.counts_sources && metadata.is_file() && metadata.len() > 0 {
-                total.imported = Some(imported(path)?);
+                total.imported = Some(imported(entry)?);
             }
             return Ok(total);
         }
@@ -197,7 +199,7 @@ impl Search<'_> {
         }
         self.progress.set_message(format!("{} counted, at {}", self.progress.position(), path.display()));
         if depth == 0
-            && let Some(stored) = self.stored(path)
+            && let Some(stored) = self.stored(entry)
         {
             self.show_counted(&stored);
             return Ok(stored);
@@ -205,7 +207,7 @@ impl Search<'_> {
         let below = depth.saturating_sub(1);
         let (mut dirs, mut parts) = (Vec::new(), Vec::new());
         // Somebody may remove the directory or an entry meanwhile.
-        let entries = match fs::read_dir(path) {
+        let entries = match entry.children() {
             Err(error) if is_passed_over(&error) => return Ok(total),
             entries => entries.map_err(|error| failed(path, &error))?,
         };
@@ -215,12 +217,12 @@ impl Search<'_> {
         };
         for entry in entries.take_while(|entry| !entry.as_ref().is_err_and(is_passed_over)) {
             let entry = entry.map_err(|error| failed(path, &error))?;
-            let Ok(metadata) = entry.metadata() else { continue };
+            let Ok(metadata) = fs::symlink_metadata(&entry.short_path) else { continue };
             self.progress.inc(1);
             if metadata.is_dir() {
-                dirs.push((entry.path(), metadata));
+                dirs.push((entry, metadata));
             } else {
-                add(self.look(&entry.path(), &metadata, 0)?);
+                add(self.look(&entry, &metadata, 0)?);
             }
             if dirs.len() == DIRS_MAX {
                 self.look_into(std::mem::take(&mut dirs), below)?.into_iter().for_each(&mut add);
@@ -234,11 +236,12 @@ impl Search<'_> {
     }
 
     /// A tree as the cluster's totals have it. None: it has to be listed, which also finds the cause of an error.
-    fn stored(&self, path: &Path) -> Option<Part> {
+    fn stored(&self, Entry { path, short_path, .. }: &Entry) -> Option<Part> {
         if !self.asks_totals.load(Relaxed) {
             return None;
         }
-        let dir = OpenOptions::new().read(true).custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW).open(path).ok()?;
+        let dir =
+            OpenOptions::new().read(true).custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW).open(short_path).ok()?;
         let has_none = |error: &io::Error| matches!(error.raw_os_error(), Some(libc::ENOTTY | libc::EOPNOTSUPP));
         let (mut total, mut after) = (Part { path: path.to_owned(), ..Part::default() }, Vec::new());
         loop {
@@ -287,15 +290,15 @@ impl Search<'_> {
         let mut small = Vec::new();
         if depth > 0 && dirs.len() > self.entries && self.asks_totals.load(Relaxed) {
             let stored =
-                |(path, metadata): &Dir| Ok((metadata.dev() == self.device).then(|| self.stored(path)).flatten());
+                |(dir, metadata): &Dir| Ok((metadata.dev() == self.device).then(|| self.stored(dir)).flatten());
             small.extend(self.side_by_side(&dirs, &stored)?.into_iter().flatten());
             small.sort_by_key(|part| part.bytes);
             small.truncate(small.len().saturating_sub(self.entries));
             small.iter().for_each(|part| self.show_counted(part));
             let done: HashSet<&PathBuf> = small.iter().map(|part| &part.path).collect();
-            dirs.retain(|(path, _)| !done.contains(path));
+            dirs.retain(|(dir, _)| !done.contains(&dir.path));
         }
-        let mut found = self.side_by_side(&dirs, &|(path, metadata)| self.look(path, metadata, depth))?;
+        let mut found = self.side_by_side(&dirs, &|(dir, metadata)| self.look(dir, metadata, depth))?;
         // Of equal ones, the first are shown.
         found.append(&mut small);
         Ok(found)
@@ -312,7 +315,7 @@ impl Search<'_> {
             for dir in dirs {
                 let is_free = self.threads.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(1)).is_ok();
                 if is_free {
-                    threads.push(scope.spawn(move || {
+                    threads.push(entry::spawn(scope, move || {
                         let part = work(dir);
                         self.threads.fetch_add(1, Relaxed);
                         part
@@ -360,6 +363,6 @@ mod tests {
         let (seen, threads, progress) = (Mutex::default(), AtomicUsize::new(0), &ProgressBar::hidden());
         let (device, asks_totals) = (metadata.dev(), AtomicBool::new(true));
         let search = Search { device, entries: 1, counts_sources: false, asks_totals, seen, threads, progress };
-        assert_eq!(search.look(&path, &metadata, 1).expect("counts").files, 0);
+        assert_eq!(search.look(&Entry::top(&path), &metadata, 1).expect("counts").files, 0);
     }
 }

@@ -2,6 +2,7 @@
 
 mod walk;
 
+use super::entry::{self, Entry};
 use super::files::{Failures, failed, is_passed_over, next_data};
 use crate::cli::terminal::spinner;
 use crate::cli::{print_json, print_line, size};
@@ -36,8 +37,8 @@ Exit codes: 0 done; 1 a path failed, or the cache has not kept (--evict: dropped
 
 /// Bytes of one read.
 const READ_BYTES: usize = 4 << 20;
-/// Files that wait for a thread.
-const FILES_WAITING_MAX: usize = 1024;
+/// Files that wait for a thread. Each keeps its directory open.
+const FILES_WAITING_MAX: usize = 256;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -143,7 +144,7 @@ impl Pass<'_> {
     fn run(self, failures: Option<&mut Failures>) -> Result<Totals, ClientError> {
         let mut walk = Walk::new()?;
         let progress = spinner(if self.aim == Aim::Complete { "warming up" } else { "looking into the cache" });
-        let (files, queue) = sync_channel::<PathBuf>(FILES_WAITING_MAX);
+        let (files, queue) = sync_channel::<Entry>(FILES_WAITING_MAX);
         let (queue, totals, failures) = (Mutex::new(queue), Mutex::new(Totals::default()), Mutex::new(failures));
         let fail = |error| {
             if let Some(failures) = failures.lock().as_mut() {
@@ -155,7 +156,7 @@ impl Pass<'_> {
                 scope.spawn(|| self.visit_files(&queue, &totals, &progress, &fail));
             }
             // The queue outlives the sender, so nothing is refused.
-            walk.run(self.paths, &mut |found| found.map_or_else(&fail, |path| drop(files.send(path))));
+            entry::walk(|| walk.run(self.paths, &mut |found| found.map_or_else(&fail, |file| drop(files.send(file)))));
             drop(files);
         });
         progress.finish_and_clear();
@@ -164,15 +165,15 @@ impl Pass<'_> {
 
     fn visit_files(
         self,
-        queue: &Mutex<Receiver<PathBuf>>,
+        queue: &Mutex<Receiver<Entry>>,
         totals: &Mutex<Totals>,
         progress: &ProgressBar,
         fail: &impl Fn(ClientError),
     ) {
         loop {
             let next = queue.lock().recv();
-            let Ok(path) = next else { return };
-            match visit(&path, self.aim) {
+            let Ok(file) = next else { return };
+            match visit(&file.short_path, self.aim) {
                 Ok((near, total)) => {
                     let mut totals = totals.lock();
                     totals.files += 1;
@@ -181,7 +182,7 @@ impl Pass<'_> {
                     progress.set_message(format!("{} files, {}", totals.files, size::show(totals.total)));
                 }
                 Err(error) if is_passed_over(&error) => {}
-                Err(error) => fail(failed(&path, &error)),
+                Err(error) => fail(failed(&file.path, &error)),
             }
         }
     }

@@ -1,6 +1,7 @@
 //! The files that `holdfast warmup` visits: those below its paths, and those to which symbolic links there lead. No
 //! path is visited twice, however many links lead to it.
 
+use crate::cli::mounted::entry::Entry;
 use crate::cli::mounted::files::{failed, is_passed_over};
 use holdfast_common::error::ClientError;
 use holdfast_fuse::table;
@@ -11,7 +12,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Takes a regular file on a mount, or a failure.
-type Found<'a> = dyn FnMut(Result<PathBuf, ClientError>) + 'a;
+type Found<'a> = dyn FnMut(Result<Entry, ClientError>) + 'a;
 
 pub struct Walk {
     /// The devices of all Holdfast mounts.
@@ -48,7 +49,7 @@ impl Walk {
         }
         while let Some(top) = self.waiting.pop_front() {
             let (device, mut met) = (self.tops[&top], Met::default());
-            self.visit(&top, device, &mut met, found);
+            self.visit(&Entry::top(&top), device, &mut met, found);
             // A local directory may consist of links to a mount.
             if !self.mounts.contains(&device) && (met.foreign_file || !met.link_to_mount) {
                 found(Err(failed(&top, &io::Error::from_raw_os_error(libc::ENOTTY))));
@@ -63,25 +64,25 @@ impl Walk {
         }
     }
 
-    fn visit(&mut self, path: &Path, device: u64, met: &mut Met, found: &mut Found<'_>) {
-        match self.try_visit(path, device, met, found) {
-            Err(error) if !is_passed_over(&error) => found(Err(failed(path, &error))),
+    fn visit(&mut self, entry: &Entry, device: u64, met: &mut Met, found: &mut Found<'_>) {
+        match self.try_visit(entry, device, met, found) {
+            Err(error) if !is_passed_over(&error) => found(Err(failed(&entry.path, &error))),
             _ => {}
         }
     }
 
-    fn try_visit(&mut self, path: &Path, device: u64, met: &mut Met, found: &mut Found<'_>) -> io::Result<()> {
-        let about = fs::symlink_metadata(path)?;
+    fn try_visit(&mut self, entry: &Entry, device: u64, met: &mut Met, found: &mut Found<'_>) -> io::Result<()> {
+        let about = fs::symlink_metadata(&entry.short_path)?;
         if about.is_symlink() {
-            let is_followed = self.follow(path)?;
+            let is_followed = self.follow(&entry.path)?;
             met.link_to_mount |= is_followed;
             self.links_skipped += u64::from(!is_followed);
         } else if about.is_file() && self.mounts.contains(&about.dev()) {
-            found(Ok(path.to_owned()));
+            found(Ok(entry.clone()));
         } else if about.is_dir() && about.dev() == device {
-            for entry in fs::read_dir(path)? {
-                let below = entry?.path();
-                if !self.tops.contains_key(&below) {
+            for below in entry.children()? {
+                let below = below?;
+                if !self.tops.contains_key(&below.path) {
                     self.visit(&below, device, met, found);
                 }
             }
