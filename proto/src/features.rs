@@ -100,6 +100,8 @@ pub enum Feature {
     Machines,
     /// The cluster records the last probe of each volume.
     Probes,
+    /// A snapshot takes a tree of any depth, and users leave one clone slot to root.
+    DeepSnapshots,
 }
 
 impl Feature {
@@ -121,6 +123,7 @@ impl Feature {
             TrashEviction | StrictGrants | Custody | RoleKeys | LapsedDelegations => 5,
             Catalog | SessionGaps | FairTrash | FewerCloneNotes => 6,
             Machines | Probes => 7,
+            DeepSnapshots => 7,
         }
     }
 

@@ -89,7 +89,11 @@ pub(super) fn explain(error: &io::Error, read_only: bool) -> String {
         libc::EPERM => "not permitted: only root clones devices, and nobody clones the trash or into it",
         libc::ENOTDIR if read_only => "--read-only is for directories",
         libc::ESTALE => "the clone was interrupted for too long, or its directory has changed: run the command again",
-        libc::ELOOP => "the tree is more than 4094 directories deep",
+        libc::ELOOP if read_only => {
+            "a snapshot of more than 4094 levels needs feature level 7: upgrade all nodes, or remove what \
+             `find DIR -mindepth 4095 -type d -prune` prints"
+        }
+        libc::ELOOP => "the tree is more than 4094 directories deep: see `find SRC -mindepth 4095 -type d -prune`",
         _ => &error.to_string(),
     };
     why.to_owned()

@@ -281,3 +281,31 @@ fn level_0_has_neither_clones_nor_quotas_of_users() {
     assert_eq!(sent, Verdict::Failed(FailureCode::Malformed));
     assert_eq!(fs.mutate(pb::SetQuotaOp { ino: Account::User(1).number(), limits: None }), Err(FsErrno::Stale));
 }
+
+#[test]
+fn a_snapshot_has_a_tree_of_any_depth_from_level_7_on() {
+    let (mut fs, [source, mut deepest, _]) = tree();
+    let depth = limits::MOVE_DEPTH_MAX + 4;
+    for _ in 0..depth {
+        deepest = fs.mkdir_at(deepest, "sub", 0o755).expect("makes").ino;
+    }
+    set_level(&fs, 6);
+    assert_eq!(clone(&mut fs, begin(source, "snap", true)), Err(FsErrno::Loop));
+    set_level(&fs, 7);
+    assert_eq!(clone(&mut fs, begin(source, "writable", false)), Err(FsErrno::Loop));
+    let top = clone(&mut fs, begin(source, "snap", true)).expect("clones");
+    let copy = (0..=depth).fold(top, |dir, _| fs.lookup(dir, "sub").expect("is there").ino);
+    assert_eq!(fs.mkdir_at(copy, "new", 0o755), Err(FsErrno::ROFs));
+}
+
+#[test]
+fn users_leave_a_slot_to_root_from_level_7_on() {
+    for (level, of_root) in [(6, Err(FsErrno::Busy)), (7, Ok(()))] {
+        let (mut fs, [source, ..]) = tree();
+        set_level(&fs, level);
+        fs.become_user(1000, 1000);
+        while fs.mutate(begin(source, "copy", false)).is_ok() {}
+        fs.become_user(0, 0);
+        assert_eq!(clone(&mut fs, begin(source, "snap", true)).map(drop), of_root);
+    }
+}

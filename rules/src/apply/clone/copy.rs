@@ -51,7 +51,7 @@ impl Copier<'_, '_, '_> {
             let source = self.moment.source()?;
             let top = self.inode(&source, self.job.id, workshop::INO)?;
             workshop::put(self.txn, self.cx, top)?;
-            push_task(self.txn, volume, self.job, &Task { source: source.ino, copy: top.ino, ..Task::default() })?;
+            push_task(self.txn, self.cx, self.job, &Task { source: source.ino, copy: top.ino, ..Task::default() })?;
             self.job.count = 1;
         }
         while let Some(task) = pop_task(self.txn, self.cx, self.job)? {
@@ -76,7 +76,7 @@ impl Copier<'_, '_, '_> {
         let rest = self.records(source, &mut copy, &task)?;
         self.save(&copy);
         self.cx.work.spend(2);
-        rest.map_or(Ok(()), |from| push_task(self.txn, self.cx.volume, self.job, &Task { from, ..task }))
+        rest.map_or(Ok(()), |from| push_task(self.txn, self.cx, self.job, &Task { from, ..task }))
     }
 
     /// Copies names, pieces and extended attributes, in the order of their keys. Returns the first key that is left.
@@ -157,7 +157,7 @@ impl Copier<'_, '_, '_> {
         if source.is_dir() {
             self.save(&copy);
             self.cx.work.spend(2);
-            push_task(self.txn, self.cx.volume, self.job, &task)?;
+            push_task(self.txn, self.cx, self.job, &task)?;
         } else {
             self.fill(source, copy, task)?;
         }

@@ -12,11 +12,13 @@ use crate::store::clone_record::{Job, Jobs, Note, Task};
 use crate::store::codec::Record;
 use crate::store::records::Stamp;
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, limits, pb};
 
 /// A clone without a step for this long is given up: its command was killed.
 const IDLE_MAX_SEC: u64 = 30;
-/// The way from each inode of a clone up to the workshop must be short enough for `home::is_below`.
+/// The way from each inode of a clone up to the workshop must be short enough for `home::is_below`, which keeps
+/// changes out of an unfinished clone. The inodes of a snapshot refuse changes by themselves.
 const DEPTH_MAX: u32 = limits::MOVE_DEPTH_MAX as u32 - 2;
 
 /// The caller's clone. ESTALE if it has ended, or is somebody else's.
@@ -66,11 +68,11 @@ pub(crate) fn needs_deleted_after(view: &dyn KvRead, volume: u32) -> Result<u64,
 }
 
 /// Adds a task behind all others. ELOOP if the tree is too deep.
-fn push_task(txn: &mut Txn<'_>, volume: u32, job: &mut Job, task: &Task) -> Ruling<()> {
-    if task.depth > DEPTH_MAX {
+fn push_task(txn: &mut Txn<'_>, cx: &Context<'_>, job: &mut Job, task: &Task) -> Ruling<()> {
+    if task.depth > DEPTH_MAX && !(job.read_only && cx.supports(Feature::DeepSnapshots)) {
         return Err(FsErrno::Loop.into());
     }
-    txn.put(&keys::clone_note(volume, job, Note::Task(job.tasks.end)), task);
+    txn.put(&keys::clone_note(cx.volume, job, Note::Task(job.tasks.end)), task);
     job.tasks.end += 1;
     Ok(())
 }

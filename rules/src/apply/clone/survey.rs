@@ -20,7 +20,7 @@ pub fn begin(txn: &mut Txn<'_>, cx: &Context<'_>, job: &mut Job) -> Ruling<()> {
     job.surveys = owner::in_volume(txn.base(), cx.volume)?.iter().any(|session| *session != cx.session);
     if job.surveys {
         let top = Task { source: job.source, ..Task::default() };
-        push_task(txn, cx.volume, job, &top)?;
+        push_task(txn, cx, job, &top)?;
     }
     Ok(())
 }
@@ -41,12 +41,12 @@ pub fn step(txn: &mut Txn<'_>, cx: &mut Context<'_>, job: &mut Job) -> Ruling<()
         cx.work.spend(PAGE_WORK);
         for (_, value) in page.pairs {
             if let Dentry { ino, kind: FileKind::Directory } = Dentry::decode(&value)? {
-                push_task(txn, cx.volume, job, &Task { source: ino, depth: task.depth + 1, ..Task::default() })?;
+                push_task(txn, cx, job, &Task { source: ino, depth: task.depth + 1, ..Task::default() })?;
                 cx.work.spend(1);
             }
         }
         if let Some(from) = page.next {
-            push_task(txn, cx.volume, job, &Task { from, ..task })?;
+            push_task(txn, cx, job, &Task { from, ..task })?;
         }
     }
     // A return in this log entry does not count, because a moment is the state before an entry.

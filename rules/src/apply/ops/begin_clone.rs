@@ -6,6 +6,7 @@ use crate::apply::context::{Context, Ruling};
 use crate::apply::tree::{dir, trash};
 use crate::store::clone_record::Job;
 use crate::store::{keys, read, txn::Txn};
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, limits, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::BeginCloneOp) -> Ruling<pb::CloneReply> {
@@ -16,7 +17,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::BeginCloneOp) -> 
     if op.read_only && !source.is_dir() {
         return Err(FsErrno::NotDir.into());
     }
-    if read::clones(txn, cx.volume)?.len() >= limits::CLONES_MAX {
+    if !has_slot(cx, &read::clones(txn, cx.volume)?) {
         return Err(FsErrno::Busy.into());
     }
     let mut usage = read::usage(txn, cx.volume)?;
@@ -36,4 +37,10 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::BeginCloneOp) -> 
     txn.put(&keys::usage(cx.volume), &usage);
     clone::save(txn, cx, &job)?;
     Ok(clone::progress(&job))
+}
+
+/// Users who kept all slots busy would stop root's scheduled snapshots.
+fn has_slot(cx: &Context<'_>, running: &[Job]) -> bool {
+    let reserves_one = cx.supports(Feature::DeepSnapshots) && !cx.is_root() && running.iter().all(|job| job.uid != 0);
+    running.len() + usize::from(reserves_one) < limits::CLONES_MAX
 }
