@@ -172,7 +172,7 @@ fn bench(name: &str, store: &impl KvCommit, count: u64) -> Result<(), Box<dyn Er
     })?;
     load.run("unlink, 64 an entry", half, 64, |n| {
         let (parent, name) = file(n);
-        pb::UnlinkOp { parent, name }.into_wire()
+        pb::UnlinkOp { parent, name, ..Default::default() }.into_wire()
     })?;
     Ok(())
 }

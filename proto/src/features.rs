@@ -102,6 +102,8 @@ pub enum Feature {
     Probes,
     /// A snapshot takes a tree of any depth, and users leave one clone slot to root.
     DeepSnapshots,
+    /// Files with the flag `s` of chattr(1), and unwritten scratch files, bypass the trash.
+    TrashExemptions,
 }
 
 impl Feature {
@@ -123,7 +125,7 @@ impl Feature {
             TrashEviction | StrictGrants | Custody | RoleKeys | LapsedDelegations => 5,
             Catalog | SessionGaps | FairTrash | FewerCloneNotes => 6,
             Machines | Probes => 7,
-            DeepSnapshots => 7,
+            DeepSnapshots | TrashExemptions => 7,
         }
     }
 

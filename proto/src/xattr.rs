@@ -8,12 +8,15 @@ pub const ACL_DEFAULT: &[u8] = b"system.posix_acl_default";
 /// File capabilities (capabilities(7)). The next write removes them.
 pub const CAPABILITY: &[u8] = b"security.capability";
 
-/// chattr(1)'s `i`. This and the next two are the filesystem's own: no program sees them as attributes.
+/// chattr(1)'s `i`. This and the next three are the filesystem's own: no program sees them as attributes.
 #[doc(hidden)]
 pub const IMMUTABLE: &[u8] = b"system.holdfast.immutable";
 /// chattr(1)'s `a`.
 #[doc(hidden)]
 pub const APPEND_ONLY: &[u8] = b"system.holdfast.append_only";
+/// chattr(1)'s `s`.
+#[doc(hidden)]
+pub const NO_TRASH: &[u8] = b"system.holdfast.no_trash";
 /// The file has never had a name. The value is the session that may give it one.
 #[doc(hidden)]
 pub const UNNAMED: &[u8] = b"system.holdfast.unnamed";
@@ -25,7 +28,7 @@ pub fn is_own(name: &[u8]) -> bool {
 
 #[doc(hidden)]
 pub fn is_flag(name: &[u8]) -> bool {
-    name == IMMUTABLE || name == APPEND_ONLY
+    name == IMMUTABLE || name == APPEND_ONLY || name == NO_TRASH
 }
 
 #[doc(hidden)]
@@ -43,7 +46,9 @@ pub mod mark {
     pub const IMMUTABLE: u32 = 16;
     pub const APPEND_ONLY: u32 = 32;
     pub const UNNAMED: u32 = 64;
-    /// Both flags of chattr(1).
+    #[doc(hidden)]
+    pub const NO_TRASH: u32 = 128;
+    /// The flags of chattr(1) that forbid changes.
     pub const FLAGS: u32 = IMMUTABLE | APPEND_ONLY;
 }
 
@@ -56,6 +61,7 @@ pub fn marks_of(name: &[u8]) -> u32 {
             CAPABILITY => mark::CAPABILITY,
             IMMUTABLE => mark::IMMUTABLE,
             APPEND_ONLY => mark::APPEND_ONLY,
+            NO_TRASH => mark::NO_TRASH,
             UNNAMED => mark::UNNAMED,
             _ => 0,
         }

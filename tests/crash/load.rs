@@ -85,7 +85,7 @@ impl Shared {
             }
             if number % 4 == 0 {
                 let parent = if number % 3 == 0 { self.new } else { self.old };
-                self.mutate(pb::UnlinkOp { parent, name: bytes() }).await;
+                self.mutate(pb::UnlinkOp { parent, name: bytes(), ..Default::default() }).await;
                 self.note(&name, Place::Gone);
             }
         }

@@ -49,7 +49,10 @@ async fn round(client: &MetaClient, worker: usize, round: u64) {
     let ino = made.attr.map_or(0, |attr| attr.ino);
     client.mutate(&creds, pb::SetattrOp { ino, mode: Some(0o600), ..Default::default() }).await.expect("changes");
     if let Some(old) = round.checked_sub(FILES) {
-        client.mutate(&creds, pb::UnlinkOp { parent: 1, name: name(old).into() }).await.expect("removes");
+        client
+            .mutate(&creds, pb::UnlinkOp { parent: 1, name: name(old).into(), ..Default::default() })
+            .await
+            .expect("removes");
     }
 }
 

@@ -169,7 +169,7 @@ fn of_names(random: &mut StdRng) -> Op {
         }
         4 => Op::Symlink(pb::SymlinkOp { parent, target: self::name(random), name }),
         5 => Op::Link(pb::LinkOp { ino: ino(random), new_parent: parent, new_name: name, from_trash: false }),
-        6 => Op::Unlink(pb::UnlinkOp { parent, name }),
+        6 => Op::Unlink(pb::UnlinkOp { parent, name, ..Default::default() }),
         7 => Op::Rmdir(pb::RmdirOp { parent, name }),
         _ => {
             let (new_parent, new_name) = (ino(random), self::name(random));

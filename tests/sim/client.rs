@@ -275,7 +275,7 @@ impl Client {
         match if has_own { self.rng.random_range(0..13) } else { 3 } {
             0..3 => mutation::Op::Create(pb::CreateOp { parent, name, mode: 0o644, exclusive: true, umask: 0 }),
             3 => mutation::Op::Mkdir(pb::MkdirOp { parent, name, mode: 0o755, umask: 0 }),
-            4..6 => mutation::Op::Unlink(pb::UnlinkOp { parent, name }),
+            4..6 => mutation::Op::Unlink(pb::UnlinkOp { parent, name, ..Default::default() }),
             6 => mutation::Op::Rmdir(pb::RmdirOp { parent, name }),
             7 => {
                 let (new_parent, new_name) = (self.some_dir(), self.some_name());

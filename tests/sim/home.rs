@@ -26,7 +26,7 @@ impl Client {
         for _ in 0..self.rng.random_range(1..=CHANGES_MAX) {
             let name = self.some_name();
             if self.rng.random_ratio(1, 3) {
-                self.work_ahead(pb::UnlinkOp { parent, name }.into_wire()).await;
+                self.work_ahead(pb::UnlinkOp { parent, name, ..Default::default() }.into_wire()).await;
             } else if let Some(ino) = self.makes(pb::CreateOp { parent, name, mode: 0o644, ..Default::default() }).await
             {
                 let write = self.write_to(ino);

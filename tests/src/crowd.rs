@@ -47,7 +47,7 @@ pub fn make(meta: &str, parent: u64, numbers: Range<usize>) {
 pub fn remove(meta: &str, parent: u64, numbers: Range<usize>) {
     with_client(meta, |client| async move {
         let unlink = |number: usize| {
-            let op = pb::UnlinkOp { parent, name: name(number).into() };
+            let op = pb::UnlinkOp { parent, name: name(number).into(), ..Default::default() };
             let client = &client;
             async move { client.mutate(&pb::Creds::default(), op).await.expect("removes") }
         };

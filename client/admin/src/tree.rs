@@ -282,7 +282,8 @@ impl Tree {
             let (dirs, files): (Vec<_>, Vec<_>) =
                 page.into_iter().partition(|entry| entry.kind() == FileKind::Directory);
             let removals = files.into_iter().map(|entry| async move {
-                let done = self.do_it(pb::UnlinkOp { parent: ino, name: entry.name }).await.map(drop);
+                let done =
+                    self.do_it(pb::UnlinkOp { parent: ino, name: entry.name, ..Default::default() }).await.map(drop);
                 unless(FsErrno::NoEnt, done)
             });
             stream::iter(removals).buffer_unordered(REMOVALS_MAX).try_collect::<()>().await?;

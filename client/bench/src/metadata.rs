@@ -291,7 +291,7 @@ async fn rename(meta: Arc<MetaClient>, parent: Ino, number: u64) -> Result<(), C
 }
 
 async fn unlink(meta: Arc<MetaClient>, parent: Ino, name: String) -> Result<(), ClientError> {
-    let op = pb::UnlinkOp { parent, name: name.into() };
+    let op = pb::UnlinkOp { parent, name: name.into(), ..Default::default() };
     meta.mutate(&pb::Creds::default(), op).await.map(drop)
 }
 

@@ -180,6 +180,13 @@ impl Handles {
         self.files.read().values().any(|handle| handle.writable && handle.ino == ino)
     }
 
+    /// The writable handles of files that were opened in this directory.
+    pub(crate) fn writers_in(&self, dir: u64) -> Vec<(Fh, Arc<FileHandle>)> {
+        let files = self.files.read();
+        let writers = files.iter().filter(|(_, handle)| handle.writable && handle.file.dir() == dir);
+        writers.map(|(fh, handle)| (*fh, handle.clone())).collect()
+    }
+
     /// The open files.
     pub(crate) fn inos(&self) -> Vec<u64> {
         self.files.read().values().map(|handle| handle.ino).collect()

@@ -105,7 +105,7 @@ async fn round(log: &mut ClientLog, client: &MetaClient, (home, counter): (u64, 
         return;
     }
     log.invoke("unlink", owned(&to));
-    end(log, mutate(client, pb::UnlinkOp { parent: home, name: new_name }, |_| json!({})).await);
+    end(log, mutate(client, pb::UnlinkOp { parent: home, name: new_name, ..Default::default() }, |_| json!({})).await);
 }
 
 /// Whether it succeeded.

@@ -222,7 +222,7 @@ async fn perform(
         Act::Mkdir => {
             mutate(client, pb::MkdirOp { parent, name, mode: 0o755, umask: 0 }, |reply| seen(reply.attr)).await
         }
-        Act::Unlink => mutate(client, pb::UnlinkOp { parent, name }, |_| json!({})).await,
+        Act::Unlink => mutate(client, pb::UnlinkOp { parent, name, ..Default::default() }, |_| json!({})).await,
         Act::Rmdir => mutate(client, pb::RmdirOp { parent, name }, |_| json!({})).await,
         Act::Rename => {
             mutate(client, pb::RenameOp { parent, name, new_parent, new_name, flags: 0 }, |_| json!({})).await

@@ -83,7 +83,7 @@ fn fingerprints_tell_a_copy_from_a_retry_from_level_3_on() {
 fn a_refusal_is_remembered_even_when_it_would_no_longer_be_one() {
     let mut fs = TestFs::new();
     let session = fs.session();
-    let missing = pb::UnlinkOp { parent: ROOT_INO, name: Bytes::from_static(b"x") };
+    let missing = pb::UnlinkOp { parent: ROOT_INO, name: Bytes::from_static(b"x"), ..Default::default() };
     let refused = fs.send(session, 1, missing.clone().into_wire());
     assert_eq!(refused, Verdict::Refused(FsErrno::NoEnt));
     fs.config(None, Some(0));
@@ -222,7 +222,7 @@ fn while_the_disk_is_nearly_full_files_can_be_removed_and_nothing_grows() {
         // A retry gets the same refusal.
         of(11, 1, Op::Create(named("new"))),
     ];
-    let unlink = pb::UnlinkOp { parent: ROOT_INO, name: "old".into() };
+    let unlink = pb::UnlinkOp { parent: ROOT_INO, name: "old".into(), ..Default::default() };
     let truncate = pb::SetattrOp { ino, size: Some(0), ..Default::default() };
     let done = vec![
         of(13, 1, Op::Setattr(truncate)),

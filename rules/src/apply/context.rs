@@ -78,6 +78,12 @@ impl Context<'_> {
         feature.is_at(self.level)
     }
 
+    /// For a feature that clients request only when the cluster has it. A rehearsal keeps the level at which its mount
+    /// became an owner, and must still get the result of the nodes.
+    pub(in crate::apply) fn supports_requested(&self, feature: Feature) -> bool {
+        self.supports(feature) || self.rehearses()
+    }
+
     pub fn is_root(&self) -> bool {
         self.creds.uid == 0
     }

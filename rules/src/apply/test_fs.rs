@@ -160,7 +160,7 @@ impl TestFs {
 
     /// Unlinks with a given seq.
     pub fn unlink_unsequenced(&mut self, name: &str, seq: u64) {
-        let op = pb::UnlinkOp { parent: ROOT_INO, name: Bytes::copy_from_slice(name.as_bytes()) };
+        let op = pb::UnlinkOp { parent: ROOT_INO, name: Bytes::copy_from_slice(name.as_bytes()), ..Default::default() };
         assert!(matches!(self.send(self.session, seq, op.into_wire()), Verdict::Reply(_)));
     }
 
@@ -276,7 +276,7 @@ impl TestFs {
         }))
     }
     pub fn unlink_at(&mut self, parent: u64, name: &str) -> Answer<pb::RemovedReply> {
-        self.mutate(pb::UnlinkOp { parent, name: Bytes::copy_from_slice(name.as_bytes()) })
+        self.mutate(pb::UnlinkOp { parent, name: Bytes::copy_from_slice(name.as_bytes()), ..Default::default() })
     }
     pub fn unlink(&mut self, name: &str) -> Answer<pb::RemovedReply> {
         self.unlink_at(ROOT_INO, name)

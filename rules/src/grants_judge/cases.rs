@@ -149,7 +149,7 @@ fn a_step_from_the_future_leaves_nothing_in_the_trash_for_ever() {
     let stays = [Guard::None, Guard::Apply].map(|guard| {
         let mut scene = Scene::new(guard);
         let in_two_days = trash::hour_ino(scene.world.now().sec + 2 * 86_400);
-        let unlink = pb::UnlinkOp { parent: scene.ino("a/x/y"), name: "f".into() };
+        let unlink = pb::UnlinkOp { parent: scene.ino("a/x/y"), name: "f".into(), ..Default::default() };
         let steps = scene.steps_at(pb::TimeSpec { sec: 1 << 33, nsec: 0 }, vec![unlink.into_wire()]);
         assert_eq!(scene.does(steps).expect("owns").done, 1);
         let entries = scope::entries(&scene.world.state);

@@ -45,7 +45,7 @@ generators! { OPS, blank_ops, Op:
     Relink => |d| pb::RelinkOp { ino: d.file(), new_parent: d.dir(), new_name: d.name(), ..Default::default() },
     Unlink => |d| {
         let (parent, name) = d.entry(|inode| !inode.is_dir());
-        pb::UnlinkOp { parent, name }
+        pb::UnlinkOp { parent, name, ..Default::default() }
     },
     UnlinkMany => |d| {
         let (parent, name) = d.entry(|inode| !inode.is_dir());

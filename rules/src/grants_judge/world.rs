@@ -105,7 +105,8 @@ impl World {
             self.does(admin, pb::SetXattrOp { ino, name: xattr::IMMUTABLE.into(), ..Default::default() })
                 .expect("sets");
             self.file(admin, top, "removed");
-            self.does(admin, pb::UnlinkOp { parent: top, name: "removed".into() }).expect("removes");
+            self.does(admin, pb::UnlinkOp { parent: top, name: "removed".into(), ..Default::default() })
+                .expect("removes");
             self.snapshot(admin, y, top);
             self.leave_lapsed_lock(ino);
         }

@@ -5,4 +5,5 @@ pub mod changes;
 pub mod hidden_trash;
 pub mod restore;
 pub mod trash;
+pub mod trash_exemptions;
 pub mod untrash;

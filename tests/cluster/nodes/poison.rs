@@ -21,7 +21,7 @@ async fn unlink(meta: &str, name: &'static str) -> Result<(), String> {
     let client = MetaClient::connect(config).await.map_err(|error| error.to_string())?;
     let volume = url.volume().expect("a volume");
     client.open_session(volume, "test", "none").await.map_err(|error| error.to_string())?;
-    let op = pb::UnlinkOp { parent: ROOT_INO, name: Bytes::from_static(name.as_bytes()) };
+    let op = pb::UnlinkOp { parent: ROOT_INO, name: Bytes::from_static(name.as_bytes()), ..Default::default() };
     client.mutate(&pb::Creds::default(), op).await.map(drop).map_err(|error| error.to_string())
 }
 

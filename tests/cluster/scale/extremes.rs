@@ -114,7 +114,7 @@ impl ExtremeClient {
                 let op = pb::RenameOp { parent, name, new_parent, new_name, flags: 0 };
                 self.client.mutate(creds, op).await.map(|_| None)
             }
-            _ => self.client.mutate(creds, pb::UnlinkOp { parent, name }).await.map(|_| None),
+            _ => self.client.mutate(creds, pb::UnlinkOp { parent, name, ..Default::default() }).await.map(|_| None),
         }
     }
 

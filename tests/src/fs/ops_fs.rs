@@ -199,7 +199,7 @@ impl<M: MetaApi> Fs for OpsFs<M> {
 
     fn unlink(&self, path: &str) -> Result<()> {
         let (parent, name, _) = self.place(path)?;
-        self.mutate(pb::UnlinkOp { parent, name }).map(|_| ())
+        self.mutate(pb::UnlinkOp { parent, name, ..Default::default() }).map(|_| ())
     }
 
     fn rmdir(&self, path: &str) -> Result<()> {

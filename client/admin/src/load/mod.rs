@@ -57,6 +57,7 @@ const OTHER_VOLUME: &str = "to load it again, remove the other volume first (`ho
 const OLDER_NODES: &str = "nodes before version 0.3 let mounts delete the old objects of files that are removed or \
                            compacted: upgrade all nodes before you mount the volume for writing";
 const NO_FLAGS: &str = "files that were immutable or append-only (chattr) can be changed: flags need feature level 3";
+const NO_EXEMPTIONS: &str = "files with `chattr +s` go to the trash: that flag needs feature level 7";
 const NOT_DUMPED: &str = "a dump has no grants, options of the store, limits of rates or change log: set them again \
                           (`holdfast access`, `holdfast config`), and start backups of this volume";
 const MISSING: &str = "is this the bucket of the dumped volume? If JuiceFS was mounted with --writeback, mount it \
@@ -242,13 +243,24 @@ impl Loading<'_> {
         self.op.records.push(pb::DumpRecord { record: Some(record) });
     }
 
+    fn note_once(&mut self, note: &str) {
+        if !self.notes.iter().any(|known| known == note) {
+            self.notes.push(note.to_owned());
+        }
+    }
+
     fn take_one(&mut self, item: Item, search: &mut Search, level: u32) -> Result<(), ClientError> {
         match item {
             Item::Head(_) => {}
             Item::Note(note) => self.notes.push(note),
             Item::Extent(extent) => self.takeover.extent = extent,
+            Item::Record(Record::Xattr(flag))
+                if flag.name == xattr::NO_TRASH && !Feature::TrashExemptions.is_at(level) =>
+            {
+                self.note_once(NO_EXEMPTIONS);
+            }
             Item::Record(Record::Xattr(flag)) if xattr::is_flag(&flag.name) && !Feature::FileFlags.is_at(level) => {
-                self.notes.extend((!self.notes.iter().any(|note| note == NO_FLAGS)).then(|| NO_FLAGS.to_owned()));
+                self.note_once(NO_FLAGS);
             }
             Item::Record(Record::Quota(quota))
                 if !Feature::AccountQuotas.is_at(level) && Account::of(quota.ino).is_some() =>

@@ -23,22 +23,22 @@ const KERNEL_CHECKS_SINCE: linux::Version = (5, 13);
 pub(super) struct Interface {
     get: u32,
     set: u32,
-    /// Immutable and append-only.
-    bits: [u32; 2],
+    /// Immutable, append-only and no-trash. 0: the interface lacks the flag, and leaves it unchanged.
+    bits: [u32; 3],
 }
 
 const INTERFACES: [Interface; 2] = [
-    Interface { get: libc::FS_IOC_GETFLAGS as u32, set: libc::FS_IOC_SETFLAGS as u32, bits: [0x10, 0x20] },
+    Interface { get: libc::FS_IOC_GETFLAGS as u32, set: libc::FS_IOC_SETFLAGS as u32, bits: [0x10, 0x20, 0x01] },
     // FS_IOC_FSGETXATTR and FS_IOC_FSSETXATTR.
-    Interface { get: 0x801c_581f, set: 0x401c_5820, bits: [0x08, 0x10] },
+    Interface { get: 0x801c_581f, set: 0x401c_5820, bits: [0x08, 0x10, 0] },
 ];
-const MARKS: [u32; 2] = [mark::IMMUTABLE, mark::APPEND_ONLY];
+const MARKS: [u32; 3] = [mark::IMMUTABLE, mark::APPEND_ONLY, mark::NO_TRASH];
 
 pub(super) fn interface_of(command: u32) -> Option<&'static Interface> {
     INTERFACES.iter().find(|interface| [interface.get, interface.set].contains(&command))
 }
 
-fn translated(flags: u32, from: [u32; 2], to: [u32; 2]) -> u32 {
+fn translated(flags: u32, from: [u32; 3], to: [u32; 3]) -> u32 {
     from.into_iter().zip(to).filter(|(bit, _)| flags & bit != 0).map(|(_, bit)| bit).sum()
 }
 
@@ -58,7 +58,12 @@ async fn set_checked<M: MetaApi>(vfs: &Vfs<M>, caller: Caller, ino: u64, marks: 
             return Err(FsErrno::Perm.into());
         }
         if has & LINUX_IMMUTABLE == 0 {
-            return if attr.xattrs & mark::FLAGS == marks { Ok(()) } else { Err(FsErrno::Perm.into()) };
+            if (attr.xattrs ^ marks) & mark::FLAGS != 0 {
+                return Err(FsErrno::Perm.into());
+            }
+            if (attr.xattrs ^ marks) & mark::NO_TRASH == 0 {
+                return Ok(());
+            }
         }
     }
     vfs.set_flags(caller, ino, marks).await
@@ -85,11 +90,14 @@ impl<M: MetaApi> Adapter<M> {
         }
         let Some((flags, rest)) = question.split_first_chunk() else { return reply.error(Errno::EINVAL) };
         let flags = u32::from_ne_bytes(*flags);
-        if flags & !(bits[0] | bits[1]) != 0 || rest.iter().any(|byte| *byte != 0) {
+        if flags & !(bits[0] | bits[1] | bits[2]) != 0 || rest.iter().any(|byte| *byte != 0) {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let marks = translated(flags, bits, MARKS);
-        let work = move |vfs: Arc<Vfs<M>>| async move { set_checked(&vfs, caller, ino, marks).await };
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            let unchanged = vfs.flags(caller, ino).await? & !translated(u32::MAX, bits, MARKS);
+            set_checked(&vfs, caller, ino, marks | unchanged).await
+        };
         self.run(Needs::Data, asked, reply, work, |_: View, reply: ReplyIoctl, (): ()| reply.ioctl(0, &[]));
     }
 }

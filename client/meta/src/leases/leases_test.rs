@@ -107,7 +107,7 @@ fn an_own_change_from_before_the_lease_does_not_count() {
 #[test]
 fn a_removed_name_that_is_unknown_makes_its_neighbours_unknown() {
     let leases = holder();
-    let unlink = |name: &'static str| pb::UnlinkOp { parent: DIR, name: name.into() }.into_wire();
+    let unlink = |name: &'static str| pb::UnlinkOp { parent: DIR, name: name.into(), ..Default::default() }.into_wire();
     let changing = leases.changing(&unlink("other")).expect("it changes the directory");
     assert_eq!(knows(&leases, "f"), None, "it may be another name of the same file");
     leases.learn(&lookup("f"), &answered(attr(FILE, DIR, FileKind::Regular), 11));
@@ -237,7 +237,7 @@ fn own_changes_keep_a_directory_whole() {
     assert_eq!((knows(&leases, "new"), knows(&leases, "g")), (None, None), "the outcome is unknown");
     leases.changed(creating, &answered(attr(9, DIR, FileKind::Regular), 15));
     assert!(knows(&leases, "new").is_some() && is_absent(&leases, "g"));
-    let unlink = pb::UnlinkOp { parent: DIR, name: "new".into() }.into_wire();
+    let unlink = pb::UnlinkOp { parent: DIR, name: "new".into(), ..Default::default() }.into_wire();
     let removing = leases.changing(&unlink).expect("it changes the directory");
     let dir = attr(DIR, DIR, FileKind::Directory);
     let reply = pb::RemovedReply { ino: 9, orphaned: true, attrs: vec![dir] };

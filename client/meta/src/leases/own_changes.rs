@@ -279,7 +279,7 @@ impl State {
                 names.push(NameChange { parent: *parent, name: name.clone(), to: To::Made });
                 vec![*parent]
             }
-            Op::Unlink(pb::UnlinkOp { parent, name })
+            Op::Unlink(pb::UnlinkOp { parent, name, .. })
             | Op::Rmdir(pb::RmdirOp { parent, name })
             | Op::RemoveSnapshot(pb::RemoveSnapshotOp { parent, name }) => {
                 names.push(NameChange { parent: *parent, name: name.clone(), to: To::Ino(0) });

@@ -1,13 +1,13 @@
-//! The flags of chattr(1): immutable and append-only. The cluster enforces them. The kernel does not know them, so this
-//! mount refuses opens and writes whose commit would be refused.
+//! The flags of chattr(1): immutable, append-only and no-trash. The cluster enforces them. The kernel does not know
+//! them, so this mount refuses opens and writes whose commit would be refused.
 
-use crate::privileges::LINUX_IMMUTABLE;
+use crate::privileges::{FOWNER, LINUX_IMMUTABLE};
 use crate::{Access, Caller, FileHandle, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::features::Feature;
-use holdfast_proto::xattr::{APPEND_ONLY, IMMUTABLE, mark};
+use holdfast_proto::xattr::{APPEND_ONLY, IMMUTABLE, NO_TRASH, mark};
 use holdfast_proto::{FsErrno, pb};
 
 /// # Errors
@@ -27,11 +27,11 @@ impl<M: MetaApi> Vfs<M> {
     /// ESTALE: the inode is gone.
     #[doc(hidden)]
     pub async fn flags(&self, caller: Caller, ino: u64) -> Result<u32, ClientError> {
-        Ok(self.getattr(caller, ino).await?.xattrs & mark::FLAGS)
+        Ok(self.getattr(caller, ino).await?.xattrs & (mark::FLAGS | mark::NO_TRASH))
     }
 
     /// # Errors
-    /// EPERM without CAP_LINUX_IMMUTABLE. EOPNOTSUPP: the cluster's feature level has no flags.
+    /// EPERM without CAP_LINUX_IMMUTABLE, but the owner may change no-trash. EOPNOTSUPP: the feature level is too low.
     #[doc(hidden)]
     pub async fn set_flags(&self, caller: Caller, ino: u64, marks: u32) -> Result<(), ClientError> {
         self.writable()?;
@@ -39,15 +39,20 @@ impl<M: MetaApi> Vfs<M> {
         if marks == old {
             return Ok(());
         }
-        if !Feature::FileFlags.is_at(self.meta.level()) {
+        let feature = if marks & mark::NO_TRASH == 0 { Feature::FileFlags } else { Feature::TrashExemptions };
+        if !feature.is_at(self.meta.level()) {
             return Err(FsErrno::OpNotSupp.into());
         }
         // What was written before must not be refused.
         self.data.flush_ino(ino).await?;
-        let creds = self.creds_over(&caller, ino, LINUX_IMMUTABLE).await;
+        let privilege = if marks ^ old == mark::NO_TRASH { FOWNER } else { LINUX_IMMUTABLE };
+        let creds = self.creds_over(&caller, ino, privilege).await;
         let among = |marks: u32| {
-            let all = [(mark::IMMUTABLE, IMMUTABLE), (mark::APPEND_ONLY, APPEND_ONLY)].into_iter();
-            all.filter(move |(mark, _)| marks & mark != 0).map(|(_, name)| Bytes::from_static(name)).collect::<Vec<_>>()
+            let all = [(mark::IMMUTABLE, IMMUTABLE), (mark::APPEND_ONLY, APPEND_ONLY), (mark::NO_TRASH, NO_TRASH)];
+            all.into_iter()
+                .filter(move |(mark, _)| marks & mark != 0)
+                .map(|(_, name)| Bytes::from_static(name))
+                .collect::<Vec<_>>()
         };
         // New flags come first, so that the file is never unprotected in between.
         for name in among(marks & !old) {

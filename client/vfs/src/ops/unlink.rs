@@ -5,7 +5,11 @@ use crate::{Caller, NameInDir, Vfs, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
+
+/// Files in `UnlinkOp::unwritten`.
+const UNWRITTEN_MAX: usize = 16;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
@@ -13,7 +17,18 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn unlink(&self, caller: Caller, parent: u64, name: Bytes) -> Result<(), ClientError> {
         self.writable()?;
         self.admit(&caller, parent, W_OK | X_OK).await?;
-        let op = pb::UnlinkOp { parent, name: wire_name(name.clone())? };
+        let op = pb::UnlinkOp { parent, name: wire_name(name.clone())?, unwritten: self.unwritten_files(parent) };
         self.remove_names_at(&caller, op, &[&NameInDir { parent, name }]).await
+    }
+
+    /// The empty files of a directory that are open for writing, newest first. Naming them all saves a lookup.
+    fn unwritten_files(&self, dir: u64) -> Vec<u64> {
+        if !Feature::TrashExemptions.is_at(self.meta.level()) {
+            return Vec::new();
+        }
+        let mut writers = self.handles.writers_in(dir);
+        writers.retain(|(fh, handle)| self.data.size(&handle.file) == 0 && !self.handles.was_closed(*fh));
+        writers.sort_unstable_by_key(|(fh, _)| fh.0);
+        writers.iter().rev().take(UNWRITTEN_MAX).map(|(_, handle)| handle.ino).collect()
     }
 }

@@ -1,11 +1,11 @@
-//! The flags of chattr(1): immutable and append-only. Each is an extended attribute that no program sees, so the marks
-//! of an inode show it, and backups have it. All checks refuse with EPERM, also for root.
+//! The flags of chattr(1): immutable, append-only and no-trash. Each is an extended attribute that no program sees, so
+//! the marks of an inode show it, and backups have it. All checks refuse with EPERM, also for root.
 
 use crate::apply::context::{Context, Ruling};
 use crate::store::inode_record::Inode;
 use holdfast_proto::FsErrno;
 use holdfast_proto::features::Feature;
-use holdfast_proto::xattr::{self, mark};
+use holdfast_proto::xattr::{self, NO_TRASH, mark};
 
 fn refuse(inode: &Inode, marks: u32) -> Ruling<()> {
     if inode.xattrs & marks == 0 { Ok(()) } else { Err(FsErrno::Perm.into()) }
@@ -13,7 +13,17 @@ fn refuse(inode: &Inode, marks: u32) -> Ruling<()> {
 
 /// Whether this attribute is a flag, at the cluster's level.
 pub fn is_one(cx: &Context<'_>, name: &[u8]) -> bool {
-    xattr::is_flag(name) && cx.supports(Feature::FileFlags)
+    xattr::is_flag(name) && cx.supports(if name == NO_TRASH { Feature::TrashExemptions } else { Feature::FileFlags })
+}
+
+/// For setting or clearing a flag. Only no-trash is also for the owner.
+pub(super) fn check_sets(cx: &Context<'_>, inode: &Inode, name: &[u8]) -> Ruling<()> {
+    let may_set = cx.is_root() || (name == NO_TRASH && cx.is_owner(inode) && inode.xattrs & mark::FLAGS == 0);
+    if may_set && (inode.is_regular() || inode.is_dir()) { Ok(()) } else { Err(FsErrno::Perm.into()) }
+}
+
+pub(in crate::apply) fn bypasses_trash(inode: &Inode) -> bool {
+    inode.xattrs & mark::NO_TRASH != 0
 }
 
 /// For a new entry of a directory, and for more data behind the end of a file.

@@ -9,7 +9,7 @@ use crate::store::records::Xattr;
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::limits::XATTR_NAME_BYTES_MAX;
-use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT, CAPABILITY, is_own, mark, marks_of};
+use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT, CAPABILITY, NO_TRASH, is_own, mark, marks_of};
 use holdfast_proto::{FsErrno, pb};
 use std::ops::ControlFlow;
 
@@ -49,7 +49,7 @@ pub fn is_visible(creds: &pb::Creds, name: &[u8]) -> bool {
 pub fn check_change(cx: &Context<'_>, inode: &Inode, name: &[u8]) -> Ruling<()> {
     trash::check_changes(inode.ino)?;
     if flags::is_one(cx, name) {
-        return if cx.is_root() && (inode.is_regular() || inode.is_dir()) { Ok(()) } else { Err(FsErrno::Perm.into()) };
+        return flags::check_sets(cx, inode, name);
     }
     flags::check_changes(inode)?;
     let user = name.starts_with(USER);
@@ -78,6 +78,13 @@ pub fn names(view: &dyn KvRead, volume: u32, ino: u64) -> Result<Vec<Bytes>, Sto
 pub fn put(txn: &mut Txn<'_>, volume: u32, inode: &mut Inode, name: &[u8], value: Bytes) {
     txn.put(&keys::xattr(volume, inode.ino, name), &Xattr(value));
     inode.xattrs |= marks_of(name);
+}
+
+/// Gives a new inode the flag no-trash of its directory. The caller saves the inode.
+pub(in crate::apply) fn inherit_flag(txn: &mut Txn<'_>, volume: u32, dir: &Inode, child: &mut Inode) {
+    if flags::bypasses_trash(dir) {
+        put(txn, volume, child, NO_TRASH, Bytes::new());
+    }
 }
 
 /// Removes an attribute and its marks. The caller saves the inode.

@@ -51,7 +51,7 @@ impl World {
             3..5 => pb::MkdirOp { parent, name, mode: 0o755, umask: 0 }.into_wire(),
             5 => pb::SymlinkOp { parent, name, target: new_name }.into_wire(),
             6 => pb::LinkOp { ino, new_parent, new_name, from_trash: false }.into_wire(),
-            7..9 => pb::UnlinkOp { parent, name }.into_wire(),
+            7..9 => pb::UnlinkOp { parent, name, ..Default::default() }.into_wire(),
             9 => pb::RmdirOp { parent, name }.into_wire(),
             10..12 => pb::RenameOp { parent, name, new_parent, new_name, flags: id }.into_wire(),
             12..15 => {

@@ -9,7 +9,7 @@ use crate::store::{KvRead, StoreError, read, txn::Txn};
 use holdfast_proto::import::EMPTY_ORIGIN;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb;
-use holdfast_proto::xattr::ACL_ACCESS;
+use holdfast_proto::xattr::{ACL_ACCESS, NO_TRASH};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -84,6 +84,6 @@ pub fn origin_of(view: &dyn KvRead, volume: u32, file: &Inode) -> Result<(Option
 /// Whether a new file can take the place of this one with all that it has: owner, mode and ACL.
 pub fn is_replaceable(view: &dyn KvRead, volume: u32, file: &Inode) -> Result<bool, StoreError> {
     let names = if file.xattrs == 0 { Vec::new() } else { xattr::names(view, volume, file.ino)? };
-    let has_others = names.iter().any(|name| name != ACL_ACCESS && name != EMPTY_ORIGIN);
+    let has_others = names.iter().any(|name| name != ACL_ACCESS && name != EMPTY_ORIGIN && name != NO_TRASH);
     Ok(file.is_regular() && file.nlink == 1 && !file.read_only && !has_others)
 }

@@ -270,7 +270,7 @@ fn locks_are_bounded_and_misshapen_ones_refused() {
 #[test]
 fn a_removed_file_that_is_open_can_be_locked_and_takes_its_locks_along() {
     let mut room = Room::new();
-    room.send(1, pb::UnlinkOp { parent: 1, name: "f".into() }).expect("removes");
+    room.send(1, pb::UnlinkOp { parent: 1, name: "f".into(), ..Default::default() }).expect("removes");
     assert_eq!(room.set(1, EXCLUSIVE, (0, 4)), Ok(true));
     for session in 1..=3 {
         room.send(session, pb::HoldOp { through_index: room.fs.log_index(), inos: vec![] }).expect("answers");

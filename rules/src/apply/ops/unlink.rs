@@ -3,10 +3,14 @@
 use crate::apply::context::{Context, Ruling};
 use crate::apply::tree::removal;
 use crate::store::txn::Txn;
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::UnlinkOp) -> Ruling<pb::RemovedReply> {
-    removal::remove(txn, cx, (op.parent, &op.name), |victim| if victim.is_dir() { Err(FsErrno::IsDir) } else { Ok(()) })
+    let unwritten = if cx.supports_requested(Feature::TrashExemptions) { &op.unwritten[..] } else { &[] };
+    removal::remove(txn, cx, (op.parent, &op.name), unwritten, |victim| {
+        if victim.is_dir() { Err(FsErrno::IsDir) } else { Ok(()) }
+    })
 }
 
 #[cfg(test)]

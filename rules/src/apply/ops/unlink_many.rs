@@ -12,7 +12,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::UnlinkManyOp) -> 
     }
     let mut reply = pb::UnlinkManyReply::default();
     for name in op.names.iter().take(cx.work.left().max(1)) {
-        match unlink::apply(txn, cx, &pb::UnlinkOp { parent: op.parent, name: name.clone() }) {
+        match unlink::apply(txn, cx, &pb::UnlinkOp { parent: op.parent, name: name.clone(), ..Default::default() }) {
             Ok(removed) => reply.orphans.extend(removed.orphaned.then_some(removed.ino)),
             Err(Stop::Refused(_) | Stop::Failed(_)) if reply.done > 0 => break,
             Err(stop) => return Err(stop),

@@ -100,10 +100,13 @@ fn a_directory_may_be_filled_moved_and_emptied_in_one_entry() {
     fs.send_all(vec![
         pb::CreateOp { parent: a, name: "new".into(), mode: 0o600, exclusive: true, umask: 0 }.into_wire(),
         pb::RenameOp { parent, name: "a".into(), new_parent, new_name: "a".into(), flags: 0 }.into_wire(),
-        pb::UnlinkOp { parent: a, name: "old".into() }.into_wire(),
+        pb::UnlinkOp { parent: a, name: "old".into(), ..Default::default() }.into_wire(),
     ]);
     assert_eq!(asked(&fs, b).0, Some([1, 2, 0, 0]));
-    let (unlink, rmdir) = (pb::UnlinkOp { parent: a, name: "new".into() }, pb::RmdirOp { parent: b, name: "a".into() });
+    let (unlink, rmdir) = (
+        pb::UnlinkOp { parent: a, name: "new".into(), ..Default::default() },
+        pb::RmdirOp { parent: b, name: "a".into() },
+    );
     fs.send_all(vec![unlink.into_wire(), rmdir.into_wire()]);
     agrees(&fs, ROOT_INO);
 }

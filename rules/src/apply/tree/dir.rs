@@ -2,7 +2,7 @@
 
 use super::{trash, trash_space};
 use crate::apply::attributes::inode::{self, S_ISVTX};
-use crate::apply::attributes::{acl, flags};
+use crate::apply::attributes::{acl, flags, xattr};
 use crate::apply::changes;
 use crate::apply::clone::workshop;
 use crate::apply::context::{Context, Ruling, Stop};
@@ -108,6 +108,7 @@ pub fn add_new(
     let inherited = acl::inherited(txn, cx, dir, new.kind, (new.mode, new.umask))?;
     let mut child = inode::new_child(cx, &mut usage, dir, new.kind, inherited.mode);
     inherited.put(txn, cx, &mut child);
+    xattr::inherit_flag(txn, cx.volume, dir, &mut child);
     shape(txn, &mut child);
     quota::enter(txn, cx.volume, &child)?;
     txn.put(&keys::usage(cx.volume), &usage);

@@ -1,9 +1,9 @@
 //! Removes names. An inode that loses its last name goes to the trash, if the volume has one with room. Otherwise it
-//! becomes an orphan. Any other name leaves a note in the trash.
+//! becomes an orphan. Any other name leaves a note in the trash. Inodes with the flag no-trash leave neither.
 
 use super::trash_notes::{self, Entry};
 use super::{dir, home, orphan, trash};
-use crate::apply::attributes::{inode, xattr};
+use crate::apply::attributes::{flags, inode, xattr};
 use crate::apply::changes;
 use crate::apply::context::{Context, Ruling};
 use crate::apply::quotas::quota;
@@ -16,11 +16,12 @@ use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, Name, TRASH_INO};
 
 /// unlink(2) and rmdir(2): removes the entry, then decides what its inode becomes. `check` refuses inodes of the wrong
-/// kind.
+/// kind. `unwritten`: as in `UnlinkOp`.
 pub fn remove(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,
     (parent, bytes): (u64, &Bytes),
+    unwritten: &[u64],
     check: impl FnOnce(&Inode) -> Result<(), FsErrno>,
 ) -> Ruling<pb::RemovedReply> {
     let name = dir::name(bytes)?;
@@ -31,7 +32,9 @@ pub fn remove(
     check(&victim)?;
     dir::remove_entry(txn, cx, &mut dir, &name, &victim);
     changes::of_name(txn, (cx.volume, (parent, name.as_bytes())), (pb::ChangeKind::Removed, false), &victim)?;
-    let orphaned = lose_name(txn, cx, (parent, &name), victim)?;
+    let is_scratch = unwritten.contains(&victim.ino) && victim.size == 0 && victim.nlink == 1;
+    let orphaned =
+        if is_scratch { orphan::lose_name(txn, cx, victim)? } else { lose_name(txn, cx, (parent, &name), victim)? };
     Ok(pb::RemovedReply { ino: victim.ino, orphaned, attrs: vec![dir.to_attr()] })
 }
 
@@ -58,6 +61,13 @@ pub fn lose_name(
         home::lose(txn, cx.volume, &mut victim, parent)?;
     }
     if trash::is_own(parent) || !(is_last || cx.supports(Feature::TrashNotes)) {
+        return orphan::lose_name(txn, cx, victim);
+    }
+    if flags::bypasses_trash(&victim) {
+        // `untrash` reports the loss at the top of an exempt tree. Removals within it do not touch the trash.
+        if !read::inode(txn, cx.volume, parent)?.is_some_and(|dir| flags::bypasses_trash(&dir)) {
+            skip_trash(txn, cx, parent)?;
+        }
         return orphan::lose_name(txn, cx, victim);
     }
     if !has_trash(cx, &read::usage(txn, cx.volume)?) {

@@ -341,3 +341,23 @@ fn hours_are_named_by_their_numbers() {
     assert!(name(i64::MAX).is_some());
     assert_eq!((hour_name(TRASH_INO), hour_name(ROOT_INO), hour_name(INO_END)), (None, None, None));
 }
+
+#[test]
+fn exemptions_need_level_7_and_an_owner_or_an_empty_file() {
+    const FLAG: &str = "system.holdfast.no_trash";
+    for (level, refusal) in [(6, FsErrno::OpNotSupp), (7, FsErrno::Perm)] {
+        let mut fs = keeper();
+        let batch = Batch([(keys::level().to_bytes(), Some(Level(level).encode()))].into());
+        fs.store().commit(0, batch).expect("commits");
+        let [empty, written] = ["empty", "written"].map(|name| fs.create(name, 0o666).expect("creates").ino);
+        fs.write(written, 0, 100).expect("writes");
+        fs.become_user(1000, 1000);
+        assert_eq!(fs.set_xattr(written, FLAG, b"", 0), Err(refusal));
+        fs.become_user(0, 0);
+        for (name, bypasses) in [("empty", level == 7), ("written", false)] {
+            let unlink = pb::UnlinkOp { parent: ROOT_INO, name: name.into(), unwritten: vec![empty, written] };
+            assert_eq!(fs.mutate(unlink).expect("removes").orphaned, bypasses);
+        }
+        fs.check();
+    }
+}

@@ -146,6 +146,12 @@ pub fn has_flags(pairs: &[pb::StatePair]) -> bool {
     values_of(pairs, kind::INODE).any(|value| Inode::decode(value).is_ok_and(|inode| inode.xattrs & mark::FLAGS != 0))
 }
 
+/// Whether the pairs of a backup have an inode with the flag no-trash.
+#[doc(hidden)]
+pub fn has_trash_exemptions(pairs: &[pb::StatePair]) -> bool {
+    values_of(pairs, kind::INODE).flat_map(Inode::decode).any(|inode| inode.xattrs & mark::NO_TRASH != 0)
+}
+
 /// Whether a step of a restoration has a source or an imported piece.
 pub fn has_imports(op: &pb::RestoreVolumeOp) -> bool {
     let in_record = |record: &pb::DumpRecord| match &record.record {

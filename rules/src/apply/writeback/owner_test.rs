@@ -95,9 +95,9 @@ fn what_a_mount_does_ahead_has_the_same_result_on_the_nodes() {
     };
     mount.does(rename);
     mount.create("gone");
-    mount.does(pb::UnlinkOp { parent: mount.dir, name: "gone".into() });
+    mount.does(pb::UnlinkOp { parent: mount.dir, name: "gone".into(), ..Default::default() });
     assert_eq!(
-        mount.try_op(pb::UnlinkOp { parent: mount.dir, name: "gone".into() }).expect("knows"),
+        mount.try_op(pb::UnlinkOp { parent: mount.dir, name: "gone".into(), ..Default::default() }).expect("knows"),
         Err(FsErrno::NoEnt)
     );
     assert_eq!(mount.sends(&mut fs, Vec::new()).done, 8);
@@ -146,7 +146,7 @@ fn others_touch_nothing_in_an_owned_directory_until_it_is_returned() {
     assert_eq!(blocked(&mut fs, pb::SetattrOp { ino: file, mode: Some(0), ..Default::default() }.into_wire()), owned);
     assert_eq!(blocked(&mut fs, pb::RmdirOp { parent: ROOT_INO, name: "d".into() }.into_wire()), owned);
     assert_eq!(
-        blocked(&mut fs, pb::UnlinkOp { parent: mount.dir, name: "g".into() }.into_wire()),
+        blocked(&mut fs, pb::UnlinkOp { parent: mount.dir, name: "g".into(), ..Default::default() }.into_wire()),
         owned,
         "it may be there"
     );

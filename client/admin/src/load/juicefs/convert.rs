@@ -10,14 +10,14 @@ use holdfast_proto::account::Account;
 use holdfast_proto::acl::{self, Acl};
 use holdfast_proto::limits::ACCOUNTS_MAX;
 use holdfast_proto::pb::{self, FileKind, dump_record::Record};
-use holdfast_proto::xattr::{ACL_ACCESS, APPEND_ONLY, IMMUTABLE};
+use holdfast_proto::xattr::{ACL_ACCESS, APPEND_ONLY, IMMUTABLE, NO_TRASH};
 use holdfast_proto::{ROOT_INO, TRASH_INO, slice_id};
 use serde::Deserialize;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// chattr(1)'s immutable and append-only.
-const FLAGS: [(u8, &[u8]); 2] = [(1, IMMUTABLE), (2, APPEND_ONLY)];
+/// chattr(1)'s immutable, append-only and no-trash.
+const FLAGS: [(u8, &[u8]); 3] = [(1, IMMUTABLE), (2, APPEND_ONLY), (32, NO_TRASH)];
 const NAMESPACES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
 
 #[derive(Debug, Default, Deserialize)]
