@@ -104,6 +104,8 @@ pub enum Feature {
     DeepSnapshots,
     /// Files with the flag `s` of chattr(1), and unwritten scratch files, bypass the trash.
     TrashExemptions,
+    /// A load takes slice ids of JuiceFS from 2^32 on.
+    WideJuicefsIds,
 }
 
 impl Feature {
@@ -125,7 +127,7 @@ impl Feature {
             TrashEviction | StrictGrants | Custody | RoleKeys | LapsedDelegations => 5,
             Catalog | SessionGaps | FairTrash | FewerCloneNotes => 6,
             Machines | Probes => 7,
-            DeepSnapshots | TrashExemptions => 7,
+            DeepSnapshots | TrashExemptions | WideJuicefsIds => 7,
         }
     }
 

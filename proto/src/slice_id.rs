@@ -22,8 +22,30 @@ pub fn may_be_staged(slice_id: u64) -> bool {
     session(slice_id) != 0 && slice_id & STAGED != 0
 }
 
+/// The upper 16 bits of a slice whose id in JuiceFS needs more than 32 bits. No cluster gets to these session numbers:
+/// loads and restores ignore those from 2^31 on.
+const WIDE: u64 = 0xF000 << WIDE_BITS;
+const WIDE_BITS: u32 = 48;
+
+/// The slice with this id in JuiceFS. None from 2^48 on.
+#[doc(hidden)]
+pub fn of_juicefs(id: u64) -> Option<u64> {
+    (id >> WIDE_BITS == 0).then_some(if id >> 32 == 0 { id } else { WIDE | id })
+}
+
+#[doc(hidden)]
+pub fn is_wide(slice_id: u64) -> bool {
+    (WIDE + (1 << 32)..WIDE + (1 << WIDE_BITS)).contains(&slice_id)
+}
+
+/// The number in the names of a slice's objects.
+#[doc(hidden)]
+pub fn in_store(slice_id: u64) -> u64 {
+    if is_wide(slice_id) { slice_id - WIDE } else { slice_id }
+}
+
 pub fn session(slice_id: u64) -> u64 {
-    slice_id >> 32
+    if is_wide(slice_id) { 0 } else { slice_id >> 32 }
 }
 
 /// Whether the slice was written by JuiceFS. A hole (0) was not.

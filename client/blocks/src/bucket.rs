@@ -255,7 +255,7 @@ impl Bucket {
 
     /// What an object of `objects` is.
     pub fn recognise(&self, key: String, size: u64) -> Listed {
-        match key.rsplit('/').next().and_then(BlockName::of_last_part).filter(|name| self.key(*name) == key) {
+        match BlockName::candidates(key.rsplit('/').next().unwrap_or_default()).find(|name| self.key(*name) == key) {
             Some(name) => Listed::Block(name, self.plain_size(name, size)),
             None => Listed::Other(key, size),
         }

@@ -16,11 +16,11 @@ pub const BLOCKS_PREFIX: &str = "chunks";
 /// Name of block `index` of a slice. `len` is its stored length in bytes.
 pub fn block_key(slice_id: u64, index: u32, len: u32) -> String {
     let [upper, lower] = directories(slice_id);
-    format!("{BLOCKS_PREFIX}/{upper}/{lower}/{slice_id}_{index}_{len}")
+    format!("{BLOCKS_PREFIX}/{upper}/{lower}/{}_{index}_{len}", slice_id::in_store(slice_id))
 }
 
 fn directories(slice_id: u64) -> [u64; 2] {
-    let thousands = slice_id / 1000;
+    let thousands = slice_id::in_store(slice_id) / 1000;
     [thousands / 1000, if slice_id::is_foreign(slice_id) { thousands } else { thousands % 1000 }]
 }
 
@@ -50,10 +50,17 @@ impl BlockName {
     pub fn parse(key: &str) -> Option<BlockName> {
         let rest = &mut key.strip_prefix(BLOCKS_PREFIX)?.strip_prefix('/')?;
         let found: [u64; 2] = [take_number(rest, "/")?, take_number(rest, "/")?];
-        BlockName::of_last_part(rest).filter(|name| directories(name.slice_id) == found)
+        BlockName::candidates(rest).find(|name| directories(name.slice_id) == found)
     }
 
-    /// The same for a key without its directories.
+    /// The blocks whose key may end like this. Only the directories tell a large id of JuiceFS from one of ours.
+    pub(crate) fn candidates(last_part: &str) -> impl Iterator<Item = BlockName> + use<> {
+        let own = BlockName::of_last_part(last_part).filter(|name| !slice_id::is_wide(name.slice_id));
+        let foreign = own.and_then(|name| Some(BlockName { slice_id: slice_id::of_juicefs(name.slice_id)?, ..name }));
+        own.into_iter().chain(foreign)
+    }
+
+    /// The reverse of `last_part`, which names blocks on local disks.
     pub fn of_last_part(mut text: &str) -> Option<BlockName> {
         let rest = &mut text;
         let (slice_id, index, len) = (take_number(rest, "_")?, take_number(rest, "_")?, take_number(rest, "")?);

@@ -183,3 +183,44 @@ fn a_trial_can_be_undone() {
     cluster.holdfast(&["destroy", &again, "--confirm", "again"]).ok("destroy");
     assert_eq!(list(), "");
 }
+
+/// A volume with one file, whose slice id has the bits that mark framed and staged slices here. Returns its object.
+fn write_volume_with_wide_id(dir: &Path, is_hashed: bool) -> PathBuf {
+    const ID: u64 = 0x1_C000_0007;
+    let folder = if is_hashed { format!("07/{}", ID / 1_000_000) } else { format!("{}/{}", ID / 1_000_000, ID / 1000) };
+    let object = dir.join(format!("bucket/old/chunks/{folder}/{ID}_0_5"));
+    fs::create_dir_all(object.parent().expect("a folder")).expect("makes");
+    fs::write(&object, "hello").expect("writes");
+    let dump = format!(
+        r#"{{"Setting": {{"Name": "old", "BlockSize": 4096, "HashPrefix": {is_hashed}}},
+        "FSTree": {{"attr": {{"inode": 1, "type": "directory", "mode": 493}}, "entries": {{
+        "a%EF": {{"attr": {{"inode": 3, "type": "regular"}}}},
+        "file": {{"attr": {{"inode": 2, "type": "regular", "mode": 420, "length": 5, "tier": 1, "flags": 32}},
+            "chunks": [{{"slices": [{{"id": {ID}, "size": 5, "len": 5}}]}}]}}}}}}}}"#
+    );
+    fs::write(dir.join("dump.json"), dump).expect("writes");
+    object
+}
+
+#[test]
+fn slices_with_ids_above_32_bits_are_read_dumped_and_deleted() {
+    let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() });
+    for (name, is_hashed) in [("plain", false), ("hashed", true)] {
+        let dir = process::scratch_dir("juicefs-wide");
+        let object = write_volume_with_wide_id(&dir, is_hashed);
+        let meta = cluster.meta(name);
+        let said = load(&cluster, name, &dir.join("dump.json"), &dir.join("bucket")).ok("load").stdout;
+        assert!(["2^32", "storage tiers", "U+FFFD"].iter().all(|note| said.contains(note)), "{said}");
+        cluster.holdfast(&["dump", &meta, &dir.join("own").to_string_lossy()]).ok("dump");
+        cluster.holdfast(&["destroy", &meta, "--confirm", name, "--keep-objects"]).ok("destroy");
+        load(&cluster, name, &dir.join("own"), &dir.join("bucket")).ok("load");
+        cluster.holdfast(&["fsck", &meta, "--deep"]).ok("fsck");
+        let left = cluster.holdfast(&["gc", &meta, "--adopt", "--delete"]).ok("gc").stdout;
+        assert!(left.contains("nothing is leaked"), "{left}");
+        let mount = Mount::start(&meta);
+        assert_eq!(text(&mount.path("file")), "hello");
+        assert!(run("lsattr", &[&mount.path("file").to_string_lossy()]).starts_with("s-"));
+        fs::remove_file(mount.path("file")).expect("removes");
+        process::wait_for("the object to be deleted", || (!object.exists()).then_some(()));
+    }
+}

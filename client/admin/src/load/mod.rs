@@ -58,6 +58,7 @@ const OLDER_NODES: &str = "nodes before version 0.3 let mounts delete the old ob
                            compacted: upgrade all nodes before you mount the volume for writing";
 const NO_FLAGS: &str = "files that were immutable or append-only (chattr) can be changed: flags need feature level 3";
 const NO_EXEMPTIONS: &str = "files with `chattr +s` go to the trash: that flag needs feature level 7";
+const WIDE_IDS: &str = "the dump has slice ids of JuiceFS from 2^32 on, which need version 0.8 on all machines";
 const NOT_DUMPED: &str = "a dump has no grants, options of the store, limits of rates or change log: set them again \
                           (`holdfast access`, `holdfast config`), and start backups of this volume";
 const MISSING: &str = "is this the bucket of the dumped volume? If JuiceFS was mounted with --writeback, mount it \
@@ -276,6 +277,12 @@ impl Loading<'_> {
                     }
                     search.add(piece)?;
                     let id = piece.slice.as_ref().map_or(0, |slice| slice.slice_id);
+                    if slice_id::is_wide(id) {
+                        if !Feature::WideJuicefsIds.is_at(level) {
+                            return Err(ClientError::Failed(format!("{WIDE_IDS}, and feature level 7")));
+                        }
+                        self.note_once(WIDE_IDS);
+                    }
                     self.last_session = self.last_session.max(slice_id::session(id));
                 }
                 let record = if let Some(names) = &mut self.names { names.take(record)? } else { Some(record) };

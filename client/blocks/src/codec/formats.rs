@@ -72,9 +72,9 @@ impl Formats {
 
     /// The name of a block in the store. JuiceFS gives other names with `--hash-prefix`.
     pub fn key_in_store(self, name: BlockName) -> String {
-        let id = name.slice_id;
-        match self.juicefs_hashed && slice_id::is_foreign(id) {
-            true => format!("{BLOCKS_PREFIX}/{:02X}/{}/{}", id % 256, id / 1_000_000, name.last_part()),
+        let id = slice_id::in_store(name.slice_id);
+        match self.juicefs_hashed && slice_id::is_foreign(name.slice_id) {
+            true => format!("{BLOCKS_PREFIX}/{:02X}/{}/{id}_{}_{}", id % 256, id / 1_000_000, name.index, name.len),
             false => name.key(),
         }
     }

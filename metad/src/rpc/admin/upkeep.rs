@@ -200,6 +200,10 @@ impl Upkeep for UpkeepServer {
             let why = "the files with `chattr +s` in this backup need feature level 7: upgrade all nodes first";
             return Err(Status::invalid_argument(why));
         }
+        if !Feature::WideJuicefsIds.is_at(level) && lasting::has_wide_ids(&op.pairs) {
+            let why = "the slice ids of JuiceFS in this backup need feature level 7: upgrade all nodes first";
+            return Err(Status::invalid_argument(why));
+        }
         if who.is_empty() && op.access.as_ref().is_some_and(|access| access.enforced) {
             return Err(Status::invalid_argument("without TLS no grant can be enforced: set up certificates first"));
         }

@@ -138,7 +138,7 @@ impl<'a> Slices<'a> {
         while let Some(slice_id) = [pieces.number(), deleted.number()?, refs.number()?].into_iter().flatten().min() {
             let is_deleted = deleted.take(slice_id)?.is_some();
             totals.deleted_count += u64::from(is_deleted);
-            if is_deleted || pieces.number() == Some(slice_id) {
+            if (is_deleted || pieces.number() == Some(slice_id)) && !holdfast_proto::slice_id::is_foreign(slice_id) {
                 totals.last_id = slice_id;
             }
             let mut count = 0;

@@ -167,10 +167,20 @@ pub fn has_imports(op: &pb::RestoreVolumeOp) -> bool {
 /// The newest session that has written a slice among the pairs of a backup. 0: there is none. Deleted slices count too:
 /// a new slice with such an id would lose its objects.
 pub fn last_session(pairs: &[pb::StatePair]) -> u64 {
+    slice_ids(pairs).map(slice_id::session).max().unwrap_or(0)
+}
+
+/// Whether the pairs of a backup have a slice whose id in JuiceFS needs more than 32 bits.
+#[doc(hidden)]
+pub fn has_wide_ids(pairs: &[pb::StatePair]) -> bool {
+    slice_ids(pairs).any(slice_id::is_wide)
+}
+
+fn slice_ids(pairs: &[pb::StatePair]) -> impl Iterator<Item = u64> {
     let pieces = values_of(pairs, kind::SLICE).filter_map(|value| SlicePiece::decode(value).ok());
     let deleted = pairs.iter().filter(|pair| pair.key.first() == Some(&kind::DELETED));
     let deleted = deleted.filter_map(|pair| keys::parse_number(&keys::in_volume(0, &pair.key)).ok());
-    pieces.map(|piece| piece.slice_id).chain(deleted).map(slice_id::session).max().unwrap_or(0)
+    pieces.map(|piece| piece.slice_id).chain(deleted)
 }
 
 /// The pieces of files that need objects, among the pairs of a backup. They come without checksums.

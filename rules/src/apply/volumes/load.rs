@@ -17,7 +17,7 @@ use holdfast_proto::acl::Acl;
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{FILE_BYTES_MAX, SYMLINK_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
 use holdfast_proto::pb::{self, FileKind, dump_name::Half, dump_record::Record};
-use holdfast_proto::{FsErrno, Name, ROOT_INO, TRASH_INO};
+use holdfast_proto::{FsErrno, Name, ROOT_INO, TRASH_INO, slice_id};
 
 /// Adds records to a volume in several steps. Nothing is written if one of them is refused.
 ///
@@ -167,6 +167,7 @@ fn put_piece(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, found: &pb:
     let (file, block_bytes) = (inode(txn, cx, ino)?, usage.block_bytes);
     let has_data = slice.slice_id != 0 && slices::is_within_bounds(slice) && slice.is_checked(block_bytes);
     sound(file.is_regular() && has_data)?;
+    sound(!slice_id::is_wide(slice.slice_id) || cx.supports(Feature::WideJuicefsIds))?;
     let beyond = slices::end_of(slice).saturating_sub(file.size).min(slice.len.into()) as u32;
     let range = slice.chunk_offset..slice.chunk_offset + slice.len - beyond;
     if range.is_empty() {

@@ -18,6 +18,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// chattr(1)'s immutable, append-only and no-trash.
 const FLAGS: [(u8, &[u8]); 3] = [(1, IMMUTABLE), (2, APPEND_ONLY), (32, NO_TRASH)];
+const IN_TIERS: &str = "files are in storage tiers of JuiceFS: those in an archive class give EIO until their objects \
+                        are restored";
 const NAMESPACES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
 
 #[derive(Debug, Default, Deserialize)]
@@ -39,6 +41,8 @@ pub struct Attr {
     pub nlink: u32,
     pub length: u64,
     pub rdev: u32,
+    /// 0: the default storage class.
+    pub tier: u8,
 }
 
 /// A piece of a chunk. Later ones hide earlier ones.
@@ -222,6 +226,7 @@ impl<'a> Converter<'a> {
         }
         let quota = if own.is_some() { ino } else { above };
         if is_new {
+            self.note(usize::from(attr.tier != 0 && kind == FileKind::Regular), IN_TIERS);
             let inode = inode(ino, kind, attr, quota);
             if ino == TRASH_INO {
                 self.trash = Some(inode);
@@ -252,13 +257,12 @@ impl<'a> Converter<'a> {
     pub fn chunk(&mut self, ino: u64, chunk: u32, slices: impl Iterator<Item = Slice>) -> Result<(), ClientError> {
         for (order, slice) in (0..).zip(slices) {
             let id = if slice.id == 0 { slice.chunkid } else { slice.id };
-            if slice_id::session(id) != 0 {
-                return Err(wrong(format!("inode {ino} has slice {id}, and ids must be below 2^32")));
-            }
+            let Some(slice_id) = slice_id::of_juicefs(id) else {
+                return Err(wrong(format!("inode {ino} has slice {id}, and ids must be below 2^48")));
+            };
             let (slice_offset, slice_len) = if id == 0 { (0, 0) } else { (slice.off, slice.size) };
             let (chunk_offset, len) = (slice.pos, slice.len);
-            let piece =
-                pb::Piece { chunk, chunk_offset, len, slice_id: id, slice_offset, slice_len, ..Default::default() };
+            let piece = pb::Piece { chunk, chunk_offset, len, slice_id, slice_offset, slice_len, ..Default::default() };
             if !pieces::is_sound(&piece) {
                 return Err(wrong(format!("inode {ino} has a piece beyond the end of slice {id} or chunk {chunk}")));
             }

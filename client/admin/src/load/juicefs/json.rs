@@ -185,6 +185,11 @@ struct Xattr {
     value: String,
 }
 
+/// JuiceFS writes only the first byte of U+FFFD. A name that is not UTF-8 can really have that byte.
+const CUT_CHARACTER: &str = "%EF";
+const CUT_NAMES: &str = "names or link targets may be damaged, because JuiceFS's JSON cuts the character U+FFFD: \
+                         `juicefs dump --binary` keeps it";
+
 /// JuiceFS writes `%XX` for bytes that JSON cannot have.
 fn unescape(text: &str) -> Vec<u8> {
     percent_decode_str(text).collect()
@@ -223,8 +228,9 @@ impl<'de> Visitor<'de> for Entry<'_, '_> {
                 "entries" => map.next_value_seed(Entries { tree, dir: begun.dir })?,
                 _ if !begun.is_new => drop(map.next_value::<IgnoredAny>()?),
                 "symlink" => {
-                    let target = unescape(&map.next_value::<String>()?);
-                    tree.symlink(ino, target.into()).map_err(A::Error::custom)?;
+                    let target = map.next_value::<String>()?;
+                    tree.note(usize::from(target.contains(CUT_CHARACTER)), CUT_NAMES);
+                    tree.symlink(ino, unescape(&target).into()).map_err(A::Error::custom)?;
                 }
                 "chunks" => {
                     for Chunk { index, slices } in map.next_value::<Option<Vec<Chunk>>>()?.unwrap_or_default() {
@@ -269,6 +275,7 @@ impl<'de> Visitor<'de> for Entries<'_, '_> {
     }
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         while let Some(name) = map.next_key::<String>()? {
+            self.tree.note(usize::from(name.contains(CUT_CHARACTER)), CUT_NAMES);
             let place = Position::In { dir: self.dir, name: unescape(&name).into() };
             map.next_value_seed(Entry { tree: &mut *self.tree, place })?;
         }

@@ -136,6 +136,7 @@ pub fn attr(inode: u64, mut data: &[u8]) -> Option<(Attr, [u32; 2])> {
         nlink,
         length: if kind == "regular" { length } else { 0 },
         rdev,
+        tier: data.try_get_u8().unwrap_or(0),
     };
     Some((attr, acls))
 }
