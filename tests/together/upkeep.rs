@@ -126,6 +126,12 @@ fn quota(world: &World, round: u64) {
 /// Also has the leader empty the trash, by switching it off for a while.
 fn untrash(world: &World, round: u64) {
     world.sh(round, "cp -a source $ONE/upkeep/removed; holdfast rmr $ONE/upkeep/removed");
+    // cp punches a hole between its writes.
+    let exempt = "dir=upkeep/exempt; mkdir $ONE/$dir; chattr +s $ONE/$dir
+        for _ in 1 2 3; do head -c 64K /dev/urandom; head -c 256K /dev/zero; done >gaps
+        cp --sparse=always gaps $ONE/$dir/exempt; cmp gaps $OTHER/$dir/exempt; rm -r $ONE/upkeep/exempt
+        ls -R $ONE/.trash | grep exempt || true";
+    assert_eq!(world.sh(round, exempt), "");
     if world.setup.has_trash {
         let script = "
             holdfast untrash $OTHER/upkeep/removed; diff -r source $ONE/upkeep/removed; rm -r $OTHER/upkeep/removed

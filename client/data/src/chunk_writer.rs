@@ -310,6 +310,10 @@ impl Dirty {
         self.slices.iter().map(|slice| slice.start() + u64::from(slice.len)).max()
     }
 
+    pub fn overlaps(&self, range: &Range<u64>) -> bool {
+        self.slices.iter().any(|slice| slice.start() < range.end && range.start < slice.start() + u64::from(slice.len))
+    }
+
     /// Where the first appended data is, and the end of what was written before it.
     pub fn appended_at(&self) -> Option<(u64, u64)> {
         let mut before = 0;

@@ -132,7 +132,8 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// The same for a range that is removed. The size of a file that is not open is unknown.
-    pub(super) fn compact_after_cut(&self, ino: u64, range: Range<u64>) {
+    #[doc(hidden)]
+    pub fn compact_after_cut(&self, ino: u64, range: Range<u64>) {
         let size_before = self.inode(ino).map_or(u64::MAX, |inode| inode.state.lock().size_now());
         let hidden_bytes = bytes_before(range, size_before);
         if (1..size_before).contains(&hidden_bytes) {

@@ -59,6 +59,7 @@ mod near;
 mod pack;
 mod patience;
 mod payload;
+mod pending;
 mod read_ahead;
 mod read_plan;
 mod reclaim;

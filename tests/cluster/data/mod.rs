@@ -5,6 +5,7 @@ pub mod compaction;
 pub mod compression;
 pub mod full;
 pub mod inline;
+pub mod preallocation;
 pub mod random_reads;
 pub mod rates;
 pub mod read_ahead;

@@ -72,6 +72,10 @@ impl Dirty {
         }
     }
 
+    pub fn has_doubt(&self) -> bool {
+        self.slices.iter().any(|slice| slice.doubt.is_some())
+    }
+
     /// Forgets committed slices.
     pub fn remove(&mut self, seqs: &[u64]) {
         while let Some(slice) = self.slices.pop_front_if(|slice| seqs.last() >= Some(&slice.seq)) {

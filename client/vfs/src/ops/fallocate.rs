@@ -1,10 +1,15 @@
 //! fallocate(2). The server implements the flags. This file keeps the order of earlier writes.
 
-use crate::{Caller, Fh, Vfs};
+use crate::{Caller, Fh, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::FILE_BYTES_MAX;
+use holdfast_proto::xattr::mark;
 use holdfast_proto::{FsErrno, pb};
+
+const ALLOCATE: u32 = 0;
+const KEEP_SIZE: u32 = libc::FALLOC_FL_KEEP_SIZE as u32;
+const PUNCH_HOLE: u32 = libc::FALLOC_FL_PUNCH_HOLE as u32 | KEEP_SIZE;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
@@ -17,22 +22,55 @@ impl<M: MetaApi> Vfs<M> {
         let end = offset.checked_add(len).filter(|end| *end <= FILE_BYTES_MAX).ok_or(FsErrno::FBig)?;
         let _resizing = self.pages.resizing(handle.ino).await;
         let _unrecorded = self.pages.forgetting_pages(handle.ino, offset..end);
-        // Earlier writes are committed first. A later commit would fill a punched hole again.
-        let cut = match mode & libc::FALLOC_FL_PUNCH_HOLE as u32 {
-            0 => self.data.flush_ino(handle.ino).await.map(|()| None)?,
-            _ => self.data.flush_for_cut(handle.ino, offset..end).await?,
-        };
-        let mut at = offset;
-        while at < end {
-            let op = pb::FallocateOp { ino: handle.ino, offset: at, len: end - at, mode };
-            match self.change_range(&caller, handle.ino, op, end - at).await? {
-                0 => return Err(ClientError::Protocol("an operation on a range makes no progress".into())),
-                done => at += done,
+        let erased = (mode & !KEEP_SIZE != 0).then_some(offset..end);
+        let overtakes = self.data.may_overtake(handle.ino, erased, mode & KEEP_SIZE == 0);
+        let op = pb::FallocateOp { ino: handle.ino, offset, len, mode };
+        if !overtakes {
+            // Earlier writes are committed first. A later commit would fill a punched hole again.
+            let cut = match mode {
+                PUNCH_HOLE => self.data.flush_for_cut(handle.ino, offset..end).await?,
+                _ => self.data.flush_ino(handle.ino).await.map(|()| None)?,
+            };
+            self.send_fallocate(&caller, op).await?;
+            self.data.cut(cut).await;
+        } else if !self.leave_to_commit(&caller, op).await? {
+            if mode == PUNCH_HOLE {
+                self.data.compact_after_cut(handle.ino, offset..end);
             }
+            self.send_fallocate(&caller, op).await?;
         }
-        self.data.cut(cut).await;
-        let keeps_size = mode & libc::FALLOC_FL_KEEP_SIZE as u32 != 0;
-        self.pages.extended(handle.ino, caller.pid, if keeps_size { 0 } else { end });
+        self.pages.extended(handle.ino, caller.pid, if mode & KEEP_SIZE != 0 { 0 } else { end });
         Ok(())
+    }
+
+    async fn send_fallocate(&self, caller: &Caller, mut op: pb::FallocateOp) -> Result<(), ClientError> {
+        while op.len > 0 {
+            let done = self.change_range(caller, op.ino, op, op.len).await?;
+            if done == 0 {
+                return Err(ClientError::Protocol("an operation on a range makes no progress".into()));
+            }
+            op.offset += done;
+            op.len -= done;
+        }
+        Ok(())
+    }
+
+    /// True: the call changes only the times, and the commit of the file's dirty data will set those.
+    async fn leave_to_commit(&self, caller: &Caller, op: pb::FallocateOp) -> Result<bool, ClientError> {
+        let ino = op.ino;
+        self.may_change_file(caller.pid, ino).await?;
+        if self.inodes.marks(ino) & mark::FLAGS != 0 || self.inodes.set_id(ino).is_some() {
+            return Ok(false);
+        }
+        Ok(match op.mode {
+            ALLOCATE => self.data.touch_with_commit(ino, op.offset + op.len),
+            KEEP_SIZE => self.data.touch_with_commit(ino, 0),
+            PUNCH_HOLE => {
+                // Another client may have written there. Mostly a lease answers.
+                let committed = attr_of(self.meta.query(&caller.creds(), pb::GetattrQuery { ino }).await?.reply)?;
+                committed.size <= op.offset && self.data.touch_with_commit(ino, 0)
+            }
+            _ => false,
+        })
     }
 }

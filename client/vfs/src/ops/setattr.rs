@@ -130,6 +130,7 @@ impl<M: MetaApi> Vfs<M> {
             Some(attr) => attr,
             None => {
                 let cut = match op.size {
+                    Some(_) if self.data.may_grow_unflushed(&op) => None,
                     Some(size) => Box::pin(self.data.flush_for_cut(ino, size..u64::MAX)).await?,
                     None if sets_id || sets_times => self.data.flush_ino(ino).await.map(|()| None)?,
                     None => None,

@@ -1,0 +1,52 @@
+//! Decides whether a fallocate or a growing truncation can leave a file's dirty data unflushed. gocryptfs and
+//! `cp --sparse` make such a call between any two writes, and each flush would cost an object.
+//!
+//! Invariant: the file gets the same bytes, whether the change or the commit of the dirty data comes first.
+
+use super::Data;
+use super::inode::State;
+use holdfast_meta::MetaApi;
+use holdfast_proto::pb;
+use std::ops::Range;
+
+impl State {
+    /// Appended data would move behind a new end, and waiting times would replace newer ones. Late data and commits
+    /// without an answer would take the new data version for another client's.
+    fn may_be_overtaken(&self) -> bool {
+        let is_plain = self.times.is_none() && self.late.is_none() && self.dirty.appended_at().is_none();
+        is_plain && !self.dirty.is_empty() && !self.dirty.has_doubt() && !self.dirty.has_failed()
+    }
+}
+
+impl<M: MetaApi> Data<M> {
+    /// Whether the file has dirty data, and a change that erases this range or none may reach the cluster before it.
+    /// `grows`: it may raise the size. Other clients would then read zeros for dirty data behind the committed end.
+    #[doc(hidden)]
+    pub fn may_overtake(&self, ino: u64, erased: Option<Range<u64>>, grows: bool) -> bool {
+        let Some(inode) = self.inode(ino).filter(|_| !self.was_short()) else { return false };
+        let session = self.meta.session();
+        let state = inode.state.lock();
+        state.may_be_overtaken()
+            && !state.dirty.has_foreign(u64::MAX, session)
+            && (!grows || state.size_now() == state.size)
+            && erased.is_none_or(|range| !state.dirty.overlaps(&range))
+    }
+
+    /// The same for a truncation. The commit would replace a given mtime, and clear set-ID bits.
+    #[doc(hidden)]
+    pub fn may_grow_unflushed(&self, op: &pb::SetattrOp) -> bool {
+        let sets_more = op.mode.is_some() || op.mtime.is_some_and(|time| !time.now);
+        !sets_more && op.size > self.dirty_size(op.ino) && self.may_overtake(op.ino, None, true)
+    }
+
+    /// Lets the next commit set the times, as after a write. False: no commit that is still to begin gives the file at
+    /// least this size.
+    #[doc(hidden)]
+    pub fn touch_with_commit(&self, ino: u64, size: u64) -> bool {
+        let Some(inode) = self.inode(ino) else { return false };
+        inode.change(|state| {
+            state.wrote();
+            state.in_commit.len() < state.dirty.count() && state.dirty.end() >= Some(size)
+        })
+    }
+}
