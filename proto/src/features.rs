@@ -106,6 +106,8 @@ pub enum Feature {
     TrashExemptions,
     /// A load takes slice ids of JuiceFS from 2^32 on.
     WideJuicefsIds,
+    /// A commit without slices can move the mtime of a file whose data is still in its writer's buffers.
+    AnnouncedWrites,
 }
 
 impl Feature {
@@ -127,7 +129,7 @@ impl Feature {
             TrashEviction | StrictGrants | Custody | RoleKeys | LapsedDelegations => 5,
             Catalog | SessionGaps | FairTrash | FewerCloneNotes => 6,
             Machines | Probes => 7,
-            DeepSnapshots | TrashExemptions | WideJuicefsIds => 7,
+            DeepSnapshots | TrashExemptions | WideJuicefsIds | AnnouncedWrites => 7,
         }
     }
 

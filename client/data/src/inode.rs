@@ -50,6 +50,8 @@ pub struct Inode {
     pub times_turn: tokio::sync::Mutex<()>,
     /// Held by `Data::flush_together`, and by an attempt to save a closed file.
     pub flush_turn: tokio::sync::Mutex<()>,
+    /// Held while an announcement of writes is under way.
+    pub announcing: Arc<tokio::sync::Mutex<()>>,
     pub uploader: Uploader,
     notes: Notes,
     losses: Arc<Losses>,
@@ -319,6 +321,7 @@ impl Inode {
             appends: tokio::sync::Mutex::default(),
             flush_turn: tokio::sync::Mutex::default(),
             times_turn: tokio::sync::Mutex::default(),
+            announcing: Arc::default(),
             uploader: Uploader::default(),
         }
     }

@@ -42,6 +42,7 @@ pub use released::End;
 pub use shortage::{Cut, Limit};
 pub use shown::Shown;
 
+mod announce;
 mod buffer_pool;
 mod chunk_reader;
 mod chunk_writer;
@@ -462,6 +463,7 @@ impl<M: MetaApi> Data<M> {
                 tokio::time::sleep(dirty_max / 4).await;
                 let Some(data) = me.upgrade() else { return };
                 for inode in data.all_inodes() {
+                    data.announce_writes(&inode);
                     if inode.state.lock().handles == 0 {
                         data.tend_closed(&inode);
                     } else if inode.is_flush_due(dirty_max) {

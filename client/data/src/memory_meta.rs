@@ -150,6 +150,10 @@ impl State {
     }
 
     fn commit(&mut self, op: pb::CommitWriteOp) -> Result<Vec<u8>, ClientError> {
+        // An announcement changes only times, and files have none here.
+        if op.slices.is_empty() && op.written.is_some() {
+            return Ok(Vec::new());
+        }
         if std::mem::take(&mut self.delay_next) {
             self.delayed = Some(op);
             return Err(ClientError::Unavailable("no answer".to_owned()));

@@ -4,7 +4,11 @@
 //! cluster stamps the commit, so the times of files have the order in which others see their changes.
 
 use holdfast_proto::pb;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// Writes are announced only if they go on for this long, and the last commit is this old. So short bursts and files
+/// that are synced often cost no request.
+const ANNOUNCE_AFTER: Duration = Duration::from_millis(400);
 
 #[derive(Debug, Default)]
 pub struct WriteTime {
@@ -14,12 +18,15 @@ pub struct WriteTime {
     shown: Option<pb::TimeSpec>,
     /// A commit is on its way for which the cluster chooses the time.
     is_open: bool,
+    first_write: Option<Instant>,
+    /// The start of the last commit or announcement.
+    published: Option<Instant>,
 }
 
 impl WriteTime {
     /// For data that another process has taken, and has `shown` this time for.
     pub fn inherited(shown: Option<pb::TimeSpec>) -> WriteTime {
-        WriteTime { written: Some(Instant::now()), shown, is_open: false }
+        WriteTime { written: Some(Instant::now()), shown, ..WriteTime::default() }
     }
 
     pub fn shown(&self) -> Option<pb::TimeSpec> {
@@ -28,6 +35,18 @@ impl WriteTime {
 
     pub fn wrote(&mut self, now: Instant) {
         (self.written, self.shown) = (Some(now), None);
+        self.first_write.get_or_insert(now);
+    }
+
+    /// The moment of the last write, if other clients should learn of it now. Each write is returned once.
+    pub fn take_announcement(&mut self, now: Instant) -> Option<Instant> {
+        let written = self.written?;
+        let goes_on = written >= self.first_write? + ANNOUNCE_AFTER;
+        if !goes_on || self.published.is_some_and(|at| written <= at || now < at + ANNOUNCE_AFTER) {
+            return None;
+        }
+        self.published = Some(now);
+        Some(written)
     }
 
     /// Newer attributes arrived. If somebody else has changed the data as well, the file is newer than what programs
@@ -58,6 +77,7 @@ impl WriteTime {
 
     /// A commit begins. Returns the time that it must keep.
     pub fn commit_begins(&mut self) -> Option<pb::TimeSpec> {
+        self.published = Some(Instant::now());
         self.is_open = self.shown.is_none();
         self.shown
     }
@@ -102,6 +122,19 @@ mod tests {
         of.commit_ended();
         of.wrote(Instant::now());
         assert_eq!(of.show(&changed_at(10), |_| time(7)), Some(pb::TimeSpec { sec: 10, nsec: 1 }), "time goes on");
+    }
+
+    #[test]
+    fn only_writes_that_go_on_are_announced_and_each_once() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut of = WriteTime::default();
+        of.wrote(at(0));
+        of.wrote(at(10));
+        assert_eq!(of.take_announcement(at(1250)), None);
+        of.wrote(at(1300));
+        assert_eq!(of.take_announcement(at(2500)), Some(at(1300)));
+        assert_eq!(of.take_announcement(at(3750)), None);
     }
 
     #[test]

@@ -94,3 +94,22 @@ fn who_writes_after_another_mount_makes_the_file_newer() {
         }
     });
 }
+
+/// Each commit would change the size too.
+#[test]
+fn others_see_the_mtime_of_a_slow_upload_move_between_its_commits() {
+    let (meta, other) = shared::own_volume();
+    for args in [&[][..], &["--writeback"]] {
+        let mount = Mount::start_with(&meta, args);
+        let mut file = File::create(mount.path("scan")).unwrap();
+        let mut last = fs::metadata(other.path("scan")).unwrap();
+        process::wait_for("a new mtime with the same size", || {
+            file.write_all(&[7; 1000]).unwrap();
+            let before = std::mem::replace(&mut last, fs::metadata(other.path("scan")).unwrap());
+            (last.len() == before.len() && last.modified().unwrap() > before.modified().unwrap()).then_some(())
+        });
+        let seen = times(&file.metadata().unwrap());
+        drop(file);
+        assert_eq!(times(&fs::metadata(other.path("scan")).unwrap()), seen);
+    }
+}

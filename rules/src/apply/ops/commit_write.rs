@@ -46,6 +46,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
     check_inline(cx, &usage, op)?;
     cx.orders.require(slices.len())?;
     if slices.is_empty() {
+        announce(txn, cx, &mut inode, op)?;
         return Ok(pb::EntryReply { attr: Some(inode.to_attr()), ..Default::default() });
     }
 
@@ -79,6 +80,18 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
         txn.put(&keys::usage(cx.volume), &usage);
     }
     Ok(pb::EntryReply { attr: Some(inode.to_attr()), found_version, ..Default::default() })
+}
+
+/// Shows the time of a write whose data comes later. It never replaces the times of a newer change.
+fn announce(txn: &mut Txn<'_>, cx: &mut Context<'_>, inode: &mut Inode, op: &pb::CommitWriteOp) -> Ruling<()> {
+    let Some(written) = written_at(cx, inode.data_version, op) else { return Ok(()) };
+    if cx.supports_requested(Feature::AnnouncedWrites) && written > inode.ctime && !flags::is_frozen(inode) {
+        inode.mtime = written;
+        inode.ctime = written;
+        inode::save(txn, cx, inode);
+        changes::of_inode(txn, cx.volume, pb::ChangeKind::Written, inode)?;
+    }
+    Ok(())
 }
 
 /// Clients keep to the limits by themselves before they accept a write (client/vfs/src/room.rs).
@@ -322,5 +335,17 @@ mod tests {
         assert_eq!((mtime, ctime), (7, now));
         let (mtime, _, now, _) = commit(second, now);
         assert_eq!(mtime, now, "another client wrote version {third}");
+    }
+
+    #[test]
+    fn an_announced_write_moves_only_the_times_and_only_forward() {
+        let mut fs = TestFs::new();
+        let ino = fs.create("f", 0o644).expect("creates").ino;
+        let before = fs.getattr(ino).expect("is there");
+        let written = before.ctime.map(|time| pb::TimeSpec { nsec: time.nsec + 1, ..time });
+        let op = pb::CommitWriteOp { ino, written, found_version: before.data_version, ..Default::default() };
+        fs.mutate(op.clone()).expect("announces");
+        fs.mutate(pb::CommitWriteOp { written: before.ctime, ..op }).expect("is ignored");
+        assert_eq!(fs.getattr(ino), Ok(pb::Attr { mtime: written, ctime: written, ..before }));
     }
 }
