@@ -113,6 +113,19 @@ fn one_command_gives_a_volume_with_a_trash_and_a_backup_and_resumes_it() {
 }
 
 #[test]
+fn installations_that_begin_together_choose_different_ports() {
+    let network = Home::new();
+    std::thread::scope(|threads| {
+        for name in ["first", "second", "third"] {
+            let root = network.root.join(name);
+            fs::create_dir(&root).unwrap();
+            let home = Home { dir: root.join("installation"), root, volume: "data" };
+            threads.spawn(move || home.running(&[], || fs::write(home.path(name), name).unwrap()));
+        }
+    });
+}
+
+#[test]
 fn a_killed_init_can_be_repeated_and_keeps_its_keys() {
     let home = Home::new();
     let mut key = None;

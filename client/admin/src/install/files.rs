@@ -15,8 +15,11 @@ use holdfast_daemon::machine::KEY_FILE_PREFIX;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::renewal;
 use std::fs::{File, Permissions, TryLockError};
+use std::io::ErrorKind;
 use std::net::TcpListener;
+use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 
 const ADMIN_PORT: u16 = 9470;
@@ -24,7 +27,15 @@ const ADMIN_PORT: u16 = 9470;
 /// The usual port, or the next free one. Those are below the range from which the kernel takes the ports of clients.
 pub(super) fn free_port(usual: u16) -> u16 {
     let mut ports = (usual..32_768).step_by(20);
-    ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).unwrap_or(usual)
+    ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok() && reserve(*port)).unwrap_or(usual)
+}
+
+/// Keeps other runs of `init` off a port until this process ends, because metad binds it only later. An abstract socket
+/// has the scope of a port: one network namespace. False: another run has the port.
+fn reserve(port: u16) -> bool {
+    let name = SocketAddr::from_abstract_name(format!("holdfast/port/{port}"));
+    let reserved = name.and_then(|name| UnixDatagram::bind_addr(&name)).map(std::mem::forget);
+    !reserved.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
 }
 
 pub(super) fn sync_dir(dir: &Path) -> Result<(), ClientError> {
