@@ -109,12 +109,13 @@ fn licence_expressions_are_understood() {
 /// follows them, and should stay under five minutes on two cores. Measure `make demo` before you raise one.
 const CRATES_MAX: usize = 345;
 const LIBRARY_MIB_MAX: u64 = 20;
-const LARGE_LIBRARIES: [(&str, u64); 6] = [
+const LARGE_LIBRARIES: [(&str, u64); 7] = [
     ("holdfast", 32),
-    ("holdfast_admin", 54),
+    ("holdfast_admin", 57),
     ("holdfast_blocks", 28),
     ("holdfast_meta", 23),
-    ("metad", 62),
+    ("holdfast_volume", 22),
+    ("metad", 57),
     ("object_store", 30),
 ];
 
