@@ -32,7 +32,7 @@ help:
 	@echo 'make fix         formats, and applies what clippy can fix by itself'
 	@echo 'make manual      writes the generated tables of docs/reference, and checks all links'
 	@echo 'make bench       benchmarks of the demo'"'"'s mount and cluster'
-	@echo 'make bench-peers most tables of docs/reference/benchmarks.md, beside JuiceFS: 75 minutes (root)'
+	@echo 'make bench-peers most tables of docs/reference/benchmarks.md, beside JuiceFS: 80 minutes (root)'
 	@echo 'make sim SEEDS=N  N runs of the simulation, from seed FROM on'
 	@echo 'make jepsen HOURS=2  all workloads under all faults (root)'
 	@echo 'make clean-test  what killed tests left behind'
