@@ -27,7 +27,8 @@ const ADMIN_PORT: u16 = 9470;
 /// The usual port, or the next free one. Those are below the range from which the kernel takes the ports of clients.
 pub(super) fn free_port(usual: u16) -> u16 {
     let mut ports = (usual..32_768).step_by(20);
-    ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok() && reserve(*port)).unwrap_or(usual)
+    // The reservation comes first, because the trial would occupy another run's port for a moment.
+    ports.find(|port| reserve(*port) && TcpListener::bind(("127.0.0.1", *port)).is_ok()).unwrap_or(usual)
 }
 
 /// Keeps other runs of `init` off a port until this process ends, because metad binds it only later. An abstract socket
