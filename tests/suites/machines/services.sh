@@ -92,7 +92,7 @@ run_gateways() {
 # ---- a cache group ---------------------------------------------------------------------------------------------------
 
 member_starts() {
-  inside client1 bash -euc "$(printed 'enable --now holdfast-cache@' ../use/cache-groups | sed s/models/myvolume/)"
+  inside client1 bash -euc "$(printed 'enable --now holdfast-cache@' by-hand | sed s/models/myvolume/)"
 }
 group_has() { inside client2 holdfast status myvolume | grep -E "$1"; }
 # The group has the file, so the reader's counter of the store stays at 0.

@@ -61,26 +61,26 @@ load_ends() { has_written && inside client1 touch /run/rest && wait "$writer_pid
 
 # ---- certificates and keys -------------------------------------------------------------------------------------------
 
-do_renew() { by_page access 'client/*.pem' && to_client2 "$client2_files/*.pem"; }
+do_renew() { by_page by-hand 'client/*.pem' && to_client2 "$client2_files/*.pem"; }
 
 nodes_restart() { all_nodes bash -euc "$(quoted nodes 'holdfast cluster wait &&')"; }
 
 do_authority() {
   local line
-  for line in 1 2 3; do by_page access new-authority "$line!d" && do_renew && sleep 10 || return 1; done
+  for line in 1 2 3; do by_page by-hand new-authority "$line!d" && do_renew && sleep 10 || return 1; done
   nodes_restart
 }
 
 do_revoke() {
   operator "mkdir -p stolen && cp $client2_files/client.{pem,key} stolen/" && thief_reads &&
-    by_page access 'cert revoke' && operator 'rm holdfast-setup/authority/client2.example.net.key' && do_renew &&
+    by_page by-hand 'cert revoke' && operator 'rm holdfast-setup/authority/client2.example.net.key' && do_renew &&
     to_client2 "$client2_files/client.key"
 }
 thief_reads() {
   operator 'HOLDFAST_TLS_CERT=stolen/client.pem HOLDFAST_TLS_KEY=stolen/client.key holdfast status myvolume'
 }
 
-do_secrets_key() { by_page security secrets.key; }
+do_secrets_key() { by_page by-hand secrets.key; }
 do_backup_key() { by_page backup backup.key; }
 
 do_volume_key() {
@@ -105,14 +105,14 @@ buy() { power_on "$@" && reachable "$@"; }
 do_replace() {
   local new=newmeta2
   [ "${nodes[1]}" = meta2 ] || new=meta2
-  scrap "${nodes[1]}" && buy $new && by_page recovery node=newmeta2 "s/=newmeta2/=$new/" && nodes[1]=$new &&
+  scrap "${nodes[1]}" && buy $new && by_page by-hand node=newmeta2 "s/=newmeta2/=$new/" && nodes[1]=$new &&
     spread_setup
 }
 
 # From three nodes to five, or back.
 do_resize() {
   if [ ${#nodes[@]} = 3 ]; then
-    buy meta4 meta5 && by_page nodes 'for id in 4 5' && nodes+=(meta4 meta5)
+    buy meta4 meta5 && by_page by-hand 'for id in 4 5' && nodes+=(meta4 meta5)
   else
     shrunk && scrap meta4 meta5 && nodes=("${nodes[@]:0:3}")
   fi && spread_setup
@@ -198,8 +198,8 @@ restart_changes_nothing() {
 first_year() {
   inside client2 holdfast umount "$mount" && operator 'systemctl stop holdfast@myvolume' &&
     within 90 operator 'holdfast destroy myvolume --confirm myvolume' &&
-    by_page security 'format myvolume' '3d; s#s3://#http://minio.example.net:9000/#' &&
-    by_page access '--client client2' && to_client2 /etc/holdfast/myvolume.key &&
+    by_page by-hand myvolume.key '3d; s#s3://#http://minio.example.net:9000/#' &&
+    by_page by-hand '--client client2' && to_client2 /etc/holdfast/myvolume.key &&
     operator "(umask 077; holdfast cert sealing-key >/etc/holdfast/backup.key)
       echo HOLDFAST_ENCRYPT_KEY=/etc/holdfast/myvolume.key | tee -a {holdfast-setup/client,$client2_files}/client.env
       echo $(quoted backup HOLDFAST_BACKUP_KEY) >>holdfast-setup/client/client.env" && spread_setup &&
