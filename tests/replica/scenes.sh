@@ -82,12 +82,12 @@ the_checklist_works_as_printed() {
   # There is no systemd here. This shell starts the service when the page has asked for it.
   mkdir bin; printf '#!/bin/sh\necho "$*" >enabled\n' >bin/systemctl; chmod +x bin/systemctl
   { eventually grep -qsx 'enable --now holdfast-upkeep' enabled; exec holdfast upkeep; } >upkeep.log 2>&1 &
-  PATH=$PWD/bin:$PATH printed 1 checklist; test "$(wc -l <block)" -le 5
+  PATH=$PWD/bin:$PATH printed 3 install; test "$(wc -l <block)" -le 5
   is_safe() { works holdfast volumes && grep -qE '^ *myvolume .*([0-9]+m ago +){4}' said && test "$(wc -l <said)" = 2; }
   eventually is_safe
-  mkdir drill; points+=("$PWD/drill"); (unset HOLDFAST_CLUSTER HOLDFAST_META; printed 2 checklist)
+  mkdir drill; points+=("$PWD/drill"); (unset HOLDFAST_CLUSTER HOLDFAST_META; printed 4 install)
   write two; caught_up; holdfast owner; is_safe
-  fails 1 printed 3 checklist
+  fails 1 printed 10 install
 }
 
 readers_and_fsck_take_from_one_bucket_what_the_other_has_lost() {
