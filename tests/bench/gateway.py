@@ -169,7 +169,7 @@ def objects(system: Holdfast | JuiceFS, _: None, size_mib: int, count: int) -> d
 
 
 def rclone(system: Holdfast | JuiceFS, _: None, size_mib: int, count: int) -> dict[str, str]:
-    """The commands of docs/use/rclone.md: from a bucket on this machine into the volume, and back."""
+    """The commands of docs/use/import.md: from a bucket on this machine into the volume, and back."""
     if not shutil.which("rclone"):
         run("apt-get", "install", "-y", "--no-install-recommends", "rclone")
     old = Store(Path(f"{system.mount_point}-old"), PORT + 1, 0)
