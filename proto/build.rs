@@ -12,6 +12,7 @@ const FILES: &[&str] = &[
     "member.proto",
     "access.proto",
     "trust.proto",
+    "token.proto",
     "session.proto",
     "dump.proto",
     "group.proto",
@@ -42,7 +43,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .codec_path("crate::grpc_codec::GrpcCodec")
         .bytes(".")
         .btree_map(".")
-        .skip_debug(["holdfast.v1.Storage"])
+        .skip_debug(["holdfast.v1.Storage", "holdfast.v1.TokenFile"])
         // All operations share one enum, which is as large as the largest.
         .boxed("holdfast.v1.RestoreVolumeOp.settings")
         .boxed("holdfast.v1.RestoreVolumeOp.access")
@@ -51,6 +52,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed("holdfast.v1.NoteBackupOp.recovery")
         .boxed("holdfast.v1.SetReplicaOp.replica")
         .boxed("holdfast.v1.NoteReplicaOp.progress")
+        .boxed("holdfast.v1.VolumeStatusReply.token")
         // Few pieces have one.
         .boxed("holdfast.v1.Piece.origin")
         // prost derives neither for a message with a list of messages, and programs of earlier releases rely on both.

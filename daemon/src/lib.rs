@@ -41,4 +41,6 @@ pub mod suspend;
 pub mod task;
 pub mod text_file;
 pub mod tls;
+#[doc(hidden)]
+pub mod token;
 pub mod units;

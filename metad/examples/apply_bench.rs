@@ -47,6 +47,7 @@ impl<S: KvCommit> Load<'_, S> {
             key: key(),
             fingerprint: 0,
             expires_ms: 0,
+            lacks_blocks: false,
             op: Some(op),
         }
     }

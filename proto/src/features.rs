@@ -108,6 +108,8 @@ pub enum Feature {
     WideJuicefsIds,
     /// A commit without slices can move the mtime of a file whose data is still in its writer's buffers.
     AnnouncedWrites,
+    /// A secret opens one directory for a limited time, through a proxy.
+    Tokens,
 }
 
 impl Feature {
@@ -128,7 +130,7 @@ impl Feature {
             Checks | AcceptedWrites | LapsedLocks => 4,
             TrashEviction | StrictGrants | Custody | RoleKeys | LapsedDelegations => 5,
             Catalog | SessionGaps | FairTrash | FewerCloneNotes => 6,
-            Machines | Probes => 7,
+            Machines | Probes | Tokens => 7,
             DeepSnapshots | TrashExemptions | WideJuicefsIds | AnnouncedWrites => 7,
         }
     }

@@ -25,6 +25,8 @@ pub mod import;
 pub mod interest;
 pub mod lease;
 pub mod limits;
+#[doc(hidden)]
+pub mod mask;
 pub mod name;
 pub mod op;
 pub mod overlay;

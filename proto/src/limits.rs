@@ -84,6 +84,18 @@ pub const GRANTS_MAX: usize = 4096;
 /// Most revoked certificates that a cluster has.
 #[doc(hidden)]
 pub const REVOCATIONS_MAX: usize = 4096;
+/// Most tokens of one volume. A token counts until a day after its end.
+#[doc(hidden)]
+pub const TOKENS_MAX: u64 = 1_000_000;
+/// Most sessions that one token has at a time.
+#[doc(hidden)]
+pub const TOKEN_SESSIONS_MAX: usize = 16;
+/// By how much a token may grow the metadata unless its issuer says otherwise, bytes.
+#[doc(hidden)]
+pub const TOKEN_METADATA_BYTES_DEFAULT: u64 = 256 << 20;
+/// A token may upload so many times its capacity through each proxy.
+#[doc(hidden)]
+pub const TOKEN_UPLOAD_FACTOR: u64 = 10;
 /// Last byte that a lock may cover: OFFSET_MAX of Linux, which stands for "to the end of the file".
 pub const LOCK_LAST_BYTE: u64 = i64::MAX as u64;
 /// Most locked ranges in one file, both kinds together (ENOLCK). A new lock needs room for two, because it may cut

@@ -155,6 +155,9 @@ operations! {
     RevokeAccessOp => RevokeAccess, "revoke_access", Empty, Admin, Keeps;
     RevokeKeyOp => RevokeKey, "revoke_key", Empty, Admin, Keeps;
     ChangeMachineOp => ChangeMachine, "change_machine", Empty, Admin, Keeps;
+    CreateTokenOp => CreateToken, "create_token", Token, Session, Grows;
+    ChangeTokenOp => ChangeToken, "change_token", Token, Session, Changes;
+    TendTokensOp => TendTokens, "tend_tokens", Empty, Leader, Keeps;
     EnforceAccessOp => EnforceAccess, "enforce_access", Empty, Admin, Keeps;
     RestoreVolumeOp => RestoreVolume, "restore_volume", Empty, Admin, Grows;
     RemoveVolumeOp => RemoveVolume, "remove_volume", RemoveVolumeReply, Admin, Changes;
@@ -187,6 +190,8 @@ table! { Ask, query, Ask, ask_name, ask_sender:
     FollowQuery => Follow, "follow", FollowReply, Session;
     DigestsQuery => Digests, "digests", DigestsReply, Session;
     GuessQuery => Guess, "guess", GuessReply, Session;
+    TokensQuery => Tokens, "tokens", TokensReply, Session;
+    ProxyQuery => Proxy, "proxy", ProxyReply, Session;
     VolumeQuery => Volume, "volume", VolumeStatusReply, Anyone;
     ListVolumesQuery => ListVolumes, "list_volumes", ListVolumesReply, Anyone;
 }

@@ -54,6 +54,7 @@ pub fn places(op: &Op) -> Vec<Place<'_>> {
         Op::FormatVolume(_) | Op::ConfigVolume(_) | Op::RestoreVolume(_) | Op::RemoveVolume(_) => Vec::new(),
         Op::NoteBackup(_) | Op::GrantAccess(_) | Op::RevokeAccess(_) | Op::EnforceAccess(_) => Vec::new(),
         Op::RevokeKey(_) | Op::ChangeMachine(_) => Vec::new(),
+        Op::CreateToken(_) | Op::ChangeToken(_) | Op::TendTokens(_) => Vec::new(),
         Op::Found(_) | Op::AddNode(_) | Op::RemoveNode(_) | Op::JoinNode(_) | Op::AdmitNode(_) => Vec::new(),
         Op::RaiseLevel(_) | Op::SetSource(_) => Vec::new(),
     }

@@ -1,8 +1,17 @@
 //! `Debug` for messages with secrets: shows the names of the secrets and never their values. So everything that
 //! contains such a message (a mutation, a log entry) can be logged.
 
-use crate::pb::Storage;
+use crate::pb::{Storage, TokenFile};
 use std::fmt;
+
+impl fmt::Debug for TokenFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TokenFile")
+            .field("volume", &self.volume)
+            .field("proxies", &self.proxies)
+            .finish_non_exhaustive()
+    }
+}
 
 impl fmt::Debug for Storage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -28,6 +28,7 @@ fn mutation(random: &mut StdRng) -> pb::Mutation {
     let (creds, op) = (Some(hostile::creds(random)), Some(hostile::op(random, session)));
     pb::Mutation {
         expires_ms: 0,
+        lacks_blocks: false,
         session,
         slot,
         seq: random.random_range(0..4),

@@ -18,6 +18,7 @@ mod raft;
 mod records;
 mod replies;
 mod state;
+mod tokens;
 
 #[global_allocator]
 static ALLOCATOR: holdfast_tests::fuzz::Watching = holdfast_tests::fuzz::Watching;

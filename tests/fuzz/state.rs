@@ -68,6 +68,7 @@ impl State {
             key: key(),
             fingerprint: 0,
             expires_ms: 0,
+            lacks_blocks: false,
             op: Some(op),
         };
         let time = Some(pb::TimeSpec { sec: 1_000 + self.log_index as i64 * 1000, nsec: 0 });

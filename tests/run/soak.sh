@@ -48,6 +48,7 @@ grants HOLDFAST_SEED=$((round * 500 + 100)) HOLDFAST_SEEDS=500 cargo test --work
 fsx FSX_SEED=$((round * 100)) FSX_OPS=100000 tests/suites/fsx.sh
 pjdfstest tests/suites/pjdfstest.sh plain killed hidden
 realwork tests/suites/realwork.sh
+tokens tests/suites/tokens.sh
 power-loss POWER_LOSS=1 tests/suites/realwork.sh postgres sqlite
 writeback-power-loss MOUNT_OPTIONS=writeback POWER_LOSS=1 tests/suites/realwork.sh postgres sqlite
 writeback-fsx MOUNT_OPTIONS=writeback FSX_SEED=$((round * 100 + 70)) FSX_OPS=30000 tests/suites/fsx.sh

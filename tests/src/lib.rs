@@ -39,6 +39,7 @@ pub mod shim;
 pub mod stacks;
 pub mod stores;
 pub mod tls;
+pub mod token_proxy;
 pub mod torn_disk;
 pub mod tracer;
 pub mod trap;

@@ -2,7 +2,7 @@
 
 use crate::process::{self, wait_for};
 use std::fs::{self, OpenOptions};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 pub const GROUP: &str = "near";
@@ -14,7 +14,7 @@ pub struct Member {
 }
 
 /// The command that serves the cache in a directory. A full machine would cache nothing.
-pub fn command(meta: &str, dir: &std::path::Path, args: &[&str]) -> Command {
+pub fn command(meta: &str, dir: &Path, args: &[&str]) -> Command {
     let mut command = process::command("holdfast");
     command.args(["cache", "serve", meta, "--cache-group", GROUP, "--free-space-ratio", "0", "--cache-dir"]).arg(dir);
     command.args(args);
@@ -29,11 +29,19 @@ impl Member {
 
     /// `wrap` makes the command of each start.
     pub fn start_as(meta: &str, args: &[&str], wrap: impl Fn(Command) -> Command + Send + Sync + 'static) -> Member {
-        let (meta, dir) = (meta.to_owned(), process::scratch_dir("member"));
-        let (args, top): (Vec<String>, _) = (args.iter().map(|arg| (*arg).to_owned()).collect(), dir.clone());
+        let meta = meta.to_owned();
+        let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
+        Member::run(move |dir| {
+            wrap(command(&meta, &dir.join("cache"), &args.iter().map(String::as_str).collect::<Vec<_>>()))
+        })
+    }
+
+    /// Any server that logs "serving". `make` gets its directory.
+    pub(crate) fn run(make: impl Fn(&Path) -> Command + Send + Sync + 'static) -> Member {
+        let dir = process::scratch_dir("member");
+        let top = dir.clone();
         let command = move || {
-            let mut command =
-                wrap(command(&meta, &top.join("cache"), &args.iter().map(String::as_str).collect::<Vec<_>>()));
+            let mut command = make(&top);
             command.env("HOLDFAST_LOG", "info");
             process::log_to(&mut command, &top.join("log"));
             command

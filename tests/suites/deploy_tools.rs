@@ -20,6 +20,7 @@ fn systemd_finds_nothing_wrong_in_the_units() {
         "holdfast-cache@.service",
         "holdfast-doctor.service",
         "holdfast-doctor.timer",
+        "holdfast-proxy@.service",
         "holdfast-upkeep.service",
         "holdfast-snapshot@.service",
         "holdfast-snapshot@.timer",

@@ -52,6 +52,11 @@ fn realwork() {
 }
 
 #[test]
+fn tokens() {
+    run("FSX_OPS=1000 tests/suites/tokens.sh");
+}
+
+#[test]
 fn machines() {
     // One after the other, because both use the same machines.
     run("tests/suites/machines.sh short");

@@ -2,8 +2,8 @@
 //! on them (programs.rs), beside every command for upkeep (upkeep.rs) and every background job (jobs.rs). A run ends
 //! when each of those has happened HOLDFAST_ROUNDS times, and fails if one does not. A new feature joins these lists.
 //!
-//! HOLDFAST_SEEDS runs begin at HOLDFAST_SEED. Seed 0 has every feature but keys by role. A seed repeats the setup, but
-//! not the timing.
+//! HOLDFAST_SEEDS runs begin at HOLDFAST_SEED. Seed 0 has every feature but keys by role and tokens. A seed repeats the
+//! setup, but not the timing.
 
 mod certificates;
 mod changes;
@@ -22,6 +22,7 @@ mod replica;
 mod roles;
 mod setup;
 mod snapshots;
+mod tokens;
 mod upkeep;
 mod world;
 
@@ -45,6 +46,7 @@ fn lanes(setup: Setup) -> impl Iterator<Item = &'static [Work]> {
     let features = features.into_iter().chain([certificates::LANE]);
     let remounts = setup.has_remounts.then_some(remount::LANE);
     let group = setup.has_group.then_some(group::LANE);
+    let features = features.chain(setup.has_tokens().then_some(tokens::LANE));
     programs::ALL.chunks(1).chain(upkeep::LANES.iter().copied()).chain(features).chain(remounts).chain(group)
 }
 

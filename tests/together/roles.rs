@@ -8,7 +8,7 @@ use holdfast_blocks::object::{self, ObjectError, rotation::Rotation};
 use holdfast_proto::pb::{self, KeyRole};
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::s3::{self, BUCKET, SECRET_KEY};
-use holdfast_tests::{admin, process};
+use holdfast_tests::{admin, process, token_proxy};
 use parking_lot::Mutex;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::SimpleAuth;
@@ -103,6 +103,7 @@ impl RoleBucket {
             assert!(said.contains("grants are not enforced") && !said.contains("rights"), "{said}");
         }
         cluster.holdfast(&["access", "grant", meta, "client"]).ok("a grant");
+        cluster.holdfast(&["access", "grant", meta, token_proxy::NAME]).ok("a grant");
         cluster.holdfast(&["access", "grant", meta, "cache@member", "--read-only"]).ok("a grant");
         let mut enforce = process::command("holdfast");
         enforce.args(["access", "enforce", meta, "--yes"]).envs(admin_variables());

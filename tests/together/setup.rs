@@ -73,6 +73,10 @@ impl Setup {
         self.seed % 4 == 2
     }
 
+    pub fn has_tokens(&self) -> bool {
+        !self.is_encrypted
+    }
+
     pub fn has_changes(&self) -> bool {
         self.seed % 3 != 2
     }

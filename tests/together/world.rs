@@ -13,6 +13,7 @@ use holdfast_tests::mount::{Mount, lasting};
 use holdfast_tests::process::{self, Ended};
 use holdfast_tests::shell;
 use holdfast_tests::tls::env_of_nodes;
+use holdfast_tests::token_proxy::TokenProxy;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -32,6 +33,7 @@ pub struct World {
     /// Its server is killed again and again.
     pub killed: Mount,
     pub members: Mutex<Vec<Member>>,
+    _proxy: Option<TokenProxy>,
     pub cluster: Cluster,
     pub quirky: QuirkyBucket,
     pub roles: Option<RoleBucket>,
@@ -92,6 +94,7 @@ impl World {
             mounts,
             killed,
             members,
+            _proxy: setup.has_tokens().then(|| TokenProxy::start(&meta, &certificates::DIR)),
             cluster,
             quirky,
             roles,

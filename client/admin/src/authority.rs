@@ -7,6 +7,7 @@ use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_daemon::certificate::{self, Identity, Role};
 use holdfast_daemon::pem_file::{self, Wanted};
+use holdfast_daemon::token::proxy_host;
 use holdfast_proto::date::civil;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -71,7 +72,7 @@ fn owner_params(identity: &Identity, hosts: &[String], days: u32) -> Result<Cert
     params.subject_alt_names.push(SanType::URI(identity.uri().try_into()?));
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-    if identity.role == Role::Node || identity.serves_cache() {
+    if identity.role == Role::Node || identity.serves_cache() || proxy_host(identity).is_some() {
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
     }
     params.use_authority_key_identifier_extension = true;

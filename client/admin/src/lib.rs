@@ -38,6 +38,8 @@ pub mod schedule;
 pub mod setup;
 mod stale;
 pub mod storage;
+#[doc(hidden)]
+pub mod tokens;
 pub mod tree;
 mod waiting;
 mod walk;

@@ -159,6 +159,16 @@ impl Bucket {
 
     /// Returns when the block is durable.
     pub async fn put(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
+        self.objects.put_body(&self.key(name), self.encode(name, body).await?).await
+    }
+
+    /// As `ObjectStore::put_new`.
+    #[doc(hidden)]
+    pub async fn put_new(&self, name: BlockName, body: Body) -> Result<bool, ObjectError> {
+        self.objects.put_new(&self.key(name), self.encode(name, body).await?).await
+    }
+
+    async fn encode(&self, name: BlockName, body: Body) -> Result<Body, ObjectError> {
         let formats = self.formats();
         let object = match self.kind(name) {
             Kind::Framed if !body.is_empty() => {
@@ -171,9 +181,9 @@ impl Bucket {
             }
             Kind::Juicefs if formats.juicefs_sealed => Err(format!("only JuiceFS can encrypt {name}")),
             Kind::Juicefs => aside(move || frames::pack_whole(formats.juicefs_codec, &body.bytes)).await?,
-            Kind::Plain | Kind::Framed => return self.objects.put_body(&self.key(name), body).await,
+            Kind::Plain | Kind::Framed => return Ok(body),
         };
-        self.objects.put(&self.key(name), object.map_err(ObjectError::Refused)?.into()).await
+        Ok(Bytes::from(object.map_err(ObjectError::Refused)?).into())
     }
 
     /// A block, and the checksums behind it if it has some. They are not checked here.

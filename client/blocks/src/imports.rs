@@ -4,9 +4,9 @@
 use crate::error::{BlockError, Flaw};
 use crate::group::Shown;
 use crate::keys::BlockName;
-use crate::object::ObjectError;
 use crate::object::rates::Rates;
 use crate::object::source::Source;
+use crate::object::{ObjectError, ObjectStore};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
@@ -14,7 +14,7 @@ use holdfast_proto::pb;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Memory of the origins that were used last. All that are pinned are kept too.
@@ -57,6 +57,8 @@ struct State {
 pub struct Imports {
     rates: Arc<Rates>,
     state: Mutex<State>,
+    /// The proxy of a token. It is the source of all pieces, and their origins have its keys.
+    proxy: OnceLock<Arc<dyn ObjectStore>>,
 }
 
 /// Opens a source as the cluster describes it.
@@ -78,7 +80,13 @@ pub fn open_source(told: &pb::SourceReply, rates: Arc<Rates>) -> Result<Source, 
 impl Imports {
     pub fn new(rates: Arc<Rates>) -> Imports {
         let noted = Lru::sparing(NOTED_BYTES_MAX, |noted: &Arc<Noted>| Arc::strong_count(&noted.pins) > 1);
-        Imports { rates, state: State { noted, ..State::default() }.into() }
+        Imports { rates, state: State { noted, ..State::default() }.into(), proxy: OnceLock::new() }
+    }
+
+    /// For the client of a token, whose pieces are masked (proto/src/mask.rs). Call it once, before the first read.
+    #[doc(hidden)]
+    pub fn read_from_proxy(&self, proxy: Arc<dyn ObjectStore>) {
+        self.proxy.get_or_init(|| proxy);
     }
 
     /// Remembers where the imported ones of these pieces are, for long enough to read them.
@@ -127,7 +135,8 @@ impl Imports {
 
     /// Whether the cluster should be asked how to reach a source.
     pub fn wants(&self, source: u64) -> bool {
-        self.state.lock().sources.get(&source).is_none_or(|known| known.is_doubtful || known.source.is_err())
+        self.proxy.get().is_none()
+            && self.state.lock().sources.get(&source).is_none_or(|known| known.is_doubtful || known.source.is_err())
     }
 
     /// Takes the cluster's answer.
@@ -163,10 +172,13 @@ impl Imports {
     /// A range of a block, without what is behind its end. None: the block is not imported.
     pub(crate) async fn get(&self, name: BlockName, range: Range<u64>) -> Option<Result<Bytes, BlockError>> {
         let noted = self.noted(name.slice_id)?;
-        let Some(source) = self.source(&noted) else { return Some(Err(BlockError::Flawed(name, Flaw::NoSource))) };
         let start = noted.origin.offset + u64::from(name.index) * u64::from(noted.block_bytes);
         let range = start + range.start..start + range.end.min(name.len.into());
-        let read = async { source?.read(&noted.origin, range).await }.await;
+        let read = match (self.proxy.get(), self.source(&noted)) {
+            (Some(proxy), _) => proxy.get_range(&String::from_utf8_lossy(&noted.origin.key), range).await,
+            (None, Some(source)) => async { source?.read(&noted.origin, range).await }.await,
+            (None, None) => return Some(Err(BlockError::Flawed(name, Flaw::NoSource))),
+        };
         Some(read.map_err(|error| {
             self.state.lock().sources.entry(noted.origin.source).and_modify(|known| known.is_doubtful = true);
             match error {

@@ -42,6 +42,15 @@ pub const MEMBER_READS: &str = "holdfast_cache_reads_total";
 pub const MEMBER_SERVED_BYTES: &str = "holdfast_cache_served_bytes_total";
 pub const MEMBER_FETCHES: &str = "holdfast_cache_fetches_total";
 pub const MEMBER_FETCHED_BYTES: &str = "holdfast_cache_fetched_bytes_total";
+/// Of `holdfast proxy`.
+#[doc(hidden)]
+pub const PROXY_CONNECTIONS: &str = "holdfast_proxy_connections";
+#[doc(hidden)]
+pub const PROXY_ADMISSIONS: &str = "holdfast_proxy_admissions_total";
+#[doc(hidden)]
+pub const PROXY_BYTES: &str = "holdfast_proxy_bytes_total";
+#[doc(hidden)]
+pub const PROXY_REFUSALS: &str = "holdfast_proxy_refusals_total";
 pub const PACKED_BYTES: &str = "holdfast_mount_settled_bytes_total";
 /// With `--writeback`: what the cluster does not have yet.
 pub const UNSENT_COUNT: &str = "holdfast_mount_unsent_operations";
@@ -66,6 +75,7 @@ static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
 pub fn install(volume: &str, dir: &str) -> Result<(), ClientError> {
     let handle = recorder::install().map_err(|error| ClientError::Failed(format!("metrics: {error}")))?;
     describe();
+    describe_proxy();
     let labels = [("version", holdfast_proto::version::BUILD), ("volume", volume), ("dir", dir)];
     metrics::gauge!(BUILD_INFO, &labels.map(|(name, value)| (name, value.to_owned()))).set(1.0);
     // Start at 0: Prometheus sees no increase if a counter first appears with the value 1.
@@ -138,6 +148,14 @@ fn describe() {
     describe_counter!(MEMBER_FETCHED_BYTES, "Bytes of these");
     describe_counter!(PACKED_BYTES, "Bytes that this mount has packed or compacted: small data in new, larger objects");
     describe_counter!(CACHE_MISSES, "Blocks read from the cache on disk or from the object store");
+}
+
+fn describe_proxy() {
+    use metrics::{describe_counter, describe_gauge};
+    describe_gauge!(PROXY_CONNECTIONS, "Only of a proxy: connections of tokens");
+    describe_counter!(PROXY_ADMISSIONS, "Only of a proxy: secrets that were shown to it, by its answer");
+    describe_counter!(PROXY_BYTES, "Only of a proxy: bytes of blocks that tokens have read and put");
+    describe_counter!(PROXY_REFUSALS, "Only of a proxy: reads, puts and commits that it has refused");
 }
 
 /// Records how long one operation took.

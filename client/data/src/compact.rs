@@ -169,7 +169,7 @@ impl<M: MetaApi> Data<M> {
         });
     }
 
-    fn compact_in_background(&self, ino: u64, effort: Option<Effort>) {
+    pub(super) fn compact_in_background(&self, ino: u64, effort: Option<Effort>) {
         if let Some(effort) = effort
             && let Some(data) = self.me.upgrade()
         {

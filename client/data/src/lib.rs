@@ -18,7 +18,7 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
-use holdfast_proto::pb;
+use holdfast_proto::{FsErrno, pb};
 use inode::Inode;
 use parking_lot::Mutex;
 use read_ahead::{Bounds, Planner};
@@ -61,6 +61,7 @@ mod pack;
 mod patience;
 mod payload;
 mod pending;
+mod proxied;
 mod read_ahead;
 mod read_plan;
 mod reclaim;
@@ -161,6 +162,7 @@ pub struct Data<M: MetaApi> {
     /// When the metadata last had no room for inline data.
     inline_refused: Mutex<Option<Instant>>,
     flusher_started: AtomicBool,
+    refuses_writes: AtomicBool,
 }
 
 impl<M: MetaApi> Data<M> {
@@ -219,6 +221,7 @@ impl<M: MetaApi> Data<M> {
             repacking: tokio::sync::Mutex::default(),
             inline_refused: Mutex::default(),
             flusher_started: AtomicBool::new(false),
+            refuses_writes: AtomicBool::new(false),
             config,
         })
     }
@@ -280,6 +283,9 @@ impl<M: MetaApi> Data<M> {
     ) -> Result<u64, ClientError> {
         if data.is_empty() {
             return Ok(offset.unwrap_or_else(|| self.size(file)));
+        }
+        if self.refuses_writes.load(Relaxed) {
+            return Err(FsErrno::ROFs.into());
         }
         self.start_flusher();
         file.wrote.store(true, Relaxed);

@@ -4,6 +4,7 @@
 mod explain;
 mod frozen;
 mod leased;
+mod proxied;
 mod resume;
 
 pub use explain::explain_volume;
@@ -90,13 +91,11 @@ impl MetaClient {
         let (pushes, losses) = (Mutex::new(Some(pushes)), Mutex::new(losses));
         let runtime = tokio::runtime::Handle::current();
         let client = MetaClient { link, frozen: None, leases, wire, runtime, writeback, reader, pushes, losses };
-        match client.link.finds_leader(deadline).await {
-            true => Ok(client),
-            false => {
-                let seconds = deadline.as_secs();
-                Err(ClientError::Unavailable(format!("{} (gave up after {seconds} s)", client.link.nodes.trouble())))
-            }
+        if client.link.finds_leader(deadline).await {
+            return Ok(client);
         }
+        let why = format!("{} (gave up after {} s)", client.link.trouble(), deadline.as_secs());
+        Err(client.link.refusal().unwrap_or(ClientError::Unavailable(why)))
     }
 
     /// Opens the session for all other operations. Call it once.
@@ -333,11 +332,12 @@ impl MetaApi for MetaClient {
             return Err(FsErrno::ROFs.into());
         }
         let (op, limits) = (op.into_wire(), Limits { began: Instant::now(), wait: self.link.config.op_deadline });
-        finish(O::NAME, limits.began, self.mutate_within(creds, op, limits).await)
+        finish(O::NAME, limits.began, self.mutate_within(self.link.creds_for(creds), op, limits).await)
     }
 
     async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
         let (ask, limits) = (ask.into_wire(), Limits { began: Instant::now(), wait: self.link.config.op_deadline });
+        let creds = self.link.creds_for(creds);
         let Some(writeback) = self.writeback() else { return self.query_within::<Q>(true, creds, ask, limits).await };
         let ask_cluster = || self.query_within::<Q>(true, creds, ask.clone(), limits);
         match writeback.query(&self.wire, creds, &ask, limits, ask_cluster).await? {
@@ -372,7 +372,7 @@ impl MetaApi for MetaClient {
         let begun = Instant::now();
         while self.link.core.lock().flights.has_abandoned() {
             if begun.elapsed() >= self.link.config.op_deadline {
-                let why = self.link.nodes.trouble();
+                let why = self.link.trouble();
                 return Err(ClientError::Unavailable(format!("{why}, and it is unknown what it did before")));
             }
             tokio::time::sleep(OUTCOME_POLL).await;

@@ -24,6 +24,8 @@ pub mod renewal;
 pub mod requests;
 #[cfg(test)]
 mod test_fake;
+#[doc(hidden)]
+pub mod token;
 pub mod transport;
 pub mod upkeep;
 pub mod url;

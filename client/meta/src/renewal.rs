@@ -56,6 +56,11 @@ pub(crate) fn contents(tls: &TlsConfig) -> [&[u8]; 3] {
     [&tls.ca_pem, &tls.cert_pem, tls.key_pem.split(|byte| *byte == 0).next().unwrap_or_default()]
 }
 
+/// The identity in the certificate. None: it is unreadable.
+pub fn owner(tls: &TlsConfig) -> Option<certificate::Identity> {
+    certificate::Identity::of(&CertificateDer::from_pem_slice(&tls.cert_pem).ok()?).ok()
+}
+
 /// When the certificate expires, in seconds since 1970. 0: it is unreadable.
 pub(crate) fn ends(tls: &TlsConfig) -> u64 {
     let first = CertificateDer::from_pem_slice(&tls.cert_pem).ok();

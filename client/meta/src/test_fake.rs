@@ -143,6 +143,7 @@ impl World {
                 reads: false,
                 level: 0,
                 quorum_sync_ms: 0,
+                identity: String::new(),
                 announces_leader: self.announces && !leads,
             });
             self.hellos += 1;

@@ -15,10 +15,20 @@ const CACHE_BYTES: u64 = 100 << 30;
 const OF_PAST: [&str; 8] =
     ["storage", "bucket", "credentials_file", "store_options", "backup_key", "uuid", "of_cluster", "trust_sources"];
 
+/// Which volume is meant, and how it is reached.
+fn of_volume(meta: Option<&str>, given: &Bound<'_, PyDict>) -> PyResult<Options> {
+    let options = match (meta, value_of(given, "token")?, value_of(given, "token_file")?) {
+        (None, Some(token), None) => Options::from_token(&token.extract::<String>()?),
+        (None, None, Some(path)) => Options::from_token_file(path.extract::<PathBuf>()?),
+        (Some(volume), None, None) if value_of(given, "bucket")?.is_some() => Options::without_cluster(volume),
+        (_, None, None) => Options::from_env(meta),
+        _ => return Err(PyTypeError::new_err("give only one of a volume, token and token_file")),
+    };
+    options.map_err(|error| exception(&error, None))
+}
+
 pub fn of(meta: Option<&str>, given: &Bound<'_, PyDict>) -> PyResult<Options> {
-    let has_bucket = value_of(given, "bucket")?.is_some();
-    let options = meta.filter(|_| has_bucket).map_or_else(|| Options::from_env(meta), Options::without_cluster);
-    let mut options = options.map_err(|error| exception(&error, None))?;
+    let mut options = of_volume(meta, given)?;
     for (name, value) in given.iter().filter(|(_, value)| !value.is_none()) {
         let seconds = || {
             Duration::try_from_secs_f64(value.extract()?)
@@ -35,6 +45,7 @@ pub fn of(meta: Option<&str>, given: &Bound<'_, PyDict>) -> PyResult<Options> {
             }
             "cache_size" if given.get_item("cache_dir")?.is_some_and(|dir| !dir.is_none()) => options,
             "cache_size" | "memory_cache" => options.memory_cache(value.extract()?),
+            "token" | "token_file" => options,
             "key_file" => options.key_file(value.extract::<PathBuf>()?),
             "label" => options.label(value.extract::<String>()?),
             "subdir" => options.subdir(value.extract::<String>()?),

@@ -167,7 +167,7 @@ fn explain(error: ClientError) -> ClientError {
     })
 }
 
-async fn listen(address: &str, may_be_public: bool) -> Result<(TcpListener, SocketAddr), ClientError> {
+pub(super) async fn listen(address: &str, may_be_public: bool) -> Result<(TcpListener, SocketAddr), ClientError> {
     let wrong = |why: &dyn std::fmt::Display| format!("--listen {address}: {why}");
     // A chart cannot know whether the address of a machine needs brackets.
     let plain = if address.matches(':').count() == 1 { address.replace(['[', ']'], "") } else { address.to_owned() };

@@ -17,6 +17,7 @@ pub mod mount;
 mod mounted;
 mod names;
 mod objbench;
+mod proxy;
 mod released;
 mod terminal;
 mod top;
@@ -164,6 +165,10 @@ enum Command {
     Cluster(cluster::Args),
     /// Control which client may do what
     Access(trust::access::Args),
+    /// Open one directory for a limited time, to a machine that you do not trust
+    Token(trust::token::Args),
+    /// Serve a volume to the holders of its tokens
+    Proxy(proxy::Args),
     /// Give readers and writers keys of the store that cannot delete
     Keys(volumes::keys::Args),
     /// Create, renew and show certificates
@@ -189,9 +194,8 @@ impl Command {
     fn is_service(&self) -> bool {
         match self {
             Command::Backup(args) => args.follows(),
-            Command::Cache(_) | Command::Csi(_) | Command::MountGuard(_) | Command::Upkeep(_) | Command::Watch(_) => {
-                true
-            }
+            Command::Cache(_) | Command::Csi(_) | Command::Proxy(_) => true,
+            Command::MountGuard(_) | Command::Upkeep(_) | Command::Watch(_) => true,
             _ => false,
         }
     }
@@ -247,6 +251,8 @@ impl Command {
             Command::Objbench(args) => objbench::run(&args),
             Command::Cluster(args) => cluster::run(args),
             Command::Access(args) => trust::access::run(args),
+            Command::Token(args) => trust::token::run(args),
+            Command::Proxy(args) => proxy::run(args),
             Command::Keys(args) => volumes::keys::run(args),
             Command::Cert(args) => trust::cert::run(args),
             Command::Gateway(args) => gateway::run(&[], args),

@@ -106,3 +106,15 @@ pub fn confirmed(question: &str) -> Result<bool, ClientError> {
     let _ = std::io::stdin().lock().read_line(&mut answer);
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
+
+/// The shell creates a file that everybody can read, so this changes its mode first.
+pub fn print_secret(text: &str) -> std::io::Result<()> {
+    use std::io::Write;
+    use std::os::fd::AsFd;
+    use std::os::unix::fs::PermissionsExt;
+    let mut output = std::fs::File::from(std::io::stdout().as_fd().try_clone_to_owned()?);
+    if output.metadata()?.is_file() && output.set_permissions(std::fs::Permissions::from_mode(0o600)).is_err() {
+        Terminal.remark("warning: others may be able to read the file of this secret");
+    }
+    writeln!(output, "{text}")
+}

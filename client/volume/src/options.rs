@@ -8,6 +8,7 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::machine;
 use holdfast_meta::config::{MetaConfig, ReadFrom, TlsConfig};
 use holdfast_meta::renewal;
+use holdfast_meta::token::Token;
 use holdfast_meta::url::{CLUSTER_ENV, META_ENV, MetaUrl};
 use holdfast_proto::limits;
 use holdfast_vfs::Caller;
@@ -58,6 +59,30 @@ impl Options {
         let mut options = Options::of(MetaUrl::without_cluster(Some(volume))?)?;
         options.take_keys_from_env();
         Ok(options)
+    }
+
+    /// The directory that a token opens, through the token's proxies. `token` is the output of `holdfast token create`.
+    /// The directory is the root, and all calls act as the token's user.
+    ///
+    /// # Errors
+    /// [`Error::InvalidOptions`]: the token is damaged.
+    pub fn from_token(token: &str) -> Result<Options> {
+        let damaged = |damage| Error::InvalidOptions(format!("the token is damaged: {damage}"));
+        Options::of_token(&Token::parse(token).map_err(damaged)?)
+    }
+
+    /// As [`from_token`](Options::from_token), with the token in a file.
+    ///
+    /// # Errors
+    /// [`Error::InvalidOptions`]: the file cannot be read, or the token is damaged.
+    pub fn from_token_file(path: impl AsRef<Path>) -> Result<Options> {
+        Options::of_token(&Token::read(path.as_ref()).map_err(|error| Error::InvalidOptions(error.to_string()))?)
+    }
+
+    fn of_token(token: &Token) -> Result<Options> {
+        let mut options = Options::of(token.url().clone())?;
+        options.setup.meta.tls = Some(token.credentials());
+        Ok(options.user(token.file().uid, token.file().gid))
     }
 
     fn take_keys_from_env(&mut self) {

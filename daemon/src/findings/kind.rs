@@ -55,6 +55,7 @@ kinds! {
     NoUpkeep = "no-upkeep",
     NoTrash = "no-trash",
     WrongRights = "wrong-rights",
+    NoProxy = "no-proxy",
     // The probe of a volume.
     BucketUnreachable = "bucket-unreachable",
     BucketUnwritable = "bucket-unwritable",

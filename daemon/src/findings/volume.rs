@@ -2,7 +2,7 @@
 
 use super::Severity::{Advice, AvailabilityAtRisk, DataAtRisk, Outage};
 use super::{Command, Finding, Kind, NotChecked, Remedy};
-use crate::show;
+use crate::{show, token};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::{self, Check, ProbeStep, VolumeStatusReply};
 use holdfast_proto::{checks, custody, probes, replicas};
@@ -55,10 +55,21 @@ pub(super) fn problems(volume: &VolumeStatusReply, now: i64) -> Vec<Finding> {
     found.extend(volume.replicas.iter().filter_map(|replica| of_replica(name, replica, now)));
     found.extend(of_limits(volume).into_iter().flatten());
     found.extend(of_backups(volume, now));
+    found.extend(of_tokens(volume));
     if volume.custody.as_ref().is_some_and(|custody| custody::has_stopped_following(custody, now)) {
         found.push(backup_stopped(volume, now));
     }
     found
+}
+
+fn of_tokens(volume: &VolumeStatusReply) -> Option<Finding> {
+    let (name, count) = (name_of(volume), volume.live_tokens);
+    if count == 0 || !token::proxies(volume).is_empty() {
+        return None;
+    }
+    let problem = format!("volume {name} has live tokens ({count}), but no proxy serves them");
+    let remedy = format!("start holdfast-proxy@{name} on its machine, or add one with `holdfast invite --proxy`");
+    Some(Finding::new(Kind::NoProxy, Outage, problem, remedy).about(name))
 }
 
 pub(super) fn precautions(volume: &VolumeStatusReply, now: i64) -> Vec<Finding> {

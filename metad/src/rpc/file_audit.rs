@@ -94,6 +94,12 @@ impl FileAudit {
                 Did::Volume(format!("{verb} replica {name:?} of volume {volume}"))
             }
             Op::SetSource(op) => Did::Volume(format!("change a source of imports of volume {}", op.volume)),
+            Op::CreateToken(op) => Did::Volume(format!(
+                "create token {:?} for inode {}, {} s and {} bytes",
+                op.id, op.root, op.lifetime_s, op.capacity_bytes
+            )),
+            Op::ChangeToken(op) if op.revokes => Did::Volume(format!("revoke token {:?}", op.id)),
+            Op::ChangeToken(op) => Did::Volume(format!("extend token {:?}", op.id)),
             Op::Ahead(op) if self.lines.is_some() => {
                 let ops = op.steps.iter().filter_map(|step| step.mutation.as_ref()?.op.as_ref());
                 Did::Steps(ops.map(|op| Did::Files(op_name(op), places_of(op).unwrap_or_default())).collect())

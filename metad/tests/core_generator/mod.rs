@@ -99,6 +99,7 @@ impl Generator {
             key: session_key::stored(&uuid(0), ""),
             fingerprint: 0,
             expires_ms: 0,
+            lacks_blocks: false,
             op,
         };
         // A mutation with a seq that is too early is refused now. Later it would be taken for another one.

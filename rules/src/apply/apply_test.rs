@@ -65,6 +65,7 @@ fn fingerprints_tell_a_copy_from_a_retry_from_level_3_on() {
                 key,
                 fingerprint,
                 expires_ms: 0,
+                lacks_blocks: false,
                 op: Some(op),
             });
         let entry = pb::LogEntry { mutations: mutations.into(), ..Default::default() };
@@ -112,8 +113,17 @@ fn what_breaks_the_protocol_is_malformed() {
     let early = pb::HoldOp { through_index: u64::MAX, inos: vec![] };
     assert_eq!(fs.send(session, 1, early.into_wire()), Verdict::Failed(Malformed));
     let key = fs.key();
-    let mutation =
-        |slot, op| pb::Mutation { session, slot, seq: 1, creds: None, key, fingerprint: 0, expires_ms: 0, op };
+    let mutation = |slot, op| pb::Mutation {
+        session,
+        slot,
+        seq: 1,
+        creds: None,
+        key,
+        fingerprint: 0,
+        expires_ms: 0,
+        lacks_blocks: false,
+        op,
+    };
     let bad = vec![
         mutation(0, None),
         mutation(0, Some(create("a"))),
@@ -142,6 +152,7 @@ fn an_entry_keeps_the_bounds_under_which_it_was_acknowledged() {
             key,
             fingerprint: 0,
             expires_ms: 0,
+            lacks_blocks: false,
             op: Some(op.clone().into_wire()),
         };
         let entry = pb::LogEntry { mutations: vec![mutation], ..Default::default() };
@@ -164,6 +175,7 @@ fn mutations_of_one_entry_see_one_another() {
         key,
         fingerprint: 0,
         expires_ms: 0,
+        lacks_blocks: false,
         op: Some(op),
     };
     let mutations = vec![mutation(0, create("a")), mutation(1, create("a")), mutation(0, create("a"))];
@@ -206,6 +218,7 @@ fn while_the_disk_is_nearly_full_files_can_be_removed_and_nothing_grows() {
         key,
         fingerprint: 0,
         expires_ms: 0,
+        lacks_blocks: false,
         op: Some(op),
     };
     let named = |name: &'static str| pb::CreateOp { parent: ROOT_INO, name: name.into(), ..Default::default() };
@@ -348,6 +361,7 @@ fn volumes_do_not_see_one_another() {
             key,
             fingerprint: 0,
             expires_ms: 0,
+            lacks_blocks: false,
             op: Some(create("same")),
         };
         let entry = pb::LogEntry { time: None, mutations: vec![mutation], ..Default::default() };

@@ -16,6 +16,7 @@ use holdfast_proto::{FsErrno, limits, pb};
 use rules::Rules;
 use sessions::dedup::{self, Seen};
 use sessions::permit::Permit;
+use tokens::holder::Holder;
 
 pub(crate) mod attributes;
 mod bookkeeping;
@@ -32,6 +33,7 @@ pub mod rules;
 pub mod sessions;
 #[cfg(test)]
 pub(crate) mod test_fs;
+pub(crate) mod tokens;
 pub(crate) mod totals;
 pub mod tree;
 pub mod volumes;
@@ -142,7 +144,7 @@ fn apply_mutation(
     let is_known = |op: &&Op| cx.level >= level_of(op);
     let Some(op) = mutation.op.as_ref().filter(is_known) else { return malformed };
     if let Some(permit) = Permit::without_session(op) {
-        return if mutation.session == 0 { run(txn, cx, books, permit) } else { malformed };
+        return if mutation.session == 0 { run(txn, cx, books, permit, None) } else { malformed };
     }
     if op_sender(op) == Sender::User && mutation.creds.is_none() {
         return malformed;
@@ -159,8 +161,8 @@ fn apply_mutation(
         Seen::New => {}
     }
     cx.volume = session.volume;
-    let verdict = match Permit::of_session(txn, cx.level, (mutation.session, &session), op) {
-        Ok(permit) => run(txn, cx, books, permit)?,
+    let verdict = match permit(txn, cx.level, &session, mutation, op) {
+        Ok((permit, holder)) => run(txn, cx, books, permit, holder.as_ref())?,
         Err(Stop::Refused(errno)) => Verdict::Refused(errno),
         Err(Stop::Failed(code)) => return Ok(Verdict::Failed(code)),
         Err(Stop::Store(error)) => return Err(error),
@@ -170,6 +172,21 @@ fn apply_mutation(
         dedup::remember_at(txn, cx.level, mutation, &verdict);
     }
     Ok(verdict)
+}
+
+/// The permit for a mutation of a session, and the token that has opened the session.
+fn permit<'a>(
+    view: &dyn KvRead,
+    level: u32,
+    session: &Session,
+    mutation: &pb::Mutation,
+    op: &'a Op,
+) -> Ruling<(Permit<'a>, Option<Holder>)> {
+    let holder = Holder::of_session(view, mutation.session, session)?;
+    if let Some(holder) = &holder {
+        holder.check(view, mutation)?;
+    }
+    Ok((Permit::of_session(view, level, (mutation.session, session), op)?, holder))
 }
 
 /// The level that brings an operation. Older versions cannot decode it, and find a mutation without an operation.
@@ -184,6 +201,7 @@ fn level_of(op: &Op) -> u32 {
         Op::Import(_) | Op::SetSource(_) => Feature::Imports.level(),
         Op::RevokeKey(_) => Feature::Revocations.level(),
         Op::ChangeMachine(_) => Feature::Machines.level(),
+        Op::CreateToken(_) | Op::ChangeToken(_) | Op::TendTokens(_) => Feature::Tokens.level(),
         Op::NoteCheck(_) | Op::LeaseUpkeep(_) => Feature::Checks.level(),
         Op::SetReplica(_) | Op::NoteReplica(_) => Feature::Replicas.level(),
         Op::NoteCustody(_) => Feature::Custody.level(),
@@ -205,6 +223,7 @@ fn run(
     cx: &mut Context<'_>,
     books: &mut Bookkeeping,
     permit: Permit<'_>,
+    holder: Option<&Holder>,
 ) -> Result<Verdict, StoreError> {
     let op = permit.op();
     if cx.tight && op_impact(op) == Impact::Grows && !is_accepted(cx, op) {
@@ -213,10 +232,12 @@ fn run(
     let before = txn.writes_count();
     // An owner's own operations are in order with what it does ahead.
     let guards = cx.guards && cx.session != 0 && !matches!(op, Op::Ahead(_));
-    if guards {
+    // Each step is charged by itself.
+    let charged = holder.filter(|_| !matches!(op, Op::Ahead(_)));
+    if guards || charged.is_some() {
         txn.begin();
     }
-    let ruling = books.dispatch(txn, cx, permit);
+    let mut ruling = books.dispatch(txn, cx, permit);
     if guards && matches!(ruling, Ok(_) | Err(Stop::Refused(_))) {
         let owned = owner::in_the_way(txn, cx, op)?;
         if !owned.is_empty() {
@@ -225,8 +246,15 @@ fn run(
             cx.effects = Effects { owned, ..Effects::default() };
             return Ok(Verdict::Failed(FailureCode::Owned));
         }
-        txn.keep();
     }
+    if let Some(holder) = charged.filter(|_| ruling.is_ok())
+        && let Err(stop) = tokens::meter::charge(txn, holder, op)
+    {
+        txn.rollback();
+        books.take_back();
+        ruling = Err(stop);
+    }
+    txn.keep();
     let verdict = match ruling {
         Ok(reply) => return Ok(Verdict::Reply(reply)),
         Err(Stop::Refused(errno)) => Verdict::Refused(errno),
@@ -308,8 +336,9 @@ fn dispatch_permitted(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Rulin
         Op::Own(op) => reply(ops::own::apply(txn, cx, op)),
         Op::Ahead(op) => reply(ops::ahead::apply(txn, cx, op)),
         Op::Seize(op) => reply(ops::seize::apply(txn, cx, op)),
-        Op::ChangeMachine(op) => reply(ops::change_machine::apply(txn, cx, op)),
-        Op::GrantAccess(_) | Op::RevokeAccess(_) | Op::RevokeKey(_) | Op::EnforceAccess(_) => dispatch_access(txn, op),
+        Op::GrantAccess(_) | Op::RevokeAccess(_) | Op::EnforceAccess(_) => dispatch_access(txn, cx, op),
+        Op::RevokeKey(_) | Op::ChangeMachine(_) => dispatch_access(txn, cx, op),
+        Op::CreateToken(_) | Op::ChangeToken(_) | Op::TendTokens(_) => dispatch_access(txn, cx, op),
     }
 }
 
@@ -337,8 +366,12 @@ fn dispatch_members(txn: &mut Txn<'_>, op: &Op) -> Ruling<Bytes> {
     }
 }
 
-fn dispatch_access(txn: &mut Txn<'_>, op: &Op) -> Ruling<Bytes> {
+fn dispatch_access(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Ruling<Bytes> {
     match op {
+        Op::ChangeMachine(op) => reply(ops::change_machine::apply(txn, cx, op)),
+        Op::CreateToken(op) => reply(ops::create_token::apply(txn, cx, op)),
+        Op::ChangeToken(op) => reply(ops::change_token::apply(txn, cx, op)),
+        Op::TendTokens(op) => reply(ops::tend_tokens::apply(txn, cx, op)),
         Op::GrantAccess(op) => reply(ops::grant_access::apply(txn, op)),
         Op::RevokeAccess(op) => reply(ops::revoke_access::apply(txn, op)),
         Op::RevokeKey(op) => reply(ops::revoke_key::apply(txn, op)),

@@ -118,6 +118,7 @@ impl TestFs {
             key,
             fingerprint: 0,
             expires_ms: 0,
+            lacks_blocks: false,
             op: Some(op),
         };
         let mutations = ops.into_iter().map(mutation).collect();

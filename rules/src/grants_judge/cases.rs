@@ -103,6 +103,7 @@ impl Scene {
             op: Some(op),
             fingerprint: 7,
             expires_ms: 0,
+            lacks_blocks: false,
         }
     }
 }

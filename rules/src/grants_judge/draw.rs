@@ -202,6 +202,11 @@ impl<'a> Draw<'a> {
         all.choose_multiple(self.random, 3).copied().collect()
     }
 
+    /// The id of any token, if there is one.
+    pub fn token(&mut self) -> String {
+        scope::token_ids(&self.state).choose(self.random).cloned().unwrap_or_default()
+    }
+
     pub fn quota(&mut self) -> u64 {
         if self.one_in(4) { Account::User(0).number() } else { self.dir() }
     }

@@ -5,6 +5,7 @@
 //! - Nothing outside may be shown: each request also runs on a twin of the state in which all that is different
 //!   (`scope`). Both must give the same reply, and the same files inside the grant.
 //! - No step that stays inside the grant is refused.
+//! - The sessions of tokens are judged likewise. Their replies also depend on no credential and no foreign checksum.
 
 mod cases;
 mod draw;
@@ -12,6 +13,7 @@ mod oracle;
 mod requests;
 mod role_keys;
 mod scope;
+mod tokens;
 mod world;
 
 use crate::apply::sessions::access;
@@ -44,6 +46,8 @@ struct Trial {
     admin: u64,
     /// The sessions of `CLIENTS`. 0: none.
     sessions: [u64; 3],
+    /// The clients have tokens in the place of grants.
+    has_tokens: bool,
     /// Names of the requests that some session has got a reply to.
     answered: BTreeSet<&'static str>,
 }
@@ -58,7 +62,31 @@ impl Trial {
         world.grant("one", "/a", false);
         world.grant("two", "/b", false);
         world.grant("viewer", if seed.is_multiple_of(2) { "/a" } else { "" }, true);
-        Trial { random: StdRng::seed_from_u64(seed), world, admin, sessions: [0; 3], answered: BTreeSet::new() }
+        Trial {
+            random: StdRng::seed_from_u64(seed),
+            world,
+            admin,
+            sessions: [0; 3],
+            has_tokens: false,
+            answered: BTreeSet::new(),
+        }
+    }
+
+    /// A token must not need enforced grants.
+    fn with_tokens(seed: u64) -> Trial {
+        let mut trial = Trial { has_tokens: true, ..Trial::new(seed, Guard::Apply) };
+        trial.world.by_leader(pb::EnforceAccessOp { enforced: seed % 4 < 2 });
+        trial
+    }
+
+    /// A token opens what the client's grant would.
+    fn identity_of(&mut self, client: &str) -> Option<String> {
+        let identity = format!("client/{client}");
+        if !self.has_tokens {
+            return Some(identity);
+        }
+        let granted = access::granted(&self.world.state, &identity, "vol").expect("reads")?;
+        self.world.token(self.admin, granted.root, if granted.read_only { 0 } else { 1 << 40 }).ok()
     }
 
     /// Err: what a session has changed or seen beyond its grant.
@@ -121,7 +149,8 @@ impl Trial {
     fn attack(&mut self) -> Result<(), String> {
         let at = *[0, 0, 0, 1, 1, 2].choose(&mut self.random).expect("some");
         if read::session(&self.world.state, self.sessions[at]).expect("reads").is_none() {
-            self.sessions[at] = self.world.open(&format!("client/{}", CLIENTS[at])).unwrap_or_default();
+            let identity = self.identity_of(CLIENTS[at]);
+            self.sessions[at] = identity.and_then(|identity| self.world.open(&identity).ok()).unwrap_or_default();
             return Ok(());
         }
         let scope = Scope::of(&self.world.state, self.sessions[at]);
@@ -190,6 +219,8 @@ fn judge(guard: Guard, seeds: std::ops::Range<u64>) {
     let ops = requests::blank_ops();
     wanted.extend(ops.iter().filter(|op| matches!(op_sender(op), Sender::User | Sender::Session)).map(op_name));
     wanted.extend(requests::blank_asks().iter().map(ask_name));
+    // No token exists at the level of the other guards.
+    wanted.retain(|name| guard == Guard::Apply || !["create_token", "change_token", "proxy"].contains(name));
     // Each new kind of request shifts all draws, and a rare success may then come some seeds later.
     for seed in seeds.end..seeds.end + 2 * SEEDS {
         if !wanted.is_subset(&answered) {
@@ -208,6 +239,15 @@ fn no_seed_gets_beyond_a_grant() {
 #[test]
 fn no_seed_gets_beyond_a_grant_before_the_level_is_raised() {
     judge(Guard::Screen, seeds(SEEDS / 2));
+}
+
+#[test]
+fn no_seed_gets_beyond_a_token() {
+    for seed in seeds(SEEDS) {
+        let mut trial = Trial::with_tokens(seed);
+        assert_eq!(trial.run(), Ok(()), "HOLDFAST_SEED={seed}");
+        assert!(["read_slices", "volume"].iter().all(|name| trial.answered.contains(name)), "HOLDFAST_SEED={seed}");
+    }
 }
 
 #[test]

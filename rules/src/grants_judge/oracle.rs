@@ -10,8 +10,8 @@ use crate::store::change_record::Changes;
 use crate::store::codec::Record;
 use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::keys::{self, kind};
-use crate::store::read;
 use crate::store::records::Dentry;
+use crate::store::{read, token_record};
 use bytes::Bytes;
 use holdfast_proto::pb::{self, mutation::Op, query::Ask};
 use holdfast_proto::xattr::mark;
@@ -45,7 +45,7 @@ pub fn judge_ask(world: &World, scope: &Scope, ask: &Ask) -> Result<Verdict, Str
         ask: Some(ask.clone()),
     };
     let real = answer(&world.state, &query);
-    let other = answer(&scope.twin(&world.state, true), &query);
+    let other = answer(&scope.twin(&scope.without_secrets(&world.state), true), &query);
     require(real == other, || format!("depends on the outside: {real:?}, but {other:?} in the twin"))?;
     Ok(real.0)
 }
@@ -63,7 +63,10 @@ pub fn judge_honest(world: &World, scope: &Scope, op: &Op) -> Result<(), String>
 pub fn judge_op(world: &mut World, scope: &Scope, op: &Op) -> Result<Outcome, String> {
     let before = world.state.clone();
     let mut twin = World { state: scope.twin(&before, false), index: world.index, guard: world.guard };
+    let blind =
+        scope.token().map(|_| World { state: scope.without_secrets(&before), ..*world }.send(scope.id, op.clone()));
     let outcome = world.send(scope.id, op.clone());
+    require(blind.is_none_or(|blind| blind.verdict == outcome.verdict), || "depends on a secret".into())?;
     let change = Change { scope, before: &before, after: &world.state };
     let changed = change.keys();
     for key in &changed {
@@ -124,8 +127,12 @@ impl Change<'_> {
             kind::LOCK | kind::LAPSED => self.is_inside(number) || self.scope.has_locks(self.before, number),
             kind::HOLD => is_removed || self.is_inside(number),
             kind::SESSION_LOCK | kind::SESSION_HOLD => true,
+            kind::TOKEN => self.scope.token().is_some_and(|id| **key == *keys::token(id) && self.keeps_rights(id)),
             _ if self.scope.session.access.read_only => false,
             kind::OWNER => number == self.scope.id,
+            kind::TOKEN_SLICE => {
+                !is_removed && self.scope.token().is_some_and(|id| key.starts_with(&keys::token_slices(id)))
+            }
             // Sums and lists that follow the files.
             kind::OWNERS | kind::USAGE | kind::TOTALS | kind::ORPHAN | kind::SOURCE | kind::SLICE_REFS => true,
             kind::CHANGE_LOG | kind::CHANGES | kind::CLONES | kind::CLONE_NOTE => true,
@@ -145,6 +152,15 @@ impl Change<'_> {
             kind::OVERHANG | kind::INLINE | kind::HOLES => self.is_inside(number),
             _ => false,
         }
+    }
+
+    /// Whether only the counters of a token have changed.
+    fn keeps_rights(&self, id: &str) -> bool {
+        let rights = |state: &State| {
+            let token = token_record::stored(state, id).expect("reads");
+            token.map(|token| pb::Token { metadata_bytes: 0, inline_bytes: 0, ..token })
+        };
+        rights(self.before) == rights(self.after)
     }
 
     /// Whether a piece shows the slice now.

@@ -1,7 +1,7 @@
 //! A generator for each operation and each query. A new message does not compile until it has its line here.
 
 use super::draw::Draw;
-use super::world::{SOURCE, VOLUME};
+use super::world::{SOURCE, VOLUME, token_id};
 use crate::apply::ahead;
 use crate::store::inode_record::Inode;
 use crate::store::{kind, read};
@@ -127,6 +127,11 @@ generators! { OPS, blank_ops, Op:
     },
     Own => |d| pb::OwnOp { ino: d.dir() },
     Ahead => |d| d.ahead(false),
+    CreateToken => |d| {
+        let id = token_id(d.world.index);
+        pb::CreateTokenOp { id, root: d.dir(), lifetime_s: 2, ..Default::default() }
+    },
+    ChangeToken => |d| pb::ChangeTokenOp { id: d.token(), lifetime_s: Some(3600), ..Default::default() },
     CloseSession => blank,
     // No session may send the others.
     Reclaim => |d| pb::ReclaimOp { volume: VOLUME, inos: d.some(Draw::ino), answered_through: Some(d.world.index) },
@@ -137,6 +142,7 @@ generators! { OPS, blank_ops, Op:
     GrantAccess => blank,
     RevokeKey => blank,
     ChangeMachine => blank,
+    TendTokens => blank,
     OpenSession => blank,
     FormatVolume => blank,
     RestoreVolume => blank,
@@ -220,6 +226,11 @@ generators! { ASKS, blank_asks, Ask:
         pb::GuessQuery { starts, budget: 1 << 16, with_pieces: true, ..Default::default() }
     },
     Volume => |d| pb::VolumeQuery { name: d.pick(&["vol", "other"]).into(), without_sessions: false },
+    Tokens => blank,
+    Proxy => |d| {
+        let session = d.pick(&[0, 0, d.scope.id]);
+        pb::ProxyQuery { token: d.token(), session, ino: d.file(), to: 1000, ..Default::default() }
+    },
     ListVolumes => blank,
 }
 

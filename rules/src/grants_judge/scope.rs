@@ -1,7 +1,7 @@
 //! What lies inside the grant of a session, found by a walk down from its root. Also the twin of a state, in which
 //! everything else is different.
 
-use super::world::{State, VOLUME};
+use super::world::{SOURCE, State, VOLUME};
 use crate::apply::tree::{home, trash};
 use crate::store::change_record::Changes;
 use crate::store::codec::Record;
@@ -9,9 +9,10 @@ use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::keys::{self, kind};
 use crate::store::quota_record::Quota;
 use crate::store::read;
-use crate::store::records::{Dentry, Session, SessionDetails, Symlink};
+use crate::store::records::{Dentry, Session, SessionDetails, Settings, Symlink};
 use crate::store::upkeep_record::Upkeep;
 use bytes::Bytes;
+use holdfast_daemon::token;
 use holdfast_proto::account::Account;
 use holdfast_proto::{ROOT_INO, pb, slice_id};
 use std::collections::BTreeSet;
@@ -51,6 +52,12 @@ pub fn entries(state: &State) -> Vec<Entry> {
         Entry { parent: number(key), name, ino, is_dir: kind == pb::FileKind::Directory }
     };
     pairs(state, kind::DENTRY).map(entry).collect()
+}
+
+pub fn token_ids(state: &State) -> Vec<String> {
+    let prefix = keys::token("");
+    let stored = state.range(prefix.to_bytes()..prefix.end().to_bytes());
+    stored.map(|(key, _)| String::from_utf8_lossy(&key[prefix.len()..]).into_owned()).collect()
 }
 
 pub struct Scope {
@@ -100,6 +107,35 @@ impl Scope {
 
     pub fn is_limited(&self) -> bool {
         self.session.access.root != ROOT_INO
+    }
+
+    pub fn token(&self) -> Option<&str> {
+        token::id_in(&self.identity)
+    }
+
+    /// The state with other values for what a token may not learn, not even about its own files.
+    pub fn without_secrets(&self, state: &State) -> State {
+        let mut twin = state.clone();
+        if self.token().is_none() {
+            return twin;
+        }
+        for (key, value) in pairs(state, kind::SLICE) {
+            let mut piece = SlicePiece::decode(value).expect("decodes");
+            if slice_id::session(piece.slice_id) != self.id {
+                piece.block_crc32c.iter_mut().for_each(|checksum| *checksum ^= 0x55);
+            }
+            if let Some(origin) = &mut piece.origin {
+                origin.key = origin.key.to_ascii_uppercase().into();
+            }
+            twin.insert(key.clone(), piece.encode());
+        }
+        let mut settings = read::settings(state, VOLUME).expect("reads");
+        let other = || [("secret_access_key".into(), "other".into())].into();
+        settings.storage =
+            Some(pb::Storage { url: "other".into(), options: other(), secrets: other(), ..Default::default() });
+        twin.insert(keys::settings(VOLUME).to_bytes(), Settings(settings).encode());
+        twin.remove(&keys::numbered(VOLUME, kind::SOURCE_SECRETS, SOURCE)[..]);
+        twin
     }
 
     /// Whether the session has locks of a file, or waits for one. It keeps them when the file leaves the grant.

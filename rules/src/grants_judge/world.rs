@@ -7,10 +7,11 @@ use crate::store::codec::Record;
 use crate::store::level_record::Level;
 use crate::store::{Batch, keys, read};
 use bytes::Bytes;
+use holdfast_daemon::token;
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, mutation::Op};
 use holdfast_proto::version::levels;
-use holdfast_proto::{FsErrno, Op as _, ROOT_INO, slice_id, xattr};
+use holdfast_proto::{FsErrno, Op as _, ROOT_INO, limits, slice_id, xattr};
 use prost::Message;
 use std::collections::BTreeMap;
 
@@ -35,6 +36,10 @@ pub struct World {
     /// Of the last log entry.
     pub index: u64,
     pub guard: Guard,
+}
+
+pub fn token_id(number: u64) -> String {
+    token::id_of(&number.to_le_bytes())
 }
 
 pub fn commit(state: &mut State, batch: Batch) {
@@ -191,6 +196,18 @@ impl World {
         let grant =
             pb::Grant { client: client.into(), volume: "vol".into(), path: path.into(), read_only, admin: false };
         self.send(0, pb::GrantAccessOp { grant: Some(grant) }.into_wire());
+    }
+
+    /// Makes a token of root that lasts an hour, and returns its identity. A writer's directory gets a quota.
+    pub fn token(&mut self, admin: u64, root: u64, capacity_bytes: u64) -> Result<String, FsErrno> {
+        if capacity_bytes > 0 {
+            let limits = Some(pb::QuotaLimits { capacity_bytes, inodes_max: 0 });
+            self.does(admin, pb::SetQuotaOp { ino: root, limits })?;
+        }
+        let id = token_id(self.index);
+        let metadata_bytes_max = limits::TOKEN_METADATA_BYTES_DEFAULT;
+        let op = pb::CreateTokenOp { id, root, capacity_bytes, metadata_bytes_max, lifetime_s: 3600, uid: 0, gid: 0 };
+        self.does(admin, op).map(|made| token::identity(&made.id))
     }
 
     pub fn open(&mut self, identity: &str) -> Result<u64, FsErrno> {

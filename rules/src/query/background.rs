@@ -9,7 +9,7 @@ use crate::apply::tree::orphan;
 use crate::store::codec::Record;
 use crate::store::records::{Access, Session, Stamp, VolumeRef};
 use crate::store::totals_record::{self, Counted};
-use crate::store::{KvRead, StoreError, custody_record, keys, machine_record, read};
+use crate::store::{KvRead, StoreError, custody_record, keys, machine_record, read, token_record};
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, mutation, push};
 use holdfast_proto::{limits, role_keys};
@@ -293,6 +293,9 @@ pub fn chores(view: &dyn KvRead, now: Stamp) -> Result<Vec<mutation::Op>, StoreE
         if Feature::Totals.is_at(level) && totals_record::counted(view, volume)? != Some(Counted::ALL) {
             due.push(mutation::Op::CountTotals(pb::CountTotalsOp { volume }));
         }
+    }
+    if !token_record::due(view, now.sec, 1)?.is_empty() {
+        due.push(mutation::Op::TendTokens(pb::TendTokensOp {}));
     }
     for pb::Machine { identity, keys, .. } in machine_record::all(view)? {
         if keys.iter().any(|key| machine_record::has_expired(key, now.sec)) {

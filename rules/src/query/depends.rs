@@ -36,6 +36,8 @@ pub fn of_query(ask: &Ask, verdict: &Verdict) -> Depends {
         }
         // It leaves out the directories that have an open change.
         Ask::Guess(_) => return Depends::On(Vec::new()),
+        // A proxy only compares the answer with what its client has been told.
+        Ask::Tokens(_) | Ask::Proxy(_) => return Depends::On(Vec::new()),
         _ => return Depends::OnVolume,
     };
     with_answer(vec![named], Shows::of_ask(ask), verdict)

@@ -29,6 +29,7 @@ const REPLY_BYTES_MAX: usize = limits::FRAME_BYTES_MAX / 4;
 pub struct Walk {
     /// Its id and key.
     session: (u64, u64),
+    is_of_token: bool,
     starts: VecDeque<pb::GuessStart>,
     /// What is left below the current start.
     queue: VecDeque<pb::GuessStart>,
@@ -45,6 +46,7 @@ impl Walk {
     pub fn new(query: &pb::Query, ask: &pb::GuessQuery) -> Walk {
         Walk {
             session: (query.session, query.key),
+            is_of_token: holdfast_daemon::token::id_in(&query.identity).is_some(),
             starts: ask.starts.iter().copied().collect(),
             queue: VecDeque::new(),
             seen: ask.starts.iter().map(|start| start.ino).chain(ask.known.iter().copied()).collect(),
@@ -97,7 +99,8 @@ impl Walk {
     ) -> Ruling<pb::GuessedPage> {
         let (id, key) = self.session;
         let session = read::session(kv, id)?.filter(|session| session.key == key).ok_or(FsErrno::Access)?;
-        let view = View { kv, volume: session.volume, root: session.access.root, unseal: &|_| {} };
+        let token_session = self.is_of_token.then_some(id);
+        let view = View { kv, volume: session.volume, root: session.access.root, unseal: &|_| {}, token_session };
         let dir = view.directory(ino)?;
         let sums = totals(kv, &keys::totals(view.volume, dir.parent, ino))?.unwrap_or_default().sums;
         let is_useless = sums.files.saturating_add(sums.subdirs) > DIR_ENTRIES_MAX as u64 || dir.is_orphan();

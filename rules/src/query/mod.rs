@@ -4,6 +4,7 @@
 use crate::apply::Verdict;
 use crate::apply::context::{Ruling, Stop};
 use crate::apply::sessions::access;
+use crate::apply::tokens::holder::{self, Holder};
 use crate::store::inode_record::Inode;
 use crate::store::{KvRead, StoreError, read};
 use holdfast_proto::op::{Sender, ask_sender};
@@ -42,6 +43,7 @@ mod occupants;
 mod open;
 pub mod owned;
 pub mod path;
+mod proxy;
 mod quotas;
 mod read_slices;
 pub mod readable;
@@ -52,6 +54,7 @@ mod scan_slices;
 pub mod shown;
 mod source;
 mod statfs;
+mod tokens;
 mod totals;
 pub mod upkeep;
 pub mod verify;
@@ -72,6 +75,8 @@ pub(crate) struct View<'a> {
     /// The topmost directory that the caller may see.
     root: u64,
     unseal: Unseal<'a>,
+    /// The session, if it is that of a token. It gets masked pieces.
+    token_session: Option<u64>,
 }
 
 impl View<'_> {
@@ -122,9 +127,15 @@ fn ask(kv: &dyn KvRead, query: &pb::Query, unseal: Unseal<'_>) -> Ruling<Vec<u8>
         access::check_ask(kv, (query.session, &session), ask)?;
         (session.volume, session.access.root)
     };
-    let view = View { kv, volume, root, unseal };
+    let holder = match Holder::named(kv, &query.identity) {
+        Ok(Some(_)) if !holder::may_ask(ask) => return Err(FsErrno::Access.into()),
+        Err(Stop::Failed(_)) if ask_sender(ask) == Sender::Anyone => return Err(FsErrno::Access.into()),
+        found => found?,
+    };
+    let view = View { kv, volume, root, unseal, token_session: holder.as_ref().map(|_| query.session) };
     let nobody = pb::Creds { uid: u32::MAX, gid: u32::MAX, groups: Vec::new() };
-    let creds = query.creds.as_ref().unwrap_or(&nobody);
+    let of_token = holder.as_ref().map(Holder::creds);
+    let creds = of_token.as_ref().or(query.creds.as_ref()).unwrap_or(&nobody);
     Ok(match ask {
         Ask::Lookup(query) => lookup::answer(&view, query)?.encode_to_vec(),
         Ask::Getattr(query) => getattr::answer(&view, query)?.encode_to_vec(),
@@ -152,6 +163,9 @@ fn ask(kv: &dyn KvRead, query: &pb::Query, unseal: Unseal<'_>) -> Ruling<Vec<u8>
         Ask::Digests(query) => digests::answer(&view, creds, query)?.encode_to_vec(),
         // Its pages need leases, so the leader adds them with a `guess::Walk`.
         Ask::Guess(_) => pb::GuessReply::default().encode_to_vec(),
+        Ask::Tokens(query) => tokens::answer(&view, query)?.encode_to_vec(),
+        Ask::Proxy(query) => proxy::answer(&view, query)?.encode_to_vec(),
+        Ask::Volume(ask) if let Some(holder) = holder => volume::for_token(&view, holder.0, ask)?.encode_to_vec(),
         Ask::Volume(ask) => volume::answer(&view, &query.identity, ask)?.encode_to_vec(),
         Ask::ListVolumes(_) => list_volumes::answer(&view, &query.identity)?.encode_to_vec(),
     })

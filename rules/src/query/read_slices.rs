@@ -7,7 +7,7 @@ use crate::apply::data::chunk::{Chunk, Limit};
 use crate::apply::data::slices;
 use crate::store::read;
 use holdfast_proto::limits::{CHUNK_BYTES, FILE_BYTES_MAX};
-use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::{FsErrno, mask, pb};
 
 /// Bound of one answer. The last piece may exceed it.
 const ASKED: Limit = Limit { pieces: 4096, inline_bytes: 1 << 20 };
@@ -52,7 +52,8 @@ fn look(
         let left = Limit { pieces: most.pieces - found.len(), inline_bytes: most.inline_bytes - inline_bytes };
         let ((here, _), (last, _)) = (slices::locate(at), slices::locate(ahead - 1));
         let Some(number) = slices::next_chunk(view.kv, view.volume, ino, here, last)? else {
-            return Ok((found, ahead));
+            at = ahead;
+            break;
         };
         let start = u64::from(number) * u64::from(CHUNK_BYTES);
         at = at.max(start);
@@ -64,6 +65,9 @@ fn look(
         at = start + u64::from(seen.reached);
         inline_bytes += seen.pieces.iter().map(|piece| piece.carried_bytes()).sum::<usize>();
         found.extend(seen.pieces.into_iter().map(|piece| piece.into_wire(number)));
+    }
+    if let Some(session) = view.token_session {
+        found = mask::pieces(found, ino, session, block_bytes);
     }
     Ok((found, at))
 }

@@ -4,14 +4,17 @@
 use super::{View, background};
 use crate::apply::context::Ruling;
 use crate::apply::sessions::{access, key_role};
+use crate::apply::tokens;
 use crate::apply::tree::trash;
-use crate::store::{backup_record, custody_record, read, replica_record, source_record, upkeep_record};
+use crate::store::{backup_record, custody_record, read, replica_record, source_record, token_record, upkeep_record};
 use holdfast_proto::limits::SOURCES_MAX;
 use holdfast_proto::pb::{self, KeyRole};
 use holdfast_proto::{FsErrno, ROOT_INO, role_keys};
 
 /// Replaces texts that may name a host or a file.
 const HIDDEN: &str = "(shown only with a grant for the whole volume)";
+/// The options of the storage that a token's client needs.
+const TOKEN_OPTIONS: [&str; 3] = ["compress", "upload_limit", "download_limit"];
 
 pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Ruling<pb::VolumeStatusReply> {
     let Some(granted) = access::of(view.kv, identity, &query.name)? else {
@@ -53,11 +56,39 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
         trash_since: trash::since(view.kv, volume)?.unwrap_or(0),
         waiting_jobs: None,
         cache_groups: Vec::new(),
+        live_tokens: if query.without_sessions { 0 } else { token_record::counts(view.kv, volume)?.live },
+        token: None,
     };
     if granted.root != ROOT_INO {
         hide_others(&mut status, identity);
     }
     Ok(status)
+}
+
+/// Only the named settings, so that a new one does not reach tokens unnoticed.
+pub fn for_token(view: &View<'_>, token: pb::Token, query: &pb::VolumeQuery) -> Ruling<pb::VolumeStatusReply> {
+    if read::volume_named(view.kv, &query.name)? != Some(token.volume) {
+        return Err(FsErrno::Access.into());
+    }
+    let all = read::settings(view.kv, token.volume)?;
+    if !tokens::can_open(&all) {
+        return Err(FsErrno::OpNotSupp.into());
+    }
+    let mut options = all.storage.unwrap_or_default().options;
+    options.retain(|name, _| TOKEN_OPTIONS.contains(&name.as_str()));
+    let settings = pb::VolumeSettings {
+        id: all.id,
+        name: all.name,
+        // It names the cache on disk, and keeps a running mount from being handed over to another token.
+        uuid: u128::from_str_radix(&token.id, 16).unwrap_or_default().to_be_bytes().to_vec().into(),
+        storage: Some(pb::Storage { kind: "proxy".to_owned(), options, ..Default::default() }),
+        block_size: all.block_size,
+        trash_days: all.trash_days,
+        inline_max: all.inline_max,
+        keep_changes_s: all.keep_changes_s,
+        ..Default::default()
+    };
+    Ok(pb::VolumeStatusReply { settings: Some(settings), token: Some(token.into()), ..Default::default() })
 }
 
 /// Removes the hosts, mount points, paths and removals of others, for a caller that is limited to a directory.
@@ -67,6 +98,7 @@ fn hide_others(status: &mut pb::VolumeStatusReply, identity: &str) {
         *info = pb::SessionInfo { session: info.session, volume: info.volume, ..Default::default() };
     }
     status.trash_since = 0;
+    status.live_tokens = 0;
     if let Some(custody) = &mut status.custody {
         custody.evicted_entries = 0;
         custody.evicted = 0;

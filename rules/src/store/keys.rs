@@ -23,7 +23,11 @@
 //!   00000000 41 | key id                          REVOKED       certificates with this key are refused
 //!   00000000 42                                   REVOCATIONS   how often those or the machines have changed
 //!   00000000 43 | identity                        MACHINE       the keys that were invited under this name
+//!   00000000 47 | token id                        TOKEN         pb::Token
+//!   00000000 48 | time u64 | token id             TOKEN_DUE     when the leader must tend the token next
+//!   00000000 49 | token id | slice id u64         TOKEN_SLICE   the token has committed this slice
 //!   00000000 4c                                   SESSION_GAPS  session numbers that were skipped
+//!   00000000 4d | volume u32                      TOKEN_COUNTS  pb::TokenCounts
 //!   00000000 50 | node u64                        NODE          a member of the cluster, and the id of its store
 //!   00000000 51                                   FOUNDING      exists while the cluster is being created
 //! volume 1 and up:
@@ -161,6 +165,27 @@ pub(crate) fn revoked(key_id: &str) -> Key {
 pub(crate) fn machine(identity: &str) -> Key {
     Key::new(CLUSTER, kind::MACHINE).with(identity.as_bytes())
 }
+/// With an empty id: all tokens.
+pub(crate) fn token(id: &str) -> Key {
+    Key::new(CLUSTER, kind::TOKEN).with(id.as_bytes())
+}
+
+pub(crate) fn token_due(time: u64, id: &str) -> Key {
+    numbered(CLUSTER, kind::TOKEN_DUE, time).with(id.as_bytes())
+}
+
+pub(crate) fn token_slice(id: &str, slice_id: u64) -> Key {
+    token_slices(id).with_u64(slice_id)
+}
+
+pub(crate) fn token_slices(id: &str) -> Key {
+    Key::new(CLUSTER, kind::TOKEN_SLICE).with(id.as_bytes())
+}
+
+pub(crate) fn token_counts(volume: u32) -> Key {
+    Key::new(CLUSTER, kind::TOKEN_COUNTS).with_u32(volume)
+}
+
 pub(crate) fn revocations() -> Key {
     Key::new(CLUSTER, kind::REVOCATIONS)
 }
@@ -520,6 +545,13 @@ pub fn parse_slice(key: &[u8]) -> Result<PieceKey, StoreError> {
 pub fn parse_xattr(key: &[u8]) -> Result<(u64, &[u8]), StoreError> {
     let mut fields = Fields::of(key);
     Ok((fields.u64()?, fields.rest()))
+}
+
+/// The token of a TOKEN_DUE key.
+pub(crate) fn parse_token_due(key: &[u8]) -> Result<String, StoreError> {
+    let mut fields = Fields::of(key);
+    fields.u64()?;
+    Ok(String::from_utf8_lossy(fields.rest()).into_owned())
 }
 
 /// Directory and name of a NAMED key.

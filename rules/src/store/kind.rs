@@ -84,4 +84,12 @@ kinds! {
     REVOCATIONS = 0x42,
     #[doc(hidden)]
     MACHINE = 0x43,
+    #[doc(hidden)]
+    TOKEN = 0x47,
+    #[doc(hidden)]
+    TOKEN_DUE = 0x48,
+    #[doc(hidden)]
+    TOKEN_SLICE = 0x49,
+    #[doc(hidden)]
+    TOKEN_COUNTS = 0x4d,
 }

@@ -37,6 +37,8 @@ pub mod revocation_record;
 #[doc(hidden)]
 pub mod slot_record;
 pub mod source_record;
+#[doc(hidden)]
+pub mod token_record;
 pub mod totals_record;
 pub mod txn;
 #[doc(hidden)]

@@ -7,6 +7,7 @@ use super::keys::Key;
 use super::memtable::{Changes, Layered, is_beyond};
 use super::{Batch, KvRead, StoreError, Visit};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 pub struct Txn<'a> {
@@ -29,6 +30,13 @@ struct Undo {
     earlier: Vec<(Bytes, Option<Option<Bytes>>)>,
     writes_count: usize,
     pending_count: usize,
+}
+
+/// The values of a key before and after some writes.
+pub(crate) struct Written {
+    pub key: Bytes,
+    pub before: Option<Bytes>,
+    pub after: Option<Bytes>,
 }
 
 impl<'a> Txn<'a> {
@@ -128,6 +136,21 @@ impl<'a> Txn<'a> {
             }
         }
         self.writes_count = writes_count;
+    }
+
+    /// What was written since `begin`, by key.
+    pub(crate) fn written(&self) -> Result<Vec<Written>, StoreError> {
+        let noted = self.undo.iter().flat_map(|undo| &undo.earlier);
+        // Of several notes about one key, the oldest stays.
+        let oldest: BTreeMap<_, _> = noted.rev().map(|(key, earlier)| (key, earlier)).collect();
+        let of_key = |(key, earlier): (&Bytes, &Option<Option<Bytes>>)| {
+            let before = match earlier {
+                Some(earlier) => earlier.clone(),
+                None => self.view.get(key)?,
+            };
+            Ok(Written { key: key.clone(), before, after: self.get(key)? })
+        };
+        oldest.into_iter().map(of_key).collect()
     }
 
     /// Keeps what was written since `begin`.

@@ -113,6 +113,26 @@ fn one_command_gives_a_volume_with_a_trash_and_a_backup_and_resumes_it() {
 }
 
 #[test]
+fn one_flag_adds_a_proxy_which_comes_back_for_the_same_tokens() {
+    let home = Home::new();
+    let token = home.root.join("token");
+    let reads_with_token = || {
+        let token_file = token.to_str().unwrap();
+        let meta = holdfast_meta::token::Token::read(&token).unwrap().url().to_string();
+        let mount = holdfast_tests::mount::Mount::start_with(&meta, &["--token-file", token_file]);
+        assert_eq!(fs::read_to_string(mount.path("input")).unwrap(), "input");
+    };
+    home.running(&["--proxy"], || {
+        fs::create_dir(home.path("job")).unwrap();
+        fs::write(home.path("job/input"), "input").unwrap();
+        let created = home.command(&["token", "create", home.path("job").to_str().unwrap(), "--for", "1h"]);
+        fs::write(&token, created.ok("a token").stdout).unwrap();
+        reads_with_token();
+    });
+    home.running(&["--proxy"], reads_with_token);
+}
+
+#[test]
 fn installations_that_begin_together_choose_different_ports() {
     let network = Home::new();
     std::thread::scope(|threads| {

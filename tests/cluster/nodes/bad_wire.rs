@@ -31,7 +31,17 @@ fn mkdir(name: &[u8]) -> pb::mutation::Op {
 
 fn mutation(session: u64, slot: u32, seq: u64, op: Option<pb::mutation::Op>) -> Body {
     let creds = Some(pb::Creds { uid: 0, gid: 0, groups: Vec::new() });
-    Body::Mutation(pb::Mutation { session, slot, seq, creds, key: KEY, fingerprint: 0, expires_ms: 0, op })
+    Body::Mutation(pb::Mutation {
+        session,
+        slot,
+        seq,
+        creds,
+        key: KEY,
+        fingerprint: 0,
+        expires_ms: 0,
+        lacks_blocks: false,
+        op,
+    })
 }
 
 /// Proves that a request belongs to a session: the first half of the session's uuid.
@@ -95,7 +105,17 @@ fn the_number_of_a_session_is_no_way_into_it() {
         let creds = Some(pb::Creds::default());
         request(
             1,
-            Body::Mutation(pb::Mutation { session, slot: 0, seq: 1, creds, key, fingerprint: 0, expires_ms: 0, op }),
+            Body::Mutation(pb::Mutation {
+                session,
+                slot: 0,
+                seq: 1,
+                creds,
+                key,
+                fingerprint: 0,
+                expires_ms: 0,
+                lacks_blocks: false,
+                op,
+            }),
         )
     };
     for key in [0, KEY + 1] {

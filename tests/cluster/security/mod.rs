@@ -7,3 +7,4 @@ pub mod grants;
 pub mod keystreams;
 pub mod renewal;
 pub mod tls;
+pub mod tokens;

@@ -127,6 +127,7 @@ impl MetaApi for LocalMeta {
             key,
             fingerprint: 0,
             expires_ms: 0,
+            lacks_blocks: false,
             op: Some(op.into_wire()),
         }))
     }

@@ -153,6 +153,15 @@ replaces_store_keys() {
   by_install_page meta1 'holdfast init'
 }
 
+# mounts_with_token MACHINE: the blocks of docs/operate/tokens.md.
+mounts_with_token() {
+  inside meta1 bash -euc "$(printed 'install -d' tokens)"$'\ncp token shared/token' &&
+    inside "$1" bash -euc "mkdir -p /work && cp shared/token .
+      $(printed 'holdfast mount --token-file' tokens)
+      echo result >/work/result && holdfast umount /work" &&
+    inside meta1 grep -q result /mnt/data/jobs/17/result
+}
+
 first_month() {
   check "another node runs the upkeep" hands_upkeep_over
   check "a second volume with keys" by_install_page meta1 'init payroll'
@@ -176,6 +185,11 @@ first_month() {
   check "a certificate renews itself" renews_by_itself
   check "the client leaves" inside client1 holdfast leave --yes
   check "without a trace in systemd" has_no_units client1
+  check "it is invited as a proxy" invite meta1 --proxy client1.example.net
+  check "and joins" joins client1
+  check "a token opens a directory through it" mounts_with_token meta3
+  check "the proxy leaves" inside client1 holdfast leave --yes
+  check "and takes its unit along" has_no_units client1
   check "it gets another invitation" invite meta1 --client client1
   check "and is back" joins client1
   check "init takes new keys of the store" replaces_store_keys

@@ -2,7 +2,7 @@
 //! Only `destroy` deletes files.
 
 use super::keys::{Keys, Kind};
-use super::{Attach, Layout, Services, Units, Work, bucket, refuse, services, summary};
+use super::{Attach, Layout, Services, Units, Work, bucket, proxy, refuse, services, summary};
 use crate::destroy::{Destroyed, Destruction};
 use crate::setup::failed;
 use crate::{Operator, boxed};
@@ -22,6 +22,10 @@ pub fn attach<'a>(
     Box::pin(async move {
         let volume = MetaClient::connect(layout.cluster()?).await?.settings(name).await?;
         bucket::check_reachable(&volume).await?;
+        if layout.is_proxy()? {
+            let _lock = layout.lock()?;
+            return proxy::start(layout, name, services, operator).await;
+        }
         let keys = Keys::of(layout, &options.key_files)?;
         let backup_key = match keys.find_for_upkeep(layout, &volume) {
             Err(_) if !layout.node_config().exists() => None,
@@ -44,13 +48,15 @@ pub fn attach<'a>(
     })
 }
 
-/// Removes the unit of the mount, its timer of snapshots and its mount point. Returns whether there was anything.
+/// Removes the volume's mount, proxy, timer of snapshots and mount point. Returns whether there was anything.
 ///
 /// # Errors
 /// A unit does not stop cleanly, or the mount point is not empty.
 pub fn detach(layout: &Layout, name: &str, units: &mut dyn Units) -> Result<bool, ClientError> {
     let unit = format!("holdfast@{name}.service");
-    let was_attached = !units.matching(&unit)?.is_empty();
+    let of_proxy = format!("holdfast-proxy@{name}.service");
+    let was_attached = !units.matching(&unit)?.is_empty() || !units.matching(&of_proxy)?.is_empty();
+    units.remove(&of_proxy)?;
     units.remove(&format!("holdfast-snapshot@{name}.*"))?;
     units.remove(&unit)?;
     let dir = layout.mount_point(name);

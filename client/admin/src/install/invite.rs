@@ -3,12 +3,13 @@
 use super::cluster::{leader, members, volumes};
 use super::keys::{Keys, Kind};
 use super::options::BACKUP_KEY_VARIABLE;
-use super::{Guest, Invitation, Invite, Layout, Work, bucket, refuse, summary};
+use super::{Guest, Invitation, Invite, Layout, Work, bucket, proxy, refuse, summary};
 use crate::setup::nodes::{Node, is_loopback};
 use crate::{Operator, authority, machines, time};
 use holdfast_blocks::codec::key::KEY_VARIABLE;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::Identity;
+use holdfast_daemon::token::proxy_host;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::certificates;
 use holdfast_proto::features::Feature;
@@ -54,7 +55,12 @@ pub fn invite_with<'a>(
         }
         let config = layout.cluster()?;
         let volumes = volumes(&MetaClient::connect(config.clone()).await?).await?;
-        let mounted: Vec<_> = volumes.iter().filter(|volume| layout.mount_point(&volume.name).exists()).collect();
+        let mut mounted: Vec<_> = volumes.iter().filter(|volume| layout.mount_point(&volume.name).exists()).collect();
+        if proxy_host(&owner).is_some() {
+            mounted.retain(|volume| {
+                proxy::obstacle(volume).inspect(|why| operator.remark(&format!("note: {why}"))).is_none()
+            });
+        }
         mounted.iter().try_for_each(|volume| bucket::check_shared(layout, volume))?;
         let leader = leader(&config).await?;
         let members = members(&leader)?;

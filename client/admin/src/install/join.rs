@@ -6,11 +6,12 @@ use super::invitation::InvitedNode;
 use super::keys::{Keys, Kind};
 use super::options::BACKUP_KEY_VARIABLE;
 use super::services::{self, Waiting};
-use super::{Attach, Invitation, Join, Layout, Service, Services, Work, address, bucket, refuse, summary};
+use super::{Attach, Invitation, Join, Layout, Service, Services, Work, address, bucket, proxy, refuse, summary};
 use crate::backup::store::load_keys;
 use crate::setup::nodes::Node;
 use crate::{Operator, machines, time};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::token::proxy_host;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{Change, change};
 use holdfast_meta::config::MetaConfig;
@@ -50,7 +51,9 @@ pub fn join_with<'a>(
             }
         }
         let plan = plan(layout, &meta, invitation, &options.volumes, operator).await?;
-        plan.mounts.iter().try_for_each(|volume| services::check_mount_point(layout, services, volume))?;
+        let is_proxy = invitation.owner().is_some_and(|owner| proxy_host(&owner).is_some());
+        let mut mounts = plan.mounts.iter().filter(|_| !is_proxy);
+        mounts.try_for_each(|volume| services::check_mount_point(layout, services, volume))?;
 
         let _lock = layout.lock()?;
         if Feature::Machines.is_at(leader.level) {
@@ -64,8 +67,12 @@ pub fn join_with<'a>(
             services.start(&Service::Upkeep)?;
         }
         for volume in &plan.mounts {
-            services::mount(services, volume, operator).await?;
-            operator.tell(&summary::mounted(layout, volume));
+            if is_proxy {
+                proxy::start(layout, volume, services, operator).await?;
+            } else {
+                services::mount(services, volume, operator).await?;
+                operator.tell(&summary::mounted(layout, volume));
+            }
         }
         operator.tell(&summary::availability(&leader));
         if invitation.node.is_none() && nodes.len() == 1 {

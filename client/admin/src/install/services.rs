@@ -16,6 +16,8 @@ pub enum Service {
     Upkeep,
     /// Of this volume.
     Mount(String),
+    /// For the tokens of this volume.
+    Proxy(String),
 }
 
 pub trait Services {

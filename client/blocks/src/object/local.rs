@@ -112,14 +112,15 @@ impl LocalStore {
         File::open(dir).and_then(|file| file.sync_all()).map_err(|error| self.failed("sync directory", dir, &error))
     }
 
-    fn put_blocking(&self, key: &str, body: &Body) -> Result<(), ObjectError> {
+    /// `put` gets the path of the object and of its directory.
+    fn put_blocking<T>(&self, key: &str, put: impl Fn(&Path, &Path) -> io::Result<T>) -> Result<T, ObjectError> {
         let path = self.path(key)?;
         let parent = path.parent().unwrap_or(&self.root).to_path_buf();
-        match self.put_at(&path, &parent, body) {
+        match put(&path, &parent) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.check_marker()?;
                 self.make_parents(&parent)?;
-                self.put_at(&path, &parent, body).map_err(|error| self.failed("write", &path, &error))
+                put(&path, &parent).map_err(|error| self.failed("write", &path, &error))
             }
             other => other.map_err(|error| self.failed("write", &path, &error)),
         }
@@ -142,8 +143,7 @@ impl LocalStore {
     }
 
     fn replace_at(&self, path: &Path, parent: &Path, body: &Body) -> io::Result<()> {
-        static NEXT: AtomicU64 = AtomicU64::new(0);
-        let temporary = parent.join(format!(".tmp-{}-{}", std::process::id(), NEXT.fetch_add(1, Relaxed)));
+        let temporary = temporary_in(parent);
         let file = OpenOptions::new().write(true).create_new(true).open(&temporary)?;
         let result = self.fill(&file, &temporary, body).and_then(|()| fs::rename(&temporary, path));
         if result.is_err() {
@@ -151,6 +151,20 @@ impl LocalStore {
         }
         result?;
         self.sync_name(parent)
+    }
+
+    /// The object appears as a whole, and link(2) replaces nothing. False: it exists.
+    fn put_new_at(&self, path: &Path, parent: &Path, body: &Body) -> io::Result<bool> {
+        let temporary = temporary_in(parent);
+        let file = OpenOptions::new().write(true).create_new(true).open(&temporary)?;
+        let linked = self.fill(&file, &temporary, body).and_then(|()| fs::hard_link(&temporary, path));
+        fs::remove_file(&temporary)?;
+        let is_new = match linked {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
+            linked => linked.map(|()| true)?,
+        };
+        // Also the name that another put has just made must be durable.
+        self.sync_name(parent).map(|()| is_new)
     }
 
     fn fill(&self, file: &File, path: &Path, Body { bytes, tail }: &Body) -> io::Result<()> {
@@ -305,11 +319,21 @@ fn read_direct(path: &Path, len: usize) -> Option<Bytes> {
     Some(body.freeze().slice(..len))
 }
 
+fn temporary_in(dir: &Path) -> PathBuf {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    dir.join(format!(".tmp-{}-{}", std::process::id(), NEXT.fetch_add(1, Relaxed)))
+}
+
 #[async_trait]
 impl ObjectStore for LocalStore {
     async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
         let key = key.to_string();
-        self.blocking(move |store| store.put_blocking(&key, &body)).await
+        self.blocking(move |store| store.put_blocking(&key, |path, parent| store.put_at(path, parent, &body))).await
+    }
+
+    async fn put_new(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+        let key = key.to_string();
+        self.blocking(move |store| store.put_blocking(&key, |path, parent| store.put_new_at(path, parent, &body))).await
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {

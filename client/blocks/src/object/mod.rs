@@ -81,7 +81,7 @@ pub use open::{open, with_bucket_in_host};
 #[doc(hidden)]
 pub use pending::PendingDeletes;
 #[doc(hidden)]
-pub use progress::moves;
+pub use progress::{Progress, moves, pieces_of};
 pub use prove::prove;
 pub use refusing::refusing;
 pub use settings::MACHINE;
@@ -103,6 +103,12 @@ pub enum ObjectError {
 }
 
 impl ObjectError {
+    /// The error for which `is_full` holds.
+    #[doc(hidden)]
+    pub fn full(detail: &str) -> ObjectError {
+        Cause::Full.error(detail)
+    }
+
     /// Whether a put was refused because a disk or the bucket's quota is full.
     #[doc(hidden)]
     pub fn is_full(&self) -> bool {
@@ -152,6 +158,13 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError>;
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), ObjectError> {
         self.put_body(key, bytes.into()).await
+    }
+
+    /// A conditional put, for writers that cannot be trusted to repeat the same bytes. False: the key has an object,
+    /// which stays. Some stores ignore the condition, so try it before you rely on it.
+    #[doc(hidden)]
+    async fn put_new(&self, _key: &str, _body: Body) -> Result<bool, ObjectError> {
+        Err(Cause::Unsupported.error("a conditional PUT"))
     }
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError>;
     /// The same for an object of at most about `len` bytes. Deadlines and rates allow for them.

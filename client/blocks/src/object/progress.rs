@@ -142,12 +142,17 @@ impl Progress {
 }
 
 /// The body in pieces. Each one that the connection takes is progress of this task's request.
-pub fn pieces(mut parts: Vec<Bytes>) -> impl Iterator<Item = Bytes> + Send + 'static {
+pub fn pieces(parts: Vec<Bytes>) -> impl Iterator<Item = Bytes> + Send + 'static {
+    pieces_of(parts, PIECE_BYTES)
+}
+
+/// As `pieces`, with another size.
+pub fn pieces_of(mut parts: Vec<Bytes>, piece_bytes: usize) -> impl Iterator<Item = Bytes> + Send + 'static {
     let progress = Progress::current();
     progress.sends(&parts);
     std::iter::from_fn(move || {
         let part = parts.iter_mut().find(|part| !part.is_empty())?;
-        let piece = part.split_to(part.len().min(PIECE_BYTES));
+        let piece = part.split_to(part.len().min(piece_bytes));
         progress.sends(&parts);
         Some(piece)
     })

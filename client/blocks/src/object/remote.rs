@@ -12,7 +12,9 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_common::error::with_causes;
 use object_store::path::Path;
-use object_store::{Attribute, Attributes, GetOptions, GetRange, GetResult, ObjectStoreExt, PutPayload};
+use object_store::{
+    Attribute, Attributes, GetOptions, GetRange, GetResult, ObjectStoreExt, PutMode, PutOptions, PutPayload,
+};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
@@ -134,6 +136,24 @@ impl RemoteStore {
         key.split('/').filter(|part| !part.is_empty()).fold(self.prefix.clone(), |path, part| path.join(part))
     }
 
+    async fn put_in_mode(&self, key: &str, body: Body, mode: PutMode) -> object_store::Result<()> {
+        let payload = PutPayload::from_iter([body.bytes, body.tail]);
+        let mut attributes = Attributes::new();
+        if let Some(name) = self.class_of(key, payload.content_length()) {
+            attributes.insert(Attribute::StorageClass, name.clone().into());
+        }
+        let options = PutOptions { mode, attributes, ..Default::default() };
+        self.bucket.put_opts(&self.path(key), payload, options).await.map(drop)
+    }
+
+    fn put_error(&self, key: &str, error: &object_store::Error) -> ObjectError {
+        match self.error(key, error) {
+            // A put needs no object, so this 404 is about something else.
+            ObjectError::NotFound(_) => ObjectError::Unavailable(self.cleaner.clean(&with_causes(error))),
+            other => other,
+        }
+    }
+
     fn error(&self, key: &str, error: &object_store::Error) -> ObjectError {
         self.cleaner.error(key, error)
     }
@@ -173,18 +193,16 @@ pub(super) async fn received(got: GetResult) -> object_store::Result<Bytes> {
 #[async_trait]
 impl ObjectStore for RemoteStore {
     async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
-        let payload = PutPayload::from_iter([body.bytes, body.tail]);
-        let path = self.path(key);
-        let mut attributes = Attributes::new();
-        if let Some(name) = self.class_of(key, payload.content_length()) {
-            attributes.insert(Attribute::StorageClass, name.clone().into());
+        self.put_in_mode(key, body, PutMode::Overwrite).await.map_err(|error| self.put_error(key, &error))
+    }
+
+    async fn put_new(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+        use object_store::Error::{AlreadyExists, Precondition};
+        match self.put_in_mode(key, body, PutMode::Create).await {
+            Ok(()) => Ok(true),
+            Err(AlreadyExists { .. } | Precondition { .. }) => Ok(false),
+            Err(error) => Err(self.put_error(key, &error)),
         }
-        let put = self.bucket.put_opts(&path, payload, attributes.into()).await;
-        put.map(drop).map_err(|error| match self.error(key, &error) {
-            // A put needs no object, so this 404 is about something else.
-            ObjectError::NotFound(_) => ObjectError::Unavailable(self.cleaner.clean(&with_causes(&error))),
-            other => other,
-        })
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {

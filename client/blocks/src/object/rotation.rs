@@ -151,6 +151,11 @@ impl ObjectStore for RotatingStore {
         self.run(|store| async move { store.put_body(key, body.clone()).await }).await
     }
 
+    async fn put_new(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+        let body = &body;
+        self.run(|store| async move { store.put_new(key, body.clone()).await }).await
+    }
+
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
         self.run(|store| async move { store.get(key).await }).await.map_err(|error| self.as_missing(key, error))
     }

@@ -16,13 +16,8 @@ impl VerifyStore {
     pub fn new(inner: Arc<dyn ObjectStore>) -> Self {
         VerifyStore { inner }
     }
-}
 
-#[async_trait]
-impl ObjectStore for VerifyStore {
-    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
-        let len = body.len() as u64;
-        self.inner.put_body(key, body).await?;
+    async fn verify(&self, key: &str, len: u64) -> Result<(), ObjectError> {
         match self.inner.head(key).await {
             Ok(found) if found == len => Ok(()),
             Ok(found) => Err(ObjectError::Unavailable(format!("of {len} bytes that were sent, {found} are stored"))),
@@ -31,6 +26,24 @@ impl ObjectStore for VerifyStore {
             }
             Err(error) => Err(error),
         }
+    }
+}
+
+#[async_trait]
+impl ObjectStore for VerifyStore {
+    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
+        let len = body.len() as u64;
+        self.inner.put_body(key, body).await?;
+        self.verify(key, len).await
+    }
+
+    async fn put_new(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+        let len = body.len() as u64;
+        let is_new = self.inner.put_new(key, body).await?;
+        if is_new {
+            self.verify(key, len).await?;
+        }
+        Ok(is_new)
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {

@@ -178,6 +178,8 @@ impl Wire {
     fn status_for_crate(&self, request: &HttpRequest, reply: &Reply) -> Option<StatusCode> {
         let is_webdav = self.own.witness.as_ref().is_some_and(|witness| witness.is_webdav);
         let asks_for_token = request.headers().contains_key("x-aws-ec2-metadata-token-ttl-seconds");
+        let conditions = ["if-none-match", "x-goog-if-generation-match"];
+        let is_conditional = conditions.into_iter().any(|name| request.headers().contains_key(name));
         match (request.method().as_str(), reply.status.as_u16()) {
             // Another request has just made the collection.
             ("MKCOL", 405) => Some(StatusCode::CREATED),
@@ -186,6 +188,8 @@ impl Wire {
             ("PUT" | "MKCOL" | "COPY", 409) | ("GET" | "HEAD", 405) if is_webdav => Some(reply.status),
             ("PUT", 403) if asks_for_token && self.own.tries_imds_v1 => Some(reply.status),
             ("GET", 412) if request.headers().contains_key("if-match") => Some(reply.status),
+            // The object exists, or another put is making it.
+            ("PUT", 409 | 412) if is_conditional => Some(reply.status),
             _ => None,
         }
     }

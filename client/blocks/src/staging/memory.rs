@@ -54,6 +54,8 @@ struct Table {
     waiting: BTreeMap<u64, Put>,
     numbers: HashMap<BlockName, u64>,
     stuck: HashSet<u64>,
+    /// Metadata waits for stuck blocks too.
+    awaits_all: bool,
     bytes: usize,
 }
 
@@ -69,7 +71,7 @@ impl Table {
     fn first_awaited(&self) -> Option<u64> {
         self.waiting
             .iter()
-            .find(|(number, put)| !(put.may_be_passed && self.stuck.contains(number)))
+            .find(|(number, put)| self.awaits_all || !(put.may_be_passed && self.stuck.contains(number)))
             .map(|(number, _)| *number)
     }
 
@@ -116,6 +118,12 @@ impl MemoryStage {
             stopped: CancellationToken::new(),
             notes,
         })
+    }
+
+    /// For the client of a token, whose proxy forwards no commit of a block that the store lacks.
+    #[doc(hidden)]
+    pub fn await_all(&self) {
+        self.table.lock().awaits_all = true;
     }
 
     /// Gives up the uploads that are left. No metadata names their blocks.

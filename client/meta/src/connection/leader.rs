@@ -19,6 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 use tonic::Streaming;
+use tonic::transport::Channel;
 use tracing::{debug, info, warn};
 
 /// A node that accepts the connection and is silent for this long is asked again.
@@ -366,20 +367,33 @@ async fn attempt(link: &Arc<Link>, way: Way, addr: &str, count: u32) -> Result<(
     asked
 }
 
+async fn connect(link: &Link, addr: &str) -> Result<Channel, AttachError> {
+    let Some(bearer) = &link.bearer else {
+        let tls = link.tls.read().clone();
+        return channel::connect(addr, tls.as_ref()).await;
+    };
+    let connected = bearer.connect(addr, link.session.load(Ordering::Relaxed) != 0).await;
+    if bearer.dead_end().is_some() {
+        link.stop.cancel();
+    }
+    connected
+}
+
 async fn ask(link: &Arc<Link>, way: Way, addr: &str) -> Result<(pb::Welcome, Attached), AttachError> {
     let spare = link.spare.lock().get(addr).cloned();
     let channel = match spare {
         Some(channel) => channel,
-        None => {
-            let tls = link.tls.read().clone();
-            channel::connect(addr, tls.as_ref()).await?
-        }
+        None => connect(link, addr).await?,
     };
     link.spare.lock().insert(addr.to_owned(), channel.clone());
     let (gate, opened) = oneshot::channel();
     let outbound = Outbound::new(link.clone(), way, opened);
     let stream = outbound.id();
-    let (welcome, inbound) = channel::attach(channel, outbound).await?;
+    let (mut welcome, inbound) = channel::attach(channel, outbound).await?;
+    if let Some(bearer) = &link.bearer {
+        // A proxy does not know the others.
+        welcome.members.clone_from(&bearer.proxies);
+    }
     link.nodes.admit(addr, &welcome)?;
     link.core.lock().slow_disks.note(welcome.quorum_sync_ms, std::time::Instant::now());
     if welcome.is_leader {

@@ -1,6 +1,7 @@
 //! Link: what all parts of a client share, and the outbound half of its stream. That half puts all queued requests into
 //! one frame whenever the transport has room. `Core` makes all decisions.
 
+use super::bearer::Bearer;
 use super::known::Known;
 use super::nodes::{Nodes, Way};
 use crate::NameCache;
@@ -9,6 +10,7 @@ use crate::renewal::{self, contents};
 use crate::requests::core::{Core, Effects, NotTaken};
 use crate::transport::codec::OutFrame;
 use futures::Stream;
+use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_daemon::task;
 use holdfast_notes::kinds;
@@ -32,6 +34,8 @@ pub struct Link {
     pub config: MetaConfig,
     /// The TLS files for new connections.
     pub tls: RwLock<Option<TlsConfig>>,
+    /// None: the client has no token, and talks to the nodes.
+    pub(crate) bearer: Option<Bearer>,
     pub(crate) renewals: watch::Sender<()>,
     pub core: Mutex<Core>,
     pub nodes: Nodes,
@@ -70,12 +74,32 @@ impl Link {
         let mut wait =
             async |time| matches!(tokio::time::timeout(time, leader.wait_for(Option::is_some)).await, Ok(Ok(_)));
         let extra_time = || self.core.lock().slow_disks.extra_time(Instant::now());
-        wait(within).await || wait(extra_time()).await
+        let finds = async { wait(within).await || wait(extra_time()).await };
+        self.stop.run_until_cancelled(finds).await.unwrap_or(false)
+    }
+
+    /// Why no leader answers.
+    pub(crate) fn trouble(&self) -> String {
+        match self.bearer {
+            Some(_) => format!("no proxy of the token serves it ({})", self.nodes.last_words()),
+            None => self.nodes.trouble(),
+        }
+    }
+
+    /// Why the token of this client will never work again.
+    pub(crate) fn refusal(&self) -> Option<ClientError> {
+        self.bearer.as_ref()?.dead_end()
+    }
+
+    /// The credentials with which a caller's request is sent.
+    pub(crate) fn creds_for<'a>(&'a self, caller: &'a pb::Creds) -> &'a pb::Creds {
+        self.bearer.as_ref().map_or(caller, |bearer| &bearer.creds)
     }
 
     pub(super) fn knowing(mut config: MetaConfig, known: Known, pushes: mpsc::UnboundedSender<pb::Push>) -> Arc<Link> {
         Arc::new(Link {
             core: Mutex::new(Core::new(&config)),
+            bearer: Bearer::of(&config),
             nodes: Nodes::knowing(&config.nodes, known),
             spare: Mutex::default(),
             tls: RwLock::new(config.tls.take()),
@@ -104,7 +128,8 @@ impl Link {
     }
 
     pub(crate) fn renew_tls(&self, tls: Option<TlsConfig>) {
-        if self.tls.read().as_ref().map(contents) != tls.as_ref().map(contents) {
+        // Another token would be another identity, with another directory.
+        if self.bearer.is_none() && self.tls.read().as_ref().map(contents) != tls.as_ref().map(contents) {
             *self.tls.write() = tls;
             self.spare.lock().clear();
             self.renewals.send_replace(());
@@ -240,7 +265,7 @@ impl Link {
         effects.due = None;
         let why = || match &*self.leader.borrow() {
             Some(addr) => format!("the leader {addr} does not answer in time"),
-            None => self.nodes.trouble(),
+            None => self.trouble(),
         };
         self.step(effects, |core, effects| core.on_tick(Instant::now(), why, effects));
     }

@@ -1,6 +1,7 @@
 //! Connection: the tasks that find the leader and move requests and answers. Every decision about a request is made in
 //! `requests`.
 
+mod bearer;
 #[doc(hidden)]
 pub mod known;
 pub mod leader;

@@ -151,13 +151,17 @@ impl Nodes {
 
     /// Says why no leader was found.
     pub fn trouble(&self) -> String {
-        let said = self.said.lock();
-        if said.values().all(|what| what == NOT_REACHABLE) {
-            let addrs: Vec<&str> = said.keys().map(String::as_str).collect();
+        if self.said.lock().values().all(|what| what == NOT_REACHABLE) {
+            let addrs: Vec<String> = self.said.lock().keys().cloned().collect();
             return format!("no metadata node of {} answers; are they running?", addrs.join(","));
         }
-        let lines: Vec<String> = said.iter().map(|(addr, what)| format!("{addr} {what}")).collect();
-        format!("no leader among the metadata nodes; are most of them running? ({})", lines.join(", "))
+        format!("no leader among the metadata nodes; are most of them running? ({})", self.last_words())
+    }
+
+    /// Each address with its last message or error.
+    pub(super) fn last_words(&self) -> String {
+        let lines: Vec<String> = self.said.lock().iter().map(|(addr, what)| format!("{addr} {what}")).collect();
+        lines.join(", ")
     }
 }
 

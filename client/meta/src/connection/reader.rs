@@ -50,7 +50,7 @@ fn may_ask(ask: &Ask) -> bool {
         Ask::Changes(_) | Ask::Follow(_) | Ask::Guess(_) => false,
         Ask::GetLock(_) | Ask::LockWait(_) | Ask::DeletedSlices(_) | Ask::ScanSlices(_) | Ask::Inline(_) => false,
         Ask::Owned(_) | Ask::Source(_) | Ask::Occupants(_) | Ask::Group(_) => false,
-        Ask::Volume(_) | Ask::ListVolumes(_) | Ask::Quotas(_) => false,
+        Ask::Volume(_) | Ask::ListVolumes(_) | Ask::Quotas(_) | Ask::Tokens(_) | Ask::Proxy(_) => false,
     }
 }
 

@@ -12,9 +12,10 @@ use holdfast_proto::pb;
 use holdfast_proto::pb::push::Event;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 /// How often the driver checks deadlines and silence while requests are in flight.
 const TICK: Duration = Duration::from_millis(50);
@@ -69,6 +70,12 @@ pub async fn drive(link: Arc<Link>) {
         }
     }
     link.core.lock().stop();
+    if let Some(refusal) = link.refusal() {
+        if link.session.load(Ordering::Relaxed) != 0 {
+            error!("{refusal}; all operations fail from now on");
+        }
+        link.core.lock().shut_out(refusal);
+    }
     link.room.notify_waiters();
 }
 

@@ -214,7 +214,17 @@ impl Core {
         let (session, key) = (live.id, live.key);
         let (slot, seq, creds) = (ticket.slot, ticket.seq, Some(creds.clone()));
         let fingerprint = random::number();
-        let mutation = pb::Mutation { session, slot, seq, creds, key, fingerprint, expires_ms, op: op.take() };
+        let mutation = pb::Mutation {
+            session,
+            slot,
+            seq,
+            creds,
+            key,
+            fingerprint,
+            expires_ms,
+            lacks_blocks: false,
+            op: op.take(),
+        };
         let request = encode(id, Body::Mutation(mutation));
         if let Err(error) = check_size(&request) {
             live.slots.not_recorded(ticket);
@@ -247,7 +257,8 @@ impl Core {
                 continue;
             }
             let (Ticket { slot, seq }, creds, op) = (ticket, Some(pb::Creds::default()), Some(answers::probe()));
-            let probe = pb::Mutation { session, slot, seq, creds, key, fingerprint: 0, expires_ms: 0, op };
+            let probe =
+                pb::Mutation { session, slot, seq, creds, key, fingerprint: 0, expires_ms: 0, lacks_blocks: false, op };
             let request = encode(id, Body::Mutation(probe));
             let ((waiter, outcome), limits) = (oneshot::channel(), Limits { began: now, wait: FOREVER });
             self.launch(id, Kind::Bound { session, ticket }, request, Some(waiter), limits, true);
@@ -403,6 +414,13 @@ impl Core {
         self.stopped = true;
         self.session.state = State::Over(closed());
         self.flights = Flights::default();
+    }
+
+    /// After `stop`: nothing is answered from leases or owned directories any more, and callers learn why.
+    pub(crate) fn shut_out(&mut self, why: ClientError) {
+        self.leases.iter().for_each(|leases| leases.void());
+        self.owned_dirs.iter().for_each(|owned| owned.session_ended());
+        self.session.state = State::Over(why);
     }
 
     /// Handles one frame of the server.

@@ -3,6 +3,7 @@
 use super::codec::{FrameCodec, OutFrame};
 use super::connector::Connector;
 use crate::config::TlsConfig;
+use crate::token::Token;
 use futures::Stream;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::net::{dial, resolver};
@@ -42,7 +43,7 @@ fn connect_timeout(tls: Option<&TlsConfig>) -> Duration {
 }
 
 /// With a connector of our own, tonic's timeout would include DNS and the wait for a node's turn to greet.
-fn endpoint_without_timeout(addr: &str, tls: Option<&TlsConfig>) -> Result<Endpoint, ClientError> {
+pub(super) fn endpoint_without_timeout(addr: &str, tls: Option<&TlsConfig>) -> Result<Endpoint, ClientError> {
     let scheme = if tls.is_some() { "https" } else { "http" };
     let bad = |error| ClientError::Usage(format!("metadata node {addr}: {error}"));
     let endpoint = Endpoint::from_shared(format!("{scheme}://{addr}"))
@@ -53,7 +54,8 @@ fn endpoint_without_timeout(addr: &str, tls: Option<&TlsConfig>) -> Result<Endpo
         .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true);
-    let Some(tls) = tls else { return Ok(endpoint) };
+    // A token connects only to proxies, in its own way.
+    let Some(tls) = tls.filter(|tls| Token::in_credentials(tls).is_none()) else { return Ok(endpoint) };
     let config = ClientTlsConfig::new()
         .ca_certificate(Certificate::from_pem(&tls.ca_pem))
         .identity(Identity::from_pem(&tls.cert_pem, &tls.key_pem));
@@ -88,7 +90,21 @@ pub enum AttachError {
 /// # Errors
 /// Connect, if the node is not reachable. Otherwise the reason why the connection failed.
 pub async fn connect(addr: &str, tls: Option<&TlsConfig>) -> Result<Channel, AttachError> {
+    connect_with_window(addr, tls, STREAM_WINDOW_BYTES).await
+}
+
+/// `window_bytes`: so much of a stream may wait here unread.
+///
+/// # Errors
+/// As `connect`.
+#[doc(hidden)]
+pub async fn connect_with_window(
+    addr: &str,
+    tls: Option<&TlsConfig>,
+    window_bytes: u32,
+) -> Result<Channel, AttachError> {
     let endpoint = endpoint_without_timeout(addr, tls).map_err(|error| AttachError::Stream(error.to_string()))?;
+    let endpoint = endpoint.initial_stream_window_size(window_bytes);
     let connector = Connector { addr: addr.to_owned(), timeout: connect_timeout(tls) };
     endpoint.connect_with_connector(connector).await.map_err(|error| {
         debug!(addr, ?error, "connect");

@@ -14,7 +14,8 @@ pub const NODE: &str = "metad.service";
 const UPKEEP: &str = "holdfast-upkeep.service";
 pub const MOUNT: &str = "holdfast@";
 const BACKUP: &str = "holdfast-backup@";
-const TEMPLATES: [&str; 5] = [MOUNT, BACKUP, "holdfast-gateway@", "holdfast-webdav@", "holdfast-cache@"];
+const TEMPLATES: [&str; 6] =
+    [MOUNT, BACKUP, "holdfast-gateway@", "holdfast-webdav@", "holdfast-cache@", "holdfast-proxy@"];
 const WANTED: [&str; 2] = ["/etc/systemd/system/multi-user.target.wants", "/etc/systemd/system/timers.target.wants"];
 const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,UnitFileState";
 

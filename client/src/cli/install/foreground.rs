@@ -46,6 +46,7 @@ fn name(service: &Service) -> &'static str {
         Service::Node => "metad",
         Service::Upkeep => "upkeep",
         Service::Mount(_) => "mount",
+        Service::Proxy(_) => "proxy",
     }
 }
 
@@ -108,6 +109,7 @@ impl Foreground {
         match service {
             Service::Node => command.arg("--config").arg(self.layout.node_config()),
             Service::Upkeep => command.arg("upkeep"),
+            Service::Proxy(volume) => command.args(["proxy", volume]),
             Service::Mount(volume) => command.args(["mount", volume]).arg(self.layout.mount_point(volume)),
         };
         for (variable, _) in std::env::vars_os() {
@@ -189,6 +191,9 @@ impl Services for Foreground {
             return Ok(());
         }
         let mut command = self.command(service);
+        if let Service::Proxy(volume) = service {
+            command.envs(self.layout.proxy_settings(volume)?.into_iter().map(|setting| (setting.name, setting.value)));
+        }
         let log = self.log(service);
         let locks = match &self.locks {
             Some(locks) => locks,

@@ -8,7 +8,7 @@ use crate::cli::flags::volume::trash_days;
 use crate::cli::owner::{self, Owner};
 use crate::cli::stop::Stop;
 use crate::cli::{block_on, print_line};
-use holdfast_admin::install::{Init, Layout, Services, init_volumes, restorable};
+use holdfast_admin::install::{Init, Layout, Services, add_proxy, init_volumes, restorable};
 use holdfast_admin::storage::{BucketOptions, names};
 use holdfast_admin::{create, restore, time};
 use holdfast_blocks::codec::key::KEY_VARIABLE;
@@ -59,6 +59,9 @@ pub struct Args {
     /// Address under which other machines reach this one [default: its host name]
     #[arg(long, value_name = "HOST[:PORT]")]
     advertise: Option<String>,
+    /// Also start a proxy, which serves the volume's tokens: see `holdfast token --help`
+    #[arg(long)]
+    proxy: bool,
     /// Bring the volume back from the backups in its bucket
     #[arg(long, conflicts_with_all = ["trash_days", "owner", "mode"])]
     restore: bool,
@@ -145,7 +148,7 @@ impl Args {
             encrypt_key: self.encrypt_key,
             root: pb::RootDirectory { uid, gid, mode: self.mode },
         };
-        let Args { name, advertise, backup_key, restore, yes, all, key_file, choice, .. } = self;
+        let Args { name, advertise, backup_key, restore, yes, all, key_file, choice, proxy, .. } = self;
         let init = Init {
             name: name.unwrap_or_default(),
             advertise,
@@ -154,7 +157,7 @@ impl Args {
             restores: restore,
             is_confirmed: yes,
         };
-        Ok(Request { init, takes_all: all, key_files: key_file, choice: choice.request()? })
+        Ok(Request { init, takes_all: all, key_files: key_file, choice: choice.request()?, has_proxy: proxy })
     }
 }
 
@@ -164,11 +167,12 @@ struct Request {
     takes_all: bool,
     key_files: Vec<PathBuf>,
     choice: restore::Request,
+    has_proxy: bool,
 }
 
 impl Request {
     async fn run(self, layout: &Layout, services: &mut dyn Services) -> Result<(), ClientError> {
-        let Request { mut init, takes_all, mut key_files, choice } = self;
+        let Request { mut init, takes_all, mut key_files, choice, has_proxy } = self;
         let operator = Once::default();
         let mut names = vec![init.name.clone()];
         if init.name.is_empty() {
@@ -184,7 +188,11 @@ impl Request {
             key_files.extend(init.volume.encrypt_key.take());
         }
         let volumes: Vec<Init> = names.into_iter().map(|name| Init { name, ..init.clone() }).collect();
-        init_volumes(layout, &volumes, choice, &key_files, services, &operator).await
+        init_volumes(layout, &volumes, choice, &key_files, services, &operator).await?;
+        for volume in volumes.iter().filter(|_| has_proxy) {
+            add_proxy(layout, &volume.name, services, &operator).await?;
+        }
+        Ok(())
     }
 }
 

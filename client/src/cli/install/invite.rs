@@ -1,16 +1,13 @@
 //! `holdfast invite`: prints the invitation of one machine, or revokes it.
 
 use crate::cli::flags::installation::layout;
-use crate::cli::terminal::Terminal;
+use crate::cli::proxy::host;
+use crate::cli::terminal::{Terminal, print_secret};
 use crate::cli::{block_on, print_line};
-use holdfast_admin::Operator;
 use holdfast_admin::install::{Guest, Invite, Revoke, invite_with, revoke_with};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::token::PROXY_PREFIX;
 use holdfast_daemon::units;
-use std::fs::{File, Permissions};
-use std::io::{self, Write};
-use std::os::fd::AsFd;
-use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -22,6 +19,7 @@ Examples:
   holdfast invite meta2.example.net >invitation     # then, on that machine: holdfast join invitation
   holdfast invite --client laptop | ssh root@laptop holdfast join -
   holdfast invite --client laptop --revoke
+  holdfast invite --proxy edge.example.net | ssh root@edge.example.net holdfast join -
   holdfast invite meta2.example.net --remove        # a node that is lost; a running one has `holdfast leave`
 
 Exit codes: 0 done, 1 failed, 2 wrong usage.";
@@ -30,11 +28,14 @@ Exit codes: 0 done, 1 failed, 2 wrong usage.";
 #[command(after_help = EXAMPLES)]
 pub struct Args {
     /// A new metadata node, as all machines reach it
-    #[arg(value_name = "HOST[:PORT]", required_unless_present = "client", conflicts_with = "client")]
+    #[arg(value_name = "HOST[:PORT]", required_unless_present_any = ["client", "proxy"], conflicts_with = "client")]
     node: Option<String>,
     /// A machine that only mounts, with a name of your choice
     #[arg(long, value_name = "NAME")]
     client: Option<String>,
+    /// A machine that serves tokens, by the name under which their holders reach it
+    #[arg(long, value_name = "HOST", value_parser = host, conflicts_with_all = ["node", "client", "remove", "json"])]
+    proxy: Option<String>,
     /// Shut that machine out, whether it has joined or not
     #[arg(long)]
     revoke: bool,
@@ -59,18 +60,10 @@ fn lifetime(text: &str) -> Result<u32, String> {
     u32::try_from(units::whole_seconds(text)?).map_err(|_| "that is too long: 0 means never".to_owned())
 }
 
-/// The shell creates a file that everybody can read.
-fn print_secret(text: &str) -> io::Result<()> {
-    let mut output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-    if output.metadata()?.is_file() && output.set_permissions(Permissions::from_mode(0o600)).is_err() {
-        Terminal.remark("warning: others may be able to read the file of this invitation");
-    }
-    writeln!(output, "{text}")
-}
-
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let layout = layout(args.dir)?;
-    let guest = args.node.map_or_else(|| Guest::Client(args.client.unwrap_or_default()), Guest::Node);
+    let client = args.client.or(args.proxy.map(|host| format!("{PROXY_PREFIX}{host}")));
+    let guest = args.node.map_or_else(|| Guest::Client(client.unwrap_or_default()), Guest::Node);
     if args.revoke || args.remove {
         let options = Revoke { removes_node: args.remove, is_forced: args.force };
         block_on(revoke_with(&layout, &guest, options, &Terminal))?;

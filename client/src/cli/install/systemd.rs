@@ -16,6 +16,7 @@ fn unit(service: &Service) -> String {
         Service::Node => "metad.service".to_owned(),
         Service::Upkeep => "holdfast-upkeep.service".to_owned(),
         Service::Mount(volume) => format!("holdfast@{volume}.service"),
+        Service::Proxy(volume) => format!("holdfast-proxy@{volume}.service"),
     }
 }
 

@@ -19,6 +19,7 @@ pub fn check(old_line: &Line, new_line: &Line) -> Result<(), ClientError> {
         ("of-cluster", old.past.moment.of_cluster != new.past.moment.of_cluster),
         ("bucket", old.past.bucket != new.past.bucket),
         ("subdir", old.subdir != new.subdir),
+        ("token-file (to or from none)", old.token_file.is_some() != new.token_file.is_some()),
         ("attr-cache", seconds(old.attr_cache) != seconds(new.attr_cache)),
         ("entry-cache", seconds(old.entry_cache) != seconds(new.entry_cache)),
         ("no-leases", old.no_leases != new.no_leases),

@@ -30,6 +30,9 @@ pub struct Args {
     /// Mount this directory of the volume as the root
     #[arg(long, value_name = "PATH")]
     pub subdir: Option<String>,
+    /// Mount the directory that the token in this file opens, through its proxies; no META is needed
+    #[arg(long, value_name = "FILE")]
+    pub token_file: Option<PathBuf>,
     /// File with the key of an encrypted volume [default: $HOLDFAST_ENCRYPT_KEY]
     // With `env`, the variable would win against `-o`, and get into fstab.
     #[arg(long, value_name = "FILE")]

@@ -120,6 +120,20 @@ impl Line {
         self
     }
 
+    /// Names the volume, unless the user did.
+    pub fn or_meta(&mut self, meta: &str) {
+        if self.places.len() == 1 {
+            self.places.insert(0, meta.into());
+        }
+    }
+
+    /// Adds `-o NAME=VALUE`, unless the user gave that option.
+    pub fn or_option(&mut self, name: &str, value: &str) {
+        if self.options.iter().all(|option| option.split('=').next() != Some(name)) {
+            self.options.push(format!("{name}={value}"));
+        }
+    }
+
     /// As arguments of `holdfast mount`, without volume and directory.
     pub fn arguments(&self) -> impl Iterator<Item = OsString> {
         let flags = self.flags.iter().map(|(name, value)| word("--", name, value.as_ref()));

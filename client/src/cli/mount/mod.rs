@@ -12,6 +12,7 @@ mod plan;
 pub(super) mod remount;
 mod serve;
 mod sizes;
+mod token;
 mod ulimits;
 pub mod umount;
 pub(super) mod umount_helper;

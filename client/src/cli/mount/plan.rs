@@ -3,6 +3,7 @@
 use super::flags::Args;
 use super::line::Line;
 use super::sizes;
+use super::token;
 use crate::cli::flags::cache_dirs;
 use crate::cli::flags::{seconds, truth};
 use crate::cli::show;
@@ -14,6 +15,7 @@ use holdfast_fuse::adapter::view::CacheTtl;
 use holdfast_fuse::mount::options::{MountOptions, owner_only};
 use holdfast_fuse::mount::{MountConfig, checks, fstab};
 use holdfast_meta::config::{CALL_DEADLINE, MetaConfig, TlsConfig};
+use holdfast_meta::token::Token;
 use holdfast_meta::url::MetaUrl;
 use holdfast_mount::config::{Config, Paths, covers};
 use holdfast_proto::date::rfc3339;
@@ -58,6 +60,10 @@ impl Plan {
         }
         let notes = sizes::settle(&mut line, &given)?;
         let is_past = settle_past(&mut line, &given)?;
+        // A process that serves has the result in its line, and may not be able to read the file yet.
+        if checked.is_none() {
+            token::settle(&mut line, &given)?;
+        }
         let (mut args, mut options) = line.parse()?;
         options.read_only |= args.read_only || is_past;
         options.flags.extend(line.is_owner_only().then(owner_only));
@@ -139,7 +145,7 @@ impl Plan {
             idmap: (args.idmap || args.no_idmap).then_some(args.idmap),
             metrics_address: args.metrics,
             paths: Paths {
-                fixed: [tls.ca, tls.cert, tls.key, self.key_file(), past.moment.backup_key]
+                fixed: [tls.ca, tls.cert, tls.key, args.token_file, self.key_file(), past.moment.backup_key]
                     .into_iter()
                     .flatten()
                     .collect(),
@@ -184,8 +190,11 @@ impl Plan {
         format!("{config:#}\n")
     }
 
-    /// Reads the TLS files, unless no cluster is asked.
+    /// Reads the token or the TLS files, unless no cluster is asked.
     pub fn tls(&self) -> Result<Option<TlsConfig>, ClientError> {
+        if let Some(path) = &self.args.token_file {
+            return Ok(Some(Token::read(path)?.credentials()));
+        }
         if self.args.past.bucket.is_some() { Ok(None) } else { self.args.tls.load() }
     }
 

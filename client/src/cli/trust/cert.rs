@@ -6,6 +6,7 @@ use holdfast_admin::authority::{self, Authority, read};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::{self, Identity, Role};
 use holdfast_daemon::tls;
+use holdfast_daemon::token::PROXY_PREFIX;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -59,6 +60,14 @@ enum What {
     Client {
         /// Name of the client, as in `holdfast access grant NAME`
         name: String,
+        #[command(flatten)]
+        issue: Issue,
+    },
+    /// Create or renew the certificate of a proxy, which serves tokens
+    Proxy {
+        /// As the holders of tokens reach it. The client is called proxy@HOST
+        #[arg(value_parser = crate::cli::proxy::host)]
+        host: String,
         #[command(flatten)]
         issue: Issue,
     },
@@ -133,6 +142,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         }
         What::Client { name, issue } => make(Role::Client, &name, &[], issue)?,
         What::Cache { name, issue } => make(Role::Client, &format!("{}{name}", certificate::CACHE_PREFIX), &[], issue)?,
+        What::Proxy { host, issue } => make(Role::Client, &format!("{PROXY_PREFIX}{host}"), &[], issue)?,
         What::Admin { name, issue } => make(Role::Admin, &name, &[], issue)?,
         What::Monitor { name, issue } => make(Role::Monitor, &name, &[], issue)?,
         What::SealingKey => {

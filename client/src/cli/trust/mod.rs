@@ -4,3 +4,4 @@ pub mod access;
 pub mod cert;
 mod revocation;
 pub mod setup;
+pub mod token;

@@ -12,6 +12,7 @@ pub mod replica;
 pub mod reservations;
 mod setup;
 mod sources;
+mod token;
 mod unsaved;
 
 #[cfg(feature = "layers")]
@@ -84,7 +85,7 @@ impl Layers {
             let meta = &source.meta;
             let host = holdfast_meta::config::host();
             let opened = meta.open_session(&setup.volume, &host, &setup.label).await;
-            let session = opened.map_err(|error| Error::of_volume(error, &setup.volume))?;
+            let session = opened.map_err(|error| token::explain(meta, error, &setup.volume))?;
             let layers = async {
                 let mut parts = Parts::new(&setup, source.clone())?;
                 parts.use_replica(&setup).await?;
@@ -121,6 +122,9 @@ impl Layers {
             tasks.spawn(follow::run(self.vfs.clone()).boxed());
             tasks.spawn(unsaved::report(self.vfs.clone(), self.stores.blocks.disk_stage.clone()).boxed());
             tasks.spawn(atimes::run(self.vfs.clone()).boxed());
+            if self.meta.token().is_some() && !self.vfs.options.read_only {
+                tasks.spawn(token::save_before_expiry(self.vfs.clone(), self.settings.name.clone()).boxed());
+            }
         }
     }
 
@@ -155,6 +159,7 @@ struct Source {
 /// `earlier`: the settings with which the last process of a mount has worked.
 async fn connect(setup: &mut Setup, earlier: Option<&pb::VolumeSettings>) -> Result<Source, Error> {
     setup.fit_past()?;
+    setup.fit_token()?;
     if let Some(wanted) = &setup.past {
         let open = Arc::new(past::open(setup, wanted, earlier).await?);
         let meta = Arc::new(MetaClient::frozen(setup.meta.clone(), open.clone()));
@@ -168,7 +173,7 @@ async fn connect(setup: &mut Setup, earlier: Option<&pb::VolumeSettings>) -> Res
     }
     let ask = pb::VolumeQuery { name: setup.volume.clone(), without_sessions: true };
     let settings =
-        meta.query_unbound(ask).await.map_err(|error| Error::of_volume(error, &setup.volume))?.reply.settings;
+        meta.query_unbound(ask).await.map_err(|error| token::explain(&meta, error, &setup.volume))?.reply.settings;
     let settings = settings.ok_or_else(|| Error::Protocol("a volume came without its settings".to_owned()))?;
     Ok(Source { meta, settings, past: None })
 }
@@ -203,14 +208,19 @@ struct Parts {
 impl Parts {
     fn new(setup: &Setup, Source { meta, settings, past }: Source) -> Result<Parts, Error> {
         let rates = Arc::<Rates>::default();
-        if let Some(storage) = settings.storage.as_ref().filter(|_| setup.purpose == Purpose::Files) {
+        let has_bucket = meta.token().is_none();
+        if let Some(storage) = settings.storage.as_ref().filter(|_| has_bucket && setup.purpose == Purpose::Files) {
             for warning in object::options::without_effect(storage, object::options::Purpose::Volume) {
                 tracing::warn!("{warning}");
             }
         }
         let rotation = rotation(&meta, &settings.name);
-        let stores = match Bucket::open_rotating(&settings, &setup.key, rates.clone(), Some(&rotation)) {
-            Ok(bucket) => Stores { blocks: bucket.into(), unusable: None },
+        let blocks = match has_bucket {
+            true => Bucket::open_rotating(&settings, &setup.key, rates.clone(), Some(&rotation)).map(BlockStore::from),
+            false => Ok(token::blocks(&meta, rates.clone())),
+        };
+        let stores = match blocks {
+            Ok(blocks) => Stores { blocks, unusable: None },
             Err(error) if setup.purpose == Purpose::Files => return Err(error.into()),
             Err(error) => Stores { blocks: object::refusing(error.to_string()).into(), unusable: Some(error) },
         };
@@ -242,7 +252,11 @@ impl Parts {
         }
         if let Some(uploads) = meta.uploads().filter(|_| setup.stages_in_memory) {
             let (bucket, uploads) = (stores.blocks.bucket.clone(), (uploads, data.uploads_max));
-            stores.blocks.memory_stage = Some(MemoryStage::with_notes(bucket, rates, uploads, meta.notes()));
+            let stage = MemoryStage::with_notes(bucket, rates, uploads, meta.notes());
+            if meta.token().is_some() {
+                stage.await_all();
+            }
+            stores.blocks.memory_stage = Some(stage);
         }
         if let Some(mut group) = setup.group.clone() {
             if group.fills && !session.path.is_empty() {

@@ -9,7 +9,8 @@ use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::group::GroupConfig;
 use holdfast_common::memory;
 use holdfast_data::DataConfig;
-use holdfast_meta::config::MetaConfig;
+use holdfast_meta::config::{MetaConfig, ReadFrom};
+use holdfast_meta::token::Token;
 use holdfast_vfs::atimes::AtimePolicy;
 use holdfast_vfs::pushes::Jobs;
 use holdfast_vfs::{Caller, VfsOptions};
@@ -125,6 +126,29 @@ impl Setup {
         self.vfs.atime = AtimePolicy::Noatime;
         self.vfs.jobs = Jobs::None;
         self.data.stage_wait = Duration::ZERO;
+        Ok(())
+    }
+
+    /// Turns off what a token cannot do.
+    ///
+    /// # Errors
+    /// An option needs the bucket, or the nodes.
+    pub(super) fn fit_token(&mut self) -> Result<(), Error> {
+        if Token::in_config(&self.meta).is_none() {
+            return Ok(());
+        }
+        let has_stage = self.disks.as_ref().is_some_and(|disks| disks.stage_bytes > 0);
+        let options = [
+            (self.past.is_some(), "a past moment"),
+            (self.group.is_some(), "a cache group"),
+            (self.replica.is_some(), "a replica"),
+            (has_stage, "a stage on disk"),
+            (self.meta.read_from != ReadFrom::Leader, "reads from followers"),
+        ];
+        if let Some((_, what)) = options.into_iter().find(|(is_given, _)| *is_given) {
+            return Err(Error::InvalidOptions(format!("a token cannot use {what}: leave that option out")));
+        }
+        self.vfs.jobs = Jobs::None;
         Ok(())
     }
 

@@ -21,7 +21,7 @@ use crate::rpc::requests::signature::Signature;
 use crate::rpc::requests::{shape, status};
 use crate::sealing::Sealing;
 use holdfast_daemon::certificate::{Role, is_key_id};
-use holdfast_daemon::task;
+use holdfast_daemon::{task, token};
 use holdfast_proto::FsErrno;
 use holdfast_proto::limits::FRAME_REQUESTS_MAX;
 use holdfast_proto::pb::meta_server::Meta;
@@ -112,8 +112,9 @@ impl MetaService {
                 }
                 relayed_key_id = std::mem::take(&mut hello.key_id);
                 roster::wait_for_level(&self.node).await;
-                _roster = Some(self.greet(hello, outbox)?);
-                greeted = Some(Signature::new(&principal.clone().passed_on(&hello.identity), self.sealing.clone()));
+                let identity = self.node.store().view(|view| principal.speaks_for(view, &hello.identity))?;
+                _roster = Some(self.greet(hello, &identity, outbox)?);
+                greeted = Some(Signature::of(identity, self.sealing.clone()));
             }
             let Some(signature) = &greeted else {
                 return Err(Status::invalid_argument("the first frame of a stream says hello"));
@@ -138,7 +139,7 @@ impl MetaService {
         }
     }
 
-    fn greet(&self, hello: &pb::Hello, outbox: &Arc<Outbox>) -> Result<JoinSet<()>, Status> {
+    fn greet(&self, hello: &pb::Hello, identity: &str, outbox: &Arc<Outbox>) -> Result<JoinSet<()>, Status> {
         if hello.protocol != PROTOCOL {
             let theirs = hello.protocol;
             return Err(Status::failed_precondition(format!("client speaks protocol {theirs}, this node {PROTOCOL}")));
@@ -177,6 +178,7 @@ impl MetaService {
             announces_leader: !leadership.is_self && hello.follows_members && !hello.reads,
             level: level_for_client(self.node.level(), hello.newest_level),
             quorum_sync_ms: self.node.quorum_sync_ms(),
+            identity: identity.to_owned(),
         };
         Ok(roster::welcome(&self.node, outbox, hello, welcome))
     }
@@ -286,10 +288,11 @@ impl MetaService {
         if matches!(mutation.op, Some(mutation::Op::OpenSession(_))) {
             let busy = "too many sessions are being opened: the limit is now one every 100 ms";
             let failure = || status::failure(pb::FailureCode::Unavailable, String::new(), busy);
-            return match self.session_rate.passes(Instant::now()) {
-                true => Ok(()),
-                false => Err(response::Result::Failure(failure())),
+            let passes = match token::id_in(&signature.identity) {
+                Some(_) => self.session_rate.passes_for_token(Instant::now()),
+                None => self.session_rate.passes(Instant::now()),
             };
+            return if passes { Ok(()) } else { Err(response::Result::Failure(failure())) };
         }
         // A state that cannot be read stops the node elsewhere.
         match self.node.store().view(|view| access::may_administer(view, &signature.identity)) {

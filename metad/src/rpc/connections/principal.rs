@@ -3,6 +3,7 @@
 use super::connection_limit::ConnectionPermit;
 use super::revocable::Certified;
 use holdfast_daemon::certificate::{Identity, Role};
+use holdfast_daemon::token;
 use holdfast_rules::apply::sessions::access;
 use holdfast_rules::store::KvRead;
 use rustls::pki_types::CertificateDer;
@@ -46,7 +47,30 @@ impl Principal {
     pub fn passed_on(self, identity: &str) -> Principal {
         match Identity::parse(identity) {
             Some(client) if self.role() == Some(Role::Node) => Principal::Known(client.into()),
+            // The rights of the node itself are far more than those of whom it means.
+            None if self.role() == Some(Role::Node) && !identity.is_empty() => {
+                Principal::Nameless("has an identity that the leader does not understand".into())
+            }
             _ => self,
+        }
+    }
+
+    /// The identity of the requests on a stream whose hello names `named`. Nodes speak for clients, and proxies for
+    /// tokens.
+    ///
+    /// # Errors
+    /// The sender may not speak for that identity.
+    pub(crate) fn speaks_for(&self, view: &dyn KvRead, named: &str) -> Result<String, Status> {
+        let Some(id) = token::id_in(named) else {
+            let principal = self.clone().passed_on(named);
+            return principal.check_named().map(|()| principal.identity());
+        };
+        let refused = || Status::permission_denied(format!("only a proxy of its volume may speak for a live {named}"));
+        let Principal::Known(proxy) = self else { return Err(refused()) };
+        match access::may_speak_for(view, proxy, id) {
+            Ok(true) => Ok(named.to_owned()),
+            Ok(false) => Err(refused()),
+            Err(error) => Err(Status::internal(error.to_string())),
         }
     }
 
@@ -189,5 +213,8 @@ mod tests {
         }
         assert_eq!(known("node/1").passed_on("client/a"), known("client/a"));
         assert_eq!(known("node/1").passed_on(""), known("node/1"));
+        for unknown in ["token/0123", "robot/a", "client/a b"] {
+            assert!(known("node/1").passed_on(unknown).check_named().is_err(), "{unknown}");
+        }
     }
 }

@@ -18,7 +18,11 @@ pub struct Signature {
 
 impl Signature {
     pub fn new(principal: &Principal, sealing: Arc<Sealing>) -> Signature {
-        Signature { identity: principal.identity(), sealing }
+        Signature::of(principal.identity(), sealing)
+    }
+
+    pub(crate) fn of(identity: String, sealing: Arc<Sealing>) -> Signature {
+        Signature { identity, sealing }
     }
 
     /// The value that the state stores as the key of a session that this client opens with `key`.
@@ -68,10 +72,12 @@ impl Signature {
 
 /// The same for each retry, and never 0. It is logged, so that all nodes agree, whichever fields they can decode.
 fn fingerprint(mutation: &mut pb::Mutation) -> u64 {
-    // Each retry expires at another moment.
+    // These differ between the retries.
     let expires_ms = std::mem::take(&mut mutation.expires_ms);
+    let lacks_blocks = std::mem::take(&mut mutation.lacks_blocks);
     let checksum = crc_fast::checksum(CrcAlgorithm::Crc64Nvme, &mutation.encode_to_vec());
     mutation.expires_ms = expires_ms;
+    mutation.lacks_blocks = lacks_blocks;
     checksum.max(1)
 }
 

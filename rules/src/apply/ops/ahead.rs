@@ -3,6 +3,7 @@
 
 use crate::apply::context::{Context, Ruling, Stop};
 use crate::apply::sessions::permit::Confinement;
+use crate::apply::tokens::holder::Holder;
 use crate::apply::writeback::ahead::{Ahead, repeat};
 use crate::apply::writeback::owner;
 use crate::store::{keys, read, txn::Txn};
@@ -12,11 +13,12 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::AheadOp) -> Rulin
     let mut ahead = Ahead { owner: owner::check(txn, cx, op.owner)?, rehearses: false };
     let session = read::session(txn, cx.session)?.ok_or(Stop::Failed(FailureCode::SessionLost))?;
     let mut confinement = Confinement::at(cx.level, cx.session, &session);
+    let holder = Holder::of_session(txn, cx.session, &session)?;
     let (mut done, mut later) = (0, false);
     for step in &op.steps {
         let before = ahead;
         txn.begin();
-        match repeat(txn, cx, &mut ahead, confinement.as_mut(), step) {
+        match repeat(txn, cx, &mut ahead, confinement.as_mut(), holder.as_ref(), step) {
             Ok(true) => {
                 txn.keep();
                 done += 1;

@@ -3,9 +3,11 @@
 
 use crate::apply::context::{Context, Ruling};
 use crate::apply::sessions::access;
+use crate::apply::tokens::holder::Holder;
 use crate::store::records::{Access, Session, SessionDetails, SessionRef};
-use crate::store::{StoreError, gap_record, keys, read, txn::Txn};
+use crate::store::{StoreError, gap_record, keys, read, token_record, txn::Txn};
 use holdfast_proto::features::Feature;
+use holdfast_proto::limits::TOKEN_SESSIONS_MAX;
 use holdfast_proto::{FsErrno, pb, replicas, session_key};
 
 /// Session ids are the upper half of slice ids.
@@ -15,6 +17,8 @@ const SESSION_MAX: u64 = u32::MAX as u64;
 const FIRST_SPAN: u64 = 16_384;
 /// After so many gaps the span is a half, after twice as many a third, and so on.
 const HALVING_GAPS: u64 = 8;
+/// The texts with which a token describes its session.
+const TOKEN_TEXT_BYTES_MAX: usize = 8192;
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::OpenSessionOp) -> Ruling<pb::OpenSessionReply> {
     let uuid: [u8; 16] = op.uuid[..].try_into().map_err(|_| FsErrno::Inval)?;
@@ -29,6 +33,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::OpenSessionOp) ->
         }
         return repeated(txn, session, (volume, key), path);
     }
+    let token = Holder::named(txn, &op.identity)?.map(|holder| with_room(txn, holder.0, op)).transpose()?;
     if let Some(node) = op.node.filter(|_| cx.supports(Feature::SessionGaps)) {
         skip_once(txn, cx, node)?;
     }
@@ -56,7 +61,22 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::OpenSessionOp) ->
     txn.put(&keys::session(session), &record);
     txn.put(&keys::session_info(session), &SessionDetails { uuid, info });
     txn.put(&keys::session_uuid(&uuid), &SessionRef(session));
+    if let Some(mut token) = token {
+        token.sessions.push(session);
+        token_record::save(txn, &token)?;
+    }
     Ok(reply(session, &record, path))
+}
+
+/// A token without the sessions that have ended. EBUSY: it may not have another one.
+fn with_room(txn: &Txn<'_>, mut token: pb::Token, op: &pb::OpenSessionOp) -> Ruling<pb::Token> {
+    if op.host.len() + op.mountpoint.len() + op.version.len() > TOKEN_TEXT_BYTES_MAX {
+        return Err(FsErrno::NameTooLong.into());
+    }
+    for session in std::mem::take(&mut token.sessions) {
+        token.sessions.extend(read::session(txn, session)?.map(|_| session));
+    }
+    if token.sessions.len() < TOKEN_SESSIONS_MAX { Ok(token) } else { Err(FsErrno::Busy.into()) }
 }
 
 /// Skips a random range of numbers, once for each run of a node. The node may have started from a copy of a disk, and

@@ -4,12 +4,14 @@
 //! - Nodes and administrators may always do everything. A node has the whole state anyway.
 //! - A client may do what it is granted in the volume. Without such a grant, its grant for all volumes counts.
 //! - A monitor may only read metrics.
+//! - A token opens its directory while it is live, whether or not grants are enforced.
 
 use crate::apply::context::Ruling;
 use crate::apply::tree::home;
-use crate::store::records::{Access, Session};
-use crate::store::{KvRead, StoreError, keys, read};
+use crate::store::records::{Access, Session, Settings};
+use crate::store::{KvRead, StoreError, keys, read, token_record};
 use holdfast_daemon::certificate::{Identity, Role};
+use holdfast_daemon::token;
 use holdfast_proto::op::{Impact, op_impact};
 use holdfast_proto::pb::{mutation::Op, query::Ask};
 use holdfast_proto::{FsErrno, ROOT_INO, limits, pb};
@@ -28,6 +30,10 @@ enum Who {
     /// By name. Empty without TLS, which proves no name.
     Client(String),
     Monitor,
+    /// By id.
+    Token(String),
+    /// An identity that this version does not understand.
+    Nobody,
 }
 
 fn who(identity: &str) -> Who {
@@ -35,7 +41,8 @@ fn who(identity: &str) -> Who {
         Some(Identity { role: Role::Node | Role::Admin, .. }) => Who::Trusted,
         Some(Identity { role: Role::Client, name }) => Who::Client(name),
         Some(Identity { role: Role::Monitor, .. }) => Who::Monitor,
-        None => Who::Client(String::new()),
+        None if identity.is_empty() => Who::Client(String::new()),
+        None => token::id_in(identity).map_or(Who::Nobody, |id| Who::Token(id.to_owned())),
     }
 }
 
@@ -44,7 +51,7 @@ pub fn may_administer(view: &dyn KvRead, identity: &str) -> Result<bool, StoreEr
     match who(identity) {
         Who::Trusted => Ok(true),
         Who::Client(name) => Ok(is_open(view)? || read::grant(view, &name, "")?.is_some_and(|grant| grant.admin)),
-        Who::Monitor => Ok(false),
+        Who::Monitor | Who::Token(_) | Who::Nobody => Ok(false),
     }
 }
 
@@ -63,13 +70,31 @@ pub fn of(view: &dyn KvRead, identity: &str, volume: &str) -> Result<Option<Acce
 
 /// What `identity` may do in a volume once grants are enforced. None: nothing.
 pub fn granted(view: &dyn KvRead, identity: &str, volume: &str) -> Result<Option<Access>, StoreError> {
-    if matches!(who(identity), Who::Trusted) {
-        return Ok(Some(ALL));
+    match who(identity) {
+        Who::Trusted => return Ok(Some(ALL)),
+        Who::Token(id) => return of_token(view, &id, volume),
+        Who::Client(_) | Who::Monitor | Who::Nobody => {}
     }
     let granted = grant_of(view, identity, volume)?;
     let (Some(granted), Some(volume)) = (granted, read::volume_named(view, volume)?) else { return Ok(None) };
     let root = find(view, volume, &granted.path)?.ok();
     Ok(root.map(|root| Access { root, read_only: granted.read_only }))
+}
+
+fn of_token(view: &dyn KvRead, id: &str, volume: &str) -> Result<Option<Access>, StoreError> {
+    let volume = read::volume_named(view, volume)?;
+    let token =
+        token_record::find(view, id)?.filter(|token| token_record::is_live(token) && Some(token.volume) == volume);
+    Ok(token.map(|token| Access { root: token.root, read_only: token.capacity_bytes == 0 }))
+}
+
+/// Whether `proxy` may send requests in the name of a token. An id is no secret, so the proxy must be able to do by
+/// itself all that any token of that volume can.
+#[doc(hidden)]
+pub fn may_speak_for(view: &dyn KvRead, proxy: &Identity, id: &str) -> Result<bool, StoreError> {
+    let Some(token) = token_record::find(view, id)?.filter(token_record::is_live) else { return Ok(false) };
+    let Some(volume) = read::record::<Settings>(view, &keys::settings(token.volume))? else { return Ok(false) };
+    Ok(token::proxy_host(proxy).is_some() && of(view, &proxy.to_string(), &volume.0.name)? == Some(ALL))
 }
 
 /// The grant that counts for a client in a volume.
@@ -214,6 +239,7 @@ pub(super) fn check_op_by(
         }
         // The whole volume.
         Op::PurgeSlices(_) | Op::SetQuota(_) | Op::JoinQuota(_) | Op::Relink(_) => denied(),
+        Op::CreateToken(_) | Op::ChangeToken(_) => denied(),
         // It could name any object of a source.
         Op::Import(_) | Op::SetSource(_) => denied(),
         // No session sends these (holdfast_proto::op).
@@ -222,7 +248,7 @@ pub(super) fn check_op_by(
         Op::Found(_) | Op::AddNode(_) | Op::RemoveNode(_) | Op::JoinNode(_) | Op::AdmitNode(_) => denied(),
         Op::RaiseLevel(_) | Op::Seize(_) | Op::Sweep(_) | Op::CountQuotas(_) | Op::CountTotals(_) => denied(),
         Op::GrantAccess(_) | Op::RevokeAccess(_) | Op::EnforceAccess(_) | Op::NoteBackup(_) => denied(),
-        Op::RevokeKey(_) | Op::ChangeMachine(_) => denied(),
+        Op::RevokeKey(_) | Op::ChangeMachine(_) | Op::TendTokens(_) => denied(),
     }
 }
 
@@ -258,7 +284,7 @@ pub fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) -> Ruli
         Ask::Source(_) | Ask::Occupants(_) => return denied(),
         // These show the whole volume, or the cluster.
         Ask::DeletedSlices(_) | Ask::Quotas(_) | Ask::Inline(_) | Ask::ScanSlices(_) => return denied(),
-        Ask::Volume(_) | Ask::ListVolumes(_) => return denied(),
+        Ask::Volume(_) | Ask::ListVolumes(_) | Ask::Tokens(_) | Ask::Proxy(_) => return denied(),
     };
     check_reaches(&[ino, parent_shown(view, session.1, ask)?], |ino| reaches(view, session, ino))
 }

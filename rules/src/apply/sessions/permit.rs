@@ -72,7 +72,7 @@ impl<'a> Permit<'a> {
 }
 
 /// The ids of the slices with objects that an operation adds to the volume.
-fn new_slices(op: &Op) -> impl Iterator<Item = u64> {
+pub(in crate::apply) fn new_slices(op: &Op) -> impl Iterator<Item = u64> {
     let pieces = match op {
         Op::CommitWrite(op) => op.slices.as_slice(),
         Op::Pack(op) => op.slice.as_slice(),

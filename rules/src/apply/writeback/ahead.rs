@@ -12,6 +12,8 @@ use crate::apply::dispatch;
 use crate::apply::outcome::{Effects, Verdict};
 use crate::apply::rules::Rules;
 use crate::apply::sessions::permit::{Confinement, Permit};
+use crate::apply::tokens::holder::Holder;
+use crate::apply::tokens::meter;
 use crate::apply::tree::trash;
 use crate::store::owner_record::Owner;
 use crate::store::records::Stamp;
@@ -72,6 +74,7 @@ pub(in crate::apply) fn repeat(
     cx: &mut Context<'_>,
     ahead: &mut Ahead,
     confinement: Option<&mut Confinement>,
+    holder: Option<&Holder>,
     done: &pb::Step,
 ) -> Ruling<bool> {
     let (mutation, time) = (done.mutation.as_ref(), done.time.unwrap_or_default());
@@ -80,6 +83,9 @@ pub(in crate::apply) fn repeat(
         return Ok(false);
     }
     let permit = Permit::of_step(txn, confinement, op)?;
+    if let Some((holder, mutation)) = holder.zip(mutation) {
+        holder.check(txn, mutation)?;
+    }
     let nobody = pb::Creds::default();
     let creds = mutation.and_then(|mutation| mutation.creds.as_ref()).unwrap_or(&nobody);
     let mut work = Work::of(REPEATED_PIECES, REPEATED_PIECES);
@@ -89,6 +95,9 @@ pub(in crate::apply) fn repeat(
     let effects = inner.effects;
     if result_of(op, &reply) != done.result || !owns_all(txn, cx.volume, ahead.owner.id, &effects)? {
         return Ok(false);
+    }
+    if let Some(holder) = holder {
+        meter::charge(txn, holder, op)?;
     }
     for dir in effects.dirs {
         cx.changed_dir(dir);

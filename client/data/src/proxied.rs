@@ -1,0 +1,45 @@
+//! What a proxy and the client of a token need of the data path (docs/internals/tokens.md).
+
+use super::Data;
+use super::compact::schedule::Change;
+use bytes::Bytes;
+use holdfast_blocks::read::Manner;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::pb;
+use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+
+impl<M: MetaApi> Data<M> {
+    /// The verified bytes that these pieces of a file show in a range.
+    ///
+    /// # Errors
+    /// `Damaged`: a block is gone. Others: the store or the cluster has failed.
+    #[doc(hidden)]
+    pub async fn read_pieces(
+        &self,
+        ino: u64,
+        pieces: Vec<pb::Piece>,
+        range: Range<u64>,
+    ) -> Result<Vec<Bytes>, ClientError> {
+        self.reach_sources(ino, &pieces).await?;
+        self.gather(self.plan_of(range, pieces)?, Manner::Sparing).await
+    }
+
+    /// Counts the commit of a client that cannot compact, and compacts the file after many.
+    #[doc(hidden)]
+    pub fn compact_for_other(&self, ino: u64, slices: u32) {
+        self.start_flusher();
+        // The size of the file is unknown, and so are the bytes that the commit has hidden.
+        let change = Change { slices, hidden_bytes: 0, size_before: u64::MAX };
+        let effort = self.schedule.lock().changed(ino, change, None, Instant::now());
+        self.compact_in_background(ino, effort);
+    }
+
+    /// While this is on, writes fail with EROFS. Data that was written before can still be saved.
+    #[doc(hidden)]
+    pub fn refuse_writes(&self, refuses: bool) {
+        self.refuses_writes.store(refuses, Relaxed);
+    }
+}

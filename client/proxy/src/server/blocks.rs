@@ -1,0 +1,280 @@
+//! Reads and puts blocks for a token. It reads only bytes that a file of its directory shows, and the blocks of its own
+//! live sessions. It puts only those blocks, and never replaces an object.
+
+use super::holder::{ANSWER_LASTS, Holder};
+use super::{Proxy, count_refusal, unavailable};
+use crate::PART_BYTES;
+use bytes::Bytes;
+use futures::SinkExt;
+use futures::channel::mpsc;
+use holdfast_blocks::buffer::AlignedBuf;
+use holdfast_blocks::codec::sums;
+use holdfast_blocks::keys::BlockName;
+use holdfast_blocks::object::ObjectError;
+use holdfast_blocks::{BlockError, Flaw};
+use holdfast_common::error::ClientError;
+use holdfast_common::lru::Lru;
+use holdfast_common::metrics::PROXY_BYTES;
+use holdfast_daemon::task;
+use holdfast_meta::MetaApi;
+use holdfast_proto::limits::CHUNK_BYTES;
+use holdfast_proto::mask::Placement;
+use holdfast_proto::pb::proxy_blocks_server::ProxyBlocks;
+use holdfast_proto::pb::{self, Admission};
+use holdfast_proto::slice_id;
+use parking_lot::Mutex;
+use prost::Message;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::SemaphorePermit;
+use tonic::{Request, Response, Status, Streaming};
+
+/// For each part of a block. A client that stalls must not keep the proxy's memory.
+const PART_TIMEOUT: Duration = Duration::from_secs(30);
+/// A smaller block counts as so much, which also bounds the number of objects and of requests.
+const BLOCK_BYTES_CHARGED_MIN: u32 = 16 << 10;
+/// The answer about a file may go on for so many bytes, if that adds few pieces.
+const AHEAD_BYTES: u64 = 16 * CHUNK_BYTES as u64;
+const SHOWN_BYTES_MAX: usize = 32 << 20;
+
+type Parts = mpsc::Sender<Result<pb::BlockPart, Status>>;
+
+/// A token, its session, and an inode.
+type OpenFile = (String, u64, u64);
+
+/// The cluster's last answer about each file, and when it was asked.
+pub struct Shown(Mutex<Lru<OpenFile, (Instant, Vec<pb::Piece>)>>);
+
+impl Shown {
+    pub fn new() -> Shown {
+        Shown(Mutex::new(Lru::new(SHOWN_BYTES_MAX)))
+    }
+
+    /// The pieces that show a placement in a range of its file. None: the session may not read that.
+    async fn pieces(
+        &self,
+        holder: &Holder,
+        session: u64,
+        placement: Placement,
+        range: &Range<u64>,
+    ) -> Result<Option<Vec<pb::Piece>>, Status> {
+        let key = (holder.id.clone(), session, placement.ino);
+        if let Some((asked, pieces)) = self.0.lock().get(&key)
+            && asked.elapsed() < ANSWER_LASTS
+            && let Some(found) = placement.shown_by(pieces, range)
+        {
+            return Ok(Some(found));
+        }
+        let asked = Instant::now();
+        let ahead = range.end.saturating_add(AHEAD_BYTES);
+        let ino = placement.ino;
+        let query = pb::ProxyQuery { session, ino, from: range.start, to: range.end, ahead, ..Default::default() };
+        let Some(reply) = holder.ask(query).await? else { return Ok(None) };
+        let found = placement.shown_by(&reply.pieces, range);
+        let weight = reply.encoded_len() + size_of_val(&reply.pieces[..]);
+        self.0.lock().insert_weighed(key, (asked, reply.pieces), weight);
+        Ok(found)
+    }
+}
+
+/// Waits until the token and the proxy have memory for a block.
+async fn room<'a>(proxy: &'a Proxy, holder: &'a Holder, len: u32) -> [Option<SemaphorePermit<'a>>; 2] {
+    let len = len.max(BLOCK_BYTES_CHARGED_MIN);
+    [holder.transfers.acquire_many(len).await.ok(), proxy.transfers.acquire_many(len).await.ok()]
+}
+
+/// The bytes of a block in the bucket. None: it is missing or damaged.
+async fn stored(proxy: &Proxy, name: BlockName) -> Result<Option<Bytes>, Status> {
+    match proxy.bucket.get(name).await {
+        Ok(object) => Ok(Flaw::check(name, None, &object).ok()),
+        Err(BlockError::Flawed(..)) => Ok(None),
+        Err(BlockError::Store(error)) => Err(unavailable("read a block back", &error)),
+    }
+}
+
+/// The checksum of a block of the token's own session. None: the bucket lacks it.
+pub async fn checksum(proxy: &Proxy, holder: &Holder, name: BlockName) -> Result<Option<u32>, Status> {
+    if let Some(known) = proxy.checksums.lock().get(&name) {
+        return Ok(Some(*known));
+    }
+    let _room = room(proxy, holder, name.len).await;
+    let found = stored(proxy, name).await?.map(|block| sums::crc32c(&block));
+    Ok(found.inspect(|crc32c| proxy.checksums.lock().insert(name, *crc32c)))
+}
+
+/// Succeeds once the store has refused a conditional put of an object that exists. Some ignore the condition.
+pub async fn check_store(proxy: Arc<Proxy>) -> Result<(), Admission> {
+    // No slice has the counter 0. So the block is garbage, which `gc` finds if these keys may not delete.
+    let name = BlockName { slice_id: slice_id::new(proxy.meta.session(), 0), index: 0, len: 1 };
+    let put = || proxy.bucket.put_new(name, Bytes::from_static(&[0]).into());
+    let check = || async {
+        let replaces = async { Ok::<_, ObjectError>(put().await? && put().await?) }.await;
+        if replaces.is_ok() {
+            let _ = proxy.bucket.delete(name).await;
+        }
+        let (admission, why) = match replaces {
+            Ok(false) => return Ok(()),
+            Ok(true) => (Admission::OnlyReaders, "it ignores the condition".to_owned()),
+            Err(error @ ObjectError::Refused(_)) if !error.is_full() => (Admission::OnlyReaders, error.to_string()),
+            Err(error) => (Admission::Unavailable, error.to_string()),
+        };
+        tracing::warn!(why, "tokens that write are refused, because a conditional PUT to the object store fails");
+        Err(admission)
+    };
+    proxy.takes_writers.get_or_try_init(check).await.copied()
+}
+
+#[derive(Clone)]
+pub struct Blocks {
+    pub proxy: Arc<Proxy>,
+    pub holder: Arc<Holder>,
+}
+
+/// The same answer for all causes, so that it tells nothing about what the token may not see.
+fn not_shown() -> Status {
+    count_refusal("read");
+    Status::not_found("the token's directory has no file that shows these bytes")
+}
+
+fn refuse_put(status: Status) -> Status {
+    count_refusal("put");
+    status
+}
+
+async fn next_part(parts: &mut Streaming<pb::BlockPart>) -> Result<Option<pb::BlockPart>, Status> {
+    let part = tokio::time::timeout(PART_TIMEOUT, parts.message()).await;
+    part.map_err(|_| Status::deadline_exceeded("the block comes too slowly"))?
+}
+
+impl Blocks {
+    async fn is_own(&self, name: BlockName) -> Result<bool, Status> {
+        let block_bytes = self.proxy.block_bytes;
+        let is_possible = (1..=block_bytes).contains(&name.len) && name.index < CHUNK_BYTES / block_bytes;
+        Ok(is_possible && self.holder.has_session(slice_id::session(name.slice_id)).await?)
+    }
+
+    async fn read_shown(&self, session: u64, placement: Placement, range: Range<u64>) -> Result<Vec<Bytes>, Status> {
+        let range = placement.in_file(&range).ok_or_else(not_shown)?;
+        let pieces = self.proxy.shown.pieces(&self.holder, session, placement, &range).await?.ok_or_else(not_shown)?;
+        match self.proxy.data.read_pieces(placement.ino, pieces, range).await {
+            Ok(bytes) => Ok(bytes),
+            // The file may have changed since. The client asks for its pieces again.
+            Err(error @ ClientError::Damaged(_)) => {
+                tracing::warn!(token = self.holder.id, ino = placement.ino, %error, "a block is damaged or gone");
+                Err(not_shown())
+            }
+            Err(error) => Err(unavailable("read a block", &error)),
+        }
+    }
+
+    /// The client has the checksum of such a block, and verifies it.
+    async fn read_own(&self, name: BlockName, range: Range<u64>) -> Result<Vec<Bytes>, Status> {
+        if range.start >= name.len.into() || !self.is_own(name).await? {
+            return Err(not_shown());
+        }
+        match self.proxy.bucket.get_range(name, range).await {
+            Ok(bytes) => Ok(vec![bytes]),
+            Err(BlockError::Flawed(..)) => Err(not_shown()),
+            Err(BlockError::Store(error)) => Err(unavailable("read a block", &error)),
+        }
+    }
+
+    async fn send(&self, request: pb::ReadBlockRequest, parts: &mut Parts) -> Result<(), Status> {
+        let pb::ReadBlockRequest { session, key, from, to } = request;
+        let len = u32::try_from(to.saturating_sub(from)).unwrap_or(0);
+        if !(1..=self.proxy.block_bytes).contains(&len) {
+            return Err(Status::invalid_argument("a read has at least a byte, and at most a block"));
+        }
+        // A whole block may be fetched for a part of it.
+        let _room = room(&self.proxy, &self.holder, len.max(self.proxy.block_bytes / 4)).await;
+        let runs = match (Placement::parse(&key), BlockName::parse(&key)) {
+            (Some(placement), _) => self.read_shown(session, placement, from..to).await?,
+            (None, Some(name)) => self.read_own(name, from..to).await?,
+            (None, None) => return Err(not_shown()),
+        };
+        for mut run in runs {
+            metrics::counter!(PROXY_BYTES, "op" => "read").increment(run.len() as u64);
+            while !run.is_empty() {
+                let part = pb::BlockPart { key: String::new(), data: run.split_to(run.len().min(PART_BYTES)) };
+                let sent = tokio::time::timeout(PART_TIMEOUT, parts.feed(Ok(part))).await;
+                sent.ok()
+                    .and_then(Result::ok)
+                    .ok_or_else(|| Status::deadline_exceeded("the block is taken too slowly"))?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn store(&self, name: BlockName, block: Bytes) -> Result<(), Status> {
+        let charged = name.len.max(BLOCK_BYTES_CHARGED_MIN).into();
+        if !self.holder.spend_upload(charged) {
+            let why = "the token has uploaded ten times its capacity: `holdfast token extend --capacity` allows more";
+            return Err(refuse_put(Status::resource_exhausted(why)));
+        }
+        let (body, crc32c) = sums::seal(block.clone());
+        match self.proxy.bucket.put_new(name, body).await {
+            Ok(true) => {}
+            Ok(false) => match stored(&self.proxy, name).await? {
+                Some(old) if old == block => {}
+                Some(_) => return Err(refuse_put(Status::already_exists("the block exists, with other bytes"))),
+                None => return Err(Status::unavailable("another put of this block is under way")),
+            },
+            Err(error) if error.is_full() => {
+                self.holder.refund_upload(charged);
+                return Err(Status::resource_exhausted("the object store has no room"));
+            }
+            Err(error) => return Err(unavailable("store a block", &error)),
+        }
+        self.proxy.checksums.lock().insert(name, crc32c);
+        metrics::counter!(PROXY_BYTES, "op" => "put").increment(name.len.into());
+        Ok(())
+    }
+}
+
+#[tonic::async_trait]
+impl ProxyBlocks for Blocks {
+    type ReadStream = mpsc::Receiver<Result<pb::BlockPart, Status>>;
+
+    async fn read(&self, request: Request<pb::ReadBlockRequest>) -> Result<Response<Self::ReadStream>, Status> {
+        // A call that its client resets leaves a task behind, so HTTP/2 does not limit their number.
+        let place = self.holder.reads.clone().acquire_owned().await;
+        let blocks = self.clone();
+        let (mut parts, outbound) = mpsc::channel(0);
+        task::spawn(async move {
+            let _place = place;
+            let sent = blocks.holder.cut_off.run_until_cancelled(blocks.send(request.into_inner(), &mut parts)).await;
+            if let Err(status) = sent.unwrap_or_else(|| Err(Status::unavailable("the token is cut off"))) {
+                // A new sender has room for one message. The client may be gone.
+                let _ = parts.clone().try_send(Err(status));
+            }
+        });
+        Ok(Response::new(outbound))
+    }
+
+    async fn put(&self, request: Request<Streaming<pb::BlockPart>>) -> Result<Response<pb::PutBlockReply>, Status> {
+        let mut parts = request.into_inner();
+        let first = next_part(&mut parts).await?.unwrap_or_default();
+        let name = match BlockName::parse(&first.key) {
+            Some(name) if self.holder.writes() && self.is_own(name).await? => name,
+            _ => {
+                return Err(refuse_put(Status::permission_denied("a token puts only the blocks of its live sessions")));
+            }
+        };
+        let _room = room(&self.proxy, &self.holder, name.len).await;
+        let len = name.len as usize;
+        let mut block = AlignedBuf::with_capacity(len);
+        let mut next = Some(first);
+        // Each part but the last must be full, so that a trickle cannot keep the memory.
+        while let Some(part) =
+            next.take_if(|part| part.data.len() == PART_BYTES.min(len - block.len()) && block.len() < len)
+        {
+            block.extend(&part.data, len);
+            next = next_part(&mut parts).await?;
+        }
+        if next.is_some() || block.len() != len {
+            return Err(refuse_put(Status::invalid_argument("the parts do not add up to the length in the key")));
+        }
+        self.store(name, block.freeze()).await.map(|()| Response::new(pb::PutBlockReply {}))
+    }
+}

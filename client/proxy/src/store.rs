@@ -1,0 +1,160 @@
+//! ProxyStore: reads and puts blocks through the proxies of a token. It prefers the proxy that has the client's stream,
+//! because that one then forwards commits without reading their blocks back. The caller repeats failed requests.
+
+use crate::PART_BYTES;
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::stream;
+use holdfast_blocks::buffer::AlignedBuf;
+use holdfast_blocks::keys::block_len;
+use holdfast_blocks::object::{Body, ObjectError, ObjectStore, Progress, pieces_of};
+use holdfast_meta::transport::channel::describe;
+use holdfast_meta::transport::proxy::{self, DialError};
+use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_proto::pb::{self, proxy_blocks_client::ProxyBlocksClient};
+use parking_lot::Mutex;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+#[derive(Debug)]
+struct Connection {
+    addr: String,
+    /// The proxy of the stream when this connection was made.
+    preferred: Option<String>,
+    client: ProxyBlocksClient<Channel>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    connection: Option<Arc<Connection>>,
+    /// The proxy that has failed last.
+    failed: Option<String>,
+}
+
+#[derive(Debug)]
+pub struct ProxyStore {
+    meta: Weak<MetaClient>,
+    state: Mutex<State>,
+    /// One request connects, and the others wait for it.
+    dialing: tokio::sync::Mutex<()>,
+}
+
+fn unsupported<T>(what: &str) -> Result<T, ObjectError> {
+    Err(ObjectError::Refused(format!("a token cannot {what}")))
+}
+
+impl ProxyStore {
+    pub fn new(meta: &Arc<MetaClient>) -> ProxyStore {
+        ProxyStore { meta: Arc::downgrade(meta), state: Mutex::default(), dialing: tokio::sync::Mutex::default() }
+    }
+
+    fn meta(&self) -> Result<Arc<MetaClient>, ObjectError> {
+        self.meta.upgrade().ok_or_else(|| ObjectError::Refused("the volume is closed".to_owned()))
+    }
+
+    async fn connection(&self) -> Result<Arc<Connection>, ObjectError> {
+        let meta = self.meta()?;
+        let Some((token, proxies)) = meta.token() else { return unsupported("be missing") };
+        let _turn = self.dialing.lock().await;
+        let preferred = meta.leader().borrow().clone();
+        let addr = {
+            let state = self.state.lock();
+            let is_current = |old: &&Arc<Connection>| preferred.is_none() || old.preferred == preferred;
+            if let Some(connection) = state.connection.as_ref().filter(is_current) {
+                return Ok(connection.clone());
+            }
+            choose(proxies, preferred.as_ref(), state.failed.as_ref())
+        };
+        match proxy::connect(&addr, token).await {
+            Ok(channel) => {
+                let connection = Arc::new(Connection { addr, preferred, client: ProxyBlocksClient::new(channel) });
+                *self.state.lock() = State { connection: Some(connection.clone()), failed: None };
+                Ok(connection)
+            }
+            Err(DialError::Refused(refusal)) if refusal.is_final() => Err(ObjectError::Refused(refusal.to_string())),
+            Err(error) => {
+                let why = format!("proxy {addr} {error}");
+                self.state.lock().failed = Some(addr);
+                Err(ObjectError::Unavailable(why))
+            }
+        }
+    }
+
+    /// After a failure of the proxy or of its connection, the next request goes to another one.
+    fn error(&self, connection: &Arc<Connection>, key: &str, status: &Status) -> ObjectError {
+        let why = format!("proxy {}: {}", connection.addr, describe(status));
+        // With a source, the error is not the proxy's answer, but that of the transport.
+        match Some(status.code()).filter(|_| std::error::Error::source(status).is_none()) {
+            Some(Code::NotFound) => ObjectError::NotFound(key.to_owned()),
+            Some(Code::ResourceExhausted) => ObjectError::full(&why),
+            Some(Code::AlreadyExists | Code::InvalidArgument | Code::PermissionDenied) => ObjectError::Refused(why),
+            _ => {
+                let mut state = self.state.lock();
+                if state.connection.take_if(|current| Arc::ptr_eq(current, connection)).is_some() {
+                    state.failed = Some(connection.addr.clone());
+                }
+                ObjectError::Unavailable(why)
+            }
+        }
+    }
+}
+
+/// The preferred proxy, or after a failure the one that follows the failed one.
+fn choose(proxies: &[String], preferred: Option<&String>, failed: Option<&String>) -> String {
+    let next = proxies.iter().position(|addr| Some(addr) == failed).map(|at| &proxies[(at + 1) % proxies.len()]);
+    next.or(preferred).or(proxies.first()).cloned().unwrap_or_default()
+}
+
+async fn receive(connection: &Connection, request: pb::ReadBlockRequest) -> Result<Bytes, Status> {
+    let len = request.to.saturating_sub(request.from) as usize;
+    let progress = Progress::current();
+    let mut parts = connection.client.clone().read(request).await?.into_inner();
+    let mut bytes = AlignedBuf::with_capacity(len);
+    while let Some(part) = parts.message().await? {
+        if bytes.len() + part.data.len() > len {
+            return Err(Status::internal("it sends more bytes than were asked for"));
+        }
+        progress.received(part.data.len());
+        bytes.extend(&part.data, len);
+    }
+    Ok(bytes.freeze())
+}
+
+#[async_trait]
+impl ObjectStore for ProxyStore {
+    /// The proxy computes the checksums behind the block itself.
+    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
+        let connection = self.connection().await?;
+        let mut name = key.to_owned();
+        let part = move |data| pb::BlockPart { key: std::mem::take(&mut name), data };
+        let parts = stream::iter(pieces_of(vec![body.bytes], PART_BYTES).map(part));
+        let put = connection.client.clone().put(parts).await;
+        put.map(drop).map_err(|status| self.error(&connection, key, &status))
+    }
+
+    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
+        self.get_range(key, 0..block_len(key)).await
+    }
+
+    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        let connection = self.connection().await?;
+        let session = self.meta()?.session();
+        let request = pb::ReadBlockRequest { session, key: key.to_owned(), from: range.start, to: range.end };
+        receive(&connection, request).await.map_err(|status| self.error(&connection, key, &status))
+    }
+
+    async fn head(&self, _key: &str) -> Result<u64, ObjectError> {
+        unsupported("ask for the size of an object")
+    }
+
+    /// A block that no commit names is garbage, and left to `gc`.
+    async fn delete(&self, _key: &str) -> Result<(), ObjectError> {
+        Ok(())
+    }
+
+    async fn list(&self, _prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
+        unsupported("list objects")
+    }
+}

@@ -1,0 +1,156 @@
+//! `holdfast proxy`: serves a volume to the holders of its tokens.
+
+use super::flags::cache::RateFlags;
+use super::flags::size;
+use super::stop::Stop;
+use super::{ClusterFlags, cache};
+use holdfast_common::error::ClientError;
+use holdfast_common::{memory, metrics};
+use holdfast_daemon::token::{PORT_DEFAULT, proxy_host, proxy_label};
+use holdfast_daemon::{core_dump, listen, resources, task};
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::{MetaApi, renewal};
+use holdfast_mount::metrics_port;
+use holdfast_proto::features::Feature;
+use holdfast_proto::{ROOT_INO, limits};
+use holdfast_proxy::server::{self, Proxy};
+use holdfast_volume::layers::{Layers, Purpose, Setup};
+use holdfast_volume::{Error, Volume};
+use std::net::Ipv6Addr;
+use std::process::ExitCode;
+use std::time::Duration;
+
+const EXAMPLES: &str = "\
+A proxy is the only machine that the holder of a token must reach. Any proxy serves any token of its volume, so run two.
+`holdfast invite --proxy` and `holdfast init --proxy` set one up. By hand, it needs a certificate from `holdfast cert
+proxy`, and with enforced grants the right to write to the whole volume.
+
+Example:
+  holdfast proxy data --tls-cert proxy@edge.example.net.pem --tls-key proxy@edge.example.net.key
+
+Exit codes: 0 ended by a signal; 1 failed, or the volume or its cluster was replaced; 2 wrong usage.";
+const CACHE_BYTES: usize = 256 << 20;
+const CLOSE_WITHIN: Duration = Duration::from_secs(5);
+const WATCH_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    #[command(flatten)]
+    cluster: ClusterFlags,
+    /// Where to listen
+    #[arg(long, value_name = "ADDRESS", env = "HOLDFAST_PROXY_LISTEN", default_value_t = format!("[::]:{PORT_DEFAULT}"))]
+    listen: String,
+    /// The address that new tokens get [default: the host in the certificate, with the port of --listen]
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    advertise: Option<String>,
+    /// Memory for blocks that were read [default: 256MiB]
+    #[arg(long, value_name = "SIZE", value_parser = size::parse)]
+    cache_size: Option<u64>,
+    #[command(flatten)]
+    rates: RateFlags,
+    /// Serve /metrics for Prometheus on this address of the loopback interface
+    #[arg(long, value_name = "ADDRESS")]
+    metrics: Option<String>,
+}
+
+fn with_port(host: &str, port: u16) -> String {
+    if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// Parses the host of a proxy.
+pub fn host(text: &str) -> Result<String, String> {
+    let is_host =
+        format!("holdfast://{}", with_port(text, PORT_DEFAULT)).parse::<holdfast_meta::url::MetaUrl>().is_ok();
+    match is_host && limits::group_address_ok(&with_port(text, PORT_DEFAULT)) {
+        true => Ok(text.to_owned()),
+        false => Err("write a host name or an address, without a port".to_owned()),
+    }
+}
+
+/// Parses the address of a proxy.
+pub fn address(text: &str) -> Result<String, String> {
+    match host(text) {
+        Ok(host) => Ok(with_port(&host, PORT_DEFAULT)),
+        Err(_) if limits::group_address_ok(text) => Ok(text.to_owned()),
+        Err(_) => Err("write HOST or HOST:PORT".to_owned()),
+    }
+}
+
+/// # Errors
+/// One line that names what to do.
+pub fn run(args: Args) -> Result<ExitCode, ClientError> {
+    resources::allow_all_descriptors();
+    if let Err(error) = core_dump::forbid() {
+        tracing::warn!(%error, "cannot turn off core dumps, which would contain secrets and file data");
+    }
+    let runtime = tokio::runtime::Runtime::new();
+    let runtime = runtime.map_err(|error| ClientError::Failed(format!("cannot start threads: {error}")))?;
+    let served = runtime.block_on(serve(args));
+    runtime.shutdown_background();
+    served.map(|()| ExitCode::SUCCESS)
+}
+
+fn own_host(config: &MetaConfig) -> Result<String, ClientError> {
+    let owner = config.tls.as_ref().and_then(renewal::owner);
+    let host = owner.as_ref().and_then(proxy_host).map(str::to_owned);
+    host.ok_or_else(|| {
+        ClientError::Usage("a proxy needs a certificate from `holdfast cert proxy` or `invite --proxy`".to_owned())
+    })
+}
+
+fn check(layers: &Layers) -> Result<(), ClientError> {
+    let why = if !Feature::Tokens.is_at(layers.meta.level()) {
+        "tokens need feature level 7: upgrade all nodes, and see `holdfast cluster status`"
+    } else if layers.session.root != ROOT_INO || layers.session.read_only {
+        "a proxy must be allowed to write to the whole volume: change its grant with `holdfast access grant`"
+    } else {
+        return Ok(());
+    };
+    Err(ClientError::Failed(why.to_owned()))
+}
+
+async fn dead_end(layers: &Layers) -> ClientError {
+    loop {
+        tokio::time::sleep(WATCH_EVERY).await;
+        if let Some(why) = layers.meta.dead_end() {
+            return why;
+        }
+    }
+}
+
+async fn serve(args: Args) -> Result<(), ClientError> {
+    let mut stop = Stop::listen()?;
+    let (url, config) = args.cluster.load()?;
+    let host = own_host(&config)?;
+    let (listener, local) = cache::listen(&listen::usable(&args.listen), true).await?;
+    let address = args.advertise.unwrap_or_else(|| with_port(&host, local.port()));
+    // It gets no key, and takes the background jobs, which tokens cannot.
+    let mut setup = Setup::new(config, url.volume()?, &proxy_label(&address), Purpose::Files);
+    setup.data.cache_bytes_max = args.cache_size.unwrap_or(memory::fitted(CACHE_BYTES) as u64);
+    args.rates.apply(&mut setup);
+    if let Some(address) = &args.metrics {
+        metrics::install(&setup.volume, &setup.label)?;
+        task::spawn(metrics_port::serve(metrics_port::listen(address).await?));
+    }
+    let volume = Volume::open(setup.into()).await.map_err(|error| match error {
+        Error::Key(_) => ClientError::Failed("tokens cannot open an encrypted volume".to_owned()),
+        other => other.into(),
+    })?;
+    let layers = volume.layers();
+    let served = async {
+        check(layers)?;
+        let bucket = layers.stores.blocks.bucket.clone();
+        let proxy = Proxy::new(layers.meta.clone(), layers.vfs.data.clone(), bucket, layers.settings.block_size);
+        tracing::info!(address, "serving");
+        tokio::select! {
+            Err(error) = server::serve(proxy, listener) => Err(ClientError::Failed(format!("cannot serve: {error}"))),
+            why = dead_end(layers) => Err(why),
+            _ = stop.told() => Ok(()),
+        }
+    };
+    let served = served.await;
+    // A proxy has nothing that must be saved, and a session ends by its timeout.
+    let _ = tokio::time::timeout(CLOSE_WITHIN, volume.close()).await;
+    served
+}

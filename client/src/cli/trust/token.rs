@@ -1,0 +1,278 @@
+//! `holdfast token`: creates, lists, extends and revokes tokens. Only `create` prints a secret.
+
+use crate::cli::flags::split;
+use crate::cli::mounted::summary;
+use crate::cli::names::for_people;
+use crate::cli::owner::{self, Owner};
+use crate::cli::terminal::{Terminal, print_secret};
+use crate::cli::tls::TlsFlags;
+use crate::cli::{ClusterFlags, block_on, print_line, proxy, size};
+use holdfast_admin::Operator;
+use holdfast_admin::tokens::{self, Request};
+use holdfast_admin::tree::Tree;
+use holdfast_common::error::ClientError;
+use holdfast_daemon::token::is_id;
+use holdfast_daemon::units;
+use holdfast_fuse::table;
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::token::Token;
+use holdfast_proto::date::rfc3339;
+use holdfast_proto::limits::TOKEN_METADATA_BYTES_DEFAULT;
+use holdfast_proto::pb::{self, TokenEnd};
+use serde_json::json;
+use std::collections::HashMap;
+use std::fs::File;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::ExitCode;
+
+const EXAMPLES: &str = "\
+A token is a secret that opens one directory through a proxy (`holdfast invite --proxy`), until it expires. Its holder
+gets no key of the cluster or of the bucket. Without --capacity it only reads.
+
+Examples:
+  holdfast token create /mnt/data/jobs/17 --for 2h --capacity 10GiB >token
+  holdfast mount --token-file token /work -d        # on the other machine
+  holdfast token extend token --for 1h
+  holdfast token list data
+  holdfast token revoke data 5f0c8e1d2b7a49c3a1e6d4f08b92c7aa
+
+Exit codes: 0 done, 1 failed, 2 wrong usage.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Args {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum What {
+    /// Print a new token for a directory
+    #[command(override_usage = "holdfast token create [OPTIONS] --for <TIME> [META] <DIR>")]
+    Create(Create),
+    /// Show the tokens of a volume, one a line, also those that have ended in the last day
+    #[command(visible_alias = "ls")]
+    List {
+        #[command(flatten)]
+        cluster: ClusterFlags,
+        /// Print a JSON object for each
+        #[arg(long)]
+        json: bool,
+    },
+    /// Change when a token expires, or its limits
+    #[command(override_usage = "holdfast token extend [OPTIONS] [META] <FILE|ID>")]
+    Extend(Extend),
+    /// End a token within ten seconds. Data that its holder has not saved is lost
+    #[command(override_usage = "holdfast token revoke [OPTIONS] [META] <FILE|ID>")]
+    Revoke(Which),
+}
+
+#[derive(Debug, clap::Args)]
+struct Create {
+    /// A directory on a mount; or META, and a directory from the root of that volume
+    #[arg(value_name = "META> <DIR", num_args = 1..=2, required = true)]
+    words: Vec<String>,
+    /// Time until the token expires, e.g. 2h
+    #[arg(long = "for", value_name = "TIME", value_parser = lifetime)]
+    lifetime_s: u32,
+    /// Allow writes, and set the directory's quota to this size
+    #[arg(long, value_name = "SIZE", value_parser = limit)]
+    capacity: Option<u64>,
+    /// Revoke the token when it has added so much metadata; a file takes about 400 bytes [default: 256MiB]
+    #[arg(long, value_name = "SIZE", value_parser = limit)]
+    metadata: Option<u64>,
+    /// As whom the holder acts [default: the owner of the directory]
+    #[arg(long, value_name = "USER[:GROUP]", value_parser = owner::parse)]
+    user: Option<Owner>,
+    /// Where the holder reaches a proxy; may be repeated [default: the proxies that serve the volume now]
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = proxy::address)]
+    proxy: Vec<String>,
+    #[command(flatten)]
+    tls: TlsFlags,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group(clap::ArgGroup::new("change").required(true).multiple(true)))]
+struct Extend {
+    #[command(flatten)]
+    which: Which,
+    /// Time from now until the token expires
+    #[arg(long = "for", value_name = "TIME", value_parser = lifetime, group = "change")]
+    lifetime_s: Option<u32>,
+    /// New capacity of a token that writes, and new quota of its directory
+    #[arg(long, value_name = "SIZE", value_parser = limit, group = "change")]
+    capacity: Option<u64>,
+    /// New limit of the metadata that it adds
+    #[arg(long, value_name = "SIZE", value_parser = limit, group = "change")]
+    metadata: Option<u64>,
+}
+
+#[derive(Debug, clap::Args)]
+struct Which {
+    /// META [default: the token's volume, or $HOLDFAST_META], and the token's file or its id
+    #[arg(value_name = "META> <FILE|ID", num_args = 1..=2, required = true)]
+    words: Vec<String>,
+    #[command(flatten)]
+    tls: TlsFlags,
+}
+
+fn lifetime(text: &str) -> Result<u32, String> {
+    let seconds = u32::try_from(units::whole_seconds(text)?).ok().filter(|seconds| *seconds > 0);
+    seconds.ok_or_else(|| "write a time between a second and a century".to_owned())
+}
+
+fn limit(text: &str) -> Result<u64, String> {
+    Some(size::parse_capacity(text)?).filter(|bytes| *bytes > 0).ok_or_else(|| "a token always has a limit".to_owned())
+}
+
+/// # Errors
+/// One line that names what to do.
+pub fn run(args: Args) -> Result<ExitCode, ClientError> {
+    match args.what {
+        What::Create(args) => create(args)?,
+        What::List { cluster, json } => with_tree(&cluster, async |tree, config| list(tree, config, json).await)?,
+        What::Extend(Extend { which, lifetime_s, capacity, metadata }) => {
+            let (capacity_bytes, metadata_bytes_max) = (capacity, metadata);
+            change(which, pb::ChangeTokenOp { lifetime_s, capacity_bytes, metadata_bytes_max, ..Default::default() })?;
+        }
+        What::Revoke(which) => change(which, pb::ChangeTokenOp { revokes: true, ..Default::default() })?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn with_tree<T>(
+    cluster: &ClusterFlags,
+    work: impl AsyncFnOnce(&Tree, MetaConfig) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let (url, config) = cluster.load()?;
+    block_on(async {
+        let tree = Tree::open(config.clone(), url.volume()?, "token").await?;
+        let result = work(&tree, config).await;
+        tree.close().await;
+        result
+    })
+}
+
+/// The META and the inode of a directory on a mount.
+fn on_mount(path: &Path) -> Result<(String, u64), ClientError> {
+    let failed = |error: std::io::Error| ClientError::Failed(format!("{}: {error}", path.display()));
+    let metadata = path.metadata().map_err(failed)?;
+    let device = (libc::major(metadata.dev()), libc::minor(metadata.dev()));
+    let mount = table::read()?.into_iter().rfind(|mount| mount.device == device && mount.is_holdfast());
+    let Some(mount) = mount.filter(|_| metadata.is_dir()) else {
+        return Err(ClientError::Usage(format!(
+            "{} is no directory on a mount of Holdfast: name one, or a volume and a path from its root",
+            path.display()
+        )));
+    };
+    // With --writeback, only the mount may know the directory so far.
+    File::open(path).and_then(|dir| dir.sync_all()).map_err(failed)?;
+    // stat(2) shows other numbers for the root of a mount, and in snapshots.
+    let ino = summary::info(path).map_err(failed)?["ino"].as_u64();
+    Ok((mount.source, ino.ok_or_else(|| failed(std::io::ErrorKind::Unsupported.into()))?))
+}
+
+fn create(args: Create) -> Result<(), ClientError> {
+    let (meta, path) = split(&args.words);
+    let (meta, ino) = match meta {
+        Some(meta) => (meta, None),
+        None => on_mount(path.as_ref()).map(|(meta, ino)| (meta, Some(ino)))?,
+    };
+    with_tree(&ClusterFlags { meta: Some(meta), tls: args.tls }, async |tree, _| {
+        let dir = match ino {
+            Some(ino) => ino,
+            None => tree.find(path).await.map_err(|error| ClientError::Failed(format!("{path}: {error}")))?,
+        };
+        let request = Request {
+            dir,
+            lifetime_s: args.lifetime_s,
+            capacity_bytes: args.capacity.unwrap_or(0),
+            metadata_bytes_max: args.metadata.unwrap_or(TOKEN_METADATA_BYTES_DEFAULT),
+            user: args.user.map(|Owner { uid, gid }| (uid, gid)),
+            proxies: args.proxy,
+        };
+        let token = tokens::create(tree, request).await?;
+        if let Err(error) = print_secret(&token.to_text()) {
+            tokens::change(tree, pb::ChangeTokenOp { id: token.id(), revokes: true, ..Default::default() }).await?;
+            return Err(ClientError::Failed(format!("cannot write the token, so it is revoked: {error}")));
+        }
+        if args.capacity.is_some() && token.file().uid == 0 {
+            Terminal.remark(
+                "warning: this token acts as root, so it can make set-user-ID programs and devices in its directory: \
+                 give the directory to another user",
+            );
+        }
+        Ok(())
+    })
+}
+
+fn change(which: Which, op: pb::ChangeTokenOp) -> Result<(), ClientError> {
+    let (meta, word) = split(&which.words);
+    let (meta, id) = match is_id(word) {
+        true => (meta, word.to_owned()),
+        false => Token::read(word.as_ref()).map(|token| (meta.or(Some(token.file().volume.clone())), token.id()))?,
+    };
+    let cluster = ClusterFlags { meta, tls: which.tls };
+    let token = with_tree(&cluster, async |tree, _| tokens::change(tree, pb::ChangeTokenOp { id, ..op }).await)?;
+    print_line(&in_words(&token));
+    Ok(())
+}
+
+fn state(token: &pb::Token) -> &'static str {
+    match token.end() {
+        TokenEnd::None => "live",
+        TokenEnd::Expired => "expired",
+        TokenEnd::Revoked => "revoked",
+        TokenEnd::Exhausted => "exhausted",
+    }
+}
+
+fn in_words(token: &pb::Token) -> String {
+    let until = if token.end() == TokenEnd::None { "until" } else { "at" };
+    let rights = match token.capacity_bytes {
+        0 => "reads".to_owned(),
+        bytes => format!("writes {}", size::show(bytes)),
+    };
+    format!(
+        "{}  {} {until} {}  {rights} as {}:{}",
+        token.id,
+        state(token),
+        rfc3339(token.expires),
+        token.uid,
+        token.gid
+    )
+}
+
+/// Prints page by page, because a volume may have a million.
+async fn list(tree: &Tree, config: MetaConfig, json: bool) -> Result<(), ClientError> {
+    let upkeep = holdfast_admin::upkeep(config, tree.settings.id);
+    let mut after = Some(String::new());
+    while let Some(reached) = after {
+        let page = tokens::list(tree, reached).await?;
+        let dirs: Vec<u64> = page.tokens.iter().map(|token| token.root).collect();
+        // Only administrators may ask for paths.
+        let paths = if dirs.is_empty() { Vec::new() } else { upkeep.paths(&dirs).await.unwrap_or_default() };
+        let paths: HashMap<_, _> = paths.into_iter().map(|found| (found.ino, found.path)).collect();
+        for token in &page.tokens {
+            let path = paths.get(&token.root);
+            if json {
+                print_line(&as_json(token, path.map(|path| String::from_utf8_lossy(path).into_owned())));
+            } else {
+                let path = path.map_or_else(|| format!("#{}", token.root), |path| for_people(path).to_string());
+                print_line(&format!("{}  {path}", in_words(token)));
+            }
+        }
+        after = Some(page.reached).filter(|reached| !reached.is_empty());
+    }
+    Ok(())
+}
+
+fn as_json(token: &pb::Token, path: Option<String>) -> String {
+    let object = json!({
+        "id": token.id, "state": state(token), "path": path, "ino": token.root, "uid": token.uid, "gid": token.gid,
+        "created": rfc3339(token.created), "expires": rfc3339(token.expires), "capacity_bytes": token.capacity_bytes,
+        "metadata_bytes": token.metadata_bytes, "metadata_bytes_max": token.metadata_bytes_max,
+    });
+    object.to_string()
+}

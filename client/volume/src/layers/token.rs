@@ -1,0 +1,70 @@
+//! The layers of a client that has a token: its blocks come from proxies, and its access ends at a known time.
+
+use crate::error::Error;
+use holdfast_blocks::BlockStore;
+use holdfast_blocks::object::ObjectStore;
+use holdfast_blocks::object::rates::Rates;
+use holdfast_blocks::object::retry::{RetryPolicy, RetryStore};
+use holdfast_common::error::ClientError;
+use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_proto::limits::TOKEN_SESSIONS_MAX;
+use holdfast_proto::{FsErrno, pb};
+use holdfast_proxy::store::ProxyStore;
+use holdfast_vfs::Vfs;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const REQUESTS_MAX: usize = 64;
+/// Unsaved data has so many seconds to reach the cluster. A short-lived token gets a quarter of its life.
+const MARGIN_S: i64 = 10;
+/// The expiry may be changed at any time.
+const ASK_EVERY_S: i64 = 10;
+
+pub fn blocks(meta: &Arc<MetaClient>, rates: Arc<Rates>) -> BlockStore {
+    let retried = RetryStore::new(Arc::new(ProxyStore::new(meta)), RetryPolicy::default(), REQUESTS_MAX);
+    let objects: Arc<dyn ObjectStore> = Arc::new(retried.with_rates(rates));
+    let blocks = BlockStore::from(objects.clone());
+    blocks.imports.read_from_proxy(objects);
+    blocks
+}
+
+/// Why a volume or a session was refused, to any client.
+pub fn explain(meta: &MetaClient, error: ClientError, volume: &str) -> Error {
+    Error::Failed(match error {
+        _ if meta.token().is_none() => return Error::of_volume(error, volume),
+        ClientError::Refused(FsErrno::Access) => format!("the token is not for volume \"{volume}\", or has just ended"),
+        ClientError::Refused(FsErrno::Busy) => format!(
+            "the token has {TOKEN_SESSIONS_MAX} sessions already: close one, or ask for another token; the session of \
+             a killed client ends after a minute"
+        ),
+        ClientError::Refused(FsErrno::OpNotSupp) => "tokens cannot open an encrypted volume".to_owned(),
+        other => return meta.dead_end().unwrap_or(other).into(),
+    })
+}
+
+/// Shortly before the token expires, saves all data and refuses writes. An extension allows them again.
+pub async fn save_before_expiry(vfs: Arc<Vfs<MetaClient>>, volume: String) {
+    let mut token = None;
+    let mut is_closing = false;
+    while vfs.meta.dead_end().is_none() {
+        let ask = pb::VolumeQuery { name: volume.clone(), without_sessions: true };
+        token = vfs.meta.query_unbound(ask).await.ok().and_then(|answer| answer.reply.token).or(token);
+        let now = vfs.meta.time_at(Instant::now()).sec;
+        let left_s = token
+            .as_ref()
+            .map_or(ASK_EVERY_S, |token| token.expires - MARGIN_S.min((token.expires - token.created) / 4) - now);
+        if is_closing != (left_s <= 0) {
+            is_closing = !is_closing;
+            vfs.data.refuse_writes(is_closing);
+            vfs.meta.pause_writeback(is_closing);
+            match is_closing {
+                true => tracing::warn!("the token expires in a few seconds: saving all data, and refusing writes"),
+                false => tracing::info!("the token was extended: taking writes again"),
+            }
+        }
+        if is_closing && let Err(error) = vfs.data.try_flush_all().await.and(vfs.meta.barrier().await) {
+            tracing::error!(%error, "cannot save all data before the token expires");
+        }
+        tokio::time::sleep(Duration::from_secs(left_s.clamp(1, ASK_EVERY_S).unsigned_abs())).await;
+    }
+}

@@ -1,0 +1,193 @@
+#!/usr/bin/env python3
+"""Measures the mount of a token beside a direct mount, on three nodes with TLS and two proxies.
+
+    tests/bench/tokens.py BIN_DIR [--tokens 100000] [--mounts 200] [--rounds 5]
+
+Needs root and a release build, with the example many_tokens. The objects are in a local directory, so the proxy's own
+cost is not hidden by a store's delay.
+"""
+
+import argparse
+import json
+import os
+import signal
+import statistics
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from pathlib import Path
+
+from systems import ROOT, drop_caches, run, wait_until
+
+PORTS = (19470, 19471)
+MIB = 1 << 20
+FILES = 1200
+
+
+def seconds(work: Callable[[], object]) -> float:
+    began = time.monotonic()
+    work()
+    return time.monotonic() - began
+
+
+def start_cluster(stack: ExitStack, base: Path, programs: Path) -> None:
+    for words in (["authority"], ["node", "127.0.0.1"], ["admin", "admin"], ["proxy", "127.0.0.1"]):
+        run("holdfast", "cert", *words, cwd=base)
+    for prefix, name in (("HOLDFAST_TLS", "admin"), ("HOLDFAST_METAD_TLS", "127.0.0.1")):
+        files = {"CA": "ca.pem", "CERT": f"{name}.pem", "KEY": f"{name}.key"}
+        os.environ.update({f"{prefix}_{kind}": str(base / file) for kind, file in files.items()})
+    os.environ.update(HOLDFAST_BIN_DIR=str(programs), DEMO_DIR=str(base / "demo"), TOUR="0")
+    stack.callback(run, ROOT / "deploy/demo.sh", "stop")
+    run(ROOT / "deploy/demo.sh", "start")
+    os.environ["HOLDFAST_META"] = run("bash", "-c", '. "$DEMO_DIR/env" && printf %s "$HOLDFAST_META"')
+
+
+@contextmanager
+def proxies(base: Path) -> Iterator[list[subprocess.Popen[bytes]]]:
+    """New processes, so their caches are cold."""
+    with ExitStack() as stack:
+        processes = []
+        for port in PORTS:
+            log = base / f"proxy{port}.log"
+            command = ["holdfast", "proxy", "--listen", f"127.0.0.1:{port}"]
+            command += ["--tls-cert", f"{base}/proxy@127.0.0.1.pem", "--tls-key", f"{base}/proxy@127.0.0.1.key"]
+            output = stack.enter_context(log.open("wb"))
+            process = subprocess.Popen(command, stderr=output, env=os.environ | {"HOLDFAST_LOG": "info"})
+            stack.callback(process.wait)
+            stack.callback(process.terminate)
+            processes.append(process)
+            wait_until("a proxy", partial(lambda log: " serving" in log.read_text(), log))
+        yield processes
+
+
+@contextmanager
+def mounted(base: Path, job: str, by_token: bool, *flags: str) -> Iterator[Path]:
+    """Mounts the directory `job` of the volume."""
+    directory = base / "demo/mnt" / job
+    directory.mkdir(exist_ok=True)
+    point = Path(tempfile.mkdtemp(dir=base))
+    if by_token:
+        token = point.with_suffix(".token")
+        token.write_text(run("holdfast", "token", "create", directory, "--for", "1h", "--capacity", "10GiB"))
+        run("holdfast", "mount", "--token-file", token, point, "-d", *flags)
+    else:
+        run("holdfast", "mount", point, "-d", "-o", f"subdir=/{job}", *flags)
+    try:
+        yield point
+    finally:
+        run("holdfast", "umount", point)
+
+
+def read(path: Path) -> None:
+    with path.open("rb", buffering=0) as file:
+        while file.read(MIB):
+            pass
+
+
+def start_up(base: Path, by_token: bool, number: int) -> float:
+    began = time.monotonic()
+    with mounted(base, f"start-{by_token}-{number}", by_token):
+        return time.monotonic() - began
+
+
+def cold_read(base: Path, by_token: bool, _: int) -> float:
+    with mounted(base, "large", by_token) as point:
+        drop_caches()
+        return seconds(partial(read, point / "file"))
+
+
+def untar(base: Path, by_token: bool, number: int) -> float:
+    with mounted(base, f"tar-{by_token}-{number}", by_token, "--writeback") as point:
+        return seconds(lambda: run("sh", "-c", f"tar xf {base}/tree.tar && sync .", cwd=point))
+
+
+def prepare(base: Path) -> None:
+    (base / "demo/mnt/large").mkdir()
+    run("dd", "if=/dev/urandom", f"of={base}/demo/mnt/large/file", "bs=1M", "count=1024", "conv=fsync")
+    for number in range(FILES):
+        path = base / f"tree/{number // 20}/{number}"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(os.urandom(number * 25))
+    run("tar", "cf", "tree.tar", "tree", cwd=base)
+
+
+def compare(base: Path, name: str, work: Callable[[Path, bool, int], float], rounds: int) -> None:
+    times: dict[bool, list[float]] = {False: [], True: []}
+    for number in range(rounds):
+        with proxies(base):
+            for by_token, taken in times.items():
+                taken.append(work(base, by_token, number))
+    direct, token = map(statistics.median, times.values())
+    print(f"{name}: {token:.2f} s, direct {direct:.2f} s, ratio {token / direct:.2f}", flush=True)
+
+
+def longest_pause(base: Path) -> float:
+    """Of a synced write and its read, while the proxy that is in use is killed. An error ends the benchmark."""
+    pauses: list[float] = []
+    with proxies(base) as processes, mounted(base, "killed", True) as point:
+        killer = threading.Timer(2, processes[0].kill)
+        killer.start()
+        while sum(pauses) < 6:
+            command = "dd if=/dev/zero of=file bs=1M count=1 conv=fsync && cmp -n 1M file /dev/zero"
+            pauses.append(seconds(partial(run, "sh", "-c", command, cwd=point)))
+        killer.join()
+    return max(pauses)
+
+
+def peak_mib(process: subprocess.Popen[bytes]) -> int:
+    status = Path(f"/proc/{process.pid}/status").read_text()
+    return int(status.split("VmHWM:")[1].split()[0]) // 1024
+
+
+def memory(base: Path, count: int) -> list[int]:
+    """One mount is frozen amid a large read. The others then write 4 MiB each, and read 16."""
+
+    def work(point: Path) -> None:
+        (point / point.name).write_bytes(os.urandom(4 * MIB))
+        run("dd", f"if={point}/file", "of=/dev/null", "bs=1M", "count=16", f"skip={hash(point) % 1000}")
+
+    with proxies(base) as processes, ExitStack() as stack:
+        flags = ("--cache-size", "16MiB", "--read-ahead", "16MiB")
+        points = [stack.enter_context(mounted(base, "large", True, *flags)) for _ in range(count - 1)]
+        frozen = stack.enter_context(mounted(base, "large", True))
+        server = json.loads((frozen / ".jfs.config").read_text())["Pid"]
+        reader = subprocess.Popen(["cat", frozen / "file"], stdout=subprocess.DEVNULL)
+        time.sleep(0.3)
+        os.kill(server, signal.SIGSTOP)
+        try:
+            with ThreadPoolExecutor(50) as threads:
+                list(threads.map(work, points))
+        finally:
+            os.kill(server, signal.SIGCONT)
+        if reader.wait() != 0:
+            raise SystemExit("the reader of the frozen mount has failed")
+        return [peak_mib(process) for process in processes]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("programs", type=lambda text: Path(text).resolve())
+    parser.add_argument("--tokens", type=int, default=100_000)
+    parser.add_argument("--mounts", type=int, default=200)
+    parser.add_argument("--rounds", type=int, default=5)
+    args = parser.parse_args()
+    os.environ["PATH"] = f"{args.programs}:{os.environ['PATH']}"
+    with ExitStack() as stack:
+        base = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=ROOT / "target")))
+        start_cluster(stack, base, args.programs)
+        prepare(base)
+        run(args.programs / "examples/many_tokens", args.tokens)
+        compare(base, f"create and mount, beside {args.tokens} tokens", start_up, args.rounds)
+        compare(base, "a cold GiB", cold_read, args.rounds)
+        compare(base, f"tar and sync of {FILES} files, with --writeback", untar, args.rounds)
+        print(f"longest call while a proxy is killed: {longest_pause(base):.2f} s", flush=True)
+        print(f"peak MiB of the proxies, with {args.mounts} mounts: {memory(base, args.mounts)}")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,93 @@
+//! A token that has ended, or never was one, gets an error that says which.
+
+use super::{Issued, Scene, WRITES, pattern};
+use bytes::Bytes;
+use holdfast_meta::token::Token;
+use holdfast_proto::pb;
+use holdfast_tests::files::new_file;
+use holdfast_tests::process::wait_for;
+use std::fs;
+use std::io::Write;
+
+fn state_of(scene: &Scene, issued: &Issued) -> String {
+    let listed = scene.admin(&["token", "list", &scene.meta, "--json"]).ok("list").stdout;
+    let line = listed.lines().find(|line| line.contains(&issued.token.id())).expect("is listed");
+    let token: serde_json::Value = serde_json::from_str(line).expect("JSON");
+    assert_eq!(token["path"], "/job");
+    token["state"].as_str().expect("a state").to_owned()
+}
+
+#[test]
+fn a_revoked_token_loses_its_mount_and_says_why() {
+    let scene = Scene::new();
+    let issued = scene.issue("job", WRITES);
+    let mount = issued.mount(&[]);
+    fs::write(mount.path("before"), b"kept").expect("writes");
+    assert_eq!(state_of(&scene, &issued), "live");
+
+    scene.admin(&["token", "revoke", &scene.meta, &issued.token.id()]).ok("revoke");
+    fs::write(scene.whole.path("job/secret"), b"later").expect("writes");
+    assert!(fs::read(mount.path("secret")).is_err());
+    assert!(fs::write(mount.path("after"), b"").is_err());
+    wait_for("the reason", || mount.log_text().contains("the token is revoked").then_some(()));
+    issued.try_mount().refused(1, "the token is revoked");
+    assert_eq!(state_of(&scene, &issued), "revoked");
+    scene.admin(&["token", "extend", &scene.meta, &issued.file, "--for", "1h"]).refused(1, "has ended");
+    assert_eq!(fs::read(scene.whole.path("job/before")).expect("reads"), b"kept");
+}
+
+#[test]
+fn a_mount_saves_its_data_before_the_expiry() {
+    let scene = Scene::new();
+    let issued = scene.issue("job", WRITES);
+    let mount = issued.mount(&["--writeback"]);
+    scene.admin(&["token", "extend", &scene.meta, &issued.file, "--for", "16s"]).ok("extend");
+    let mut file = new_file(&mount.path("log"));
+    let mut written = Vec::new();
+    let refusal = wait_for("a refused write", || {
+        let line = pattern(written.len() as u8, 100);
+        file.write_all(&line).map(|()| written.extend(line)).err()
+    });
+    assert_eq!(refusal.raw_os_error(), Some(libc::EROFS));
+    wait_for("the expiry", || (state_of(&scene, &issued) == "expired").then_some(()));
+    assert!(fs::read(scene.whole.path("job/log")).expect("reads") == written);
+    issued.try_mount().refused(1, "the token has expired");
+}
+
+#[test]
+fn a_token_that_adds_too_much_metadata_is_told_so() {
+    let scene = Scene::new();
+    let issued = scene.issue("job", &[WRITES, &["--metadata", "8KiB"]].concat());
+    let mount = issued.mount(&[]);
+    assert!((0..200).any(|number| fs::create_dir(mount.path(&number.to_string())).is_err()));
+    issued.try_mount().refused(1, "too much metadata");
+    assert_eq!(state_of(&scene, &issued), "exhausted");
+}
+
+#[test]
+fn a_damaged_unknown_or_foreign_token_is_named_so() {
+    let scene = Scene::new();
+    let issued = scene.issue("job", WRITES);
+    let changed = |change: &dyn Fn(&mut pb::TokenFile)| {
+        let mut file = issued.token.file().clone();
+        change(&mut file);
+        Issued::of(Token::new(file).expect("is valid")).try_mount()
+    };
+    changed(&|file| file.secret = Bytes::from(vec![7; 32])).refused(1, "the token is unknown");
+    changed(&|file| file.volume = "other".into()).refused(1, "is not for volume");
+    changed(&|file| file.proxies = vec![scene.cluster.node(1).addr()]).refused(1, "");
+    let other = Scene::new();
+    changed(&|file| file.proxies = vec![other.proxies[0].addr.clone()]).refused(1, "of another cluster");
+
+    let text = issued.token.to_text();
+    let (front, back) = text.split_at(70);
+    for (saved, why) in
+        [(front.to_owned(), "cut off"), (format!("{front}AAAA{back}"), "checksum"), (String::new(), "no word")]
+    {
+        fs::write(&issued.file, saved).expect("writes");
+        let said = issued.try_mount().refused(2, why).stderr;
+        assert!(said.contains("is damaged") && !said.contains(&text[20..50]), "{said}");
+    }
+    fs::write(&issued.file, format!("\u{feff}Your token:\r\n> {front}\r\n> {back}\r\n")).expect("writes");
+    fs::write(issued.mount(&[]).path("works"), b"").expect("writes");
+}
