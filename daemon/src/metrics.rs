@@ -1,10 +1,10 @@
 //! The metrics recorder of a process. It keeps each sample of a histogram until the samples are counted. So a thread
 //! counts them every second, even if nobody reads the metrics.
 
+use foldhash::HashMap;
 use metrics::Histogram;
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 use std::cell::RefCell;
-use std::collections::HashMap;
 use std::time::Duration;
 
 const SECONDS_BUCKETS: [f64; 14] =

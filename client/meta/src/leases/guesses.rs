@@ -7,6 +7,7 @@ use super::planner::{Access, Demand, PrefetchKind, Tree, credit_for};
 use super::returns::Era;
 use super::{Answered, Dir, Known, Leases, Listed, State};
 use bytes::Bytes;
+use foldhash::HashMap;
 use holdfast_common::lru::Lru;
 use holdfast_proto::guess::{self, DIR_ENTRIES_MAX, ENTRY_BYTES};
 use holdfast_proto::lease::scope;
@@ -14,7 +15,7 @@ use holdfast_proto::name::cookie;
 use holdfast_proto::pb::{self, query::Ask};
 use holdfast_proto::xattr::ACL_ACCESS;
 use prost::Message;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// Hits on prefetched data earn up to this multiple of its size as credit, so successful prefetches grow.

@@ -25,6 +25,7 @@ use crate::outcome::Answered;
 use bytes::Bytes;
 use contents::Contents;
 use eviction::Budget;
+use foldhash::HashMap;
 use guesses::Fetched;
 use holdfast_common::lru::Lru;
 use holdfast_common::memory;
@@ -43,7 +44,7 @@ use parking_lot::{Mutex, MutexGuard};
 use planner::{Planner, PrefetchKind};
 use returns::Returns;
 use std::cell::Cell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use validity::Validity;
@@ -211,12 +212,12 @@ impl Default for Leases {
             suspends: Suspends::default(),
             streams: 0,
             generation: 0,
-            dirs: HashMap::new(),
-            dir_of_file: HashMap::new(),
+            dirs: HashMap::default(),
+            dir_of_file: HashMap::default(),
             bytes: 0,
             budget: Budget::new(now),
             blind_removals: Vec::new(),
-            changes: HashMap::new(),
+            changes: HashMap::default(),
             log_index_min: 0,
             epoch: 0,
             made: Lru::default(),
