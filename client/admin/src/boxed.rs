@@ -1,15 +1,17 @@
 //! The long-running commands as boxed futures, for the command line. An optimised build compiles the body of an
 //! `async fn` again in each crate that awaits it. Behind these functions, the bodies are compiled only in this crate.
 
-use crate::backup::copier::Copier;
-use crate::backup::{Backup, Job};
-use crate::check::{fsck, gc};
-use crate::destroy::{Destroyed, Destruction};
-use crate::dump::Dump;
-use crate::import::{copy, moved};
-use crate::inspection::Inspection;
-use crate::schedule::Runner;
-use crate::{Operator, export, import, load, restore};
+use crate::Operator;
+use crate::history::backup::copier::Copier;
+use crate::history::backup::{Backup, Job};
+use crate::history::check::{fsck, gc};
+use crate::history::restore;
+use crate::history::schedule::Runner;
+use crate::lifecycle::destroy::{Destroyed, Destruction};
+use crate::transfer::dump::Dump;
+use crate::transfer::import::{copy, moved};
+use crate::transfer::{export, import, load};
+use crate::volume::inspection::Inspection;
 use futures::future::LocalBoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;

@@ -1,54 +1,33 @@
 //! What administrators do to volumes and clusters without a mount. Nothing here reads arguments or prints: the work
 //! takes plain options, returns a report, and speaks to an [`Operator`] on its way.
+//!
+//! Each folder uses only those to its right: `installation -> lifecycle -> history -> transfer -> volume`.
 
-pub mod authority;
-pub mod backup;
-mod bits;
 #[doc(hidden)]
 pub mod boxed;
-pub mod check;
-pub mod create;
-mod dependence;
-pub mod destroy;
-#[doc(hidden)]
-pub mod doctor;
-pub mod dump;
-pub mod export;
-pub mod import;
-pub mod inspection;
-#[doc(hidden)]
-pub mod install;
-#[doc(hidden)]
-pub mod keys;
-pub mod load;
+mod history;
+mod installation;
+mod lifecycle;
 #[doc(hidden)]
 pub mod machines;
-mod objects;
-#[doc(hidden)]
-pub mod owner;
-mod path_search;
-mod places;
-mod probe;
-pub mod reconfigure;
-#[doc(hidden)]
-pub mod replica;
-pub mod restore;
-#[doc(hidden)]
-pub mod schedule;
-pub mod setup;
-mod stale;
-pub mod storage;
-#[doc(hidden)]
-pub mod tokens;
-pub mod tree;
-mod waiting;
-mod walk;
-mod watched;
+mod transfer;
+mod volume;
 
+pub use history::{backup, check, restore};
+#[doc(hidden)]
+pub use history::{replica, schedule};
 pub use holdfast_backups::operator::{self, Operator};
 pub use holdfast_backups::time;
 #[doc(hidden)]
 pub use holdfast_common::wildcard;
+pub use installation::{authority, setup};
+#[doc(hidden)]
+pub use installation::{doctor, install};
+pub use lifecycle::{create, destroy, reconfigure};
+pub use transfer::{dump, export, import, load};
+pub use volume::{inspection, storage, tree};
+#[doc(hidden)]
+pub use volume::{keys, owner, tokens};
 
 use holdfast_backups::spill;
 use holdfast_meta::config::MetaConfig;

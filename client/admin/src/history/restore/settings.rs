@@ -1,0 +1,98 @@
+//! Pure: the settings of a restored volume. Each option that the volume had comes back, or is named.
+
+use holdfast_backups::store::Backup;
+use holdfast_blocks::codec::formats::{self, Formats};
+use holdfast_blocks::keys::PREFIX;
+use holdfast_blocks::object::tuning;
+use holdfast_proto::ownership::OWNS;
+use holdfast_proto::{pb, role_keys};
+use holdfast_volume::layers::limits;
+
+/// These belong to the credentials, which the command was given anew.
+const OF_CREDENTIALS: &[&str] =
+    &["machine_credentials", "skip_signature", "service_account_path", "account", "account_name", "user", "username"];
+/// These may be wrong for a copy of the bucket.
+const OF_PLACE: &[&str] = &["region", "virtual_hosted", "request_payer", "user_project", "no_sync", "machine_endpoint"];
+const OF_ANY_STORE: &[&str] = &[limits::UPLOAD, limits::DOWNLOAD, "retry_deadline_ms", "requests_max"];
+
+/// Options of the store that the command has not named, as NAME=VALUE.
+#[derive(Default)]
+pub struct Earlier {
+    pub taken: Vec<String>,
+    pub left_out: Vec<String>,
+}
+
+/// `given`: the store as the command names it. Its options win. `last`: the newest settings that are known.
+pub fn merged(backup: &Backup, given: pb::Storage, last: pb::VolumeSettings) -> (pb::VolumeSettings, Earlier) {
+    let old = last.storage.clone().unwrap_or_default();
+    let verifies = [&given, &old].into_iter().find_map(|of| of.options.get(formats::verify_name(of)).cloned());
+    let mut then = backup.settings(given);
+    let mut storage = then.storage.take().unwrap_or_default();
+    if last.storage.is_some()
+        && let (Ok(stored), Ok(Formats { codec, .. })) = (Formats::of(&storage), Formats::of(&old))
+    {
+        Formats { codec, ..stored }.set(&mut storage);
+    }
+    let verify_name = formats::verify_name(&storage);
+    storage.options.extend(verifies.map(|chosen| (verify_name.to_owned(), chosen)));
+    let (of_objects, mut earlier) = (formats::options_of(&old), Earlier::default());
+    for (name, value) in &old.options {
+        let is_in = |names: &[&str]| names.contains(&name.as_str());
+        if storage.options.contains_key(name)
+            || of_objects.contains_key(name)
+            || is_in(&[PREFIX, OWNS, formats::verify_name(&old)])
+        {
+            continue;
+        }
+        let is_probed = tuning::recorded(&old).iter().any(|(probed, _)| probed == name);
+        let fits_place = storage.url == old.url || !(is_in(OF_PLACE) || is_probed);
+        if is_in(OF_ANY_STORE) || (storage.kind == old.kind && fits_place && !is_in(OF_CREDENTIALS)) {
+            storage.options.insert(name.clone(), value.clone());
+            earlier.taken.push(format!("{name}={value}"));
+        } else {
+            earlier.left_out.push(format!("{name}={value}"));
+        }
+    }
+    let mut base = if last.storage.is_some() { last } else { then };
+    // Their policies may name another prefix or bucket.
+    role_keys::forget(&mut base);
+    (pb::VolumeSettings { id: 0, storage: Some(storage), ..base }, earlier)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn storage(kind: &str, url: &str, options: &str) -> pb::Storage {
+        let options = options.split(' ').filter_map(|pair| pair.split_once('='));
+        let options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        pb::Storage { kind: kind.into(), url: url.into(), options, ..Default::default() }
+    }
+
+    fn restored(old: &pb::Storage, given: pb::Storage) -> (pb::Storage, String) {
+        let last = pb::VolumeSettings { storage: Some(old.clone()), ..Default::default() };
+        let (new, Earlier { left_out, .. }) = merged(&Backup::of(&last, 0), given, last);
+        (new.storage.expect("a storage"), left_out.join(" "))
+    }
+
+    #[test]
+    fn each_option_comes_back_where_it_fits_and_is_named_elsewhere() {
+        let old = storage("s3", "a", "encryption=aws:kms kms=1 region=eu upload_limit=5 verify_puts=true");
+        assert_eq!(restored(&old, storage("s3", "a", "")), (old.clone(), String::new()));
+        let replica = storage("s3", "b", "encryption=aws:kms kms=2 upload_limit=5 verify_puts=true");
+        assert_eq!(restored(&old, storage("s3", "b", "kms=2")), (replica, "region=eu".into()));
+        let directory = storage("file", "/b", "upload_limit=5 verify_puts=true");
+        assert_eq!(restored(&old, storage("file", "/b", "")), (directory, "encryption=aws:kms kms=1 region=eu".into()));
+        let of_machine = storage("s3", "a", "machine_credentials=true");
+        assert_eq!(restored(&of_machine, storage("s3", "a", "")).1, "machine_credentials=true");
+    }
+
+    #[test]
+    fn the_guard_of_a_compressed_volume_does_not_replace_verify_puts() {
+        let mut old = storage("s3", "a", "compress=lz4 verify_puts=true");
+        formats::guard(&mut old);
+        assert_eq!(restored(&old, storage("s3", "a", "")).0, old);
+        let (new, _) = restored(&old, storage("s3", "a", "verify_puts=false"));
+        assert!(formats::is_guarded(&new) && new.options[formats::verify_name(&new)] == "false");
+    }
+}

@@ -1,0 +1,235 @@
+//! What `init`, `invite` and `join` find out about a bucket, its backups and its credentials.
+
+use super::keys::{Keys, Kind};
+use super::{Init, Layout, Work, refuse};
+use crate::history::restore;
+use crate::installation::setup::nodes::is_loopback;
+use crate::installation::setup::{failed, make_dir};
+use crate::lifecycle::{create, reconfigure};
+use crate::operator::Unattended;
+use crate::volume::storage;
+use crate::volume::storage::credentials::gather;
+use crate::volume::storage::reach::{self, directory, hasty};
+use crate::volume::storage::read_bucket_quietly;
+use crate::{Operator, time};
+use holdfast_backups::store::{BACKUPS_PREFIX, Backup, Backups, locate};
+use holdfast_blocks::codec::formats::is_encrypted;
+use holdfast_blocks::keys::volume_prefix;
+use holdfast_blocks::object::spelling;
+use holdfast_common::error::ClientError;
+use holdfast_daemon::key_ring::{self, KeyRing};
+use holdfast_daemon::show::hex;
+use holdfast_proto::pb;
+use std::path::{Path, PathBuf};
+
+const MOVING: &str = "move it to a shared bucket first (docs/operate/moving.md)";
+/// The unit of upkeep has its own temporary directories, and the others are read-only for it.
+const HIDDEN_FROM_UNITS: [&str; 5] = ["/tmp", "/var/tmp", "/usr", "/boot", "/etc"];
+/// A backup that was written within so many seconds suggests that its cluster still runs.
+const FRESH_S: i64 = 120;
+
+/// The credentials must work. The bucket must have backups of the name for a restore, and none for a new volume.
+/// Returns the file with the key of the backups.
+pub(super) async fn check_for(
+    layout: &Layout,
+    init: &Init,
+    choice: &restore::Request,
+    keys: &Keys,
+    operator: &dyn Operator,
+) -> Result<Option<PathBuf>, ClientError> {
+    let Init { name, volume, .. } = init;
+    let mut settings = create::new_settings(name, volume, operator)?;
+    if let Some(dir) = settings.storage.as_ref().and_then(directory) {
+        if layout.is_system() && HIDDEN_FROM_UNITS.iter().any(|hidden| dir.starts_with(hidden)) {
+            return refuse(format!(
+                "the backup service cannot write to {}: choose a directory below /srv",
+                dir.display()
+            ));
+        }
+        if dir == layout.objects {
+            make_dir(dir)?;
+        }
+    }
+    prove(&mut settings, operator).await?;
+    let storage = locate(hasty(settings.storage.unwrap_or_default()), &volume.bucket.url, name, operator).await?;
+    let lacks_folder = directory(&storage).is_some_and(|dir| !dir.join(format!("{BACKUPS_PREFIX}{name}")).exists());
+    let backups =
+        if lacks_folder { Vec::new() } else { Backups::open(&storage, name, KeyRing::default())?.list().await? };
+    let url = &storage.url;
+    match (!backups.is_empty(), init.restores) {
+        (true, false) => refuse(format!(
+            "{url} has backups of a volume \"{name}\": if its nodes are lost, `holdfast init --restore` brings it back; \
+             if they run, use `holdfast invite` and `join`; for a new volume, choose another name"
+        )),
+        (false, true) => Err(restore::names::none_of(name, &storage, None).await),
+        (false, false) => Ok(init.backup_key.clone()),
+        (true, true) => {
+            let key_file = match &init.backup_key {
+                Some(given) => Some(given.clone()),
+                None => key_of_backups(&storage, name, &backups, choice, keys).await?,
+            };
+            confirm_restore(init, &backups, operator).map(|()| key_file)
+        }
+    }
+}
+
+/// The file with the key of the backup that a restore will most likely take.
+async fn key_of_backups(
+    storage: &pb::Storage,
+    name: &str,
+    backups: &[Backup],
+    choice: &restore::Request,
+    keys: &Keys,
+) -> Result<Option<PathBuf>, ClientError> {
+    let is_wanted = |backup: &&Backup| {
+        choice.at.is_none_or(|at| backup.made <= at) && backup.uuid.starts_with(choice.uuid.as_deref().unwrap_or(""))
+    };
+    let mut damage = None;
+    for backup in backups.iter().rev().filter(is_wanted).take_while(|backup| backup.is_encrypted) {
+        let Some(part) = backup.parts.last() else { continue };
+        let object = format!("{}/{part}", backup.name());
+        match Backups::open(storage, name, KeyRing::default())?.body(&object).await {
+            Ok(sealed) => {
+                let file = key_ring::fingerprint_in(&sealed).and_then(|key| key_ring::file_with(key, &keys.files));
+                return file.map(Some).ok_or_else(|| keys.lacking(name, Kind::Backup));
+            }
+            Err(error) => damage = Some(error),
+        }
+    }
+    damage.map_or(Ok(None), Err)
+}
+
+fn confirm_restore(init: &Init, backups: &[Backup], operator: &dyn Operator) -> Result<(), ClientError> {
+    let name = &init.name;
+    let written = backups.iter().map(|backup| backup.changes_until.unwrap_or(backup.made)).max().unwrap_or(0);
+    let age_s = time::now().saturating_sub(written).max(0);
+    if age_s < FRESH_S {
+        operator.tell(&format!(
+            "Warning: the newest backup of volume {name} is only {age_s} s old, so its cluster may still run. If it \
+             does, use `holdfast invite` and `join`."
+        ));
+    }
+    let question = format!("are you sure that no other cluster uses the volume \"{name}\"?");
+    if init.is_confirmed || operator.confirm(&question)? { Ok(()) } else { refuse("nothing was changed".to_owned()) }
+}
+
+/// The names of the volumes that have backups in a bucket. Fails if there are none.
+pub fn restorable<'a>(bucket: &'a storage::BucketOptions, operator: &'a dyn Operator) -> Work<'a, Vec<String>> {
+    Box::pin(async move {
+        let mut storage = hasty(bucket.storage(operator)?);
+        let region = storage::credentials::usual_region(&storage);
+        storage.options.extend(region.map(|region| ("region".to_owned(), region)));
+        let names = restore::names::all(&storage).await?;
+        if names.is_empty() {
+            return refuse(format!("{} has no backup of any volume: check --bucket", storage.url));
+        }
+        Ok(names.into_iter().collect())
+    })
+}
+
+/// The volume will get another UUID, so the folder of this test must not stay in a directory.
+async fn prove(settings: &mut pb::VolumeSettings, operator: &dyn Operator) -> Result<(), ClientError> {
+    let folder = settings.storage.as_ref().and_then(directory).map(|dir| dir.join(volume_prefix(settings)));
+    let new_folder = folder.filter(|folder| matches!(folder.try_exists(), Ok(false)));
+    create::prove_new(settings, holdfast_proto::version::levels().newest, operator).await?;
+    let made = new_folder.filter(|folder| folder.exists());
+    made.map_or(Ok(()), |folder| std::fs::remove_dir_all(&folder).map_err(|error| failed(&folder, &error)))
+}
+
+/// For a repeated `init`. Stores new credentials, and fails if the volume's credentials do not work.
+pub(super) async fn check_existing(
+    layout: &Layout,
+    init: &Init,
+    volume: &pb::VolumeSettings,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
+    let name = &init.name;
+    let stored = volume.storage.clone().unwrap_or_default();
+    check_same(layout, init, &stored, operator)?;
+    if init.restores {
+        operator.remark(&format!(
+            "note: volume {name} exists, so nothing is restored; `holdfast restore {name} --as NAME --at TIME` makes a \
+             second volume of an earlier state"
+        ));
+    }
+    if directory(&stored).is_some() {
+        return Ok(());
+    }
+    let store = init.volume.bucket.store.clone();
+    let mut given = stored.clone();
+    given.secrets.clear();
+    let has_others =
+        gather(&mut given, &store, &Unattended).is_ok() && !given.secrets.is_empty() && given.secrets != stored.secrets;
+    let mut change = reconfigure::Options { store, ..Default::default() };
+    // Without --bucket, the variables of the environment may be meant for something else.
+    let names_bucket = Path::new(&init.volume.bucket.url) != layout.objects;
+    if !(change.renews_credentials() || (has_others && names_bucket)) {
+        let Err(error) = storage::prove(volume, operator).await else {
+            if has_others {
+                operator
+                    .remark(&format!("note: volume {name} keeps its credentials; add --bucket to store the new ones"));
+            }
+            return Ok(());
+        };
+        if !has_others {
+            return refuse(format!(
+                "the bucket of volume {name} fails ({error}): repair it, or repeat this command with new credentials"
+            ));
+        }
+    }
+    change.update_credentials = true;
+    Box::pin(reconfigure::reconfigure(layout.cluster()?, name, &change, operator)).await?;
+    operator.tell(&format!("Volume {name} now uses the given credentials of its bucket."));
+    Ok(())
+}
+
+/// Whether the volume has a backup key, but its newest backup is from before that.
+pub(super) async fn lacks_encrypted_backup(volume: &pb::VolumeSettings) -> Result<bool, ClientError> {
+    if Kind::Backup.fingerprint(volume).is_none() {
+        return Ok(false);
+    }
+    let storage = hasty(volume.storage.clone().unwrap_or_default());
+    let all = Backups::open(&storage, &volume.name, KeyRing::default())?.list().await?;
+    Ok(all.iter().rfind(|backup| backup.uuid == hex(&volume.uuid)).is_none_or(|newest| !newest.is_encrypted))
+}
+
+/// A repeated `init` must not seem to have moved or encrypted the volume.
+fn check_same(layout: &Layout, init: &Init, storage: &pb::Storage, operator: &dyn Operator) -> Result<(), ClientError> {
+    let Init { name, volume, .. } = init;
+    let mut given = pb::Storage { url: volume.bucket.url.clone(), ..storage.clone() };
+    let is_readable = read_bucket_quietly(&mut given, &volume.bucket.kind, &volume.bucket.store).is_ok();
+    let plain = |url| spelling::unmarked(url).trim_end_matches('/');
+    let is_same = is_readable && plain(&given.url) == plain(&storage.url);
+    if !is_same && Path::new(&volume.bucket.url) != layout.objects {
+        let url = &storage.url;
+        return refuse(format!(
+            "volume \"{name}\" exists already, in {url}: leave out --bucket, or choose another name"
+        ));
+    }
+    if volume.encrypt_key.is_some() && !is_encrypted(storage) {
+        operator.remark(&format!("warning: volume {name} exists without encryption, which cannot be added"));
+    }
+    Ok(())
+}
+
+/// Fails if no other machine can reach the bucket.
+pub(super) fn check_shared(layout: &Layout, volume: &pb::VolumeSettings) -> Result<(), ClientError> {
+    let storage = volume.storage.clone().unwrap_or_default();
+    if is_local(layout, &storage) {
+        return refuse(format!(
+            "volume {} is in {}, which only this machine reaches: {MOVING}",
+            volume.name, storage.url
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn is_local(layout: &Layout, storage: &pb::Storage) -> bool {
+    let endpoint = url::Url::parse(&storage.url).ok().filter(|url| url.scheme().starts_with("http"));
+    directory(storage) == Some(&layout.objects) || endpoint.is_some_and(|url| url.host_str().is_some_and(is_loopback))
+}
+
+/// Fails if this machine cannot reach the bucket.
+pub(super) async fn check_reachable(volume: &pb::VolumeSettings) -> Result<(), ClientError> {
+    reach::check(volume).await.or_else(|why| refuse(format!("nothing was changed: {why}: give it access, or {MOVING}")))
+}

@@ -1,0 +1,5 @@
+//! Creates, reconfigures and destroys a volume.
+
+pub mod create;
+pub mod destroy;
+pub mod reconfigure;

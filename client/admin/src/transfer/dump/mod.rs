@@ -1,0 +1,150 @@
+//! Writes the metadata of all files of a volume as lines of JSON. They are the state at one moment. Memory does not
+//! grow with the volume.
+
+pub(crate) mod lines;
+mod subtree;
+
+use crate::operator::Unattended;
+use crate::volume::waiting;
+use crate::{Operator, spill, upkeep};
+use holdfast_blocks::keys::volume_prefix;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaClient;
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::upkeep::Upkeep;
+use holdfast_proto::ownership::Ownership;
+use holdfast_proto::pb;
+use lines::Lines;
+use serde_json::json;
+use std::fs::OpenOptions;
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::process::{ChildStdin, Command, Stdio};
+
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The dump has only this directory of the volume, as its root.
+    pub directory: Option<String>,
+    /// Compress the dump with zstd.
+    pub zstd: bool,
+}
+
+/// A volume that can be dumped.
+pub struct Dump {
+    upkeep: Upkeep,
+    volume: pb::VolumeStatusReply,
+    options: Options,
+}
+
+impl Dump {
+    /// # Errors
+    /// The cluster does not answer, or has no such volume.
+    pub async fn open(config: MetaConfig, name: &str, options: Options) -> Result<Dump, ClientError> {
+        let meta = MetaClient::connect(config.clone()).await?;
+        let volume = meta.volume(name).await?;
+        let id = volume.settings.as_ref().map_or(0, |settings| settings.id);
+        Ok(Dump { upkeep: upkeep(config, id), volume, options })
+    }
+
+    /// Writes to a file, which appears when it is complete.
+    ///
+    /// # Errors
+    /// As `write`.
+    pub async fn save(&self, path: &Path, gzip: bool, operator: &dyn Operator) -> Result<(), ClientError> {
+        let failed = |error: io::Error| ClientError::Failed(format!("{}: {error}", path.display()));
+        let part = path.with_added_extension("part");
+        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part);
+        match (file.map_err(failed)?, gzip) {
+            (file, true) => gzipped(file, async |pipe| self.write_showing(pipe, operator).await).await?,
+            (file, false) => self.write_showing(file, operator).await?,
+        }
+        std::fs::rename(&part, path).map_err(failed)
+    }
+
+    /// Shows no progress, because the output may end on the terminal.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or the output cannot be written.
+    pub async fn write(&self, output: impl Write) -> Result<(), ClientError> {
+        self.write_showing(output, &Unattended).await
+    }
+
+    async fn write_showing(&self, output: impl Write, operator: &dyn Operator) -> Result<(), ClientError> {
+        if !self.options.zstd {
+            return self.write_plain(BufWriter::new(output), operator).await;
+        }
+        let mut compressed = zstd::Encoder::new(output, zstd::DEFAULT_COMPRESSION_LEVEL).map_err(failed)?;
+        self.write_plain(BufWriter::new(&mut compressed), operator).await?;
+        compressed.finish().and_then(|mut output| output.flush()).map_err(failed)
+    }
+
+    /// A directory is selected from a compressed copy of the whole dump: names come after their inodes.
+    async fn write_plain(&self, mut output: impl Write, operator: &dyn Operator) -> Result<(), ClientError> {
+        let Dump { upkeep, volume, options } = self;
+        let Some(path) = &options.directory else { return write_all(upkeep, volume, true, output, operator).await };
+        let mut copy = spill::file().and_then(|file| zstd::Encoder::new(file, 1)).map_err(|it| spill::failed(&it))?;
+        write_all(upkeep, volume, path.bytes().all(|byte| byte == b'/'), BufWriter::new(&mut copy), operator).await?;
+        let whole = copy.finish().map_err(|error| spill::failed(&error))?;
+        let _waiting = operator.stage("selecting the directory", None);
+        subtree::select(&whole, path, &mut output)?;
+        output.flush().map_err(failed)
+    }
+}
+
+fn failed(error: io::Error) -> ClientError {
+    ClientError::Failed(format!("cannot write the dump: {error}"))
+}
+
+/// Compresses with gzip(1), as `holdfast load` decompresses.
+async fn gzipped(
+    file: std::fs::File,
+    write: impl AsyncFnOnce(ChildStdin) -> Result<(), ClientError>,
+) -> Result<(), ClientError> {
+    let gzip = Command::new("gzip").stdin(Stdio::piped()).stdout(file).spawn();
+    let mut gzip = gzip.map_err(|error| ClientError::Failed(format!("cannot run gzip: {error}")))?;
+    let written = write(gzip.stdin.take().ok_or_else(|| failed(io::ErrorKind::BrokenPipe.into()))?).await;
+    match gzip.wait().map_err(failed)? {
+        status if status.success() => written,
+        status => Err(failed(io::Error::other(format!("gzip failed ({status})")))),
+    }
+}
+
+/// `is_root`: the dump will have all files of the volume.
+async fn write_all(
+    upkeep: &Upkeep,
+    volume: &pb::VolumeStatusReply,
+    is_root: bool,
+    mut output: impl Write,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
+    let broken =
+        |why: &str| ClientError::Unavailable(format!("the dump was interrupted: {why}; run the command again"));
+    let settings = &volume.settings.clone().unwrap_or_default();
+    let lines = Lines { prefix: volume_prefix(settings), block_bytes: settings.block_size.max(1) };
+    let request = pb::DumpRequest { volume: settings.name.clone(), readable: true, ..Default::default() };
+    let mut frames = waiting::dump(upkeep, operator, request).await?;
+    let progress = operator.stage("copying metadata", None);
+    let mut is_first = true;
+    while let Some(frame) = frames.message().await.map_err(|status| broken(status.message()))? {
+        if std::mem::take(&mut is_first) {
+            let mut head = lines::head(settings, &frame);
+            // A volume that was loaded from a part stays a part.
+            head["whole"] = (is_root && Ownership::of(settings, frame.next_session).has_named).into();
+            if !volume.sources.is_empty() {
+                head["format"] = lines::FORMAT.into();
+            }
+            writeln!(output, "{head}").map_err(failed)?;
+        }
+        progress.advance(frame.records.len() as u64);
+        for line in frame.records.into_iter().filter_map(|record| record.record).flat_map(|record| lines.of(record)) {
+            serde_json::to_writer(&mut output, &line).map_err(|error| failed(error.into()))?;
+            output.write_all(b"\n").map_err(failed)?;
+        }
+        if frame.is_end {
+            writeln!(output, "{}", json!({"end": true})).map_err(failed)?;
+            return output.flush().map_err(failed);
+        }
+    }
+    Err(broken("the node has ended"))
+}

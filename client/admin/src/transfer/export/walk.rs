@@ -1,0 +1,109 @@
+//! Says what each name of a tree becomes in the target. The length of a key bounds the depth of the walk.
+
+use super::moment::{Moment, is_holder};
+use super::{Request, links};
+use crate::transfer::walk::{self, Step};
+use holdfast_common::error::ClientError;
+use holdfast_proto::pb::{self, FileKind};
+use holdfast_vfs::Caller;
+
+pub enum Entry {
+    File(String, pb::Attr),
+    /// No key below it shows that it exists. Its own key ends with a slash.
+    EmptyDirectory(String),
+    /// A path, and why it cannot be an object.
+    Skipped(Vec<u8>, String),
+    Snapshot(Vec<u8>),
+}
+
+/// Why the target cannot have this key, with an object of this size.
+pub type Objection<'a> = &'a (dyn Fn(&str, u64) -> Option<String> + Sync);
+
+pub struct Walk<'a> {
+    moment: &'a Moment,
+    request: &'a Request,
+    objection: Objection<'a>,
+    names: walk::Walk<'a>,
+    /// The directory that was entered last has no key so far. Each one above it has that directory's.
+    is_bare: bool,
+}
+
+impl<'a> Walk<'a> {
+    pub fn new(moment: &'a Moment, request: &'a Request, objection: Objection<'a>) -> Walk<'a> {
+        let names = walk::Walk::new(&moment.volume.layers().meta, Caller::ROOT.creds(), moment.top, true);
+        Walk { moment, request, objection, names, is_bare: false }
+    }
+
+    pub async fn next(&mut self) -> Result<Option<Entry>, ClientError> {
+        while let Some(step) = self.names.next().await? {
+            let found = match step {
+                Step::Entry(path, entry) => self.entry(path, &entry).await?,
+                // It may be removed alone or with the whole tree. `Moment::confirm` finds out which.
+                Step::End { path, was_removed } => {
+                    let is_empty =
+                        std::mem::take(&mut self.is_bare) && !was_removed && self.request.patterns.choose(&path);
+                    is_empty.then(|| Entry::EmptyDirectory(String::from_utf8_lossy(&path).into_owned()))
+                }
+            };
+            if found.is_some() {
+                return Ok(found);
+            }
+        }
+        Ok(None)
+    }
+
+    /// None: it is left out, or it is a directory, whose entries follow.
+    async fn entry(&mut self, mut path: Vec<u8>, entry: &pb::DirEntry) -> Result<Option<Entry>, ClientError> {
+        let mut attr = entry.attr.ok_or_else(|| ClientError::Protocol("a name came without attributes".to_owned()))?;
+        if is_holder(&entry.name, &attr) {
+            return Ok(None);
+        }
+        let patterns = &self.request.patterns;
+        let (is_chosen, may_have_chosen) = (patterns.choose(&path), patterns.may_choose_below(&path));
+        if attr.kind() == FileKind::Symlink && self.request.follow_links && may_have_chosen {
+            match links::follow(self.moment, self.names.way().last().unwrap_or_default(), attr).await? {
+                Ok(found) => attr = found,
+                Err(why) => return Ok(is_chosen.then(|| Entry::Skipped(path, why.to_owned()))),
+            }
+        }
+        let is_dir = attr.kind() == FileKind::Directory;
+        if !(is_chosen || (is_dir && may_have_chosen)) {
+            return Ok(None);
+        }
+        if is_dir && self.names.way().any(|above| above == attr.ino) {
+            return Ok(Some(Entry::Skipped(path, links::CIRCLE.to_owned())));
+        }
+        path.extend(is_dir.then_some(b'/'));
+        if self.moment.leaves_out(&attr) {
+            return Ok(Some(Entry::Snapshot(path)));
+        }
+        let key = match key_of(&path, &attr, self.objection) {
+            Ok(key) => key,
+            Err(why) if is_dir => return Ok(Some(Entry::Skipped(path, format!("{why} (with all that is in it)")))),
+            Err(why) => return Ok(Some(Entry::Skipped(path, why))),
+        };
+        self.is_bare = is_dir;
+        if is_dir {
+            self.names.enter(attr.ino, path);
+        }
+        Ok((!is_dir).then_some(Entry::File(key, attr)))
+    }
+}
+
+/// The key of a path, or why it has none.
+fn key_of(path: &[u8], attr: &pb::Attr, objection: Objection<'_>) -> Result<String, String> {
+    let size = match attr.kind() {
+        FileKind::Regular => Ok(attr.size),
+        FileKind::Directory => Ok(0),
+        FileKind::Symlink => Err("it is a symbolic link: --follow-links exports what it leads to"),
+        FileKind::Fifo => Err("it is a named pipe"),
+        FileKind::Socket => Err("it is a socket"),
+        FileKind::Char | FileKind::Block | FileKind::Unspecified => Err("it is a device"),
+    }?;
+    let key = std::str::from_utf8(path).map_err(|_| "its name is not UTF-8")?;
+    // Listings are XML, which has none of these.
+    if key.contains(|letter: char| letter.is_ascii_control() || matches!(letter, '\u{fffe}' | '\u{ffff}')) {
+        return Err("its name has a control character".to_owned());
+    }
+    objection(key, size).map_or_else(|| Ok(key.to_owned()), Err)
+}
