@@ -370,7 +370,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         Payload::lend(data, |data| {
             let work = move |vfs: Arc<Vfs<M>>| async move {
                 let _admitted = admitted;
-                vfs.write_payload(transfer, appends, data, unprivileged).await
+                vfs.write_and_track_pages(transfer, appends, data, unprivileged).await
             };
             let done = |_: View, reply: ReplyWrite, written: u32| reply.written(written);
             self.run(job, (req, "write", self.ino(ino)), reply, work, done);

@@ -42,26 +42,16 @@ impl<M: MetaApi> Vfs<M> {
         data: Bytes,
         unprivileged: Option<Caller>,
     ) -> Result<u32, ClientError> {
-        self.write_for_kernel(Transfer { fh, offset, thread: 0, route: Route::Pages }, appends, data, unprivileged)
-            .await
+        let transfer = Transfer { fh, offset, thread: 0, route: Route::Pages };
+        self.write_and_track_pages(transfer, appends, data.into(), unprivileged).await
     }
 
+    /// Also records what the write does to the kernel's pages. The bytes may be borrowed.
+    ///
     /// # Errors
     /// As `write`.
     #[doc(hidden)]
-    pub async fn write_for_kernel(
-        &self,
-        transfer: Transfer,
-        appends: bool,
-        data: Bytes,
-        unprivileged: Option<Caller>,
-    ) -> Result<u32, ClientError> {
-        self.write_payload(transfer, appends, data.into(), unprivileged).await
-    }
-
-    /// The same for bytes that may be borrowed.
-    #[doc(hidden)]
-    pub async fn write_payload(
+    pub async fn write_and_track_pages(
         &self,
         transfer: Transfer,
         appends: bool,
@@ -79,7 +69,7 @@ impl<M: MetaApi> Vfs<M> {
         let write = Write { fh, thread, route, range: offset..offset.saturating_add(data.len() as u64), appends };
         let _writing = self.pages.writing(handle.ino, &write);
         self.pages.record_write(handle.ino, offset, &data);
-        let place = self.take_write(fh, (&handle, Some(thread)), (offset, appends), data, unprivileged).await?;
+        let place = self.check_and_buffer(fh, (&handle, Some(thread)), (offset, appends), data, unprivileged).await?;
         let len = place.end - place.start;
         self.pages.wrote(handle.ino, &Write { range: offset..offset.saturating_add(len), ..write }, place.start).await;
         Ok(len as u32)
@@ -98,7 +88,7 @@ impl<M: MetaApi> Vfs<M> {
         let inside = self.data.size(&handle.file).saturating_sub(transfer.offset).min(len);
         data.truncate(inside as usize);
         for (offset, part) in self.pages.changed_parts(handle.ino, transfer.offset, data) {
-            self.take_write(transfer.fh, (&handle, None), (offset, false), part, None).await?;
+            self.check_and_buffer(transfer.fh, (&handle, None), (offset, false), part, None).await?;
         }
         // No close may follow, and munmap(2) does not wait for the release.
         if self.handles.was_closed(transfer.fh) {
@@ -108,7 +98,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Returns where the bytes are that fit. No `thread`: a mapping has them, so they are accepted already.
-    async fn take_write(
+    async fn check_and_buffer(
         &self,
         fh: Fh,
         (handle, thread): (&FileHandle, Option<u32>),

@@ -183,7 +183,7 @@ impl Server {
         }
         let bytes = &Bytes::from(bytes);
         let written = self.ask(thread, ("write", route, at, cells), |vfs| async move {
-            vfs.write_for_kernel(thread.transfer(fh, route, at), appends, bytes.clone(), None).await
+            vfs.write_and_track_pages(thread.transfer(fh, route, at), appends, bytes.clone().into(), None).await
         });
         assert_eq!(written.await as usize, bytes.len());
     }
