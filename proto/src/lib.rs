@@ -48,7 +48,7 @@ pub mod version;
 pub mod xattr;
 
 /// The generated wire messages, package `holdfast.v1`.
-#[allow(clippy::all, missing_docs)]
+#[allow(clippy::all, clippy::too_many_lines, missing_docs)]
 pub mod pb {
     tonic::include_proto!("holdfast.v1");
 }

@@ -23,11 +23,11 @@ use std::path::{Path, PathBuf};
 
 /// The interfaces that the kubelet and Kubernetes' own controllers call (vendor/csi).
 pub mod spec {
-    #![allow(clippy::all, rustdoc::all)]
+    #![allow(clippy::all, clippy::too_many_lines, rustdoc::all)]
     tonic::include_proto!("csi.v1");
 }
 pub mod registration {
-    #![allow(clippy::all, rustdoc::all)]
+    #![allow(clippy::all, clippy::too_many_lines, rustdoc::all)]
     tonic::include_proto!("pluginregistration");
 }
 

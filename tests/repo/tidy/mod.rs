@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 const FILE_LINES_MAX: usize = 500;
 /// A longer file has a line in its header that begins like this, and says why it is not split.
 const LONG_BECAUSE: &str = "//! Long, because ";
-const FUNCTION_LINES_MAX: usize = 70;
 
 /// (crate's source folder, module, modules it may not name). These are the layers of ARCHITECTURE.md.
 const ARROWS: &[(&str, &str, &[&str])] = &[
@@ -188,41 +187,6 @@ fn no_file_is_longer_than_500_lines_without_a_reason() {
         }
     };
     report(&sources().iter().filter_map(long).collect::<Vec<_>>());
-}
-
-#[test]
-fn no_function_is_longer_than_70_lines() {
-    let mut complaints = Vec::new();
-    for source in sources() {
-        let mut open: Option<(usize, usize, String)> = None;
-        for (index, line) in source.text.lines().enumerate() {
-            let indent = line.len() - line.trim_start().len();
-            let text = line.trim_start();
-            // rustfmt puts the closing brace under the `fn`, which is all the parsing this needs.
-            match &open {
-                None if starts_function(text) && !text.ends_with('}') && !text.ends_with(';') => {
-                    open = Some((index, indent, text.to_string()));
-                }
-                Some((start, depth, name))
-                    if indent == *depth && (text == "}" || text.ends_with(");") || text == ";") =>
-                {
-                    if index - start + 1 > FUNCTION_LINES_MAX {
-                        complaints.push(format!("{}:{}: {} lines: {name}", source.path, start + 1, index - start + 1));
-                    }
-                    open = None;
-                }
-                _ => {}
-            }
-        }
-    }
-    report(&complaints);
-}
-
-fn starts_function(text: &str) -> bool {
-    let mut words = text.split([' ', '(']);
-    let is_qualifier =
-        |word: &&str| matches!(*word, "pub" | "crate)" | "super)" | "async" | "unsafe" | "const" | "extern" | "\"C\"");
-    words.find(|word| !is_qualifier(word)) == Some("fn")
 }
 
 #[test]
@@ -432,7 +396,6 @@ fn the_scanners_see_what_they_look_for() {
     assert!(!names("let sled_image = 1;", "sled") && !names("mod::sled::x", "sled") && !names("\"sled::x\"", "sled"));
     assert_eq!(crate_modules("use crate::{vfs::Vfs, meta::{A, B}, data};"), ["vfs", "meta", "data"]);
     assert_eq!(crate_modules("let x = crate::fuse::y(crate::cli::z);"), ["fuse", "cli"]);
-    assert!(starts_function("pub(crate) async fn x() {") && !starts_function("let f = fn_pointer;"));
 }
 
 #[test]
