@@ -123,6 +123,9 @@ fn one_flag_adds_a_proxy_which_comes_back_for_the_same_tokens() {
         assert_eq!(fs::read_to_string(mount.path("input")).unwrap(), "input");
     };
     home.running(&["--proxy"], || {
+        let said = home.said();
+        let (before_summary, _) = said.split_once("export HOLDFAST_ENV_FILE").unwrap();
+        assert!(before_summary.contains("The proxy of volume data is at"), "{said}");
         fs::create_dir(home.path("job")).unwrap();
         fs::write(home.path("job/input"), "input").unwrap();
         let created = home.command(&["token", "create", home.path("job").to_str().unwrap(), "--for", "1h"]);

@@ -8,7 +8,7 @@ use crate::cli::flags::volume::trash_days;
 use crate::cli::owner::{self, Owner};
 use crate::cli::stop::Stop;
 use crate::cli::{block_on, print_line};
-use holdfast_admin::install::{Init, Layout, Services, add_proxy, init_volumes, restorable};
+use holdfast_admin::install::{Init, InitAll, Layout, Services, init_volumes, restorable};
 use holdfast_admin::storage::{BucketOptions, names};
 use holdfast_admin::{create, restore, time};
 use holdfast_blocks::codec::key::KEY_VARIABLE;
@@ -188,11 +188,7 @@ impl Request {
             key_files.extend(init.volume.encrypt_key.take());
         }
         let volumes: Vec<Init> = names.into_iter().map(|name| Init { name, ..init.clone() }).collect();
-        init_volumes(layout, &volumes, choice, &key_files, services, &operator).await?;
-        for volume in volumes.iter().filter(|_| has_proxy) {
-            add_proxy(layout, &volume.name, services, &operator).await?;
-        }
-        Ok(())
+        init_volumes(layout, &volumes, InitAll { choice, key_files, has_proxy }, services, &operator).await
     }
 }
 

@@ -2,7 +2,9 @@
 
 use super::keys::{self, Keys, Kind};
 use super::services::{self, Waiting};
-use super::{Init, Invitation, Layout, Service, Services, Work, address, bucket, refuse, renew, summary};
+use super::{
+    Init, InitAll, Invitation, Layout, Service, Services, Work, address, bucket, proxy, refuse, renew, summary,
+};
 use crate::history::{restore, schedule};
 use crate::installation::authority;
 use crate::lifecycle::create;
@@ -13,7 +15,6 @@ use holdfast_meta::MetaClient;
 use holdfast_meta::admin::cluster_status;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::{FsErrno, pb};
-use std::path::PathBuf;
 use std::time::Duration;
 
 /// A store may charge for each listing.
@@ -26,23 +27,27 @@ struct Ready {
 }
 
 /// Returns when each volume is mounted, has a backup, and its changes are saved. One that fails does not stop the
-/// others. `choice` says which state a restore takes. `key_files` may have the keys of existing volumes.
+/// others. The summary comes last, because scripts wait for it.
 pub fn init_volumes<'a>(
     layout: &'a Layout,
     volumes: &'a [Init],
-    choice: restore::Request,
-    key_files: &'a [PathBuf],
+    all: InitAll,
     services: &'a mut dyn Services,
     operator: &'a dyn Operator,
 ) -> Work<'a> {
     Box::pin(async move {
+        let InitAll { choice, key_files, has_proxy } = all;
         let mut failed = Vec::new();
         let mut last_node = None;
         for init in volumes {
             let given: Vec<_> =
-                init.backup_key.iter().chain(&init.volume.encrypt_key).chain(key_files).cloned().collect();
+                init.backup_key.iter().chain(&init.volume.encrypt_key).chain(&key_files).cloned().collect();
             let keys = Keys::of(layout, &given)?;
-            match init_volume(layout, init, choice.clone(), &keys, services, operator).await {
+            let mut ready = init_volume(layout, init, choice.clone(), &keys, services, operator).await;
+            if has_proxy && ready.is_ok() {
+                ready = proxy::start_with_own_authority(layout, &init.name, services, operator).await.and(ready);
+            }
+            match ready {
                 Ok(Ready { node, volume }) => {
                     summary::of_volume(layout, &node, &volume, &keys).iter().for_each(|line| operator.tell(line));
                     last_node = Some(node);

@@ -1,5 +1,6 @@
 //! What the operator chooses at `init`, `invite`, `join` and `attach`.
 
+use crate::history::restore;
 use crate::installation::setup::nodes::Node;
 use crate::lifecycle::create;
 use holdfast_blocks::codec::key::KEY_VARIABLE;
@@ -26,6 +27,17 @@ pub struct Init {
     pub restores: bool,
     /// No other cluster uses it, so the operator is not asked.
     pub is_confirmed: bool,
+}
+
+/// The choices of `init` that concern all its volumes.
+#[derive(Default)]
+pub struct InitAll {
+    /// Which state a restore takes.
+    pub choice: restore::Request,
+    /// Further files that may have keys of existing volumes.
+    pub key_files: Vec<PathBuf>,
+    /// Each volume also gets a proxy.
+    pub has_proxy: bool,
 }
 
 pub enum Guest {

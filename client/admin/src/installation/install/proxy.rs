@@ -2,7 +2,7 @@
 
 use super::files::{free_port, replace, sync_dir};
 use super::services::Waiting;
-use super::{Layout, Service, Services, Work, refuse};
+use super::{Layout, Service, Services, refuse};
 use crate::Operator;
 use crate::installation::authority;
 use crate::installation::setup::{DAYS, failed, read};
@@ -106,25 +106,23 @@ pub(super) async fn start(
 }
 
 /// For the machine of `init`. Its authority issues a certificate for the proxy, or renews that.
-pub fn add_proxy<'a>(
-    layout: &'a Layout,
-    volume: &'a str,
-    services: &'a mut dyn Services,
-    operator: &'a dyn Operator,
-) -> Work<'a> {
-    Box::pin(async move {
-        let _lock = layout.lock()?;
-        let name = format!("{PROXY_PREFIX}{}", layout.nodes()?.0.host);
-        let owner = Identity::new(Role::Client, &name).map_err(ClientError::Usage)?;
-        let authority = layout.authority();
-        if authority.owners()?.contains(&owner) {
-            authority.renew(&owner, DAYS)?;
-        } else {
-            authority.issue(&owner, &[], DAYS)?;
-        }
-        let [certificate, key] = ["pem", "key"].map(|kind| authority.path(&name, kind));
-        let variables =
-            format!("HOLDFAST_TLS_CERT=\"{}\"\nHOLDFAST_TLS_KEY=\"{}\"\n", certificate.display(), key.display());
-        start_as(layout, volume, (&owner, &variables), services, operator).await
-    })
+pub(super) async fn start_with_own_authority(
+    layout: &Layout,
+    volume: &str,
+    services: &mut dyn Services,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
+    let _lock = layout.lock()?;
+    let name = format!("{PROXY_PREFIX}{}", layout.nodes()?.0.host);
+    let owner = Identity::new(Role::Client, &name).map_err(ClientError::Usage)?;
+    let authority = layout.authority();
+    if authority.owners()?.contains(&owner) {
+        authority.renew(&owner, DAYS)?;
+    } else {
+        authority.issue(&owner, &[], DAYS)?;
+    }
+    let [certificate, key] = ["pem", "key"].map(|kind| authority.path(&name, kind));
+    let variables =
+        format!("HOLDFAST_TLS_CERT=\"{}\"\nHOLDFAST_TLS_KEY=\"{}\"\n", certificate.display(), key.display());
+    start_as(layout, volume, (&owner, &variables), services, operator).await
 }

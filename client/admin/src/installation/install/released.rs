@@ -1,8 +1,7 @@
 //! The forms of version 0.7, which take no options.
 
-use super::{Guest, Init, Invitation, Invite, Join, Layout, Revoke, Services, Work};
+use super::{Guest, Init, InitAll, Invitation, Invite, Join, Layout, Revoke, Services, Work};
 use crate::Operator;
-use crate::history::restore;
 use crate::operator::Unattended;
 
 pub fn init<'a>(
@@ -11,7 +10,7 @@ pub fn init<'a>(
     services: &'a mut dyn Services,
     operator: &'a dyn Operator,
 ) -> Work<'a> {
-    super::init_volumes(layout, std::slice::from_ref(init), restore::Request::default(), &[], services, operator)
+    super::init_volumes(layout, std::slice::from_ref(init), InitAll::default(), services, operator)
 }
 
 pub fn invite<'a>(layout: &'a Layout, guest: &'a Guest, operator: &'a dyn Operator) -> Work<'a, Invitation> {
