@@ -10,7 +10,7 @@ use crate::store::keys::{self, kind};
 use crate::store::{read, token_record};
 use holdfast_daemon::certificate::Identity;
 use holdfast_daemon::token;
-use holdfast_proto::limits::TOKEN_SESSIONS_MAX;
+use holdfast_proto::limits::{TOKEN_SESSIONS_MAX, TOKEN_UPLOAD_FACTOR};
 use holdfast_proto::op::{ask_name, op_name};
 use holdfast_proto::pb::{self, FailureCode, TokenEnd, mutation::Op};
 use holdfast_proto::{Ask, FsErrno, Op as _, ROOT_INO};
@@ -209,6 +209,38 @@ fn steps_pass_the_quota_but_not_twice_over() {
     let grow = |size| pb::SetattrOp { ino, size: Some(size), ..Default::default() }.into_wire();
     assert!(scene.does_ahead(0, grow(CAPACITY_BYTES * 3 / 2)));
     assert!(!scene.does_ahead(0, grow(CAPACITY_BYTES * 5 / 2)));
+}
+
+#[test]
+fn files_outside_of_all_quotas_do_not_grow_for_ever() {
+    let mut scene = Scene::new();
+    // It has not joined the quota.
+    let ino = scene.ino("a/x/y/f");
+    let mut grows = |times: &u64| {
+        let grow = pb::SetattrOp { ino, size: Some(times * CAPACITY_BYTES), ..Default::default() };
+        scene.world.does(scene.session, grow).is_ok()
+    };
+    assert_eq!((1..=20).filter(|times| grows(times)).count() as u64, TOKEN_UPLOAD_FACTOR);
+    assert!(grows(&0), "it can still shrink");
+}
+
+#[test]
+fn inline_data_counts_as_metadata_once_the_token_has_written_much() {
+    let mut scene = Scene::new();
+    let limits = pb::ChangeTokenOp { capacity_bytes: Some(1000), metadata_bytes_max: Some(5000), ..Default::default() };
+    scene.change(limits).expect("changes");
+    let ino = scene.ino("a/f");
+    scene.world.does(scene.admin, pb::SetattrOp { ino, size: Some(100_000), ..Default::default() }).expect("grows");
+    let mut is_done = |number: u32| {
+        let data = vec![1; 1000].into();
+        let slice_id = scene.world.new_slice_id(scene.session, 0);
+        let piece = pb::Piece { slice_id, chunk_offset: number * 1000, len: 1000, data, ..Default::default() };
+        let commit = pb::CommitWriteOp { ino, slices: vec![piece], ..Default::default() };
+        matches!(scene.world.send(scene.session, commit.into_wire()).verdict, Verdict::Reply(_))
+    };
+    let done_count = (0..30).filter(|number| is_done(*number)).count();
+    assert!((11..20).contains(&done_count), "{done_count}");
+    assert_eq!(scene.token().expect("is kept").end(), TokenEnd::Exhausted);
 }
 
 #[test]

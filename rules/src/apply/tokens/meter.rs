@@ -67,7 +67,7 @@ impl Growth {
 }
 
 /// Charges the token for all that was written since `Txn::begin`, and ends it at its limit.
-/// ENOSPC: files have grown to more than twice their quota. The caller rolls back.
+/// ENOSPC: files have grown to more than twice their quota, or too much outside of all quotas. The caller rolls back.
 pub fn charge(txn: &mut Txn<'_>, holder: &Holder, op: &Op) -> Ruling<()> {
     for slice_id in new_slices(op) {
         txn.put_bytes(&keys::token_slice(&holder.0.id, slice_id), records::marker());
@@ -78,12 +78,14 @@ pub fn charge(txn: &mut Txn<'_>, holder: &Holder, op: &Op) -> Ruling<()> {
     for written in txn.written()? {
         growth.add(&token, &written)?;
     }
-    // Files in the trash count in no quota.
+    // Files in the trash count in no quota, but fill the volume's capacity, even if they are sparse.
     let outside_quotas = growth.files.saturating_sub(growth.files_in_quotas);
-    if growth.is_far_over_quota || outside_quotas > token.capacity_bytes.saturating_mul(2) {
+    token.bytes_outside_quotas = token.bytes_outside_quotas.saturating_add(outside_quotas);
+    let is_far_outside = token.bytes_outside_quotas > token.capacity_bytes.saturating_mul(TOKEN_UPLOAD_FACTOR);
+    if growth.is_far_over_quota || (outside_quotas > 0 && is_far_outside) {
         return Err(FsErrno::NoSpc.into());
     }
-    if growth.state == 0 && growth.inline == 0 {
+    if growth.state == 0 && growth.inline == 0 && outside_quotas == 0 {
         return Ok(());
     }
     token.inline_bytes = token.inline_bytes.saturating_add_signed(growth.inline.max(0));
