@@ -92,6 +92,7 @@ sound target/debug/jepsen plant --sound --seed $((round * 10 + 1))
 jepsen target/debug/jepsen matrix --hours 0.5 --seed $((round * 1000 + 1))
 batches target/debug/jepsen run --workload tree --nemesis slow-disk --mounts 4 --time 600 --seed $round
 throttled target/debug/jepsen run --workload register,once,log --nemesis throttle-one,throttle-two,throttle-all --time 600 --seed $round
+sandbox target/debug/jepsen run --workload all --nemesis all --setup tokens --mounts 4 --seed $round
 sick target/debug/jepsen run --workload all --time 600 --seed $round --nemesis disk-hangs,disk-reads-hang,large-packets,log-blocks,log-blocks-mounts,dns-slow,dns-dead,dns-wrong
 unbroken MOUNT_OPTIONS=cache-size=16MiB target/debug/jepsen soak --workload all --nemesis all --setup mixed --mounts 4 --seed $((round * 1000 + 1))
 levels MOUNT_OPTIONS=cache-size=16MiB target/debug/jepsen soak --workload all --setup writeback --minutes 60 --seed $((round * 1000 + 1)) --nemesis transfer,partition-leader,partition-client-leader,pause-leader,reset,store-down

@@ -225,6 +225,14 @@ impl Net {
         self.nft(id, &format!("add table inet fault\ndelete table inet fault\n{table}"));
     }
 
+    /// From now on, a member reaches only these addresses (IP:PORT). Healing does not change that.
+    pub fn confine(&self, id: u64, addrs: &[&str]) {
+        let allowed = addrs.iter().map(|addr| addr.replace(':', " . ")).collect::<Vec<_>>().join(", ");
+        let rule = format!("ip daddr . tcp dport {{ {allowed} }} accept");
+        let chain = format!("chain output {{ type filter hook output priority 0; policy drop; {rule}; }}");
+        self.nft(id, &format!("table inet confinement {{\n{chain}\n}}\n"));
+    }
+
     pub fn heal(&self, id: u64) {
         self.nft(id, "add table inet fault\ndelete table inet fault\n");
     }

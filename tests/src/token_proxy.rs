@@ -17,14 +17,18 @@ pub struct TokenProxy {
 impl TokenProxy {
     /// `authority`: the directory of the cluster's certificates.
     pub fn start(meta: &str, authority: &Path) -> TokenProxy {
+        TokenProxy::start_on("127.0.0.1", meta, authority)
+    }
+
+    pub fn start_on(host: &str, meta: &str, authority: &Path) -> TokenProxy {
         let [ca, cert, key] =
-            ["ca.pem", &format!("{NAME}.pem"), &format!("{NAME}.key")].map(|name| authority.join(name));
+            ["ca.pem", &format!("proxy@{host}.pem"), &format!("proxy@{host}.key")].map(|name| authority.join(name));
         if !cert.exists() {
             let mut command = process::command("holdfast");
-            command.args(["cert", "proxy", "127.0.0.1"]).current_dir(authority);
+            command.args(["cert", "proxy", host]).current_dir(authority);
             process::run(command).ok("a proxy's certificate");
         }
-        let addr = format!("127.0.0.1:{}", free_port());
+        let addr = format!("{host}:{}", free_port());
         let metrics_port = free_port();
         let args =
             ["proxy", meta, "--listen", &addr, "--metrics", &format!("127.0.0.1:{metrics_port}")].map(str::to_owned);

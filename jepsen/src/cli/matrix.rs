@@ -123,9 +123,9 @@ fn short(seed: u64) -> Vec<Run> {
 fn long(seed: u64, hours: f64) -> Vec<Run> {
     let mut runs = each_once(&|_| true);
     let unusual = setup::ALL.iter().filter(|setup| !setup.is_usual());
-    runs.extend(
-        (0..).zip(unusual).map(|(step, setup)| Run { setup: setup.name, ..again(seed, step, FAULTS, &|_| true) }),
-    );
+    for (step, setup) in (0..).zip(unusual) {
+        runs.push(Run { setup: setup.name, ..again(seed, step, FAULTS, &|fault| setup.allows(fault)) });
+    }
     runs.extend(hand_overs(seed));
     let count = (hours * 3600.0 / (FAULTS_LONG as f64 * FAULT_S as f64)).ceil() as u64;
     runs.extend((0..count).map(|step| again(seed, step, FAULTS_LONG, &|_| true)));

@@ -68,10 +68,11 @@ impl Run {
         bug.into_iter().for_each(process::plant);
         let setup = Setup::by_name(&self.setup)?;
         let suitable = workload::NAMES.iter().map(|(name, _)| *name).filter(|name| setup.suits(name));
+        let possible = nemesis::ALL.iter().map(|kind| kind.name).filter(|name| setup.allows(name));
         let plan = Plan {
             // A run may have no faults, but it needs a workload.
             workloads: meant(&self.workload, suitable),
-            nemeses: meant(&without_none(&self.nemesis), nemesis::ALL.iter().map(|kind| kind.name)),
+            nemeses: meant(&without_none(&self.nemesis), possible),
             time: Duration::from_secs(self.time),
             seed: self.seed.unwrap_or_else(|| u64::from(rand::random::<u32>())),
             nodes: self.nodes,

@@ -5,7 +5,9 @@
 mod lateness;
 pub(crate) mod levels;
 mod logs;
+mod provision;
 pub mod recorder;
+mod sandbox;
 pub mod setup;
 pub mod world;
 
@@ -21,6 +23,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 use recorder::Recorder;
+use sandbox::Sandbox;
 use serde_json::{Map, Value, json};
 use setup::Setup;
 use std::sync::Arc;
@@ -134,6 +137,7 @@ pub fn run(plan: &Plan, say: &dyn Fn(&str)) -> Result<Vec<Judged>, String> {
 
 pub(crate) fn start(plan: &Plan, say: &dyn Fn(&str)) -> Result<Arc<World>, String> {
     plan.workloads()?;
+    plan.setup.check(&plan.workloads, &plan.nemeses)?;
     let families: Vec<_> = plan.kinds()?.iter().map(|kind| kind.family).collect();
     if let Some(bug) = plan.planted.and_then(|released| Bug::named(released.name())) {
         holdfast_tests::process::plant(bug);
@@ -257,6 +261,7 @@ fn fault(id: u64, nemesis: &mut Together, world: &World, parts: &[Part], dice: &
         parts.iter().for_each(|part| part.scene.recorder.nemesis(kind, f, value.clone()));
     };
     tell(Kind::Invoke, &name, json!({"id": id}));
+    world.sandbox.iter().for_each(Sandbox::kill_proxy);
     match nemesis.begin(world, dice) {
         Ok(what) => {
             let until = Instant::now() + Duration::from_secs_f64(dice.random_range(nemesis.seconds()));
@@ -277,6 +282,7 @@ fn fault(id: u64, nemesis: &mut Together, world: &World, parts: &[Part], dice: &
     // The next fault begins on a healthy cluster.
     world.cluster.wait_ready();
     world.cluster.wait_voters();
+    world.sandbox.iter().for_each(Sandbox::restart_proxy);
     tell(Kind::Ok, "heal", json!({"id": id}));
 }
 

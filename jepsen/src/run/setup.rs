@@ -19,6 +19,8 @@ pub struct Setup {
     pub two_volumes: bool,
     /// The second half of the mounts has `--writeback`. Only the workloads in `SYNCED` use those.
     is_mixed: bool,
+    /// Mounts have only a token. Each fault also kills one of the two proxies.
+    pub(super) has_tokens: bool,
     /// Empty: all.
     workloads: &'static [&'static str],
 }
@@ -36,6 +38,7 @@ const USUAL: Setup = Setup {
     tls: false,
     two_volumes: false,
     is_mixed: false,
+    has_tokens: false,
     workloads: &[],
 };
 
@@ -111,6 +114,15 @@ pub const ALL: &[Setup] = &[
         is_mixed: true,
         ..USUAL
     },
+    Setup {
+        name: "tokens",
+        what: "as mixed, but mounts have a token and reach only two proxies; each fault also kills one of those",
+        tls: true,
+        is_mixed: true,
+        has_tokens: true,
+        workloads: ON_MOUNTS,
+        ..USUAL
+    },
 ];
 
 impl Setup {
@@ -126,6 +138,26 @@ impl Setup {
     /// Whether the promise of a workload holds in this setup.
     pub fn suits(&self, workload: &str) -> bool {
         self.workloads.is_empty() || self.workloads.contains(&workload)
+    }
+
+    /// Whether a fault can take effect in this setup. The mount of a token talks to no node and no cache group.
+    pub(crate) fn allows(&self, fault: &str) -> bool {
+        !(self.has_tokens && (fault.starts_with("partition-client") || fault.starts_with("group-")))
+    }
+
+    /// The path in the volume of a directory that mounts have at their top.
+    pub(crate) fn path_in_volume(&self, dir: &str) -> String {
+        if self.has_tokens || self.options.contains(&HOME) { format!("{HOME}/{dir}") } else { dir.to_owned() }
+    }
+
+    /// Refuses what cannot run at all.
+    pub(super) fn check(&self, workloads: &[String], faults: &[String]) -> Result<(), String> {
+        // Clients without a mount would work outside the token's directory.
+        let workload = workloads.iter().find(|workload| self.has_tokens && !self.suits(workload));
+        match workload.or(faults.iter().find(|fault| !self.allows(fault))) {
+            Some(name) => Err(format!("{name} is impossible in the setup {}", self.name)),
+            None => Ok(()),
+        }
     }
 
     /// How many of so many mounts have nothing but `options`.

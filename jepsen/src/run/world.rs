@@ -3,7 +3,9 @@
 
 use super::Plan;
 use super::logs::Logs;
+use super::provision::{certify, format, member};
 use super::recorder::Done;
+use super::sandbox::Sandbox;
 use super::setup::{HOME, Setup, WRITEBACK};
 use crate::checker::calls::TAKE_OVER;
 use crate::nemesis::Family;
@@ -45,36 +47,6 @@ pub const ROOT: u64 = 1;
 const KEEP_CHANGES: &str = "1d";
 const DELETES_WITHIN: Duration = Duration::from_secs(5);
 const CONNECT_PAUSE: Duration = Duration::from_millis(200);
-
-/// Formats the volume on an object store that can fail. Returns its META argument.
-fn format(cluster: &Cluster, store: &Store, verifies_puts: bool) -> String {
-    let meta = cluster.meta(VOLUME);
-    let mut command = process::command("holdfast");
-    command.args(["format", &meta, "--storage", "s3", "--bucket", &store.bucket_url()]).envs(Store::env());
-    command.args(["--option", &format!("verify_puts={verifies_puts}")]);
-    process::run(command).ok("holdfast format");
-    meta
-}
-
-/// Makes certificates for the addresses and the names of all nodes, and uses them in this process.
-fn certify(dir: &Path, cluster: &Cluster) {
-    let mut hosts: Vec<_> =
-        cluster.nodes.iter().flat_map(|node| [cluster.net().host(node.id), node.name.clone()]).collect();
-    hosts.dedup();
-    tls::make_certificates(dir, &hosts);
-    tls::use_certificates(dir);
-}
-
-/// It runs outside the namespaces, where all clients reach it.
-fn member(cluster: &Cluster, meta: &str, certificates: Option<&Path>) -> Member {
-    let mut flags = vec![format!("--listen={}:{}", cluster.net().outside(), holdfast_tests::ports::free_port())];
-    if let Some(dir) = certificates.map(Path::to_string_lossy) {
-        cluster.holdfast(&["cert", "cache", "all", "--dir", &dir]).ok("a certificate");
-        flags.extend([format!("--tls-cert={dir}/cache@all.pem"), format!("--tls-key={dir}/cache@all.key")]);
-    }
-    let flags: Vec<&str> = flags.iter().map(String::as_str).chain(["--insecure", "--cache-size=256MiB"]).collect();
-    Member::start_as(meta, &flags, |command| command)
-}
 
 /// A mount that workloads use.
 pub struct Mounted {
@@ -125,6 +97,8 @@ pub struct World {
     /// The members of a cache group. Only if the plan has their faults.
     pub(crate) group: Mutex<Vec<Member>>,
     has_group: bool,
+    /// Only in the setup `tokens`.
+    pub(super) sandbox: Option<Sandbox>,
     pub cluster: Cluster,
     /// After the mounts and the cluster, which write to these pipes until they end.
     pub(crate) logs: Logs,
@@ -183,11 +157,14 @@ impl World {
         let group = Mutex::new(
             (0..3).filter(|_| has_group).map(|_| member(&cluster, &meta, certificates.as_deref())).collect(),
         );
+        let authority = certificates.as_deref().filter(|_| setup.has_tokens);
+        let sandbox = authority.map(|dir| Sandbox::start(&cluster, &meta, dir, client_count));
         let mut world = World {
             mounts,
             second: None,
             group,
             has_group,
+            sandbox,
             cluster,
             logs,
             meta,
@@ -215,11 +192,11 @@ impl World {
             let options: &[&str] = if number < self.setup.plain_count(count) { &[] } else { &[WRITEBACK] };
             let mount = if self.logs.are_piped {
                 let wrap = |command| self.mount_at(number, command);
-                let (mount, pipe) = Mount::start_piped(&self.meta, &self.options(options), wrap);
+                let (mount, pipe) = Mount::start_piped(self.meta_of_mounts(), &self.options(options), wrap);
                 self.logs.mounts.push(pipe);
                 mount
             } else {
-                self.mount(number, &self.meta, options)
+                self.mount(number, self.meta_of_mounts(), options)
             };
             self.mounts.push(Mounted::new(mount, options));
         }
@@ -321,7 +298,7 @@ impl World {
 
     /// A new read-only mount for the final reads. It has nothing cached.
     pub fn cold(&self) -> Mount {
-        self.mount(0, &self.meta, &["--read-only"])
+        self.mount(0, self.meta_of_mounts(), &["--read-only"])
     }
 
     /// The same for the second volume.
@@ -334,9 +311,14 @@ impl World {
         Mount::start_as(meta, &self.options(options), |command| self.mount_at(client, command))
     }
 
-    fn options<'a>(&self, own: &[&'a str]) -> Vec<&'a str> {
+    fn meta_of_mounts(&self) -> &str {
+        self.sandbox.as_ref().map_or(&self.meta, |sandbox| &sandbox.meta)
+    }
+
+    fn options<'a>(&'a self, own: &[&'a str]) -> Vec<&'a str> {
         let group = ["--cache-group", GROUP, "--fill-group-cache"].into_iter().filter(|_| self.has_group);
-        self.setup.options.iter().chain(own).copied().chain(group).collect()
+        let token = self.sandbox.iter().flat_map(|sandbox| ["--token-file", &sandbox.token_file]);
+        self.setup.options.iter().chain(own).copied().chain(group).chain(token).collect()
     }
 
     fn mount_at(&self, client: u64, command: Command) -> Command {
@@ -371,7 +353,8 @@ impl World {
         process::wait_for("a mount in place of the one whose process is gone", || {
             detach(&mounted.dir);
             let mount = |command| self.mount_at(number as u64, command);
-            (mounted.try_again_as(&self.meta, &self.options(mounted.options), mount).code == Some(0)).then_some(())
+            (mounted.try_again_as(self.meta_of_mounts(), &self.options(mounted.options), mount).code == Some(0))
+                .then_some(())
         });
         mounted.find_keeper();
     }
@@ -388,7 +371,10 @@ impl World {
 
     /// Runs `work` on this thread, with a metadata client whose sockets are in the namespace of client `number`.
     pub fn with_client<F: Future<Output = ()>>(&self, number: u64, work: impl FnOnce(Arc<MetaClient>) -> F) {
-        self.cluster.net().enter(Net::client(number % self.client_count.max(1)));
+        // The namespaces of a sandbox reach no node.
+        if self.sandbox.is_none() {
+            self.cluster.net().enter(Net::client(number % self.client_count.max(1)));
+        }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {
             let client = Arc::new(self.connect().await);

@@ -11,8 +11,9 @@ use holdfast_proto::pb::{self, ChangeKind};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Records the listing of all paths below a directory of the root. A volume without a log gets none.
+/// Records the listing of all paths below a directory of the mounts. A volume without a log gets none.
 pub fn record(scene: &Scene, (f, input): (&str, Value), dir: &str, output: impl FnOnce(Vec<String>) -> Value + Send) {
+    let dir = &scene.world.setup.path_in_volume(dir);
     let work = || {
         scene.world.with_client(0, async |client| {
             let mut log = scene.recorder.client_log();
