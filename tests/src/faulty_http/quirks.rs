@@ -37,6 +37,8 @@ pub enum Quirk {
     UnpacksGzip,
     /// The bucket is in eu-west-1, and other requests are redirected without a Location (Amazon).
     OtherRegion,
+    /// A PUT replaces an object in spite of If-None-Match.
+    IgnoresConditions,
 }
 
 impl Quirk {
@@ -65,6 +67,7 @@ impl Quirk {
     pub(super) fn request(self, request: &mut Message) -> Option<Fault> {
         match self {
             Quirk::WeakEtags if request.header("if-match").is_some() => return Some(Fault::Status(412)),
+            Quirk::IgnoresConditions => request.without("if-none-match"),
             Quirk::IgnoresRanges => request.without("range"),
             Quirk::UnpacksGzip if is_unpacked(request) => request.without("range"),
             Quirk::OtherRegion if !request.head.contains("/eu-west-1/s3/") => return Some(Fault::Moved("eu-west-1")),

@@ -155,7 +155,8 @@ replaces_store_keys() {
 
 # mounts_with_token MACHINE: the blocks of docs/operate/tokens.md.
 mounts_with_token() {
-  inside meta1 bash -euc "$(printed 'install -d' tokens)"$'\ncp token shared/token' &&
+  inside meta1 bash -euc "$(printed 'install -d' tokens)" &&
+    inside meta1 cat token >"$machines/shared/token" &&
     inside "$1" bash -euc "mkdir -p /work && cp shared/token .
       $(printed 'holdfast mount --token-file' tokens)
       echo result >/work/result && holdfast umount /work" &&

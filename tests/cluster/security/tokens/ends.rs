@@ -4,8 +4,10 @@ use super::{Issued, Scene, WRITES, pattern};
 use bytes::Bytes;
 use holdfast_meta::token::Token;
 use holdfast_proto::pb;
+use holdfast_tests::faulty_http::{FaultyHttp, Quirk};
 use holdfast_tests::files::new_file;
 use holdfast_tests::process::wait_for;
+use holdfast_tests::s3::S3Server;
 use std::fs;
 use std::io::Write;
 
@@ -62,6 +64,20 @@ fn a_token_that_adds_too_much_metadata_is_told_so() {
     assert!((0..200).any(|number| fs::create_dir(mount.path(&number.to_string())).is_err()));
     issued.try_mount().refused(1, "too much metadata");
     assert_eq!(state_of(&scene, &issued), "exhausted");
+}
+
+#[test]
+fn a_store_that_ignores_conditions_serves_only_readers() {
+    let s3 = S3Server::open_to_all();
+    let store = FaultyHttp::start(s3.port(), true);
+    store.set_quirks(&[Quirk::IgnoresConditions]);
+    let url = s3.bucket_url().replace(&format!(":{}/", s3.port()), &format!(":{}/", store.port));
+    let scene = Scene::with(1, Some(&url), &[]);
+    scene.issue("job", WRITES).try_mount().refused(1, "no conditional PUT");
+    let data = pattern(0, 200_000);
+    fs::write(scene.whole.path("job/input"), &data).expect("writes");
+    let reader = scene.issue("job", &["--for", "1h"]).mount(&[]);
+    assert!(fs::read(reader.path("input")).expect("reads") == data);
 }
 
 #[test]
