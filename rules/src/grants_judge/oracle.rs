@@ -158,7 +158,7 @@ impl Change<'_> {
     fn keeps_rights(&self, id: &str) -> bool {
         let rights = |state: &State| {
             let token = token_record::stored(state, id).expect("reads");
-            token.map(|token| pb::Token { metadata_bytes: 0, inline_bytes: 0, ..token })
+            token.map(|token| pb::Token { metadata_bytes: 0, inline_bytes: 0, bytes_outside_quotas: 0, ..token })
         };
         rights(self.before) == rights(self.after)
     }

@@ -6,7 +6,9 @@ use crate::apply::ahead::Rehearsal;
 use crate::apply::sessions::access;
 use crate::apply::{Verdict, apply_entry};
 use crate::query;
+use crate::store::codec::Record;
 use crate::store::keys::{self, kind};
+use crate::store::records::Settings;
 use crate::store::{read, token_record};
 use holdfast_daemon::certificate::Identity;
 use holdfast_daemon::token;
@@ -72,6 +74,19 @@ impl Scene {
     fn proxy_asks(&self, session: u64, ino: u64) -> Verdict {
         let query = pb::ProxyQuery { token: self.id(), session, ino, to: 100, ..Default::default() };
         self.answer(self.admin, query.into_wire())
+    }
+
+    fn open_with(&mut self, identity: &str, volume: &str, host: String) -> Result<u64, FsErrno> {
+        let uuid = u128::from(self.world.index).to_le_bytes().to_vec().into();
+        let op =
+            pb::OpenSessionOp { uuid, volume: volume.into(), host, identity: identity.into(), ..Default::default() };
+        self.world.does(0, op).map(|reply| reply.session)
+    }
+
+    fn add_storage_option(&mut self, name: &str) {
+        let mut settings = read::settings(&self.world.state, VOLUME).expect("reads");
+        settings.storage.get_or_insert_default().options.insert(name.into(), "value".into());
+        self.world.state.insert(keys::settings(VOLUME).to_bytes(), Settings(settings).encode());
     }
 
     /// Applies a mutation of the token's session, after `change`. The state stays as it is.
@@ -266,6 +281,37 @@ fn a_token_has_few_sessions() {
     assert_eq!(opened + 1, TOKEN_SESSIONS_MAX);
     scene.world.does(scene.session, pb::CloseSessionOp::default()).expect("closes");
     assert!(scene.world.open(&scene.identity).is_ok());
+}
+
+#[test]
+fn a_session_of_a_token_has_short_texts() {
+    let mut scene = Scene::new();
+    let identity = scene.identity.clone();
+    assert_eq!(scene.open_with(&identity, "vol", "h".repeat(9000)), Err(FsErrno::NameTooLong));
+}
+
+#[test]
+fn the_clients_of_another_volume_do_not_find_a_token() {
+    let mut scene = Scene::new();
+    scene.admin = scene.open_with("admin/root", "other", String::new()).expect("opens");
+    assert_eq!(scene.proxy_asks(0, 0), Verdict::Refused(FsErrno::NoEnt));
+    assert_eq!(scene.change(pb::ChangeTokenOp { revokes: true, ..Default::default() }).err(), Some(FsErrno::NoEnt));
+}
+
+#[test]
+fn a_token_learns_only_named_options_and_opens_no_encrypted_volume() {
+    let mut scene = Scene::new();
+    let status =
+        |scene: &Scene| scene.answer(0, pb::VolumeQuery { name: "vol".into(), without_sessions: true }.into_wire());
+    scene.add_storage_option("compress");
+    scene.add_storage_option("endpoint");
+    let Verdict::Reply(reply) = status(&scene) else { panic!("is refused") };
+    let settings = pb::VolumeStatusReply::decode(reply).expect("decodes").settings.expect("settings");
+    assert_eq!(settings.storage.expect("a storage").options.into_keys().collect::<Vec<_>>(), ["compress"]);
+
+    scene.add_storage_option("data_key");
+    assert_eq!(status(&scene), Verdict::Refused(FsErrno::OpNotSupp));
+    assert_eq!(scene.world.token(scene.admin, ROOT_INO, 0), Err(FsErrno::OpNotSupp));
 }
 
 #[test]

@@ -17,6 +17,7 @@ use holdfast_proto::{FsErrno, slice_id};
 use holdfast_tests::admin;
 use holdfast_tests::files::{copy_range, files_below, new_file};
 use holdfast_tests::process::{self, wait_for};
+use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::ops::Range;
@@ -181,6 +182,8 @@ fn no_put_changes_an_object_and_no_commit_halts_the_replica() {
         assert_eq!(intruder.put(proxy, theirs, &second), Err(Code::PermissionDenied));
         let their_next = BlockName { slice_id: theirs.slice_id + 1, ..theirs };
         assert_eq!(intruder.put(proxy, their_next, &second), Err(Code::PermissionDenied));
+        let of_no_session = BlockName { slice_id: 7, ..theirs };
+        assert_eq!(intruder.put(proxy, of_no_session, &second), Err(Code::PermissionDenied));
         assert_eq!(intruder.put(proxy, intruder.own_block(2, 4999), &second), Err(Code::InvalidArgument));
         assert_eq!(
             intruder.put(proxy, intruder.own_block(2, BLOCK_BYTES + 1), &[0; BLOCK_BYTES + 1]),
@@ -226,6 +229,33 @@ fn uploads_and_connections_are_bounded_and_end_with_the_token() {
     scene.admin(&["token", "revoke", &scene.meta, &issued.file]).ok("revoke");
     // NotFound would come from a proxy that still serves the connection.
     wait_for("the connection's end", || read().err().filter(|code| *code != Code::NotFound));
+}
+
+/// The leader refuses such a commit anyway. But the time of its answer could confirm a guess of the checksum.
+#[test]
+fn a_commit_in_the_name_of_another_session_makes_the_proxy_read_no_block() {
+    let scene = Scene::with(1, None, &["--inline-max", "0"]);
+    fs::write(scene.whole.path("theirs"), [SECRET; 5000]).expect("writes");
+    let (BlockName { slice_id, len, .. }, _) =
+        blocks_of(&scene).into_values().find(|(name, _)| name.len == 5000).expect("a block");
+    let block_crc32c = vec![crc32c(&[SECRET; 5000])];
+    let slices = vec![pb::Piece { slice_id, len, slice_len: len, block_crc32c, ..Default::default() }];
+    let op = Some(pb::mutation::Op::CommitWrite(pb::CommitWriteOp { slices, ..Default::default() }));
+    let mutation = pb::Mutation { session: slice_id::session(slice_id), op, ..Default::default() };
+    let request = pb::Request { id: 1, body: Some(pb::request::Body::Mutation(mutation)) };
+
+    let proxy = &scene.proxies[0];
+    let channel = wait(proxy::connect(&proxy.addr, &scene.issue("job", WRITES).token)).expect("is admitted");
+    let hello = Some(pb::Hello { protocol: PROTOCOL, ..Default::default() });
+    let (mut frames, outbound) = futures::channel::mpsc::channel(2);
+    frames.try_send(OutFrame { hello, ..Default::default() }).expect("has room");
+    frames
+        .try_send(OutFrame { requests: vec![request.encode_to_vec().into()], ..Default::default() })
+        .expect("has room");
+    let (_, mut answers) = wait(channel::attach(channel, outbound)).unwrap_or_else(|_| panic!("is refused"));
+    while wait(answers.message()).expect("reads").expect("a frame").responses.is_empty() {}
+    let metrics = admin::http_get(proxy.metrics_port, "/metrics");
+    assert!(metrics.lines().any(|line| line.starts_with("holdfast_proxy_refusals_total") && line.contains("commit")));
 }
 
 /// The identity for which the leader takes a stream, if it takes it.
