@@ -57,7 +57,7 @@ pub fn fsck_with<'a>(
     volume: &'a Inspection<'_>,
     options: fsck::Options,
     of_history: &'a fsck::HistoryOptions,
-) -> Work<'a, fsck::Report> {
+) -> Work<'a, fsck::Examination> {
     Box::pin(fsck::examine_with(volume, options, of_history))
 }
 

@@ -17,13 +17,31 @@ const SOURCE_REMEDY: &str = "make the source readable again; `holdfast import --
                              credentials for it, and `holdfast import --moved-from` another place";
 const ARCHIVE_REMEDY: &str = "restore the object in the store; `holdfast import --copy` then keeps its bytes";
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Staleness {
+    /// The object has changed, or is gone.
+    Outdated,
+    Unreadable,
+    Archived,
+}
+
+impl Staleness {
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Staleness::Outdated => REMEDY,
+            Staleness::Unreadable => SOURCE_REMEDY,
+            Staleness::Archived => ARCHIVE_REMEDY,
+        }
+    }
+}
+
 /// A piece that cannot be read.
 pub(crate) struct Stale<'a> {
     pub piece: &'a pb::FilePiece,
     /// The object, or the whole source if that cannot be opened or is away.
     pub object: String,
     pub why: String,
-    pub remedy: &'static str,
+    pub kind: Staleness,
 }
 
 /// Err: the name of a source that cannot be opened, and why.
@@ -71,40 +89,38 @@ impl ImportCheck {
         let looks = objects.into_values().map(|(origin, pieces)| async move { (pieces, this.look(origin).await) });
         let (mut looks, mut stale) = (stream::iter(looks).buffer_unordered(LOOKS_MAX), Vec::new());
         while let Some((pieces, flaw)) = looks.next().await {
-            let Some((object, why, remedy)) = flaw else { continue };
-            let of = |piece| Stale { piece, object: object.clone(), why: why.clone(), remedy };
+            let Some((object, why, kind)) = flaw else { continue };
+            let of = |piece| Stale { piece, object: object.clone(), why: why.clone(), kind };
             stale.extend(pieces.into_iter().map(of));
         }
         Ok(stale)
     }
 
-    /// The object, what is wrong with it, and the remedy. None: it is sound.
-    async fn look(&self, origin: &pb::Origin) -> Option<(String, String, &'static str)> {
+    /// The object, and what is wrong with it. None: it is sound.
+    async fn look(&self, origin: &pb::Origin) -> Option<(String, String, Staleness)> {
         let watched = match &self.sources[&origin.source] {
             Ok(watched) => watched,
-            Err((name, why)) => return Some((name.clone(), why.clone(), SOURCE_REMEDY)),
+            Err((name, why)) => return Some((name.clone(), why.clone(), Staleness::Unreadable)),
         };
         match self.flaw(watched, origin).await {
-            Ok(flaw) => flaw.map(|(why, remedy)| (watched.source.name_of(&origin.key), why, remedy)),
-            Err(away) => Some((all_of(watched.url()), away.to_string(), SOURCE_REMEDY)),
+            Ok(flaw) => flaw.map(|(why, kind)| (watched.source.name_of(&origin.key), why, kind)),
+            Err(away) => Some((all_of(watched.url()), away.to_string(), Staleness::Unreadable)),
         }
     }
 
-    async fn flaw(
-        &self,
-        watched: &Watched,
-        origin: &pb::Origin,
-    ) -> Result<Option<(String, &'static str)>, ClientError> {
+    async fn flaw(&self, watched: &Watched, origin: &pb::Origin) -> Result<Option<(String, Staleness)>, ClientError> {
         let flaw = match watched.ask(watched.source.look(&origin.key)).await? {
             Ok(now) => difference(origin, now.as_ref()),
-            Err(error) => Some((error.to_string(), SOURCE_REMEDY)),
+            Err(error) => Some((error.to_string(), Staleness::Unreadable)),
         };
         if flaw.is_some() || !self.reads {
             return Ok(flaw);
         }
         Ok(watched.sample(origin).await?.err().map(|error| match error {
-            ObjectError::NotFound(_) => (format!("a read does not find version {}", origin.version), REMEDY),
-            error => (error.to_string(), SOURCE_REMEDY),
+            ObjectError::NotFound(_) => {
+                (format!("a read does not find version {}", origin.version), Staleness::Outdated)
+            }
+            error => (error.to_string(), Staleness::Unreadable),
         }))
     }
 }
@@ -127,12 +143,12 @@ fn opened(told: &pb::SourceReply) -> Opened {
     open_source(told, Arc::default()).map(Watched::new).map_err(|error| (all_of(url), error.to_string()))
 }
 
-/// With its remedy. None: the object is still the imported one.
-fn difference(origin: &pb::Origin, now: Option<&Entry>) -> Option<(String, &'static str)> {
-    let Some(now) = now else { return Some(("it was imported, and is gone".to_owned(), REMEDY)) };
+/// None: the object is still the imported one.
+fn difference(origin: &pb::Origin, now: Option<&Entry>) -> Option<(String, Staleness)> {
+    let Some(now) = now else { return Some(("it was imported, and is gone".to_owned(), Staleness::Outdated)) };
     let (then, version) = (&origin.version, now.version.escape_debug());
     if (&now.version, now.size) != (then, origin.size) {
-        return Some((format!("it was imported as version {then}, and has changed to {version}"), REMEDY));
+        return Some((format!("it was imported as version {then}, and has changed to {version}"), Staleness::Outdated));
     }
-    now.obstacle.map(|why| (why.to_owned(), ARCHIVE_REMEDY))
+    now.obstacle.map(|why| (why.to_owned(), Staleness::Archived))
 }

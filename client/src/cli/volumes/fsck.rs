@@ -87,15 +87,17 @@ pub(crate) fn run_all(all: AllArgs) -> Result<ExitCode, ClientError> {
 
 fn run_with(args: &Args, of_history: &HistoryOptions) -> Result<ExitCode, ClientError> {
     let (url, config) = args.cluster.load()?;
-    let mut report = block_on(async {
+    let mut examination = block_on(async {
         let volume = Inspection::open(config, url.volume()?, "fsck", &Terminal).await?;
-        let report = boxed::fsck_with(&volume, Options { deep: args.deep, repair: args.repair }, of_history).await;
+        let examination = boxed::fsck_with(&volume, Options { deep: args.deep, repair: args.repair }, of_history).await;
         volume.close().await;
-        report
+        examination
     })?;
     // Without --deep, the exit code speaks only of today's files.
-    let of_backups = if args.deep { Default::default() } else { report.take_damaged_backups() };
-    for Damage { why, remedy, .. } in of_backups.values() {
+    let of_backups = if args.deep { Default::default() } else { std::mem::take(&mut examination.backups) };
+    let report = examination.into_report();
+    for backup in of_backups.values() {
+        let Damage { why, remedy, .. } = backup.to_damage();
         Terminal.remark(&format!("warning: {why}: {}", remedy.unwrap_or_default()));
     }
     match args.json {

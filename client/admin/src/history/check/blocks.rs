@@ -14,7 +14,7 @@
 use super::mend::Mender;
 use super::unreadable::Unreadable;
 use crate::spill::{Sortable, Spill, halves, joined};
-use crate::transfer::stale::ImportCheck;
+use crate::transfer::stale::{ImportCheck, Staleness};
 use crate::volume::inspection::Inspection;
 use crate::volume::objects::listing::{Listing, REQUESTS_MAX};
 use futures::{StreamExt, TryStreamExt};
@@ -26,7 +26,7 @@ use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::checks::PARTS;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::{pb, slice_id};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
@@ -129,6 +129,8 @@ impl Untold {
 pub(super) struct Findings {
     pub damages: Damages,
     pub untold: Untold,
+    /// Those of `damages` that are imported objects, and have changed or are gone.
+    pub outdated_imports: BTreeSet<String>,
     named_count: u64,
     last_untold: String,
 }
@@ -301,7 +303,10 @@ impl<'a> ObjectCheck<'a> {
             let place = Place::of(stale.piece, slice);
             if self.is_needed(place, slice.slice_id).await? {
                 let range = place.offset..=place.offset + u64::from(place.len.max(1)) - 1;
-                self.found.add((&stale.object, &stale.why, Some(stale.remedy)), place.ino, Some(range));
+                self.found.add((&stale.object, &stale.why, Some(stale.kind.remedy())), place.ino, Some(range));
+                if stale.kind == Staleness::Outdated && self.found.damages.contains_key(&stale.object) {
+                    self.found.outdated_imports.insert(stale.object);
+                }
             }
         }
         Ok(())

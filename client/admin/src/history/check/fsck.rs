@@ -2,7 +2,7 @@
 //! no guess.
 
 use super::blocks::{Damages, Looked, ObjectCheck, Scope, Untold};
-use super::history::{self, PRIMARY};
+use super::history::{self, DamagedBackups, PRIMARY};
 use super::record::{self, Finding};
 use super::replicas::Replicas;
 use crate::history::backup::newer;
@@ -13,7 +13,6 @@ use crate::volume::objects::listing::Listing;
 use crate::volume::storage::read_rules;
 use crate::volume::waiting;
 use bytes::Bytes;
-use holdfast_blocks::imports::REMEDY;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
@@ -21,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 #[doc(hidden)]
-pub use super::history::HistoryOptions;
+pub use super::history::{DamagedBackup, HistoryOptions};
 
 /// Maximum number of rounds. A round finds problems that earlier rounds have uncovered or not reached.
 const ROUNDS_MAX: usize = 1000;
@@ -53,31 +52,44 @@ pub struct Report {
 }
 
 impl Report {
-    fn add(&mut self, of_history: history::Report) {
+    /// Returns what concerns only backups.
+    fn add(&mut self, of_history: history::Report) -> DamagedBackups {
         self.damages.extend(of_history.damages);
         self.untold.objects += of_history.untold_count;
         self.repaired.extend(of_history.repaired);
         self.looked.read_bytes += of_history.read_bytes;
+        of_history.backups
     }
+}
 
-    /// Removes the damages that concern only backups, and returns them.
-    #[doc(hidden)]
-    pub fn take_damaged_backups(&mut self) -> Damages {
-        self.damages.extract_if(.., |_, damage| history::is_of_backup(damage)).collect()
+/// A report about today's files, and the backups that do not restore.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct Examination {
+    pub report: Report,
+    pub backups: DamagedBackups,
+}
+
+impl Examination {
+    /// In the result, each of those backups is one more damage.
+    pub fn into_report(self) -> Report {
+        let Examination { mut report, backups } = self;
+        report.damages.extend(backups.into_iter().map(|(directory, backup)| (directory, backup.to_damage())));
+        report
     }
 }
 
 /// # Errors
 /// The cluster or the store does not answer, or the nodes differ before a repair. Problems are no error.
 pub async fn examine(volume: &Inspection<'_>, options: Options) -> Result<Report, ClientError> {
-    examine_with(volume, options, &HistoryOptions::default()).await
+    examine_with(volume, options, &HistoryOptions::default()).await.map(Examination::into_report)
 }
 
 pub(crate) async fn examine_with(
     volume: &Inspection<'_>,
     options: Options,
     of_history: &HistoryOptions,
-) -> Result<Report, ClientError> {
+) -> Result<Examination, ClientError> {
     let mut report = Report::default();
     let status = volume.meta.volume(&volume.settings.name).await?;
     if let Some(name) = of_history.trusted.as_deref().filter(|name| *name != PRIMARY) {
@@ -93,17 +105,17 @@ pub(crate) async fn examine_with(
     check_all(volume, scope, &mut report).await?;
     record::warn_of_bucket(volume, volume.operator);
     Box::pin(replicas.check(Scope { deep: options.deep, ..Scope::default() }, options.repair)).await?;
-    report.add(Box::pin(history::check(volume, &replicas, scope, of_history)).await?);
+    let backups = report.add(Box::pin(history::check(volume, &replicas, scope, of_history)).await?);
     report.repaired.extend(mender.repairs().into_iter().chain(replicas.repaired));
     report.damages.extend(replicas.found.damages);
     report.untold.add(replicas.found.untold);
     find_paths(volume, &mut report).await?;
     let command = if options.deep { "fsck --deep" } else { "fsck" };
-    record::checked(volume, pb::Check::Fsck, finding(volume, &report, command)).await;
+    record::checked(volume, pb::Check::Fsck, finding(volume, &report, &backups, command)).await;
     if options.deep {
-        record::checked(volume, pb::Check::Scrub, object_finding(&report, command)).await;
+        record::checked(volume, pb::Check::Scrub, object_finding(&report, &backups, command)).await;
     }
-    Ok(report)
+    Ok(Examination { report, backups })
 }
 
 pub(crate) async fn check_all(
@@ -127,24 +139,25 @@ pub(crate) async fn check_objects(
     check.run().await?;
     (report.looked, report.damages, report.untold) = (check.looked, check.found.damages, check.found.untold);
     find_paths(volume, report).await?;
-    excuse_trash(volume, report);
+    excuse_trash(volume, &check.found.outdated_imports, report);
     Ok(())
 }
 
-/// Adds what the replicas and the backups lack, for the checks of `holdfast upkeep`.
+/// Adds what the replicas lack, and returns the damaged backups. For the checks of `holdfast upkeep`.
 pub(crate) async fn check_copies(
     volume: &Inspection<'_>,
     scope: Scope<'_>,
     key_file: Option<PathBuf>,
     report: &mut Report,
-) -> Result<(), ClientError> {
+) -> Result<DamagedBackups, ClientError> {
     let mut replicas = Replicas::open(volume, volume.meta.volume(&volume.settings.name).await?.replicas).await;
     Box::pin(replicas.check(Scope { staged_max: Default::default(), ..scope }, false)).await?;
     let options = HistoryOptions { key_file, ..HistoryOptions::default() };
-    report.add(Box::pin(history::check(volume, &replicas, scope, &options)).await?);
+    let backups = report.add(Box::pin(history::check(volume, &replicas, scope, &options)).await?);
     report.damages.extend(replicas.found.damages);
     report.untold.add(replicas.found.untold);
-    find_paths(volume, report).await
+    find_paths(volume, report).await?;
+    Ok(backups)
 }
 
 async fn find_paths(volume: &Inspection<'_>, report: &mut Report) -> Result<(), ClientError> {
@@ -161,18 +174,17 @@ async fn find_paths(volume: &Inspection<'_>, report: &mut Report) -> Result<(), 
 }
 
 /// Names no file: every client of the volume, and the status dashboard, can read it.
-pub(crate) fn object_finding(report: &Report, command: &str) -> Finding {
-    let named_count = report.damages.values().filter(|damage| !history::is_of_backup(damage)).count();
-    let count = named_count as u64 + report.untold.objects;
+pub(crate) fn object_finding(report: &Report, backups: &DamagedBackups, command: &str) -> Finding {
+    let count = report.damages.len() as u64 + report.untold.objects;
     let of_files = (count > 0)
         .then(|| format!("{count} objects are missing, damaged or archived: `holdfast {command}` names the files"));
-    of_files.into_iter().chain(history::finding(&report.damages, command)).reduce(|all, one| all + "; " + &one)
+    of_files.into_iter().chain(history::finding(backups, command)).reduce(|all, one| all + "; " + &one)
 }
 
-pub(crate) fn finding(volume: &Inspection<'_>, report: &Report, command: &str) -> Finding {
+pub(crate) fn finding(volume: &Inspection<'_>, report: &Report, backups: &DamagedBackups, command: &str) -> Finding {
     let count = report.left_count;
     let metadata = (count > 0).then(|| format!("the metadata has {count} problems: run `holdfast fsck`"));
-    [record::of_bucket(volume), metadata, object_finding(report, command)]
+    [record::of_bucket(volume), metadata, object_finding(report, backups, command)]
         .into_iter()
         .flatten()
         .reduce(|all, one| all + "; " + &one)
@@ -180,11 +192,11 @@ pub(crate) fn finding(volume: &Inspection<'_>, report: &Report, command: &str) -
 
 /// An import puts a file into the trash when its object has changed or is gone. That is no damage, and no remedy could
 /// mend it. But nobody should count on getting such a file back.
-fn excuse_trash(volume: &Inspection<'_>, report: &mut Report) {
+fn excuse_trash(volume: &Inspection<'_>, outdated_imports: &BTreeSet<String>, report: &mut Report) {
     let is_trashed = |ino: &u64| report.paths.get(ino).is_some_and(|paths| is_trashed(&volume.settings, paths));
     let mut trashed = BTreeSet::new();
-    report.damages.retain(|_, damage| {
-        if damage.remedy == Some(REMEDY) {
+    report.damages.retain(|object, damage| {
+        if outdated_imports.contains(object) {
             trashed.extend(damage.shown.keys().copied().filter(is_trashed));
             damage.shown.retain(|ino, _| !is_trashed(ino));
         }

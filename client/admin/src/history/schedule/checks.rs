@@ -153,19 +153,19 @@ impl Runner<'_> {
             Check::Scrub => {
                 let scope = Scope { deep: true, part: task.part, scrub_rate: Some(&self.scrub_rate), ..scope };
                 fsck::check_objects(volume, scope, &mut report).await?;
-                fsck::check_copies(volume, scope, self.options.backup_key.clone(), &mut report).await?;
+                let backups = fsck::check_copies(volume, scope, self.options.backup_key.clone(), &mut report).await?;
                 read_rules(volume.bucket.objects().as_ref(), &volume.settings.name).await;
                 // The next fsck may be a week away. It also ends this finding.
                 if let Some(rule) = record::of_bucket(volume) {
                     record::checked(volume, Check::Fsck, Some(rule)).await;
                 }
-                fsck::object_finding(&report, "fsck --deep")
+                fsck::object_finding(&report, &backups, "fsck --deep")
             }
             Check::Fsck | Check::Verify => {
                 fsck::check_all(volume, scope, &mut report).await?;
-                fsck::check_copies(volume, scope, self.options.backup_key.clone(), &mut report).await?;
+                let backups = fsck::check_copies(volume, scope, self.options.backup_key.clone(), &mut report).await?;
                 record::warn_of_bucket(volume, self.operator);
-                fsck::finding(volume, &report, "fsck")
+                fsck::finding(volume, &report, &backups, "fsck")
             }
         };
         for path in report.paths.values().flatten().filter(|_| finding.is_some()).take(NAMED_MAX) {

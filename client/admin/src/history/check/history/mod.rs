@@ -49,9 +49,29 @@ pub struct HistoryOptions {
     pub trusted: Option<String>,
 }
 
+/// A backup that does not restore, or all backups of a bucket that could not be checked.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct DamagedBackup {
+    summary: String,
+    cause: String,
+    remedy: &'static str,
+}
+
+/// By directory.
+pub(super) type DamagedBackups = BTreeMap<String, DamagedBackup>;
+
+impl DamagedBackup {
+    pub fn to_damage(&self) -> Damage {
+        Damage { why: format!("{} ({})", self.summary, self.cause), remedy: Some(self.remedy), ..Damage::default() }
+    }
+}
+
 /// What the check has found and repaired.
 #[derive(Default)]
 pub(super) struct Report {
+    pub backups: DamagedBackups,
+    /// Of objects.
     pub damages: Damages,
     /// Objects that differ, beyond those in `damages`.
     pub untold_count: u64,
@@ -101,23 +121,19 @@ pub(super) async fn check(
         let compared = replicas.holders.first().filter(|_| options.compares && replica.is_some());
         let check = BucketCheck { volume, status, replica, settings, holder, backups, scope, compared, options };
         if let Err(error) = Box::pin(check.run(&mut report)).await {
-            let why = format!("the backups in {} could not be checked ({error})", holder.name);
-            report.damages.insert(check.key(""), Damage { why, remedy: Some(UNCHECKED_REMEDY), ..Damage::default() });
+            let summary = format!("the backups in {} could not be checked", holder.name);
+            let unchecked = DamagedBackup { summary, cause: error.to_string(), remedy: UNCHECKED_REMEDY };
+            report.backups.insert(check.key(""), unchecked);
         }
         report.repaired.extend(mender.repairs());
     }
     Ok(report)
 }
 
-pub(super) fn is_of_backup(damage: &Damage) -> bool {
-    damage.remedy.is_some_and(|remedy| [REMEDY, UNCHECKED_REMEDY].contains(&remedy))
-}
-
 /// Names the first damaged backups, without the causes.
-pub(super) fn finding(damages: &Damages, command: &str) -> Finding {
-    let damaged = damages.values().filter(|damage| is_of_backup(damage));
-    let named: Vec<&str> = damaged.clone().take(NAMED_MAX).filter_map(|damage| damage.why.split(" (").next()).collect();
-    let more = match damaged.count() - named.len() {
+pub(super) fn finding(damaged: &DamagedBackups, command: &str) -> Finding {
+    let named: Vec<&str> = damaged.values().take(NAMED_MAX).map(|backup| backup.summary.as_str()).collect();
+    let more = match damaged.len() - named.len() {
         0 => String::new(),
         count => format!(", and {count} more"),
     };
@@ -164,9 +180,9 @@ impl BucketCheck<'_> {
             causes.extend(older_levels::check_newest(&self.volume.meta, self.status, &self.backups).await);
         }
         for (made, cause) in &causes {
-            let why = format!("the backup of {} in {} does not restore ({cause})", rfc3339(*made), self.holder.name);
+            let summary = format!("the backup of {} in {} does not restore", rfc3339(*made), self.holder.name);
             let key = self.key(&Backup::of(&self.settings, *made).name());
-            report.damages.insert(key, Damage { why, remedy: Some(REMEDY), ..Damage::default() });
+            report.backups.insert(key, DamagedBackup { summary, cause: cause.clone(), remedy: REMEDY });
         }
         let sound_count = contents.records.iter().filter(|record| record.stored.damage().is_none()).count();
         if self.scope.part.is_none() && due.len() < sound_count {
