@@ -2,6 +2,7 @@
 
 use super::ObjectError;
 use super::cause::Cause;
+use super::failure::Failure;
 use super::verdict::{Intent, Reply, element};
 use object_store::HeaderMap;
 
@@ -22,20 +23,27 @@ pub enum Item {
 pub struct Undeleted {
     pub items: Vec<Item>,
     /// That of the first one, unless another one was throttled.
-    #[source]
     pub error: ObjectError,
+    #[source]
+    failure: Failure,
+}
+
+impl Undeleted {
+    fn new(items: Vec<Item>, failure: Failure) -> Undeleted {
+        Undeleted { items, error: failure.clone().into(), failure }
+    }
 }
 
 fn undeleted(failures: impl Iterator<Item = (Item, Reply)>) -> Option<Undeleted> {
-    let mut found: Option<Undeleted> = None;
+    let mut items = Vec::new();
+    let mut failure = None;
     for (item, reply) in failures.filter(|(_, reply)| reply.cause() != Cause::Missing) {
-        let found = found.get_or_insert_with(|| Undeleted { items: Vec::new(), error: reply.error() });
-        found.items.push(item);
-        if reply.cause() == Cause::Throttled {
-            found.error = reply.error();
+        items.push(item);
+        if failure.is_none() || reply.cause() == Cause::Throttled {
+            failure = Some(reply.error());
         }
     }
-    found
+    Some(Undeleted::new(items, failure?))
 }
 
 /// Reads S3's `DeleteResult`. None: all objects are gone.
@@ -44,7 +52,7 @@ pub fn of_s3(body: &str) -> Option<Undeleted> {
     let is_empty = last_tag.starts_with("DeleteResult") && last_tag.ends_with("/>");
     if last_tag != "/DeleteResult>" && !is_empty {
         let reply = Reply { intent: Intent::Bucket, body: body.to_owned(), ..Reply::default() };
-        return Some(Undeleted { items: vec![Item::Unknown], error: reply.error() });
+        return Some(Undeleted::new(vec![Item::Unknown], reply.error()));
     }
     undeleted(body.split("<Error").skip(1).map(|rest| {
         let entry = rest.split("</Error>").next().unwrap_or_default().trim_start_matches('>');
@@ -85,7 +93,7 @@ mod tests {
         let body: String = [202, 403, 404, 503].into_iter().enumerate().map(part).collect();
         let left = of_azure(&body).expect("some have failed");
         assert_eq!(left.items, [Item::Position(1), Item::Position(3)]);
-        assert_eq!(left.error.kind(), Some(Cause::Throttled));
+        assert_eq!(left.failure.cause, Some(Cause::Throttled));
     }
 
     #[test]

@@ -1,12 +1,10 @@
 //! Pure: why a request has failed, and what follows from that.
 //!
-//! `ObjectError` and `ClientError` are released, and have room only for a message. So each cause has a fixed headline,
-//! with which its message begins. Names of files and the words of a store come after it, and decide nothing.
+//! A `Failure` has its cause as a field. `ObjectError` and `ClientError` are released, and have room only for a
+//! message. So there it begins with the cause's headline. Names of files and the words of a store come after that.
 
 use super::ObjectError;
 use holdfast_common::error::ClientError;
-use std::fmt::Display;
-use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -75,22 +73,12 @@ impl Cause {
         Cause::heading(message)
     }
 
-    pub(super) fn heading(message: &str) -> Option<Cause> {
+    fn heading(message: &str) -> Option<Cause> {
         HEADLINES.iter().find(|(_, headline)| message.starts_with(headline)).map(|(cause, _)| *cause)
     }
 
-    fn headline(self) -> &'static str {
+    pub(super) fn headline(self) -> &'static str {
         HEADLINES.iter().find(|(cause, _)| *cause == self).map_or("", |(_, headline)| headline)
-    }
-
-    pub(super) fn error(self, detail: impl Display) -> ObjectError {
-        let message = format!("{}{detail}", self.headline());
-        match self {
-            Cause::Missing => ObjectError::NotFound(message),
-            Cause::Throttled => ObjectError::Busy { reason: message, retry_after: Duration::ZERO },
-            Cause::Transient | Cause::DamagedBody | Cause::PortClosed => ObjectError::Unavailable(message),
-            _ => ObjectError::Refused(message),
-        }
     }
 
     /// Whether the request has not reached the store at all.
@@ -120,16 +108,6 @@ impl ObjectError {
             ObjectError::Refused(message) | ObjectError::Unavailable(message) => Cause::heading(message),
         }
     }
-
-    /// Changes the message, and keeps the cause.
-    pub(super) fn map_detail(mut self, change: impl FnOnce(&str) -> String) -> ObjectError {
-        use ObjectError::{Busy, Refused, Unavailable};
-        if let Refused(message) | Unavailable(message) | Busy { reason: message, .. } = &mut self {
-            let headline = Cause::heading(message).map_or("", Cause::headline);
-            *message = format!("{headline}{}", change(&message[headline.len()..]));
-        }
-        self
-    }
 }
 
 #[cfg(test)]
@@ -140,9 +118,9 @@ mod tests {
     fn no_detail_changes_a_cause() {
         for (cause, _) in HEADLINES {
             for (_, detail) in HEADLINES {
-                let error = cause.error(detail);
+                let error = ObjectError::Refused(format!("{}{detail}", cause.headline()));
                 assert_eq!(error.kind(), Some(cause));
-                assert_eq!(Cause::of(&error.map_detail(str::to_uppercase).into()), Some(cause));
+                assert_eq!(Cause::of(&error.into()), Some(cause));
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Line: who may send a request to the store now. A program's own request goes at once. A guess waits until places and
 //! bandwidth are spare, or until a program wants its bytes. So no program waits behind a guess.
 
-use super::ObjectError;
+use super::failure::Failure;
 use super::pace::{Direction, Late, Pace};
 use super::pool::Attempt;
 use super::progress::Progress;
@@ -93,10 +93,10 @@ impl Line {
     }
 
     /// Runs one attempt, and learns whether the store is busy.
-    pub async fn attempt<T>(&self, request: impl Future<Output = Result<T, ObjectError>>) -> Result<T, ObjectError> {
+    pub async fn attempt<T>(&self, request: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         let answer = request.await;
         match &answer {
-            Err(ObjectError::Busy { .. }) => self.pace.lock().slow_down(self.began.elapsed()),
+            Err(failure) if failure.is_busy() => self.pace.lock().slow_down(self.began.elapsed()),
             Err(_) => {}
             Ok(_) => self.pace.lock().speed_up(),
         }
@@ -111,9 +111,9 @@ impl Line {
         direction: Direction,
         len: u64,
         request: impl Fn() -> F,
-    ) -> Result<T, ObjectError>
+    ) -> Result<T, Failure>
     where
-        F: Future<Output = Result<T, ObjectError>>,
+        F: Future<Output = Result<T, Failure>>,
     {
         let start = Instant::now();
         let late = self.pace.lock().late(direction, len);

@@ -4,6 +4,7 @@
 //! creates the volume's directory with a marker file. Without the marker, every operation fails: then the disk is not
 //! mounted, or the directory was moved. That must not look like lost objects, and must not start a second tree.
 
+use super::failure::Failure;
 use super::sizes;
 use super::{Body, Cause, ObjectError, ObjectStore};
 use crate::buffer::{ALIGN, AlignedBuf, is_aligned};
@@ -63,7 +64,7 @@ impl LocalStore {
         let text =
             format!("the bucket directory {root} has vanished (its marker {MARKER}: {error}): is its disk mounted?");
         let is_missing = matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
-        Err(if is_missing { Cause::NoDirectory.error(text) } else { ObjectError::Refused(text) })
+        Err(if is_missing { Failure::new(Cause::NoDirectory, text).into() } else { ObjectError::Refused(text) })
     }
 
     /// The error for a missing object. If the whole bucket is missing, the error says that.
@@ -74,7 +75,7 @@ impl LocalStore {
     fn failed(&self, what: &str, path: &Path, error: &io::Error) -> ObjectError {
         let text = format!("{what} {}: {error}", path.display());
         match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Cause::Full.error(text),
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ObjectError::full(&text),
             io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::NotADirectory => {
                 ObjectError::Refused(text)
             }

@@ -1,8 +1,10 @@
 //! Immutable objects in any object store. Nothing here knows of blocks.
-//! `open` builds the stack retry(verify(rotation(backend))), one wrapper for each concern.
+//! `open` builds the stack retry(verify(rotation(backend))), one wrapper for each concern. Inside it, errors are
+//! of the type `Failure`.
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use failure::Failure;
 use futures::future::try_join_all;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
@@ -12,10 +14,12 @@ use std::time::Duration;
 
 mod addresses;
 mod answers;
+mod backend;
 #[doc(hidden)]
 pub mod batch;
 mod cause;
 pub mod export;
+mod failure;
 #[doc(hidden)]
 pub mod fault;
 #[doc(hidden)]
@@ -106,7 +110,7 @@ impl ObjectError {
     /// The error for which `is_full` holds.
     #[doc(hidden)]
     pub fn full(detail: &str) -> ObjectError {
-        Cause::Full.error(detail)
+        Failure::new(Cause::Full, detail).into()
     }
 
     /// Whether a put was refused because a disk or the bucket's quota is full.
@@ -164,7 +168,7 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     /// which stays. Some stores ignore the condition, so try it before you rely on it.
     #[doc(hidden)]
     async fn put_new(&self, _key: &str, _body: Body) -> Result<bool, ObjectError> {
-        Err(Cause::Unsupported.error("a conditional PUT"))
+        Err(Failure::new(Cause::Unsupported, "a conditional PUT").into())
     }
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError>;
     /// The same for an object of at most about `len` bytes. Deadlines and rates allow for them.

@@ -1,8 +1,5 @@
 //! The objects of one batch of deletions that are not gone yet. Each attempt goes on where the last one has stopped.
 
-use super::progress::Progress;
-use super::{DELETES_MAX, ObjectError, ObjectStore};
-use futures::future::join_all;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 
@@ -26,24 +23,7 @@ impl PendingDeletes {
         *self.0.lock() = keys;
     }
 
-    /// One attempt with a request for each object. It ends early when a whole group fails: the store needs a pause.
-    pub(super) async fn delete_each(&self, store: &dyn ObjectStore) -> Result<(), ObjectError> {
-        let mut outcome = Ok(());
-        for group in self.keys().chunks(DELETES_MAX) {
-            let results = join_all(group.iter().map(|key| self.delete(store, key))).await;
-            let have_all_failed = results.iter().all(Result::is_err);
-            outcome = results.into_iter().fold(outcome, Result::and);
-            if have_all_failed {
-                break;
-            }
-        }
-        outcome
-    }
-
-    async fn delete(&self, store: &dyn ObjectStore, key: &str) -> Result<(), ObjectError> {
-        store.delete(key).await?;
+    pub(super) fn remove(&self, key: &str) {
         self.0.lock().remove(key);
-        Progress::current().moved();
-        Ok(())
     }
 }

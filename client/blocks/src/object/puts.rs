@@ -1,6 +1,7 @@
 //! Puts: tells a slow store from one that takes nothing. Whoever waits for an upload gives up only on the second.
 
-use super::{ObjectError, progress};
+use super::failure::Failure;
+use super::progress;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -67,7 +68,7 @@ impl Puts {
         put.await
     }
 
-    pub async fn attempt(&self, put: impl Future<Output = Result<(), ObjectError>>) -> Result<(), ObjectError> {
+    pub async fn attempt(&self, put: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
         let failure = AtEnd(|| _ = self.failures.fetch_add(1, Relaxed));
         self.attempts.fetch_add(1, Relaxed);
         let end = AtEnd(|| _ = self.attempts.fetch_sub(1, Relaxed));
@@ -95,7 +96,7 @@ mod tests {
         let puts = Puts::default();
         let put = puts.whole(async {
             sleep(10 * SECOND).await;
-            puts.attempt(async { Err(ObjectError::NotFound("bucket".into())) }).await.expect_err("fails");
+            puts.attempt(async { Err(Failure::refused("no bucket")) }).await.expect_err("fails");
             sleep(10 * SECOND).await;
             puts.attempt(async { Ok(()) }).await.expect("works");
             sleep(10 * SECOND).await;

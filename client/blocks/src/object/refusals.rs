@@ -2,7 +2,8 @@
 //! settings fail at once. Afterwards the settings are known to be right, and a refusal may be that of a proxy or of a
 //! store that restarts. Then only the store's own answer about the object is final.
 
-use super::{Cause, ObjectError};
+use super::Cause;
+use super::failure::{Failure, Retry};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 #[derive(Debug, Default)]
@@ -36,22 +37,18 @@ impl Refusals {
         self.are_doubted && self.has_answered.load(Relaxed)
     }
 
-    /// The result of an attempt to put. A refusal that may pass becomes `Unavailable`.
-    pub fn of_put(&self, result: Result<(), ObjectError>) -> Result<(), ObjectError> {
+    /// The result of an attempt to put. A refusal that may pass is retried.
+    pub fn of_put(&self, result: Result<(), Failure>) -> Result<(), Failure> {
         if result.is_ok() {
             self.trust_settings();
         }
         let is_doubted = self.are_doubted && self.has_written.load(Relaxed);
-        let cause = result.as_ref().err().and_then(ObjectError::kind);
-        let may_pass = cause.is_some_and(|cause| !cause.is_final_for_put());
-        match result {
-            Err(ObjectError::Refused(why)) if is_doubted && may_pass => Err(ObjectError::Unavailable(why)),
-            other => other,
-        }
+        let may_pass = |cause: Cause| is_doubted && !cause.is_final_for_put();
+        result.map_err(|failure| retried_if(may_pass, failure))
     }
 
     /// The same for any other request.
-    pub fn of<T>(&self, result: Result<T, ObjectError>) -> Result<T, ObjectError> {
+    pub fn of<T>(&self, result: Result<T, Failure>) -> Result<T, Failure> {
         if result.is_ok() {
             self.note_success();
         }
@@ -59,11 +56,14 @@ impl Refusals {
     }
 
     /// The same for a request that has failed.
-    pub fn of_error(&self, error: ObjectError) -> ObjectError {
-        let may_pass = error.kind().is_some_and(Cause::may_be_outage);
-        match error {
-            ObjectError::Refused(why) if self.need_proof() && may_pass => ObjectError::Unavailable(why),
-            other => other,
-        }
+    pub fn of_error(&self, error: Failure) -> Failure {
+        retried_if(|cause| self.need_proof() && cause.may_be_outage(), error)
     }
+}
+
+fn retried_if(may_pass: impl FnOnce(Cause) -> bool, mut failure: Failure) -> Failure {
+    if failure.is_refusal() && failure.cause.is_some_and(may_pass) {
+        failure.retry = Retry::Soon;
+    }
+    failure
 }

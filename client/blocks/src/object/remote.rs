@@ -1,11 +1,13 @@
 //! A prefix of a bucket behind crate object_store (S3, GCS, Azure Blob, WebDAV). Errors are sorted into our kinds, and
 //! no message of this file contains a credential.
 
+use super::backend::{Backend, delete_each};
 use super::batch::{Item, Undeleted};
+use super::failure::Failure;
 use super::habits::{BLOCKS_FOLDER, Habits};
 use super::progress::Progress;
 use super::wire::raw_page;
-use super::{Body, Cause, DELETE_ALL_MAX, ObjectError, ObjectStore, PendingDeletes, listing, sizes, transport};
+use super::{Body, Cause, DELETE_ALL_MAX, PendingDeletes, listing, sizes, transport};
 use crate::buffer::AlignedBuf;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -146,34 +148,34 @@ impl RemoteStore {
         self.bucket.put_opts(&self.path(key), payload, options).await.map(drop)
     }
 
-    fn put_error(&self, key: &str, error: &object_store::Error) -> ObjectError {
+    fn put_error(&self, key: &str, error: &object_store::Error) -> Failure {
         match self.error(key, error) {
             // A put needs no object, so this 404 is about something else.
-            ObjectError::NotFound(_) => ObjectError::Unavailable(self.cleaner.clean(&with_causes(error))),
+            failure if failure.is(Cause::Missing) => Failure::unavailable(self.cleaner.clean(&with_causes(error))),
             other => other,
         }
     }
 
-    fn error(&self, key: &str, error: &object_store::Error) -> ObjectError {
+    fn error(&self, key: &str, error: &object_store::Error) -> Failure {
         self.cleaner.error(key, error)
     }
 }
 
 impl Cleaner {
     /// An error of the crate as one of ours. `wire` has classified it, unless the crate had to see the reply.
-    pub fn error(&self, key: &str, error: &object_store::Error) -> ObjectError {
+    pub fn error(&self, key: &str, error: &object_store::Error) -> Failure {
         use object_store::Error;
         let classified = match error {
             Error::Generic { .. } | Error::JoinError { .. } => transport::classify(error),
-            Error::NotFound { .. } => Cause::Missing.error(key),
-            Error::AlreadyExists { .. } => Cause::Unexplained.error(with_causes(error)),
-            Error::Precondition { .. } => Cause::Refused.error(with_causes(error)),
-            _ => ObjectError::Refused(with_causes(error)),
+            Error::NotFound { .. } => Failure::new(Cause::Missing, key),
+            Error::AlreadyExists { .. } => Failure::new(Cause::Unexplained, with_causes(error)),
+            Error::Precondition { .. } => Failure::new(Cause::Refused, with_causes(error)),
+            _ => Failure::refused(with_causes(error)),
         };
-        match classified {
-            ObjectError::NotFound(_) => ObjectError::NotFound(key.to_owned()),
-            other => other.map_detail(|detail| self.clean(detail)),
+        if classified.is(Cause::Missing) {
+            return Failure::new(Cause::Missing, key);
         }
+        classified.map_detail(|detail| self.clean(detail))
     }
 }
 
@@ -191,12 +193,12 @@ pub(super) async fn received(got: GetResult) -> object_store::Result<Bytes> {
 }
 
 #[async_trait]
-impl ObjectStore for RemoteStore {
-    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
+impl Backend for RemoteStore {
+    async fn put(&self, key: &str, body: Body) -> Result<(), Failure> {
         self.put_in_mode(key, body, PutMode::Overwrite).await.map_err(|error| self.put_error(key, &error))
     }
 
-    async fn put_new(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+    async fn put_new(&self, key: &str, body: Body) -> Result<bool, Failure> {
         use object_store::Error::{AlreadyExists, Precondition};
         match self.put_in_mode(key, body, PutMode::Create).await {
             Ok(()) => Ok(true),
@@ -205,10 +207,10 @@ impl ObjectStore for RemoteStore {
         }
     }
 
-    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
+    async fn get(&self, key: &str) -> Result<Bytes, Failure> {
         let got = self.bucket.get(&self.path(key)).await.map_err(|error| self.error(key, &error))?;
         if got.meta.size > sizes::bytes_max(key) {
-            return Err(ObjectError::Refused(format!(
+            return Err(Failure::refused(format!(
                 "object {key} has {} bytes, more than any object of Holdfast",
                 got.meta.size
             )));
@@ -216,40 +218,36 @@ impl ObjectStore for RemoteStore {
         received(got).await.map_err(|error| self.error(key, &error))
     }
 
-    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, Failure> {
         let options = GetOptions { range: Some(GetRange::Bounded(range)), ..Default::default() };
         let got = self.bucket.get_opts(&self.path(key), options).await.map_err(|error| self.error(key, &error))?;
         received(got).await.map_err(|error| self.error(key, &error))
     }
 
-    async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
+    async fn copy(&self, from: &str, to: &str) -> Result<(), Failure> {
         let copied = self.bucket.copy(&self.path(from), &self.path(to)).await;
         match copied.map_err(|error| self.error(from, &error)) {
             // Not every server can copy.
-            Err(ObjectError::Refused(_)) => self.put(to, self.get(from).await?).await,
+            Err(failure) if failure.is_refusal() => self.put(to, self.get(from).await?.into()).await,
             other => other,
         }
     }
 
-    async fn head(&self, key: &str) -> Result<u64, ObjectError> {
+    async fn head(&self, key: &str) -> Result<u64, Failure> {
         let meta = self.bucket.head(&self.path(key)).await.map_err(|error| self.error(key, &error))?;
         Ok(meta.size)
     }
 
-    async fn delete(&self, key: &str) -> Result<(), ObjectError> {
+    async fn delete(&self, key: &str) -> Result<(), Failure> {
         match self.bucket.delete(&self.path(key)).await.map_err(|error| self.error(key, &error)) {
-            Err(ObjectError::NotFound(_)) => Ok(()),
+            Err(failure) if failure.is(Cause::Missing) => Ok(()),
             other => other,
         }
     }
 
-    async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
-        self.delete_pending(&PendingDeletes::new(keys)).await
-    }
-
-    async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), ObjectError> {
+    async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), Failure> {
         let Some(bulk) = self.bulk.as_ref().filter(|_| self.bulk_refusals.load(Relaxed) < BULK_REFUSALS_MAX) else {
-            return pending.delete_each(self).await;
+            return delete_each(self, pending).await;
         };
         let keys = pending.keys();
         let Err(failure) = self.delete_at_once(bulk, &keys).await else {
@@ -261,18 +259,22 @@ impl ObjectStore for RemoteStore {
         }
         let error = self.error("", &failure);
         // A busy store must not get hundreds of requests instead of one.
-        if matches!(error, ObjectError::Busy { .. }) {
+        if error.is_busy() {
             return Err(error);
         }
         tracing::debug!(%error, "cannot delete many objects at once; trying one by one");
-        let is_refused = matches!(error, ObjectError::Refused(_)) && pending.count() == keys.len();
-        pending.delete_each(self).await?;
+        let is_refused = error.is_refusal() && pending.count() == keys.len();
+        delete_each(self, pending).await?;
         // The store deletes single objects, so it was not away.
         if is_refused {
             self.habits.notice_refused_bulk_delete();
-            let is_definite = matches!(error.kind(), Some(Cause::Unsupported | Cause::Refused | Cause::Denied));
+            let is_definite = matches!(error.cause, Some(Cause::Unsupported | Cause::Refused | Cause::Denied));
             self.bulk_refusals.fetch_add(is_definite.into(), Relaxed);
         }
+        Ok(())
+    }
+
+    async fn prepare(&self) -> Result<(), Failure> {
         Ok(())
     }
 
@@ -284,7 +286,7 @@ impl ObjectStore for RemoteStore {
         self.habits.warnings()
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
+    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, Failure> {
         let path = self.path(prefix);
         let listed: Vec<(Path, u64)> = match &self.levels_below {
             Some(below) => self.list_levels(path, below).await?,
@@ -331,7 +333,7 @@ impl RemoteStore {
 
     /// Lists a tree one directory at a time. Many servers refuse to list a whole tree, or list only its first level.
     /// Listed paths begin with `below`.
-    async fn list_levels(&self, top: Path, below: &str) -> Result<Vec<(Path, u64)>, ObjectError> {
+    async fn list_levels(&self, top: Path, below: &str) -> Result<Vec<(Path, u64)>, Failure> {
         let (mut found, mut level) = (Vec::new(), vec![top]);
         while !level.is_empty() {
             let listings = std::mem::take(&mut level).into_iter().map(|directory| self.children(directory, below));
@@ -350,10 +352,10 @@ impl RemoteStore {
 
     /// The objects in one directory with their sizes, and the directories in it. The crate's own parser refuses many
     /// listings that RFC 4918 allows.
-    async fn children(&self, directory: Path, below: &str) -> Result<Vec<(Path, Option<u64>)>, ObjectError> {
+    async fn children(&self, directory: Path, below: &str) -> Result<Vec<(Path, Option<u64>)>, Failure> {
         let page = raw_page(self.bucket.list_with_delimiter(Some(&directory))).await;
         let Some(page) = page.map_err(|error| self.error(directory.as_ref(), &error))? else { return Ok(Vec::new()) };
-        let unreadable = |why| ObjectError::Refused(format!("the listing of {directory} cannot be read: {why}"));
+        let unreadable = |why| Failure::refused(format!("the listing of {directory} cannot be read: {why}"));
         let (depth, mut children) = (directory.parts().count() + 1, Vec::new());
         for entry in listing::parse(&page).map_err(unreadable)?.entries {
             let key = str::from_utf8(&entry.key).ok().and_then(|key| key.trim_start_matches('/').strip_prefix(below));
@@ -365,7 +367,7 @@ impl RemoteStore {
                 None => Some(entry.size),
                 // The listing lacks the size.
                 Some(_) => match self.bucket.head(&path).await.map_err(|error| self.error(path.as_ref(), &error)) {
-                    Err(ObjectError::NotFound(_)) => continue,
+                    Err(failure) if failure.is(Cause::Missing) => continue,
                     found => Some(found?.size),
                 },
             };

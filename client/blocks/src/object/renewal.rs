@@ -2,9 +2,10 @@
 //! retries of a page of a listing, or of a part of an upload, do not cover them. While a renewal fails, the old
 //! credentials serve for as long as they are known to be valid.
 
+use super::failure::Failure;
 use super::remote::Cleaner;
 use super::retry::RetryPolicy;
-use super::{Cause, ObjectError, transport};
+use super::{Cause, transport};
 use async_trait::async_trait;
 use holdfast_common::error::with_causes;
 use object_store::CredentialProvider;
@@ -85,20 +86,22 @@ impl<C: Debug + Send + Sync + 'static> CredentialProvider for Patient<C> {
             return Ok(credential);
         }
         let once = || async { self.inner.get_credential().await.map_err(|error| failure(&error)) };
-        let renewed = self.policy.persist(None, ("renew", "the machine's credentials"), 0, once).await;
+        let renewed = self.policy.retry(None, ("renew", "the machine's credentials"), 0, once).await;
         renewed.map_err(|error| object_store::Error::Generic { store: "credentials", source: error.into() })
     }
 }
 
-fn failure(error: &object_store::Error) -> ObjectError {
+fn failure(error: &object_store::Error) -> Failure {
     let cleaner = Cleaner::default();
     // Such as a token file that cannot be read.
     if transport::sources::<HttpError>(error).next().is_none() {
-        return Cause::NoCredentials.error(cleaner.clean(&with_causes(error)));
+        return Failure::new(Cause::NoCredentials, cleaner.clean(&with_causes(error)));
     }
     match cleaner.error("", error) {
         // A metadata service answers so while it is updated.
-        ObjectError::NotFound(_) => Cause::Transient.error("the service for credentials answers 404 or 410"),
+        failure if failure.is(Cause::Missing) => {
+            Failure::new(Cause::Transient, "the service for credentials answers 404 or 410")
+        }
         other => other,
     }
 }

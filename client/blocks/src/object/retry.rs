@@ -3,6 +3,8 @@
 //!
 //! Time counts only while nothing moves, so a slow line does not cut off a request.
 
+use super::backend::{Adapter, Backend};
+use super::failure::{Failure, Retry};
 use super::habits::{BLOCKS_FOLDER, Habits};
 use super::line::Line;
 use super::pace::Direction;
@@ -14,8 +16,8 @@ use super::refusals::Refusals;
 use super::{Body, Cause, ObjectError, ObjectStore, PendingDeletes};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use holdfast_common::metrics;
 use holdfast_proto::limits::BLOCK_BYTES_MAX;
 use rand::Rng;
@@ -80,17 +82,32 @@ impl RetryPolicy {
         F: FnMut() -> Fut + Send,
         Fut: Future<Output = Result<T, ObjectError>> + Send,
     {
-        self.persist_boxed(places, (what, key), object_len, &mut || attempt_once().boxed()).await
+        Ok(self.retry(places, (what, key), object_len, || attempt_once().err_into()).await?)
     }
 
-    /// Compiled once for each type of result, and not for each caller.
-    async fn persist_boxed<'a, T>(
+    /// The same with typed errors.
+    pub(super) async fn retry<T, F, Fut>(
         &self,
         places: Option<&Semaphore>,
         (what, key): (&'static str, &str),
         object_len: u64,
-        attempt_once: &mut (dyn FnMut() -> BoxFuture<'a, Result<T, ObjectError>> + Send),
-    ) -> Result<T, ObjectError> {
+        mut attempt_once: F,
+    ) -> Result<T, Failure>
+    where
+        F: FnMut() -> Fut + Send,
+        Fut: Future<Output = Result<T, Failure>> + Send,
+    {
+        self.retry_boxed(places, (what, key), object_len, &mut || attempt_once().boxed()).await
+    }
+
+    /// Compiled once for each type of result, and not for each caller.
+    async fn retry_boxed<'a, T>(
+        &self,
+        places: Option<&Semaphore>,
+        (what, key): (&'static str, &str),
+        object_len: u64,
+        attempt_once: &mut (dyn FnMut() -> BoxFuture<'a, Result<T, Failure>> + Send),
+    ) -> Result<T, Failure> {
         let mut left = self.deadline;
         let mut last_max = Duration::from_millis(object_len * 1000 / BYTES_PER_S_USUAL);
         let mut attempt = 0_u32;
@@ -108,35 +125,35 @@ impl RetryPolicy {
             let route = Attempt::new(attempt == 0);
             let answer = progress.watch(idle_max, whole - idle_max, route.clone().scope(attempt_once())).await;
             drop(place);
-            route.report(!matches!(answer, None | Some(Err(ObjectError::Unavailable(_) | ObjectError::Busy { .. }))));
+            route.report(matches!(answer, Some(Ok(_) | Err(Failure { retry: Retry::Never, .. }))));
             left = left.saturating_sub(progress.idle());
-            let (reason, asked) = match answer {
-                Some(Err(ObjectError::Unavailable(reason))) => (reason, Duration::ZERO),
-                Some(Err(ObjectError::Busy { reason, retry_after })) => (reason, retry_after),
+            let failure = match answer {
+                Some(Err(failure)) if failure.retry != Retry::Never => failure,
                 Some(answer) => {
                     metrics::record(metrics::OBJECT_SECONDS, what, start.elapsed());
                     return answer;
                 }
-                None if progress.is_sending() => ("the store takes no more bytes".to_string(), Duration::ZERO),
-                None if progress.has_received() => ("the reply is too slow".to_string(), Duration::ZERO),
+                None if progress.is_sending() => Failure::unavailable("the store takes no more bytes"),
+                None if progress.has_received() => Failure::unavailable("the reply is too slow"),
                 None => {
                     let patient = last_max_on_slow_lines(object_len);
                     if patient > last_max {
                         last_max = patient;
                         left += self.attempt_max + patient;
                     }
-                    ("no answer in time".to_string(), Duration::ZERO)
+                    Failure::unavailable("no answer in time")
                 }
             };
             metrics::failed(metrics::OBJECT_FAILURES);
+            let asked = if let Retry::After(pause) = failure.retry { pause } else { Duration::ZERO };
             let pause = self.pause(attempt, asked).min(left);
             attempt += 1;
             if is_last {
-                let error = ObjectError::Unavailable(reason);
-                return Err(error.map_detail(|detail| format!("{what} {key}: {detail} (tried {attempt} times)")));
+                let detail = format!("{what} {key}: {} (tried {attempt} times)", failure.detail);
+                return Err(Failure { cause: failure.cause, retry: Retry::Soon, detail });
             }
-            explain_wait(&reason);
-            tracing::debug!(what, key, attempt, reason, "the object store failed, retrying");
+            explain_wait(&failure);
+            tracing::debug!(what, key, attempt, reason = %failure, "the object store failed, retrying");
             tokio::time::sleep(pause).await;
             left -= pause;
         }
@@ -158,10 +175,10 @@ impl RetryPolicy {
 }
 
 /// A closed port is retried, because the store may be starting. A person who has mistyped it should not wait for that.
-fn explain_wait(reason: &str) {
+fn explain_wait(failure: &Failure) {
     static TOLD: Once = Once::new();
-    if Cause::heading(reason) == Some(Cause::PortClosed) && std::io::stderr().is_terminal() {
-        TOLD.call_once(|| tracing::warn!("the port of the object store is closed, trying again: {reason}"));
+    if failure.is(Cause::PortClosed) && std::io::stderr().is_terminal() {
+        TOLD.call_once(|| tracing::warn!("the port of the object store is closed, trying again: {failure}"));
     }
 }
 
@@ -173,7 +190,7 @@ fn last_max_on_slow_lines(object_len: u64) -> Duration {
 
 #[derive(Debug)]
 pub struct RetryStore {
-    inner: Arc<dyn ObjectStore>,
+    inner: Arc<dyn Backend>,
     requests: Requests,
     puts: Puts,
     refusals: Arc<Refusals>,
@@ -184,6 +201,10 @@ pub struct RetryStore {
 
 impl RetryStore {
     pub fn new(inner: Arc<dyn ObjectStore>, policy: RetryPolicy, requests_max: usize) -> Self {
+        RetryStore::of_backend(Arc::new(Adapter(inner)), policy, requests_max)
+    }
+
+    pub(super) fn of_backend(inner: Arc<dyn Backend>, policy: RetryPolicy, requests_max: usize) -> Self {
         RetryStore {
             inner,
             requests: Requests::new(policy, requests_max, Arc::default()),
@@ -206,8 +227,8 @@ impl RetryStore {
     }
 
     /// Only blocks are hedged. The slower copy may arrive after a delete, and only a block is harmless garbage then.
-    async fn put_once(&self, key: &str, body: &Body) -> Result<(), ObjectError> {
-        let request = || self.inner.put_body(key, body.clone());
+    async fn put_once(&self, key: &str, body: &Body) -> Result<(), Failure> {
+        let request = || self.inner.put(key, body.clone());
         let Requests { places, line, rates, .. } = &self.requests;
         let result = if self.has_atomic_puts && key.starts_with(BLOCKS_FOLDER) {
             line.hedged((places, &rates.uploads), Direction::Put, body.len() as u64, request).await
@@ -220,8 +241,8 @@ impl RetryStore {
     /// An attempt of any other request.
     fn judged<'a, T>(
         &'a self,
-        request: impl Future<Output = Result<T, ObjectError>> + 'a,
-    ) -> impl Future<Output = Result<T, ObjectError>> + 'a {
+        request: impl Future<Output = Result<T, Failure>> + 'a,
+    ) -> impl Future<Output = Result<T, Failure>> + 'a {
         request.map(|result| self.refusals.of(result))
     }
 }
@@ -248,25 +269,25 @@ impl Requests {
         key: &str,
         object_len: u64,
         mut attempt_once: F,
-    ) -> Result<T, ObjectError>
+    ) -> Result<T, Failure>
     where
         F: FnMut() -> Fut + Send,
-        Fut: Future<Output = Result<T, ObjectError>> + Send,
+        Fut: Future<Output = Result<T, Failure>> + Send,
     {
         let _under_way = self.line.enter();
-        self.policy.persist(Some(&self.places), (what, key), object_len, || self.line.attempt(attempt_once())).await
+        self.policy.retry(Some(&self.places), (what, key), object_len, || self.line.attempt(attempt_once())).await
     }
 
     /// The same for a read of about `len` bytes, which may be a guess.
-    pub async fn read<F, Fut>(&self, key: &str, len: u64, request: F) -> Result<Bytes, ObjectError>
+    pub async fn read<F, Fut>(&self, key: &str, len: u64, request: F) -> Result<Bytes, Failure>
     where
         F: Fn() -> Fut + Send + Sync,
-        Fut: Future<Output = Result<Bytes, ObjectError>> + Send,
+        Fut: Future<Output = Result<Bytes, Failure>> + Send,
     {
         let (places, rate) = (&self.places, &self.rates.downloads);
         let _under_way = self.line.admit(rate, len).await;
         let attempt_once = || self.line.attempt(self.line.hedged((places, rate), Direction::Read, len, &request));
-        let body = self.policy.persist(Some(places), ("get", key), len, attempt_once).await?;
+        let body = self.policy.retry(Some(places), ("get", key), len, attempt_once).await?;
         metrics::moved("get", body.len());
         Ok(body)
     }
@@ -314,9 +335,8 @@ impl ObjectStore for RetryStore {
     }
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        self.requests
-            .read(key, range.end.saturating_sub(range.start), || self.judged(self.inner.get_range(key, range.clone())))
-            .await
+        let len = range.end.saturating_sub(range.start);
+        Ok(self.requests.read(key, len, || self.judged(self.inner.get_range(key, range.clone()))).await?)
     }
 
     fn read_time(&self, len: u64) -> Option<Duration> {
@@ -324,15 +344,15 @@ impl ObjectStore for RetryStore {
     }
 
     async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
-        self.requests.run("copy", from, BLOCK_BYTES_MAX.into(), || self.judged(self.inner.copy(from, to))).await
+        Ok(self.requests.run("copy", from, BLOCK_BYTES_MAX.into(), || self.judged(self.inner.copy(from, to))).await?)
     }
 
     async fn head(&self, key: &str) -> Result<u64, ObjectError> {
-        self.requests.run("head", key, 0, || self.judged(self.inner.head(key))).await
+        Ok(self.requests.run("head", key, 0, || self.judged(self.inner.head(key))).await?)
     }
 
     async fn delete(&self, key: &str) -> Result<(), ObjectError> {
-        self.requests.run("delete", key, 0, || self.judged(self.inner.delete(key))).await
+        Ok(self.requests.run("delete", key, 0, || self.judged(self.inner.delete(key))).await?)
     }
 
     async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
@@ -344,18 +364,18 @@ impl ObjectStore for RetryStore {
             match self.requests.run("delete", first, weight, || self.judged(self.inner.delete_pending(&pending))).await
             {
                 // A store that throttles gets more time for as long as it deletes.
-                Err(ObjectError::Unavailable(_)) if pending.count() < count => {}
-                outcome => return outcome,
+                Err(Failure { retry: Retry::Soon, .. }) if pending.count() < count => {}
+                outcome => return Ok(outcome?),
             }
         }
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
         if !self.inner.lists_patiently() {
-            return self.requests.run("list", prefix, LISTING_BYTES, || self.inner.list(prefix)).await;
+            return Ok(self.requests.run("list", prefix, LISTING_BYTES, || self.inner.list(prefix)).await?);
         }
         let _place = self.requests.places.acquire().await;
-        self.inner.list(prefix).await
+        Ok(self.inner.list(prefix).await?)
     }
 
     fn warnings(&self) -> Vec<String> {
@@ -375,7 +395,7 @@ impl ObjectStore for RetryStore {
     }
 
     async fn prepare(&self) -> Result<(), ObjectError> {
-        self.inner.prepare().await
+        Ok(self.inner.prepare().await?)
     }
 }
 

@@ -1,9 +1,11 @@
 //! A store that takes new credentials while it is in use. It is told of them, and asks for them when a request is
 //! refused. Invariant: it never moves to another bucket.
 
+use super::backend::Backend;
+use super::failure::Failure;
 use super::settings::Settings;
 use super::wire::Connector;
-use super::{Body, Cause, ObjectError, ObjectStore, PendingDeletes, kinds, machine};
+use super::{Body, Cause, PendingDeletes, kinds, machine};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -19,7 +21,6 @@ use tokio::time::{Instant, timeout};
 const ASK_PAUSE: Duration = Duration::from_secs(1);
 const ASK_DEADLINE: Duration = Duration::from_secs(3);
 
-type Backend = Arc<dyn ObjectStore>;
 type Ask = Box<dyn Fn() -> BoxFuture<'static, Option<pb::Storage>> + Send + Sync>;
 
 /// The source of new credentials for one store.
@@ -42,7 +43,7 @@ struct Current {
     key_file: Option<String>,
     prefix: String,
     connector: Connector,
-    backend: Backend,
+    backend: Arc<dyn Backend>,
 }
 
 impl Rotation {
@@ -51,7 +52,12 @@ impl Rotation {
         Arc::new(Rotation { ask, asked: tokio::sync::Mutex::default(), current: OnceLock::new() })
     }
 
-    pub(super) fn wrap(self: &Arc<Self>, backend: Backend, settings: &Settings<'_>, prefix: &str) -> Backend {
+    pub(super) fn wrap(
+        self: &Arc<Self>,
+        backend: Arc<dyn Backend>,
+        settings: &Settings<'_>,
+        prefix: &str,
+    ) -> Arc<dyn Backend> {
         let (storage, connector) = (settings.storage.clone(), settings.connector.clone());
         let (key_file, prefix) = (machine::google_key(&storage), prefix.to_owned());
         let first = || Arc::new(RwLock::new(Current { storage, key_file, prefix, connector, backend }));
@@ -114,18 +120,18 @@ impl fmt::Debug for RotatingStore {
 }
 
 impl RotatingStore {
-    fn backend(&self) -> Backend {
+    fn backend(&self) -> Arc<dyn Backend> {
         self.current.read().backend.clone()
     }
 
     /// Repeats a refused request if there are other credentials by now.
-    async fn run<T, F>(&self, request: impl Fn(Backend) -> F) -> Result<T, ObjectError>
+    async fn run<T, F>(&self, request: impl Fn(Arc<dyn Backend>) -> F) -> Result<T, Failure>
     where
-        F: Future<Output = Result<T, ObjectError>>,
+        F: Future<Output = Result<T, Failure>>,
     {
         let used = self.backend();
         let result = request(used.clone()).await;
-        if !matches!(result, Err(ObjectError::Refused(_))) {
+        if !result.as_ref().is_err_and(Failure::is_refusal) {
             return result;
         }
         self.rotation.refresh().await;
@@ -135,66 +141,62 @@ impl RotatingStore {
 
     /// Amazon and Ceph answer AccessDenied for a missing object if the keys may not list. Readers must take that for
     /// absence: they then wait for a staged block, or look for the new place of a compacted one.
-    fn as_missing(&self, key: &str, error: ObjectError) -> ObjectError {
-        if error.kind() != Some(Cause::Denied) || !self.rotation.is_limited() {
+    fn as_missing(&self, key: &str, error: Failure) -> Failure {
+        if !error.is(Cause::Denied) || !self.rotation.is_limited() {
             return error;
         }
         tracing::debug!(key, %error, "keys that may not list cannot tell a denied object from a missing one");
-        ObjectError::NotFound(key.to_owned())
+        Failure::new(Cause::Missing, key)
     }
 }
 
 #[async_trait]
-impl ObjectStore for RotatingStore {
-    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
+impl Backend for RotatingStore {
+    async fn put(&self, key: &str, body: Body) -> Result<(), Failure> {
         let body = &body;
-        self.run(|store| async move { store.put_body(key, body.clone()).await }).await
+        self.run(|store| async move { store.put(key, body.clone()).await }).await
     }
 
-    async fn put_new(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+    async fn put_new(&self, key: &str, body: Body) -> Result<bool, Failure> {
         let body = &body;
         self.run(|store| async move { store.put_new(key, body.clone()).await }).await
     }
 
-    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
+    async fn get(&self, key: &str) -> Result<Bytes, Failure> {
         self.run(|store| async move { store.get(key).await }).await.map_err(|error| self.as_missing(key, error))
     }
 
-    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, Failure> {
         let read = self.run(|store| async move { store.get_range(key, range.start..range.end).await }).await;
         read.map_err(|error| self.as_missing(key, error))
     }
 
-    async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
+    async fn copy(&self, from: &str, to: &str) -> Result<(), Failure> {
         self.run(|store| async move { store.copy(from, to).await }).await
     }
 
-    async fn head(&self, key: &str) -> Result<u64, ObjectError> {
+    async fn head(&self, key: &str) -> Result<u64, Failure> {
         let size = self.run(|store| async move { store.head(key).await }).await;
         // A reply to HEAD has no error code, so only a read tells a denial from other refusals.
-        if matches!(size, Err(ObjectError::Refused(_))) && self.rotation.is_limited() {
+        if size.as_ref().is_err_and(Failure::is_refusal) && self.rotation.is_limited() {
             self.get_range(key, 0..1).await?;
         }
         size
     }
 
-    async fn delete(&self, key: &str) -> Result<(), ObjectError> {
+    async fn delete(&self, key: &str) -> Result<(), Failure> {
         self.run(|store| async move { store.delete(key).await }).await
     }
 
-    async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
-        self.run(|store| async move { store.delete_all(keys).await }).await
-    }
-
-    async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), ObjectError> {
+    async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), Failure> {
         self.run(|store| async move { store.delete_pending(pending).await }).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
+    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, Failure> {
         self.run(|store| async move { store.list(prefix).await }).await
     }
 
-    async fn prepare(&self) -> Result<(), ObjectError> {
+    async fn prepare(&self) -> Result<(), Failure> {
         self.run(|store| async move { store.prepare().await }).await
     }
 

@@ -1,6 +1,6 @@
 //! The settings of a storage, and the parts of its URL, as every kind of store reads them.
 
-use super::ObjectStore;
+use super::backend::Backend;
 use super::habits::{BLOCKS_FOLDER, RuleFolders};
 use super::remote::{Cleaner, RemoteStore};
 use super::rules::RulesReader;
@@ -117,7 +117,7 @@ impl Settings<'_> {
         Cleaner::new(self.storage.secrets.values().cloned())
     }
 
-    pub fn remote(&self, prefix: &str, opened: Opened) -> Arc<dyn ObjectStore> {
+    pub fn remote(&self, prefix: &str, opened: Opened) -> Arc<dyn Backend> {
         let prefix = spelling::key_prefix(&self.storage.url, &opened.path, prefix);
         let blocks = prefix.clone().join(BLOCKS_FOLDER);
         self.connector.habits.expect_blocks(&blocks);

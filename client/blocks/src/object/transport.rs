@@ -1,6 +1,7 @@
 //! Classifies a request that has got no reply, by the types of its errors.
 
 use super::cause::Cause;
+use super::failure::Failure;
 use super::{ObjectError, tls};
 use holdfast_common::error::with_causes;
 use rustls::CertificateError;
@@ -22,22 +23,28 @@ pub fn sources<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> impl
 }
 
 /// An error that was classified before stays as it is.
-pub fn classify(error: &(dyn Error + 'static)) -> ObjectError {
-    if let Some(known) = sources::<ObjectError>(error).next() {
+pub fn classify(error: &(dyn Error + 'static)) -> Failure {
+    if let Some(known) = sources::<Failure>(error).next() {
         return known.clone();
+    }
+    // An export cannot read the body that it sends.
+    if let Some(of_content) = sources::<ObjectError>(error).next() {
+        return of_content.clone().into();
     }
     let text = with_causes(error);
     let has_wrong_url = sources::<reqwest::Error>(error).any(|error| error.is_builder() || error.is_redirect());
     let is_closed = sources::<io::Error>(error).any(|error| error.kind() == io::ErrorKind::ConnectionRefused);
     match sources::<rustls::Error>(error).next() {
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            Cause::Certificate.error(format!("{text}: {UNKNOWN_ISSUER}"))
+            Failure::new(Cause::Certificate, format!("{text}: {UNKNOWN_ISSUER}"))
         }
-        Some(error) if tls::is_marked_as_authority(error) => Cause::Certificate.error(format!("{text}: {SELF_SIGNED}")),
-        Some(rustls::Error::InvalidCertificate(_)) => Cause::Certificate.error(text),
-        Some(rustls::Error::InvalidMessage(_)) => Cause::Misdirected.error(text),
-        _ if has_wrong_url => Cause::Misdirected.error(text),
-        _ if is_closed => Cause::PortClosed.error(text),
-        _ => Cause::Transient.error(text),
+        Some(error) if tls::is_marked_as_authority(error) => {
+            Failure::new(Cause::Certificate, format!("{text}: {SELF_SIGNED}"))
+        }
+        Some(rustls::Error::InvalidCertificate(_)) => Failure::new(Cause::Certificate, text),
+        Some(rustls::Error::InvalidMessage(_)) => Failure::new(Cause::Misdirected, text),
+        _ if has_wrong_url => Failure::new(Cause::Misdirected, text),
+        _ if is_closed => Failure::new(Cause::PortClosed, text),
+        _ => Failure::new(Cause::Transient, text),
     }
 }

@@ -5,9 +5,10 @@
 //! - WebDAV: puts are hedged if the server replaces files atomically. No experiment shows that, because a proxy that
 //!   buffers bodies hides a server that writes in place. So only Apache's mod_dav_fs is recognised.
 
+use super::failure::Failure;
 use super::open::{open, settings_of};
 use super::settings::{ATOMIC_PUTS, Settings};
-use super::{Cause, ObjectError, http, kinds};
+use super::{Cause, http, kinds};
 use bytes::Bytes;
 use holdfast_common::random;
 use holdfast_proto::pb;
@@ -81,19 +82,18 @@ impl Probe<'_> {
             return false;
         }
         match self.put(unsigned, Transit::Damaged).await {
-            Err(error) => error.kind() == Some(Cause::DamagedBody),
+            Err(error) => error.is(Cause::DamagedBody),
             Ok(()) => self.put(signed, Transit::Damaged).await.is_ok(),
         }
     }
 
     /// One attempt.
-    async fn put(&self, storage: &pb::Storage, transit: Transit) -> Result<(), ObjectError> {
-        let unusable = |error| ObjectError::Refused(format!("{error}"));
-        let (mut settings, _) = settings_of(storage).map_err(unusable)?;
+    async fn put(&self, storage: &pb::Storage, transit: Transit) -> Result<(), Failure> {
+        let (mut settings, _) = settings_of(storage).map_err(Failure::refused)?;
         settings.connector.damages_puts = transit == Transit::Damaged;
-        let store = settings.remote(self.prefix, kinds::open(&settings).map_err(unusable)?);
-        let answer = tokio::time::timeout(REQUEST_MAX, store.put(&self.key, Bytes::from_static(BODY))).await;
-        answer.map_err(|_| ObjectError::Unavailable("no answer in time".to_owned()))?
+        let store = settings.remote(self.prefix, kinds::open(&settings).map_err(Failure::refused)?);
+        let answer = tokio::time::timeout(REQUEST_MAX, store.put(&self.key, Bytes::from_static(BODY).into())).await;
+        answer.map_err(|_| Failure::unavailable("no answer in time"))?
     }
 }
 

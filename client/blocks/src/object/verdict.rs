@@ -1,7 +1,7 @@
 //! Classifies a failed reply, by its status and its error code. The name of an object never changes the result.
 
-use super::ObjectError;
 use super::cause::Cause;
+use super::failure::{Failure, Retry};
 use object_store::HeaderMap;
 use percent_encoding::percent_decode_str;
 use reqwest::StatusCode;
@@ -161,12 +161,11 @@ impl Reply {
         }
     }
 
-    pub fn error(&self) -> ObjectError {
-        match self.cause().error(self.summary()) {
-            ObjectError::Busy { reason, .. } => {
-                ObjectError::Busy { reason, retry_after: self.retry_after().unwrap_or_default() }
-            }
-            other => other,
+    pub fn error(&self) -> Failure {
+        let failure = Failure::new(self.cause(), self.summary());
+        match self.retry_after() {
+            Some(pause) if failure.is_busy() => Failure { retry: Retry::After(pause), ..failure },
+            _ => failure,
         }
     }
 
@@ -247,7 +246,7 @@ mod tests {
                 let body = format!("<Code>{code}</Code><Key>{name}</Key>").replace("<Code></Code>", "");
                 let target = name.replace(' ', "%20");
                 let reply = Reply { intent: Intent::Write, target, body, ..reply(status, &[]) };
-                assert_eq!(reply.error().kind(), Some(cause), "{reply:?}");
+                assert_eq!(reply.error().cause, Some(cause), "{reply:?}");
             }
         }
     }

@@ -5,6 +5,7 @@ use super::mark::Seal;
 use super::{
     Buffers, Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, inspected, keys, ranges, too_long,
 };
+use crate::object::failure::{Failure, Retry};
 use crate::object::place::decoded;
 use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
@@ -13,7 +14,7 @@ use crate::object::settings::Settings;
 use crate::object::source::Listing;
 use crate::object::source::server::Server;
 use crate::object::uploads::JOINING_MAX;
-use crate::object::{ObjectError, kinds};
+use crate::object::{Cause, ObjectError, kinds};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -69,12 +70,12 @@ impl Remote {
     }
 
     /// `Path::parse` keeps `%`, `#`, `?` and the like, which `Path::from` would encode. It drops the slash of a folder.
-    fn plain_path(&self, key: &str) -> Result<Path, ObjectError> {
-        Path::parse(format!("{}{key}", self.prefix)).map_err(|error| ObjectError::Refused(error.to_string()))
+    fn plain_path(&self, key: &str) -> Result<Path, Failure> {
+        Path::parse(format!("{}{key}", self.prefix)).map_err(Failure::refused)
     }
 
     /// An empty part brings the slash of a folder back. The client for Azure drops one such part.
-    fn path(&self, key: &str) -> Result<Path, ObjectError> {
+    fn path(&self, key: &str) -> Result<Path, Failure> {
         let slashes = usize::from(key.ends_with('/')) * (1 + usize::from(self.is_azure));
         Ok((0..slashes).fold(self.plain_path(key)?, |path, _| path.join("")))
     }
@@ -86,18 +87,18 @@ impl Remote {
     }
 
     /// None: there is no such object.
-    fn unless_missing<T>(&self, answer: object_store::Result<T>) -> Result<Option<T>, ObjectError> {
+    fn unless_missing<T>(&self, answer: object_store::Result<T>) -> Result<Option<T>, Failure> {
         match answer.map_err(|error| self.failure(&error)) {
-            Err(ObjectError::NotFound(_)) => Ok(None),
+            Err(failure) if failure.is(Cause::Missing) => Ok(None),
             answer => answer.map(Some),
         }
     }
 
-    fn failure(&self, error: &object_store::Error) -> ObjectError {
+    fn failure(&self, error: &object_store::Error) -> Failure {
         self.cleaner.error(&self.prefix, error)
     }
 
-    async fn head(&self, key: &str) -> Result<Inspected, ObjectError> {
+    async fn head(&self, key: &str) -> Result<Inspected, Failure> {
         let got = self.bucket.get_opts(&self.path(key)?, GetOptions { head: true, ..Default::default() }).await;
         Ok(self.unless_missing(got)?.map(|got| {
             let (size, text) = (got.meta.size, got.attributes.get(&Attribute::Metadata(MARK.into())));
@@ -105,22 +106,22 @@ impl Remote {
         }))
     }
 
-    async fn put_whole(&self, key: &str, bytes: Bytes, mark: Mark) -> Result<(), ObjectError> {
+    async fn put_whole(&self, key: &str, bytes: Bytes, mark: Mark) -> Result<(), Failure> {
         let (path, size) = (self.path(key)?, bytes.size());
         let once = || async {
             let put = self.bucket.put_opts(&path, bytes.clone().into(), self.attributes(key, size, mark).into());
             put.await.map(drop).map_err(|error| self.failure(&error))
         };
-        self.policy.persist(None, ("put", key), size, once).await
+        self.policy.retry(None, ("put", key), size, once).await
     }
 
-    async fn put_parts(&self, key: &str, content: &dyn Content, mark: Mark) -> Result<(), ObjectError> {
+    async fn put_parts(&self, key: &str, content: &dyn Content, mark: Mark) -> Result<(), Failure> {
         let path = self.path(key)?;
         let begin = || async {
             let begun = self.bucket.put_multipart_opts(&path, self.attributes(key, content.size(), mark).into()).await;
             begun.map_err(|error| self.failure(&error))
         };
-        let mut upload = self.policy.persist(None, ("put", key), 0, begin).await?;
+        let mut upload = self.policy.retry(None, ("put", key), 0, begin).await?;
         let sent = self.send_parts(&mut *upload, content).await;
         // After a lost reply, the store has joined the parts, and no longer knows the upload.
         if sent.is_err() && self.find(key).await == Ok(Some(Found { size: content.size(), mark: Some(mark) })) {
@@ -135,7 +136,7 @@ impl Remote {
     }
 
     /// Reads one part after the other, as read-ahead likes it, and sends them side by side.
-    async fn send_parts(&self, upload: &mut dyn MultipartUpload, content: &dyn Content) -> Result<(), ObjectError> {
+    async fn send_parts(&self, upload: &mut dyn MultipartUpload, content: &dyn Content) -> Result<(), Failure> {
         let read = |range: std::ops::Range<u64>| async move {
             let room = self.buffers.reserve(range.end - range.start).await;
             Ok((content.read(range).await?, room))
@@ -158,9 +159,9 @@ impl Remote {
         &self,
         request: impl Future<Output = object_store::Result<T>>,
         answer_max: Duration,
-    ) -> Result<T, ObjectError> {
+    ) -> Result<T, Failure> {
         let answer = Arc::new(Progress::default()).watch(self.policy.attempt_max, answer_max, request).await;
-        let answer = answer.ok_or_else(|| ObjectError::Unavailable("no answer in time".to_owned()))?;
+        let answer = answer.ok_or_else(|| Failure::unavailable("no answer in time"))?;
         answer.map_err(|error| self.failure(&error))
     }
 }
@@ -191,7 +192,7 @@ impl Target for Remote {
 
     async fn inspect(&self, key: &str) -> Result<Inspected, ObjectError> {
         if !key.ends_with('/') {
-            return self.policy.persist(None, ("head", key), 0, || self.head(key)).await;
+            return Ok(self.policy.retry(None, ("head", key), 0, || self.head(key)).await?);
         }
         // Servers that keep objects in a filesystem fail here, or answer for a file of that name. Only a mark is proof.
         let found = tokio::time::timeout(self.policy.attempt_max, self.head(key)).await;
@@ -200,28 +201,29 @@ impl Target for Remote {
 
     async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError> {
         if content.size() <= PART_BYTES {
-            return self.put_whole(key, content.read(0..content.size()).await?, mark).await;
+            return Ok(self.put_whole(key, content.read(0..content.size()).await?, mark).await?);
         }
         for _ in 1..UPLOAD_ATTEMPTS {
             match self.put_parts(key, &*content, mark).await {
-                Err(error @ (ObjectError::Unavailable(_) | ObjectError::Busy { .. })) => {
+                Err(error) if error.retry != Retry::Never => {
                     tracing::warn!(?key, %error, "a multipart upload has failed, and begins again");
                     tokio::time::sleep(self.policy.pause_max).await;
                 }
-                done => return done,
+                done => return Ok(done?),
             }
         }
-        self.put_parts(key, &*content, mark).await
+        Ok(self.put_parts(key, &*content, mark).await?)
     }
 
     async fn put_folder(&self, key: &str) -> Result<(), ObjectError> {
-        self.put_whole(key, Bytes::new(), Mark::default()).await
+        Ok(self.put_whole(key, Bytes::new(), Mark::default()).await?)
     }
 
     async fn delete(&self, key: &str) -> Result<bool, ObjectError> {
         let path = self.path(key)?;
         let once = || async { self.unless_missing(self.bucket.delete(&path).await) };
-        self.policy.persist(None, ("delete", key), 0, once).await.map(|_| true)
+        self.policy.retry(None, ("delete", key), 0, once).await?;
+        Ok(true)
     }
 }
 

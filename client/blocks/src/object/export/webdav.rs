@@ -5,6 +5,7 @@ use super::mark::Seal;
 use super::{
     Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, folders, inspected, keys, ranges, too_long,
 };
+use crate::object::failure::Failure;
 use crate::object::pool::Pool;
 use crate::object::progress::Progress;
 use crate::object::refusals::Refusals;
@@ -80,7 +81,7 @@ impl Webdav {
         (method, key): (&'static str, &str),
         expected: &[u16],
         complete: impl Fn(RequestBuilder) -> RequestBuilder + Sync,
-    ) -> Result<Response, ObjectError> {
+    ) -> Result<Response, Failure> {
         let mut url = self.url.clone();
         _ = url.path_segments_mut().map(|mut path| _ = path.pop_if_empty().extend(key.split('/')));
         let send = || async {
@@ -108,7 +109,7 @@ impl Webdav {
             let failed = Reply { intent: Intent::Write, status, headers: reply.headers().clone(), ..Reply::default() };
             Err(failed.error().map_detail(|detail| format!("{detail} to {method}")))
         };
-        self.policy.persist(None, (method, key), PART_BYTES, once).await
+        self.policy.retry(None, (method, key), PART_BYTES, once).await
     }
 
     /// Whether a reply may be that of a proxy whose server is away.
@@ -122,16 +123,16 @@ impl Webdav {
     }
 
     /// A request has failed on its way, or because its content could not be read.
-    fn broken(&self, error: reqwest::Error) -> ObjectError {
+    fn broken(&self, error: reqwest::Error) -> Failure {
         transport::classify(&error.without_url()).map_detail(|detail| self.cleaner.clean(detail))
     }
 
     /// Up to about `bytes_max` of a reply.
-    async fn body(&self, mut reply: Response, bytes_max: usize) -> Result<Vec<u8>, ObjectError> {
+    async fn body(&self, mut reply: Response, bytes_max: usize) -> Result<Vec<u8>, Failure> {
         let mut body = Vec::new();
         while body.len() < bytes_max {
             let piece = tokio::time::timeout(self.policy.attempt_max, reply.chunk()).await;
-            let piece = piece.map_err(|_| ObjectError::Unavailable("the server's reply has stopped".to_owned()))?;
+            let piece = piece.map_err(|_| Failure::unavailable("the server's reply has stopped"))?;
             let Some(piece) = piece.map_err(|error| self.broken(error))? else { break };
             body.extend_from_slice(&piece);
         }
@@ -139,7 +140,7 @@ impl Webdav {
     }
 
     /// The size of an object, and the state with which its mark is sealed. A folder has neither.
-    async fn state(&self, key: &str) -> Result<Option<(u64, String)>, ObjectError> {
+    async fn state(&self, key: &str) -> Result<Option<(u64, String)>, Failure> {
         if key.ends_with('/') {
             return Ok(Some((0, String::new())));
         }
@@ -155,26 +156,26 @@ impl Webdav {
     }
 
     /// The reply to HEAD need not have a length.
-    async fn listed_size(&self, key: &str) -> Result<u64, ObjectError> {
+    async fn listed_size(&self, key: &str) -> Result<u64, Failure> {
         let wanted = "<D:prop><D:getcontentlength/></D:prop>";
         let find = |request: RequestBuilder| xml(request.header("depth", "0"), "propfind", wanted);
         let body = self.body(self.ask(("PROPFIND", key), &[], find).await?, REPLY_BYTES_MAX).await?;
         let size = listing::parse(&body).ok().and_then(|page| Some(page.entries.first()?.size));
-        size.ok_or_else(|| ObjectError::Refused("the server does not say the size of a file".to_owned()))
+        size.ok_or_else(|| Failure::refused("the server does not say the size of a file"))
     }
 
-    async fn set_mark(&self, key: &str, state: &str, mark: Mark) -> Result<(), ObjectError> {
+    async fn set_mark(&self, key: &str, state: &str, mark: Mark) -> Result<(), Failure> {
         if !self.keeps_marks() {
             return Ok(());
         }
         let set = format!("<D:set><D:prop><{PROPERTY}>{}</mark></D:prop></D:set>", self.seal.text(key, state, mark));
-        let is_kept = self.policy.persist(None, ("mark", key), PART_BYTES, || self.set_property(key, &set)).await?;
+        let is_kept = self.policy.retry(None, ("mark", key), PART_BYTES, || self.set_property(key, &set)).await?;
         self.keeps_marks.fetch_and(is_kept, Relaxed);
         Ok(())
     }
 
     /// False: the server keeps no such properties.
-    async fn set_property(&self, key: &str, set: &str) -> Result<bool, ObjectError> {
+    async fn set_property(&self, key: &str, set: &str) -> Result<bool, Failure> {
         let update = |request| xml(request, "propertyupdate", set);
         let reply = self.ask(("PROPPATCH", key), &[400, 403, 405, 501], update).await?;
         let status = reply.status();
@@ -186,14 +187,14 @@ impl Webdav {
         match body.rsplit_once("HTTP/1.1 ").and_then(|(_, rest)| rest.get(..3)?.parse().ok()) {
             // Apache answers 500 if it may not write its database of properties.
             Some(inner) if inner != 500 && verdict::may_pass(inner) => {
-                Err(Cause::Transient.error(format!("the server answers {inner} for a property")))
+                Err(Failure::new(Cause::Transient, format!("the server answers {inner} for a property")))
             }
             inner => Ok(inner == Some(200)),
         }
     }
 
     /// Makes the folders of a key that are missing.
-    async fn make_folders(&self, key: &str) -> Result<(), ObjectError> {
+    async fn make_folders(&self, key: &str) -> Result<(), Failure> {
         for folder in folders(key) {
             let made = self.folders.lock().get_or_default(folder.to_owned()).clone();
             made.get_or_try_init(|| self.make_folder(folder)).await?;
@@ -201,7 +202,7 @@ impl Webdav {
         Ok(())
     }
 
-    async fn make_folder(&self, folder: &str) -> Result<(), ObjectError> {
+    async fn make_folder(&self, folder: &str) -> Result<(), Failure> {
         // 405: it exists. The top may exist where this user makes nothing.
         let expected: &[u16] = if folder.is_empty() { &[403, 405] } else { &[405] };
         let is_new = self.ask(("MKCOL", folder), expected, |request| request).await?.status().is_success();
@@ -271,13 +272,13 @@ impl Target for Webdav {
         self.ask(("PUT", key), &[], put).await?;
         // Servers may report success for an object that they do not have.
         match self.state(key).await? {
-            Some((stored, state)) if stored == size => self.set_mark(key, &state, mark).await,
+            Some((stored, state)) if stored == size => Ok(self.set_mark(key, &state, mark).await?),
             _ => Err(ObjectError::Unavailable(format!("the server has taken {size} bytes, but does not have them"))),
         }
     }
 
     async fn put_folder(&self, key: &str) -> Result<(), ObjectError> {
-        self.make_folders(key).await
+        Ok(self.make_folders(key).await?)
     }
 
     async fn delete(&self, key: &str) -> Result<bool, ObjectError> {
@@ -285,7 +286,8 @@ impl Target for Webdav {
         if key.ends_with('/') && self.list(key).try_next().await?.is_some() {
             return Ok(false);
         }
-        self.ask(("DELETE", key), &[404], |request| request).await.map(|_| true)
+        self.ask(("DELETE", key), &[404], |request| request).await?;
+        Ok(true)
     }
 
     async fn has(&self, key: &str, content: &dyn Content) -> Result<bool, ObjectError> {
@@ -304,7 +306,7 @@ impl Target for Webdav {
 
     async fn remark(&self, key: &str, mark: Mark) -> Result<(), ObjectError> {
         let Some((_, state)) = self.state(key).await? else { return Ok(()) };
-        self.set_mark(key, &state, mark).await
+        Ok(self.set_mark(key, &state, mark).await?)
     }
 
     fn keeps_marks(&self) -> bool {

@@ -115,12 +115,12 @@ impl Source {
                 Backend::Server(server) => server.read(origin, range.clone()).await,
                 Backend::Directory(top) => {
                     let (top, origin, range) = (top.clone(), origin.clone(), range.clone());
-                    aside(move || directory::read(&top, &origin, range)).await?
+                    Ok(aside(move || directory::read(&top, &origin, range)).await??)
                 }
             }
         };
         // Boxed, or the futures of all callers nest too deeply for the compiler.
-        self.requests.read(&self.name_of(&origin.key), range.end - range.start, || read().boxed()).await
+        Ok(self.requests.read(&self.name_of(&origin.key), range.end - range.start, || read().boxed()).await?)
     }
 
     /// The object that has this key now, without its bytes. None: there is none.
@@ -194,7 +194,7 @@ impl<'a> Listing<'a> {
     /// The next objects, which may be none. None: the listing is complete.
     pub async fn page(&mut self) -> Result<Option<Vec<Entry>>, ObjectError> {
         match &mut self.0 {
-            Walk::Server(walk) => walk.page().await,
+            Walk::Server(walk) => Ok(walk.page().await?),
             Walk::Directory(state) => {
                 let Some(mut walk) = state.take() else { return Ok(None) };
                 let (page, walk) = aside(move || (walk.page(), walk)).await?;

@@ -4,6 +4,7 @@
 mod checks;
 mod speed;
 
+use super::backend::{Adapter, delete_each};
 use super::export::{self, Buffers, PART_BYTES, Seal, Target};
 use super::folders::Folders;
 use super::habits::Habits;
@@ -227,7 +228,7 @@ impl Trial {
         if self.storage.kind != "file" {
             // A store may report a bulk delete that it has not done.
             let left: Vec<String> = self.store.list("").await?.into_iter().map(|(key, _)| key).collect();
-            super::PendingDeletes::new(&left).delete_each(&*self.store).await?;
+            delete_each(&Adapter(self.store.clone()), &super::PendingDeletes::new(&left)).await?;
             self.lists("", &BTreeSet::new()).await?;
         }
         Ok(())
