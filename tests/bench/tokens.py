@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Measures the mount of a token beside a direct mount, on three nodes with TLS and two proxies.
 
-    tests/bench/tokens.py BIN_DIR [--tokens 100000] [--mounts 200] [--rounds 5]
+    tests/bench/tokens.py BIN_DIR [--tokens 100000] [--mounts 200] [--rounds 5] [--local]
 
-Needs root and a release build, with the example many_tokens. The objects are in a local directory, so the proxy's own
-cost is not hidden by a store's delay.
+Needs root and a release build, with the examples many_tokens and far_store. The store is that of the cold reads. With
+`--local` it is a directory, so that nothing hides the processor time of the proxy and of TLS.
 """
 
 import argparse
@@ -22,7 +22,8 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
-from systems import ROOT, drop_caches, run, wait_until
+from cold import FarStore
+from systems import ACCESS_KEY, ROOT, SECRET_KEY, drop_caches, run, wait_until
 
 PORTS = (19470, 19471)
 MIB = 1 << 20
@@ -44,7 +45,21 @@ def start_cluster(stack: ExitStack, base: Path, programs: Path) -> None:
     os.environ.update(HOLDFAST_BIN_DIR=str(programs), DEMO_DIR=str(base / "demo"), TOUR="0")
     stack.callback(run, ROOT / "deploy/demo.sh", "stop")
     run(ROOT / "deploy/demo.sh", "start")
-    os.environ["HOLDFAST_META"] = run("bash", "-c", '. "$DEMO_DIR/env" && printf %s "$HOLDFAST_META"')
+    demo = run("bash", "-c", '. "$DEMO_DIR/env" && printf %s "$HOLDFAST_META"')
+    os.environ["HOLDFAST_META"] = demo.rsplit("/", 1)[0] + "/jobs"
+
+
+def mount_volume(stack: ExitStack, base: Path, is_local: bool) -> None:
+    """Makes the volume, and mounts all of it."""
+    if is_local:
+        run("holdfast", "format", "--storage", "file", "--bucket", base / "objects")
+    else:
+        keys = {"HOLDFAST_ACCESS_KEY": ACCESS_KEY, "HOLDFAST_SECRET_KEY": SECRET_KEY}
+        bucket = f"http://{FarStore(20).address}/holdfast"
+        run("holdfast", "format", "--storage", "s3", "--bucket", bucket, env=os.environ | keys)
+    (base / "whole").mkdir()
+    run("holdfast", "mount", base / "whole", "-d")
+    stack.callback(run, "holdfast", "umount", base / "whole")
 
 
 @contextmanager
@@ -68,7 +83,7 @@ def proxies(base: Path) -> Iterator[list[subprocess.Popen[bytes]]]:
 @contextmanager
 def mounted(base: Path, job: str, by_token: bool, *flags: str) -> Iterator[Path]:
     """Mounts the directory `job` of the volume."""
-    directory = base / "demo/mnt" / job
+    directory = base / "whole" / job
     directory.mkdir(exist_ok=True)
     point = Path(tempfile.mkdtemp(dir=base))
     if by_token:
@@ -107,8 +122,8 @@ def untar(base: Path, by_token: bool, number: int) -> float:
 
 
 def prepare(base: Path) -> None:
-    (base / "demo/mnt/large").mkdir()
-    run("dd", "if=/dev/urandom", f"of={base}/demo/mnt/large/file", "bs=1M", "count=1024", "conv=fsync")
+    (base / "whole/large").mkdir()
+    run("dd", "if=/dev/urandom", f"of={base}/whole/large/file", "bs=1M", "count=1024", "conv=fsync")
     for number in range(FILES):
         path = base / f"tree/{number // 20}/{number}"
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -122,15 +137,21 @@ def compare(base: Path, name: str, work: Callable[[Path, bool, int], float], rou
         with proxies(base):
             for by_token, taken in times.items():
                 taken.append(work(base, by_token, number))
+    print(times)
     direct, token = map(statistics.median, times.values())
     print(f"{name}: {token:.2f} s, direct {direct:.2f} s, ratio {token / direct:.2f}", flush=True)
+
+
+def processor_ticks(process: subprocess.Popen[bytes]) -> int:
+    fields = Path(f"/proc/{process.pid}/stat").read_text().split()
+    return int(fields[13]) + int(fields[14])
 
 
 def longest_pause(base: Path) -> float:
     """Of a synced write and its read, while the proxy that is in use is killed. An error ends the benchmark."""
     pauses: list[float] = []
     with proxies(base) as processes, mounted(base, "killed", True) as point:
-        killer = threading.Timer(2, processes[0].kill)
+        killer = threading.Timer(2, lambda: max(processes, key=processor_ticks).kill())
         killer.start()
         while sum(pauses) < 6:
             command = "dd if=/dev/zero of=file bs=1M count=1 conv=fsync && cmp -n 1M file /dev/zero"
@@ -175,11 +196,14 @@ def main() -> None:
     parser.add_argument("--tokens", type=int, default=100_000)
     parser.add_argument("--mounts", type=int, default=200)
     parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--local", action="store_true")
     args = parser.parse_args()
+    os.environ["BIN"] = str(args.programs)
     os.environ["PATH"] = f"{args.programs}:{os.environ['PATH']}"
     with ExitStack() as stack:
         base = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=ROOT / "target")))
         start_cluster(stack, base, args.programs)
+        mount_volume(stack, base, args.local)
         prepare(base)
         run(args.programs / "examples/many_tokens", args.tokens)
         compare(base, f"create and mount, beside {args.tokens} tokens", start_up, args.rounds)

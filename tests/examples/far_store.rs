@@ -101,7 +101,7 @@ impl Store {
                     answer(to, "200 OK", &format!("{{\"gets\": {gets}, \"bytes\": {bytes}}}"))?;
                 }
                 ("GET" | "HEAD", true) => self.get(to, &request, &path)?,
-                ("PUT", true) => self.put(to, &mut body, &path)?,
+                ("PUT", true) => self.put(to, &request, &mut body, &path)?,
                 (method, _) => {
                     let text = io::read_to_string(body)?;
                     self.wait(0);
@@ -158,7 +158,7 @@ impl Store {
         Ok(())
     }
 
-    fn put(&self, to: &TcpStream, body: &mut io::Take<impl BufRead>, path: &Path) -> io::Result<()> {
+    fn put(&self, to: &TcpStream, request: &Request, body: &mut io::Take<impl BufRead>, path: &Path) -> io::Result<()> {
         let (len, beside) = (body.limit(), self.directory.join(format!(".put-{}", self.puts.fetch_add(1, Relaxed))));
         let mut file = File::create(&beside)?;
         while let piece @ [_, ..] = body.fill_buf()? {
@@ -171,6 +171,10 @@ impl Store {
         }
         self.wait(len);
         fs::create_dir_all(path.parent().unwrap_or(path))?;
+        if request.headers.contains_key("if-none-match") && path.exists() {
+            fs::remove_file(beside)?;
+            return answer(to, "412 Precondition Failed", "<Error><Code>PreconditionFailed</Code></Error>");
+        }
         fs::rename(beside, path)?;
         answer(to, "200 OK", "")
     }
