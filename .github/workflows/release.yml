@@ -5,13 +5,14 @@ permissions: {contents: read}
 jobs:
   dist:
     runs-on: ubuntu-latest
-    timeout-minutes: 120
-    container: {image: "rust:1.95-bookworm"}
+    timeout-minutes: 150
+    container: {image: "rust:1.95-bookworm", options: --privileged --init}
     steps:
       - uses: actions/checkout@v4
         with: {fetch-depth: 0}
       - run: git config --global --add safe.directory '*'
-      - run: apt-get update && apt-get install -y --no-install-recommends cmake python3-venv rpm rsync
-      - run: make semver dist
+      - run: apt-get update && apt-get install -y --no-install-recommends cmake fuse3 python3-venv rpm rsync
+      - run: rustup component add llvm-tools
+      - run: make semver dist PGO=1
       - uses: actions/upload-artifact@v4
         with: {name: holdfast, path: target/dist-files}

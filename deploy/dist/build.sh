@@ -5,6 +5,8 @@
 # Needs python3 with venv, dpkg-deb and rpmbuild (Debian's package rpm). `build.sh wheel [DIR]` builds only the wheel.
 # MACHINE=aarch64 builds for arm64. That needs Rust's standard library for it, and three more packages:
 # binutils-aarch64-linux-gnu, libc6-arm64-cross and qemu-user-static, with which the programs write their man pages.
+#
+# metad gets profile-guided optimisation if this machine can train it (pgo.sh). PGO=1 insists on that, and PGO=0 skips it.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -37,9 +39,24 @@ install_tools() {
   touch "$venv/ready"
 }
 
+can_train() {
+  [ "$machine" = "$(uname -m)" ] || { echo "dist: metad for $machine cannot be trained here" >&2; return 1; }
+  deploy/dist/pgo.sh check
+}
+
+choose_pgo() {
+  case ${PGO:-} in
+    0) ;;
+    1) can_train ;;
+    '') if can_train; then PGO=1; else PGO=0; fi ;;
+    *) echo "dist: PGO is 0 or 1, not $PGO" >&2; exit 2 ;;
+  esac
+}
+
 build_deb() {
   cargo zigbuild --locked --profile dist --target "$target.$glibc" --features jemalloc \
     -p holdfast-metad -p holdfast-client -p holdfast-gateway --bin metad --bin holdfast --bin holdfast-gateway
+  [ "$PGO" = 0 ] || deploy/dist/pgo.sh "$target" "$glibc" "target/$target/dist"
   deploy/dist/credits.py "$target" "$out/THIRD-PARTY-LICENSES.txt" "$out/holdfast-$version.cdx.json"
   HOLDFAST_BIN_DIR=target/$target/dist HOLDFAST_CREDITS=$out/THIRD-PARTY-LICENSES.txt \
     deploy/package.sh "$out/holdfast_${version}_$architecture.deb"
@@ -69,6 +86,7 @@ if [ "${1:-}" = wheel ]; then
   exit
 fi
 hash dpkg-deb rpmbuild || { echo "dist: run: apt-get install dpkg rpm" >&2; exit 1; }
+choose_pgo
 rm -rf "$out" "$work" && mkdir -p "$out" "$work"
 build_deb
 repack
@@ -78,3 +96,4 @@ tar -C deploy/kubernetes --owner=0 --group=0 --sort=name -czf "$out/holdfast-$ve
 mv "$work/SHA256SUMS" "$out"
 rm -rf "$work"
 ls "$out"
+[ "$PGO" = 1 ] || echo "dist: metad was built without profile-guided optimisation" >&2

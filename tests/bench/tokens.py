@@ -137,7 +137,6 @@ def compare(base: Path, name: str, work: Callable[[Path, bool, int], float], rou
         with proxies(base):
             for by_token, taken in times.items():
                 taken.append(work(base, by_token, number))
-    print(times)
     direct, token = map(statistics.median, times.values())
     print(f"{name}: {token:.2f} s, direct {direct:.2f} s, ratio {token / direct:.2f}", flush=True)
 
