@@ -346,6 +346,10 @@ impl MetaApi for MetaClient {
         }
     }
 
+    fn has_stopped(&self) -> bool {
+        self.link.stop.is_cancelled()
+    }
+
     fn forget_slices(&self, ino: u64) {
         self.leases.iter().for_each(|leases| leases.forget_content(ino));
         self.writeback.iter().for_each(|writeback| writeback.forget_slices(ino));

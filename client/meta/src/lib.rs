@@ -82,6 +82,12 @@ pub trait MetaApi: Send + Sync + 'static {
         Duration::ZERO
     }
 
+    /// Whether this client has stopped for good. Its calls then fail as unavailable, and no retry helps.
+    #[doc(hidden)]
+    fn has_stopped(&self) -> bool {
+        false
+    }
+
     /// Number of the live session, below 2^32. It changes when a new session replaces a lost one. Operations that began
     /// under the old session must fail (promise 5).
     fn session(&self) -> u64;

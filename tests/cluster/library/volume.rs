@@ -265,6 +265,20 @@ fn close_saves_dropped_and_open_files_and_leaves_no_task_and_no_session() {
     assert!(["dropped", "open"].iter().all(|name| fs::read(mount.path(name)).expect("reads") == data));
 }
 
+/// The client keeps the delegation of a file's locks for a moment, and returns it in a task.
+#[test]
+fn close_soon_after_a_lock_leaves_no_task() {
+    let (url, runtime) = (shared::cluster().format("library-lock"), runtime());
+    runtime.block_on(async {
+        let volume = Volume::open(options(&url)).await.expect("opens");
+        let file = volume.create("locked").await.expect("makes");
+        file.lock().await.expect("locks");
+        file.unlock().await.expect("unlocks");
+        volume.close().await.expect("closes");
+    });
+    wait_for("the end of all tasks", || (runtime.metrics().num_alive_tasks() == 0).then_some(()));
+}
+
 #[test]
 fn close_says_what_is_not_saved_and_the_next_open_uploads_the_stage() {
     let setup = stage::Setup::new("library-stage", &["--option", "retry_deadline_ms=200"]);

@@ -84,6 +84,8 @@ async fn send_return<M: MetaApi>(meta: &M, returning: Returning) {
     let op = pb::ReturnLocksOp { ino, delegation: Some(delegation), unused: false };
     loop {
         match meta.mutate(&own_creds(), op.clone()).await {
+            // The delegation ends with the session.
+            Err(_) if meta.has_stopped() => return,
             Err(error @ ClientError::Unavailable(_)) => {
                 tracing::warn!(ino, %error, "cannot return a lock delegation to the cluster; retrying");
                 tokio::time::sleep(RETRY_INTERVAL).await;

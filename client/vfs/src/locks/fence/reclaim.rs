@@ -37,7 +37,7 @@ impl<M: MetaApi> Vfs<M> {
     pub(crate) fn reclaim_in_background(self: &Arc<Self>, expired: u64) {
         let vfs = Arc::downgrade(self);
         task::spawn(async move {
-            while let Some(vfs) = vfs.upgrade() {
+            while let Some(vfs) = vfs.upgrade().filter(|vfs| !vfs.meta.has_stopped()) {
                 let Err(ClientError::Unavailable(_)) = vfs.reclaim_under_next_session(expired).await else { return };
                 drop(vfs);
                 tokio::time::sleep(RETRY_INTERVAL).await;

@@ -215,6 +215,7 @@ async fn send_release_once<M: MetaApi>(meta: &M, dropping: &Dropping) -> Result<
 async fn retry_send_release<M: MetaApi>(meta: Arc<M>, dropping: Dropping) {
     loop {
         match send_release_once(&*meta, &dropping).await {
+            Err(_) if meta.has_stopped() => return,
             Err(ClientError::Unavailable(_)) => tokio::time::sleep(RETRY_INTERVAL).await,
             Ok(()) => return,
             Err(error) => {
