@@ -69,12 +69,11 @@ fn they_bound_the_log_and_bring_back_what_a_node_lost() {
     let second = status(&cluster, node).checkpoint;
     load_until(&cluster, &meta, node, second + 1);
     for id in cluster.ids() {
-        process::wait_for("the log to be purged", || {
-            let status = cluster.status(id).ok()?;
-            // At most two checkpoint intervals (1 MiB, or the size of the state) and one incomplete log file.
-            (status.checkpoint > 0 && status.log_bytes < 3 * (MIB + status.checkpoint_bytes)).then_some(())
+        process::wait_for("the log to be purged up to the older checkpoint", || {
+            let [older, _] = &checkpoint_files(&cluster, id)[..] else { return None };
+            let index: u64 = older.file_stem()?.to_str()?.parse().ok()?;
+            (cluster.status(id).ok()?.purged >= index).then_some(())
         });
-        assert!(checkpoint_files(&cluster, id).len() <= 2);
     }
 
     let said = cluster.holdfast(&["cluster", "checkpoint", &meta]).ok("cluster checkpoint").stdout;
@@ -82,6 +81,14 @@ fn they_bound_the_log_and_bring_back_what_a_node_lost() {
         cluster.ids().into_iter().all(|id| said.contains(&format!("node {id}: checkpoint at log index"))),
         "{said}"
     );
+    // A node looks once a second whether a checkpoint is due, so an interval under load can have any length. The log
+    // now has at most two idle ones (1 MiB, or the size of the state), and one incomplete file.
+    for id in cluster.ids() {
+        process::wait_for("the log's files to be removed", || {
+            let status = cluster.status(id).ok()?;
+            (status.log_bytes < 3 * (MIB + status.checkpoint_bytes)).then_some(())
+        });
+    }
 
     // Without the image, the state comes from the checkpoint: the log does not reach back far enough.
     let said = restart_after(&cluster, node, || {
