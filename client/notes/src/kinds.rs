@@ -8,12 +8,15 @@ use std::collections::BTreeMap;
 
 mod abandoned;
 mod locks;
+mod pages;
 
 #[doc(hidden)]
 pub use abandoned::{Abandoned, ChangedName, Closing, Late, Unlocking};
 pub use locks::LockOwner;
 #[doc(hidden)]
 pub use locks::{HeldLocks, Holder};
+#[doc(hidden)]
+pub use pages::{LastAppend, Lowering};
 
 macro_rules! kinds {
     ($($number:literal $kind:ident,)*) => {
@@ -447,14 +450,6 @@ pub struct DirtyBlock {
     /// The number of the `Payload` that has the bytes. 0: they are here.
     #[prost(uint64, tag = 6)]
     pub payload: u64,
-}
-
-/// By inode and process: the agent has got a smaller size, and its stat(2) has not returned.
-#[doc(hidden)]
-#[derive(Clone, Copy, PartialEq, Message)]
-pub struct Lowering {
-    #[prost(uint64, tag = 1)]
-    pub size: u64,
 }
 
 /// In a parcel, by slice and index: the bytes of an `Unstored` block.

@@ -10,6 +10,7 @@ use holdfast_meta::{MetaApi, own_creds};
 use holdfast_notes::{Found, Note, kinds, request};
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::{FsErrno, pb};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
@@ -109,7 +110,9 @@ impl<M: MetaApi> Vfs<M> {
         self.fence.resume(found);
         let abandoned = found.all().map(|((id, _), note)| (id, note)).collect();
         let lowerings = found.all::<kinds::Lowering>().map(|(key, _)| key).collect();
-        Resumed { stale, lost, closed, unsettled, delegated, abandoned, lowerings }
+        let appends = found.all::<kinds::LastAppend>().filter(|(key, _)| *key == kinds::LastAppend::key(key.0));
+        let appends = appends.map(|((ino, _), append)| (ino, append.start..append.end)).collect();
+        Resumed { stale, lost, closed, unsettled, delegated, abandoned, lowerings, appends }
     }
 
     fn reopen(&self, fh: Fh, noted: &kinds::Handle) {
@@ -137,7 +140,10 @@ impl<M: MetaApi> Vfs<M> {
     /// Begins the work that the earlier process has left. Call it when the parcel is gone and the kernel's cache is
     /// set, before the first request.
     pub fn go_on(self: &Arc<Self>, resumed: Resumed) {
-        let Resumed { stale, lost, closed, unsettled, delegated, abandoned, lowerings } = resumed;
+        let Resumed { stale, lost, closed, unsettled, delegated, abandoned, lowerings, appends } = resumed;
+        for (ino, range) in appends {
+            self.pages.update(ino, |pages| pages.inherit_append(range));
+        }
         lowerings.into_iter().for_each(|(ino, process)| self.pages.inherit_lowering(ino, process as u32));
         self.lost(&lost);
         stale.into_iter().for_each(|ino| self.pages.invalidate(ino));
@@ -169,6 +175,8 @@ pub struct Resumed {
     abandoned: Vec<(u64, kinds::Abandoned)>,
     /// Files, and the agent's processes that may still clear their pages.
     lowerings: Vec<(u64, u64)>,
+    /// Files, and their last appends past the pages.
+    appends: Vec<(u64, Range<u64>)>,
 }
 
 impl Resumed {

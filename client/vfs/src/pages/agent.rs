@@ -122,6 +122,9 @@ impl<M: MetaApi> Vfs<M> {
         let reply = |pages: &mut Pages, known, _| {
             let size = pages.reply_to_agent(process, known)?;
             self.notes.put((ino, process.into()), &kinds::Lowering { size });
+            if !pages.has_blocked_write(known) {
+                self.notes.remove::<kinds::LastAppend>(kinds::LastAppend::key(ino));
+            }
             Some(size)
         };
         match self.pages.with(ino, reply).flatten() {

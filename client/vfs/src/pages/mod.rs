@@ -18,6 +18,7 @@ use holdfast_daemon::task;
 use holdfast_data::Data;
 use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
+use holdfast_notes::kinds::LastAppend;
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::pb;
 use parking_lot::Mutex;
@@ -236,7 +237,11 @@ impl<M: MetaApi> PageCache<M> {
     /// Call it while `data` still has the handle.
     pub async fn release(self: &Arc<Self>, fh: Fh, handle: &FileHandle) {
         self.update(handle.ino, |pages| {
+            let had_bypassing_writer = pages.has_bypassing_writer();
             pages.remove_use(use_of(fh, handle));
+            if had_bypassing_writer && !pages.has_bypassing_writer() {
+                self.notes.remove::<LastAppend>(LastAppend::key(handle.ino));
+            }
             if !pages.has_paged_writer() && self.has_large_folios() {
                 self.fingerprints.lock().forget(handle.ino, 0..u64::MAX);
             }

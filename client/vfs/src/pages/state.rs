@@ -3,6 +3,7 @@
 //!
 //! Invariant: the kernel's size lies within `bounds`, and its pages lack no change up to `version`.
 
+mod blocked_write;
 mod bounds;
 mod refresh;
 mod replies;
@@ -167,6 +168,7 @@ pub struct Pages {
     pub has_direct_writer: bool,
     /// The file was empty at an open, and the next read must move its access time.
     pub awaits_read: bool,
+    answered_write: Option<blocked_write::AnsweredWrite>,
     agent: resize::AgentCalls,
     transfers: transfers::Transfers,
 }
@@ -241,6 +243,10 @@ impl Pages {
     /// Whether a program can have a shared mapping that changes pages.
     pub fn has_paged_writer(&self) -> bool {
         self.paged_writers > 0
+    }
+
+    pub fn has_bypassing_writer(&self) -> bool {
+        self.direct_writers > 0
     }
 
     pub fn may_have_pages(&self) -> bool {
@@ -342,6 +348,7 @@ impl Pages {
 
     /// A fallocate or a copy gets its reply. The kernel then raises its size to `end` by itself.
     pub fn extended(&mut self, thread: u32, end: u64, known: Known) {
+        self.answered_write = None;
         self.kept.bounds.expect_raise(thread, end, false);
         self.grown(end.min(known.size));
     }

@@ -8,6 +8,7 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_data::OpenFile;
 use holdfast_meta::MetaApi;
+use holdfast_notes::kinds::LastAppend;
 use holdfast_notes::request;
 use holdfast_proto::FsErrno;
 use std::ops::Range;
@@ -46,6 +47,9 @@ impl<M: MetaApi> PageCache<M> {
             };
             match self.run(ino, decide).await {
                 Some(ShortRead::ReadAgain) => {}
+                Some(ShortRead::DropFrom(start)) => {
+                    Box::pin(self.drop_written(ino, Route::Direct, &(start..u64::MAX))).await;
+                }
                 Some(ShortRead::Answer) | None => break pieces,
                 Some(ShortRead::Refuse) => {
                     tracing::warn!(
@@ -94,7 +98,12 @@ impl<M: MetaApi> PageCache<M> {
         {
             self.update(ino, |pages| pages.dropped(&stale.range, stale.fills_count));
         }
-        self.with(ino, |pages, known, _| pages.wrote(write, place, known));
+        self.with(ino, |pages, known, _| {
+            pages.wrote(write, place, known);
+            if write.route == Route::Direct && write.appends && pages.has_bypassing_writer() {
+                self.notes.put(LastAppend::key(ino), &LastAppend { start: write.range.start, end: write.range.end });
+            }
+        });
     }
 
     /// Returns whether all pages of the range are gone. Those that stay have no old bytes: the pages of held fills, and

@@ -291,11 +291,18 @@ impl File {
     async fn write_directly(&self, start: usize, cells: &[Cell]) {
         let inode = &self.inode;
         let end = start + cells.len();
-        let drops_pages = inode.linux >= Linux::V7_3 || !self.bypasses_pages;
+        let drops_pages = inode.linux >= Linux::V6_18 || !self.bypasses_pages;
         if drops_pages {
             inode.invalidate(start..end).await;
         }
         inode.server.write(self.thread, self.fh, Route::Direct, start, self.access.appends, cells).await;
+        if inode.linux == Linux::V6_18 && self.bypasses_pages {
+            // `fuse_direct_io`
+            pause().await;
+            inode.invalidate(start..end).await;
+            pause().await;
+            return inode.state.lock().extend(end);
+        }
         inode.state.lock().extend(end);
         if drops_pages {
             pause().await;

@@ -19,6 +19,8 @@ const TICKS: Duration = Duration::from_millis(30);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Linux {
     V5_10,
+    /// A write past the pages drops them before it raises the size.
+    V6_18,
     V7_3,
     /// A store dirties all pages of its folio.
     V7_4,

@@ -37,7 +37,7 @@ use tokio::task::JoinSet;
 
 /// Of the simulated clock. A run takes a few seconds.
 const HANGS_AFTER: Duration = Duration::from_secs(60);
-const KERNELS: &[Linux] = &[Linux::V5_10, Linux::V7_3, Linux::V7_4];
+const KERNELS: &[Linux] = &[Linux::V5_10, Linux::V6_18, Linux::V7_3, Linux::V7_4];
 const PACES: &[Pace] = &[Pace::Usual, Pace::Usual, Pace::Usual, Pace::Ahead, Pace::Slow];
 
 fn draw() -> Plan {

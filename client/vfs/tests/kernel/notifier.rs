@@ -100,7 +100,7 @@ impl KernelCache for Notifier {
     }
 
     fn maps_direct_files(&self) -> bool {
-        self.inode().is_some_and(|inode| inode.linux >= Linux::V7_3)
+        self.inode().is_some_and(|inode| inode.linux >= Linux::V6_18)
     }
 
     fn drop_inode(&self, _: u64) {

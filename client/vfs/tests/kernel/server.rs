@@ -117,6 +117,7 @@ impl Server {
         copy_notes::<kinds::SliceIds>(&found, &notes);
         copy_notes::<kinds::Appended>(&found, &notes);
         copy_notes::<kinds::Lowering>(&found, &notes);
+        copy_notes::<kinds::LastAppend>(&found, &notes);
         notes.inherit_requests(&found);
         self.start(inode, meta, &found, parcel.as_ref());
     }

@@ -5,7 +5,7 @@ use crate::calls::{File, Read, setattr};
 use crate::dice::{self, below, one_in, pick};
 use crate::inode::{Inode, Linux};
 use crate::server::{PAGE, Thread};
-use crate::{KERNELS, PACES, run_seeds, start_machines_with};
+use crate::{KERNELS, PACES, run_seed, run_seeds, start_machines_with};
 use futures::future::join_all;
 use libc::{O_APPEND, O_RDONLY, O_RDWR, O_WRONLY};
 use std::cell::Cell;
@@ -138,6 +138,10 @@ fn a_machine_that_only_reads_a_rotated_log_gets_neither_zeros_nor_errors() {
 #[test]
 fn a_reader_beside_direct_appends_to_a_rotated_log_gets_neither_zeros_nor_errors() {
     run_seeds(|| Box::pin(run(Shape::Log)), 100);
+    // A hand-over while a held fill blocks an append, and a first fill that meets a notification.
+    for seed in [494, 1886] {
+        assert_eq!(run_seed(|| Box::pin(run(Shape::Log)), seed, false).0, None, "HOLDFAST_SEED={seed}");
+    }
 }
 
 #[test]

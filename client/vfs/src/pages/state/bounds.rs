@@ -119,6 +119,11 @@ impl Bounds {
         self.reply.filter(|reply| reply.effect == Effect::Sets).map(|reply| reply.size)
     }
 
+    /// The size to which a reply may still raise the kernel's.
+    pub fn pending_raise(&self) -> Option<u64> {
+        self.reply.filter(|reply| reply.effect == Effect::Raises).map(|reply| reply.size)
+    }
+
     /// The system call of the last reply has returned.
     pub fn confirm(&mut self) {
         match self.reply.take().filter(|reply| !reply.may_be_missed) {

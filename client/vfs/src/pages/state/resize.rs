@@ -53,7 +53,7 @@ pub(super) struct AgentCalls {
     attachment: Attachment,
     is_locking: bool,
     lowerings: Vec<Lowering>,
-    lowerings_count: u64,
+    pub lowerings_count: u64,
     ignored_count: u32,
 }
 
@@ -200,8 +200,12 @@ impl Pages {
         if !self.may_lower(known) || self.agent.needs_quiet() {
             return Some(poll(now));
         }
+        Some(Next::Take(self.begin_lowering()))
+    }
+
+    pub(super) fn begin_lowering(&mut self) -> Step {
         self.transfers.may_have_dropped = true;
-        Some(Next::Take(Step::Lower(self.agent.add_lowering(None, false))))
+        Step::Lower(self.agent.add_lowering(None, false))
     }
 
     fn may_undo_lowering(&self, known: Known) -> bool {
@@ -218,7 +222,8 @@ impl Pages {
 
     /// The size for the reply to the agent's stat(2). None: the kernel must ignore that reply.
     pub fn reply_to_agent(&mut self, process: u32, known: Known) -> Option<u64> {
-        let lowers = self.is_attached() && self.may_be_long(known) && self.may_lower(known);
+        let is_allowed = self.may_lower(known) || self.has_blocked_write(known);
+        let lowers = self.is_attached() && self.may_be_long(known) && is_allowed;
         let lowering = self.agent.lowerings.iter_mut().find(|lowering| lowering.process.is_none())?;
         lowering.process = Some(process);
         lowering.target = lowers.then_some(known.size);
@@ -257,7 +262,9 @@ impl Pages {
         let would_be_undone = bounds.pending_set().is_some_and(|size| size < self.size);
         // A store waits for its page. If a held fill has that one, only an observation can prove that the store has
         // raised the size. So where fills are likely to be held, no write and no store may have the same end.
-        let may_meet_hold = self.transfers.has_filled && (self.paged_writers == 0 || self.was_shortened);
+        // The first fill of a reader beside a direct writer may still be in the kernel's queue.
+        let may_fill = self.transfers.has_filled || (self.direct_writers > 0 && self.handles > self.direct_writers);
+        let may_meet_hold = may_fill && (self.paged_writers == 0 || self.was_shortened);
         let has_twin = bounds.max >= self.size || self.transfers.is_writing_to(self.size);
         let must_wait = would_be_undone || (may_meet_hold && has_twin);
         let must_observe = must_wait || (may_meet_hold && bounds.reply.is_some());

@@ -21,4 +21,8 @@ impl Stall {
         }
         self.total
     }
+
+    pub fn total(&self) -> Duration {
+        self.total
+    }
 }

@@ -63,6 +63,8 @@ pub enum ShortRead {
     Answer,
     /// The file may have changed since the read.
     ReadAgain,
+    /// Drop the pages from this offset on, except those of held fills, and then read again.
+    DropFrom(u64),
     /// The kernel's size cannot be lowered now, so it would show zeros.
     Refuse,
 }
@@ -121,9 +123,16 @@ impl Transfers {
     pub fn holds_fills(&self) -> bool {
         !self.held_fills.is_empty()
     }
+
+    /// Whether this fill has pages in the range, and each other fill there is held and lies before it.
+    pub fn is_last_held_in(&self, range: &Range<u64>, fill: &Fill) -> bool {
+        let mut others = self.open_fills.iter().filter(|open| **open != fill.range && overlap(open, range).is_some());
+        overlap(&fill.range, range).is_some()
+            && others.all(|other| other.start < fill.range.start && self.held_fills.contains(other))
+    }
 }
 
-fn overlap(a: &Range<u64>, b: &Range<u64>) -> Option<Range<u64>> {
+pub(super) fn overlap(a: &Range<u64>, b: &Range<u64>) -> Option<Range<u64>> {
     Some(a.start.max(b.start)..a.end.min(b.end)).filter(|both| !both.is_empty())
 }
 
@@ -194,6 +203,7 @@ impl Pages {
     }
 
     pub fn end_fill(&mut self, fill: &Fill) {
+        self.answered_write.iter_mut().for_each(|write| write.end_fill(fill));
         remove(&mut self.transfers.held_fills, &fill.range);
         remove(&mut self.transfers.open_fills, &fill.range);
     }
@@ -224,13 +234,16 @@ impl Pages {
             None if hold.stall.measure(!self.is_attaching() && !self.agent.needs_quiet(), now) > HOLD_TIMEOUT => {
                 ShortRead::Refuse
             }
-            None => {
-                if !std::mem::replace(&mut hold.is_held, true) {
-                    self.transfers.held_fills.push(fill.range.clone());
-                    self.transfers.holds_count += 1;
+            None => match self.unblock_write(fill, end, known, now) {
+                Some(Next::Done(ShortRead::Answer)) => ShortRead::Answer,
+                next => {
+                    if !std::mem::replace(&mut hold.is_held, true) {
+                        self.transfers.held_fills.push(fill.range.clone());
+                        self.transfers.holds_count += 1;
+                    }
+                    return next.or_else(|| self.lower(known, now)).unwrap_or(poll(now));
                 }
-                return self.lower(known, now).unwrap_or(poll(now));
-            }
+            },
         };
         if std::mem::take(&mut hold.is_held) && verdict != ShortRead::Refuse {
             // Writes have not dropped these pages meanwhile.
@@ -338,6 +351,7 @@ impl Pages {
     /// The write gets its reply.
     pub fn wrote(&mut self, write: &Write, place: u64, known: Known) {
         self.transfers.may_have_dropped |= self.may_be_dropping();
+        self.note_answered(write);
         if self.kept.bounds.pending_set().is_none() {
             self.kept.bounds.reply.iter_mut().for_each(|reply| reply.thread = write.thread);
         }
