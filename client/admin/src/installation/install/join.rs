@@ -38,8 +38,9 @@ pub fn join_with<'a>(
         }
         let config = invitation.config()?;
         if invitation.expires.is_some_and(|expires| expires <= time::now()) {
-            // A refusal is likely, so it is not retried.
-            leader(&config).await.map_err(|error| explain(invitation, &error))?;
+            // A refusal is likely, so it is not retried, and comes before the lock makes a directory.
+            let leader = leader(&config).await.map_err(|error| explain(invitation, &error))?;
+            confirm(invitation, &config, leader.level).await?;
         }
         let meta = MetaClient::connect(config.clone()).await.map_err(|error| explain(invitation, &error))?;
         let mut leader = leader(&config).await?;
@@ -56,10 +57,7 @@ pub fn join_with<'a>(
         mounts.try_for_each(|volume| services::check_mount_point(layout, services, volume))?;
 
         let _lock = layout.lock()?;
-        if Feature::Machines.is_at(leader.level) {
-            let confirmed = machines::change(&config, machines::own_op(pb::MachineChange::Confirm)).await;
-            confirmed.map_err(|error| explain(invitation, &error))?;
-        }
+        confirm(invitation, &config, leader.level).await?;
         layout.write(invitation, &nodes)?;
         layout.record_keys(plan.key_files)?;
         if let Some(own) = &invitation.node {
@@ -80,6 +78,15 @@ pub fn join_with<'a>(
         }
         Ok(())
     })
+}
+
+/// Tells the cluster that the invitation is used.
+async fn confirm(invitation: &Invitation, config: &MetaConfig, level: u32) -> Result<(), ClientError> {
+    if Feature::Machines.is_at(level) {
+        let confirmed = machines::change(config, machines::own_op(pb::MachineChange::Confirm)).await;
+        confirmed.map_err(|error| explain(invitation, &error))?;
+    }
+    Ok(())
 }
 
 fn explain(invitation: &Invitation, error: &ClientError) -> ClientError {
