@@ -13,10 +13,11 @@ fn lock_file(world: &World, round: u64) {
     world.sh(round, script);
 }
 
-/// The shell keeps the open file of the killed process, and must not get its lock.
+/// The shell keeps the open file of the killed process, and must not get its lock. Without `--foreground`,
+/// timeout(1) does not wait for that process, which may then still take the lock.
 fn killed_waiter(world: &World, round: u64) {
     let script = "exec 3>$ONE/upkeep/contested; flock 3; exec 4<$OTHER/upkeep/contested
-        timeout -s KILL 1 flock 4 || flock -u 3
+        timeout --foreground -s KILL 1 flock 4 || flock -u 3
         flock $ONE/upkeep/contested rm $ONE/upkeep/contested";
     world.sh(round, script);
 }
