@@ -45,6 +45,8 @@ impl Pages {
     /// The last server has answered this append, which may be blocked.
     pub fn inherit_append(&mut self, range: Range<u64>) {
         self.kept.bounds.expect_raise(0, range.end, true);
+        // The file may have been truncated since, so the return of that call proves no size.
+        self.kept.bounds.miss_reply();
         self.answered_write = Some(AnsweredWrite::new(range));
     }
 
@@ -92,5 +94,19 @@ impl Pages {
             return Some(Next::Done(ShortRead::DropFrom(known.size)));
         }
         Some(Next::Done(ShortRead::Answer))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_inherited_append_proves_no_size() {
+        let mut pages = Pages::default();
+        pages.inherit_append(100..200);
+        assert_eq!(pages.kept.bounds.pending_raise(), Some(200));
+        pages.kept.bounds.confirm();
+        assert_eq!(pages.kept.bounds.min, 0);
     }
 }
