@@ -43,6 +43,7 @@ scenes! {
     fn a_backup_that_the_store_has_lost_is_reported_although_older_ones_are_whole();
     fn the_backup_of_another_cluster_hides_no_damage();
     fn only_a_complete_load_ends_a_replica();
+    fn a_halted_copier_keeps_its_volume_until_the_bucket_is_no_replica_any_more();
     fn two_loads_of_one_dump_never_share_object_names();
     fn two_restores_of_one_backup_never_share_object_names();
     fn a_recovered_cluster_restores_its_own_backup_beside_that_of_a_later_owner();

@@ -283,6 +283,16 @@ only_a_complete_load_ends_a_replica() {
   fails 1 copy; says 'no longer this volume'
 }
 
+a_halted_copier_keeps_its_volume_until_the_bucket_is_no_replica_any_more() {
+  local forget=(holdfast destroy --keep-objects --confirm myvolume)
+  begin; write one; copy; write two; holdfast umount a
+  find home -path '*/chunks/*' -type f -name '[0-9]*' -delete; fails 1 copy
+  fails 1 "${forget[@]}"; says 'has halted'
+  mv far away; fails 1 "${forget[@]}"; says 'has halted'; mv away far
+  second_cluster; other holdfast restore $local far --yes
+  "${forget[@]}"
+}
+
 checks_report_a_damaged_backup_until_it_is_pruned() {
   is_green() { works holdfast volumes && [[ $(<said) != *'does not restore'* ]]; }
   newest() { find home/backup-myvolume -name "$1" | sort | tail -n 1; }

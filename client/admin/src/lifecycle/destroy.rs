@@ -75,7 +75,7 @@ impl Destruction {
         if !keep_objects {
             sharing::refuse(&meta, &settings, "destroy one of them with --keep-objects").await?;
         } else {
-            refuse_halted_replica(name, &there.replicas)?;
+            refuse_halted_replica(&settings, &there.replicas).await?;
         }
         let replicas =
             there.replicas.iter().map(|replica| crate::history::replica::remains(&settings, replica)).collect();
@@ -251,19 +251,21 @@ async fn give_up_claims(
 }
 
 /// The volume is forgotten to restore it from a replica. What a halted copier has not saved would be lost.
-fn refuse_halted_replica(volume: &str, replicas: &[pb::Replica]) -> Result<(), ClientError> {
+async fn refuse_halted_replica(settings: &pb::VolumeSettings, replicas: &[pb::Replica]) -> Result<(), ClientError> {
     for replica in replicas {
         let progress = replica.progress.clone().unwrap_or_default();
         if let Some(stored) = progress.stored
             && !progress.problem.is_empty()
-            && !progress.problem.contains(marker::GONE)
+            // Nobody restores from a bucket that is no replica any more. One that does not answer may still be one.
+            && marker::is_replica(settings, replica).await.unwrap_or(true)
         {
             return Err(ClientError::Failed(format!(
                 "nothing was changed: the copier of replica {name} has halted, so the replica lacks all changes since \
                  {}. Small files among them are only in this cluster: copy those from a mount. Then run `holdfast \
                  replica remove {volume} {name}`, and this command again",
                 crate::time::show(stored.time_ms / 1000),
-                name = replica.name
+                name = replica.name,
+                volume = settings.name
             )));
         }
     }

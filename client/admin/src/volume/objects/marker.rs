@@ -1,12 +1,14 @@
 //! The object `replica/<volume's uuid>-<replica's id>` says that a prefix is a replica. Copiers write only while it
 //! exists. A volume that makes the prefix its own deletes it, so two clusters never share a bucket.
 
+use super::listing::with_short_deadline;
 use crate::Operator;
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::rates::Rate;
 use holdfast_blocks::object::{self, Body, ObjectError, ObjectStore};
+use holdfast_blocks::replica::settings_in;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::show::hex;
 use holdfast_proto::pb;
@@ -40,6 +42,13 @@ pub async fn exists(store: &dyn ObjectStore, key: &str) -> Result<bool, ObjectEr
         Err(ObjectError::NotFound(_)) => Ok(false),
         found => found.map(|_| true),
     }
+}
+
+/// Whether a replica's bucket still has its marker.
+pub(crate) async fn is_replica(volume: &pb::VolumeSettings, replica: &pb::Replica) -> Result<bool, ClientError> {
+    let there = with_short_deadline(&settings_in(volume, replica));
+    let store = object::open(&there.storage.clone().unwrap_or_default(), &volume_prefix(&there), Arc::default())?;
+    Ok(exists(&*store, &key(volume, replica.id)).await?)
 }
 
 /// Stops the copiers that still write below the prefix of a restored volume. The restore does this last. In case it was
