@@ -1,5 +1,6 @@
 //! Pure: volumes and sessions as JSON, for people and scripts. Secrets are left out here.
 
+use crate::gateway_name;
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::{checks, pb, probes, role_keys};
 use serde_json::{Value, json};
@@ -261,7 +262,7 @@ fn session(session: &pb::SessionInfo) -> Value {
 fn kind(session: &pb::SessionInfo) -> &'static str {
     match &session.mountpoint {
         place if place.starts_with('/') => "mount",
-        place if place.contains(" gateway ") => "gateway",
+        place if gateway_name::is_one(place) => "gateway",
         // A caller with a grant for one directory gets only the numbers of the sessions of others.
         _ if session.opened.is_none() => "hidden",
         _ => "command",
