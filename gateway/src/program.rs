@@ -12,7 +12,7 @@ use crate::service::Service;
 use crate::tree::Tree;
 use clap::{ArgAction, CommandFactory, Parser};
 use holdfast_blocks::codec::key::KeyFile;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_daemon::task;
 use holdfast_flags::cache::{CacheFlags, RateFlags};
 use holdfast_flags::group::GroupFlags;
@@ -119,7 +119,8 @@ pub fn main() -> ExitCode {
     holdfast_daemon::journal::never_block();
     logging::init(None);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_stack_size(STACK_BYTES).build();
-    match runtime.map_err(cannot("start threads")).and_then(|runtime| runtime.block_on(run(args))) {
+    let runtime = runtime.context("cannot start threads").map_err(ClientError::from);
+    match runtime.and_then(|runtime| runtime.block_on(run(args))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             holdfast_daemon::journal::print_error(&format!("holdfast gateway: {error}"));
@@ -137,16 +138,12 @@ fn write_manual(dir: &std::path::Path) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn cannot(what: &str) -> impl Fn(std::io::Error) -> ClientError {
-    move |error| ClientError::Failed(format!("cannot {what}: {error}"))
-}
-
 /// ":9000" means all addresses, as with JuiceFS.
-async fn listen(address: &str) -> Result<TcpListener, ClientError> {
+async fn listen(address: &str) -> Result<TcpListener, Failed> {
     let host = if address.starts_with(':') { "0.0.0.0" } else { "" };
     TcpListener::bind(holdfast_daemon::listen::usable(&format!("{host}{address}")))
         .await
-        .map_err(cannot(&format!("listen on {address}")))
+        .context(format_args!("cannot listen on {address}"))
 }
 
 async fn run(args: Args) -> Result<(), ClientError> {
@@ -158,7 +155,7 @@ async fn run(args: Args) -> Result<(), ClientError> {
         tracing::warn!("--domain and --cors-origin are for S3: WebDAV ignores them");
     }
     let past = args.past.setup()?;
-    let hangup = signal(SignalKind::hangup()).map_err(cannot("listen for signals"))?;
+    let hangup = signal(SignalKind::hangup()).context("cannot listen for signals")?;
     let secrets = Arc::new(Secrets::open(args.secrets, aliases)?);
     let (url, config) = args.past.cluster(&args.cluster)?;
     let (name, address) = (url.volume()?.to_owned(), args.address.as_deref().unwrap_or(usual));
@@ -210,7 +207,7 @@ async fn serve(server: Arc<Server>, address: &str) -> Result<(), ClientError> {
         tracing::warn!("without --cert-file, others on the network can read files, and the passwords of WebDAV");
     }
     tracing::info!(address, "serving");
-    server.run(listener).await.map_err(cannot("listen for signals"))
+    Ok(server.run(listener).await.context("cannot listen for signals")?)
 }
 
 async fn reload(mut hangup: Signal, secrets: &Secrets) -> ! {

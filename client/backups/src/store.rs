@@ -30,7 +30,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::codec::sums::crc32c;
 use holdfast_blocks::object::{self, ObjectError, ObjectStore};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::key_ring::{self, KeyRing};
 use holdfast_daemon::machine;
 use holdfast_proto::pb;
@@ -320,7 +320,7 @@ impl Backups {
     /// The store refuses it.
     pub async fn finish(&self, backup: &Backup, history: &History) -> Result<(), ClientError> {
         let manifest = Manifest { backup: backup.clone(), history: history.clone() };
-        let text = serde_json::to_vec_pretty(&manifest).map_err(|error| ClientError::Failed(error.to_string()))?;
+        let text = serde_json::to_vec_pretty(&manifest).context("cannot write the manifest")?;
         self.store.put(&format!("{}/{MANIFEST}", backup.name()), text.into()).await.map_err(store_error)
     }
 

@@ -3,7 +3,7 @@
 
 use crate::Progress;
 use hdrhistogram::Histogram;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use nix::fcntl::{AtFlags, OFlag, openat, renameat};
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 use nix::sys::stat::{Mode, fstatat};
@@ -222,7 +222,7 @@ impl<'a> Bench<'a> {
     /// The directory cannot be written.
     fn new(options: &'a Options, progress: &'a dyn Progress) -> Result<Self, ClientError> {
         let dir = options.dir.join(format!(".holdfast-bench-{}", std::process::id()));
-        std::fs::create_dir(&dir).map_err(|error| ClientError::Failed(format!("{}: {error}", dir.display())))?;
+        std::fs::create_dir(&dir).context(dir.display())?;
         stop_on_signals();
         Ok(Bench { options, progress, dir })
     }
@@ -233,7 +233,7 @@ impl<'a> Bench<'a> {
         let mut rows = Vec::new();
         let step = |name: &'static str, done: io::Result<Measurement>| {
             self.progress.measured();
-            done.map_err(|error| ClientError::Failed(format!("{name} in {}: {error}", self.options.dir.display())))
+            done.context(format_args!("{name} in {}", self.options.dir.display()))
         };
         if self.options.size > 0 {
             let path = self.dir.join("big");
@@ -243,14 +243,12 @@ impl<'a> Bench<'a> {
         }
         for &count in &self.options.procs {
             let round = self.dir.join(format!("round{count}"));
-            let workers = make_workers(&round, count, self.options.small_files)
-                .map_err(|error| ClientError::Failed(format!("{}: {error}", round.display())))?;
+            let workers = make_workers(&round, count, self.options.small_files).context(round.display())?;
             for test in TESTS.iter().chain(&READ_TESTS) {
                 self.progress.begin(&format!("{} by {count}", test.name));
                 rows.push(step(test.name, self.run_test(test, &workers))?);
             }
-            std::fs::remove_dir_all(&round)
-                .map_err(|error| ClientError::Failed(format!("{}: {error}", round.display())))?;
+            std::fs::remove_dir_all(&round).context(round.display())?;
         }
         Ok(rows)
     }
@@ -344,8 +342,8 @@ impl Drop for Bench<'_> {
     }
 }
 
-fn step_remove(path: &Path) -> Result<(), ClientError> {
-    std::fs::remove_file(path).map_err(|error| ClientError::Failed(format!("{}: {error}", path.display())))
+fn step_remove(path: &Path) -> Result<(), Failed> {
+    std::fs::remove_file(path).context(path.display())
 }
 
 fn make_workers(round: &Path, count: usize, file_count: usize) -> io::Result<Vec<Worker>> {

@@ -3,7 +3,7 @@
 
 use crate::Progress;
 use hdrhistogram::Histogram;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_common::random;
 use holdfast_daemon::task;
 use holdfast_meta::admin::cluster_status;
@@ -191,8 +191,8 @@ impl Bench<'_> {
             (0..depth).map(|_| task::spawn(work(self.meta.clone(), phase.clone(), call.clone()))).collect();
         let mut latencies = new_histogram()?;
         for worker in workers {
-            let done = worker.await.map_err(|error| ClientError::Failed(format!("a worker failed: {error}")))??;
-            latencies.add(done).map_err(|error| ClientError::Failed(error.to_string()))?;
+            let done = worker.await.context("a worker failed")??;
+            latencies.add(done).context("cannot count latencies")?;
         }
         self.rows.push(Row {
             op,
@@ -223,8 +223,8 @@ where
 }
 
 /// Microseconds up to one minute, accurate to one percent.
-fn new_histogram() -> Result<Histogram<u64>, ClientError> {
-    Histogram::new_with_max(60_000_000, 2).map_err(|error| ClientError::Failed(error.to_string()))
+fn new_histogram() -> Result<Histogram<u64>, Failed> {
+    Histogram::new_with_max(60_000_000, 2).context("cannot count latencies")
 }
 
 fn file(number: u64) -> String {

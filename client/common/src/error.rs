@@ -1,6 +1,9 @@
-//! ClientError: every failure below the FUSE adapter, with its errno and its exit code.
+//! `ClientError`: every failure below the FUSE adapter, with its errno and its exit code. It is released, and has room
+//! only for a message. So an inner step returns `Failed`, which keeps its source, and `?` converts that at the edge.
 
 use holdfast_proto::FsErrno;
+use std::error::Error;
+use std::fmt::Display;
 
 /// `Refused` is an answer. All others mean that the operation failed, or that its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -65,8 +68,47 @@ impl ClientError {
     }
 }
 
-/// The error and its causes on one line, without repetitions. Many crates leave the causes out of their Display.
-pub fn with_causes(error: &dyn std::error::Error) -> String {
+/// A step that has failed because of another error.
+#[derive(Debug, thiserror::Error)]
+#[error("{context}: {source}")]
+pub struct Failed {
+    /// What was being done, or to which file.
+    context: String,
+    source: Box<dyn Error + Send + Sync>,
+}
+
+impl Failed {
+    pub fn new(context: impl Display, source: impl Into<Box<dyn Error + Send + Sync>>) -> Failed {
+        Failed { context: context.to_string(), source: source.into() }
+    }
+}
+
+impl From<Failed> for ClientError {
+    fn from(failed: Failed) -> ClientError {
+        ClientError::Failed(chain(&failed))
+    }
+}
+
+/// Says of an error what was being done, or to which file.
+pub trait Context<T> {
+    /// # Errors
+    /// The error of `self`, as the source.
+    fn context(self, context: impl Display) -> Result<T, Failed>;
+}
+
+impl<T, E: Into<Box<dyn Error + Send + Sync>>> Context<T> for Result<T, E> {
+    fn context(self, context: impl Display) -> Result<T, Failed> {
+        self.map_err(|source| Failed::new(context, source))
+    }
+}
+
+/// The error and its causes on one line, without repetitions.
+pub fn with_causes(error: &dyn Error) -> String {
+    chain(error).split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Many crates leave the causes of an error out of its Display.
+fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(inner) = cause {
@@ -77,7 +119,7 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
         }
         cause = inner.source();
     }
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
+    text
 }
 
 #[cfg(test)]
@@ -91,6 +133,19 @@ mod tests {
         }
         assert_eq!(ClientError::SessionLost.errno(), FsErrno::Io);
         assert_eq!(ClientError::Usage(String::new()).errno(), FsErrno::Inval);
+    }
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("transport error")]
+    struct Transport(#[source] std::io::Error);
+
+    #[test]
+    fn a_failed_step_keeps_its_source_and_its_message_names_each_cause_once() {
+        let source = Transport(std::io::Error::other("the port is taken"));
+        let failed = Err::<(), _>(source).context("/two  spaces").expect_err("an error");
+        assert!(failed.source().is_some_and(|source| source.is::<Transport>()));
+        let message = "/two  spaces: transport error: the port is taken";
+        assert_eq!(ClientError::from(failed), ClientError::Failed(message.to_owned()));
     }
 
     #[test]

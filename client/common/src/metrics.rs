@@ -1,7 +1,7 @@
 //! Names and descriptions of a mount's metrics. Only mounts install a recorder: in other commands, recording does
 //! nothing.
 
-use crate::error::ClientError;
+use crate::error::{ClientError, Context};
 use holdfast_daemon::{log_queue, metrics as recorder};
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::sync::OnceLock;
@@ -73,7 +73,7 @@ static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
 /// # Errors
 /// A recorder is installed already.
 pub fn install(volume: &str, dir: &str) -> Result<(), ClientError> {
-    let handle = recorder::install().map_err(|error| ClientError::Failed(format!("metrics: {error}")))?;
+    let handle = recorder::install().context("metrics")?;
     describe();
     describe_proxy();
     let labels = [("version", holdfast_proto::version::BUILD), ("volume", volume), ("dir", dir)];

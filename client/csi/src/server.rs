@@ -1,6 +1,6 @@
 //! Sockets on which the driver listens. Only root can connect.
 
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
@@ -14,27 +14,27 @@ use tokio_stream::wrappers::UnixListenerStream;
 pub fn listen(path: &Path) -> Result<UnixListenerStream, ClientError> {
     let listener = bind(path)?;
     let listener = listener.set_nonblocking(true).and_then(|()| tokio::net::UnixListener::from_std(listener));
-    listener.map(UnixListenerStream::new).map_err(|error| cannot_listen(path, &error))
+    Ok(UnixListenerStream::new(listener.context(cannot_listen(path))?))
 }
 
 /// As `listen`, for a thread.
 pub fn bind(path: &Path) -> Result<UnixListener, ClientError> {
-    let failed = |error| cannot_listen(path, &error);
+    let doing = cannot_listen(path);
     if let Some(dir) = path.parent() {
-        fs::create_dir_all(dir).map_err(failed)?;
+        fs::create_dir_all(dir).context(&doing)?;
     }
-    super::mounts::remove(path).map_err(failed)?;
-    let listener = UnixListener::bind(path).map_err(failed)?;
-    fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(failed)?;
+    super::mounts::remove(path).context(&doing)?;
+    let listener = UnixListener::bind(path).context(&doing)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(0o600)).context(&doing)?;
     Ok(listener)
 }
 
-fn cannot_listen(path: &Path, error: &std::io::Error) -> ClientError {
-    ClientError::Failed(format!("cannot listen on {}: {error}", path.display()))
+fn cannot_listen(path: &Path) -> String {
+    format!("cannot listen on {}", path.display())
 }
 
 /// # Errors
 /// The server has failed.
 pub async fn serve(server: impl Future<Output = Result<(), tonic::transport::Error>>) -> Result<(), ClientError> {
-    server.await.map_err(|error| ClientError::Failed(format!("cannot serve: {error}")))
+    Ok(server.await.context("cannot serve")?)
 }

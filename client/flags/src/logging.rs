@@ -1,7 +1,7 @@
 //! Logs of the client: to stderr, or to a file for a mount in the background. HOLDFAST_LOG sets the filter, such as
 //! `debug` or `holdfast_meta=trace`. Only the thread of a file's queue writes to it.
 
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::journal;
 use holdfast_daemon::log_queue::{LineKind, LogQueue};
 use parking_lot::Mutex;
@@ -132,12 +132,8 @@ impl Write for Queued {
 /// # Errors
 /// Failed, naming the file.
 pub fn open(path: &Path) -> Result<File, ClientError> {
-    OpenOptions::new()
-        .create(true)
-        .append(true)
-        .mode(0o600)
-        .open(path)
-        .map_err(|error| ClientError::Failed(format!("cannot write the log file {}: {error}", path.display())))
+    let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path);
+    Ok(file.context(format_args!("cannot write the log file {}", path.display()))?)
 }
 
 /// `open` for a mount that is in use. It must not wait for a disk that hangs, or for a pipe without a reader.

@@ -1,7 +1,7 @@
 //! The keeper as its server sees it. While the mount is served, a thread answers the keeper: it stops all others, and
 //! leaves a parcel for the next process.
 
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::log_queue;
 use holdfast_fuse::keeper::channel::{Channel, Kind, Word};
 use holdfast_fuse::keeper::held::{self, Held, Role};
@@ -28,15 +28,12 @@ use tokio::runtime::Handle;
 
 /// This process is killed after a hand-over. Programs wait while it flushes its logs before that.
 const FLUSH_LIMIT: Duration = Duration::from_millis(100);
+const KEEPER_GONE: &str = "the keeper of the mount is gone";
 
 pub struct KeeperLink {
     channel: Channel,
     /// None: the mount has not begun, or ends. Locked while the threads are stopped, so it cannot end meanwhile.
     held: Mutex<Option<Held>>,
-}
-
-fn gone(error: io::Error) -> ClientError {
-    ClientError::Failed(format!("the keeper of the mount is gone: {error}"))
 }
 
 /// Adds what the next process needs of this one.
@@ -56,7 +53,7 @@ pub fn to_hold(
             all.add([held::STAGE.as_ref(), path.as_os_str()].into_iter().collect::<OsString>(), dir)
         })
     };
-    add().map_err(|error| ClientError::Failed(format!("cannot copy descriptors for the keeper: {error}")))?;
+    add().context("cannot copy descriptors for the keeper")?;
     Ok(all)
 }
 
@@ -67,7 +64,7 @@ impl KeeperLink {
         // SAFETY: the calls fail if the descriptor is not open.
         let socket = (fd > 2).then(|| unsafe { BorrowedFd::borrow_raw(fd) }).ok_or_else(no_keeper)?;
         fcntl(socket, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC)).map_err(|_| no_keeper())?;
-        prctl::set_pdeathsig(Signal::SIGKILL).map_err(|errno| gone(errno.into()))?;
+        prctl::set_pdeathsig(Signal::SIGKILL).map_err(io::Error::from).context(KEEPER_GONE)?;
         let peer = getsockopt(&socket, PeerCredentials).map_err(|_| no_keeper())?;
         if peer.pid() as u32 != std::os::unix::process::parent_id() {
             return Err(no_keeper());
@@ -86,7 +83,7 @@ impl KeeperLink {
     }
 
     pub fn hear(&self) -> Result<(Word, Held), ClientError> {
-        self.channel.hear().map_err(gone)
+        Ok(self.channel.hear().context(KEEPER_GONE)?)
     }
 
     /// Says that one step is done, and waits for the next one.
@@ -110,12 +107,13 @@ impl KeeperLink {
         word.takes_over = takes_over && mounted.survives_death() && volume.layers().vfs.notes.are_on();
         word.device = mounted.device().map(|(major, minor)| vec![major, minor]).unwrap_or_default();
         held.lock(Role::Server);
-        self.channel.give(word, self.held.lock().insert(held)).map_err(gone)?;
+        self.channel.give(word, self.held.lock().insert(held)).context(KEEPER_GONE)?;
         let (keeper, volume, threads) = (self.clone(), volume.clone(), mounted.threads.clone());
         let runtime = Handle::current();
         let answer = move || keeper.answer(volume.layers(), &threads, &runtime);
         let started = std::thread::Builder::new().name("keeper".into()).spawn(answer);
-        started.map(drop).map_err(|error| ClientError::Failed(format!("cannot start a thread: {error}")))
+        started.context("cannot start a thread")?;
+        Ok(())
     }
 
     /// No other process takes over from here on.
@@ -151,15 +149,15 @@ impl KeeperLink {
 fn stop(layers: &Layers, threads: &Threads, runtime: &Handle) -> Result<Stopped, ClientError> {
     tracing::info!("handing the mount over");
     crash_point(Point::HandOverBegin);
-    let failed = |error| ClientError::Failed(format!("cannot pass unsaved data on: {error}"));
-    let mut parcel = layers.vfs.notes.begin_parcel().map_err(failed)?;
+    let doing = "cannot pass unsaved data on";
+    let mut parcel = layers.vfs.notes.begin_parcel().context(doing)?;
     layers.pack_early(&mut parcel);
     runtime.block_on(layers.send_steps());
     let stopped = threads.stop()?;
     crash_point(Point::HandOverStopped);
     layers.pack(&mut parcel);
     threads.pack(&stopped, &mut parcel);
-    parcel.leave().map_err(failed)?;
+    parcel.leave().context(doing)?;
     crash_point(Point::HandOverPacked);
     log_queue::flush_within(FLUSH_LIMIT);
     Ok(stopped)

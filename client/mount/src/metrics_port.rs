@@ -2,7 +2,7 @@
 
 use axum::Router;
 use axum::routing::get;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_common::metrics;
 use holdfast_fuse::keeper::held::{self, Held};
 use tokio::net::TcpListener;
@@ -18,8 +18,7 @@ pub async fn listen(addr: &str) -> Result<TcpListener, ClientError> {
             "everybody could read the metrics there; use a loopback address, e.g. 127.0.0.1:9567".into(),
         ));
     }
-    let failed = |error: std::io::Error| ClientError::Failed(format!("--metrics {addr}: {error}"));
-    TcpListener::bind(&found[..]).await.map_err(failed)
+    Ok(TcpListener::bind(&found[..]).await.context(format_args!("--metrics {addr}"))?)
 }
 
 /// The port of a mount: that of its last process, or a new one. It is added to `held`.
@@ -32,13 +31,14 @@ pub async fn of_mount(
     held: &mut Held,
 ) -> Result<Option<TcpListener>, ClientError> {
     let Some(addr) = addr else { return Ok(None) };
-    let failed = |error: std::io::Error| ClientError::Failed(format!("--metrics {addr}: {error}"));
+    let doing = format!("--metrics {addr}");
     let name = format!("{}metrics {addr}", held::SOCKET);
     let port = match inherited.take(&name) {
-        Some(port) => TcpListener::from_std(port.into()).map_err(failed)?,
+        Some(port) => TcpListener::from_std(port.into()).context(&doing)?,
         None => listen(addr).await?,
     };
-    held.add(name, &port).map_err(failed).map(|()| Some(port))
+    held.add(name, &port).context(&doing)?;
+    Ok(Some(port))
 }
 
 /// Serves until the process ends.

@@ -4,7 +4,7 @@
 
 use crate::config::Command;
 use crate::inputs::Inputs;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_daemon::task;
 use holdfast_meta::MetaClient;
 use holdfast_volume::layers::limits::Limits;
@@ -24,8 +24,7 @@ impl Reload {
     /// # Errors
     /// Failed, if the signal handler cannot be installed.
     pub fn listen(command: Arc<dyn Command>, inputs: Arc<Inputs>) -> Result<Reload, ClientError> {
-        let asked = signal(SignalKind::hangup())
-            .map_err(|error| ClientError::Failed(format!("cannot listen for SIGHUP: {error}")))?;
+        let asked = signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?;
         Ok(Reload { asked, command, inputs })
     }
 
@@ -47,7 +46,7 @@ impl Reload {
         let command = self.command.clone();
         // The files may be on this mount, whose threads must not wait for them.
         let tls = task::spawn_blocking(move || command.reload()).await;
-        let tls = tls.unwrap_or_else(|error| Err(ClientError::Failed(format!("cannot read TLS files: {error}"))));
+        let tls = tls.unwrap_or_else(|error| Err(Failed::new("cannot read TLS files", error).into()));
         match tls.and_then(|tls| meta.renew_tls(tls)) {
             Ok(()) => {
                 self.inputs.renewed();

@@ -9,7 +9,7 @@ use crate::inputs::Inputs;
 use crate::metrics_port;
 use crate::reload::Reload;
 use crate::stop::Stop;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_common::metrics;
 use holdfast_daemon::task;
 use holdfast_daemon::{core_dump, log_queue};
@@ -97,13 +97,13 @@ fn serve(keeper: &Arc<KeeperLink>, configure: &dyn Fn(Start<'_>) -> Configured) 
     saved
 }
 
-fn runtime(name: &'static str, threads_count: usize) -> Result<Runtime, ClientError> {
+fn runtime(name: &'static str, threads_count: usize) -> Result<Runtime, Failed> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads_count)
         .enable_all()
         .thread_name(name)
         .build()
-        .map_err(|error| ClientError::Failed(format!("cannot start threads: {error}")))
+        .context("cannot start threads")
 }
 
 impl Server {
@@ -236,12 +236,9 @@ impl Server {
         let mut mounted = mount::mount_as(vfs, self.runtimes.clone(), &mount, (config.resends, config.idmap))?;
         drop(turn);
         let dir = config.mount.dir.display();
-        let silent = |error| ClientError::Failed(format!("{dir} is mounted but does not answer: {error}"));
-        vfs.statfs(Caller::ROOT, vfs.root())
-            .await
-            .map_err(silent)
-            .and_then(|_| self.command.mounted())
-            .inspect_err(|_| mounted.unmount())?;
+        let answer = vfs.statfs(Caller::ROOT, vfs.root()).await;
+        let answer = answer.context(format_args!("{dir} is mounted but does not answer")).map_err(ClientError::from);
+        answer.and_then(|_| self.command.mounted()).inspect_err(|_| mounted.unmount())?;
         mounted.device().into_iter().for_each(mount::raise_readahead);
         tracing::info!(%dir, meta = %mount.source, "mounted");
         Ok(mounted)

@@ -1,6 +1,6 @@
 //! SIGTERM and SIGINT, which ask a command to finish its work and end.
 
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 pub struct Stop {
@@ -12,10 +12,10 @@ impl Stop {
     /// # Errors
     /// Failed, if the signal handlers cannot be installed.
     pub fn listen() -> Result<Stop, ClientError> {
-        let failed = |error: std::io::Error| ClientError::Failed(format!("cannot listen for signals: {error}"));
+        let doing = "cannot listen for signals";
         Ok(Stop {
-            term: signal(SignalKind::terminate()).map_err(failed)?,
-            int: signal(SignalKind::interrupt()).map_err(failed)?,
+            term: signal(SignalKind::terminate()).context(doing)?,
+            int: signal(SignalKind::interrupt()).context(doing)?,
         })
     }
 

@@ -5,7 +5,7 @@ use super::flags::cache::{CacheFlags, RateFlags};
 use super::flags::{group, size};
 use super::stop::Stop;
 use holdfast_blocks::codec::key::KeyFile;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_common::metrics;
 use holdfast_daemon::resources;
 use holdfast_daemon::task;
@@ -101,7 +101,7 @@ pub fn run(Args { what: What::Serve(args) }: Args) -> Result<ExitCode, ClientErr
     // SAFETY: changes the priority of this thread, which later ones inherit.
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) };
     let runtime = tokio::runtime::Runtime::new();
-    let runtime = runtime.map_err(|error| ClientError::Failed(format!("cannot start threads: {error}")))?;
+    let runtime = runtime.context("cannot start threads")?;
     let served = runtime.block_on(serve(args));
     runtime.shutdown_background();
     served.map(|()| ExitCode::SUCCESS)

@@ -3,7 +3,7 @@
 use super::ClusterFlags;
 use super::stop::Stop;
 use crate::cli::tls::TlsFlags;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_common::schedule::AUTOMATIC;
 use holdfast_csi::controller::{self, ApiAccess, Requests, Schedule};
 use holdfast_csi::{TlsFiles, keeper, node};
@@ -111,7 +111,7 @@ impl From<KubeFlags> for ApiAccess {
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let runtime = runtime.map_err(|error| ClientError::Failed(format!("cannot start threads: {error}")))?;
+    let runtime = runtime.context("cannot start threads")?;
     let done = runtime.block_on(serve(args.what));
     // Threads may wait for a mount that hangs.
     runtime.shutdown_background();

@@ -1,7 +1,7 @@
 //! `holdfast gateway` and `holdfast webdav`: start the program holdfast-gateway, which is beside this one. Few machines
 //! need it, and it is large.
 
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Failed};
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -24,5 +24,5 @@ pub fn run(flags: &[&str], args: Args) -> Result<ExitCode, ClientError> {
     let program = beside.unwrap_or_else(|| PathBuf::from(NAME));
     // Returns only if it fails.
     let error = Command::new(&program).args(flags).args(args.args).exec();
-    Err(ClientError::Failed(format!("cannot start {}: {error}", program.display())))
+    Err(Failed::new(format_args!("cannot start {}", program.display()), error).into())
 }

@@ -1,7 +1,7 @@
 //! `holdfast manual`: writes man pages and shell completions, for packages.
 
 use clap::CommandFactory;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::manual;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -16,6 +16,6 @@ pub struct Args {
 /// The directory cannot be written to.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let written = manual::write(super::Cli::command(), &args.dir);
-    written.map_err(|error| ClientError::Failed(format!("{}: {error}", args.dir.display())))?;
+    written.context(args.dir.display())?;
     Ok(ExitCode::SUCCESS)
 }

@@ -34,7 +34,7 @@ pub use released::*;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use flags::owner;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::journal;
 use holdfast_mount::stop;
 use std::ffi::OsString;
@@ -311,10 +311,8 @@ pub fn block_on<T>(call: impl Future<Output = Result<T, ClientError>>) -> Result
 
 /// Not generic, so that tokio's `block_on` is compiled once for all commands.
 fn run_to_end(call: Pin<Box<dyn Future<Output = ()> + '_>>) -> Result<(), ClientError> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| ClientError::Failed(format!("cannot start the runtime: {error}")))?;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the runtime")?;
     runtime.block_on(call);
     runtime.shutdown_background();
     Ok(())

@@ -8,7 +8,7 @@ use super::{print_json, print_line, size};
 use comfy_table::{CellAlignment, Table, presets};
 use holdfast_admin::Operator;
 use holdfast_blocks::object::trial::{Outcome, Plan, Report, Speed, Trial};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -66,7 +66,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let kind = storage.kind.clone();
     // One thread cannot fill a fast line with TLS.
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| ClientError::Failed(format!("cannot start the runtime: {error}")))?;
+    let runtime = runtime.context("cannot start the runtime")?;
     let trial = Trial::new(storage, plan)?;
     let report = runtime.block_on(until_stopped(&trial));
     runtime.shutdown_background();

@@ -4,7 +4,7 @@ use super::flags::cache::RateFlags;
 use super::flags::size;
 use super::stop::Stop;
 use super::{ClusterFlags, cache};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_common::{memory, metrics};
 use holdfast_daemon::token::{PORT_DEFAULT, proxy_host, proxy_label};
 use holdfast_daemon::{core_dump, listen, resources, task};
@@ -85,7 +85,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         tracing::warn!(%error, "cannot turn off core dumps, which would contain secrets and file data");
     }
     let runtime = tokio::runtime::Runtime::new();
-    let runtime = runtime.map_err(|error| ClientError::Failed(format!("cannot start threads: {error}")))?;
+    let runtime = runtime.context("cannot start threads")?;
     let served = runtime.block_on(serve(args));
     runtime.shutdown_background();
     served.map(|()| ExitCode::SUCCESS)
@@ -144,7 +144,7 @@ async fn serve(args: Args) -> Result<(), ClientError> {
         let proxy = Proxy::new(layers.meta.clone(), layers.vfs.data.clone(), bucket, layers.settings.block_size);
         tracing::info!(address, "serving");
         tokio::select! {
-            Err(error) = server::serve(proxy, listener) => Err(ClientError::Failed(format!("cannot serve: {error}"))),
+            Err(error) = server::serve(proxy, listener) => Err(Failed::new("cannot serve", error).into()),
             why = dead_end(layers) => Err(why),
             _ = stop.told() => Ok(()),
         }

@@ -3,7 +3,7 @@
 #[doc(hidden)]
 pub mod subject;
 
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_common::random;
 use holdfast_daemon::certificate::{self, Identity, Role};
 use holdfast_daemon::pem_file::{self, Wanted};
@@ -30,10 +30,6 @@ pub const PRIVATE: u32 = 0o600;
 #[derive(Debug)]
 pub struct Authority {
     pub dir: PathBuf,
-}
-
-fn failed(what: &Path, error: impl std::fmt::Display) -> ClientError {
-    ClientError::Failed(format!("{}: {error}", what.display()))
 }
 
 /// Parameters for a certificate that ends `days` from now. It starts yesterday, because clocks may differ.
@@ -84,8 +80,8 @@ fn owner_params(identity: &Identity, hosts: &[String], days: u32) -> Result<Cert
 /// # Errors
 /// There is none, or the file cannot be read.
 pub fn read(path: &Path) -> Result<CertificateDer<'static>, ClientError> {
-    let text = pem_file::read(path, Wanted::Certificate).map_err(|error| failed(path, error))?;
-    CertificateDer::from_pem_slice(text.as_bytes()).map_err(|error| failed(path, error))
+    let text = pem_file::read(path, Wanted::Certificate).context(path.display())?;
+    Ok(CertificateDer::from_pem_slice(text.as_bytes()).context(path.display())?)
 }
 
 impl Authority {
@@ -105,9 +101,9 @@ impl Authority {
                 "{dir} has an authority already; choose another directory (--dir)"
             )));
         }
-        std::fs::create_dir_all(&self.dir).map_err(|error| failed(&self.dir, error))?;
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| failed(&key_path, error))?;
-        let signed = authority_params(days).self_signed(&key).map_err(|error| failed(&certificate, error))?;
+        std::fs::create_dir_all(&self.dir).context(self.dir.display())?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context(key_path.display())?;
+        let signed = authority_params(days).self_signed(&key).context(certificate.display())?;
         write(&key_path, &key.serialize_pem(), PRIVATE)?;
         write(&certificate, &signed.pem(), PUBLIC)?;
         Ok(certificate)
@@ -126,16 +122,16 @@ impl Authority {
                 path.display()
             )));
         }
-        let params = owner_params(identity, hosts, days).map_err(|error| failed(&path, error))?;
+        let params = owner_params(identity, hosts, days).context(path.display())?;
         self.sign(&issuer, &params, &key_of(&self.path(&identity.name, "key"))?, &path)?;
         Ok(path)
     }
 
     /// The owners of the certificates in the directory, by name.
-    pub(crate) fn owners(&self) -> Result<Vec<Identity>, ClientError> {
+    pub(crate) fn owners(&self) -> Result<Vec<Identity>, Failed> {
         let mut owners = Vec::new();
-        for entry in std::fs::read_dir(&self.dir).map_err(|error| failed(&self.dir, error))? {
-            let path = entry.map_err(|error| failed(&self.dir, error))?.path();
+        for entry in std::fs::read_dir(&self.dir).context(self.dir.display())? {
+            let path = entry.context(self.dir.display())?.path();
             if path.extension().is_some_and(|kind| kind == "pem") {
                 let owner = read(&path).ok().and_then(|certificate| Identity::of(&certificate).ok());
                 owners.extend(owner.filter(|owner| self.path(&owner.name, "pem") == path));
@@ -150,13 +146,13 @@ impl Authority {
         let path = self.path(&owner.name, "pem");
         let old = read(&path)?;
         let subject =
-            Subject::of(&old).ok_or_else(|| failed(&path, "cannot be renewed: make it again, or remove it"))?;
+            Subject::of(&old).ok_or("cannot be renewed: make it again, or remove it").context(path.display())?;
         let ends = certificate::ends(&old).map_or(0, |ends| ends.as_secs());
         let days = days.max((ends.saturating_sub(UnixTime::now().as_secs()) / DAY_S) as u32);
         if self.path(&owner.name, "key").exists() {
             return self.issue(owner, &subject.hosts, days).map(drop);
         }
-        let params = owner_params(owner, &subject.hosts, days).map_err(|error| failed(&path, error))?;
+        let params = owner_params(owner, &subject.hosts, days).context(path.display())?;
         self.sign(&self.issuer()?, &params, &subject.key, &path)
     }
 
@@ -167,7 +163,7 @@ impl Authority {
         let subject = Subject::of(old).ok_or_else(unreadable)?;
         let issuer = self.issuer()?;
         let signed = owner_params(&owner, &subject.hosts, days).and_then(|new| new.signed_by(&subject.key, &issuer));
-        Ok(signed.map_err(|error| failed(&self.dir, error))?.der().clone())
+        Ok(signed.context(self.dir.display())?.der().clone())
     }
 
     fn issuer(&self) -> Result<Issuer<'static, KeyPair>, ClientError> {
@@ -177,9 +173,9 @@ impl Authority {
                 "{} has no authority (ca.key); make one with `holdfast cert authority`, or name its directory (--dir)",
                 self.dir.display()
             )),
-            _ => failed(&key, error),
+            _ => Failed::new(key.display(), error).into(),
         })?;
-        Ok(Issuer::new(authority_params(0), KeyPair::from_pem(&text).map_err(|error| failed(&key, error))?))
+        Ok(Issuer::new(authority_params(0), KeyPair::from_pem(&text).context(key.display())?))
     }
 
     /// Writes the certificate to `path`, if ca.pem vouches for it. That file has two authorities during a replacement.
@@ -190,21 +186,21 @@ impl Authority {
         key: &impl PublicKeyData,
         path: &Path,
     ) -> Result<(), ClientError> {
-        let signed = params.signed_by(key, issuer).map_err(|error| failed(path, error))?;
+        let signed = params.signed_by(key, issuer).context(path.display())?;
         let own = self.path("ca", "pem");
-        let text = pem_file::read(&own, Wanted::Certificate).map_err(|error| failed(&own, error))?;
+        let text = pem_file::read(&own, Wanted::Certificate).context(own.display())?;
         let mut trusted = CertificateDer::pem_slice_iter(text.as_bytes()).flatten();
         if !trusted.any(|authority| certificate::verify(signed.der(), &authority).is_ok()) {
             let advice = "use the two files that `holdfast cert authority` made together";
-            return Err(failed(&own, format!("does not match {}: {advice}", self.path("ca", "key").display())));
+            let why = format!("does not match {}: {advice}", self.path("ca", "key").display());
+            return Err(Failed::new(own.display(), why).into());
         }
         write(path, &signed.pem(), PUBLIC)
     }
 }
 
-pub(crate) fn new_key() -> Result<KeyPair, ClientError> {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
-        .map_err(|error| ClientError::Failed(format!("cannot make a key: {error}")))
+pub(crate) fn new_key() -> Result<KeyPair, Failed> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("cannot make a key")
 }
 
 /// The key id that all certificates of this key have.
@@ -215,13 +211,13 @@ pub(crate) fn id_of(key: &KeyPair) -> Option<String> {
 /// Reads the key, or creates one.
 pub(crate) fn key_of(path: &Path) -> Result<KeyPair, ClientError> {
     match pem_file::read(path, Wanted::Key) {
-        Ok(text) => KeyPair::from_pem(&text).map_err(|error| failed(path, error)),
+        Ok(text) => Ok(KeyPair::from_pem(&text).context(path.display())?),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let key = new_key()?;
             write(path, &key.serialize_pem(), PRIVATE)?;
             Ok(key)
         }
-        Err(error) => Err(failed(path, error)),
+        Err(error) => Err(Failed::new(path.display(), error).into()),
     }
 }
 
@@ -244,7 +240,7 @@ pub fn write(path: &Path, text: &str, mode: u32) -> Result<(), ClientError> {
         file.sync_all()?;
         std::fs::rename(&part, path)
     };
-    written().map_err(|error| failed(path, error))
+    Ok(written().context(path.display())?)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ mod setup_test;
 
 use crate::Operator;
 use crate::installation::authority::{self, Authority, PRIVATE};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_daemon::certificate::{self, CACHE_PREFIX, Identity, Role};
 use holdfast_daemon::key_ring::FALLBACK;
 use node_config::NodeConfig;
@@ -61,7 +61,7 @@ impl Setup<'_> {
         }
         // The node may have got another key since, which a copy of this directory must not replace.
         if file.exists() && key.exists() {
-            std::fs::rename(&key, &fallback).map_err(|error| failed(&key, &error))?;
+            std::fs::rename(&key, &fallback).context(key.display())?;
         }
         write_once(&file, &NodeConfig::new(node, &self.nodes, &[])?.text(), SHARED)?;
         let mut config = match NodeConfig::parse(&read(&file)?, &file) {
@@ -142,16 +142,12 @@ impl Setup<'_> {
     }
 }
 
-pub(crate) fn failed(path: &Path, error: &std::io::Error) -> ClientError {
-    ClientError::Failed(format!("{}: {error}", path.display()))
+pub(crate) fn make_dir(dir: &Path) -> Result<(), Failed> {
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).context(dir.display())
 }
 
-pub(crate) fn make_dir(dir: &Path) -> Result<(), ClientError> {
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|error| failed(dir, &error))
-}
-
-pub(crate) fn read(path: &Path) -> Result<String, ClientError> {
-    holdfast_daemon::text_file::read(path).map_err(|error| failed(path, &error))
+pub(crate) fn read(path: &Path) -> Result<String, Failed> {
+    holdfast_daemon::text_file::read(path).context(path.display())
 }
 
 fn copy(from: &Path, to: &Path, mode: u32) -> Result<(), ClientError> {

@@ -4,7 +4,7 @@ use super::credentials_file;
 use crate::Operator;
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::object::MACHINE;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::env_file::{self, Setting};
 use holdfast_daemon::{environment, text_file, units};
 use holdfast_proto::pb;
@@ -315,7 +315,7 @@ fn complete(storage: &mut pb::Storage, operator: &dyn Operator) -> Result<(), Cl
                 field.usual()
             ));
         };
-        let value = answer.map_err(|error| ClientError::Failed(format!("cannot ask for {}: {error}", field.name)))?;
+        let value = answer.context(format_args!("cannot ask for {}", field.name))?;
         put(storage, field, value.trim().to_owned());
     }
     Ok(())

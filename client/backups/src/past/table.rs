@@ -10,7 +10,7 @@ use crate::spill;
 use crate::store::{Backup, INDEX};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::task;
 use holdfast_rules::store::{StoreError, Visit};
 use std::sync::{Arc, OnceLock};
@@ -50,7 +50,7 @@ fn disk_error(error: std::io::Error) -> ClientError {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ClientError> + Send + 'static,
 ) -> Result<T, ClientError> {
-    task::spawn_blocking(work).await.map_err(|error| ClientError::Failed(format!("thread: {error}")))?
+    task::spawn_blocking(work).await.context("thread")?
 }
 
 impl Table {
@@ -73,7 +73,7 @@ impl Table {
     /// Loads the part that `StoreError::Unknown` has named. The load goes on if its caller gives up.
     pub async fn load(self: &Arc<Self>, number: usize) -> Result<(), ClientError> {
         let loading = task::spawn(self.clone().load_once(number));
-        loading.await.map_err(|error| ClientError::Failed(format!("task: {error}")))?
+        loading.await.context("task")?
     }
 
     async fn load_once(self: Arc<Self>, number: usize) -> Result<(), ClientError> {

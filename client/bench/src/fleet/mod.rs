@@ -7,7 +7,7 @@ pub use worker::work;
 
 use crate::Progress;
 use futures::future::try_join_all;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Failed};
 use holdfast_common::random;
 use holdfast_meta::admin::{self, cluster_status, leader_of};
 use holdfast_meta::config::MetaConfig;
@@ -276,7 +276,7 @@ async fn kill_leader(config: &MetaConfig, command: &str) -> Result<(), ClientErr
     match tokio::time::timeout(WAIT_MAX, shell.status()).await {
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => Err(ClientError::Failed(format!("--kill-leader {command:?} failed: {status}"))),
-        Ok(Err(error)) => Err(ClientError::Failed(format!("cannot start sh for --kill-leader: {error}"))),
+        Ok(Err(error)) => Err(Failed::new("cannot start sh for --kill-leader", error).into()),
         Err(_) => Err(ClientError::Failed(format!("--kill-leader {command:?} does not end"))),
     }
 }

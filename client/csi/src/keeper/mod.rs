@@ -11,7 +11,7 @@ use crate::mounts::{Entry, Mounts, TLS_FILES, Wanted};
 use crate::node::targets::Targets;
 use crate::spares::Holder;
 use crate::stage;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_common::metrics;
 use holdfast_fuse::control;
 use holdfast_fuse::mount::{ask, process};
@@ -68,12 +68,11 @@ struct Known {
 pub async fn run(kubelet_dir: &Path, tls: TlsFiles, stop: impl Future<Output = &str>) -> Result<(), ClientError> {
     let own_dir = crate::own_dir(kubelet_dir);
     let (mounts, holder) = (Mounts(own_dir.join("mounts")), Holder(own_dir.clone()));
-    let failed = |error: std::io::Error| ClientError::Failed(format!("{}: {error}", mounts.0.display()));
-    fs::create_dir_all(&mounts.0).map_err(failed)?;
+    fs::create_dir_all(&mounts.0).context(mounts.0.display())?;
     adopt_mounts();
     let mut stop = pin!(stop);
     let _turn = tokio::select! {
-        turn = take_turn(&own_dir) => turn.map_err(failed)?,
+        turn = take_turn(&own_dir) => turn.context(mounts.0.display())?,
         _ = &mut stop => return Ok(()),
     };
     let mut certificate = Certificate::new(tls);
@@ -86,7 +85,7 @@ pub async fn run(kubelet_dir: &Path, tls: TlsFiles, stop: impl Future<Output = &
         }
         certificate.renewed();
         reap_orphans();
-        let entries = mounts.entries().map_err(failed)?;
+        let entries = mounts.entries().context(mounts.0.display())?;
         known.retain(|key, state| state.is_none() || entries.iter().any(|entry| entry.key == *key));
         for entry in entries {
             let Some(mut state) = known.entry(entry.key.clone()).or_insert_with(|| Some(Known::default())).take()
@@ -113,7 +112,7 @@ pub async fn run(kubelet_dir: &Path, tls: TlsFiles, stop: impl Future<Output = &
     while threads.join_next().await.is_some() {}
     let targets = Targets(own_dir.join("targets")).all().unwrap_or_default();
     let is_used = |entry: &Entry| targets.iter().any(|target| target.mount == entry.key);
-    let entries = mounts.entries().map_err(failed)?;
+    let entries = mounts.entries().context(mounts.0.display())?;
     tokio::task::block_in_place(|| end_all(&entries, is_used, &holder, stopped));
     Ok(())
 }
@@ -217,7 +216,7 @@ fn keep(
             if wanted.certificate.is_empty() {
                 renew(entry, known, certificate);
             }
-            return note_staging(entry, wanted);
+            return Ok(note_staging(entry, wanted)?);
         }
         orphan => {
             drop(orphan);
@@ -231,8 +230,9 @@ fn keep(
     };
     known.certificate = Some(certificate.digest.clone());
     let error = done.as_ref().err().map(ToString::to_string);
-    entry.set_error(error.as_deref()).map_err(|error| ClientError::Failed(error.to_string()))?;
-    done.and_then(|()| note_staging(entry, wanted))
+    entry.set_error(error.as_deref()).context(entry.dir.display())?;
+    done?;
+    Ok(note_staging(entry, wanted)?)
 }
 
 fn may_adopt(known: &mut Known) -> bool {
@@ -250,8 +250,8 @@ fn lives(entry: &Entry, known: &mut Known, holder: &Holder) -> bool {
     (spare.is_some() && known.pid.is_some()) || !has_ended(entry, known)
 }
 
-fn note_staging(entry: &Entry, wanted: &Wanted) -> Result<(), ClientError> {
-    entry.note_staging(wanted).map_err(|error| ClientError::Failed(format!("{}: {error}", entry.dir.display())))
+fn note_staging(entry: &Entry, wanted: &Wanted) -> Result<(), Failed> {
+    entry.note_staging(wanted).context(entry.dir.display())
 }
 
 /// Removes an entry that no pod wants, when its data is saved. If its mount has ended before that, it is made again.
@@ -341,10 +341,14 @@ fn has_ended(entry: &Entry, known: &mut Known) -> bool {
 }
 
 fn holdfast(words: &[&str], entry: &Entry) -> Result<(), ClientError> {
-    let failed = |error: std::io::Error| ClientError::Failed(format!("cannot start holdfast: {error}"));
-    let mut command = process::this_program().map_err(failed)?;
-    command.args(words).arg(entry.mount_point()).env(stage::BY_DRIVER, "1").stdin(Stdio::null()).stdout(Stdio::null());
-    let done = command.output().map_err(failed)?;
+    let doing = "cannot start holdfast";
+    let mut command = process::this_program().context(doing)?;
+    let refusal_file = entry.refusal_file();
+    let refusal_file = std::path::absolute(&refusal_file).context(refusal_file.display())?;
+    crate::mounts::remove(&refusal_file).context(refusal_file.display())?;
+    command.args(words).arg(entry.mount_point()).env(stage::BY_DRIVER, refusal_file);
+    command.stdin(Stdio::null()).stdout(Stdio::null());
+    let done = command.output().context(doing)?;
     if done.status.success() {
         return Ok(());
     }
@@ -390,5 +394,5 @@ fn unmount(entry: &Entry, known: &mut Known, by_force: bool) -> Result<(), Clien
 fn remove(entry: &Entry, known: &mut Known) -> Result<(), ClientError> {
     unmount(entry, known, false)?;
     reap(known);
-    entry.discard().map_err(|error| ClientError::Failed(error.to_string()))
+    Ok(entry.discard().context(entry.dir.display())?)
 }

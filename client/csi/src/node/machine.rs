@@ -13,9 +13,8 @@ use crate::spec::node_service_capability::{Rpc, Type, rpc};
 use crate::spec::volume_capability::AccessType;
 use crate::spec::volume_capability::access_mode::Mode;
 use crate::spec::*;
-use crate::stage;
 use crate::volume_id::VolumeId;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_meta::url::MetaUrl;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -79,7 +78,7 @@ impl Machine {
     pub fn make_dirs(&self) -> Result<(), ClientError> {
         for dir in [&self.mounts.0, &self.targets.0] {
             let made = std::fs::create_dir_all(dir);
-            made.map_err(|error| ClientError::Failed(format!("{}: {error}", dir.display())))?;
+            made.context(dir.display())?;
         }
         Ok(())
     }
@@ -197,7 +196,7 @@ fn group_id(group: &str) -> Result<Option<u32>, Status> {
 async fn wait_for(entry: &Entry) -> Result<(), Status> {
     let deadline = Instant::now() + MOUNT_DEADLINE;
     loop {
-        let refusal = entry.error().filter(|why| why.contains(stage::REFUSAL));
+        let refusal = entry.refusal();
         match entry.device() {
             Ok(Some(_)) => return Ok(()),
             // The keeper was just removing a mount of the same kind.

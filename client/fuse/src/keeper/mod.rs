@@ -14,7 +14,7 @@ pub use server::FLAG;
 use crate::mount::{checks, guard, process, verdict};
 use channel::{Channel, Kind, Word};
 use held::{Held, Role};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal};
@@ -76,18 +76,18 @@ pub fn run(
     adopted: Option<Held>,
     starter: &mut impl Starter,
 ) -> Result<(), ClientError> {
-    let failed = |error: std::io::Error| ClientError::Failed(format!("cannot keep the mount: {error}"));
+    let doing = "cannot keep the mount";
     let signals = SigSet::from_iter(SIGNALS);
     let signals = signals
         .thread_block()
         .and_then(|()| SignalFd::with_flags(&signals, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC));
-    let signals = signals.map_err(|errno| failed(errno.into()))?;
+    let signals = signals.map_err(std::io::Error::from).context(doing)?;
     // The guard of each server outlives it, and a container may have nobody else who reaps it.
     let _ = prctl::set_child_subreaper(true);
     // Not the name of the program, by which people look for the process that serves.
     let _ = prctl::set_name(c"holdfast-keeper");
-    let path = process::installed().map_err(failed)?;
-    let file = (!path.exists()).then(|| std::fs::File::open("/proc/self/exe")).transpose().map_err(failed)?;
+    let path = process::installed().context(doing)?;
+    let file = (!path.exists()).then(|| std::fs::File::open("/proc/self/exe")).transpose().context(doing)?;
     adopted.iter().try_for_each(claim)?;
     let program = Program { path, file, args };
     let mut keeper = Keeper {
@@ -108,7 +108,7 @@ pub fn run(
             keeper.bring_up(prepare, Instant::now() + TAKE_OVER_DEADLINE)?;
             starter.ready();
         }
-        None => keeper.server.channel.say(keeper.order(Kind::Mount)).map_err(failed)?,
+        None => keeper.server.channel.say(keeper.order(Kind::Mount)).context(doing)?,
     }
     keeper.keep(&signals, starter)
 }

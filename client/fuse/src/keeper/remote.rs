@@ -4,7 +4,7 @@ use super::channel::{Channel, Kind, Word};
 use super::held::{self, Held};
 use crate::control;
 use crate::mount::{ask, hand_over, table, verdict};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -17,6 +17,7 @@ pub(super) const KIND: &str = "keeper";
 /// The keeper may be busy with another remount, or with a death.
 const TURN_DEADLINE: Duration = Duration::from_secs(300);
 const MOUNT_DEADLINE: Duration = Duration::from_secs(5);
+const SILENT: &str = "the keeper of the mount does not answer";
 
 #[derive(Debug)]
 pub struct Remote {
@@ -25,16 +26,12 @@ pub struct Remote {
     pub dir: PathBuf,
 }
 
-fn failed(error: io::Error) -> ClientError {
-    ClientError::Failed(format!("the keeper of the mount does not answer: {error}"))
-}
-
 fn hear(channel: &Channel, wanted: Kind) -> Result<(Word, Held), ClientError> {
     let heard = channel.hear_within(TURN_DEADLINE).and_then(|heard| heard.ok_or(io::ErrorKind::TimedOut.into()));
-    match heard.map_err(failed)? {
+    match heard.context(SILENT)? {
         (word, _) if word.kind() == Kind::Failed => Err(word.error()),
         (word, held) if word.kind() == wanted => Ok((word, held)),
-        _ => Err(failed(io::ErrorKind::InvalidData.into())),
+        _ => Err(Failed::new(SILENT, io::Error::from(io::ErrorKind::InvalidData)).into()),
     }
 }
 

@@ -4,7 +4,7 @@ use super::channel::{Channel, Kind, Word};
 use super::held::Held;
 use crate::adapter::notify;
 use crate::mount::process::is_alive;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_vfs::process::{Status, has_own_proc, program_file, threads_of};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::signal::{Signal, kill};
@@ -59,8 +59,8 @@ pub(super) struct Server {
 
 impl Server {
     pub fn start(program: &Program) -> Result<Server, ClientError> {
-        let failed = |error| ClientError::Failed(format!("cannot start {}: {error}", program.path.display()));
-        let (ours, theirs) = UnixStream::pair().map_err(failed)?;
+        let doing = format!("cannot start {}", program.path.display());
+        let (ours, theirs) = UnixStream::pair().context(&doing)?;
         let by_file = program.file.as_ref().map(|file| PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd())));
         let (mut command, fd) = (Command::new(by_file.as_ref().unwrap_or(&program.path)), theirs.as_raw_fd());
         command.arg0(&program.path).arg("mount").args(&program.args).arg(format!("--{FLAG}={fd}"));
@@ -69,7 +69,7 @@ impl Server {
             command
                 .pre_exec(move || Ok(fcntl(BorrowedFd::borrow_raw(fd), FcntlArg::F_SETFD(FdFlag::empty())).map(drop)?))
         };
-        Ok(Server { child: command.spawn().map_err(failed)?, channel: Channel(ours), is_ending: false })
+        Ok(Server { child: command.spawn().context(&doing)?, channel: Channel(ours), is_ending: false })
     }
 
     pub fn program_file(&self) -> Option<File> {

@@ -2,7 +2,7 @@
 
 use super::verdict::Inquiry;
 use super::{automount, process, table};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use nix::mount::{MntFlags, umount2};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -44,7 +44,7 @@ impl Unmount<'_> {
         let known = inquiry.as_ref().map(|inquiry| inquiry.pid).filter(|pid| *pid != 0 && !self.by_force);
         let pid = known.or_else(|| process::find(&dir, device));
         if self.by_force { force(&dir, device) } else { unmount(&dir) }
-            .map_err(|error| ClientError::Failed(format!("cannot unmount {shown}: {error}")))?;
+            .context(format_args!("cannot unmount {shown}"))?;
         if let Some(pid) = pid {
             self.wait_for(pid, device, inquiry.as_mut())?;
             let verdict = inquiry.map_or(Ok(()), Inquiry::verdict);

@@ -1,6 +1,6 @@
 //! The line of a mount in fstab(5). All other lines stay as they are.
 
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
@@ -13,10 +13,10 @@ const FOR_BOOT: [&str; 3] = ["_netdev", "nofail", "x-systemd.mount-timeout=infin
 /// # Errors
 /// Failed, naming the file.
 pub fn update(fstab: &Path, source: &str, dir: &Path, options: &[String]) -> Result<(), ClientError> {
-    let failed = |error: std::io::Error| ClientError::Failed(format!("cannot update {}: {error}", fstab.display()));
+    let doing = format!("cannot update {}", fstab.display());
     let old = match std::fs::read_to_string(fstab) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-        read => read.map_err(failed)?,
+        read => read.context(&doing)?,
     };
     let options: Vec<&str> = FOR_BOOT.into_iter().chain(options.iter().map(String::as_str)).collect();
     let (dir, options) = (escape(&dir.to_string_lossy()), escape(&options.join(",")));
@@ -26,12 +26,12 @@ pub fn update(fstab: &Path, source: &str, dir: &Path, options: &[String]) -> Res
     }
     // Write a new file and rename it: a machine that stops half-way must still boot.
     let beside = fstab.with_extension("holdfast-new");
-    let mut file = File::create(&beside).map_err(failed)?;
-    file.write_all(new.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)?;
+    let mut file = File::create(&beside).context(&doing)?;
+    file.write_all(new.as_bytes()).and_then(|()| file.sync_all()).context(&doing)?;
     if let Ok(metadata) = std::fs::metadata(fstab) {
-        file.set_permissions(metadata.permissions()).map_err(failed)?;
+        file.set_permissions(metadata.permissions()).context(&doing)?;
     }
-    std::fs::rename(&beside, fstab).map_err(failed)
+    Ok(std::fs::rename(&beside, fstab).context(&doing)?)
 }
 
 /// Escapes blanks within a field, see fstab(5).

@@ -5,7 +5,7 @@
 
 use super::process::is_alive;
 use crate::adapter::notify;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_vfs::process::{Status, threads_of};
 use nix::mount::{MntFlags, umount2};
 use nix::sys::prctl;
@@ -79,14 +79,13 @@ pub fn reap() {
 /// # Errors
 /// Failed: the kernel does not tell when the mount's process ends.
 pub fn watch(process: u32, device: u32, dir: &Path, keeper: u32) -> Result<(), ClientError> {
-    let failed = |error: nix::Error| ClientError::Failed(format!("{NAME}: {error}"));
     // systemd and terminals send signals to the guard, too. It must outlive the mount's process.
-    SigSet::all().thread_block().map_err(failed)?;
-    prctl::set_pdeathsig(ORPHANED).map_err(failed)?;
+    SigSet::all().thread_block().context(NAME)?;
+    prctl::set_pdeathsig(ORPHANED).context(NAME)?;
     // For `ps`. Not the name of the program, by which people look for mounts.
-    prctl::set_name(&CString::new(TITLE).unwrap_or_default()).map_err(failed)?;
+    prctl::set_name(&CString::new(TITLE).unwrap_or_default()).context(NAME)?;
     if is_alive(process) {
-        SigSet::from(ORPHANED).wait().map_err(failed)?;
+        SigSet::from(ORPHANED).wait().context(NAME)?;
     }
     let died = Instant::now();
     while hangs(process) {

@@ -1,7 +1,7 @@
 //! The mount table (/proc/self/mountinfo).
 
 use super::SUBTYPE;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_vfs::process;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -65,9 +65,8 @@ fn unescape(field: &str) -> OsString {
 /// # Errors
 /// Failed, if /proc cannot be read.
 pub fn read() -> Result<Vec<MountEntry>, ClientError> {
-    std::fs::read("/proc/self/mountinfo")
-        .map(parse_all)
-        .map_err(|error| ClientError::Failed(format!("cannot read /proc/self/mountinfo: {error}")))
+    let text = std::fs::read("/proc/self/mountinfo").context("cannot read /proc/self/mountinfo")?;
+    Ok(parse_all(text))
 }
 
 fn parse_all(text: Vec<u8>) -> Vec<MountEntry> {
@@ -92,17 +91,16 @@ pub fn find<'a>(table: &'a [MountEntry], dir: &Path) -> Option<&'a MountEntry> {
 /// # Errors
 /// Failed, naming the path.
 pub fn resolve(dir: &Path) -> Result<PathBuf, ClientError> {
-    let unresolved = |error: std::io::Error| ClientError::Failed(format!("{}: {error}", dir.display()));
     match dir.canonicalize() {
         Ok(resolved) => Ok(resolved),
         Err(error) if is_dead_mount(&error) => {
-            let absolute = std::path::absolute(dir).map_err(unresolved)?;
+            let absolute = std::path::absolute(dir).context(dir.display())?;
             match (absolute.parent().map(Path::canonicalize), absolute.file_name()) {
                 (Some(Ok(parent)), Some(name)) => Ok(parent.join(name)),
                 _ => Ok(absolute),
             }
         }
-        Err(error) => Err(unresolved(error)),
+        Err(error) => Err(Failed::new(dir.display(), error).into()),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The id of a member. It lies beside the cache, so that a member gets the same blocks after a restart.
 
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_common::random;
 use holdfast_daemon::show;
 use holdfast_proto::pb;
@@ -15,7 +15,7 @@ use std::path::Path;
 /// The directory cannot be written to, or another process serves it to this group.
 pub fn claim(dir: &Path, settings: &pb::VolumeSettings, group: &str) -> Result<(u64, File), ClientError> {
     let path = dir.join(format!("{}.{group}.member", show::hex(&settings.uuid)));
-    let claim = || {
+    let claim = || -> io::Result<_> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&path)?;
         file.try_lock().map_err(|error| match error {
@@ -29,7 +29,7 @@ pub fn claim(dir: &Path, settings: &pb::VolumeSettings, group: &str) -> Result<(
         }
         Ok((u64::from_le_bytes(id), file))
     };
-    claim().map_err(|error: io::Error| ClientError::Failed(format!("{}: {error}", path.display())))
+    Ok(claim().context(path.display())?)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use super::units::{self, TIMER, systemctl};
 use crate::cli::print_line;
 use holdfast_admin::doctor::Report;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -27,7 +27,7 @@ fn identities(report: &Report) -> String {
 }
 
 /// Writes the whole file or nothing. Only its owner can read it: the URL of a webhook is a secret.
-fn replace(path: &Path, text: &str) -> Result<(), ClientError> {
+fn replace(path: &Path, text: &str) -> Result<(), Failed> {
     let new = path.with_added_extension("new");
     let write = || {
         let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
@@ -35,7 +35,7 @@ fn replace(path: &Path, text: &str) -> Result<(), ClientError> {
         file.sync_all()?;
         fs::rename(&new, path)
     };
-    write().map_err(|error| ClientError::Failed(format!("cannot write {}: {error}", path.display())))
+    write().context(format_args!("cannot write {}", path.display()))
 }
 
 fn deliver(command: &str, text: &str) -> io::Result<()> {
@@ -56,7 +56,7 @@ pub fn if_changed(report: &Report, text: &str, command: &str, state: &Path) -> R
     deliver(command, text).map_err(|error| {
         ClientError::Failed(format!("the command of --on-change has failed ({error}): the next run tries it again"))
     })?;
-    replace(state, &identities)
+    Ok(replace(state, &identities)?)
 }
 
 pub fn install_timer(command: &str, as_json: bool) -> Result<(), ClientError> {
@@ -69,7 +69,7 @@ pub fn install_timer(command: &str, as_json: bool) -> Result<(), ClientError> {
     replace(SCRIPT.as_ref(), &format!("{command}\n"))?;
     replace(FLAGS.as_ref(), &format!("DOCTOR_FLAGS={}\n", if as_json { "--json" } else { "" }))?;
     if Path::new(STATE).exists() {
-        fs::remove_file(STATE).map_err(|error| ClientError::Failed(format!("cannot remove {STATE}: {error}")))?;
+        fs::remove_file(STATE).context(format_args!("cannot remove {STATE}"))?;
     }
     systemctl(&["enable", "--now", TIMER])?;
     systemctl(&["start", SERVICE]).map_err(|_| {

@@ -2,7 +2,7 @@
 //! order of their starts, so the backup gets the mount's last changes. None outlives this process for long.
 
 use holdfast_admin::install::{Layout, Service, Services};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_fuse::table;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -37,10 +37,6 @@ pub struct Foreground {
     children: Vec<(Service, Child)>,
 }
 
-fn failed(path: &Path) -> impl Fn(std::io::Error) -> ClientError {
-    move |error| ClientError::Failed(format!("{}: {error}", path.display()))
-}
-
 fn name(service: &Service) -> &'static str {
     match service {
         Service::Node => "metad",
@@ -50,8 +46,8 @@ fn name(service: &Service) -> &'static str {
     }
 }
 
-fn open_to_append(path: &Path) -> Result<File, ClientError> {
-    File::options().read(true).append(true).create(true).open(path).map_err(failed(path))
+fn open_to_append(path: &Path) -> Result<File, Failed> {
+    File::options().read(true).append(true).create(true).open(path).context(path.display())
 }
 
 fn terminate(child: &mut Child) {
@@ -89,7 +85,7 @@ impl Locks {
 
 impl Foreground {
     pub fn new(layout: Layout) -> Result<Foreground, ClientError> {
-        let holdfast = std::env::current_exe().map_err(failed("/proc/self/exe".as_ref()))?;
+        let holdfast = std::env::current_exe().context("/proc/self/exe")?;
         let path = std::env::var_os("PATH").unwrap_or_default();
         let on_path = std::env::split_paths(&path).map(|dir| dir.join("metad"));
         let metad = [holdfast.with_file_name("metad")].into_iter().chain(on_path).find(|program| program.is_file());
@@ -199,13 +195,13 @@ impl Services for Foreground {
             Some(locks) => locks,
             None => self.locks.insert(Locks::take(&self.layout.config)?),
         };
-        command.stdin(locks.of_children.try_clone().map_err(failed(&self.layout.config))?);
+        command.stdin(locks.of_children.try_clone().context(self.layout.config.display())?);
         command.stdout(open_to_append(&log)?).stderr(open_to_append(&log)?);
         if let Service::Mount(volume) = service {
             // This fails on a dead mount, which the new one replaces. It reports any other cause itself.
             let _ = std::fs::create_dir_all(self.layout.mount_point(volume));
         }
-        let child = command.spawn().map_err(failed(command.get_program().as_ref()))?;
+        let child = command.spawn().context(command.get_program().display())?;
         self.children.push((service.clone(), child));
         Ok(())
     }
@@ -213,7 +209,7 @@ impl Services for Foreground {
     fn stop(&mut self, service: &Service) -> Result<(), ClientError> {
         for (_, mut child) in self.children.extract_if(.., |(running, _)| running == service) {
             terminate(&mut child);
-            child.wait().map_err(failed(name(service).as_ref()))?;
+            child.wait().context(name(service))?;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use holdfast_admin::install::{Init, InitAll, Layout, Services, init_volumes, res
 use holdfast_admin::storage::{BucketOptions, names};
 use holdfast_admin::{create, restore, time};
 use holdfast_blocks::codec::key::KEY_VARIABLE;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::text_file;
 use holdfast_proto::limits::{BLOCK_BYTES_DEFAULT, volume_name_ok};
 use holdfast_proto::pb;
@@ -223,7 +223,7 @@ pub fn run(mut args: Args) -> Result<ExitCode, ClientError> {
 async fn in_foreground(layout: &Layout, request: Request) -> Result<(), ClientError> {
     let mut children = Foreground::new(layout.clone())?;
     let mut stop = Stop::listen()?;
-    let mut hangup = signal(SignalKind::hangup()).map_err(|error| ClientError::Failed(format!("SIGHUP: {error}")))?;
+    let mut hangup = signal(SignalKind::hangup()).context("SIGHUP")?;
     // nohup takes the terminal away.
     let has_terminal = std::io::stdout().is_terminal();
     let work = async {

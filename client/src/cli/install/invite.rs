@@ -5,7 +5,7 @@ use crate::cli::proxy::host;
 use crate::cli::terminal::{Terminal, print_secret};
 use crate::cli::{block_on, print_line};
 use holdfast_admin::install::{Guest, Invite, Revoke, invite_with, revoke_with};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::token::PROXY_PREFIX;
 use holdfast_daemon::units;
 use std::path::PathBuf;
@@ -73,7 +73,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
             Invite { lifetime_s: if args.json { Some(0) } else { args.expires }, is_for_old_version: args.json };
         let invitation = block_on(invite_with(&layout, &guest, options, &Terminal))?;
         let printed = print_secret(&if args.json { invitation.to_json() } else { invitation.to_text() });
-        printed.map_err(|error| ClientError::Failed(format!("cannot write the invitation: {error}")))?;
+        printed.context("cannot write the invitation")?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -2,7 +2,7 @@
 
 use holdfast_admin::install::{Service, Services, Units};
 use holdfast_admin::wildcard::Wildcard;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
@@ -56,7 +56,7 @@ impl Systemd {
 fn sync_links() -> Result<(), ClientError> {
     for wants in WANTS.into_iter().filter(|wants| Path::new(wants).exists()) {
         let synced = std::fs::File::open(wants).and_then(|dir| dir.sync_all());
-        synced.map_err(|error| ClientError::Failed(format!("{wants}: {error}")))?;
+        synced.context(wants)?;
     }
     Ok(())
 }

@@ -2,9 +2,10 @@
 
 use super::descriptors;
 use super::plan::Plan;
+use super::report::Report;
 use crate::cli::logging;
 use holdfast_admin::operator::{Operator, Stage, Unattended};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::journal;
 use holdfast_fuse::keeper;
 use holdfast_fuse::mount::process::this_program;
@@ -19,20 +20,11 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-/// The child writes this line to stdout when the mount is ready.
-const READY: &str = "ready";
-/// Prefix of a line that says what the child waits for. Any other line is the error that ended the mount.
-const WAITING: &str = "waiting for the metadata cluster";
-/// Prefixes of lines that the parent passes on to its stdout and stderr.
-const RESULT: &str = "result: ";
-const REMARK: &str = "remark: ";
-
 /// Starts the child and waits until its mount is ready.
 ///
 /// # Errors
 /// The error that the child reported.
 pub(crate) fn start(plan: &Plan) -> Result<(), ClientError> {
-    let failed = |what: &str, error: std::io::Error| ClientError::Failed(format!("cannot {what}: {error}"));
     let log = log_path(plan);
     let stderr = match &log {
         Some(path) => Stdio::from(logging::open(path)?),
@@ -40,57 +32,53 @@ pub(crate) fn start(plan: &Plan) -> Result<(), ClientError> {
     };
     let is_kept = std::env::var_os(holdfast_csi::stage::BY_DRIVER).is_some();
     let scoped = std::env::current_exe().ok().and_then(|program| scope::command(&program, &plan.dir, is_kept));
-    let mut command = scoped.map_or_else(this_program, Ok).map_err(|error| failed("find this program", error))?;
+    let mut command = scoped.map_or_else(this_program, Ok).context("cannot find this program")?;
     let args = child_args(plan, log.as_deref());
-    descriptors::keep_only_named(&args).map_err(|error| failed("list the open descriptors", error))?;
+    descriptors::keep_only_named(&args).context("cannot list the open descriptors")?;
     command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);
     // Its own process group, so that Ctrl-C in the terminal does not end the mount. An automount gets it later.
     if !automount::manages(&plan.dir) {
         command.process_group(0);
     }
-    let mut child = command.spawn().map_err(|error| failed("start the mount's process", error))?;
+    let mut child = command.spawn().context("cannot start the mount's process")?;
     let lines = child.stdout.take().map(|stdout| BufReader::new(stdout).lines());
-    let said =
-        last_word(lines.into_iter().flatten()).map_err(|error| failed("read from the mount's process", error))?;
-    match said.trim() {
-        // This process asks the mounted directory, and never the child itself: see `Server::attach`.
-        READY if !checks::is_dead(&plan.dir) => Ok(()),
-        READY | "" => {
-            let status = child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
-            checks::take_away_if_dead(&plan.dir)?;
-            let see = log.map(|path| format!("; see {}", path.display())).unwrap_or_default();
-            Err(ClientError::Unavailable(format!("the mount's process ended before it was ready ({status}){see}")))
-        }
-        error => Err(ClientError::Failed(error.to_owned())),
+    let is_ready = wait_until_ready(lines.into_iter().flatten())?;
+    // This process asks the mounted directory, and never the child itself: see `Server::attach`.
+    if is_ready && !checks::is_dead(&plan.dir) {
+        return Ok(());
     }
+    let status = child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
+    checks::take_away_if_dead(&plan.dir)?;
+    let see = log.map(|path| format!("; see {}", path.display())).unwrap_or_default();
+    Err(ClientError::Unavailable(format!("the mount's process ended before it was ready ({status}){see}")))
 }
 
-/// Prints what the child waits for, whenever that changes. Returns its last line, or "" if it ended without one.
-fn last_word(lines: impl Iterator<Item = std::io::Result<String>>) -> std::io::Result<String> {
+/// Prints the child's reports until it is ready. False: it has ended without saying why.
+fn wait_until_ready(lines: impl Iterator<Item = std::io::Result<String>>) -> Result<bool, ClientError> {
     let mut printed = String::new();
     for line in lines {
-        let line = line?;
-        if let Some(result) = line.strip_prefix(RESULT) {
-            journal::print_line(result);
-        } else if let Some(remark) = line.strip_prefix(REMARK) {
-            journal::print_remark(&format!("holdfast: {remark}"));
-        } else if !line.starts_with(WAITING) {
-            return Ok(line);
-        } else if line != printed {
-            journal::print_remark(&format!("holdfast: {line}"));
-            printed = line;
+        match Report::parse(&line.context("cannot read from the mount's process")?) {
+            Report::Result(result) => journal::print_line(result),
+            Report::Remark(remark) => journal::print_remark(&format!("holdfast: {remark}")),
+            Report::Waiting(what) if what == printed => {}
+            Report::Waiting(what) => {
+                journal::print_remark(&format!("holdfast: {what}"));
+                printed = what.to_owned();
+            }
+            Report::Ready => return Ok(true),
+            Report::Failed(why) => return Err(ClientError::Failed(why.trim().to_owned())),
         }
     }
-    Ok(String::new())
+    Ok(false)
 }
 
 /// The parent process, while it waits for the mount. The log gets the same lines.
 pub(crate) struct Parent;
 
 impl Parent {
-    fn pass_on(prefix: &str, line: &str) {
+    fn pass_on(report: Report<'_>) {
         // The parent may have been killed.
-        let _ = writeln!(std::io::stdout(), "{prefix}{}", line.replace('\n', " "));
+        let _ = writeln!(std::io::stdout(), "{report}");
     }
 }
 
@@ -101,12 +89,12 @@ impl Operator for Parent {
 
     fn tell(&self, line: &str) {
         Unattended.tell(line);
-        Parent::pass_on(RESULT, line);
+        Parent::pass_on(Report::Result(line));
     }
 
     fn remark(&self, line: &str) {
         Unattended.remark(line);
-        Parent::pass_on(REMARK, line);
+        Parent::pass_on(Report::Remark(line));
     }
 
     fn confirm(&self, question: &str) -> Result<bool, ClientError> {
@@ -136,9 +124,9 @@ impl Starter<'_> {
 
 impl keeper::Starter for Starter<'_> {
     fn waiting(&mut self, why: &str) -> Result<(), ClientError> {
-        let line = format!("{WAITING}; last error: {}", why.replace('\n', " "));
+        let line = format!("waiting for the metadata cluster; last error: {}", why.replace('\n', " "));
         if self.plan.args.background_child {
-            return writeln!(std::io::stdout(), "{line}")
+            return writeln!(std::io::stdout(), "{}", Report::Waiting(&line))
                 .and_then(|()| std::io::stdout().flush())
                 .map_err(|_| ClientError::Failed("the process that started this mount has ended".into()));
         }
@@ -153,7 +141,7 @@ impl keeper::Starter for Starter<'_> {
     fn ready(&mut self) {
         if self.plan.args.background_child {
             start_process_group();
-            return say_last(READY);
+            return say_last(Report::Ready);
         }
         let (meta, dir) = (&self.plan.meta, self.plan.dir.display());
         journal::print_remark(&format!("{meta} is mounted on {dir}; `holdfast umount {dir}` or Ctrl-C unmounts it"));
@@ -170,7 +158,7 @@ impl keeper::Starter for Starter<'_> {
 
 /// Reports to the parent why the mount failed.
 pub(crate) fn tell_failure(error: &ClientError) {
-    say_last(&error.to_string().replace('\n', " "));
+    say_last(Report::Failed(&error.to_string()));
 }
 
 fn notify(state: &[NotifyState<'_>]) {
@@ -181,9 +169,9 @@ fn notify(state: &[NotifyState<'_>]) {
 }
 
 /// Writes the last line to the parent, and closes the pipe.
-fn say_last(line: &str) {
+fn say_last(report: Report<'_>) {
     // The parent may have been killed; the mount goes on without it.
-    let _ = writeln!(std::io::stdout(), "{line}").and_then(|()| std::io::stdout().flush());
+    let _ = writeln!(std::io::stdout(), "{report}").and_then(|()| std::io::stdout().flush());
     leave_parent();
 }
 

@@ -10,6 +10,7 @@ pub mod helper;
 pub(super) mod line;
 mod plan;
 pub(super) mod remount;
+mod report;
 mod serve;
 mod sizes;
 mod token;
@@ -20,7 +21,7 @@ pub(super) mod umount_helper;
 use self::background::Starter;
 use self::line::Line;
 use self::plan::Plan;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::{core_dump, journal};
 use holdfast_fuse::keeper::held::Held;
 use holdfast_fuse::keeper::{self, remote::Spare};
@@ -65,7 +66,6 @@ fn keep(plan: &Plan) -> Result<(), ClientError> {
 }
 
 fn adopt(plan: &Plan, socket: &Path) -> Result<Held, ClientError> {
-    let failed = |error| ClientError::Failed(format!("--adopt {}: {error}", socket.display()));
-    let spare = Spare::receive(UnixStream::connect(socket).map_err(failed)?)?;
+    let spare = Spare::receive(UnixStream::connect(socket).context(format_args!("--adopt {}", socket.display()))?)?;
     fixed::check(&Line::of(&spare.args)?, &plan.line).map(|()| spare.held)
 }

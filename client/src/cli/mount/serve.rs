@@ -5,7 +5,7 @@ use super::line::Line;
 use super::plan::{self, Plan};
 use crate::cli::logging::{self, LogFile};
 use crate::cli::terminal::Terminal;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::log_queue::LineKind;
 use holdfast_meta::config::TlsConfig;
 use holdfast_mount::config::Command;
@@ -115,8 +115,7 @@ impl Command for Served {
         self.logs.iter().flatten().try_for_each(|log| log.reopen())?;
         // In the background, stderr goes to the log too.
         if let Some(log) = self.logs[0].as_ref().filter(|_| self.plan.args.background_child) {
-            let failed = |error| ClientError::Failed(format!("cannot send stderr to the log file: {error}"));
-            log.take_stderr().map_err(failed)?;
+            log.take_stderr().context("cannot send stderr to the log file")?;
         }
         self.plan.tls()
     }

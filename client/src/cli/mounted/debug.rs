@@ -2,7 +2,7 @@
 //! archive.
 
 use crate::cli::{host, now, print_line};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_fuse::control;
 use holdfast_fuse::mount::ask;
 use holdfast_fuse::table;
@@ -57,10 +57,6 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn failed(what: &Path, error: &std::io::Error) -> ClientError {
-    ClientError::Failed(format!("{}: {error}", what.display()))
-}
-
 /// The answer of the mount's process. None if it does not answer.
 fn ask(dir: &Path, attribute: &'static CStr) -> Option<String> {
     let dir = dir.to_owned();
@@ -108,7 +104,7 @@ impl Gathered {
         let parent = std::env::temp_dir().join(format!(".{name}-{}", std::process::id()));
         let gathered = Gathered { parent, name: name.to_owned() };
         for dir in [gathered.parent.clone(), gathered.dir()] {
-            DirBuilder::new().mode(0o700).create(&dir).map_err(|error| failed(&dir, &error))?;
+            DirBuilder::new().mode(0o700).create(&dir).context(dir.display())?;
         }
         Ok(gathered)
     }
@@ -119,7 +115,7 @@ impl Gathered {
 
     fn add(&self, name: &str, content: impl AsRef<[u8]>) -> Result<(), ClientError> {
         let path = self.dir().join(name);
-        std::fs::write(&path, content).map_err(|error| failed(&path, &error))
+        Ok(std::fs::write(&path, content).context(path.display())?)
     }
 
     /// Adds a file, or the reason why it cannot be read.
@@ -167,7 +163,7 @@ impl Gathered {
 
     /// Runs this program, whose commands have their own deadlines.
     fn ask_cluster(&self, meta: &str) -> Result<(), ClientError> {
-        let program = std::env::current_exe().map_err(|error| failed(Path::new("this program"), &error))?;
+        let program = std::env::current_exe().context("this program")?;
         self.note("cluster.json", Command::new(&program).args(["cluster", "status", "--json", meta]))?;
         self.note("volume.json", Command::new(&program).args(["status", meta]))
     }
@@ -175,13 +171,13 @@ impl Gathered {
     /// Writes the archive, which only its owner can read.
     fn pack(&self, output: &Path) -> Result<(), ClientError> {
         let options = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(output);
-        let archive = options.map_err(|error| failed(output, &error))?;
+        let archive = options.context(output.display())?;
         let mut tar = Command::new("tar");
         tar.arg("-cz").arg("-C").arg(&self.parent).arg(&self.name).stdout(archive);
         match tar.status() {
             Ok(status) if status.success() => Ok(()),
             Ok(status) => Err(ClientError::Failed(format!("tar: {status}"))),
-            Err(error) => Err(failed(Path::new("tar"), &error)),
+            Err(error) => Err(Failed::new("tar", error).into()),
         }
     }
 }

@@ -4,7 +4,7 @@
 use crate::cli::mounted::summary;
 use crate::cli::{print_json, print_line};
 use holdfast_blocks::object::source::printable;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_fuse::table;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
@@ -48,8 +48,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
 }
 
 fn report(path: &Path) -> Result<Value, ClientError> {
-    let usage = |error: std::io::Error| ClientError::Failed(format!("{}: {error}", path.display()));
-    let metadata = std::fs::symlink_metadata(path).map_err(usage)?;
+    let metadata = std::fs::symlink_metadata(path).context(path.display())?;
     let device = (libc::major(metadata.dev()), libc::minor(metadata.dev()));
     let table = table::read()?;
     let Some(mount) = table.iter().rev().find(|entry| entry.device == device && entry.is_holdfast()) else {
@@ -62,7 +61,7 @@ fn report(path: &Path) -> Result<Value, ClientError> {
         "uid": metadata.uid(), "gid": metadata.gid(),
     });
     if metadata.is_file() {
-        let said = summary::info(path).map_err(usage)?;
+        let said = summary::info(path).context(path.display())?;
         if let (Value::Object(report), Value::Object(said)) = (&mut report, said) {
             report.extend(said);
         }

@@ -1,7 +1,7 @@
 //! `holdfast stats`: shows the current load of a mount: file system requests, metadata, objects and cached blocks.
 
 use crate::cli::{print_json, print_line, size};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Failed};
 use holdfast_common::metrics::{
     AHEAD_BYTES, AHEAD_HELD, AHEAD_USED, AHEAD_WASTED, CACHE_HITS, CACHE_MISSES, DISK_HITS, DISK_LATE, DISK_MISSES,
     FAILURES, HEDGES, LOSSES, META_SECONDS, OBJECT_BYTES, OBJECT_FAILURES, OBJECT_SECONDS, REQUEST_SECONDS,
@@ -71,7 +71,7 @@ fn ask(dir: &Path) -> Result<Totals, ClientError> {
         Some(libc::EOPNOTSUPP | libc::ENODATA) => {
             ClientError::Failed(format!("{} is not on a holdfast mount of this version", dir.display()))
         }
-        _ => ClientError::Failed(format!("{}: {error}", dir.display())),
+        _ => Failed::new(dir.display(), error).into(),
     })?;
     Ok(Totals::parse(&said))
 }

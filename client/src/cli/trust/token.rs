@@ -10,7 +10,7 @@ use crate::cli::{ClusterFlags, block_on, print_line, proxy, size};
 use holdfast_admin::Operator;
 use holdfast_admin::tokens::{self, Request};
 use holdfast_admin::tree::Tree;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_daemon::token::is_id;
 use holdfast_daemon::units;
 use holdfast_fuse::table;
@@ -156,8 +156,7 @@ fn with_tree<T>(
 
 /// The META and the inode of a directory on a mount.
 fn on_mount(path: &Path) -> Result<(String, u64), ClientError> {
-    let failed = |error: std::io::Error| ClientError::Failed(format!("{}: {error}", path.display()));
-    let metadata = path.metadata().map_err(failed)?;
+    let metadata = path.metadata().context(path.display())?;
     let device = (libc::major(metadata.dev()), libc::minor(metadata.dev()));
     let mount = table::read()?.into_iter().rfind(|mount| mount.device == device && mount.is_holdfast());
     let Some(mount) = mount.filter(|_| metadata.is_dir()) else {
@@ -167,10 +166,10 @@ fn on_mount(path: &Path) -> Result<(String, u64), ClientError> {
         )));
     };
     // With --writeback, only the mount may know the directory so far.
-    File::open(path).and_then(|dir| dir.sync_all()).map_err(failed)?;
+    File::open(path).and_then(|dir| dir.sync_all()).context(path.display())?;
     // stat(2) shows other numbers for the root of a mount, and in snapshots.
-    let ino = summary::info(path).map_err(failed)?["ino"].as_u64();
-    Ok((mount.source, ino.ok_or_else(|| failed(std::io::ErrorKind::Unsupported.into()))?))
+    let ino = summary::info(path).context(path.display())?["ino"].as_u64();
+    Ok((mount.source, ino.ok_or("unsupported").context(path.display())?))
 }
 
 fn create(args: Create) -> Result<(), ClientError> {
@@ -182,7 +181,7 @@ fn create(args: Create) -> Result<(), ClientError> {
     with_tree(&ClusterFlags { meta: Some(meta), tls: args.tls }, async |tree, _| {
         let dir = match ino {
             Some(ino) => ino,
-            None => tree.find(path).await.map_err(|error| ClientError::Failed(format!("{path}: {error}")))?,
+            None => tree.find(path).await.context(path)?,
         };
         let request = Request {
             dir,
@@ -195,7 +194,7 @@ fn create(args: Create) -> Result<(), ClientError> {
         let token = tokens::create(tree, request).await?;
         if let Err(error) = print_secret(&token.to_text()) {
             tokens::change(tree, pb::ChangeTokenOp { id: token.id(), revokes: true, ..Default::default() }).await?;
-            return Err(ClientError::Failed(format!("cannot write the token, so it is revoked: {error}")));
+            return Err(Failed::new("cannot write the token, so it is revoked", error).into());
         }
         if args.capacity.is_some() && token.file().uid == 0 {
             Terminal.remark(

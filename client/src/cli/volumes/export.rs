@@ -15,7 +15,7 @@ use holdfast_blocks::codec::base64;
 use holdfast_blocks::codec::key::{KEY_VARIABLE, KeyFile};
 use holdfast_blocks::object::export::PART_BYTES;
 use holdfast_blocks::object::options::Purpose;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_flags::mount_point;
 use holdfast_flags::past::{HEADING, MomentFlags, PastFlags};
 use indicatif::ProgressBar;
@@ -143,7 +143,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let shown = progress.clone();
     let run = Arc::new(Run::new(move |event| print(event, json, dry_run, &shown)));
     let runtime = tokio::runtime::Runtime::new();
-    let runtime = runtime.map_err(|error| ClientError::Failed(format!("cannot start the runtime: {error}")))?;
+    let runtime = runtime.context("cannot start the runtime")?;
     let done = runtime.block_on(async {
         tokio::select! {
             done = boxed::export(config, volume, request, &run, &Terminal) => done,

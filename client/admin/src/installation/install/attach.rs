@@ -3,10 +3,9 @@
 
 use super::keys::{Keys, Kind};
 use super::{Attach, Layout, Services, Units, Work, bucket, proxy, refuse, services, summary};
-use crate::installation::setup::failed;
 use crate::lifecycle::destroy::{Destroyed, Destruction};
 use crate::{Operator, boxed};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::host;
 use std::process::Command;
@@ -65,7 +64,8 @@ pub fn detach(layout: &Layout, name: &str, units: &mut dyn Units) -> Result<bool
     }
     // The unit has made the directory immutable. If this fails, so does the removal.
     let _ = Command::new("chattr").arg("-i").arg(&dir).output();
-    std::fs::remove_dir(&dir).map(|()| true).map_err(|error| failed(&dir, &error))
+    std::fs::remove_dir(&dir).context(dir.display())?;
+    Ok(true)
 }
 
 /// Detaches the volume, and deletes it with its backups. Nothing is changed while another machine mounts it.

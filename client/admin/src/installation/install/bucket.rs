@@ -3,8 +3,8 @@
 use super::keys::{Keys, Kind};
 use super::{Init, Layout, Work, refuse};
 use crate::history::restore;
+use crate::installation::setup::make_dir;
 use crate::installation::setup::nodes::is_loopback;
-use crate::installation::setup::{failed, make_dir};
 use crate::lifecycle::{create, reconfigure};
 use crate::operator::Unattended;
 use crate::volume::storage;
@@ -16,7 +16,7 @@ use holdfast_backups::store::{BACKUPS_PREFIX, Backup, Backups, locate};
 use holdfast_blocks::codec::formats::is_encrypted;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::spelling;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::key_ring::{self, KeyRing};
 use holdfast_daemon::show::hex;
 use holdfast_proto::pb;
@@ -133,7 +133,10 @@ async fn prove(settings: &mut pb::VolumeSettings, operator: &dyn Operator) -> Re
     let new_folder = folder.filter(|folder| matches!(folder.try_exists(), Ok(false)));
     create::prove_new(settings, holdfast_proto::version::levels().newest, operator).await?;
     let made = new_folder.filter(|folder| folder.exists());
-    made.map_or(Ok(()), |folder| std::fs::remove_dir_all(&folder).map_err(|error| failed(&folder, &error)))
+    if let Some(folder) = made {
+        std::fs::remove_dir_all(&folder).context(folder.display())?;
+    }
+    Ok(())
 }
 
 /// For a repeated `init`. Stores new credentials, and fails if the volume's credentials do not work.

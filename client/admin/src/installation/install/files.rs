@@ -7,8 +7,8 @@ use super::{Invitation, Layout, refuse};
 use crate::installation::authority::{self, Authority, PRIVATE};
 use crate::installation::setup::node_config::NodeConfig;
 use crate::installation::setup::nodes::{self, Node};
-use crate::installation::setup::{AUTHORITY_DAYS, SEALING_KEY, SHARED, failed, make_dir, read};
-use holdfast_common::error::ClientError;
+use crate::installation::setup::{AUTHORITY_DAYS, SEALING_KEY, SHARED, make_dir, read};
+use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_daemon::certificate::{self, Identity};
 use holdfast_daemon::env_file;
 use holdfast_daemon::machine::KEY_FILE_PREFIX;
@@ -40,20 +40,20 @@ fn reserve(port: u16) -> bool {
 }
 
 pub(super) fn sync_dir(dir: &Path) -> Result<(), ClientError> {
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(|error| failed(dir, &error))
+    Ok(File::open(dir).and_then(|dir| dir.sync_all()).context(dir.display())?)
 }
 
 impl Layout {
     /// Keeps other commands from changing the files, until the result is dropped.
     pub(super) fn lock(&self) -> Result<File, ClientError> {
         make_dir(&self.config)?;
-        let dir = File::open(&self.config).map_err(|error| failed(&self.config, &error))?;
+        let dir = File::open(&self.config).context(self.config.display())?;
         match dir.try_lock() {
             Ok(()) => Ok(dir),
             Err(TryLockError::WouldBlock) => {
                 refuse(format!("another command is changing {}: wait for its end", self.config.display()))
             }
-            Err(TryLockError::Error(error)) => Err(failed(&self.config, &error)),
+            Err(TryLockError::Error(error)) => Err(Failed::new(self.config.display(), error).into()),
         }
     }
 
@@ -76,13 +76,13 @@ impl Layout {
         }
         let new = Authority { dir: dir.with_extension("new") };
         if new.dir.exists() {
-            std::fs::remove_dir_all(&new.dir).map_err(|error| failed(&new.dir, &error))?;
+            std::fs::remove_dir_all(&new.dir).context(new.dir.display())?;
         }
         make_dir(&new.dir)?;
         new.found(AUTHORITY_DAYS)?;
         authority::write(&new.dir.join(SEALING_KEY), &authority::new_sealing_key(), PRIVATE)?;
         sync_dir(&new.dir)?;
-        std::fs::rename(&new.dir, &dir).map_err(|error| failed(&dir, &error))?;
+        std::fs::rename(&new.dir, &dir).context(dir.display())?;
         sync_dir(&self.setup())
     }
 
@@ -288,7 +288,7 @@ pub(super) fn replace(path: &Path, text: &str, mode: u32) -> Result<(), ClientEr
         std::fs::set_permissions(&new, Permissions::from_mode(old.as_ref().map_or(mode, MetadataExt::mode)))?;
         std::fs::rename(&new, path)
     };
-    install().map_err(|error| failed(path, &error))
+    Ok(install().context(path.display())?)
 }
 
 fn differs(path: &Path, text: &str) -> Result<bool, ClientError> {

@@ -4,9 +4,9 @@ use super::attach::detach;
 use super::cluster::{leader, members, recorded_key, remove_member};
 use super::{Layout, Units, Work, files, refuse, summary};
 use crate::installation::authority;
-use crate::installation::setup::{failed, make_dir};
+use crate::installation::setup::make_dir;
 use crate::{Operator, machines, time};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_proto::pb::MachineChange;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -113,7 +113,7 @@ fn put_aside(dir: &Path, is_own: fn(&str) -> bool, operator: &dyn Operator) -> R
         return Ok(());
     }
     let entries = dir.read_dir().and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let mut entries = entries.map_err(|error| failed(dir, &error))?;
+    let mut entries = entries.context(dir.display())?;
     entries.retain(|entry| is_own(&entry.file_name().to_string_lossy()));
     if entries.is_empty() {
         return Ok(());
@@ -121,7 +121,7 @@ fn put_aside(dir: &Path, is_own: fn(&str) -> bool, operator: &dyn Operator) -> R
     let aside = dir.join(format!("{ASIDE}{}", time::now()));
     make_dir(&aside)?;
     for entry in entries {
-        std::fs::rename(entry.path(), aside.join(entry.file_name())).map_err(|error| failed(&entry.path(), &error))?;
+        std::fs::rename(entry.path(), aside.join(entry.file_name())).context(entry.path().display())?;
     }
     operator.tell(&format!("The old files are in {}.", aside.display()));
     files::sync_dir(dir)

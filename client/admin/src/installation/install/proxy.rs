@@ -5,9 +5,9 @@ use super::services::Waiting;
 use super::{Layout, Service, Services, refuse};
 use crate::Operator;
 use crate::installation::authority;
-use crate::installation::setup::{DAYS, failed, read};
+use crate::installation::setup::{DAYS, read};
 use holdfast_blocks::codec::formats::DATA_KEY;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::certificate::{Identity, Role};
 use holdfast_daemon::env_file::{self, Setting};
 use holdfast_daemon::token::{self, PORT_DEFAULT, PROXY_PREFIX, proxy_host};
@@ -42,7 +42,7 @@ impl Layout {
 
     /// The port after those of this machine's other proxies, which may be stopped.
     fn next_proxy_port(&self) -> Result<u16, ClientError> {
-        let names = self.config.read_dir().map_err(|error| failed(&self.config, &error))?.flatten();
+        let names = self.config.read_dir().context(self.config.display())?.flatten();
         let ports = names.filter_map(|entry| self.proxy_port(entry.file_name().to_str()?.strip_suffix(SUFFIX)?));
         Ok(free_port(ports.max().map_or(PORT_DEFAULT, |port| port.saturating_add(1))))
     }

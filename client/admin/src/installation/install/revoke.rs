@@ -4,9 +4,8 @@
 use super::cluster::{leader, members, remove_member};
 use super::{Guest, Layout, Revoke, Work, refuse, summary};
 use crate::installation::authority;
-use crate::installation::setup::failed;
 use crate::{Operator, machines};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::certificate::{self, Identity, Role};
 use holdfast_meta::admin::{certificates, cluster_status, revoke_key};
 use holdfast_meta::config::MetaConfig;
@@ -54,8 +53,10 @@ pub fn revoke_with<'a>(layout: &'a Layout, guest: &'a Guest, options: Revoke, op
         }
         forget_node(layout, &owner)?;
         let files = ["key", "pem"].map(|kind| layout.authority().path(&owner.name, kind));
-        let mut files = files.into_iter().filter(|file| issued.is_some() && file.exists());
-        files.try_for_each(|file| std::fs::remove_file(&file).map_err(|error| failed(&file, &error)))
+        for file in files.into_iter().filter(|file| issued.is_some() && file.exists()) {
+            std::fs::remove_file(&file).context(file.display())?;
+        }
+        Ok(())
     })
 }
 

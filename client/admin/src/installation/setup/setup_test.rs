@@ -41,7 +41,7 @@ fn a_node_that_was_alone_gets_the_new_peers_and_keeps_its_other_settings() {
     std::fs::write(&file, edited("a").replace('\n', "\r\n")).expect("writes");
     for _ in 0..2 {
         run("a b c");
-        assert_eq!(read(&file), Ok(edited("a b c")));
+        assert_eq!(read(&file).expect("reads"), edited("a b c"));
     }
 }
 

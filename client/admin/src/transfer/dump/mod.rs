@@ -8,7 +8,7 @@ use crate::operator::Unattended;
 use crate::volume::waiting;
 use crate::{Operator, spill, upkeep};
 use holdfast_blocks::keys::volume_prefix;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::Upkeep;
@@ -17,10 +17,12 @@ use holdfast_proto::pb;
 use lines::Lines;
 use serde_json::json;
 use std::fs::OpenOptions;
-use std::io::{self, BufWriter, Write};
+use std::io::{BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::{ChildStdin, Command, Stdio};
+
+const WRITING: &str = "cannot write the dump";
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -52,14 +54,13 @@ impl Dump {
     /// # Errors
     /// As `write`.
     pub async fn save(&self, path: &Path, gzip: bool, operator: &dyn Operator) -> Result<(), ClientError> {
-        let failed = |error: io::Error| ClientError::Failed(format!("{}: {error}", path.display()));
         let part = path.with_added_extension("part");
         let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part);
-        match (file.map_err(failed)?, gzip) {
+        match (file.context(path.display())?, gzip) {
             (file, true) => gzipped(file, async |pipe| self.write_showing(pipe, operator).await).await?,
             (file, false) => self.write_showing(file, operator).await?,
         }
-        std::fs::rename(&part, path).map_err(failed)
+        Ok(std::fs::rename(&part, path).context(path.display())?)
     }
 
     /// Shows no progress, because the output may end on the terminal.
@@ -74,9 +75,9 @@ impl Dump {
         if !self.options.zstd {
             return self.write_plain(BufWriter::new(output), operator).await;
         }
-        let mut compressed = zstd::Encoder::new(output, zstd::DEFAULT_COMPRESSION_LEVEL).map_err(failed)?;
+        let mut compressed = zstd::Encoder::new(output, zstd::DEFAULT_COMPRESSION_LEVEL).context(WRITING)?;
         self.write_plain(BufWriter::new(&mut compressed), operator).await?;
-        compressed.finish().and_then(|mut output| output.flush()).map_err(failed)
+        Ok(compressed.finish().and_then(|mut output| output.flush()).context(WRITING)?)
     }
 
     /// A directory is selected from a compressed copy of the whole dump: names come after their inodes.
@@ -88,12 +89,8 @@ impl Dump {
         let whole = copy.finish().map_err(|error| spill::failed(&error))?;
         let _waiting = operator.stage("selecting the directory", None);
         subtree::select(&whole, path, &mut output)?;
-        output.flush().map_err(failed)
+        Ok(output.flush().context(WRITING)?)
     }
-}
-
-fn failed(error: io::Error) -> ClientError {
-    ClientError::Failed(format!("cannot write the dump: {error}"))
 }
 
 /// Compresses with gzip(1), as `holdfast load` decompresses.
@@ -102,11 +99,11 @@ async fn gzipped(
     write: impl AsyncFnOnce(ChildStdin) -> Result<(), ClientError>,
 ) -> Result<(), ClientError> {
     let gzip = Command::new("gzip").stdin(Stdio::piped()).stdout(file).spawn();
-    let mut gzip = gzip.map_err(|error| ClientError::Failed(format!("cannot run gzip: {error}")))?;
-    let written = write(gzip.stdin.take().ok_or_else(|| failed(io::ErrorKind::BrokenPipe.into()))?).await;
-    match gzip.wait().map_err(failed)? {
+    let mut gzip = gzip.context("cannot run gzip")?;
+    let written = write(gzip.stdin.take().ok_or("gzip has no input").context(WRITING)?).await;
+    match gzip.wait().context(WRITING)? {
         status if status.success() => written,
-        status => Err(failed(io::Error::other(format!("gzip failed ({status})")))),
+        status => Err(Failed::new(WRITING, format!("gzip failed ({status})")).into()),
     }
 }
 
@@ -134,16 +131,16 @@ async fn write_all(
             if !volume.sources.is_empty() {
                 head["format"] = lines::FORMAT.into();
             }
-            writeln!(output, "{head}").map_err(failed)?;
+            writeln!(output, "{head}").context(WRITING)?;
         }
         progress.advance(frame.records.len() as u64);
         for line in frame.records.into_iter().filter_map(|record| record.record).flat_map(|record| lines.of(record)) {
-            serde_json::to_writer(&mut output, &line).map_err(|error| failed(error.into()))?;
-            output.write_all(b"\n").map_err(failed)?;
+            serde_json::to_writer(&mut output, &line).context(WRITING)?;
+            output.write_all(b"\n").context(WRITING)?;
         }
         if frame.is_end {
-            writeln!(output, "{}", json!({"end": true})).map_err(failed)?;
-            return output.flush().map_err(failed);
+            writeln!(output, "{}", json!({"end": true})).context(WRITING)?;
+            return Ok(output.flush().context(WRITING)?);
         }
     }
     Err(broken("the node has ended"))

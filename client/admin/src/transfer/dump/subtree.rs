@@ -3,12 +3,14 @@
 
 use crate::transfer::bits::Bits;
 use crate::transfer::path_search::PathSearch;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_proto::ROOT_INO;
 use serde::Deserialize;
 use serde_json::Value;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, SeekFrom, Write};
+
+const READING: &str = "cannot read the dump again";
 
 /// The fields of a line that say where it belongs.
 #[derive(Deserialize)]
@@ -39,17 +41,13 @@ fn directories(dump: &File, path: &str) -> Result<(u64, Bits), ClientError> {
     Ok((found.top, found.below))
 }
 
-fn failed(error: &dyn std::fmt::Display) -> ClientError {
-    ClientError::Failed(format!("cannot read the dump again: {error}"))
-}
-
 /// Visits each line of the dump, which is compressed.
 fn each(dump: &File, mut visit: impl FnMut(&str, LineKeys) -> Result<(), ClientError>) -> Result<(), ClientError> {
     let mut dump = dump;
-    dump.seek(SeekFrom::Start(0)).map_err(|error| failed(&error))?;
-    for line in BufReader::new(zstd::Decoder::new(dump).map_err(|error| failed(&error))?).lines() {
-        let line = line.map_err(|error| failed(&error))?;
-        let keys = serde_json::from_str(&line).map_err(|error| failed(&error))?;
+    dump.seek(SeekFrom::Start(0)).context(READING)?;
+    for line in BufReader::new(zstd::Decoder::new(dump).context(READING)?).lines() {
+        let line = line.context(READING)?;
+        let keys = serde_json::from_str(&line).context(READING)?;
         visit(&line, keys)?;
     }
     Ok(())
@@ -90,7 +88,7 @@ pub fn select(dump: &File, path: &str, output: &mut dyn Write) -> Result<(), Cli
             false => Ok(()),
         }
     };
-    each(dump, |line, keys| write(line, keys).map_err(super::failed))
+    each(dump, |line, keys| Ok(write(line, keys).context(super::WRITING)?))
 }
 
 fn without(field: &str, line: &str) -> io::Result<String> {

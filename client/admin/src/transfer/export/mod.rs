@@ -21,7 +21,7 @@ use futures::TryStreamExt;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::export::{self as target, Buffers, Seal, Target};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::pb;
 use holdfast_volume::Volume;
@@ -221,7 +221,7 @@ impl Job {
         let mut walk = Walk::new(&self.moment, &self.request, &objection);
         while let Some(entry) = walk.next().await? {
             if tasks.len() >= self.request.transfers {
-                tasks.join_next().await.transpose().map_err(|error| ClientError::Failed(error.to_string()))?;
+                tasks.join_next().await.transpose().context("a transfer has failed")?;
             }
             self.run.go_on()?;
             let (job, may_exist) = (self.clone(), !survey.is_empty);

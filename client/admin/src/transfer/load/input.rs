@@ -2,7 +2,7 @@
 
 use super::sink::Sink;
 use super::{juicefs, lines};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
@@ -15,19 +15,18 @@ const BUFFER_BYTES: usize = 1 << 20;
 /// # Errors
 /// The file is no dump, or is damaged.
 pub fn read(path: &Path, sink: &mut Sink) -> Result<(), ClientError> {
-    let failed = |error: io::Error| ClientError::Failed(format!("{}: {error}", path.display()));
     let input: Box<dyn Read + Send> = match path.to_str() {
         Some("-") => Box::new(io::stdin()),
-        _ => Box::new(File::open(path).map_err(failed)?),
+        _ => Box::new(File::open(path).context(path.display())?),
     };
     let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
-    let begin = input.fill_buf().map_err(failed)?;
+    let begin = input.fill_buf().context(path.display())?;
     if begin.starts_with(&ZSTD_MAGIC) {
-        let plain = zstd::Decoder::with_buffer(input).map_err(failed)?;
+        let plain = zstd::Decoder::with_buffer(input).context(path.display())?;
         return read_plain(BufReader::with_capacity(BUFFER_BYTES, plain), sink);
     }
     if begin.starts_with(&GZIP_MAGIC) {
-        return gunzip(input, sink).map_err(failed)?;
+        return gunzip(input, sink).context(path.display())?;
     }
     read_plain(input, sink)
 }
@@ -55,7 +54,7 @@ fn gunzip(mut input: impl Read + Send, sink: &mut Sink) -> io::Result<Result<(),
 /// # Errors
 /// The text is no dump, or is damaged.
 pub fn read_plain(mut input: impl BufRead, sink: &mut Sink) -> Result<(), ClientError> {
-    let begin = input.fill_buf().map_err(|error| ClientError::Failed(format!("cannot read the dump: {error}")))?;
+    let begin = input.fill_buf().context("cannot read the dump")?;
     if begin.starts_with(&juicefs::binary::MAGIC) {
         return juicefs::binary::read(input, sink);
     }

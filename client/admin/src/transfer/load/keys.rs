@@ -6,7 +6,7 @@ use holdfast_blocks::codec::formats;
 use holdfast_blocks::codec::key::{self, KeyFile};
 use holdfast_blocks::keys::BlockName;
 use holdfast_blocks::{BlockError, Bucket};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::pb;
 use std::path::{Path, PathBuf};
@@ -78,7 +78,7 @@ fn read_rsa_key(file: &Path) -> Result<Vec<u8>, ClientError> {
     let mut openssl = Command::new("openssl");
     openssl.args(["pkcs8", "-topk8", "-nocrypt", "-outform", "DER", "-passin", &format!("env:{PASSPHRASE}"), "-in"]);
     openssl.arg(file).env(PASSPHRASE, std::env::var_os(PASSPHRASE).unwrap_or_default()).stdin(Stdio::null());
-    let ended = openssl.output().map_err(|error| ClientError::Failed(format!("cannot run openssl: {error}")))?;
+    let ended = openssl.output().context("cannot run openssl")?;
     if ended.status.success() {
         return Ok(ended.stdout);
     }

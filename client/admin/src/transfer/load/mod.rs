@@ -29,7 +29,7 @@ use holdfast_blocks::codec::key;
 use holdfast_blocks::keys::PREFIX;
 use holdfast_blocks::object::ObjectStore;
 use holdfast_blocks::{Bucket, Listed};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_common::random;
 use holdfast_daemon::task;
 use holdfast_meta::config::MetaConfig;
@@ -110,7 +110,7 @@ pub async fn load_from_bucket(
     let file = options.file.clone();
     let reader = std::thread::Builder::new().name("dump".to_owned()).stack_size(STACK_BYTES);
     let reader = reader.spawn(move || input::read(&file, &mut sink));
-    let reader = reader.map_err(|error| ClientError::Failed(format!("cannot start a thread: {error}")))?;
+    let reader = reader.context("cannot start a thread")?;
     let meta = Arc::new(MetaClient::connect(config.clone()).await?);
     refuse_existing(&meta, name).await?;
     let Some(Item::Head(head)) = items.recv().await else { return Err(ended(reader)) };

@@ -6,7 +6,7 @@ mod data;
 
 use super::files::{Failures, failed};
 use crate::cli::names;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Failed};
 use holdfast_common::schedule::DIRECTORY;
 use holdfast_fuse::control;
 use holdfast_proto::name::cookie;
@@ -202,9 +202,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         written = out.write_all(lines.as_bytes());
     }
     match written.and_then(|()| out.flush()) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(ClientError::Failed(format!("cannot print: {error}")))
-        }
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Failed::new("cannot print", error).into()),
         _ => failures.end().map(|()| ExitCode::SUCCESS),
     }
 }

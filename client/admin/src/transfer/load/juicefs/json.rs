@@ -5,7 +5,7 @@ use super::convert::{Attr, Begun, Converter, Dir, DumpedAcl, Position, Quota, Sl
 use crate::transfer::load::sink::{Head, Sink};
 use holdfast_blocks::codec::formats::{self, Formats};
 use holdfast_blocks::codec::juicefs_key;
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Failed};
 use holdfast_proto::account::Account;
 use holdfast_proto::limits::{INLINE_BYTES_MAX, TRASH_DAYS_MAX};
 use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT};
@@ -292,7 +292,7 @@ pub fn read(input: impl Read, sink: &mut Sink) -> Result<(), ClientError> {
     match (&mut json).deserialize_map(Dump(sink)) {
         Ok(true) => Ok(()),
         Ok(false) => Err(ClientError::Failed("the dump of JuiceFS has no files (FSTree)".to_owned())),
-        Err(error) => Err(ClientError::Failed(format!("the dump cannot be loaded: {error}"))),
+        Err(error) => Err(Failed::new("the dump cannot be loaded", error).into()),
     }
 }
 
