@@ -62,7 +62,7 @@ def parse_arguments():
     parser.add_argument("--delay-ms", type=int, default=20, help="distance of the store (default: 20)")
     parser.add_argument("--distance-us", type=int, default=0,
                         help="time that a packet takes between clients and metadata (default: 0)")
-    parser.add_argument("--rounds", type=int, default=3, help="rounds of `everyday`, `cold`, `readers` (default: 3)")
+    parser.add_argument("--rounds", type=int, default=3, help="rounds of the rows that are medians (default: 3)")
     parser.add_argument("--package-rounds", type=int, default=1, help="most rounds with pip and npm (default: 1)")
     parser.add_argument("--systems", help="only those whose name contains one of these words, as in `local,writeback`")
     parser.add_argument("--files", type=int, default=100_000, help="files in `far` and `trees` (default: 100000)")
@@ -137,7 +137,7 @@ def measure(part, arguments):
     if part in ("far", "pgbench", "pauses"):
         store = Store(BASE, 19000 + PARTS.index(part), arguments.delay_ms)
     works = {
-        "operations": [partial(work.operations, count=3000, size="1GiB")],
+        "operations": [partial(work.operations, count=3000)],
         "everyday": [work.one_creator, work.one_writer],
         "sqlite": [work.sqlite],
         "network": [work.one_creator, work.one_writer, work.sqlite],
@@ -169,6 +169,9 @@ def measure(part, arguments):
     columns = {kind.name: {} for kind in kinds}
     # Each starts when its turn comes, unless they take turns.
     systems = (kind(BASE, store, f"{part}{number}") for number, kind in enumerate(kinds))
+    if part == "operations":
+        systems = list(systems)
+        columns = dict(zip(columns, work.large_file(systems, arguments.rounds)))
     if part in ("everyday", "network"):
         systems = list(systems)
         rounds = (arguments.rounds, arguments.package_rounds) if part == "everyday" else (1, 0)

@@ -41,14 +41,31 @@ def for_a_while(call, seconds=SECONDS):
 
 # ---- single operations -----------------------------------------------------------------------------------------------
 
-def operations(system, _, count, size):
-    """Operations (or MiB) a second by 1 / 4 / 16 workers, by `holdfast bench`."""
+def operations(system, _, count):
+    """Operations a second by 1 / 4 / 16 workers, by `holdfast bench`."""
     rows = {}
-    found = json.loads(run("holdfast", "bench", system.mount_point, "--size", size, "--small-files", count, "--json"))
+    found = json.loads(run("holdfast", "bench", system.mount_point, "--size", 0, "--small-files", count, "--json"))
     for row in found["results"]:
-        rate = row.get("ops_per_second") or row.get("mib_per_second")
-        rows.setdefault(row["test"] + ", a second", []).append(f"{rate:.0f}")
+        rows.setdefault(row["test"] + ", a second", []).append(f"{row['ops_per_second']:.0f}")
     return {name: " / ".join(rates) for name, rates in rows.items()}
+
+
+def large_file(systems: list[Any], rounds: int) -> list[dict[str, str]]:
+    """MiB/s for 1 GiB on each system. They take turns, and no read finds the store's files in the kernel's cache."""
+    flags = ["--size", "1GiB", "--small-files", 1, "--procs", 1, "--drop-caches", "--json"]
+    rates: list[dict[str, list[float]]] = [{} for _ in systems]
+    for _ in range(rounds):
+        for system, rows in zip(systems, rates):
+            time.sleep(SETTLE_SECONDS)
+            os.sync()
+            for row in json.loads(run("holdfast", "bench", system.mount_point, *flags))["results"]:
+                if row.get("mib_per_second"):
+                    rows.setdefault(row["test"] + ", MiB/s: median (range)", []).append(row["mib_per_second"])
+    return [{name: median_and_range(values) for name, values in rows.items()} for rows in rates]
+
+
+def median_and_range(values: list[float]) -> str:
+    return f"{statistics.median(values):.0f} ({min(values):.0f} to {max(values):.0f})"
 
 
 # ---- everyday work ---------------------------------------------------------------------------------------------------
