@@ -17,10 +17,54 @@ const PAUSE: Duration = Duration::from_millis(10);
 #[derive(Debug, Default)]
 pub(crate) struct Finishes {
     are_wanted: AtomicBool,
-    waiting: Mutex<VecDeque<pb::FileVersion>>,
-    sending: tokio::sync::Mutex<()>,
+    outbox: Outbox,
     /// Of open handles that may write.
     writers: Mutex<HashMap<Fh, Writer>>,
+}
+
+/// Files that wait for a request. Each has a release that waits too, and the kernel allows only so many releases and
+/// reads in the background. So a release must end with the request that has its own file.
+#[derive(Debug, Default)]
+struct Outbox {
+    queue: Mutex<Queue>,
+    turn: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    files: VecDeque<pb::FileVersion>,
+    /// Files that have left the queue so far.
+    taken_count: u64,
+}
+
+impl Queue {
+    /// Returns the number of the file, counted from 1.
+    fn push(&mut self, file: pb::FileVersion) -> u64 {
+        self.files.push_back(file);
+        self.taken_count + self.files.len() as u64
+    }
+
+    /// The next batch. None: the file with this number was in an earlier one.
+    fn take_for(&mut self, number: u64) -> Option<Vec<pb::FileVersion>> {
+        if number <= self.taken_count {
+            return None;
+        }
+        let len = self.files.len().min(BACKGROUND_BATCH_MAX);
+        self.taken_count += len as u64;
+        Some(self.files.drain(..len).collect())
+    }
+}
+
+impl Outbox {
+    /// Returns when the file has been sent, by this call or an earlier one.
+    async fn deliver<F: Future<Output = ()>>(&self, file: pb::FileVersion, send: impl Fn(Vec<pb::FileVersion>) -> F) {
+        let number = self.queue.lock().push(file);
+        let _turn = self.turn.lock().await;
+        loop {
+            let Some(batch) = self.queue.lock().take_for(number) else { return };
+            send(batch).await;
+        }
+    }
 }
 
 /// Processes share a handle, such as a shell and its command. The last writer and the last closer both count.
@@ -90,7 +134,7 @@ impl<M: MetaApi> Vfs<M> {
     /// Call it for each release, while the handle is still there: if this process dies, the next one gets the release
     /// again. `is_saved`: all data of the file is committed.
     pub(crate) async fn finish(&self, fh: Fh, handle: &FileHandle, is_saved: bool) {
-        let Finishes { are_wanted, waiting, sending, writers } = &self.finishes;
+        let Finishes { are_wanted, outbox, writers } = &self.finishes;
         let writer = writers.lock().remove(&fh).unwrap_or_default();
         if !handle.writable || !is_saved || writer.has_failed || writer.has_closer_failed {
             return;
@@ -101,19 +145,41 @@ impl<M: MetaApi> Vfs<M> {
         if self.meta.owns(dir) {
             return self.send_finishes(vec![file]).await;
         }
-        waiting.lock().push_back(file);
-        let _turn = sending.lock().await;
-        let files: Vec<_> = std::iter::from_fn(|| waiting.lock().pop_front()).take(BACKGROUND_BATCH_MAX).collect();
-        if !files.is_empty() {
+        let send = |files| async move {
             let pause = self.kernel().map(|_| tokio::time::sleep(PAUSE));
             self.send_finishes(files).await;
             futures::future::OptionFuture::from(pause).await;
-        }
+        };
+        outbox.deliver(file, send).await;
     }
 
     async fn send_finishes(&self, files: Vec<pb::FileVersion>) {
         if let Err(error) = self.meta.mutate(&own_creds(), pb::FinishOp { files }).await {
             tracing::warn!(%error, "the change log may not say that some files are finished");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn releases_do_not_pile_up_when_files_are_closed_faster_than_requests_are_sent() {
+        const FILES_PER_REQUEST: u32 = 10;
+        let (outbox, sent) = (&Outbox::default(), &Mutex::new(Vec::new()));
+        let send = |files: Vec<pb::FileVersion>| async move {
+            tokio::time::sleep(PAUSE).await;
+            sent.lock().extend(files.iter().map(|file| file.ino));
+        };
+        let close = |ino: u32| async move {
+            tokio::time::sleep(PAUSE * ino / FILES_PER_REQUEST).await;
+            let closed = tokio::time::Instant::now();
+            outbox.deliver(pb::FileVersion { ino: ino.into(), data_version: 1 }, send).await;
+            assert!(sent.lock().contains(&ino.into()));
+            assert!(closed.elapsed() <= 3 * PAUSE, "release {ino} has waited for {:?}", closed.elapsed());
+        };
+        futures::future::join_all((0..1000).map(close)).await;
+        assert_eq!(sent.lock().len(), 1000);
     }
 }
