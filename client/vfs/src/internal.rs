@@ -7,7 +7,7 @@
 use crate::access_log::Follower;
 use crate::{Access, Caller, Fh, Opened, process};
 use bytes::Bytes;
-use holdfast_daemon::task;
+use holdfast_daemon::{random, task};
 use holdfast_notes::{Found, Notes, kinds};
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
@@ -17,7 +17,9 @@ use std::time::Duration;
 
 /// Inodes and handles of internal files begin here, far above all others.
 const FIRST: u64 = (1 << 63) - (1 << 32);
-const OPEN_MAX: u64 = 256;
+/// Numbers for the handles of each kind, and how many of them may be open.
+const HANDLES_PER_KIND: u64 = 1 << 30;
+const OPEN_MAX: usize = 256;
 /// How long /proc may take to say what a thread does.
 const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -117,8 +119,13 @@ impl Internal {
             Kind::AccessLog => None,
         };
         let mut open = self.open.lock();
-        let first = FIRST + kind as u64 * OPEN_MAX;
-        let fh = (first..first + OPEN_MAX).find(|fh| !open.contains_key(fh)).ok_or(FsErrno::Busy)?;
+        let first = FIRST + kind as u64 * HANDLES_PER_KIND;
+        if open.keys().filter(|fh| (first..first + HANDLES_PER_KIND).contains(*fh)).count() >= OPEN_MAX {
+            return Err(FsErrno::Busy);
+        }
+        // Not the lowest free number: after a take-over, the kernel may send the release of its last handle again.
+        let mut numbers = std::iter::repeat_with(|| first + random::number() % HANDLES_PER_KIND);
+        let fh = numbers.find(|fh| !open.contains_key(fh)).ok_or(FsErrno::Busy)?;
         self.notes.put((fh, 0), &kinds::Internal { text: text.clone() });
         open.insert(fh, Content::of(text));
         Ok(Opened { fh: Fh(fh), keep_cache: false, bypasses_pages: true, is_read: false })
@@ -140,5 +147,22 @@ impl Internal {
     pub fn release(&self, fh: Fh) {
         self.notes.remove::<kinds::Internal>((fh.0, 0));
         self.open.lock().remove(&fh.0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_release_that_is_sent_again_closes_no_later_handle() {
+        let internal = Internal::default();
+        internal.turn_on("{}".to_owned());
+        let open = || internal.open(&Caller::ROOT, Kind::Config, Access::of_flags(0)).expect("opens").fh;
+        let earlier = open();
+        internal.release(earlier);
+        let later = open();
+        internal.release(earlier);
+        assert_eq!(internal.read(later, 0, 10).await, Ok(Bytes::from_static(b"{}")));
     }
 }
