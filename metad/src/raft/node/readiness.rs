@@ -5,7 +5,8 @@ use super::{READY_SILENCE_MAX, RaftNode};
 use crate::error::Fatal;
 use crate::identity::ClusterId;
 use holdfast_rules::store::{KvCommit, StoreError, keys, read};
-use openraft::ServerState;
+use openraft::network::RaftNetworkFactory;
+use openraft::{BasicNode, ServerState};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -17,6 +18,8 @@ const LAG_MAX: Duration = Duration::from_secs(5);
 /// Compares what a follower has applied with what leaders have reported as committed.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
+    /// Includes all that was committed before this node started. None: no leader has answered yet.
+    committed_at_start: Option<u64>,
     committed: u64,
     /// The oldest report that the node has not reached yet, and when it came.
     goal: Option<(u64, Instant)>,
@@ -40,9 +43,12 @@ impl Progress {
     /// Why the node is not up to date.
     fn lag(&mut self, applied: u64, now: Instant) -> Option<String> {
         self.advance(applied);
+        let Some(at_start) = self.committed_at_start else {
+            return Some("the leader has not answered it yet: can it connect to the leader?".to_owned());
+        };
         let is_recent = self.current_at.is_some_and(|at| now.saturating_duration_since(at) < LAG_MAX);
-        let committed = self.committed;
-        (!is_recent || committed.saturating_sub(applied) > LAG_ENTRIES_MAX)
+        let committed = self.committed.max(at_start);
+        (applied < at_start || !is_recent || committed.saturating_sub(applied) > LAG_ENTRIES_MAX)
             .then(|| format!("it is catching up: it has applied {applied} of {committed} log entries"))
     }
 }
@@ -52,6 +58,39 @@ impl RaftNode {
     pub(super) fn hear_committed(&self, index: u64) {
         let applied = self.applied();
         self.progress.lock().hear(index, applied, Instant::now());
+    }
+
+    /// The cluster's commit index, if this node leads. A new leader knows it only after an entry of its own.
+    pub(crate) fn committed_as_leader(&self) -> Option<u64> {
+        self.metrics(|metrics| {
+            let knows = self.leads(metrics) && self.has_applied_own(metrics);
+            metrics.local_committed.filter(|_| knows).map(|id| id.index)
+        })
+    }
+
+    /// Asks until a leader has told its commit index. A heartbeat is not enough, because it may have waited for this
+    /// node to start.
+    pub(super) async fn learn_committed_at_start(&self) {
+        while !self.fatal.raised() {
+            if let Some(index) = self.ask_leader_for_committed().await {
+                self.progress.lock().committed_at_start = Some(index);
+                return;
+            }
+            tokio::time::sleep(self.voting.heartbeat_interval).await;
+        }
+    }
+
+    async fn ask_leader_for_committed(&self) -> Option<u64> {
+        let leader = self.leadership().leader?;
+        if leader == self.id {
+            return self.committed_as_leader();
+        }
+        if !self.hears_leader() {
+            return None;
+        }
+        let (_, addr, _) = self.members().into_iter().find(|(id, ..)| *id == leader)?;
+        let peer = self.replication.clone().new_client(leader, &BasicNode::new(addr)).await;
+        peer.ask_committed().await.ok()?
     }
 
     fn applied(&self) -> u64 {
@@ -142,9 +181,23 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
+    fn started_with_the_cluster() -> Progress {
+        Progress { committed_at_start: Some(0), ..Progress::default() }
+    }
+
+    #[test]
+    fn a_heartbeat_from_before_the_start_does_not_make_a_node_ready() {
+        let (mut progress, now) = (Progress::default(), Instant::now());
+        progress.hear(30, 16, now);
+        assert!(progress.lag(30, now).is_some_and(|why| why.contains("has not answered")));
+        progress.committed_at_start = Some(40);
+        assert!(progress.lag(39, now).is_some_and(|why| why.contains("39 of 40")));
+        assert_eq!(progress.lag(40, now), None);
+    }
+
     #[test]
     fn after_a_start_a_node_needs_all_that_was_committed_before() {
-        let (mut progress, now) = (Progress::default(), Instant::now());
+        let (mut progress, now) = (started_with_the_cluster(), Instant::now());
         assert!(progress.lag(16, now).is_some(), "no leader has reported anything");
         progress.hear(40, 16, now);
         assert!(progress.lag(39, now).is_some_and(|why| why.contains("39 of 40")));
@@ -153,7 +206,7 @@ mod tests {
 
     #[test]
     fn a_follower_that_keeps_pace_is_ready_although_it_never_has_the_newest_entry() {
-        let (mut progress, start) = (Progress::default(), Instant::now());
+        let (mut progress, start) = (started_with_the_cluster(), Instant::now());
         progress.hear(0, 0, start);
         for step in 1..100u32 {
             let (now, applied) = (start + step * SECOND, u64::from(step - 1) * 100);
@@ -164,7 +217,7 @@ mod tests {
 
     #[test]
     fn a_follower_that_falls_behind_by_time_or_by_entries_is_not_ready() {
-        let (mut progress, start) = (Progress::default(), Instant::now());
+        let (mut progress, start) = (started_with_the_cluster(), Instant::now());
         progress.hear(10, 10, start);
         progress.hear(11, 10, start + SECOND);
         assert_eq!(progress.lag(10, start + SECOND), None);

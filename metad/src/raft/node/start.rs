@@ -299,6 +299,7 @@ impl RaftNode {
             self.watch_leader(),
             self.keep_vote_lines_open(),
             self.send_heartbeats(),
+            self.learn_committed_at_start(),
             self.watch_core()
         );
     }

@@ -23,7 +23,7 @@ use futures::channel::mpsc;
 use futures::{SinkExt, Stream, StreamExt};
 use holdfast_daemon::task;
 use holdfast_proto::pb::raft_client::RaftClient;
-use holdfast_proto::pb::{ProbeRequest, RaftFrame};
+use holdfast_proto::pb::{ProbeReply, ProbeRequest, RaftFrame};
 use holdfast_rules::store::{KvCommit, read};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -164,6 +164,21 @@ impl PeerConnection {
         self.on_vote_line().check_levels().await
     }
 
+    /// Asks the peer for the cluster's commit index. None: only a leader knows it. A version before 0.8 does not tell
+    /// it, which counts as 0.
+    pub(in crate::raft) async fn ask_committed(&self) -> Result<Option<u64>, RpcError> {
+        Ok(match self.on_vote_line().probe().await?.committed {
+            None => Some(0),
+            Some(0) => None,
+            index => index,
+        })
+    }
+
+    async fn probe(&self) -> Result<ProbeReply, RpcError> {
+        let mut client = self.client()?;
+        self.within(OPEN_DEADLINE, client.probe(self.caller.request(ProbeRequest {}))).await
+    }
+
     fn client(&self) -> Result<RaftClient<PeerChannel>, RpcError> {
         self.line.client().ok_or_else(|| unreachable(format!("peer {} has no usable address", self.target)))
     }
@@ -187,9 +202,7 @@ impl PeerConnection {
 
     /// Asks the peer for its levels, and refuses it if they do not contain the cluster's level.
     async fn check_levels(&self) -> Result<(), RpcError> {
-        let mut client = self.client()?;
-        let reply = self.within(OPEN_DEADLINE, client.probe(self.caller.request(ProbeRequest {}))).await?;
-        let levels = levels_in(&reply);
+        let levels = levels_in(&self.probe().await?);
         self.levels.note(self.target, levels);
         // A state that cannot be read stops the node elsewhere.
         let level = self.state.view(read::level).unwrap_or_default();

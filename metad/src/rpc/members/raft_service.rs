@@ -222,6 +222,7 @@ impl Raft for PeerServer {
             ready: self.0.node.is_ready(),
             term: self.0.node.leadership().term,
             condition: Some(self.0.node.condition()),
+            committed: Some(self.0.node.committed_as_leader().unwrap_or(0)),
         }))
     }
 
