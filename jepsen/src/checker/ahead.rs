@@ -1,5 +1,5 @@
-//! Ahead: one client makes numbered files in a directory, others list it. `make` {"dir", "first", "last"}, `sync`
-//! {"dir"}, `list` {"dir"} -> {"files": [...]}.
+//! Ahead: one client makes numbered files in a directory, others list it. `make` {"dir", "file"}, `sync` {"dir"},
+//! `list` {"dir"} -> {"files": [...]}.
 //!
 //! - Files that a later `sync` covers are in every listing that began after they were made.
 //! - The others may be lost with their mount, but only from the end: what is left is 1, 2, 3 and so on.
@@ -11,11 +11,6 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 pub struct Ahead;
-
-struct Made<'a> {
-    make: &'a Operation,
-    numbers: std::ops::RangeInclusive<u64>,
-}
 
 impl Checker for Ahead {
     fn name(&self) -> &str {
@@ -40,13 +35,11 @@ impl Checker for Ahead {
 
 /// Returns how many files were synced and listed later, and how many others were lost.
 fn check_one(dir: &str, operations: &[&Operation], findings: &mut Findings) -> (u64, u64) {
-    let number = |make: &Operation, key: &str| make.input.get(key).and_then(Value::as_u64).unwrap_or_default();
     let of = |f: &'static str| operations.iter().copied().filter(move |operation| operation.f == f);
-    let made: Vec<_> =
-        of("make").map(|make| Made { make, numbers: number(make, "first")..=number(make, "last") }).collect();
     // Then files that were made before and after a loss are side by side.
     let has_told_loss = of("sync").any(|sync| !sync.is_acknowledged());
-    let is_synced = |make: &Operation| of("sync").any(|sync| sync.is_acknowledged() && make.is_before(sync));
+    let syncs: Vec<_> = of("sync").filter(|sync| sync.is_acknowledged()).collect();
+    let is_synced = |make: &Operation| syncs.iter().any(|sync| make.is_before(sync));
     let (mut synced, mut lost) = (0, 0);
     for list in of("list").filter(|list| list.is_acknowledged()) {
         let files: BTreeSet<u64> = list
@@ -54,23 +47,19 @@ fn check_one(dir: &str, operations: &[&Operation], findings: &mut Findings) -> (
             .and_then(|output| output.get("files")?.as_array())
             .map(|files| files.iter().filter_map(Value::as_u64).collect())
             .unwrap_or_default();
-        let before: Vec<_> =
-            made.iter().filter(|made| made.make.is_acknowledged() && made.make.is_before(list)).collect();
-        for Made { make, numbers } in before {
-            let missing = numbers.clone().filter(|number| !files.contains(number)).count() as u64;
-            if !is_synced(make) {
-                lost += missing;
-                continue;
-            }
-            synced += numbers.clone().count() as u64 - missing;
-            if missing > 0 {
-                let is_seen_later = of("list").any(|later| list.is_before(later) && has(later, *numbers.start()));
-                let kind = if is_seen_later { "stale" } else { "lost" };
-                let text = format!("directory {dir}: {missing} files of {make} were synced, and are missing in {list}");
-                findings.anomaly(kind, text, [make.start, list.start]);
-            }
+        let before = of("make").filter(|make| make.is_acknowledged() && make.is_before(list));
+        let (listed, missing): (Vec<_>, Vec<_>) = before.partition(|make| files.contains(&file_of(make)));
+        let (missing_synced, missing_unsynced): (Vec<_>, Vec<_>) = missing.into_iter().partition(|it| is_synced(it));
+        synced += listed.into_iter().filter(|make| is_synced(make)).count() as u64;
+        lost += missing_unsynced.len() as u64;
+        if let Some(first) = missing_synced.first() {
+            let is_seen_later = of("list").any(|later| list.is_before(later) && has(later, file_of(first)));
+            let kind = if is_seen_later { "stale" } else { "lost" };
+            let count = missing_synced.len();
+            let text = format!("directory {dir}: {count} files from {first} on were synced, and are missing in {list}");
+            findings.anomaly(kind, text, [first.start, list.start]);
         }
-        let is_quiet = made.iter().all(|made| made.make.is_before(list) || list.is_before(made.make));
+        let is_quiet = of("make").all(|make| make.is_before(list) || list.is_before(make));
         let is_in_order = files.last().is_none_or(|last| *last == files.len() as u64);
         if is_quiet && !has_told_loss && !is_in_order {
             let text = format!("directory {dir}: a file is missing before later ones in {list}");
@@ -78,6 +67,10 @@ fn check_one(dir: &str, operations: &[&Operation], findings: &mut Findings) -> (
         }
     }
     (synced, lost)
+}
+
+fn file_of(make: &Operation) -> u64 {
+    make.input.get("file").and_then(Value::as_u64).unwrap_or_default()
 }
 
 fn has(list: &Operation, number: u64) -> bool {
@@ -91,7 +84,9 @@ mod tests {
     use crate::history::build::Build;
 
     fn make(build: &mut Build, first: u64, last: u64) {
-        build.run(1, "make", json!({"dir": "d", "first": first, "last": last}), json!({}));
+        for file in first..=last {
+            build.run(1, "make", json!({"dir": "d", "file": file}), json!({}));
+        }
     }
 
     fn sync(build: &mut Build) {
@@ -153,9 +148,9 @@ mod tests {
     #[test]
     fn files_that_are_made_meanwhile_may_be_listed_or_not() {
         let mut build = begun();
-        build.invoke(1, "make", json!({"dir": "d", "first": 5, "last": 7}));
-        list(&mut build, &[1, 2, 3, 4, 6]);
-        build.ok(1, json!({}));
+        build.invoke(2, "list", json!({"dir": "d"}));
+        make(&mut build, 5, 7);
+        build.ok(2, json!({"files": [1, 2, 3, 4, 6]}));
         sync(&mut build);
         assert!(Ahead.check(&build.history()).is_valid());
     }

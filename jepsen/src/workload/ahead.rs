@@ -67,7 +67,7 @@ impl Workload for Ahead {
             let is_sound = if is_full || dice.random_ratio(1, SYNCS) {
                 sync(&mut log, this)
             } else {
-                make(&mut log, this, dice.random_range(FILES))
+                (0..dice.random_range(FILES)).all(|_| make(&mut log, this))
             };
             if is_full || !is_sound {
                 own = None;
@@ -103,15 +103,13 @@ impl Ahead {
     }
 }
 
-fn make(log: &mut ClientLog, own: &mut Own, count: u64) -> bool {
-    let (first, last) = (own.files + 1, own.files + count);
-    own.files = last;
-    let make = |number: u64| {
-        let flags = OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY;
-        openat(&own.dir, number.to_string().as_str(), flags, Mode::from_bits_truncate(0o600)).map(drop)
-    };
-    let make_all = || (first..=last).try_for_each(make).map_err(io::Error::from);
-    attempt(log, "make", json!({"dir": own.name, "first": first, "last": last}), make_all).is_some()
+fn make(log: &mut ClientLog, own: &mut Own) -> bool {
+    own.files += 1;
+    let name = own.files.to_string();
+    let flags = OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY;
+    let mode = Mode::from_bits_truncate(0o600);
+    let create = || openat(&own.dir, name.as_str(), flags, mode).map(drop).map_err(io::Error::from);
+    attempt(log, "make", json!({"dir": own.name, "file": own.files}), create).is_some()
 }
 
 fn sync(log: &mut ClientLog, own: &Own) -> bool {
