@@ -3,7 +3,7 @@
 use super::store::{Backup, Backups, MANIFEST};
 use crate::time;
 use crate::volume::catalog::{Catalog, Contents, backups_of};
-use crate::volume::objects::marker::{self, Markers};
+use crate::volume::objects::marker;
 use crate::volume::records::Record;
 use holdfast_backups::holds::pin_key;
 use holdfast_blocks::replica::{named, settings_in};
@@ -40,9 +40,8 @@ pub async fn pin(config: MetaConfig, volume: &str, made: i64, is_wanted: bool) -
 
 /// None: the bucket is no replica any more, and may belong to another cluster.
 async fn open_replica(volume: &pb::VolumeSettings, replica: &pb::Replica) -> Result<Option<Backups>, ClientError> {
-    let there = settings_in(volume, replica);
-    let is_replica = Markers::find(&there).await?.keys.contains(&marker::key(volume, replica.id));
-    is_replica.then(|| backups_of(&there)).transpose()
+    let is_replica = marker::is_replica(volume, replica).await?;
+    is_replica.then(|| backups_of(&settings_in(volume, replica))).transpose()
 }
 
 impl Selected {

@@ -44,10 +44,14 @@ pub async fn exists(store: &dyn ObjectStore, key: &str) -> Result<bool, ObjectEr
     }
 }
 
+fn open_store(settings: &pb::VolumeSettings) -> Result<Arc<dyn ObjectStore>, ClientError> {
+    let storage = settings.storage.clone().unwrap_or_default();
+    object::open(&storage, &volume_prefix(settings), Arc::default())
+}
+
 /// Whether a replica's bucket still has its marker.
 pub(crate) async fn is_replica(volume: &pb::VolumeSettings, replica: &pb::Replica) -> Result<bool, ClientError> {
-    let there = with_short_deadline(&settings_in(volume, replica));
-    let store = object::open(&there.storage.clone().unwrap_or_default(), &volume_prefix(&there), Arc::default())?;
+    let store = open_store(&with_short_deadline(&settings_in(volume, replica)))?;
     Ok(exists(&*store, &key(volume, replica.id)).await?)
 }
 
@@ -70,9 +74,7 @@ pub struct Markers {
 
 impl Markers {
     pub async fn find(settings: &pb::VolumeSettings) -> Result<Markers, ClientError> {
-        let store =
-            object::open(&settings.storage.clone().unwrap_or_default(), &volume_prefix(settings), Arc::default())?;
-        Markers::in_store(store).await
+        Markers::in_store(open_store(settings)?).await
     }
 
     pub async fn in_store(store: Arc<dyn ObjectStore>) -> Result<Markers, ClientError> {
