@@ -120,6 +120,12 @@ impl Known {
         self.forget(dir);
     }
 
+    /// Forgets all inodes and names. Records that belong to no inode stay.
+    pub fn forget_inodes(&mut self) {
+        let inos: Vec<u64> = self.inodes.keys().copied().collect();
+        inos.into_iter().for_each(|ino| self.forget_dir(ino));
+    }
+
     /// Forgets an inode. It keeps its names.
     pub fn forget(&mut self, ino: u64) {
         if self.inodes.remove(&ino).is_none() {

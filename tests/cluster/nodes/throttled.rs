@@ -56,6 +56,33 @@ fn a_slow_cluster_keeps_its_leader_and_the_work_of_owners_and_names_its_disks() 
     scene.throttle_all(0..0);
 }
 
+/// Each commit takes longer than an owner may trust an answer.
+#[test]
+fn an_owner_goes_on_after_a_slow_fsync_and_still_returns_its_directories() {
+    let scene = Scene::start(1, &[]);
+    let volume = scene.cluster.format("v");
+    let owner = Mount::start_with(&volume, &["--writeback"]);
+    let other = Mount::start(&volume);
+    let create = |path: &str| fs::create_dir(owner.path(path)).unwrap();
+    ["kept", "kept/1", "recalled", "recalled/1"].into_iter().for_each(create);
+    let kept = fs::File::open(owner.path("kept")).unwrap();
+    kept.sync_all().unwrap();
+
+    scene.throttle_all(2_000..2_001);
+
+    create("recalled/2");
+    create("kept/2");
+    kept.sync_all().unwrap();
+    create("kept/3");
+    assert_eq!(fs::read_dir(other.path("recalled")).unwrap().count(), 2);
+    assert!(owner.path("kept/3").is_dir());
+    create("kept/4");
+
+    scene.throttle_all(0..0);
+    kept.sync_all().unwrap();
+    assert_eq!(fs::read_dir(other.path("kept")).unwrap().count(), 4);
+}
+
 #[test]
 fn a_slow_voter_elects_a_leader_and_stays_healthy() {
     let scene = Scene::start(3, &[]);

@@ -149,6 +149,13 @@ impl Engine {
         self.known.forget_data(ino);
     }
 
+    /// The cluster decides in all directories until they are loaded again. They are still this session's, and the
+    /// steps that wait are still sent.
+    pub(super) fn forget_records(&mut self) {
+        self.known.forget_inodes();
+        self.written.clear();
+    }
+
     // ---- operations --------------------------------------------------------------------------------------------
 
     pub fn attempt(&mut self, creds: &pb::Creds, op: &Op, time: Stamp, now: Instant) -> Tried {

@@ -8,6 +8,7 @@
 pub mod engine;
 mod noted;
 mod own;
+mod proof;
 pub mod queue;
 mod room;
 mod send;
@@ -94,14 +95,7 @@ impl Writeback {
 
     /// The leader has answered a frame that was sent at this moment.
     pub fn heard(&self, sent: Instant) {
-        let mut state = self.state.lock();
-        if state.is_doubtful || state.engine.owes() {
-            return;
-        }
-        state.is_doubtful = state.heard.is_some() && !state.is_sure(sent) && state.engine.is_owner();
-        if !state.is_doubtful {
-            state.heard = Some(sent);
-        }
+        self.state.lock().frame_answered(sent);
     }
 
     /// Others ask for directories. Returns which: call `forgotten` when the kernel has no names of them.
@@ -348,16 +342,6 @@ impl Writeback {
         }
     }
 
-    /// Waits for a proof that this client is still an owner, or is none any more.
-    fn prove<'a>(&'a self, wire: &'a Wire, limits: Limits) -> BoxFuture<'a, Result<(), ClientError>> {
-        Box::pin(async move {
-            wire.link.renew_promise();
-            self.state.lock().wants_proof = true;
-            self.hurry();
-            self.until(limits, |state| state.is_sure(Instant::now()) || !state.engine.is_owner()).await
-        })
-    }
-
     // ---- questions ---------------------------------------------------------------------------------------------
 
     fn ask(&self, creds: &pb::Creds, ask: &query::Ask) -> Asked {
@@ -463,12 +447,6 @@ impl OwnedDirs for Writeback {
 }
 
 impl State {
-    /// Whether the leader cannot have taken the directories away yet.
-    fn is_sure(&self, now: Instant) -> bool {
-        let is_recent = |heard| now.saturating_duration_since(heard) < TRUST && !self.suspends.any_since(heard);
-        !self.is_doubtful && self.heard.is_some_and(is_recent)
-    }
-
     fn has_work(&self) -> bool {
         self.engine.has_work() || (self.wants_proof && self.engine.is_owner())
     }

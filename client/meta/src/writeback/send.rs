@@ -117,7 +117,7 @@ impl Writeback {
                 let (done, later) = (reply.done, reply.later);
                 let is_same = {
                     let mut state = self.state.lock();
-                    (state.heard, state.is_doubtful) = (Some(limits.began), false);
+                    state.batch_answered(limits.began);
                     let before = state.engine.queue.done;
                     let is_same = state.engine.confirmed(&batch.op, reply, Instant::now());
                     self.note_confirmed(before..state.engine.queue.done, answer);
