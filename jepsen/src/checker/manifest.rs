@@ -1,6 +1,7 @@
 //! Manifest: data that fsync acknowledged can be read back after all faults, by a mount that has nothing cached.
-//! `fsync` {"file", "checksum"} writes and syncs the file and its directory, `write` {"file", "checksum"} does not
-//! sync, `read-back` {"file"} -> {"checksum"}. A run in which no fsync succeeded has failed.
+//! `fsync` {"file", "checksum"} gives synced data its name and syncs the directory, `write` {"file", "checksum"} does
+//! not sync, `read-back` {"file"} -> {"checksum"}. Other operations prepare the data under another name. A run in which
+//! no fsync succeeded has failed.
 
 use super::linearizable::partitions;
 use super::{Checker, Findings, Verdict, judge};

@@ -2,14 +2,14 @@
 //! new mount reads them back.
 
 use super::{Scene, Workload, about};
-use crate::run::recorder::Done;
+use crate::run::recorder::{ClientLog, Done};
 use crate::run::world::{World, ending_of_call, errno_name};
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore};
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -54,14 +54,31 @@ fn any_content(dice: &mut StdRng) -> Vec<u8> {
     content
 }
 
-/// An old file of this name stays until the new one is whole.
-fn write_and_sync(dir: &Path, name: &str, content: &[u8]) -> std::io::Result<()> {
+/// Records calls that must succeed. After any errno, they may have had an effect nevertheless.
+fn step<T>(log: &mut ClientLog, f: &str, input: &Value, calls: impl FnOnce() -> io::Result<T>) -> Option<T> {
+    log.invoke(f, input.clone());
+    let returned = calls();
+    let done = match returned.as_ref().map_err(ending_of_call) {
+        Ok(_) => Done::Ok(json!({})),
+        Err(Done::Refused(errno)) => Done::Info(errno),
+        Err(other) => other,
+    };
+    log.end(done, None);
+    returned.ok()
+}
+
+/// An old file of this name stays until the new one is whole. Each step waits for the cluster, and has its own time
+/// limit.
+fn write_and_sync(log: &mut ClientLog, input: &Value, dir: &Path, name: &str, content: &[u8]) -> Option<()> {
     let new = dir.join(format!("{name}.new"));
-    let mut file = File::create(&new)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&new, dir.join(name))?;
-    File::open(dir)?.sync_all()
+    let mut file = step(log, "create", input, || File::create(&new))?;
+    step(log, "fill", input, || file.write_all(content).and_then(|()| file.sync_all()))?;
+    step(log, "fsync", input, || {
+        fs::rename(&new, dir.join(name))?;
+        File::open(dir)?.sync_all()?;
+        drop(file);
+        Ok(())
+    })
 }
 
 impl Workload for Manifest {
@@ -91,16 +108,8 @@ impl Workload for Manifest {
                 number += 1;
                 self.files.lock().expect("no thread panics with it").push((volume, name.clone()));
             }
-            log.record("fsync", json!({"file": volume.key(&name), "checksum": checksum(&content)}), || {
-                match write_and_sync(&dir, &name, &content) {
-                    Ok(()) => Done::Ok(json!({})),
-                    Err(error) => match ending_of_call(&error) {
-                        // The file may exist nevertheless.
-                        Done::Refused(errno) => Done::Info(errno),
-                        other => other,
-                    },
-                }
-            });
+            let input = json!({"file": volume.key(&name), "checksum": checksum(&content)});
+            write_and_sync(&mut log, &input, &dir, &name, &content);
         }
     }
 
