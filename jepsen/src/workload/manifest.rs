@@ -1,7 +1,7 @@
 //! Manifest: files are written on mounts and synced with their directory. Some replace an older one. After the run, a
 //! new mount reads them back.
 
-use super::{Scene, Workload, about};
+use super::{Scene, Workload, about, attempt_with};
 use crate::run::recorder::{ClientLog, Done};
 use crate::run::world::{World, ending_of_call, errno_name};
 use rand::rngs::StdRng;
@@ -54,26 +54,24 @@ fn any_content(dice: &mut StdRng) -> Vec<u8> {
     content
 }
 
-/// Records calls that must succeed. After any errno, they may have had an effect nevertheless.
-fn step<T>(log: &mut ClientLog, f: &str, input: &Value, calls: impl FnOnce() -> io::Result<T>) -> Option<T> {
-    log.invoke(f, input.clone());
-    let returned = calls();
-    let done = match returned.as_ref().map_err(ending_of_call) {
-        Ok(_) => Done::Ok(json!({})),
-        Err(Done::Refused(errno)) => Done::Info(errno),
-        Err(other) => other,
-    };
-    log.end(done, None);
-    returned.ok()
+/// No errno is an expected answer here, and the file may exist nevertheless.
+fn ending_of_step(error: &io::Error) -> Done {
+    match ending_of_call(error) {
+        Done::Refused(errno) => Done::Info(errno),
+        other => other,
+    }
 }
 
 /// An old file of this name stays until the new one is whole. Each step waits for the cluster, and has its own time
 /// limit.
 fn write_and_sync(log: &mut ClientLog, input: &Value, dir: &Path, name: &str, content: &[u8]) -> Option<()> {
     let new = dir.join(format!("{name}.new"));
-    let mut file = step(log, "create", input, || File::create(&new))?;
-    step(log, "fill", input, || file.write_all(content).and_then(|()| file.sync_all()))?;
-    step(log, "fsync", input, || {
+    let mut file = attempt_with(ending_of_step, log, "create", input.clone(), || File::create(&new))?;
+    attempt_with(ending_of_step, log, "fill", input.clone(), || {
+        file.write_all(content)?;
+        file.sync_all()
+    })?;
+    attempt_with(ending_of_step, log, "fsync", input.clone(), || {
         fs::rename(&new, dir.join(name))?;
         File::open(dir)?.sync_all()?;
         drop(file);

@@ -94,9 +94,20 @@ pub fn about(pause: Duration, dice: &mut StdRng) -> Duration {
 
 /// Records a call on a mount. Returns its result if it succeeded.
 pub fn attempt<T>(log: &mut ClientLog, f: &str, input: Value, call: impl FnOnce() -> io::Result<T>) -> Option<T> {
+    attempt_with(ending_of_call, log, f, input, call)
+}
+
+/// As `attempt`. `ending_of` says what an error means for the operation.
+fn attempt_with<T>(
+    ending_of: fn(&io::Error) -> Done,
+    log: &mut ClientLog,
+    f: &str,
+    input: Value,
+    call: impl FnOnce() -> io::Result<T>,
+) -> Option<T> {
     log.invoke(f, input);
     let returned = call();
-    let done = returned.as_ref().map_or_else(ending_of_call, |_| Done::Ok(json!({})));
+    let done = returned.as_ref().map_or_else(ending_of, |_| Done::Ok(json!({})));
     log.end(done, None);
     returned.ok()
 }
