@@ -1,6 +1,6 @@
 //! Byte-range locks of fcntl(2), of processes and of open file descriptions, on one mount and on two.
 
-use holdfast_tests::locker::{Locker, file, get, open, set, three_lockers};
+use holdfast_tests::locker::{Locker, file, first_ended, get, open, set, three_lockers};
 use libc::{F_GETLK, F_OFD_GETLK, F_OFD_SETLK, F_OFD_SETLKW, F_RDLCK, F_SETLK, F_UNLCK, F_WRLCK};
 use std::path::Path;
 
@@ -128,20 +128,28 @@ fn a_signal_ends_a_wait() {
     assert_eq!(far.set(F_WRLCK, (0, 0)), Ok(()));
 }
 
-/// Each locker holds one byte and waits for the next one's. The last request closes the circle; its result is returned.
+/// Each locker holds one byte and waits for the next one's. Returns the result of the request that closes the circle.
+/// That is the last one to reach the cluster. On a busy machine it may be an earlier locker's.
 fn circle(parties: &[Locker]) -> Result<(), i32> {
     for (at, party) in parties.iter().enumerate() {
         party.set(F_WRLCK, (at as i64, 1)).unwrap();
     }
-    let (last, others) = parties.split_last().unwrap();
-    let waits: Vec<_> = (1..).zip(others).map(|(next, party)| party.wait(F_WRLCK, (next, 1))).collect();
-    others.iter().for_each(Locker::wait_until_blocked);
-    let refused = last.wait(F_WRLCK, (0, 1)).recv().unwrap();
+    let count = parties.len();
+    let mut waits = Vec::new();
+    for (at, party) in parties.iter().enumerate() {
+        let next = (at + 1) % count;
+        waits.push(party.wait(F_WRLCK, (next as i64, 1)));
+        if next != 0 {
+            party.wait_until_blocked();
+        }
+    }
+    let (closer, refused) = first_ended(&waits);
     // The refused locker unlocks its byte, so the others get theirs, one after the other.
-    last.set(F_UNLCK, (0, 0)).unwrap();
-    for (party, wait) in others.iter().zip(waits).rev() {
-        assert_eq!(wait.recv().unwrap(), Ok(()));
-        party.set(F_UNLCK, (0, 0)).unwrap();
+    parties[closer].set(F_UNLCK, (0, 0)).unwrap();
+    for step in 1..count {
+        let at = (closer + count - step) % count;
+        assert_eq!(waits[at].recv().unwrap(), Ok(()));
+        parties[at].set(F_UNLCK, (0, 0)).unwrap();
     }
     refused
 }

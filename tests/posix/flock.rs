@@ -1,7 +1,7 @@
 //! flock(2) between processes, on one mount and on two.
 
-use holdfast_tests::locker::{Holder, Kind, Locker, file, flock, open, take_a_signal_late, three_lockers};
-use holdfast_tests::process::with_own_fds;
+use holdfast_tests::locker::{Holder, Kind, Locker, file, first_ended, flock, open, take_a_signal_late, three_lockers};
+use holdfast_tests::process::{wait_for, with_own_fds};
 use libc::{LOCK_EX, LOCK_NB, LOCK_SH, LOCK_UN};
 
 const TRY_EX: i32 = LOCK_EX | LOCK_NB;
@@ -96,8 +96,8 @@ fn two_opens_of_one_process_exclude_each_other() {
     });
 }
 
-#[test]
-fn who_waits_gets_it_when_it_is_free() {
+/// Two processes wait, and get the lock one after the other. Returns whether the first one got it first.
+fn are_served_in_order() -> bool {
     let [one, near, far] = three_lockers();
     one.flock(LOCK_EX).unwrap();
     let first = far.start(|files| flock(&files[0], LOCK_SH));
@@ -106,10 +106,21 @@ fn who_waits_gets_it_when_it_is_free() {
     near.wait_until_blocked();
     assert!(first.try_recv().is_err() && second.try_recv().is_err());
     one.flock(LOCK_UN).unwrap();
-    assert_eq!(first.recv().unwrap(), Ok(()));
-    assert!(second.try_recv().is_err());
-    far.run(Vec::clear);
-    assert_eq!(second.recv().unwrap(), Ok(()));
+    let waits = [first, second];
+    let (served, result) = first_ended(&waits);
+    assert_eq!(result, Ok(()));
+    let other = &waits[1 - served];
+    assert!(other.try_recv().is_err());
+    let holder = if served == 0 { &far } else { &near };
+    holder.run(Vec::clear);
+    assert_eq!(other.recv().unwrap(), Ok(()));
+    served == 0
+}
+
+#[test]
+fn who_waits_gets_it_when_it_is_free() {
+    // On a busy machine the second request may reach the cluster first.
+    wait_for("waiters that are served in order", || are_served_in_order().then_some(()));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! generation. So it works on every mount of the volume, for as long as the inode exists.
 
 use holdfast_tests::mount::Mount;
-use holdfast_tests::shared;
+use holdfast_tests::{process, shared};
 use std::ffi::CString;
 use std::fs::{self, File};
 use std::io::{Error, Read};
@@ -66,6 +66,8 @@ fn a_handle_outlives_the_mount_and_ends_with_the_file() {
     mount.umount_when_idle();
     let again = Mount::start(&meta);
     assert_eq!(content(open(&again.dir, &handle).unwrap()), "kept");
+    // The kernel ends an open after close(2) has returned, and an open file outlives its name.
+    process::wait_for("the file to be closed", || (again.request_count("release") > 0).then_some(()));
     fs::remove_file(again.path("f")).unwrap();
     fs::write(again.path("f"), b"another").unwrap();
     assert_eq!(open(&again.dir, &handle).map(drop), Err(libc::ESTALE));

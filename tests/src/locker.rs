@@ -175,8 +175,15 @@ impl Drop for Locker {
     }
 }
 
-/// Waits until a task was in a lock call on more than ten looks in a row. A lock call that does not wait is never that
-/// slow.
+/// Waits until one of these jobs has ended. Returns its index and its result.
+pub fn first_ended<T>(jobs: &[Receiver<T>]) -> (usize, T) {
+    crate::process::wait_for("one of the jobs to end", || {
+        jobs.iter().enumerate().find_map(|(index, job)| job.try_recv().ok().map(|result| (index, result)))
+    })
+}
+
+/// Waits until a task was in a lock call on more than ten looks in a row. On a busy machine its request may still be on
+/// the way to the cluster's queue, so a later one can overtake it.
 fn wait_until_blocked(task: &str) {
     let calls = [libc::SYS_fcntl, libc::SYS_flock].map(|number| format!("{number} "));
     let mut seen = 0;

@@ -9,6 +9,11 @@ use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+/// A test goes on until more replies than this were lost. How many rounds that takes is a matter of chance.
+const FEW_CUTS: u64 = 10;
+/// Ends a test whose proxies lose nothing. On average, a few rounds lose a reply.
+const EXTRA_ROUNDS_MAX: usize = 2_000;
+
 /// A cluster that clients reach only through proxies.
 fn behind_proxies(seed: u64) -> (Cluster, Vec<Proxy>) {
     let proxies: Vec<_> = (0..3).map(|index| Proxy::start(seed + index)).collect();
@@ -22,6 +27,21 @@ fn behind_proxies(seed: u64) -> (Cluster, Vec<Proxy>) {
     }
     cluster.wait_ready();
     (cluster, proxies)
+}
+
+fn cut_count(proxies: &[Proxy]) -> u64 {
+    proxies.iter().map(Proxy::cut_count).sum()
+}
+
+/// Whether the round with this number runs: the first `rounds_min` do, and further ones until enough replies are lost.
+fn is_needed(number: usize, rounds_min: usize, proxies: &[Proxy]) -> bool {
+    if number < rounds_min {
+        return true;
+    }
+    let cuts = cut_count(proxies);
+    let may_go_on = number < rounds_min + EXTRA_ROUNDS_MAX;
+    assert!(cuts > FEW_CUTS || may_go_on, "too few replies were lost to prove anything: {cuts}");
+    cuts <= FEW_CUTS
 }
 
 /// One round of calls that fail if a retry is executed twice.
@@ -47,21 +67,21 @@ fn no_lost_reply_becomes_an_error() {
     let seed = std::process::id().into();
     let (cluster, proxies) = behind_proxies(seed);
     let mount = Mount::start(&cluster.format("once"));
+    let rounds_min = env_number("HOLDFAST_LOSSY_ROUNDS", 50) as usize;
     proxies.iter().for_each(|proxy| proxy.lose(150));
     std::thread::scope(|scope| {
         for worker in 0..3 {
             let dir = mount.path(&format!("w{worker}"));
+            let proxies = proxies.as_slice();
             scope.spawn(move || {
                 fs::create_dir(&dir).unwrap();
-                for number in 0..env_number("HOLDFAST_LOSSY_ROUNDS", 50) as usize {
+                for number in (0..).take_while(|number| is_needed(*number, rounds_min, proxies)) {
                     round(&dir, number).unwrap_or_else(|error| panic!("worker {worker}, round {number}: {error}"));
                 }
             });
         }
     });
-    let cuts: u64 = proxies.iter().map(Proxy::cut_count).sum();
-    report(&format!("{cuts} replies lost (seed {seed}), no error seen"));
-    assert!(cuts > 10, "too few replies were lost to prove anything: {cuts}");
+    report(&format!("{} replies lost (seed {seed}), no error seen", cut_count(&proxies)));
     proxies.iter().for_each(|proxy| proxy.lose(0));
     for worker in 0..3 {
         assert_eq!(fs::read_dir(mount.path(&format!("w{worker}"))).unwrap().count(), 0);
@@ -84,12 +104,9 @@ fn lost_replies_and_dying_leaders_together_become_no_error() {
                 cluster.start_node(leader);
             }
         });
-        for number in (0..).take_while(|number| *number < 100 || !killer.is_finished()) {
+        for number in (0..).take_while(|number| !killer.is_finished() || is_needed(*number, 100, &proxies)) {
             round(&mount.dir, number).unwrap_or_else(|error| panic!("round {number}, seed {seed}: {error}"));
         }
     });
-    report(&format!(
-        "{} replies lost, 3 leaders killed, no error seen",
-        proxies.iter().map(Proxy::cut_count).sum::<u64>()
-    ));
+    report(&format!("{} replies lost, 3 leaders killed, no error seen", cut_count(&proxies)));
 }

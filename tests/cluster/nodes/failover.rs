@@ -2,11 +2,12 @@
 //! different, no error may reach the application, and the load must go on without help while two of three nodes live.
 //! Pauses are reported, not asserted.
 
+use crate::nodes::growth::end_of_stream;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::net::{Net, Rule};
 use holdfast_tests::oracle::Load;
-use holdfast_tests::process::{env_number, report};
+use holdfast_tests::process::{env_number, report, wait_for};
 use std::time::{Duration, Instant};
 
 const LEADER_KILLS: u64 = 6;
@@ -213,9 +214,7 @@ fn leadership_is_transferred_on_demand_without_an_error() {
         let leader = scene.cluster.leader();
         let next = leader % 3 + 1;
         scene.cluster.holdfast(&["cluster", "transfer-leader", &scene.meta, "--to", &next.to_string()]).ok("transfer");
-        holdfast_tests::process::wait_for("the chosen leader", || {
-            scene.cluster.leader_now().filter(|&leader| leader == next)
-        });
+        wait_for("the chosen leader", || scene.cluster.leader_now().filter(|&leader| leader == next));
         scene.cluster.holdfast(&["cluster", "transfer-leader", &scene.meta, "--to", &next.to_string()]).ok("again");
         load.wait_progress(20);
     }
@@ -225,8 +224,16 @@ fn leadership_is_transferred_on_demand_without_an_error() {
 #[test]
 fn a_follower_tells_a_searching_client_of_a_new_leader() {
     let cluster = Cluster::start();
-    let hello = holdfast_proto::pb::Hello { follows_members: true, ..Default::default() };
-    let (leader, follower) = (cluster.leader(), cluster.follower());
-    let said = crate::nodes::growth::end_of_stream(&cluster.node(follower).addr(), hello, || cluster.kill(leader));
+    // A busy machine has elections of its own, which the chosen follower may win.
+    let said = wait_for("a follower that outlives its leader", || {
+        let hello = holdfast_proto::pb::Hello { follows_members: true, ..Default::default() };
+        let follower = cluster.follower();
+        let said = end_of_stream(&cluster.node(follower).addr(), hello, || cluster.kill(cluster.leader()));
+        if cluster.is_running(follower) {
+            return Some(said);
+        }
+        cluster.bring_back(&[follower]);
+        None
+    });
     assert_eq!(said, "there is a new leader");
 }

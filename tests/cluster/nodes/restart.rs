@@ -105,8 +105,9 @@ fn a_mount_waits_for_a_quorum_and_then_goes_on() {
     cluster.kill(leader);
     cluster.kill(other);
     let path = mount.path("during");
-    let writer = std::thread::spawn(move || std::fs::write(path, b"waited"));
+    let writer = process::spawn_with_own_fds(move || std::fs::write(path, b"waited"));
     std::thread::sleep(std::time::Duration::from_secs(2));
+    assert!(!writer.is_finished(), "the write has ended without a quorum");
     cluster.start_node(other);
     writer.join().unwrap().expect("the write waits until two of three live");
     assert_eq!(std::fs::read(mount.path("during")).unwrap(), b"waited");
