@@ -61,7 +61,7 @@ struct Released {
     level: u32,
 }
 
-const RELEASES: [Released; 8] = [
+const RELEASES: [Released; 9] = [
     Released {
         archive: "b71b13f.tar.xz",
         first_port: 24001,
@@ -118,6 +118,13 @@ const RELEASES: [Released; 8] = [
         pages_count: 1500,
         level: 6,
     },
+    Released {
+        archive: "a9cecf5d.tar.xz",
+        first_port: 32761,
+        home: "/tmp/holdfast-released-a9cecf5d",
+        pages_count: 1500,
+        level: 7,
+    },
 ];
 
 impl Released {
@@ -171,8 +178,13 @@ fn a_cluster_of_version_0_6_opens_whole_and_is_raised() {
 }
 
 #[test]
-fn a_cluster_of_version_0_7_opens_whole() {
+fn a_cluster_of_version_0_7_opens_whole_and_is_raised() {
     open_and_raise(&RELEASES[7]);
+}
+
+#[test]
+fn a_cluster_of_version_0_8_opens_whole() {
+    open_and_raise(&RELEASES[8]);
 }
 
 fn open_and_raise(release: &Released) {
