@@ -28,7 +28,7 @@ help:
 	@echo 'make slow        the Rust tests that are too slow for the gate (root)'
 	@echo 'make soak [HOURS=N]  everything at full size, beside your work (root)'
 	@echo 'make verify      formatting, clippy, tidy, ruff and mypy; writes nothing'
-	@echo 'make semver      fails if the public Rust interface breaks a program of the last release'
+	@echo 'make semver      fails if the crate holdfast-volume breaks a program of the last release'
 	@echo 'make fix         formats, and applies what clippy can fix by itself'
 	@echo 'make manual      writes the generated tables of docs/reference, and checks all links'
 	@echo 'make bench       benchmarks of the demo'"'"'s mount and cluster'

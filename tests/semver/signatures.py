@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
-"""Finds the breaks that cargo-semver-checks does not look for: changed types, and lost re-exports of other crates.
+"""Finds the breaks of holdfast-volume that cargo-semver-checks misses: changed types, and changes of re-exported ones.
 
 Takes two directories of rustdoc's JSON, the old and the new. Each public path of the old one must be in the new one,
-with the same types. A type may move or get a new name, as long as an old path leads to it. With `--closed`,
-only the library and the wire may have new paths.
+with the same types. A type may move or get a new name, as long as an old path leads to it.
 """
 
 import gc
@@ -17,23 +16,7 @@ Ref = tuple[str, int]
 Namer = Callable[[Ref], str]
 
 TYPES = ("struct", "enum", "union", "trait", "type_alias")
-MAY_GROW = (
-    "holdfast_volume::",
-    "holdfast_proto::pb::",
-    "holdfast_admin::export::Request",
-    "holdfast_admin::export::run",
-    "holdfast_admin::restore::Request",
-    "holdfast_admin::restore::run",
-)
-# These crates offer nothing under their own names.
-INTERNAL = ("holdfast_backups", "holdfast_flags")
-
-
-# openraft 0.10.2 gives `metad::raft::types::Payload` other parameters. Programs that use our name still compile.
-RESPELLED = (
-    "EntryPayload<Command, u64, openraft::node::BasicNode>",
-    "EntryPayload<Command, openraft::membership::membership::Membership<u64, openraft::node::BasicNode>>",
-)
+LIBRARY = "holdfast_volume"
 
 
 class Workspace:
@@ -47,9 +30,7 @@ class Workspace:
         }
         # A function and a module may have the same path, so the key has the namespace too.
         self.public: dict[tuple[str, bool], Ref] = {}
-        for name, crate in self.crates.items():
-            if name not in INTERNAL:
-                self.walk(name, (name, crate["root"]), ())
+        self.walk(LIBRARY, (LIBRARY, self.crates[LIBRARY]["root"]), ())
 
     def item(self, ref: Ref) -> dict | None:
         return self.crates[ref[0]]["index"].get(str(ref[1]))
@@ -139,6 +120,10 @@ class Workspace:
             yield path, self.show(ref[0], inner, name)
         elif kind in ("constant", "static", "assoc_const", "type_alias"):
             yield path, self.show(ref[0], inner["type"], name)
+        elif kind == "enum" and "non_exhaustive" not in str(self.item(ref)["attrs"]):
+            # A program may match all variants, so a new one is a break.
+            variants = self.visible(ref[0], inner["variants"], inherit=True)
+            yield path, "enum of " + ", ".join(sorted(item["name"] for _, item in variants))
         else:
             yield path, kind
         if kind in ("struct", "enum", "variant", "trait"):
@@ -161,23 +146,14 @@ def breaks(old: Workspace, new: Workspace) -> Iterator[str]:
         for path, was in old.signatures(key[0], ref, old_name):
             if path not in found:
                 yield f"{path} is gone"
-            elif found[path] != was.replace(*RESPELLED):
+            elif found[path] != was:
                 yield f"{path}\n    was {was}\n    is  {found[path]}"
-
-
-def additions(old: Workspace, new: Workspace) -> Iterator[str]:
-    may_grow = {ref for (path, _), ref in new.public.items() if path.startswith(MAY_GROW)}
-    for key, ref in new.public.items():
-        if ref not in may_grow:
-            known = dict(old.signatures(key[0], old.public[key], old.name)) if key in old.public else {}
-            added = (path for path, _ in new.signatures(key[0], ref, new.name) if path not in known)
-            yield from (f"{path} is new: make it private, or #[doc(hidden)]" for path in added)
 
 
 if __name__ == "__main__":
     # Looking for cycles among millions of new objects would take most of the time.
     gc.disable()
     before, after = Workspace(sys.argv[1]), Workspace(sys.argv[2])
-    complaints = [*breaks(before, after), *(additions(before, after) if "--closed" in sys.argv else ())]
+    complaints = list(breaks(before, after))
     print(*complaints, f"{len(complaints)} breaks in {len(before.public)} public paths", sep="\n")
     sys.exit(bool(complaints) or not before.public)
