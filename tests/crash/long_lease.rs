@@ -35,5 +35,6 @@ fn stale_count(bug: Option<Bug>) -> usize {
 #[test]
 fn a_mount_that_trusts_its_leases_for_too_long_is_caught() {
     assert_eq!(stale_count(None), 0, "without the bug");
-    assert!(stale_count(Some(Bug::LongLease)) > 0, "with the bug");
+    // The bug shows only if the mount answers before it has read the recall.
+    process::wait_for("a stale mode with the bug", || (stale_count(Some(Bug::LongLease)) > 0).then_some(()));
 }

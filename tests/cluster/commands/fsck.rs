@@ -328,18 +328,22 @@ fn nothing_is_found_on_a_healthy_volume_while_writers_run() {
             }
         })
     };
-    for _ in 0..2 {
+    let check = || {
         for deep in [&["--deep"][..], &["--repair"], &[]] {
             let found = cluster.holdfast(&[&["fsck", &meta, "--json"], deep].concat()).ok("fsck while writers run");
             assert_eq!(json(&found)["sound"], true, "{}", found.stdout);
             let found = cluster.holdfast(&["gc", &meta, "--delete", "--json"]).ok("gc while writers run");
             assert_eq!(json(&found)["leaked"]["objects"], 0, "{}", found.stdout);
         }
-    }
+    };
+    check();
+    process::wait_for("the writers to work beside the checks", || {
+        check();
+        (rounds.load(Ordering::Relaxed) > 3).then_some(())
+    });
     end.store(true, Ordering::Relaxed);
     workers.into_iter().for_each(|worker| worker.join().unwrap());
     remover.join().unwrap();
-    assert!(rounds.load(Ordering::Relaxed) > 3);
     for number in 0..40 {
         let name = [format!("copy{number}"), format!("old{number}")].into_iter().find(|name| there.path(name).exists());
         assert!(fs::read(there.path(&name.unwrap())).unwrap() == content(&number.to_string()), "{number}");

@@ -11,7 +11,7 @@ use std::path::Path;
 
 /// A test goes on until more replies than this were lost. How many rounds that takes is a matter of chance.
 const FEW_CUTS: u64 = 10;
-/// Ends a test whose proxies lose nothing. On average, a few rounds lose a reply.
+/// Ends a test whose proxies lose nothing. Otherwise a reply is lost every few rounds.
 const EXTRA_ROUNDS_MAX: usize = 2_000;
 
 /// A cluster that clients reach only through proxies.

@@ -67,14 +67,17 @@ fn nodes_at_work_are_compared_at_one_log_index() {
         }
         count
     });
-    let mut indexes = Vec::new();
-    for _ in 0..3 {
+    let verified_index = || {
         let said = cluster.holdfast(&["cluster", "verify", &meta, "--json"]).ok("verify under load").stdout;
-        indexes.push(json(&said)["index"].as_u64().expect("one index"));
+        json(&said)["index"].as_u64().expect("one index")
+    };
+    process::wait_for("the load to begin", || mount.path("f0").exists().then_some(()));
+    let mut last = verified_index();
+    for _ in 0..2 {
+        last = process::wait_for("the log index to grow", || Some(verified_index()).filter(|index| *index > last));
     }
     done.store(true, Ordering::Relaxed);
     assert!(worker.join().unwrap() > 0);
-    assert!(indexes[0] < indexes[1] && indexes[1] < indexes[2], "the log index must grow under load: {indexes:?}");
 }
 
 #[test]
