@@ -110,10 +110,14 @@ pub enum Feature {
     AnnouncedWrites,
     /// A secret opens one directory for a limited time, through a proxy.
     Tokens,
+    /// A commit says whether a program has seen the time of its write. If none has, the ctime is that of the commit.
+    CommitCtimes,
+    /// A pack joins pieces across small holes.
+    PackedHoles,
 }
 
 impl Feature {
-    /// The level that brings the feature. Version 0.1 has level 0, and each minor version up to 0.8 has one more.
+    /// The level that brings the feature. Version 0.1 has level 0, and each minor version up to 0.9 has one more.
     pub const fn level(self) -> u32 {
         use Feature::*;
         match self {
@@ -132,6 +136,7 @@ impl Feature {
             Catalog | SessionGaps | FairTrash | FewerCloneNotes => 6,
             Machines | Probes | Tokens => 7,
             DeepSnapshots | TrashExemptions | WideJuicefsIds | AnnouncedWrites => 7,
+            CommitCtimes | PackedHoles => 8,
         }
     }
 

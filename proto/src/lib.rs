@@ -31,6 +31,7 @@ pub mod name;
 pub mod op;
 pub mod overlay;
 pub mod ownership;
+pub mod packing;
 pub mod places;
 #[doc(hidden)]
 pub mod probes;

@@ -52,6 +52,8 @@ pub const STEPS_MAX: usize = 512;
 pub const INLINE_KEPT_BYTES: u64 = 8 << 20;
 /// Most inline pieces that one operation moves.
 pub const PACK_PIECES_MAX: usize = 1024;
+/// Largest hole that compaction may fill with zeros, bytes. Local filesystems have no smaller ones either.
+pub const PACKED_HOLE_BYTES_MAX: u32 = 4095;
 /// Most bytes that one copy_file_range copies. A longer copy takes several.
 pub const COPY_BYTES_MAX: u64 = 4 << 30;
 /// Largest reply of one readdir, bytes. No request may ask for more.

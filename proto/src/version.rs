@@ -23,17 +23,17 @@ pub struct Levels {
 }
 
 /// Levels of this build.
-const LEVELS: Levels = Levels { oldest: 0, newest: 7 };
+const LEVELS: Levels = Levels { oldest: 0, newest: 8 };
 /// Levels of the release before.
-const RELEASED: Levels = Levels { oldest: 0, newest: 6 };
+const RELEASED: Levels = Levels { oldest: 0, newest: 7 };
 
 /// The level that a node names to a client that knows the levels up to `newest` (0: it does not say).
 ///
 /// A mount stops working ahead when it hears of a level that it does not know, even with steps still unsent. Levels 2
-/// to 7 change no result of a step unless a file has flags, so older clients are told their own level and go on.
+/// to 8 change no result of their steps unless a file has flags, so older clients are told their own level and go on.
 /// `StrictGrants` only refuses steps outside the grant, and no mount checks that for itself.
 pub fn level_for_client(level: u32, newest: u32) -> u32 {
-    if level <= 7 { level.min(newest.max(1)) } else { level }
+    if level <= 8 { level.min(newest.max(1)) } else { level }
 }
 
 /// Levels of this process.
@@ -78,6 +78,7 @@ mod tests {
         assert_eq!([3, 4, 5].map(|level| level_for_client(level, 4)), [3, 4, 4]);
         assert_eq!([5, 6].map(|newest| level_for_client(6, newest)), [5, 6]);
         assert_eq!([6, 7].map(|newest| level_for_client(7, newest)), [6, 7]);
+        assert_eq!([7, 8].map(|newest| level_for_client(8, newest)), [7, 8]);
     }
 
     #[test]

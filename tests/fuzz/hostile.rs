@@ -198,6 +198,7 @@ fn of_files(random: &mut StdRng, session: u64) -> Op {
             let written = maybe(random, time).and_then(|set| set.time);
             Op::CommitWrite(pb::CommitWriteOp {
                 is_accepted: random.random(),
+                is_seen: maybe(random, |random| random.random()),
                 is_late: random.random_range(0..8) == 0,
                 ino,
                 slices,

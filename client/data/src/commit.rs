@@ -261,6 +261,7 @@ impl<M: MetaApi> Data<M> {
                     appended_at,
                     is_late,
                     is_accepted: false,
+                    is_seen: None,
                 }
             }
         }

@@ -289,6 +289,7 @@ impl Generator {
             appended_at,
             is_accepted,
             is_late,
+            is_seen: [None, Some(false), Some(true)][self.rng.random_range(0..3)],
         }
     }
 

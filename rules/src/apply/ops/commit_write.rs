@@ -67,12 +67,13 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
         }
         inode.size = inode.size.max(end);
     }
-    let (found_version, changed) = (inode.data_version, inode.ctime);
+    let found_version = inode.data_version;
+    let times = times_of_write(cx, &inode, op);
     inode.data_version = cx.version_after(found_version);
     inode::note_write(txn, cx, &mut inode, op.kill_priv)?;
-    if let Some(written) = written_at(cx, found_version, op) {
-        inode.mtime = written;
-        inode.ctime = if written >= changed { written } else { cx.now };
+    if let Some(WriteTimes { mtime, ctime }) = times {
+        inode.mtime = mtime;
+        inode.ctime = ctime;
     }
     inode::save(txn, cx, &inode);
     changes::of_inode(txn, cx.volume, pb::ChangeKind::Written, &inode)?;
@@ -80,6 +81,26 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
         txn.put(&keys::usage(cx.volume), &usage);
     }
     Ok(pb::EntryReply { attr: Some(inode.to_attr()), found_version, ..Default::default() })
+}
+
+struct WriteTimes {
+    mtime: Stamp,
+    ctime: Stamp,
+}
+
+/// The times of a file after the commit. None: both are the time of the commit.
+fn times_of_write(cx: &Context<'_>, before: &Inode, op: &pb::CommitWriteOp) -> Option<WriteTimes> {
+    let mtime = written_at(cx, before.data_version, op)?;
+    let ctime = match op.is_seen.filter(|_| cx.supports_requested(Feature::CommitCtimes)) {
+        Some(true) => mtime.max(before.ctime),
+        // Somebody has touched the file since the write. An mtime behind the ctime was set to the future.
+        Some(false) if mtime <= before.mtime.min(before.ctime) => return None,
+        // Incremental backups take a file whose ctime is later than their last run.
+        Some(false) => mtime.max(cx.now),
+        None if mtime >= before.ctime => mtime,
+        None => cx.now,
+    };
+    Some(WriteTimes { mtime, ctime })
 }
 
 /// Shows the time of a write whose data comes later. It never replaces the times of a newer change.
@@ -132,7 +153,7 @@ fn placed<'a>(
     Ok(Cow::Owned(moved))
 }
 
-/// The time of the write, if the client has shown it to programs, and nobody else has changed the data since.
+/// The time of the write, if the client names it, and nobody else has changed the data since.
 fn written_at(cx: &Context<'_>, found_version: u64, op: &pb::CommitWriteOp) -> Option<Stamp> {
     // Older versions do not know this field, and stamp each commit.
     let written =
@@ -203,6 +224,30 @@ mod tests {
         assert_eq!(fs.write(before.ino, 0, 10).map(|a| a.size), Ok(150));
         assert_eq!(fs.usage().used_bytes, 150);
         fs.check();
+    }
+
+    /// Commits a write of this time, and returns the mtime and the ctime.
+    fn write_at(fs: &mut TestFs, ino: u64, written: Option<pb::TimeSpec>, is_seen: bool) -> [Option<pb::TimeSpec>; 2] {
+        let slices = vec![fs.slice(0, 10)];
+        let found_version = fs.attr(ino).data_version;
+        let op =
+            pb::CommitWriteOp { ino, slices, written, found_version, is_seen: Some(is_seen), ..Default::default() };
+        let attr = fs.mutate(op).expect("commits").attr.expect("has attributes");
+        [attr.mtime, attr.ctime]
+    }
+
+    #[test]
+    fn the_ctime_is_that_of_the_commit_unless_a_program_has_seen_another() {
+        let mut fs = TestFs::new();
+        let ino = fs.create("f", 0o600).expect("creates").ino;
+        let first = fs.create("first", 0o600).expect("creates").mtime;
+        let second = fs.create("second", 0o600).expect("creates").mtime;
+        let changed = fs.chmod(ino, 0o644).expect("chmods").ctime;
+        assert_eq!(write_at(&mut fs, ino, first, true), [first, changed]);
+        let [mtime, ctime] = write_at(&mut fs, ino, second, false);
+        assert!(mtime == second && ctime > changed);
+        let [mtime, later] = write_at(&mut fs, ino, second, false);
+        assert!(mtime == later && later > ctime, "new contents get a new mtime");
     }
 
     #[test]

@@ -113,6 +113,49 @@ fn neighbours_become_one_piece_and_what_they_showed_goes() {
     fs.check();
 }
 
+/// Four pieces of ten bytes, with holes of 5, 4095 and 4096 bytes between them, and the pack that fills the small ones.
+fn scattered(fs: &mut TestFs) -> (u64, pb::PackOp) {
+    let ino = fs.create("f", 0o600).expect("creates").ino;
+    for at in [0, 15, 4120, 8226] {
+        fs.write(ino, at, 10).expect("writes");
+    }
+    let new = fs.slice(0, 4140);
+    (ino, compaction(fs, ino, new))
+}
+
+fn places(fs: &TestFs, ino: u64) -> Vec<(u32, u32, u32)> {
+    fs.slices(ino).iter().map(|slice| (slice.chunk_offset, slice.len, slice.slice_offset)).collect()
+}
+
+#[test]
+fn pieces_are_joined_across_small_holes() {
+    let mut fs = TestFs::new();
+    let (ino, op) = scattered(&mut fs);
+    fs.mutate(op).expect("compacts");
+    fs.check();
+    assert_eq!(places(&fs, ino), [(0, 4130, 0), (8226, 10, 4130)]);
+}
+
+#[test]
+fn a_hole_that_was_written_meanwhile_is_not_filled() {
+    let mut fs = TestFs::new();
+    let (ino, op) = scattered(&mut fs);
+    fs.write(ino, 11, 2).expect("writes");
+    fs.mutate(op).expect("compacts");
+    fs.check();
+    assert_eq!(places(&fs, ino), [(0, 10, 0), (11, 2, 0), (15, 4115, 15), (8226, 10, 4130)]);
+}
+
+#[test]
+fn a_piece_that_was_punched_meanwhile_does_not_come_back() {
+    let mut fs = TestFs::new();
+    let (ino, op) = scattered(&mut fs);
+    fs.fallocate(ino, 15, 10, 3).expect("punches");
+    fs.mutate(op).expect("compacts");
+    fs.check();
+    assert_eq!(places(&fs, ino), [(0, 10, 0), (4120, 10, 4120), (8226, 10, 4130)]);
+}
+
 /// What a mount sends that has written all pieces of a file anew.
 fn compaction(fs: &TestFs, ino: u64, slice: pb::Piece) -> pb::PackOp {
     let ask = pb::ScanSlicesQuery { count_max: 1000, ino, ..Default::default() };
