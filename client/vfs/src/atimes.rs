@@ -22,8 +22,6 @@ pub enum AtimePolicy {
     /// If the access time is not newer than the last change, or is a day old.
     #[default]
     Relatime,
-    /// The same, but never for directories.
-    Nodiratime,
     Strictatime,
     Noatime,
 }
@@ -37,8 +35,7 @@ impl AtimePolicy {
             _ if attr.read_only => false,
             AtimePolicy::Noatime => false,
             AtimePolicy::Strictatime => true,
-            AtimePolicy::Nodiratime if attr.kind() == pb::FileKind::Directory => false,
-            AtimePolicy::Relatime | AtimePolicy::Nodiratime => {
+            AtimePolicy::Relatime => {
                 atime <= key(attr.mtime) || atime <= key(attr.ctime) || now.saturating_sub(atime.0) >= STALE_SECONDS
             }
         }
@@ -59,7 +56,8 @@ impl<M: MetaApi> Vfs<M> {
     /// A file or directory with these attributes is read now. Returns whether that moves the access time.
     pub(crate) fn note_read(&self, attr: &pb::Attr) -> bool {
         let now = clock();
-        let is_due = !self.options.read_only && self.options.atime.is_due(attr, now.sec);
+        let is_exempt = self.options.read_only || (self.options.nodiratime && attr.kind() == pb::FileKind::Directory);
+        let is_due = !is_exempt && self.options.atime.is_due(attr, now.sec);
         if is_due {
             self.inodes.read(attr.ino, Instant::now(), now);
         }
@@ -112,7 +110,7 @@ mod tests {
         assert!(due(AtimePolicy::Relatime, &file(10, 20), 30) && due(AtimePolicy::Relatime, &file(20, 20), 30));
         assert!(!due(AtimePolicy::Relatime, &file(21, 20), 30));
         assert!(due(AtimePolicy::Relatime, &file(21, 20), 21 + STALE_SECONDS));
-        assert!(due(AtimePolicy::Relatime, &dir, 30) && !due(AtimePolicy::Nodiratime, &dir, 30));
+        assert!(due(AtimePolicy::Relatime, &dir, 30));
         assert!(due(AtimePolicy::Strictatime, &file(21, 20), 22) && !due(AtimePolicy::Noatime, &file(10, 20), 30));
     }
 }

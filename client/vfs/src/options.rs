@@ -20,6 +20,8 @@ pub struct VfsOptions {
     pub leases: bool,
     /// When a read moves the access time.
     pub atime: AtimePolicy,
+    /// Listings never move the access time, whatever `atime` says.
+    pub nodiratime: bool,
     /// How long an open may use the answer to an earlier one. Zero asks each time, which close-to-open needs.
     pub open_cache: Duration,
     /// What this client does in the object store when the leader asks for it.
@@ -40,6 +42,7 @@ impl Default for VfsOptions {
             kernel_caches: false,
             leases: false,
             atime: AtimePolicy::default(),
+            nodiratime: false,
             open_cache: Duration::ZERO,
             jobs: Jobs::All,
             compat32: false,

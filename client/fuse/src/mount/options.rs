@@ -42,6 +42,7 @@ pub struct MountOptions {
     pub allow_other: bool,
     /// How a read changes atime. The kernel leaves that to a FUSE filesystem.
     pub atime: AtimePolicy,
+    pub nodiratime: bool,
     /// How users and groups are mapped, and whether root acts as nobody.
     pub ids: IdMap,
 }
@@ -92,9 +93,10 @@ impl MountOptions {
             "ro" => self.read_only = true,
             "rw" => self.read_only = false,
             "allow_other" => self.allow_other = true,
-            "relatime" | "atime" | "diratime" => self.set_atime(AtimePolicy::Relatime),
+            "relatime" | "atime" => self.set_atime(AtimePolicy::Relatime),
             "strictatime" | "norelatime" => self.set_atime(AtimePolicy::Strictatime),
-            "nodiratime" => self.set_atime(AtimePolicy::Nodiratime),
+            "nodiratime" => self.nodiratime = true,
+            "diratime" => self.nodiratime = false,
             "noatime" => self.set_atime(AtimePolicy::Noatime),
             _ => self.set_flag(flag(option).ok_or_else(|| OptionError::Unknown(option.to_owned()))?),
         }

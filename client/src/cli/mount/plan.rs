@@ -211,6 +211,7 @@ impl Plan {
         let mut setup = Setup::new(meta, &self.volume, &self.dir.to_string_lossy(), Purpose::Files);
         (setup.key, setup.subdir) = (KeyFile::or_variable(args.encrypt_key.as_deref()), args.subdir.clone());
         (setup.vfs.read_only, setup.vfs.atime) = (options.read_only, options.atime);
+        setup.vfs.nodiratime = options.nodiratime;
         (setup.vfs.kernel_caches, setup.vfs.open_cache) = (self.ttl.any(), self.open_cache);
         setup.vfs.jobs = if args.no_bgjob { Jobs::None } else { Jobs::All };
         setup.vfs.compat32 = args.compat32;

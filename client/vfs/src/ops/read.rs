@@ -69,7 +69,7 @@ impl<M: MetaApi> Vfs<M> {
             _ if keeps_atime => false,
             AtimePolicy::Noatime => false,
             AtimePolicy::Strictatime => true,
-            AtimePolicy::Relatime | AtimePolicy::Nodiratime => handle.atime_due.swap(false, Relaxed),
+            AtimePolicy::Relatime => handle.atime_due.swap(false, Relaxed),
         };
         if counts && !self.options.read_only {
             self.inodes.read(handle.ino, Instant::now(), clock());
