@@ -46,6 +46,7 @@ permissions HOLDFAST_SEED=$((round * 100)) HOLDFAST_SEEDS=100 cargo test --works
 bytes for setup in usual writeback cached; do target/debug/jepsen run --workload bytes --setup \$setup --time 1200 --seed $round --nemesis kill-leader,client-remount,client-take-over || exit; done
 grants HOLDFAST_SEED=$((round * 500 + 100)) HOLDFAST_SEEDS=500 cargo test --workspace --lib grants_judge::no_seed
 fsx FSX_SEED=$((round * 100)) FSX_OPS=100000 tests/suites/fsx.sh
+durability HOLDFAST_SEED=$((round * 240 + 6)) HOLDFAST_SEEDS=240 tests/suites/durability.sh
 pjdfstest tests/suites/pjdfstest.sh plain killed hidden
 realwork tests/suites/realwork.sh
 tokens tests/suites/tokens.sh

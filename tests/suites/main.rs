@@ -45,6 +45,12 @@ fn fsx() {
     run("FSX_OPS=4000 tests/suites/fsx.sh");
 }
 
+/// One seed for each mode of a mount.
+#[test]
+fn durability() {
+    run("HOLDFAST_SEED=0 HOLDFAST_SEEDS=6 tests/suites/durability.sh");
+}
+
 #[test]
 fn realwork() {
     let sizes = "BIG_FILE_MIB=150 SQLITE_KILLS=3 SQLITE_ROUNDS=5 GIT_COMMITS=3 GIT_FOLDER=metad";
