@@ -1,4 +1,4 @@
-"""Draws programs: free ones, and aimed ones, which end with a given way to sync."""
+"""Draws programs: free ones, long writes, and aimed ones, which end with a given way to sync."""
 
 import os
 from collections.abc import Iterator
@@ -12,9 +12,12 @@ T = TypeVar("T")
 NAMES = ("a", "b", "c")
 STEPS_MAX = 16
 TRIES_MAX = 10_000
+LONG_WRITES = "long writes"
 
 
 def draw_program(random: Random, rules: Rules, number: int, way: str | None) -> p.Program:
+    if way == LONG_WRITES:
+        return Author(random, rules).long_writes(number)
     if way is None:
         return Author(random, rules).free_program(number)
     for _ in range(TRIES_MAX):
@@ -45,6 +48,16 @@ class Author:
                 after_syncs.append(len(self.steps))
         kill_points = after_syncs if after_syncs and self.chance(0.7) else range(2, step_count + 1)
         return p.Program(number, self.old_files, tuple(self.steps), self.random.choice(kill_points))
+
+    def long_writes(self, number: int) -> p.Program:
+        """The kernel splits each of them into several requests, which it may send side by side."""
+        access = self.random.choice([os.O_WRONLY, os.O_RDWR])
+        flags = self.random.choice([0, os.O_APPEND, os.O_APPEND]) | self.random.choice([0, os.O_DIRECT, os.O_DIRECT])
+        steps: list[p.Step] = [p.Open(0, "a", access | os.O_CREAT | flags)]
+        for sync_flags in (0, self.random.choice([0, os.RWF_DSYNC])):
+            data = p.Data(self.random.getrandbits(32), self.random.randint(600, 1100) * p.PAGE_BYTES)
+            steps.append(p.Write(0, self.random.choice(p.CALLS_WITH_FLAGS), data, 0, sync_flags))
+        return p.Program(number, {}, tuple(steps), len(steps))
 
     def aimed_program(self, number: int, way: str) -> p.Program | None:
         """Ends with a change that this way makes durable, and is killed there. None: the draw has missed that."""
@@ -123,9 +136,8 @@ class Author:
         return number - number % p.PAGE_BYTES if self.is_aligned else number
 
     def length(self) -> int:
-        """Within a page, inline, an object, several requests of FUSE, or several blocks."""
-        bounds = {(1, 300): 40.0, (300, 20_000): 35, (66_000, 200_000): 24, (1 << 20, 2 << 20): 0.7}
-        bounds[4 << 20, 5 << 20] = 0.3
+        """Within a page, inline, an object, or several requests of FUSE."""
+        bounds = {(1, 300): 40, (300, 20_000): 35, (66_000, 200_000): 24, (1 << 20, 2 << 20): 0.5}
         return self.align(self.random.randint(*self.weighted(bounds))) or p.PAGE_BYTES
 
     def data(self) -> p.Data:

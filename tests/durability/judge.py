@@ -3,7 +3,6 @@
 import shutil
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from itertools import zip_longest
 from pathlib import Path
 
 from . import calls, mounts, runs
@@ -35,7 +34,7 @@ def difference(found: Mapping[str, bytes | None], expected: Mapping[str, bytes])
         if len(content) != len(expected[name]):
             return f'"{name}" has {len(content)} bytes, and not {len(expected[name])}'
         if content != expected[name]:
-            pairs = enumerate(zip_longest(content, expected[name]))
+            pairs = enumerate(zip(content, expected[name], strict=True))
             offsets = [offset for offset, (byte, right) in pairs if byte != right]
             return f'"{name}" has {len(offsets)} wrong bytes from {offsets[0]} to {offsets[-1]}'
     return None
@@ -52,10 +51,11 @@ class Judge:
         self.plan = plan
         self.work = work
         self.volume = mounts.format_volume(f"seed-{plan.seed}", work / "objects", plan.format_flags)
+        self.contents = {each.number: model_after(plan, each, len(each.steps)).contents() for each in plan.programs}
         self.expected = self.run_on_ext4(ext4 / str(plan.seed))
 
     def run_on_ext4(self, top: Path) -> runs.Results:
-        """Also checks the model, whose contents then stand for those of ext4."""
+        """Also checks `self.contents`, which then stand for those of ext4."""
         prepare(top, self.plan.programs)
         results = runs.run_to_exit(top, self.plan.programs)
         for program in self.plan.programs:
@@ -126,8 +126,7 @@ class Judge:
         return None
 
     def wrong_contents(self, top: Path, program: Program) -> str | None:
-        expected = model_after(self.plan, program, len(program.steps)).contents()
-        return difference(calls.read_files(runs.directory_of(top, program)), expected)
+        return difference(calls.read_files(runs.directory_of(top, program)), self.contents[program.number])
 
 
 def folder_of_kill(programs: list[Program]) -> str:

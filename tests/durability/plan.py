@@ -4,11 +4,13 @@ from dataclasses import dataclass
 from random import Random
 
 from . import program as p
-from .draw import draw_program
+from .draw import LONG_WRITES, draw_program
 from .durable import Kernel, Rules
 
-PROGRAM_COUNT = 120
-WRITEBACK_PROGRAM_COUNT = 50
+PROGRAM_COUNT = 105
+# So few end long before the mount commits their data by itself, after 5 s.
+PROGRAMS_PER_KILL = 35
+WRITEBACK_PROGRAM_COUNT = 40
 # With writeback, an fsync saves the work of all programs. So each one needs a kill of its own, and only these get one.
 WRITEBACK_KILL_COUNT = 20
 STAGE = ("writeback", "stage-size=64MiB")
@@ -66,8 +68,12 @@ def draw_plan(seed: int, kernel: Kernel) -> Plan:
     further = [option for option in FURTHER_OPTIONS if mode != MODES[0] and random.random() < 0.2]
     if rules.writeback and "no-leases" in further:
         further.remove("no-leases")
-    numbers = list(range(WRITEBACK_PROGRAM_COUNT if rules.writeback else PROGRAM_COUNT))
-    kills = [[number] for number in numbers[:WRITEBACK_KILL_COUNT]] if rules.writeback else [numbers]
+    numbers = range(WRITEBACK_PROGRAM_COUNT if rules.writeback else PROGRAM_COUNT)
+    if rules.writeback:
+        kills = [[number] for number in range(WRITEBACK_KILL_COUNT)]
+    else:
+        kill_count = PROGRAM_COUNT // PROGRAMS_PER_KILL
+        kills = [list(numbers[first::kill_count]) for first in range(kill_count)]
     aims = dict(enumerate(aims_of(rules)))
     return Plan(
         seed=seed,
@@ -82,8 +88,9 @@ def draw_plan(seed: int, kernel: Kernel) -> Plan:
 
 
 def aims_of(rules: Rules) -> list[str]:
-    """The ways to sync with which the first programs end. The other programs are free."""
+    """What the first programs aim at. The others are free."""
+    ways = rules.ways_to_sync()
     if rules.writeback:
-        return rules.ways_to_sync()
+        return [*ways, LONG_WRITES]
     # Synchronous writes take other paths for each call and each kind of descriptor, so they get more programs.
-    return rules.ways_to_sync() * 2 + [way for way in rules.ways_to_sync() if way not in p.SYNC_CALLS] * 5
+    return ways * 2 + [way for way in ways if way not in p.SYNC_CALLS] * 4 + [LONG_WRITES] * 6
