@@ -6,7 +6,19 @@ from random import Random
 from typing import TypeVar
 
 from . import program as p
-from .durable import BY_CLOSE, BY_DIRECTORY, BY_MSYNC, BY_MUNMAP, BY_OTHER_DESCRIPTOR, BY_STAGED_CLOSE, Model, Rules
+from .durable import (
+    BY_ALLOCATE,
+    BY_CLOSE,
+    BY_COPY,
+    BY_DIRECTORY,
+    BY_MSYNC,
+    BY_MUNMAP,
+    BY_OTHER_DESCRIPTOR,
+    BY_STAGED_CLOSE,
+    File,
+    Model,
+    Rules,
+)
 
 T = TypeVar("T")
 NAMES = ("a", "b", "c")
@@ -73,7 +85,9 @@ class Author:
         """Each step is added before the next one is drawn."""
         maps = way in (BY_MSYNC, BY_MUNMAP) or (way in (*p.SYNC_CALLS, BY_CLOSE) and self.chance(0.2))
         access = os.O_RDWR if maps else self.random.choice([os.O_WRONLY, os.O_RDWR])
-        opening = self.open(access, p.OPEN_FLAGS.get(way, 0))
+        sync_flags = {"O_SYNC": os.O_SYNC, "O_DSYNC": os.O_DSYNC, BY_ALLOCATE: os.O_SYNC}
+        sync_flags[BY_COPY] = self.random.choice([os.O_SYNC, os.O_DSYNC])
+        opening = self.open(access, sync_flags.get(way, 0))
         fd = opening.fd
         yield opening
         file = self.model.descriptors[fd].file
@@ -90,12 +104,17 @@ class Author:
             yield self.store(fd)
         elif way in p.WRITE_FLAGS:
             yield self.write(fd, p.WRITE_FLAGS[way], p.CALLS_WITH_FLAGS)
-        elif self.chance(0.2):
+        elif way == BY_ALLOCATE:
+            yield self.allocate(fd)
+        elif way == BY_COPY or self.chance(0.2):
             source_fd = len(self.steps)
             yield p.Open(source_fd, self.name(), os.O_RDONLY)
             yield self.copy(fd, source_fd)
         else:
             yield self.allocate(fd) if self.chance(0.1) else self.write(fd, 0)
+        yield from self.final_sync(way, fd, file)
+
+    def final_sync(self, way: str, fd: int, file: File) -> Iterator[p.Step]:
         if way in p.SYNC_CALLS:
             yield p.Sync(fd, way)
         elif way == BY_OTHER_DESCRIPTOR:

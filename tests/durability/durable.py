@@ -17,6 +17,8 @@ STAGED_BYTES_MAX = 1 << 20
 
 # Ways to sync, beside the calls and flags that have a name.
 BY_OPTION = "-o sync"
+BY_COPY = "a synchronous copy_file_range"
+BY_ALLOCATE = "fallocate with O_SYNC"
 BY_OTHER_DESCRIPTOR = "a sync through another descriptor"
 BY_DIRECTORY = "a sync of the directory"
 BY_MSYNC = "msync"
@@ -45,6 +47,8 @@ class Rules:
         if self.sync:
             return [*ways, BY_OPTION]
         ways += [*p.SYNC_CALLS, BY_OTHER_DESCRIPTOR, BY_DIRECTORY if self.writeback else BY_CLOSE]
+        # Without writeback, these two are durable with any descriptor.
+        ways += [BY_COPY, BY_ALLOCATE] if self.writeback else []
         return ways + ([BY_STAGED_CLOSE] if self.stage else [])
 
 
@@ -318,6 +322,8 @@ class Model:
             self.commit_writes(file)
             self.commit_span(file, span)
         self.end_write(descriptor, span)
+        if self.synced_by and self.rules.writeback:
+            self.synced_by = BY_COPY
 
     def truncate(self, file: File, size: int) -> None:
         old_size = len(file.content)
@@ -342,7 +348,7 @@ class Model:
             self.commit_size(file, size)
         # ext4 and XFS sync it like a write.
         if descriptor.flags & os.O_SYNC == os.O_SYNC and (zeroed or size > old_size):
-            self.barrier("O_SYNC")
+            self.barrier(BY_ALLOCATE)
 
     def store(self, step: p.Store) -> None:
         mapping = self.mappings[step.mapping]
@@ -371,7 +377,7 @@ class Model:
         if step.mapping in self.descriptors or not self.rules.munmap_waits:
             return
         was_committed = self.is_committed(file)
-        # A later write(2) may have replaced the stored bytes, so only those in `file.stored` count.
+        # Stores that were committed earlier may have been overwritten since, by writes that munmap does not save.
         for span in mapping.stored:
             if span in file.stored:
                 self.commit_span(file, span)
@@ -396,10 +402,8 @@ class Model:
         self.end_fsync(BY_DIRECTORY if self.has_unsent_commits() else None)
 
     def end_fsync(self, way: str | None) -> None:
-        """With writeback, an fsync waits for everything that the mount did before, and for the whole stage."""
+        """An fsync waits for all commits and for the whole stage, but not for writes to other open files."""
         for file in self.outcomes:
-            if self.rules.writeback:
-                self.commit_writes(file)
             file.is_staged = False
             file.is_synced |= self.is_committed(file)
         self.barrier(way)

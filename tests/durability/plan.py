@@ -8,10 +8,10 @@ from .draw import LONG_WRITES, draw_program
 from .durable import Kernel, Rules
 
 PROGRAM_COUNT = 105
-# So few end long before the mount commits their data by itself, after 5 s.
+# A small group is killed long before the mount commits its data by itself, which happens after 5 s.
 PROGRAMS_PER_KILL = 35
 WRITEBACK_PROGRAM_COUNT = 40
-# With writeback, an fsync saves the work of all programs. So each one needs a kill of its own, and only these get one.
+# With writeback, an fsync saves the work of all programs, so each needs a kill of its own. Only the first ones get it.
 WRITEBACK_KILL_COUNT = 20
 STAGE = ("writeback", "stage-size=64MiB")
 FURTHER_OPTIONS = (
@@ -66,6 +66,7 @@ def draw_plan(seed: int, kernel: Kernel) -> Plan:
     mode = MODES[seed % len(MODES)]
     rules = mode.rules(kernel)
     further = [option for option in FURTHER_OPTIONS if mode != MODES[0] and random.random() < 0.2]
+    # Writeback needs leases.
     if rules.writeback and "no-leases" in further:
         further.remove("no-leases")
     numbers = range(WRITEBACK_PROGRAM_COUNT if rules.writeback else PROGRAM_COUNT)
