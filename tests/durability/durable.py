@@ -303,7 +303,9 @@ class Model:
         file = descriptor.file
         appends = (descriptor.appends or step.flags & os.RWF_APPEND) and not step.flags & p.RWF_NOAPPEND
         offset = len(file.content) if appends else step.offset
-        is_new_object = offset >= len(file.content) and INLINE_BYTES_MAX < step.data.length <= STAGED_BYTES_MAX
+        # Overwrites are not staged, and neither is a write that joins an uncommitted one into one slice.
+        is_new_slice = offset >= len(file.content) and self.is_committed(file)
+        is_new_object = is_new_slice and INLINE_BYTES_MAX < step.data.length <= STAGED_BYTES_MAX
         self.change(file, overwrite(file.content, offset, bytes(step.data)))
         self.end_write(descriptor, range(offset, offset + step.data.length), step.flags)
         file.is_staged = self.rules.stage and is_new_object and not self.synced_by
