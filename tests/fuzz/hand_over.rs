@@ -64,6 +64,7 @@ fn fill_handles(notes: &Notes, n: u64) {
                 attached_session,
                 is_shared_memory,
                 parent,
+                syncs: false,
             },
         );
         edit.put(key, &kinds::Dir { ino, keeps_atime: yes, losses });

@@ -59,6 +59,7 @@ mod statfs;
 mod statx;
 mod sticky;
 mod symlink;
+mod synchronous;
 mod tmpfile;
 mod trash;
 mod truncate;

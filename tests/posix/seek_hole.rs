@@ -1,6 +1,7 @@
 //! lseek(2) with SEEK_DATA and SEEK_HOLE: exact to the byte.
 
 use holdfast_tests::fs::Fs;
+use holdfast_tests::mapping::Mapping;
 use holdfast_tests::shared;
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -78,4 +79,21 @@ fn what_is_mapped_counts_after_msync() {
         (500_000 - 4096..=500_000).contains(&found),
         "data must begin in the page of the written byte, not at {found}"
     );
+}
+
+#[test]
+fn no_hole_is_reported_where_a_mapping_has_data() {
+    const PAGE: i64 = 64 << 10;
+    let path = shared::fresh_dir().join("f");
+    let file = File::options().create_new(true).read(true).write(true).open(&path).unwrap();
+    file.set_len(16 * PAGE as u64).unwrap();
+    let mut mapping = Mapping::of(&file);
+    let reader = File::open(&path).unwrap();
+    // SAFETY: a plain system call.
+    let seek = |offset, whence| unsafe { libc::lseek(reader.as_raw_fd(), offset, whence) };
+    mapping.bytes()[4 * PAGE as usize..][..PAGE as usize].fill(7);
+    assert_eq!(seek(0, DATA), 4 * PAGE);
+    mapping.bytes()[5 * PAGE as usize..][..PAGE as usize].fill(7);
+    assert_eq!(seek(4 * PAGE, HOLE), 6 * PAGE);
+    assert_eq!(seek(6 * PAGE, DATA), -1);
 }

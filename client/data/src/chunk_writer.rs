@@ -13,7 +13,7 @@ use holdfast_blocks::cache::BlockId;
 use holdfast_blocks::read::Block;
 use holdfast_common::error::ClientError;
 use holdfast_notes::Arena;
-use holdfast_proto::limits::CHUNK_BYTES;
+use holdfast_proto::limits::{CHUNK_BYTES, COMMIT_SLICES_MAX};
 use holdfast_proto::{pb, slice_id};
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -111,6 +111,8 @@ pub struct Dirty {
     block_bytes: u32,
     slices: VecDeque<DirtySlice>,
     seq_next: u64,
+    /// Most slices of one commit.
+    batch_max: usize,
     /// None: the blocks die with this process.
     arena: Option<Arena>,
     unnoted: Unnoted,
@@ -289,7 +291,23 @@ impl DirtySlice {
 
 impl Dirty {
     pub fn new(block_bytes: u32) -> Self {
-        Dirty { block_bytes, slices: VecDeque::new(), seq_next: 1, arena: None, unnoted: Unnoted::default() }
+        Dirty {
+            block_bytes,
+            slices: VecDeque::new(),
+            seq_next: 1,
+            batch_max: COMMIT_SLICES_MAX,
+            arena: None,
+            unnoted: Unnoted::default(),
+        }
+    }
+
+    pub fn block_bytes(&self) -> u32 {
+        self.block_bytes
+    }
+
+    /// From now on, a commit has room for a patch over each of its slices (`merge.rs`).
+    pub fn leave_room_for_patches(&mut self) {
+        self.batch_max = COMMIT_SLICES_MAX / 2;
     }
 
     pub fn is_empty(&self) -> bool {

@@ -4,6 +4,7 @@
 use super::chunk_writer::{Batch, Uploads};
 use super::inode::{Inode, State};
 use super::layout::range_of;
+use super::merge::Merge;
 use super::shortage::{FULL_PAUSE, is_lack_of_room};
 use super::{Data, OpenFile, Unsaved};
 use holdfast_blocks::keys::BlockName;
@@ -161,6 +162,7 @@ impl<M: MetaApi> Data<M> {
     async fn commit_through(&self, inode: &Arc<Inode>, through: u64) -> Result<Option<pb::Attr>, ClientError> {
         let _turn = inode.commits.lock().await;
         let mut last = None;
+        let mut merge = Merge::default();
         loop {
             let session = self.meta.session();
             let (batch, kill_priv) = {
@@ -192,21 +194,27 @@ impl<M: MetaApi> Data<M> {
                     checked => checked?,
                 }
             }
+            self.prepare_merge(inode, &batch, &mut merge).await?;
             // The next process of the mount finds the answer by the inode. It stays until the notes say what follows.
             let request = self.notes.request(COMMIT + inode.ino, false);
-            last = request.run(self.commit(inode, &batch, kill_priv)).await?.or(last);
+            if let Some(attr) = request.run(self.commit(inode, &batch, &merge, kill_priv)).await? {
+                last = Some(attr);
+                merge = Merge::default();
+            }
         }
     }
 
+    /// None: the commit has not happened, and must be sent again.
     async fn commit(
         &self,
         inode: &Arc<Inode>,
         batch: &Batch,
+        merge: &Merge,
         kill_priv: bool,
     ) -> Result<Option<pb::Attr>, ClientError> {
         // Taken first, so that it is withdrawn if the data becomes late after `commit_op`.
         let withdrawal = inode.state.lock().withdrawal.clone();
-        let op = self.commit_op(inode, batch, kill_priv);
+        let op = self.commit_op(inode, batch, merge, kill_priv);
         let size_before = inode.state.lock().size;
         let _choice = TimeChoice(inode);
         crash_point(Point::CommitBegin);
@@ -222,12 +230,21 @@ impl<M: MetaApi> Data<M> {
         match answer {
             Ok(answer) => {
                 crash_point(Point::CommitDone);
-                self.committed(inode, batch, &answer.reply);
+                self.committed(inode, batch, &answer.reply, !merge.patches.is_empty());
                 self.compact_after_commit(inode.ino, &batch.slices, size_before);
-                Ok(answer.reply.attr)
+                answer.reply.attr.map(Some).ok_or_else(|| ClientError::Protocol("a commit gave no attributes".into()))
             }
             // It has not happened. The next commit has the same slices, on a condition.
             Err(ClientError::Refused(_)) if withdrawal.is_withdrawn() => Ok(None),
+            Err(ClientError::Refused(FsErrno::Stale))
+                if let Some(version) = merge.version.filter(|_| inode.state.lock().late.is_none()) =>
+            {
+                inode.change(State::commit_ended);
+                match Box::pin(self.is_overtaken(inode, version)).await {
+                    Err(error @ ClientError::Refused(_)) => Err(self.commit_failed(inode, &batch.seqs, error).await),
+                    asked => asked.map(|_| None),
+                }
+            }
             Err(error @ ClientError::Refused(FsErrno::NoBufs)) => {
                 *self.inline_refused.lock() = Some(Instant::now());
                 let jobs = inode.change(|state| state.dirty.refuse_inline(|session| self.slice_id(session)));
@@ -238,33 +255,28 @@ impl<M: MetaApi> Data<M> {
         }
     }
 
-    fn commit_op(&self, inode: &Inode, batch: &Batch, kill_priv: bool) -> pb::CommitWriteOp {
-        let (written, found_version, is_late) = inode.change(|state| {
+    fn commit_op(&self, inode: &Inode, batch: &Batch, merge: &Merge, kill_priv: bool) -> pb::CommitWriteOp {
+        let mut slices = [&batch.slices[..], &merge.patches].concat();
+        self.crypt_inline(&mut slices);
+        let mut op = pb::CommitWriteOp { ino: inode.ino, slices, kill_priv, ..Default::default() };
+        let level = self.meta.level();
+        inode.change(|state| {
             state.in_commit.clone_from(&batch.seqs);
+            let is_last = batch.seqs.len() == state.dirty.count();
+            let time = state.write_time.commit_begins(is_last, |moment| self.meta.time_at(moment));
+            if !Feature::WriteTimes.is_at(level) {
+                return;
+            }
             // Appended data hides nothing.
             let late = state.late.map(|late| late.version).filter(|_| batch.appended_at.is_none());
-            let found = late.filter(|version| *version < state.own_since).unwrap_or(state.version);
-            (state.write_time.commit_begins(), found, late.is_some())
+            let superseded = late.filter(|version| *version < state.own_since);
+            op.found_version = superseded.or(merge.version).unwrap_or(state.version);
+            op.is_late = late.is_some() || merge.version.is_some();
+            op.appended_at = batch.appended_at;
+            op.written = time.map(|time| time.written);
+            op.is_seen = time.map(|time| time.is_seen).filter(|_| Feature::CommitCtimes.is_at(level));
         });
-        let mut slices = batch.slices.clone();
-        self.crypt_inline(&mut slices);
-        match Feature::WriteTimes.is_at(self.meta.level()) {
-            false => pb::CommitWriteOp { ino: inode.ino, slices, kill_priv, ..Default::default() },
-            true => {
-                let appended_at = batch.appended_at;
-                pb::CommitWriteOp {
-                    ino: inode.ino,
-                    slices,
-                    kill_priv,
-                    written,
-                    found_version,
-                    appended_at,
-                    is_late,
-                    is_accepted: false,
-                    is_seen: None,
-                }
-            }
-        }
+        op
     }
 
     /// Whether there is written data that a flush can commit at once.
@@ -282,15 +294,17 @@ impl<M: MetaApi> Data<M> {
         if is_refused { 0 } else { self.config.inline_max }
     }
 
-    fn committed(&self, inode: &Inode, batch: &Batch, reply: &pb::EntryReply) {
+    /// `is_patched`: the commit had further slices.
+    fn committed(&self, inode: &Inode, batch: &Batch, reply: &pb::EntryReply, is_patched: bool) {
         // Under one lock, so that a read sees the slices as dirty or as committed, and never misses them.
         inode.change(|state| {
             if let Some(attr) = &reply.attr {
                 let end = batch.slices.last().map(|slice| range_of(slice).end);
                 let moved = batch.appended_at.is_some() && end != Some(attr.size);
-                state.commit(attr, (reply.found_version, moved), &batch.slices);
+                state.commit(attr, (reply.found_version, moved || is_patched), &batch.slices);
             }
             state.dirty.remove(&batch.seqs);
+            state.rebase_pages(&batch.slices);
             state.commit_ended();
             state.late.take_if(|_| state.dirty.is_empty());
             state.kill_priv &= !state.dirty.is_empty();
@@ -334,7 +348,7 @@ impl<M: MetaApi> Data<M> {
         }
         let is_as_before = newest.as_ref().is_some_and(|attr| attr.data_version == version_before);
         if arrived || (has_all_bytes && !is_as_before) {
-            self.committed(inode, &batch, &pb::EntryReply { attr: newest, ..Default::default() });
+            self.committed(inode, &batch, &pb::EntryReply { attr: newest, ..Default::default() }, false);
             return Ok(None);
         }
         if is_as_before {

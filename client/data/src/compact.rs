@@ -15,7 +15,9 @@ use holdfast_blocks::read::Manner;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{CHUNK_BYTES, PACK_PIECES_MAX};
+use holdfast_proto::packing::small_hole;
 use holdfast_proto::{SETTLED, pb};
 use schedule::Change;
 use std::collections::BTreeMap;
@@ -29,6 +31,21 @@ const PAGE_PIECES: u32 = 4096;
 const RESTS_EVERY: Duration = Duration::from_secs(1);
 /// Objects that one request of a user rewrites, so that he sees progress.
 const REPACKS_A_CALL: usize = 8;
+
+/// How pieces lie in a new slice.
+#[derive(Clone, Copy, Debug)]
+struct Layout {
+    block_bytes: u32,
+    /// It has zeros in place of small holes, so that the pieces around them become one.
+    fills_holes: bool,
+}
+
+impl Layout {
+    /// The zeros between two pieces.
+    fn hole(self, before: &pb::FilePiece, next: &pb::FilePiece) -> u32 {
+        if self.fills_holes { small_hole(before, next) } else { 0 }
+    }
+}
 
 /// The first place in some pieces of a file that is worth a rewrite.
 struct Choice {
@@ -88,23 +105,31 @@ impl<M: MetaApi> Data<M> {
         let after = Some(pb::PieceKey { ino, chunk: chunk_of(from), order });
         let ask = pb::ScanSlicesQuery { after, count_max: PAGE_PIECES, ino, ..Default::default() };
         let reply = self.meta.query(&own_creds(), ask).await?.reply;
-        let Choice { pieces, next } = choose(reply, ino, effort, self.config.block_bytes);
+        let fills_holes = Feature::PackedHoles.is_at(self.meta.level());
+        let layout = Layout { block_bytes: self.config.block_bytes, fills_holes };
+        let Choice { pieces, next } = choose(reply, ino, effort, layout);
         if !pieces.is_empty() {
-            self.rewrite(pieces.into_iter().map(|piece| vec![piece]).collect()).await?;
+            self.rewrite_with(pieces.into_iter().map(|piece| vec![piece]).collect(), layout).await?;
             tracing::debug!(ino, "joined small pieces");
         }
         Ok(next)
     }
 
     /// Writes the bytes of some pieces into a new slice.
-    pub(super) async fn rewrite(&self, mut ranges: Vec<Twins>) -> Result<(), ClientError> {
+    pub(super) async fn rewrite(&self, ranges: Vec<Twins>) -> Result<(), ClientError> {
+        self.rewrite_with(ranges, Layout { block_bytes: self.config.block_bytes, fills_holes: false }).await
+    }
+
+    async fn rewrite_with(&self, mut ranges: Vec<Twins>, layout: Layout) -> Result<(), ClientError> {
         self.crypt_inline(ranges.iter_mut().flatten().filter_map(|piece| piece.slice.as_mut()));
-        let firsts = ranges.iter().filter_map(|twins| twins.first());
         let mut plan = Vec::new();
-        for (key, slice) in firsts.filter_map(|piece| Some((piece.key?, piece.slice.clone()?))) {
+        let mut before = None;
+        for piece in ranges.iter().filter_map(|twins| twins.first()) {
+            let Some((key, slice)) = piece.key.zip(piece.slice.clone()) else { continue };
             self.streams.note_read(key.ino);
             self.reach_sources(key.ino, std::slice::from_ref(&slice)).await?;
-            plan.extend(self.plan_of(range_of(&slice), vec![slice])?);
+            let hole = before.replace(piece).map_or(0, |before| layout.hole(before, piece));
+            plan.extend(self.plan_of(start_of(piece) - u64::from(hole)..end_of(piece), vec![slice])?);
         }
         let bytes = self.gather(plan, Manner::Sparing).await?.concat();
         let mut pieces: Vec<_> = ranges.into_iter().flatten().collect();
@@ -215,7 +240,7 @@ fn end_of(piece: &pb::FilePiece) -> u64 {
 }
 
 /// Waiting pieces are left out: they are settled by later writes.
-fn choose(reply: pb::ScanSlicesReply, ino: u64, effort: Effort, block_bytes: u32) -> Choice {
+fn choose(reply: pb::ScanSlicesReply, ino: u64, effort: Effort, layout: Layout) -> Choice {
     let count = reply.slices.len();
     // Until it is upgraded, a leader also sends the files behind this one.
     let is_own = |piece: &pb::FilePiece| piece.key.is_some_and(|key| key.ino == ino);
@@ -224,12 +249,15 @@ fn choose(reply: pb::ScanSlicesReply, ino: u64, effort: Effort, block_bytes: u32
     let is_settled = |piece: &pb::FilePiece| piece.key.is_some_and(|key| key.order & SETTLED != 0);
     let settled: Vec<_> = own.into_iter().filter(is_settled).collect();
     let mut place: Vec<pb::FilePiece> = Vec::new();
-    for piece in settled.iter().filter(|piece| (1..SMALL_BYTES.min(block_bytes)).contains(&len_of(piece))) {
-        if !fits(&place, piece, block_bytes) {
-            if is_fragmented(&place, effort) {
+    let mut bytes = 0;
+    for piece in settled.iter().filter(|piece| (1..SMALL_BYTES.min(layout.block_bytes)).contains(&len_of(piece))) {
+        bytes += place.last().map_or(0, |last| layout.hole(last, piece)) + len_of(piece);
+        if bytes > layout.block_bytes || !is_near(&place, piece, layout) {
+            if is_fragmented(&place, effort, layout) {
                 break;
             }
             place.clear();
+            bytes = len_of(piece);
         }
         place.push(piece.clone());
     }
@@ -238,21 +266,20 @@ fn choose(reply: pb::ScanSlicesReply, ino: u64, effort: Effort, block_bytes: u32
     match () {
         // The next page has the rest of it.
         () if is_cut => Choice { next: place.first().map(start_of), pieces: Vec::new() },
-        () if is_fragmented(&place, effort) => Choice { next: place.last().map(end_of), pieces: place },
+        () if is_fragmented(&place, effort, layout) => Choice { next: place.last().map(end_of), pieces: place },
         () if is_end => Choice { next: None, pieces: Vec::new() },
         () => Choice { next: settled.last().map(end_of), pieces: Vec::new() },
     }
 }
 
-/// Whether a piece can join the place: all of it becomes one block, and its pieces are near each other.
-fn fits(place: &[pb::FilePiece], piece: &pb::FilePiece, block_bytes: u32) -> bool {
-    let bytes = place.iter().map(len_of).sum::<u32>() + len_of(piece);
+/// Whether one operation can take the place and this piece, and they are near each other.
+fn is_near(place: &[pb::FilePiece], piece: &pb::FilePiece, layout: Layout) -> bool {
     let range = end_of(piece) - place.first().map_or(start_of(piece), start_of);
-    bytes <= block_bytes && range <= 2 * u64::from(block_bytes) && place.len() < PACK_PIECES_MAX
+    range <= 2 * u64::from(layout.block_bytes) && place.len() < PACK_PIECES_MAX
 }
 
-fn is_fragmented(place: &[pb::FilePiece], effort: Effort) -> bool {
-    let runs = place.chunk_by(|a, b| end_of(a) == start_of(b)).count();
+fn is_fragmented(place: &[pb::FilePiece], effort: Effort, layout: Layout) -> bool {
+    let runs = place.chunk_by(|a, b| end_of(a) + u64::from(layout.hole(a, b)) == start_of(b)).count();
     place.len() >= effort.small_min && runs <= place.len() / 4
 }
 
@@ -274,7 +301,7 @@ mod tests {
     }
 
     fn chosen(pieces: &[(u32, u32)], is_end: bool) -> (usize, Option<u64>) {
-        let choice = choose(page(pieces, is_end), 3, ASKED, BLOCK);
+        let choice = choose(page(pieces, is_end), 3, ASKED, Layout { block_bytes: BLOCK, fills_holes: true });
         (choice.pieces.len(), choice.next)
     }
 
@@ -285,6 +312,8 @@ mod tests {
         assert_eq!(chosen(&run(0, 15), true), (0, None));
         let apart: Vec<_> = (0..50).map(|n| (n * 8192, 4096)).collect();
         assert_eq!(chosen(&apart, true), (0, None), "nothing would be joined");
+        let column: Vec<_> = (0..500).map(|n| (n * 4096, 4)).collect();
+        assert_eq!(chosen(&column, true), (256, Some(255 * 4096 + 4)), "small holes count towards the block");
         let large = [vec![(0, BLOCK)], run(BLOCK, 300)].concat();
         assert_eq!(chosen(&large, true), (256, Some(2 * u64::from(BLOCK))), "one block at a time");
         assert_eq!(chosen(&[], true), (0, None));

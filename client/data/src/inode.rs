@@ -1,9 +1,12 @@
 //! The data of one open file: size, committed slices, dirty data, and its loss. All handles of the file share it.
 
+use super::WrittenBy;
 use super::chunk_writer::Dirty;
-use super::layout::{overlap, range_of};
+use super::layout::range_of;
 use super::loss::{Losses, TRACKED_LOSS};
+use super::page_bases::PageBases;
 use super::read_plan::SliceMap;
+use super::slice_lists::SliceLists;
 use super::upload_places::Uploader;
 use super::write_time::WriteTime;
 use holdfast_blocks::keys::BlockName;
@@ -12,8 +15,7 @@ use holdfast_meta::withdrawal::Withdrawal;
 use holdfast_notes::{Edit, Notes, kinds};
 use holdfast_proto::pb;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -24,17 +26,6 @@ pub struct Times {
     pub creds: pb::Creds,
     pub atime: Option<pb::TimeSpec>,
     pub mtime: Option<pb::TimeSpec>,
-}
-
-/// Lists of slices kept for one inode. Beyond that, all are dropped and fetched again.
-const MAPS_KEPT_MAX: usize = 1024;
-/// The same for slices of own commits that were added to the lists, in bytes of memory.
-const ADDED_BYTES_MAX: usize = 1 << 20;
-
-/// Memory of a slice in a list.
-pub fn bytes_of(slice: &pb::Piece) -> usize {
-    let origin = slice.origin.as_ref().map_or(0, |origin| size_of::<pb::Origin>() + origin.text_bytes());
-    size_of::<pb::Piece>() + 4 * slice.block_crc32c.len() + slice.data.len() + origin
 }
 
 pub struct Inode {
@@ -58,10 +49,11 @@ pub struct Inode {
 }
 
 /// What was known before the last newer attributes arrived.
-#[derive(Clone, Copy)]
 struct Before {
     version: u64,
     own_since: u64,
+    size: u64,
+    lists: SliceLists,
 }
 
 pub struct State {
@@ -77,7 +69,7 @@ pub struct State {
     pub late: Option<kinds::Late>,
     /// Covers the commits that are under way.
     pub withdrawal: Withdrawal,
-    /// Data version of `size` and `maps`.
+    /// Data version of `size` and `lists`.
     pub version: u64,
     /// The file's ctime when this mount learnt of that version.
     pub version_ctime: pb::TimeSpec,
@@ -85,11 +77,9 @@ pub struct State {
     pub own_since: u64,
     /// Newer attributes have overtaken the answer to a commit. Only that answer tells whose change they show.
     overtaken: Option<Before>,
-    /// Known slices, by the offset at which each list begins.
-    maps: BTreeMap<u64, Arc<SliceMap>>,
-    /// Memory of slices that were added to `maps` since they were fetched.
-    added_bytes: usize,
+    pub lists: SliceLists,
     pub dirty: Dirty,
+    pub bases: PageBases,
     /// Since when there is dirty data.
     pub dirty_since: Option<Instant>,
     pub write_time: WriteTime,
@@ -132,9 +122,9 @@ impl State {
             version_ctime: pb::TimeSpec::default(),
             own_since: 0,
             overtaken: None,
-            maps: BTreeMap::new(),
-            added_bytes: 0,
+            lists: SliceLists::default(),
             dirty: Dirty::new(block_bytes),
+            bases: PageBases::default(),
             dirty_since: None,
             write_time: WriteTime::default(),
             times: None,
@@ -178,6 +168,28 @@ impl State {
         kinds::DirtyFile { size, version, quota, kill_priv, has_staged, shown, creds, atime, mtime, in_commit }
     }
 
+    pub fn note_source(&mut self, range: Range<u64>, by: WrittenBy) {
+        match by {
+            WrittenBy::Call { kill_priv } => {
+                self.kill_priv |= kill_priv;
+                if self.lists.is_mappable {
+                    self.bases.wrote(&range);
+                }
+            }
+            WrittenBy::Mapping => {
+                self.bases.wrote_back(range);
+                self.dirty.leave_room_for_patches();
+            }
+        }
+    }
+
+    /// Whether a commit may still change the bytes of this range: it moves appended data, and merges mapped pages.
+    pub fn is_unsettled(&self, range: &Range<u64>) -> bool {
+        let has_appends = self.dirty.appended_at().is_some_and(|(start, _)| start < range.end);
+        let has_conflicts = self.bases.has_stale_pages() && !self.bases.conflicts(range.clone()).is_empty();
+        (has_appends && range.start < self.size_now()) || has_conflicts
+    }
+
     /// A write sets the mtime anew.
     pub fn wrote(&mut self) {
         if let Some(times) = &mut self.times {
@@ -192,6 +204,11 @@ impl State {
         self.size.max(self.dirty.end().unwrap_or(0))
     }
 
+    /// Size, without uncommitted appends and the writes that came after them.
+    pub fn settled_size(&self) -> u64 {
+        self.dirty.appended_at().map_or_else(|| self.size_now(), |(_, before)| self.size.max(before))
+    }
+
     /// Whether somebody else has moved the end of the file since data was appended here. The commit finds its new
     /// place. Also true for a moment if the attributes of an own commit are faster than its answer.
     pub fn is_displaced(&self) -> bool {
@@ -200,15 +217,20 @@ impl State {
 
     /// Takes newer attributes, and drops the slices of the older version.
     pub fn observe(&mut self, attr: &pb::Attr) {
-        if attr.data_version > self.version {
-            let State { version, own_since, .. } = *self;
-            self.overtaken = (!self.in_commit.is_empty()).then_some(Before { version, own_since });
-            self.write_time.observe(attr);
-            self.version_ctime = attr.ctime.unwrap_or_default();
-            (self.version, self.own_since) = (attr.data_version, attr.data_version);
-            self.forget_slices();
-            self.size = attr.size;
+        if attr.data_version <= self.version {
+            return;
         }
+        let State { version, own_since, size, .. } = *self;
+        let is_foreign = self.bases.own_changes == 0 && version != 0;
+        if self.lists.is_mappable && is_foreign {
+            self.bases.keep(&self.lists, size, self.dirty.block_bytes(), attr.data_version);
+        }
+        let lists = self.lists.take(is_foreign);
+        self.overtaken = (!self.in_commit.is_empty()).then_some(Before { version, own_since, size, lists });
+        self.write_time.observe(attr);
+        self.version_ctime = attr.ctime.unwrap_or_default();
+        (self.version, self.own_since) = (attr.data_version, attr.data_version);
+        self.size = attr.size;
     }
 
     /// From `own_since` to the newest version. None: `own_since` may still move back.
@@ -223,19 +245,13 @@ impl State {
         self.overtaken = None;
     }
 
-    /// The next read asks for the slices again.
-    pub fn forget_slices(&mut self) {
-        self.maps.clear();
-        self.added_bytes = 0;
-    }
-
     /// This mount has committed these slices. `found`: the data version that the cluster had before. `moved`: the
     /// slices are not where they say, because the end of the file was elsewhere.
     pub fn commit(&mut self, attr: &pb::Attr, (found, moved): (u64, bool), slices: &[pb::Piece]) {
-        let is_own = |before: &Before| (before.version, self.version) == (found, attr.data_version) && !moved;
-        if let Some(before) = self.overtaken.filter(is_own) {
-            self.own_since = before.own_since;
-            return;
+        let is_own = |before: &mut Before| (before.version, self.version) == (found, attr.data_version) && !moved;
+        if let Some(before) = self.overtaken.take_if(is_own) {
+            Before { version: self.version, own_since: self.own_since, size: self.size, lists: self.lists } = before;
+            self.bases.unmark(attr.data_version);
         }
         if found != self.version || attr.data_version < found || moved {
             // Somebody else has changed the file as well.
@@ -243,28 +259,25 @@ impl State {
         }
         self.version = attr.data_version;
         self.version_ctime = attr.ctime.unwrap_or_default();
-        let old_size = std::mem::replace(&mut self.size, attr.size);
-        self.added_bytes += slices.iter().map(bytes_of).sum::<usize>();
-        if self.added_bytes > ADDED_BYTES_MAX {
-            return self.forget_slices();
-        }
-        if self.size > old_size {
-            self.know_end(old_size);
-        }
-        for map in self.maps.values_mut() {
-            let known = map.range().clone();
-            for slice in slices.iter().filter(|slice| overlap(&range_of(slice), &known).is_some()) {
-                Arc::make_mut(map).add(slice);
-            }
-        }
+        self.write_time.committed(attr);
+        self.lists.add(slices, self.size..attr.size);
+        self.size = attr.size;
     }
 
-    /// Behind the old end of the file there is only what this mount has committed.
-    fn know_end(&mut self, old_size: u64) {
-        match self.maps.values_mut().next_back().filter(|map| map.range().end >= old_size) {
-            Some(last) => Arc::make_mut(last).extend(self.size),
-            None => drop(self.maps.insert(old_size, Arc::new(SliceMap::of_hole(old_size..self.size)))),
+    /// These slices are no longer dirty.
+    pub fn rebase_pages(&mut self, slices: &[pb::Piece]) {
+        self.bases.retain_written_back(|range| self.dirty.overlaps(range));
+        if !self.bases.has_stale_pages() {
+            return;
         }
+        let block_bytes = self.dirty.block_bytes();
+        let mut spans = Vec::new();
+        for slice in slices {
+            let mut map = SliceMap::of_hole(range_of(slice));
+            map.add(slice);
+            map.pieces(range_of(slice), block_bytes, &mut spans);
+        }
+        self.bases.committed(&spans, self.version);
     }
 
     /// Takes the server's slices from `from` on, unless they are stale.
@@ -277,24 +290,8 @@ impl State {
         if attr.data_version < self.version || reply.end <= from {
             return Ok(());
         }
-        if self.maps.len() >= MAPS_KEPT_MAX {
-            self.forget_slices();
-        }
-        self.maps.insert(from, Arc::new(SliceMap::new(from..reply.end, reply.slices, block_bytes)?));
+        self.lists.insert(SliceMap::new(from..reply.end, reply.slices, block_bytes)?);
         Ok(())
-    }
-
-    /// Takes slices of this data version that were asked for before the open.
-    pub fn adopt(&mut self, map: SliceMap) {
-        if self.maps.is_empty() {
-            self.maps.insert(map.range().start, Arc::new(map));
-        }
-    }
-
-    /// The list that knows the byte at this offset.
-    pub fn map_at(&self, offset: u64) -> Option<&Arc<SliceMap>> {
-        let (_, map) = self.maps.range(..=offset).next_back()?;
-        (map.range().end > offset).then_some(map)
     }
 
     /// Drops all dirty data because of `error`. Returns what `Dirty::drop_all` does.
@@ -302,6 +299,7 @@ impl State {
         self.loss.get_or_insert(error);
         (self.in_commit, self.times, self.dirty_since) = (Vec::new(), None, None);
         self.late = None;
+        self.bases.retain_written_back(|_| false);
         // A commit that has timed out may still be on its way.
         std::mem::take(&mut self.withdrawal).withdraw();
         self.dirty.drop_all()
@@ -421,11 +419,11 @@ mod tests {
         state.observe(&attr(0, 3));
         state.commit(&attr(20, 4), (3, false), &[slice(10, 10)]);
         state.commit(&attr(30, 6), (4, false), &[slice(15, 15)]);
-        let known = state.map_at(0).map(|map| map.range().clone());
+        let known = state.lists.at(0).map(|map| map.range().clone());
         assert_eq!((known, state.size, state.own_since, state.version), (Some(0..30), 30, 3, 6));
         // Version 7 is somebody else's.
         state.commit(&attr(40, 8), (7, false), &[slice(0, 1)]);
-        assert_eq!((state.map_at(0).is_none(), state.size, state.own_since), (true, 40, 8));
+        assert_eq!((state.lists.at(0).is_none(), state.size, state.own_since), (true, 40, 8));
     }
 
     #[test]
@@ -438,19 +436,5 @@ mod tests {
             state.commit(&attr(9, 5), (found, moved), &[slice(0, 9)]);
             assert_eq!((state.own_since, state.version), (own_since, 5));
         }
-    }
-
-    #[test]
-    fn what_own_commits_add_is_bounded() {
-        let mut state = State::new(1 << 20);
-        state.observe(&attr(1 << 16, 1));
-        state.know_end(0);
-        let mut was_cleared = false;
-        for version in 1..100 {
-            state.commit(&attr(1 << 16, version + 1), (version, false), &[slice(0, 1 << 16)]);
-            assert!(state.added_bytes <= ADDED_BYTES_MAX);
-            was_cleared |= state.maps.is_empty();
-        }
-        assert!(was_cleared);
     }
 }

@@ -45,6 +45,11 @@ pub fn range_of(slice: &pb::Piece) -> Range<u64> {
     start..start + u64::from(slice.len)
 }
 
+/// The smallest range that has both. An empty `a` counts as none.
+pub fn hull(a: &Range<u64>, b: &Range<u64>) -> Range<u64> {
+    if a.is_empty() { b.clone() } else { a.start.min(b.start)..a.end.max(b.end) }
+}
+
 /// The common part of two ranges.
 pub fn overlap(a: &Range<u64>, b: &Range<u64>) -> Option<Range<u64>> {
     let both = a.start.max(b.start)..a.end.min(b.end);

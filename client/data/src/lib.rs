@@ -10,6 +10,7 @@
 
 use buffer_pool::BufferPool;
 use bytes::Bytes;
+use chunk_reader::View;
 use holdfast_blocks::BlockStore;
 use holdfast_blocks::cache::memory::MemCache;
 use holdfast_blocks::object::ObjectStore;
@@ -24,7 +25,7 @@ use parking_lot::Mutex;
 use read_ahead::{Bounds, Planner};
 use std::collections::HashMap;
 use std::fmt;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
@@ -56,12 +57,15 @@ mod late;
 mod layout;
 mod loss;
 pub mod memory_meta;
+mod merge;
 mod near;
 mod pack;
+mod page_bases;
 mod patience;
 mod payload;
 mod pending;
 mod proxied;
+mod ranges;
 mod read_ahead;
 mod read_plan;
 mod reclaim;
@@ -69,6 +73,7 @@ mod released;
 mod repack;
 mod shortage;
 mod shown;
+mod slice_lists;
 mod streams;
 mod times;
 mod unreported;
@@ -91,6 +96,15 @@ pub enum Unsaved {
     GoesIfOwn,
     /// It goes. For room, the flush waits as long as a write does for memory.
     Goes,
+}
+
+/// Where written bytes come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WrittenBy {
+    /// write(2). With `kill_priv` the commit clears set-user-ID and set-group-ID.
+    Call { kill_priv: bool },
+    /// Whole pages, of which a program may have changed only some bytes.
+    Mapping,
 }
 
 /// One open of a file. `Data::open` makes it, and `Data::release` takes it back.
@@ -236,8 +250,8 @@ impl<M: MetaApi> Data<M> {
             state.handles += 1;
             (state.quota, state.owners) = (attr.quota, (attr.uid, attr.gid));
             state.observe(attr);
-            if let Some(map) = self.guesser.take_slices(attr.ino, state.version) {
-                state.adopt(map);
+            if let Some(map) = self.guesser.take_slices(attr.ino, state.version).filter(|_| state.lists.is_empty()) {
+                state.lists.insert(map);
             }
         }
         Arc::new(OpenFile {
@@ -263,13 +277,13 @@ impl<M: MetaApi> Data<M> {
         data: Bytes,
         kill_priv: bool,
     ) -> Result<(), ClientError> {
-        self.write_payload(file, Some(offset), data.into(), kill_priv).await.map(drop)
+        self.write_payload(file, Some(offset), data.into(), WrittenBy::Call { kill_priv }).await.map(drop)
     }
 
     /// Buffers `data` behind the end of the file (O_APPEND), where this mount knows it, and returns that offset. If
     /// others have moved the end, the commit moves the data. Needs feature level 1.
     pub async fn append_by(&self, file: &OpenFile, data: Bytes, kill_priv: bool) -> Result<u64, ClientError> {
-        self.write_payload(file, None, data.into(), kill_priv).await
+        self.write_payload(file, None, data.into(), WrittenBy::Call { kill_priv }).await
     }
 
     /// `write_by`, or without an offset `append_by`. Returns the offset of the data.
@@ -279,7 +293,7 @@ impl<M: MetaApi> Data<M> {
         file: &OpenFile,
         offset: Option<u64>,
         data: Payload,
-        kill_priv: bool,
+        by: WrittenBy,
     ) -> Result<u64, ClientError> {
         if data.is_empty() {
             return Ok(offset.unwrap_or_else(|| self.size(file)));
@@ -290,17 +304,19 @@ impl<M: MetaApi> Data<M> {
         self.start_flusher();
         file.wrote.store(true, Relaxed);
         match offset {
-            Some(offset) => self.take(&file.inode, (offset, None), &data, kill_priv).await.map(|()| offset),
-            None => self.take_at_end(&file.inode, &data, kill_priv).await,
+            Some(offset) => self.take(&file.inode, (offset, None), &data, by).await.map(|()| offset),
+            None => self.take_at_end(&file.inode, &data, by).await,
         }
     }
 
     /// Bytes [offset, offset + len) in pieces, fewer at the end of the file. Includes all earlier writes of this mount.
     pub async fn read(&self, file: &OpenFile, offset: u64, len: u32) -> Result<Vec<Bytes>, ClientError> {
-        file.inode.check()?;
-        self.streams.note_read(file.ino);
-        let read = self.read_range(file, offset, len).await;
-        file.inode.check().and(read)
+        self.read_view(file, offset..offset.saturating_add(len.into()), View::Settled).await
+    }
+
+    /// The same for the kernel's pages.
+    pub async fn fill(&self, file: &OpenFile, range: Range<u64>) -> Result<Vec<Bytes>, ClientError> {
+        self.read_view(file, range, View::Pages).await
     }
 
     /// Uploads and commits all data written to the inode. Fails if the file has lost data.
@@ -428,7 +444,7 @@ impl<M: MetaApi> Data<M> {
         self.meta.forget_slices(ino);
         self.guesser.take_slices(ino, 0);
         if let Some(inode) = self.inode(ino) {
-            inode.state.lock().forget_slices();
+            inode.state.lock().lists.forget();
         }
     }
 
@@ -470,6 +486,7 @@ impl<M: MetaApi> Data<M> {
                 let Some(data) = me.upgrade() else { return };
                 for inode in data.all_inodes() {
                     data.announce_writes(&inode);
+                    data.list_pages_again(&inode);
                     if inode.state.lock().handles == 0 {
                         data.tend_closed(&inode);
                     } else if inode.is_flush_due(dirty_max) {

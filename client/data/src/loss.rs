@@ -143,7 +143,7 @@ impl<M: MetaApi> Data<M> {
     pub fn fence(&self) {
         for inode in self.all_inodes() {
             inode.give_up(&ClientError::SessionLost, |state| {
-                state.forget_slices();
+                state.lists.forget();
                 state.is_dirty()
             });
         }
@@ -153,7 +153,7 @@ impl<M: MetaApi> Data<M> {
     pub fn lost(&self, ino: u64) {
         let Some(inode) = self.inode(ino) else { return self.losses.unreported.insert(ino) };
         inode.give_up(&holdfast_meta::writeback::lost(), |state| {
-            state.forget_slices();
+            state.lists.forget();
             (state.version, state.own_since) = (0, 0);
             true
         });

@@ -1,5 +1,6 @@
 //! Near: how much of a file is in the caches of this machine, or in its cache group, for `holdfast warmup`.
 
+use super::chunk_reader::View;
 use super::read_plan::{Source, Span};
 use super::{Data, OpenFile};
 use futures::StreamExt;
@@ -90,9 +91,9 @@ impl<M: MetaApi> Data<M> {
             // The next open reads the objects that the cluster names.
             self.forget_slices(file.ino);
         }
-        let (plan, size) = self.plan(&file.inode, from, u64::from(CHUNK_BYTES)).await?;
+        let (plan, size) = self.plan(&file.inode, from..from.saturating_add(CHUNK_BYTES.into()), View::Dirty).await?;
         file.stop_counting(size);
-        let next = Some(from.saturating_add(u64::from(CHUNK_BYTES))).filter(|next| *next < size);
+        let next = plan.last().map(|span| span.range.end).filter(|next| *next < size);
         if self.is_near_in_group() {
             let (near, total) = self.near_in_group(&plan, aim).await;
             return Ok(Near { next, near, total });

@@ -25,7 +25,7 @@ pub enum Source {
 
 impl Source {
     /// `len` bytes of it, after the first `skip` ones.
-    fn part(&self, skip: u64, len: u64) -> Source {
+    pub fn part(&self, skip: u64, len: u64) -> Source {
         match self {
             Source::Hole => Source::Hole,
             Source::Block(block, offset) => Source::Block(*block, offset + skip as u32),
@@ -77,6 +77,8 @@ pub struct SliceMap {
     range: Range<u64>,
     slices: Vec<pb::Piece>,
     extents: Vec<Extent>,
+    /// Memory of the slices that it was made of.
+    bytes: usize,
 }
 
 impl SliceMap {
@@ -101,12 +103,17 @@ impl SliceMap {
             .into_spans()
             .map(|span| Extent { start: span.range.start, end: span.range.end, slice: span.of, skip: span.skip as u32 })
             .collect();
-        Ok(SliceMap { range, slices, extents })
+        let bytes = slices.iter().map(|slice| super::slice_lists::bytes_of(slice) + size_of::<Extent>()).sum();
+        Ok(SliceMap { range, slices, extents, bytes })
     }
 
     /// A range without slices.
     pub fn of_hole(range: Range<u64>) -> Self {
-        SliceMap { range, slices: Vec::new(), extents: Vec::new() }
+        SliceMap { range, slices: Vec::new(), extents: Vec::new(), bytes: 0 }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// The known range reaches at least up to `end`. What is new is a hole.

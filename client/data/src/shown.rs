@@ -44,6 +44,10 @@ impl<M: MetaApi> Data<M> {
         self.inode(ino).is_some_and(|inode| inode.state.lock().is_displaced())
     }
 
+    pub fn has_waiting_appends(&self, ino: u64) -> bool {
+        self.inode(ino).is_some_and(|inode| inode.state.lock().dirty.appended_at().is_some())
+    }
+
     /// Commits what makes attributes unsure. Until the guard is dropped, no other commit of the file begins. So
     /// attributes that are asked for meanwhile are sure. None: the file is not open.
     pub async fn quiet(&self, ino: u64) -> Option<OwnedMutexGuard<()>> {

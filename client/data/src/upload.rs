@@ -8,7 +8,7 @@ use super::chunk_writer::{UploadJob, Writer};
 use super::inode::Inode;
 use super::payload::Payload;
 use super::shortage::is_lack_of_room;
-use super::{Data, OpenFile, layout};
+use super::{Data, OpenFile, WrittenBy, layout};
 use bytes::Bytes;
 use holdfast_blocks::codec::sums;
 use holdfast_blocks::object::Body;
@@ -47,13 +47,13 @@ impl<M: MetaApi> Data<M> {
         &self,
         inode: &Arc<Inode>,
         data: &Payload,
-        kill_priv: bool,
+        by: WrittenBy,
     ) -> Result<u64, ClientError> {
         let _turn = inode.appends.lock().await;
         let offset = inode.state.lock().size_now();
         // An earlier process of the mount may have taken it, or a part of it.
         let taken = request::earlier::<kinds::Appended>(0).map_or(0, |earlier| data.len().min(earlier.len as usize));
-        self.take(inode, (offset, Some(taken)), data, kill_priv).await?;
+        self.take(inode, (offset, Some(taken)), data, by).await?;
         Ok(offset.saturating_sub(taken as u64))
     }
 
@@ -63,7 +63,7 @@ impl<M: MetaApi> Data<M> {
         inode: &Arc<Inode>,
         (offset, appended): (u64, Option<usize>),
         data: &Payload,
-        kill_priv: bool,
+        by: WrittenBy,
     ) -> Result<(), ClientError> {
         inode.check()?;
         let skipped = appended.unwrap_or(0);
@@ -86,7 +86,8 @@ impl<M: MetaApi> Data<M> {
             let jobs = inode.change_with(progress, |state| {
                 state.loss.clone().map_or(Ok(()), Err)?;
                 state.dirty_since.get_or_insert_with(Instant::now);
-                state.kill_priv |= kill_priv;
+                let start = offset + part.at as u64;
+                state.note_source(start..start + u64::from(part.len), by);
                 state.wrote();
                 let new_id = || self.slice_id(writer.session);
                 Ok::<_, ClientError>(

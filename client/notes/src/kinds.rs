@@ -289,6 +289,8 @@ pub struct Handle {
     pub is_shared_memory: bool,
     #[prost(uint64, tag = 11)]
     pub parent: u64,
+    #[prost(bool, tag = 12)]
+    pub syncs: bool,
 }
 
 /// By handle: an open directory. The kernel keeps the position.

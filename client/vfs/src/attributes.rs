@@ -64,6 +64,11 @@ impl<M: MetaApi> Vfs<M> {
         self.pages.may_cache_attr(attr.ino, || self.is_covered(attr) && !self.pages.awaits_read(attr))
     }
 
+    /// The same for the reply to a create, which also gives the kernel a name for the file.
+    pub fn may_cache_created(&self, attr: &pb::Attr) -> bool {
+        self.validate_kernel_acls(attr) && self.may_cache_attr(attr)
+    }
+
     /// Whether the kernel must ask for the size of an empty file, so that the mount learns of a read.
     #[doc(hidden)]
     pub fn awaits_read(&self, attr: &pb::Attr) -> bool {
@@ -93,6 +98,8 @@ impl<M: MetaApi> Vfs<M> {
             Ok(_) | Err(ClientError::Refused(_)) => self.pages.refresh(ino).await,
             Err(error) => return Err(error),
         }
+        // The kernel takes the attributes of a create or a link even after their invalidation, so `pages` cannot know.
+        self.kernel().inspect(|kernel| kernel.drop_attr(ino));
         Ok(())
     }
 

@@ -30,6 +30,7 @@ impl<M: MetaApi> Vfs<M> {
             gid: handle.owners.1,
             writes: handle.writable,
             appends: handle.appends,
+            syncs: handle.syncs,
             bypasses_pages: handle.bypasses_pages,
             losses: 0,
             lock_session: handle.lock_session.load(Relaxed),
@@ -117,7 +118,13 @@ impl<M: MetaApi> Vfs<M> {
 
     fn reopen(&self, fh: Fh, noted: &kinds::Handle) {
         self.inodes.opening(noted.ino);
-        let access = Access { reads: true, writes: noted.writes, appends: noted.appends, keeps_atime: false };
+        let access = Access {
+            reads: true,
+            writes: noted.writes,
+            appends: noted.appends,
+            keeps_atime: false,
+            syncs: noted.syncs,
+        };
         let handle = FileHandle {
             bypasses_pages: noted.bypasses_pages,
             lock_session: noted.lock_session.into(),
@@ -132,6 +139,9 @@ impl<M: MetaApi> Vfs<M> {
                 NewPages::default(),
             )
         };
+        if handle.writable && !handle.bypasses_pages {
+            self.data.allow_mappings(&handle.file);
+        }
         self.handles.put_file(fh, handle);
         // The notes do not tell.
         noted.writes.then(|| self.handles.note_close(fh));

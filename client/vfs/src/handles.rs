@@ -36,6 +36,8 @@ pub struct Access {
     pub appends: bool,
     /// O_NOATIME: reads do not move the access time.
     pub keeps_atime: bool,
+    /// O_SYNC or O_DSYNC: each change of the data is durable when it returns.
+    pub syncs: bool,
 }
 
 impl Access {
@@ -43,16 +45,19 @@ impl Access {
     pub fn of_flags(flags: i32) -> Access {
         let mode = flags & libc::O_ACCMODE;
         let (appends, keeps_atime) = (flags & libc::O_APPEND != 0, flags & libc::O_NOATIME != 0);
-        Access { reads: mode != libc::O_WRONLY, writes: mode != libc::O_RDONLY, appends, keeps_atime }
+        // O_SYNC includes this bit.
+        let syncs = flags & libc::O_DSYNC != 0;
+        Access { reads: mode != libc::O_WRONLY, writes: mode != libc::O_RDONLY, appends, keeps_atime, syncs }
     }
 
     /// Whether the kernel sends each write(2) as it is, and leaves its pages out. Nobody can map a descriptor that only
     /// writes, so nobody misses them.
     /// - Appends (loggers, shells): with its pages, the kernel would part a write at the border of one, and other
     ///   mounts could append in between.
-    /// - New files (tar, cp): before it writes into pages, the kernel asks for attributes and file capabilities.
+    /// - New files (tar, cp): before it writes into pages, the kernel asks for attributes and file capabilities. Not
+    ///   with O_SYNC: past the pages, each request of a large write would need a commit of its own.
     pub fn bypasses_pages(self, is_new: bool) -> bool {
-        !self.reads && (self.appends || is_new)
+        !self.reads && (self.appends || (is_new && !self.syncs))
     }
 }
 
@@ -65,6 +70,8 @@ pub struct FileHandle {
     pub owners: (u32, u32),
     pub writable: bool,
     pub appends: bool,
+    /// `Access::syncs`
+    pub syncs: bool,
     /// `Opened::bypasses_pages`
     pub bypasses_pages: bool,
     /// The next read moves the access time.
@@ -97,6 +104,7 @@ impl FileHandle {
             owners,
             writable: access.writes,
             appends: access.appends,
+            syncs: access.syncs,
             bypasses_pages: access.bypasses_pages(is_new),
             atime_due: AtomicBool::new(atime_due),
             lock_session: AtomicU64::new(0),
@@ -178,6 +186,11 @@ impl Handles {
     /// Whether the file is open for writing, or mapped. The handle of a mapping lives longer than its descriptors.
     pub fn has_writer(&self, ino: u64) -> bool {
         self.files.read().values().any(|handle| handle.writable && handle.ino == ino)
+    }
+
+    /// Whether the file is open only for reading, through the kernel's pages.
+    pub(crate) fn has_paged_reader(&self, ino: u64) -> bool {
+        self.files.read().values().any(|handle| handle.ino == ino && !handle.writable && !handle.bypasses_pages)
     }
 
     /// The writable handles of files that were opened in this directory.

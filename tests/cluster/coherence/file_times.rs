@@ -5,9 +5,10 @@ use holdfast_tests::mount::Mount;
 use holdfast_tests::process;
 use holdfast_tests::shared;
 use holdfast_tests::shim::Shim;
-use std::fs::{self, File, Metadata};
+use std::collections::HashMap;
+use std::fs::{self, File, Metadata, Permissions};
 use std::io::Write;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -112,4 +113,58 @@ fn others_see_the_mtime_of_a_slow_upload_move_between_its_commits() {
         drop(file);
         assert_eq!(times(&fs::metadata(other.path("scan")).unwrap()), seen);
     }
+}
+
+#[test]
+fn a_file_has_the_time_of_its_last_write_and_the_ctime_of_its_commit() {
+    let (here, there) = shared::fresh_dir_on_both();
+    process::with_own_fds(move || {
+        for (len, mode) in [(10, None), (300_000, None), (300_000, Some(0o600))] {
+            let name = format!("table-{len}-{mode:?}");
+            let mut table = File::create(here.join(&name)).unwrap();
+            table.write_all(&vec![7; len]).unwrap();
+            let stamp = File::create(here.join(format!("stamp of {name}"))).unwrap().metadata().unwrap();
+            mode.inspect(|mode| table.set_permissions(Permissions::from_mode(*mode)).unwrap());
+            drop(table);
+            let [table, stamp] = [fs::metadata(there.join(&name)).unwrap(), stamp].map(|attr| times(&attr));
+            assert!(table[..2] < stamp[..2], "{name} is newer than its stamp");
+            assert!(table[2..] > stamp[2..], "an incremental backup since the stamp would miss {name}");
+        }
+    });
+}
+
+#[test]
+fn no_mount_sees_two_contents_under_one_size_and_mtime() {
+    let (here, there) = shared::fresh_dir_on_both();
+    process::with_own_fds(move || {
+        fs::write(here.join("table"), vec![0; 100_000]).unwrap();
+        let look = || {
+            let attr = || fs::metadata(there.join("table")).map(|attr| (attr.len(), attr.modified().unwrap())).unwrap();
+            let before = attr();
+            let bytes = fs::read(there.join("table")).unwrap();
+            (attr() == before).then_some((before, bytes))
+        };
+        let mut seen = HashMap::new();
+        let file = File::options().read(true).write(true).open(here.join("table")).unwrap();
+        let mut rows = (0..).step_by(100);
+        let mut check = || {
+            if let Some((attr, bytes)) = look() {
+                assert!(*seen.entry(attr).or_insert_with(|| bytes.clone()) == bytes, "two contents under {attr:?}");
+            }
+            seen.len()
+        };
+        check();
+        // The mount tells others of a writer that goes on. Its last write is the one that they have been told of.
+        process::wait_for("a new mtime before the close", || {
+            if check() > 1 {
+                return Some(());
+            }
+            file.write_all_at(b"new row", rows.next().unwrap() % 90_000).unwrap();
+            file.metadata().unwrap();
+            std::thread::sleep(Duration::from_millis(500));
+            None
+        });
+        drop(file);
+        check();
+    });
 }

@@ -9,6 +9,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 use serde_json::Value;
 use std::fs::{self, File};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -157,4 +158,41 @@ fn an_object_that_clones_share_is_freed_and_its_rest_is_stored_once() {
     scene.sh(script);
     scene.mount("");
     scene.sh("for dir in d e f g; do cmp many $B/$dir/many; cmp few $B/$dir/few; done");
+}
+
+/// One column of a table: four bytes in each row of sixteen.
+#[test]
+fn a_file_of_very_many_pieces_is_read_in_bounded_memory_and_joined_across_its_holes() {
+    const WRITTEN_ROWS: usize = 50;
+    const ROWS: usize = WRITTEN_ROWS << 11;
+    let cluster = Cluster::start_as(Shape::any_size());
+    let meta = cluster.format("column");
+    let writer = Mount::start(&meta);
+    let reader = Mount::start(&meta);
+    let mut options = File::options();
+    let file = options.read(true).write(true).create_new(true).open(writer.path("table")).expect("creates");
+    for row in 0..WRITTEN_ROWS as u64 {
+        file.write_all_at(b"1234", row * 16 + 12).expect("writes");
+    }
+    // Copies multiply the pieces, and start no compaction.
+    let mut len = WRITTEN_ROWS * 16;
+    while len < ROWS * 16 {
+        let (fd, mut from, mut to) = (file.as_raw_fd(), 0, len as i64);
+        // SAFETY: an open descriptor, and two offsets that outlive the call.
+        let copied = unsafe { libc::copy_file_range(fd, &raw mut from, fd, &raw mut to, len, 0) };
+        assert_eq!(copied, len as isize);
+        len *= 2;
+    }
+    let table = [&[0; 12][..], b"1234"].concat().repeat(ROWS);
+    let peak_mib = || process::status_kib(reader.pid().expect("runs"), "VmHWM:") >> 10;
+    let before = peak_mib();
+    assert!(fs::read(reader.path("table")).expect("reads") == table);
+    assert!(peak_mib() < before + 64, "from {before} to {} MiB", peak_mib());
+
+    let mut compact = process::command("holdfast");
+    compact.arg("compact").arg(writer.path("table"));
+    process::run(compact).ok("compact");
+    let count = slice_count(&writer.path("table"));
+    assert!(count < ROWS as u64 / 20, "{count} slices");
+    assert!(fs::read(Mount::start(&meta).path("table")).expect("reads") == table);
 }

@@ -74,7 +74,7 @@ impl<M: MetaApi> Data<M> {
     pub(super) async fn may_go_better(&self, inode: &Arc<Inode>, attempt: &Attempt) -> bool {
         let (Some(first), Some(last)) = (attempt.plan.first(), attempt.plan.last()) else { return false };
         self.forget_slices(inode.ino);
-        let again = self.plan(inode, first.range.start, last.range.end - first.range.start).await;
+        let again = self.plan(inode, first.range.start..last.range.end, super::View::Dirty).await;
         again.is_ok_and(|(plan, _)| plan != attempt.plan || self.blocks.store.imports.renewals() != attempt.renewals)
     }
 }

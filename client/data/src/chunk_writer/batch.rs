@@ -2,7 +2,7 @@
 
 use super::{Dirty, DirtySlice};
 use bytes::Bytes;
-use holdfast_proto::limits::{CHUNK_BYTES, COMMIT_SLICES_MAX, REQUEST_BYTES_MAX};
+use holdfast_proto::limits::{CHUNK_BYTES, REQUEST_BYTES_MAX};
 use holdfast_proto::{pb, slice_id};
 
 /// Slices that can be committed, in order.
@@ -48,7 +48,7 @@ impl Dirty {
             bytes += group.iter().map(|slice| slice.encoded_len()).sum::<usize>();
             inline_bytes += group.iter().map(|slice| slice.inline_len()).sum::<usize>();
             let doubt = group[0].doubt;
-            let is_full = batch.seqs.len() + group.len() > COMMIT_SLICES_MAX
+            let is_full = batch.seqs.len() + group.len() > self.batch_max
                 || bytes > REQUEST_BYTES_MAX / 2
                 || inline_bytes > inline_max as usize;
             if last.is_some_and(|last| is_full || doubt != batch.doubt || !last.goes_with(group[0])) {

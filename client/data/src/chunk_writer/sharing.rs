@@ -9,7 +9,6 @@ use crate::buffer_pool::Memory;
 use bytes::Bytes;
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_blocks::cache::BlockId;
-use holdfast_proto::limits::COMMIT_SLICES_MAX;
 use holdfast_proto::slice_id;
 
 /// Larger slices get an object of their own.
@@ -79,7 +78,7 @@ impl Dirty {
                 && bytes <= self.block_bytes
                 && last.replace(*slice).is_none_or(|last| last.goes_with(slice))
         });
-        fitting.take(COMMIT_SLICES_MAX).count()
+        fitting.take(self.batch_max).count()
     }
 
     fn share(&mut self, first: usize, count: usize, new_id: &mut impl FnMut(u64) -> u64) -> UploadJob {

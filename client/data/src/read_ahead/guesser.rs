@@ -157,7 +157,7 @@ impl<M: MetaApi> Guesser<M> {
         let attr = reply.attr.filter(|_| reply.end > from)?;
         self.config.crypt_inline(&mut reply.slices);
         self.guesses.note_in(ino, &reply.slices, block_bytes);
-        let bytes = size_of::<List>() + reply.slices.iter().map(crate::inode::bytes_of).sum::<usize>();
+        let bytes = size_of::<List>() + reply.slices.iter().map(crate::slice_lists::bytes_of).sum::<usize>();
         let (map, mut spans) = (SliceMap::new(from..reply.end, reply.slices, block_bytes).ok()?, Vec::new());
         map.pieces(from..reply.end.min(to).min(attr.size).max(from), block_bytes, &mut spans);
         let version = if answer.log_index >= attr.data_version { attr.data_version } else { 0 };

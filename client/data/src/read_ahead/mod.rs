@@ -6,7 +6,6 @@ mod pattern;
 mod planner;
 #[cfg(test)]
 mod planner_test;
-mod ranges;
 mod runs;
 mod usage;
 mod waits;
@@ -14,6 +13,7 @@ mod waits;
 pub use guesser::Guesser;
 pub(crate) use planner::{Bounds, Planner};
 
+use crate::chunk_reader::View;
 use crate::read_plan::Span;
 use crate::{Data, OpenFile};
 use holdfast_blocks::codec::sums::PART_BYTES;
@@ -100,18 +100,18 @@ impl<M: MetaApi> Data<M> {
         };
         plan.iter().filter_map(|span| span.block_within(&advice.spent)).for_each(|id| self.blocks.cache.retire(id));
         if let Some(Range { start, end }) = advice.urgent.filter(|_| fetch_time.is_some_and(|time| time > HURRY_FROM)) {
-            let known = self.plan_now(ino, &file.inode.state.lock(), start, end - start);
+            let known = self.plan_now(ino, &file.inode.state.lock(), start..end, View::Dirty);
             self.guesser.hurry(ino, known.as_ref().map_or(plan, |(spans, _)| spans));
         }
         for range in advice.guesses {
             let is_backward = range.end <= read.start;
-            let known = self.plan_now(ino, &file.inode.state.lock(), range.start, range.end - range.start);
+            let known = self.plan_now(ino, &file.inode.state.lock(), range.clone(), View::Dirty);
             if let Ok((spans, _)) = known {
                 self.guess(ino, spans, advice.manner, is_backward);
             } else if let Some(data) = self.me.upgrade() {
                 let inode = file.inode.clone();
                 self.guesser.spawn(async move {
-                    let Ok((spans, _)) = data.plan(&inode, range.start, range.end - range.start).await else { return };
+                    let Ok((spans, _)) = data.plan(&inode, range, View::Dirty).await else { return };
                     data.guess(ino, spans, advice.manner, is_backward);
                 });
             }

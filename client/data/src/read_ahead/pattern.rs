@@ -1,10 +1,10 @@
 //! Pure: what was read of one file, through all its handles, and which of its bytes come next. No byte is guessed
 //! twice, and guesses that stay unread are a debt that makes the next ones smaller.
 
-use super::ranges::Ranges;
 use super::runs::{LONG_BYTES, Run, Runs, STREAM_BYTES_MIN, Stride};
 use super::usage::Usage;
 use super::waits::Waits;
+use crate::ranges::Ranges;
 use holdfast_blocks::read::Manner;
 use std::ops::Range;
 use std::time::Duration;

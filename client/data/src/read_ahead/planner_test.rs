@@ -1,7 +1,7 @@
 //! Replays traces of readers. Each read of bytes that nobody has fetched is a miss, and takes the time of a fetch.
 
 use super::planner::{Bounds, File, Planner};
-use super::ranges::Ranges;
+use crate::ranges::Ranges;
 use holdfast_blocks::read::{Bet, Manner, Outcome};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;

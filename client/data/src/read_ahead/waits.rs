@@ -1,7 +1,7 @@
 //! Pure: the rule for readers in any order. Once a stretch of a file has cost as much as fetching all of it would, it
 //! is fetched. So whatever the order, a reader loses about as much time as that fetch takes, and no more.
 
-use super::ranges::Ranges;
+use crate::ranges::Ranges;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;

@@ -35,6 +35,7 @@ use holdfast_vfs::Payload;
 use holdfast_vfs::abandoned::{Footprint, Kind, Undelivered};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
+use holdfast_vfs::ops::write::WriteMode;
 use holdfast_vfs::{
     Access, AclChange, AskedMode, DirItem, Fh, FsUsage, NameInDir, Opened, Route, SetattrRequest, Spot, Transfer, Vfs,
     process,
@@ -312,7 +313,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let maker = self.with_group(caller, owner);
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let (attr, opened) = vfs.create_by(maker, parent, name, asked, flags).await?;
-            let is_cached = vfs.validate_kernel_acls(&attr);
+            let is_cached = vfs.may_cache_created(&attr);
             Ok(((attr, opened), is_cached))
         };
         let done =
@@ -364,13 +365,14 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let lacks_fsetid = flags.contains(fuser::WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let unprivileged = (lacks_fsetid || writer.squashed).then_some(writer);
         let admitted = self.intake.admit(data.len());
-        let appends = Access::of_flags(open_flags.0).appends;
+        let Access { appends, syncs, .. } = Access::of_flags(open_flags.0);
+        let mode = WriteMode { appends, syncs: syncs || (route == Route::Direct && self.sync_flag.is_set()) };
         let kind = if route == Route::Mapping { Kind::WritesBack } else { Kind::ChangesInode };
         let job = Job::new(Needs::Data, Footprint::through(kind, transfer.fh));
         Payload::lend(data, |data| {
             let work = move |vfs: Arc<Vfs<M>>| async move {
                 let _admitted = admitted;
-                vfs.write_and_track_pages(transfer, appends, data, unprivileged).await
+                vfs.write_and_track_pages(transfer, mode, data, unprivileged).await
             };
             let done = |_: View, reply: ReplyWrite, written: u32| reply.written(written);
             self.run(job, (req, "write", self.ino(ino)), reply, work, done);

@@ -23,6 +23,7 @@ pub(crate) mod repeats;
 pub mod reply;
 pub(crate) mod solo;
 mod space;
+pub(crate) mod sync_flag;
 mod thread;
 pub mod view;
 mod visibility;
@@ -72,6 +73,7 @@ pub struct Adapter<M: MetaApi> {
     moved_dirs: Arc<moved_dirs::MovedDirs>,
     solo: Solo,
     intake: Arc<intake::Intake>,
+    pub(crate) sync_flag: Arc<sync_flag::SyncFlag>,
     /// A new mount asks the kernel to allow idmapped mounts of it.
     pub(crate) may_be_idmapped: bool,
     /// Fires when the kernel has ended the connection.
@@ -111,6 +113,7 @@ impl<M: MetaApi> Adapter<M> {
             moved_dirs: Arc::default(),
             solo: Solo::default(),
             intake: Arc::default(),
+            sync_flag: Arc::default(),
             may_be_idmapped: false,
             vfs,
             runtimes,

@@ -32,6 +32,7 @@ mod tests {
             kind: kind.into(),
             source: String::new(),
             owner: 0,
+            is_sync: false,
         });
         let managed = ["/data", "/home/ann", "/database"].map(|dir| has_trigger_above(&table, Path::new(dir)));
         assert_eq!(managed, [true, true, false]);

@@ -6,6 +6,7 @@ use crate::adapter::drive::Runtimes;
 use crate::adapter::gate::Gate;
 use crate::adapter::repeats::Repeats;
 use crate::adapter::solo::READERS_COUNT;
+use crate::adapter::sync_flag::SyncFlag;
 use fuser::{Handshake, InitFlags, Session, Version};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -27,11 +28,17 @@ pub struct Threads {
     gate: Arc<Gate>,
     runtimes: Runtimes,
     pub(super) repeats: Arc<Repeats>,
+    pub(super) sync_flag: Arc<SyncFlag>,
 }
 
 impl Threads {
     pub(super) fn of<M: MetaApi>(adapter: &Adapter<M>) -> Threads {
-        Threads { gate: adapter.gate.clone(), runtimes: adapter.runtimes.clone(), repeats: adapter.repeats.clone() }
+        Threads {
+            gate: adapter.gate.clone(),
+            runtimes: adapter.runtimes.clone(),
+            repeats: adapter.repeats.clone(),
+            sync_flag: adapter.sync_flag.clone(),
+        }
     }
 
     /// Call it on a thread of no runtime.

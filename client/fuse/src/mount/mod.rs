@@ -33,6 +33,7 @@ use holdfast_meta::MetaApi;
 use holdfast_notes::kinds;
 use holdfast_vfs::{Vfs, linux};
 use nix::mount::{MntFlags, umount2};
+use std::fs::File;
 use std::io;
 use std::mem::ManuallyDrop;
 use std::os::fd::{AsFd, OwnedFd};
@@ -148,6 +149,8 @@ fn serve<M: MetaApi>(
     let notifier = KernelNotifier::start(session.notifier(), map)?;
     vfs.set_kernel_cache(Box::new(notifier.on(fuse.try_clone()?, agreed, agent)));
     vfs.set_device(device);
+    let is_sync = config.options.flags.contains(&MountOption::Sync);
+    threads.sync_flag.watch(is_sync, File::open(table::PATH).ok(), Box::new(move || table::is_sync(device)));
     for warning in kernel_support::warnings(linux::version(), InitFlags::from_bits_retain(connection.offered)) {
         tracing::warn!("{warning}");
     }

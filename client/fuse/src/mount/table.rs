@@ -7,6 +7,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
+pub(crate) const PATH: &str = "/proc/self/mountinfo";
+
 /// The fields that we need of one line of mountinfo, see proc(5).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MountEntry {
@@ -18,6 +20,8 @@ pub struct MountEntry {
     pub source: String,
     /// The user who has made a FUSE mount. Else 0.
     pub owner: u32,
+    /// The filesystem has the flag `sync`.
+    pub is_sync: bool,
 }
 
 impl MountEntry {
@@ -35,8 +39,9 @@ impl MountEntry {
         let kind = fields.next()?.to_owned();
         let source = unescape(fields.next()?).to_string_lossy().into_owned();
         let mut options = fields.next().unwrap_or_default().split(',');
+        let is_sync = options.clone().any(|option| option == "sync");
         let owner = options.find_map(|option| option.strip_prefix("user_id=")?.parse().ok()).unwrap_or(0);
-        Some(MountEntry { device: (major.parse().ok()?, minor.parse().ok()?), root, dir, kind, source, owner })
+        Some(MountEntry { device: (major.parse().ok()?, minor.parse().ok()?), root, dir, kind, source, owner, is_sync })
     }
 }
 
@@ -65,8 +70,13 @@ fn unescape(field: &str) -> OsString {
 /// # Errors
 /// Failed, if /proc cannot be read.
 pub fn read() -> Result<Vec<MountEntry>, ClientError> {
-    let text = std::fs::read("/proc/self/mountinfo").context("cannot read /proc/self/mountinfo")?;
+    let text = std::fs::read(PATH).context("cannot read /proc/self/mountinfo")?;
     Ok(parse_all(text))
+}
+
+/// Whether a filesystem has the flag `sync`. None: it is not mounted in this namespace.
+pub(crate) fn is_sync(device: (u32, u32)) -> Result<Option<bool>, ClientError> {
+    Ok(read()?.iter().find(|entry| entry.device == device).map(|entry| entry.is_sync))
 }
 
 fn parse_all(text: Vec<u8>) -> Vec<MountEntry> {

@@ -23,8 +23,9 @@ impl<M: MetaApi> Vfs<M> {
         if !target.writable {
             return Err(FsErrno::BadF.into());
         }
-        let _resizing = self.pages.resizing(target.ino).await;
-        let _unrecorded = self.pages.forgetting_pages(target.ino, to.offset..to.offset.saturating_add(len));
+        let replaced = to.offset..to.offset.saturating_add(len);
+        let _resizing = self.pages.resizing(target.ino, replaced.clone()).await;
+        let _unrecorded = self.pages.forgetting_pages(target.ino, replaced);
         // The server knows only committed data. And earlier writes to the target must not hide the copy.
         self.data.flush_ino(source.ino).await?;
         self.data.flush_ino(target.ino).await?;
@@ -50,6 +51,9 @@ impl<M: MetaApi> Vfs<M> {
                     break;
                 }
             }
+        }
+        if target.syncs {
+            self.sync_change(to.fh, &target).await?;
         }
         self.pages.extended(target.ino, caller.pid, if done > 0 { to.offset + done } else { 0 });
         Ok(done)

@@ -20,9 +20,9 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::BadF.into());
         }
         let end = offset.checked_add(len).filter(|end| *end <= FILE_BYTES_MAX).ok_or(FsErrno::FBig)?;
-        let _resizing = self.pages.resizing(handle.ino).await;
-        let _unrecorded = self.pages.forgetting_pages(handle.ino, offset..end);
         let erased = (mode & !KEEP_SIZE != 0).then_some(offset..end);
+        let _resizing = self.pages.resizing(handle.ino, erased.clone().unwrap_or_default()).await;
+        let _unrecorded = self.pages.forgetting_pages(handle.ino, offset..end);
         let overtakes = self.data.may_overtake(handle.ino, erased, mode & KEEP_SIZE == 0);
         let op = pb::FallocateOp { ino: handle.ino, offset, len, mode };
         if !overtakes {
@@ -38,6 +38,9 @@ impl<M: MetaApi> Vfs<M> {
                 self.data.compact_after_cut(handle.ino, offset..end);
             }
             self.send_fallocate(&caller, op).await?;
+        }
+        if handle.syncs {
+            self.sync_change(fh, &handle).await?;
         }
         self.pages.extended(handle.ino, caller.pid, if mode & KEEP_SIZE != 0 { 0 } else { end });
         Ok(())

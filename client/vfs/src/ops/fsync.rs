@@ -1,10 +1,10 @@
-//! fsync(2). It returns when the data of a file and everything that this mount did before are on the disks of a quorum.
+//! fsync(2). It returns when the data of a file and all earlier operations of this mount are on the disks of a quorum.
 //! Without `writeback`, operations on names are there when they return. Afterwards the file shows all earlier commits.
 
 use crate::hand_over::reported_earlier;
 use crate::{Fh, FileHandle, Vfs};
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
+use holdfast_meta::{MetaApi, withdrawal};
 use holdfast_notes::kinds;
 use std::sync::atomic::Ordering;
 
@@ -17,7 +17,16 @@ impl<M: MetaApi> Vfs<M> {
         self.pages.holding_lock(handle.ino, || self.save_and_refresh(fh, &handle)).await
     }
 
-    async fn save_and_refresh(&self, fh: Fh, handle: &FileHandle) -> Result<(), ClientError> {
+    /// Makes a change durable after which the kernel sends no fsync, as with O_SYNC past its pages.
+    pub(crate) async fn sync_change(&self, fh: Fh, handle: &FileHandle) -> Result<(), ClientError> {
+        // A killed caller has got its error already.
+        let synced = Box::pin(self.make_durable(fh, handle)).await.and_then(|_| withdrawal::check());
+        // After an error, the kernel keeps its old pages and size, while the file has the change.
+        synced.inspect_err(|_| self.pages.invalidate(handle.ino))
+    }
+
+    /// Returns whether there was a commit.
+    async fn make_durable(&self, fh: Fh, handle: &FileHandle) -> Result<bool, ClientError> {
         self.hear_losses();
         let flushed = match handle.writable {
             true => self.data.flush(&handle.file).await,
@@ -33,8 +42,13 @@ impl<M: MetaApi> Vfs<M> {
         self.data.drain_stage(Some(handle.ino)).await?;
         self.session_after_reclaim().await?;
         self.check_locks_of(handle.ino, fh)?;
+        Ok(committed.is_some())
+    }
+
+    async fn save_and_refresh(&self, fh: Fh, handle: &FileHandle) -> Result<(), ClientError> {
+        let has_committed = self.make_durable(fh, handle).await?;
         // The answer to a commit has told of those before it.
-        if committed.is_none() && self.kernel().is_some() {
+        if !has_committed && self.kernel().is_some() {
             return self.catch_up(handle.ino, None).await;
         }
         self.pages.refresh(handle.ino).await;

@@ -15,7 +15,14 @@ impl<M: MetaApi> Vfs<M> {
     /// `fh`: the kernel asks for itself, before a read behind its end of the file or a seek to it.
     #[doc(hidden)]
     pub async fn getattr_for_kernel(&self, caller: Caller, ino: u64, fh: Option<Fh>) -> Result<pb::Attr, ClientError> {
-        let request = match fh.map(|fh| self.file(fh)) {
+        let handle = fh.map(|fh| self.file(fh));
+        let is_writer = matches!(&handle, Some(Ok(handle)) if handle.writable);
+        // A follower asks for the size before it reads appended bytes from the kernel's pages.
+        if !is_writer && self.data.has_waiting_appends(ino) && self.has_paged_follower(ino) {
+            // The writer gets the error from its own flush.
+            let _ = Box::pin(self.data.flush_ino(ino)).await;
+        }
+        let request = match handle {
             Some(Ok(handle)) if handle.bypasses_pages => AttrRequest::Seek,
             Some(_) => AttrRequest::ReadOrSeek,
             None => AttrRequest::Getattr,

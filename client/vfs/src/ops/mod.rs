@@ -39,4 +39,4 @@ mod syncfs;
 mod tmpfile;
 mod totals;
 mod unlink;
-pub(crate) mod write;
+pub mod write;

@@ -67,6 +67,9 @@ impl<M: MetaApi> Vfs<M> {
             }
             seen?;
         }
+        if access.reads && access.writes {
+            self.pages.keep_or_drop_old_pages(&self.file(opened.fh)?.file).await;
+        }
         self.pages.refresh(ino).await;
         if !self.is_covered(&attr) || self.pages.awaits_read(&attr) {
             self.pages.drop_attr(ino);
@@ -94,6 +97,9 @@ impl<M: MetaApi> Vfs<M> {
 
     fn new_handle(&self, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
         let file = self.data.open(attr);
+        if access.reads && access.writes && self.kernel().is_some() {
+            self.data.allow_mappings(&file);
+        }
         let keep_cache = self.pages.open(attr.ino, true);
         self.pages.update(attr.ino, |pages| {
             pages.confirm_replies_to(thread);

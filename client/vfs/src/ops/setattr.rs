@@ -75,10 +75,10 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EPERM, EACCES, EROFS, EFBIG, ENOSPC, EINVAL. EIO: earlier writes could not be made durable.
     pub async fn setattr(&self, caller: Caller, ino: u64, set: SetattrRequest) -> Result<pb::Attr, ClientError> {
-        if set.size.is_none() {
+        let Some(size) = set.size else {
             return self.pages.keeping_size(ino, caller.pid, || self.change_attr(caller, ino, set)).await;
-        }
-        let _resizing = self.pages.resizing(ino).await;
+        };
+        let _resizing = self.pages.resizing(ino, size..u64::MAX).await;
         let mut attr = self.change_attr(caller, ino, set).await?;
         self.pages.truncated(caller.pid, &mut attr);
         Ok(attr)

@@ -1,11 +1,12 @@
-//! write(2): buffers bytes of an open file. They are durable after `flush`, `close` or `fsync`.
+//! write(2): buffers bytes of an open file. They are durable after `flush`, `close` or `fsync`, or at once
+//! with O_SYNC.
 
 use crate::pages::{Route, Write};
 use crate::process::system_call::SystemCall;
 use crate::{Caller, Fh, FileHandle, Vfs};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use holdfast_data::Payload;
+use holdfast_data::{Payload, WrittenBy};
 use holdfast_meta::{MetaApi, own_creds, pinned};
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::FILE_BYTES_MAX;
@@ -22,6 +23,14 @@ pub struct Transfer {
     /// As `Caller::pid`.
     pub thread: u32,
     pub route: Route,
+}
+
+/// The flags of one write. fcntl(2) and pwritev2(2) make them differ from those of the open.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WriteMode {
+    pub appends: bool,
+    /// O_SYNC, O_DSYNC, their flags of pwritev2(2), or the mount option `sync`.
+    pub syncs: bool,
 }
 
 impl<M: MetaApi> Vfs<M> {
@@ -43,7 +52,7 @@ impl<M: MetaApi> Vfs<M> {
         unprivileged: Option<Caller>,
     ) -> Result<u32, ClientError> {
         let transfer = Transfer { fh, offset, thread: 0, route: Route::Pages };
-        self.write_and_track_pages(transfer, appends, data.into(), unprivileged).await
+        self.write_and_track_pages(transfer, WriteMode { appends, syncs: false }, data.into(), unprivileged).await
     }
 
     /// Also records what the write does to the kernel's pages. The bytes may be borrowed.
@@ -54,7 +63,7 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn write_and_track_pages(
         &self,
         transfer: Transfer,
-        appends: bool,
+        mode: WriteMode,
         data: Payload,
         unprivileged: Option<Caller>,
     ) -> Result<u32, ClientError> {
@@ -65,14 +74,36 @@ impl<M: MetaApi> Vfs<M> {
             return Box::pin(self.write_back(transfer, data)).await.inspect_err(|_| self.data.lost(ino));
         }
         let handle = self.known_file(fh).await?;
-        let appends = appends || (self.pages.may_be_old_end(handle.ino, offset) && self.appends_by_flag(thread).await);
+        let appends = match mode.appends {
+            true => self.pages.admit_append(handle.ino, offset, route).await,
+            false => self.pages.may_be_old_end(handle.ino, offset) && self.appends_by_flag(thread).await,
+        };
         let write = Write { fh, thread, route, range: offset..offset.saturating_add(data.len() as u64), appends };
         let _writing = self.pages.writing(handle.ino, &write);
         self.pages.record_write(handle.ino, offset, &data);
         let place = self.check_and_buffer(fh, (&handle, Some(thread)), (offset, appends), data, unprivileged).await?;
         let len = place.end - place.start;
-        self.pages.wrote(handle.ino, &Write { range: offset..offset.saturating_add(len), ..write }, place.start).await;
+        let mut start = place.start;
+        // After a write through the pages, the kernel sends an fsync by itself.
+        let syncs = mode.syncs && route == Route::Direct;
+        let settles = appends && self.pages.is_resized_by_others(handle.ino) && self.has_paged_follower(handle.ino);
+        if syncs {
+            self.sync_change(fh, &handle).await?;
+        } else if settles {
+            // The data stays after a failure, and the next fsync or close reports it.
+            let _ = Box::pin(self.data.flush_ino(handle.ino)).await;
+        }
+        if appends && (syncs || settles) {
+            // The commit may have moved the data.
+            start = self.data.size(&handle.file).saturating_sub(len);
+        }
+        self.pages.wrote(handle.ino, &Write { range: offset..offset.saturating_add(len), ..write }, start).await;
         Ok(len as u32)
+    }
+
+    /// Whether a reader may get appended bytes from the kernel's pages, without a request.
+    pub(crate) fn has_paged_follower(&self, ino: u64) -> bool {
+        self.pages.has_paged_writer(ino) && self.handles.has_paged_reader(ino)
     }
 
     /// No request tells of RWF_APPEND.
@@ -133,7 +164,8 @@ impl<M: MetaApi> Vfs<M> {
         let (fits, _arriving) = if thread.is_some() { self.room_for(handle, start, len).await? } else { (len, None) };
         data.truncate(fits as usize);
         let is_movable = appends && Feature::MovedAppends.is_at(self.meta.level());
-        let taken = self.data.write_payload(&handle.file, (!is_movable).then_some(start), data, unprivileged.is_some());
+        let by = thread.map_or(WrittenBy::Mapping, |_| WrittenBy::Call { kill_priv: unprivileged.is_some() });
+        let taken = self.data.write_payload(&handle.file, (!is_movable).then_some(start), data, by);
         let found_place = pinned::to(session, taken).await?;
         self.inodes.wrote(handle.ino);
         handle.atime_due.store(true, Relaxed);

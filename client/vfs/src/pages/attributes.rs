@@ -6,6 +6,7 @@ use crate::process::system_call::SystemCall;
 use holdfast_meta::MetaApi;
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::pb;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -154,9 +155,14 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Counts a truncation, a fallocate or a copy while the result lives. Returns when it may change the file.
-    pub async fn resizing(self: &Arc<Self>, ino: u64) -> DropGuard<impl FnMut()> {
+    /// `replaced`: the bytes that it clears or overwrites.
+    pub async fn resizing(self: &Arc<Self>, ino: u64, replaced: Range<u64>) -> DropGuard<impl FnMut()> {
         self.update(ino, Pages::begin_resize);
-        let guard = DropGuard(move || _ = self.update(ino, |pages| pages.kept.resizes -= 1));
+        self.data.begin_own_change(ino);
+        let guard = DropGuard(move || {
+            self.data.end_own_change(ino, &replaced);
+            self.update(ino, |pages| pages.kept.resizes -= 1);
+        });
         let mut stall = Stall::default();
         self.run(ino, |pages, _, now| pages.admit_resize(&mut stall, now)).await;
         guard

@@ -53,7 +53,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     fn keeps_fingerprints(&self, ino: u64) -> bool {
-        self.has_large_folios() && self.with(ino, |pages, _, _| pages.has_paged_writer()) == Some(true)
+        self.has_large_folios() && self.has_paged_writer(ino)
     }
 
     fn record(&self, ino: u64, offset: u64, bytes: &[u8]) {

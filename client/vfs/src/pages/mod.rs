@@ -15,7 +15,7 @@ use crate::{Fh, FileHandle};
 pub use attributes::AttrRequest;
 use holdfast_common::lru::Lru;
 use holdfast_daemon::task;
-use holdfast_data::Data;
+use holdfast_data::{Data, OpenFile};
 use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
 use holdfast_notes::kinds::LastAppend;
@@ -115,6 +115,7 @@ impl<M: MetaApi> PageCache<M> {
         pages.advance(known, now);
         let was_open = pages.handles > 0;
         let result = visit(pages, known, now);
+        pages.note_append_offsets();
         if descriptor.is_some() && !pages.is_attached() {
             attached.remove(&ino);
         }
@@ -154,8 +155,10 @@ impl<M: MetaApi> PageCache<M> {
     fn start_step(self: &Arc<Self>, kernel: &dyn KernelCache, ino: u64, step: Step) {
         let (done, ended) = oneshot::channel();
         let cache = self.clone();
+        let mut dropped_version = None;
         match step {
             Step::Drop => {
+                dropped_version = self.data.version(ino);
                 self.table.lock().with_attr.remove(&ino);
                 kernel.drop_pages(ino, 0, 0, done);
             }
@@ -167,6 +170,7 @@ impl<M: MetaApi> PageCache<M> {
         task::spawn(async move {
             // There is no answer after an unmount.
             let _ = ended.await;
+            dropped_version.inspect(|version| cache.data.pages_dropped(ino, *version));
             cache.update(ino, |pages| pages.end_step(now()));
         });
     }
@@ -208,6 +212,23 @@ impl<M: MetaApi> PageCache<M> {
                 pages.invalidate();
             }
         });
+    }
+
+    /// A program can map the file for writing now. So `data` needs the slices of all pages (`page_bases.rs`).
+    pub async fn keep_or_drop_old_pages(&self, file: &OpenFile) {
+        let Some(cached) = self.with(file.ino, |pages, known, _| pages.current_pages(known)).flatten() else { return };
+        if !Box::pin(self.data.list_pages(file, cached)).await {
+            self.update(file.ino, Pages::invalidate);
+        }
+    }
+
+    pub fn has_paged_writer(&self, ino: u64) -> bool {
+        self.table.lock().open.get(&ino).is_some_and(Pages::has_paged_writer)
+    }
+
+    /// Whether another client has changed the size in the last seconds.
+    pub fn is_resized_by_others(&self, ino: u64) -> bool {
+        self.with(ino, |pages, _, now| pages.is_resized_by_others(now)) == Some(true)
     }
 
     pub fn is_open(&self, ino: u64) -> bool {

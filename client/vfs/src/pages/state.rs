@@ -3,6 +3,7 @@
 //!
 //! Invariant: the kernel's size lies within `bounds`, and its pages lack no change up to `version`.
 
+mod appends;
 mod blocked_write;
 mod bounds;
 mod refresh;
@@ -18,7 +19,7 @@ use bounds::Bounds;
 pub use replies::Delivery;
 pub use resize::LockHolder;
 pub use stall::Stall;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::time::{Duration, Instant};
 pub use transfers::{Fill, Hold, Route, ShortRead, Write};
 
@@ -168,6 +169,8 @@ pub struct Pages {
     pub has_direct_writer: bool,
     /// The file was empty at an open, and the next read must move its access time.
     pub awaits_read: bool,
+    /// The sizes that the kernel may have had since the last reply that changed it under the inode's lock.
+    append_offsets: Option<RangeInclusive<u64>>,
     answered_write: Option<blocked_write::AnsweredWrite>,
     agent: resize::AgentCalls,
     transfers: transfers::Transfers,
@@ -255,9 +258,19 @@ impl Pages {
 
     /// Whether the kernel may answer a read by itself after the next refresh. It needs no page for an empty file.
     pub fn may_answer_reads(&self, known: Known) -> bool {
+        known.size == 0 || self.current_pages(known).is_some()
+    }
+
+    /// The range in which the kernel may have pages that the next refresh keeps.
+    pub fn current_pages(&self, known: Known) -> Option<Range<u64>> {
         let are_current =
             self.invalidations_done == self.invalidations && self.kept.version >= known.own_since.min(known.version);
-        known.size == 0 || (are_current && self.kept.cached.start < self.kept.cached.end.min(known.size))
+        self.pages_in(&(0..known.size)).filter(|_| are_current)
+    }
+
+    /// The part of a range in which the kernel may have pages.
+    pub fn pages_in(&self, range: &Range<u64>) -> Option<Range<u64>> {
+        transfers::overlap(&self.kept.cached, range)
     }
 
     /// Uncounts a handle. The last one waits for the running steps.
@@ -349,6 +362,7 @@ impl Pages {
     /// A fallocate or a copy gets its reply. The kernel then raises its size to `end` by itself.
     pub fn extended(&mut self, thread: u32, end: u64, known: Known) {
         self.answered_write = None;
+        self.append_offsets = None;
         self.kept.bounds.expect_raise(thread, end, false);
         self.grown(end.min(known.size));
     }
@@ -361,7 +375,11 @@ impl Pages {
 
     /// Whether the size moves without the kernel's pages.
     pub fn is_volatile(&self, now: Instant) -> bool {
-        self.has_direct_writer || self.kept.volatile_until > Some(now)
+        self.has_direct_writer || self.is_resized_by_others(now)
+    }
+
+    pub fn is_resized_by_others(&self, now: Instant) -> bool {
+        self.kept.volatile_until > Some(now)
     }
 
     fn check_gap(&mut self) {

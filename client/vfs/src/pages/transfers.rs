@@ -1,6 +1,6 @@
 //! Reads that fill the kernel's pages, and writes. `state/transfers.rs` has their rules.
 
-use super::state::{Fill, Hold, Next, ShortRead};
+use super::state::{Fill, Hold, Next, ShortRead, Stall};
 use super::{DropGuard, PageCache, Pages, Route, Write, page_bytes};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -27,12 +27,11 @@ impl<M: MetaApi> PageCache<M> {
     pub async fn fill(self: &Arc<Self>, file: &OpenFile, fill: Fill) -> Result<Vec<Bytes>, ClientError> {
         let ino = file.ino;
         let offset = fill.range.start;
-        let len = fill.range.end - offset;
         self.with(ino, |pages, _, _| pages.begin_fill(&fill));
         let _open = DropGuard(|| _ = self.with(ino, |pages, _, _| pages.end_fill(&fill)));
         let mut hold = Hold::default();
         let pieces = loop {
-            let pieces = self.data.read(file, offset, len as u32).await?;
+            let pieces = self.data.fill(file, fill.range.clone()).await?;
             let end = offset + pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
             if end == fill.range.end {
                 break pieces;
@@ -81,6 +80,20 @@ impl<M: MetaApi> PageCache<M> {
     /// Whether the kernel may take this offset for the end of a file that another client has shortened.
     pub fn may_be_old_end(&self, ino: u64, offset: u64) -> bool {
         self.with(ino, |pages, known, _| offset > known.size && pages.may_be_long(known)) == Some(true)
+    }
+
+    /// As `Pages::admit_append`.
+    pub async fn admit_append(self: &Arc<Self>, ino: u64, offset: u64, route: Route) -> bool {
+        let mut stall = Stall::default();
+        self.run(ino, |pages, _, now| pages.admit_append(offset, route, &mut stall, now)).await != Some(false)
+    }
+
+    /// Has the kernel write back what mappings have stored in a range. Only a drop of the pages does that.
+    pub async fn write_back_mapped(self: &Arc<Self>, ino: u64, range: &Range<u64>) {
+        let mapped = self.with(ino, |pages, _, _| pages.pages_in(range).filter(|_| pages.has_paged_writer()));
+        if let Some(mapped) = mapped.flatten() {
+            self.drop_written(ino, Route::Direct, &mapped).await;
+        }
     }
 
     /// Counts a write while the result lives.

@@ -2,13 +2,14 @@
 
 use crate::dice::{self, pause};
 use crate::inode::{ALL, Inode, Linux, Page};
-use crate::server::{Cell, PAGE, Route, Thread, bytes_of, cells_of};
+use crate::server::{Attr, Cell, NAME, PAGE, Route, Thread, bytes_of, cells_of};
 use holdfast_proto::pb::LockMode;
 use holdfast_proto::{FsErrno, ROOT_INO};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::set_lock::LockRequest;
+use holdfast_vfs::ops::write::WriteMode;
 use holdfast_vfs::process::system_call::SystemCall;
-use holdfast_vfs::{Access, Fh, SetattrRequest};
+use holdfast_vfs::{Access, AskedMode, Fh, Opened, SetattrRequest};
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use tokio::sync::{RwLock, oneshot};
@@ -49,22 +50,25 @@ pub struct File {
 pub async fn stat(inode: &Inode, thread: Thread) -> usize {
     inode.state.lock().references += 1;
     let version = inode.state.lock().attr_version;
-    let (size, has_lifetime) = inode.server.lookup(thread).await;
-    inode.take_attr(version, size, has_lifetime).await;
-    let size = update_attr(inode, thread, None).await;
+    let attr = inode.server.lookup(thread).await;
+    inode.take_attr(Some(version), attr).await;
+    let size = update_attr(inode, thread, None).await.size;
     inode.state.lock().references -= 1;
     size
 }
 
-/// `fuse_update_get_attr`: the caller gets the size of the reply, also if the inode does not.
-async fn update_attr(inode: &Inode, thread: Thread, fh: Option<Fh>) -> usize {
-    if inode.state.lock().attr_until > Some(Instant::now()) {
-        return inode.size();
-    }
-    let version = inode.state.lock().attr_version;
-    let size = inode.server.getattr(thread, fh).await;
-    inode.take_attr(version, size, false).await;
-    size
+/// `fuse_update_get_attr`: the caller gets the attributes of the reply, also if the inode does not.
+async fn update_attr(inode: &Inode, thread: Thread, fh: Option<Fh>) -> Attr {
+    let version = {
+        let state = inode.state.lock();
+        if state.attr_until > Some(Instant::now()) {
+            return Attr { size: state.size, links_count: state.links_count, has_lifetime: true };
+        }
+        state.attr_version
+    };
+    let attr = inode.server.getattr(thread, fh).await;
+    inode.take_attr(Some(version), attr).await;
+    attr
 }
 
 /// `fuse_do_setattr`: truncate(2), or chmod(2). Nothing makes the kernel ignore this reply.
@@ -98,13 +102,43 @@ pub async fn link(inode: &Inode, thread: Thread) {
 
 impl File {
     pub async fn open(inode: &Arc<Inode>, thread: Thread, flags: i32) -> File {
-        let address = (1 << 32..).find(|address| inode.state.lock().addresses.insert(*address)).expect("a free one");
-        inode.state.lock().references += 1;
+        let address = File::allocate(inode);
         stat(inode, thread).await;
         let (access, server) = (Access::of_flags(flags), &inode.server);
         let opened = server
             .ask(thread, ("open", flags), |vfs| async move { vfs.open(thread.caller(), server.ino, access).await });
-        let opened = opened.await;
+        File::finish_open(inode, thread, access, address, opened.await).await
+    }
+
+    /// `fuse_create_open`, after a lookup that has not found the name. None: ESTALE, so the caller opens the file.
+    pub async fn create(inode: &Arc<Inode>, thread: Thread) -> Option<File> {
+        let address = File::allocate(inode);
+        let created = inode.server.ask(thread, "create", |vfs| async move {
+            let mode = AskedMode { mode: 0o644, umask: 0 };
+            match vfs.create(thread.caller(), ROOT_INO, NAME, mode, libc::O_RDWR).await {
+                Ok((attr, opened)) => {
+                    Ok(Some((Attr { has_lifetime: vfs.may_cache_created(&attr), ..Attr::uncached(&attr) }, opened)))
+                }
+                Err(error) if error.errno() == FsErrno::Stale => Ok(None),
+                Err(error) => Err(error),
+            }
+        });
+        let Some((attr, opened)) = created.await else {
+            inode.state.lock().addresses.remove(&address);
+            inode.state.lock().references -= 1;
+            return None;
+        };
+        inode.take_attr(None, attr).await;
+        Some(File::finish_open(inode, thread, Access::of_flags(libc::O_RDWR), address, opened).await)
+    }
+
+    /// Returns the address of a new open file.
+    fn allocate(inode: &Inode) -> u64 {
+        inode.state.lock().references += 1;
+        (1 << 32..).find(|address| inode.state.lock().addresses.insert(*address)).expect("a free one")
+    }
+
+    async fn finish_open(inode: &Arc<Inode>, thread: Thread, access: Access, address: u64, opened: Opened) -> File {
         inode.state.lock().files_count += 1;
         if !opened.keep_cache {
             inode.state.lock().drops_count += 1;
@@ -136,7 +170,12 @@ impl File {
     }
 
     pub async fn fstat(&self) -> usize {
-        update_attr(&self.inode, self.thread, None).await
+        update_attr(&self.inode, self.thread, None).await.size
+    }
+
+    /// The same call.
+    pub async fn links_count(&self) -> u32 {
+        update_attr(&self.inode, self.thread, None).await.links_count
     }
 
     pub async fn seek_end(&self) -> usize {
@@ -287,6 +326,10 @@ impl File {
         }
     }
 
+    fn write_mode(&self) -> WriteMode {
+        WriteMode { appends: self.access.appends, syncs: self.access.syncs }
+    }
+
     /// `fuse_direct_write_iter`, or with O_DIRECT `generic_file_direct_write`, which raises the size twice.
     async fn write_directly(&self, start: usize, cells: &[Cell]) {
         let inode = &self.inode;
@@ -295,7 +338,7 @@ impl File {
         if drops_pages {
             inode.invalidate(start..end).await;
         }
-        inode.server.write(self.thread, self.fh, Route::Direct, start, self.access.appends, cells).await;
+        inode.server.write(self.thread, self.fh, Route::Direct, start, self.write_mode(), cells).await;
         if inode.linux == Linux::V6_18 && self.bypasses_pages {
             // `fuse_direct_io`
             pause().await;
@@ -353,7 +396,7 @@ impl File {
             tokio::time::sleep(delay).await;
         }
         let sent: Vec<_> = inode.state.lock().unsent.values().copied().collect();
-        inode.server.write(self.thread, self.fh, Route::Pages, start, self.access.appends, &sent).await;
+        inode.server.write(self.thread, self.fh, Route::Pages, start, self.write_mode(), &sent).await;
         inode.state.lock().unsent.clear();
         locked.inspect(|index| inode.unlock_page(*index));
         len

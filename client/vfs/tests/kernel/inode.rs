@@ -2,8 +2,9 @@
 //! the functions of Linux whose behaviour this follows.
 
 use crate::dice::{self, pause};
-use crate::server::{Cell, PAGE, Route, Server, Thread};
+use crate::server::{Attr, Cell, PAGE, Route, Server, Thread};
 use holdfast_vfs::Fh;
+use holdfast_vfs::ops::write::WriteMode;
 use holdfast_vfs::process::system_call::SystemCall;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,8 @@ pub struct State {
     /// Each change counts. A reply is ignored if there was one since its request.
     pub attr_version: u64,
     pub attr_until: Option<Instant>,
+    /// Stands for all attributes but the size.
+    pub links_count: u32,
     /// A truncation or an extending write is under way.
     pub is_size_unstable: bool,
     /// The kernel has evicted the inode. The next reply to a lookup makes a new one.
@@ -207,7 +210,9 @@ impl Inode {
         let _shared = self.write_backs.read().await;
         let len = self.size().saturating_sub(index * PAGE).min(PAGE);
         if len > 0 {
-            self.server.write(Thread::KERNEL, fh, Route::Mapping, index * PAGE, false, &cells[..len]).await;
+            self.server
+                .write(Thread::KERNEL, fh, Route::Mapping, index * PAGE, WriteMode::default(), &cells[..len])
+                .await;
         }
         self.page(index, |page| page.dirty = None);
     }
@@ -232,17 +237,20 @@ impl Inode {
         read.is_some()
     }
 
-    /// `fuse_change_attributes`. `version`: as of the request.
-    pub async fn take_attr(&self, version: u64, size: usize, has_lifetime: bool) {
+    /// `fuse_change_attributes`. `version`: as of the request. None: nothing makes the kernel ignore the reply.
+    pub async fn take_attr(&self, version: Option<u64>, attr: Attr) {
+        let Attr { size, links_count, has_lifetime } = attr;
         {
             let state = &mut *self.state.lock();
             if std::mem::take(&mut state.is_evicted) {
                 state.size = size;
             }
-            if state.attr_version != version || state.is_size_unstable {
+            if version.is_some_and(|version| version != state.attr_version) || state.is_size_unstable {
                 return;
             }
-            (state.attr_version, state.attr_until) = (version + 1, has_lifetime.then(|| Instant::now() + TICKS));
+            state.attr_version += 1;
+            state.attr_until = has_lifetime.then(|| Instant::now() + TICKS);
+            state.links_count = links_count;
         }
         self.resize(size).await;
     }

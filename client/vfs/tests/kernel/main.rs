@@ -3,6 +3,7 @@
 //!
 //! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_SEEDS` their number. A single seed that fails prints its trace.
 
+mod attributes;
 mod calls;
 mod cluster;
 mod dice;

@@ -3,7 +3,7 @@
 use crate::cluster::Session;
 use crate::dice::{self, pause};
 use crate::inode::{ALL, Inode, Linux};
-use crate::server::{PAGE, Thread, bytes_of, cells_of};
+use crate::server::{Attr, PAGE, Thread, bytes_of, cells_of};
 use futures::future::BoxFuture;
 use holdfast_vfs::orphans::KernelUse;
 use holdfast_vfs::process::system_call::{Callers, SystemCall};
@@ -137,10 +137,10 @@ impl Agent for Notifier {
             // A mount without root looks a name up.
             if dice::one_in(2) {
                 let version = inode.state.lock().attr_version;
-                let size = inode.server.ask(new_agent(&inode), "the agent's lookup", |vfs| async move {
-                    Ok(cells_of(vfs.lookup_for_agent(ino).await?.size))
+                let attr = inode.server.ask(new_agent(&inode), "the agent's lookup", |vfs| async move {
+                    Ok(Attr::uncached(&vfs.lookup_for_agent(ino).await?))
                 });
-                inode.take_attr(version, size.await, false).await;
+                inode.take_attr(Some(version), attr.await).await;
             }
             Ok(file)
         })
@@ -168,15 +168,15 @@ impl AgentFile for Notifier {
             let parent = &parent;
             let stat = async {
                 let version = inode.state.lock().attr_version;
-                let size = inode.server.ask(agent, "the agent's getattr", |vfs| async move {
+                let attr = inode.server.ask(agent, "the agent's getattr", |vfs| async move {
                     // A later server takes it for any other program.
                     let attr = match parent.inode() {
                         Some(_) => vfs.getattr_for_agent(agent.caller().pid, ino).await,
                         None => vfs.getattr_for_kernel(agent.caller(), ino, None).await,
                     };
-                    Ok(cells_of(attr?.size))
+                    Ok(Attr::uncached(&attr?))
                 });
-                inode.take_attr(version, size.await, false).await;
+                inode.take_attr(Some(version), attr.await).await;
             };
             inode.in_system_call(agent, SystemCall::Other, stat).await;
             Ok(())

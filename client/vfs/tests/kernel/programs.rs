@@ -7,7 +7,7 @@ use crate::oracle::{CELLS_MAX, Horizon, Oracle};
 use crate::server::{Cell, Thread, bytes_of};
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::pb::LockMode;
-use libc::{O_APPEND, O_RDONLY, O_RDWR, O_WRONLY};
+use libc::{O_APPEND, O_RDONLY, O_RDWR, O_SYNC, O_WRONLY};
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
@@ -103,7 +103,7 @@ impl Process {
     }
 
     async fn open_to_write(&self, kept: Option<File>) -> File {
-        let modes = [O_RDWR, O_RDWR, O_RDWR, O_RDWR | O_APPEND, O_WRONLY | O_APPEND];
+        let modes = [O_RDWR, O_RDWR, O_RDWR, O_RDWR | O_APPEND, O_WRONLY | O_APPEND, O_WRONLY | O_APPEND | O_SYNC];
         let flags = if self.world.plan.has_records { O_RDWR } else { pick(&modes) };
         match kept {
             Some(file) => file,

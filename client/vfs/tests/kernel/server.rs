@@ -11,7 +11,8 @@ use holdfast_common::error::ClientError;
 use holdfast_data::{Data, DataConfig};
 use holdfast_meta::{MetaApi, NameCache};
 use holdfast_notes::{Found, Note, Notes, kinds};
-use holdfast_proto::{FsErrno, ROOT_INO};
+use holdfast_proto::{FsErrno, ROOT_INO, pb};
+use holdfast_vfs::ops::write::WriteMode;
 use holdfast_vfs::{Caller, Fh, Vfs, VfsOptions, follow, pushes};
 pub use holdfast_vfs::{Route, Transfer};
 use std::fmt::{self, Debug};
@@ -52,6 +53,20 @@ impl Thread {
 
     fn transfer(self, fh: Fh, route: Route, at: usize) -> Transfer {
         Transfer { fh, offset: bytes_of(at), thread: self.caller().pid, route }
+    }
+}
+
+/// The attributes in a reply.
+#[derive(Clone, Copy, Debug)]
+pub struct Attr {
+    pub size: usize,
+    pub links_count: u32,
+    pub has_lifetime: bool,
+}
+
+impl Attr {
+    pub fn uncached(attr: &pb::Attr) -> Attr {
+        Attr { size: cells_of(attr.size), links_count: attr.nlink, has_lifetime: false }
     }
 }
 
@@ -149,18 +164,17 @@ impl Server {
         reply
     }
 
-    /// The size, and whether the attributes have a lifetime.
-    pub async fn lookup(&self, thread: Thread) -> (usize, bool) {
+    pub async fn lookup(&self, thread: Thread) -> Attr {
         self.ask(thread, "lookup", |vfs| async move {
             let attr = vfs.lookup_for_kernel(thread.caller(), ROOT_INO, NAME).await?.expect("it exists");
-            Ok((cells_of(attr.size), vfs.may_cache_attr(&attr)))
+            Ok(Attr { has_lifetime: vfs.may_cache_attr(&attr), ..Attr::uncached(&attr) })
         })
         .await
     }
 
-    pub async fn getattr(&self, thread: Thread, fh: Option<Fh>) -> usize {
+    pub async fn getattr(&self, thread: Thread, fh: Option<Fh>) -> Attr {
         self.ask(thread, ("getattr", fh), |vfs| async move {
-            Ok(cells_of(vfs.getattr_for_kernel(thread.caller(), self.ino, fh).await?.size))
+            Ok(Attr::uncached(&vfs.getattr_for_kernel(thread.caller(), self.ino, fh).await?))
         })
         .await
     }
@@ -177,14 +191,14 @@ impl Server {
         .await
     }
 
-    pub async fn write(&self, thread: Thread, fh: Fh, route: Route, at: usize, appends: bool, cells: &[Cell]) {
+    pub async fn write(&self, thread: Thread, fh: Fh, route: Route, at: usize, mode: WriteMode, cells: &[Cell]) {
         let mut bytes = vec![0; bytes_of(cells.len()) as usize];
         for (place, cell) in bytes.chunks_mut(bytes_of(1) as usize).zip(cells) {
             place[..2].copy_from_slice(&cell.to_le_bytes());
         }
         let bytes = &Bytes::from(bytes);
         let written = self.ask(thread, ("write", route, at, cells), |vfs| async move {
-            vfs.write_and_track_pages(thread.transfer(fh, route, at), appends, bytes.clone().into(), None).await
+            vfs.write_and_track_pages(thread.transfer(fh, route, at), mode, bytes.clone().into(), None).await
         });
         assert_eq!(written.await as usize, bytes.len());
     }

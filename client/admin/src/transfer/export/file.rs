@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 
 /// Bytes of one read.
 const STEP_BYTES: u64 = 4 << 20;
-const READS: Access = Access { reads: true, writes: false, appends: false, keeps_atime: true };
+const READS: Access = Access { reads: true, writes: false, appends: false, keeps_atime: true, syncs: false };
 
 impl Job {
     /// `may_exist`: the target was not empty.

@@ -124,6 +124,13 @@ impl Bounds {
         self.reply.filter(|reply| reply.effect == Effect::Raises).map(|reply| reply.size)
     }
 
+    /// The bounds for the next holder of the inode's lock.
+    pub fn under_lock(&self) -> Bounds {
+        let mut confirmed = self.clone();
+        confirmed.confirm();
+        confirmed
+    }
+
     /// The system call of the last reply has returned.
     pub fn confirm(&mut self) {
         match self.reply.take().filter(|reply| !reply.may_be_missed) {

@@ -120,6 +120,11 @@ impl Transfers {
         self.open_writes.iter().any(|write| write.end >= end)
     }
 
+    /// Whether a write without a reply lies before this offset.
+    pub fn is_writing_before(&self, offset: u64) -> bool {
+        self.open_writes.iter().any(|write| write.end <= offset)
+    }
+
     pub fn holds_fills(&self) -> bool {
         !self.held_fills.is_empty()
     }
@@ -352,6 +357,7 @@ impl Pages {
     pub fn wrote(&mut self, write: &Write, place: u64, known: Known) {
         self.transfers.may_have_dropped |= self.may_be_dropping();
         self.note_answered(write);
+        self.append_offsets = None;
         if self.kept.bounds.pending_set().is_none() {
             self.kept.bounds.reply.iter_mut().for_each(|reply| reply.thread = write.thread);
         }

@@ -25,6 +25,12 @@ impl Ranges {
         self.ends.range(..=range.end).rev().map(|(start, end)| *start..*end).take_while(move |near| near.end >= start)
     }
 
+    /// The parts of `range` that are in the set, the last one first.
+    pub fn within(&self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+        let near = self.ends.range(..range.end).rev().map(|(start, end)| *start..*end);
+        near.map_while(move |near| crate::layout::overlap(&near, &range))
+    }
+
     /// Returns the range that has `range` now.
     pub fn insert(&mut self, range: Range<u64>) -> Range<u64> {
         let join = |all: Range<u64>, near: Range<u64>| all.start.min(near.start)..all.end.max(near.end);

@@ -1,0 +1,96 @@
+//! Two mounts change different bytes of the same pages, and at least one of them uses a mapping. No change is lost.
+
+use holdfast_tests::mapping::Mapping;
+use holdfast_tests::shared;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Barrier;
+
+const ROWS: usize = 200;
+
+fn open(path: &Path) -> File {
+    File::options().read(true).write(true).open(path).unwrap()
+}
+
+/// A new file on both mounts. With `old`, it has that byte everywhere, and both kernels have its pages.
+fn table(row_bytes: usize, old: Option<u8>) -> [PathBuf; 2] {
+    let (here, there) = shared::fresh_dir_on_both();
+    let paths = [here.join("table"), there.join("table")];
+    File::create(&paths[0]).unwrap().set_len((ROWS * row_bytes) as u64).unwrap();
+    if let Some(byte) = old {
+        fs::write(&paths[0], vec![byte; ROWS * row_bytes]).unwrap();
+        paths.iter().for_each(|path| drop(fs::read(path).unwrap()));
+    }
+    paths
+}
+
+/// Row 0 gets zeros.
+fn value(row: usize, round: usize) -> u8 {
+    (row + round * 7) as u8
+}
+
+fn fill_rows(mapping: &mut Mapping, mount: usize, round: usize) {
+    let row_bytes = mapping.bytes().len() / ROWS;
+    for (row, bytes) in mapping.bytes().chunks_mut(row_bytes).enumerate().filter(|(row, _)| row % 2 == mount) {
+        bytes.fill(value(row, round));
+    }
+}
+
+fn assert_rows(paths: &[PathBuf; 2], round: usize) {
+    for path in paths {
+        let bytes = fs::read(path).unwrap();
+        let rows = bytes.chunks(bytes.len() / ROWS).enumerate();
+        let damaged = rows.filter(|(row, bytes)| bytes.iter().any(|byte| *byte != value(*row, round))).count();
+        assert_eq!(damaged, 0, "damaged rows in {}", path.display());
+    }
+}
+
+#[test]
+fn two_mounts_fill_their_own_rows_and_sync_one_after_the_other() {
+    for (row_bytes, old) in [(3072, None), (3072, Some(0xee)), (4, Some(0xee)), (10_000, None)] {
+        let paths = table(row_bytes, old);
+        let mut mappings = paths.each_ref().map(|path| Mapping::of(&open(path)));
+        for (mount, mapping) in mappings.iter_mut().enumerate() {
+            fill_rows(mapping, mount, 0);
+        }
+        mappings.iter().for_each(Mapping::sync);
+        assert_rows(&paths, 0);
+    }
+}
+
+#[test]
+fn two_mounts_fill_their_own_rows_again_and_again_and_sync_at_the_same_moment() {
+    const ROUNDS: usize = 8;
+    let paths = table(3072, Some(0xee));
+    let barrier = Barrier::new(paths.len());
+    std::thread::scope(|scope| {
+        for (mount, path) in paths.iter().enumerate() {
+            let barrier = &barrier;
+            scope.spawn(move || {
+                let file = open(path);
+                let mut mapping = Mapping::of(&file);
+                for round in 0..ROUNDS {
+                    fill_rows(&mut mapping, mount, round);
+                    barrier.wait();
+                    mapping.sync();
+                }
+            });
+        }
+    });
+    assert_rows(&paths, ROUNDS - 1);
+}
+
+#[test]
+fn a_mapping_keeps_what_another_mount_has_written_into_its_page() {
+    let paths = table(8, Some(0xee));
+    let mut mapping = Mapping::of(&open(&paths[0]));
+    fill_rows(&mut mapping, 0, 0);
+    let writer = open(&paths[1]);
+    for row in (1..ROWS).step_by(2) {
+        writer.write_all_at(&[value(row, 0); 8], row as u64 * 8).unwrap();
+    }
+    drop(writer);
+    mapping.sync();
+    assert_rows(&paths, 0);
+}

@@ -1,0 +1,91 @@
+//! One write with O_APPEND stays in one piece and in order, although its mount commits all the time and another mount
+//! appends too.
+
+use holdfast_tests::shared;
+use std::fs::{self, File};
+use std::io::{IoSlice, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
+
+const RECORD: u8 = 1;
+const RIVAL: u8 = 2;
+
+/// Appends records with one writev(2) each.
+fn assert_records_are_whole(segment_bytes: usize, segment_count: usize, record_count: usize) {
+    let (here, there) = shared::fresh_dir_on_both();
+    let mut log = File::options().append(true).create(true).open(here.join("f")).unwrap();
+    let mut rival = File::options().append(true).open(there.join("f")).unwrap();
+    let syncer = File::open(here.join("f")).unwrap();
+    let record_bytes = segment_bytes * segment_count;
+    let writer = std::thread::spawn(move || {
+        let segment = vec![RECORD; segment_bytes];
+        let segments = vec![IoSlice::new(&segment); segment_count];
+        for _ in 0..record_count {
+            assert_eq!(log.write_vectored(&segments).unwrap(), record_bytes);
+        }
+    });
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !writer.is_finished() {
+                syncer.sync_all().unwrap();
+            }
+        });
+        while !writer.is_finished() {
+            rival.write_all(&[RIVAL]).unwrap();
+            rival.sync_all().unwrap();
+        }
+    });
+    writer.join().unwrap();
+    let all = fs::read(here.join("f")).unwrap();
+    let run_lengths: Vec<usize> = all.split(|byte| *byte == RIVAL).map(<[u8]>::len).collect();
+    assert_eq!(run_lengths.iter().sum::<usize>(), record_count * record_bytes);
+    assert_eq!(run_lengths.iter().filter(|len| !len.is_multiple_of(record_bytes)).count(), 0, "torn records");
+}
+
+/// From an unaligned buffer, this is the most that fits into one request of the kernel.
+#[test]
+fn a_write_of_255_pages_is_not_torn() {
+    assert_records_are_whole(255 * 4096, 1, 20);
+}
+
+/// A request of the kernel has at most 256 segments.
+#[test]
+fn a_small_write_of_many_segments_is_not_torn() {
+    assert_records_are_whole(1, 250, 500);
+}
+
+/// The kernel sends the requests of such a write side by side.
+#[test]
+fn a_long_direct_append_keeps_the_order_of_its_parts() {
+    let path = shared::fresh_dir().join("f");
+    let mut options = File::options();
+    let mut log = options.read(true).append(true).create(true).custom_flags(libc::O_DIRECT).open(&path).unwrap();
+    let record: Vec<u8> = (0..8).flat_map(|part| vec![part; 1 << 20]).collect();
+    for _ in 0..8 {
+        log.write_all(&record).unwrap();
+    }
+    assert!(fs::read(&path).unwrap() == record.repeat(8));
+}
+
+#[test]
+fn a_write_with_rwf_noappend_goes_to_its_offset() {
+    const RWF_NOAPPEND: i32 = 0x20;
+    let path = shared::fresh_dir().join("f");
+    fs::write(&path, "0123456789").unwrap();
+    let mut log = File::options().append(true).open(&path).unwrap();
+    let write_at = |log: &File, offset| {
+        let part = libc::iovec { iov_base: b"xy".as_ptr().cast_mut().cast(), iov_len: 2 };
+        // SAFETY: the kernel only reads the bytes.
+        let written = unsafe { libc::pwritev2(log.as_raw_fd(), &raw const part, 1, offset, RWF_NOAPPEND) };
+        if written == 2 { Ok(()) } else { Err(std::io::Error::last_os_error().raw_os_error()) }
+    };
+    match write_at(&log, 1) {
+        // Linux has the flag from 6.9 on.
+        Err(Some(libc::EOPNOTSUPP)) => return,
+        written => written.unwrap(),
+    }
+    log.set_len(4).unwrap();
+    write_at(&log, 6).unwrap();
+    log.write_all(b"end").unwrap();
+    assert_eq!(fs::read(&path).unwrap(), b"0xy3\0\0xyend");
+}
