@@ -3,7 +3,7 @@
 
 use crate::{ALICE, BOB, alice, bob, stat};
 use holdfast_tests::fs::mount_fs::MountFs;
-use holdfast_tests::fs::{Fs, User};
+use holdfast_tests::fs::{Fs, SetTime, User};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::shared::{self, fresh_fs};
 
@@ -14,6 +14,8 @@ on_both!(
     a_default_acl_is_for_directories_and_is_inherited,
     only_the_owner_changes_an_acl,
     truncate_asks_the_acl,
+    utimensat_asks_the_acl,
+    an_acl_has_up_to_511_entries,
 );
 
 const ACCESS: &str = "system.posix_acl_access";
@@ -95,6 +97,27 @@ fn truncate_asks_the_acl(fs: &dyn Fs) {
     fs.set_xattr("f", ACCESS, &acl(6, &[(ALICE, 6)], 0, Some(6), 0), 0).unwrap();
     assert_eq!(fs.by(&alice()).truncate("f", 5), Ok(()));
     assert_eq!(fs.by(&bob()).truncate("f", 6), Err(libc::EACCES));
+}
+
+fn utimensat_asks_the_acl(fs: &dyn Fs) {
+    fs.create("f", 0o600, true).unwrap();
+    let touch = |user: User| fs.by(&user).utimens("f", SetTime::Now, SetTime::Now);
+    assert_eq!(touch(alice()), Err(libc::EACCES));
+    fs.set_xattr("f", ACCESS, &acl(6, &[(ALICE, 6)], 0, Some(6), 0), 0).unwrap();
+    assert_eq!(touch(alice()), Ok(()));
+    assert_eq!(touch(bob()), Err(libc::EACCES));
+}
+
+fn an_acl_has_up_to_511_entries(fs: &dyn Fs) {
+    // Four entries are for the owner, the group, the mask and the others.
+    let with_entries = |count: u32| {
+        let users: Vec<(u32, u16)> = (4..count).map(|number| (2000 + number, 4)).collect();
+        acl(6, &users, 4, Some(4), 0)
+    };
+    fs.create("f", 0o600, true).unwrap();
+    fs.set_xattr("f", ACCESS, &with_entries(511), 0).unwrap();
+    assert!(fs.set_xattr("f", ACCESS, &with_entries(512), 0).is_err());
+    assert_eq!(fs.get_xattr("f", ACCESS), Ok(with_entries(511)));
 }
 
 #[test]

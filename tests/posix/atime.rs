@@ -6,7 +6,7 @@ use holdfast_tests::mount::Mount;
 use holdfast_tests::shared;
 use std::fs;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 fn atime(path: &Path) -> (i64, i64) {
@@ -173,4 +173,32 @@ fn a_time_that_was_set_is_not_overtaken_by_an_earlier_read() {
     mount.umount_when_idle();
     let again = Mount::start(&meta);
     assert_eq!(atime(&again.path("f")), (1_000_000, 0));
+}
+
+#[test]
+fn readlink_and_a_read_of_an_empty_file_through_o_rdwr_leave_it() {
+    let dir = shared::fresh_dir();
+    std::os::unix::fs::symlink("nowhere", dir.join("link")).unwrap();
+    fs::write(dir.join("empty"), b"").unwrap();
+    let accessed = || ["link", "empty"].map(|name| fs::symlink_metadata(dir.join(name)).unwrap().accessed().unwrap());
+    let before = accessed();
+    next_instant();
+    fs::read_link(dir.join("link")).unwrap();
+    let file = fs::File::options().read(true).write(true).open(dir.join("empty")).unwrap();
+    assert_eq!(file.read_at(&mut [0], 0).unwrap(), 0);
+    assert_eq!(accessed(), before);
+}
+
+/// The mount does not see this read, so the open counts in its place.
+#[test]
+fn a_read_from_the_kernels_pages_moves_it() {
+    let path = shared::fresh_dir().join("f");
+    fs::write(&path, b"data").unwrap();
+    fs::read(&path).unwrap();
+    next_instant();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+    let before = atime(&path);
+    next_instant();
+    fs::read(&path).unwrap();
+    assert!(atime(&path) > before);
 }

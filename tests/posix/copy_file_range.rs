@@ -258,3 +258,38 @@ fn between_two_volumes_the_kernel_copies_the_bytes() {
     assert_eq!(copy(&source, &target, 0, 3 << 20), 3 << 20);
     assert!(std::fs::read(other.path("b")).unwrap() == content);
 }
+
+#[test]
+fn files_that_another_mount_has_open_are_copied_as_far_as_it_has_committed() {
+    let (here, there) = shared::fresh_dir_on_both();
+    let writer = new_file(&there.join("a"));
+    let reader = new_file(&there.join("b"));
+    writer.write_all_at(&[7; 9000], 0).unwrap();
+    writer.sync_all().unwrap();
+    let source = File::open(here.join("a")).unwrap();
+    let target = File::options().write(true).open(here.join("b")).unwrap();
+    assert_eq!(copy(&source, &target, 0, 9000), 9000);
+    drop(target);
+    assert_eq!(reader.metadata().unwrap().len(), 9000);
+    let mut found = [0; 9000];
+    reader.read_exact_at(&mut found, 0).unwrap();
+    assert!(found == [7; 9000]);
+}
+
+/// Older kernels copy the bytes themselves.
+#[test]
+fn a_copy_to_another_filesystem_is_exdev_so_cp_copies_the_bytes() {
+    let path = shared::fresh_dir().join("a");
+    let local = process::scratch_dir("local").join("b");
+    let content = pattern(9000, 8);
+    std::fs::write(&path, &content).unwrap();
+    let source = File::open(&path).unwrap();
+    let target = new_file(&local);
+    let copied = copy(&source, &target, 0, 9000);
+    let errno = std::io::Error::last_os_error().raw_os_error();
+    assert!(copied == 9000 || errno == Some(libc::EXDEV), "{copied} {errno:?}");
+    let mut cp = Command::new("cp");
+    cp.arg(&path).arg(&local);
+    process::run(cp).ok("cp");
+    assert!(std::fs::read(&local).unwrap() == content);
+}

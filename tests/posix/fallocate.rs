@@ -171,3 +171,16 @@ fn room_that_is_not_there_is_refused_and_room_that_was_given_is_kept() {
     assert_eq!(fs.copy_file_range(("f", 0), ("g", 0), 1), Err(libc::ENOSPC));
     assert_eq!(stat(&fs, "g").size, 0);
 }
+
+#[test]
+fn keep_size_reserves_nothing_beyond_the_size() {
+    let meta = shared::cluster().format("fallocate-keep");
+    shared::cluster().holdfast(&["config", &meta, "--capacity", "1MiB"]).ok("holdfast config");
+    let mount = Mount::start(&meta);
+    let fs = MountFs::new(&mount.dir);
+    fs.create("f", 0o644, true).unwrap();
+    fs.create("g", 0o644, true).unwrap();
+    fs.fallocate("f", KEEP, 0, 1 << 20).unwrap();
+    fs.fallocate("g", 0, 0, 1 << 20).unwrap();
+    assert_eq!(fs.fallocate("f", 0, 0, 1), Err(libc::ENOSPC));
+}

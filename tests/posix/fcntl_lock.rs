@@ -1,6 +1,8 @@
 //! Byte-range locks of fcntl(2), of processes and of open file descriptions, on one mount and on two.
 
 use holdfast_tests::locker::{Locker, file, first_ended, get, open, set, three_lockers};
+use holdfast_tests::mapping::Mapping;
+use holdfast_tests::process::with_own_fds;
 use libc::{F_GETLK, F_OFD_GETLK, F_OFD_SETLK, F_OFD_SETLKW, F_RDLCK, F_SETLK, F_UNLCK, F_WRLCK};
 use std::path::Path;
 
@@ -177,4 +179,46 @@ fn open_file_descriptions_wait_in_circles_until_they_are_interrupted() {
     assert_eq!(first.recv().unwrap(), Err(libc::EINTR));
     one.run(Vec::clear);
     assert_eq!(second.recv().unwrap(), Ok(()));
+}
+
+/// The requests may arrive in any order. The one that closes the circle is refused.
+#[test]
+fn a_circle_of_256_owners_is_found() {
+    const OWNERS: i64 = 256;
+    let (here, there) = file();
+    let join = |byte: i64| {
+        let path = if byte % 2 == 0 { &here } else { &there };
+        let party = Locker::new(&[path]);
+        party.set(F_WRLCK, (byte, 1)).unwrap();
+        party
+    };
+    let parties: Vec<_> = (0..OWNERS).map(join).collect();
+    let wait_for_next = |(byte, party): (i64, &Locker)| {
+        party.start(move |files| {
+            let result = set(&files[0], libc::F_SETLKW, F_WRLCK, ((byte + 1) % OWNERS, 1));
+            set(&files[0], F_SETLK, F_UNLCK, (0, 0)).unwrap();
+            result
+        })
+    };
+    let waits: Vec<_> = (0..OWNERS).zip(&parties).map(wait_for_next).collect();
+    let refusals: Vec<_> = waits.iter().filter_map(|wait| wait.recv().unwrap().err()).collect();
+    assert_eq!(refusals, [libc::EDEADLK]);
+}
+
+#[test]
+fn the_next_holder_of_a_page_sees_what_was_stored_and_synced_under_its_lock() {
+    let (here, there) = file();
+    std::fs::write(&here, [0; 4096]).unwrap();
+    with_own_fds(move || {
+        let files = [open(&here), open(&there)];
+        let mut mappings = files.each_ref().map(Mapping::of);
+        for round in 0..10_usize {
+            let file = &files[round % 2];
+            let mapping = &mut mappings[round % 2];
+            set(file, libc::F_SETLKW, F_WRLCK, (0, 4096)).unwrap();
+            assert_eq!(mapping.bytes()[..round], vec![1; round]);
+            mapping.store(&[1], round).unwrap();
+            set(file, F_SETLK, F_UNLCK, (0, 4096)).unwrap();
+        }
+    });
 }

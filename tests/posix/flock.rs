@@ -2,7 +2,10 @@
 
 use holdfast_tests::locker::{Holder, Kind, Locker, file, first_ended, flock, open, take_a_signal_late, three_lockers};
 use holdfast_tests::process::{wait_for, with_own_fds};
+use holdfast_tests::shared;
 use libc::{LOCK_EX, LOCK_NB, LOCK_SH, LOCK_UN};
+use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 const TRY_EX: i32 = LOCK_EX | LOCK_NB;
 const TRY_SH: i32 = LOCK_SH | LOCK_NB;
@@ -194,4 +197,50 @@ fn it_does_not_see_locks_of_fcntl() {
         assert_eq!(other.set(libc::F_UNLCK, (0, 0)), Ok(()));
     }
     assert_eq!(far.flock(TRY_SH), HELD, "F_UNLCK must not drop a flock lock");
+}
+
+#[test]
+fn a_request_that_conflicts_with_no_held_lock_overtakes_a_waiter() {
+    let [one, near, far] = three_lockers();
+    one.flock(LOCK_SH).unwrap();
+    let wait = far.start(|files| flock(&files[0], LOCK_EX));
+    far.wait_until_blocked();
+    let overtaken = near.flock(TRY_SH);
+    assert_eq!((one.flock(LOCK_UN), near.flock(LOCK_UN)), (Ok(()), Ok(())));
+    assert_eq!((overtaken, wait.recv().unwrap()), (Ok(()), Ok(())));
+}
+
+#[test]
+fn a_wait_goes_on_after_a_handler_with_sa_restart() {
+    static HAS_RUN: AtomicBool = AtomicBool::new(false);
+    extern "C" fn handle(_: i32) {
+        HAS_RUN.store(true, Ordering::SeqCst);
+    }
+    let action = SigAction::new(SigHandler::Handler(handle), SaFlags::SA_RESTART, SigSet::empty());
+    // SAFETY: the handler only stores into an atomic.
+    unsafe { sigaction(Signal::SIGUSR2, &action) }.unwrap();
+    let [one, _, waiter] = three_lockers();
+    let thread = waiter.run(|_| nix::unistd::gettid().as_raw());
+    one.flock(LOCK_EX).unwrap();
+    let wait = waiter.start(|files| flock(&files[0], LOCK_EX));
+    waiter.wait_until_blocked();
+
+    // SAFETY: takes no pointers; the thread lives.
+    unsafe { libc::syscall(libc::SYS_tgkill, std::process::id(), thread, libc::SIGUSR2) };
+    wait_for("the handler", || HAS_RUN.load(Ordering::SeqCst).then_some(()));
+    waiter.wait_until_blocked();
+
+    one.flock(LOCK_UN).unwrap();
+    assert_eq!(wait.recv().unwrap(), Ok(()));
+    assert_eq!(one.flock(TRY_SH), HELD);
+}
+
+#[test]
+fn the_lock_of_a_fifo_holds_on_its_own_mount() {
+    let path = shared::fresh_dir().join("fifo");
+    nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    let one = Locker::new(&[&path]);
+    let near = Locker::new(&[&path]);
+    assert_eq!((one.flock(LOCK_EX), near.flock(TRY_SH)), (Ok(()), HELD));
+    assert_eq!((one.flock(LOCK_UN), near.flock(TRY_SH)), (Ok(()), Ok(())));
 }

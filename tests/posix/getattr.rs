@@ -2,10 +2,11 @@
 
 use crate::stat;
 use holdfast_tests::fs::{Fs, Kind};
+use holdfast_tests::process::wait_for;
 use holdfast_tests::shared;
 use std::fs::File;
 use std::io::Write;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 
 on_both!(each_kind_is_what_it_was_made_as, an_inode_keeps_its_number_through_rename_and_link);
 
@@ -64,4 +65,24 @@ fn a_file_just_created_shows_what_was_written_and_changed_since() {
         file.set_permissions(mode).unwrap();
         assert_eq!(file.metadata().unwrap().mode() & 0o7777, 0o600);
     }
+}
+
+#[test]
+fn a_descriptor_shows_a_change_by_another_mount_at_once_and_one_with_o_path_soon() {
+    let (here, there) = shared::fresh_dir_on_both();
+    let path = here.join("f");
+    let file = File::create(&path).unwrap();
+    let named = File::options().read(true).custom_flags(libc::O_PATH).open(&path).unwrap();
+    let mode_of = |file: &File| file.metadata().unwrap().mode() & 0o777;
+    let change_after_lookup = |mode: u32| {
+        std::fs::metadata(&path).unwrap();
+        std::fs::set_permissions(there.join("f"), std::fs::Permissions::from_mode(mode)).unwrap();
+    };
+    for mode in [0o600, 0o640].repeat(20) {
+        change_after_lookup(mode);
+        assert_eq!(mode_of(&file), mode);
+    }
+    drop(file);
+    change_after_lookup(0o400);
+    wait_for("the new mode", || (mode_of(&named) == 0o400).then_some(()));
 }

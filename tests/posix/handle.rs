@@ -3,10 +3,12 @@
 
 use holdfast_tests::mount::Mount;
 use holdfast_tests::{process, shared};
+use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs::{self, File};
 use std::io::{Error, Read};
 use std::os::fd::{AsRawFd, FromRawFd};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Linux's struct file_handle, with room for the handles of any filesystem.
@@ -83,4 +85,33 @@ fn inode_numbers_and_generations_stay_for_life() {
     fs::rename(here.join("f"), here.join("h")).unwrap();
     let after = handle_of(&there.join("g"));
     assert_eq!((before.kind, before.data), (after.kind, after.data));
+}
+
+#[test]
+fn a_handle_reaches_beyond_a_subdir_and_ends_in_the_trash() {
+    let (meta, mount) = shared::own_volume();
+    shared::cluster().holdfast(&["config", &meta, "--trash-days", "1"]).ok("config");
+    fs::create_dir(mount.path("sub")).unwrap();
+    fs::write(mount.path("outside"), b"outside").unwrap();
+    let handle = handle_of(&mount.path("outside"));
+    let below = Mount::start_with(&meta, &["--subdir", "/sub"]);
+    assert_eq!(content(open(&below.dir, &handle).unwrap()), "outside");
+
+    fs::remove_file(mount.path("outside")).unwrap();
+    let fresh = Mount::start(&meta);
+    for (name, dir) in [("remover", &mount.dir), ("reader", &below.dir), ("fresh", &fresh.dir)] {
+        assert_eq!(open(dir, &handle).map(drop), Err(libc::ESTALE), "{name}");
+    }
+}
+
+#[test]
+fn no_inode_number_is_used_twice() {
+    let (here, there) = shared::fresh_dir_on_both();
+    let mut used = BTreeSet::new();
+    for dir in [&here, &there].repeat(20) {
+        fs::write(dir.join("f"), b"").unwrap();
+        let ino = fs::metadata(dir.join("f")).unwrap().ino();
+        assert!(used.insert(ino), "{ino} came twice");
+        fs::remove_file(dir.join("f")).unwrap();
+    }
 }

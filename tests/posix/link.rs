@@ -2,6 +2,7 @@
 
 use crate::{next_instant, stat};
 use holdfast_tests::fs::{Fs, Kind};
+use holdfast_tests::shared;
 
 on_both!(
     both_names_are_one_file,
@@ -9,6 +10,7 @@ on_both!(
     directories_have_one_name,
     the_data_stays_until_the_last_name_goes,
     every_other_kind_can_be_linked,
+    sockets_and_devices_can_be_linked,
     link_moves_ctime_and_the_parents_times,
 );
 
@@ -60,4 +62,26 @@ fn link_moves_ctime_and_the_parents_times(fs: &dyn Fs) {
     fs.link("a", "d/b").unwrap();
     assert!(stat(fs, "a").ctime > file.ctime && stat(fs, "a").mtime == file.mtime);
     assert!(stat(fs, "d").mtime > dir.mtime && stat(fs, "d").ctime > dir.ctime);
+}
+
+fn sockets_and_devices_can_be_linked(fs: &dyn Fs) {
+    // Everybody may make the device 0:0, which is a whiteout.
+    for (name, kind) in [("socket", Kind::Socket), ("device", Kind::Char)] {
+        fs.mknod(name, kind, 0o600, 0).unwrap();
+        let second = format!("{name}2");
+        fs.link(name, &second).unwrap();
+        assert_eq!((stat(fs, &second).kind, stat(fs, &second).nlink), (kind, 2));
+    }
+}
+
+#[test]
+fn a_file_has_more_names_than_pathconf_says() {
+    let fs = shared::fresh_fs();
+    let said = nix::unistd::pathconf(&fs.path(""), nix::unistd::PathconfVar::LINK_MAX);
+    assert_eq!(said, Ok(Some(127)));
+    fs.create("f", 0o644, true).unwrap();
+    for number in 1..130 {
+        fs.link("f", &number.to_string()).unwrap();
+    }
+    assert_eq!(stat(&fs, "f").nlink, 130);
 }

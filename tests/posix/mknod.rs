@@ -3,7 +3,10 @@
 use crate::stat;
 use holdfast_tests::fs::{Fs, Kind};
 use holdfast_tests::shared;
+use std::fs::File;
 use std::io::{Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 
 on_both!(each_kind_keeps_its_kind_and_mode, devices_keep_their_number, a_name_is_made_once);
 
@@ -63,4 +66,14 @@ fn a_unix_socket_listens_on_the_mount() {
     let mut text = String::new();
     listener.accept().unwrap().0.read_to_string(&mut text).unwrap();
     assert_eq!(text, "hi");
+}
+
+#[test]
+fn a_fifo_connects_no_processes_of_different_mounts() {
+    let (here, there) = shared::fresh_dir_on_both();
+    nix::unistd::mkfifo(&here.join("p"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+    let _reader = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(here.join("p")).unwrap();
+    let open_to_write = |dir: &Path| File::options().write(true).custom_flags(libc::O_NONBLOCK).open(dir.join("p"));
+    open_to_write(&here).unwrap();
+    assert_eq!(open_to_write(&there).unwrap_err().raw_os_error(), Some(libc::ENXIO));
 }

@@ -1,6 +1,7 @@
 //! Quotas of directories, users and groups, as programs on a mount see them.
 
 use holdfast_tests::mount::Mount;
+use holdfast_tests::process::wait_for;
 use holdfast_tests::shared;
 use nix::sys::statvfs::statvfs;
 use serde_json::Value;
@@ -172,4 +173,42 @@ fn the_forms_of_juicefs_do_the_same() {
     shared::cluster().holdfast(&["quota", "get", &meta, "/d", "--uid", "1"]).refused(2, "only one");
     quota(&["delete", &meta, "--path", "/d"]);
     assert_eq!(quota(&["get", &meta, "/d", "--json"]).trim(), "null");
+}
+
+#[test]
+fn only_the_nearest_quota_counts() {
+    let (meta, mount) = shared::own_volume();
+    for dir in ["outer/larger", "outer/smaller"] {
+        fs::create_dir_all(mount.path(dir)).unwrap();
+    }
+    for (dir, capacity) in [("/outer/larger", "2MiB"), ("/outer/smaller", "512KiB"), ("/outer", "1MiB")] {
+        quota(&["set", &meta, dir, "--capacity", capacity]);
+    }
+    assert_eq!(fill(&mount.path("outer/larger/f")), 2 << 20);
+    assert_eq!(fill(&mount.path("outer/smaller/f")), 512 << 10);
+    assert_eq!(fill(&mount.path("outer/f")), 1 << 20);
+}
+
+#[test]
+fn a_mount_with_writeback_learns_of_a_new_quota_and_keeps_the_files_that_it_has_accepted() {
+    let (meta, other) = shared::own_volume();
+    let mount = Mount::start_with(&meta, &["--writeback"]);
+    fs::create_dir(mount.path("d")).unwrap();
+    let mut count = 0;
+    let mut create = || fs::write(mount.path(&format!("d/{count}")), b"").map(|()| count += 1);
+    wait_for("the mount to work ahead", || {
+        create().unwrap();
+        (mount.asked_count(&["ahead"]) > 0).then_some(())
+    });
+
+    let uid = nix::unistd::geteuid().to_string();
+    quota(&["set", &meta, "--uid", &uid, "--inodes", "1"]);
+    let refusal = wait_for("a refusal", || create().err());
+
+    assert_eq!(refusal.raw_os_error(), Some(libc::EDQUOT));
+    fs::File::open(mount.path("d")).unwrap().sync_all().unwrap();
+    assert_eq!(fs::read_dir(other.path("d")).unwrap().count(), count);
+    // The directory counts too.
+    let usage = format!(" {} of 1 files", count + 1);
+    wait_for("the usage", || quota(&["get", &meta, "--uid", &uid]).contains(&usage).then_some(()));
 }

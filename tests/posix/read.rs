@@ -1,9 +1,13 @@
 //! read(2): returns what was written, and nothing beyond the end.
 
+use holdfast_tests::files::files_below;
 use holdfast_tests::fs::Fs;
+use holdfast_tests::mount::Mount;
+use holdfast_tests::process::wait_for;
 use holdfast_tests::shared;
 use std::fs::File;
-use std::os::unix::fs::FileExt;
+use std::io::Write;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
 on_both!(reads_end_at_the_end_of_the_file, a_directory_cannot_be_read, every_byte_comes_back_at_any_offset);
 
@@ -53,4 +57,37 @@ fn many_readers_of_one_file_all_see_it_whole() {
             });
         }
     });
+}
+
+#[test]
+fn a_missing_block_is_eio() {
+    let (meta, writer) = shared::own_volume();
+    let mut file = File::create(writer.path("f")).unwrap();
+    file.write_all(&vec![7; 300_000]).unwrap();
+    file.sync_all().unwrap();
+    for object in files_below(&shared::bucket_of(&meta)) {
+        if object.components().any(|part| part.as_os_str() == "chunks") {
+            std::fs::remove_file(object).unwrap();
+        }
+    }
+    let cold = Mount::start(&meta);
+    assert_eq!(std::fs::read(cold.path("f")).unwrap_err().raw_os_error(), Some(libc::EIO));
+}
+
+#[test]
+fn o_direct_bypasses_the_kernels_pages_but_not_the_cache_of_the_mount() {
+    let (meta, writer) = shared::own_volume();
+    std::fs::write(writer.path("f"), vec![7; 1 << 20]).unwrap();
+    let mount = Mount::start(&meta);
+    let direct = File::options().read(true).custom_flags(libc::O_DIRECT).open(mount.path("f")).unwrap();
+    std::fs::read(mount.path("f")).unwrap();
+    let reads = mount.request_count("read");
+    let gets = mount.object_count("get");
+    for _ in 0..20 {
+        let mut page = [0; 4096];
+        direct.read_exact_at(&mut page, 0).unwrap();
+        assert!(page == [7; 4096]);
+    }
+    wait_for("a request for each read", || (mount.request_count("read") >= reads + 20).then_some(()));
+    assert!(mount.object_count("get") < gets + 10);
 }

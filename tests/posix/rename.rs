@@ -203,3 +203,26 @@ fn flags_at_odds_are_refused(fs: &dyn Fs) {
         assert_eq!(fs.rename("a", "b", flags), Err(libc::EINVAL), "{flags}");
     }
 }
+
+#[test]
+fn a_name_that_is_replaced_is_never_missing_on_any_mount() {
+    let (here, there) = shared::fresh_dir_on_both();
+    std::fs::write(here.join("f"), [0; 100]).unwrap();
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            for round in 1..=100_u8 {
+                std::fs::write(here.join("new"), [round; 100]).unwrap();
+                std::fs::rename(here.join("new"), here.join("f")).unwrap();
+            }
+        });
+        while !writer.is_finished() {
+            for dir in [&here, &there] {
+                match std::fs::read(dir.join("f")) {
+                    Ok(found) => assert_eq!(found, [found[0]; 100]),
+                    // The old file has vanished between the lookup and the open.
+                    Err(error) => assert_eq!(error.raw_os_error(), Some(libc::ESTALE)),
+                }
+            }
+        }
+    });
+}

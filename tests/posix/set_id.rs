@@ -16,6 +16,7 @@ on_both!(
     a_users_truncation_clears_the_bits,
     a_change_of_owner_clears_the_bits_also_by_root,
     any_change_takes_file_capabilities_away,
+    a_users_change_takes_file_capabilities_away_and_chmod_does_not,
 );
 
 const CAPABILITY: &str = "security.capability";
@@ -62,6 +63,19 @@ fn any_change_takes_file_capabilities_away(fs: &dyn Fs) {
     }];
     for change in changes {
         fs.set_xattr("f", CAPABILITY, &CAPS, 0).unwrap();
+        assert_eq!(fs.get_xattr("f", CAPABILITY).as_deref(), Ok(&CAPS[..]));
+        change();
+        assert_eq!(fs.get_xattr("f", CAPABILITY), Err(libc::ENODATA));
+    }
+}
+
+fn a_users_change_takes_file_capabilities_away_and_chmod_does_not(fs: &dyn Fs) {
+    fs.create("f", 0o777, true).unwrap();
+    let user = fs.by(&alice());
+    let changes: [&dyn Fn(); 2] = [&|| user.write("f", 0, b"x").unwrap(), &|| user.truncate("f", 2).unwrap()];
+    for change in changes {
+        fs.set_xattr("f", CAPABILITY, &CAPS, 0).unwrap();
+        fs.chmod("f", 0o767).unwrap();
         assert_eq!(fs.get_xattr("f", CAPABILITY).as_deref(), Ok(&CAPS[..]));
         change();
         assert_eq!(fs.get_xattr("f", CAPABILITY), Err(libc::ENODATA));

@@ -10,7 +10,12 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::process::Command;
 
-on_both!(holes_read_as_zeros, holes_are_filled_in_any_order, a_file_of_one_hole_is_all_zeros);
+on_both!(
+    holes_read_as_zeros,
+    holes_are_filled_in_any_order,
+    a_file_of_one_hole_is_all_zeros,
+    written_zeros_are_no_hole
+);
 
 fn holes_read_as_zeros(fs: &dyn Fs) {
     fs.create("f", 0o644, true).unwrap();
@@ -113,4 +118,21 @@ fn files_without_holes_cost_no_question() {
         fs::remove_dir_all(mount.path("d")).unwrap();
         (told < FILES as u64 / 2).then_some(())
     });
+}
+
+#[test]
+fn holes_count_as_data_in_files_below_128_kib() {
+    const LIMIT: u64 = 128 << 10;
+    let (here, there) = shared::fresh_dir_on_both();
+    File::create(here.join("below")).unwrap().set_len(LIMIT - 512).unwrap();
+    File::create(here.join("at")).unwrap().set_len(LIMIT).unwrap();
+    assert_eq!(used(&there.join("below")), LIMIT - 512);
+    assert!(used(&there.join("at")) <= 512);
+}
+
+fn written_zeros_are_no_hole(fs: &dyn Fs) {
+    fs.create("f", 0o644, true).unwrap();
+    fs.write("f", 0, &vec![0; 300_000]).unwrap();
+    assert_eq!(fs.seek("f", 0, libc::SEEK_DATA), Ok(0));
+    assert_eq!(fs.seek("f", 0, libc::SEEK_HOLE), Ok(300_000));
 }

@@ -4,6 +4,8 @@ use holdfast_tests::fs::Fs;
 use holdfast_tests::fs::local;
 use holdfast_tests::fs::mount_fs::MountFs;
 use holdfast_tests::shared;
+use nix::fcntl::{FallocateFlags, fallocate};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 #[test]
@@ -103,4 +105,44 @@ fn write_and_sync(path: &Path, data: &[u8]) -> std::io::Result<()> {
     let mut file = std::fs::File::create(path)?;
     std::io::Write::write_all(&mut file, data)?;
     file.sync_all()
+}
+
+#[test]
+fn without_limits_a_pebibyte_stays_free_and_holes_count_as_used() {
+    let (_, mount) = shared::own_volume();
+    std::fs::File::create(mount.path("sparse")).unwrap().set_len(1 << 40).unwrap();
+    let found = statvfs(&mount.dir);
+    assert_eq!(found.f_bfree * found.f_frsize, 1 << 50);
+    assert_eq!(found.f_ffree, 1 << 40);
+    assert_eq!((found.f_blocks - found.f_bfree) * found.f_frsize, 1 << 40);
+}
+
+#[test]
+fn with_compat32_used_and_free_space_end_at_8_tib() {
+    let (meta, mount) = shared::own_volume();
+    std::fs::File::create(mount.path("sparse")).unwrap().set_len(20 << 40).unwrap();
+    let narrow = holdfast_tests::mount::Mount::start_with(&meta, &["-o", "compat32"]);
+    let found = statvfs(&narrow.dir);
+    let bytes_max = (8_u64 << 40) - found.f_frsize;
+    assert_eq!(found.f_bfree * found.f_frsize, bytes_max);
+    assert_eq!((found.f_blocks - found.f_bfree) * found.f_frsize, bytes_max);
+    assert!(std::fs::metadata(narrow.path("sparse")).unwrap().ino() <= u64::from(u32::MAX));
+}
+
+#[test]
+fn a_hole_can_be_punched_in_a_full_volume() {
+    let (meta, mount) = shared::own_volume();
+    write_and_sync(&mount.path("f"), &vec![7; 1 << 20]).unwrap();
+    shared::cluster().holdfast(&["config", &meta, "--capacity", "1MiB"]).ok("config");
+    let full = holdfast_tests::mount::Mount::start(&meta);
+    assert_eq!(write_and_sync(&full.path("more"), b"x").unwrap_err().raw_os_error(), Some(libc::ENOSPC));
+
+    let file = holdfast_tests::locker::open(&full.path("f"));
+    let punch = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+    fallocate(&file, punch, 1000, 5000).unwrap();
+    file.sync_all().unwrap();
+
+    let mut expected = vec![7; 1 << 20];
+    expected[1000..6000].fill(0);
+    assert!(std::fs::read(mount.path("f")).unwrap() == expected);
 }

@@ -2,8 +2,8 @@
 //! final. rules/src/apply/tree/trash tests the single rules, tests/cluster/history/trash.rs the emptying by the leader.
 
 use super::{alice, names_in};
-use holdfast_tests::fs::Fs;
 use holdfast_tests::fs::mount_fs::MountFs;
+use holdfast_tests::fs::{Fs, Kind};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::{process, shared};
 use std::fs::{self, File};
@@ -211,4 +211,24 @@ fn only_the_root_has_a_special_name() {
     }
     assert!(entries(&mount.dir).is_empty() && mount.path(".trash").is_dir());
     shared::check_invariants();
+}
+
+#[test]
+fn special_files_go_there_too_under_the_hour_of_their_removal_in_utc() {
+    let mount = keeper();
+    let fs = MountFs::new(&mount.dir);
+    let hour_now = || {
+        let mut date = std::process::Command::new("date");
+        date.args(["-u", "+%Y-%m-%d-%H"]);
+        mount.path(".trash").join(process::run(date).ok("date").stdout.trim())
+    };
+    for (name, kind) in [("fifo", Kind::Fifo), ("socket", Kind::Socket), ("device", Kind::Char)] {
+        fs.mknod(name, kind, 0o600, 0).unwrap();
+        let before = hour_now();
+        fs.unlink(name).unwrap();
+        let after = hour_now();
+        let lies = find(&mount, name);
+        assert!(lies.starts_with(&before) || lies.starts_with(&after), "{}", lies.display());
+        assert_eq!(fs.stat(lies.to_str().unwrap()).map(|stat| stat.kind), Ok(kind));
+    }
 }

@@ -1,6 +1,7 @@
 //! setxattr(2), getxattr(2), listxattr(2) and removexattr(2), and the permissions of xattr(7).
 
 use crate::{alice, next_instant, stat};
+use holdfast_tests::fs::mount_fs::MountFs;
 use holdfast_tests::fs::{Fs, Kind};
 use holdfast_tests::shared;
 
@@ -94,10 +95,11 @@ fn links_and_devices_take_no_user_attributes(fs: &dyn Fs) {
 
 fn unknown_namespaces_are_not_supported(fs: &dyn Fs) {
     fs.create("f", 0o666, true).unwrap();
-    for name in ["odd.name", "system.odd", "user."] {
-        let refused = fs.set_xattr("f", name, b"1", 0);
-        assert!(matches!(refused, Err(libc::EOPNOTSUPP | libc::EINVAL)), "{name}: {refused:?}");
+    for name in ["odd.name", "system.odd"] {
+        assert_eq!(fs.set_xattr("f", name, b"1", 0), Err(libc::EOPNOTSUPP), "{name}");
     }
+    let refused = fs.set_xattr("f", "user.", b"1", 0);
+    assert!(matches!(refused, Err(libc::EOPNOTSUPP | libc::EINVAL)), "{refused:?}");
 }
 
 fn attributes_follow_the_inode_through_rename_and_go_with_it(fs: &dyn Fs) {
@@ -123,4 +125,20 @@ fn files_without_a_label_do_not_support_labels_where_the_kernel_has_none() {
     assert_eq!(fs.get_xattr("f", LABEL), Err(expected));
     fs.set_xattr("f", LABEL, b"a copy has it", 0).unwrap();
     assert_eq!(fs.get_xattr("f", LABEL).as_deref(), Ok(&b"a copy has it"[..]));
+}
+
+#[test]
+fn attributes_count_neither_as_bytes_nor_as_inodes() {
+    let (_, mount) = shared::own_volume();
+    let fs = MountFs::new(&mount.dir);
+    fs.create("f", 0o644, true).unwrap();
+    let used = || {
+        let usage = nix::sys::statvfs::statvfs(&mount.dir).unwrap();
+        (usage.blocks() - usage.blocks_free(), usage.files() - usage.files_free())
+    };
+    let before = used();
+    for number in 0..8 {
+        fs.set_xattr("f", &format!("user.{number}"), &vec![7; 65_536], 0).unwrap();
+    }
+    assert_eq!(used(), before);
 }

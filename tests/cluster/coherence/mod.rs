@@ -2,9 +2,11 @@
 
 pub mod appends;
 pub mod bytes;
+pub mod delays;
 pub mod file_times;
 pub mod followed;
 pub mod followers;
+pub mod growing;
 pub mod leases;
 pub mod lock_files;
 pub mod mapped_rows;

@@ -11,5 +11,6 @@ pub mod rates;
 pub mod read_ahead;
 pub mod stage;
 pub mod unsaved;
+pub mod waiting_for_room;
 pub mod writeback;
 pub mod writeback_upkeep;

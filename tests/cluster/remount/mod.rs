@@ -10,6 +10,7 @@ mod once;
 mod oom;
 mod open;
 mod store;
+mod unanswered;
 
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;

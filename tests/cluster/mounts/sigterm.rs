@@ -1,0 +1,25 @@
+//! SIGTERM ends a mount only when all its data is saved.
+
+use holdfast_tests::files::write_alone;
+use holdfast_tests::mount::Mount;
+use holdfast_tests::process::{self, wait_for};
+use holdfast_tests::scene::Scene;
+use std::fs;
+
+const BYTES: usize = 1 << 20;
+
+/// The uploads are slow, so only the stage has the data when the signal comes.
+#[test]
+fn sigterm_waits_for_the_uploads_of_the_stage() {
+    let mut scene = Scene::start("--block-size 256KiB");
+    scene.mount("--writeback --upload-limit 512KiB --stage-size 1G --cache-dir $DIR/cache --free-space-ratio 0");
+    let mount = &scene.mounts[0];
+    write_alone(mount.path("f"), vec![7; BYTES]);
+
+    process::signal(mount.keeper_pid(), libc::SIGTERM);
+    wait_for("the mount to end", || mount.pid().is_none().then_some(()));
+
+    assert!(mount.log_text().contains("clean=true"));
+    let other = Mount::start_with(&scene.meta, &["--stage-wait", "0"]);
+    assert!(fs::read(other.path("f")).unwrap() == vec![7; BYTES]);
+}
