@@ -37,6 +37,11 @@ pub fn never_block() {
     });
 }
 
+/// Whether `never_block` was called.
+pub(crate) fn is_service() -> bool {
+    QUEUES.get().is_some()
+}
+
 /// Without the lock of `io::stderr`, which a blocked write would keep.
 fn write_to(fd: RawFd, text: &[u8]) -> io::Result<usize> {
     // SAFETY: the pointer and the length are those of a live slice.

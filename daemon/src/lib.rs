@@ -15,6 +15,7 @@ pub mod journal;
 pub mod key_ring;
 #[doc(hidden)]
 pub mod listen;
+pub mod log_limit;
 #[doc(hidden)]
 pub mod log_queue;
 #[doc(hidden)]
@@ -28,6 +29,7 @@ pub mod metrics;
 pub mod net;
 pub mod nodes;
 pub mod pem_file;
+pub mod pool;
 #[doc(hidden)]
 pub mod random;
 #[doc(hidden)]
@@ -35,6 +37,7 @@ pub mod resources;
 pub mod show;
 #[doc(hidden)]
 pub mod sickness;
+pub mod signals;
 #[doc(hidden)]
 pub mod suspend;
 #[doc(hidden)]

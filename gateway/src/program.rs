@@ -118,7 +118,9 @@ pub fn main() -> ExitCode {
     }
     holdfast_daemon::journal::never_block();
     logging::init(None);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_stack_size(STACK_BYTES).build();
+    let runtime = holdfast_daemon::task::start_runtime(
+        tokio::runtime::Builder::new_multi_thread().thread_stack_size(STACK_BYTES),
+    );
     let runtime = runtime.context("cannot start threads").map_err(ClientError::from);
     match runtime.and_then(|runtime| runtime.block_on(run(args))) {
         Ok(()) => ExitCode::SUCCESS,

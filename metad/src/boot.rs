@@ -5,7 +5,6 @@ use crate::config::Config;
 use crate::disk_room::DiskRoom;
 use crate::error::{Fatal, MetadError};
 use crate::identity::{ClusterId, Identity};
-use crate::log_throttle::LogThrottle;
 use crate::memory::Memory;
 use crate::parts::Parts;
 use crate::raft::node::peer_calls::PeerCalls;
@@ -106,7 +105,6 @@ impl Node {
             clock: parts.clock.clone(),
             fitness: parts.fitness.clone(),
             room: room.clone(),
-            strangers: LogThrottle::default(),
             reach: Reach::new(dial.clone()),
             gate: parts.gate.clone(),
         }

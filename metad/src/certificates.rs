@@ -5,7 +5,6 @@ pub(crate) mod callers;
 mod verifier;
 
 use crate::error::MetadError;
-use crate::log_throttle::LogThrottle;
 use callers::Callers;
 use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_daemon::{certificate, tls};
@@ -17,7 +16,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use verifier::Unrevoked;
 
@@ -35,7 +34,6 @@ pub struct TlsPaths {
 pub struct Certificates {
     paths: TlsPaths,
     loaded: RwLock<Loaded>,
-    complaints: LogThrottle,
     pub(crate) callers: Arc<Callers>,
 }
 
@@ -113,7 +111,7 @@ impl Certificates {
     pub fn open(paths: &TlsPaths) -> Result<Arc<Certificates>, MetadError> {
         let callers = Arc::default();
         let loaded = RwLock::new(load(paths, Files::read(paths)?, &callers)?);
-        Ok(Arc::new(Certificates { paths: paths.clone(), loaded, callers, complaints: LogThrottle::default() }))
+        Ok(Arc::new(Certificates { paths: paths.clone(), loaded, callers }))
     }
 
     pub fn acceptor(&self) -> TlsAcceptor {
@@ -145,7 +143,6 @@ impl Certificates {
                 *self.loaded.write() = loaded;
                 tracing::info!(until = tls::day(self.ends()), "loaded renewed certificates");
             }
-            Err(_) if !self.complaints.is_due(Instant::now()) => {}
             Err(error) => {
                 let error = error.one_line();
                 tracing::error!(error, "renewed certificates cannot be used: the old ones stay");

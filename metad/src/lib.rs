@@ -12,7 +12,6 @@ pub mod disk_room;
 pub mod error;
 pub mod fitness;
 pub mod identity;
-pub mod log_throttle;
 pub mod memory;
 mod memory_watch;
 pub mod metrics;

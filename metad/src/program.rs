@@ -5,9 +5,12 @@ use crate::config::{Config, LogFormat};
 use crate::error::MetadError;
 use crate::settings::{AllFlags, Settings};
 use clap::{CommandFactory, Parser};
-use holdfast_daemon::{core_dump, environment, journal, manual};
+use holdfast_daemon::log_limit::LogLimit;
+use holdfast_daemon::{core_dump, environment, journal, manual, signals};
 use std::process::ExitCode;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 /// What openraft and sled log below the level "error" is for their developers.
 const LOG_FILTER: &str = "info,openraft=error,raft_log=warn,chunked_wal=warn,sled=error,h2=warn,tower=warn";
@@ -15,9 +18,10 @@ const LOG_FILTER: &str = "info,openraft=error,raft_log=warn,chunked_wal=warn,sle
 fn start_logging(format: LogFormat) {
     let filter = EnvFilter::try_from_env("HOLDFAST_LOG").unwrap_or_else(|_| EnvFilter::new(LOG_FILTER));
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(journal::Stderr::new());
+    let limit = LogLimit::default();
     match format {
-        LogFormat::Human => builder.with_target(false).with_ansi(false).init(),
-        LogFormat::Json => builder.json().flatten_event(true).init(),
+        LogFormat::Human => builder.with_target(false).with_ansi(false).finish().with(limit).init(),
+        LogFormat::Json => builder.json().flatten_event(true).finish().with(limit).init(),
     }
 }
 
@@ -59,6 +63,7 @@ fn run(flags: AllFlags) -> Result<(), MetadError> {
     if flags.check_config {
         return check_files(&Settings::load(flags)?.config);
     }
+    signals::reset(&[]);
     let (recover, confirmed) = (flags.released.recover, flags.released.yes);
     if !recover {
         journal::never_block();

@@ -18,7 +18,7 @@ pub mod values;
 
 use clap::Parser;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::journal;
+use holdfast_daemon::{journal, signals};
 use holdfast_fuse::keeper;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
@@ -46,10 +46,15 @@ impl ClusterFlags {
     }
 }
 
-/// What each program does first: reads the settings of the machine, and chooses the library for TLS.
+/// What each program does first: resets signals, reads the settings of the machine, and chooses the library for TLS.
 pub fn prepare() {
+    let flag = format!("--{}=", keeper::FLAG);
+    let is_server = std::env::args_os().any(|arg| arg.as_encoded_bytes().starts_with(flag.as_bytes()));
     // The server of a mount has the variables of its keeper. What the file says by now is for later mounts.
-    if !std::env::args_os().any(|arg| arg.as_encoded_bytes().starts_with(format!("--{}=", keeper::FLAG).as_bytes())) {
+    if is_server {
+        signals::reset(&keeper::SIGNALS.map(|signal| signal as i32));
+    } else {
+        signals::reset(&[]);
         machine::load();
     }
     // Fails only if one is installed already.

@@ -3,6 +3,7 @@
 
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::journal;
+use holdfast_daemon::log_limit::LogLimit;
 use holdfast_daemon::log_queue::{LineKind, LogQueue};
 use parking_lot::Mutex;
 use std::fs::{File, OpenOptions};
@@ -15,6 +16,8 @@ use std::time::Duration;
 use tracing::Metadata;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 const LOG_ENV: &str = "HOLDFAST_LOG";
 /// A running mount waits so long for a log file to open.
@@ -163,9 +166,12 @@ pub fn init(file: Option<Arc<LogFile>>) {
     // In a gateway, s3s would log each "no such key" as an error. `s3s::ops=debug` is more specific, and wins.
     let filter = "s3s=off".parse().into_iter().fold(filter, EnvFilter::add_directive);
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
+    let limit = LogLimit::default();
     let started = match file {
-        Some(file) => builder.with_writer(Queued { queue: file.queue(), kind: LineKind::Message }).try_init(),
-        None => builder.with_writer(journal::Stderr::new()).try_init(),
+        Some(file) => {
+            builder.with_writer(Queued { queue: file.queue(), kind: LineKind::Message }).finish().with(limit).try_init()
+        }
+        None => builder.with_writer(journal::Stderr::new()).finish().with(limit).try_init(),
     };
     // Fails if logging has started already.
     drop(started);

@@ -34,7 +34,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 
 /// How long the kernel may take to end the mount after an unmount. After that, a busy mount is left behind.
 const END_DEADLINE: Duration = Duration::from_secs(10);
@@ -98,11 +98,7 @@ fn serve(keeper: &Arc<KeeperLink>, configure: &dyn Fn(Start<'_>) -> Configured) 
 }
 
 fn runtime(name: &'static str, threads_count: usize) -> Result<Runtime, Failed> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads_count)
-        .enable_all()
-        .thread_name(name)
-        .build()
+    task::start_runtime(Builder::new_multi_thread().worker_threads(threads_count).thread_name(name))
         .context("cannot start threads")
 }
 

@@ -100,7 +100,7 @@ pub fn run(Args { what: What::Serve(args) }: Args) -> Result<ExitCode, ClientErr
     // Other machines wait for this process, also when a job keeps all cores here busy. Only root may.
     // SAFETY: changes the priority of this thread, which later ones inherit.
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) };
-    let runtime = tokio::runtime::Runtime::new();
+    let runtime = holdfast_daemon::task::start_runtime(&mut tokio::runtime::Builder::new_multi_thread());
     let runtime = runtime.context("cannot start threads")?;
     let served = runtime.block_on(serve(args));
     runtime.shutdown_background();

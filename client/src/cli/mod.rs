@@ -285,6 +285,9 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     let cli: Cli = parse(args, &command.unwrap_or_default());
     if cli.command.is_service() {
         journal::never_block();
+        // Some services have no handler for it, and the program that starts them may have ignored it.
+        // SAFETY: installs no handler.
+        unsafe { libc::signal(libc::SIGTERM, libc::SIG_DFL) };
     }
     // A mount may log to a file, so it starts logging itself.
     if !matches!(cli.command, Command::Mount(_)) {

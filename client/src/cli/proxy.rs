@@ -84,7 +84,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     if let Err(error) = core_dump::forbid() {
         tracing::warn!(%error, "cannot turn off core dumps, which would contain secrets and file data");
     }
-    let runtime = tokio::runtime::Runtime::new();
+    let runtime = holdfast_daemon::task::start_runtime(&mut tokio::runtime::Builder::new_multi_thread());
     let runtime = runtime.context("cannot start threads")?;
     let served = runtime.block_on(serve(args));
     runtime.shutdown_background();

@@ -2,6 +2,7 @@
 //! of a name waits. A name is a `host:port`, and has at most one lookup running.
 
 use super::addresses::Addresses;
+use crate::task;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
@@ -55,10 +56,8 @@ impl Name {
         if !is_due {
             return;
         }
-        // A runtime would wait for one of its own blocking threads when it shuts down.
         let name = self.clone();
-        let thread = std::thread::Builder::new().name("dns".to_owned());
-        if let Err(error) = thread.spawn(move || name.finish_lookup((name.lookup)(&name.text))) {
+        if let Err(error) = task::spawn_detached("dns", move || name.finish_lookup((name.lookup)(&name.text))) {
             self.finish_lookup(Err(error));
         }
     }

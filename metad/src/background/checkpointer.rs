@@ -2,11 +2,10 @@
 
 use crate::disk_room::DiskRoom;
 use crate::error::MetadError;
-use crate::log_throttle::LogThrottle;
 use crate::raft::node::RaftNode;
 use crate::raft::node::due::{Due, OnDisk};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after a failure, such as a full disk.
@@ -34,13 +33,10 @@ pub async fn run(node: Arc<RaftNode>, room: Arc<DiskRoom>, log_bytes_min: u64) {
 }
 
 async fn repeat<F: Future<Output = Result<(), String>>>(failure: &str, step: impl Fn() -> F) {
-    let failures = LogThrottle::default();
     loop {
         tokio::time::sleep(INTERVAL).await;
         if let Err(error) = step().await {
-            if failures.is_due(Instant::now()) {
-                tracing::error!(error, "{failure}");
-            }
+            tracing::error!(error, "{failure}");
             tokio::time::sleep(RETRY).await;
         }
     }

@@ -6,7 +6,6 @@ use super::join::ASK_DEADLINE;
 use crate::cluster_clock::{ClusterClock, to_ns};
 use crate::disk_room::DiskRoom;
 use crate::fitness::{Concern, Fitness};
-use crate::log_throttle::LogThrottle;
 use crate::raft::node::RaftNode;
 use crate::raft::peers::dial::{Dial, PeerChannel};
 use crate::raft::peers::peer_levels::levels_in;
@@ -15,7 +14,7 @@ use holdfast_proto::pb::raft_client::RaftClient;
 use holdfast_rules::store::{KvCommit, read};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Long, because the cluster's clock runs by a monotonic clock in between.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -51,7 +50,6 @@ struct Memory {
     clients: BTreeMap<String, RaftClient<PeerChannel>>,
     /// Members that have answered since this process started: they understand `LogEntry.sets_clock`.
     answered: BTreeSet<u64>,
-    complaints: LogThrottle,
 }
 
 impl ClockWatch {
@@ -92,7 +90,7 @@ impl ClockWatch {
         memory.answered.extend(answers.iter().map(|answer| answer.id));
         let missing: Vec<u64> = others().map(|(id, ..)| *id).filter(|id| !memory.answered.contains(id)).collect();
         self.clock.set_may_set_state(missing.is_empty());
-        self.complain(&missing, memory);
+        self.complain(&missing);
         missing
     }
 
@@ -128,13 +126,13 @@ impl ClockWatch {
     }
 
     /// On the leader: says why the cluster's clock, which is ahead, cannot be set back yet.
-    fn complain(&self, missing: &[u64], memory: &Memory) {
+    fn complain(&self, missing: &[u64]) {
         if missing.is_empty() || !self.node.leadership().is_self {
             return;
         }
         let state = self.node.store().view(read::clock).unwrap_or_default();
         let ahead_ns = to_ns(state.into()).saturating_sub(self.clock.now_ns());
-        if ahead_ns > FAR_NS && memory.complaints.is_due(Instant::now()) {
+        if ahead_ns > FAR_NS {
             tracing::warn!(
                 ahead_s = ahead_ns / FAR_NS,
                 nodes = ?missing,

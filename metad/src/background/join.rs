@@ -7,7 +7,6 @@
 use crate::config::Config;
 use crate::error::{Fatal, MetadError};
 use crate::identity::ClusterId;
-use crate::log_throttle::LogThrottle;
 use crate::raft::node::RaftNode;
 use crate::raft::peers::channel::Caller;
 use crate::raft::peers::dial::{Dial, PeerChannel, refusal};
@@ -21,7 +20,7 @@ use holdfast_rules::store::{KvCommit, read};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A peer that has not answered after this time counts as down.
 pub(super) const ASK_DEADLINE: Duration = Duration::from_millis(500);
@@ -49,7 +48,6 @@ pub struct Join {
     init: bool,
     fatal: Fatal,
     channels: Mutex<BTreeMap<String, RaftClient<PeerChannel>>>,
-    complaints: LogThrottle,
 }
 
 /// What the peers answered, taken together, to a node that wants to found a cluster.
@@ -83,8 +81,7 @@ impl Join {
     pub fn new(node: Arc<RaftNode>, standing: Arc<Standing>, config: &Config, dial: Dial, fatal: Fatal) -> Join {
         let caller = standing.caller();
         let (addr, peers, init) = (config.advertise.clone(), config.peers.clone(), config.init);
-        let (channels, complaints) = (Mutex::default(), LogThrottle::default());
-        Join { node, standing, caller, addr, peers, dial, init, fatal, channels, complaints }
+        Join { node, standing, caller, addr, peers, dial, init, fatal, channels: Mutex::default() }
     }
 
     /// Runs until the process ends.
@@ -107,13 +104,13 @@ impl Join {
                 Some((addr, reply)) if self.take(&addr, &reply).await => break,
                 Some(_) => {}
                 None if self.standing.serves() => {}
-                None if self.node.blank && !self.init => self.complain(|| {
+                None if self.node.blank && !self.init => {
                     tracing::info!(
                         "waits for a leader to admit this node, whose data directory is empty; if the cluster is new, \
                          start exactly one node with --init"
                     );
-                }),
-                None => self.complain(|| tracing::info!("waits for a leader to admit this node")),
+                }
+                None => tracing::info!("waits for a leader to admit this node"),
             }
             tokio::time::sleep(if self.standing.serves() { CHECK_PAUSE } else { pause(round) }).await;
             round = round.saturating_add(1);
@@ -181,7 +178,7 @@ impl Join {
                 Founding::Agreed if self.standing.claim() => break,
                 Founding::Agreed => {}
                 Founding::Waits(nodes) => {
-                    self.complain(|| tracing::info!(?nodes, "waits for most of the nodes to found the cluster"));
+                    tracing::info!(?nodes, "waits for most of the nodes to found the cluster");
                 }
             }
             tokio::time::sleep(pause(round)).await;
@@ -260,7 +257,7 @@ impl Join {
 
     fn refused(&self, addr: &str, status: &tonic::Status) {
         let Some(refusal) = refusal(status) else { return };
-        self.complain(|| tracing::error!("{addr} {refusal}"));
+        tracing::error!("{addr} {refusal}");
         if let Some((id, _)) = self.peers.iter().find(|(_, peer)| *peer == addr) {
             self.node.strangers().note(*id, refusal, tokio::time::Instant::now());
         }
@@ -274,7 +271,7 @@ impl Join {
         let client = self
             .dial
             .connect(addr)
-            .map_err(|error| self.complain(|| tracing::error!(addr, %error, "correct this address in --peers")))
+            .map_err(|error| tracing::error!(addr, %error, "correct this address in --peers"))
             .ok()?;
         channels.insert(addr.to_owned(), client.clone());
         Some(client)
@@ -302,10 +299,10 @@ impl Join {
                 self.fatal.raise(format!("leader {addr} refuses this node: {why}"));
             }
             JoinAnswer::Unknown => {
-                self.complain(|| tracing::error!(leader = addr, "this node is no member: {}", reply.message));
+                tracing::error!(leader = addr, "this node is no member: {}", reply.message);
             }
             JoinAnswer::Wait => {
-                self.complain(|| tracing::info!(leader = addr, "waits for admission: {}", reply.message))
+                tracing::info!(leader = addr, "waits for admission: {}", reply.message)
             }
             JoinAnswer::Serve | JoinAnswer::AskLeader | JoinAnswer::Unspecified => {}
         }
@@ -317,12 +314,6 @@ impl Join {
         self.node.hear_leader(reply.term, reply.leader_id).await?;
         self.standing.serve();
         Ok(())
-    }
-
-    fn complain(&self, say: impl FnOnce()) {
-        if self.complaints.is_due(Instant::now()) {
-            say();
-        }
     }
 }
 

@@ -44,7 +44,7 @@ impl LocalStore {
         work: impl FnOnce(&LocalStore) -> Result<T, ObjectError> + Send + 'static,
     ) -> Result<T, ObjectError> {
         let store = self.clone();
-        task::spawn_blocking(move || work(&store))
+        task::spawn_for_store(move || work(&store))
             .await
             .map_err(|error| ObjectError::Unavailable(format!("local store task: {error}")))?
     }

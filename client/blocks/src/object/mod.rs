@@ -145,7 +145,7 @@ const DELETES_MAX: usize = 8;
 
 /// For work that takes milliseconds, in which a thread of the runtime would do nothing else.
 pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ObjectError> {
-    let done = task::spawn_blocking(work).await;
+    let done = task::spawn_for_store(work).await;
     done.map_err(|error| ObjectError::Unavailable(format!("a thread failed: {error}")))
 }
 

@@ -66,8 +66,9 @@ pub(crate) fn connect(kind: &str, device: (u32, u32), owner: u32) -> Option<(Uni
 
 impl Watchers {
     pub async fn listen(device: (u32, u32)) -> Watchers {
-        let bound =
-            tokio::task::spawn_blocking(move || bind(KIND, device)).await.unwrap_or_else(|error| Err(error.into()));
+        let bound = holdfast_daemon::task::spawn_blocking(move || bind(KIND, device))
+            .await
+            .unwrap_or_else(|error| Err(error.into()));
         let complain =
             |error: &io::Error| tracing::warn!(%error, "an unmount will not learn whether all data is saved");
         Watchers { listener: bound.inspect_err(complain).ok(), streams: Vec::new() }

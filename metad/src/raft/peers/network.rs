@@ -210,9 +210,7 @@ impl PeerConnection {
             return Ok(());
         }
         let why = format!("node {} runs a version that does not know feature level {level}: upgrade it", self.target);
-        if self.strangers.throttle.is_due(std::time::Instant::now()) {
-            tracing::error!("{why}");
-        }
+        tracing::error!("{why}");
         Err(unreachable(why))
     }
 
@@ -222,9 +220,7 @@ impl PeerConnection {
         if status.code() == tonic::Code::FailedPrecondition {
             self.line.refused();
         }
-        if self.strangers.throttle.is_due(std::time::Instant::now()) {
-            tracing::error!("node {} {refusal}", self.target);
-        }
+        tracing::error!("node {} {refusal}", self.target);
         self.strangers.note(self.target, refusal, Instant::now());
     }
 

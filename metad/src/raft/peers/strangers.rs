@@ -1,7 +1,6 @@
 //! Peers that refuse this node, or that this node refuses, for a reason that an operator must remove: a wrong
 //! certificate, or the data of another cluster. The log and `/ready` name them.
 
-use crate::log_throttle::LogThrottle;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,8 +11,6 @@ const MEMORY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub struct Strangers {
-    /// For errors in the log.
-    pub throttle: LogThrottle,
     told: Mutex<BTreeMap<u64, (Instant, String)>>,
 }
 

@@ -1,12 +1,11 @@
 //! Measures how long the state machine takes for each log entry. Heartbeats wait meanwhile, so a slow entry can cost an
 //! election.
 
-use crate::log_throttle::LogThrottle;
 use holdfast_proto::op::op_name;
 use holdfast_proto::pb;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Longer than the interval of heartbeats.
 const SLOW: Duration = Duration::from_millis(100);
@@ -15,7 +14,6 @@ const SLOW: Duration = Duration::from_millis(100);
 pub struct Steps {
     /// ns
     longest: AtomicU64,
-    complaints: LogThrottle,
 }
 
 impl Steps {
@@ -26,7 +24,7 @@ impl Steps {
         if self.longest.fetch_max(nanos, Ordering::Relaxed) < nanos {
             metrics::gauge!(crate::metrics::APPLY_LONGEST).set(took.as_secs_f64());
         }
-        if took > SLOW && self.complaints.is_due(Instant::now()) {
+        if took > SLOW {
             let (took_ms, worked_ms) = (took.as_millis() as u64, worked.as_millis() as u64);
             let operations = operations(entry);
             tracing::warn!(index, took_ms, worked_ms, operations, "a log entry took long; all requests waited for it");

@@ -6,7 +6,6 @@ use super::log_mark::{LogMark, Reach};
 use super::tail_ring::TailRing;
 use super::wal_types::{WalLogId, WalPayload, WalVote, entry_from_wal};
 use crate::error::Fatal;
-use crate::log_throttle::LogThrottle;
 use crate::raft::types::{Entry, TypeConfig, Vote};
 use crate::store::disk_ops::{self, Direction};
 use holdfast_proto::crash_points::{Point, crash_point};
@@ -75,8 +74,6 @@ pub(super) struct Inner {
     pub(super) state: Mutex<State>,
     pub(super) sync: bool,
     pub(super) watch: Option<Arc<dyn FlushWatch>>,
-    /// For warnings about a slow disk.
-    pub(super) slow: LogThrottle,
     /// Size of the log at the start, and everything appended since.
     pub(super) grown_bytes: AtomicU64,
     pub(super) core_wait: CoreWait,
@@ -237,7 +234,7 @@ impl FlushCallback {
         metrics::histogram!(crate::metrics::WAL_FLUSH_SECONDS).record(took.as_secs_f64());
         let waiters = std::mem::take(&mut self.waiters);
         let Some(inner) = &self.inner else { return };
-        if took > SLOW && inner.slow.is_due(Instant::now()) {
+        if took > SLOW {
             tracing::warn!(
                 took_ms = took.as_millis() as u64,
                 "the disk took long to sync the raft log, and all changes waited for it"

@@ -7,7 +7,6 @@ use super::torn_tail;
 use super::wal_types::{WalLogId, WalVote, entry_to_wal};
 use crate::blocking;
 use crate::error::{Fatal, LogStoreError};
-use crate::log_throttle::LogThrottle;
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::crash_points::{Point, crash_point};
@@ -147,8 +146,8 @@ impl LogStore {
         };
         let (mark, state) = (Mutex::new(mark), Mutex::new(state));
         let sync = options.sync && !bugs::planted(Bug::NoFsync);
-        let (watch, slow) = (options.watch, LogThrottle::default());
-        Ok(LogStore(Arc::new(Inner { mark, state, sync, watch, slow, grown_bytes, core_wait: Default::default() })))
+        let watch = options.watch;
+        Ok(LogStore(Arc::new(Inner { mark, state, sync, watch, grown_bytes, core_wait: Default::default() })))
     }
 
     /// Updates the mark beside the log. Waits for the disk.

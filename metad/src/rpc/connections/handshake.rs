@@ -6,13 +6,12 @@ use super::listener::{Accepted, GREETING_DEADLINE, Taken, canonical, incoming};
 use super::principal::{Principal, Proved};
 use super::revocable::Revocable;
 use crate::certificates::Certificates;
-use crate::log_throttle::LogThrottle;
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use holdfast_daemon::task;
 use holdfast_daemon::tls;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -49,15 +48,14 @@ fn secured(
     certificates: Arc<Certificates>,
     streams: impl Stream<Item = Accepted> + Send + 'static,
 ) -> impl Stream<Item = io::Result<Revocable>> + Send + 'static {
-    let complaints = Arc::new(LogThrottle::default());
     let handshakes = streams.map(move |accepted| {
-        let (acceptor, complaints) = (certificates.acceptor(), complaints.clone());
+        let acceptor = certificates.acceptor();
         let callers = certificates.callers.clone();
         // A task of its own, so that handshakes use all threads, and none waits for the server to take a connection.
         let task = task::spawn(async move {
             match accepted {
                 Ok((stream, permit)) => {
-                    let stream = handshake(&acceptor, stream, &complaints).await?;
+                    let stream = handshake(&acceptor, stream).await?;
                     Revocable::new(prove(stream, permit), callers).map(Ok)
                 }
                 Err(error) => Some(Err(error)),
@@ -88,11 +86,7 @@ fn prove(stream: TlsStream<TcpStream>, permit: ConnectionPermit) -> Proved<TlsSt
     Proved { stream, principal, permit }
 }
 
-async fn handshake(
-    acceptor: &TlsAcceptor,
-    stream: TcpStream,
-    complaints: &LogThrottle,
-) -> Option<TlsStream<TcpStream>> {
+async fn handshake(acceptor: &TlsAcceptor, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
     // In a crowd, many have given up or found the leader before their turn. To greet them would delay the others.
     if stream.ready(Interest::READABLE).await.ok()?.is_read_closed() {
         return None;
@@ -104,9 +98,7 @@ async fn handshake(
         Err(refused) => refused,
     };
     // A caller that only tests whether the port is open causes no TLS error.
-    if let Some(error) = tls::find(&error)
-        && complaints.is_due(Instant::now())
-    {
+    if let Some(error) = tls::find(&error) {
         let why = tls::explain(&error, "this node");
         match error {
             rustls::Error::AlertReceived(_) => tracing::error!("{addr} {why}"),

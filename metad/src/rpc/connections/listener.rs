@@ -2,13 +2,12 @@
 //! server for clients.
 
 use super::connection_limit::{ConnectionLimit, ConnectionPermit};
-use crate::log_throttle::LogThrottle;
 use crate::raft::peers::channel::PREAMBLE;
 use holdfast_daemon::task;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
@@ -61,20 +60,19 @@ pub(crate) fn split_within(listener: TcpListener, limit: Arc<ConnectionLimit>) -
     let (to_clients, clients) = mpsc::channel(BACKLOG);
     let (to_peers, peers) = mpsc::channel(BACKLOG);
     let accept = async move {
-        let complaints = Arc::new(LogThrottle::default());
         loop {
             match listener.accept().await {
                 Ok((stream, addr)) => {
                     let Some(permit) = limit.take(addr.ip()).or_else(|| limit.take_spare()) else {
-                        complain(&complaints, addr);
+                        complain(addr);
                         continue;
                     };
-                    let (to_clients, to_peers, complaints) = (to_clients.clone(), to_peers.clone(), complaints.clone());
+                    let (to_clients, to_peers) = (to_clients.clone(), to_peers.clone());
                     task::spawn(async move {
                         let deadline = if permit.is_spare() { SPARE_DEADLINE } else { GREETING_DEADLINE };
                         let (to, stream) = match tokio::time::timeout(deadline, sort(stream)).await {
                             Ok(Ok((true, stream))) => (to_peers, stream),
-                            _ if permit.is_spare() => return complain(&complaints, addr),
+                            _ if permit.is_spare() => return complain(addr),
                             Ok(Ok((false, stream))) => (to_clients, stream),
                             _ => return,
                         };
@@ -98,10 +96,8 @@ pub(super) fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }
 
-fn complain(complaints: &LogThrottle, addr: SocketAddr) {
-    if complaints.is_due(Instant::now()) {
-        tracing::warn!(addr = %canonical(addr), "too many connections in total or from this address: refused one");
-    }
+fn complain(addr: SocketAddr) {
+    tracing::warn!(addr = %canonical(addr), "too many connections in total or from this address: refused one");
 }
 
 async fn sort(mut stream: TcpStream) -> io::Result<(bool, std::net::TcpStream)> {

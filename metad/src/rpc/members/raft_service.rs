@@ -6,7 +6,6 @@ use crate::cluster_clock::ClusterClock;
 use crate::disk_room::DiskRoom;
 use crate::fitness::Fitness;
 use crate::identity::ClusterId;
-use crate::log_throttle::LogThrottle;
 use crate::raft::node::RaftNode;
 use crate::raft::node::changes::Leadership;
 use crate::raft::node::peer_calls::{Frames, PeerCalls};
@@ -25,7 +24,6 @@ use holdfast_proto::version::{Levels, levels};
 use holdfast_rules::store::node_record::StoreId;
 use holdfast_rules::store::{KvCommit, read};
 use std::sync::Arc;
-use std::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -36,8 +34,6 @@ pub struct RaftService {
     pub clock: Arc<ClusterClock>,
     pub fitness: Arc<Fitness>,
     pub room: Arc<DiskRoom>,
-    /// For warnings about peers of other clusters.
-    pub strangers: LogThrottle,
     pub reach: Reach,
     pub gate: Arc<ReadGate>,
 }
@@ -56,10 +52,8 @@ impl RaftService {
         match (self.admission.standing.cluster.get(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 self.node.note_foreign_caller(theirs);
-                if self.strangers.is_due(Instant::now()) {
-                    let peer = text(metadata, NODE_HEADER);
-                    tracing::warn!(peer, %theirs, %ours, "refused a peer of another cluster: check --peers of both");
-                }
+                let peer = text(metadata, NODE_HEADER);
+                tracing::warn!(peer, %theirs, %ours, "refused a peer of another cluster: check --peers of both");
                 Err(Status::failed_precondition(format!("this node belongs to cluster {ours}, not {theirs}")))
             }
             _ => Ok(theirs),

@@ -12,7 +12,6 @@ use crate::object::Body;
 use bytes::Bytes;
 use holdfast_common::metrics::DISK_LATE;
 use holdfast_daemon::task;
-use parking_lot::Mutex;
 use std::fs::{self, File, FileTimes, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -20,7 +19,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::Semaphore;
 
 /// A disk that has failed is left out for so long.
@@ -58,8 +57,6 @@ pub struct CacheDir {
     pub room: Room,
     timeout: Duration,
     health: Arc<DiskHealth>,
-    /// When the log last told of a failure.
-    warned: Mutex<Option<Instant>>,
     places: Arc<Semaphore>,
     unfinished: AtomicU64,
     /// Reads that have found their bytes.
@@ -71,7 +68,7 @@ impl CacheDir {
         let (places, unfinished) = (Arc::new(Semaphore::new(READS_MAX)), AtomicU64::new(0));
         let (room, timeout) = (Room::new(dir.clone(), limits.bytes_max, limits.free_ratio), limits.timeout);
         let health = Arc::default();
-        Arc::new(CacheDir { dir, room, timeout, health, warned: Mutex::default(), places, unfinished, hits: 0.into() })
+        Arc::new(CacheDir { dir, room, timeout, health, places, unfinished, hits: 0.into() })
     }
 
     fn path(&self, name: BlockName) -> PathBuf {
@@ -90,12 +87,8 @@ impl CacheDir {
     }
 
     fn warn(&self, why: &str) {
-        let mut warned = self.warned.lock();
-        if warned.is_none_or(|warned| warned.elapsed() >= REST) {
-            let dir = self.dir.display();
-            tracing::warn!(%dir, why, "the disk cache fails: its blocks come from the object store for a while");
-            *warned = Some(Instant::now());
-        }
+        let dir = self.dir.display();
+        tracing::warn!(%dir, why, "the disk cache fails: its blocks come from the object store for a while");
     }
 
     // ---- reading -----------------------------------------------------------------------------------------------

@@ -15,7 +15,6 @@ use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -93,8 +92,6 @@ pub struct StageDir {
     pub read_health: Arc<DiskHealth>,
     /// Bounds the threads that removals block on a disk that hangs.
     pub removals: Arc<Semaphore>,
-    /// The log has told of a failure since a block was written.
-    has_warned: AtomicBool,
 }
 
 impl StageDir {
@@ -107,7 +104,6 @@ impl StageDir {
             health: Arc::default(),
             read_health: Arc::default(),
             removals: Arc::new(Semaphore::new(REMOVALS_MAX)),
-            has_warned: AtomicBool::new(false),
         }
     }
 
@@ -132,9 +128,7 @@ impl StageDir {
     }
 
     pub fn warn(&self, error: &dyn std::fmt::Display) {
-        if !self.has_warned.swap(true, Relaxed) {
-            tracing::warn!(dir = %self.root.display(), %error, "the stage cannot use this disk for a while");
-        }
+        tracing::warn!(dir = %self.root.display(), %error, "the stage cannot use this disk for a while");
     }
 
     fn own(&self) -> io::Result<&Locked> {
@@ -199,7 +193,6 @@ impl StageDir {
             own.dir.sync_all()
         });
         written.inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
-        self.has_warned.store(false, Relaxed);
         Ok(())
     }
 }
