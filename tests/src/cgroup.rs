@@ -1,4 +1,4 @@
-//! A memory cgroup of version 1 or 2, without swap. Needs root.
+//! A cgroup of version 1 or 2 that limits memory, without swap, or the number of tasks. Needs root.
 
 use crate::process::{self, wait_for};
 use std::fs;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Counts the memory that its processes take after they have joined it. Drop it after they have ended.
+/// Counts what its processes take after they have joined it. Drop it after they have ended.
 pub struct Cgroup {
     pub dir: PathBuf,
     limit_file: &'static str,
@@ -14,25 +14,38 @@ pub struct Cgroup {
 
 impl Cgroup {
     pub fn new(limit_bytes: usize) -> Cgroup {
-        static MADE_COUNT: AtomicU32 = AtomicU32::new(0);
-        let all = fs::read_to_string("/proc/self/cgroup").expect("reads");
-        let (above, [limit_file, swap_file]) = match all.lines().find_map(|line| line.split_once(":memory:/")) {
-            Some((_, own)) => {
-                (Path::new("/sys/fs/cgroup/memory").join(own), ["memory.limit_in_bytes", "memory.swappiness"])
-            }
-            None => ("/sys/fs/cgroup".into(), ["memory.max", "memory.swap.max"]),
-        };
-        let number = MADE_COUNT.fetch_add(1, Ordering::Relaxed);
-        let cgroup = Cgroup { dir: above.join(format!("holdfast-test-{}-{number}", std::process::id())), limit_file };
-        fs::create_dir(&cgroup.dir).expect("makes a memory cgroup");
+        let cgroup = Cgroup::make("memory", ["memory.limit_in_bytes", "memory.max"]);
         cgroup.set_limit(limit_bytes);
-        // A kernel without swap lacks the file.
-        let _ = fs::write(cgroup.dir.join(swap_file), "0");
+        // Each version has one of these files, if the kernel has swap.
+        for swap_file in ["memory.swappiness", "memory.swap.max"] {
+            let _ = fs::write(cgroup.dir.join(swap_file), "0");
+        }
         cgroup
     }
 
-    pub fn set_limit(&self, bytes: usize) {
-        fs::write(self.dir.join(self.limit_file), bytes.to_string()).expect("limits");
+    /// Counts processes and threads. It has no limit yet.
+    pub fn of_tasks() -> Cgroup {
+        Cgroup::make("pids", ["pids.max"; 2])
+    }
+
+    /// `limit_files`: of version 1 and 2.
+    fn make(controller: &str, limit_files: [&'static str; 2]) -> Cgroup {
+        static MADE_COUNT: AtomicU32 = AtomicU32::new(0);
+        let all = fs::read_to_string("/proc/self/cgroup").expect("reads");
+        let top = Path::new("/sys/fs/cgroup");
+        let (above, limit_file) = match all.lines().find_map(|line| line.split_once(&format!(":{controller}:/"))) {
+            Some((_, own)) => (top.join(controller).join(own), limit_files[0]),
+            None => (top.to_owned(), limit_files[1]),
+        };
+        let number = MADE_COUNT.fetch_add(1, Ordering::Relaxed);
+        let dir = above.join(format!("holdfast-test-{}-{number}", std::process::id()));
+        fs::create_dir(&dir).expect("makes a cgroup");
+        Cgroup { dir, limit_file }
+    }
+
+    /// In bytes or tasks.
+    pub fn set_limit(&self, limit: usize) {
+        fs::write(self.dir.join(self.limit_file), limit.to_string()).expect("limits");
     }
 
     /// Wraps `command` to start in this cgroup. It keeps its process id.

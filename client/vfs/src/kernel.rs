@@ -25,10 +25,15 @@ pub trait KernelCache: Send + Sync + 'static {
     fn grow(&self, ino: u64, _size: u64, done: oneshot::Sender<()>) {
         self.refresh(ino, false, None, done);
     }
-    /// Not called: the agent lowers sizes.
-    #[doc(hidden)]
-    fn shrink(&self, _ino: u64, _thread: u32, _done: oneshot::Sender<()>) {}
-    /// None: replies lower the kernel's sizes, and a reader may get zeros.
+    /// Whether `drop_pages` or `grow` may wait for a slow read now, and other notifications would still get a thread.
+    fn can_spare_thread(&self) -> bool {
+        true
+    }
+    /// Resolves when the next call of `drop_pages` gets its thread.
+    fn next_thread(&self) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+    /// None: each call of the agent fails.
     #[doc(hidden)]
     fn agent(&self) -> Option<&dyn Agent> {
         None
@@ -79,14 +84,9 @@ pub trait AgentFile: Send + Sync {
     fn lock(self: Arc<Self>) -> BoxFuture<'static, Result<(), AgentError>>;
 }
 
-#[doc(hidden)]
+/// A call of the agent has failed, as in an outage or without free descriptors. Reads that need it fail too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AgentError {
-    /// The agent cannot work on this mount, as after `umount -l`. Replies lower the size in its place.
-    Unreachable,
-    /// This call has failed, as in an outage. Reads that need it fail too.
-    Failed,
-}
+pub struct AgentError;
 
 /// The last byte of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

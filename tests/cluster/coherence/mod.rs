@@ -1,5 +1,6 @@
 //! What one mount sees of the changes that another mount makes.
 
+pub mod agent;
 pub mod appends;
 pub mod bytes;
 pub mod delays;

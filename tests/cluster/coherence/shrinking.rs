@@ -118,15 +118,3 @@ fn an_uncommitted_append_follows_no_hole_after_a_truncation_elsewhere() {
     let count = file.read_at(&mut bytes, 0).unwrap();
     assert!(count >= 100 && !bytes[..count].contains(&0), "{count} bytes");
 }
-
-#[test]
-fn a_detached_mount_still_shows_a_smaller_size_and_says_what_it_lacks() {
-    let (meta, there) = shared::own_volume();
-    let here = Mount::start(&meta);
-    let (mut file, other) = open_long_file(&here, &there);
-    here.umount_lazily();
-    other.set_len(100).unwrap();
-    assert_eq!(file.metadata().unwrap().len(), 100);
-    process::wait_for("the new end", || (file.seek(SeekFrom::End(0)).unwrap() == 100).then_some(()));
-    process::wait_for("the warning", || here.log_text().contains(UNREACHABLE).then_some(()));
-}

@@ -1,12 +1,14 @@
 //! Notify: sends invalidations to the kernel, from threads of its own. The kernel locks a directory to invalidate a
 //! name in it, and an application may hold that lock while it waits for our reply. So no thread that replies may do it.
-//! A notification about pages waits for reads of them, so each gets a thread, and holds up no other file.
+//! A notification about pages waits for reads of them, so those have a pool of threads.
 
 use super::agent::MountAgent;
-use super::pool::Pool;
+use super::pool;
 pub(crate) use super::pool::THREAD_NAME;
 use super::reply::InoMap;
 use fuser::{INodeNo, InitFlags, Notifier};
+use futures::future::BoxFuture;
+use holdfast_daemon::pool::Pool;
 use holdfast_vfs::orphans::KernelUse;
 use holdfast_vfs::pushes::{KernelCache, LastByte};
 use holdfast_vfs::{Agent, linux};
@@ -20,8 +22,8 @@ use tokio::sync::oneshot;
 
 /// No feature flag announces large folios.
 const LARGE_FOLIOS_SINCE: linux::Version = (7, 4);
-/// Notifications about pages that may wait at the same time.
-const THREADS_MAX: usize = 64;
+/// One of them may wait for the store, also if no further thread can be started.
+const RESERVED_THREADS: usize = 2;
 /// Of the FUSE protocol.
 const NOTIFY_STORE: u32 = 4;
 
@@ -40,32 +42,36 @@ pub struct KernelNotifier {
     map: InoMap,
     pool: Pool,
     /// `/dev/fuse`
-    device: Option<Arc<OwnedFd>>,
+    device: Arc<OwnedFd>,
     /// The features of the connection.
     agreed: InitFlags,
-    agent: Option<MountAgent>,
+    agent: MountAgent,
 }
 
 impl KernelNotifier {
     /// # Errors
     /// When no thread can be started.
-    pub fn start(notifier: Notifier, map: InoMap) -> std::io::Result<KernelNotifier> {
+    pub(crate) fn start(
+        notifier: Notifier,
+        map: InoMap,
+        device: Arc<OwnedFd>,
+        agreed: InitFlags,
+        agent: MountAgent,
+    ) -> io::Result<KernelNotifier> {
         let (queue, notices) = mpsc::channel();
         let of_thread = notifier.clone();
         std::thread::Builder::new().name(THREAD_NAME.into()).spawn(move || serve(&of_thread, map, &notices))?;
-        let pool = Pool::new(THREADS_MAX)?;
-        Ok(KernelNotifier { queue, notifier, map, pool, device: None, agreed: InitFlags::empty(), agent: None })
-    }
-
-    pub(crate) fn on(self, device: OwnedFd, agreed: InitFlags, agent: MountAgent) -> KernelNotifier {
-        KernelNotifier { device: Some(Arc::new(device)), agreed, agent: Some(agent), ..self }
+        let pool = pool::start(RESERVED_THREADS)?;
+        Ok(KernelNotifier { queue, notifier, map, pool, device, agreed, agent })
     }
 
     fn send_aside(&self, done: oneshot::Sender<()>, send: impl FnOnce() -> io::Result<()> + Send + 'static) {
-        self.pool.run_for(done, move || {
+        self.pool.execute(move || {
             if let Err(error) = send() {
                 tracing::debug!(%error, "the kernel refused a notification");
             }
+            // The caller may have given up.
+            let _ = done.send(());
         });
     }
 
@@ -97,13 +103,23 @@ impl KernelCache for KernelNotifier {
     }
 
     fn grow(&self, ino: u64, size: u64, done: oneshot::Sender<()>) {
-        let Some(device) = self.device.clone() else { return self.refresh(ino, false, None, done) };
+        let device = self.device.clone();
         let ino = self.map.to_kernel(ino);
         self.send_aside(done, move || grow(&device, ino, size));
     }
 
+    fn can_spare_thread(&self) -> bool {
+        self.pool.can_spare_thread(pool::THREADS_MAX / 2)
+    }
+
+    fn next_thread(&self) -> BoxFuture<'static, ()> {
+        let (begin, begun) = oneshot::channel();
+        self.pool.execute(move || _ = begin.send(()));
+        Box::pin(async { _ = begun.await })
+    }
+
     fn agent(&self) -> Option<&dyn Agent> {
-        Some(self.agent.as_ref()?)
+        Some(&self.agent)
     }
 
     fn has_large_folios(&self) -> bool {
@@ -116,8 +132,7 @@ impl KernelCache for KernelNotifier {
 
     // A store of no bytes only looks the inode up. It locks no page, so it needs no other thread.
     fn may_have_inode(&self, ino: u64) -> bool {
-        let Some(device) = &self.device else { return true };
-        store_unreadable(device, self.map.to_kernel(ino), 0, 0) != Err(Errno::ENOENT)
+        store_unreadable(&self.device, self.map.to_kernel(ino), 0, 0) != Err(Errno::ENOENT)
     }
 
     fn maps_direct_files(&self) -> bool {

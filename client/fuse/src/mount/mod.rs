@@ -19,7 +19,7 @@ pub mod verdict;
 
 use self::hand_over::Threads;
 use self::options::MountOptions;
-use crate::adapter::agent::MountAgent;
+use crate::adapter::agent::{MountAgent, RootFinder};
 use crate::adapter::capabilities::REQUEST_BYTES_MAX;
 use crate::adapter::drive::Runtimes;
 use crate::adapter::notify::KernelNotifier;
@@ -144,10 +144,12 @@ fn serve<M: MetaApi>(
     let fuse = session.as_fd().try_clone_to_owned()?;
     let map = InoMap { root: vfs.root() };
     let device = (connection.device_major, connection.device_minor);
-    let agent = MountAgent::new(&config.dir, device, map)?;
+    let shared_fuse = Arc::new(fuse.try_clone()?);
+    let root = RootFinder::new(shared_fuse.clone(), device, &config.dir, table::dirs_of);
+    let agent = MountAgent::new(root, map)?;
     let agreed = InitFlags::from_bits_retain(connection.agreed);
-    let notifier = KernelNotifier::start(session.notifier(), map)?;
-    vfs.set_kernel_cache(Box::new(notifier.on(fuse.try_clone()?, agreed, agent)));
+    let notifier = KernelNotifier::start(session.notifier(), map, shared_fuse, agreed, agent)?;
+    vfs.set_kernel_cache(Box::new(notifier));
     vfs.set_device(device);
     let is_sync = config.options.flags.contains(&MountOption::Sync);
     threads.sync_flag.watch(is_sync, File::open(table::PATH).ok(), Box::new(move || table::is_sync(device)));

@@ -83,6 +83,11 @@ fn parse_all(text: Vec<u8>) -> Vec<MountEntry> {
     String::from_utf8_lossy(&text).lines().filter_map(MountEntry::parse).collect()
 }
 
+/// The directories on which a filesystem is mounted. Without /proc, there are none.
+pub(super) fn dirs_of(device: (u32, u32)) -> Vec<PathBuf> {
+    read().unwrap_or_default().into_iter().filter(|entry| entry.device == device).map(|entry| entry.dir).collect()
+}
+
 /// Processes that have the filesystem in their mount namespaces.
 pub fn users_of(device: (u32, u32)) -> impl Iterator<Item = u32> {
     // The link ns/mnt would tell which processes share a table. But reading it may wait for a process that hangs.

@@ -3,7 +3,7 @@
 use crate::{AttrRequest, Caller, Fh, Vfs, internal};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::pb;
+use holdfast_proto::{FsErrno, pb};
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
@@ -27,7 +27,12 @@ impl<M: MetaApi> Vfs<M> {
             Some(_) => AttrRequest::ReadOrSeek,
             None => AttrRequest::Getattr,
         };
-        self.current_attr(caller, ino, request).await
+        let attr = self.current_attr(caller, ino, request).await?;
+        let uses_offset = fh.is_some_and(|fh| self.file(fh).is_ok_and(|handle| !handle.appends));
+        if uses_offset && self.pages.may_be_stale_seek(ino, caller.pid).await {
+            return Err(FsErrno::Io.into());
+        }
+        Ok(attr)
     }
 
     async fn current_attr(&self, caller: Caller, ino: u64, request: AttrRequest) -> Result<pb::Attr, ClientError> {

@@ -5,6 +5,7 @@
 use super::state::LockHolder;
 use super::{DropGuard, PageCache, Pages, now};
 use crate::kernel::{AgentError, AgentFile, KernelCache};
+use crate::process::system_call::SystemCall;
 use crate::{Caller, Vfs};
 use futures::future::{BoxFuture, ready};
 use holdfast_common::error::ClientError;
@@ -13,25 +14,46 @@ use holdfast_meta::MetaApi;
 use holdfast_notes::{kinds, request};
 use holdfast_proto::pb;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 
 /// An idle descriptor is closed within this time. A new one costs a process.
 const LINGER: Duration = Duration::from_millis(50);
+/// The agent works on so many files at a time. Each of its calls takes a thread and a process.
+const TURNS_COUNT: usize = 8;
+/// A file that takes longer no longer counts. Its calls may be waiting for another file, or for the store.
+const TURN_MAX: Duration = Duration::from_millis(500);
+const TURN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 type Call<T> = BoxFuture<'static, Result<T, AgentError>>;
 
-fn fails<T: Send + 'static>(error: AgentError) -> Call<T> {
-    Box::pin(ready(Err(error)))
+fn fails<T: Send + 'static>() -> Call<T> {
+    Box::pin(ready(Err(AgentError)))
+}
+
+/// What all files of a mount share of the agent.
+pub(super) struct SharedAgent {
+    turns: Arc<Semaphore>,
+    /// The last attachment to any file has failed.
+    has_failed: AtomicBool,
+}
+
+impl Default for SharedAgent {
+    fn default() -> SharedAgent {
+        SharedAgent { turns: Arc::new(Semaphore::new(TURNS_COUNT)), has_failed: AtomicBool::new(false) }
+    }
 }
 
 impl<M: MetaApi> PageCache<M> {
     pub(super) fn start_attach(self: &Arc<Self>, kernel: &dyn KernelCache, ino: u64) {
         let generation = self.update(ino, |pages| pages.generation).unwrap_or(0);
-        let call = kernel.agent().map_or_else(|| fails(AgentError::Unreachable), |agent| agent.attach(ino, generation));
+        let call = kernel.agent().map_or_else(fails, |agent| agent.attach(ino, generation));
         let cache = self.clone();
         task::spawn(async move {
+            cache.take_turn(ino).await;
             let result = call.await.map(|descriptor| drop(cache.table.lock().attached.insert(ino, descriptor)));
+            cache.agent.has_failed.store(result.is_err(), Relaxed);
             cache.update(ino, |pages| pages.end_attach(result, now()));
             loop {
                 tokio::time::sleep(LINGER).await;
@@ -42,9 +64,32 @@ impl<M: MetaApi> PageCache<M> {
         });
     }
 
+    /// Waits until few files occupy the agent. A waiting file needs no thread, and its held fills have no timeout.
+    async fn take_turn(self: &Arc<Self>, ino: u64) {
+        let turn = self.agent.turns.clone().acquire_owned().await;
+        let cache = self.clone();
+        task::spawn(tokio::time::timeout(TURN_MAX, async move {
+            let _turn = turn;
+            while cache.table.lock().open.get(&ino).is_some_and(Pages::occupies_agent) {
+                tokio::time::sleep(TURN_POLL_INTERVAL).await;
+            }
+        }));
+    }
+
+    /// Whether reads through the pages would probably fail at the end of the file.
+    pub(super) fn lacks_agent(&self, ino: u64) -> bool {
+        self.agent.has_failed.load(Relaxed) && self.with(ino, |pages, known, _| pages.may_be_long(known)) == Some(true)
+    }
+
+    /// Whether a getattr may be a SEEK_END that finds an old end of the file. A write there would leave a hole.
+    pub async fn may_be_stale_seek(&self, ino: u64, thread: u32) -> bool {
+        let stays_long = self.table.lock().open.get(&ino).is_some_and(Pages::stays_long);
+        stays_long && self.callers().system_call(thread).await.is_none_or(|call| call == SystemCall::Seek)
+    }
+
     fn call(&self, ino: u64, start: fn(Arc<dyn AgentFile>) -> Call<()>) -> Call<()> {
         let descriptor = self.table.lock().attached.get(&ino).cloned();
-        descriptor.map_or_else(|| fails(AgentError::Failed), start)
+        descriptor.map_or_else(fails, start)
     }
 
     pub(super) fn start_lock(self: &Arc<Self>, ino: u64) {

@@ -6,6 +6,7 @@
 mod agent;
 mod attributes;
 mod folios;
+mod notifications;
 mod state;
 mod transfers;
 
@@ -49,6 +50,7 @@ pub struct PageCache<M: MetaApi> {
     /// Wakes the callers of `run` after each event.
     changed: Notify,
     notes: Notes,
+    agent: agent::SharedAgent,
     lock_holders_count: AtomicU64,
     fingerprints: Mutex<folios::Fingerprints>,
 }
@@ -90,6 +92,7 @@ impl<M: MetaApi> PageCache<M> {
             table: Mutex::new(table),
             changed: Notify::new(),
             notes,
+            agent: agent::SharedAgent::default(),
             lock_holders_count: AtomicU64::new(0),
             fingerprints: Mutex::default(),
         })
@@ -160,9 +163,11 @@ impl<M: MetaApi> PageCache<M> {
             Step::Drop => {
                 dropped_version = self.data.version(ino);
                 self.table.lock().with_attr.remove(&ino);
-                kernel.drop_pages(ino, 0, 0, done);
+                self.notify(ino, state::WHOLE, move |kernel| kernel.drop_pages(ino, 0, 0, done));
             }
-            Step::Grow(size) => kernel.grow(ino, size, done),
+            Step::Grow(size) => {
+                self.notify(ino, size.saturating_sub(1)..size, move |kernel| kernel.grow(ino, size, done))
+            }
             Step::Attach => return self.start_attach(kernel, ino),
             Step::Lock => return self.start_lock(ino),
             Step::Lower(id) => return self.start_lowering(ino, id),
@@ -247,7 +252,7 @@ impl<M: MetaApi> PageCache<M> {
     /// The pages of a volatile file would not last, and a direct read does not depend on the kernel's size.
     pub fn is_better_bypassed(&self, ino: u64) -> bool {
         self.kernel.get().is_some_and(|kernel| kernel.maps_direct_files())
-            && self.with(ino, |pages, _, now| pages.is_volatile(now)) == Some(true)
+            && (self.with(ino, |pages, _, now| pages.is_volatile(now)) == Some(true) || self.lacks_agent(ino))
     }
 
     /// Whether the kernel was given newer attributes than `data` knows of.

@@ -125,7 +125,14 @@ impl<M: MetaApi> PageCache<M> {
         loop {
             let begin = |pages: &mut Pages, _, _| (pages.begin_range_drops(stale), pages.holds_count());
             let (parts, holds_count) = self.with(ino, begin)?;
-            let dropped = self.start_drops(ino, &parts)?;
+            let has_thread = (route == Route::Pages).then_some(self.kernel.get()?).map(|kernel| kernel.next_thread());
+            // A drop that still waits for a thread is not blocked by the write's own page.
+            let is_blocked = async {
+                has_thread?.await;
+                self.wait_without_fill(ino, &parts).await;
+                Some(())
+            };
+            let dropped = self.start_drops(ino, &parts);
             let new_hold =
                 self.run(
                     ino,
@@ -137,25 +144,26 @@ impl<M: MetaApi> PageCache<M> {
                 biased;
                 _ = dropped => return Some(parts.first() == Some(stale)),
                 _ = new_hold => {}
-                () = self.wait_without_fill(ino, &parts), if route == Route::Pages => return Some(false),
+                Some(()) = is_blocked => return Some(false),
             }
         }
     }
 
     /// The drops end also if their caller stops waiting.
-    fn start_drops(self: &Arc<Self>, ino: u64, parts: &[Range<u64>]) -> Option<impl Future + use<M>> {
-        let kernel = self.kernel.get()?;
+    fn start_drops(self: &Arc<Self>, ino: u64, parts: &[Range<u64>]) -> impl Future + use<M> {
         let start = |part: &Range<u64>| {
             let (done, dropped) = oneshot::channel();
-            kernel.drop_pages(ino, part.start, u32::try_from(part.end - part.start).unwrap_or(0), done);
+            let offset = part.start;
+            let len = u32::try_from(part.end - offset).unwrap_or(0);
+            self.notify(ino, part.clone(), move |kernel| kernel.drop_pages(ino, offset, len, done));
             dropped
         };
         let drops = join_all(parts.iter().map(start));
         let cache = self.clone();
-        Some(task::spawn(async move {
+        task::spawn(async move {
             drops.await;
             cache.with(ino, |pages, _, _| pages.end_range_drops());
-        }))
+        })
     }
 
     async fn wait_without_fill(&self, ino: u64, parts: &[Range<u64>]) {

@@ -157,7 +157,7 @@ impl Agent for Notifier {
 
 impl AgentFile for Notifier {
     fn size(&self) -> Result<u64, AgentError> {
-        self.inode().map(|inode| bytes_of(inode.size())).ok_or(AgentError::Failed)
+        self.inode().map(|inode| bytes_of(inode.size())).ok_or(AgentError)
     }
 
     fn stat(self: Arc<Self>) -> BoxFuture<'static, Result<(), AgentError>> {

@@ -1,100 +1,136 @@
 //! The agent: child processes that use the mount's own files, so that the mount can lower the kernel's size of a file
 //! and read it back (docs/internals/pages.md).
 //!
-//! Invariant: no thread of the server waits for a reply of the server.
+//! Invariant: only threads of the agent's pools wait for a reply of the server, and only if no child can be started.
 
 mod calls;
 mod child;
 mod requests;
+mod root;
 
-use super::pool::{Pool, THREAD_NAME};
+use super::pool::{self, THREAD_NAME};
 use super::reply::InoMap;
 pub(super) use calls::LOCK_XATTR;
 use futures::future::BoxFuture;
+use holdfast_daemon::pool::Pool;
 use holdfast_vfs::{Agent, AgentError, AgentFile, process::Status};
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
 use parking_lot::Mutex;
+pub(crate) use root::RootFinder;
 use std::ffi::CString;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
-use std::sync::{Arc, Once};
 use std::time::Duration;
+use tokio::sync::oneshot;
 
-/// For each kind of call. One kind may wait for another, so they share no threads.
-const PROCESSES_MAX: usize = 256;
 /// A lookup needs the lock of the mount's root, whose holder may be waiting for the agent.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// A call fails if it gets no thread for so long. The running calls may wait for a fill that waits for this one.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The running children of this server.
-static CHILDREN: Mutex<Vec<Arc<Child>>> = Mutex::new(Vec::new());
+/// The running calls of this server.
+static CALLS: Mutex<Vec<Arc<Call>>> = Mutex::new(Vec::new());
 
-struct Child {
-    process: AtomicU32,
+struct Call {
+    thread: AtomicU32,
     purpose: Purpose,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// For this child alone, the name leads to the inode.
+    /// For this call alone, the name leads to the inode.
     Open {
         ino: u64,
         name: CString,
     },
     Stat,
-    Lock,
+    Other,
 }
 
 /// None: the thread is not the agent's.
 pub(super) fn purpose_of(thread: u32) -> Option<Purpose> {
-    let children = CHILDREN.lock();
-    let child = children.iter().find(|child| thread != 0 && child.process.load(SeqCst) == thread)?;
-    Some(child.purpose.clone())
+    let calls = CALLS.lock();
+    let call = calls.iter().find(|call| thread != 0 && call.thread.load(SeqCst) == thread)?;
+    Some(call.purpose.clone())
 }
 
-/// `work` consists of the functions in `calls` and `child::send`.
-fn in_child(purpose: Purpose, descriptor: BorrowedFd<'_>, work: &dyn Fn() -> Result<(), Errno>) -> Result<(), Errno> {
-    let child = Arc::new(Child { process: AtomicU32::new(0), purpose });
-    CHILDREN.lock().push(child.clone());
+/// `work` consists of the functions in `calls` and `child::send`, and uses only these descriptors.
+fn run_apart(purpose: Purpose, descriptors: &[RawFd], work: &dyn Fn() -> Result<(), Errno>) -> Result<(), Errno> {
+    let call = Arc::new(Call { thread: AtomicU32::new(0), purpose });
+    CALLS.lock().push(call.clone());
     // SAFETY: those functions only make system calls.
-    let result = unsafe { child::run(descriptor, &child.process, work) };
-    CHILDREN.lock().retain(|other| !Arc::ptr_eq(other, &child));
+    let result = unsafe { child::run(descriptors, &call.thread, work) };
+    CALLS.lock().retain(|other| !Arc::ptr_eq(other, &call));
     result
 }
 
-/// Whether a later attempt may succeed. An outage of the cluster causes these errors.
+/// The same for work that opens a descriptor.
+fn open_apart(
+    purpose: Purpose,
+    descriptor: Option<RawFd>,
+    open: &dyn Fn() -> Result<OwnedFd, Errno>,
+) -> Result<OwnedFd, Errno> {
+    let (ours, theirs) = socketpair(AddressFamily::Unix, SockType::Datagram, None, SockFlag::SOCK_CLOEXEC)?;
+    let descriptors: Vec<_> = descriptor.into_iter().chain([theirs.as_raw_fd()]).collect();
+    run_apart(purpose, &descriptors, &|| child::send(theirs.as_fd(), open()?.as_fd()))?;
+    drop(theirs);
+    child::receive(ours.as_fd())
+}
+
+/// Once `work` has begun, it ends also if nobody waits for it.
+async fn run_on<T: Send + 'static>(
+    pool: &Pool,
+    work: impl FnOnce() -> Result<T, Errno> + Send + 'static,
+) -> Result<T, Errno> {
+    let (begin, mut begun) = oneshot::channel();
+    let (done, result) = oneshot::channel();
+    pool.execute(move || {
+        if begin.send(()).is_ok() {
+            drop(done.send(work()));
+        }
+    });
+    if tokio::time::timeout(QUEUE_TIMEOUT, &mut begun).await.is_err() {
+        begun.close();
+        begun.try_recv().map_err(|_| Errno::EAGAIN)?;
+    }
+    result.await.unwrap_or(Err(Errno::EIO))
+}
+
+fn c_string(text: impl Into<Vec<u8>>) -> CString {
+    CString::new(text).unwrap_or_default()
+}
+
+/// The kernel has no cached entry for it.
+fn random_name() -> CString {
+    c_string(format!(".holdfast-agent-{:016x}", holdfast_daemon::random::number()))
+}
+
+/// Whether an outage of the cluster may have caused the error.
 fn is_transient(errno: Errno) -> bool {
     matches!(errno, Errno::EIO | Errno::EINTR | Errno::ETIMEDOUT)
 }
 
 fn error_of(errno: Errno) -> AgentError {
-    static WARNING: Once = Once::new();
-    if is_transient(errno) {
-        return AgentError::Failed;
+    let has_ended = matches!(errno, Errno::ESTALE | Errno::ENOENT | Errno::ENOTCONN | Errno::ECONNABORTED);
+    if !has_ended && !is_transient(errno) {
+        tracing::warn!(
+            %errno,
+            "this mount cannot reach its own files: reads fail at the new end of a file that another machine shortens"
+        );
     }
-    // The file or the mount has ended otherwise.
-    if !matches!(errno, Errno::ESTALE | Errno::ENOENT | Errno::ENOTCONN | Errno::ECONNABORTED) {
-        WARNING.call_once(|| {
-            tracing::warn!(
-                %errno,
-                "this mount cannot reach its own files: readers may get zeros at the new end of a file that another \
-                 machine shortens. Keep the volume mounted on its first directory"
-            );
-        });
-    }
-    AgentError::Unreachable
+    AgentError
 }
 
 #[derive(Clone)]
 pub(crate) struct MountAgent(Arc<Mount>);
 
+/// One kind of call may wait for another, so they share no threads.
 struct Mount {
-    dir: CString,
-    device: (u32, u32),
+    root: RootFinder,
     map: InoMap,
     opens: Pool,
     stats: Pool,
@@ -102,53 +138,59 @@ struct Mount {
 }
 
 impl MountAgent {
-    pub fn new(dir: &Path, device: (u32, u32), map: InoMap) -> io::Result<MountAgent> {
-        let dir = CString::new(dir.as_os_str().as_bytes())?;
-        let pool = || Pool::new(PROCESSES_MAX);
-        Ok(MountAgent(Arc::new(Mount { dir, device, map, opens: pool()?, stats: pool()?, locks: pool()? })))
+    pub fn new(root: RootFinder, map: InoMap) -> io::Result<MountAgent> {
+        Ok(MountAgent(Arc::new(Mount {
+            root,
+            map,
+            opens: pool::start(1)?,
+            // A statx may wait for a page until a second one has lowered the size further.
+            stats: pool::start(2)?,
+            locks: pool::start(1)?,
+        })))
+    }
+}
+
+impl Mount {
+    async fn open(self: Arc<Self>, ino: u64, generation: u64) -> Result<File, Errno> {
+        let mount = self.clone();
+        let root = run_on(&self.opens, move || mount.root.open()).await?;
+        let descriptor = match self.open_by_handle(root.clone(), ino, generation).await {
+            Err(errno) if !is_transient(errno) => self.open_by_name(root.clone(), ino).await?,
+            result => result?,
+        };
+        Ok(File { ino, descriptor, root, mount: self })
     }
 
-    /// Runs `open` in the root of the mount.
-    async fn open(
-        &self,
-        purpose: Purpose,
-        open: impl Fn() -> Result<RawFd, Errno> + Send + 'static,
-    ) -> Result<OwnedFd, Errno> {
-        let mount = self.0.clone();
-        let opened = self.0.opens.run(move || {
-            let (ours, theirs) = socketpair(AddressFamily::Unix, SockType::Datagram, None, SockFlag::SOCK_CLOEXEC)?;
-            let work = || {
-                calls::enter(&mount.dir, mount.device)?;
-                child::send(open()?)
-            };
-            in_child(purpose, theirs.as_fd(), &work)?;
-            child::receive(ours.as_fd())
-        });
-        opened.await.unwrap_or(Err(Errno::ENOTCONN))
-    }
-
-    async fn open_inode(&self, ino: u64, generation: u64) -> Result<OwnedFd, Errno> {
-        let node = self.0.map.to_kernel(ino).0;
+    async fn open_by_handle(&self, root: Arc<OwnedFd>, ino: u64, generation: u64) -> Result<OwnedFd, Errno> {
+        let node = self.map.to_kernel(ino).0;
         // The kernel looks this name up if it lacks the inode of a handle.
         let purpose = Purpose::Open { ino, name: c".".into() };
-        match self.open(purpose, move || calls::open_by_handle(node, generation)).await {
-            Err(errno) if errno != Errno::EXDEV && !is_transient(errno) => {}
-            result => return result,
-        }
-        // The kernel has no cached entry for a random name.
-        let name =
-            CString::new(format!(".holdfast-agent-{:016x}", holdfast_daemon::random::number())).unwrap_or_default();
-        let by_name = self.open(Purpose::Open { ino, name: name.clone() }, move || calls::open_by_name(&name));
-        tokio::time::timeout(LOOKUP_TIMEOUT, by_name).await.unwrap_or(Err(Errno::ETIMEDOUT))
+        let open = move || {
+            let root = root.as_raw_fd();
+            open_apart(purpose, Some(root), &|| {
+                calls::enter(root).and_then(|()| calls::open_by_handle(node, generation))
+            })
+        };
+        run_on(&self.opens, open).await
+    }
+
+    async fn open_by_name(&self, root: Arc<OwnedFd>, ino: u64) -> Result<OwnedFd, Errno> {
+        let name = random_name();
+        let purpose = Purpose::Open { ino, name: name.clone() };
+        let open = move || {
+            let root = root.as_raw_fd();
+            open_apart(purpose, Some(root), &|| calls::open_by_name(root, &name))
+        };
+        tokio::time::timeout(LOOKUP_TIMEOUT, run_on(&self.opens, open)).await.unwrap_or(Err(Errno::ETIMEDOUT))
     }
 }
 
 impl Agent for MountAgent {
     fn attach(&self, ino: u64, generation: u64) -> BoxFuture<'static, Result<Arc<dyn AgentFile>, AgentError>> {
-        let agent = self.clone();
+        let mount = self.0.clone();
         Box::pin(async move {
-            let descriptor = agent.open_inode(ino, generation).await.map_err(error_of)?;
-            Ok(Arc::new(File { descriptor, mount: agent.0 }) as Arc<dyn AgentFile>)
+            let file = mount.open(ino, generation).await.map_err(error_of)?;
+            Ok(Arc::new(file) as Arc<dyn AgentFile>)
         })
     }
 
@@ -163,19 +205,33 @@ impl Agent for MountAgent {
 }
 
 struct File {
+    ino: u64,
     descriptor: OwnedFd,
+    root: Arc<OwnedFd>,
     mount: Arc<Mount>,
 }
 
 impl File {
-    fn call(
-        self: Arc<Self>,
-        pool: &Pool,
-        purpose: Purpose,
-        work: fn() -> Result<(), Errno>,
-    ) -> BoxFuture<'static, Result<(), AgentError>> {
-        let result = pool.run(move || in_child(purpose, self.descriptor.as_fd(), &work));
-        Box::pin(async { result.await.unwrap_or(Err(Errno::ENOTCONN)).map_err(error_of) })
+    fn stat_blocking(&self) -> Result<(), Errno> {
+        let descriptor = self.descriptor.as_raw_fd();
+        run_apart(Purpose::Stat, &[descriptor], &|| calls::stat(descriptor, libc::AT_STATX_FORCE_SYNC).map(drop))
+    }
+
+    fn lock_blocking(&self) -> Result<(), Errno> {
+        let descriptor = self.descriptor.as_raw_fd();
+        let path = c_string(format!("/proc/self/fd/{descriptor}"));
+        match run_apart(Purpose::Other, &[descriptor], &|| calls::lock(&path)) {
+            // There is no /proc.
+            Err(Errno::ENOENT) => self.lock_by_name(),
+            result => result,
+        }
+    }
+
+    fn lock_by_name(&self) -> Result<(), Errno> {
+        let root = self.root.as_raw_fd();
+        let name = random_name();
+        let purpose = Purpose::Open { ino: self.ino, name: name.clone() };
+        run_apart(purpose, &[root], &|| calls::enter(root).and_then(|()| calls::lock(&name)))
     }
 }
 
@@ -186,11 +242,11 @@ impl AgentFile for File {
 
     fn stat(self: Arc<Self>) -> BoxFuture<'static, Result<(), AgentError>> {
         let mount = self.mount.clone();
-        self.call(&mount.stats, Purpose::Stat, || calls::stat(child::INHERITED, libc::AT_STATX_FORCE_SYNC).map(drop))
+        Box::pin(async move { run_on(&mount.stats, move || self.stat_blocking()).await.map_err(error_of) })
     }
 
     fn lock(self: Arc<Self>) -> BoxFuture<'static, Result<(), AgentError>> {
         let mount = self.mount.clone();
-        self.call(&mount.locks, Purpose::Lock, calls::lock)
+        Box::pin(async move { run_on(&mount.locks, move || self.lock_blocking()).await.map_err(error_of) })
     }
 }

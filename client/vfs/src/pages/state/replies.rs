@@ -4,7 +4,6 @@
 
 use super::bounds::Bounds;
 use super::{Known, Next, Pages, Step, poll};
-use crate::kernel::AgentError;
 use holdfast_proto::bugs::{Bug, planted};
 use std::time::Instant;
 
@@ -45,11 +44,6 @@ impl Pages {
         if (is_fresh && self.kept.bounds.exact() == Some(attr.size)) || planted(Bug::UnvoidedReply) {
             return Next::Done(Delivery::Plain);
         }
-        if is_fresh && attr.size == self.size && self.agent.error(now) == Some(AgentError::Unreachable) {
-            self.kept.bounds.offer(attr.size);
-            self.transfers.has_unseen_drops = true;
-            return Next::Done(Delivery::Plain);
-        }
         if self.agent.needs_quiet() { poll(now) } else { Next::Done(Delivery::Voided) }
     }
 
@@ -64,7 +58,7 @@ impl Pages {
         let size = match self.kept.bounds.exact() {
             Some(size) => size,
             // A killed caller has got its reply, and has released the lock.
-            None if self.agent.error(now).is_some() || self.kept.lock_holder.is_none() => self.size,
+            None if self.agent.has_failed(now) || self.kept.lock_holder.is_none() => self.size,
             None => return self.agent.attach().unwrap_or(poll(now)),
         };
         self.set_by_reply(thread, size);

@@ -22,7 +22,6 @@ enum Attachment {
     Attaching,
     Attached,
     Lost {
-        error: AgentError,
         until: Instant,
     },
 }
@@ -71,11 +70,8 @@ impl AgentCalls {
         self.attachment == Attachment::Attaching || self.is_locking || self.is_lowering()
     }
 
-    pub fn error(&self, now: Instant) -> Option<AgentError> {
-        match self.attachment {
-            Attachment::Lost { error, until } if now < until => Some(error),
-            _ => None,
-        }
+    pub fn has_failed(&self, now: Instant) -> bool {
+        matches!(self.attachment, Attachment::Lost { until } if now < until)
     }
 
     /// The next step towards a descriptor. None: the agent has one.
@@ -98,8 +94,8 @@ impl AgentCalls {
 
     /// A new attachment reports its own result.
     fn note_result(&mut self, result: Result<(), AgentError>, now: Instant) {
-        if let (Err(error), Attachment::Attached) = (result, self.attachment) {
-            self.attachment = Attachment::Lost { error, until: now + RETRY_AFTER };
+        if result.is_err() && self.attachment == Attachment::Attached {
+            self.attachment = Attachment::Lost { until: now + RETRY_AFTER };
         }
     }
 }
@@ -118,6 +114,11 @@ impl Pages {
 
     pub fn is_attached(&self) -> bool {
         self.handles > 0 && self.agent.attachment == Attachment::Attached
+    }
+
+    /// Whether the agent makes calls on the file, or will soon.
+    pub fn occupies_agent(&self) -> bool {
+        self.agent.is_busy() || (self.is_attached() && self.kept.bounds.max > self.size)
     }
 
     /// The descriptor would keep the mount busy. Returns whether it is gone.
@@ -182,9 +183,14 @@ impl Pages {
         self.kept.bounds.max > known.size
     }
 
+    /// Whether the agent has failed to lower a size that may be too large.
+    pub fn stays_long(&self) -> bool {
+        self.kept.bounds.max > self.size && matches!(self.agent.attachment, Attachment::Lost { .. })
+    }
+
     /// The next step towards a kernel that is not too long, and has cleared its pages. None: there is none.
     pub(super) fn lower<T>(&mut self, known: Known, now: Instant) -> Option<Next<T>> {
-        if !self.may_be_long(known) || self.agent.error(now).is_some() {
+        if !self.may_be_long(known) || self.agent.has_failed(now) {
             return self.agent.is_lowering().then_some(Next::Wait(None));
         }
         if let Some(next) = self.agent.attach() {
@@ -241,12 +247,9 @@ impl Pages {
         let agent = &mut self.agent;
         let lowering = agent.lowerings.extract_if(.., |lowering| lowering.id == id).next()?;
         agent.ignored_count = if lowering.is_observed { 0 } else { agent.ignored_count + 1 };
-        let progress = match lowering.process {
-            // The kernel has not named the agent in its request.
-            None => Err(AgentError::Unreachable),
-            Some(_) if agent.ignored_count >= IGNORED_MAX => Err(AgentError::Failed),
-            Some(_) => Ok(()),
-        };
+        // Without a process, the kernel has not named the agent in its request.
+        let is_futile = lowering.process.is_none() || agent.ignored_count >= IGNORED_MAX;
+        let progress = if is_futile { Err(AgentError) } else { Ok(()) };
         agent.note_result(result.and(progress), now);
         lowering.process
     }
@@ -268,7 +271,7 @@ impl Pages {
         let has_twin = bounds.max >= self.size || self.transfers.is_writing_to(self.size);
         let must_wait = would_be_undone || (may_meet_hold && has_twin);
         let must_observe = must_wait || (may_meet_hold && bounds.reply.is_some());
-        if self.agent.error(now).is_some() {
+        if self.agent.has_failed(now) {
             self.kept.bounds.confirm_set();
         } else if must_observe && let Some(next) = self.agent.attach() {
             return next;

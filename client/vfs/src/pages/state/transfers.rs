@@ -5,7 +5,6 @@
 
 use super::{Known, Next, Pages, Stall, Step, WHOLE, poll};
 use crate::Fh;
-use crate::kernel::AgentError;
 use holdfast_proto::bugs::{Bug, planted};
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -217,6 +216,12 @@ impl Pages {
         self.transfers.open_fills.iter().any(|fill| overlap(fill, range).is_some())
     }
 
+    /// The fills that have pages in the range, and may be waiting for the store.
+    pub fn running_fills(&self, range: &Range<u64>) -> Vec<Range<u64>> {
+        let Transfers { open_fills, held_fills, .. } = &self.transfers;
+        open_fills.iter().filter(|fill| overlap(fill, range).is_some() && !held_fills.contains(fill)).cloned().collect()
+    }
+
     /// The bytes for a fill stop at `end`, and the kernel will put zeros behind them. Those must lie behind its size.
     pub fn hold_short_fill(
         &mut self,
@@ -228,18 +233,14 @@ impl Pages {
     ) -> Next<ShortRead> {
         let coming = self.running.as_ref().map_or(0, |running| running.known.size);
         let is_safe = end >= self.kept.bounds.max.max(self.size).max(coming) || planted(Bug::HastyShortRead);
-        let verdict = match self.agent.error(now) {
+        let verdict = match self.agent.has_failed(now) {
             _ if is_safe => ShortRead::Answer,
             _ if end != known.size.max(fill.range.start) => ShortRead::ReadAgain,
-            Some(AgentError::Failed) => ShortRead::Refuse,
-            Some(AgentError::Unreachable) => {
-                self.kept.bounds.offer(end);
-                ShortRead::Answer
-            }
-            None if hold.stall.measure(!self.is_attaching() && !self.agent.needs_quiet(), now) > HOLD_TIMEOUT => {
+            true => ShortRead::Refuse,
+            false if hold.stall.measure(!self.is_attaching() && !self.agent.needs_quiet(), now) > HOLD_TIMEOUT => {
                 ShortRead::Refuse
             }
-            None => match self.unblock_write(fill, end, known, now) {
+            false => match self.unblock_write(fill, end, known, now) {
                 Some(Next::Done(ShortRead::Answer)) => ShortRead::Answer,
                 next => {
                     if !std::mem::replace(&mut hold.is_held, true) {
