@@ -5,6 +5,7 @@
 use crate::{Caller, Vfs};
 use futures::StreamExt;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
@@ -24,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const AGAIN: Duration = Duration::from_millis(600);
 /// The kernel may be waiting for a page whose read waits for the store.
 const DROPPED_WITHIN: Duration = Duration::from_secs(1);
-/// Files that are refreshed at the same time.
+/// Files whose attributes are asked for at the same time.
 const REFRESHES_MAX: usize = 32;
 
 #[derive(Debug, Default)]
@@ -114,17 +115,24 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
 }
 
 impl<M: MetaApi> Vfs<M> {
-    async fn follow(&self, inos: &[u64], closed: &[u64]) -> Result<(), ClientError> {
+    async fn follow(self: &Arc<Self>, inos: &[u64], closed: &[u64]) -> Result<(), ClientError> {
         let known = |ino: &u64| Some(pb::FileVersion { ino: *ino, data_version: self.data.version(*ino)? });
         let ask = pb::FollowQuery { files: inos.iter().filter_map(known).collect(), closed: closed.to_vec() };
         let pb::FollowReply { followed, changed } = self.meta.query(&own_creds(), ask).await?.reply;
         let refresh = async |ino: u64| {
             let is_changed = changed.contains(&ino);
             let is_fresh = !is_changed || self.fresh_attr(&Caller::ROOT, ino).await.is_ok();
-            let is_late = tokio::time::timeout(DROPPED_WITHIN, self.pages.refresh(ino)).await.is_err();
-            if is_late || !followed.contains(&ino) {
-                self.followed.ask_again(&[ino], if is_changed && is_fresh { Duration::ZERO } else { AGAIN });
+            let pause = if is_changed && is_fresh { Duration::ZERO } else { AGAIN };
+            if !followed.contains(&ino) {
+                self.followed.ask_again(&[ino], pause);
             }
+            // In a task of its own, so that a read which waits for the store delays no other file.
+            let vfs = self.clone();
+            task::spawn(async move {
+                if tokio::time::timeout(DROPPED_WITHIN, vfs.pages.refresh(ino)).await.is_err() {
+                    vfs.followed.ask_again(&[ino], pause);
+                }
+            });
         };
         let refreshes: Vec<_> = inos.iter().map(|ino| refresh(*ino)).collect();
         futures::stream::iter(refreshes).buffer_unordered(REFRESHES_MAX).count().await;

@@ -5,7 +5,7 @@ use super::ops::set_lock::LockRequest;
 use super::test_meta::{Call, FakeMeta, SlowKernel, file_attr, say, say_attr, vfs};
 use super::*;
 use bytes::Bytes;
-use holdfast_proto::pb::mutation::Op as WireOp;
+use holdfast_proto::pb::{mutation::Op as WireOp, query::Ask as WireAsk};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::time::{Duration, sleep, timeout};
 
@@ -149,4 +149,30 @@ async fn the_end_of_the_session_drops_the_pages_of_an_open_file() {
     assert!(scene.open_keeps_pages().await);
     pushes::session_lost(&scene.vfs, scene.meta.session());
     assert!(!scene.open_keeps_pages().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn files_whose_pages_cannot_be_dropped_do_not_delay_the_follower_of_others() {
+    const FILES_COUNT: u64 = 100;
+    let version = Arc::new(AtomicU64::new(1));
+    let now = version.clone();
+    let meta = FakeMeta::new(move |call| match call {
+        Call::Ask(WireAsk::Follow(ask)) => {
+            say(&pb::FollowReply { changed: ask.files.iter().map(|file| file.ino).collect(), followed: Vec::new() })
+        }
+        Call::Ask(WireAsk::Getattr(pb::GetattrQuery { ino }) | WireAsk::Open(pb::OpenQuery { ino })) => {
+            say_attr(file_attr(*ino, 1, now.load(Relaxed)))
+        }
+        other => unreachable!("{other:?}"),
+    });
+    let vfs = vfs(&meta, VfsOptions::default());
+    let kernel = SlowKernel::default();
+    vfs.set_kernel_cache(Box::new(kernel.clone()));
+    for ino in INO..INO + FILES_COUNT {
+        vfs.getattr(Caller::ROOT, ino).await.expect("looks up");
+        vfs.open(Caller::ROOT, ino, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
+    }
+    version.store(2, Relaxed);
+    let _ = timeout(Duration::from_secs(1), follow::run(vfs)).await;
+    assert_eq!(kernel.0.lock().len() as u64, FILES_COUNT, "a drop has begun for each file");
 }
