@@ -1,6 +1,6 @@
 //! The agent lowers the kernel's size wherever its mount is by now. Where it cannot, readers get errors and no zeros.
 
-use holdfast_tests::mount::Mount;
+use holdfast_tests::mount::{Mount, is_mounted};
 use holdfast_tests::rotation::{self, Shape};
 use holdfast_tests::{process, shared};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -96,6 +96,16 @@ fn a_mount_below_a_renamed_directory_gives_no_zeros() {
         Log::open(&here, &there).assert_agent_works();
         rotation::run(Shape::Locked, &here.path("log"), &there.path("log"), |rotation| rotation.wait_for_rounds(5));
     }
+}
+
+#[test]
+fn a_mount_below_a_renamed_directory_is_remounted_and_ends_at_sigterm() {
+    let (meta, _there) = shared::own_volume();
+    let here = start_and_move(&meta, std::convert::identity);
+    here.remount(&[]).ok("remount");
+    let keeper = here.keeper_pid();
+    process::signal(keeper, libc::SIGTERM);
+    process::wait_for("the mount to go", || (!is_mounted(&here.dir)).then_some(()));
 }
 
 #[test]

@@ -211,17 +211,26 @@ impl Mounted {
 
     /// Unmounts. A busy mount is detached: it leaves the tree now, and ends with its last user.
     pub fn unmount(&mut self) {
-        // After `umount -l` or an expiry, the directory may have an automounter's trigger or a later mount.
         let table = table::read().unwrap_or_default();
-        let topmost = table::find(&table, &self.dir).map(|entry| entry.device);
-        if topmost.zip(self.device()).is_some_and(|(topmost, own)| topmost != own) {
-            return tracing::warn!("another filesystem is mounted on the directory by now: it is not unmounted");
-        }
-        let Err(error) = unmount(&self.dir) else { return };
+        let Some(dir) = self.place_in(&table) else {
+            return tracing::warn!(
+                "the mount is detached, or another filesystem is mounted over it: it is not unmounted"
+            );
+        };
+        let Err(error) = unmount(dir) else { return };
         tracing::warn!(%error, "cannot unmount: detaching the mount instead");
-        if let Err(error) = detach(&self.dir) {
+        if let Err(error) = detach(dir) {
             tracing::warn!(%error, "cannot detach the mount: `umount -l` it by hand");
         }
+    }
+
+    /// Where the mount is now, since a directory above it may have been renamed. After `umount -l` or an expiry, its
+    /// first directory may have an automounter's trigger or a later mount.
+    fn place_in<'a>(&'a self, table: &'a [table::MountEntry]) -> Option<&'a Path> {
+        let Some(device) = self.device().filter(|_| !table.is_empty()) else { return Some(&self.dir) };
+        let is_topmost = |dir: &&Path| table::find(table, dir).is_some_and(|entry| entry.device == device);
+        let own = table.iter().filter(|entry| entry.device == device).map(|entry| entry.dir.as_path());
+        std::iter::once(self.dir.as_path()).chain(own).find(is_topmost)
     }
 }
 
