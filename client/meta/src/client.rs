@@ -94,7 +94,7 @@ impl MetaClient {
         if client.link.finds_leader(deadline).await {
             return Ok(client);
         }
-        let why = format!("{} (gave up after {} s)", client.link.trouble(), deadline.as_secs());
+        let why = format!("{} (gave up after {:.0} s)", client.link.trouble(), deadline.as_secs_f64());
         Err(client.link.refusal().unwrap_or(ClientError::Unavailable(why)))
     }
 
