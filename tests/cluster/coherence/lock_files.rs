@@ -4,7 +4,6 @@ use holdfast_tests::locker::flock;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::shared;
 use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt;
 
 /// The kernel keeps the attributes of a create for up to two ticks of its clock, so only a fast round can fail.
 const ROUNDS: usize = 50;
@@ -19,7 +18,8 @@ fn create_and_remove_elsewhere(flags: &[&str], locks: bool) {
         if locks {
             flock(&file, libc::LOCK_EX).unwrap();
         }
-        assert_eq!(file.metadata().unwrap().nlink(), 0, "round {round} with {flags:?}");
+        // `File::metadata` wants the time of birth too, for which the kernel always asks.
+        assert_eq!(nix::sys::stat::fstat(&file).unwrap().st_nlink, 0, "round {round} with {flags:?}");
     }
 }
 
