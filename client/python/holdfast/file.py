@@ -41,8 +41,8 @@ def behind_links(volume: "Volume", path: str) -> tuple[str, Stat | None]:
 
 
 class File(io.RawIOBase):
-    """A binary file. Reads and writes are never short, and the volume buffers them. Once `close` has returned, the
-    data is durable, and every client that opens the file sees it.
+    """A binary file. Reads and writes are never short, and the volume buffers them. Once `flush` or `close` has
+    returned, the data is durable, and every client that opens the file sees it.
 
     A file that only reads can be pickled, and goes on working after a fork.
     """
@@ -50,6 +50,8 @@ class File(io.RawIOBase):
     def __init__(self, volume: "Volume", path: str, mode: str, atomic: bool = False) -> None:
         super().__init__()
         self._core: _core.File | None = None
+        self._writes_count = 0
+        self._flushed_count = 0
         kind = mode.replace("b", "", 1).replace("+", "", 1)
         if kind not in _CREATE or (atomic and kind not in "wx"):
             raise ValueError(f"invalid mode{' for an atomic file' if atomic else ''}: {mode!r}")
@@ -201,7 +203,11 @@ class File(io.RawIOBase):
     def write(self, data: "ReadableBuffer", /) -> int:
         file, view = self._for(self._writes, "writing"), memoryview(data)
         with self._turn:
-            count = file.write(self._position, view.cast("B") if view.nbytes else b"")
+            try:
+                count = file.write(self._position, view.cast("B") if view.nbytes else b"")
+            finally:
+                # A write that fails may have written its beginning.
+                self._writes_count += 1
             self._position = file.known_len() if self._kind == "a" and count else self._position + count
         return count
 
@@ -209,6 +215,18 @@ class File(io.RawIOBase):
         size = self._position if size is None else size
         self._for(self._writes, "writing").truncate(self._checked(size))
         return size
+
+    def flush(self) -> None:
+        """Saves what was written, so that it outlives the process. An atomic file is saved only by its `close`."""
+        super().flush()
+        core = self._core
+        writes_count = self._writes_count
+        if writes_count == self._flushed_count or core is None or self._atomic or not self._is_own():
+            return
+        # The volume is closed, and has saved this file.
+        with contextlib.suppress(ValueError):
+            core.sync()
+        self._flushed_count = writes_count
 
     def sync(self) -> None:
         """Returns when all that was written is durable, as `os.fsync` does."""

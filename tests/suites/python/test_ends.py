@@ -7,8 +7,10 @@ import io
 import os
 import subprocess
 import sys
+import zlib
 
 import fsspec
+import holdfast
 import pytest
 
 WAYS = {
@@ -75,6 +77,28 @@ for file in files: file.write('one')"""
     assert run(place, program, "atexit.register(lambda: [file.write(' two') for file in files])") == (0, "")
     assert volume.listdir() == ["gzip", "text", "url"] and finished(watch) == []
     assert volume.read("text") == volume.read("url") == gzip.decompress(volume.read("gzip")) == b"one two"
+
+
+def test_flushed_data_survives_a_kill(volume: holdfast.Volume, place: str, url: str) -> None:
+    program = f"""import fsspec, io, logging
+fs = fsspec.filesystem('holdfast')
+texts = [volume.open('text', 'w'), volume.open('append', 'a'), io.TextIOWrapper(volume.open('wrapped', 'wb'))]
+texts += [fsspec.open('{url}/url', 'w').open(), fs.open('{url}/gzip', 'w', compression='gzip')]
+texts += [volume.open('atomic', 'w', atomic=True)]
+binaries = [volume.open('binary', 'w+b'), fs.open('{url}/url-binary', 'wb')]
+lines = volume.open('lines', 'w', line_buffering=True)
+logging.basicConfig(stream=volume.open('log', 'w'), format='%(message)s')
+for word in ('last', 'words'):
+    for file in texts: print(word, file=file, flush=True)
+    for file in binaries: file.write(word.encode() + b'\\n'), file.flush()
+    print(word, file=lines)
+    logging.error(word)
+os.kill(os.getpid(), 9)"""
+    assert run(place, program) == (-9, "")
+    saved = {name: volume.read(name) for name in volume.listdir()}
+    saved["gzip"] = zlib.decompressobj(wbits=31).decompress(saved["gzip"])
+    names = ["text", "append", "wrapped", "url", "gzip", "binary", "url-binary", "lines", "log"]
+    assert saved == dict.fromkeys(names, b"last\nwords\n")
 
 
 def test_a_program_that_cannot_save_at_its_end_fails(place):
