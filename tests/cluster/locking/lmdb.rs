@@ -1,4 +1,5 @@
 //! LMDB shares memory through its lock file. The machine that opens a database first may write it; others only read.
+//! Readers of one machine and a writer of another exclude each other.
 
 use holdfast_tests::locker::Locker;
 use holdfast_tests::mount::Mount;
@@ -72,13 +73,17 @@ impl Drop for Process {
 
 fn second_writer_is_refused(here: &Path, there: &Path) {
     let (mut first, mut second) = (Process::open(here, ""), Process::open(there, ""));
-    assert_eq!([second.ask("put()"), first.ask("put()")], [REFUSED, DONE]);
-    // What the other machine does to the lock file must not reach the writer.
-    assert_eq!(Process::open(there, "").ask("put()"), REFUSED);
-    assert_eq!([Process::open(here, "").ask("put()"), first.ask("put()")], [DONE; 2]);
+    assert_eq!([second.ask("put()"), Process::open(there, "").ask("put()")], [REFUSED; 2]);
     assert_eq!(Process::start(there).ask("attach(writemap=True)"), REFUSED);
+    drop(second);
+    // What the other machine does to the lock file must not reach the writer.
+    assert_eq!([first.ask("put()"), Process::start(there).ask("attach()")], [DONE, REFUSED]);
+    assert_eq!([Process::open(here, "").ask("put()"), first.ask("put()")], [DONE; 2]);
     drop(first);
-    // Its view of the database is stale.
+    let first = Process::open(here, "");
+    let mut second = Process::open(there, "");
+    drop(first);
+    // Its memory is still the mount's own copy.
     assert_eq!([second.ask("put()"), Process::open(there, "").ask("put()")], [REFUSED; 2]);
     drop(second);
     assert_eq!(Process::open(there, "writemap=True").ask("put()"), DONE);
@@ -103,12 +108,45 @@ fn the_second_machine_that_writes_an_lmdb_without_a_directory_is_refused_also_wi
 fn another_machine_sees_the_last_commit_of_an_lmdb_and_waits_for_no_mutex_of_the_writer() {
     let (here, there) = shared::fresh_dir_on_both();
     let mut first = Process::open(&here.join("dir"), "");
-    assert_eq!([first.ask("put()"), Process::open(&there.join("dir"), "").ask("count()")], [DONE, "1"]);
+    assert_eq!(first.ask("put()"), DONE);
+    drop(first);
+    let mut first = Process::open(&here.join("dir"), "");
+    assert_eq!(Process::open(&there.join("dir"), "").ask("count()"), "1");
     assert_eq!(first.ask("(txn := db.begin(write=True)).put(b'k', b'v')"), "True");
     // A close stores the lock file, with the locked mutex.
     drop(Process::open(&here.join("dir"), ""));
     let mut second = Process::open(&there.join("dir"), "");
-    assert_eq!([second.ask("signal.alarm(60)"), second.ask("put()"), first.ask("txn.commit()")], ["0", REFUSED, DONE]);
+    assert_eq!([second.ask("signal.alarm(60)"), second.ask("put()")], ["0", REFUSED]);
+    drop(second);
+    assert_eq!(first.ask("txn.commit()"), DONE);
+}
+
+#[test]
+fn no_machine_opens_an_lmdb_that_another_one_has_written_and_still_has_open() {
+    let (here, there) = shared::fresh_dir_on_both();
+    // With a mapping and without a sync, the mount sees no write.
+    for (name, options) in [("plain", ""), ("mapped", "writemap=True, sync=False")] {
+        let mut writer = Process::open(&here.join(name), options);
+        assert_eq!(writer.ask("put()"), DONE);
+        assert_eq!(Process::start(&there.join(name)).ask("attach(readonly=True)"), REFUSED, "{name}");
+        assert_eq!([writer.ask("put()"), Process::open(&here.join(name), "readonly=True").ask("count()")], [DONE, "2"]);
+        drop(writer);
+        assert_eq!(Process::open(&there.join(name), "readonly=True").ask("count()"), "2", "{name}");
+    }
+}
+
+#[test]
+fn no_machine_writes_an_lmdb_that_another_one_reads() {
+    let (here, there) = shared::fresh_dir_on_both();
+    assert_eq!(Process::open(&here.join("dir"), "").ask("put()"), DONE);
+    let mut writer = Process::open(&here.join("dir"), "");
+    let [first, mut second] = [(); 2].map(|()| Process::open(&there.join("dir"), "readonly=True"));
+    assert_eq!(writer.ask("put()"), REFUSED);
+    drop(first);
+    assert_eq!([writer.ask("put()"), Process::start(&here.join("dir")).ask("attach(writemap=True)")], [REFUSED; 2]);
+    assert_eq!(second.ask("count()"), "1");
+    drop(second);
+    assert_eq!([writer.ask("put()"), writer.ask("count()")], [DONE, "2"]);
 }
 
 #[test]
@@ -172,7 +210,11 @@ fn the_roles_of_lmdb_outlive_a_remount_with_cached_names() {
         mount.remount(&[]).ok("remount");
     }
     assert_eq!([second.ask("put()"), Process::open(&there.path("dir"), "").ask("put()")], [REFUSED; 2]);
+    assert_eq!(first.ask("put()"), REFUSED);
+    drop(second);
     assert_eq!([first.ask("put()"), Process::open(&here.path("dir"), "").ask("put()")], [DONE; 2]);
+    here.remount(&[]).ok("remount");
+    assert_eq!([Process::start(&there.path("dir")).ask("attach()"), first.ask("put()")], [REFUSED, DONE]);
 }
 
 #[test]

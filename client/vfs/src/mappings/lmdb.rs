@@ -1,5 +1,5 @@
 //! LMDB's lock file: only the mount that attached first may write the database. Mounts that attach while another one is
-//! attached only read.
+//! attached only read. lmdb_access.rs keeps those readers apart from writes.
 //!
 //! A process attaches with a shared fcntl lock of byte 0, and keeps it until it closes the database. The first process
 //! takes that byte exclusively, sets the memory up, and converts the lock (docs/internals/locks.md).
@@ -18,6 +18,7 @@ use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
 /// The first word of a lock file that is set up.
 const MAGIC: [u8; 4] = 0xBEEF_C0DE_u32.to_ne_bytes();
@@ -54,6 +55,7 @@ impl<M: MetaApi> Vfs<M> {
             return match self.lock(caller, handle, request, waits).await {
                 Ok(()) => {
                     self.set_role(request.fh, handle, SETS_UP | session);
+                    *file.set_up_since.lock() = Some(Instant::now());
                     Ok(())
                 }
                 Err(ClientError::Refused(FsErrno::Again)) => self.set_up_privately(caller, handle, file, request).await,
@@ -93,18 +95,22 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         self.data.flush_ino(handle.ino).await?;
-        match self.take_role(fh, handle, file, role).await? {
-            // The header of a new database.
-            Some(data_ino) => self.data.flush_ino(data_ino).await,
-            None => Ok(()),
+        let Some(data_ino) = self.take_role(fh, handle, file, role).await? else { return Ok(()) };
+        // LMDB resizes the data file only for MDB_WRITEMAP, and the mount sees no store into that mapping.
+        let resized = self.mappings.resized.lock().remove(&data_ino);
+        let set_up_since = *file.set_up_since.lock();
+        if resized.zip(set_up_since).is_some_and(|(resized, since)| resized >= since) {
+            self.exclude_lmdb_readers(handle.ino).await?;
         }
+        // The header of a new database.
+        self.data.flush_ino(data_ino).await
     }
 
     /// If only other mounts are attached, tells the process that it is the first. So it sets up this mount's copy of
     /// the memory. The stored one may have a stale transaction, or a mutex that nobody here would ever unlock.
     ///
     /// # Errors
-    /// EAGAIN: the process is not the first of this mount, or the file is another program's.
+    /// EAGAIN: the process is not the first of this mount, another mount writes, or the file is another program's.
     async fn set_up_privately(
         &self,
         caller: Caller,
@@ -120,9 +126,13 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::Again.into());
         }
         self.lock(caller, handle, &LockRequest { mode: pb::LockMode::Shared, ..*request }, false).await?;
-        if !self.is_held_elsewhere(handle.ino, request).await? {
+        let may_read = match self.is_held_elsewhere(handle.ino, request).await? {
+            true => self.exclude_lmdb_writers(caller, handle, request).await,
+            false => Err(FsErrno::Again.into()),
+        };
+        if may_read.is_err() {
             self.unlock(handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
-            return Err(FsErrno::Again.into());
+            return may_read;
         }
         // The next processes of this mount wait for this byte.
         self.lock(caller, handle, &self.own_byte(request, 0, pb::LockMode::Exclusive), false).await?;
@@ -131,6 +141,9 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// A process has attached to memory that another one sets up, or has set up.
+    ///
+    /// # Errors
+    /// EBUSY: another mount writes the database.
     async fn join_memory(
         &self,
         caller: Caller,
@@ -153,12 +166,20 @@ impl<M: MetaApi> Vfs<M> {
                 if is_second { READER } else { session }
             }
         };
+        if role == READER {
+            let excluded = self.exclude_lmdb_writers(caller, handle, request).await;
+            if excluded == Err(FsErrno::Again.into()) {
+                tracing::warn!(ino = handle.ino, "LMDB cannot open a database here: another machine writes it");
+                return Err(FsErrno::Busy.into());
+            }
+            excluded?;
+        }
         self.take_role(request.fh, handle, file, role).await.map(drop)
     }
 
     /// Whether a process of another mount is attached. No other process of this mount may be: it could hide them.
     async fn is_held_elsewhere(&self, ino: u64, request: &LockRequest) -> Result<bool, ClientError> {
-        self.locks.drops_ended(ino).await;
+        self.locks.wait_for_releases(ino).await;
         let (mode, range) = (pb::LockMode::Exclusive.into(), Some(pb::LockRange { first: 0, last: 0 }));
         let held = self.find_lock(pb::GetLockQuery { ino, owner: request.owner, mode, range }).await?;
         Ok(held.is_some_and(|held| held.session != self.meta.session()))
@@ -193,11 +214,16 @@ impl<M: MetaApi> Vfs<M> {
     async fn take_role(&self, fh: Fh, handle: &FileHandle, file: &File, role: u64) -> Result<Option<u64>, ClientError> {
         self.set_role(fh, handle, role);
         let ask = pb::LookupQuery { parent: file.other, name: file.data_name.clone() };
-        let data_ino = match self.meta.query(&own_creds(), ask).await {
-            Ok(answer) => attr_of(answer.reply)?.ino,
+        let data = match self.meta.query(&own_creds(), ask).await {
+            Ok(answer) => attr_of(answer.reply)?,
             Err(ClientError::Refused(_)) => return Ok(None),
             Err(error) => return Err(error),
         };
+        let data_ino = data.ino;
+        // A reader opens the data file before it attaches, and another mount may have committed in between.
+        if self.inodes.is_open(data_ino) {
+            self.catch_up(data_ino, Some(data)).await?;
+        }
         self.mappings.add((data_ino, Kind::LmdbData), handle.ino, b"");
         // The first process has opened the data file by now. The others do so next.
         for (fh, data) in self.handles.writers(data_ino) {
@@ -222,15 +248,20 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// # Errors
-    /// The handle is of a data file. EBUSY: this mount only reads. EIO: its role has ended with its session.
-    fn check_lmdb_write(&self, handle: &FileHandle) -> Result<(), FsErrno> {
+    /// The handle is of a data file. EBUSY: this mount only reads, or another one does. EIO: its role has ended with
+    /// its session.
+    async fn check_lmdb_write(&self, handle: &FileHandle) -> Result<(), ClientError> {
         match role_of(handle, OF_DATA) {
             Some(READER) => {
                 tracing::warn!(ino = handle.ino, "LMDB cannot write a database here: another machine opened it first");
-                Err(FsErrno::Busy)
+                Err(FsErrno::Busy.into())
             }
-            Some(session) if session != self.meta.session() => Err(FsErrno::Io),
-            Some(_) | None => Ok(()),
+            Some(session) if session != self.meta.session() => Err(FsErrno::Io.into()),
+            Some(_) => match self.mappings.get(handle.ino, Kind::LmdbData) {
+                Some(data) => self.exclude_lmdb_readers(data.other).await,
+                None => Ok(()),
+            },
+            None => Ok(()),
         }
     }
 
@@ -238,12 +269,16 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// As `check_lmdb_write`.
-    pub(crate) fn guard_resize(&self, ino: u64) -> Result<(), FsErrno> {
+    pub(crate) async fn guard_resize(&self, ino: u64) -> Result<(), ClientError> {
+        self.mappings.resized.lock().insert(ino, Instant::now());
         if self.mappings.get(ino, Kind::LmdbData).is_none() {
             return Ok(());
         }
         // Older handles may be of processes that have outlived their session.
-        self.handles.writers(ino).iter().max_by_key(|(fh, _)| *fh).map_or(Ok(()), |(_, new)| self.check_lmdb_write(new))
+        match self.handles.writers(ino).into_iter().max_by_key(|(fh, _)| *fh) {
+            Some((_, newest)) => self.check_lmdb_write(&newest).await,
+            None => Ok(()),
+        }
     }
 
     /// None: the handle reads the stored file.
@@ -259,7 +294,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// As `check_lmdb_write`. EFBIG. EIO: the stored file cannot be read.
     pub(crate) async fn guard_write(&self, handle: &FileHandle, at: u64, data: &Payload) -> Result<bool, ClientError> {
-        self.check_lmdb_write(handle)?;
+        self.check_lmdb_write(handle).await?;
         if role_of(handle, 0) != Some(READER) {
             return Ok(false);
         }

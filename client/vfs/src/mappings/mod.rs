@@ -5,6 +5,7 @@
 //! `table` has the files; `sqlite` and `lmdb` say what attaching means.
 
 mod lmdb;
+mod lmdb_access;
 mod sqlite;
 mod table;
 

@@ -7,9 +7,12 @@ use holdfast_notes::{Found, Notes, kinds};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// Beside those that are open. A closed file is needed only between its lookup and its open.
 const FILES_MAX: usize = 16_384;
+/// A resize is needed only until the set-up of its database has ended.
+const RESIZED_MAX: usize = 4096;
 /// The parts of a `kinds::Lmdb` from here on have the pages of a private copy.
 const PAGES: u64 = 2;
 const PAGE_BYTES: usize = 4096;
@@ -30,6 +33,8 @@ pub(super) struct File {
     pub data_name: Bytes,
     /// Requests to attach come one after the other, so that each finds what those before it have left.
     pub turn: tokio::sync::Mutex<()>,
+    /// When a process of this mount has last begun to set an `LmdbLock` up.
+    pub set_up_since: Mutex<Option<Instant>>,
 }
 
 fn kind_of(name: &[u8]) -> Option<(Kind, &[u8])> {
@@ -47,13 +52,15 @@ pub(crate) struct Table {
     files: Mutex<Lru<(u64, Kind), Arc<File>, FILES_MAX>>,
     /// Lock files of LMDB as the readers of this mount have changed them.
     pub(super) private: Mutex<HashMap<u64, Vec<u8>>>,
+    /// The files that programs have resized last, and when. A data file is known as such only after its set-up.
+    pub(super) resized: Mutex<Lru<u64, Instant, RESIZED_MAX>>,
     inodes: Arc<Inodes>,
     notes: Notes,
 }
 
 impl Table {
     pub fn new(inodes: Arc<Inodes>, notes: Notes) -> Table {
-        Table { files: Mutex::default(), private: Mutex::default(), inodes, notes }
+        Table { files: Mutex::default(), private: Mutex::default(), resized: Mutex::default(), inodes, notes }
     }
 
     /// After the handles are open again.

@@ -104,7 +104,7 @@ impl<M: MetaApi> Vfs<M> {
             self.check_file(ino).await?;
         }
         if set.size.is_some() {
-            self.guard_resize(ino)?;
+            self.guard_resize(ino).await?;
         }
         if let Some(attr) = self.idle_setattr(&caller, ino, &set).await {
             return Ok(attr);
