@@ -114,6 +114,8 @@ pub enum Feature {
     CommitCtimes,
     /// A pack joins pieces across small holes.
     PackedHoles,
+    /// A directory can have locks of flock(2).
+    DirectoryLocks,
 }
 
 impl Feature {
@@ -136,7 +138,7 @@ impl Feature {
             Catalog | SessionGaps | FairTrash | FewerCloneNotes => 6,
             Machines | Probes | Tokens => 7,
             DeepSnapshots | TrashExemptions | WideJuicefsIds | AnnouncedWrites => 7,
-            CommitCtimes | PackedHoles => 8,
+            CommitCtimes | PackedHoles | DirectoryLocks => 8,
         }
     }
 

@@ -109,6 +109,7 @@ impl<M: MetaApi> Vfs<M> {
         let lost = found.all::<kinds::Lost>().map(|((ino, _), _)| ino).collect();
         let delegated = self.locks.resume(found, self.meta.session());
         self.fence.resume(found);
+        self.resume_directories(found);
         let abandoned = found.all().map(|((id, _), note)| (id, note)).collect();
         let lowerings = found.all::<kinds::Lowering>().map(|(key, _)| key).collect();
         let appends = found.all::<kinds::LastAppend>().filter(|(key, _)| *key == kinds::LastAppend::key(key.0));

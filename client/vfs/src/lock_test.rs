@@ -255,7 +255,7 @@ async fn a_delegated_file_costs_no_commit_until_it_is_recalled() {
     vfs.close(fh, OWNER + 1).await.expect("closes");
     vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Exclusive), false).await.expect("is free now");
     assert!(names(&meta.take_calls()).iter().all(|name| *name == "getattr"));
-    meta.push.send(pb::Push { event: Some(Event::RecallLocks(pb::RecallLocks { ino: INO, since: 50 })) }).unwrap();
+    recall(&meta);
     while meta.call_count() == 0 {
         tokio::task::yield_now().await;
     }
@@ -274,7 +274,7 @@ async fn a_question_for_an_unlocked_range_is_refused_and_ends() {
 #[tokio::test]
 async fn a_delegation_that_nobody_knows_of_is_returned_unused() {
     let (meta, _vfs, _) = delegated().await;
-    meta.push.send(pb::Push { event: Some(Event::RecallLocks(pb::RecallLocks { ino: INO, since: 49 })) }).unwrap();
+    send_recall(&meta, pb::RecallLocks { ino: INO, since: 49, ..Default::default() });
     while meta.call_count() == 0 {
         tokio::task::yield_now().await;
     }
@@ -313,7 +313,10 @@ fn flock(fh: Fh) -> LockRequest {
 }
 
 fn recall(meta: &FakeMeta) {
-    let recall = pb::RecallLocks { ino: INO, since: 50 };
+    send_recall(meta, pb::RecallLocks { ino: INO, since: 50, ..Default::default() });
+}
+
+fn send_recall(meta: &FakeMeta, recall: pb::RecallLocks) {
     meta.push.send(pb::Push { event: Some(Event::RecallLocks(recall)) }).expect("the mount listens");
 }
 
@@ -338,6 +341,27 @@ async fn a_recall_waits_for_the_release_of_a_descriptor_that_was_just_closed() {
     assert_eq!(returned(&meta.take_calls()), []);
     vfs.release(fh).await.expect("releases");
     assert_eq!(next_return(&meta).await, (false, vec![]));
+}
+
+/// The clock stands still while a task can run, so `next_return` never ends if the recall waits for a time.
+#[tokio::test(start_paused = true)]
+async fn a_recall_waits_for_no_close_that_cannot_change_the_answer_and_the_next_close_leaves_the_file_to_the_cluster() {
+    use pb::LockMode::{Exclusive, Shared};
+    for (mode, waits, closes_again) in [(Shared, false, false), (Exclusive, true, false), (Exclusive, false, true)] {
+        let (meta, vfs, fh) = delegated().await;
+        vfs.set_lock(Caller::ROOT, LockRequest { mode: Shared, ..flock(fh) }, false).await.expect("locks");
+        vfs.close(fh, OWNER).await.expect("closes a duplicate");
+        let wanted = pb::DelegatedLock { kind: pb::LockKind::Flock.into(), mode: mode.into(), ..Default::default() };
+        send_recall(&meta, pb::RecallLocks { ino: INO, since: 50, wanted: Some(wanted), waits });
+        if closes_again {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            assert_eq!(returned(&meta.take_calls()), []);
+            vfs.close(fh, OWNER).await.expect("closes a duplicate");
+        }
+        assert_eq!(next_return(&meta).await, (false, vec![OWNER + 5]));
+        vfs.close(fh, OWNER).await.expect("closes a duplicate");
+        assert_eq!(meta.call_count(), 0);
+    }
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@
 pub use crate::kernel::{KernelCache, LastByte};
 
 use crate::Vfs;
-use crate::locks::fence;
+use crate::locks::{directories, fence};
 use crate::orphans::{ASK_KERNEL_EVERY, Orphans};
 use holdfast_daemon::task;
 use holdfast_data::Data;
@@ -48,6 +48,7 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
     // The drop of the set ends the task.
     let mut tasks = JoinSet::new();
     tasks.spawn(fence::watch(vfs.clone()));
+    tasks.spawn(directories::watch(vfs.clone()));
     let mut orphans = Orphans::new(vfs.clone());
     let mut ask_kernel = tokio::time::interval(ASK_KERNEL_EVERY);
     ask_kernel.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -7,13 +7,13 @@ use holdfast_tests::locker::{self, Locker, flock};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{report, spawn_with_own_fds, wait_for};
 use holdfast_tests::shared;
-use libc::{EAGAIN, EIO, F_OFD_SETLK, F_RDLCK, F_UNLCK, F_WRLCK, LOCK_EX, LOCK_NB, LOCK_UN};
+use libc::{EAGAIN, EIO, F_OFD_SETLK, F_RDLCK, F_UNLCK, F_WRLCK, LOCK_EX, LOCK_NB, LOCK_SH, LOCK_UN};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 const LEADER_KILLS: usize = 3;
@@ -110,6 +110,29 @@ fn a_grant_reaches_the_other_mount_by_a_push() {
         waiter.flock(LOCK_UN).unwrap();
     }
     report(&format!("from LOCK_UN on one mount to flock(2) on the other, at most {} ms", longest.as_millis()));
+}
+
+/// The exit of each child of a script closes a duplicate of the script's descriptors.
+#[test]
+fn a_holder_that_keeps_closing_duplicates_shares_its_lock_and_passes_it_on() {
+    let (here, there) = locker::file();
+    let holder = Locker::new(&[&here]);
+    let other = Locker::new(&[&there]);
+    assert_eq!((holder.flock(LOCK_SH), holder.run(|files| files[0].try_clone().is_ok())), (Ok(()), true));
+    let is_over = Arc::new(AtomicBool::new(false));
+    let has_to_end = is_over.clone();
+    let closed = holder.start(move |files| {
+        while !has_to_end.load(Ordering::Relaxed) {
+            drop(files[0].try_clone().unwrap());
+        }
+        files.clear();
+    });
+    let results = [LOCK_SH | LOCK_NB, LOCK_UN, LOCK_EX | LOCK_NB].map(|operation| other.flock(operation));
+    let wait = other.start(|files| flock(&files[0], LOCK_EX));
+    other.wait_until_blocked();
+    is_over.store(true, Ordering::Relaxed);
+    closed.recv().unwrap();
+    assert_eq!((results, wait.recv().unwrap()), ([Ok(()), Ok(()), Err(EAGAIN)], Ok(())));
 }
 
 /// Appends `count` lines to a file under flock, through one descriptor or through a new one each time.
@@ -275,7 +298,7 @@ fn the_end_of_a_read_lock_leaves_unsaved_data_to_its_writer() {
         reader.run(move |_| {
             let file = File::options().read(true).write(may_write).open(path).unwrap();
             let locked = match by_flock {
-                true => flock(&file, libc::LOCK_SH),
+                true => flock(&file, LOCK_SH),
                 false => locker::set(&file, libc::F_SETLK, F_RDLCK, (0, 0)),
             };
             locked.expect("locks");

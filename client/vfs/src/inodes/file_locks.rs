@@ -107,8 +107,6 @@ pub(crate) struct Mark {
     taken: RangeLocks,
     /// Leftovers: ranges in which the cluster may have more than `taken`.
     left: RangeLocks,
-    /// The newest request, by a number that is never used again. Only `locks::released` needs it.
-    newest: u64,
     /// Two requests for the same bytes were under way at the same time, and nobody knows which was decided last.
     overlaps: bool,
     /// A grant is certain, and not all of it is unlocked.
@@ -252,7 +250,7 @@ pub struct FileLocks {
     pub(crate) authority: Authority,
     /// Requests that are at the cluster.
     pub(crate) asking: u32,
-    /// When the cluster last refused the delegation to a close.
+    /// When other processes were last found to use the locks. Closes do not ask for the delegation for a while.
     pub(crate) delegation_refused: Option<Instant>,
 }
 
@@ -274,8 +272,8 @@ impl FileLocks {
             .is_some_and(|locks| !locks.is_lost() && locks.marks[claim.kind as usize].has_all_of(claim))
     }
 
-    /// `number` is never used again. `request`: the kernel's.
-    pub(crate) fn begin(&mut self, owner: u64, claim: Claim, number: u64, request: Option<u64>) {
+    /// `request`: the kernel's.
+    pub(crate) fn begin(&mut self, owner: u64, claim: Claim, request: Option<u64>) {
         let locks = self.owners.entry(owner).or_default();
         locks.fhs.insert(claim.fh);
         if let Some(id) = request {
@@ -287,7 +285,6 @@ impl FileLocks {
         mark.overlaps &= !mark.pending.is_empty();
         mark.overlaps |= mark.pending.iter().any(|pending| pending.overlaps(&claim.range));
         mark.give_up_for(claim);
-        mark.newest = number;
         mark.pending.push(claim.range);
     }
 
@@ -314,22 +311,12 @@ impl FileLocks {
         self.begin_repair(owner)
     }
 
-    /// Returns the newest request of an owner that may hold a lock of this kind.
-    pub(crate) fn begin_range_release(&mut self, owner: u64, kind: LockKind) -> Option<u64> {
-        let mark = &mut self.owners.get_mut(&owner)?.marks[kind as usize];
-        mark.mode = None;
-        (!mark.is_idle()).then_some(mark.newest)
-    }
-
-    /// The owner has unlocked these bytes. That counts unless there was a request after `newest`.
-    pub(crate) fn end_range_release(&mut self, owner: u64, kind: LockKind, range: Range, newest: u64) {
-        let Some(locks) = self.owners.get_mut(&owner) else { return };
+    /// Returns whether the owner may hold a lock of this kind.
+    pub(crate) fn begin_range_release(&mut self, owner: u64, kind: LockKind) -> bool {
+        let Some(locks) = self.owners.get_mut(&owner) else { return false };
         let mark = &mut locks.marks[kind as usize];
-        if mark.newest == newest && mark.pending.is_empty() {
-            unlock_all(&mut mark.taken, range);
-            mark.holds &= !mark.taken.is_empty();
-        }
-        self.remove_if_idle(owner);
+        mark.mode = None;
+        !mark.is_idle()
     }
 
     /// The strongest lock that may end.

@@ -2,11 +2,11 @@
 //! for the next process, and wakes those who wait. Only metad, or delegation.rs in its place, knows who holds a lock.
 
 pub(crate) mod delegation;
+pub(crate) mod directories;
 mod expired;
 pub(crate) mod fence;
 mod noted;
 pub(crate) mod release;
-mod released;
 
 pub use crate::inodes::file_locks::{LockKind, Took};
 
@@ -17,13 +17,16 @@ use holdfast_common::lru::Lru;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_notes::kinds::Holder;
 use holdfast_notes::{Notes, request};
-use holdfast_proto::Op;
+use holdfast_proto::{Op, pb};
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
+
+/// Waits without a request of the kernel have numbers from here on. Each process of a mount begins at a random one.
+const OWN_WAITS_FIRST: u64 = 1 << 60;
 
 /// The state of a request in the cluster's queue for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,10 +50,8 @@ pub struct Locks {
     shared: Mutex<Lru<u64, Instant, { delegation::SHARED_FILES_MAX }>>,
     /// The requests that wait in a queue of the cluster, by their numbers.
     waits: Mutex<HashMap<u64, Arc<watch::Sender<WaitState>>>>,
-    /// Numbers the waits of a client without a kernel.
+    /// Numbers the waits that belong to no request of a kernel.
     next_wait: AtomicU64,
-    /// Orders the requests for locks.
-    next_request: AtomicU64,
     notes: Notes,
 }
 
@@ -90,8 +91,7 @@ impl Locks {
             changed: Notify::default(),
             shared: Mutex::default(),
             waits: Mutex::default(),
-            next_wait: AtomicU64::default(),
-            next_request: AtomicU64::default(),
+            next_wait: AtomicU64::new(OWN_WAITS_FIRST + holdfast_common::random::number() % OWN_WAITS_FIRST),
         }
     }
 
@@ -115,8 +115,7 @@ impl Locks {
 
     /// Call it before a request for a lock is sent, and `end_claim` after the answer.
     pub(crate) fn begin_claim(&self, ino: u64, owner: u64, claim: Claim) {
-        let number = self.next_request.fetch_add(1, Ordering::Relaxed) + 1;
-        self.change(ino, owner, |file| file.begin(owner, claim, number, request::id()));
+        self.change(ino, owner, |file| file.begin(owner, claim, request::id()));
     }
 
     /// Returns the repair that the owner needs. `took` runs under the table's lock, so that `expire` cannot pass it.
@@ -162,6 +161,22 @@ impl Locks {
         Waiting { locks: self, number, state }
     }
 
+    /// Records whether a wait that belongs to no request of the kernel may stand in the cluster's queue. The next
+    /// process of the mount cancels it.
+    pub(crate) fn note_own_wait(&self, op: &pb::SetLockOp, is_open: bool) {
+        if op.wait < OWN_WAITS_FIRST {
+            return;
+        }
+        self.change_if_known(op.ino, op.owner, |file| {
+            let requests = &mut file.owners.entry(op.owner).or_default().requests;
+            if is_open {
+                requests.insert(op.wait);
+            } else {
+                requests.remove(&op.wait);
+            }
+        });
+    }
+
     /// The server has granted these waits. An empty list means that a grant may have been missed.
     pub fn granted(&self, numbers: &[u64]) {
         let waits = self.waits.lock();
@@ -199,7 +214,6 @@ mod tests {
     use crate::inodes::file_locks::Close;
     use crate::locks::expired::ExpiredLocks;
     use crate::locks::release::last_close::LAST_CLOSE_LAG;
-    use holdfast_proto::pb;
     use holdfast_proto::range_lock::{Mode, Range};
     use std::time::Duration;
 
@@ -288,13 +302,19 @@ mod tests {
     fn what_was_unlocked_as_a_whole_costs_nothing_at_the_close() {
         let locks = locks();
         take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
-        let newest = locks.begin_range_release(FILE, OWNER, LockKind::Flock).expect("held");
-        locks.change(FILE, OWNER, |file| file.end_range_release(OWNER, LockKind::Flock, Range::ALL, newest));
-        assert_eq!(locks.begin_range_release(FILE, OWNER, LockKind::Flock), None);
-        take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
-        // Another thread has locked while this one's unlock was on its way: nobody knows which came first.
-        locks.change(FILE, OWNER, |file| file.end_range_release(OWNER, LockKind::Flock, Range::ALL, newest));
-        assert!(last_close(&locks, 1).is_some());
+        assert!(locks.begin_range_release(FILE, OWNER, LockKind::Flock));
+        let op = pb::SetLockOp {
+            owner: OWNER,
+            kind: pb::LockKind::Flock.into(),
+            mode: pb::LockMode::Unlock.into(),
+            ..Default::default()
+        };
+        locks.change(FILE, OWNER, |file| {
+            file.begin_unlock(OWNER, LockKind::Flock, Range::ALL);
+            file.end_unlock(&op, LockKind::Flock, Range::ALL, true);
+        });
+        assert!(!locks.begin_range_release(FILE, OWNER, LockKind::Flock));
+        assert!(last_close(&locks, 1).is_none());
     }
 
     #[test]

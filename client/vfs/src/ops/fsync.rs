@@ -60,6 +60,7 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn fsync_dir(&self, fh: Fh) -> Result<(), ClientError> {
         reported_earlier()?;
         let dir = self.handles.dir(fh)?;
+        self.directories.note_use(fh);
         let ended = self.meta.barrier().await.and(self.data.drain_stage(Some(dir.ino)).await);
         let (ended, losses) = (ended.and(self.take_unsynced(dir.ino)), self.meta.losses());
         if dir.losses.swap(losses, Ordering::AcqRel) == losses {

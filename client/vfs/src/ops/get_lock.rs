@@ -35,7 +35,7 @@ impl<M: MetaApi> Vfs<M> {
             self.probe_session(ask.ino).await?;
             self.session_after_reclaim().await?;
         }
-        let mut backoff = RecallBackoff::new();
+        let backoff = RecallBackoff::new();
         loop {
             let _asking = match self.locks.decide(ask.ino, || self.locks.held_here(&ask, (mode, range))).await? {
                 Way::Here(held) => return Ok(held),

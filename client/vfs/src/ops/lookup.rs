@@ -1,5 +1,6 @@
 //! Finds the inode of a name, with its attributes, in one round trip.
 
+use crate::locks::directories::Intent;
 use crate::ops::access::X_OK;
 use crate::{AttrRequest, Caller, Vfs, attr_of, internal, wire_name};
 use bytes::Bytes;
@@ -15,6 +16,8 @@ impl<M: MetaApi> Vfs<M> {
         parent: u64,
         name: Bytes,
     ) -> Result<Option<pb::Attr>, ClientError> {
+        // The open or the change that follows fails. An error here would make older kernels unmount all below the name.
+        let _ = self.wait_for_directory_locks(caller.pid, Intent::Read).await;
         if let Some(dir) = self.attr_for_path(&caller, parent, Some(&name)) {
             self.visited.note(&dir);
             return Ok(Some(dir));

@@ -3,6 +3,7 @@
 
 use crate::atimes::clock;
 use crate::inodes::NewPages;
+use crate::locks::directories::Intent;
 use crate::ops::access::{R_OK, W_OK};
 use crate::ops::flags::check_flags;
 use crate::{Access, Caller, Fh, FileHandle, Opened, Vfs, attr_of, internal};
@@ -25,6 +26,7 @@ impl<M: MetaApi> Vfs<M> {
         if access.writes {
             self.writable()?;
         }
+        self.wait_for_directory_locks(caller.pid, Intent::Read).await?;
         if caller.squashed {
             let wanted = if access.reads { R_OK } else { 0 } | if access.writes { W_OK } else { 0 };
             self.admit(&caller, ino, wanted).await?;
@@ -138,20 +140,23 @@ impl<M: MetaApi> Vfs<M> {
     /// listing.
     ///
     /// # Errors
-    /// EACCES for a squashed root.
+    /// EACCES for a squashed root. EBUSY: as `wait_for_directory_locks`.
     pub async fn opendir(&self, caller: Caller, ino: u64, access: Access) -> Result<Fh, ClientError> {
         self.admit(&caller, ino, R_OK).await?;
         if access.keeps_atime {
             self.admit_owner(&caller, ino).await?;
         }
+        self.wait_for_directory_locks(caller.pid, Intent::Read).await?;
         let losses = self.meta.losses();
         let fh = self.handles.insert_dir(ino, access, losses);
+        self.watch_directory(fh, ino, caller.pid);
         self.notes.put((fh.0, 0), &kinds::Dir { ino, keeps_atime: access.keeps_atime, losses });
         Ok(fh)
     }
 
     pub fn releasedir(&self, fh: Fh) {
         self.handles.remove_dir(fh);
+        self.directories.close(fh);
         self.notes.remove::<kinds::Dir>((fh.0, 0));
     }
 }

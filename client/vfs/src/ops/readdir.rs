@@ -30,6 +30,7 @@ impl<M: MetaApi> Vfs<M> {
         fill: &mut (dyn FnMut(&DirItem) -> bool + Send),
     ) -> Result<(), ClientError> {
         let dir = self.handles.dir(fh)?;
+        self.directories.note_use(fh);
         let mut stream = dir.stream.lock().await;
         let mut fresh = false;
         let mut parent = None;

@@ -12,6 +12,7 @@ use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::pb;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Without locks for so long, a file needs no delegation.
 const UNUSED_MAX: Duration = Duration::from_secs(1);
@@ -27,7 +28,9 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Another client asks for a lock of the file.
     pub(crate) fn recall_locks(&self, recall: &pb::RecallLocks) {
-        let pb::RecallLocks { ino, since } = *recall;
+        let recall = *recall;
+        let pb::RecallLocks { ino, since, .. } = recall;
+        let arrived = Instant::now();
         self.locks.is_now_shared(ino);
         let meta = self.meta.clone();
         let locks = self.locks.clone();
@@ -36,8 +39,9 @@ impl<M: MetaApi> Vfs<M> {
             None => {}
             Some(known) if known == since => {
                 task::spawn(async move {
-                    locks.wait_for_last_closes(ino).await;
+                    locks.wait_for_closes_in_the_way(&recall, arrived).await;
                     if locks.delegated_since(ino) == Some(since) {
+                        locks.keep_closes_from_retaking(ino);
                         return_delegation(&*meta, &locks, ino).await;
                     }
                 });

@@ -19,16 +19,18 @@ use holdfast_meta::{MetaApi, own_creds, pinned};
 use holdfast_notes::kinds::Holder;
 use holdfast_notes::request;
 use holdfast_proto::bugs::{Bug, planted};
+use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::range_lock::Mode;
 use holdfast_proto::{FsErrno, pb};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// How often a waiting request asks whether it still waits. A lost connection or leader may have lost the grant.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Another client has this long to return a delegation. Then it counts as the holder of the lock, for those that do not
 /// wait.
 const RECALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Before the first question whether it has done so. Doubles up to the second value.
+/// The pause before each question whether it has done so is half of the time so far, within these limits.
 const RECALL_PAUSE: Duration = Duration::from_millis(1);
 const RECALL_PAUSE_MAX: Duration = Duration::from_secs(2);
 
@@ -91,12 +93,11 @@ enum Attempt {
 /// Pauses between attempts, while another client returns a delegation.
 pub(super) struct RecallBackoff {
     begun: Instant,
-    pause: Duration,
 }
 
 impl RecallBackoff {
     pub fn new() -> RecallBackoff {
-        RecallBackoff { begun: Instant::now(), pause: RECALL_PAUSE }
+        RecallBackoff { begun: Instant::now() }
     }
 
     /// The other client counts as the holder.
@@ -104,9 +105,8 @@ impl RecallBackoff {
         self.begun.elapsed() > RECALL_TIMEOUT
     }
 
-    pub async fn pause(&mut self) {
-        tokio::time::sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(RECALL_PAUSE_MAX);
+    pub async fn pause(&self) {
+        tokio::time::sleep((self.begun.elapsed() / 2).clamp(RECALL_PAUSE, RECALL_PAUSE_MAX)).await;
     }
 }
 
@@ -132,11 +132,37 @@ impl<M: MetaApi> Vfs<M> {
         request: &LockRequest,
         waits: bool,
     ) -> Result<(), ClientError> {
-        let ino = handle.ino;
+        self.lock_inode(caller, handle.ino, Some(handle), request, waits).await
+    }
+
+    /// Waits for the flock of a directory, which the kernel has granted to process `pid` by itself.
+    pub(crate) async fn lock_directory(&self, ino: u64, owner: u64, mode: Mode, pid: u32) -> Result<(), ClientError> {
+        const NO_HANDLE: Fh = Fh(0);
+        let request = LockRequest {
+            fh: NO_HANDLE,
+            owner,
+            kind: LockKind::Flock,
+            mode: mode.to_wire(),
+            first: 0,
+            last: LOCK_LAST_BYTE,
+            pid,
+        };
+        self.lock_inode(Caller::ROOT, ino, None, &request, true).await
+    }
+
+    /// `handle`: None for a directory.
+    async fn lock_inode(
+        &self,
+        caller: Caller,
+        ino: u64,
+        handle: Option<&FileHandle>,
+        request: &LockRequest,
+        waits: bool,
+    ) -> Result<(), ClientError> {
         let owner = request.owner;
         let claim = request.claim()?;
         let weakens = self.locks.strongest_released(ino, request.replacing(claim)) > Some(claim.mode);
-        if weakens && !planted(Bug::UnsavedDowngrade) {
+        if let Some(handle) = handle.filter(|_| weakens && !planted(Bug::UnsavedDowngrade)) {
             // After a failure the write lock stays, and so does the data.
             self.flush_for_release(handle, Some(claim.mode), Unsaved::Stays).await?;
         }
@@ -144,7 +170,7 @@ impl<M: MetaApi> Vfs<M> {
             waits && !weakens && self.inodes.with_locks(ino, |file| file.has_all_of(owner, claim)) != Some(true);
         let ended_by = if may_block { EndedBy::AnySignal { thread: caller.pid } } else { EndedBy::FatalSignal };
         let repeated = request::id().filter(|_| request::is_repeated());
-        let prepared = unless_ended(ended_by, self.prepare_lock(handle, request, claim)).await;
+        let prepared = unless_ended(ended_by, self.prepare_lock(ino, handle, request, claim)).await;
         let holder = prepared.unwrap_or(Err(FsErrno::Intr.into())).inspect_err(|error| {
             // A lock that is reported as lost stays lost.
             if *error != FsErrno::Io.into() {
@@ -156,7 +182,7 @@ impl<M: MetaApi> Vfs<M> {
         self.locks.begin_claim(ino, owner, claim);
         let mut open_wait = repeated;
         let taking =
-            pinned::to(Some(holder.session), self.take_and_refresh(caller, handle, request, waits, &mut open_wait));
+            pinned::to(Some(holder.session), self.take_and_refresh(caller, ino, request, waits, &mut open_wait));
         let taken = unless_ended(ended_by, taking).await;
         let took = match &taken {
             Some(Ok(())) => Took::Yes(request.mode),
@@ -183,11 +209,11 @@ impl<M: MetaApi> Vfs<M> {
     /// Waits until the owner's earlier locks are settled: released, reclaimed, or known to be lost.
     async fn prepare_lock(
         &self,
-        handle: &FileHandle,
+        ino: u64,
+        handle: Option<&FileHandle>,
         request: &LockRequest,
         claim: Claim,
     ) -> Result<Holder, ClientError> {
-        let ino = handle.ino;
         let held = self.locks.strongest_released(ino, request.replacing(claim));
         // flock(2) gives its lock up before it asks for another one.
         let converts = held > Some(claim.mode) || (held.is_some() && claim.kind == LockKind::Flock);
@@ -196,7 +222,9 @@ impl<M: MetaApi> Vfs<M> {
         tokio::time::timeout(TRANSIT_TIMEOUT, self.locks.wait_for_releases(ino)).await.map_err(away)?;
         self.probe_session_if_idle().await;
         let holder = self.holder(request.fh, request.pid).await?;
-        handle.check_attached(holder.session).inspect_err(|_| self.locks.tell_loss(ino, request.owner))?;
+        if let Some(handle) = handle {
+            handle.check_attached(holder.session).inspect_err(|_| self.locks.tell_loss(ino, request.owner))?;
+        }
         if self.locks.is_lost(ino, request.owner) {
             Box::pin(self.may_lock_again(ino, request.owner, claim)).await?;
         }
@@ -207,18 +235,18 @@ impl<M: MetaApi> Vfs<M> {
     async fn take_and_refresh(
         &self,
         caller: Caller,
-        handle: &FileHandle,
+        ino: u64,
         request: &LockRequest,
         waits: bool,
         open_wait: &mut Option<u64>,
     ) -> Result<(), ClientError> {
-        let Attempt::Granted(attr) = self.take_lock(caller, handle, request, waits, open_wait).await? else {
+        let Attempt::Granted(attr) = self.take_lock(caller, ino, request, waits, open_wait).await? else {
             // An earlier process of the mount cannot have got the lock either.
             *open_wait = None;
             return Err(FsErrno::Again.into());
         };
         if !planted(Bug::LockWithoutRefresh) {
-            self.catch_up(handle.ino, attr).await?;
+            self.catch_up(ino, attr).await?;
         }
         Ok(())
     }
@@ -230,18 +258,18 @@ impl<M: MetaApi> Vfs<M> {
     async fn take_lock(
         &self,
         caller: Caller,
-        handle: &FileHandle,
+        ino: u64,
         request: &LockRequest,
         waits: bool,
         open_wait: &mut Option<u64>,
     ) -> Result<Attempt, ClientError> {
-        let mut op = request.op(handle.ino);
-        let mut backoff = RecallBackoff::new();
+        let mut op = request.op(ino);
+        let backoff = RecallBackoff::new();
         let mut is_queue_full = false;
         let mut queue_pause = QUEUE_PAUSE;
         loop {
-            let releases_begun = self.locks.wait_for_releases(handle.ino).await;
-            let attempt = match self.locks.way(handle.ino, self.options.leases).await? {
+            let releases_begun = self.locks.wait_for_releases(ino).await;
+            let attempt = match self.locks.way(ino, self.options.leases).await? {
                 Way::Here(()) => self.lock_here(&op, waits).await,
                 Way::Cluster(asking) if waits && !is_queue_full => {
                     self.wait_for_lock(caller, &op, asking, open_wait).await
@@ -270,7 +298,7 @@ impl<M: MetaApi> Vfs<M> {
                     queue_pause = (queue_pause * 2).min(QUEUE_PAUSE_MAX);
                 }
                 // A close on this mount has released locks meanwhile.
-                Ok(Attempt::Held) if self.locks.overtaken(handle.ino, op.owner, releases_begun).await => {}
+                Ok(Attempt::Held) if self.locks.overtaken(ino, op.owner, releases_begun).await => {}
                 Err(ClientError::Refused(FsErrno::Deadlk))
                     if !op.no_deadlock
                         && self.callers().system_call(caller.pid).await == Some(SystemCall::OfdLockWait) =>
@@ -295,6 +323,7 @@ impl<M: MetaApi> Vfs<M> {
             // Who waits stands in the cluster's queue.
             Decided::Held | Decided::NotHere => {
                 self.locks.is_now_shared(op.ino);
+                self.locks.keep_closes_from_retaking(op.ino);
                 self.begin_to_return_locks(op.ino);
                 Ok(Attempt::Undecided)
             }
@@ -339,7 +368,9 @@ impl<M: MetaApi> Vfs<M> {
         let mut waiting = self.locks.wait();
         let op = pb::SetLockOp { wait: waiting.number, ..*op };
         *open_wait = Some(waiting.number);
+        self.locks.note_own_wait(&op, true);
         let ended = self.queue_for_lock(caller, op, asking, &mut waiting).await;
+        self.locks.note_own_wait(&op, false);
         if matches!(ended, Ok(_) | Err(ClientError::Refused(_))) {
             *open_wait = None;
         }

@@ -5,6 +5,7 @@
 mod access;
 pub(crate) mod descriptions;
 pub(crate) mod dying;
+pub(crate) mod flocks;
 pub(crate) mod open_files;
 #[doc(hidden)]
 pub mod system_call;

@@ -26,7 +26,7 @@ const CACHE_TIME_MAX: Duration = Duration::from_secs(1);
 const CACHED_PROCESSES_MAX: usize = 256;
 
 /// Major and minor number.
-type Device = (u32, u32);
+pub(super) type Device = (u32, u32);
 
 /// Files of this mount, by inode.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub enum Unreadable {
 /// Reads the open files of processes.
 #[derive(Debug)]
 pub struct Inspector {
-    device: Device,
+    pub(super) device: Device,
     /// The descriptors of each process, and when they expire.
     cached: Mutex<Lru<u32, (OpenFiles, Instant), CACHED_PROCESSES_MAX>>,
     /// Reads that have timed out, by process. No further thread is spent on a process until its read has ended.
@@ -134,7 +134,7 @@ impl Inspector {
     }
 
     /// Gives the default for a process that has ended or is exiting.
-    async fn read<T: Default + Send + 'static>(
+    pub(super) async fn read<T: Default + Send + 'static>(
         &self,
         pid: u32,
         read: impl Fn() -> io::Result<T> + Send + 'static,
@@ -170,7 +170,7 @@ fn has_ended(pid: u32) -> bool {
     }
 }
 
-fn read_descriptors(pid: u32, device: Device) -> io::Result<OpenFiles> {
+pub(super) fn read_descriptors(pid: u32, device: Device) -> io::Result<OpenFiles> {
     // The mode of a link says how its file was opened. A shared mapping that writes needs both bits.
     const READ_WRITE: u32 = libc::S_IRUSR | libc::S_IWUSR;
     let mut files = OpenFiles::default();
@@ -201,7 +201,7 @@ fn is_denial(error: &io::Error) -> bool {
 }
 
 /// The kernel answers from its cache, without a request to FUSE or NFS.
-fn cached_stat(path: &Path) -> io::Result<libc::statx> {
+pub(super) fn cached_stat(path: &Path) -> io::Result<libc::statx> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let flags = libc::AT_STATX_DONT_SYNC | libc::AT_NO_AUTOMOUNT;
     // SAFETY: zeros are a valid `statx`. `path` is a C string, and both live as long as the call.

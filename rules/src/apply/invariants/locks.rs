@@ -23,7 +23,7 @@ pub fn check(checked: &Volume<'_>, sessions: &BTreeSet<u64>) -> Result<Vec<What>
     read::scan(view, &prefix, &prefix.end(), |key, value| {
         let ino = keys::parse_number(key)?;
         let locks = FileLocks::decode(value)?;
-        if locks.is_empty() || !checked.inode(ino)?.is_some_and(|inode| inode.is_regular()) {
+        if locks.is_empty() || !checked.inode(ino)?.is_some_and(|inode| inode.is_regular() || inode.is_dir()) {
             problems.push(What::LockRecord { ino });
         }
         check_file(ino, &locks, sessions, &mut problems);

@@ -157,7 +157,9 @@ impl What {
             }
             What::HoldSides { ino, session } => write!(f, "a hold of {ino} by session {session} has one side only"),
             What::Hold { ino, session } => write!(f, "session {session} holds {ino}"),
-            What::LockRecord { ino } => write!(f, "a record of locks of {ino}, which has none or is no file"),
+            What::LockRecord { ino } => {
+                write!(f, "a record of locks of {ino}, which has none or is neither a file nor a directory")
+            }
             What::LockTwice { ino, one, other } => write!(f, "{one:?} and {other:?} are both locked in {ino}"),
             What::LockSession { ino, session } => write!(f, "a lock of {ino} by session {session}, which has ended"),
             What::LockWait { ino, wait } => write!(f, "{wait:?} waits for {ino}, and nothing is in its way"),

@@ -15,7 +15,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::DropLocksOp) -> R
         if let Some(session) = read::session(txn, cx.session)?
             && access::reaches(txn, (cx.session, &session), op.ino)?
         {
-            lock::recall(&mut cx.effects, &before, (cx.session, op.ino));
+            lock::recall(&mut cx.effects, &before, (cx.session, op.ino), None);
         }
         return Ok(pb::Empty {});
     }

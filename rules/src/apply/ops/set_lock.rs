@@ -1,5 +1,5 @@
 //! Set lock: flock(2), F_SETLK and F_SETLKW: takes, changes or gives up a lock, or waits for one. Works on a held
-//! orphan.
+//! orphan. A directory takes only locks of flock(2).
 //!
 //! Converting a lock of flock(2) gives it up first, as on Linux. So two holders that both convert cannot block each
 //! other for ever. But another process may get the lock in between, and a failed conversion loses it.
@@ -7,9 +7,11 @@
 use crate::apply::attributes::inode;
 use crate::apply::context::{Context, Ruling};
 use crate::apply::sessions::{lapsed, lock};
+use crate::apply::tree::trash;
 use crate::store::lock_record::{Delegation, FileLocks, LockKind, Wait};
 use crate::store::{read, txn::Txn};
 use holdfast_proto::delegated_locks::DelegatedLocks;
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{DELEGATED_LOCKS_MAX, LOCK_WAITS_FILE_MAX, LOCKS_FILE_MAX, LOCKS_SESSION_MAX};
 use holdfast_proto::range_lock::{Held, Mode, Owner, Range};
 use holdfast_proto::{FsErrno, pb};
@@ -28,14 +30,17 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetLockOp) -> Rul
         LockKind::Range => lock::range(op.range.as_ref())?,
     };
     let inode = inode::load_to_read(txn, cx, op.ino)?;
-    if !inode.is_regular() {
+    // The hours of the trash are deleted without a reclaim, which would leave their locks behind.
+    let is_lockable_dir = inode.is_dir() && !trash::is_own(op.ino) && cx.supports(Feature::DirectoryLocks);
+    let is_lockable = inode.is_regular() || (is_lockable_dir && kind == LockKind::Flock);
+    if !is_lockable {
         return Err(FsErrno::Inval.into());
     }
     let owner = Owner { session: cx.session, number: op.owner };
     let before = read::locks(txn, cx.volume, op.ino)?;
     let mut after = before.clone();
     let granted = match lock::mode(op.mode())? {
-        Some(_) if lock::recall(&mut cx.effects, &before, (cx.session, op.ino)) => {
+        Some(_) if lock::recall(&mut cx.effects, &before, (cx.session, op.ino), Some(op)) => {
             return Ok(pb::SetLockReply { recalls: true, ..Default::default() });
         }
         Some(mode) => {

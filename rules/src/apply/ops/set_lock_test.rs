@@ -3,9 +3,11 @@
 use crate::apply::sessions::lock;
 use crate::apply::test_fs::TestFs;
 use crate::apply::{Effects, Verdict, invariants};
+use crate::store::codec::Record;
+use crate::store::level_record::Level;
 use crate::store::lock_record::FileLocks;
 use crate::store::txn::Txn;
-use crate::store::{KvCommit, read};
+use crate::store::{Batch, KvCommit, keys, read};
 use holdfast_proto::pb::{LockKind, LockMode, mutation::Op};
 use holdfast_proto::range_lock::{Held, Mode, Owner, Range, RangeLocks};
 use holdfast_proto::{FsErrno, Op as _, limits, pb};
@@ -268,6 +270,21 @@ fn locks_are_bounded_and_misshapen_ones_refused() {
 }
 
 #[test]
+fn a_directory_takes_flocks_from_level_8_on() {
+    for (level, results) in [(7, [Err(FsErrno::Inval); 2]), (8, [Ok(true), Err(FsErrno::Again)])] {
+        let mut room = Room::new();
+        let batch = Batch([(keys::level().to_bytes(), Some(Level(level).encode()))].into());
+        room.fs.store().commit(0, batch).expect("commits");
+        room.file = 1;
+        let flock = |session| {
+            let op = pb::SetLockOp { kind: LockKind::Flock.into(), ..room.op(session, EXCLUSIVE, ALL) };
+            room.send(session, op).map(|reply| reply.granted)
+        };
+        assert_eq!([1, 2].map(flock), results, "level {level}");
+    }
+}
+
+#[test]
 fn a_removed_file_that_is_open_can_be_locked_and_takes_its_locks_along() {
     let mut room = Room::new();
     room.send(1, pb::UnlinkOp { parent: 1, name: "f".into(), ..Default::default() }).expect("removes");
@@ -301,7 +318,8 @@ fn a_delegated_file_is_recalled_and_comes_back_with_its_locks() {
     let op = room.op(2, SHARED, (100, 100));
     let reply = room.send(2, op).expect("answers");
     assert!(reply.recalls && !reply.granted);
-    let recall = pb::RecallLocks { ino: room.file, since: delegation.since };
+    let wanted = pb::DelegatedLock { kind: op.kind, mode: op.mode, range: op.range, owner: 0, pid: 0 };
+    let recall = pb::RecallLocks { ino: room.file, since: delegation.since, wanted: Some(wanted), waits: false };
     assert_eq!(room.fs.last_effects().recalled_locks, [(1, recall)]);
     assert_eq!(room.set(2, UNLOCK, ALL), Ok(true), "it has none");
     // What session 1 holds by now.

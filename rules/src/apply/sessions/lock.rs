@@ -71,10 +71,19 @@ pub fn counts(locks: &FileLocks) -> BTreeMap<u64, u64> {
     counts
 }
 
-/// Asks another session to return the delegation of the file. False: the cluster decides, or this session itself.
-pub fn recall(effects: &mut Effects, locks: &FileLocks, (session, ino): (u64, u64)) -> bool {
+/// Asks another session to return the delegation of the file, and tells it of the `request` for a lock. False: the
+/// cluster decides, or this session itself.
+pub fn recall(
+    effects: &mut Effects,
+    locks: &FileLocks,
+    (session, ino): (u64, u64),
+    request: Option<&pb::SetLockOp>,
+) -> bool {
     let Some(Delegation { session, since }) = locks.delegated_from(session) else { return false };
-    effects.recalled_locks.push((session, pb::RecallLocks { ino, since }));
+    let wanted =
+        request.map(|op| pb::DelegatedLock { kind: op.kind, mode: op.mode, range: op.range, owner: 0, pid: 0 });
+    let waits = request.is_some_and(|op| op.wait != 0);
+    effects.recalled_locks.push((session, pb::RecallLocks { ino, since, wanted, waits }));
     true
 }
 

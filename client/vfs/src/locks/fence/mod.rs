@@ -10,6 +10,7 @@ mod scan;
 
 pub(crate) use scan::watch;
 
+use crate::locks::directories::Intent;
 use crate::process::open_files::Inspector;
 use crate::process::tree;
 use crate::{Caller, Fh, Vfs};
@@ -124,6 +125,10 @@ impl Fence {
         self.reclaimed_under.store(u64::MAX, SeqCst);
     }
 
+    pub fn inspector(&self) -> Option<&Arc<Inspector>> {
+        self.inspector.get()
+    }
+
     fn add(&self, ino: u64, owner: u64, recorded: Holder) -> Arc<LostLock> {
         let lost = Arc::new(LostLock {
             ino,
@@ -187,7 +192,7 @@ impl<M: MetaApi> Vfs<M> {
     /// Returns the session to which the change must be pinned.
     ///
     /// # Errors
-    /// EIO: the thread is fenced.
+    /// EIO: the thread is fenced. EBUSY: another mount has the lock of a directory that its program has locked.
     pub(crate) async fn may_change(&self, thread: u32) -> Result<Option<u64>, ClientError> {
         self.pass_fence(Writer::Thread { id: thread, file: None }).await
     }
@@ -203,6 +208,9 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     async fn pass_fence(&self, writer: Writer) -> Result<Option<u64>, ClientError> {
+        if let Writer::Thread { id, .. } = writer {
+            self.wait_for_directory_locks(id, Intent::Change).await?;
+        }
         self.probe_session_if_idle().await;
         if !self.fence.has_locked.load(SeqCst) {
             return Ok(None);

@@ -58,16 +58,16 @@ impl Locks {
         Release { strongest, dropping: released.map(|owners| self.guard_release(ino, owners)) }
     }
 
-    /// Step 1 for an unlock. Returns the newest request of an owner that may hold a lock of this kind.
-    pub(super) fn begin_range_release(&self, ino: u64, owner: u64, kind: LockKind) -> Option<u64> {
+    /// Step 1 for an unlock. Returns whether the owner may hold a lock of this kind.
+    pub(super) fn begin_range_release(&self, ino: u64, owner: u64, kind: LockKind) -> bool {
         let begin = |file: &mut FileLocks| {
-            let newest = file.begin_range_release(owner, kind)?;
-            if kind == LockKind::Flock {
+            let may_hold = file.begin_range_release(owner, kind);
+            if may_hold && kind == LockKind::Flock {
                 self.note_owner(ino, owner, file);
             }
-            Some(newest)
+            may_hold
         };
-        self.inodes.with_locks(ino, begin)?
+        self.inodes.with_locks(ino, begin) == Some(true)
     }
 
     /// The strongest lock that may end.
@@ -120,7 +120,7 @@ impl<M: MetaApi> Vfs<M> {
         op: pb::SetLockOp,
     ) -> Result<(), ClientError> {
         let pb::SetLockOp { ino, owner, .. } = op;
-        if self.locks.begin_range_release(ino, owner, kind).is_none() {
+        if !self.locks.begin_range_release(ino, owner, kind) {
             return Ok(());
         }
         let range = range_of(&op).ok_or(FsErrno::Inval)?;

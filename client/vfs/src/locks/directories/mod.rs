@@ -1,0 +1,117 @@
+//! flock(2) of directories. The kernel grants it without a request, so the mount finds it in /proc, and then takes the
+//! same lock in the cluster (docs/internals/locks.md). `table` decides, `looks` reads /proc, `mirror` asks the cluster.
+//!
+//! Invariant: a program with a known flock opens and changes nothing until the cluster has granted that lock.
+
+mod looks;
+mod mirror;
+mod table;
+
+pub(crate) use table::Intent;
+
+use crate::interrupt::killed;
+use crate::process::tree;
+use crate::{Fh, Vfs};
+use holdfast_meta::MetaApi;
+use holdfast_proto::FsErrno;
+use holdfast_proto::features::Feature;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use table::{Table, Uncovered};
+use tokio::sync::Notify;
+
+/// The mount cannot tell whether a program has asked with LOCK_NB. So a request waits this long, and then fails.
+const GRANT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The open directories of one mount.
+#[derive(Debug, Default)]
+pub(crate) struct Directories {
+    table: Mutex<Table>,
+    /// A flock or a lock in the cluster has changed.
+    changed: Notify,
+    opened: Notify,
+}
+
+impl Directories {
+    /// The directory is listed or synced.
+    pub fn note_use(&self, fh: Fh) {
+        self.table.lock().note_use(fh);
+    }
+
+    pub fn close(&self, fh: Fh) {
+        if self.table.lock().close(fh) {
+            self.changed.notify_waiters();
+        }
+    }
+
+    fn refuse(&self, flocks: &[Uncovered]) {
+        for flock in flocks {
+            tracing::warn!(
+                ino = flock.ino,
+                pid = tree::process_of(flock.thread),
+                "a program cannot use its lock of a directory: another machine holds that lock"
+            );
+            self.table.lock().refuse(*flock);
+        }
+        self.changed.notify_waiters();
+    }
+}
+
+/// Follows the flocks of directories. Never returns.
+pub(crate) async fn watch<M: MetaApi>(vfs: Arc<Vfs<M>>) {
+    tokio::join!(looks::poll(&vfs), mirror::run(&vfs));
+}
+
+impl<M: MetaApi> Vfs<M> {
+    fn can_lock_directories(&self) -> bool {
+        Feature::DirectoryLocks.is_at(self.meta.level()) && !self.meta.is_frozen()
+    }
+
+    pub(crate) fn watch_directory(&self, fh: Fh, ino: u64, thread: u32) {
+        if thread != 0 && self.fence.inspector().is_some() && self.can_lock_directories() {
+            self.directories.table.lock().open(fh, ino, thread, Instant::now());
+            self.directories.opened.notify_one();
+        }
+    }
+
+    /// Waits until the cluster has granted the locks of the directories that the thread's program has locked.
+    ///
+    /// # Errors
+    /// EBUSY: another mount has kept such a lock for too long.
+    pub(crate) async fn wait_for_directory_locks(&self, thread: u32, intent: Intent) -> Result<(), FsErrno> {
+        if thread == 0 || self.directories.table.lock().is_empty() {
+            return Ok(());
+        }
+        Box::pin(self.look_and_wait(thread, intent)).await
+    }
+
+    async fn look_and_wait(&self, thread: u32, intent: Intent) -> Result<(), FsErrno> {
+        let Directories { table, changed, .. } = &self.directories;
+        self.survey_directories().await;
+        let looks = table.lock().looks_for(thread, intent, Instant::now());
+        self.look_at_directories(looks, Some(thread)).await;
+        if table.lock().uncovered().is_empty() {
+            return Ok(());
+        }
+        let lineage = tree::lineage(thread).await.unwrap_or_default();
+        let deadline = tokio::time::Instant::now() + GRANT_TIMEOUT;
+        loop {
+            let changed = changed.notified();
+            let mut own = table.lock().uncovered();
+            own.retain(|flock| lineage.contains(&tree::process_of(flock.thread)));
+            if own.is_empty() {
+                return Ok(());
+            }
+            if own.iter().any(|flock| flock.is_refused) {
+                return Err(FsErrno::Busy);
+            }
+            tokio::select! {
+                biased;
+                () = changed => {}
+                () = killed() => return Err(FsErrno::Busy),
+                () = tokio::time::sleep_until(deadline) => self.directories.refuse(&own),
+            }
+        }
+    }
+}
