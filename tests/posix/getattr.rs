@@ -73,7 +73,8 @@ fn a_descriptor_shows_a_change_by_another_mount_at_once_and_one_with_o_path_soon
     let path = here.join("f");
     let file = File::create(&path).unwrap();
     let named = File::options().read(true).custom_flags(libc::O_PATH).open(&path).unwrap();
-    let mode_of = |file: &File| file.metadata().unwrap().mode() & 0o777;
+    // `File::metadata` wants the time of birth too, for which the kernel always asks.
+    let mode_of = |file: &File| nix::sys::stat::fstat(file).unwrap().st_mode & 0o777;
     let change_after_lookup = |mode: u32| {
         std::fs::metadata(&path).unwrap();
         std::fs::set_permissions(there.join("f"), std::fs::Permissions::from_mode(mode)).unwrap();
