@@ -88,7 +88,7 @@ spec:
         - operator: Exists
       containers:
         - name: node
-          image: holdfast:0.8.0
+          image: holdfast:0.9.0
           imagePullPolicy: IfNotPresent
           command: [holdfast, csi, node, --kubelet-dir, /var/lib/kubelet]
           env:
@@ -138,7 +138,7 @@ spec:
         - operator: Exists
       containers:
         - name: mounts
-          image: holdfast:0.8.0
+          image: holdfast:0.9.0
           imagePullPolicy: IfNotPresent
           command: [holdfast, csi, mounts, --kubelet-dir, /var/lib/kubelet]
           env:
@@ -179,7 +179,7 @@ spec:
       serviceAccountName: holdfast-controller
       containers:
         - name: controller
-          image: holdfast:0.8.0
+          image: holdfast:0.9.0
           imagePullPolicy: IfNotPresent
           command: [holdfast, csi, controller]
           env:
@@ -228,7 +228,7 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution: [{"labelSelector":{"matchLabels":{"app":"holdfast-metad"}},"topologyKey":"kubernetes.io/hostname"}]
       containers:
         - name: metad
-          image: holdfast:0.8.0
+          image: holdfast:0.9.0
           imagePullPolicy: IfNotPresent
           # The pod's number says which node it is. The first one founds the cluster, if there is none.
           command:
