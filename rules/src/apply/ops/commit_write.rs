@@ -211,6 +211,7 @@ fn check_inline(cx: &Context<'_>, usage: &Usage, op: &pb::CommitWriteOp) -> Ruli
 #[cfg(test)]
 mod tests {
     use crate::apply::test_fs::TestFs;
+    use crate::store::records::Stamp;
     use holdfast_proto::limits::CHUNK_BYTES;
     use holdfast_proto::{FsErrno, ROOT_INO, pb};
 
@@ -227,12 +228,14 @@ mod tests {
     }
 
     /// Commits a write of this time, and returns the mtime and the ctime.
-    fn write_at(fs: &mut TestFs, ino: u64, written: Option<pb::TimeSpec>, is_seen: bool) -> [Option<pb::TimeSpec>; 2] {
+    fn write_at(fs: &mut TestFs, ino: u64, written: Stamp, is_seen: bool) -> [Stamp; 2] {
+        let written = Some(written.into());
         let slices = vec![fs.slice(0, 10)];
         let found_version = fs.attr(ino).data_version;
         let op =
             pb::CommitWriteOp { ino, slices, written, found_version, is_seen: Some(is_seen), ..Default::default() };
-        let attr = fs.mutate(op).expect("commits").attr.expect("has attributes");
+        fs.mutate(op).expect("commits");
+        let attr = fs.attr(ino);
         [attr.mtime, attr.ctime]
     }
 
