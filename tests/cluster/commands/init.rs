@@ -3,6 +3,7 @@
 mod invitations;
 mod keys;
 mod removal;
+mod restarts;
 
 use holdfast_tests::mount::{detach, is_mounted};
 use holdfast_tests::process::{self, Ended, wait_for};

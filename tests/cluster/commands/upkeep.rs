@@ -53,6 +53,16 @@ fn one_process_serves_old_and_new_volumes_and_another_one_goes_on_with_its_sched
 }
 
 #[test]
+fn of_two_processes_with_the_same_host_name_and_process_id_one_stands_by() {
+    let script = r#"
+        contained() { setpriv --pdeathsig KILL unshare --pid --kill-child holdfast upkeep >$1 2>&1 & }
+        contained first.log; soon grep -q 'runs the upkeep now' first.log
+        contained second.log; soon grep -q 'runs the upkeep' second.log
+        grep 'standing by: .*, process 1 runs' second.log"#;
+    sh(&Scene::start(""), script);
+}
+
+#[test]
 fn a_scrub_reads_each_object_once_in_its_round_also_across_a_restart() {
     let (scene, proxy) = behind_a_proxy(&["--no-bgjob"]);
     let script = r#"

@@ -1,21 +1,27 @@
-//! Runs the processes of an installation as children of this one, without root or systemd. They stop in the reverse
-//! order of their starts, so the backup gets the mount's last changes. None outlives this process for long.
+//! Runs the processes of an installation as children of this one, without root or systemd, and restarts those that die.
+//! They stop in the reverse order of their starts, so the backup gets the mount's last changes.
+//!
+//! Invariant: the node keeps running while this process waits for a mount to end, because the mount needs it to save.
 
-use holdfast_admin::install::{Layout, Service, Services};
+use crate::cli::terminal::Terminal;
+use holdfast_admin::Operator;
+use holdfast_admin::install::{FIRST_REMARK_AFTER, Layout, Service, Services};
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_fuse::table;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs::File;
-use std::os::unix::process::CommandExt;
+use std::io::Write;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 const POLL: Duration = Duration::from_millis(50);
 const WATCH_EVERY: Duration = Duration::from_millis(500);
-/// For the children of a killed run to stop.
-const ORPHANS_WAIT_MAX: Duration = Duration::from_secs(90);
+const RESTART_PAUSE: Duration = Duration::from_secs(2);
+/// A restarted child that dies within this time is in a crash loop. Only the first death of a loop is printed.
+const STABLE_AFTER: Duration = Duration::from_secs(60);
 /// A child of a killed run has the lock of its parent until it executes its program.
 const EXEC_WAIT_MAX: Duration = Duration::from_secs(2);
 /// A longer log becomes NAME.log.1.
@@ -29,12 +35,20 @@ struct Locks {
     of_children: File,
 }
 
+struct Supervised {
+    service: Service,
+    /// The latest process of the service. It may have ended.
+    process: Child,
+    restart_at: Option<Instant>,
+    last_restart: Option<Instant>,
+}
+
 pub struct Foreground {
     layout: Layout,
     metad: PathBuf,
     holdfast: PathBuf,
     locks: Option<Locks>,
-    children: Vec<(Service, Child)>,
+    children: Vec<Supervised>,
 }
 
 fn name(service: &Service) -> &'static str {
@@ -70,16 +84,31 @@ fn lock_within(file: &File, timeout: Duration) -> bool {
 
 impl Locks {
     fn take(dir: &Path) -> Result<Locks, ClientError> {
-        let busy = |what: &str| Err(ClientError::Failed(format!("{what} in {}: stop that first", dir.display())));
         let own = open_to_append(&dir.join(".init.lock"))?;
         if !lock_within(&own, EXEC_WAIT_MAX) {
-            return busy("`holdfast init` is running already");
+            return Err(busy("`holdfast init` is running already", dir));
         }
-        let of_children = open_to_append(&dir.join(".services.lock"))?;
-        if !lock_within(&of_children, ORPHANS_WAIT_MAX) {
-            return busy("a process of the last `holdfast init` still runs");
-        }
-        Ok(Locks { _of_this_process: own, of_children })
+        Ok(Locks { _of_this_process: own, of_children: open_to_append(&dir.join(".services.lock"))? })
+    }
+
+    /// Fails while a child of a killed run lives. The lock also covers the children that were started before.
+    fn try_lock_for_children(&self) -> bool {
+        self.of_children.try_lock().is_ok()
+    }
+}
+
+fn busy(what: &str, dir: &Path) -> ClientError {
+    ClientError::Failed(format!("{what} in {}: stop that first", dir.display()))
+}
+
+impl Supervised {
+    fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.process.try_wait().ok().flatten()
+    }
+
+    /// Whether this is a mount that has ended with an unmount, and has saved everything.
+    fn is_unmounted(&mut self) -> bool {
+        matches!(self.service, Service::Mount(_)) && self.exit_status().is_some_and(|status| status.success())
     }
 }
 
@@ -137,18 +166,100 @@ impl Foreground {
         ))
     }
 
-    fn first_ended(&mut self) -> Option<(Service, ExitStatus)> {
-        self.children.iter_mut().find_map(|(service, child)| Some((service.clone(), child.try_wait().ok()??)))
+    fn spawn(&self, service: &Service) -> Result<Child, ClientError> {
+        let mut command = self.command(service);
+        if let Service::Proxy(volume) = service {
+            command.envs(self.layout.proxy_settings(volume)?.into_iter().map(|setting| (setting.name, setting.value)));
+        }
+        if let Some(locks) = &self.locks {
+            command.stdin(locks.of_children.try_clone().context(self.layout.config.display())?);
+        }
+        let log = self.log(service);
+        command.stdout(open_to_append(&log)?).stderr(open_to_append(&log)?);
+        if let Service::Mount(volume) = service {
+            // This fails on a dead mount, which the new one replaces. It reports any other cause itself.
+            let _ = std::fs::create_dir_all(self.layout.mount_point(volume));
+        }
+        Ok(command.spawn().context(command.get_program().display())?)
     }
 
-    /// Runs until a child ends. An unmount is no failure.
-    pub async fn watch(&mut self) -> Result<(), ClientError> {
-        loop {
-            match self.first_ended() {
-                Some((Service::Mount(_), status)) if status.success() => return Ok(()),
-                Some((service, status)) => return Err(self.ended(&service, status)),
-                None => self.children.iter().for_each(|(service, _)| rotate(&self.log(service))),
+    /// Rotates the logs, and restarts the children that have died. It never gives up, like the systemd units.
+    fn supervise(&mut self) {
+        let mut children = std::mem::take(&mut self.children);
+        for child in &mut children {
+            rotate(&self.log(&child.service));
+            self.restart_if_due(child);
+        }
+        self.children = children;
+    }
+
+    fn restart_if_due(&self, child: &mut Supervised) {
+        let Some(status) = child.exit_status() else { return };
+        if child.is_unmounted() {
+            return;
+        }
+        let Some(restart_at) = child.restart_at else {
+            if child.last_restart.is_none_or(|restart| restart.elapsed() > STABLE_AFTER) {
+                let ended = self.ended(&child.service, status);
+                Terminal.remark(&format!("restarting {} until it runs, because {ended}", name(&child.service)));
             }
+            child.restart_at = Some(Instant::now() + RESTART_PAUSE);
+            return;
+        };
+        if Instant::now() < restart_at {
+            return;
+        }
+        child.restart_at = None;
+        child.last_restart = Some(Instant::now());
+        match self.spawn(&child.service) {
+            Ok(process) => child.process = process,
+            Err(error) => {
+                // The log may be the cause. The next attempt follows in any case.
+                let _ = open_to_append(&self.log(&child.service)).map(|mut log| writeln!(log, "cannot start: {error}"));
+            }
+        }
+    }
+
+    /// Supervises the children until `is_done`. Prints `reason` if that takes more than a moment.
+    async fn supervise_until(&mut self, reason: &str, mut is_done: impl FnMut(&Foreground) -> bool) {
+        let began = Instant::now();
+        let mut is_printed = false;
+        while !is_done(self) {
+            self.supervise();
+            if !is_printed && began.elapsed() > FIRST_REMARK_AFTER {
+                Terminal.remark(&format!("waiting: {reason}"));
+                is_printed = true;
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    fn has_orphans(&self) -> bool {
+        self.locks.as_ref().is_some_and(|locks| !locks.try_lock_for_children())
+    }
+
+    /// Waits until the children of a killed run have ended. They all got SIGTERM at once, so the mount may have data
+    /// that it can only save with a new node. That node cannot open the metadata before the old one has ended.
+    pub async fn wait_for_orphans(&mut self) -> Result<(), ClientError> {
+        if !self.has_orphans() {
+            return Ok(());
+        }
+        self.start(&Service::Node)?;
+        let reason = format!(
+            "processes of the last `holdfast init` still run; its mount ends when all files are closed and saved (see \
+             the logs in {})",
+            self.layout.config.display()
+        );
+        self.supervise_until(&reason, |this| !this.has_orphans()).await;
+        // The node may have failed because of the old one. The next start shows whether it has a fault of its own.
+        self.children.retain_mut(|child| child.exit_status().is_none());
+        Ok(())
+    }
+
+    /// Supervises the children until a volume is unmounted.
+    pub async fn watch(&mut self) {
+        while !self.children.iter_mut().any(Supervised::is_unmounted) {
+            self.supervise();
             tokio::time::sleep(WATCH_EVERY).await;
         }
     }
@@ -156,17 +267,16 @@ impl Foreground {
     /// Stops all children, also after the failure of one.
     pub async fn stop_all(&mut self) -> Result<(), ClientError> {
         let mut result = Ok(());
-        while let Some((service, mut child)) = self.children.pop() {
-            terminate(&mut child);
-            while matches!(child.try_wait(), Ok(None)) {
-                tokio::time::sleep(POLL).await;
-            }
+        while let Some(mut child) = self.children.pop() {
+            terminate(&mut child.process);
+            let reason = format!("{} has not stopped yet (see {})", name(&child.service), self.log_of(&child.service));
+            self.supervise_until(&reason, |_| !matches!(child.process.try_wait(), Ok(None))).await;
             // One that has just started has no handler for the signal yet.
-            if let Ok(status) = child.wait()
+            if let Some(status) = child.exit_status()
                 && !status.success()
-                && std::os::unix::process::ExitStatusExt::signal(&status) != Some(libc::SIGTERM)
+                && status.signal() != Some(libc::SIGTERM)
             {
-                result = result.and(Err(self.ended(&service, status)));
+                result = result.and(Err(self.ended(&child.service, status)));
             }
         }
         result
@@ -183,39 +293,32 @@ fn rotate(log: &Path) {
 
 impl Services for Foreground {
     fn start(&mut self, service: &Service) -> Result<(), ClientError> {
-        if self.children.iter().any(|(running, _)| running == service) {
+        if self.children.iter().any(|child| child.service == *service) {
             return Ok(());
         }
-        let mut command = self.command(service);
-        if let Service::Proxy(volume) = service {
-            command.envs(self.layout.proxy_settings(volume)?.into_iter().map(|setting| (setting.name, setting.value)));
+        if self.locks.is_none() {
+            self.locks = Some(Locks::take(&self.layout.config)?);
+            if self.has_orphans() {
+                return Err(busy("a process of the last `holdfast init` still runs", &self.layout.config));
+            }
         }
-        let log = self.log(service);
-        let locks = match &self.locks {
-            Some(locks) => locks,
-            None => self.locks.insert(Locks::take(&self.layout.config)?),
-        };
-        command.stdin(locks.of_children.try_clone().context(self.layout.config.display())?);
-        command.stdout(open_to_append(&log)?).stderr(open_to_append(&log)?);
-        if let Service::Mount(volume) = service {
-            // This fails on a dead mount, which the new one replaces. It reports any other cause itself.
-            let _ = std::fs::create_dir_all(self.layout.mount_point(volume));
-        }
-        let child = command.spawn().context(command.get_program().display())?;
-        self.children.push((service.clone(), child));
+        let process = self.spawn(service)?;
+        self.children.push(Supervised { service: service.clone(), process, restart_at: None, last_restart: None });
         Ok(())
     }
 
     fn stop(&mut self, service: &Service) -> Result<(), ClientError> {
-        for (_, mut child) in self.children.extract_if(.., |(running, _)| running == service) {
-            terminate(&mut child);
-            child.wait().context(name(service))?;
+        for mut child in self.children.extract_if(.., |child| child.service == *service) {
+            terminate(&mut child.process);
+            child.process.wait().context(name(service))?;
         }
         Ok(())
     }
 
+    /// A child that ends before the installation is ready most likely has a wrong setting, so it fails the command.
     fn check(&mut self, _: &Service) -> Result<(), ClientError> {
-        self.first_ended().map_or(Ok(()), |(service, status)| Err(self.ended(&service, status)))
+        let ended = self.children.iter_mut().find_map(|child| Some((child.service.clone(), child.exit_status()?)));
+        ended.map_or(Ok(()), |(service, status)| Err(self.ended(&service, status)))
     }
 
     fn log_of(&self, service: &Service) -> String {

@@ -227,8 +227,10 @@ async fn in_foreground(layout: &Layout, request: Request) -> Result<(), ClientEr
     // nohup takes the terminal away.
     let has_terminal = std::io::stdout().is_terminal();
     let work = async {
+        children.wait_for_orphans().await?;
         request.run(layout, &mut children).await?;
-        children.watch().await
+        children.watch().await;
+        Ok::<(), ClientError>(())
     };
     let worked = tokio::select! {
         worked = work => worked,

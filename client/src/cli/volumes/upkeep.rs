@@ -74,6 +74,7 @@ fn period(text: &str) -> Result<u64, String> {
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let (_, config) = args.cluster.load()?;
     let wildcards = |patterns: &[String]| patterns.iter().map(|pattern| Wildcard::new(pattern)).collect();
+    let layout = layout(None).unwrap_or_else(|_| Layout::system());
     let options = Options {
         periods: pb::CheckPeriods { check_s: args.check_every, scrub_s: args.scrub_every },
         scrub_rate: args.scrub_rate,
@@ -81,8 +82,8 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         keep: args.keep.map(|keep| keep as usize),
         excluded: wildcards(&args.exclude),
         without_backups: wildcards(&args.no_backup),
+        lock_file: layout.upkeep_lock(),
     };
-    let layout = layout(None).unwrap_or_else(|_| Layout::system());
     block_on(async {
         let (runner, mut stop) = (Runner::new(config.clone(), options, &Terminal).await?, Stop::listen()?);
         match args.once {

@@ -4,6 +4,7 @@
 mod backups;
 mod checks;
 mod deletions;
+mod identity;
 mod keys;
 mod probes;
 
@@ -16,12 +17,13 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::checks::lease;
-use holdfast_meta::config::{MetaConfig, host};
+use holdfast_meta::config::MetaConfig;
 use holdfast_proto::checks::LEASE_S;
 use holdfast_proto::pb::{self, Check};
+use identity::Identity;
 use keys::MissingKeys;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -41,6 +43,8 @@ pub struct Options {
     pub keep: Option<usize>,
     pub excluded: Vec<Wildcard>,
     pub without_backups: Vec<Wildcard>,
+    /// With this file, a restarted process need not wait until the lease of its killed predecessor expires.
+    pub lock_file: Option<PathBuf>,
 }
 
 pub struct Runner<'a> {
@@ -56,21 +60,6 @@ pub struct Runner<'a> {
 
 fn is_among(patterns: &[Wildcard], volume: &pb::VolumeSettings) -> bool {
     patterns.iter().any(|pattern| pattern.matches(volume.name.as_bytes()))
-}
-
-/// How a lease names a process of this machine, up to its id.
-fn runner_prefix() -> String {
-    format!("{}, process ", host())
-}
-
-/// Ends the lease of a process of this machine that no longer runs, so that its successor need not wait.
-pub(crate) async fn end_dead_lease(config: &MetaConfig, state: pb::UpkeepState) -> Result<(), ClientError> {
-    let is_dead = |id: &str| matches!(Path::new("/proc").join(id).try_exists(), Ok(false));
-    if !state.runner.strip_prefix(&runner_prefix()).is_some_and(is_dead) {
-        return Ok(());
-    }
-    let end = pb::LeaseUpkeepOp { runner: state.runner, periods: state.periods, ends: true, ..Default::default() };
-    lease(config, &end).await.map(drop)
 }
 
 /// None: the end has come first.
@@ -125,7 +114,13 @@ impl<'a> Runner<'a> {
     /// A new cluster has replaced the nodes. Only a new process can work for that one.
     pub async fn run(&self, stop: impl Future) -> Result<(), ClientError> {
         let stop = stop.map(drop).boxed_local().shared();
-        let runner = format!("{}{}", runner_prefix(), std::process::id());
+        let identity = Identity::new(self.options.lock_file.as_deref());
+        before(&stop, self.end_lease_of_predecessor(&identity)).await;
+        if stop.peek().is_some() {
+            return Ok(());
+        }
+        identity.record();
+        let runner = identity.name.clone();
         let offer = pb::LeaseUpkeepOp { runner, periods: Some(self.options.periods), ..Default::default() };
         while before(&stop, self.until_lease(&offer, true)).await.is_some() {
             self.meta.dead_end().map_or(Ok(()), Err)?;
@@ -143,6 +138,13 @@ impl<'a> Runner<'a> {
         // If this fails, the lease runs out.
         let _ = tokio::time::timeout(RENEWAL, lease(&self.config, &pb::LeaseUpkeepOp { ends: true, ..offer })).await;
         Ok(())
+    }
+
+    /// The cluster ignores this if another process has the lease. If it fails, the lease expires.
+    async fn end_lease_of_predecessor(&self, identity: &Identity) {
+        let Some(runner) = identity.predecessor.clone() else { return };
+        let end = pb::LeaseUpkeepOp { runner, periods: Some(self.options.periods), ends: true, ..Default::default() };
+        let _ = tokio::time::timeout(2 * RENEWAL, lease(&self.config, &end)).await;
     }
 
     /// Asks for the lease until this process has it or has lost it, or the cluster is gone for good.

@@ -5,7 +5,7 @@ use super::services::{self, Waiting};
 use super::{
     Init, InitAll, Invitation, Layout, Service, Services, Work, address, bucket, proxy, refuse, renew, summary,
 };
-use crate::history::{restore, schedule};
+use crate::history::restore;
 use crate::installation::authority;
 use crate::lifecycle::create;
 use crate::{Operator, boxed};
@@ -115,8 +115,6 @@ async fn init_volume(
     };
     let made = made.await;
     let before = meta.volume(&init.name).await.unwrap_or_default();
-    // If this fails, the lease runs out.
-    let _ = schedule::end_dead_lease(&config, before.upkeep.unwrap_or_default()).await;
     // Also after a failure, for the other volumes.
     services.start(&Service::Upkeep)?;
     made?;

@@ -61,6 +61,12 @@ impl Layout {
         self.config.join("client.env")
     }
 
+    /// The file that names the upkeep of `init --dir`. Other installations have none: their upkeep may not write here.
+    pub fn upkeep_lock(&self) -> Option<PathBuf> {
+        let is_of_init = !self.is_system() && self.metadata.exists() && self.node_config().exists();
+        is_of_init.then(|| self.config.join(".upkeep.lock"))
+    }
+
     pub fn mount_point(&self, volume: &str) -> PathBuf {
         self.mounts.join(volume)
     }

@@ -34,7 +34,7 @@ pub use options::{Attach, Guest, Init, InitAll, Invite, Join, Revoke};
 pub use released::{init, invite, join, revoke};
 pub use renew::{renew, sign_renewals};
 pub use revoke::revoke_with;
-pub use services::{Service, Services, Units};
+pub use services::{FIRST_REMARK_AFTER, Service, Services, Units};
 
 use futures::future::LocalBoxFuture;
 use holdfast_common::error::ClientError;

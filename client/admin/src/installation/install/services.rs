@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 /// A step that reports nothing new for this long has failed.
 const PATIENCE: Duration = Duration::from_secs(120);
+/// A command that has waited this long says for what.
+pub const FIRST_REMARK_AFTER: Duration = Duration::from_secs(2);
 const TELL_EVERY: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(100);
 
@@ -46,12 +48,13 @@ pub(super) struct Waiting<'a> {
     operator: &'a dyn Operator,
     reason: String,
     changed: Instant,
-    told: Instant,
+    next_remark: Instant,
 }
 
 impl Waiting<'_> {
     pub fn new(service: Service, operator: &dyn Operator) -> Waiting<'_> {
-        Waiting { service, operator, reason: String::new(), changed: Instant::now(), told: Instant::now() }
+        let now = Instant::now();
+        Waiting { service, operator, reason: String::new(), changed: now, next_remark: now + FIRST_REMARK_AFTER }
     }
 
     pub async fn pause(&mut self, services: &mut dyn Services, reason: String) -> Result<(), ClientError> {
@@ -64,8 +67,8 @@ impl Waiting<'_> {
         if self.changed.elapsed() > PATIENCE {
             return refuse(format!("{reason}: see {log}, and then repeat this command"));
         }
-        if self.told.elapsed() > TELL_EVERY {
-            self.told = Instant::now();
+        if Instant::now() > self.next_remark {
+            self.next_remark = Instant::now() + TELL_EVERY;
             self.operator.remark(&format!("waiting: {reason} (see {log})"));
         }
         tokio::time::sleep(POLL).await;
