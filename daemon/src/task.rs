@@ -5,13 +5,17 @@
 
 use crate::pool::{Pool, PoolConfig};
 use futures::FutureExt;
+use std::any::Any;
 use std::io;
+use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::Pin;
 use std::sync::OnceLock;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use tokio::task::{AbortHandle, JoinError, JoinHandle};
 
 const BLOCKING: PoolConfig = PoolConfig { name: "blocking", reserved_count: 2, threads_max: 512 };
 const STORE: PoolConfig = PoolConfig { name: "store", ..BLOCKING };
@@ -48,14 +52,40 @@ pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) 
     tokio::spawn(work.boxed())
 }
 
+type AnyResult = Box<dyn Any + Send>;
+
+/// As `JoinHandle`, for blocking work. All result types share the code of one task.
+pub struct Blocking<T> {
+    task: JoinHandle<AnyResult>,
+    result: PhantomData<fn() -> T>,
+}
+
+impl<T: Send + 'static> Blocking<T> {
+    fn start(pool: Option<&Pool>, work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
+        Blocking { task: spawn_on(pool, Box::new(move || Box::new(work()))), result: PhantomData }
+    }
+
+    pub fn abort_handle(&self) -> AbortHandle {
+        self.task.abort_handle()
+    }
+}
+
+impl<T: 'static> Future for Blocking<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.task.poll_unpin(context).map_ok(|result| *result.downcast().expect("the work returns this type"))
+    }
+}
+
 /// As `tokio::task::spawn_blocking`.
-pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-    spawn_on(POOLS.get().map(|pools| &pools.blocking), Box::new(work))
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
+    Blocking::start(POOLS.get().map(|pools| &pools.blocking), work)
 }
 
 /// The same for a part of a request to the object store. It never waits for a thread behind other kinds of work.
-pub fn spawn_for_store<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-    spawn_on(POOLS.get().map(|pools| &pools.store), Box::new(work))
+pub fn spawn_for_store<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
+    Blocking::start(POOLS.get().map(|pools| &pools.store), work)
 }
 
 /// Runs blocking work for which no runtime waits when it shuts down.
@@ -68,7 +98,7 @@ pub(crate) fn spawn_detached(name: &str, work: impl FnOnce() + Send + 'static) -
     Ok(())
 }
 
-fn spawn_on<T: Send + 'static>(pool: Option<&Pool>, work: Box<dyn FnOnce() -> T + Send>) -> JoinHandle<T> {
+fn spawn_on(pool: Option<&Pool>, work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<AnyResult> {
     let Some(pool) = pool else { return tokio::task::spawn_blocking(work) };
     let (done, result) = oneshot::channel();
     let runtime = Handle::current();

@@ -27,7 +27,7 @@ async fn in_place<T>(after: Duration, work: impl FnOnce() -> T) -> T {
 pub fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     match IN_PLACE.get() {
         Some(after) => task::spawn(in_place(after(), work)),
-        None => task::spawn_blocking(work),
+        None => tokio::task::spawn_blocking(Box::new(work) as Box<dyn FnOnce() -> T + Send>),
     }
 }
 
