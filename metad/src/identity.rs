@@ -421,8 +421,8 @@ mod tests {
     #[test]
     fn a_newer_format_is_refused_by_name() {
         let dir = tempfile::tempdir().expect("temp dir");
-        std::fs::write(dir.path().join("IDENTITY"), format!("{TITLE}\nformat = 9\nnew = x\ncrc32c = 0\n"))
+        std::fs::write(dir.path().join("IDENTITY"), format!("{TITLE}\nformat = 999\nnew = x\ncrc32c = 0\n"))
             .expect("write");
-        assert!(matches!(Identity::open(dir.path(), 1), Err(IdentityError::Newer { found: 9, .. })));
+        assert!(matches!(Identity::open(dir.path(), 1), Err(IdentityError::Newer { found: 999, .. })));
     }
 }

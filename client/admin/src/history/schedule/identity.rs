@@ -34,7 +34,7 @@ impl Identity {
         Identity { name, predecessor: recorded.filter(|name| !name.is_empty()), lock }
     }
 
-    /// Replaces the predecessor's name in the lock file. Call it after that lease has ended, and before taking a new one.
+    /// Replaces the predecessor's name in the lock file. Call it after that lease has ended, before taking a new one.
     pub fn record(&self) {
         if let Some(file) = &self.lock {
             let _ = file.set_len(0).and_then(|()| file.write_all_at(self.name.as_bytes(), 0));
