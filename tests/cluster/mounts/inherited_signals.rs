@@ -3,6 +3,7 @@
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::{process, shared};
+use serde_json::Value;
 use std::process::Command;
 
 const SETTINGS: [&str; 2] = ["--block-signal", "--ignore-signal"];
@@ -34,8 +35,8 @@ fn a_node_and_upkeep_are_stopped() {
         let mut upkeep = process::command("holdfast");
         upkeep.args(["upkeep", &meta]);
         let mut upkeep = process::spawn(with(setting, &upkeep)).unwrap();
-        let has_joined = || cluster.holdfast(&["status", &meta]).stdout.contains("upkeep");
-        process::wait_for("the session of upkeep", || has_joined().then_some(()));
+        let status = || serde_json::from_str::<Value>(&cluster.holdfast(&["status", &meta]).stdout).ok();
+        process::wait_for("upkeep to begin", || status().filter(|status| !status["upkeep"].is_null()));
         process::signal(upkeep.id(), libc::SIGTERM);
         process::wait_for("the end of upkeep", || upkeep.try_wait().unwrap());
         assert_eq!(cluster.terminate(1), Some(0), "{setting}");
