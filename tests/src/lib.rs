@@ -36,6 +36,7 @@ pub mod scene;
 pub mod shared;
 pub mod shell;
 pub mod shim;
+pub mod slow_link;
 pub mod stacks;
 pub mod stores;
 pub mod tls;

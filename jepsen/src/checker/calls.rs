@@ -65,6 +65,7 @@ pub const COSTS: &[(&str, Cost)] = &[
     ("store-loses", Cost::Outage),
     ("store-wrong-bytes", Cost::Errors),
     ("partition-client", Cost::Errors),
+    ("slow-link", Cost::Errors),
     ("client-kill", Cost::Errors),
     ("client-pause", Cost::Errors),
 ];

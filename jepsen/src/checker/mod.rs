@@ -27,6 +27,7 @@ pub mod occurrence;
 pub mod replay;
 mod search;
 pub mod set_full;
+pub mod shell;
 pub mod suite;
 #[cfg(test)]
 mod test_random;

@@ -16,6 +16,7 @@ use super::locked_file::LockedFile;
 use super::manifest::Manifest;
 use super::replay::Replay;
 use super::set_full::SetFull;
+use super::shell::Shell;
 use super::times::Times;
 use super::unlinked::Unlinked;
 use super::{Checker, Verdict};
@@ -108,6 +109,11 @@ pub const PROMISES: &[Promise] = &[
         workload: "journal",
         shows: "an append happens once, and the next fsync saves it or fails",
         checkers: || vec![Box::new(Journal)],
+    },
+    Promise {
+        workload: "shell",
+        shows: "an outage fails no call and costs no data",
+        checkers: || vec![Box::new(Shell)],
     },
 ];
 

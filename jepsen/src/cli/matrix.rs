@@ -56,6 +56,7 @@ const ONLY_LONG: &[&str] = &[
     "log-blocks-mounts",
     "partition-followers",
     "slow-disk",
+    "slow-link",
     "store-loses",
     "throttle-all",
     "throttle-one",
@@ -114,7 +115,7 @@ fn short(seed: u64) -> Vec<Run> {
     let is_short = |name: &str| !ONLY_LONG.contains(&name);
     let mut runs = each_once(&is_short);
     runs.push(again(seed, 0, FAULTS, &is_short));
-    let workloads = workload::NAMES.iter().map(|(name, _)| *name).filter(|name| !ONLY_LONG_WORKLOADS.contains(name));
+    let workloads = workload::for_all_faults().filter(|name| !ONLY_LONG_WORKLOADS.contains(name));
     let workloads = workloads.collect::<Vec<_>>().join(",");
     runs.into_iter().map(|run| Run { workloads: workloads.clone(), ..run }).collect()
 }

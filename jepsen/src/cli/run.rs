@@ -26,6 +26,12 @@ pub struct Run {
     /// Seconds to inject faults
     #[arg(long, default_value_t = 60)]
     pub time: u64,
+    /// Seconds that each fault lasts [default: a few, by its kind]
+    #[arg(long)]
+    pub fault_time: Option<u64>,
+    /// The volume's option retry_deadline_ms, in a run with faults of the store
+    #[arg(long)]
+    pub retry_deadline_ms: Option<u64>,
     /// Seed for all random choices [default: random]
     #[arg(long)]
     pub seed: Option<u64>,
@@ -67,13 +73,15 @@ impl Run {
         let bug = self.planted.as_ref().map(named).transpose()?;
         bug.into_iter().for_each(process::plant);
         let setup = Setup::by_name(&self.setup)?;
-        let suitable = workload::NAMES.iter().map(|(name, _)| *name).filter(|name| setup.suits(name));
+        let suitable = workload::for_all_faults().filter(|name| setup.suits(name));
         let possible = nemesis::ALL.iter().map(|kind| kind.name).filter(|name| setup.allows(name));
         let plan = Plan {
             // A run may have no faults, but it needs a workload.
             workloads: meant(&self.workload, suitable),
             nemeses: meant(&without_none(&self.nemesis), possible),
             time: Duration::from_secs(self.time),
+            fault_time: self.fault_time.map(Duration::from_secs),
+            retry_deadline_ms: self.retry_deadline_ms,
             seed: self.seed.unwrap_or_else(|| u64::from(rand::random::<u32>())),
             nodes: self.nodes,
             clients: self.clients,

@@ -18,6 +18,7 @@ mod names;
 mod network;
 mod process;
 mod relay;
+mod slow_link;
 pub mod store;
 mod throttled;
 
@@ -135,6 +136,7 @@ kinds! {
     "reset", "connections of a node are reset", Network, network::Cut::of(network::Shape::Reset);
     "delay", "packets of a node arrive late and out of order", Network, relay::Spoil::of(relay::How::Delay);
     "duplicate", "packets of a node arrive twice", Network, relay::Spoil::of(relay::How::Duplicate);
+    "slow-link", "the link of a client carries only 2 Mbit/s", Network, slow_link::Slow::default();
     "clock-jump", "the wall clock of a node jumps by up to an hour, and back", Clock,
         clock::Wrong::of(clock::How::Jump);
     "clock-rate", "all clocks of a node run a tenth too fast or too slow", Clock, clock::Wrong::of(clock::How::Rate);

@@ -39,7 +39,7 @@ const QUIET: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How much longer a fault lasts if nobody has met it.
 const BITES_WITHIN: Duration = Duration::from_secs(10);
-/// A call fails after a minute without a leader. Only a wait for a lock lasts longer, and its holder ends with the run.
+/// All faults are healed by then, and the holder of each lock ends with the run.
 const CLIENTS_END_WITHIN: Duration = Duration::from_secs(180);
 
 #[derive(Clone, Debug)]
@@ -49,6 +49,10 @@ pub struct Plan {
     pub nemeses: Vec<String>,
     /// How long faults are injected. A fault that has begun is finished.
     pub time: Duration,
+    /// How long each fault lasts. None: as long as its kind says.
+    pub fault_time: Option<Duration>,
+    /// The option of the volume, if its store can fail.
+    pub retry_deadline_ms: Option<u64>,
     pub seed: u64,
     pub nodes: u64,
     pub clients: u64,
@@ -68,9 +72,11 @@ impl Plan {
         let planted = self.planted.map(|bug| format!(" --planted {}", bug.name())).unwrap_or_default();
         let unusual = Some(self.setup).filter(|setup| !setup.is_usual());
         let setup = unusual.map(|setup| format!(" --setup {}", setup.name)).unwrap_or_default();
+        let fault_time = self.fault_time.map(|time| format!(" --fault-time {}", time.as_secs())).unwrap_or_default();
+        let deadline = self.retry_deadline_ms.map(|ms| format!(" --retry-deadline-ms {ms}")).unwrap_or_default();
         format!(
             "jepsen run --workload {} --nemesis {nemeses} --time {} --seed {} --nodes {} --clients {} --mounts {} \
-             --at-once {}{planted}{setup}",
+             --at-once {}{planted}{setup}{fault_time}{deadline}",
             self.workloads.join(","),
             self.time.as_secs(),
             self.seed,
@@ -83,7 +89,7 @@ impl Plan {
 
     /// Whether a client may lose its process or its session between an upload and the commit.
     pub(crate) fn may_leak(&self) -> bool {
-        let ending = ["client-kill", "client-pause", "partition-client", calls::TAKE_OVER];
+        let ending = ["client-kill", "client-pause", "partition-client", "slow-link", calls::TAKE_OVER];
         self.nemeses.iter().any(|name| ending.contains(&name.as_str()))
     }
 
@@ -220,7 +226,7 @@ fn faults(
             id += 1;
             let mut together = Together::new(choose_together(kind, kinds, plan.at_once, &mut dice));
             say(&format!("{:4} s  {}", start.elapsed().as_secs(), together.name()));
-            fault(id, &mut together, world, parts, &mut dice);
+            fault(id, &mut together, plan, world, parts, &mut dice);
             std::thread::sleep(Duration::from_secs_f64(dice.random_range(CALM_S)));
         }
     }
@@ -255,7 +261,7 @@ fn choose_together(
     chosen
 }
 
-fn fault(id: u64, nemesis: &mut Together, world: &World, parts: &[Part], dice: &mut StdRng) {
+fn fault(id: u64, nemesis: &mut Together, plan: &Plan, world: &World, parts: &[Part], dice: &mut StdRng) {
     let name = nemesis.name();
     let tell = |kind: Kind, f: &str, value: Value| {
         parts.iter().for_each(|part| part.scene.recorder.nemesis(kind, f, value.clone()));
@@ -264,7 +270,8 @@ fn fault(id: u64, nemesis: &mut Together, world: &World, parts: &[Part], dice: &
     world.sandbox.iter().for_each(Sandbox::kill_proxy);
     match nemesis.begin(world, dice) {
         Ok(what) => {
-            let until = Instant::now() + Duration::from_secs_f64(dice.random_range(nemesis.seconds()));
+            let usual = Duration::from_secs_f64(dice.random_range(nemesis.seconds()));
+            let until = Instant::now() + plan.fault_time.unwrap_or(usual);
             while Instant::now() < until {
                 nemesis.again(world);
                 std::thread::sleep(LOOK_EVERY.min(until.saturating_duration_since(Instant::now())));

@@ -8,11 +8,14 @@ use holdfast_tests::{process, tls};
 use std::path::Path;
 
 /// Formats the volume on an object store that can fail. Returns its META argument.
-pub fn format(cluster: &Cluster, store: &Store, verifies_puts: bool) -> String {
+pub fn format(cluster: &Cluster, store: &Store, verifies_puts: bool, retry_deadline_ms: Option<u64>) -> String {
     let meta = cluster.meta(VOLUME);
     let mut command = process::command("holdfast");
     command.args(["format", &meta, "--storage", "s3", "--bucket", &store.bucket_url()]).envs(Store::env());
     command.args(["--option", &format!("verify_puts={verifies_puts}")]);
+    if let Some(ms) = retry_deadline_ms {
+        command.args(["--option", &format!("retry_deadline_ms={ms}")]);
+    }
     process::run(command).ok("holdfast format");
     meta
 }

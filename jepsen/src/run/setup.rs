@@ -57,6 +57,7 @@ const ON_MOUNTS: &[&str] = &[
     "journal",
     "bytes",
     "lock-file",
+    "shell",
 ];
 /// The same without those that call stat(2) right after a change on another mount.
 const WITH_CACHES: &[&str] =

@@ -146,7 +146,7 @@ impl World {
         let is_spoilt = loses || families.contains(&Family::Store);
         let store = is_spoilt.then(|| Store::start(&cluster.net().outside()));
         let meta = match &store {
-            Some(store) => format(&cluster, store, loses),
+            Some(store) => format(&cluster, store, loses, plan.retry_deadline_ms),
             None => cluster.format(VOLUME),
         };
         // A cluster of the last release refuses that, and its runs do without.

@@ -27,6 +27,7 @@ mod once;
 mod register;
 mod replayed;
 mod set;
+pub(crate) mod shell;
 mod times;
 mod token;
 mod tree;
@@ -146,7 +147,13 @@ pub const NAMES: &[(&str, &str)] = &[
     ("ahead", "files made in a directory that one mount syncs now and then, while others list it"),
     ("unlinked", "files open on one mount while another mount unlinks them"),
     ("journal", "files that stay open, get numbered records appended, and are synced now and then"),
+    (shell::NAME, "files replaced by rename, and logs; the result of close is ignored. Not part of `all`"),
 ];
+
+/// The workloads that `all` means. `shell` allows no error and no loss, so it cannot run under every fault.
+pub fn for_all_faults() -> impl Iterator<Item = &'static str> {
+    NAMES.iter().map(|(name, _)| *name).filter(|name| *name != shell::NAME)
+}
 
 /// # Errors
 /// An unknown name.
@@ -170,6 +177,7 @@ pub fn by_name(name: &str) -> Result<Arc<dyn Workload>, String> {
         "ahead" => Arc::new(ahead::Ahead::default()),
         "unlinked" => Arc::new(unlinked::Unlinked),
         "journal" => Arc::new(journal::Journal::default()),
+        shell::NAME => Arc::new(shell::Shell),
         "manifest" => Arc::new(manifest::Manifest::default()),
         other => {
             let known: Vec<_> = NAMES.iter().map(|(name, _)| *name).collect();
