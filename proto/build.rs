@@ -17,6 +17,7 @@ const FILES: &[&str] = &[
     "dump.proto",
     "group.proto",
     "checks.proto",
+    "loss.proto",
     "volume.proto",
     "history.proto",
     "owner.proto",

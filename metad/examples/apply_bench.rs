@@ -46,7 +46,6 @@ impl<S: KvCommit> Load<'_, S> {
             creds: Some(pb::Creds::default()),
             key: key(),
             fingerprint: 0,
-            expires_ms: 0,
             lacks_blocks: false,
             op: Some(op),
         }

@@ -99,11 +99,11 @@ pub enum Bug {
     KeptXattr,
     /// Mount: a killed process does not wait for its changes, although the store makes progress.
     HastyDeath,
-    /// Mount: a lock is released while the work of a killed process goes on.
+    /// Mount: a lock is released before the data of a killed process is saved.
     EarlyRelease,
     /// Mount: an exiting process releases its locks before its other files are saved.
     UnsavedExit,
-    /// Mount: the mutation of a killed process is sent again.
+    /// Mount: a killed process ends before its change has an answer.
     LateMutation,
     /// Mount: the data of a killed process is committed over later writes.
     LateCommit,

@@ -116,6 +116,14 @@ pub enum Feature {
     PackedHoles,
     /// A directory can have locks of flock(2).
     DirectoryLocks,
+    /// A truncation to the same size raises the data version too.
+    TruncationVersions,
+    /// A conditional commit that appends is not superseded by other appends.
+    LateAppends,
+    /// A session that has timed out or was evicted keeps the replies of its slots.
+    LapsedSlots,
+    /// The cluster records the losses of data that clients had accepted.
+    Losses,
 }
 
 impl Feature {
@@ -139,6 +147,7 @@ impl Feature {
             Machines | Probes | Tokens => 7,
             DeepSnapshots | TrashExemptions | WideJuicefsIds | AnnouncedWrites => 7,
             CommitCtimes | PackedHoles | DirectoryLocks => 8,
+            TruncationVersions | LateAppends | LapsedSlots | Losses => 8,
         }
     }
 

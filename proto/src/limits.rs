@@ -65,6 +65,10 @@ pub const UPKEEP_MESSAGE_BYTES_MAX: usize = 16 << 20;
 pub const GARBAGE_SLICES_MAX: usize = 1 << 20;
 /// Most inodes or slices one background mutation names.
 pub const BACKGROUND_BATCH_MAX: usize = 512;
+/// Most lost files that the record of a volume names. Further ones are only counted.
+pub const LOSSES_MAX: usize = 64;
+/// A loss is shown for this long after the cluster has recorded it, seconds.
+pub const LOSS_KEPT_S: i64 = 14 * 86_400;
 /// Most names that one operation unlinks.
 pub const UNLINKS_MAX: usize = 128;
 /// Most objects that one operation imports.

@@ -5,7 +5,7 @@
 use crate::pb::{self, mutation, query};
 
 /// A mutation. Its reply is stored for its (session, slot, seq), so that a retry gets the same one.
-pub trait Op: Send + 'static {
+pub trait Op: Clone + Send + 'static {
     type Reply: prost::Message + Default + Send + 'static;
     const NAME: &'static str;
     fn into_wire(self) -> mutation::Op;
@@ -113,6 +113,7 @@ operations! {
     SweepOp => Sweep, "sweep", Empty, Leader, Changes;
     TouchAtimesOp => TouchAtimes, "touch_atimes", Empty, Session, Changes;
     FinishOp => Finish, "finish", Empty, Session, Changes;
+    ReportLossesOp => ReportLosses, "report_losses", Empty, Session, Changes;
     TendChangesOp => TendChanges, "tend_changes", Empty, Leader, Changes;
     NoteCheckOp => NoteCheck, "note_check", NoteCheckReply, Admin, Keeps;
     LeaseUpkeepOp => LeaseUpkeep, "lease_upkeep", LeaseUpkeepReply, Admin, Keeps;

@@ -46,7 +46,7 @@ pub fn places(op: &Op) -> Vec<Place<'_>> {
         // They only give up what a session has.
         Op::CancelLock(_) | Op::DropLocks(_) | Op::ReturnLocks(_) | Op::Hold(_) | Op::Release(_) => Vec::new(),
         // They change neither names nor attributes.
-        Op::PurgeSlices(_) | Op::Pack(_) => Vec::new(),
+        Op::PurgeSlices(_) | Op::Pack(_) | Op::ReportLosses(_) => Vec::new(),
         // Each of its steps has its own.
         Op::Ahead(_) => Vec::new(),
         Op::OpenSession(_) | Op::CloseSession(_) | Op::ExpireSessions(_) | Op::Seize(_) => Vec::new(),

@@ -31,6 +31,7 @@ const RELEASED: Levels = Levels { oldest: 0, newest: 7 };
 ///
 /// A mount stops working ahead when it hears of a level that it does not know, even with steps still unsent. Levels 2
 /// to 8 change no result of their steps unless a file has flags, so older clients are told their own level and go on.
+/// `TruncationVersions` applies only to the steps of a mount that knows it (`Step.level`).
 /// `StrictGrants` only refuses steps outside the grant, and no mount checks that for itself.
 pub fn level_for_client(level: u32, newest: u32) -> u32 {
     if level <= 8 { level.min(newest.max(1)) } else { level }

@@ -27,7 +27,6 @@ fn mutation(random: &mut StdRng) -> pb::Mutation {
     let (session, slot) = (random.random_range(0..4), random.random_range(0..3));
     let (creds, op) = (Some(hostile::creds(random)), Some(hostile::op(random, session)));
     pb::Mutation {
-        expires_ms: 0,
         lacks_blocks: false,
         session,
         slot,
@@ -99,7 +98,7 @@ fn what_nodes_answer() {
     use pb::response::Result::{Errno, Failure, Reply};
     let response = |random: &mut StdRng| {
         let code = random.random_range(0..9);
-        let failure = pb::Failure { code, leader: "a:1".into(), message: "why".into(), has_expired: code == 2 };
+        let failure = pb::Failure { code, leader: "a:1".into(), message: "why".into(), is_undone: code == 4 };
         let results = [Reply(crate::records::some_bytes(random)), Errno(random.random()), Failure(failure)];
         let result = results[random.random_range(0..3)].clone();
         pb::Response {

@@ -89,7 +89,19 @@ fn fill_parcel(notes: &Notes, n: u64) {
         let (kill_priv, has_staged, shown, atime, mtime, in_commit) = (yes, yes, time, time, time, list);
         edit.put(
             key,
-            &kinds::DirtyFile { size, version, quota, kill_priv, has_staged, shown, creds, atime, mtime, in_commit },
+            &kinds::DirtyFile {
+                size,
+                version,
+                quota,
+                kill_priv,
+                has_staged,
+                shown,
+                creds,
+                atime,
+                mtime,
+                in_commit,
+                writers: Vec::new(),
+            },
         );
         let blocks = vec![kinds::DirtyBlock {
             bytes: bytes.clone(),
@@ -123,19 +135,20 @@ fn filled_today(n: u64) -> Notes {
     let (notes, key, tail) = (filled(n), (n, 2), Bytes::from_static(b"sums"));
     let found = notes.read().expect("reads");
     let (file, slice) = (found.get(key).expect("a file"), found.get(key).expect("a slice"));
+    let dirty = kinds::DirtyFile { writers: vec![33], ..Default::default() };
     let files = [("/key".to_owned(), n.to_string())].into();
     notes.edit(|edit| {
+        edit.put(key, &dirty);
         edit.put(key, &kinds::KeptFile { file });
         edit.put(key, &kinds::KeptBlock { slice, block: Default::default(), is_stored: true, at: Some(n) });
         edit.put(key, &kinds::KeptUpload { at: n, len: 30, tail });
         edit.put(key, &kinds::SharedMemory {});
         edit.put(key, &kinds::Lmdb { ino: n, bytes: Bytes::from_static(b"data.mdb") });
         edit.put(key, &kinds::Late { version: n, since: Some(Default::default()) });
-        let names = vec![kinds::ChangedName { parent: n, name: Bytes::from_static(b"name") }];
-        let closing = Some(kinds::Closing { fh: n, owner: 31, saves_all: true });
+        let closing = Some(kinds::Closing { fh: n, owner: 31, exiting: Some(32) });
         let unlocking = Some(kinds::Unlocking { fh: n, op: Default::default() });
         edit.put(key, &kinds::Lowering { size: n });
-        edit.put(key, &kinds::Abandoned { ino: n, changes_inode: true, names, closing, unlocking });
+        edit.put(key, &kinds::Abandoned { ino: n, changes_inode: true, closing, unlocking });
         let logs = vec!["/log".into()];
         edit.put(ONLY, &kinds::Inputs { files, cache_dirs: vec![1], logs, ..Default::default() });
     });

@@ -111,7 +111,11 @@ pub fn op(random: &mut StdRng, session: u64) -> Op {
 pub fn of_trees(random: &mut StdRng, ids: &[u64]) -> Op {
     let id = if ids.is_empty() { number(random) } else { pick(random, ids) };
     let (parent, name, user) = (ino(random), name(random), Account::User(creds(random).uid).number());
-    match random.random_range(0..25) {
+    match random.random_range(0..26) {
+        25 => {
+            let file = pb::LostFile { ino: parent, cause: random.random_range(0..7), time: number(random) as i64 };
+            Op::ReportLosses(pb::ReportLossesOp { files: vec![file], unnamed: number(random) })
+        }
         24 => {
             let keep_changes_s = Some(number(random) % 3);
             Op::ConfigVolume(pb::ConfigVolumeOp {

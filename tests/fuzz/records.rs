@@ -6,15 +6,16 @@ use holdfast_proto::{FsErrno, pb};
 use holdfast_rules::store::backup_record::Recovery;
 use holdfast_rules::store::clone_record::{Earlier, Job, Jobs, Linked, Task};
 use holdfast_rules::store::codec::Record;
-use holdfast_rules::store::inode_record::{Inode, SlicePiece};
+use holdfast_rules::store::inode_record::{Appends, Inode, SlicePiece};
 use holdfast_rules::store::keys;
 use holdfast_rules::store::lock_record::{Delegation, FileLocks, LockCount, LockKind, Wait};
+use holdfast_rules::store::loss_record::Losses;
 use holdfast_rules::store::node_record::{NodeRecord, StoreId};
 use holdfast_rules::store::owner_record::{self, InoRange, Owners};
 use holdfast_rules::store::quota_record::Quota;
 use holdfast_rules::store::records::*;
 use holdfast_rules::store::replica_record::Replicas;
-use holdfast_rules::store::slot_record::SlotRecord;
+use holdfast_rules::store::slot_record::{LapsedSession, SlotRecord};
 use holdfast_rules::store::totals_record::{Counted, Holes, Sums, Totals};
 use holdfast_rules::store::upkeep_record::Upkeep;
 use holdfast_tests::fuzz::{Decoder, Law};
@@ -89,12 +90,18 @@ fn inode(random: &mut StdRng) -> Inode {
         owner: number(random),
         read_only,
         uncharged: read_only && random.random(),
+        appends: random.random_bool(0.3).then(|| Appends { from: number(random), through: number(random) }),
     }
 }
 
 #[test]
 fn inodes_and_what_they_name() {
     check("record-inode", Law::Normal, inode);
+    check("record-losses", Law::Normal, |random| {
+        let file = Some(pb::LostFile { ino: number(random), ..Default::default() });
+        let named = vec![pb::Loss { file, host: text(random), ..Default::default() }];
+        Losses(pb::Losses { named, unnamed: number(random), unnamed_recorded: number(random) as i64 })
+    });
     check("record-quota", Law::Normal, |random| Quota {
         capacity_bytes: number(random),
         inodes_max: number(random),
@@ -248,6 +255,12 @@ fn sessions_and_slots() {
     check("record-slot", Law::Canonical, |random| {
         let result = if random.random() { Ok(some_bytes(random)) } else { Err(FsErrno::NoEnt) };
         SlotRecord { fingerprint: number(random), slot: Slot { seq: number(random), result } }
+    });
+    check("record-lapsed-session", Law::Canonical, |random| LapsedSession {
+        volume: small(random),
+        key: number(random),
+        at_sec: number(random) as i64,
+        slots_count: small(random),
     });
 }
 

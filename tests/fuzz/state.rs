@@ -67,7 +67,6 @@ impl State {
             creds: Some(creds),
             key: key(),
             fingerprint: 0,
-            expires_ms: 0,
             lacks_blocks: false,
             op: Some(op),
         };
@@ -133,13 +132,17 @@ fn no_request_panics_or_leaves_a_state_that_is_not_sound() {
 #[test]
 fn no_request_about_trees_leaves_a_state_that_is_not_sound() {
     let mut finished = 0;
-    for round in 0..u64::from(fuzz::rounds(ROUNDS / 4)) {
+    let rounds_min = u64::from(fuzz::rounds(ROUNDS / 4));
+    // Few rounds get a clone to its end.
+    for round in 0..100 * rounds_min {
+        if round >= rounds_min && finished > 0 {
+            break;
+        }
         let seed = fuzz::seed() << 32 | round;
         let random = &mut StdRng::seed_from_u64(seed);
         let mut state = State::new(random);
-        state
-            .send(0, pb::Creds::default(), Op::RaiseLevel(pb::RaiseLevelOp { level: 2 + round as u32 % 2 }))
-            .expect("a sound state");
+        let level = [2, 3, holdfast_proto::features::Feature::Losses.level()][round as usize % 3];
+        state.send(0, pb::Creds::default(), Op::RaiseLevel(pb::RaiseLevelOp { level })).expect("a sound state");
         for _ in 0..OPS {
             state.anything(random).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             let ids: Vec<u64> = read::clones(&state.pairs, 1).expect("reads").iter().map(|job| job.id).collect();

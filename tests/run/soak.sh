@@ -63,6 +63,10 @@ databases tests/suites/databases.sh 60
 remount tests/suites/remount.sh remount 60
 remount-kill tests/suites/remount.sh kill 60
 deaths tests/suites/deaths.sh 200
+outages tests/suites/outages.sh 600 store & tests/suites/outages.sh 600 quorum; quorum=\$?; wait \$! && exit \$quorum
+silent-store HOLDFAST_OUTAGE_S=150 tests/run/test.sh --test cluster a_mkdir_in_an_unrelated
+shell target/debug/jepsen run --workload shell --fault-time 150 --seed $round --nemesis store-down,kill-majority,client-pause,partition-client,slow-link
+shell-alone target/debug/jepsen run --workload shell --fault-time 150 --seed $round --nemesis kill-all --nodes 1
 services tests/suites/services.sh
 fleet tests/suites/fleet.sh
 crowd target/debug/jepsen run --workload all --clients 16 --mounts 12 --time 300 --seed $round --nemesis kill-leader,transfer,partition-client,client-pause,client-kill,client-remount

@@ -70,6 +70,7 @@ fn a_mount_uses_the_keys_that_a_tool_has_renewed() {
     write("a-key-that-has-ended");
     save(b", second").expect_err("the store refuses the old key");
     write(SECRET_KEY);
+    process::wait_for("the new key to be used", || save(b"").ok());
     save(b", third").expect("saves again");
     assert_eq!(fs::read(mount.path("f")).expect("reads"), b"first, second, third");
 }

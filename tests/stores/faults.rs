@@ -311,7 +311,7 @@ async fn in_a_storm_of_faults_what_was_acknowledged_is_there() {
 }
 
 #[test]
-fn on_a_mount_a_store_that_is_away_is_an_error_at_fsync_and_no_loss() {
+fn on_a_mount_a_store_that_refuses_is_an_error_at_fsync_and_no_loss() {
     let server = S3Server::start();
     let proxy = FaultyHttp::start(server.port(), false);
     let config = StoreConfig::s3(&server).through(proxy.port);
@@ -320,13 +320,13 @@ fn on_a_mount_a_store_that_is_away_is_an_error_at_fsync_and_no_loss() {
     let mount = Mount::start(&meta);
     fs::write(mount.path("before"), body(1)).unwrap();
 
-    proxy.inject("", "", Fault::Status(503), u32::MAX);
+    proxy.inject("", "", Fault::DENIED, u32::MAX);
     let mut file = fs::File::create(mount.path("during")).unwrap();
     file.write_all(&body(2)).unwrap();
     let error = file.sync_all().expect_err("nothing is stored");
     assert_eq!(error.raw_os_error(), Some(libc::EIO));
     proxy.heal();
-    file.sync_all().expect("the data was kept");
+    process::wait_for("the data that was kept", || file.sync_all().ok());
     drop(file);
 
     mount.umount_when_idle();
@@ -352,19 +352,20 @@ fn what_a_close_could_not_save_never_comes_over_what_others_wrote_since() {
     let proxy = FaultyHttp::start(server.port(), false);
     let config = StoreConfig::s3(&server).through(proxy.port);
     let meta = shared::cluster().meta("store-late");
-    config.format(&meta, &["--option", "retry_deadline_ms=3000", "--inline-max", "0"]).ok("holdfast format");
+    config.format(&meta, &["--option", "retry_deadline_ms=3000"]).ok("holdfast format");
     let (here, there) = (Mount::start(&meta), Mount::start(&meta));
     fs::write(here.path("f"), b"old").unwrap();
     let open = fs::File::open(here.path("f")).unwrap();
 
-    proxy.inject("PUT", "", Fault::Status(503), u32::MAX);
+    proxy.inject("PUT", "", Fault::DENIED, u32::MAX);
     let file = fs::File::options().write(true).open(here.path("f")).unwrap();
-    file.write_all_at(b"late", 0).unwrap();
+    file.write_all_at(&body(1), 0).unwrap();
     assert_eq!(nix::unistd::close(file), Err(nix::errno::Errno::EIO));
+    // So few bytes need no store.
+    fs::write(there.path("f"), b"newer").unwrap();
     proxy.heal();
 
-    fs::write(there.path("f"), b"newer").unwrap();
-    // If the mount still had the unsaved data, these syncs would write it.
+    process::wait_for("the loss", || here.log_text().contains("could not be saved is lost").then_some(()));
     assert_eq!(open.sync_all().unwrap_err().raw_os_error(), Some(libc::EIO));
     drop(open);
     let file = fs::File::options().write(true).open(here.path("f")).unwrap();

@@ -79,6 +79,22 @@ cluster_start() {
   "$root/deploy/demo.sh" start >"$work/start.log" 2>&1 || { tail -n 20 "$work/start.log"; die "the cluster does not start"; }
 }
 
+# cluster_with_tls PROXY_HOST: starts it with certificates, also one for a proxy. All are in $work/tls.
+cluster_with_tls() {
+  local tls=$work/tls
+  rm -rf "$tls"
+  mkdir -p "$tls"
+  export PATH=${HOLDFAST_BIN_DIR:-$bin}:$PATH
+  (cd "$tls" && holdfast cert authority && holdfast cert node 127.0.0.1 && holdfast cert admin admin &&
+    holdfast cert proxy "$1") >/dev/null || die "no certificates"
+  export HOLDFAST_TLS_CA=$tls/ca.pem HOLDFAST_TLS_CERT=$tls/admin.pem HOLDFAST_TLS_KEY=$tls/admin.key
+  export HOLDFAST_METAD_TLS_CA=$tls/ca.pem
+  export HOLDFAST_METAD_TLS_CERT=$tls/127.0.0.1.pem HOLDFAST_METAD_TLS_KEY=$tls/127.0.0.1.key
+  cluster_start
+  # shellcheck disable=SC1091
+  . "$DEMO_DIR/env"
+}
+
 cluster_verified() (. "$DEMO_DIR/env" && holdfast cluster verify)
 
 cluster_stop() {

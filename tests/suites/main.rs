@@ -33,6 +33,19 @@ fn jepsen() {
     run(&format!(r#""$HOLDFAST_BIN_DIR/jepsen" run --seed 1 --time 60 --nemesis {faults} --workload {workloads}"#));
 }
 
+/// Each fault outlasts the session lease and the retries of the store. The soak outlasts the timers without a setting.
+#[test]
+fn jepsen_outages() {
+    let faults = "store-down,kill-majority,client-pause,partition-client,slow-link";
+    let times = "--time 0 --fault-time 12 --retry-deadline-ms 2000";
+    run(&format!(r#""$HOLDFAST_BIN_DIR/jepsen" run --seed 1 --workload shell --nemesis {faults} {times}"#));
+}
+
+#[test]
+fn outages() {
+    run("RETRY_DEADLINE_MS=2000 tests/suites/outages.sh 10 store quorum");
+}
+
 /// Both runs use the same directory.
 #[test]
 fn pjdfstest() {

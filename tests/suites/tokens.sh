@@ -18,21 +18,6 @@ clean_up() {
   rm -rf --one-file-system "$top"
 }
 
-cluster_with_tls() {
-  local tls=$work/tls
-  rm -rf "$tls"
-  mkdir -p "$tls"
-  export PATH=${HOLDFAST_BIN_DIR:-$bin}:$PATH
-  (cd "$tls" && holdfast cert authority && holdfast cert node 127.0.0.1 && holdfast cert admin admin &&
-    holdfast cert proxy "$edge") >/dev/null || die "no certificates"
-  export HOLDFAST_TLS_CA=$tls/ca.pem HOLDFAST_TLS_CERT=$tls/admin.pem HOLDFAST_TLS_KEY=$tls/admin.key
-  export HOLDFAST_METAD_TLS_CA=$tls/ca.pem
-  export HOLDFAST_METAD_TLS_CERT=$tls/127.0.0.1.pem HOLDFAST_METAD_TLS_KEY=$tls/127.0.0.1.key
-  cluster_start
-  # shellcheck disable=SC1091
-  . "$DEMO_DIR/env"
-}
-
 # eventually COMMAND...
 eventually() {
   for _ in {1..600}; do
@@ -133,7 +118,7 @@ is_saved() {
 
 install_fsx
 install_pjdfstest
-cluster_with_tls
+cluster_with_tls "$edge"
 trap clean_up EXIT
 sandbox_start || die "no sandbox"
 { proxy_start 0 && proxy_start 1; } || die "no proxies"

@@ -99,7 +99,7 @@ impl MountSetup {
             (true, "--settle-eagerly --cache-size 4MiB -o noatime"),
             (self.writeback, "--writeback"),
             (self.has_cache, &cache),
-            (self.has_cache, "--compat32 --fence-file-only"),
+            (self.has_cache, "--compat32 --fence-file-only --soft"),
             (self.has_stage, "--stage-size 64MiB"),
         ];
         flags.iter().filter(|(is_on, _)| *is_on).map(|(_, flags)| *flags).collect::<Vec<_>>().join(" ")

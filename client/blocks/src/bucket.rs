@@ -45,6 +45,7 @@ pub struct Bucket {
     replica: Option<Arc<Nearer>>,
     /// Knows the role of the credentials. None: they never change.
     rotation: Option<Arc<Rotation>>,
+    pub(crate) outlasts_outages: bool,
 }
 
 /// An object of a listing.
@@ -77,6 +78,7 @@ impl From<Arc<dyn ObjectStore>> for Bucket {
             group: None,
             replica: None,
             rotation: None,
+            outlasts_outages: false,
         }
     }
 }

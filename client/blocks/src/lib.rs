@@ -15,6 +15,7 @@ pub mod group;
 pub mod imports;
 pub mod keys;
 pub mod object;
+mod outage;
 pub mod read;
 #[doc(hidden)]
 pub mod replica;

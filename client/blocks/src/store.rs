@@ -58,7 +58,7 @@ impl BlockStore {
     pub async fn put_as(&self, name: BlockName, body: Body, extends: Option<bool>) -> Result<(), ObjectError> {
         let is_staged =
             self.memory_stage.as_ref().zip(extends).is_some_and(|(stage, extends)| stage.take_as(name, &body, extends));
-        let stored = async { if is_staged { Ok(()) } else { self.bucket.put(name, body.clone()).await } };
+        let stored = async { if is_staged { Ok(()) } else { self.bucket.put_patiently(name, body.clone()).await } };
         tokio::join!(stored, self.share(name, &body)).0?;
         self.keep(name, body);
         Ok(())
@@ -125,10 +125,7 @@ impl BlockStore {
             self.disk_for_copies().inspect(|disk| disk.put_range(name, &range, bytes.clone()));
             return Ok(self.crypt(name, range.start, bytes));
         }
-        let bytes = match self.imports.get(name, range.clone()).await {
-            Some(imported) => imported?,
-            None => self.fetch_range(name, range.clone()).await?,
-        };
+        let bytes = self.patiently(name, &|| self.fetch_range(name, range.clone())).await?;
         if let Some(disk) = &self.disk_cache {
             disk.put_range(name, &range, self.crypt(name, range.start, bytes.clone()));
         }
@@ -164,10 +161,9 @@ impl BlockStore {
         self.bucket.objects().is_uploading()
     }
 
-    /// As `ObjectStore::upload_stall`.
-    #[doc(hidden)]
-    pub fn upload_stall(&self) -> std::time::Duration {
-        self.bucket.objects().upload_stall()
+    /// As `ObjectStore::stall`.
+    pub fn stall(&self) -> Option<holdfast_common::wait::Wait> {
+        self.bucket.objects().stall()
     }
 
     /// Whether the cache on disk has this range, as `get_range` takes it. Waits for that disk.
@@ -235,6 +231,9 @@ impl BlockStore {
 
     fn fetch_range(&self, name: BlockName, range: Range<u64>) -> BoxFuture<'_, Result<Bytes, BlockError>> {
         Box::pin(async move {
+            if let Some(imported) = self.imports.get(name, range.clone()).await {
+                return imported;
+            }
             match self.staged(name).await {
                 // A copy, or a cached part would keep the memory of the whole block.
                 Some(whole) => Ok(Bytes::copy_from_slice(&cut(&whole, range.start as usize..range.end as usize))),
@@ -256,7 +255,17 @@ impl BlockStore {
     }
 
     async fn fetch_and_keep(&self, name: BlockName, was_damaged: bool) -> Result<Bytes, BlockError> {
-        self.fetch(name, was_damaged).await.inspect(|bytes| self.keep(name, bytes.clone().into()))
+        let bytes = self.patiently(name, &|| self.fetch(name, was_damaged)).await?;
+        self.keep(name, bytes.clone().into());
+        Ok(bytes)
+    }
+
+    async fn patiently<'a>(
+        &self,
+        name: BlockName,
+        read: &(dyn Fn() -> BoxFuture<'a, Result<Bytes, BlockError>> + Sync),
+    ) -> Result<Bytes, BlockError> {
+        self.bucket.read_patiently(self.imports.shown(name.slice_id).is_some(), read).await
     }
 
     /// Drops a block from this machine. An upload that has begun ends first, or it would bring the object back.

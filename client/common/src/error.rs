@@ -10,7 +10,7 @@ use std::fmt::Display;
 pub enum ClientError {
     #[error("{0}")]
     Refused(#[from] FsErrno),
-    /// The server ended our session. Writes that were not committed under it are lost.
+    /// The server ended our session. A change that fails with this has not happened.
     #[error("the session with the metadata cluster was lost")]
     SessionLost,
     /// No answer came before the deadline.

@@ -5,10 +5,13 @@
 pub mod crc;
 pub mod error;
 #[doc(hidden)]
+pub mod loss_queue;
+#[doc(hidden)]
 pub mod lru;
 pub mod metrics;
 pub mod schedule;
 pub mod uploads;
+pub mod wait;
 
 #[doc(hidden)]
 pub use holdfast_daemon::{memory, random, suspend};

@@ -2,6 +2,7 @@
 //! nothing.
 
 use crate::error::{ClientError, Context};
+use crate::wait::Awaited;
 use holdfast_daemon::{log_queue, metrics as recorder};
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::sync::OnceLock;
@@ -63,6 +64,9 @@ const LOST_LOCKS: &str = "holdfast_mount_lost_locks";
 /// With `--stage-size`: what the store does not have yet.
 pub const STAGED_BLOCKS: &str = "holdfast_mount_staged_blocks";
 pub const STAGED_BYTES: &str = "holdfast_mount_staged_bytes";
+/// During an outage: for how long calls have waited.
+pub const CLUSTER_WAIT_SECONDS: &str = "holdfast_mount_cluster_wait_seconds";
+pub const STORE_WAIT_SECONDS: &str = "holdfast_mount_store_wait_seconds";
 pub const BUILD_INFO: &str = "holdfast_mount_build_info";
 const LINES_DROPPED: &str = "holdfast_mount_log_lines_dropped_total";
 
@@ -103,6 +107,8 @@ fn describe() {
     describe_gauge!(BUILD_INFO, "Always 1; the labels have the version, the volume and the directory of this mount");
     describe_gauge!(UNSENT_COUNT, "With writeback: operations that the metadata cluster does not have yet");
     describe_gauge!(UNSENT_SECONDS, Unit::Seconds, "With writeback: age of the oldest of these operations");
+    describe_gauge!(CLUSTER_WAIT_SECONDS, Unit::Seconds, "How long calls have waited for the metadata cluster, or 0");
+    describe_gauge!(STORE_WAIT_SECONDS, Unit::Seconds, "How long calls have waited for the object store, or 0");
     describe_gauge!(STAGED_BLOCKS, "Blocks that wait on this machine's disk for their upload");
     describe_gauge!(STAGED_BYTES, Unit::Bytes, "Size of these blocks");
     describe_counter!(LINES_DROPPED, "Lines that were dropped, because the log or the access log did not take them");
@@ -172,6 +178,26 @@ pub fn moved(op: &'static str, bytes: usize) {
 pub fn unsent(count: usize, age: Duration) {
     metrics::gauge!(UNSENT_COUNT).set(count as f64);
     metrics::gauge!(UNSENT_SECONDS).set(age.as_secs_f64());
+}
+
+/// The gauge of a wait.
+pub fn wait_gauge(on: Awaited) -> &'static str {
+    match on {
+        Awaited::Cluster => CLUSTER_WAIT_SECONDS,
+        Awaited::Store => STORE_WAIT_SECONDS,
+    }
+}
+
+/// For how long calls have waited in an outage. Zero: there is none.
+pub fn waiting(on: Awaited, time: Duration) {
+    metrics::gauge!(wait_gauge(on)).set(time.as_secs_f64());
+}
+
+/// The waits in the `totals` of a mount, with their seconds.
+pub fn waits_in(totals: &str) -> Vec<(Awaited, f64)> {
+    let seconds_of = |on| totals.lines().find_map(|line| line.strip_prefix(wait_gauge(on))?.trim().parse::<f64>().ok());
+    let waits = [Awaited::Cluster, Awaited::Store].into_iter().filter_map(|on| Some((on, seconds_of(on)?)));
+    waits.filter(|(_, seconds)| *seconds > 0.0).collect()
 }
 
 /// How many blocks and bytes wait on the disk for their upload.

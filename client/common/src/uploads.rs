@@ -2,27 +2,20 @@
 //! they are there. The stage in memory counts, and the queue of `--writeback` waits.
 
 use holdfast_proto::pb::mutation::Op;
-use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 use tokio::sync::watch;
-
-/// A slow upload calls `Uploads::moved` so often.
-pub const MOVES_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub struct Uploads {
     begun: Arc<AtomicU64>,
     /// All up to this number are stored.
     stored: Arc<watch::Sender<u64>>,
-    /// When a slow upload was last seen to move.
-    moved: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Default for Uploads {
     fn default() -> Uploads {
-        Uploads { begun: Arc::default(), stored: Arc::new(watch::Sender::new(0)), moved: Arc::default() }
+        Uploads { begun: Arc::default(), stored: Arc::new(watch::Sender::new(0)) }
     }
 }
 
@@ -39,15 +32,6 @@ impl Uploads {
     /// This one is the first that is not stored yet. None: all are.
     pub fn stored_before(&self, first: Option<u64>) {
         self.stored.send_replace(first.map_or_else(|| self.begun(), |first| first - 1));
-    }
-
-    pub fn moved(&self) {
-        *self.moved.lock() = Some(Instant::now());
-    }
-
-    /// Whether the store is only slow.
-    pub fn are_moving(&self) -> bool {
-        self.moved.lock().is_some_and(|moved| moved.elapsed() < 5 * MOVES_EVERY)
     }
 
     pub fn stored(&self) -> u64 {

@@ -3,7 +3,6 @@
 mod imported;
 
 use super::inode::{Inode, State};
-use super::layout::range_of;
 use super::patience::Patience;
 use super::read_plan::{SliceMap, Source, Span, overlay};
 use super::{Data, OpenFile};
@@ -237,19 +236,6 @@ impl<M: MetaApi> Data<M> {
         let range = range.start..end;
         let dirty = if view == View::Committed { Vec::new() } else { state.dirty.pieces(&range) };
         Ok((overlay(&range, base, dirty), size))
-    }
-
-    /// Whether the file has the bytes of a slice in their place, going by the metadata's answer about that place.
-    pub(super) async fn has_bytes(&self, reply: &pb::ReadSlicesReply, slice: &pb::Piece) -> bool {
-        let range = range_of(slice);
-        let size = reply.attr.as_ref().map_or(0, |attr| attr.size);
-        if reply.end < range.end || size < range.end {
-            return false;
-        }
-        let bytes = async |slices| {
-            Ok::<_, ClientError>(self.gather(self.plan_of(range.clone(), slices)?, Manner::Sparing).await?.concat())
-        };
-        matches!((bytes(reply.slices.clone()).await, bytes(vec![slice.clone()]).await), (Ok(a), Ok(b)) if a == b)
     }
 
     /// What these slices show in a range.

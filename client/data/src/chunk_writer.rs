@@ -22,6 +22,7 @@ mod batch;
 mod dropping;
 pub mod keeping;
 mod packing;
+mod renaming;
 mod sharing;
 
 pub use batch::Batch;
@@ -91,8 +92,6 @@ struct DirtySlice {
     appended: bool,
     /// Takes no further writes.
     sealed: bool,
-    /// A commit of this slice had no answer. The file had this data version before.
-    doubt: Option<u64>,
     /// Where its bytes are, if they are in an object with those of other slices.
     shared: Option<Shared>,
     blocks: Vec<DirtyBlock>,
@@ -318,6 +317,10 @@ impl Dirty {
         self.slices.len()
     }
 
+    pub fn bytes(&self) -> u64 {
+        self.slices.iter().map(|slice| u64::from(slice.len)).sum()
+    }
+
     /// The newest slice. A flush that begins now goes up to here.
     pub fn last_seq(&self) -> u64 {
         self.seq_next - 1
@@ -374,7 +377,6 @@ impl Dirty {
                 len: 0,
                 appended: writer.appends,
                 sealed: false,
-                doubt: None,
                 shared: None,
                 blocks: Vec::new(),
             });

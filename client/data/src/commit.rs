@@ -3,24 +3,25 @@
 
 use super::chunk_writer::{Batch, Uploads};
 use super::inode::{Inode, State};
+use super::late::superseded;
 use super::layout::range_of;
 use super::merge::Merge;
-use super::shortage::{FULL_PAUSE, is_lack_of_room};
+use super::shortage::{FULL_PAUSE, is_final, is_lack_of_room};
 use super::{Data, OpenFile, Unsaved};
+use futures::future::BoxFuture;
 use holdfast_blocks::keys::BlockName;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
-use holdfast_meta::{MetaApi, own_creds};
-use holdfast_notes::kinds::COMMIT;
+use holdfast_meta::cancellation::Cancellation;
+use holdfast_meta::{MetaApi, await_next_session, pinned};
+use holdfast_notes::kinds::{COMMIT, Late};
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::features::Feature;
-use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::{FsErrno, pb};
-use std::collections::BTreeSet;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
+use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinHandle;
 
 /// Slices of a background commit, unless one of them fills a chunk.
@@ -53,6 +54,30 @@ impl Drop for TimeChoice<'_> {
     }
 }
 
+type Committed = Result<Option<pb::Attr>, ClientError>;
+
+/// Commits that go on in a task if their caller stops waiting. Only its answer tells whether a commit has happened.
+struct RunningCommits(Option<BoxFuture<'static, Committed>>);
+
+impl RunningCommits {
+    async fn ended(&mut self) -> Committed {
+        let Some(commits) = &mut self.0 else { return Ok(None) };
+        let committed = commits.await;
+        self.0 = None;
+        committed
+    }
+}
+
+impl Drop for RunningCommits {
+    fn drop(&mut self) {
+        if let Some(commits) = self.0.take().filter(|_| !std::thread::panicking())
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(commits);
+        }
+    }
+}
+
 impl<M: MetaApi> Data<M> {
     /// Commits the data of all files. Data that cannot be saved stays for the next flush.
     ///
@@ -60,8 +85,7 @@ impl<M: MetaApi> Data<M> {
     /// That of the first such file.
     #[doc(hidden)]
     pub async fn try_flush_all(&self) -> Result<(), ClientError> {
-        let mut inodes = self.all_inodes();
-        inodes.retain(|inode| inode.state.lock().is_dirty());
+        let inodes = self.dirty_inodes();
         let results = futures::future::join_all(inodes.iter().map(|inode| self.flush_inode(inode))).await;
         results.into_iter().try_for_each(|result| result.map(drop))
     }
@@ -79,13 +103,16 @@ impl<M: MetaApi> Data<M> {
             state.dirty.last_seq()
         };
         let _guard = FlushGuard::new(inode);
-        let inline_max = self.inline_max();
-        let jobs = inode.change(|state| state.dirty.seal(through, inline_max, |session| self.slice_id(session)));
-        self.start_uploads(inode, jobs);
         let attr = loop {
-            self.wait_uploaded(inode, through).await?;
+            let inline_max = self.inline_max();
+            let jobs = inode.change(|state| state.dirty.seal(through, inline_max, |session| self.slice_id(session)));
+            self.start_uploads(inode, jobs);
+            let uploaded = self.wait_uploaded(inode, through).await;
+            // A proxy refuses the blocks of a lost session. They get other names first.
+            if uploaded.is_err() && !inode.state.lock().dirty.has_foreign(through, self.meta.session()) {
+                uploaded?;
+            }
             match self.commit_through(inode, through).await {
-                // Its inline data is being uploaded now.
                 Err(ClientError::Refused(FsErrno::NoBufs)) => {}
                 committed => break committed?,
             }
@@ -103,28 +130,35 @@ impl<M: MetaApi> Data<M> {
     pub async fn save(&self, file: &OpenFile, unsaved: Unsaved) -> Result<Option<pb::Attr>, ClientError> {
         let (inode, wrote) = (&file.inode, file.wrote.swap(false, Relaxed));
         let through = inode.state.lock().dirty.last_seq();
-        let (began, mut flushed) = (tokio::time::Instant::now(), self.flush_inode(inode).await);
-        while unsaved == Unsaved::Goes
-            && flushed.as_ref().is_err_and(is_lack_of_room)
-            && inode.check().is_ok()
-            && began.elapsed() < self.tuning.memory_wait_max
-        {
+        let began = tokio::time::Instant::now();
+        let mut flushed = self.flush_inode(inode).await;
+        let may_pass = |error: &ClientError| match self.config.waits {
+            true => is_lack_of_room(error) || matches!(error, ClientError::Object(_)),
+            false => is_lack_of_room(error) && began.elapsed() < self.tuning.memory_wait_max,
+        };
+        while unsaved == Unsaved::Goes && flushed.as_ref().is_err_and(may_pass) && inode.check().is_ok() {
             tokio::time::sleep(FULL_PAUSE).await;
             flushed = self.flush_inode(inode).await;
         }
         inode.state.lock().streamed_bytes = 0;
+        let is_failed_close = unsaved == Unsaved::GoesIfOwn && wrote && flushed.is_err();
+        *file.close_failed_at.lock() = if is_failed_close { self.now() } else { None };
         let Err(error) = &flushed else { return flushed };
-        if unsaved == Unsaved::Stays || (unsaved == Unsaved::GoesIfOwn && (!wrote || is_lack_of_room(error))) {
+        if unsaved == Unsaved::Goes || (is_failed_close && is_final(error)) {
+            self.discard(inode, error, |state| state.dirty.has_any(through) || state.times.is_some()).await;
+        } else {
             file.wrote.fetch_or(wrote, Relaxed);
-            return flushed;
-        }
-        // A running commit ends first: none of this data may arrive after the caller has the error.
-        let _turn = inode.commits.lock().await;
-        let unnamed = inode.give_up(error, |state| state.dirty.has_any(through) || state.times.is_some());
-        if matches!(error, ClientError::Refused(_)) {
-            self.delete_unnamed(&unnamed).await;
         }
         flushed
+    }
+
+    /// As `Inode::give_up`. Also deletes the objects, unless a running commit may name them or the store is away.
+    pub(super) async fn discard(&self, inode: &Inode, error: &ClientError, is_due: impl FnOnce(&mut State) -> bool) {
+        let turn = inode.commits.try_lock();
+        let unnamed = inode.give_up(error, is_due);
+        if turn.is_ok() && matches!(error, ClientError::Refused(_)) {
+            self.delete_unnamed(&unnamed).await;
+        }
     }
 
     /// A flush for many writes that come side by side: those that wait share the next commit. Data that it cannot save
@@ -158,20 +192,39 @@ impl<M: MetaApi> Data<M> {
     /// Commits the stored slices up to `through`.
     ///
     /// # Errors
-    /// ENOBUFS: some of them must be uploaded first.
-    async fn commit_through(&self, inode: &Arc<Inode>, through: u64) -> Result<Option<pb::Attr>, ClientError> {
-        let _turn = inode.commits.lock().await;
+    /// ENOBUFS: some of them must be uploaded first. Unavailable: the deadline is over, and the commits go on.
+    async fn commit_through(&self, inode: &Arc<Inode>, through: u64) -> Committed {
+        let data = self.me.upgrade().ok_or(FsErrno::Io)?;
+        let commit = async {
+            let turn = inode.commits.clone().lock_owned().await;
+            data.begin_commits(inode.clone(), through, turn).ended().await
+        };
+        tokio::select! {
+            biased;
+            committed = commit => committed,
+            error = self.meta.overdue() => Err(error),
+        }
+    }
+
+    fn begin_commits(self: Arc<Self>, inode: Arc<Inode>, through: u64, turn: OwnedMutexGuard<()>) -> RunningCommits {
+        RunningCommits(Some(Box::pin(async move {
+            let _turn = turn;
+            self.commit_in_turn(&inode, through).await
+        })))
+    }
+
+    async fn commit_in_turn(&self, inode: &Arc<Inode>, through: u64) -> Committed {
         let mut last = None;
         let mut merge = Merge::default();
         loop {
             let session = self.meta.session();
+            if inode.state.lock().dirty.has_foreign(through, session) {
+                Box::pin(self.renew_slices(inode)).await?;
+                merge = Merge::default();
+                continue;
+            }
             let (batch, kill_priv) = {
                 let state = inode.state.lock();
-                if state.dirty.has_foreign(through, session) {
-                    drop(state);
-                    inode.give_up(&ClientError::SessionLost, |state| state.is_dirty());
-                    return Err(ClientError::SessionLost);
-                }
                 let batch = state.dirty.ready(through, self.config.inline_max);
                 // The cluster may have refused inline data to the commit that had the turn before this one.
                 if batch.seqs.is_empty() && state.dirty.uploads(through) != Uploads::Stored {
@@ -182,67 +235,61 @@ impl<M: MetaApi> Data<M> {
             if batch.seqs.is_empty() {
                 return Ok(last);
             }
-            if self.names_stuck_block(&batch) {
-                return Err(FsErrno::NoSpc.into());
-            }
-            let Some(batch) = self.resolve_doubt(inode, batch).await? else { continue };
-            if batch.appended_at.is_none() && inode.state.lock().late.is_some() {
-                match Box::pin(self.check_not_truncated(inode)).await {
-                    Err(error @ ClientError::Refused(_)) => {
-                        return Err(self.commit_failed(inode, &batch.seqs, error).await);
-                    }
-                    checked => checked?,
-                }
+            if let Some(refusal) = self.stage_refusal().filter(|_| self.names_stuck_block(&batch)) {
+                return Err(refusal);
             }
             self.prepare_merge(inode, &batch, &mut merge).await?;
             // The next process of the mount finds the answer by the inode. It stays until the notes say what follows.
             let request = self.notes.request(COMMIT + inode.ino, false);
-            if let Some(attr) = request.run(self.commit(inode, &batch, &merge, kill_priv)).await? {
-                last = Some(attr);
-                merge = Merge::default();
+            match request.run(pinned::to(Some(session), self.commit(inode, &batch, &merge, kill_priv))).await {
+                Ok(Some(attr)) => {
+                    last = Some(attr);
+                    merge = Merge::default();
+                }
+                Ok(None) => {}
+                Err(ClientError::SessionLost) => await_next_session(&*self.meta, session, inode.ino).await?,
+                Err(error) => return Err(error),
             }
         }
     }
 
     /// None: the commit has not happened, and must be sent again.
-    async fn commit(
-        &self,
-        inode: &Arc<Inode>,
-        batch: &Batch,
-        merge: &Merge,
-        kill_priv: bool,
-    ) -> Result<Option<pb::Attr>, ClientError> {
-        // Taken first, so that it is withdrawn if the data becomes late after `commit_op`.
-        let withdrawal = inode.state.lock().withdrawal.clone();
-        let op = self.commit_op(inode, batch, merge, kill_priv);
+    async fn commit(&self, inode: &Arc<Inode>, batch: &Batch, merge: &Merge, kill_priv: bool) -> Committed {
+        let cancellation = Cancellation::default();
+        let op = self.commit_op(inode, batch, merge, kill_priv, &cancellation)?;
         let size_before = inode.state.lock().size;
         let _choice = TimeChoice(inode);
         crash_point(Point::CommitBegin);
-        let (creds, again) = (own_creds(), pb::CommitWriteOp { is_accepted: true, ..op.clone() });
-        let mut answer = withdrawal.scope(self.meta.mutate(&creds, op)).await;
+        let is_conditional = op.is_late;
+        let again = pb::CommitWriteOp { is_accepted: true, ..op.clone() };
+        let mut answer = cancellation.scope(self.meta.commit(op)).await;
         // The refusal tells this mount to accept no more.
         if answer.as_ref().is_err_and(is_lack_of_room) {
             self.shortage.at_cluster.store(true, Relaxed);
             if self.shortage.has_ledger.load(Relaxed) && Feature::AcceptedWrites.is_at(self.meta.level()) {
-                answer = Box::pin(withdrawal.scope(self.meta.mutate(&creds, again))).await;
+                answer = Box::pin(cancellation.scope(self.meta.commit(again))).await;
             }
         }
         match answer {
-            Ok(answer) => {
+            Ok(reply) => {
                 crash_point(Point::CommitDone);
-                self.committed(inode, batch, &answer.reply, !merge.patches.is_empty());
+                self.committed(inode, batch, &reply, !merge.patches.is_empty());
                 self.compact_after_commit(inode.ino, &batch.slices, size_before);
-                answer.reply.attr.map(Some).ok_or_else(|| ClientError::Protocol("a commit gave no attributes".into()))
+                reply.attr.map(Some).ok_or_else(|| ClientError::Protocol("a commit gave no attributes".into()))
             }
-            // It has not happened. The next commit has the same slices, on a condition.
-            Err(ClientError::Refused(_)) if withdrawal.is_withdrawn() => Ok(None),
-            Err(ClientError::Refused(FsErrno::Stale))
-                if let Some(version) = merge.version.filter(|_| inode.state.lock().late.is_none()) =>
-            {
+            // The next commit has the same slices, on a condition.
+            Err(_) if cancellation.is_cancelled() => Ok(None),
+            Err(ClientError::Refused(FsErrno::Stale)) if is_conditional => {
                 inode.change(State::commit_ended);
-                match Box::pin(self.is_overtaken(inode, version)).await {
-                    Err(error @ ClientError::Refused(_)) => Err(self.commit_failed(inode, &batch.seqs, error).await),
-                    asked => asked.map(|_| None),
+                let is_late = inode.state.lock().late.is_some();
+                let asked = match merge.version.filter(|_| !is_late) {
+                    Some(version) => Box::pin(self.is_overtaken(inode, version)).await.map(drop),
+                    None => Box::pin(self.pass_earlier_changes(inode)).await,
+                };
+                match asked {
+                    Err(error @ ClientError::Refused(_)) => Err(self.commit_failed(inode, error).await),
+                    Err(error) if error == superseded() => Err(self.drop_refused(inode, error).await),
+                    asked => asked.map(|()| None),
                 }
             }
             Err(error @ ClientError::Refused(FsErrno::NoBufs)) => {
@@ -251,32 +298,45 @@ impl<M: MetaApi> Data<M> {
                 self.start_uploads(inode, jobs);
                 Err(error)
             }
-            Err(error) => Err(self.commit_failed(inode, &batch.seqs, error).await),
+            Err(error) => Err(self.commit_failed(inode, error).await),
         }
     }
 
-    fn commit_op(&self, inode: &Inode, batch: &Batch, merge: &Merge, kill_priv: bool) -> pb::CommitWriteOp {
+    /// # Errors
+    /// The data was given up since the batch was formed.
+    fn commit_op(
+        &self,
+        inode: &Inode,
+        batch: &Batch,
+        merge: &Merge,
+        kill_priv: bool,
+        cancellation: &Cancellation,
+    ) -> Result<pb::CommitWriteOp, ClientError> {
         let mut slices = [&batch.slices[..], &merge.patches].concat();
         self.crypt_inline(&mut slices);
         let mut op = pb::CommitWriteOp { ino: inode.ino, slices, kill_priv, ..Default::default() };
         let level = self.meta.level();
         inode.change(|state| {
+            if state.loss.is_some() {
+                return Err(FsErrno::Io.into());
+            }
             state.in_commit.clone_from(&batch.seqs);
+            state.commit_in_flight = Some(cancellation.clone());
             let is_last = batch.seqs.len() == state.dirty.count();
             let time = state.write_time.commit_begins(is_last, |moment| self.meta.time_at(moment));
             if !Feature::WriteTimes.is_at(level) {
-                return;
+                return Ok(op);
             }
-            // Appended data hides nothing.
-            let late = state.late.map(|late| late.version).filter(|_| batch.appended_at.is_none());
-            let superseded = late.filter(|version| *version < state.own_since);
-            op.found_version = superseded.or(merge.version).unwrap_or(state.version);
+            // At lower levels, other appends would supersede appended data.
+            let late = state.late.filter(|_| batch.appended_at.is_none() || Feature::LateAppends.is_at(level));
+            op.found_version =
+                late.map(|late| late.version).into_iter().chain(merge.version).min().unwrap_or(state.version);
             op.is_late = late.is_some() || merge.version.is_some();
             op.appended_at = batch.appended_at;
             op.written = time.map(|time| time.written);
             op.is_seen = time.map(|time| time.is_seen).filter(|_| Feature::CommitCtimes.is_at(level));
-        });
-        op
+            Ok(op)
+        })
     }
 
     /// Whether there is written data that a flush can commit at once.
@@ -306,115 +366,34 @@ impl<M: MetaApi> Data<M> {
             state.dirty.remove(&batch.seqs);
             state.rebase_pages(&batch.slices);
             state.commit_ended();
-            state.late.take_if(|_| state.dirty.is_empty());
+            state.slices_removed();
+            if let Some(attr) = reply.attr.filter(|_| !state.dirty.is_empty()) {
+                state.base = Late { version: attr.data_version, since: self.now() };
+                state.late = state.late.map(|late| Late { version: attr.data_version, ..late });
+            }
             state.kill_priv &= !state.dirty.is_empty();
             state.dirty_since = if state.dirty.is_empty() { None } else { Some(Instant::now()) };
         });
     }
 
-    /// Finds out whether a commit without an answer has happened, because a slice must be committed only once. If the
-    /// file has one of the slices, it got all of them, also if it has only the bytes of all: its pieces may have
-    /// been packed since. If it has none, the commit did not happen, unless somebody else has changed the file since
-    /// and hidden all of them.
-    ///
-    /// # Errors
-    /// Nobody can tell: the data is dropped, and its writers get an error.
-    async fn resolve_doubt(&self, inode: &Arc<Inode>, batch: Batch) -> Result<Option<Batch>, ClientError> {
-        let Some(version_before) = batch.doubt else { return Ok(Some(batch)) };
-        // It may still be on its way. Then the file looks as before, the data would be committed once more, and the
-        // objects of the first commit would be deleted.
-        let session = self.meta.session();
-        self.meta.outcomes_known().await?;
-        if self.meta.session() != session {
-            return Ok(None);
-        }
-        let sent: BTreeSet<u64> = batch.slices.iter().map(|slice| slice.slice_id).collect();
-        let (mut arrived, mut has_all_bytes, mut newest) = (false, true, None);
-        if batch.appended_at.is_some() {
-            // It may be anywhere. Others may have appended the same bytes, so those prove nothing.
-            (arrived, newest) = self.find_slices(inode, &batch, &sent).await?;
-            has_all_bytes = false;
-        }
-        for slice in batch.slices.iter().filter(|_| batch.appended_at.is_none()) {
-            let reply = self.ask_for_slices(inode, &batch, range_of(slice)).await?;
-            arrived = reply.slices.iter().any(|slice| sent.contains(&slice.slice_id));
-            let is_as_before = reply.attr.as_ref().is_some_and(|attr| attr.data_version == version_before);
-            if arrived || is_as_before {
-                newest = reply.attr;
-                break;
-            }
-            has_all_bytes = has_all_bytes && self.has_bytes(&reply, slice).await;
-            newest = reply.attr;
-        }
-        let is_as_before = newest.as_ref().is_some_and(|attr| attr.data_version == version_before);
-        if arrived || (has_all_bytes && !is_as_before) {
-            self.committed(inode, &batch, &pb::EntryReply { attr: newest, ..Default::default() }, false);
-            return Ok(None);
-        }
-        if is_as_before {
-            return Ok(Some(batch));
-        }
-        let error = ClientError::Unavailable("a commit had no answer, and the file was changed by others since".into());
-        inode.give_up(&error, |state| state.is_dirty());
-        Err(error)
-    }
-
-    /// Whether the file has one of these slices anywhere. Ends early if the file is as before the commit.
-    async fn find_slices(
-        &self,
-        inode: &Arc<Inode>,
-        batch: &Batch,
-        sent: &BTreeSet<u64>,
-    ) -> Result<(bool, Option<pb::Attr>), ClientError> {
-        let mut from = 0;
-        loop {
-            let reply = self.ask_for_slices(inode, batch, from..FILE_BYTES_MAX).await?;
-            let attr = reply.attr.unwrap_or_default();
-            let arrived = reply.slices.iter().any(|slice| sent.contains(&slice.slice_id));
-            let is_end = reply.end <= from || reply.end >= attr.size;
-            if arrived || is_end || Some(attr.data_version) == batch.doubt {
-                return Ok((arrived, Some(attr)));
-            }
-            from = reply.end;
-        }
-    }
-
-    /// If the file is gone, the batch is lost.
-    async fn ask_for_slices(
-        &self,
-        inode: &Arc<Inode>,
-        batch: &Batch,
-        Range { start: from, end: to }: Range<u64>,
-    ) -> Result<pb::ReadSlicesReply, ClientError> {
-        let ask = pb::ReadSlicesQuery { ino: inode.ino, from, to, ..Default::default() };
-        match self.meta.query(&own_creds(), ask).await {
-            Ok(mut answer) => {
-                self.crypt_inline(&mut answer.reply.slices);
-                Ok(answer.reply)
-            }
-            Err(error @ ClientError::Refused(_)) => Err(self.commit_failed(inode, &batch.seqs, error).await),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Handles a failed commit. If the file or the session is gone, the data is lost. Else it is kept for another
-    /// attempt.
-    async fn commit_failed(&self, inode: &Arc<Inode>, seqs: &[u64], error: ClientError) -> ClientError {
+    /// The data stays for another attempt, unless its file is gone, or nobody knows whether it was committed.
+    async fn commit_failed(&self, inode: &Inode, error: ClientError) -> ClientError {
         match &error {
-            ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt) | ClientError::SessionLost => {
-                let unnamed = inode.give_up(&error, |state| state.is_dirty());
-                if error != ClientError::SessionLost {
-                    self.delete_unnamed(&unnamed).await;
-                }
-            }
+            ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt) => return self.drop_refused(inode, error).await,
+            // The caller repeats the commit under the next session.
+            ClientError::SessionLost => {}
             ClientError::Refused(_) => {
                 tracing::warn!(ino = inode.ino, %error, "commit refused; the data is kept and tried again");
             }
-            _ => {
-                inode.change(|state| state.dirty.mark_doubtful(seqs, state.version));
-                tracing::error!(ino = inode.ino, %error, "commit failed; the data is kept and tried again");
-            }
+            _ => drop(inode.give_up(&error, |state| state.is_dirty())),
         }
+        error
+    }
+
+    /// Gives up data that the cluster will never take, and deletes its objects.
+    async fn drop_refused(&self, inode: &Inode, error: ClientError) -> ClientError {
+        let unnamed = inode.give_up(&error, |state| state.is_dirty());
+        self.delete_unnamed(&unnamed).await;
         error
     }
 

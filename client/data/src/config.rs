@@ -35,6 +35,8 @@ pub struct DataConfig {
     pub stage: Option<Arc<DiskStage>>,
     /// How long a read waits for a block that may be on the stage of another mount.
     pub stage_wait: Duration,
+    /// No timer fails a call or discards data, as a mount needs it.
+    pub waits: bool,
     /// For tests: packs and compacts after each commit, and as much as possible.
     pub pack_eagerly: bool,
 }
@@ -83,6 +85,7 @@ impl Default for DataConfig {
             cipher: None,
             stage: None,
             stage_wait: Duration::from_secs(600),
+            waits: false,
             pack_eagerly: false,
         }
     }
@@ -93,7 +96,7 @@ impl Default for DataConfig {
 pub struct Tuning {
     /// Uncommitted slices of one inode. A write beyond it flushes first. Background commits begin at a quarter of it.
     pub slices_max: usize,
-    /// How long a write waits for memory while the store accepts nothing.
+    /// How long a write waits for memory while the store accepts nothing, without `DataConfig::waits`.
     pub memory_wait_max: Duration,
     /// Age at which dirty data is flushed in the background.
     pub dirty_max: Duration,

@@ -2,7 +2,7 @@
 //! silence.
 
 use super::model_test::{fixture, read_all, small};
-use super::{Data, DataConfig, End, Tuning};
+use super::{Data, DataConfig, Tuning, Unsaved};
 use bytes::Bytes;
 use holdfast_blocks::object::retry::{RetryPolicy, RetryStore};
 use holdfast_common::error::ClientError;
@@ -45,7 +45,7 @@ async fn a_small_flush_needs_no_object_where_the_metadata_has_room() {
     f.data.flush(&file).await.expect("flush");
     assert_eq!(f.fault.counts().puts, 1, "too large");
     f.data.write(&file, 0, fill(3, 10)).await.expect("write");
-    f.meta.fail_next_commit(ClientError::Refused(FsErrno::NoBufs), false);
+    f.meta.fail_next_commit(ClientError::Refused(FsErrno::NoBufs));
     f.data.flush(&file).await.expect("flush");
     assert_eq!(f.fault.counts().puts, 2, "no room");
     assert_eq!(read_all(&f, &file, 9, 2).await, [3, 2]);
@@ -118,42 +118,21 @@ async fn what_a_store_did_not_take_is_sent_again_without_being_asked() {
 }
 
 #[tokio::test]
-async fn data_that_cannot_be_saved_is_given_up_at_the_last_close_only() {
-    let f = fixture(small(), Tuning::default()).await;
-    let attr = f.meta.create(INO);
-    let (first, second) = (f.data.open(&attr), f.data.open(&attr));
-    f.fault.set_puts_fail(true);
-    f.data.write(&first, 0, fill(9, 10)).await.expect("taken");
-    f.data.release(first).await;
-    assert_eq!(f.data.dirty_size(INO), Some(10));
-    assert!(f.data.flush(&second).await.is_err());
-    f.data.release(second).await;
-    assert!(!f.data.is_open(INO));
-    assert_eq!(f.data.buffered_bytes(), 0);
-}
-
-#[tokio::test]
-async fn what_a_close_cannot_save_is_lost_and_told_to_those_that_have_the_file_open() {
-    let f = fixture(small(), Tuning::default()).await;
-    let attr = f.meta.create(INO);
-    let (first, second) = (f.data.open(&attr), f.data.open(&attr));
-    f.fault.set_puts_fail(true);
-    f.data.write(&first, 0, fill(9, 10)).await.expect("taken");
-    // The second one wrote nothing, so the data is not its to give up.
-    assert!(f.data.last_flush(&second, End::Descriptor, false).await.is_err());
-    assert_eq!(f.data.dirty_size(INO), Some(10));
-    assert!(f.data.last_flush(&first, End::Descriptor, false).await.is_err());
-    f.fault.set_puts_fail(false);
-    assert!(f.data.flush(&second).await.is_err(), "it is told");
-    f.data.release(first).await;
-    f.data.release(second).await;
-    let (first, second) = (f.data.open(&attr), f.data.open(&attr));
-    assert_eq!((f.meta.commits(), f.meta.attr(INO).map(|attr| attr.size)), (0, Some(0)));
-    // With a lock it is given up whoever wrote it.
-    f.fault.set_puts_fail(true);
-    f.data.write(&first, 0, fill(9, 10)).await.expect("taken");
-    assert!(f.data.last_flush(&second, End::Descriptor, true).await.is_err());
-    assert_eq!(f.data.dirty_size(INO), None);
+async fn what_a_close_cannot_save_stays_until_another_client_changes_the_file() {
+    for is_superseded in [false, true] {
+        let f = fixture(small(), Tuning::default()).await;
+        let file = f.data.open(&f.meta.create(INO));
+        f.fault.set_puts_fail(true);
+        f.data.write(&file, 0, fill(9, 10)).await.expect("taken");
+        assert!(f.data.save(&file, Unsaved::GoesIfOwn).await.is_err());
+        f.data.release(file).await;
+        assert_eq!(f.data.unsaved_files(), [(INO, 10)]);
+        is_superseded.then(|| f.meta.truncate(INO, 3));
+        f.fault.set_puts_fail(false);
+        f.data.save_all_closed().await;
+        assert_eq!(f.meta.attr(INO).expect("attr").size, if is_superseded { 3 } else { 10 });
+        assert_eq!((f.data.is_open(INO), f.data.buffered_bytes()), (false, 0));
+    }
 }
 
 #[tokio::test]
@@ -162,11 +141,10 @@ async fn after_a_loss_everything_fails_until_the_last_handle_is_released() {
     let file = f.data.open(&f.meta.create(INO));
     f.fault.set_puts_fail(true);
     f.data.write(&file, 0, fill(9, 10)).await.expect("taken");
-    assert!(f.data.last_flush(&file, End::Descriptor, false).await.is_err(), "a child closes its copy");
-    assert!(f.data.last_flush(&file, End::Descriptor, false).await.is_err(), "so does another one");
+    assert!(f.data.save(&file, Unsaved::Goes).await.is_err(), "a library ends its lock");
     f.fault.set_puts_fail(false);
     for _ in 0..2 {
-        assert!(f.data.last_flush(&file, End::Lock, true).await.is_err() && f.data.flush(&file).await.is_err());
+        assert!(f.data.save(&file, Unsaved::GoesIfOwn).await.is_err() && f.data.flush(&file).await.is_err());
         assert!(f.data.write(&file, 10, fill(9, 10)).await.is_err() && f.data.read(&file, 0, 1).await.is_err());
     }
     assert!(f.data.has_lost_data() && f.data.flush_ino(INO).await.is_err());
@@ -231,25 +209,34 @@ async fn a_list_that_others_made_old_is_asked_for_again() {
 }
 
 #[tokio::test]
-async fn a_lost_session_loses_its_data_loudly_and_the_next_one_starts_clean() {
-    let f = fixture(small(), Tuning::default()).await;
-    let attr = f.meta.create(INO);
-    let (first, second) = (f.data.open(&attr), f.data.open(&attr));
-    f.data.write(&first, 0, fill(1, 10)).await.expect("write");
-    f.data.fence();
+async fn data_of_a_lost_session_is_saved_under_the_next_one() {
+    let f = fixture(DataConfig { caches_uploads: false, ..small() }, Tuning::default()).await;
+    let file = f.data.open(&f.meta.create(INO));
+    // Blocks of their own, a shared object, and an open block.
+    f.data.write(&file, 0, fill(1, 200_000)).await.expect("write");
+    f.data.write(&file, 200_010, fill(2, 10)).await.expect("write");
+    f.data.write(&file, 200_030, fill(3, 10)).await.expect("write");
+    f.meta.fail_next_commit(FsErrno::NoSpc.into());
+    assert!(f.data.flush(&file).await.is_err());
+    f.data.write(&file, 200_040, fill(4, 10)).await.expect("write");
     f.meta.set_session(2);
-    assert_eq!(f.data.flush(&first).await, Err(ClientError::SessionLost));
-    assert_eq!(f.data.flush(&second).await, Err(ClientError::SessionLost));
-    f.data.release(first).await;
-    f.data.release(second).await;
+    f.data.write(&file, 200_050, fill(5, 10)).await.expect("write");
+    f.data.flush(&file).await.expect("flush");
 
-    // Also where nobody called fence: what was begun under session 2 is not committed under 3.
-    let file = f.data.open(&attr);
-    f.data.write(&file, 0, fill(2, 10)).await.expect("write");
-    f.meta.set_session(3);
-    f.data.write(&file, 10, fill(3, 10)).await.expect("write");
-    assert_eq!(f.data.flush_ino(INO).await, Err(ClientError::SessionLost));
-    f.data.release(file).await;
+    let other = Data::new(f.meta.clone(), f.fault.clone(), small());
+    let found = other.read(&other.open(&f.meta.attr(INO).expect("attr")), 0, 1 << 20).await.expect("read").concat();
+    assert!(found == [vec![1; 200_000], [0, 2, 0, 3, 4, 5].map(|byte| [byte; 10]).concat()].concat());
+}
+
+#[tokio::test]
+async fn data_of_a_lost_session_is_lost_loudly_if_another_client_has_changed_the_file() {
+    let f = fixture(small(), Tuning::default()).await;
+    let file = f.data.open(&f.meta.create(INO));
+    f.data.write(&file, 0, fill(1, 10)).await.expect("write");
+    f.meta.set_session(2);
+    f.data.observe(&f.meta.truncate(INO, 3).expect("is there"));
+    f.data.write(&file, 10, fill(2, 10)).await.expect("write");
+    assert!(f.data.flush(&file).await.is_err() && f.data.read(&file, 0, 1).await.is_err());
     assert_eq!(f.meta.commits(), 0, "later data would stand behind zeros");
 }
 
@@ -265,53 +252,28 @@ async fn a_file_that_is_gone_takes_its_data_with_it_and_leaves_no_objects() {
 }
 
 #[tokio::test]
-async fn a_commit_without_an_answer_is_not_done_twice() {
-    for (applied, inline_max) in [(true, 0), (false, 0), (true, 100), (false, 100)] {
-        let f = fixture(DataConfig { inline_max, ..small() }, Tuning::default()).await;
-        let file = f.data.open(&f.meta.create(INO));
-        f.data.write(&file, 0, fill(1, 10)).await.expect("write");
-        f.meta.fail_next_commit(ClientError::Unavailable("no answer".into()), applied);
-        assert!(f.data.flush(&file).await.is_err());
-        assert_eq!(read_all(&f, &file, 0, 100).await, vec![1; 10]);
-        f.data.flush(&file).await.expect("flush");
-        assert_eq!(f.meta.commits(), 1);
-        assert_eq!(read_all(&f, &file, 0, 100).await, vec![1; 10]);
-    }
-}
-
-#[tokio::test]
-async fn a_commit_that_arrives_late_is_not_done_twice() {
+async fn a_commit_whose_caller_has_stopped_waiting_is_not_done_twice() {
     let f = fixture(small(), Tuning::default()).await;
     let file = f.data.open(&f.meta.create(INO));
-    f.data.write(&file, 0, fill(1, 100_000)).await.expect("write");
-    f.meta.delay_next_commit();
-    assert!(f.data.flush(&file).await.is_err());
+    f.data.append_by(&file, fill(1, 100_000), false).await.expect("append");
+    let silence = f.meta.answers.lock().await;
+    while f.meta.commits() == 0 {
+        tokio::time::timeout(Duration::from_millis(10), f.data.flush(&file)).await.expect_err("no answer");
+    }
+    drop(silence);
     f.data.flush(&file).await.expect("flush");
     assert_eq!(f.meta.commits(), 1);
     assert_eq!(read_all(&f, &file, 0, 200_000).await, vec![1; 100_000]);
 }
 
 #[tokio::test]
-async fn an_append_without_an_answer_is_found_where_it_has_landed() {
-    for (applied, inline_max) in [(true, 0), (false, 0), (true, 100), (false, 100)] {
-        let f = fixture(DataConfig { inline_max, ..small() }, Tuning::default()).await;
-        let file = f.data.open(&f.meta.create(INO));
-        f.data.append_by(&file, fill(1, 10), false).await.expect("append");
-        f.data.flush(&file).await.expect("flush");
-        f.meta.truncate(INO, 3).expect("is there");
-        assert_eq!(f.data.append_by(&file, fill(2, 10), false).await, Ok(10), "nothing is known of the truncation");
-        f.meta.fail_next_commit(ClientError::Unavailable("no answer".into()), applied);
-        assert!(f.data.flush(&file).await.is_err());
-        let flushed = f.data.flush(&file).await;
-        if applied {
-            flushed.expect("flush");
-            assert_eq!(read_all(&f, &file, 0, 100).await, [vec![1; 3], vec![2; 10]].concat());
-        } else {
-            // It could have happened before the truncation.
-            flushed.expect_err("nobody can tell");
-        }
-        assert_eq!(f.meta.commits(), if applied { 2 } else { 1 });
-    }
+async fn a_commit_whose_outcome_the_cluster_does_not_know_is_a_loss() {
+    let f = fixture(small(), Tuning::default()).await;
+    let file = f.data.open(&f.meta.create(INO));
+    f.data.write(&file, 0, fill(1, 100_000)).await.expect("write");
+    f.meta.fail_next_commit(ClientError::Unavailable("nobody knows".into()));
+    assert!(f.data.flush(&file).await.is_err() && f.data.flush(&file).await.is_err());
+    assert_eq!((f.meta.commits(), f.fault.counts().deletes), (0, 0), "the file may name the objects");
 }
 
 #[tokio::test]
@@ -337,7 +299,7 @@ async fn a_full_volume_keeps_the_data_until_there_is_room() {
     let f = fixture(small(), Tuning::default()).await;
     let file = f.data.open(&f.meta.create(INO));
     f.data.write(&file, 0, fill(1, 10)).await.expect("write");
-    f.meta.fail_next_commit(ClientError::Refused(FsErrno::NoSpc), false);
+    f.meta.fail_next_commit(ClientError::Refused(FsErrno::NoSpc));
     assert_eq!(f.data.flush(&file).await, Err(ClientError::Refused(FsErrno::NoSpc)));
     f.data.flush(&file).await.expect("flush");
     assert_eq!(f.meta.attr(INO).expect("attr").size, 10);
@@ -479,19 +441,4 @@ async fn beyond_the_largest_file_is_efbig_and_beyond_the_end_is_nothing() {
     assert_eq!(read_all(&f, &file, far - 3, 100).await, [0, 0, 1]);
     assert!(read_all(&f, &file, far, 100).await.is_empty());
     assert!(read_all(&f, &file, u64::MAX, 100).await.is_empty());
-}
-
-#[tokio::test]
-async fn a_commit_that_nobody_can_tell_of_is_a_loss_that_is_told() {
-    let f = fixture(small(), Tuning::default()).await;
-    let attr = f.meta.create(INO);
-    let (first, second) = (f.data.open(&attr), f.data.open(&attr));
-    f.data.write(&first, 0, fill(1, 10)).await.expect("write");
-    f.meta.fail_next_commit(ClientError::Unavailable("no answer".into()), true);
-    assert!(f.data.flush(&first).await.is_err());
-    // Another client empties the file: whether our slices were in it can no longer be seen.
-    f.meta.truncate(INO, 0).expect("file");
-    assert!(f.data.flush(&first).await.is_err());
-    assert!(f.data.flush(&second).await.is_err());
-    assert_eq!(f.meta.commits(), 1);
 }

@@ -5,6 +5,7 @@ use super::chunk_writer::keeping::{kept_slices, stored_blocks};
 use super::inode::{Inode, State, Times};
 use super::loss::{Losses, TRACKED_LOSS};
 use super::write_time::WriteTime;
+use super::writers::Writers;
 use super::{Data, OpenFile};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -109,7 +110,7 @@ impl<M: MetaApi> Data<M> {
                 && !self.is_open(ino)
                 && let Some(left) = self.left(ino, found, parcel)
             {
-                // It is closed, and its data waits for room.
+                // It is closed, and its data is still unsaved.
                 let file = self.open(&pb::Attr { ino, ..pb::Attr::default() });
                 let state = &mut *file.inode.state.lock();
                 state.handles = 0;
@@ -117,12 +118,14 @@ impl<M: MetaApi> Data<M> {
             }
             let commit = found.get::<kinds::Answer>((COMMIT + ino, 0));
             let commit = commit.map(|answer| answer.reply.and_then(|reply| pb::EntryReply::decode(reply).ok()));
-            let left = self.left(ino, found, parcel);
+            // Data that may be committed already must not be committed again.
+            let left = self.left(ino, found, parcel).filter(|_| commit != Some(None));
             let has_died = left.is_none() && noted.is_dirty && !(noted.is_in_commit && matches!(commit, Some(Some(_))));
             let has_died = has_died && !planted(Bug::SilentDeath);
             let loss = loss_of(&noted, unheard.contains(&ino)).or_else(|| has_died.then(died));
             if has_died {
                 tracing::error!(ino, "written data has died with the last process: the file fails until it is closed");
+                self.losses.queue.push(ino, pb::LossCause::Crash);
             }
             if has_died || (loss.is_some() && noted.losses != TRACKED_LOSS) {
                 self.losses.unreported.insert(ino);
@@ -140,8 +143,8 @@ impl<M: MetaApi> Data<M> {
             inode.change_with(Some(forget), |state| match (loss, left) {
                 (Some(loss), _) => drop(state.lose(loss)),
                 (None, Some(left)) => {
-                    self.unpack(state, left, commit);
-                    state.late = found.get((ino, 0)).or(state.late).filter(|_| !state.dirty.is_empty());
+                    state.late = found.get((ino, 0)).or(state.late);
+                    self.unpack(state, left, commit.flatten());
                 }
                 (None, None) => {}
             });
@@ -168,7 +171,9 @@ impl<M: MetaApi> Data<M> {
             Some(Left { file: found.get::<KeptFile>((ino, 0))?.file, slices: kept_slices(ino, found, &self.notes)? })
         };
         let is_whole = |left: &Left| {
-            !left.slices.iter().flat_map(|(_, slice)| stored_blocks(slice)).any(|key| self.has_died(key, found, parcel))
+            let mut stored = left.slices.iter().flat_map(|(_, slice)| stored_blocks(slice));
+            left.slices.iter().all(|(_, slice)| slice.doubt.is_none())
+                && !stored.any(|key| self.has_died(key, found, parcel))
         };
         packed.or_else(kept).filter(is_whole)
     }
@@ -181,28 +186,28 @@ impl<M: MetaApi> Data<M> {
             && self.notes.inherited::<KeptUpload>(key).is_none()
     }
 
-    /// `commit`: a commit was under way, and has happened. It has no reply if nobody can tell.
-    fn unpack(&self, state: &mut State, Left { file, slices }: Left, commit: Option<Option<pb::EntryReply>>) {
+    /// `commit`: the reply to a commit that was under way, and has happened.
+    fn unpack(&self, state: &mut State, Left { file, slices }: Left, commit: Option<pb::EntryReply>) {
         (state.size, state.version, state.own_since) = (file.size, file.version, file.version);
         (state.quota, state.kill_priv, state.has_staged) = (file.quota, file.kill_priv, file.has_staged);
         state.times = file.creds.map(|creds| Times { creds, atime: file.atime, mtime: file.mtime });
         state.write_time = WriteTime::inherited(file.shown);
         slices.into_iter().for_each(|(seq, slice)| state.dirty.unpack(seq, slice, &self.pool));
-        match commit {
-            Some(Some(reply)) => {
-                state.dirty.remove(&file.in_commit);
-                reply.attr.iter().for_each(|attr| state.observe(attr));
-            }
-            Some(None) => state.dirty.mark_doubtful(&file.in_commit, file.version),
-            None => {}
+        if let Some(reply) = commit {
+            state.dirty.remove(&file.in_commit);
+            reply.attr.iter().for_each(|attr| state.observe(attr));
+            state.late = state.late.map(|late| kinds::Late { version: state.version, ..late });
         }
+        state.base = kinds::Late { version: state.version, since: None };
+        state.late_through = state.dirty.last_seq();
+        state.writers = Writers::inherited(&file.writers, state.dirty.last_seq());
+        state.slices_removed();
         state.dirty_since = (!state.dirty.is_empty()).then(Instant::now);
     }
 
     /// Begins to save the data of earlier processes. Call it when the parcel is gone.
     pub fn save_inherited(&self) {
-        let mut dirty = self.all_inodes();
-        dirty.retain(|inode| inode.state.lock().is_dirty());
+        let dirty = self.dirty_inodes();
         if !dirty.is_empty() {
             self.start_flusher();
         }

@@ -9,12 +9,14 @@ use super::read_plan::SliceMap;
 use super::slice_lists::SliceLists;
 use super::upload_places::Uploader;
 use super::write_time::WriteTime;
+use super::writers::Writers;
 use holdfast_blocks::keys::BlockName;
 use holdfast_common::error::ClientError;
-use holdfast_meta::withdrawal::Withdrawal;
+use holdfast_meta::cancellation::Cancellation;
 use holdfast_notes::{Edit, Notes, kinds};
 use holdfast_proto::pb;
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,6 +29,9 @@ pub struct Times {
     pub atime: Option<pb::TimeSpec>,
     pub mtime: Option<pb::TimeSpec>,
 }
+
+/// The files that have something unsaved.
+pub type DirtyFiles = Arc<Mutex<BTreeSet<u64>>>;
 
 pub struct Inode {
     pub ino: u64,
@@ -46,6 +51,7 @@ pub struct Inode {
     pub uploader: Uploader,
     notes: Notes,
     losses: Arc<Losses>,
+    dirty_files: DirtyFiles,
 }
 
 /// What was known before the last newer attributes arrived.
@@ -65,14 +71,17 @@ pub struct State {
     pub quota: u64,
     /// Its user and group then.
     pub owners: (u32, u32),
-    /// A writer has left unsaved data behind. It must not arrive over later changes of others (late.rs).
+    pub writers: Writers,
+    /// The data version and the time when the file got dirty, or of its last commit since.
+    pub base: kinds::Late,
+    /// Nobody waits for some of the data. It must not arrive over later changes of others (late.rs).
     pub late: Option<kinds::Late>,
-    /// Covers the commits that are under way.
-    pub withdrawal: Withdrawal,
+    /// That data is in the slices up to this number.
+    pub late_through: u64,
+    pub commit_in_flight: Option<Cancellation>,
+    pub times_in_flight: Option<Cancellation>,
     /// Data version of `size` and `lists`.
     pub version: u64,
-    /// The file's ctime when this mount learnt of that version.
-    pub version_ctime: pb::TimeSpec,
     /// Since this data version, nobody but this mount has changed the data.
     pub own_since: u64,
     /// Newer attributes have overtaken the answer to a commit. Only that answer tells whose change they show.
@@ -116,10 +125,13 @@ impl State {
             size: 0,
             quota: 0,
             owners: (0, 0),
+            writers: Writers::default(),
+            base: kinds::Late::default(),
             late: None,
-            withdrawal: Withdrawal::default(),
+            late_through: 0,
+            commit_in_flight: None,
+            times_in_flight: None,
             version: 0,
-            version_ctime: pb::TimeSpec::default(),
             own_since: 0,
             overtaken: None,
             lists: SliceLists::default(),
@@ -165,12 +177,13 @@ impl State {
         let (shown, in_commit) = (self.write_time.shown(), self.in_commit.last().copied().into_iter().collect());
         let times = self.times.clone();
         let (creds, atime, mtime) = times.map_or((None, None, None), |set| (Some(set.creds), set.atime, set.mtime));
-        kinds::DirtyFile { size, version, quota, kill_priv, has_staged, shown, creds, atime, mtime, in_commit }
+        let writers = self.writers.living();
+        kinds::DirtyFile { size, version, quota, kill_priv, has_staged, shown, creds, atime, mtime, in_commit, writers }
     }
 
     pub fn note_source(&mut self, range: Range<u64>, by: WrittenBy) {
         match by {
-            WrittenBy::Call { kill_priv } => {
+            WrittenBy::Call { kill_priv, .. } => {
                 self.kill_priv |= kill_priv;
                 if self.lists.is_mappable {
                     self.bases.wrote(&range);
@@ -228,7 +241,6 @@ impl State {
         let lists = self.lists.take(is_foreign);
         self.overtaken = (!self.in_commit.is_empty()).then_some(Before { version, own_since, size, lists });
         self.write_time.observe(attr);
-        self.version_ctime = attr.ctime.unwrap_or_default();
         (self.version, self.own_since) = (attr.data_version, attr.data_version);
         self.size = attr.size;
     }
@@ -242,6 +254,7 @@ impl State {
     pub fn commit_ended(&mut self) {
         self.write_time.commit_ended();
         self.in_commit.clear();
+        self.commit_in_flight = None;
         self.overtaken = None;
     }
 
@@ -258,10 +271,15 @@ impl State {
             return self.observe(attr);
         }
         self.version = attr.data_version;
-        self.version_ctime = attr.ctime.unwrap_or_default();
         self.write_time.committed(attr);
         self.lists.add(slices, self.size..attr.size);
         self.size = attr.size;
+    }
+
+    /// Forgets what belonged to slices that are gone.
+    pub fn slices_removed(&mut self) {
+        self.writers.forget_saved(|through| self.dirty.has_any(through));
+        self.late.take_if(|_| !self.dirty.has_any(self.late_through));
     }
 
     /// These slices are no longer dirty.
@@ -298,21 +316,22 @@ impl State {
     pub fn lose(&mut self, error: ClientError) -> (u64, Vec<BlockName>) {
         self.loss.get_or_insert(error);
         (self.in_commit, self.times, self.dirty_since) = (Vec::new(), None, None);
-        self.late = None;
         self.bases.retain_written_back(|_| false);
-        // A commit that has timed out may still be on its way.
-        std::mem::take(&mut self.withdrawal).withdraw();
-        self.dirty.drop_all()
+        self.commit_in_flight.iter().chain(&self.times_in_flight).for_each(|change| _ = change.cancel());
+        let dropped = self.dirty.drop_all();
+        self.slices_removed();
+        dropped
     }
 }
 
 impl Inode {
-    pub fn new(ino: u64, block_bytes: u32, notes: Notes, losses: Arc<Losses>) -> Self {
+    pub fn new(ino: u64, block_bytes: u32, notes: Notes, losses: Arc<Losses>, dirty_files: DirtyFiles) -> Self {
         let dirty = Dirty::new(block_bytes).keep_in(notes.arena().cloned());
         Inode {
             ino,
             notes,
             losses,
+            dirty_files,
             state: Mutex::new(State { dirty, ..State::new(block_bytes) }),
             progress: Notify::new(),
             commits: Arc::default(),
@@ -334,7 +353,13 @@ impl Inode {
     pub fn change_with<T>(&self, also: Option<impl FnOnce(&mut Edit)>, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
         let was_whole = state.loss.is_none();
+        let was_dirty = state.is_dirty();
         let result = change(&mut state);
+        match (was_dirty, state.is_dirty()) {
+            (false, true) => _ = self.dirty_files.lock().insert(self.ino),
+            (true, false) => _ = self.dirty_files.lock().remove(&self.ino),
+            _ => {}
+        }
         let (blocks, notes) = (state.dirty.take_changes(), state.to_notes());
         let loss = state.loss.clone().filter(|_| was_whole);
         let is_noted = notes == state.noted && state.late == state.noted_late;
@@ -394,7 +419,7 @@ impl Inode {
         state.flushes == 0 && (is_old || has_only_times) && self.times_turn.try_lock().is_ok()
     }
 
-    /// Whether it is closed, and its data waits for room.
+    /// Whether it is closed, and its data is still unsaved.
     pub fn is_left_dirty(&self) -> bool {
         let state = self.state.lock();
         state.handles == 0 && state.is_dirty()

@@ -16,7 +16,7 @@ use holdfast_blocks::cache::memory::MemCache;
 use holdfast_blocks::object::ObjectStore;
 use holdfast_blocks::read::{Blocks, Guesses, Parts};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_common::wait::Wait;
 use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
 use holdfast_proto::{FsErrno, pb};
@@ -38,10 +38,10 @@ pub use near::{Aim, Near};
 #[doc(hidden)]
 pub use payload::Payload;
 pub use read_ahead::{Guesser, Reading};
-pub use released::End;
 #[doc(hidden)]
 pub use shortage::{Cut, Limit};
 pub use shown::Shown;
+pub use writers::WrittenBy;
 
 mod announce;
 mod buffer_pool;
@@ -51,6 +51,7 @@ mod commit;
 pub mod compact;
 mod config;
 mod effort;
+mod flusher;
 mod hand_over;
 mod inode;
 mod late;
@@ -69,7 +70,7 @@ mod ranges;
 mod read_ahead;
 mod read_plan;
 mod reclaim;
-mod released;
+mod renewal;
 mod repack;
 mod shortage;
 mod shown;
@@ -80,6 +81,7 @@ mod unreported;
 mod upload;
 mod upload_places;
 mod write_time;
+mod writers;
 
 #[cfg(test)]
 mod fault_test;
@@ -92,19 +94,10 @@ mod model_test;
 pub enum Unsaved {
     /// The next flush tries again.
     Stays,
-    /// It goes if this handle has written some of it, unless it only lacks room.
+    /// It goes if this handle has written some of it, and the rules of the cluster refuse it.
     GoesIfOwn,
-    /// It goes. For room, the flush waits as long as a write does for memory.
+    /// It goes. But a mount waits for a store that refuses it, and a library waits for room for some time.
     Goes,
-}
-
-/// Where written bytes come from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WrittenBy {
-    /// write(2). With `kill_priv` the commit clears set-user-ID and set-group-ID.
-    Call { kill_priv: bool },
-    /// Whole pages, of which a program may have changed only some bytes.
-    Mapping,
 }
 
 /// One open of a file. `Data::open` makes it, and `Data::release` takes it back.
@@ -117,6 +110,8 @@ pub struct OpenFile {
     lone_pages_count: AtomicU64,
     /// There were writes through this handle since its last successful flush.
     wrote: AtomicBool,
+    /// When a close last failed to save those writes, by the cluster's clock.
+    close_failed_at: Mutex<Option<pb::TimeSpec>>,
 }
 
 impl OpenFile {
@@ -159,6 +154,8 @@ pub struct Data<M: MetaApi> {
     /// Most bytes that a write takes in one step.
     part_max: u32,
     inodes: Mutex<HashMap<u64, Arc<Inode>>>,
+    dirty_files: inode::DirtyFiles,
+    reclaim_locks: Mutex<Option<renewal::Reclaim>>,
     slice_next: AtomicU64,
     /// What the notes say of `slice_next`.
     slices_unused: Mutex<u64>,
@@ -225,6 +222,8 @@ impl<M: MetaApi> Data<M> {
             uploading: AtomicUsize::new(0),
             part_max,
             inodes: Mutex::default(),
+            dirty_files: Arc::default(),
+            reclaim_locks: Mutex::default(),
             slice_next: AtomicU64::new(1),
             slices_unused: Mutex::default(),
             deletion_guard: std::sync::OnceLock::new(),
@@ -243,7 +242,10 @@ impl<M: MetaApi> Data<M> {
     /// Makes a handle of `attr.ino`. `attr` must be fresh. Handles of one inode share dirty data.
     pub fn open(&self, attr: &pb::Attr) -> Arc<OpenFile> {
         let mut inodes = self.inodes.lock();
-        let new = || Arc::new(Inode::new(attr.ino, self.config.block_bytes, self.notes.clone(), self.losses.clone()));
+        let new = || {
+            let (notes, losses) = (self.notes.clone(), self.losses.clone());
+            Arc::new(Inode::new(attr.ino, self.config.block_bytes, notes, losses, self.dirty_files.clone()))
+        };
         let inode = inodes.entry(attr.ino).or_insert_with(new).clone();
         {
             let mut state = inode.state.lock();
@@ -261,6 +263,7 @@ impl<M: MetaApi> Data<M> {
             read_bytes: AtomicU64::new(0),
             lone_pages_count: AtomicU64::new(0),
             wrote: false.into(),
+            close_failed_at: Mutex::default(),
         })
     }
 
@@ -277,13 +280,15 @@ impl<M: MetaApi> Data<M> {
         data: Bytes,
         kill_priv: bool,
     ) -> Result<(), ClientError> {
-        self.write_payload(file, Some(offset), data.into(), WrittenBy::Call { kill_priv }).await.map(drop)
+        self.write_payload(file, Some(offset), data.into(), WrittenBy::Call { kill_priv, process: writers::UNKNOWN })
+            .await
+            .map(drop)
     }
 
     /// Buffers `data` behind the end of the file (O_APPEND), where this mount knows it, and returns that offset. If
     /// others have moved the end, the commit moves the data. Needs feature level 1.
     pub async fn append_by(&self, file: &OpenFile, data: Bytes, kill_priv: bool) -> Result<u64, ClientError> {
-        self.write_payload(file, None, data.into(), WrittenBy::Call { kill_priv }).await
+        self.write_payload(file, None, data.into(), WrittenBy::Call { kill_priv, process: writers::UNKNOWN }).await
     }
 
     /// `write_by`, or without an offset `append_by`. Returns the offset of the data.
@@ -398,13 +403,13 @@ impl<M: MetaApi> Data<M> {
         }
     }
 
-    /// Gives a handle back. The last one flushes remaining dirty data, and logs a failure.
+    /// Gives a handle back. The last one flushes remaining dirty data. What it cannot save yet stays.
     pub async fn release(&self, file: Arc<OpenFile>) {
         let inode = &file.inode;
         let last = inode.change(|state| {
             state.handles = state.handles.saturating_sub(1);
-            if file.wrote.load(Relaxed) && !state.dirty.is_empty() && self.was_short() {
-                state.late = state.late.or_else(|| Some(self.late_from_now(state)));
+            if file.wrote.load(Relaxed) {
+                state.make_late(self.now());
             }
             state.handles == 0
         });
@@ -412,7 +417,7 @@ impl<M: MetaApi> Data<M> {
             return;
         }
         if let Err(error) = self.flush_inode(inode).await
-            && !shortage::is_lack_of_room(&error)
+            && shortage::is_final(&error)
         {
             inode.give_up(&error, |state| state.handles == 0 && state.is_dirty());
         }
@@ -471,29 +476,23 @@ impl<M: MetaApi> Data<M> {
         self.inodes.lock().values().cloned().collect()
     }
 
-    /// Flushes files that are neither closed nor synced, such as logs. Starts with the first write, and ends with the
-    /// mount.
-    fn start_flusher(&self) {
-        if self.flusher_started.swap(true, Relaxed) {
-            return;
-        }
-        self.start_compacting_at_rest();
-        let me = self.me.clone();
-        let dirty_max = self.tuning.dirty_max;
-        task::spawn(async move {
-            loop {
-                tokio::time::sleep(dirty_max / 4).await;
-                let Some(data) = me.upgrade() else { return };
-                for inode in data.all_inodes() {
-                    data.announce_writes(&inode);
-                    data.list_pages_again(&inode);
-                    if inode.state.lock().handles == 0 {
-                        data.tend_closed(&inode);
-                    } else if inode.is_flush_due(dirty_max) {
-                        data.flush_in_background(&inode);
-                    }
-                }
-            }
-        });
+    fn dirty_inodes(&self) -> Vec<Arc<Inode>> {
+        let inos = self.dirty_files.lock().clone();
+        inos.into_iter().filter_map(|ino| self.inode(ino)).collect()
+    }
+
+    /// As `ObjectStore::is_uploading`.
+    pub fn is_uploading(&self) -> bool {
+        self.blocks.store.is_uploading()
+    }
+
+    /// As `ObjectStore::stall`.
+    pub fn stall(&self) -> Option<Wait> {
+        self.blocks.store.stall()
+    }
+
+    /// As `DataConfig::waits`.
+    pub fn waits(&self) -> bool {
+        self.config.waits
     }
 }

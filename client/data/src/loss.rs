@@ -10,9 +10,11 @@
 use super::unreported::Unreported;
 use super::{Data, OpenFile};
 use holdfast_common::error::ClientError;
+use holdfast_common::loss_queue::LossQueue;
 use holdfast_meta::MetaApi;
 use holdfast_notes::{Edit, Notes, kinds, request};
 use holdfast_proto::FsErrno;
+use holdfast_proto::pb::LossCause;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -29,6 +31,8 @@ pub struct Losses {
     /// Data was lost that the cluster had not refused.
     pub has_failed: AtomicBool,
     pub unreported: Unreported,
+    /// For the cluster's record.
+    pub queue: LossQueue,
     /// The value of `Data::loss_count`.
     count: AtomicU64,
 }
@@ -37,15 +41,30 @@ fn is_failure(error: &ClientError) -> bool {
     !matches!(error, ClientError::Refused(_))
 }
 
+fn cause_of(error: &ClientError) -> LossCause {
+    match error {
+        _ if *error == super::late::superseded() => LossCause::Superseded,
+        _ if *error == holdfast_meta::writeback::lost() => LossCause::Unsent,
+        _ => LossCause::Unsaved,
+    }
+}
+
 impl Losses {
     pub fn new(notes: Notes) -> Losses {
         let unreported = Unreported::new(notes);
-        Losses { listener: OnceLock::new(), has_failed: false.into(), unreported, count: 0.into() }
+        Losses {
+            listener: OnceLock::new(),
+            has_failed: false.into(),
+            unreported,
+            queue: LossQueue::default(),
+            count: 0.into(),
+        }
     }
 
     /// Call it before the data is dropped, so that no sync finds the file clean and the loss unrecorded.
     pub fn record(&self, ino: u64, error: &ClientError) {
         self.unreported.insert(ino);
+        self.queue.push(ino, cause_of(error));
         let is_removed = *error == ClientError::Refused(FsErrno::Stale);
         if !is_removed && *error != holdfast_meta::writeback::lost() {
             self.count.fetch_add(1, Relaxed);
@@ -97,6 +116,12 @@ impl<M: MetaApi> Data<M> {
         self.losses.count.load(Relaxed)
     }
 
+    /// The losses that the cluster has not recorded yet.
+    #[doc(hidden)]
+    pub fn loss_queue(&self) -> &LossQueue {
+        &self.losses.queue
+    }
+
     /// Reports the loss of a file or directory to an fsync. If the kernel resends that request, it fails again.
     ///
     /// # Errors
@@ -139,20 +164,11 @@ impl<M: MetaApi> Data<M> {
         })
     }
 
-    /// The session was lost. Drops its uncommitted data.
-    pub fn fence(&self) {
-        for inode in self.all_inodes() {
-            inode.give_up(&ClientError::SessionLost, |state| {
-                state.lists.forget();
-                state.is_dirty()
-            });
-        }
-    }
-
     /// The cluster has not taken what this mount had done in this file. What is known of it is dropped.
     pub fn lost(&self, ino: u64) {
-        let Some(inode) = self.inode(ino) else { return self.losses.unreported.insert(ino) };
-        inode.give_up(&holdfast_meta::writeback::lost(), |state| {
+        let error = holdfast_meta::writeback::lost();
+        let Some(inode) = self.inode(ino) else { return self.losses.record(ino, &error) };
+        inode.give_up(&error, |state| {
             state.lists.forget();
             (state.version, state.own_since) = (0, 0);
             true

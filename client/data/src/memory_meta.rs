@@ -27,9 +27,7 @@ struct State {
     files: BTreeMap<u64, File>,
     deleted: BTreeMap<u64, u32>,
     commits: u64,
-    fail_next: Vec<(ClientError, bool)>,
-    delay_next: bool,
-    delayed: Option<pb::CommitWriteOp>,
+    fail_next: Vec<ClientError>,
     slice_ids: BTreeSet<u64>,
     /// Most inline bytes of a commit.
     inline_max: Option<usize>,
@@ -38,6 +36,8 @@ struct State {
 #[derive(Default)]
 pub struct MemoryMeta {
     state: Mutex<State>,
+    /// While it is held, no mutation gets its answer.
+    pub answers: tokio::sync::Mutex<()>,
 }
 
 impl MemoryMeta {
@@ -106,14 +106,8 @@ impl MemoryMeta {
         self.state.lock().session = session;
     }
 
-    /// The next commit gets no answer, and happens later.
-    pub fn delay_next_commit(&self) {
-        self.state.lock().delay_next = true;
-    }
-
-    /// The next commit fails with this error. `applied`: it happens nevertheless.
-    pub fn fail_next_commit(&self, error: ClientError, applied: bool) {
-        self.state.lock().fail_next.push((error, applied));
+    pub fn fail_next_commit(&self, error: ClientError) {
+        self.state.lock().fail_next.push(error);
     }
 
     pub fn set_inline_max(&self, bytes: usize) {
@@ -142,11 +136,17 @@ impl State {
         self.deleted.extend(gone.into_iter().filter(|(slice_id, _)| !shown.contains(slice_id)));
     }
 
-    /// A delayed commit arrives.
-    fn arrive(&mut self) {
-        if let Some(op) = self.delayed.take() {
-            self.commit(op).expect("it can be done");
-        }
+    /// Returns the reply, and its log index.
+    fn apply(&mut self, op: WireOp) -> Result<(Vec<u8>, u64), ClientError> {
+        let bytes = match op {
+            WireOp::CommitWrite(op) => self.commit(op)?,
+            WireOp::PurgeSlices(op) => {
+                self.deleted.retain(|slice_id, _| !op.slice_ids.contains(slice_id));
+                Vec::new()
+            }
+            _ => return Err(FsErrno::NoSys.into()),
+        };
+        Ok((bytes, self.log_index))
     }
 
     fn commit(&mut self, op: pb::CommitWriteOp) -> Result<Vec<u8>, ClientError> {
@@ -154,13 +154,9 @@ impl State {
         if op.slices.is_empty() && op.written.is_some() {
             return Ok(Vec::new());
         }
-        if std::mem::take(&mut self.delay_next) {
-            self.delayed = Some(op);
-            return Err(ClientError::Unavailable("no answer".to_owned()));
-        }
-        let failure = self.fail_next.pop();
-        if let Some((error, false)) = failure {
-            return Err(error);
+        self.fail_next.pop().map_or(Ok(()), Err)?;
+        if op.is_late && self.files.get(&op.ino).is_some_and(|file| file.version != op.found_version) {
+            return Err(FsErrno::Stale.into());
         }
         if self.inline_max.is_some_and(|max| op.slices.iter().map(|slice| slice.data.len()).sum::<usize>() > max) {
             return Err(FsErrno::NoBufs.into());
@@ -185,7 +181,7 @@ impl State {
         }
         let found_version = std::mem::replace(&mut file.version, self.log_index);
         let reply = pb::EntryReply { attr: Some(attr(op.ino, file)), found_version, ..Default::default() };
-        failure.map_or(Ok(reply.encode_to_vec()), |(error, _)| Err(error))
+        Ok(reply.encode_to_vec())
     }
 
     fn read_slices(&self, ask: &pb::ReadSlicesQuery) -> Result<Vec<u8>, ClientError> {
@@ -203,23 +199,22 @@ fn decode<R: Message + Default>(bytes: &[u8], log_index: u64) -> Result<Answer<R
 
 impl MetaApi for MemoryMeta {
     async fn mutate<O: Op>(&self, _creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
-        let mut state = self.state.lock();
-        state.arrive();
-        let bytes = match op.into_wire() {
-            WireOp::CommitWrite(op) => state.commit(op)?,
-            WireOp::PurgeSlices(op) => {
-                state.deleted.retain(|slice_id, _| !op.slice_ids.contains(slice_id));
-                Vec::new()
-            }
-            _ => return Err(FsErrno::NoSys.into()),
-        };
-        decode(&bytes, state.log_index)
+        let answer = self.state.lock().apply(op.into_wire()).and_then(|(bytes, log_index)| decode(&bytes, log_index));
+        drop(self.answers.lock().await);
+        answer
     }
 
     async fn query<Q: Ask>(&self, _creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
         let state = self.state.lock();
         let bytes = match ask.into_wire() {
             WireAsk::ReadSlices(ask) => state.read_slices(&ask)?,
+            WireAsk::Getattr(ask) => {
+                let file = state.files.get(&ask.ino).ok_or(FsErrno::Stale)?;
+                // Files have no times here, so each change counts as new.
+                let ctime = Some(pb::TimeSpec { sec: i64::MAX, nsec: 0 });
+                let attr = Some(pb::Attr { ctime, ..attr(ask.ino, file) });
+                pb::EntryReply { attr, ..Default::default() }.encode_to_vec()
+            }
             WireAsk::DeletedSlices(ask) => {
                 let slices = state.deleted.iter().take(ask.count_max as usize);
                 let slices = slices.map(|(&slice_id, &slice_len)| pb::DeletedSlice { slice_id, slice_len }).collect();
@@ -231,7 +226,6 @@ impl MetaApi for MemoryMeta {
     }
 
     async fn outcomes_known(&self) -> Result<(), ClientError> {
-        self.state.lock().arrive();
         Ok(())
     }
 

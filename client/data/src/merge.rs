@@ -114,9 +114,10 @@ impl<M: MetaApi> Data<M> {
     /// `replaced`: the kernel clears or drops these bytes of its pages.
     pub fn end_own_change(&self, ino: u64, replaced: &Range<u64>) {
         let Some(inode) = self.inode(ino) else { return };
-        let bases = &mut inode.state.lock().bases;
-        bases.own_changes = bases.own_changes.saturating_sub(1);
-        bases.remove(replaced);
+        let state = &mut *inode.state.lock();
+        state.bases.own_changes = state.bases.own_changes.saturating_sub(1);
+        state.bases.remove(replaced);
+        self.rebase(state);
     }
 
     /// Brings `merge` up to date for the next attempt to commit a batch.

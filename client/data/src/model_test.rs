@@ -157,7 +157,7 @@ impl Case {
 
     async fn flush(&mut self, fixture: &Fixture) {
         if self.rng.random_bool(0.2) {
-            fixture.meta.fail_next_commit(ClientError::Refused(FsErrno::NoBufs), false);
+            fixture.meta.fail_next_commit(ClientError::Refused(FsErrno::NoBufs));
         }
         while let Err(error) = fixture.data.flush(&self.file).await {
             assert!(self.faulty, "flush: {error}, seed {}", self.seed);
@@ -230,7 +230,7 @@ async fn a_flush_waits_for_inline_data_that_the_cluster_has_refused_to_another_f
     let fixture = fixture(DataConfig { inline_max: 4096, ..small() }, Tuning::default()).await;
     let file = fixture.data.open(&fixture.meta.create(INO));
     fixture.data.write(&file, 0, vec![7; 100].into()).await.expect("write");
-    fixture.meta.fail_next_commit(ClientError::Refused(FsErrno::NoBufs), false);
+    fixture.meta.fail_next_commit(ClientError::Refused(FsErrno::NoBufs));
     let flush = async || {
         fixture.data.flush(&file).await.expect("flush");
         assert_eq!(fixture.meta.attr(INO).expect("attr").size, 100);

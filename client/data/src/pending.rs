@@ -10,11 +10,11 @@ use holdfast_proto::pb;
 use std::ops::Range;
 
 impl State {
-    /// Appended data would move behind a new end, and waiting times would replace newer ones. Late data and commits
-    /// without an answer would take the new data version for another client's.
+    /// Appended data would move behind a new end, and waiting times would replace newer ones. Late data would
+    /// take the new data version for another client's.
     fn may_be_overtaken(&self) -> bool {
         let is_plain = self.times.is_none() && self.late.is_none() && self.dirty.appended_at().is_none();
-        is_plain && !self.dirty.is_empty() && !self.dirty.has_doubt() && !self.dirty.has_failed()
+        is_plain && !self.dirty.is_empty() && !self.dirty.has_failed()
     }
 }
 

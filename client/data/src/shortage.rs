@@ -1,5 +1,6 @@
-//! Lack of room is a passing state. The cluster commits accepted data beyond its limits. Data for which the store has
-//! no room waits here, also after its file is closed, and new writes are refused meanwhile.
+//! Lack of room is a passing state. The cluster commits accepted data beyond its limits. Data that the store
+//! refuses, for lack of room or any other reason, waits here. So it does after its file is closed. New writes are
+//! refused meanwhile.
 
 use super::Data;
 use super::chunk_writer::{Batch, Removal, Uploads};
@@ -36,8 +37,8 @@ pub(super) struct Shortage {
     pub has_ledger: AtomicBool,
     /// The cluster has refused a commit.
     pub at_cluster: AtomicBool,
-    /// When the store last refused a block.
-    at_store: Mutex<Option<Instant>>,
+    /// When the store last refused a block, and why.
+    at_store: Mutex<Option<(Instant, ClientError)>>,
 }
 
 /// Unsaved slices that a truncation or a hole is about to remove. Nothing is committed meanwhile.
@@ -52,6 +53,15 @@ pub struct Cut {
 
 pub(super) fn is_lack_of_room(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(FsErrno::NoSpc | FsErrno::DQuot))
+}
+
+/// Whether the rules of the cluster refuse the data for good.
+pub(super) fn is_final(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused(_)) && !is_lack_of_room(error)
+}
+
+fn for_program(error: ObjectError) -> ClientError {
+    if error.is_full() { FsErrno::NoSpc.into() } else { error.into() }
 }
 
 impl State {
@@ -101,11 +111,13 @@ impl<M: MetaApi> Data<M> {
     /// Whether a write must call `check_shortage`.
     #[doc(hidden)]
     pub fn was_short(&self) -> bool {
-        self.shortage.at_cluster.load(Relaxed) || self.shortage.at_store.lock().is_some() || self.is_stage_stuck()
+        self.shortage.at_cluster.load(Relaxed)
+            || self.shortage.at_store.lock().is_some()
+            || self.stage_refusal().is_some()
     }
 
     /// # Errors
-    /// ENOSPC: the disks of the nodes are full, or data still waits for room in the store.
+    /// ENOSPC: the disks of the nodes are full. Or the store still refuses data that waits.
     #[doc(hidden)]
     pub async fn check_shortage(&self, ino: u64) -> Result<(), ClientError> {
         if self.shortage.at_cluster.load(Relaxed) {
@@ -115,23 +127,25 @@ impl<M: MetaApi> Data<M> {
                 _ => self.shortage.at_cluster.store(false, Relaxed),
             }
         }
-        let refused = *self.shortage.at_store.lock();
+        let refused = self.shortage.at_store.lock().as_ref().map(|(at, _)| *at);
         let mut waiting = if refused.is_some() { self.all_inodes() } else { Vec::new() };
         waiting.retain(|inode| inode.state.lock().dirty.has_failed());
         if waiting.is_empty() || refused.is_some_and(|at| at.elapsed() >= FULL_PAUSE) {
             futures::future::join_all(waiting.iter().map(|inode| self.flush_inode(inode))).await;
-            self.shortage.at_store.lock().take_if(|at| Some(*at) == refused);
+            self.shortage.at_store.lock().take_if(|(at, _)| Some(*at) == refused);
         }
-        if self.is_store_full() || self.is_stage_stuck() { Err(FsErrno::NoSpc.into()) } else { Ok(()) }
+        self.store_refusal().or_else(|| self.stage_refusal()).map_or(Ok(()), Err)
     }
 
-    pub(super) fn is_store_full(&self) -> bool {
-        self.shortage.at_store.lock().is_some_and(|at| at.elapsed() < FULL_PAUSE)
+    /// Why the store has just refused a block.
+    pub(super) fn store_refusal(&self) -> Option<ClientError> {
+        let refused = self.shortage.at_store.lock().clone();
+        refused.filter(|(at, _)| at.elapsed() < FULL_PAUSE).map(|(_, error)| error)
     }
 
-    /// Whether blocks of `--writeback` wait for room in the store.
-    pub(super) fn is_stage_stuck(&self) -> bool {
-        self.blocks.store.memory_stage.as_ref().is_some_and(|stage| stage.is_stuck())
+    /// Why the store refuses blocks of `--writeback`.
+    pub(super) fn stage_refusal(&self) -> Option<ClientError> {
+        self.blocks.store.memory_stage.as_ref()?.refusal().map(for_program)
     }
 
     /// Whether a commit would name such a block.
@@ -144,11 +158,12 @@ impl<M: MetaApi> Data<M> {
     }
 
     pub(super) fn upload_error(&self, error: ObjectError) -> ClientError {
-        if !error.is_full() {
-            return error.into();
+        let is_refusal = !error.is_outage();
+        let error = for_program(error);
+        if is_refusal {
+            *self.shortage.at_store.lock() = Some((Instant::now(), error.clone()));
         }
-        *self.shortage.at_store.lock() = Some(Instant::now());
-        FsErrno::NoSpc.into()
+        error
     }
 
     /// The flush before a range of a file is removed. Data in that range need not be saved. Call `cut` afterwards.
@@ -190,7 +205,9 @@ impl<M: MetaApi> Data<M> {
                 }
                 parted.iter().for_each(|(_, block)| self.blocks.cache.remove(block.id));
                 let unnamed = state.dirty.cut(removal, parted.into_iter().zip(bytes).collect());
-                state.late = state.late.filter(|_| !state.dirty.is_empty()).map(|_| self.late_from_now(state));
+                self.rebase(state);
+                state.late = state.late.and(Some(state.base));
+                state.slices_removed();
                 state.dirty_since.take_if(|_| state.dirty.is_empty());
                 Some(unnamed)
             });
@@ -212,15 +229,12 @@ impl<M: MetaApi> Data<M> {
     /// Tries again to save a file that is closed. Its removal ends that.
     async fn save_closed(&self, inode: &Arc<Inode>) {
         let asked = self.meta.query(&own_creds(), pb::GetattrQuery { ino: inode.ino }).await;
-        match asked.map(|answer| answer.reply.attr.unwrap_or_default()) {
-            Ok(pb::Attr { nlink: 0, .. }) | Err(ClientError::Refused(FsErrno::Stale)) => {
-                let _turn = inode.commits.lock().await;
-                self.delete_unnamed(
-                    &inode.give_up(&FsErrno::Stale.into(), |state| state.handles == 0 && state.is_dirty()),
-                )
-                .await;
-            }
-            _ => drop(self.flush_inode(inode).await),
+        let saved = match asked.map(|answer| answer.reply.attr.unwrap_or_default()) {
+            Ok(pb::Attr { nlink: 0, .. }) | Err(ClientError::Refused(FsErrno::Stale)) => Err(FsErrno::Stale.into()),
+            _ => self.flush_inode(inode).await,
+        };
+        if let Some(error) = saved.err().filter(is_final) {
+            self.discard(inode, &error, |state| state.handles == 0 && state.is_dirty()).await;
         }
         self.forget_if_closed(inode);
     }
@@ -232,8 +246,7 @@ impl<M: MetaApi> Data<M> {
         for inode in self.all_inodes().iter().filter(|inode| inode.is_left_dirty()) {
             self.save_closed(inode).await;
             is_saved &= !inode.is_left_dirty();
-            let _turn = inode.commits.lock().await;
-            self.delete_unnamed(&inode.give_up(&FsErrno::NoSpc.into(), |state| state.is_dirty())).await;
+            self.discard(inode, &FsErrno::NoSpc.into(), |state| state.is_dirty()).await;
         }
         is_saved
     }

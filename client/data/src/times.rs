@@ -5,8 +5,9 @@ use super::Data;
 use super::inode::{Inode, Times};
 use futures::future::join;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
+use holdfast_meta::cancellation::Cancellation;
 use holdfast_meta::cork::corked;
+use holdfast_meta::{Answer, MetaApi, await_next_session, pinned};
 use holdfast_proto::pb;
 use std::pin::pin;
 use std::sync::Arc;
@@ -59,23 +60,34 @@ impl<M: MetaApi> Data<M> {
         }
         // One flush sends them, and the others wait until they are set.
         let _turn = inode.times_turn.lock().await;
-        let withdrawal = inode.state.lock().withdrawal.clone();
         let times = inode.state.lock().times.clone();
         let Some(times) = times else { return self.flush_written(inode).await };
-        let set = || withdrawal.scope(self.meta.mutate(&times.creds, times.clone().into_op(inode.ino)));
-        let (flushed, mut answer) = corked(pin!(join(self.flush_written(inode), set()))).await;
-        let flushed = flushed?;
-        if withdrawal.is_withdrawn() {
-            return Ok(flushed);
-        }
-        // The data came second, and its commit has set other times. Newer data keeps those.
-        let is_overtaken = |attr: &pb::Attr| {
-            let state = inode.state.lock();
-            attr.data_version < state.version && state.times.as_ref() == Some(&times)
+        let session = self.meta.session();
+        let set_with_data = async {
+            // Late data may be superseded, and its times with it.
+            let is_late = {
+                let state = inode.state.lock();
+                state.late.is_some() || state.dirty.has_foreign(u64::MAX, session)
+            };
+            if is_late { None } else { self.send_times(inode, &times, session).await }
         };
-        if answer.as_ref().is_ok_and(|answer| answer.reply.attr.as_ref().is_some_and(is_overtaken)) {
-            answer = set().await;
-        }
+        let (flushed, first) = corked(pin!(join(self.flush_written(inode), set_with_data))).await;
+        let flushed = flushed?;
+        // The data came second, and its commit has set other times.
+        let is_overtaken = |attr: &pb::Attr| attr.data_version < inode.state.lock().version;
+        let answer = match first {
+            Some(Ok(answer)) if answer.reply.attr.as_ref().is_some_and(is_overtaken) => None,
+            Some(Err(ClientError::SessionLost)) => {
+                await_next_session(&*self.meta, session, inode.ino).await?;
+                None
+            }
+            answer => answer,
+        };
+        let answer = match answer {
+            Some(answer) => Some(answer),
+            None => self.send_times(inode, &times, self.meta.session()).await,
+        };
+        let Some(answer) = answer else { return Ok(flushed) };
         if matches!(answer, Ok(_) | Err(ClientError::Refused(_))) {
             inode.change(|state| {
                 // Unless they were changed meanwhile.
@@ -87,5 +99,23 @@ impl<M: MetaApi> Data<M> {
             });
         }
         Ok(answer?.reply.attr.or(flushed))
+    }
+
+    /// None: the times were changed or dropped meanwhile.
+    async fn send_times(
+        &self,
+        inode: &Inode,
+        times: &Times,
+        session: u64,
+    ) -> Option<Result<Answer<pb::EntryReply>, ClientError>> {
+        let cancellation = {
+            let mut state = inode.state.lock();
+            state.times.as_ref().filter(|waiting| *waiting == times)?;
+            state.times_in_flight.insert(Cancellation::default()).clone()
+        };
+        let set = self.meta.mutate(&times.creds, times.clone().into_op(inode.ino));
+        let answer = cancellation.scope(pinned::to(Some(session), set)).await;
+        inode.state.lock().times_in_flight = None;
+        (!cancellation.is_cancelled()).then_some(answer)
     }
 }

@@ -16,7 +16,7 @@ use holdfast_blocks::staging::disk::{DiskStage, Staged};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_daemon::task;
-use holdfast_meta::{MetaApi, pinned, withdrawal};
+use holdfast_meta::{MetaApi, cancellation, pinned};
 use holdfast_notes::{Edit, kinds, request};
 use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::crash_points::{Point, crash_point};
@@ -76,8 +76,10 @@ impl<M: MetaApi> Data<M> {
         }
         for part in layout::split(offset, len, self.part_max) {
             let memory = self.memory(part.len).await?;
-            withdrawal::check()?;
-            let writer = Writer { session: pinned::check(self.meta.session())?, appends: appended.is_some() };
+            cancellation::check()?;
+            // Under a lost session, the data shares the fate of what was written before.
+            let session = pinned::session().unwrap_or_else(|| self.meta.session());
+            let writer = Writer { session, appends: appended.is_some() };
             let in_data = skipped + part.at..skipped + part.at + part.len as usize;
             let progress = appended.and_then(|_| {
                 let (key, len) = (request::key::<kinds::Appended>(0)?, in_data.end as u64);
@@ -85,14 +87,17 @@ impl<M: MetaApi> Data<M> {
             });
             let jobs = inode.change_with(progress, |state| {
                 state.loss.clone().map_or(Ok(()), Err)?;
+                if state.dirty.is_empty() {
+                    self.rebase(state);
+                }
                 state.dirty_since.get_or_insert_with(Instant::now);
                 let start = offset + part.at as u64;
                 state.note_source(start..start + u64::from(part.len), by);
                 state.wrote();
                 let new_id = || self.slice_id(writer.session);
-                Ok::<_, ClientError>(
-                    data.with(|bytes| state.dirty.write(&part, &bytes[in_data], memory, writer, new_id)),
-                )
+                let jobs = data.with(|bytes| state.dirty.write(&part, &bytes[in_data], memory, writer, new_id));
+                state.writers.wrote(by.process(), state.dirty.last_seq());
+                Ok::<_, ClientError>(jobs)
             })?;
             self.start_uploads(inode, jobs);
         }
@@ -139,7 +144,7 @@ impl<M: MetaApi> Data<M> {
     /// Waits for `len` bytes of memory. Uploads free it. If none is running, partial blocks are uploaded.
     ///
     /// # Errors
-    /// `Object`: the store has accepted nothing for `memory_wait_max`.
+    /// `Object`: the store refuses uploads, or has accepted nothing for `memory_wait_max`.
     async fn memory(&self, len: u32) -> Result<Memory, ClientError> {
         if let Some(memory) = self.pool.try_take(len) {
             return Ok(memory);
@@ -154,9 +159,9 @@ impl<M: MetaApi> Data<M> {
             if let Ok(memory) = tokio::time::timeout(RELIEF_PAUSE, &mut take).await {
                 return memory;
             }
-            if self.is_store_full() {
-                return Err(FsErrno::NoSpc.into());
-            } else if self.blocks.store.is_uploading() {
+            if let Some(refusal) = self.store_refusal() {
+                return Err(refusal);
+            } else if self.config.waits || self.blocks.store.is_uploading() {
                 deadline = Instant::now() + self.tuning.memory_wait_max;
             } else if Instant::now() >= deadline {
                 tracing::error!("write buffers are full, and the object store takes nothing: writing fails");
@@ -284,11 +289,9 @@ impl<M: MetaApi> Data<M> {
         self.busy_stage().is_some_and(|stage| stage.has_blocks_of(ino))
     }
 
-    /// As `DiskStage::drain`. ENOSPC: blocks of either stage wait for room in the store.
+    /// As `DiskStage::drain`. It also fails while the store refuses blocks of the stage in memory.
     pub async fn drain_stage(&self, ino: Option<u64>) -> Result<(), ClientError> {
-        if self.is_stage_stuck() {
-            return Err(FsErrno::NoSpc.into());
-        }
+        self.stage_refusal().map_or(Ok(()), Err)?;
         let Some(stage) = &self.config.stage else { return Ok(()) };
         stage.drain(ino).await.map_err(|error| self.upload_error(error))
     }

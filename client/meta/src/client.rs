@@ -6,21 +6,22 @@ mod frozen;
 mod leased;
 mod proxied;
 mod resume;
+mod session;
 
 pub use explain::explain_volume;
 #[doc(hidden)]
 pub use frozen::Frozen;
 
-use crate::config::{MetaConfig, TlsConfig};
+use crate::config::{MetaConfig, NO_DEADLINE, TlsConfig};
 use crate::connection::link::Link;
 use crate::connection::reader::Reader;
 use crate::connection::stream::drive;
 use crate::connection::wire::Wire;
 use crate::leases::{self, LEFT_FOR_KERNEL, Leases};
 use crate::outcome::{Answered, AnsweredBy, Limits};
-use crate::requests::answers;
-use crate::requests::core::{Effects, OwnedDirs, closed};
-use crate::requests::session::{Opener, State};
+use crate::requests::core::OwnedDirs;
+use crate::requests::session::State;
+use crate::requests::{answers, retry};
 use crate::transport::channel;
 use crate::writeback::Writeback;
 use crate::{Answer, MetaApi, NameCache, renewal};
@@ -43,8 +44,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tracing::debug;
 
-/// How long an unmount waits until its session is closed. Otherwise the session times out.
-const CLOSE_DEADLINE: Duration = Duration::from_secs(2);
 /// Pause between two looks at operations whose callers gave up.
 const OUTCOME_POLL: Duration = Duration::from_millis(50);
 /// `Answer::log_index` of an answer that the cluster has not given.
@@ -96,66 +95,6 @@ impl MetaClient {
         }
         let why = format!("{} (gave up after {:.0} s)", client.link.trouble(), deadline.as_secs_f64());
         Err(client.link.refusal().unwrap_or(ClientError::Unavailable(why)))
-    }
-
-    /// Opens the session for all other operations. Call it once.
-    ///
-    /// # Errors
-    /// Refused(ENOENT), if there is no such volume.
-    pub async fn open_session(
-        &self,
-        volume: &str,
-        host: &str,
-        mountpoint: &str,
-    ) -> Result<pb::OpenSessionReply, ClientError> {
-        if let Some(state) = &self.frozen {
-            return Ok(state.session());
-        }
-        let opener = Opener { volume: volume.to_owned(), host: host.to_owned(), mountpoint: mountpoint.to_owned() };
-        let (op, key) = opener.open_op_of(self.link.config.pid);
-        let answer = self.mutate_unbound(op).await?;
-        let session = answer.reply.session;
-        if session == 0 || session > u64::from(u32::MAX) {
-            return Err(ClientError::Protocol(format!("session number {session} is out of bounds")));
-        }
-        self.writeback.iter().for_each(|writeback| writeback.set_volume(answer.reply.volume));
-        self.link.step(&mut Effects::default(), |core, effects| {
-            core.set_opener(opener);
-            core.session.volume = Some(answer.reply.volume);
-            core.install(session, key, Instant::now());
-            effects.waker = core.waker.take();
-        });
-        Ok(answer.reply)
-    }
-
-    /// Closes the session, and stops the client. If the server does not get the request, the session times out.
-    ///
-    /// # Errors
-    /// Operations that were answered ahead of the cluster are lost, or the server did not confirm the end.
-    pub async fn close_session(&self) -> Result<(), ClientError> {
-        let sent = self.barrier().await;
-        sent.and(self.end_session().await)
-    }
-
-    /// As `close_session`, but gives up the operations that are not sent yet.
-    ///
-    /// # Errors
-    /// The server did not confirm it.
-    pub async fn end_session(&self) -> Result<(), ClientError> {
-        if self.is_frozen() {
-            return Ok(());
-        }
-        self.link.core.lock().session.closing = true;
-        let (creds, limits) = (super::own_creds(), Limits { began: Instant::now(), wait: CLOSE_DEADLINE });
-        let closed_now = self.wire.mutate(&creds, pb::CloseSessionOp {}.into_wire(), limits).await;
-        let ended = match finish::<pb::Empty>(pb::CloseSessionOp::NAME, limits.began, closed_now) {
-            // The session had ended already, or this call ended it and the answer was lost.
-            Ok(_) | Err(ClientError::SessionLost) => Ok(()),
-            Err(error) => Err(error),
-        };
-        self.link.core.lock().session.state = State::Over(closed());
-        self.link.stop.cancel();
-        ended
     }
 
     /// A mutation that needs no session, such as format_volume, config_volume or open_session.
@@ -333,6 +272,32 @@ impl MetaApi for MetaClient {
         }
         let (op, limits) = (op.into_wire(), Limits { began: Instant::now(), wait: self.link.config.op_deadline });
         finish(O::NAME, limits.began, self.mutate_within(self.link.creds_for(creds), op, limits).await)
+    }
+
+    async fn commit(&self, op: pb::CommitWriteOp) -> Result<pb::EntryReply, ClientError> {
+        let limits = Limits { began: Instant::now(), wait: NO_DEADLINE };
+        let creds = super::own_creds();
+        let outcome = self.mutate_within(self.link.creds_for(&creds), op.into_wire(), limits).await;
+        Ok(finish(pb::CommitWriteOp::NAME, limits.began, outcome)?.reply)
+    }
+
+    async fn overdue(&self) -> ClientError {
+        let deadline = self.link.config.op_deadline;
+        if deadline == NO_DEADLINE {
+            return std::future::pending().await;
+        }
+        let extra_time = || self.link.core.lock().slow_disks.extra_time(Instant::now());
+        // In steps, so that the time in which this process was stopped does not count.
+        let mut waited = Duration::ZERO;
+        while waited < deadline.saturating_add(extra_time()) {
+            tokio::time::sleep(OUTCOME_POLL).await;
+            waited += OUTCOME_POLL;
+        }
+        retry::overdue(&self.link.trouble(), waited.as_secs(), true)
+    }
+
+    fn trouble(&self) -> String {
+        self.link.trouble()
     }
 
     async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {

@@ -3,6 +3,7 @@
 use super::requests::core::{Core, Effects, Origin};
 use super::test_fake::{Fault, Node, Shared, start};
 use super::{MetaApi, MetaClient};
+use crate::cancellation::Cancellation;
 use crate::config::MetaConfig;
 use holdfast_common::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
@@ -281,40 +282,59 @@ async fn what_became_of_an_operation_past_its_deadline_is_known_in_the_end() {
     assert_eq!(world.lock().applied.len(), 1);
 }
 
-#[tokio::test]
-async fn a_mutation_is_repeated_with_a_new_expiry_until_it_is_withdrawn() {
-    let config = MetaConfig::new(&"holdfast://a:1/v".parse().unwrap(), None);
-    let mut core = Core::new(&config);
-    let began = Instant::now();
-    core.install(1, 0, began);
-    core.clock.heard(&pb::TimeSpec { sec: 100, nsec: 0 }, began, began);
-    let withdrawal = crate::withdrawal::Withdrawal::default();
-    let origin = Origin { session: 1, answer: None, withdrawal: Some(withdrawal.clone()) };
-    let unlink = pb::mutation::Op::Unlink(pb::UnlinkOp::default());
-    let submit = |core: &mut Core| {
-        let limits = super::outcome::Limits { began, wait: Duration::from_secs(60) };
-        let (waiter, _) = tokio::sync::oneshot::channel();
-        core.take_mutation(&origin, &pb::Creds::default(), (&mut Some(unlink.clone()), &mut None), waiter, limits)
-    };
-    let sent = |core: &mut Core| match <pb::Request as prost::Message>::decode(core.outbox.pop_back().unwrap()) {
-        Ok(pb::Request { body: Some(pb::request::Body::Mutation(mutation)), .. }) => mutation,
-        other => panic!("{other:?}"),
-    };
-    submit(&mut core).unwrap();
-    let first = sent(&mut core);
+/// A client with a session and no stream, and a removal that waits in it.
+fn removal(cancellation: &Cancellation) -> Core {
+    let mut core = Core::new(&MetaConfig::new(&"holdfast://a:1/v".parse().unwrap(), None));
+    core.install(1, 0, Instant::now());
+    let origin = Origin { session: 1, answer: None, cancellation: Some(cancellation.clone()) };
+    let mut op = Some(pb::mutation::Op::Unlink(pb::UnlinkOp::default()));
+    let limits = super::outcome::Limits { began: Instant::now(), wait: crate::config::NO_DEADLINE };
+    let waiter = tokio::sync::oneshot::channel().0;
+    core.take_mutation(&origin, &pb::Creds::default(), (&mut op, &mut None), waiter, limits).unwrap();
+    core
+}
 
-    let later = began + Duration::from_secs(10);
-    core.begin_stream(1, later);
-    let second = sent(&mut core);
-    assert!(first.expires_ms >= 101_000);
-    assert_eq!(second.expires_ms, 111_000);
-    assert_eq!(pb::Mutation { expires_ms: first.expires_ms, ..second }, first);
+#[test]
+fn a_change_that_waits_for_a_leader_can_be_cancelled() {
+    let cancellation = Cancellation::default();
+    let mut core = removal(&cancellation);
+    assert!(cancellation.cancel());
+    core.begin_stream(1, Instant::now());
+    core.on_tick(Instant::now(), String::new, &mut Effects::default());
+    assert!(core.outbox.is_empty() && core.flights.is_empty());
+}
 
-    assert_eq!(withdrawal.withdraw(), Some((later + Duration::from_secs(1)).into()));
-    core.begin_stream(2, later);
-    let probe = sent(&mut core);
-    assert_eq!((probe.slot, probe.seq, probe.op), (first.slot, first.seq, Some(crate::requests::answers::probe())));
-    assert!(submit(&mut core).is_err() && core.outbox.is_empty());
+#[test]
+fn a_change_that_was_sent_is_repeated_unchanged_for_ever() {
+    let cancellation = Cancellation::default();
+    let mut core = removal(&cancellation);
+    core.begin_stream(1, Instant::now());
+    let first = core.outbox.pop_back().unwrap();
+    assert!(!cancellation.cancel());
+    core.end_stream();
+    let next_week = Instant::now() + Duration::from_secs(7 * 86_400);
+    let mut effects = Effects::default();
+    core.on_tick(next_week, String::new, &mut effects);
+    core.begin_stream(2, next_week);
+    assert!(effects.done.is_empty());
+    assert_eq!(core.outbox, [first]);
+}
+
+#[test]
+fn a_change_of_a_lost_session_is_undone_only_if_the_cluster_says_so() {
+    for is_undone in [true, false] {
+        let mut core = removal(&Cancellation::default());
+        let mut effects = Effects::default();
+        core.begin_stream(1, Instant::now());
+        core.begin_stream(2, Instant::now());
+        core.lose_session(1, Instant::now(), &mut effects);
+        assert!(effects.done.is_empty());
+        let failure = pb::Failure { code: FailureCode::SessionLost.into(), is_undone, ..Default::default() };
+        let result = Some(Wire::Failure(failure));
+        let responses = vec![pb::Response { id: core.flights.ids()[0], result, ..Default::default() }];
+        core.on_frame(pb::ServerFrame { responses, ..Default::default() }, Instant::now(), 0.0, &mut effects);
+        assert_eq!(effects.done[0].1 == Err(ClientError::SessionLost), is_undone);
+    }
 }
 
 #[test]

@@ -5,8 +5,10 @@ use holdfast_notes::Notes;
 use holdfast_proto::limits::SESSION_SLOTS_MAX;
 use std::time::Duration;
 
-/// How long an operation of a mount is retried. Applications wait during a short outage instead of getting EIO.
+/// How long an operation of a gateway or a library is retried. Their callers see each error.
 pub const OP_DEADLINE: Duration = Duration::from_secs(60);
+/// The same for a mount, and for requests that no caller waits for.
+pub const NO_DEADLINE: Duration = Duration::MAX;
 /// The same for commands, where a person waits.
 pub const CALL_DEADLINE: Duration = Duration::from_secs(10);
 /// After this time without an answer, the client asks other nodes whether they lead now.

@@ -4,6 +4,7 @@
 //! client -> writeback -> connection -> requests -> {leases, transport} -> outcome
 
 pub mod admin;
+pub mod cancellation;
 #[doc(hidden)]
 pub mod checks;
 pub mod client;
@@ -30,8 +31,6 @@ pub mod transport;
 pub mod upkeep;
 pub mod url;
 pub mod verify;
-#[doc(hidden)]
-pub mod withdrawal;
 pub mod writeback;
 
 pub use client::MetaClient;
@@ -57,7 +56,9 @@ pub struct Answer<R> {
     pub log_index: u64,
 }
 
-/// Linearizable access to metadata. Implementations retry until their deadline, so every error is final.
+/// Linearizable access to metadata. Implementations retry until their deadline, if they have one.
+///
+/// A change that fails with `SessionLost` has not happened. After `Unavailable`, it may have, or still may.
 pub trait MetaApi: Send + Sync + 'static {
     /// Does `op` exactly once.
     fn mutate<O: Op>(
@@ -65,6 +66,16 @@ pub trait MetaApi: Send + Sync + 'static {
         creds: &pb::Creds,
         op: O,
     ) -> impl Future<Output = Result<Answer<O::Reply>, ClientError>> + Send;
+
+    /// As `mutate`, but without a deadline: only the answer tells what has become of the data.
+    fn commit(&self, op: pb::CommitWriteOp) -> impl Future<Output = Result<pb::EntryReply, ClientError>> + Send {
+        async { Ok(self.mutate(&own_creds(), op).await?.reply) }
+    }
+
+    /// Ends when a call that begins now has reached its deadline. A mount has none.
+    fn overdue(&self) -> impl Future<Output = ClientError> + Send {
+        std::future::pending()
+    }
 
     fn query<Q: Ask>(
         &self,
@@ -82,14 +93,18 @@ pub trait MetaApi: Send + Sync + 'static {
         Duration::ZERO
     }
 
+    /// Why requests get no answer, for people.
+    fn trouble(&self) -> String {
+        String::new()
+    }
+
     /// Whether this client has stopped for good. Its calls then fail as unavailable, and no retry helps.
     #[doc(hidden)]
     fn has_stopped(&self) -> bool {
         false
     }
 
-    /// Number of the live session, below 2^32. It changes when a new session replaces a lost one. Operations that began
-    /// under the old session must fail (promise 5).
+    /// Number of the live session, below 2^32. It changes when a new session replaces a lost one.
     fn session(&self) -> u64;
 
     /// The cluster's feature level. With a lower one than this build's newest, requests may only use what that level
@@ -193,6 +208,15 @@ pub trait NameCache: Debug + Send + Sync + 'static {
     /// Other clients change these directories, link groups or files. The future ends when the cache has no entry for
     /// them. None: it has none.
     fn recalled(&self, dirs: &[u64]) -> Option<BoxFuture<'static, ()>>;
+}
+
+/// Waits until the client has replaced a lost session. A query is answered only under a live one.
+///
+/// # Errors
+/// The session cannot be replaced, or the cluster does not answer.
+pub async fn await_next_session(meta: &impl MetaApi, lost: u64, ino: u64) -> Result<(), ClientError> {
+    let asked = meta.query(&own_creds(), pb::GetattrQuery { ino }).await;
+    if meta.session() == lost { asked.and(Err(ClientError::SessionLost)) } else { Ok(()) }
 }
 
 /// Credentials of the client itself, for its own housekeeping.

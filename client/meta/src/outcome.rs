@@ -13,6 +13,12 @@ pub struct Limits {
     pub wait: Duration,
 }
 
+impl Limits {
+    pub fn left(&self) -> Duration {
+        self.wait.saturating_sub(self.began.elapsed())
+    }
+}
+
 /// What the leader answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answered {

@@ -14,8 +14,10 @@ pub fn to<F: Future>(session: Option<u64>, work: F) -> impl Future<Output = F::O
 /// # Errors
 /// The current work is pinned to another session.
 pub fn check(session: u64) -> Result<u64, ClientError> {
-    match SESSION.try_with(|pinned| *pinned) {
-        Ok(Some(pinned)) if pinned != session => Err(ClientError::SessionLost),
-        _ => Ok(session),
-    }
+    if self::session().is_none_or(|pinned| pinned == session) { Ok(session) } else { Err(ClientError::SessionLost) }
+}
+
+/// The session to which the current work is pinned.
+pub fn session() -> Option<u64> {
+    SESSION.try_with(|pinned| *pinned).ok()?
 }

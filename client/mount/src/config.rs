@@ -13,6 +13,8 @@ pub struct Config {
     pub mount: MountConfig,
     /// For the first connection to the cluster.
     pub connect_timeout: Duration,
+    /// After SIGTERM, unsaved data is given up when saving has made no progress for this time.
+    pub stop_timeout: Duration,
     /// A new process takes over when this one has died.
     pub takes_over: bool,
     /// False: act as on a kernel that cannot send requests again.

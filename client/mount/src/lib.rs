@@ -3,6 +3,7 @@
 
 pub mod config;
 mod crash;
+mod ending;
 mod grace;
 mod hand_over;
 pub mod inputs;
@@ -10,3 +11,5 @@ pub mod metrics_port;
 mod reload;
 pub mod server;
 pub mod stop;
+
+pub use ending::STOP_TIMEOUT;

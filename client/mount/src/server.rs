@@ -1,16 +1,17 @@
 //! The process that serves a mount. Its keeper tells it to mount anew, or to take over from another process. It ends
-//! only when all data is uploaded, or when it is killed because the next process has all of it.
+//! only when all data is saved, when `ending` gives up, or when it is killed because the next process has all data.
 
 use crate::config::{Command, Config, covers};
 use crate::crash;
+use crate::ending::{Ending, Status};
 use crate::grace;
 use crate::hand_over::{self, KeeperLink};
 use crate::inputs::Inputs;
 use crate::metrics_port;
 use crate::reload::Reload;
-use crate::stop::Stop;
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_common::metrics;
+use holdfast_common::wait::{Awaited, Wait};
 use holdfast_daemon::task;
 use holdfast_daemon::{core_dump, log_queue};
 use holdfast_fuse::adapter::drive::Runtimes;
@@ -24,12 +25,12 @@ use holdfast_meta::renewal;
 use holdfast_notes::{Notes, kinds};
 use holdfast_proto::ROOT_INO;
 use holdfast_proto::crash_points::{Point, crash_point};
-use holdfast_vfs::Caller;
-use holdfast_volume::layers::{Layers, Setup, Standby};
+use holdfast_volume::layers::waits::WaitLog;
+use holdfast_volume::layers::{Layers, Saving, Setup, Standby};
 use holdfast_volume::{Error, Volume};
 use nix::sys::signal::SigSet;
 
-use std::os::fd::{AsFd, RawFd};
+use std::os::fd::{AsFd, BorrowedFd, RawFd};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -38,6 +39,8 @@ use tokio::runtime::{Builder, Runtime};
 
 /// How long the kernel may take to end the mount after an unmount. After that, a busy mount is left behind.
 const END_DEADLINE: Duration = Duration::from_secs(10);
+/// A take-over that waits this long for the cluster is logged as a wait.
+const TAKE_OVER_PATIENCE: Duration = Duration::from_secs(2);
 
 pub type Configured = Result<(Config, Arc<dyn Command>), ClientError>;
 
@@ -106,37 +109,28 @@ impl Server {
     /// # Errors
     /// The volume was not mounted, or something was not saved at the end.
     async fn serve_until_ended(mut self) -> Result<(), ClientError> {
-        let (mut stop, reload) = (Stop::listen()?, Reload::listen(self.command.clone(), self.inputs.clone())?);
+        let mut ending = Ending::listen(self.config.stop_timeout)?;
+        let reload = Reload::listen(self.command.clone(), self.inputs.clone())?;
         // The keeper has blocked them. This fails only for signals that do not exist.
         let _ = SigSet::from_iter(keeper::SIGNALS).thread_unblock();
         metrics::install(&self.config.volume, &self.config.mount.dir.to_string_lossy())?;
         let mut held = Held::default();
         let port =
             metrics_port::of_mount(self.config.metrics_address.as_deref(), &mut self.inherited, &mut held).await?;
+        let mut watchers = Watchers::new(&self.config.mount.dir, self.inherited.take(held::VERDICT));
         let (volume, mut mounted) = if self.order.kind() == Kind::Mount {
             port.into_iter().for_each(|port| drop(task::spawn(metrics_port::serve(port))));
-            let volume = tokio::select! {
-                opened = self.open() => opened?,
-                // Nothing is mounted yet.
-                _ = stop.told() => return Ok(()),
-            };
-            let mounted = self.attach(volume.layers()).await;
-            if mounted.is_err() {
-                // The CSI driver tries again and again.
-                volume.layers().abandon().await;
-            }
-            (volume, mounted?)
+            let Some(mounted) = self.mount_anew(&mut ending).await? else { return Ok(()) };
+            mounted
         } else {
-            let taken = self.take_over().await?;
+            let taken = self.take_over(&mut ending, &mut watchers).await?;
             port.into_iter().for_each(|port| drop(task::spawn(metrics_port::serve(port))));
             taken
         };
-        let Server { config, command, keeper, order, mut inherited, inputs, .. } = self;
-        let mut watchers = match (inherited.take(held::VERDICT), mounted.device()) {
-            (Some(listener), _) => Watchers::inherit(listener),
-            (None, Some(device)) => Watchers::listen(device).await,
-            (None, None) => Watchers::default(),
-        };
+        let Server { config, command, keeper, order, inherited, inputs, .. } = self;
+        if let Some(device) = mounted.device() {
+            watchers.listen(device).await;
+        }
         drop(inherited);
         command.serves();
         let _guard = mounted.device().and_then(|device| guard::start(device, &config.mount.dir));
@@ -150,19 +144,32 @@ impl Server {
         serving?;
         task::spawn(reload.run(volume.layers().meta.clone(), volume.layers().limits.clone()));
         tokio::select! {
-            () = wait_for_end(&mut mounted, &mut stop, &keeper) => {}
+            () = wait_for_end(&mut mounted, &mut ending, &keeper, END_DEADLINE.min(config.stop_timeout)) => {}
             () = watchers.keep() => {}
         }
         watchers.ending();
-        let saved = volume.close().await.map_err(ClientError::from);
-        match &saved {
-            Ok(()) => tracing::info!(dir = %config.mount.dir.display(), clean = true, "unmounted"),
-            Err(error) => tracing::error!(dir = %config.mount.dir.display(), clean = false, %error, "unmounted"),
-        }
-        // After `holdfast umount` has returned, the log has its last line.
-        log_queue::flush();
-        watchers.tell(&saved);
+        let mut saving = Saving::of(volume.layers());
+        let look = || Status { has_ended: true, has_progressed: saving.has_progressed(), awaited: saving.awaited() };
+        let saved = volume.layers().close_unless(ending.given_up(&mut watchers, look)).await.map_err(ClientError::from);
+        report_end(&config, &mut watchers, &saved);
         saved
+    }
+
+    /// None: a signal has come before anything was mounted.
+    async fn mount_anew(&self, ending: &mut Ending) -> Result<Option<(Volume, Mounted)>, ClientError> {
+        let volume = tokio::select! {
+            opened = self.open() => opened?,
+            () = ending.signalled() => return Ok(None),
+        };
+        let mounted = tokio::select! {
+            mounted = self.attach(volume.layers()) => mounted.map(Some),
+            () = ending.signalled() => Ok(None),
+        };
+        if !matches!(mounted, Ok(Some(_))) {
+            // The CSI driver tries again and again.
+            volume.layers().abandon().await;
+        }
+        Ok(mounted?.map(|mounted| (volume, mounted)))
     }
 
     /// If the cluster does not answer, tries again until `timeout`.
@@ -216,7 +223,7 @@ impl Server {
         config
     }
 
-    /// Gives the volume to the kernel, and checks that it answers.
+    /// Checks that the volume answers, and gives it to the kernel. It awaits nothing after that, so it may be dropped.
     ///
     /// Never asks the mounted directory. If this process died meanwhile, its own question would keep it from ending,
     /// and everybody who uses the directory would wait for ever.
@@ -227,21 +234,26 @@ impl Server {
             return Err(ClientError::Usage(format!("{why}: mount without --attr-cache and --entry-cache")));
         }
         self.command.check(layers)?;
+        let learnt = tokio::time::timeout(config.connect_timeout.max(CALL_DEADLINE), vfs.learn_root()).await;
+        let learnt = learnt.map_err(|_| ClientError::Unavailable("no answer within the connect timeout".into()))?;
+        learnt.context("cannot read the directory that is to be mounted")?;
         let mount = self.mount_config(layers);
         let turn = mount::checks::reserve(&mount.dir)?;
         let mut mounted = mount::mount_as(vfs, self.runtimes.clone(), &mount, (config.resends, config.idmap))?;
         drop(turn);
         let dir = config.mount.dir.display();
-        let answer = vfs.statfs(Caller::ROOT, vfs.root()).await;
-        let answer = answer.context(format_args!("{dir} is mounted but does not answer")).map_err(ClientError::from);
-        answer.and_then(|_| self.command.mounted()).inspect_err(|_| mounted.unmount())?;
+        self.command.mounted().inspect_err(|_| mounted.unmount())?;
         mounted.device().into_iter().for_each(mount::raise_readahead);
         tracing::info!(%dir, meta = %mount.source, "mounted");
         Ok(mounted)
     }
 
     /// Until the keeper says `Go`, the last process may live, and nothing here disturbs it.
-    async fn take_over(&mut self) -> Result<(Volume, Mounted), ClientError> {
+    async fn take_over(
+        &mut self,
+        ending: &mut Ending,
+        watchers: &mut Watchers,
+    ) -> Result<(Volume, Mounted), ClientError> {
         let failed = |flaw: holdfast_notes::Flaw| ClientError::Failed(flaw.to_string());
         let missing = || ClientError::Failed("this mount has no notes: see its log".into());
         let (fuse, notes) =
@@ -252,10 +264,15 @@ impl Server {
         if !death.is_empty() && !was_left {
             tracing::error!(how = death, "the process of this mount has died: taking over");
         }
-        // After a death, the keeper decides when to give up.
+        // Before a remount, the old process goes on if this one gives up.
         let timeout = if death.is_empty() { self.config.connect_timeout.min(CALL_DEADLINE) } else { Duration::MAX };
         let earlier = self.inputs.earlier_settings();
-        let standby = self.join((&notes, timeout), async |setup| Standby::after(setup, earlier).await).await?;
+        let join = self.join((&notes, timeout), async |setup| Standby::after(setup, earlier).await);
+        let standby = if death.is_empty() {
+            join.await?
+        } else {
+            self.unless_given_up(join, (ending, watchers), fuse.as_fd(), &notes).await?
+        };
         crash_point(Point::TakeOverPrepared);
         self.keeper.step(Kind::Prepared, Kind::Check)?;
         let found = notes.read().map_err(failed)?;
@@ -266,7 +283,9 @@ impl Server {
         crash_point(Point::TakeOverChecked);
         self.keeper.step(Kind::Checked, Kind::Go)?;
         crash_point(Point::TakeOverBegin);
-        let (layers, inherited) = standby.take_over(left, self.inherited.take_stage()).await?;
+        let stage = self.inherited.take_stage();
+        let resume = async { Ok(standby.take_over(left, stage).await?) };
+        let (layers, inherited) = self.unless_given_up(resume, (ending, watchers), fuse.as_fd(), &notes).await?;
         crash_point(Point::TakeOverResumed);
         let config = self.mount_config(&layers);
         let mounted = mount::hand_over::resume((&layers.vfs, self.runtimes.clone(), &config), fuse, left, || {
@@ -275,19 +294,78 @@ impl Server {
         crash_point(Point::TakeOverServed);
         let version = holdfast_proto::version::BUILD;
         tracing::info!(dir = %config.dir.display(), meta = %config.source, version, "taken over");
+        // Version 0.8 leaves no last known state.
+        let vfs = layers.vfs.clone();
+        task::spawn(async move { vfs.learn_root().await });
         Ok((Volume::taken_over(layers), mounted))
+    }
+
+    /// Runs a step of a take-over that waits for the cluster while no process serves.
+    ///
+    /// # Errors
+    /// Those of the step, or the mount was forced to end.
+    async fn unless_given_up<T>(
+        &self,
+        step: impl Future<Output = Result<T, ClientError>>,
+        (ending, watchers): (&mut Ending, &mut Watchers),
+        fuse: BorrowedFd<'_>,
+        notes: &Notes,
+    ) -> Result<T, ClientError> {
+        let began = Instant::now();
+        let mut log = WaitLog::default();
+        let look = || {
+            if began.elapsed() >= TAKE_OVER_PATIENCE {
+                let why = "a new process needs it to take the mount over".to_owned();
+                log.note(&[Wait { on: Awaited::Cluster, time: began.elapsed(), why }]);
+            }
+            let has_ended = mount::hand_over::has_ended(fuse);
+            Status { has_ended, has_progressed: false, awaited: Some(Awaited::Cluster) }
+        };
+        let done = tokio::select! {
+            biased;
+            done = Box::pin(step) => Some(done),
+            () = ending.given_up(watchers, look) => None,
+        };
+        if let Some(done) = done {
+            log.note(&[]);
+            return done;
+        }
+        self.keeper.ending();
+        watchers.ending();
+        let found = notes.read().unwrap_or_default();
+        if let Some(connection) = found.get::<kinds::Connection>(kinds::ONLY) {
+            mount::unmount_own(&self.config.mount.dir, Some((connection.device_major, connection.device_minor)));
+        }
+        let files_count = found.all::<kinds::File>().filter(|(_, file)| file.is_dirty).count();
+        let steps_count = found.all::<kinds::Step>().count();
+        let error = ClientError::Failed(format!(
+            "no process could take the mount over without the metadata cluster (files whose unsaved data is lost: \
+             {files_count}; lost operations: {steps_count})"
+        ));
+        report_end(&self.config, watchers, &Err(error.clone()));
+        Err(error)
     }
 }
 
+fn report_end(config: &Config, watchers: &mut Watchers, saved: &Result<(), ClientError>) {
+    match saved {
+        Ok(()) => tracing::info!(dir = %config.mount.dir.display(), clean = true, "unmounted"),
+        Err(error) => tracing::error!(dir = %config.mount.dir.display(), clean = false, %error, "unmounted"),
+    }
+    // After `holdfast umount` has returned, the log has its last line.
+    log_queue::flush();
+    watchers.tell(saved);
+}
+
 /// Returns when the mount is gone. A signal unmounts it.
-async fn wait_for_end(mounted: &mut Mounted, stop: &mut Stop, keeper: &KeeperLink) {
+async fn wait_for_end(mounted: &mut Mounted, ending: &mut Ending, keeper: &KeeperLink, deadline: Duration) {
     tokio::select! {
         () = mounted.ended() => return keeper.ending(),
-        name = stop.told() => tracing::info!(signal = name, "unmounting"),
+        () = ending.signalled() => {}
     }
     keeper.ending();
     mounted.unmount();
-    if tokio::time::timeout(END_DEADLINE, mounted.ended()).await.is_err() {
+    if tokio::time::timeout(deadline, mounted.ended()).await.is_err() {
         tracing::warn!("processes still use the mount: it is detached, and their next accesses fail");
     }
 }

@@ -9,14 +9,17 @@ use std::collections::BTreeMap;
 mod abandoned;
 mod locks;
 mod pages;
+mod root;
 
 #[doc(hidden)]
-pub use abandoned::{Abandoned, ChangedName, Closing, Late, Unlocking};
+pub use abandoned::{Abandoned, Closing, Late, Unlocking};
 pub use locks::LockOwner;
 #[doc(hidden)]
 pub use locks::{HeldLocks, Holder};
 #[doc(hidden)]
 pub use pages::{LastAppend, Lowering};
+#[doc(hidden)]
+pub use root::Root;
 
 macro_rules! kinds {
     ($($number:literal $kind:ident,)*) => {
@@ -408,6 +411,9 @@ pub struct DirtyFile {
     /// The slices of the commit that is under way.
     #[prost(uint64, repeated, tag = 10)]
     pub in_commit: Vec<u64>,
+    /// The living processes that have written the data. 0: an unknown one.
+    #[prost(uint32, repeated, tag = 11)]
+    pub writers: Vec<u32>,
 }
 
 /// In a parcel, by inode and the order of its slices.
@@ -425,6 +431,7 @@ pub struct DirtySlice {
     pub appended: bool,
     #[prost(bool, tag = 6)]
     pub sealed: bool,
+    /// Only version 0.8 sets it: the slice may be committed already.
     #[prost(uint64, optional, tag = 7)]
     pub doubt: Option<u64>,
     /// Its place in an object that it shares.

@@ -61,7 +61,8 @@ impl<M: MetaApi> Vfs<M> {
     /// need a lease or the leader's invalidations.
     #[doc(hidden)]
     pub fn may_cache_attr(&self, attr: &pb::Attr) -> bool {
-        self.pages.may_cache_attr(attr.ino, || self.is_covered(attr) && !self.pages.awaits_read(attr))
+        let may_be_old = attr.ino == self.root() && self.last_known.is_in_use();
+        !may_be_old && self.pages.may_cache_attr(attr.ino, || self.is_covered(attr) && !self.pages.awaits_read(attr))
     }
 
     /// The same for the reply to a create, which also gives the kernel a name for the file.

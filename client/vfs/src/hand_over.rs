@@ -96,6 +96,7 @@ impl<M: MetaApi> Vfs<M> {
             self.handles.put_dir(Fh(fh), ino, keeps_atime, losses);
         }
         self.internal.resume(found);
+        self.last_known.resume(found);
         self.mappings.resume(found);
         for ((ino, _), noted) in found.all() {
             // Fails only after an unmount.

@@ -149,6 +149,11 @@ pub async fn killed() {
     signals.wait_for(&signals.has_fatal).await;
 }
 
+/// From now on, the caller of the current request counts as killed.
+pub(crate) fn treat_as_killed() {
+    let _ = CURRENT.try_with(|signals| signals.raise(&signals.has_fatal));
+}
+
 /// Runs `work`. None: a signal has come, and `work` was dropped or its result is of no use.
 pub(crate) async fn unless_ended<T>(by: EndedBy, work: impl Future<Output = T>) -> Option<T> {
     let Ok(signals) = CURRENT.try_with(Arc::clone) else { return Some(work.await) };

@@ -1,16 +1,26 @@
-//! Unit tests of what a live program gets when the data of its file becomes late, because another process has died.
+//! Unit tests of the data of a process that has died.
 
-use super::test_meta::{FakeMeta, file_attr, say_attr, vfs};
+use super::test_meta::{Call, FakeMeta, file_attr, say_attr, vfs};
 use super::*;
+use holdfast_data::Payload;
+use ops::write::WriteMode;
+use pb::mutation::Op;
+use std::time::Instant;
 
 const INO: u64 = 7;
 
-/// A file with unsaved data, whose last change in the cluster has this time.
+/// A file with unsaved data of this process. Another client has changed it at this time, unknown to the mount.
 async fn written_file(changed: pb::TimeSpec) -> (Arc<Vfs<FakeMeta>>, Fh) {
-    let attr = pb::Attr { mtime: Some(changed), ctime: Some(changed), ..file_attr(INO, 1, 1) };
-    let vfs = vfs(&FakeMeta::new(move |_| say_attr(attr)), VfsOptions::default());
+    let meta = FakeMeta::new(move |call| match call {
+        Call::Ask(pb::query::Ask::Open(_)) => say_attr(file_attr(INO, 1, 1)),
+        Call::Op(Op::CommitWrite(op)) if op.is_late && op.found_version != 2 => Err(FsErrno::Stale.into()),
+        _ => say_attr(pb::Attr { ctime: Some(changed), ..file_attr(INO, 1, 2) }),
+    });
+    let vfs = vfs(&meta, VfsOptions::default());
     let fh = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
-    vfs.write(fh, (0, false), Bytes::from_static(b"x"), None).await.expect("writes");
+    let transfer = Transfer { fh, offset: 0, thread: std::process::id(), route: Route::Direct };
+    let data = Payload::from(Bytes::from_static(b"x"));
+    vfs.write_and_track_pages(transfer, WriteMode::default(), data, None).await.expect("writes");
     (vfs, fh)
 }
 
@@ -19,13 +29,17 @@ async fn a_close_reports_times_that_were_dropped() {
     let (vfs, fh) = written_file(pb::TimeSpec::default()).await;
     let mtime = Some(pb::SetTime { now: false, time: Some(pb::TimeSpec { sec: 5, nsec: 0 }) });
     vfs.setattr(Caller::ROOT, INO, SetattrRequest { mtime, ..SetattrRequest::default() }).await.expect("sets");
-    vfs.data.mark_late(INO);
+    vfs.data.writer_died(std::process::id(), Instant::now());
     assert_eq!(vfs.close(fh, 1).await, Err(FsErrno::Io.into()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_known_change_is_no_truncation_although_the_client_s_clock_is_behind() {
-    let (vfs, fh) = written_file(pb::TimeSpec { sec: 1 << 40, nsec: 0 }).await;
-    vfs.data.mark_late(INO);
-    assert_eq!(vfs.close(fh, 1).await, Ok(()));
+async fn only_a_change_after_the_death_of_its_writer_supersedes_data() {
+    let (past, future) = (pb::TimeSpec::default(), pb::TimeSpec { sec: 1 << 40, nsec: 0 });
+    let (writer, child) = (std::process::id(), std::process::id() + 1);
+    for (dead, changed, is_saved) in [(writer, past, true), (writer, future, false), (child, future, true)] {
+        let (vfs, fh) = written_file(changed).await;
+        vfs.data.writer_died(dead, Instant::now());
+        assert_eq!(vfs.close(fh, 1).await.is_ok(), is_saved, "{dead} {changed:?}");
+    }
 }

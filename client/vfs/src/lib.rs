@@ -24,8 +24,10 @@ pub mod internal;
 #[doc(hidden)]
 pub mod interrupt;
 mod kernel;
+mod last_known;
 #[cfg(test)]
 mod late_test;
+mod left_behind;
 #[doc(hidden)]
 pub mod linux;
 #[cfg(test)]
@@ -56,6 +58,7 @@ mod two_steps;
 mod under_way;
 #[cfg(test)]
 mod vfs_test;
+mod waits;
 
 pub use caller::{AskedMode, Caller};
 pub use dir_stream::DirItem;
@@ -96,7 +99,7 @@ use pages::AttrRequest;
 use parking_lot::Mutex;
 use pushes::KernelCache;
 use room::Room;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use under_way::UnderWay;
@@ -115,7 +118,9 @@ pub struct Vfs<M: MetaApi> {
     pub(crate) directories: locks::directories::Directories,
     pub(crate) under_way: UnderWay,
     pub(crate) abandoned: Arc<abandoned::Table>,
+    lives: OnceLock<Box<dyn process::Lives>>,
     pub internal: internal::Internal,
+    pub(crate) last_known: last_known::LastKnown,
     pub(crate) acl_cache: Mutex<acl_cache::AclCache>,
     pub(crate) room: Room,
     pub(crate) mappings: mappings::Table,
@@ -144,20 +149,23 @@ impl<M: MetaApi> Vfs<M> {
         let inodes = Arc::new(Inodes::new(options.open_cache));
         let notes = meta.notes();
         data.trust_writers();
-        Arc::new(Vfs {
+        let locks = Locks::with_notes(inodes.clone(), notes.clone()).waiting_for_ever(data.waits());
+        let vfs = Arc::new(Vfs {
             neighbours: neighbours::Neighbours::new(meta.clone(), &data, options.root),
             pages: pages::PageCache::new(data.clone(), notes.clone(), inodes::unused_max(options.open_cache)),
             fence: fence::Fence::new(meta.session()),
             meta,
             data,
             handles: Handles::default(),
-            locks: Arc::new(Locks::with_notes(inodes.clone(), notes.clone())),
+            locks: Arc::new(locks),
             mappings: mappings::Table::new(inodes.clone(), notes.clone()),
             inodes,
             directories: Default::default(),
             under_way: UnderWay::default(),
             abandoned: Arc::new(abandoned::Table::new(notes.clone())),
+            lives: OnceLock::new(),
             internal: internal::Internal::new(notes.clone()),
+            last_known: last_known::LastKnown::new(notes.clone()),
             acl_cache: Mutex::default(),
             room: Room::default(),
             visited: removed::Visited::default(),
@@ -171,7 +179,9 @@ impl<M: MetaApi> Vfs<M> {
             losses: Mutex::default(),
             uses,
             uses_rx: Mutex::new(Some(uses_rx)),
-        })
+        });
+        vfs.reclaim_before_commits();
+        vfs
     }
 
     /// Inode of the mount's root directory.
@@ -210,18 +220,29 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn shutdown(&self) -> bool {
         // Programs behind a kernel often miss the error of a close.
         let mut clean = self.kernel().is_none() || !self.data.has_lost_data();
-        for (fh, handle) in self.handles.take_files() {
-            if let Err(error) = self.data.flush(&handle.file).await {
-                tracing::error!(ino = handle.ino, fh = fh.0, %error, "data of an open file was lost at unmount");
-                clean = false;
-            }
-            self.data.release(handle.file.clone()).await;
-            self.closed(handle.ino);
-        }
+        clean &= self.close_files().await;
         clean &= self.data.save_all_closed().await;
         // An unmount does not wait for a cluster that is away.
         if tokio::time::timeout(ATIMES_AT_END, atimes::tell(self)).await.is_err() {
             tracing::debug!("access times of the last reads were not sent");
+        }
+        clean
+    }
+
+    /// Saves and closes the files that are still open. Data that the store refuses stays. False: some data is lost.
+    #[doc(hidden)]
+    pub async fn close_files(&self) -> bool {
+        let mut clean = true;
+        for (fh, handle) in self.handles.take_files() {
+            let flushed = self.data.flush(&handle.file).await;
+            self.data.release(handle.file.clone()).await;
+            if let Err(error) = flushed
+                && self.data.dirty_size(handle.ino).is_none()
+            {
+                tracing::error!(ino = handle.ino, fh = fh.0, %error, "data of an open file was lost at unmount");
+                clean = false;
+            }
+            self.closed(handle.ino);
         }
         clean
     }

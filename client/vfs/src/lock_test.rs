@@ -23,6 +23,7 @@ fn answer(call: &Call, waiting: bool) -> Said {
         Call::Op(WireOp::SetLock(op)) if op.wait != 0 => say(&pb::SetLockReply::default()),
         Call::Op(WireOp::SetLock(_)) => say(&granted()),
         Call::Op(WireOp::DropLocks(_)) => say(&pb::Empty {}),
+        Call::Op(WireOp::CancelLock(_)) => say(&pb::CancelLockReply { cancelled: true }),
         Call::Ask(WireAsk::LockWait(_)) => say(&pb::LockWaitReply { waiting }),
         Call::Ask(WireAsk::Open(_) | WireAsk::Getattr(_)) => say_attr(file_attr(INO, 0, 1)),
         other => unreachable!("{other:?}"),
@@ -159,7 +160,12 @@ async fn a_lock_that_was_lost_with_its_session_keeps_its_descriptor_from_writing
     }
     meta.session.store(2, std::sync::atomic::Ordering::Relaxed);
     meta.push.send(pb::Push { event: Some(Event::SessionLost(pb::SessionLost { session: 1 })) }).unwrap();
-    assert_eq!(wait.await.expect("ends"), Err(ClientError::SessionLost));
+    // The waiter joins the queue of the next session.
+    while !names(&meta.take_calls()).contains(&"set_lock") {
+        tokio::task::yield_now().await;
+    }
+    assert!(!wait.is_finished());
+    wait.abort();
     let eio = Err(FsErrno::Io.into());
     assert_eq!(vfs.write(fh, (0, false), Bytes::from_static(b"x"), None).await.map(drop), eio);
     assert_eq!(vfs.fsync(fh).await, eio);

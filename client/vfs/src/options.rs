@@ -32,6 +32,8 @@ pub struct VfsOptions {
     pub acls: bool,
     /// The holders of a lost lock can still change all other files.
     pub fences_only_file: bool,
+    /// A call that has waited so long in an outage is treated as if its caller had been killed. None: it waits.
+    pub soft_limit: Option<Duration>,
 }
 
 impl Default for VfsOptions {
@@ -48,6 +50,7 @@ impl Default for VfsOptions {
             compat32: false,
             acls: true,
             fences_only_file: false,
+            soft_limit: None,
         }
     }
 }

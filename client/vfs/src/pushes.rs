@@ -146,11 +146,10 @@ pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
     });
 }
 
-/// All uncommitted data is lost, and its writers get EIO. The kernel drops its pages: readers here would see data that
-/// never reached the cluster.
+/// The kernel drops its pages: this client may have missed changes of others.
 pub(crate) fn session_lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, session: u64) {
-    tracing::error!(session, "the session was lost: writes that were not committed fail with EIO");
-    vfs.data.fence();
+    tracing::warn!(session, "the session was lost: unsaved data is kept unless others have changed its file");
+    vfs.data.session_lost();
     vfs.reclaim_in_background(session);
     vfs.inodes.session_is_lost().into_iter().for_each(|ino| vfs.pages.invalidate(ino));
 }

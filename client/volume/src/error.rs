@@ -93,6 +93,10 @@ pub enum Error {
 pub struct Unsaved {
     /// Data of files that were still open, or were dropped without a close, is lost.
     pub lost_file_data: bool,
+    /// So many files had unsaved data when a mount was forced to end. That data is lost.
+    pub discarded_files: u64,
+    /// The size of that data.
+    pub discarded_bytes: u64,
     /// So many acknowledged operations are lost, because the cluster or the store did not take them.
     pub unsent_operations: u64,
     /// Acknowledged changes were lost earlier.
@@ -111,8 +115,12 @@ impl fmt::Display for Unsaved {
         let dirs = self.stage.iter().map(|dir| dir.to_string_lossy()).collect::<Vec<_>>().join(", ");
         let unsent = format!("{count} operations are lost, because the cluster or the object store did not take them");
         let staged = format!("{size} are still staged in {dirs}");
+        let files = if self.discarded_files == 1 { "file" } else { "files" };
+        let discarded =
+            format!("{} written to {} {files} are lost", show_size(self.discarded_bytes), self.discarded_files);
         let problems = [
             (self.lost_file_data, "data of open files is lost"),
+            (self.discarded_files > 0, &discarded),
             (count > 0, &unsent),
             (self.lost_changes, "changes that this client had acknowledged are lost"),
             (self.damaged_stage, "staged data was damaged on the disk"),

@@ -177,7 +177,8 @@ impl Options {
         self
     }
 
-    /// How long a call waits for a cluster that does not answer. Default: a minute.
+    /// How long a call waits for a cluster that does not answer. Default: a minute. A change that times out may still
+    /// take effect.
     pub fn timeout(mut self, timeout: Duration) -> Options {
         self.setup.meta.op_deadline = timeout;
         self

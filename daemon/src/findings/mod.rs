@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 mod kind;
+mod losses;
 mod remedy;
 pub mod volume;
 

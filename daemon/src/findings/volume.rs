@@ -1,7 +1,7 @@
 //! Pure: the findings in the status of a volume, and in the result of its probe.
 
 use super::Severity::{Advice, AvailabilityAtRisk, DataAtRisk, Outage};
-use super::{Command, Finding, Kind, NotChecked, Remedy};
+use super::{Command, Finding, Kind, NotChecked, Remedy, losses};
 use crate::{show, token};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::{self, Check, ProbeStep, VolumeStatusReply};
@@ -43,6 +43,7 @@ pub fn check_subject(name: &str, check: Check) -> String {
 pub(super) fn problems(volume: &VolumeStatusReply, now: i64) -> Vec<Finding> {
     let name = name_of(volume);
     let mut found = Vec::from_iter(volume.unsaved.iter().filter_map(|data| of_unsaved(name, data, now)));
+    found.extend(losses::all(volume, now).into_iter().filter(|finding| finding.severity != Advice));
     let faults = probes::recent(volume, now).into_iter().flat_map(|probe| &probe.faults);
     found.extend(faults.map(|fault| of_probe(name, "upkeep", fault)));
     if found.iter().all(|finding| finding.kind != Kind::OwnerInDoubt) {
@@ -88,6 +89,7 @@ pub(super) fn precautions(volume: &VolumeStatusReply, now: i64) -> Vec<Finding> 
     if trash_days == 0 {
         advise(Kind::NoTrash, "has no trash", Command::Admin(format!("config {name} --trash-days 7")).into());
     }
+    found.extend(losses::all(volume, now).into_iter().filter(|finding| finding.severity == Advice));
     found
 }
 

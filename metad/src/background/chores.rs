@@ -1,5 +1,6 @@
 //! On the leader, sweeps what clones and removed snapshots have left, counts new quotas and missing totals, and
-//! expires invitations and tokens. It keeps no state of its own, so a new leader goes on where the last one stopped.
+//! expires invitations, tokens and lapsed slots. It keeps no state of its own, so a new leader goes on where the last
+//! one stopped.
 
 use crate::raft::node::RaftNode;
 use crate::rpc::requests::propose::Proposer;

@@ -20,7 +20,7 @@ use holdfast_daemon::{clusters, show};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::{self, admin_client::AdminClient};
 use holdfast_rules::apply::tree::trash;
-use holdfast_rules::query::background;
+use holdfast_rules::query::{background, losses};
 use holdfast_rules::store::{
     KvCommit, KvRead, StoreError, backup_record, custody_record, read, replica_record, upkeep_record,
 };
@@ -160,6 +160,7 @@ fn volumes(
             custody: custody_record::status(view, settings.id)?,
             trash_since: trash::since(view, settings.id)?.unwrap_or(0),
             replicas: replica_record::public(view, settings.id)?,
+            losses: losses::without_paths(view, settings.id)?,
             settings: Some(settings),
             ..Default::default()
         })

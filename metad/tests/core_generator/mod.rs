@@ -98,7 +98,6 @@ impl Generator {
             creds,
             key: session_key::stored(&uuid(0), ""),
             fingerprint: 0,
-            expires_ms: 0,
             lacks_blocks: false,
             op,
         };

@@ -64,7 +64,6 @@ fn fingerprints_tell_a_copy_from_a_retry_from_level_3_on() {
                 creds: creds.clone(),
                 key,
                 fingerprint,
-                expires_ms: 0,
                 lacks_blocks: false,
                 op: Some(op),
             });
@@ -113,17 +112,8 @@ fn what_breaks_the_protocol_is_malformed() {
     let early = pb::HoldOp { through_index: u64::MAX, inos: vec![] };
     assert_eq!(fs.send(session, 1, early.into_wire()), Verdict::Failed(Malformed));
     let key = fs.key();
-    let mutation = |slot, op| pb::Mutation {
-        session,
-        slot,
-        seq: 1,
-        creds: None,
-        key,
-        fingerprint: 0,
-        expires_ms: 0,
-        lacks_blocks: false,
-        op,
-    };
+    let mutation =
+        |slot, op| pb::Mutation { session, slot, seq: 1, creds: None, key, fingerprint: 0, lacks_blocks: false, op };
     let bad = vec![
         mutation(0, None),
         mutation(0, Some(create("a"))),
@@ -151,7 +141,6 @@ fn an_entry_keeps_the_bounds_under_which_it_was_acknowledged() {
             creds,
             key,
             fingerprint: 0,
-            expires_ms: 0,
             lacks_blocks: false,
             op: Some(op.clone().into_wire()),
         };
@@ -174,7 +163,6 @@ fn mutations_of_one_entry_see_one_another() {
         creds: creds.clone(),
         key,
         fingerprint: 0,
-        expires_ms: 0,
         lacks_blocks: false,
         op: Some(op),
     };
@@ -217,7 +205,6 @@ fn while_the_disk_is_nearly_full_files_can_be_removed_and_nothing_grows() {
         creds: creds.clone(),
         key,
         fingerprint: 0,
-        expires_ms: 0,
         lacks_blocks: false,
         op: Some(op),
     };
@@ -360,7 +347,6 @@ fn volumes_do_not_see_one_another() {
             creds: creds.clone(),
             key,
             fingerprint: 0,
-            expires_ms: 0,
             lacks_blocks: false,
             op: Some(create("same")),
         };

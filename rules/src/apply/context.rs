@@ -84,6 +84,12 @@ impl Context<'_> {
         self.supports(feature) || self.rehearses()
     }
 
+    /// For a feature of level 8 or later that changes the result of an operation unasked. A step keeps the rules of its
+    /// mount, which may be of an older version, or have become an owner before the level was raised.
+    pub(in crate::apply) fn supports_with_mount(&self, feature: Feature) -> bool {
+        self.supports(feature) && self.ahead.is_none_or(|ahead| feature.is_at(ahead.level))
+    }
+
     pub fn is_root(&self) -> bool {
         self.creds.uid == 0
     }

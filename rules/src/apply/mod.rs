@@ -119,7 +119,12 @@ fn apply_within(
         let verdict = apply_mutation(&mut txn, &mut cx, &mut books, mutation)?;
         let effects = match verdict {
             Verdict::Reply(_) => Effects { volume: cx.volume, ..cx.effects },
-            _ => Effects { volume: cx.volume, owned: cx.effects.owned, ..Effects::default() },
+            _ => Effects {
+                volume: cx.volume,
+                owned: cx.effects.owned,
+                is_undone: cx.effects.is_undone,
+                ..Effects::default()
+            },
         };
         outcomes.push(Outcome { verdict, effects });
     }
@@ -150,7 +155,7 @@ fn apply_mutation(
         return malformed;
     }
     let Some(session) = session_of(txn, mutation)? else {
-        return Ok(Verdict::Failed(pb::FailureCode::SessionLost));
+        return sessions::lapsed_slots::answer(txn, &mut cx.effects, mutation);
     };
     if mutation.slot >= limits::SESSION_SLOTS_MAX || mutation.seq == 0 {
         return malformed;
@@ -167,7 +172,7 @@ fn apply_mutation(
         Err(Stop::Failed(code)) => return Ok(Verdict::Failed(code)),
         Err(Stop::Store(error)) => return Err(error),
     };
-    // The end of a session deletes its slots: there is nothing to remember the result in.
+    // Closing a session deletes its slots: there is nothing to remember the result in.
     if !cx.effects.ended.contains(&mutation.session) {
         dedup::remember_at(txn, cx.level, mutation, &verdict);
     }
@@ -208,6 +213,7 @@ fn level_of(op: &Op) -> u32 {
         Op::Catalog(_) | Op::ReleaseSlices(_) | Op::AgeBackups(_) => Feature::Catalog.level(),
         Op::EvictTrash(_) => Feature::FairTrash.level(),
         Op::RetakeLocks(_) => Feature::LapsedLocks.level(),
+        Op::ReportLosses(_) => Feature::Losses.level(),
         Op::Tmpfile(_) => Feature::Tmpfiles.level(),
         Op::Finish(_) | Op::TendChanges(_) => Feature::Changes.level(),
         _ => 0,
@@ -277,6 +283,7 @@ fn dispatch_permitted(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &Op) -> Rulin
         Op::Create(op) => reply(ops::create::apply(txn, cx, op)),
         Op::Tmpfile(op) => reply(ops::tmpfile::apply(txn, cx, op)),
         Op::Finish(op) => reply(ops::finish::apply(txn, cx, op)),
+        Op::ReportLosses(op) => reply(ops::report_losses::apply(txn, cx, op)),
         Op::TendChanges(op) => reply(ops::tend_changes::apply(txn, cx, op)),
         Op::Mkdir(op) => reply(ops::mkdir::apply(txn, cx, op)),
         Op::Mknod(op) => reply(ops::mknod::apply(txn, cx, op)),

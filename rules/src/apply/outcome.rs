@@ -39,6 +39,8 @@ pub struct Effects {
     pub recalled_locks: Vec<(u64, pb::RecallLocks)>,
     /// Why it was not done: sessions, each with a directory that it owns and must return first.
     pub owned: Vec<(u64, u64)>,
+    /// The session has lapsed without having done the mutation: the value of `Failure.is_undone`.
+    pub is_undone: bool,
     /// Some session owns less than before.
     pub returned: bool,
 }

@@ -38,9 +38,8 @@ pub struct TestFs {
 
 type Answer<T> = Result<T, FsErrno>;
 
-/// What a new cluster begins with.
-fn newest_level() -> Batch {
-    Batch([(Bytes::copy_from_slice(&keys::level()), Some(Level(levels().newest).encode()))].into())
+fn at_level(level: u32) -> Batch {
+    Batch([(Bytes::copy_from_slice(&keys::level()), Some(Level(level).encode()))].into())
 }
 
 impl TestFs {
@@ -59,7 +58,7 @@ impl TestFs {
             tight: false,
             work: (1024, usize::MAX),
         };
-        fs.store.commit(0, newest_level()).expect("commits");
+        fs.store.commit(0, at_level(levels().newest)).expect("commits");
         let settings = pb::VolumeSettings {
             name: "vol".into(),
             uuid: Bytes::from_static(&[7; 16]),
@@ -117,7 +116,6 @@ impl TestFs {
             creds: creds.clone(),
             key,
             fingerprint: 0,
-            expires_ms: 0,
             lacks_blocks: false,
             op: Some(op),
         };
@@ -408,6 +406,10 @@ impl TestFs {
     /// Sets the work budget of a log entry, and the minimum of each operation.
     pub fn work_little(&mut self, entry: usize, operation: usize) {
         self.work = (entry, operation);
+    }
+    /// Sets the feature level, also to a lower one.
+    pub fn set_level(&mut self, level: u32) {
+        self.store.commit(self.log_index, at_level(level)).expect("commits");
     }
     /// Sets whether the leader's disk is nearly full.
     pub fn be_tight(&mut self, tight: bool) {

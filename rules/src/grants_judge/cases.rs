@@ -57,7 +57,7 @@ impl Scene {
             assert!(matches!(done.verdict, Verdict::Reply(_)), "{op:?}");
             world::commit(&mut state, done.batch);
             let mutation = Some(pb::Mutation { op: Some(op), ..Default::default() });
-            pb::Step { mutation, time: Some(time), result: done.result }
+            pb::Step { mutation, time: Some(time), result: done.result, level: done.level }
         };
         pb::AheadOp { owner: owner.id, steps: ops.into_iter().map(step).collect(), ..Default::default() }
     }
@@ -102,7 +102,6 @@ impl Scene {
             creds: Some(pb::Creds::default()),
             op: Some(op),
             fingerprint: 7,
-            expires_ms: 0,
             lacks_blocks: false,
         }
     }

@@ -248,9 +248,10 @@ impl<'a> Draw<'a> {
         if !matches!(done.verdict, Verdict::Reply(_)) {
             return None;
         }
-        world::commit(self.state.to_mut(), done.batch);
         let mutation = pb::Mutation { creds: Some(creds), op: Some(op), ..Default::default() };
-        Some(pb::Step { mutation: Some(mutation), time: Some(time), result: done.result })
+        let step = done.step(mutation, time);
+        world::commit(self.state.to_mut(), done.batch);
+        Some(step)
     }
 
     /// The inodes that the session owns. A hostile one also uses those that have left its grant.

@@ -11,7 +11,7 @@ use crate::store::codec::Record;
 use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::keys::{self, kind};
 use crate::store::records::Dentry;
-use crate::store::{read, token_record};
+use crate::store::{loss_record, read, token_record};
 use bytes::Bytes;
 use holdfast_proto::pb::{self, mutation::Op, query::Ask};
 use holdfast_proto::xattr::mark;
@@ -136,6 +136,7 @@ impl Change<'_> {
             // Sums and lists that follow the files.
             kind::OWNERS | kind::USAGE | kind::TOTALS | kind::ORPHAN | kind::SOURCE | kind::SLICE_REFS => true,
             kind::CHANGE_LOG | kind::CHANGES | kind::CLONES | kind::CLONE_NOTE => true,
+            kind::LOSSES => self.has_only_losses_inside(),
             kind::USED_SLICE => !is_removed,
             // A clone brings back the slices that were deleted since its moment.
             kind::DELETED => !is_removed || self.is_shown(number),
@@ -161,6 +162,16 @@ impl Change<'_> {
             token.map(|token| pb::Token { metadata_bytes: 0, inline_bytes: 0, bytes_outside_quotas: 0, ..token })
         };
         rights(self.before) == rights(self.after)
+    }
+
+    /// Whether each new entry in the record of losses has the session's identity, and an inode inside.
+    fn has_only_losses_inside(&self) -> bool {
+        let named = |state: &State| loss_record::find(state, VOLUME).expect("reads").unwrap_or_default().named;
+        let before = named(self.before);
+        let is_own = |loss: &pb::Loss| {
+            loss.identity == self.scope.identity && self.scope.inside.contains(&loss.file.unwrap_or_default().ino)
+        };
+        named(self.after).iter().all(|loss| before.contains(loss) || is_own(loss))
     }
 
     /// Whether a piece shows the slice now.

@@ -67,6 +67,10 @@ generators! { OPS, blank_ops, Op:
     RemoveXattr => |d| pb::RemoveXattrOp { ino: d.with(kind::XATTR), name: d.xattr_name() },
     TouchAtimes => |d| pb::TouchAtimesOp { reads: d.some(|d| pb::AtimeRead { ino: d.ino(), ..Default::default() }) },
     Finish => |d| pb::FinishOp { files: d.some(file_version) },
+    ReportLosses => |d| {
+        let files = d.some(|d| pb::LostFile { ino: d.ino(), ..Default::default() });
+        pb::ReportLossesOp { files, unnamed: d.pick(&[0, 1]) }
+    },
     SetQuota => |d| {
         let limits = Some(pb::QuotaLimits { capacity_bytes: 1 << 41, inodes_max: 0 });
         pb::SetQuotaOp { ino: d.quota(), limits }

@@ -7,6 +7,7 @@ use crate::store::change_record::Changes;
 use crate::store::codec::Record;
 use crate::store::inode_record::{Inode, SlicePiece};
 use crate::store::keys::{self, kind};
+use crate::store::loss_record::Losses;
 use crate::store::quota_record::Quota;
 use crate::store::read;
 use crate::store::records::{Dentry, Session, SessionDetails, Settings, Symlink};
@@ -205,6 +206,12 @@ impl Scope {
                 details.info.host = "elsewhere".into();
                 details.info.mountpoint = "/elsewhere".into();
                 is_foreign.then(|| details.encode())
+            }
+            kind::LOSSES => {
+                let mut losses = Losses::decode(value).expect("decodes");
+                losses.0.named.retain(|loss| loss.identity == self.identity);
+                losses.0.unnamed += 1;
+                Some(losses.encode())
             }
             kind::UPKEEP => {
                 let mut upkeep = Upkeep::decode(value).expect("decodes");

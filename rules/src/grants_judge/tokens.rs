@@ -118,7 +118,7 @@ impl Scene {
         let done = rehearsal.run(state, &creds, time.into(), &op).expect("reads");
         assert!(matches!(done.verdict, Verdict::Reply(_)), "{op:?}");
         let mutation = Some(pb::Mutation { creds: Some(creds), op: Some(op), ..Default::default() });
-        let steps = vec![pb::Step { mutation, time: Some(time), result: done.result }];
+        let steps = vec![pb::Step { mutation, time: Some(time), result: done.result, level: done.level }];
         self.world.does(session, pb::AheadOp { owner: owner.id, steps, ..Default::default() }).expect("owns").done == 1
     }
 }

@@ -5,6 +5,7 @@ use crate::apply::changes;
 use crate::apply::clone::workshop;
 use crate::apply::quotas::account;
 use crate::apply::sessions::access;
+use crate::apply::sessions::lapsed_slots;
 use crate::apply::tree::orphan;
 use crate::store::codec::Record;
 use crate::store::records::{Access, Session, Stamp, VolumeRef};
@@ -293,6 +294,9 @@ pub fn chores(view: &dyn KvRead, now: Stamp) -> Result<Vec<mutation::Op>, StoreE
         if Feature::Totals.is_at(level) && totals_record::counted(view, volume)? != Some(Counted::ALL) {
             due.push(mutation::Op::CountTotals(pb::CountTotalsOp { volume }));
         }
+    }
+    if !lapsed_slots::due(view, now.sec)?.is_empty() {
+        due.push(mutation::Op::ExpireSessions(pb::ExpireSessionsOp::default()));
     }
     if !token_record::due(view, now.sec, 1)?.is_empty() {
         due.push(mutation::Op::TendTokens(pb::TendTokensOp {}));

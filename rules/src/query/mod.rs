@@ -38,6 +38,7 @@ mod list_volumes;
 mod list_xattr;
 mod lock_wait;
 mod lookup;
+pub mod losses;
 mod lseek;
 mod occupants;
 mod open;

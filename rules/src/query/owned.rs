@@ -68,7 +68,7 @@ impl Records<'_> {
     /// An inode with its extended attributes and its target, but without data.
     fn add_inode(&mut self, inode: &Inode) -> Result<(), StoreError> {
         let View { kv, volume, .. } = *self.view;
-        self.add(&keys::inode(volume, inode.ino), inode.encode());
+        self.add(&keys::inode(volume, inode.ino), inode.exported().encode());
         if inode.kind == pb::FileKind::Symlink {
             self.add_stored(&keys::symlink(volume, inode.ino))?;
         }

@@ -1,7 +1,7 @@
 //! Volume: settings, usage and sessions of one volume, by name. The settings include the object store's credentials,
 //! which a mount needs. So a caller without access to the volume gets EACCES, and others only the keys of their role.
 
-use super::{View, background};
+use super::{View, background, losses};
 use crate::apply::context::Ruling;
 use crate::apply::sessions::{access, key_role};
 use crate::apply::tokens;
@@ -58,6 +58,11 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
         cache_groups: Vec::new(),
         live_tokens: if query.without_sessions { 0 } else { token_record::counts(view.kv, volume)?.live },
         token: None,
+        losses: match (query.without_sessions, granted.root) {
+            (true, _) => None,
+            (false, ROOT_INO) => losses::with_paths(view.kv, volume)?,
+            (false, _) => losses::reported_by(view.kv, volume, identity)?,
+        },
     };
     if granted.root != ROOT_INO {
         hide_others(&mut status, identity);

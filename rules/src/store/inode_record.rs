@@ -1,5 +1,13 @@
-//! The INODE and SLICE records: the attributes of an inode, and where the bytes of a file are. Their layout is in
-//! records.rs.
+//! The INODE and SLICE records: the attributes of an inode, and where the bytes of a file are.
+//!
+//! ```text
+//! INODE        kind u8 | mode | nlink | uid | gid | rdev (u32 each) | size u64
+//!              | atime mtime ctime btime (i64, u32 each)
+//!              | generation | data version | parent | entries | orphaned at (u64 each)
+//!              | marks of xattrs u32, quota u64, owner u64, read-only u8 and uncharged u8, where they are not 0
+//!              Version 2 begins with: appends from u64 | through u64
+//! SLICE        slice id u64 | chunk offset | len | slice offset | slice len (u32 each) | crc32c of each block u32
+//! ```
 
 use super::StoreError;
 use super::codec::{Reader, Record, Writer};
@@ -53,6 +61,16 @@ pub struct Inode {
     pub read_only: bool,
     /// It is part of a snapshot that root has made, and counts in no quota of a user or group.
     pub uncharged: bool,
+    /// The last run of appends. It never leaves the nodes, because clients before version 0.9 cannot decode it.
+    pub appends: Option<Appends>,
+}
+
+/// Two data versions of a file, between which all changes were appends. Other changes leave the pair as it is, so it
+/// counts only while `through` is the file's version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Appends {
+    pub from: u64,
+    pub through: u64,
 }
 
 impl Inode {
@@ -71,6 +89,17 @@ impl Inode {
     /// Bytes that count in the volume's usage while the inode has a name.
     pub fn charge_bytes(&self) -> u64 {
         if self.is_regular() { self.size } else { 0 }
+    }
+
+    /// The oldest data version since which all changes were appends.
+    pub fn appended_since(&self) -> u64 {
+        let current = self.appends.filter(|appends| appends.through == self.data_version);
+        current.map_or(self.data_version, |appends| appends.from)
+    }
+
+    /// The record for a mount or a backup.
+    pub fn exported(self) -> Inode {
+        Inode { appends: None, ..self }
     }
 
     pub fn to_attr(&self) -> pb::Attr {
@@ -125,6 +154,7 @@ impl Inode {
             owner: 0,
             read_only: attr.read_only,
             uncharged: attr.uncharged,
+            appends: None,
         })
     }
 
@@ -146,9 +176,18 @@ fn read_stamp(input: &mut Reader<'_>) -> Result<Stamp, StoreError> {
 
 impl Record for Inode {
     const KIND: u8 = kind::INODE;
+    const VERSION: u8 = 2;
     const SIZE_HINT: usize = 1 + 20 + 8 + 48 + 40 + 4;
 
+    fn version(&self) -> u8 {
+        if self.appends.is_some() { 2 } else { 1 }
+    }
+
     fn write(&self, out: &mut Writer) {
+        if let Some(Appends { from, through }) = self.appends {
+            out.u64(from);
+            out.u64(through);
+        }
         out.u8(self.kind as i32 as u8);
         for field in [self.mode, self.nlink, self.uid, self.gid, self.rdev] {
             out.u32(field);
@@ -179,6 +218,8 @@ impl Record for Inode {
     }
 
     fn read(input: &mut Reader<'_>) -> Result<Self, StoreError> {
+        let appends =
+            if input.version == 1 { None } else { Some(Appends { from: input.u64()?, through: input.u64()? }) };
         let inode = Inode {
             ino: 0,
             kind: read_kind(input)?,
@@ -202,6 +243,7 @@ impl Record for Inode {
             owner: if input.is_empty() { 0 } else { input.u64()? },
             read_only: !input.is_empty() && input.bool()?,
             uncharged: !input.is_empty() && input.bool()?,
+            appends,
         };
         if inode.uncharged && !inode.read_only {
             Err(input.damaged("uncharged outside of a snapshot"))
@@ -377,124 +419,5 @@ impl Record for SlicePiece {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::store::quota_record::Quota;
-    use crate::store::records::*;
-    use bytes::Bytes;
-    use holdfast_proto::FsErrno;
-
-    fn inode() -> Inode {
-        let stamp = |sec| Stamp { sec, nsec: 5 };
-        Inode {
-            ino: 0,
-            kind: FileKind::Directory,
-            mode: 0o1755,
-            nlink: 2,
-            uid: 3,
-            gid: 4,
-            rdev: 5,
-            size: 6,
-            atime: stamp(-7),
-            mtime: stamp(8),
-            ctime: stamp(9),
-            btime: stamp(10),
-            generation: 11,
-            data_version: 12,
-            parent: 13,
-            entries: 14,
-            orphaned_at: 15,
-            xattrs: 3,
-            quota: 0,
-            owner: 0,
-            read_only: false,
-            uncharged: false,
-        }
-    }
-
-    fn round_trip<R: Record + PartialEq + std::fmt::Debug>(record: &R) {
-        let bytes = record.encode();
-        assert_eq!(&R::decode(&bytes).expect("decodes"), record);
-        for len in 0..bytes.len() {
-            // A truncated record is an error or, if its last field has no fixed length, another record. It never
-            // panics.
-            let _ = R::decode(&bytes[..len]);
-        }
-        let mut newer = bytes.to_vec();
-        newer[0] = 99;
-        assert!(matches!(R::decode(&newer), Err(StoreError::RecordVersion { found: 99, .. })));
-    }
-
-    #[test]
-    fn every_record_survives_its_encoding_and_refuses_newer_versions() {
-        round_trip(&inode());
-        round_trip(&Inode { xattrs: 0, ..inode() });
-        round_trip(&Inode { xattrs: 0, quota: 7, ..inode() });
-        round_trip(&Inode { xattrs: 0, owner: 7, ..inode() });
-        round_trip(&Stamp { sec: -1, nsec: 999 });
-        round_trip(&Counters { next_session: 9, next_volume: 2 });
-        round_trip(&VolumeRef(7));
-        round_trip(&SessionRef(8));
-        round_trip(&Session {
-            volume: 1,
-            opened_index: 2,
-            watermark: 3,
-            key: 4,
-            access: Access { root: 5, read_only: true },
-        });
-        round_trip(&SessionDetails {
-            uuid: [7; 16],
-            info: pb::SessionInfo { session: 5, host: "h".into(), ..Default::default() },
-        });
-        round_trip(&Slot { seq: 4, result: Ok(Bytes::from_static(b"reply")) });
-        round_trip(&Slot { seq: 4, result: Err(FsErrno::NoEnt) });
-        round_trip(&Usage { next_ino: 2, used_bytes: 3, block_bytes: 4, ..Usage::default() });
-        round_trip(&Dentry { ino: 7, kind: FileKind::Fifo });
-        round_trip(&Symlink(Bytes::from_static(b"../x")));
-        round_trip(&Deleted { slice_len: 9, index: 8 });
-        round_trip(&Backups { oldest: 1, newest: 2, noted: Stamp { sec: 3, nsec: 4 } });
-        round_trip(&PartVolume { volume: 1, steps: 2 });
-        round_trip(&SliceRefs(3));
-        round_trip(&Repaired(4));
-        round_trip(&HomeNames(5));
-        round_trip(&Quota { capacity_bytes: 1, inodes_max: 2, used_bytes: 3, used_inodes: 4, uncounted: 5 });
-        round_trip(&Grant(pb::Grant { client: "c".into(), volume: "v".into(), read_only: true, ..Default::default() }));
-        let piece = SlicePiece {
-            slice_id: 1,
-            chunk_offset: 2,
-            len: 3,
-            slice_offset: 4,
-            slice_len: 5,
-            block_crc32c: vec![6, 7],
-            data: Bytes::new(),
-            origin: None,
-        };
-        round_trip(&piece);
-        round_trip(&SlicePiece { slice_len: 0, block_crc32c: vec![], data: Bytes::from_static(b"abc"), ..piece });
-    }
-
-    #[test]
-    fn settings_are_the_same_bytes_whatever_the_order_of_their_maps() {
-        let storage = |n: u32| pb::Storage {
-            kind: "s3".into(),
-            url: "u".into(),
-            options: (0..n).map(|i| (format!("o{i}"), "v".into())).collect(),
-            secrets: (0..n).rev().map(|i| (format!("s{i}"), "v".into())).collect(),
-            sealed: (0..n).rev().map(|i| (format!("e{i}"), "v".into())).collect(),
-            role: 0,
-        };
-        let settings =
-            || pb::VolumeSettings { id: 1, name: "a".into(), storage: Some(storage(20)), ..Default::default() };
-        assert_eq!(Settings(settings()).encode(), Settings(settings()).encode());
-        round_trip(&Settings(settings()));
-    }
-
-    #[test]
-    fn a_damaged_inode_is_an_error() {
-        let good = inode().encode();
-        assert!(matches!(Inode::decode(&good[..20]), Err(StoreError::Damaged { .. })));
-        let mut kind = good.to_vec();
-        kind[1] = 200;
-        assert!(matches!(Inode::decode(&kind), Err(StoreError::Damaged { .. })));
-    }
-}
+#[path = "inode_record_test.rs"]
+mod tests;

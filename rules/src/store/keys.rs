@@ -18,6 +18,7 @@
 //!   00000000 0b                                   LEVEL         the cluster's feature level
 //!   00000000 0c | session u64                     OWNER         it may own directories: its numbers for new inodes
 //!   00000000 0d                                   OWNERS        how many of them there are
+//!   00000000 0e | session u64                     LAPSED_SESSION  the cluster has ended it, and keeps its slots
 //!   00000000 10                                   RAFT_APPLIED  opaque, written by raft/state/state_machine
 //!   00000000 11                                   RAFT_MEMBERSHIP
 //!   00000000 41 | key id                          REVOKED       certificates with this key are refused
@@ -70,6 +71,7 @@
 //!   vvvvvvvv 46                                   REPLICAS      other buckets, and how far their copiers are
 //!   vvvvvvvv 4a                                   CUSTODY       whether this cluster may delete the volume's objects
 //!   vvvvvvvv 4b                                   CATALOG       the backups that the volume's bucket should have
+//!   vvvvvvvv 4e                                   LOSSES        data that clients had accepted and have lost
 //!   vvvvvvvv 54                                   REPAIRED      log index of the last repair; older findings are void
 //! volume ffffffff belongs to the store itself (see sled_image) and is no part of the state.
 //! ```
@@ -127,6 +129,13 @@ pub fn slots(session: u64) -> Key {
 /// All slots of all sessions.
 pub fn all_slots() -> Key {
     Key::new(CLUSTER, kind::SLOT)
+}
+pub(crate) fn lapsed_session(session: u64) -> Key {
+    lapsed_sessions().with_u64(session)
+}
+/// All sessions that have ended and still have their slots, by id.
+pub(crate) fn lapsed_sessions() -> Key {
+    Key::new(CLUSTER, kind::LAPSED_SESSION)
 }
 pub fn closed() -> Key {
     Key::new(CLUSTER, kind::CLOSED)
@@ -410,6 +419,10 @@ pub(crate) fn used_slice(volume: u32, slice_id: u64) -> Key {
 
 pub(crate) fn catalog(volume: u32) -> Key {
     Key::new(volume, kind::CATALOG)
+}
+
+pub(crate) fn losses(volume: u32) -> Key {
+    Key::new(volume, kind::LOSSES)
 }
 
 pub(crate) fn session_gaps() -> Key {

@@ -28,6 +28,8 @@ kinds! {
     LEVEL = 0x0b,
     OWNER = 0x0c,
     OWNERS = 0x0d,
+    #[doc(hidden)]
+    LAPSED_SESSION = 0x0e,
     RAFT_APPLIED = 0x10,
     RAFT_MEMBERSHIP = 0x11,
     SETTINGS = 0x20,
@@ -75,6 +77,8 @@ kinds! {
     CATALOG = 0x4b,
     #[doc(hidden)]
     SESSION_GAPS = 0x4c,
+    #[doc(hidden)]
+    LOSSES = 0x4e,
     REPAIRED = 0x54,
     NODE = 0x50,
     FOUNDING = 0x51,

@@ -22,6 +22,8 @@ pub mod known;
 pub mod level_record;
 pub mod lock_record;
 #[doc(hidden)]
+pub mod loss_record;
+#[doc(hidden)]
 pub mod machine_record;
 pub mod mem_store;
 pub mod memtable;

@@ -11,16 +11,12 @@
 //! PART_VOLUME  volume u32 | steps u64
 //! SESSION_INFO uuid 16 bytes | pb::SessionInfo
 //! SESSION_UUID session u64
-//! SLOT         seq u64 | 0 and the reply's bytes, or 1 and errno u32. Version 2: see slot_record
+//! SLOT         seq u64 | 0 and the reply's bytes, or 1 and errno u32. Version 2, LAPSED_SESSION: see slot_record
 //! SETTINGS     pb::VolumeSettings
 //! USAGE        next ino | used bytes | used inodes | orphans | deleted slices | capacity bytes | inodes max (u64 each)
 //!              | block u32 | trash days u32, where it is not 0
-//! INODE        kind u8 | mode | nlink | uid | gid | rdev (u32 each) | size u64
-//!              | atime mtime ctime btime (i64, u32 each)
-//!              | generation | data version | parent | entries | orphaned at (u64 each)
-//!              | marks of xattrs u32, quota u64, owner u64, read-only u8 and uncharged u8, where they are not 0
+//! INODE, SLICE see inode_record
 //! DENTRY       ino u64 | kind u8
-//! SLICE        slice id u64 | chunk offset | len | slice offset | slice len (u32 each) | crc32c of each block u32
 //! SYMLINK      target
 //! ORPHAN, HOLD, SESSION_HOLD   nothing
 //! DELETED      slice len u32, and since version 2: | deleted at log index u64

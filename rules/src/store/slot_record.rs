@@ -1,8 +1,10 @@
 //! SLOT, version 2: fingerprint u64, then the fields of version 1 (records.rs). Written from feature level 3 on.
+//! LAPSED_SESSION: volume u32 | key u64 | ended at sec i64 | slots u32. Written from feature level 8 on.
 
 use super::codec::{Reader, Record, Writer};
 use super::records::Slot;
-use super::{KvRead, StoreError, keys, kind};
+use super::{KvRead, StoreError, keys, kind, read};
+use std::ops::ControlFlow;
 
 /// A slot, with what tells a retry of its last mutation from another process's mutation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,5 +44,47 @@ impl Record for SlotRecord {
             return Err(input.damaged("no fingerprint"));
         }
         Ok(SlotRecord { fingerprint, slot: Slot::read(input)? })
+    }
+}
+
+/// A session that has ended, and still has its slots. apply/sessions/lapsed_slots.rs has the rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LapsedSession {
+    pub volume: u32,
+    pub key: u64,
+    pub at_sec: i64,
+    pub slots_count: u32,
+}
+
+impl LapsedSession {
+    pub(crate) fn find(view: &dyn KvRead, session: u64) -> Result<Option<LapsedSession>, StoreError> {
+        read::record(view, &keys::lapsed_session(session))
+    }
+
+    /// All of them, each with its id.
+    pub(crate) fn all(view: &dyn KvRead) -> Result<Vec<(u64, LapsedSession)>, StoreError> {
+        let mut all = Vec::new();
+        let prefix = keys::lapsed_sessions();
+        read::scan(view, &prefix, &prefix.end(), |key, value| {
+            all.push((keys::parse_number(key)?, LapsedSession::decode(value)?));
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(all)
+    }
+}
+
+impl Record for LapsedSession {
+    const KIND: u8 = kind::LAPSED_SESSION;
+    const SIZE_HINT: usize = 24;
+
+    fn write(&self, out: &mut Writer) {
+        out.u32(self.volume);
+        out.u64(self.key);
+        out.i64(self.at_sec);
+        out.u32(self.slots_count);
+    }
+
+    fn read(input: &mut Reader<'_>) -> Result<Self, StoreError> {
+        Ok(LapsedSession { volume: input.u32()?, key: input.u64()?, at_sec: input.i64()?, slots_count: input.u32()? })
     }
 }

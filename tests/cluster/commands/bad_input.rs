@@ -2,7 +2,7 @@
 //! nothing.
 
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::files::files_below;
+use holdfast_tests::files::{files_below, write_alone};
 use holdfast_tests::mount::{Mount, is_mounted};
 use holdfast_tests::process::{self, Ended};
 use holdfast_tests::{ports, shared};
@@ -114,7 +114,7 @@ fn a_subdirectory_that_is_not_there_is_refused() {
 }
 
 #[test]
-fn a_bucket_that_vanishes_is_eio_and_a_log_line_and_the_mount_lives() {
+fn a_bucket_that_vanishes_is_a_wait_and_a_log_line_and_the_mount_lives() {
     let (meta, mount) = shared::own_volume();
     let bucket = shared::bucket_of(&meta);
     std::fs::write(mount.path("f"), vec![1; 1 << 20]).unwrap();
@@ -122,20 +122,16 @@ fn a_bucket_that_vanishes_is_eio_and_a_log_line_and_the_mount_lives() {
     std::fs::rename(&bucket, &aside).unwrap();
     // A file in its place stops the store from creating the directory again.
     std::fs::write(&bucket, b"").unwrap();
-    let written = std::fs::File::create(mount.path("g")).and_then(|mut file| {
-        std::io::Write::write_all(&mut file, &[2; 1 << 20])?;
-        // A program that this process starts closes a copy, too. That must not hide the error.
-        drop(file.try_clone()?);
-        file.sync_all()
-    });
-    assert_eq!(written.unwrap_err().raw_os_error(), Some(libc::EIO));
+    let path = mount.path("g");
+    let writer = std::thread::spawn(move || write_alone(path, vec![2; 1 << 20]));
+    process::wait_for("the log to name the store", || mount.log_text().contains("the object store").then_some(()));
+    assert!(!writer.is_finished());
     assert!(std::fs::metadata(mount.path("f")).is_ok(), "metadata must not depend on the bucket");
-    assert!(mount.log_text().contains("object"), "the log must name the object store:\n{}", mount.log_text());
     std::fs::remove_file(&bucket).unwrap();
     std::fs::rename(&aside, &bucket).unwrap();
     assert_eq!(std::fs::read(mount.path("f")).unwrap(), vec![1; 1 << 20]);
-    std::fs::write(mount.path("h"), b"works again").unwrap();
-    assert_eq!(std::fs::read(mount.path("h")).unwrap(), b"works again");
+    writer.join().expect("its close succeeds");
+    assert_eq!(std::fs::read(Mount::start(&meta).path("g")).unwrap(), vec![2; 1 << 20]);
 }
 
 #[test]

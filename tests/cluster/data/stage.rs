@@ -1,6 +1,7 @@
 //! With `--stage-size`, written data waits on the client's disk. It survives the client, and harms nobody's writes.
 
 use crate::caches::disk_cache::{bytes, json};
+use crate::monitoring::page;
 use crate::security::encryption::{contains, new_key};
 use holdfast_tests::disk::Disk;
 use holdfast_tests::files::{files_below, object_count, write_alone};
@@ -10,7 +11,9 @@ use holdfast_tests::shared;
 use holdfast_tests::shell;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// Two blocks.
 const LEN: usize = 5_000_000;
@@ -106,25 +109,45 @@ fn closed_files_survive_a_power_loss_and_their_late_upload_overwrites_nobody() {
 fn a_sync_and_a_rename_over_another_file_wait_for_the_store() {
     let setup = Setup::new("staged-sync", &[]);
     let writer = setup.mount("stage-size=1G");
-    write_alone(writer.path("old"), b"old".to_vec());
-    setup.without_store(|| {
-        write_alone(writer.path("first"), bytes(LEN, 1));
-        fs::rename(writer.path("first"), writer.path("new")).expect("replaces nothing");
-        assert_eq!(staged_bytes(&writer), LEN);
-        json(&["warmup", "--json", "--evict"], &writer.path("new"));
-        assert!(fs::read(writer.path("new")).expect("reads from the stage") == bytes(LEN, 1));
-        assert!(sync(&writer.path("new")).is_err() && sync(&writer.dir).is_err());
-        assert!(fs::rename(writer.path("new"), writer.path("old")).is_err());
-        fs::copy(writer.path("new"), writer.path("copy")).expect("copies");
-        assert!(fs::rename(writer.path("copy"), writer.path("old")).is_err());
-        let [from, to] = ["new", "clone"].map(|name| writer.path(name).display().to_string());
-        shared::cluster().holdfast(&["clone", &from, &to]).refused(1, "");
+    // Each call has a directory of its own, so that none waits for another in the kernel.
+    let calls: [fn(&Path) -> io::Result<()>; 5] = [
+        |dir| sync(&dir.join("new")),
+        sync,
+        |dir| fs::rename(dir.join("new"), dir.join("old")),
+        |dir| fs::rename(dir.join("copy"), dir.join("old")),
+        |dir| {
+            let [from, to] = ["new", "clone"].map(|name| dir.join(name).display().to_string());
+            shared::cluster().holdfast(&["clone", &from, &to]).ok("clone");
+            Ok(())
+        },
+    ];
+    let dirs = [0, 1, 2, 3, 4].map(|number| writer.path(&number.to_string()));
+    let data = bytes(300_000, 1);
+    for dir in &dirs {
+        fs::create_dir(dir).expect("makes");
+        write_alone(dir.join("old"), b"old".to_vec());
+    }
+    let callers = setup.without_store(|| {
+        for dir in &dirs {
+            write_alone(dir.join("first"), data.clone());
+            fs::rename(dir.join("first"), dir.join("new")).expect("replaces nothing");
+            json(&["warmup", "--json", "--evict"], &dir.join("new"));
+            assert!(fs::read(dir.join("new")).expect("reads from the stage") == data);
+            fs::copy(dir.join("new"), dir.join("copy")).expect("copies");
+        }
+        assert_eq!(staged_bytes(&writer), 2 * dirs.len() * data.len());
+        let start = |(call, dir): (fn(&Path) -> io::Result<()>, PathBuf)| std::thread::spawn(move || call(&dir));
+        let callers: Vec<_> = calls.into_iter().zip(dirs.clone()).map(start).collect();
+        std::thread::sleep(Duration::from_secs(4));
+        assert_eq!(callers.iter().position(|caller| caller.is_finished()), None);
+        callers
     });
-    // The last attempt without the store may still be failing.
-    wait_for("a sync", || sync(&writer.path("new")).ok());
-    assert_eq!((staged_bytes(&writer), object_count(&setup.bucket) >= 4), (0, true));
-    assert!(fs::read(writer.path("copy")).expect("reads") == bytes(LEN, 1));
-    fs::rename(writer.path("new"), writer.path("old")).expect("replaces");
+    callers.into_iter().for_each(|caller| caller.join().expect("no panic").expect("succeeds"));
+    assert_eq!((staged_bytes(&writer), object_count(&setup.bucket) >= 2 * dirs.len()), (0, true));
+    let other = Mount::start_with(&setup.meta, &["--stage-wait", "0"]);
+    for name in ["0/new", "2/old", "3/old", "4/clone"] {
+        assert!(fs::read(other.path(name)).expect("reads") == data, "{name}");
+    }
 }
 
 #[test]
@@ -207,6 +230,10 @@ fn the_stage_is_encrypted_and_a_flipped_bit_is_a_loss_that_everybody_hears_of() 
     sync(&third.path("whole")).expect("syncs");
     assert!(sync(&third.path("damaged")).is_err() && fs::read(third.path("damaged")).is_err());
     assert!(third.log_text().contains("this part of the file is lost"));
+    let dashboard = format!("http://127.0.0.1:{}/status.json", shared::cluster().node(1).admin_port);
+    let finding =
+        format!("lost data of inode {} in volume staged-sealed", third.path("damaged").metadata().unwrap().ino());
+    wait_for("the record of the loss", || page::get(&dashboard).contains(&finding).then_some(()));
     let other = Mount::start_with(&setup.meta, &["--encrypt-key", &key.to_string_lossy()]);
     assert!(fs::read_to_string(other.path("whole")).expect("reads") == text);
     assert!(!contains(&setup.cache, "a secret") && object_count(&setup.bucket) == 1);

@@ -79,8 +79,11 @@ start
 mv "$BUCKET" away && cp source mnt/g
 mount --bind mnt bound && umount bound
 (exec 3<mnt/g && fails umount mnt) && grep busy said
-fails umount "$WORK/mnt"
-grep 'is unmounted, but 3.0 MiB are still staged' said
+umount "$WORK/mnt" 2>told & umount=$!
+until grep 'waiting for the object store' told; do sleep 0.05; done
+fails "$HOLDFAST" umount --force mnt
+fails wait $umount
+grep 'is unmounted, but 3.0 MiB are still staged' told
 mv away "$BUCKET"
 start
 umount mnt
@@ -149,8 +152,7 @@ fn status_page_and_metrics_name_a_machine_until_its_stage_is_uploaded() {
         assert!(first["ended"] == false && first["since"].is_string(), "{first}");
         assert!(is_measured());
 
-        let ended =
-            wait_for("the mount to be idle", || Some(writer.umount()).filter(|end| !end.stderr.contains("busy")));
+        let ended = cluster.holdfast(&["umount", "--force", &writer.dir.to_string_lossy()]);
         assert!(ended.code == Some(1) && ended.stderr.contains("still staged"), "{}", ended.stderr);
         unsaved_when(&setup, "a stage without a mount", |all| all.len() == 1 && all[0]["ended"] == true);
         page_says(cluster, cluster.follower(), &["has data of volume unsaved-shown, since", "not mounted"]);

@@ -6,7 +6,7 @@ use holdfast_tests::files::write_alone;
 use holdfast_tests::locker::{self, Locker};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for, with_own_fds};
-use libc::{EAGAIN, ENOSPC, F_RDLCK, F_WRLCK};
+use libc::{EAGAIN, ENOSPC, F_RDLCK, F_UNLCK, F_WRLCK};
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use std::fs::{self, File};
@@ -86,6 +86,27 @@ fn a_downgrade_that_cannot_save_keeps_the_write_lock_and_the_data() {
 
     store.disk.empty();
     wait_for("the downgrade", || holder.set(F_RDLCK, (0, 0)).ok());
+    assert_eq!(rival.set(F_RDLCK, (0, 0)), Ok(()));
+    assert!(fs::read(store.there.path("f")).unwrap() == vec![1; 3 * MIB]);
+}
+
+#[test]
+fn an_unlock_waits_for_room_and_keeps_the_data() {
+    let store = SmallStore::start();
+    write_alone(store.here.path("f"), Vec::new());
+    let holder = Locker::new(&[&store.here.path("f")]);
+    let rival = Locker::new(&[&store.there.path("f")]);
+    store.disk.fill(MIB as u64);
+    holder.set(F_WRLCK, (0, 0)).unwrap();
+    holder.run(|files| files[0].write_all(&vec![1; 3 * MIB])).unwrap();
+
+    let unlock = std::thread::spawn(move || holder.set(F_UNLCK, (0, 0)));
+    let refusals = || store.here.log_text().matches("upload failed").count();
+    wait_for("a second attempt", || (refusals() > 1).then_some(()));
+    assert_eq!(rival.set(F_RDLCK, (0, 0)), Err(EAGAIN));
+
+    store.disk.empty();
+    assert_eq!(unlock.join().unwrap(), Ok(()));
     assert_eq!(rival.set(F_RDLCK, (0, 0)), Ok(()));
     assert!(fs::read(store.there.path("f")).unwrap() == vec![1; 3 * MIB]);
 }

@@ -162,6 +162,35 @@ fn a_close_does_not_wait_for_the_store_and_others_wait_as_long_as_it_takes() {
     assert!(!writer.log_text().contains(LOST), "{}", writer.log_text());
 }
 
+/// The mount sends its operations in order, so each later one is behind the file that waits for its upload.
+#[test]
+fn a_mkdir_in_an_unrelated_directory_waits_for_a_silent_store_and_nothing_is_lost() {
+    let server = S3Server::start();
+    let proxy = FaultyHttp::start(server.port(), false);
+    let meta = shared::cluster().meta("silent");
+    StoreConfig::s3(&server).through(proxy.port).format(&meta, &["--option", "retry_deadline_ms=500"]).ok("format");
+    let writer = Mount::start_with(&meta, &WRITEBACK);
+    let other = Mount::start(&meta);
+    fs::create_dir(other.path("unrelated")).expect("makes");
+    fs::create_dir(writer.path("d")).expect("makes");
+    let bytes = vec![7; 300_000];
+    proxy.inject("PUT", "/", Fault::Held, u32::MAX);
+    fs::write(writer.path("d/f"), &bytes).expect("writes");
+
+    std::thread::scope(|scope| {
+        let mkdir = scope.spawn(|| fs::create_dir(writer.path("unrelated/new")));
+        let read = scope.spawn(|| fs::read(other.path("d/f")));
+        std::thread::sleep(Duration::from_secs(process::env_number("HOLDFAST_OUTAGE_S", 5)));
+        let have_ended = [mkdir.is_finished(), read.is_finished()];
+        proxy.heal();
+        assert_eq!(have_ended, [false; 2]);
+        mkdir.join().expect("no panic").expect("makes");
+        assert!(read.join().expect("no panic").expect("reads") == bytes);
+    });
+    assert!(other.path("unrelated/new").is_dir());
+    assert!(!writer.log_text().contains(LOST), "{}", writer.log_text());
+}
+
 #[test]
 fn a_directory_that_is_too_large_to_load_is_returned() {
     let cluster = Cluster::start_as(Shape::without_sync());

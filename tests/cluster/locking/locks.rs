@@ -49,10 +49,13 @@ fn a_killed_leader_takes_no_lock_along_and_waiters_are_served_by_the_next() {
     }
 }
 
-/// flock(2) fails after a minute without an answer, but its request is still in the leader's log.
+/// With `soft`, flock(2) fails after a minute without an answer, but its request is still in the leader's log.
 #[test]
 fn a_lock_that_nobody_waits_for_any_more_goes_to_somebody_else() {
-    let (cluster, here, there) = file_on_two_mounts();
+    let cluster = Cluster::start();
+    let meta = cluster.format("locks");
+    let (here, there) = (Mount::start(&meta), Mount::start_with(&meta, &["--soft"]));
+    std::fs::write(here.path("f"), b"x").unwrap();
     let (holder, waiter) = (Locker::new(&[&here.path("f")]), Locker::new(&[&there.path("f")]));
     assert_eq!(holder.flock(LOCK_EX), Ok(()));
     let leader = cluster.leader();
@@ -289,11 +292,12 @@ fn the_end_of_a_read_lock_leaves_unsaved_data_to_its_writer() {
     for (by_flock, unlocks, may_write) in [(true, false, false), (false, false, true), (true, true, false)] {
         let (meta, mount) = shared::own_volume();
         let (bucket, path) = (shared::bucket_of(&meta), mount.path("f"));
-        let (away, written) = (bucket.with_extension("away"), path.clone());
+        let written = path.clone();
+        let chunks = std::fs::read_dir(bucket).unwrap().next().unwrap().unwrap().path().join("chunks");
         let (writer, reader) = (Locker::new(&[]), Locker::new(&[]));
         writer.run(|files| files.push(File::create(written).unwrap()));
-        std::fs::rename(&bucket, &away).unwrap();
-        std::fs::write(&bucket, b"no directory").unwrap();
+        // The store refuses each block.
+        std::fs::write(&chunks, b"no directory").unwrap();
         writer.run(|files| files[0].write_all(&[7; 300_000])).unwrap();
         reader.run(move |_| {
             let file = File::options().read(true).write(may_write).open(path).unwrap();
@@ -305,8 +309,7 @@ fn the_end_of_a_read_lock_leaves_unsaved_data_to_its_writer() {
             assert!(!unlocks || flock(&file, LOCK_UN) == Err(EIO));
         });
         wait_for("the release", || (mount.request_count("release") == 1).then_some(()));
-        std::fs::remove_file(&bucket).unwrap();
-        std::fs::rename(&away, &bucket).unwrap();
+        std::fs::remove_file(&chunks).unwrap();
         assert!(writer.run(|files| files[0].sync_all()).is_ok(), "by flock: {by_flock}");
         assert!(std::fs::read(Mount::start(&meta).path("f")).unwrap() == [7; 300_000]);
     }

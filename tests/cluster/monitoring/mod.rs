@@ -2,6 +2,7 @@
 
 pub mod doctor;
 pub mod logs;
+mod lost_data;
 pub mod metrics;
 pub mod page;
 pub mod stacks;

@@ -63,8 +63,9 @@ import errno, os, sys
 path, bucket = sys.argv[1:]
 writer = os.open(path, os.O_WRONLY | os.O_CREAT)
 reader = os.open(path, os.O_RDONLY)
-os.rename(bucket, f"{bucket}.away")
-open(bucket, "w").close()
+# With a file in place of this directory, the store refuses each block.
+chunks = f"{bucket}/{os.listdir(bucket)[0]}/chunks"
+open(chunks, "w").close()
 os.write(writer, bytes(300_000))
 os.close(reader)
 try:
@@ -72,8 +73,7 @@ try:
     sys.exit("the close has succeeded")
 except OSError as error:
     assert error.errno == errno.EIO
-os.remove(bucket)
-os.rename(f"{bucket}.away", bucket)
+os.remove(chunks)
 END"#);
 }
 

@@ -8,11 +8,12 @@ use holdfast_tests::net::{Net, Rule};
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::s3::S3Server;
 use holdfast_tests::scene::Scene;
-use holdfast_tests::shim::Shim;
 use holdfast_tests::stores::StoreConfig;
 use std::fs;
+use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Command};
+use std::time::Duration;
 
 /// `start_job` starts a process that locks $A/lock with fcntl, and writes `first` into $A/report. It has inherited the
 /// lock file from this shell, whose descriptor stays open. `next_job` waits for that lock on $B, and writes `second`.
@@ -129,8 +130,12 @@ fn state_of(job: &Child) -> Option<char> {
 
 /// Starts a job that stops itself before its last call.
 fn prepare(call: &str, dir: &Path) -> Child {
-    let setup = "fd = os.open('report', os.O_RDWR)\nos.stat('new')\nsignal.raise_signal(signal.SIGSTOP)";
-    let job = start(&format!("{setup}\nsignal.alarm(1)\n{call}"), dir);
+    prepare_after("", call, dir)
+}
+
+fn prepare_after(first: &str, call: &str, dir: &Path) -> Child {
+    let setup = format!("fd = os.open('report', os.O_RDWR)\nos.stat('new')\n{first}");
+    let job = start(&format!("{setup}\nsignal.raise_signal(signal.SIGSTOP)\nsignal.alarm(1)\n{call}"), dir);
     wait_for("the job to stop", || (state_of(&job) == Some('T')).then_some(()));
     job
 }
@@ -143,55 +148,186 @@ fn fill(dir: &Path) {
 /// The kernel sends no lookup first, so a call waits in its mutation.
 const CACHES: [&str; 4] = ["--attr-cache", "600", "--entry-cache", "600"];
 
-/// TCP delivers the requests of the dead jobs when the partition ends, and the mount would send them again.
-#[test]
-fn changes_that_a_partition_has_delayed_replace_nothing() {
-    const CALLS: [(&str, &str); 5] = [
-        ("rename", "os.rename('new', 'report')"),
-        ("unlink", "os.unlink('report')"),
-        ("truncate", "os.ftruncate(fd, 0)"),
-        ("fsync", "os.write(fd, b'dead job')\nos.fsync(fd)"),
-        ("exit", "os.write(fd, b'dead job')\nsignal.pause()"),
-    ];
+/// Longer than the alarm of a job, and than a dying process waits without progress.
+const DEATH_TIME: Duration = Duration::from_secs(5);
+
+/// Each in a directory of that name.
+const CALLS: [(&str, &str); 4] = [
+    ("rename", "os.rename('new', 'report')"),
+    ("unlink", "os.unlink('report')"),
+    ("truncate", "os.ftruncate(fd, 0)"),
+    ("fsync", "os.write(fd, b'dead job')\nos.fsync(fd)"),
+];
+
+/// Two mounts, of which a partition can cut the first one off.
+fn partitioned() -> (Cluster, Mount, Mount) {
     let cluster = Cluster::start_as(Shape { node_count: 1, partitions: true, clients: 1, ..Shape::without_sync() });
     let meta = cluster.format("v");
     let apart = Mount::start_as(&meta, &CACHES, |command| cluster.net().inside(Net::client(0), &command));
     let other = Mount::start(&meta);
-    CALLS.iter().for_each(|(dir, _)| fill(&apart.path(dir)));
-    let jobs = CALLS.map(|(dir, call)| prepare(call, &apart.path(dir)));
-
-    cluster.net().apply(Net::client(0), &Rule::apart_from(&[1]));
-    assert!(jobs.iter().all(|job| process::signal(job.id(), libc::SIGCONT)));
-    for mut job in jobs {
-        assert_eq!(job.wait().expect("ends").code(), None, "the alarm has killed it");
-    }
-    CALLS.iter().for_each(|(dir, _)| fs::write(other.path(dir).join("report"), "next").expect("writes"));
-    cluster.net().heal(Net::client(0));
-
-    // An unlock waits for all work of dead processes.
-    let mut unlocker = start("import fcntl\nfcntl.flock(os.open('rename/new', 0), fcntl.LOCK_UN)", &apart.dir);
-    let unlocked = unlocker.wait().expect("ends");
-    for (dir, _) in CALLS {
-        assert_eq!(fs::read_to_string(other.path(dir).join("report")).ok().as_deref(), Some("next"), "{dir}");
-    }
-    assert!(unlocked.success());
+    (cluster, apart, other)
 }
 
-/// The leader has the removal in its log when the job dies, and the kernel still has the name.
+fn resume(job: &Child) {
+    assert!(process::signal(job.id(), libc::SIGCONT));
+}
+
+fn wait_until_killed(mut job: Child) {
+    assert_eq!(job.wait().expect("ends").code(), None, "a signal has killed it");
+}
+
+/// An unlock waits for the data of dead processes.
+fn wait_for_late_data(file: &str, mount: &Mount) {
+    let script =
+        "import fcntl\nfd = os.open(sys.argv[1] + '/{}', 0)\nfcntl.flock(fd, fcntl.LOCK_EX)\nfcntl.flock(fd, 8)";
+    assert!(start(&script.replace("{}", file), &mount.dir).wait().expect("ends").success());
+}
+
+fn report(mount: &Mount, dir: &str) -> String {
+    fs::read_to_string(mount.path(dir).join("report")).expect("reads")
+}
+
+/// The node is stopped, so the changes wait in its socket. The mount's server is replaced before it has their answers.
 #[test]
-fn a_file_that_is_written_after_a_killed_removal_exists() {
-    let shim = Shim::new(&process::scratch_dir("shim"), 1..=1);
-    let cluster = Cluster::start_as(Shape { node_count: 1, env: shim.env("{id}").to_vec(), ..Shape::default() });
+fn a_killed_job_ends_only_after_the_answer_to_its_change() {
+    let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::default() });
+    let meta = cluster.format("v");
+    let (mount, other) = (Mount::start_lasting(&meta, &CACHES), Mount::start(&meta));
+    CALLS.iter().for_each(|(dir, _)| fill(&mount.path(dir)));
+    let mut jobs = CALLS.map(|(dir, call)| prepare(call, &mount.path(dir)));
+    let server = mount.serving_pid();
+
+    cluster.pause(1);
+    jobs.iter().for_each(resume);
+    std::thread::sleep(DEATH_TIME);
+    assert!(jobs.iter_mut().all(|job| job.try_wait().expect("is known").is_none()));
+    process::signal(server, libc::SIGKILL);
+    cluster.resume(1);
+    jobs.into_iter().for_each(wait_until_killed);
+
+    for (dir, _) in CALLS {
+        fs::write(mount.path(dir).join("new"), "other").expect("writes");
+        fs::write(other.path(dir).join("report"), "next").expect("writes");
+    }
+    wait_for_late_data("unlink/new", &mount);
+    for (dir, _) in CALLS {
+        assert_eq!(report(&other, dir), "next", "{dir}");
+        assert_eq!(fs::read(other.path(dir).join("new")).expect("reads"), b"other", "{dir}");
+    }
+}
+
+#[test]
+fn a_job_that_is_killed_while_there_is_no_leader_ends_and_its_change_never_happens() {
+    let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::default() });
     let meta = cluster.format("v");
     let (mount, other) = (Mount::start_with(&meta, &CACHES), Mount::start(&meta));
-    fill(&mount.path("dir"));
-    let mut job = prepare("os.unlink('report')", &mount.path("dir"));
+    CALLS.iter().for_each(|(dir, _)| fill(&mount.path(dir)));
+    let jobs = CALLS.map(|(dir, call)| prepare(call, &mount.path(dir)));
 
-    shim.stall_syncs(1, 4_000..4_001);
-    process::signal(job.id(), libc::SIGCONT);
-    job.wait().expect("ends");
-    shim.stall_syncs(1, 0..0);
-    fs::write(mount.path("dir/report"), "next").expect("writes");
+    cluster.kill(1);
+    wait_for("the mount to notice", || mount.log_text().contains("the stream is lost").then_some(()));
+    jobs.iter().for_each(resume);
+    jobs.into_iter().for_each(wait_until_killed);
+    cluster.bring_back(&[1]);
 
-    assert_eq!(fs::read_to_string(other.path("dir/report")).expect("reads"), "next");
+    wait_for_late_data("unlink/new", &mount);
+    for dir in ["rename", "unlink", "truncate"] {
+        assert_eq!(report(&other, dir), "old", "{dir}");
+        assert!(other.path(dir).join("new").exists(), "{dir}");
+    }
+}
+
+/// TCP delivers the commits of the dead jobs when the partition ends.
+#[test]
+fn data_of_killed_jobs_is_superseded_by_later_work_but_not_by_appends() {
+    const WRITES: &str = "os.write(fd, b'dead')";
+    const APPENDS: &str = "os.write(os.open('report', os.O_WRONLY | os.O_APPEND), b'dead')";
+    let (cluster, apart, other) = partitioned();
+    let writes = [("writer", WRITES), ("appender", APPENDS), ("log", APPENDS), ("earlier", WRITES)];
+    writes.iter().for_each(|(dir, _)| fill(&apart.path(dir)));
+    let jobs = writes.map(|(dir, write)| prepare_after(write, "signal.pause()", &apart.path(dir)));
+    append(&other.path("earlier/report"), "+earlier");
+
+    cluster.net().apply(Net::client(0), &Rule::apart_from(&[1]));
+    assert!(jobs.iter().all(|job| process::signal(job.id(), libc::SIGKILL)));
+    std::thread::sleep(DEATH_TIME);
+    // A commit in the background may have come before the kill. Its job waits for the answer.
+    if jobs.iter().any(|job| state_of(job) != Some('Z')) {
+        cluster.net().heal(Net::client(0));
+    }
+    jobs.into_iter().for_each(wait_until_killed);
+    fs::write(other.path("writer/report"), "next").expect("writes");
+    fs::write(other.path("appender/report"), "next").expect("writes");
+    append(&other.path("log/report"), "next");
+    cluster.net().heal(Net::client(0));
+
+    wait_for_late_data("log/new", &apart);
+    assert_eq!([report(&other, "writer"), report(&other, "appender")], ["next", "next"]);
+    assert!(["oldnextdead", "olddeadnext"].contains(&&*report(&other, "log")));
+    assert_eq!(report(&other, "earlier"), "deadearlier");
+}
+
+fn append(path: &Path, text: &str) {
+    fs::File::options().append(true).open(path).expect("opens").write_all(text.as_bytes()).expect("appends");
+}
+
+#[test]
+fn a_killed_child_costs_the_writer_of_its_inherited_descriptor_nothing() {
+    let (cluster, apart, other) = partitioned();
+    fill(&apart.path("dir"));
+    let setup = "import subprocess\nchild = subprocess.Popen(['sleep', '600'], pass_fds=[fd])\nos.pwrite(fd, b'A', 0)";
+    let rest = "signal.alarm(0)\nchild.kill()\nchild.wait()\nsignal.raise_signal(signal.SIGSTOP)\nos.fsync(fd)";
+    let mut writer = prepare_after(setup, rest, &apart.path("dir"));
+
+    cluster.net().apply(Net::client(0), &Rule::apart_from(&[1]));
+    resume(&writer);
+    wait_for("the child to end", || (state_of(&writer) == Some('T') && children_of(&writer).is_empty()).then_some(()));
+    append(&other.path("dir/report"), "B");
+    cluster.net().heal(Net::client(0));
+    resume(&writer);
+
+    assert!(writer.wait().expect("ends").success());
+    assert_eq!(report(&other, "dir"), "AldB");
+}
+
+fn children_of(job: &Child) -> String {
+    fs::read_to_string(format!("/proc/{0}/task/{0}/children", job.id())).expect("reads")
+}
+
+#[test]
+fn a_lock_lasts_until_the_data_of_a_worker_that_was_killed_with_its_holder_is_saved() {
+    run_with_slow_uploads(
+        r#"setsid flock -o $A/lock sh -c "exec >$A/report; exec python3 -c '
+import os, time
+os.write(1, open(\"first\", \"rb\").read())
+open(\"written\", \"w\").close()
+time.sleep(600)'" & job=$!
+        until [ -e written ]; do sleep 0.05; done
+        kill -9 -- -$job
+        flock $B/lock cmp first $B/report"#,
+    );
+}
+
+#[test]
+fn an_exit_with_a_lock_does_not_wait_for_the_data_of_living_programs() {
+    run_with_outage(
+        r#"cp first $A/report >/dev/null 2>&1 &
+        until [ "$(stat -c %s $A/report)" = 3145728 ]; do sleep 0.05; done
+        for mount in $A $B; do python3 -c 'import fcntl; fcntl.lockf(0, fcntl.LOCK_EX)' <>$mount/lock; done"#,
+        "until cmp -s first $B/report; do sleep 0.1; done",
+    );
+}
+
+/// It takes the minute for which such a mount waits.
+#[test]
+fn with_soft_a_close_fails_in_an_outage_and_its_data_stays() {
+    let mut scene = Scene::start("");
+    scene.mount("-o soft");
+    scene.mount("");
+    scene.sh(&format!(
+        "{FILES} mv $BUCKET away
+        fails 1 cp first $A/report; says 'Input/output error'
+        mv away $BUCKET
+        until cmp -s first $B/report; do sleep 0.1; done"
+    ));
 }

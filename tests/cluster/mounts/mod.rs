@@ -28,3 +28,4 @@ pub mod signals;
 pub mod sigterm;
 pub mod surroundings;
 pub mod suspend;
+pub mod waiting;

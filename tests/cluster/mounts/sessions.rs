@@ -1,5 +1,5 @@
 //! Sessions: a client that is silent for longer than its lease loses its session. A dead client leaves nothing behind.
-//! A stopped client notices the loss, fails unsaved data with EIO, and goes on with a new session.
+//! A stopped client notices the loss, fails what it wrote under a lost lock, and goes on with a new session.
 
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::files::files_below;
@@ -93,7 +93,7 @@ fn a_silent_client_loses_its_session_and_a_dead_ones_open_files_are_freed() {
 
     process::signal(stopped_pid, libc::SIGCONT);
     go.send(()).unwrap();
-    let lost = saver.join().unwrap().expect_err("unsaved data must be lost with the session");
+    let lost = saver.join().unwrap().expect_err("unsaved data must be lost with its lock");
     assert_eq!(lost.raw_os_error(), Some(libc::EIO));
     // The stopped client must go on by itself, with a new session.
     let text = process::wait_for("the client to go on", || match std::fs::read_to_string(stopped.path("saved")) {

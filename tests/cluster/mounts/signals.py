@@ -12,7 +12,6 @@ from pathlib import Path
 
 HERE, THERE = map(Path, sys.argv[1:3])
 NODE = int(sys.argv[3])
-# Without the signal, a call would wait for a minute.
 HANGS_AFTER = 40
 
 
@@ -70,7 +69,6 @@ def contents(top):
 KILLED = {
     "list": lambda path, _: os.listdir(path.parent),
     "stat": lambda path, _: path.with_name("other").stat(),
-    "statfs": lambda path, _: os.statvfs(path),
     "open": lambda path, _: path.read_bytes(),
     "create": lambda path, _: path.with_name("new").write_bytes(b""),
     "rename": lambda path, _: path.rename(path.with_name("new")),
@@ -83,6 +81,8 @@ KILLED = {
     "try": lambda _, fd: fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB),
     "flock": lambda *_: fcntl.flock(shared, fcntl.LOCK_EX),
 }
+# Their changes may have reached the stopped node, so they end only with its answer.
+SENDERS = {"create", "rename", "unlink", "shrink", "grow", "write", "fsync", "exit"}
 # Python does not repeat mkdir after EINTR.
 CALLS = KILLED | {"timeout": times_out, "survivor": lambda path, _: path.with_name("new").mkdir()}
 
@@ -104,12 +104,14 @@ try:
     began = time.monotonic()
     for name, number in fatal.items():
         os.kill(pids[name], number)
-    for name, number in fatal.items():
-        assert exit_code(name, pids[name]) == -number, name
+    for name in fatal.keys() - SENDERS:
+        assert exit_code(name, pids[name]) == -fatal[name], name
     print(f"all have ended after {time.monotonic() - began:.2f} s")
     assert exit_code("timeout", pids["timeout"]) == 0
 finally:
     os.kill(NODE, signal.SIGCONT)
+for name in SENDERS:
+    assert exit_code(name, pids[name]) == -fatal[name], name
 assert exit_code("survivor", pids["survivor"]) == 0
 
 for name in "try", "flock", "timeout":

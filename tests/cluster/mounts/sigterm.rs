@@ -1,4 +1,4 @@
-//! SIGTERM ends a mount only when all its data is saved.
+//! SIGTERM does not end a mount while its uploads make progress.
 
 use holdfast_tests::files::write_alone;
 use holdfast_tests::mount::Mount;
@@ -8,11 +8,12 @@ use std::fs;
 
 const BYTES: usize = 1 << 20;
 
-/// The uploads are slow, so only the stage has the data when the signal comes.
+/// The uploads are slow, so only the stage has the data when the signal comes. They outlast the timeout.
 #[test]
 fn sigterm_waits_for_the_uploads_of_the_stage() {
     let mut scene = Scene::start("--block-size 256KiB");
-    scene.mount("--writeback --upload-limit 512KiB --stage-size 1G --cache-dir $DIR/cache --free-space-ratio 0");
+    let stage = "--writeback --stage-size 1G --cache-dir $DIR/cache --free-space-ratio 0";
+    scene.mount(&format!("{stage} --upload-limit 256KiB --stop-timeout 1"));
     let mount = &scene.mounts[0];
     write_alone(mount.path("f"), vec![7; BYTES]);
 

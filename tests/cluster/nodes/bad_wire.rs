@@ -31,17 +31,7 @@ fn mkdir(name: &[u8]) -> pb::mutation::Op {
 
 fn mutation(session: u64, slot: u32, seq: u64, op: Option<pb::mutation::Op>) -> Body {
     let creds = Some(pb::Creds { uid: 0, gid: 0, groups: Vec::new() });
-    Body::Mutation(pb::Mutation {
-        session,
-        slot,
-        seq,
-        creds,
-        key: KEY,
-        fingerprint: 0,
-        expires_ms: 0,
-        lacks_blocks: false,
-        op,
-    })
+    Body::Mutation(pb::Mutation { session, slot, seq, creds, key: KEY, fingerprint: 0, lacks_blocks: false, op })
 }
 
 /// Proves that a request belongs to a session: the first half of the session's uuid.
@@ -112,7 +102,6 @@ fn the_number_of_a_session_is_no_way_into_it() {
                 creds,
                 key,
                 fingerprint: 0,
-                expires_ms: 0,
                 lacks_blocks: false,
                 op,
             }),
@@ -169,6 +158,28 @@ fn a_repetition_gets_the_first_answer_and_a_jump_is_refused() {
     // The next number on the slot is a new mutation. Its name exists by now.
     let other = send(vec![hello(), request(3, mutation(session, 5, 2, Some(mkdir(name.as_bytes()))))]);
     assert_eq!(other.response(3).unwrap().result, Some(pb::response::Result::Errno(libc::EEXIST as u32)));
+}
+
+#[test]
+fn an_evicted_session_tells_what_it_has_done_on_the_stream_of_the_next_one() {
+    let old = open_session();
+    let make = |session: u64, seq: u64| {
+        let op = mkdir(format!("lapsed-{session}-{seq}").as_bytes());
+        mutation(session, 0, seq, Some(op))
+    };
+    let result = |taken: &Taken, id| taken.response(id).expect("an answer").result.clone();
+    let done = result(&send(vec![hello(), request(1, make(old, 1))]), 1);
+    assert!(matches!(done, Some(pb::response::Result::Reply(_))), "{done:?}");
+    leader().0.holdfast(&["cluster", "evict", &shared::meta(), &old.to_string()]).ok("evict");
+
+    let bodies = [make(open_session(), 1), make(old, 1), make(old, 2), make(987_654, 1)];
+    let requests = (1..).zip(bodies).map(|(id, body)| request(id, body));
+    let taken = send([hello()].into_iter().chain(requests).collect());
+    let is_undone =
+        |id| matches!(result(&taken, id), Some(pb::response::Result::Failure(failure)) if failure.is_undone);
+    assert_eq!(result(&taken, 2), done);
+    assert_eq!([3, 4].map(|id| taken.failure(id)), [Some(FailureCode::SessionLost); 2]);
+    assert_eq!([3, 4].map(is_undone), [true, false]);
 }
 
 #[test]

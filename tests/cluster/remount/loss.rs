@@ -2,14 +2,10 @@
 
 use super::{How, kill_before_they_serve, volume};
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::files::write_alone;
 use holdfast_tests::locker::Locker;
 use holdfast_tests::mount::Mount;
-use holdfast_tests::process::{spawn_with_own_fds, wait_for};
-use holdfast_tests::s3::S3Server;
-use holdfast_tests::shared;
-use holdfast_tests::stores::StoreConfig;
+use holdfast_tests::process::{self, wait_for};
 use holdfast_volume::{Options, Volume};
 use std::fs::{self, File};
 use std::io;
@@ -42,22 +38,10 @@ fn fails_until_it_is_closed(mount: &Mount, program: Locker) {
 }
 
 #[test]
-fn a_file_whose_upload_has_failed_at_a_close_fails_until_all_have_closed_it() {
-    let server = S3Server::start();
-    let (store, meta) = (FaultyHttp::start(server.port(), false), shared::cluster().meta("loss-upload"));
-    let options = ["--option", "retry_deadline_ms=2000", "--inline-max", "0"];
-    StoreConfig::s3(&server).through(store.port).format(&meta, &options).ok("format");
+fn a_file_whose_data_was_superseded_fails_until_all_have_closed_it() {
+    let (cluster, meta) = volume();
     let mount = Mount::start_lasting(&meta, &["-o", "writeback=false"]);
-    write_alone(mount.path("f"), b"old".to_vec());
-    let (program, path) = (Locker::new(&[&mount.path("f")]), mount.path("f"));
-    store.inject("PUT", "", Fault::Status(503), u32::MAX);
-    let other = spawn_with_own_fds(move || {
-        let file = File::options().write(true).open(path).expect("opens");
-        file.write_all_at(b"new", 0).expect("writes");
-        nix::unistd::close(file)
-    });
-    assert_eq!(other.join().expect("ends"), Err(nix::errno::Errno::EIO));
-    store.heal();
+    let program = lose_writes(&cluster, &meta, &mount, ["f"]);
     fails_until_it_is_closed(&mount, program);
 }
 
@@ -77,22 +61,29 @@ fn a_keeper_gives_unsaved_data_up_before_it_gives_the_mount_up() {
     fails_until_it_is_closed(&mount, program);
 }
 
-fn evict_the_only_session(cluster: &Cluster, meta: &str) {
+/// Evicts the only session, and writes "old" into these files on another mount.
+fn supersede(cluster: &Cluster, meta: &str, names: &[&str]) {
     let status = cluster.holdfast(&["status", meta]).ok("status").stdout;
     let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
     cluster.holdfast(&["cluster", "evict", meta, &status["sessions"][0]["session"].to_string()]).ok("evict");
+    let other = Mount::start(meta);
+    names.iter().for_each(|name| write_alone(other.path(name), b"old".to_vec()));
+    other.umount().ok("umount");
 }
 
 /// Returns a program that has these files open. Each has lost a write over "old", and no fsync has reported that.
-fn lose_writes(cluster: &Cluster, meta: &str, mount: &Mount, names: [&str; 4]) -> Locker {
+fn lose_writes<const N: usize>(cluster: &Cluster, meta: &str, mount: &Mount, names: [&str; N]) -> Locker {
     let paths = names.map(|name| mount.path(name));
     // Dirty data is committed after some seconds, which a busy machine may need for the eviction.
     wait_for("an eviction that loses data", || {
         paths.iter().for_each(|path| write_alone(path.clone(), b"old".to_vec()));
         let program = Locker::new(&paths.each_ref().map(|path| path.as_path()));
         program.run(|files| files.iter().try_for_each(File::sync_all)).expect("syncs");
+        let server = mount.serving_pid();
         program.run(|files| files.iter().try_for_each(|file| file.write_all_at(b"new", 0))).expect("writes");
-        evict_the_only_session(cluster, meta);
+        process::signal(server, libc::SIGSTOP);
+        supersede(cluster, meta, &names);
+        process::signal(server, libc::SIGCONT);
         wait_for("a new session", || File::create(mount.path("other")).and_then(|file| file.sync_all()).ok());
         let fails_to_close = |file: &File| nix::unistd::close(file.try_clone().expect("dup")).is_err();
         program.run(move |files| files.iter().all(fails_to_close)).then_some(program)
@@ -125,12 +116,13 @@ fn the_first_fsync_after_a_loss_fails_also_after_the_last_close() {
 #[test]
 fn the_library_reports_the_loss_of_a_closed_file_to_the_next_sync() {
     let (cluster, meta) = volume();
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    // Between two calls, this runtime freezes the client.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let volume = runtime.block_on(Volume::open(Options::new(&meta).expect("a URL"))).expect("opens");
     wait_for("an eviction that loses data", || {
         let file = runtime.block_on(volume.create("f")).ok()?;
         runtime.block_on(file.write_at(0, "new")).ok()?;
-        evict_the_only_session(&cluster, &meta);
+        supersede(&cluster, &meta, &["f"]);
         runtime.block_on(file.close()).err()
     });
     let file = wait_for("a new session", || runtime.block_on(volume.open_file("f")).ok());

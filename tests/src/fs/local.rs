@@ -126,7 +126,6 @@ impl MetaApi for LocalMeta {
             creds,
             key,
             fingerprint: 0,
-            expires_ms: 0,
             lacks_blocks: false,
             op: Some(op.into_wire()),
         }))

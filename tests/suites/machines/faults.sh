@@ -24,15 +24,20 @@ starts() {
 }
 has_ext4() { insmod /loop.ko && mkdir /local && mount -t ext4 -o loop /ext4.img /local; }
 
-# The writer goes on until its first error, so it has unsaved data when the session ends.
+# The writer goes on until its first error, so it has unsaved data when the session ends. The other mount then
+# supersedes that data.
 reports_a_loss() {
-  local session writer
+  local session server writer status=0
   session=$(holdfast status --json | python3 -c 'import json, sys
 print(*(one["session"] for one in json.load(sys.stdin)["sessions"] if one["mountpoint"] == "/b"))')
+  server=$(python3 -c 'import json; print(json.load(open("/b/.jfs.config"))["Pid"])')
   printf old >/b/lost
   (exec 1<>/b/lost && while printf new; do read -rt 0.1 <>/tmp/idle; done) &
   writer=$!
-  soon grep -q new /b/lost && holdfast cluster evict "$HOLDFAST_META" "$session" || return
+  soon grep -q new /b/lost && kill -STOP "$server" || return
+  holdfast cluster evict "$HOLDFAST_META" "$session" && printf later >/a/lost || status=$?
+  kill -CONT "$server"
+  [ $status = 0 ] || return
   wait $writer
   soon cat /b/lost >/dev/null && ! sync /b/lost && sync /b/lost
 }

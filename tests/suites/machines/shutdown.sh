@@ -42,6 +42,19 @@ keeps_it_busy() {
     bash -c "cd $mount && exec sleep infinity"
 }
 
+# reboots_in_outage MACHINE NAME: the store pauses for the whole shutdown, while a service waits in its write.
+reboots_in_outage() {
+  local store before status=0
+  store=$(cat "$machines/minio.pid") && before=$(init_of "$1") || return 1
+  kill -STOP "$store"
+  inside "$1" systemd-run --quiet --working-directory "$mount" dd if=/dev/urandom of="$2" bs=1M count=3 conv=fsync &&
+    within 60 is_waiting "$1" && inside "$1" systemctl reboot && within 200 is_another "$1" "$before" || status=1
+  kill -CONT "$store"
+  [ $status = 0 ] && booted "$1" && within 180 is_mounted "$1" || return 1
+  inside "$1" tail -n 40 /var/log/holdfast-myvolume.log | grep -F unmounted | tail -n 1 | grep -F 'are lost'
+}
+is_waiting() { inside "$1" holdfast stats "$mount" -n1 | grep -F 'waiting for the object store'; }
+
 run_shutdown() {
   local staged=allow_other,writeback,cache-dir=/var/cache/holdfast,stage-size=100MiB
   local helper=/usr/sbin/umount.fuse.holdfast
@@ -62,4 +75,6 @@ run_shutdown() {
   inside client2 mv /root/helper "$helper"
   check "the unit is as before" unit_has allow_other
   check "fstab is as before" fstab_has allow_other
+  check "the unit lets its machine go down in an outage, and reports the loss" reboots_in_outage client1 unit-outage
+  check "so does a mount by fstab" reboots_in_outage client2 fstab-outage
 }

@@ -82,10 +82,11 @@ survives_refusals() {
     mkdir -m 777 /a/public && chmod 666 /a/ann/file && is_denied ln /home/ann/file /home/public/file &&
     is_intact $dir && grep -q ' /home/ann/bound ' /proc/mounts && as_ann cat $dir/file
 }
-# With cached attributes, the lookup is the first request of a call.
+# With cached attributes, the lookup is the first request of a call. Only with --soft does it fail.
 survives_an_outage() {
   local dir=/cached/work status=0
-  mkdir -p /cached /a/work/scratch && holdfast mount -d v /cached --attr-cache 600 --no-leases --connect-timeout 300 &&
+  mkdir -p /cached /a/work/scratch &&
+    holdfast mount -d v /cached --soft --attr-cache 600 --no-leases --connect-timeout 300 &&
     mount -t tmpfs scratch $dir/scratch && cd $dir && killall -STOP metad || return
   stat $dir/scratch >/dev/null || status=$?
   killall -CONT metad

@@ -129,7 +129,7 @@ do_move() {
 }
 
 # ---- disasters -------------------------------------------------------------------------------------------------------
-# The writer rests during them: a mount with unsaved data would wait two minutes for its lost cluster.
+# The writer rests during them: a mount with unsaved data would wait a minute for its lost cluster.
 
 starts() { local name; for name; do inside "$name" systemctl start --no-block metad || return 1; done; }
 

@@ -93,7 +93,13 @@ impl Cause {
             || matches!(self, Cause::Unexplained | Cause::Unsupported | Cause::NoBucket | Cause::UnknownKey)
     }
 
-    /// To give up a put loses data, so few refusals are final for it.
+    /// Whether the store itself refuses the keys or the request. If retries do not help, somebody must repair that.
+    pub(super) fn is_own_refusal(self) -> bool {
+        use Cause::*;
+        matches!(self, Denied | WrongSecret | UnknownKey | NoBucket | NeedsVirtualHost | Refused)
+    }
+
+    /// A put that is given up fails its program, so few refusals are final for it.
     pub(super) fn is_final_for_put(self) -> bool {
         matches!(self, Cause::Full | Cause::TooLarge | Cause::OtherRegion)
     }

@@ -63,8 +63,8 @@ impl LocalStore {
         let root = self.root.display();
         let text =
             format!("the bucket directory {root} has vanished (its marker {MARKER}: {error}): is its disk mounted?");
-        let is_missing = matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
-        Err(if is_missing { Failure::new(Cause::NoDirectory, text).into() } else { ObjectError::Refused(text) })
+        let is_denied = error.kind() == io::ErrorKind::PermissionDenied;
+        Err(if is_denied { ObjectError::Refused(text) } else { Failure::new(Cause::NoDirectory, text).into() })
     }
 
     /// The error for a missing object. If the whole bucket is missing, the error says that.
@@ -72,15 +72,9 @@ impl LocalStore {
         self.check_marker().err().unwrap_or_else(|| ObjectError::NotFound(key.to_string()))
     }
 
+    /// As `error_of`, unless the error is that of a bare mount point.
     fn failed(&self, what: &str, path: &Path, error: &io::Error) -> ObjectError {
-        let text = format!("{what} {}: {error}", path.display());
-        match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ObjectError::full(&text),
-            io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::NotADirectory => {
-                ObjectError::Refused(text)
-            }
-            _ => ObjectError::Unavailable(text),
-        }
+        self.check_marker().err().filter(ObjectError::is_outage).unwrap_or_else(|| error_of(what, path, error))
     }
 
     /// Creates and syncs the directories above an object.
@@ -274,15 +268,26 @@ impl LocalStore {
     }
 
     fn prepare_blocking(&self) -> Result<(), ObjectError> {
-        fs::create_dir_all(self.root.as_path()).map_err(|error| self.failed("make directory", &self.root, &error))?;
+        fs::create_dir_all(self.root.as_path()).map_err(|error| error_of("make directory", &self.root, &error))?;
         let marker = self.root.join(MARKER);
         let text = "A Holdfast volume keeps its objects here. Without this file its mounts refuse to write.\n";
-        let file = File::create(&marker).map_err(|error| self.failed("make", &marker, &error))?;
-        self.fill(&file, &marker, &Bytes::from(text).into()).map_err(|error| self.failed("write", &marker, &error))?;
+        let file = File::create(&marker).map_err(|error| error_of("make", &marker, &error))?;
+        self.fill(&file, &marker, &Bytes::from(text).into()).map_err(|error| error_of("write", &marker, &error))?;
         for dir in self.root.ancestors().take(3).filter(|dir| !dir.as_os_str().is_empty()) {
             self.sync_dir(dir)?;
         }
         Ok(())
+    }
+}
+
+fn error_of(what: &str, path: &Path, error: &io::Error) -> ObjectError {
+    let text = format!("{what} {}: {error}", path.display());
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ObjectError::full(&text),
+        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::NotADirectory => {
+            ObjectError::Refused(text)
+        }
+        _ => ObjectError::Unavailable(text),
     }
 }
 

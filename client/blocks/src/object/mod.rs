@@ -7,6 +7,7 @@ use bytes::Bytes;
 use failure::Failure;
 use futures::future::try_join_all;
 use holdfast_common::error::ClientError;
+use holdfast_common::wait::Wait;
 use holdfast_daemon::task;
 use std::fmt::Debug;
 use std::ops::Range;
@@ -40,7 +41,6 @@ pub mod place;
 mod pool;
 mod progress;
 mod prove;
-mod puts;
 pub mod rates;
 mod receipt;
 mod refusals;
@@ -59,6 +59,7 @@ pub mod source;
 #[doc(hidden)]
 pub mod spelling;
 mod tls;
+mod transfers;
 mod transport;
 #[doc(hidden)]
 pub mod trial;
@@ -117,6 +118,15 @@ impl ObjectError {
     #[doc(hidden)]
     pub fn is_full(&self) -> bool {
         self.kind() == Some(Cause::Full)
+    }
+
+    /// Whether the store is away. Otherwise the error is its own answer.
+    pub fn is_outage(&self) -> bool {
+        match self {
+            ObjectError::NotFound(_) => false,
+            ObjectError::Refused(_) => self.kind() == Some(Cause::NoDirectory),
+            ObjectError::Unavailable(_) | ObjectError::Busy { .. } => !self.kind().is_some_and(Cause::is_own_refusal),
+        }
     }
 
     /// Whether a put was refused because of a limit for the size of a body.
@@ -208,10 +218,9 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     fn is_uploading(&self) -> bool {
         false
     }
-    /// For how long puts have waited without progress.
-    #[doc(hidden)]
-    fn upload_stall(&self) -> Duration {
-        Duration::ZERO
+    /// For how long puts or reads have waited without progress. None: they do not wait.
+    fn stall(&self) -> Option<Wait> {
+        None
     }
     /// How long a read of `len` bytes takes on a free line, as far as it was measured.
     fn read_time(&self, _len: u64) -> Option<Duration> {

@@ -10,15 +10,16 @@ use super::line::Line;
 use super::pace::Direction;
 use super::pool::Attempt;
 use super::progress::Progress;
-use super::puts::Puts;
 use super::rates::Rates;
 use super::refusals::Refusals;
+use super::transfers::Transfers;
 use super::{Body, Cause, ObjectError, ObjectStore, PendingDeletes};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use holdfast_common::metrics;
+use holdfast_common::wait::{Awaited, Wait};
 use holdfast_proto::limits::BLOCK_BYTES_MAX;
 use rand::Rng;
 use std::future::Future;
@@ -192,7 +193,7 @@ fn last_max_on_slow_lines(object_len: u64) -> Duration {
 pub struct RetryStore {
     inner: Arc<dyn Backend>,
     requests: Requests,
-    puts: Puts,
+    puts: Transfers,
     refusals: Arc<Refusals>,
     habits: Arc<Habits>,
     /// A put that is cut off leaves the object as it was, so two puts of a block may run at the same time.
@@ -208,7 +209,7 @@ impl RetryStore {
         RetryStore {
             inner,
             requests: Requests::new(policy, requests_max, Arc::default()),
-            puts: Puts::default(),
+            puts: Transfers::default(),
             refusals: Arc::default(),
             habits: Arc::default(),
             has_atomic_puts: false,
@@ -253,13 +254,14 @@ pub(super) struct Requests {
     policy: RetryPolicy,
     places: Semaphore,
     pub line: Line,
+    reads: Transfers,
     rates: Arc<Rates>,
 }
 
 impl Requests {
     pub fn new(policy: RetryPolicy, requests_max: usize, rates: Arc<Rates>) -> Self {
         let places = Semaphore::new(requests_max.clamp(1, Semaphore::MAX_PERMITS));
-        Requests { policy, places, line: Line::new(requests_max), rates }
+        Requests { policy, places, line: Line::new(requests_max), reads: Transfers::default(), rates }
     }
 
     /// `object_len`: bytes to transfer, if known.
@@ -286,8 +288,9 @@ impl Requests {
     {
         let (places, rate) = (&self.places, &self.rates.downloads);
         let _under_way = self.line.admit(rate, len).await;
-        let attempt_once = || self.line.attempt(self.line.hedged((places, rate), Direction::Read, len, &request));
-        let body = self.policy.retry(Some(places), ("get", key), len, attempt_once).await?;
+        let hedged = || self.line.hedged((places, rate), Direction::Read, len, &request);
+        let attempt_once = || self.reads.attempt(self.line.attempt(hedged()));
+        let body = self.reads.whole(self.policy.retry(Some(places), ("get", key), len, attempt_once)).await?;
         metrics::moved("get", body.len());
         Ok(body)
     }
@@ -319,8 +322,10 @@ impl ObjectStore for RetryStore {
         self.puts.are_moving()
     }
 
-    fn upload_stall(&self) -> Duration {
-        self.puts.stall()
+    fn stall(&self) -> Option<Wait> {
+        let longest = [&self.puts, &self.requests.reads].into_iter().max_by_key(|transfers| transfers.stall())?;
+        let time = longest.stall();
+        (!time.is_zero()).then(|| Wait { on: Awaited::Store, time, why: longest.trouble() })
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {

@@ -18,9 +18,11 @@ use backlog::{Backlog, Waiting};
 use bytes::Bytes;
 use directory::StageDir;
 pub use directory::Staged;
+use holdfast_common::loss_queue::LossQueue;
 use holdfast_common::metrics;
 use holdfast_daemon::task;
 use holdfast_proto::crash_points::{Point, crash_point};
+use holdfast_proto::pb::LossCause;
 use parking_lot::Mutex;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -63,6 +65,8 @@ pub struct DiskStage {
     backlog: Mutex<Backlog>,
     changed: Notify,
     stopped: CancellationToken,
+    /// The files of lost blocks, for the cluster's record.
+    pub loss_queue: LossQueue,
 }
 
 impl fmt::Debug for DiskStage {
@@ -87,7 +91,9 @@ impl DiskStage {
         let disks: Vec<_> = config.dirs.iter().map(|dir| StageDir::new(dir.clone(), config.free_ratio)).collect();
         disks.iter().for_each(|disk| disk.inherit(&mut locked));
         let (bucket, backlog, changed) = (bucket.into(), Mutex::default(), Notify::new());
-        let stage = Arc::new(DiskStage { config, bucket, disks, backlog, changed, stopped: CancellationToken::new() });
+        let stopped = CancellationToken::new();
+        let loss_queue = LossQueue::default();
+        let stage = Arc::new(DiskStage { config, bucket, disks, backlog, changed, stopped, loss_queue });
         let if_given_up = stage.stopped.clone().drop_guard();
         for _ in 0..stage.config.uploads_max {
             task::spawn(stage.stopped.clone().run_until_cancelled_owned(stage.clone().upload_for_ever()));
@@ -277,8 +283,10 @@ impl DiskStage {
             let name = waiting.block.name;
             while let Err(error) = self.upload(waiting).await {
                 tracing::error!(key = name.key(), %error, "a staged block is not uploaded yet; it stays on the disk");
-                let full = Some(error).filter(ObjectError::is_full);
-                self.change(|backlog| (backlog.failures, backlog.full) = (backlog.failures + 1, full));
+                if !self.bucket.waits_after(&error) {
+                    let full = Some(error).filter(ObjectError::is_full);
+                    self.change(|backlog| (backlog.failures, backlog.full) = (backlog.failures + 1, full));
+                }
                 tokio::time::sleep(PAUSE).await;
             }
             self.change(|backlog| backlog.remove(name));
@@ -318,6 +326,7 @@ impl DiskStage {
                     "a staged block is damaged or gone: this part of the file is lost"
                 );
                 metrics::failed(metrics::LOSSES);
+                self.loss_queue.push(block.ino, LossCause::Stage);
                 self.change(|backlog| backlog.lose(block));
                 Ok(())
             }

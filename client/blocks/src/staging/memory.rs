@@ -4,8 +4,8 @@
 //! Others may ask for a directory at any time, and wait for its objects as well. So a put is taken only while uploads
 //! keep up, and is as slow as without a stage otherwise.
 //!
-//! A block for which the store has no room is *stuck*. Metadata passes it, because the removal that makes room would
-//! wait too. So a block that hides stored bytes is not committed before the store has answered (`answered`).
+//! A block that the store refuses is *stuck*. Metadata passes it, because a removal that makes room would wait too.
+//! So a block that hides stored bytes is not committed before the store has answered (`answered`).
 
 use crate::bucket::Bucket;
 use crate::keys::BlockName;
@@ -13,11 +13,11 @@ use crate::object::rates::{Rate, Rates};
 use crate::object::{Body, ObjectError};
 use bytes::Bytes;
 use holdfast_common::memory;
-use holdfast_common::uploads::{MOVES_EVERY, Uploads};
+use holdfast_common::uploads::Uploads;
 use holdfast_daemon::task;
 use holdfast_notes::{Found, Key, Notes, Parcel, kinds};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, Semaphore};
@@ -53,7 +53,8 @@ struct Table {
     /// By number.
     waiting: BTreeMap<u64, Put>,
     numbers: HashMap<BlockName, u64>,
-    stuck: HashSet<u64>,
+    /// With their refusals.
+    stuck: HashMap<u64, ObjectError>,
     /// Metadata waits for stuck blocks too.
     awaits_all: bool,
     bytes: usize,
@@ -71,7 +72,7 @@ impl Table {
     fn first_awaited(&self) -> Option<u64> {
         self.waiting
             .iter()
-            .find(|(number, put)| self.awaits_all || !(put.may_be_passed && self.stuck.contains(number)))
+            .find(|(number, put)| self.awaits_all || !(put.may_be_passed && self.stuck.contains_key(number)))
             .map(|(number, _)| *number)
     }
 
@@ -211,13 +212,13 @@ impl MemoryStage {
             if place.is_none() {
                 place = self.places.acquire().await.ok();
             }
-            let Err(error) = self.put_watched(name, body.clone()).await else { break };
+            let Err(error) = self.bucket.put(name, body.clone()).await else { break };
             tracing::error!(key = %name, %error, "upload failed; what this mount has done since is kept and waits for it");
-            if error.is_full() {
+            if !error.is_outage() {
                 // Metadata waits for the blocks behind this one until they are refused too.
                 place = None;
                 let mut table = self.table.lock();
-                table.stuck.insert(number);
+                table.stuck.insert(number, error);
                 self.stored.notify_waiters();
                 self.uploads.stored_before(table.first_awaited());
             }
@@ -241,17 +242,9 @@ impl MemoryStage {
         self.stored.notify_waiters();
     }
 
-    /// The metadata that waits for this object is not given up while uploads move.
-    async fn put_watched(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
-        let mut put = std::pin::pin!(self.bucket.put(name, body));
-        loop {
-            if let Ok(outcome) = tokio::time::timeout(MOVES_EVERY, &mut put).await {
-                return outcome;
-            }
-            if self.bucket.objects().is_uploading() {
-                self.uploads.moved();
-            }
-        }
+    /// Why some block is stuck.
+    pub fn refusal(&self) -> Option<ObjectError> {
+        self.table.lock().stuck.values().next().cloned()
     }
 
     #[doc(hidden)]
@@ -278,7 +271,7 @@ impl MemoryStage {
     pub async fn answered(&self, name: BlockName) {
         let is_answered = |table: &mut Table| {
             let Some(&number) = table.numbers.get(&name) else { return true };
-            let is_stuck = table.stuck.contains(&number);
+            let is_stuck = table.stuck.contains_key(&number);
             table.waiting.entry(number).and_modify(|put| put.may_be_passed = is_stuck);
             self.uploads.stored_before(table.first_awaited());
             is_stuck
@@ -318,7 +311,6 @@ mod tests {
     use super::*;
     use crate::BlockStore;
     use crate::object::fault::FaultStore;
-    use crate::object::retry::{RetryPolicy, RetryStore};
     use crate::object::{LocalStore, ObjectStore};
 
     const A: BlockName = BlockName { slice_id: 1 << 32, index: 0, len: 3 };
@@ -354,21 +346,6 @@ mod tests {
         assert_eq!(store.get(&A.key()).await.as_deref(), Ok(&b"abc"[..]));
         stage.delete(A).await.expect("deletes");
         assert!(stage.get(A).await.is_err());
-    }
-
-    #[tokio::test]
-    async fn uploads_move_while_the_store_is_slow_and_not_while_it_fails() {
-        for fails in [false, true] {
-            let (_, store, uploads) = stage("moves").await;
-            store.set(|faults| faults.put_delay = if fails { Duration::ZERO } else { 60 * MOVES_EVERY });
-            store.set_puts_fail(fails);
-            let stage = staged(Arc::new(RetryStore::new(store, RetryPolicy::default(), 4)), &uploads);
-            tokio::time::pause();
-            stage.put(A, body()).await.expect("takes it");
-            tokio::time::sleep(3 * MOVES_EVERY).await;
-            assert_eq!(uploads.are_moving(), !fails);
-            tokio::time::resume();
-        }
     }
 
     #[tokio::test]

@@ -14,7 +14,8 @@ use crate::stage;
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_common::metrics;
 use holdfast_fuse::control;
-use holdfast_fuse::mount::{ask, process};
+use holdfast_fuse::mount::verdict::Inquiry;
+use holdfast_fuse::mount::{ask, end, process, table};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpgid, getpgrp};
@@ -161,13 +162,28 @@ fn end(entry: &Entry, holder: &Holder) {
     holder.release(&entry.key);
     let mut known = Known::default();
     let lives = entry.device().is_ok_and(|device| device.is_some()) && !has_ended(entry, &mut known);
-    if let Err(error) = unmount(entry, &mut known, true) {
+    let ended = match known.pid.filter(|_| lives) {
+        Some(pid) => shut_down(entry, pid),
+        None => unmount(entry, &mut known, true),
+    };
+    if let Err(error) = ended {
         tracing::error!(mount = entry.key, %error, "the unmount has failed, or has left data");
     }
     if let Some(pid) = known.pid.filter(|_| lives && entry.device().is_ok_and(|device| device.is_none())) {
         // Fails for the mount of an earlier keeper, which does not end with this one.
         let _ = waitpid(Pid::from_raw(pid), None);
     }
+}
+
+/// Takes the mount from its pods, and lets it save as at a shutdown. `umount --force` would give up in a short outage.
+fn shut_down(entry: &Entry, pid: i32) -> Result<(), ClientError> {
+    let Some(device) = entry.device()? else { return Ok(()) };
+    let inquiry = Inquiry::connect(device, 0);
+    let dir = table::resolve(&entry.mount_point())?;
+    end::force(&dir, device).map_err(ClientError::Failed)?;
+    // It may have ended already.
+    let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
+    inquiry.map_or(Ok(()), Inquiry::verdict).map_err(ClientError::Failed)
 }
 
 /// Makes the processes of mounts children of this one when they go to the background, so that it can wait for their

@@ -12,8 +12,6 @@ pub struct Batch {
     pub slices: Vec<pb::Piece>,
     /// `CommitWriteOp::appended_at`
     pub appended_at: Option<u64>,
-    /// A commit of exactly these slices had no answer, see `DirtySlice::doubt`.
-    pub doubt: Option<u64>,
 }
 
 impl DirtySlice {
@@ -33,8 +31,7 @@ impl DirtySlice {
 }
 
 impl Dirty {
-    /// The first slices up to `through` that are ready, with at most `inline_max` inline bytes. Slices of a commit
-    /// without an answer come alone.
+    /// The first slices up to `through` that are ready, with at most `inline_max` inline bytes.
     ///
     /// Slices that share an object always come together, also those after `through`: the metadata counts them when they
     /// arrive.
@@ -47,33 +44,20 @@ impl Dirty {
         for group in groups {
             bytes += group.iter().map(|slice| slice.encoded_len()).sum::<usize>();
             inline_bytes += group.iter().map(|slice| slice.inline_len()).sum::<usize>();
-            let doubt = group[0].doubt;
             let is_full = batch.seqs.len() + group.len() > self.batch_max
                 || bytes > REQUEST_BYTES_MAX / 2
                 || inline_bytes > inline_max as usize;
-            if last.is_some_and(|last| is_full || doubt != batch.doubt || !last.goes_with(group[0])) {
+            if last.is_some_and(|last| is_full || !last.goes_with(group[0])) {
                 break;
             }
             if last.is_none() {
-                (batch.doubt, batch.appended_at) = (doubt, group[0].appended.then(|| group[0].start()));
+                batch.appended_at = group[0].appended.then(|| group[0].start());
             }
             last = group.last().copied();
             batch.seqs.extend(group.iter().map(|slice| slice.seq));
             batch.slices.extend(group.iter().map(|slice| slice.to_wire()));
         }
         batch
-    }
-
-    /// The commit of these slices had no answer. `version` is the data version of the file before.
-    pub fn mark_doubtful(&mut self, seqs: &[u64], version: u64) {
-        for slice in self.slices.iter_mut().take_while(|slice| seqs.last() >= Some(&slice.seq)) {
-            slice.doubt = Some(version);
-            self.unnoted.add(slice.seq, 0..1);
-        }
-    }
-
-    pub fn has_doubt(&self) -> bool {
-        self.slices.iter().any(|slice| slice.doubt.is_some())
     }
 
     /// Forgets committed slices.
@@ -95,9 +79,8 @@ impl Dirty {
 
     /// Whether a flush needs only one commit, and no upload.
     pub fn is_one_commit(&self, inline_max: u32) -> bool {
-        let bytes = self.slices.iter().map(|slice| u64::from(slice.len)).sum::<u64>();
         let slices = || self.slices.iter();
-        bytes <= u64::from(inline_max)
+        self.bytes() <= u64::from(inline_max)
             && slices().all(DirtySlice::is_small)
             && slices().zip(slices().skip(1)).all(|(slice, next)| slice.goes_with(next))
     }

@@ -26,7 +26,7 @@ impl Removal {
 }
 
 impl DirtySlice {
-    fn stored(&self, index: u32) -> Option<Block> {
+    pub(super) fn stored(&self, index: u32) -> Option<Block> {
         let &DirtyBlock::Stored { len, crc32c } = self.blocks.get(index as usize)? else { return None };
         Some(Block { id: BlockId { slice_id: self.place().slice_id, index }, len, crc32c: Some(crc32c) })
     }
@@ -37,13 +37,12 @@ impl Dirty {
         self.slices.iter().flat_map(|slice| &slice.blocks).any(|block| matches!(block, DirtyBlock::Failed { .. }))
     }
 
-    /// The end of the data that would stay, and whether some of it is appended. None: a slice would lose its beginning,
-    /// or may be committed already.
+    /// The end of the data that would stay, and whether some of it is appended. None: a slice would lose its beginning.
     pub(crate) fn after(&self, removal: &Removal) -> Option<(u64, bool)> {
         self.slices.iter().try_fold((0, false), |(end, appends), slice| {
             let is_split = (slice.start() + 1..slice.start() + u64::from(slice.len)).contains(&removal.range.end);
             match removal.leaves(slice) {
-                _ if is_split || slice.doubt.is_some() => None,
+                _ if is_split => None,
                 0 => Some((end, appends)),
                 len => Some((end.max(slice.start() + u64::from(len)), appends || slice.appended)),
             }
@@ -74,9 +73,9 @@ impl Dirty {
         unnamed
     }
 
-    /// Returns their bytes, and the objects that are garbage for certain: stored, and named by no commit.
+    /// Returns their bytes, and their objects. Those are garbage unless a commit is under way.
     pub fn drop_all(&mut self) -> (u64, Vec<BlockName>) {
-        (self.slices.iter().map(|slice| u64::from(slice.len)).sum(), self.shorten(|_| 0))
+        (self.bytes(), self.shorten(|_| 0))
     }
 
     fn shorten(&mut self, new_len: impl Fn(&DirtySlice) -> u32) -> Vec<BlockName> {
@@ -86,7 +85,7 @@ impl Dirty {
             self.unnoted.add(slice.seq, 0..slice.blocks.len());
             let count = slice.len.div_ceil(self.block_bytes);
             let gone = (count..slice.blocks.len() as u32).filter_map(|index| slice.stored(index));
-            unnamed.extend(gone.filter(|_| slice.doubt.is_none()).map(Block::name));
+            unnamed.extend(gone.map(Block::name));
             slice.blocks.truncate(count as usize);
             if let Some(DirtyBlock::Failed { bytes, .. } | DirtyBlock::Inline { bytes, .. }) = slice.blocks.last_mut() {
                 bytes.truncate((slice.len - (count - 1) * self.block_bytes) as usize);

@@ -39,11 +39,6 @@ impl DirtySlice {
     pub(super) fn shares_with(&self, next: &DirtySlice) -> bool {
         self.shared.is_some() && self.place().slice_id == next.place().slice_id
     }
-
-    /// A slice of which a commit had no answer keeps its id, because the file may have it.
-    fn may_share(&self) -> bool {
-        self.doubt.is_none() && self.len <= SHARE_BYTES_MAX
-    }
 }
 
 impl Dirty {
@@ -73,7 +68,7 @@ impl Dirty {
         let fitting = self.slices.iter().skip(first).zip(seqs).take_while(|(slice, seq)| {
             bytes += slice.len;
             slice.seq == **seq
-                && slice.may_share()
+                && slice.len <= SHARE_BYTES_MAX
                 && slice_id::session(slice.slice_id) == session
                 && bytes <= self.block_bytes
                 && last.replace(*slice).is_none_or(|last| last.goes_with(slice))

@@ -38,7 +38,6 @@ use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
 use holdfast_vfs::ops::write::WriteMode;
 use holdfast_vfs::{
     Access, AclChange, AskedMode, DirItem, Fh, FsUsage, NameInDir, Opened, Route, SetattrRequest, Spot, Transfer, Vfs,
-    process,
 };
 use std::ffi::OsStr;
 use std::io;
@@ -179,11 +178,10 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, parent, name, asked) =
             (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
         let named = name.clone();
-        let footprint = Footprint::changing(parent, &name);
         let maker = self.with_group(caller, owner);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.mknod_by(maker, parent, name, asked, rdev).await };
         let done = move |view: View, reply, attr| view.of_name(&named).entry(reply, attr);
-        self.run(footprint, (req, "mknod", parent), reply, work, done);
+        self.run(Needs::Names, (req, "mknod", parent), reply, work, done);
     }
 
     fn mkdir(
@@ -198,43 +196,39 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     ) {
         let (caller, parent, name, asked) =
             (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
-        let footprint = Footprint::changing(parent, &name);
         let moved_dirs = self.moved_dirs.clone();
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let attr = vfs.mkdir(caller, parent, name.clone(), asked).await?;
             moved_dirs.record(&NameInDir { parent, name }, attr.ino);
             Ok(attr)
         };
-        self.run(footprint, (req, "mkdir", parent), reply, work, View::entry);
+        self.run(Needs::Names, (req, "mkdir", parent), reply, work, View::entry);
     }
 
     fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
-        let footprint = Footprint::changing(parent, &name);
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let at = [NameInDir { parent, name }];
             as_allowed((&vfs, caller), Judged::Names(&at), |caller| vfs.unlink(caller, parent, at[0].name.clone()))
                 .await
         };
-        self.run(footprint, (req, "unlink", parent), reply, work, View::empty);
+        self.run(Needs::Names, (req, "unlink", parent), reply, work, View::empty);
     }
 
     fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
-        let footprint = Footprint::changing(parent, &name);
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let at = [NameInDir { parent, name }];
             as_allowed((&vfs, caller), Judged::Names(&at), |caller| vfs.rmdir(caller, parent, at[0].name.clone())).await
         };
-        self.run(footprint, (req, "rmdir", parent), reply, work, View::empty);
+        self.run(Needs::Names, (req, "rmdir", parent), reply, work, View::empty);
     }
 
     fn symlink(&self, req: &Request, parent: INodeNo, name: &OsStr, target: &Path, owner: Owner, reply: ReplyEntry) {
         let (caller, parent, name, target) =
             (self.maker(req, owner), self.ino(parent), bytes(name), bytes(target.as_os_str()));
-        let footprint = Footprint::changing(parent, &name);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.symlink(caller, parent, name, target).await };
-        self.run(footprint, (req, "symlink", parent), reply, work, View::entry);
+        self.run(Needs::Names, (req, "symlink", parent), reply, work, View::entry);
     }
 
     fn rename(
@@ -254,7 +248,6 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (flags, parent) = (flags.bits(), from.parent);
         let moved_dirs = self.moved_dirs.clone();
         let names = self.names.clone();
-        let footprint = Footprint { names: vec![from.clone(), to.clone()], ..Footprint::of(Kind::ChangesNames) };
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let rename = |caller| vfs.rename(caller, from.clone(), to.clone(), flags);
             as_allowed((&vfs, caller), Judged::Names(&[from.clone(), to.clone()]), rename).await?;
@@ -262,14 +255,13 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             names.renamed((&from, &to), |dir| vfs.meta.has_lease(dir)).await;
             Ok(())
         };
-        self.run(footprint, (req, "rename", parent), reply, work, View::empty);
+        self.run(Needs::Names, (req, "rename", parent), reply, work, View::empty);
     }
 
     fn link(&self, req: &Request, ino: INodeNo, newparent: INodeNo, newname: &OsStr, reply: ReplyEntry) {
         let (caller, ino, parent, name) = (self.caller(req), self.ino(ino), self.ino(newparent), bytes(newname));
         let (names, named) = (self.names.clone(), name.clone());
-        let job = Job::from(Footprint::changing(parent, &name))
-            .giving(|(attr, _): &(pb::Attr, _)| Undelivered::Attr(attr.ino));
+        let job = Job::from(Needs::Names).giving(|(attr, _): &(pb::Attr, _)| Undelivered::Attr(attr.ino));
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let attr = vfs.link(caller, ino, parent, name).await?;
             if covering(&attr) == 0 {
@@ -308,8 +300,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, parent, name, asked) =
             (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
         let named = name.clone();
-        let job = Job::from(Footprint::changing(parent, &name))
-            .giving(|((_, opened), _): &((_, Opened), _)| Undelivered::Handle(opened.fh));
+        let job = Job::from(Needs::Names).giving(|((_, opened), _): &((_, Opened), _)| Undelivered::Handle(opened.fh));
         let maker = self.with_group(caller, owner);
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let (attr, opened) = vfs.create_by(maker, parent, name, asked, flags).await?;
@@ -382,7 +373,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     fn flush(&self, req: &Request, ino: INodeNo, fh: FileHandle, owner: LockOwner, reply: ReplyEmpty) {
         let (fh, owner) = (Fh(fh.0), owner.0);
         self.vfs.begin_close(fh, req.pid());
-        let closing = self.vfs.closing(fh, owner, || process::is_exiting(req.pid()));
+        let closing = self.vfs.closing(fh, owner, req.pid());
         let footprint = Footprint::through(Kind::Closes(closing), fh);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.close_as(closing).await };
         self.run_commit(footprint, (req, "flush", self.ino(ino)), reply, work, View::empty);
@@ -390,7 +381,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn fsync(&self, req: &Request, ino: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let fh = Fh(fh.0);
-        let footprint = Footprint::through(Kind::Syncs, fh);
+        let footprint = Footprint::through(Kind::Observes, fh);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.fsync(fh).await };
         self.run_commit(footprint, (req, "fsync", self.ino(ino)), reply, work, View::empty);
     }
@@ -510,14 +501,14 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     // A quorum has stored all changes already, except what this mount did ahead of the cluster.
     fn fsyncdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let fh = Fh(fh.0);
-        let footprint = Footprint::of(Kind::Syncs);
+        let footprint = Footprint::of(Kind::Observes);
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.fsync_dir(fh).await };
         self.run(footprint, (req, "fsyncdir", self.ino(ino)), reply, work, View::empty);
     }
 
     fn syncfs(&self, req: &Request, ino: INodeNo, reply: ReplyEmpty) {
         let work = move |vfs: Arc<Vfs<M>>| async move { vfs.syncfs().await };
-        self.run_commit(Footprint::of(Kind::Syncs), (req, "syncfs", self.ino(ino)), reply, work, View::empty);
+        self.run_commit(Footprint::of(Kind::Observes), (req, "syncfs", self.ino(ino)), reply, work, View::empty);
     }
 
     fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {

@@ -11,7 +11,7 @@ mod state;
 
 pub use server::FLAG;
 
-use crate::mount::{checks, guard, process, verdict};
+use crate::mount::{checks, guard, hand_over, process, verdict};
 use channel::{Channel, Kind, Word};
 use held::{Held, Role};
 use holdfast_common::error::{ClientError, Context};
@@ -19,7 +19,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use nix::sys::socket::{Backlog, getsockopt, listen, sockopt::PeerCredentials};
+use nix::sys::socket::{Backlog, listen};
 use server::{LOOKS_EVERY, Program, Server};
 use state::{Event, Next, Outcome, State};
 use std::ffi::OsString;
@@ -30,8 +30,6 @@ use std::time::{Duration, Instant};
 
 /// Servers begin with these blocked, so none is lost before they listen.
 pub const SIGNALS: [Signal; 4] = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM, Signal::SIGCHLD];
-/// Programs wait so long for a server after a death, as when the cluster is away. Then they get errors.
-const TAKE_OVER_DEADLINE: Duration = Duration::from_secs(120);
 /// After a server that has failed to start.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// For the steps of a remount during which the old server serves.
@@ -51,7 +49,9 @@ pub trait Starter {
     fn hung_up(&mut self);
 }
 
-struct Keeper {
+struct Keeper<'a> {
+    starter: &'a mut dyn Starter,
+    signals: SignalFd,
     dir: PathBuf,
     program: Program,
     server: Server,
@@ -91,6 +91,8 @@ pub fn run(
     adopted.iter().try_for_each(claim)?;
     let program = Program { path, file, args };
     let mut keeper = Keeper {
+        starter,
+        signals,
         dir,
         server: Server::start(&program)?,
         program,
@@ -105,12 +107,15 @@ pub fn run(
             keeper.held = held;
             let mut prepare = keeper.order(Kind::Prepare).with_text("it has died with its keeper");
             prepare.is_adopted = true;
-            keeper.bring_up(prepare, Instant::now() + TAKE_OVER_DEADLINE)?;
-            starter.ready();
+            match keeper.bring_up(prepare) {
+                Ok(()) => keeper.starter.ready(),
+                Err(_) if keeper.server.is_ending => keeper.let_go(),
+                Err(error) => return Err(error),
+            }
         }
         None => keeper.server.channel.say(keeper.order(Kind::Mount)).context(doing)?,
     }
-    keeper.keep(&signals, starter)
+    keeper.keep()
 }
 
 /// Makes sure that the last keeper and its server have ended.
@@ -126,22 +131,20 @@ fn claim(held: &Held) -> Result<(), ClientError> {
     Ok(())
 }
 
-impl Keeper {
-    fn keep(&mut self, signals: &SignalFd, starter: &mut impl Starter) -> Result<(), ClientError> {
+impl Keeper<'_> {
+    fn keep(&mut self) -> Result<(), ClientError> {
         while !self.state.has_left() {
             self.listen();
-            let ends = [signals.as_fd(), self.server.channel.0.as_fd()]
+            let ends = [self.signals.as_fd(), self.server.channel.0.as_fd()]
                 .into_iter()
                 .chain(self.control.as_ref().map(AsFd::as_fd));
             let mut ends: Vec<_> = ends.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
             // Whatever ends the wait, everything is looked at.
             let _ = poll(&mut ends, PollTimeout::try_from(5 * LOOKS_EVERY).unwrap_or(PollTimeout::MAX));
-            while let Some(signal) = signals.read_signal().ok().flatten() {
-                Signal::try_from(signal.ssi_signo as i32).into_iter().for_each(|signal| self.pass_on(signal, starter));
-            }
+            self.pass_signals_on();
             // Asked first, so that its last words are heard.
             let has_ended = self.server.has_ended();
-            let is_gone = !self.hear(starter)? || has_ended;
+            let is_gone = !self.hear()? || has_ended;
             if is_gone && !self.state.takes_over() {
                 return self.end();
             } else if is_gone {
@@ -154,30 +157,38 @@ impl Keeper {
         Ok(())
     }
 
-    fn pass_on(&mut self, signal: Signal, starter: &mut impl Starter) {
+    fn pass_signals_on(&mut self) {
+        while let Some(signal) = self.signals.read_signal().ok().flatten() {
+            Signal::try_from(signal.ssi_signo as i32).into_iter().for_each(|signal| self.pass_on(signal));
+        }
+    }
+
+    fn pass_on(&mut self, signal: Signal) {
         match signal {
             Signal::SIGCHLD => {
                 self.former.retain_mut(|server| !server.is_reaped());
                 return guard::reap();
             }
-            Signal::SIGHUP => starter.hung_up(),
+            Signal::SIGHUP => self.starter.hung_up(),
+            // Unlike SIGINT, SIGTERM limits the wait for the cluster and the store.
+            _ if self.stop == Some(Signal::SIGTERM) => {}
             _ => self.stop = Some(signal),
         }
         self.server.signal(signal);
     }
 
     /// Takes the words that the server has said by itself. False: it has closed its channel.
-    fn hear(&mut self, starter: &mut impl Starter) -> Result<bool, ClientError> {
+    fn hear(&mut self) -> Result<bool, ClientError> {
         loop {
             let (word, held) = match self.server.channel.hear_within(Duration::ZERO) {
                 Ok(Some(heard)) => heard,
                 none => return Ok(none.is_ok()),
             };
             match word.kind() {
-                Kind::Waiting => starter.waiting(&word.text)?,
+                Kind::Waiting => self.starter.waiting(&word.text)?,
                 Kind::Serving => {
                     self.serves(&word, held);
-                    starter.ready();
+                    self.starter.ready();
                 }
                 Kind::Ending => self.let_go(),
                 Kind::Done => self.state.on(Event::Reported(Ok(()))),
@@ -240,11 +251,11 @@ impl Keeper {
     }
 
     /// Starts servers until one serves. They run the same file with the same arguments as the last one that did.
+    /// A server that waits for the cluster gets all the time that it needs, and ends the mount if it is told to.
     fn take_over(&mut self, mut why: String) -> Result<(), ClientError> {
-        let deadline = Instant::now() + TAKE_OVER_DEADLINE;
-        loop {
-            self.server.silence(deadline)?;
-            match self.state.replace(Instant::now(), deadline) {
+        while !self.server.is_ending {
+            self.server.silence()?;
+            match self.state.replace(Instant::now()) {
                 Next::Start => {}
                 Next::StartWithoutData => self.held.get(held::NOTES).into_iter().for_each(holdfast_notes::give_up_data),
                 Next::GiveUp => {
@@ -254,12 +265,14 @@ impl Keeper {
                 }
             }
             let started = Server::start(&self.program).map(|next| self.replace(next));
-            match started.and_then(|()| self.bring_up(self.order(Kind::Prepare).with_text(&why), deadline)) {
+            match started.and_then(|()| self.bring_up(self.order(Kind::Prepare).with_text(&why))) {
                 Ok(()) => return Ok(()),
                 Err(error) => why = error.to_string(),
             }
             std::thread::sleep(RETRY_PAUSE);
         }
+        self.let_go();
+        Ok(())
     }
 
     fn replace(&mut self, next: Server) {
@@ -267,10 +280,34 @@ impl Keeper {
     }
 
     /// Leads a new server through all steps, when no other one is left.
-    fn bring_up(&mut self, prepare: Word, deadline: Instant) -> Result<(), ClientError> {
-        self.server.ask((prepare, &self.held), Kind::Prepared, deadline)?;
-        self.server.tell(Kind::Check, Kind::Checked, deadline)?;
-        self.server.tell(Kind::Go, Kind::Serving, deadline).map(|(word, held)| self.serves(&word, held))
+    fn bring_up(&mut self, prepare: Word) -> Result<(), ClientError> {
+        self.stop.inspect(|signal| self.server.signal(*signal));
+        // If it is gone, its last word says why.
+        let _ = self.server.channel.give(prepare, &self.held);
+        self.wait_for(Kind::Prepared)?;
+        self.tell_without_limit(Kind::Check, Kind::Checked)?;
+        self.tell_without_limit(Kind::Go, Kind::Serving).map(|(word, held)| self.serves(&word, held))
+    }
+
+    fn tell_without_limit(&mut self, kind: Kind, wanted: Kind) -> Result<(Word, Held), ClientError> {
+        // If it is gone, its last word says why.
+        let _ = self.server.channel.say(Word::new(kind));
+        self.wait_for(wanted)
+    }
+
+    /// Waits for a word of the only server, which may wait for the cluster.
+    fn wait_for(&mut self, wanted: Kind) -> Result<(Word, Held), ClientError> {
+        loop {
+            if let Some(answer) = self.server.answer(wanted)? {
+                return Ok(answer);
+            }
+            self.pass_signals_on();
+            if self.held.get(held::FUSE).is_some_and(hand_over::has_ended) {
+                // The sockets are named after the device, which may go to another mount now.
+                self.control = None;
+                self.held.take(held::VERDICT);
+            }
+        }
     }
 
     /// The first word to a server.
@@ -285,8 +322,7 @@ impl Keeper {
     fn answer(&mut self, asker: &Channel) -> Result<(), ClientError> {
         let hear = || asker.hear_within(STEP_DEADLINE).ok().flatten().map(|(word, _)| word);
         let refuse = |why: &str| Word::of(&Err(ClientError::Failed(why.to_owned())));
-        let owners = [0, nix::unistd::geteuid().as_raw()];
-        let is_owner = getsockopt(&asker.0, PeerCredentials).is_ok_and(|peer| owners.contains(&peer.uid()));
+        let is_owner = verdict::is_of_owner(&asker.0);
         // The asker may be gone, so errors of the socket do not count.
         let _ = match is_owner.then(hear).map(|word| word.map(|word| word.kind())) {
             None => asker.say(refuse("only root and the user who has mounted it may do that")),
@@ -320,10 +356,9 @@ impl Keeper {
             self.former.push(next);
             return Ok(Err(self.go_on(error)));
         }
-        let deadline = Instant::now() + TAKE_OVER_DEADLINE;
-        self.server.silence(deadline)?;
+        self.server.silence()?;
         self.replace(next);
-        match self.server.tell(Kind::Go, Kind::Serving, deadline) {
+        match self.tell_without_limit(Kind::Go, Kind::Serving) {
             Ok((word, held)) => {
                 self.program = program;
                 self.state.on(Event::Remounted);
@@ -339,7 +374,7 @@ impl Keeper {
         if let Err(error) = self.server.tell(Kind::Stop, Kind::Stopped, Instant::now() + STEP_DEADLINE) {
             return Ok(Err(self.go_on(error)));
         }
-        self.server.silence(Instant::now() + TAKE_OVER_DEADLINE)?;
+        self.server.silence()?;
         // The next keeper may come at once, and needs the socket's name and the lock of the notes.
         (self.control, self.held) = (None, Held::default());
         self.state.on(Event::Left);

@@ -17,7 +17,7 @@ pub(super) const KIND: &str = "keeper";
 /// The keeper may be busy with another remount, or with a death.
 const TURN_DEADLINE: Duration = Duration::from_secs(300);
 const MOUNT_DEADLINE: Duration = Duration::from_secs(5);
-const SILENT: &str = "the keeper of the mount does not answer";
+const SILENT: &str = "the keeper of the mount does not answer (see the mount's log: it may wait for the cluster)";
 
 #[derive(Debug)]
 pub struct Remote {
@@ -26,8 +26,8 @@ pub struct Remote {
     pub dir: PathBuf,
 }
 
-fn hear(channel: &Channel, wanted: Kind) -> Result<(Word, Held), ClientError> {
-    let heard = channel.hear_within(TURN_DEADLINE).and_then(|heard| heard.ok_or(io::ErrorKind::TimedOut.into()));
+fn hear(channel: &Channel, wanted: Kind, deadline: Duration) -> Result<(Word, Held), ClientError> {
+    let heard = channel.hear_within(deadline).and_then(|heard| heard.ok_or(io::ErrorKind::TimedOut.into()));
     match heard.context(SILENT)? {
         (word, _) if word.kind() == Kind::Failed => Err(word.error()),
         (word, held) if word.kind() == wanted => Ok((word, held)),
@@ -64,7 +64,7 @@ impl Remote {
     fn ask(&self, word: Word, wanted: Kind) -> Result<(Word, Held), ClientError> {
         // A keeper that refuses does not listen first, so its answer counts.
         let _ = self.channel.say(word);
-        hear(&self.channel, wanted)
+        hear(&self.channel, wanted, TURN_DEADLINE)
     }
 
     /// Begins a remount. Returns the arguments of `holdfast mount` that the mount has now.
@@ -80,7 +80,10 @@ impl Remote {
     /// # Errors
     /// Why that process does not serve.
     pub fn finish(self, program: Option<&str>, args: &[OsString]) -> Result<(), ClientError> {
-        self.ask(Word::new(Kind::Replace).with_text(program.unwrap_or_default()).with_args(args), Kind::Done).map(drop)
+        let order = Word::new(Kind::Replace).with_text(program.unwrap_or_default()).with_args(args);
+        self.channel.say(order).context(SILENT)?;
+        // Once the old process is gone, the new one waits for the cluster without a limit.
+        hear(&self.channel, Kind::Done, Duration::MAX).map(drop)
     }
 
     /// In place of `begin`. A spare stays good through remounts and deaths.
@@ -125,7 +128,7 @@ impl Spare {
     /// # Errors
     /// The other side has sent none.
     pub fn receive(from: UnixStream) -> Result<Spare, ClientError> {
-        hear(&Channel(from), Kind::Lent).map(Spare::of)
+        hear(&Channel(from), Kind::Lent, TURN_DEADLINE).map(Spare::of)
     }
 
     /// The mount is unmounted. Drop the spare then: it locks the stage.

@@ -25,6 +25,8 @@ pub const FLAG: &str = "keeper";
 pub(super) const LOOKS_EVERY: Duration = Duration::from_millis(100);
 /// A killed thread may still be in a call to a disk. It is waited for so long.
 const DISK_GRACE: Duration = Duration::from_secs(1);
+/// For a killed process whose threads may still read requests.
+const SILENCE_DEADLINE: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(1);
 
 /// Whether a thread that was killed `since` ago can do no more harm. It never runs our code again, but a reader may
@@ -55,6 +57,8 @@ pub(super) struct Server {
     pub channel: Channel,
     /// It has said so.
     pub is_ending: bool,
+    /// What it has last said that it waits for, as the end of a message.
+    last_wait: String,
 }
 
 impl Server {
@@ -69,7 +73,8 @@ impl Server {
             command
                 .pre_exec(move || Ok(fcntl(BorrowedFd::borrow_raw(fd), FcntlArg::F_SETFD(FdFlag::empty())).map(drop)?))
         };
-        Ok(Server { child: command.spawn().context(&doing)?, channel: Channel(ours), is_ending: false })
+        let child = command.spawn().context(&doing)?;
+        Ok(Server { child, channel: Channel(ours), is_ending: false, last_wait: String::new() })
     }
 
     pub fn program_file(&self) -> Option<File> {
@@ -104,7 +109,7 @@ impl Server {
 
     /// Kills it, and waits until none of its threads can read a request or touch the notes. A thread that waits for
     /// the mount itself ends only when the next server answers.
-    pub fn silence(&mut self, deadline: Instant) -> Result<(), ClientError> {
+    pub fn silence(&mut self) -> Result<(), ClientError> {
         self.signal(Signal::SIGKILL);
         let began = Instant::now();
         while !self.is_reaped() {
@@ -112,7 +117,7 @@ impl Server {
             if has_own_proc() && threads.all(|thread| is_silent(&thread, began.elapsed())) {
                 break;
             }
-            if Instant::now() > deadline {
+            if began.elapsed() > SILENCE_DEADLINE {
                 return Err(ClientError::Failed(format!("process {} does not end", self.child.id())));
             }
             std::thread::sleep(POLL);
@@ -129,23 +134,31 @@ impl Server {
     ) -> Result<(Word, Held), ClientError> {
         // If it is gone, its last word says why.
         let _: io::Result<()> = self.channel.give(word, held);
-        let mut last = String::new();
         loop {
-            match self.channel.hear_within(LOOKS_EVERY) {
-                Ok(Some((word, held))) if word.kind() == wanted => return Ok((word, held)),
-                Ok(Some((word, _))) if word.kind() == Kind::Failed => return Err(word.error()),
-                Ok(Some((word, _))) if word.kind() == Kind::Ending => {
-                    self.is_ending = true;
-                    return Err(ClientError::Failed("the mount ends".into()));
-                }
-                Ok(Some((word, _))) if word.kind() == Kind::Waiting => last = format!(": {}", word.text),
-                Ok(_) if !self.has_ended() => {}
-                Ok(_) | Err(_) => return Err(ClientError::Failed(format!("it has ended ({})", self.end(LOOKS_EVERY)))),
+            if let Some(answer) = self.answer(wanted)? {
+                return Ok(answer);
             }
             if Instant::now() > deadline {
-                return Err(ClientError::Failed(format!("process {} does not answer in time{last}", self.child.id())));
+                let (pid, last) = (self.child.id(), &self.last_wait);
+                return Err(ClientError::Failed(format!("process {pid} does not answer in time{last}")));
             }
         }
+    }
+
+    /// Waits a moment for a word of this kind.
+    pub fn answer(&mut self, wanted: Kind) -> Result<Option<(Word, Held)>, ClientError> {
+        match self.channel.hear_within(LOOKS_EVERY) {
+            Ok(Some((word, held))) if word.kind() == wanted => return Ok(Some((word, held))),
+            Ok(Some((word, _))) if word.kind() == Kind::Failed => return Err(word.error()),
+            Ok(Some((word, _))) if word.kind() == Kind::Ending => {
+                self.is_ending = true;
+                return Err(ClientError::Failed("the mount ends".into()));
+            }
+            Ok(Some((word, _))) if word.kind() == Kind::Waiting => self.last_wait = format!(": {}", word.text),
+            Ok(_) if !self.has_ended() => {}
+            Ok(_) | Err(_) => return Err(ClientError::Failed(format!("it has ended ({})", self.end(LOOKS_EVERY)))),
+        }
+        Ok(None)
     }
 
     pub fn tell(&mut self, kind: Kind, wanted: Kind, deadline: Instant) -> Result<(Word, Held), ClientError> {

@@ -88,12 +88,11 @@ impl State {
         }
     }
 
-    /// A server has died or failed to start, and another one is wanted before the deadline.
-    pub fn replace(&mut self, now: Instant, deadline: Instant) -> Next {
+    /// A server has died or failed to start, and another one is wanted.
+    pub fn replace(&mut self, now: Instant) -> Next {
         let has_served = matches!(self.phase, Phase::Serving { since, .. } if now - since >= LIFE_MIN);
         (self.phase, self.short_lives) = (Phase::Replacing, if has_served { 0 } else { self.short_lives + 1 });
         match SHORT_LIVES_MAX.saturating_sub(self.short_lives) {
-            _ if now > deadline => Next::GiveUp,
             0 => Next::GiveUp,
             1 => Next::StartWithoutData,
             _ => Next::Start,
@@ -162,13 +161,13 @@ mod tests {
         let (mut state, now) = (State::default(), Instant::now());
         let mut live = |life: Duration| {
             state.on(serves(now));
-            state.replace(now + life, now + LIFE_MIN)
+            state.replace(now + life)
         };
         for life in [Duration::ZERO; 6].into_iter().chain([LIFE_MIN]).chain([Duration::ZERO; 6]) {
             assert_eq!(live(life), Next::Start);
         }
         assert_eq!([live(Duration::ZERO), live(Duration::ZERO)], [Next::StartWithoutData, Next::GiveUp]);
         state.on(Event::Remounted);
-        assert_eq!([state.replace(now, now), state.replace(now + LIFE_MIN, now)], [Next::Start, Next::GiveUp]);
+        assert_eq!(state.replace(now), Next::Start);
     }
 }

@@ -4,10 +4,12 @@ use super::verdict::Inquiry;
 use super::{automount, process, table};
 use holdfast_common::error::{ClientError, Context};
 use nix::mount::{MntFlags, umount2};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How long a forced unmount waits for the mount process to upload its data.
+/// How long a forced unmount waits for uploads that make progress.
 const FORCED_DEADLINE: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(10);
 /// After this time, the caller learns what it waits for.
@@ -17,10 +19,10 @@ const PATIENCE: Duration = Duration::from_secs(3);
 pub struct Unmount<'a> {
     /// As the user wrote it.
     pub dir: &'a Path,
-    /// Also if the mount is busy, or its process hangs.
+    /// Also if the mount is busy, or its process hangs. Data that cannot be saved now is given up.
     pub by_force: bool,
-    /// Called once if the upload takes long, with the id of the mount's process.
-    pub waiting: fn(u32),
+    /// Called if the end takes long, with the id of the mount's process and with what that waits for.
+    pub waiting: fn(&Path, u32, &str),
 }
 
 impl Unmount<'_> {
@@ -37,51 +39,78 @@ impl Unmount<'_> {
                     entry.kind
                 )));
             }
-            None => return Err(ClientError::Failed(format!("{shown} is not mounted"))),
+            None => {
+                let inquiry = Inquiry::connect_to_ending(&dir);
+                let inquiry = inquiry.ok_or_else(|| ClientError::Failed(format!("{shown} is not mounted")))?;
+                return self.wait_for(inquiry.pid, None, Some(inquiry));
+            }
         };
         let mut inquiry = Inquiry::connect(device, owner);
-        // The socket also names a process that is too busy to answer. With --force, such a process counts as hung.
-        let known = inquiry.as_ref().map(|inquiry| inquiry.pid).filter(|pid| *pid != 0 && !self.by_force);
-        let pid = known.or_else(|| process::find(&dir, device));
-        if self.by_force { force(&dir, device) } else { unmount(&dir) }
-            .context(format_args!("cannot unmount {shown}"))?;
-        if let Some(pid) = pid {
-            self.wait_for(pid, device, inquiry.as_mut())?;
-            let verdict = inquiry.map_or(Ok(()), Inquiry::verdict);
-            verdict.map_err(|problem| ClientError::Failed(format!("{shown} is unmounted, but {problem}")))?;
+        let known = inquiry.as_ref().map(|inquiry| inquiry.pid).filter(|pid| *pid != 0);
+        if !self.by_force {
+            let pid = known.or_else(|| process::find(&dir, device));
+            unmount(&dir).context(format_args!("cannot unmount {shown}"))?;
+            return pid.map_or(Ok(()), |pid| self.wait_for(pid, Some(device), inquiry));
         }
-        Ok(())
+        let answering = process::find(&dir, device);
+        let is_aborted = force(&dir, device).context(format_args!("cannot unmount {shown}"))?;
+        let mut ends = |time| inquiry.as_mut().is_some_and(|inquiry| inquiry.ends_within(time));
+        if let Some(keeper) = known.filter(|_| !is_aborted && !ends(PATIENCE)) {
+            // Programs keep the detached mount alive. It may have ended by now.
+            let _ = kill(Pid::from_raw(keeper.cast_signed()), Signal::SIGTERM);
+        }
+        // A process that neither answers nor notices the end hangs. One that waits to take over only does the latter.
+        match answering.or_else(|| known.filter(|_| ends(PATIENCE))) {
+            Some(pid) => self.wait_for(known.unwrap_or(pid), Some(device).filter(|_| is_aborted), inquiry),
+            None => Ok(()),
+        }
     }
 
-    /// Waits until the mount process has uploaded its data and ended.
-    fn wait_for(&self, pid: u32, device: (u32, u32), mut inquiry: Option<&mut Inquiry>) -> Result<(), ClientError> {
+    /// Waits until the mount process has saved its data and ended. `device`: other namespaces may still have it.
+    fn wait_for(&self, pid: u32, device: Option<(u32, u32)>, mut inquiry: Option<Inquiry>) -> Result<(), ClientError> {
         let shown = self.dir.display();
         let begun = Instant::now();
-        let mut explained = false;
-        while process::is_alive(pid) {
+        let mut wait = "its uploads".to_owned();
+        let mut explained = None;
+        while process::is_alive(pid) || (pid == 0 && inquiry.as_ref().is_some_and(|inquiry| !inquiry.is_closed())) {
+            if let Some(inquiry) = &mut inquiry
+                && let Some(next) = inquiry.next_wait(POLL)
+            {
+                wait = next;
+                if self.by_force {
+                    inquiry.force();
+                }
+            }
             if self.by_force && begun.elapsed() > FORCED_DEADLINE {
                 return Err(ClientError::Failed(format!(
                     "{shown} is unmounted, but its process {pid} does not end: it may still be writing; look at its log"
                 )));
             }
-            if !explained && begun.elapsed() > PATIENCE {
+            if explained.as_ref() != Some(&wait) && begun.elapsed() > PATIENCE {
                 // Once the mount has ended, its number may be that of another one.
-                let has_ended = inquiry.as_mut().is_some_and(|inquiry| inquiry.ends_within(POLL));
-                if !has_ended && let Some(user) = table::users_of(device).next() {
-                    let status = holdfast_vfs::process::Status::read(user).ok();
-                    let name = status.as_ref().and_then(|status| status.field("Name")).unwrap_or_default();
-                    return Err(ClientError::Failed(format!(
-                        "{shown} is unmounted here, but process {user} ({name}) still has it in its own mount \
-                         namespace, perhaps in a container: stop that process, or run `kill {pid}` to end the mount \
-                         there too"
-                    )));
+                if !inquiry.as_mut().is_some_and(|inquiry| inquiry.ends_within(POLL)) {
+                    device.map_or(Ok(()), |device| self.check_unused(pid, device))?;
                 }
-                (self.waiting)(pid);
-                explained = true;
+                if !self.by_force {
+                    (self.waiting)(self.dir, pid, &wait);
+                }
+                explained = Some(wait.clone());
             }
             std::thread::sleep(POLL);
         }
-        Ok(())
+        let verdict = inquiry.map_or(Ok(()), Inquiry::verdict);
+        verdict.map_err(|problem| ClientError::Failed(format!("{shown} is unmounted, but {problem}")))
+    }
+
+    fn check_unused(&self, pid: u32, device: (u32, u32)) -> Result<(), ClientError> {
+        let Some(user) = table::users_of(device).next() else { return Ok(()) };
+        let status = holdfast_vfs::process::Status::read(user).ok();
+        let name = status.as_ref().and_then(|status| status.field("Name")).unwrap_or_default();
+        Err(ClientError::Failed(format!(
+            "{} is unmounted here, but process {user} ({name}) still has it in its own mount namespace, perhaps in a \
+             container: stop that process, or run `kill {pid}` to end the mount there too",
+            self.dir.display()
+        )))
     }
 }
 
@@ -95,13 +124,18 @@ fn unmount(dir: &Path) -> Result<(), String> {
     })
 }
 
-/// Aborts the connection, which wakes processes that wait for a dead mount process. Then detaches a busy mount.
-fn force(dir: &Path, device: (u32, u32)) -> Result<(), String> {
-    // Only root may abort. For other users, detaching must be enough.
-    let _ = umount2(dir, MntFlags::MNT_FORCE);
+/// Aborts the connection, which wakes all processes that wait in the mount. Then detaches a busy mount. False: this
+/// user may not abort it.
+///
+/// # Errors
+/// The message of the kernel or of fusermount3.
+pub fn force(dir: &Path, device: (u32, u32)) -> Result<bool, String> {
+    // Only root may do the first. The file belongs to the mount's owner, if fusectl is mounted.
+    let is_aborted = umount2(dir, MntFlags::MNT_FORCE) != Err(nix::errno::Errno::EPERM)
+        || std::fs::write(format!("/sys/fs/fuse/connections/{}/abort", device.1), "1").is_ok();
     match table::read() {
         // What was below the mount stays, such as an automounter's trigger.
-        Ok(table) if table::find(&table, dir).is_none_or(|entry| entry.device != device) => Ok(()),
-        _ => super::detach(dir).map_err(|error| error.to_string()),
+        Ok(table) if table::find(&table, dir).is_none_or(|entry| entry.device != device) => Ok(is_aborted),
+        _ => super::detach(dir).map(|()| is_aborted).map_err(|error| error.to_string()),
     }
 }

@@ -209,29 +209,33 @@ impl Mounted {
         let _ = (&mut self.ended).await;
     }
 
-    /// Unmounts. A busy mount is detached: it leaves the tree now, and ends with its last user.
+    /// As `unmount_own`.
     pub fn unmount(&mut self) {
-        let table = table::read().unwrap_or_default();
-        let Some(dir) = self.place_in(&table) else {
-            return tracing::warn!(
-                "the mount is detached, or another filesystem is mounted over it: it is not unmounted"
-            );
-        };
-        let Err(error) = unmount(dir) else { return };
-        tracing::warn!(%error, "cannot unmount: detaching the mount instead");
-        if let Err(error) = detach(dir) {
-            tracing::warn!(%error, "cannot detach the mount: `umount -l` it by hand");
-        }
+        unmount_own(&self.dir, self.device());
     }
+}
 
-    /// Where the mount is now, since a directory above it may have been renamed. After `umount -l` or an expiry, its
-    /// first directory may have an automounter's trigger or a later mount.
-    fn place_in<'a>(&'a self, table: &'a [table::MountEntry]) -> Option<&'a Path> {
-        let Some(device) = self.device().filter(|_| !table.is_empty()) else { return Some(&self.dir) };
-        let is_topmost = |dir: &&Path| table::find(table, dir).is_some_and(|entry| entry.device == device);
-        let own = table.iter().filter(|entry| entry.device == device).map(|entry| entry.dir.as_path());
-        std::iter::once(self.dir.as_path()).chain(own).find(is_topmost)
+/// Unmounts the mount of this process, which was made on `dir`. A busy mount is detached: it leaves the tree now, and
+/// ends with its last user.
+pub fn unmount_own(dir: &Path, device: Option<(u32, u32)>) {
+    let table = table::read().unwrap_or_default();
+    let Some(dir) = place_in(&table, dir, device) else {
+        return tracing::warn!("the mount is detached, or another filesystem is mounted over it: it is not unmounted");
+    };
+    let Err(error) = unmount(dir) else { return };
+    tracing::warn!(%error, "cannot unmount: detaching the mount instead");
+    if let Err(error) = detach(dir) {
+        tracing::warn!(%error, "cannot detach the mount: `umount -l` it by hand");
     }
+}
+
+/// Where a mount is now, since a directory above it may have been renamed. After `umount -l` or an expiry, its first
+/// directory may have an automounter's trigger or a later mount.
+fn place_in<'a>(table: &'a [table::MountEntry], first: &'a Path, device: Option<(u32, u32)>) -> Option<&'a Path> {
+    let Some(device) = device.filter(|_| !table.is_empty()) else { return Some(first) };
+    let is_topmost = |dir: &&Path| table::find(table, dir).is_some_and(|entry| entry.device == device);
+    let own = table.iter().filter(|entry| entry.device == device).map(|entry| entry.dir.as_path());
+    std::iter::once(first).chain(own).find(is_topmost)
 }
 
 /// Unmounts a directory that nobody uses: by umount2(2), or by fusermount3 for other users than root.

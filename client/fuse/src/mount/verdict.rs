@@ -1,7 +1,8 @@
 //! How a mount tells those who unmount it whether all its data is saved. They are not its parents, so they cannot
 //! learn its exit code. They connect to an abstract socket before the unmount, which has the number of its device.
 //!
-//! The mount writes one byte when the kernel has ended it, and then one line: `saved`, or what is not.
+//! The mount writes an empty line when the kernel has ended it, and a line whenever it waits for something else. Its
+//! last words are `saved`, or what is not. While it waits, the socket is named after its directory.
 
 mod inquiry;
 
@@ -10,18 +11,24 @@ pub use inquiry::Inquiry;
 /// Its name in version 0.4.
 pub use inquiry::Inquiry as Watch;
 
+use holdfast_common::crc::crc32c;
 use holdfast_common::error::ClientError;
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use nix::unistd::geteuid;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const KIND: &str = "mount";
 const ENDING: u8 = b'\n';
+const WAITING: &str = "waiting: ";
 const SAVED: &str = "saved";
+/// From root or the mount's owner: stop waiting.
+const FORCE: u8 = b'F';
 /// Any user of the machine can connect.
 const WATCHERS_MAX: usize = 64;
 /// The number of a device is free at once after an unmount, and its socket a moment later.
@@ -33,19 +40,35 @@ fn address(kind: &str, (major, minor): (u32, u32)) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(format!("holdfast/{kind}/{major}:{minor}"))
 }
 
+fn ending_address(dir: &Path) -> io::Result<SocketAddr> {
+    SocketAddr::from_abstract_name(format!("holdfast/ending/{:08x}", crc32c(dir.as_os_str().as_bytes())))
+}
+
 /// The mount's end of the socket.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Watchers {
+    dir: PathBuf,
     listener: Option<UnixListener>,
-    streams: Vec<UnixStream>,
+    watchers: Vec<Watcher>,
+    has_ended: bool,
+    is_forced: bool,
+}
+
+#[derive(Debug)]
+struct Watcher {
+    stream: UnixStream,
+    /// The last wait that it was sent.
+    wait: String,
+}
+
+fn listen_on(address: &SocketAddr) -> io::Result<UnixListener> {
+    let listener = UnixListener::bind_addr(address)?;
+    listener.set_nonblocking(true).map(|()| listener)
 }
 
 /// Listens on the abstract socket `holdfast/KIND/MAJOR:MINOR`. Waits a moment if an earlier mount still has it.
 pub(crate) fn bind(kind: &str, device: (u32, u32)) -> io::Result<UnixListener> {
-    let bind = || {
-        let listener = UnixListener::bind_addr(&address(kind, device)?)?;
-        listener.set_nonblocking(true).map(|()| listener)
-    };
+    let bind = || listen_on(&address(kind, device)?);
     let mut bound = bind();
     for _ in 0..BIND_TRIES {
         if bound.as_ref().is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
@@ -58,29 +81,39 @@ pub(crate) fn bind(kind: &str, device: (u32, u32)) -> io::Result<UnixListener> {
 
 /// Connects to such a socket, and returns the id of its process. None: nobody listens, or neither root nor the owner.
 pub(crate) fn connect(kind: &str, device: (u32, u32), owner: u32) -> Option<(UnixStream, u32)> {
-    let stream = UnixStream::connect_addr(&address(kind, device).ok()?).ok()?;
+    connect_to(&address(kind, device).ok()?, owner)
+}
+
+fn connect_to(address: &SocketAddr, owner: u32) -> Option<(UnixStream, u32)> {
+    let stream = UnixStream::connect_addr(address).ok()?;
     let peer = getsockopt(&stream, PeerCredentials).ok()?;
     // Anybody can take a free name.
     [0, owner, geteuid().as_raw()].contains(&peer.uid()).then_some((stream, peer.pid() as u32))
 }
 
 impl Watchers {
-    pub async fn listen(device: (u32, u32)) -> Watchers {
+    /// `listener`: that of an earlier process of the mount.
+    pub fn new(dir: &Path, listener: Option<OwnedFd>) -> Watchers {
+        let listener = listener.map(UnixListener::from);
+        Watchers { dir: dir.to_owned(), listener, watchers: Vec::new(), has_ended: false, is_forced: false }
+    }
+
+    /// Makes the socket, unless it is inherited.
+    pub async fn listen(&mut self, device: (u32, u32)) {
+        if self.listener.is_some() || self.has_ended {
+            return;
+        }
         let bound = holdfast_daemon::task::spawn_blocking(move || bind(KIND, device))
             .await
             .unwrap_or_else(|error| Err(error.into()));
         let complain =
             |error: &io::Error| tracing::warn!(%error, "an unmount will not learn whether all data is saved");
-        Watchers { listener: bound.inspect_err(complain).ok(), streams: Vec::new() }
+        self.listener = bound.inspect_err(complain).ok();
     }
 
-    /// With the `listener` of an earlier process of the mount.
-    pub fn inherit(listener: OwnedFd) -> Watchers {
-        Watchers { listener: Some(listener.into()), streams: Vec::new() }
-    }
-
+    /// For the next process of the mount.
     pub fn listener(&self) -> Option<&UnixListener> {
-        self.listener.as_ref()
+        self.listener.as_ref().filter(|_| !self.has_ended)
     }
 
     /// Keeps the socket's queue short: each unmount of a busy mount leaves a connection there. Never returns.
@@ -92,30 +125,68 @@ impl Watchers {
     }
 
     fn accept(&mut self) {
-        let waits = |mut stream: &UnixStream| stream.read(&mut [0]).is_err_and(|e| e.kind() == ErrorKind::WouldBlock);
-        self.streams.retain(waits);
+        let mut is_connected = |mut stream: &UnixStream| {
+            let mut byte = [0];
+            match stream.read(&mut byte) {
+                Ok(1) if byte == [FORCE] && is_of_owner(stream) => self.is_forced = true,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                _ => return false,
+            }
+            true
+        };
+        self.watchers.retain(|watcher| is_connected(&watcher.stream));
         let new = self.listener.iter().flat_map(|listener| listener.incoming().map_while(Result::ok));
-        let new = new.filter(|stream| stream.set_nonblocking(true).is_ok() && waits(stream));
-        self.streams.extend(new.take(WATCHERS_MAX - self.streams.len()));
+        let new = new.filter(|stream| stream.set_nonblocking(true).is_ok() && is_connected(stream));
+        let new = new.take(WATCHERS_MAX - self.watchers.len());
+        self.watchers.extend(new.map(|stream| Watcher { stream, wait: String::new() }));
     }
 
     /// The kernel has ended the mount, and may give its number to another one.
     pub fn ending(&mut self) {
+        if !self.has_ended {
+            self.accept();
+            self.listener = None;
+            self.has_ended = true;
+            self.watchers.iter().for_each(|watcher| watcher.say(&[ENDING]));
+        }
+    }
+
+    /// Says what the mount waits for after its end. Call it again and again: it also hears the watchers.
+    pub fn tell_wait(&mut self, wait: &str) {
+        if self.listener.is_none() {
+            // An earlier mount of the directory may still have the name.
+            self.listener = ending_address(&self.dir).and_then(|address| listen_on(&address)).ok();
+        }
         self.accept();
-        self.listener = None;
-        self.say(&[ENDING]);
+        for watcher in self.watchers.iter_mut().filter(|watcher| watcher.wait != wait) {
+            watcher.say(format!("{WAITING}{wait}\n").as_bytes());
+            wait.clone_into(&mut watcher.wait);
+        }
+    }
+
+    /// Whether `holdfast umount --force` wants the mount to stop waiting.
+    pub fn is_forced(&self) -> bool {
+        self.is_forced
     }
 
     /// The connections stay open until this process has ended, with its locks and ports.
-    pub fn tell(self, verdict: &Result<(), ClientError>) {
-        self.say(verdict.as_ref().map_or_else(ToString::to_string, |()| SAVED.to_owned()).as_bytes());
-        std::mem::forget(self.streams);
+    pub fn tell(&mut self, verdict: &Result<(), ClientError>) {
+        self.accept();
+        self.listener = None;
+        let words = verdict.as_ref().map_or_else(|error| error.to_string().replace('\n', " "), |()| SAVED.to_owned());
+        self.watchers.iter().for_each(|watcher| watcher.say(words.as_bytes()));
+        std::mem::forget(std::mem::take(&mut self.watchers));
     }
+}
 
+impl Watcher {
     fn say(&self, bytes: &[u8]) {
-        for mut stream in &self.streams {
-            // That process may have ended.
-            let _ = stream.write_all(bytes);
-        }
+        // That process may have ended.
+        let _ = (&self.stream).write_all(bytes);
     }
+}
+
+/// Whether root or the user of this process is at the other end.
+pub(crate) fn is_of_owner(stream: &UnixStream) -> bool {
+    getsockopt(stream, PeerCredentials).is_ok_and(|peer| [0, geteuid().as_raw()].contains(&peer.uid()))
 }

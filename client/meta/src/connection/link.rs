@@ -80,6 +80,9 @@ impl Link {
 
     /// Why no leader answers.
     pub(crate) fn trouble(&self) -> String {
+        if let Some(addr) = &*self.leader.borrow() {
+            return format!("the leader {addr} does not answer in time");
+        }
         match self.bearer {
             Some(_) => format!("no proxy of the token serves it ({})", self.nodes.last_words()),
             None => self.nodes.trouble(),
@@ -263,11 +266,7 @@ impl Link {
     pub fn tick(self: &Arc<Self>, effects: &mut Effects) {
         effects.suspicious = false;
         effects.due = None;
-        let why = || match &*self.leader.borrow() {
-            Some(addr) => format!("the leader {addr} does not answer in time"),
-            None => self.trouble(),
-        };
-        self.step(effects, |core, effects| core.on_tick(Instant::now(), why, effects));
+        self.step(effects, |core, effects| core.on_tick(Instant::now(), || self.trouble(), effects));
     }
 }
 

@@ -1,11 +1,11 @@
 //! Queues requests in the link, and waits for their answers.
 
 use super::link::Link;
+use crate::cancellation;
 use crate::leases::{Changing, Leases, Unsent};
 use crate::outcome::{Limits, Outcome, Waiter};
 use crate::requests::answers;
 use crate::requests::core::{Core, NotTaken, Origin, closed};
-use crate::withdrawal;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_notes::Key;
@@ -14,7 +14,6 @@ use holdfast_proto::pb;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// The way to the leader.
@@ -30,7 +29,7 @@ impl Wire {
         let session = crate::pinned::check(self.link.session.load(Ordering::Acquire))?;
         let (unsent, answer) = (Unsent::new(self.leases.as_deref(), &op), answers::key(&op));
         answer.inspect(|_| crash_point(Point::RequestSend));
-        let origin = Origin { session, answer, withdrawal: withdrawal::covering(&op) };
+        let origin = Origin { session, answer, cancellation: cancellation::covering(&op) };
         let outcome = self.send(origin, creds, op, unsent, limits).await;
         answer.inspect(|_| crash_point(Point::RequestAnswered));
         outcome
@@ -47,7 +46,7 @@ impl Wire {
     ) -> Outcome {
         let changing: Option<Changing> = self.leases.as_ref().map(|leases| leases.changing_dirs(dirs));
         let unsent = Unsent::of(self.leases.as_deref(), changing);
-        let origin = Origin { session, answer: Some(answer), withdrawal: None };
+        let origin = Origin { session, answer: Some(answer), cancellation: None };
         self.send(origin, &crate::own_creds(), op, unsent, limits).await
     }
 
@@ -97,12 +96,12 @@ impl Wire {
     #[cold]
     async fn launch_when_room(
         &self,
-        Limits { began: now, wait }: Limits,
+        limits: Limits,
         mut take: impl FnMut(&mut Core, Waiter) -> Result<(), NotTaken>,
     ) -> Outcome {
         let _waiting = Waiting::new(&self.link);
-        let overdue = || ClientError::Unavailable(format!("too many requests in flight for {} s", wait.as_secs()));
-        let deadline = now.checked_add(wait).unwrap_or_else(|| now + Duration::from_secs(86_400));
+        let overdue =
+            || ClientError::Unavailable(format!("too many requests in flight for {} s", limits.wait.as_secs()));
         loop {
             let mut room = pin!(self.link.room.notified());
             room.as_mut().enable();
@@ -112,7 +111,7 @@ impl Wire {
                 Err(NotTaken::Never(error)) => return Err(error),
                 Err(NotTaken::Full) => {}
             }
-            tokio::time::timeout_at(deadline.into(), room).await.map_err(|_| overdue())?;
+            tokio::time::timeout(limits.left(), room).await.map_err(|_| overdue())?;
         }
     }
 }

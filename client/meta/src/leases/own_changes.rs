@@ -318,7 +318,9 @@ impl State {
             Op::RetakeLocks(_) | Op::Hold(_) | Op::Release(_) | Op::PurgeSlices(_) | Op::Pack(_) => return None,
             Op::OpenSession(_) | Op::CloseSession(_) | Op::FormatVolume(_) | Op::ConfigVolume(_) => return None,
             Op::BeginClone(_) | Op::ContinueClone(_) | Op::CancelClone(_) | Op::EvictTrash(_) => return None,
-            Op::Tmpfile(_) | Op::Finish(_) | Op::TendChanges(_) | Op::RevokeKey(_) => return None,
+            Op::Tmpfile(_) | Op::Finish(_) | Op::TendChanges(_) | Op::RevokeKey(_) | Op::ReportLosses(_) => {
+                return None;
+            }
             Op::ChangeMachine(_) | Op::CreateToken(_) | Op::ChangeToken(_) | Op::TendTokens(_) => return None,
             Op::NoteCustody(_) | Op::Catalog(_) | Op::ReleaseSlices(_) | Op::AgeBackups(_) => return None,
             Op::NoteCheck(_) | Op::LeaseUpkeep(_) | Op::SetReplica(_) | Op::NoteReplica(_) => return None,

@@ -52,6 +52,13 @@ pub fn note(edit: &mut Edit, key: Option<Key>, reply: Option<&Bytes>) {
     }
 }
 
+/// The mutation has changed nothing, so the next process may send it anew.
+pub fn note_undone(edit: &mut Edit, key: Option<Key>) {
+    if let Some(key) = key {
+        edit.remove::<Answer>(key);
+    }
+}
+
 /// The cluster has this seq of a slot, and no later one.
 pub fn note_settled(edit: &mut Edit, slot: u32, seq: u64) {
     edit.put((slot.into(), 0), &kinds::Slot { seq, ..kinds::Slot::default() });

@@ -7,18 +7,17 @@
 
 use super::answers;
 use super::clock::ClusterClock;
-use super::expiry::{self, Expiring, Lifetime};
 use super::flight::{Flight, Flights, Kind};
 use super::interest::Shown;
 use super::retry::{self, Decision, Progress, SlotFate, Trouble};
 use super::session::{Live, Opener, Session, State};
 use super::slots::{Slots, Ticket};
 use super::slow_disks::SlowDisks;
-use crate::config::{MetaConfig, ReadFrom};
+use crate::cancellation::{self, Cancellation};
+use crate::config::{MetaConfig, NO_DEADLINE, ReadFrom};
 use crate::leases::{Changing, Leases};
 use crate::outcome::{Answered, Limits, Outcome, Waiter};
 use crate::transport::codec::{check_size, encode};
-use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
@@ -39,8 +38,8 @@ use tracing::{debug, error, info, warn};
 
 /// Maximum time between two ticks while requests are in flight. After a longer gap, this process itself was stopped.
 const TICK_GAP_MAX: Duration = Duration::from_secs(2);
-/// The deadline of a request for which no caller waits.
-const FOREVER: Duration = Duration::MAX;
+/// Requests may be on their way for as long as a link of this speed needs for all of them.
+const BYTES_PER_S_MIN: u64 = 4 << 10;
 /// Pause before the next request for a session, after access was refused.
 const BARRED_PAUSE: Duration = Duration::from_secs(2);
 
@@ -65,7 +64,7 @@ pub struct Origin {
     pub session: u64,
     /// Where its answer is noted.
     pub answer: Option<Key>,
-    pub withdrawal: Option<Withdrawal>,
+    pub cancellation: Option<Cancellation>,
 }
 
 /// Why a request was not queued.
@@ -137,7 +136,6 @@ pub struct Core {
     /// This client has asked for a lock, so others may have to wait for its answers.
     pub(crate) has_locked: bool,
     pub(crate) slow_disks: SlowDisks,
-    lifetime: Lifetime,
     shown: Shown,
     notes: Notes,
     pid: u32,
@@ -171,7 +169,6 @@ impl Core {
             crowd: 0,
             has_locked: false,
             slow_disks: SlowDisks::new(config),
-            lifetime: Lifetime::default(),
             shown: Shown::new(config.read_from != ReadFrom::Leader),
             notes: config.notes.clone(),
             pid: config.pid,
@@ -200,31 +197,13 @@ impl Core {
             return Err(NotTaken::Never(ClientError::SessionLost));
         }
         let ticket = live.slots.take().ok_or(NotTaken::Full)?;
-        let mut expires_ms = 0;
-        if let Some(withdrawal) = &origin.withdrawal {
-            let now = Instant::now();
-            if !withdrawal.begin((now + self.lifetime.get()).into()) {
-                live.slots.not_recorded(ticket);
-                return Err(NotTaken::Never(FsErrno::Io.into()));
-            }
-            expires_ms = self.lifetime.end_ms(self.clock.at(now));
-        }
+        let is_change = op.as_ref().is_some_and(cancellation::is_change);
         self.shown.expect(id, op.as_ref().map(Shows::of_op).unwrap_or_default());
         self.has_locked |= matches!(op, Some(pb::mutation::Op::SetLock(_)));
         let (session, key) = (live.id, live.key);
         let (slot, seq, creds) = (ticket.slot, ticket.seq, Some(creds.clone()));
         let fingerprint = random::number();
-        let mutation = pb::Mutation {
-            session,
-            slot,
-            seq,
-            creds,
-            key,
-            fingerprint,
-            expires_ms,
-            lacks_blocks: false,
-            op: op.take(),
-        };
+        let mutation = pb::Mutation { session, slot, seq, creds, key, fingerprint, lacks_blocks: false, op: op.take() };
         let request = encode(id, Body::Mutation(mutation));
         if let Err(error) = check_size(&request) {
             live.slots.not_recorded(ticket);
@@ -232,12 +211,14 @@ impl Core {
         }
         let (of_request, tag) = origin.answer.unwrap_or_default();
         self.notes.put((slot.into(), 0), &kinds::Slot { seq, is_open: true, request: of_request, tag });
-        self.launch(id, Kind::Bound { session, ticket }, request, Some(waiter), limits, true);
-        if let Some(flight) = self.flights.get_mut(id) {
-            (flight.changing, flight.answer) = (changing.take(), origin.answer);
-        }
-        let expiring = origin.withdrawal.clone().map(|withdrawal| Expiring { withdrawal, lifetime: self.lifetime });
-        self.flights.set_expiring(id, expiring);
+        let flight = Flight {
+            changing: changing.take(),
+            answer: origin.answer,
+            is_change,
+            cancellation: origin.cancellation.clone(),
+            ..Flight::new(Kind::Bound { session, ticket }, request, Some(waiter), limits)
+        };
+        self.launch(id, flight);
         Ok(())
     }
 
@@ -257,14 +238,17 @@ impl Core {
                 continue;
             }
             let (Ticket { slot, seq }, creds, op) = (ticket, Some(pb::Creds::default()), Some(answers::probe()));
-            let probe =
-                pb::Mutation { session, slot, seq, creds, key, fingerprint: 0, expires_ms: 0, lacks_blocks: false, op };
+            let probe = pb::Mutation { session, slot, seq, creds, key, fingerprint: 0, lacks_blocks: false, op };
             let request = encode(id, Body::Mutation(probe));
-            let ((waiter, outcome), limits) = (oneshot::channel(), Limits { began: now, wait: FOREVER });
-            self.launch(id, Kind::Bound { session, ticket }, request, Some(waiter), limits, true);
-            if let Some(flight) = self.flights.get_mut(id) {
-                flight.answer = (last.request != 0).then_some((last.request, last.tag));
-            }
+            let ((waiter, outcome), limits) = (oneshot::channel(), Limits { began: now, wait: NO_DEADLINE });
+            let flight = Flight {
+                answer: (last.request != 0).then_some((last.request, last.tag)),
+                is_change: true,
+                // That process may have sent the mutation.
+                copies: 1,
+                ..Flight::new(Kind::Bound { session, ticket }, request, Some(waiter), limits)
+            };
+            self.launch(id, flight);
             outcomes.push(outcome);
         }
         self.begin_session(Live { id: session, key, slots }, now);
@@ -282,7 +266,7 @@ impl Core {
         let creds = Some(pb::Creds::default());
         let request = encode(id, Body::Mutation(pb::Mutation { creds, op: op.take(), ..Default::default() }));
         check_size(&request).map_err(NotTaken::Never)?;
-        self.launch(id, Kind::Unbound, request, Some(waiter), limits, true);
+        self.launch(id, Flight::new(Kind::Unbound, request, Some(waiter), limits));
         Ok(())
     }
 
@@ -328,8 +312,7 @@ impl Core {
         let query = pb::Query { session, key, creds: Some(creds.clone()), ask: ask.take(), ..Default::default() };
         let request = encode(id, Body::Query(query));
         check_size(&request).map_err(NotTaken::Never)?;
-        let waits = kind == Kind::Query { session: 0 };
-        self.launch(id, kind, request, Some(waiter), limits, !waits);
+        self.launch(id, Flight::new(kind, request, Some(waiter), limits));
         Ok(())
     }
 
@@ -340,23 +323,17 @@ impl Core {
         self.flights.next_id().ok_or(NotTaken::Full)
     }
 
-    fn launch(
-        &mut self,
-        id: u64,
-        kind: Kind,
-        request: Bytes,
-        waiter: Option<Waiter>,
-        Limits { began: now, wait }: Limits,
-        send: bool,
-    ) {
-        if send {
-            self.outbox.push_back(request.clone());
-        }
+    fn launch(&mut self, id: u64, flight: Flight) {
         self.taken_count += 1;
-        let deadline = now.checked_add(wait);
-        let (attempts, due, changing, answer, submitted, sent) = (0, None, None, None, now, now);
-        let flight = Flight { kind, request, waiter, changing, answer, submitted, sent, deadline, attempts, due };
         self.flights.insert(id, flight);
+        self.send(id);
+    }
+
+    /// Puts a copy of a request into the outbox. Without a stream or a session, it waits for one.
+    fn send(&mut self, id: u64) {
+        let has_stream = self.active_stream.is_some();
+        let flight = self.flights.get_mut(id).filter(|flight| has_stream && flight.kind != Kind::Query { session: 0 });
+        self.outbox.extend(flight.and_then(Flight::next_copy));
     }
 
     /// A new stream is open. All unanswered requests are sent again, in order, with the same ids.
@@ -368,29 +345,16 @@ impl Core {
         self.shown.begin();
         self.keep_alive = self.session.id();
         for id in self.flights.ids() {
-            let Some(flight) = self.flights.get_mut(id) else { continue };
-            if flight.kind == (Kind::Query { session: 0 }) {
-                continue;
-            }
             self.repeat(id, now);
         }
     }
 
-    /// Sends a request once more, if there is a stream. A withdrawn mutation only asks for its outcome.
     fn repeat(&mut self, id: u64, now: Instant) {
-        let Some(mut request) = self.flights.get_mut(id).map(|flight| flight.repeat(now)) else { return };
-        if self.active_stream.is_none() {
-            return;
-        }
-        if let Some(expiring) = self.flights.expiring(id) {
-            expiring.lifetime = self.lifetime;
-            let expiry = now + self.lifetime.get();
-            request = match expiring.withdrawal.renew(expiry.into()) {
-                true => expiry::renewed(&request, self.lifetime.end_ms(self.clock.at(now))),
-                false => expiry::withdrawn(&request),
-            };
-        }
-        self.outbox.push_back(request);
+        let Some(flight) = self.flights.get_mut(id) else { return };
+        flight.sent = now;
+        flight.due = None;
+        flight.changing.iter_mut().for_each(Changing::repeat);
+        self.send(id);
     }
 
     /// The stream is gone. The outcome of the requests in flight is unknown.
@@ -479,8 +443,9 @@ impl Core {
                 .map(Err)
                 .ok_or_else(|| ClientError::Protocol(format!("the server refused with the unknown errno {number}"))),
             Some(Wire::Failure(failure)) => {
-                if let Some(expiring) = self.flights.expiring(response.id).filter(|_| failure.has_expired) {
-                    self.lifetime.lengthen(expiring.lifetime);
+                // Each copy that was sent has been refused then.
+                if let Some(flight) = self.flights.get_mut(response.id).filter(|_| failure.is_undone) {
+                    flight.copies = 1;
                 }
                 let code = pb::FailureCode::try_from(failure.code).unwrap_or(pb::FailureCode::Unspecified);
                 let trouble = Trouble::Failure { code, leader: failure.leader, message: failure.message };
@@ -509,16 +474,17 @@ impl Core {
         if let (Some(leases), Some(changing), Ok(answered)) = (&self.leases, flight.changing, &outcome) {
             leases.changed(changing, answered);
         }
-        if let (Kind::Bound { session, ticket }, State::Live(live)) = (flight.kind, &mut self.session.state)
-            && live.id == session
-        {
-            live.slots.answered(ticket);
-            self.lifetime.shorten(now.saturating_duration_since(flight.submitted));
+        if let Kind::Bound { session, ticket } = flight.kind {
+            if let Some(live) = self.session.live_mut(session) {
+                live.slots.answered(ticket);
+            }
             self.notes.edit(|edit| {
-                answers::note_settled(edit, ticket.slot, ticket.seq);
-                // A refusal has changed nothing.
-                if let Ok(Answered { reply: Ok(reply), .. }) = &outcome {
-                    answers::note(edit, answer, Some(reply));
+                if self.session.is_live(session) {
+                    answers::note_settled(edit, ticket.slot, ticket.seq);
+                }
+                match &outcome {
+                    Ok(Answered { reply: Ok(reply), .. }) => answers::note(edit, answer, Some(reply)),
+                    _ => answers::note_undone(edit, answer),
                 }
             });
         }
@@ -536,7 +502,8 @@ impl Core {
         let progress = Progress {
             attempts: flight.attempts,
             elapsed: now.saturating_duration_since(flight.submitted),
-            deadline: deadline.map_or(FOREVER, |at| at.saturating_duration_since(flight.submitted)),
+            deadline: deadline.map_or(NO_DEADLINE, |at| at.saturating_duration_since(flight.submitted)),
+            is_change: flight.is_change,
             jitter,
         };
         debug!(id, ?trouble, attempts = progress.attempts, "a request failed");
@@ -569,7 +536,7 @@ impl Core {
             flight.due = Some(now + self.resend_after);
         } else if let Some(flight) = self.flights.remove(id) {
             effects.room = true;
-            self.decide_slot(&flight, trouble, now, effects);
+            self.decide_slot(&flight, retry::slot_fate(trouble, flight.attempts), now, effects);
             if flight.kind == Kind::Reopen {
                 self.on_reopened(Err(error.clone()), now, effects);
             }
@@ -579,14 +546,19 @@ impl Core {
         }
     }
 
-    fn decide_slot(&mut self, flight: &Flight, trouble: &Trouble, now: Instant, effects: &mut Effects) {
-        let (Kind::Bound { session, ticket }, State::Live(live)) = (flight.kind, &mut self.session.state) else {
-            return;
-        };
-        if live.id != session {
-            return;
-        }
-        match retry::slot_fate(trouble, flight.attempts) {
+    /// Ends a request that has not taken effect, and never will.
+    fn end_undone(&mut self, id: u64, error: ClientError, now: Instant, effects: &mut Effects) {
+        let Some(flight) = self.flights.remove(id) else { return };
+        effects.room = true;
+        self.notes.edit(|edit| answers::note_undone(edit, flight.answer_key()));
+        self.decide_slot(&flight, SlotFate::NotRecorded, now, effects);
+        effects.done.extend(flight.waiter.map(|waiter| (waiter, Err(error))));
+    }
+
+    fn decide_slot(&mut self, flight: &Flight, fate: SlotFate, now: Instant, effects: &mut Effects) {
+        let Kind::Bound { session, ticket } = flight.kind else { return };
+        let Some(live) = self.session.live_mut(session) else { return };
+        match fate {
             SlotFate::NotRecorded => {
                 live.slots.not_recorded(ticket);
                 self.notes.edit(|edit| answers::note_settled(edit, ticket.slot, ticket.seq - 1));
@@ -610,8 +582,14 @@ impl Core {
     pub fn on_tick(&mut self, now: Instant, why: impl Fn() -> String, effects: &mut Effects) {
         let gap = now.saturating_duration_since(std::mem::replace(&mut self.ticked, now));
         self.ask_again_if_due(now);
+        let bytes: u64 = self.flights.iter().map(|(_, flight)| flight.request.len() as u64).sum();
+        let resend_after = self.resend_after + Duration::from_secs(bytes / BYTES_PER_S_MIN);
         for id in self.flights.ids() {
             let Some(flight) = self.flights.get_mut(id) else { continue };
+            if flight.is_unwanted() {
+                self.end_undone(id, FsErrno::Io.into(), now, effects);
+                continue;
+            }
             // Time in which this process was stopped does not count against the server.
             if gap > TICK_GAP_MAX {
                 let missed = gap.min(now.saturating_duration_since(flight.submitted));
@@ -619,7 +597,7 @@ impl Core {
             }
             if flight.deadline_with(self.slow_disks.extra_time(now)).is_some_and(|deadline| now >= deadline) {
                 let seconds = now.saturating_duration_since(flight.submitted).as_secs();
-                let error = ClientError::Unavailable(format!("{} (gave up after {seconds} s)", why()));
+                let error = retry::overdue(&why(), seconds, flight.is_change);
                 self.fail(id, &Trouble::StreamLost, error, now, effects);
                 continue;
             }
@@ -634,7 +612,7 @@ impl Core {
                 None if waits || age < self.suspicion => continue,
                 None => {
                     effects.suspicious = true;
-                    if age < self.resend_after {
+                    if age < resend_after {
                         continue;
                     }
                 }
@@ -669,9 +647,13 @@ impl Core {
         match kind {
             Kind::Bound { session, .. } => {
                 self.lose_session(session, now, effects);
-                // Does nothing if `lose_session` has failed it already.
-                let lost = Trouble::Garbled(String::new());
-                self.fail(id, &lost, ClientError::SessionLost, now, effects);
+                // The copy that got this answer was not applied. `lose_session` has failed what is no change.
+                if self.flights.get_mut(id).is_some_and(|flight| flight.copies <= 1) {
+                    return self.end_undone(id, ClientError::SessionLost, now, effects);
+                }
+                let Some(flight) = self.flights.remove(id) else { return };
+                let why = "the session was lost, and the cluster does not know whether the change has happened";
+                effects.done.extend(flight.waiter.map(|waiter| (waiter, Err(ClientError::Unavailable(why.into())))));
             }
             Kind::Query { session } => {
                 self.lose_session(session, now, effects);
@@ -686,7 +668,8 @@ impl Core {
         }
     }
 
-    /// The server ended the session. Its mutations fail, its queries wait, and a new session is requested.
+    /// The server ended the session, so a new one is requested. Queries wait for that, and changes for their outcomes.
+    /// All other mutations fail.
     pub fn lose_session(&mut self, session: u64, now: Instant, effects: &mut Effects) {
         if !self.session.is_live(session) {
             return;
@@ -699,11 +682,7 @@ impl Core {
         self.keep_alive = 0;
         for id in self.flights.ids() {
             match self.flights.get_mut(id).map(|flight| flight.kind) {
-                Some(Kind::Bound { .. }) => {
-                    let Some(flight) = self.flights.remove(id) else { continue };
-                    self.notes.edit(|edit| answers::note(edit, flight.answer_key(), None));
-                    effects.done.extend(flight.waiter.map(|waiter| (waiter, Err(ClientError::SessionLost))));
-                }
+                Some(Kind::Bound { .. }) => self.outlive_session(id, now, effects),
                 Some(Kind::Query { .. }) => self.ask_again(id, now),
                 Some(Kind::Unbound | Kind::UnboundQuery | Kind::Read | Kind::Reopen) | None => {}
             }
@@ -712,9 +691,19 @@ impl Core {
         if closing {
             return;
         }
-        warn!(session, "the metadata cluster ended the session; its operations fail, and a new session is opened");
+        warn!(session, "the metadata cluster ended the session: opening a new one");
         effects.pushes.push(pb::Push { event: Some(Event::SessionLost(pb::SessionLost { session })) });
         self.reopen(now);
+    }
+
+    fn outlive_session(&mut self, id: u64, now: Instant, effects: &mut Effects) {
+        let Some(flight) = self.flights.get_mut(id) else { return };
+        flight.changing = None;
+        if flight.copies == 0 || !flight.is_change || self.session.closing {
+            return self.end_undone(id, ClientError::SessionLost, now, effects);
+        }
+        // The notes of the next session replace those of the slots. So the next process cannot ask for this outcome.
+        self.notes.edit(|edit| answers::note(edit, flight.answer_key(), None));
     }
 
     /// Requests a session again, if the last request was refused some time ago.
@@ -739,7 +728,7 @@ impl Core {
             ..Default::default()
         };
         let request = encode(id, Body::Mutation(body));
-        self.launch(id, Kind::Reopen, request, None, Limits { began: now, wait: FOREVER }, true);
+        self.launch(id, Flight::new(Kind::Reopen, request, None, Limits { began: now, wait: NO_DEADLINE }));
     }
 
     fn on_reopened(&mut self, outcome: Outcome, now: Instant, effects: &mut Effects) {
@@ -830,7 +819,7 @@ impl Core {
         }
         flight.request = request.encode_to_vec().into();
         flight.sent = now;
-        self.outbox.push_back(flight.request.clone());
+        self.send(id);
     }
 }
 

@@ -1,14 +1,13 @@
 //! Pure: the table of requests in flight, by request id. An id has the place in the table and a counter. So a lookup is
 //! an index and a comparison, and an answer that comes twice finds nothing.
 
-use super::expiry::Expiring;
 use super::slots::Ticket;
+use crate::cancellation::Cancellation;
 use crate::leases::Changing;
-use crate::outcome::Waiter;
+use crate::outcome::{Limits, Waiter};
 use bytes::Bytes;
 use holdfast_notes::Key;
 use std::time::{Duration, Instant};
-use tokio::sync::oneshot;
 
 /// Maximum number of requests in flight, queries and mutations together.
 pub const FLIGHTS_MAX: usize = 8192;
@@ -36,7 +35,7 @@ pub enum Kind {
 #[derive(Debug)]
 pub struct Flight {
     pub kind: Kind,
-    /// The encoded pb::Request. A retry sends the same bytes, apart from the expiry of a mutation.
+    /// The encoded pb::Request. A retry sends the same bytes.
     pub request: Bytes,
     /// None if the caller gave up. The request stays here until its slot is resolved.
     pub waiter: Option<Waiter>,
@@ -44,6 +43,11 @@ pub struct Flight {
     pub changing: Option<Changing>,
     /// Where its answer is noted.
     pub answer: Option<Key>,
+    /// It changes files for a program, so its outcome is needed also if its session is lost.
+    pub is_change: bool,
+    pub cancellation: Option<Cancellation>,
+    /// How often it was given to a stream.
+    pub copies: u32,
     pub submitted: Instant,
     pub sent: Instant,
     pub deadline: Option<Instant>,
@@ -54,9 +58,40 @@ pub struct Flight {
 }
 
 impl Flight {
+    pub fn new(kind: Kind, request: Bytes, waiter: Option<Waiter>, Limits { began, wait }: Limits) -> Flight {
+        Flight {
+            kind,
+            request,
+            waiter,
+            changing: None,
+            answer: None,
+            is_change: false,
+            cancellation: None,
+            copies: 0,
+            submitted: began,
+            sent: began,
+            deadline: began.checked_add(wait),
+            attempts: 0,
+            due: None,
+        }
+    }
+
+    fn has_caller(&self) -> bool {
+        self.waiter.as_ref().is_some_and(|waiter| !waiter.is_closed())
+    }
+
+    /// Whether it can be forgotten: a cancelled mutation, or a query that nobody waits for.
+    pub(super) fn is_unwanted(&self) -> bool {
+        match self.kind {
+            Kind::Bound { .. } => self.cancellation.as_ref().is_some_and(Cancellation::is_cancelled),
+            Kind::Query { .. } => self.copies == 0 && !self.has_caller(),
+            Kind::Unbound | Kind::UnboundQuery | Kind::Read | Kind::Reopen => false,
+        }
+    }
+
     /// Where its answer is noted, as long as the caller waits. The caller removes that note.
     pub fn answer_key(&self) -> Option<Key> {
-        self.answer.filter(|_| self.waiter.as_ref().is_some_and(|waiter| !waiter.is_closed()))
+        self.answer.filter(|_| self.has_caller())
     }
 
     /// A query to a follower gets no extra time, because the leader can answer it.
@@ -64,11 +99,13 @@ impl Flight {
         if self.kind == Kind::Read { self.deadline } else { self.deadline?.checked_add(extra_time) }
     }
 
-    /// Returns the request, to send it once more.
-    pub fn repeat(&mut self, now: Instant) -> Bytes {
-        (self.sent, self.due) = (now, None);
-        self.changing.iter_mut().for_each(Changing::repeat);
-        self.request.clone()
+    /// Returns a copy for the stream. None: the mutation is cancelled.
+    pub(super) fn next_copy(&mut self) -> Option<Bytes> {
+        if !self.cancellation.as_ref().is_none_or(Cancellation::try_send) {
+            return None;
+        }
+        self.copies += 1;
+        Some(self.request.clone())
     }
 }
 
@@ -76,8 +113,6 @@ impl Flight {
 #[derive(Debug, Default)]
 pub struct Flights {
     places: Vec<Option<(u64, Flight)>>,
-    /// By place, for the mutations that can be withdrawn.
-    expiring: Vec<Option<Expiring>>,
     vacant: Vec<u32>,
     counter: u64,
 }
@@ -106,22 +141,8 @@ impl Flights {
         self.counter += 1;
         match self.vacant.pop() {
             Some(place) => self.places[place as usize] = Some((id, flight)),
-            None => {
-                self.places.push(Some((id, flight)));
-                self.expiring.push(None);
-            }
+            None => self.places.push(Some((id, flight))),
         }
-    }
-
-    /// Call it after `insert`.
-    pub(super) fn set_expiring(&mut self, id: u64, expiring: Option<Expiring>) {
-        self.expiring[place_of(id)] = expiring;
-    }
-
-    /// None: there is no such request, or it cannot be withdrawn.
-    pub(super) fn expiring(&mut self, id: u64) -> Option<&mut Expiring> {
-        self.get_mut(id)?;
-        self.expiring[place_of(id)].as_mut()
     }
 
     pub fn get_mut(&mut self, id: u64) -> Option<&mut Flight> {
@@ -133,7 +154,6 @@ impl Flights {
 
     pub fn remove(&mut self, id: u64) -> Option<Flight> {
         let entry = self.places.get_mut(place_of(id))?.take_if(|(found, _)| *found == id)?;
-        self.expiring[place_of(id)] = None;
         self.vacant.push(place_of(id) as u32);
         Some(entry.1)
     }
@@ -147,7 +167,8 @@ impl Flights {
 
     /// Whether a mutation is still under way although its caller gave up.
     pub fn has_abandoned(&self) -> bool {
-        let is_abandoned = |flight: &Flight| flight.waiter.as_ref().is_none_or(oneshot::Sender::is_closed);
+        let is_abandoned =
+            |flight: &Flight| !flight.has_caller() || flight.cancellation.iter().any(Cancellation::came_too_late);
         self.iter().any(|(_, flight)| matches!(flight.kind, Kind::Bound { .. }) && is_abandoned(flight))
     }
 
@@ -165,19 +186,7 @@ mod tests {
     use super::*;
 
     fn flight() -> Flight {
-        let now = Instant::now();
-        Flight {
-            kind: Kind::Unbound,
-            request: Bytes::new(),
-            waiter: None,
-            changing: None,
-            answer: None,
-            submitted: now,
-            sent: now,
-            deadline: None,
-            attempts: 0,
-            due: None,
-        }
+        Flight::new(Kind::Unbound, Bytes::new(), None, Limits { began: Instant::now(), wait: Duration::MAX })
     }
 
     fn add(flights: &mut Flights) -> u64 {

@@ -3,7 +3,6 @@
 pub(crate) mod answers;
 pub mod clock;
 pub(crate) mod core;
-mod expiry;
 pub mod flight;
 mod interest;
 pub mod retry;

@@ -23,6 +23,8 @@ pub struct Progress {
     pub attempts: u32,
     pub elapsed: Duration,
     pub deadline: Duration,
+    /// As `Flight::is_change`.
+    pub is_change: bool,
     /// Random number in [0, 1).
     pub jitter: f32,
 }
@@ -55,7 +57,7 @@ const BACKOFF_MS_MAX: u64 = 500;
 /// The table of failures and decisions.
 pub fn decide(trouble: &Trouble, progress: Progress) -> Decision {
     if progress.elapsed >= progress.deadline {
-        return Decision::Fail(overdue(trouble, progress));
+        return Decision::Fail(overdue(&reason(trouble), progress.elapsed.as_secs(), progress.is_change));
     }
     match trouble {
         Trouble::StreamLost => Decision::Redirect { to: None },
@@ -105,14 +107,19 @@ pub fn probe_pause(elapsed: Duration, jitter: f32) -> Duration {
     Duration::from_millis(full_ms).mul_f64(0.75 + f64::from(jitter.clamp(0.0, 1.0)) / 2.0)
 }
 
-fn overdue(trouble: &Trouble, progress: Progress) -> ClientError {
-    let why = match trouble {
+fn reason(trouble: &Trouble) -> String {
+    match trouble {
         Trouble::Failure { message, .. } if !message.is_empty() => message.clone(),
         Trouble::Failure { code, .. } => format!("{code:?}"),
         Trouble::StreamLost => "the connection was lost".to_owned(),
         Trouble::Garbled(what) => what.clone(),
-    };
-    ClientError::Unavailable(format!("{why} (gave up after {} s)", progress.elapsed.as_secs()))
+    }
+}
+
+/// The error at a deadline, which only stops the waiting.
+pub fn overdue(why: &str, seconds: u64, is_change: bool) -> ClientError {
+    let outlook = if is_change { "; the change may still take effect" } else { "" };
+    ClientError::Unavailable(format!("{why} (gave up after {seconds} s){outlook}"))
 }
 
 #[cfg(test)]
@@ -137,6 +144,7 @@ mod tests {
 
     fn progress(attempts: u32, elapsed_ms: u64) -> Progress {
         Progress {
+            is_change: false,
             attempts,
             elapsed: Duration::from_millis(elapsed_ms),
             deadline: Duration::from_secs(60),

@@ -1,5 +1,4 @@
-//! The client's session: none yet, live, lost or over. When a session is lost, its mutations in flight fail with
-//! SessionLost, and a new session with a new uuid replaces it at once.
+//! The client's session: none yet, live, lost or over. A new session with a new uuid replaces a lost one at once.
 
 use super::slots::Slots;
 use bytes::Bytes;
@@ -97,6 +96,11 @@ impl Session {
     /// Id and key of the live session.
     pub fn live(&self) -> Option<(u64, u64)> {
         if let State::Live(live) = &self.state { Some((live.id, live.key)) } else { None }
+    }
+
+    /// None: `id` is not the live one.
+    pub fn live_mut(&mut self, id: u64) -> Option<&mut Live> {
+        self.for_mutation().ok().filter(|live| live.id == id)
     }
 
     /// Whether `id` is the live one.

@@ -1,7 +1,7 @@
 //! Pure: how much longer a request may take while the nodes report slow disks. They report nothing if no majority can
 //! sync, so a request to a cluster that cannot work still fails in time.
 
-use crate::config::{MetaConfig, OP_DEADLINE};
+use crate::config::{MetaConfig, NO_DEADLINE, OP_DEADLINE};
 use holdfast_daemon::nodes::time_for_syncs;
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ pub(crate) struct SlowDisks {
 
 impl SlowDisks {
     pub fn new(config: &MetaConfig) -> SlowDisks {
-        SlowDisks { is_strict: config.op_deadline != OP_DEADLINE, reported: None }
+        SlowDisks { is_strict: ![OP_DEADLINE, NO_DEADLINE].contains(&config.op_deadline), reported: None }
     }
 
     pub fn note(&mut self, quorum_sync_ms: u32, now: Instant) {

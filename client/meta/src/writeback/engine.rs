@@ -192,7 +192,7 @@ impl Engine {
             Verdict::Failed(_) => return Tried::Unsure,
         };
         let mutation = pb::Mutation { creds: Some(creds.clone()), op: Some(op.clone()), ..Default::default() };
-        let step = pb::Step { mutation: Some(mutation), time: Some(time.into()), result: done.result };
+        let step = done.step(mutation, time.into());
         let bytes = step.encoded_len() + 8;
         if bytes > STEP_BYTES_MAX
             || !self.is_whole(op, &reply)

@@ -76,17 +76,8 @@ impl Cluster {
         let Sender { session, key, seq } = *sender;
         let seq = if session == 0 { 0 } else { seq + 1 };
         let creds = Some(pb::Creds::default());
-        let mutation = pb::Mutation {
-            session,
-            key,
-            slot: 0,
-            seq,
-            creds,
-            fingerprint: 0,
-            expires_ms: 0,
-            lacks_blocks: false,
-            op: Some(op),
-        };
+        let mutation =
+            pb::Mutation { session, key, slot: 0, seq, creds, fingerprint: 0, lacks_blocks: false, op: Some(op) };
         let time = Some(pb::TimeSpec { sec: 1_000 + self.index as i64, nsec: 0 });
         let entry = pb::LogEntry { time, mutations: vec![mutation], ..Default::default() };
         let mut applied = self.store.view(|view| apply_entry(view, self.index, &entry)).expect("applies");

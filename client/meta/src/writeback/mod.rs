@@ -19,7 +19,7 @@ mod writeback_test;
 use crate::connection::wire::Wire;
 use crate::outcome::{Answered, AnsweredBy, Limits, Outcome};
 use crate::requests::core::OwnedDirs;
-use crate::{Answer, withdrawal};
+use crate::{Answer, cancellation};
 use bytes::Bytes;
 use engine::{Asked, Engine, Tried};
 use futures::future::BoxFuture;
@@ -214,12 +214,14 @@ impl Writeback {
             self.work.notify_one();
             return Some(Tried::Unsure);
         }
-        if state.is_paused || crate::pinned::check(state.engine.session()).is_err() || withdrawal::check().is_err() {
+        if state.is_paused || crate::pinned::check(state.engine.session()).is_err() || cancellation::check().is_err() {
             return Some(Tried::Unsure);
         }
         let (had_work, count) = (state.has_work(), state.engine.queue.count());
         let tried = state.engine.attempt(creds, op, time.into(), now);
         if let Tried::Done(reply) = &tried {
+            // A step cannot be taken back. Others wait for it, as for all that an owner has done.
+            cancellation::covering(op).inspect(|cancellation| _ = cancellation.try_send());
             state.engine.queue.last_names(self.uploads.named_by(op));
             self.note_step(&state, count, op, reply);
         }
@@ -267,10 +269,10 @@ impl Writeback {
     }
 
     /// Waits until the objects that an operation names are in the store.
-    pub async fn stored(&self, op: &mutation::Op, Limits { began, wait }: Limits) -> Result<(), ClientError> {
+    pub async fn stored(&self, op: &mutation::Op, limits: Limits) -> Result<(), ClientError> {
         let reached = self.uploads.reached(self.uploads.named_by(op));
         let late = |_| ClientError::Object("the store has not taken an object in time".to_owned());
-        tokio::time::timeout(wait.saturating_sub(began.elapsed()), reached).await.map_err(late)
+        tokio::time::timeout(limits.left(), reached).await.map_err(late)
     }
 
     /// The directories behind the names that an operation moves or removes. Their records change with it.
@@ -321,12 +323,7 @@ impl Writeback {
     }
 
     /// Waits until this is true.
-    async fn until(
-        &self,
-        Limits { began, wait }: Limits,
-        is_true: impl Fn(&mut State) -> bool,
-    ) -> Result<(), ClientError> {
-        let deadline = began.checked_add(wait).unwrap_or_else(|| began + Duration::from_secs(86_400));
+    async fn until(&self, limits: Limits, is_true: impl Fn(&mut State) -> bool) -> Result<(), ClientError> {
         loop {
             let mut progress = pin!(self.progress.notified());
             // Registered first, so that no progress is missed.
@@ -335,10 +332,10 @@ impl Writeback {
                 return Ok(());
             }
             let overdue = |_| {
-                let seconds = wait.as_secs();
+                let seconds = limits.wait.as_secs();
                 ClientError::Unavailable(format!("it has not taken for {seconds} s what this mount has done"))
             };
-            tokio::time::timeout_at(deadline.into(), progress).await.map_err(overdue)?;
+            tokio::time::timeout(limits.left(), progress).await.map_err(overdue)?;
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::engine::Engine;
 use super::{Writeback, decode};
+use crate::config::NO_DEADLINE;
 use crate::connection::wire::Wire;
 use crate::outcome::Limits;
 use holdfast_common::metrics;
@@ -18,13 +19,9 @@ const GATHER: Duration = Duration::from_millis(100);
 const LATER: Duration = Duration::from_millis(10);
 /// While objects are on their way and others wait for a directory, the leader hears so often of this mount.
 const ALIVE_EVERY: Duration = Duration::from_millis(500);
-/// Others do not wait longer for a store that takes nothing.
-const STORE_DEADLINE: Duration = Duration::from_secs(30);
 /// How often idle directories are looked for.
 const TIDY_EVERY: Duration = Duration::from_secs(1);
 const WATCH_EVERY: Duration = Duration::from_millis(500);
-/// A step waits for the cluster as long as its session lives.
-const NO_DEADLINE: Duration = Duration::MAX;
 
 impl Writeback {
     /// Sends what was done, until the link is stopped.
@@ -89,19 +86,8 @@ impl Writeback {
         }
     }
 
-    /// Whether others have waited too long for a directory whose objects the store does not take.
-    fn is_store_lost(&self) -> bool {
-        let state = self.state.lock();
-        let queue = &state.engine.queue;
-        let is_old = queue.since.is_some_and(|since| since.elapsed() > STORE_DEADLINE);
-        is_old && queue.needs() > self.uploads.stored() && !self.uploads.are_moving() && state.engine.owes()
-    }
-
     async fn send(&self, wire: &Wire) {
         self.wait_for_objects().await;
-        if self.is_store_lost() {
-            return self.lose("others wait, and the store takes nothing");
-        }
         let (batch, session, sent_before) = {
             let mut state = self.state.lock();
             state.wants_proof = false;

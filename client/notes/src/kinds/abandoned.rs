@@ -1,6 +1,5 @@
 //! The notes of work that goes on without the process that has asked for it.
 
-use bytes::Bytes;
 use holdfast_proto::pb;
 use prost::Message;
 
@@ -10,7 +9,7 @@ use prost::Message;
 pub struct Late {
     #[prost(uint64, tag = 1)]
     pub version: u64,
-    /// When its writer has gone, by the cluster's clock.
+    /// Changes before this time of the cluster's clock do not count.
     #[prost(message, optional, tag = 2)]
     pub since: Option<pb::TimeSpec>,
 }
@@ -23,21 +22,11 @@ pub struct Abandoned {
     pub ino: u64,
     #[prost(bool, tag = 2)]
     pub changes_inode: bool,
-    #[prost(message, repeated, tag = 3)]
-    pub names: Vec<ChangedName>,
+    // Tag 3 is retired.
     #[prost(message, optional, tag = 4)]
     pub closing: Option<Closing>,
     #[prost(message, optional, tag = 5)]
     pub unlocking: Option<Unlocking>,
-}
-
-#[doc(hidden)]
-#[derive(Clone, PartialEq, Message)]
-pub struct ChangedName {
-    #[prost(uint64, tag = 1)]
-    pub parent: u64,
-    #[prost(bytes = "bytes", tag = 2)]
-    pub name: Bytes,
 }
 
 /// The close of a descriptor.
@@ -49,9 +38,10 @@ pub struct Closing {
     /// The process, as an owner of locks.
     #[prost(uint64, tag = 2)]
     pub owner: u64,
-    /// The close ends a write lock of an exiting process, whose other files may still be open.
-    #[prost(bool, tag = 3)]
-    pub saves_all: bool,
+    // Tag 3 is retired.
+    /// The process, if the close ends a write lock at its exit. Its other files may still be open.
+    #[prost(uint32, optional, tag = 4)]
+    pub exiting: Option<u32>,
 }
 
 #[doc(hidden)]

@@ -2,11 +2,12 @@
 
 use crate::cli::ClusterFlags;
 use holdfast_admin::doctor::Report;
+use holdfast_common::metrics;
 use holdfast_daemon::findings::{Command, Finding, Kind, NotChecked, Severity, quote};
 use holdfast_daemon::machine;
 use holdfast_flags::mount_point;
 use holdfast_fuse::mount::checks::{check_fuse, is_dead};
-use holdfast_fuse::table;
+use holdfast_fuse::{control, table};
 use holdfast_meta::config::MetaConfig;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -14,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-/// A dead mount fails at once. One that takes longer waits for its cluster.
+/// A dead mount fails at once. One that takes longer hangs, or has no process until its cluster is back.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn is_forbidden(path: &Path) -> bool {
@@ -62,21 +63,33 @@ pub fn examine_mounts(report: &mut Report) {
     let (sender, answers) = mpsc::channel();
     for dir in silent.iter().cloned() {
         let sender = sender.clone();
-        std::thread::spawn(move || sender.send((is_dead(&dir), dir)));
+        std::thread::spawn(move || {
+            // Nobody listens after the deadline.
+            let _ = sender.send((examine_mount(&dir), dir));
+        });
     }
     drop(sender);
     let deadline = Instant::now() + ANSWER_TIMEOUT;
-    while let Ok((has_died, dir)) = answers.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+    while let Ok((finding, dir)) = answers.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
         silent.remove(&dir);
-        if has_died {
-            let dir = dir.to_string_lossy();
-            let problem = format!("the mount on {dir} has died, and must be mounted again");
-            let remedy = Command::Local(format!("holdfast umount {}", quote(&dir)));
-            report.findings.push(Finding::new(Kind::DeadMount, Severity::Outage, problem, remedy).about(dir));
-        }
+        report.findings.extend(finding);
     }
     for dir in silent {
         let why = format!("{} has not answered within {} s", dir.display(), ANSWER_TIMEOUT.as_secs());
         report.not_checked.push(NotChecked::new(&dir.to_string_lossy(), "a mount", why));
     }
+}
+
+fn examine_mount(dir: &Path) -> Option<Finding> {
+    let shown = dir.to_string_lossy();
+    if is_dead(dir) {
+        let problem = format!("the mount on {shown} has died, and must be mounted again");
+        let remedy = Command::Local(format!("holdfast umount {}", quote(&shown)));
+        return Some(Finding::new(Kind::DeadMount, Severity::Outage, problem, remedy).about(shown));
+    }
+    let totals = control::ask_mount(dir, control::TOTALS_XATTR).ok()?;
+    let (on, seconds) = metrics::waits_in(&totals).into_iter().next()?;
+    let problem = format!("the mount on {shown} has been waiting for {on} for {seconds:.0} s");
+    let remedy = format!("repair {on} or the network, and keep the mount running; its log has the cause");
+    Some(Finding::new(Kind::MountWaits, Severity::Outage, problem, remedy).about(shown))
 }

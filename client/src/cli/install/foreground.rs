@@ -146,8 +146,10 @@ impl Foreground {
         // Ctrl-C must not reach all of them at once.
         command.process_group(0);
         let parent = Pid::this();
+        // The node ends with this process too. After SIGINT, a mount waits without a limit for that of the next run.
+        let signal = if matches!(service, Service::Mount(_)) { Signal::SIGINT } else { Signal::SIGTERM };
         let end_with_parent = move || {
-            nix::sys::prctl::set_pdeathsig(Signal::SIGTERM)?;
+            nix::sys::prctl::set_pdeathsig(signal)?;
             if Pid::parent() == parent { Ok(()) } else { Err(std::io::ErrorKind::Interrupted.into()) }
         };
         // SAFETY: the closure makes two system calls, and allocates nothing.
@@ -238,7 +240,7 @@ impl Foreground {
         self.locks.as_ref().is_some_and(|locks| !locks.try_lock_for_children())
     }
 
-    /// Waits until the children of a killed run have ended. They all got SIGTERM at once, so the mount may have data
+    /// Waits until the children of a killed run have ended. They all got a signal at once, so the mount may have data
     /// that it can only save with a new node. That node cannot open the metadata before the old one has ended.
     pub async fn wait_for_orphans(&mut self) -> Result<(), ClientError> {
         if !self.has_orphans() {

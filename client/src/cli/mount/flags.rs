@@ -27,6 +27,9 @@ pub struct Args {
     /// Do not wait for the cluster in directories that only this mount uses; fsync does
     #[arg(long)]
     pub writeback: bool,
+    /// Fail a call with EIO after 60 s of an outage, unless its change was sent; otherwise calls wait
+    #[arg(long)]
+    pub soft: bool,
     /// Mount this directory of the volume as the root
     #[arg(long, value_name = "PATH")]
     pub subdir: Option<String>,
@@ -132,6 +135,9 @@ pub struct Args {
     /// For tests: act as on a kernel before Linux 6.9
     #[arg(long, hide = true)]
     pub no_resend: bool,
+    /// For tests: seconds without progress after which SIGTERM gives unsaved data up
+    #[arg(long, hide = true, value_name = "SECONDS")]
+    pub stop_timeout: Option<u64>,
 }
 
 fn read_from() -> impl TypedValueParser<Value = ReadFrom> {

@@ -14,7 +14,7 @@ use holdfast_daemon::units;
 use holdfast_fuse::adapter::view::CacheTtl;
 use holdfast_fuse::mount::options::{MountOptions, owner_only};
 use holdfast_fuse::mount::{MountConfig, checks, fstab};
-use holdfast_meta::config::{CALL_DEADLINE, MetaConfig, TlsConfig};
+use holdfast_meta::config::{CALL_DEADLINE, MetaConfig, NO_DEADLINE, OP_DEADLINE, TlsConfig};
 use holdfast_meta::token::Token;
 use holdfast_meta::url::MetaUrl;
 use holdfast_mount::config::{Config, Paths, covers};
@@ -140,6 +140,7 @@ impl Plan {
             volume: self.volume.clone(),
             mount: MountConfig { dir, source: meta.to_string(), options, ttl },
             connect_timeout: self.connect_timeout,
+            stop_timeout: args.stop_timeout.map_or(holdfast_mount::STOP_TIMEOUT, Duration::from_secs),
             takes_over: self.takes_over(),
             resends: !args.no_resend,
             idmap: (args.idmap || args.no_idmap).then_some(args.idmap),
@@ -206,6 +207,7 @@ impl Plan {
             leases: !args.no_leases && args.past.moment.at.is_none(),
             writeback: args.writeback && !options.read_only,
             read_from: args.read_from.unwrap_or_default(),
+            op_deadline: NO_DEADLINE,
             ..MetaConfig::new(&self.meta, self.tls()?)
         };
         let mut setup = Setup::new(meta, &self.volume, &self.dir.to_string_lossy(), Purpose::Files);
@@ -216,10 +218,12 @@ impl Plan {
         setup.vfs.jobs = if args.no_bgjob { Jobs::None } else { Jobs::All };
         setup.vfs.compat32 = args.compat32;
         setup.vfs.fences_only_file = args.fence_file_only;
+        setup.vfs.soft_limit = args.soft.then_some(OP_DEADLINE);
         setup.vfs.acls = !args.no_acl;
         let data = &mut setup.data;
         data.buffer_bytes_max = args.buffer_size.map_or(data.buffer_bytes_max, |size| size as usize);
         data.uploads_max = args.max_uploads.unwrap_or(data.uploads_max).max(1);
+        data.waits = true;
         data.pack_eagerly = args.pack_eagerly;
         args.rates.apply(&mut setup);
         args.group.apply(&mut setup);

@@ -6,10 +6,12 @@
 use holdfast_daemon::journal;
 use holdfast_fuse::mount::verdict::Inquiry;
 use holdfast_fuse::table;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::process::{Command, ExitCode};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const NAME: &str = "umount.fuse.holdfast";
 /// umount(8) gives its helpers no PATH of its own.
@@ -18,6 +20,8 @@ const PROGRAMS: [&str; 2] = ["/usr/bin/umount", "/bin/umount"];
 const FAILED: u8 = 32;
 /// A mount that does not begin to end in this time hangs, or is in use through a copy that `umount -l` has detached.
 const END_DEADLINE: Duration = Duration::from_secs(20);
+/// After this time, the caller learns what it waits for. So often, this process looks for a shutdown.
+const LOOKS_EVERY: Duration = Duration::from_secs(3);
 
 /// None: the program was called by another name. `args`: `NAME DIR [-flnrv] [-N NAMESPACE] [-t TYPE]`.
 pub fn run(args: &[OsString]) -> Option<ExitCode> {
@@ -50,7 +54,34 @@ fn unmount(args: &[OsString]) -> Result<ExitCode, String> {
     let ends = inquiry.ends_within(Duration::from_millis(200))
         || (table::users_of(device).next().is_none() && inquiry.ends_within(END_DEADLINE));
     if ends {
+        wait_for_end(dir, &mut inquiry);
         inquiry.verdict().map_err(|problem| format!("{} is unmounted, but {problem}", dir.display()))?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// At a shutdown, systemd sends SIGTERM to the mount only after this helper has ended, and may wait for that without a
+/// limit. So the helper sends it.
+fn wait_for_end(dir: &Path, inquiry: &mut Inquiry) {
+    let mut looked = Instant::now();
+    let mut unexplained = None;
+    while !inquiry.is_closed() {
+        unexplained = inquiry.next_wait(LOOKS_EVERY / 10).or(unexplained);
+        if looked.elapsed() < LOOKS_EVERY {
+            continue;
+        }
+        looked = Instant::now();
+        if let Some(awaited) = unexplained.take() {
+            super::umount::waiting(dir, inquiry.pid, &awaited);
+        }
+        if inquiry.pid != 0 && !inquiry.is_closed() && is_shutting_down() {
+            // The process may have ended just now.
+            let _ = kill(Pid::from_raw(inquiry.pid.cast_signed()), Signal::SIGTERM);
+        }
+    }
+}
+
+fn is_shutting_down() -> bool {
+    let said = Command::new("systemctl").arg("is-system-running").env("PATH", "/usr/bin:/bin").output();
+    said.is_ok_and(|said| said.stdout.starts_with(b"stopping"))
 }

@@ -3,10 +3,11 @@
 use crate::cli::{print_json, print_line, size};
 use holdfast_common::error::{ClientError, Failed};
 use holdfast_common::metrics::{
-    AHEAD_BYTES, AHEAD_HELD, AHEAD_USED, AHEAD_WASTED, CACHE_HITS, CACHE_MISSES, DISK_HITS, DISK_LATE, DISK_MISSES,
-    FAILURES, HEDGES, LOSSES, META_SECONDS, OBJECT_BYTES, OBJECT_FAILURES, OBJECT_SECONDS, REQUEST_SECONDS,
-    STAGED_BLOCKS, STAGED_BYTES, UNSENT_COUNT, UNSENT_SECONDS,
+    AHEAD_BYTES, AHEAD_HELD, AHEAD_USED, AHEAD_WASTED, CACHE_HITS, CACHE_MISSES, CLUSTER_WAIT_SECONDS, DISK_HITS,
+    DISK_LATE, DISK_MISSES, FAILURES, HEDGES, LOSSES, META_SECONDS, OBJECT_BYTES, OBJECT_FAILURES, OBJECT_SECONDS,
+    REQUEST_SECONDS, STAGED_BLOCKS, STAGED_BYTES, STORE_WAIT_SECONDS, UNSENT_COUNT, UNSENT_SECONDS, wait_gauge,
 };
+use holdfast_common::wait::Awaited;
 use holdfast_daemon::units;
 use holdfast_fuse::control;
 use serde_json::{Map, Value, json};
@@ -43,7 +44,8 @@ pub struct Args {
 const TIMED: [(&str, &str); 3] =
     [("requests", REQUEST_SECONDS), ("metadata", META_SECONDS), ("objects", OBJECT_SECONDS)];
 
-const GAUGES: [&str; 5] = [AHEAD_HELD, UNSENT_COUNT, UNSENT_SECONDS, STAGED_BLOCKS, STAGED_BYTES];
+const GAUGES: [&str; 7] =
+    [AHEAD_HELD, UNSENT_COUNT, UNSENT_SECONDS, STAGED_BLOCKS, STAGED_BYTES, CLUSTER_WAIT_SECONDS, STORE_WAIT_SECONDS];
 
 /// # Errors
 /// The directory is not on a mount, or the interval is invalid.
@@ -149,6 +151,11 @@ impl Totals {
         });
         report.insert("unsent".into(), unsent);
         report.insert("staged".into(), json!({"blocks": plain(STAGED_BLOCKS), "bytes": plain(STAGED_BYTES)}));
+        let waiting = json!({
+            "cluster_seconds": self.value(CLUSTER_WAIT_SECONDS, ""),
+            "store_seconds": self.value(STORE_WAIT_SECONDS, ""),
+        });
+        report.insert("waiting".into(), waiting);
         Value::Object(report)
     }
 
@@ -186,6 +193,12 @@ impl Totals {
         let (blocks, bytes) = (self.value(STAGED_BLOCKS, ""), size::show(self.value(STAGED_BYTES, "") as u64));
         if blocks > 0.0 {
             report += &format!("{bytes} in {blocks:.0} blocks wait on this machine's disk for their upload\n");
+        }
+        for on in [Awaited::Cluster, Awaited::Store] {
+            let seconds = self.value(wait_gauge(on), "");
+            if seconds > 0.0 {
+                report += &format!("calls have been waiting for {on} for {seconds:.0} s\n");
+            }
         }
         report
     }

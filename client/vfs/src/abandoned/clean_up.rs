@@ -24,9 +24,6 @@ impl<M: MetaApi> Vfs<M> {
             Some(Undelivered::Attr(ino)) => self.kernel_has_missed(ino, false),
             Some(Undelivered::Handle(fh)) => Box::pin(self.undo_open(fh)).await,
         }
-        if let Some(kernel) = self.kernel() {
-            footprint.names.iter().for_each(|place| kernel.drop_name(place.parent, &place.name));
-        }
     }
 
     /// The kernel has missed the attributes of an inode. `has_changed`: also a change of its bytes or its size.

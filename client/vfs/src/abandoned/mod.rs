@@ -1,8 +1,7 @@
-//! Requests whose callers are killed (docs/internals/killed-calls.md). A dying process waits for its changes while the
-//! cluster and the store make progress. Otherwise its request is *abandoned*: the kernel gets an error, the request's
-//! mutations are withdrawn, and the rest of its work goes on.
+//! Requests whose callers are killed (docs/internals/killed-calls.md). Such a request is *abandoned* unless it has sent
+//! a change: the kernel gets an error, and the rest of the work goes on without its mutations.
 //!
-//! Invariant: after the reply, the work replaces nothing that another process has changed since.
+//! Invariant: no change of a dead process is outstanding, except commits that have a condition.
 
 mod clean_up;
 mod footprint;
@@ -14,21 +13,22 @@ pub use footprint::{Footprint, Kind};
 pub use holdfast_notes::kinds::Closing;
 pub(crate) use table::Table;
 
-use crate::interrupt::killed;
-use crate::{Fh, Vfs};
+use crate::Vfs;
+use crate::interrupt::{killed, treat_as_killed};
+use crate::waits::STALL_MAX;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_meta::withdrawal::Withdrawal;
+use holdfast_meta::cancellation::Cancellation;
 use holdfast_proto::FsErrno;
 use holdfast_proto::bugs::{Bug, planted};
 use std::sync::Arc;
 use std::time::Duration;
 use table::Earlier;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
-/// After this time without progress, a dying process stops waiting. A change of the leader takes less.
-const STALL_MAX: Duration = Duration::from_secs(2);
+/// The mount learns of a kill within this time.
+const NOTICED_WITHIN: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A request of the kernel, from its arrival until its reply.
@@ -38,7 +38,7 @@ pub struct Killable<M: MetaApi> {
     id: u64,
     footprint: Footprint,
     earlier: Earlier,
-    withdrawal: Withdrawal,
+    cancellation: Cancellation,
 }
 
 pub enum Ended<T> {
@@ -50,13 +50,8 @@ pub enum Ended<T> {
 impl<M: MetaApi> Killable<M> {
     /// Call it when the request arrives. It follows only the work that is abandoned by then.
     pub fn begin(vfs: Arc<Vfs<M>>, id: u64, footprint: Footprint) -> Killable<M> {
-        let earlier = vfs.abandoned.before(&footprint, || vfs.ends_lock(&footprint));
-        // A process that dies in an outage closes its files one by one. Their commits are conditional from the start,
-        // so it need not wait until each has expired.
-        if vfs.abandoned.has_change_of(footprint.thread) {
-            vfs.mark_closed_file_late(&footprint);
-        }
-        Killable { vfs, id, footprint, earlier, withdrawal: Withdrawal::default() }
+        let earlier = vfs.abandoned.before(&footprint);
+        Killable { vfs, id, footprint, earlier, cancellation: Cancellation::default() }
     }
 
     /// Call it within `Interruptible::run`. `undelivered` says what the reply gives to the kernel.
@@ -65,19 +60,13 @@ impl<M: MetaApi> Killable<M> {
         mut work: BoxFuture<'static, Result<T, ClientError>>,
         undelivered: fn(&T) -> Undelivered,
     ) -> Ended<T> {
-        let result = tokio::select! {
+        tokio::select! {
             biased;
-            result = self.attempt(&mut work) => Some(result),
-            () = self.wait_to_abandon() => None,
-        };
-        let Some(result) = result else {
-            let work = async move { work.await.map(|value| undelivered(&value)) };
-            return Ended::Abandoned(self.abandon(Box::pin(work)));
-        };
-        if let Err(error) = &result {
-            self.after_failure(error).await;
+            result = self.attempt(&mut work) => return Ended::Done(result),
+            () = self.wait_to_abandon() => {}
         }
-        Ended::Done(result)
+        let work = async move { work.await.map(|value| undelivered(&value)) };
+        Ended::Abandoned(self.abandon(Box::pin(work)))
     }
 
     /// May be dropped, and called again.
@@ -85,80 +74,76 @@ impl<M: MetaApi> Killable<M> {
         if !self.earlier.is_empty() {
             self.wait_for_earlier().await?;
         }
-        self.withdrawal.scope(work).await
+        self.cancellation.scope(work).await
     }
 
     /// # Errors
-    /// ESTALE, after which the kernel resolves the path again. EIO: the caller was killed, so its change never begins.
+    /// EIO: the caller was killed, so its change never begins.
     fn wait_for_earlier(&self) -> BoxFuture<'_, Result<(), ClientError>> {
         Box::pin(async {
-            let may_be_dropped = matches!(self.footprint.kind, Kind::ChangesInode | Kind::ChangesNames);
-            let have_names_changed = tokio::select! {
+            tokio::select! {
                 biased;
-                have_names_changed = self.earlier.ended() => have_names_changed,
-                () = killed(), if may_be_dropped => return Err(FsErrno::Io.into()),
-            };
-            if have_names_changed && self.footprint.follows_path() { Err(FsErrno::Stale.into()) } else { Ok(()) }
+                () = self.earlier.ended() => Ok(()),
+                () = killed(), if matches!(self.footprint.kind, Kind::ChangesInode) => Err(FsErrno::Io.into()),
+            }
         })
     }
 
     /// Returns when the caller was killed, and need not wait any longer.
     async fn wait_to_abandon(&self) {
-        killed().await;
-        if self.footprint.is_change() && !planted(Bug::HastyDeath) {
-            self.wait_for_stall().await;
+        tokio::select! {
+            biased;
+            () = killed() => {}
+            () = self.soft_limit_passed() => {}
         }
-        let data_expiry = self.vfs.mark_closed_file_late(&self.footprint);
-        if let Some(expiry) = self.withdraw().max(data_expiry) {
-            sleep_until(expiry).await;
+        let Vfs { data, abandoned, .. } = &*self.vfs;
+        let process = self.vfs.lives().process_of(self.footprint.thread);
+        data.writer_died(process, (Instant::now() - NOTICED_WITHIN).into_std());
+        if matches!(self.footprint.kind, Kind::Closes(_)) {
+            self.wait_for_stall().await;
+            while data.awaits_answer(self.footprint.ino) && !planted(Bug::LateMutation) {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+        while !abandoned.has_room() {
+            sleep(POLL_INTERVAL).await;
+        }
+        if !self.cancellation.cancel() && !planted(Bug::LateMutation) {
+            return std::future::pending().await;
+        }
+        treat_as_killed();
+    }
+
+    /// Ends when the request and an outage have both lasted for the limit of the option `soft`.
+    async fn soft_limit_passed(&self) {
+        let has_caller = !matches!(self.footprint.kind, Kind::Releases | Kind::WritesBack);
+        let Some(limit) = self.vfs.options.soft_limit.filter(|_| has_caller) else {
+            return std::future::pending().await;
+        };
+        sleep(limit).await;
+        while !self.vfs.waits().iter().any(|wait| wait.time >= limit) {
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     async fn wait_for_stall(&self) {
-        let Vfs { meta, data, .. } = &*self.vfs;
         let mut last_progress = Instant::now();
-        while meta.longest_wait().max(data.upload_stall()).max(last_progress.elapsed()) < STALL_MAX {
+        while self.vfs.waits().is_empty() && last_progress.elapsed() < STALL_MAX && !planted(Bug::HastyDeath) {
             sleep(POLL_INTERVAL).await;
-            let progress = if data.is_uploading() { Some(Instant::now()) } else { self.withdrawal.last_begun() };
-            last_progress = progress.map_or(last_progress, |progress| progress.max(last_progress));
-        }
-    }
-
-    fn withdraw(&self) -> Option<Instant> {
-        if planted(Bug::LateMutation) { None } else { self.withdrawal.withdraw() }
-    }
-
-    async fn after_failure(&self, error: &ClientError) {
-        if self.withdrawal.is_withdrawn() {
-            // Some steps of the work may have happened.
-            self.vfs.clean_up(&self.footprint, None).await;
-        } else if matches!(error, ClientError::Unavailable(_)) {
-            // The program goes on after a timeout, and may be started again elsewhere.
-            if let Some(expiry) = self.withdraw() {
-                sleep_until(expiry).await;
+            if self.vfs.data.is_uploading() {
+                last_progress = Instant::now();
             }
         }
     }
 
     /// Records the work, so that later requests and the next process of the mount find it. Returns its rest.
     fn abandon(self, mut work: BoxFuture<'static, Result<Undelivered, ClientError>>) -> BoxFuture<'static, ()> {
-        let has_sent = self.withdrawal.last_begun().is_some();
         self.vfs.pages.abandon_lock(self.footprint.ino, self.id);
-        let running = self.vfs.abandoned.add(self.id, self.footprint.clone(), has_sent);
+        let running = self.vfs.abandoned.add(self.id, self.footprint.clone());
         Box::pin(async move {
             let result = self.attempt(&mut work).await;
-            let is_refused = matches!(result, Err(ClientError::Refused(_)));
             self.vfs.clean_up(&self.footprint, result.ok()).await;
-            running.end(!is_refused);
+            running.end();
         })
-    }
-}
-
-impl<M: MetaApi> Vfs<M> {
-    /// Returns when the last unconditional commit of the file expires. None also for other requests than a close.
-    fn mark_closed_file_late(&self, footprint: &Footprint) -> Option<Instant> {
-        let Kind::Closes(closing) = footprint.kind else { return None };
-        let handle = self.file(Fh(closing.fh)).ok().filter(|handle| handle.writable)?;
-        self.data.mark_late(handle.ino)
     }
 }

@@ -4,19 +4,18 @@
 use super::{Footprint, Killable, Kind, Undelivered};
 use crate::locks::LockKind;
 use crate::ops::set_lock::LockRequest;
-use crate::{Caller, Fh, NameInDir, Vfs};
+use crate::{Caller, Fh, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
-use holdfast_notes::kinds::{Abandoned, ChangedName, Unlocking};
+use holdfast_notes::kinds::{Abandoned, Unlocking};
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::pb;
 use std::sync::Arc;
 
 impl Footprint {
     pub(super) fn to_note(&self) -> Abandoned {
-        let name = |place: &NameInDir| ChangedName { parent: place.parent, name: place.name.clone() };
-        let mut note = Abandoned { ino: self.ino, names: self.names.iter().map(name).collect(), ..Default::default() };
+        let mut note = Abandoned { ino: self.ino, ..Default::default() };
         match self.kind {
             Kind::ChangesInode => note.changes_inode = true,
             Kind::Closes(closing) => note.closing = Some(closing),
@@ -27,15 +26,13 @@ impl Footprint {
     }
 
     fn of_note(note: Abandoned) -> Footprint {
-        let name = |ChangedName { parent, name }| NameInDir { parent, name };
         let footprint = match (note.closing, note.unlocking) {
             (Some(closing), _) => Footprint::through(Kind::Closes(closing), Fh(closing.fh)),
             (_, Some(unlocking)) => Footprint::through(Kind::Unlocks(request_of(unlocking)), Fh(unlocking.fh)),
             _ if note.changes_inode => Footprint::of(Kind::ChangesInode),
-            _ if !note.names.is_empty() => Footprint::of(Kind::ChangesNames),
             _ => Footprint::of(Kind::Unordered),
         };
-        Footprint { ino: note.ino, names: note.names.into_iter().map(name).collect(), ..footprint }
+        Footprint { ino: note.ino, ..footprint }
     }
 }
 
@@ -46,7 +43,7 @@ fn request_of(Unlocking { fh, op }: Unlocking) -> LockRequest {
 }
 
 impl<M: MetaApi> Vfs<M> {
-    /// `notes`: by request, oldest first. The mutations of these requests are settled already.
+    /// `notes`: by request, oldest first.
     pub(crate) fn resume_abandoned(self: &Arc<Self>, notes: Vec<(u64, Abandoned)>) {
         for (id, note) in notes.into_iter().filter(|_| !planted(Bug::ForgottenWork)) {
             let footprint = Footprint::of_note(note);

@@ -10,13 +10,12 @@ use std::time::{Duration, Instant};
 
 /// Most requests end by themselves within this time, and cost no look at /proc.
 const GRACE: Duration = Duration::from_millis(500);
-/// With so many requests that go on without their callers, further callers wait.
-const ABANDONED_MAX: usize = 4096;
+const KILLED_MAX: usize = 4096;
 /// The thread ends at most this long after its mount.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// When each thread was last found to be killed. It closes its files one by one, and those get no further grace.
-type Killed = Lru<u32, Instant, ABANDONED_MAX>;
+type Killed = Lru<u32, Instant, KILLED_MAX>;
 
 impl Interrupts {
     /// A table that calls `kill` by itself.
@@ -35,18 +34,16 @@ impl Interrupts {
     /// Asks /proc about the callers of the entries that are due. Returns whether any was killed.
     fn check(&self, killed: &mut Killed, is_full_round: bool) -> bool {
         let entries = self.entries.lock();
-        let is_abandoned = |entry: &Entry| entry.signals.has_fatal.load(SeqCst);
-        let room = ABANDONED_MAX.saturating_sub(entries.values().filter(|entry| is_abandoned(entry)).count());
+        let is_known = |entry: &Entry| entry.signals.has_fatal.load(SeqCst);
         let is_due = |entry: &Entry| {
             let is_suspect = entry.waiter.needs_polling || entry.signals.has_any.load(SeqCst);
             let was_killed = killed.peek(&entry.waiter.thread).is_some_and(|at| at.elapsed() < GRACE);
             was_killed || (is_full_round && is_suspect && entry.since.elapsed() >= GRACE)
         };
-        let due = entries.iter().filter(|(_, entry)| !is_abandoned(entry) && is_due(entry));
+        let due = entries.iter().filter(|(_, entry)| !is_known(entry) && is_due(entry));
         let mut due: Vec<_> = due.map(|(request, entry)| (*request, entry.waiter.thread)).collect();
         drop(entries);
         due.retain(|(_, thread)| dying::is_killed(*thread));
-        due.truncate(room);
         for (request, thread) in &due {
             killed.insert(*thread, Instant::now());
             self.kill(*request);

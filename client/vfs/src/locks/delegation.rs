@@ -143,7 +143,7 @@ impl Locks {
     }
 
     async fn find_way(self: &Arc<Self>, ino: u64, may_delegate: bool) -> Result<Way, ClientError> {
-        let deadline = Instant::now() + TRANSIT_TIMEOUT;
+        let began = Instant::now();
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
@@ -151,7 +151,7 @@ impl Locks {
                 return Ok(way);
             }
             let away = |_| ClientError::Unavailable("the file's locks are being returned to the cluster".into());
-            tokio::time::timeout_at(deadline, changed).await.map_err(away)?;
+            tokio::time::timeout(self.transit_timeout.saturating_sub(began.elapsed()), changed).await.map_err(away)?;
         }
     }
 

@@ -52,6 +52,8 @@ pub struct Locks {
     waits: Mutex<HashMap<u64, Arc<watch::Sender<WaitState>>>>,
     /// Numbers the waits that belong to no request of a kernel.
     next_wait: AtomicU64,
+    /// How long a request waits for a release, or for the return of a delegation.
+    pub(crate) transit_timeout: std::time::Duration,
     notes: Notes,
 }
 
@@ -92,7 +94,12 @@ impl Locks {
             shared: Mutex::default(),
             waits: Mutex::default(),
             next_wait: AtomicU64::new(OWN_WAITS_FIRST + holdfast_common::random::number() % OWN_WAITS_FIRST),
+            transit_timeout: delegation::TRANSIT_TIMEOUT,
         }
+    }
+
+    pub(crate) fn waiting_for_ever(self, waits: bool) -> Locks {
+        if waits { Locks { transit_timeout: holdfast_meta::config::NO_DEADLINE, ..self } } else { self }
     }
 
     /// Changes the record of one owner.

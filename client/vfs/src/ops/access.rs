@@ -33,7 +33,7 @@ impl<M: MetaApi> Vfs<M> {
         if !caller.squashed {
             return Ok(());
         }
-        let attr = self.fresh_attr(caller, ino).await?;
+        let attr = self.attr_or_last_known(caller, ino).await?;
         if self.allows(caller, &attr, wanted).await? { Ok(()) } else { Err(FsErrno::Access.into()) }
     }
 
@@ -84,9 +84,8 @@ impl<M: MetaApi> Vfs<M> {
         if !acl::is_asked(caller.uid, attr.mode, attr.xattrs) {
             return Ok(acl::may_access(attr, None, &creds, wanted));
         }
-        let ask = pb::GetXattrQuery { ino: attr.ino, name: Bytes::from_static(ACL_ACCESS) };
-        let acl = match self.meta.query(&creds, ask).await {
-            Ok(answer) => Acl::parse(&answer.reply.value)?,
+        let acl = match self.xattr_value(&creds, attr.ino, Bytes::from_static(ACL_ACCESS)).await {
+            Ok(value) => Acl::parse(&value)?,
             Err(ClientError::Refused(FsErrno::NoData)) => None,
             Err(error) => return Err(error),
         };

@@ -1,6 +1,5 @@
 //! close(2) of a descriptor. It returns when all data written to the file is durable and committed, or fails. Data that
-//! its writer or the holder of a write lock could not save is dropped: it must not arrive later, over the writes of
-//! others. Data that only lacks room waits for it (client/data/src/shortage.rs).
+//! it cannot save stays (client/data/src/late.rs), unless the rules refuse it or a library ends its write lock.
 
 use crate::inodes::file_locks::{Close, Trigger};
 use crate::{Fh, Vfs};
@@ -8,8 +7,8 @@ use holdfast_common::error::ClientError;
 use holdfast_data::Unsaved;
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds::Closing;
-use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::range_lock::Mode;
+use std::time::Instant;
 
 /// The owner for a close that ends no lock.
 const NO_OWNER: u64 = 0;
@@ -39,27 +38,26 @@ impl<M: MetaApi> Vfs<M> {
         });
     }
 
-    /// Describes a close for `close_as`. `is_exiting` is asked only if the close ends a write lock.
+    /// Describes a close for `close_as`. Call it while the thread waits.
     #[doc(hidden)]
-    pub fn closing(&self, fh: Fh, owner: u64, is_exiting: impl FnOnce() -> bool) -> Closing {
+    pub fn closing(&self, fh: Fh, owner: u64, thread: u32) -> Closing {
         let ino = self.file(fh).map_or(0, |handle| handle.ino);
         // The kernel soon gives the number of a dead owner to a new process, which must not wait for those locks.
         let owner = if self.abandoned.is_closing(ino, owner) { NO_OWNER } else { owner };
-        let ending = self.locks.strongest_released(ino, Trigger::Close(Close::Descriptor { owner }));
-        Closing { fh: fh.0, owner, saves_all: ending == Some(Mode::Exclusive) && is_exiting() }
+        let ends_write_lock = self.ending_lock(ino, Close::Descriptor { owner }) == Some(Mode::Exclusive);
+        let lives = self.lives();
+        let exit_matters = ends_write_lock || self.data.dirty_size(ino).is_some();
+        let exiting = (exit_matters && lives.is_exiting(thread)).then(|| lives.process_of(thread));
+        // Before the commit is sent, so that it has a condition, and the process need not wait for its answer.
+        if let Some(process) = exiting.filter(|_| lives.is_killed(thread)) {
+            self.data.writer_died(process, Instant::now());
+        }
+        Closing { fh: fh.0, owner, exiting: exiting.filter(|_| ends_write_lock) }
     }
 
-    /// As `close`. An exiting process closes its descriptors in the order of their numbers, so its lock file may come
-    /// before the files that the lock guards. The kernel does not say which those are, so all files are saved first.
-    ///
-    /// # Errors
-    /// As `flush`.
-    #[doc(hidden)]
-    pub async fn close_as(&self, closing: Closing) -> Result<(), ClientError> {
-        if closing.saves_all && !planted(Bug::UnsavedExit) {
-            Box::pin(self.data.flush_all()).await;
-        }
-        self.close(Fh(closing.fh), closing.owner).await
+    /// The strongest lock that a close ends.
+    pub(crate) fn ending_lock(&self, ino: u64, close: Close) -> Option<Mode> {
+        self.locks.strongest_released(ino, Trigger::Close(close))
     }
 
     /// Flushes, then ends all range locks of the process in this file, taken with whichever descriptor (fcntl(2)).
@@ -67,12 +65,26 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// As flush.
     pub async fn close(&self, fh: Fh, owner: u64) -> Result<(), ClientError> {
+        self.close_as(Closing { fh: fh.0, owner, exiting: None }).await
+    }
+
+    /// # Errors
+    /// As `flush`.
+    #[doc(hidden)]
+    pub async fn close_as(&self, Closing { fh, owner, exiting }: Closing) -> Result<(), ClientError> {
+        let fh = Fh(fh);
         if self.internal.has(fh) {
             return Ok(());
         }
         let handle = self.file(fh)?;
         let may_end = |lost| lost == owner || self.locks.handles_of(handle.ino, lost).contains(&fh);
         self.discard_fenced_pages(handle.ino, may_end).await;
+        if self.ending_lock(handle.ino, Close::Descriptor { owner }).is_some() {
+            // While the lock is still on record, so that it is reclaimed if the session is lost meanwhile.
+            Box::pin(self.save_data_before_close(exiting)).await;
+            // The next flush reports a failure.
+            let _ = Box::pin(self.data.flush_ino(handle.ino)).await;
+        }
         let release = self.locks.begin_release(handle.ino, Close::Descriptor { owner });
         let mut flushed = self.flush_for_release(&handle, release.strongest, Unsaved::GoesIfOwn).await;
         if handle.writable {

@@ -4,7 +4,7 @@
 use crate::hand_over::reported_earlier;
 use crate::{Fh, FileHandle, Vfs};
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, withdrawal};
+use holdfast_meta::{MetaApi, cancellation};
 use holdfast_notes::kinds;
 use std::sync::atomic::Ordering;
 
@@ -20,7 +20,7 @@ impl<M: MetaApi> Vfs<M> {
     /// Makes a change durable after which the kernel sends no fsync, as with O_SYNC past its pages.
     pub(crate) async fn sync_change(&self, fh: Fh, handle: &FileHandle) -> Result<(), ClientError> {
         // A killed caller has got its error already.
-        let synced = Box::pin(self.make_durable(fh, handle)).await.and_then(|_| withdrawal::check());
+        let synced = Box::pin(self.make_durable(fh, handle)).await.and_then(|_| cancellation::check());
         // After an error, the kernel keeps its old pages and size, while the file has the change.
         synced.inspect_err(|_| self.pages.invalidate(handle.ino))
     }

@@ -6,8 +6,8 @@ use crate::{Caller, Vfs, internal};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
+use holdfast_proto::FsErrno;
 use holdfast_proto::xattr::is_acl;
-use holdfast_proto::{FsErrno, pb};
 use std::time::Instant;
 
 impl<M: MetaApi> Vfs<M> {
@@ -28,7 +28,7 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::NoData.into());
         }
         let is_acl = is_acl(&name);
-        let value = self.meta.query(&caller.creds(), pb::GetXattrQuery { ino, name }).await?.reply.value;
+        let value = self.xattr_value(&caller.creds(), ino, name).await?;
         if is_acl {
             self.acl_cache.lock().sending_acl(ino);
         }

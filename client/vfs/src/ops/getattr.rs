@@ -39,7 +39,7 @@ impl<M: MetaApi> Vfs<M> {
         if let Some(kind) = internal::Kind::of_ino(ino) {
             return Ok(kind.attr());
         }
-        let mut attr = self.fresh_attr(&caller, ino).await?;
+        let mut attr = self.attr_or_last_known(&caller, ino).await?;
         self.pages.show(caller.pid, &mut attr, request).await;
         Ok(attr)
     }

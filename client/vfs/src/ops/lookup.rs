@@ -22,18 +22,42 @@ impl<M: MetaApi> Vfs<M> {
             self.visited.note(&dir);
             return Ok(Some(dir));
         }
-        let internal = (parent == self.root() && internal::Kind::of_name(&name).is_some()).then(|| name.clone());
-        match (self.lookup(caller, parent, name).await, internal) {
-            (Err(error @ ClientError::Refused(FsErrno::NoEnt)), Some(name)) => {
-                self.internal.lookup(&caller, name).await.map(Some).ok_or(error)
-            }
-            (Err(ClientError::Refused(FsErrno::NoEnt)), None) => Ok(None),
-            (found, _) => {
-                let mut attr = found?;
-                self.pages.show(caller.pid, &mut attr, AttrRequest::Lookup).await;
-                Ok(Some(attr))
-            }
+        if parent == self.root() && internal::Kind::of_name(&name).is_some() {
+            return Box::pin(self.lookup_internal_name(caller, name)).await.map(Some);
         }
+        match self.lookup_and_show(caller, parent, name).await {
+            Err(ClientError::Refused(FsErrno::NoEnt)) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    async fn lookup_and_show(&self, caller: Caller, parent: u64, name: Bytes) -> Result<pb::Attr, ClientError> {
+        let mut attr = self.lookup(caller, parent, name).await?;
+        self.pages.show(caller.pid, &mut attr, AttrRequest::Lookup).await;
+        Ok(attr)
+    }
+
+    /// A real file wins. During an outage, the internal file is used unless a real one is known or may have been made.
+    async fn lookup_internal_name(&self, caller: Caller, name: Bytes) -> Result<pb::Attr, ClientError> {
+        let ask = async {
+            let found = self.lookup_and_show(caller, self.root(), name.clone()).await;
+            let internal = match &found {
+                Err(ClientError::Refused(FsErrno::NoEnt)) => self.internal.lookup(&caller, name.clone()).await,
+                Err(_) => return found,
+                Ok(_) => None,
+            };
+            self.last_known.update(|root| {
+                root.taken_names.retain(|taken| *taken != name);
+                // After ENOENT, the caller may create the file.
+                root.taken_names.extend(internal.is_none().then(|| name.clone()));
+            });
+            internal.map_or(found, Ok)
+        };
+        let known = async {
+            self.last_known.get().filter(|root| !root.taken_names.contains(&name))?;
+            self.internal.lookup(&caller, name.clone()).await.map(Ok)
+        };
+        self.ask_unless_silent(ask, known).await
     }
 
     /// # Errors

@@ -17,11 +17,15 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         let handle = self.file(fh)?;
+        self.data.last_descriptor_closed(&handle.file);
         // A close has discarded the pages already, and its program may have made valid changes since.
         let ends_by_munmap = |lost| {
             self.locks.handles_of(handle.ino, lost).contains(&fh) && !self.locks.is_just_closed(handle.ino, lost)
         };
         self.discard_fenced_pages(handle.ino, ends_by_munmap).await;
+        if self.ending_lock(handle.ino, Close::Last(fh)).is_some() {
+            Box::pin(self.save_data_before_close(None)).await;
+        }
         let release = self.locks.begin_release(handle.ino, Close::Last(fh));
         // A mapping may have written after the close. The handle stays in the table until then, so that an unmount
         // finds it.

@@ -9,13 +9,13 @@
 
 use crate::inodes::file_locks::{Claim, Trigger};
 use crate::interrupt::{EndedBy, interrupted, unless_ended};
-use crate::locks::delegation::{Asking, Decided, TRANSIT_TIMEOUT, Way, range_of};
+use crate::locks::delegation::{Asking, Decided, Way, range_of};
 use crate::locks::{LockKind, Took, WaitState, Waiting, send_in_order};
 use crate::process::system_call::SystemCall;
 use crate::{Caller, Fh, FileHandle, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_data::Unsaved;
-use holdfast_meta::{MetaApi, own_creds, pinned};
+use holdfast_meta::{MetaApi, await_next_session, own_creds, pinned};
 use holdfast_notes::kinds::Holder;
 use holdfast_notes::request;
 use holdfast_proto::bugs::{Bug, planted};
@@ -114,7 +114,7 @@ impl<M: MetaApi> Vfs<M> {
     /// `waits`: until the lock is granted, or the caller has a pending signal.
     ///
     /// # Errors
-    /// EAGAIN, EDEADLK, ENOLCK, EINTR. EIO: the session or the owner's lock was lost, or the cluster does not answer.
+    /// EAGAIN, EDEADLK, ENOLCK, EINTR. EIO: the owner's lock was lost, or the cluster does not answer in time.
     pub async fn set_lock(&self, caller: Caller, request: LockRequest, waits: bool) -> Result<(), ClientError> {
         let handle = self.file(request.fh)?;
         self.pages.update(handle.ino, |pages| pages.confirm_replies_to(caller.pid));
@@ -150,8 +150,27 @@ impl<M: MetaApi> Vfs<M> {
         self.lock_inode(Caller::ROOT, ino, None, &request, true).await
     }
 
-    /// `handle`: None for a directory.
+    /// `handle`: None for a directory. A request whose session is lost asks again under the next one.
     async fn lock_inode(
+        &self,
+        caller: Caller,
+        ino: u64,
+        handle: Option<&FileHandle>,
+        request: &LockRequest,
+        waits: bool,
+    ) -> Result<(), ClientError> {
+        loop {
+            let session = self.meta.session();
+            match self.lock_in_session(caller, ino, handle, request, waits).await {
+                Err(ClientError::SessionLost) => {}
+                locked => return locked,
+            }
+            let replaced = Box::pin(await_next_session(&*self.meta, session, ino));
+            unless_ended(EndedBy::FatalSignal, replaced).await.ok_or(FsErrno::Intr)??;
+        }
+    }
+
+    async fn lock_in_session(
         &self,
         caller: Caller,
         ino: u64,
@@ -163,6 +182,7 @@ impl<M: MetaApi> Vfs<M> {
         let claim = request.claim()?;
         let weakens = self.locks.strongest_released(ino, request.replacing(claim)) > Some(claim.mode);
         if let Some(handle) = handle.filter(|_| weakens && !planted(Bug::UnsavedDowngrade)) {
+            self.save_data_of_dead_writers().await;
             // After a failure the write lock stays, and so does the data.
             self.flush_for_release(handle, Some(claim.mode), Unsaved::Stays).await?;
         }
@@ -214,12 +234,9 @@ impl<M: MetaApi> Vfs<M> {
         request: &LockRequest,
         claim: Claim,
     ) -> Result<Holder, ClientError> {
-        let held = self.locks.strongest_released(ino, request.replacing(claim));
-        // flock(2) gives its lock up before it asks for another one.
-        let converts = held > Some(claim.mode) || (held.is_some() && claim.kind == LockKind::Flock);
-        self.abandoned.before_lock(ino, converts).ended().await;
+        self.abandoned.before_lock(ino).ended().await;
         let away = |_| ClientError::Unavailable("earlier locks of the file are not released yet".into());
-        tokio::time::timeout(TRANSIT_TIMEOUT, self.locks.wait_for_releases(ino)).await.map_err(away)?;
+        tokio::time::timeout(self.locks.transit_timeout, self.locks.wait_for_releases(ino)).await.map_err(away)?;
         self.probe_session_if_idle().await;
         let holder = self.holder(request.fh, request.pid).await?;
         if let Some(handle) = handle {

@@ -7,12 +7,14 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, StatfsReply};
+use std::path::Path;
 
 /// Unit of the block counts, in bytes.
 pub const STATFS_BLOCK_BYTES: u64 = 4096;
 /// Free bytes and inodes of a volume without limits. Large, and far from an overflow in programs.
 const UNLIMITED_BYTES: u64 = 1 << 50;
 const UNLIMITED_INODES: u64 = 1 << 40;
+const UMOUNT_HELPER: &str = "/sbin/umount.fuse.holdfast";
 
 /// Blocks have STATFS_BLOCK_BYTES.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,13 +26,23 @@ pub struct FsUsage {
 }
 
 impl<M: MetaApi> Vfs<M> {
+    /// During an outage, a mount answers with the last known figures of its root.
+    ///
     /// # Errors
-    /// EIO: the cluster does not answer.
+    /// ESTALE: the inode is gone.
     pub async fn statfs(&self, caller: Caller, ino: u64) -> Result<FsUsage, ClientError> {
         if ino == self.root() && Status::read(caller.pid).is_ok_and(|status| status.is_called("umount")) {
             self.before_umount(caller).await?;
         }
-        let mut usage = usage(&self.meta.query(&caller.creds(), pb::StatfsQuery { ino }).await?.reply);
+        let ask = async {
+            let reply = self.meta.query(&caller.creds(), pb::StatfsQuery { ino }).await?.reply;
+            if ino == self.root() {
+                self.last_known.update(|root| remember(&mut root.usage, reply, &caller));
+            }
+            Ok(reply)
+        };
+        let known = async { self.last_known.get().map(|root| Ok(root.usage)) };
+        let mut usage = usage(&self.ask_unless_silent(ask, known).await?);
         if self.options.compat32 {
             (usage.blocks, usage.blocks_free) = narrow::counts(usage.blocks, usage.blocks_free);
             (usage.inodes, usage.inodes_free) = narrow::counts(usage.inodes, usage.inodes_free);
@@ -39,20 +51,30 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The kernel ends a FUSE mount without a word to it. But umount(8) first asks statfs(2) for the type, so it waits
-    /// here until all is saved, also on a machine without our helper. The answer would name the type "fuse", which has
+    /// here until all is saved on a machine without our helper. The answer would name the type "fuse", which has
     /// no helper. After a refusal, umount(8) finds the whole type in the mount table. Other programs of that name get
     /// their answer.
     async fn before_umount(&self, caller: Caller) -> Result<(), FsErrno> {
-        tokio::select! {
-            // The end of the mount tries again, and reports a failure.
-            _ = self.save_closed_work() => {}
-            () = interrupted(caller.pid) => return Err(FsErrno::Intr),
+        // The helper waits too, and can say for what.
+        if !Path::new(UMOUNT_HELPER).exists() {
+            tokio::select! {
+                // The end of the mount tries again, and reports a failure.
+                _ = self.save_closed_work() => {}
+                () = interrupted(caller.pid) => return Err(FsErrno::Intr),
+            }
         }
         // umount(8) is set-user-ID, so only root may see its program.
         match process::program_path(caller.pid) {
             Ok(program) if !program.ends_with("bin/umount") => Ok(()),
             _ => Err(FsErrno::OpNotSupp),
         }
+    }
+}
+
+/// Other limits than the known ones may be those of the caller's own quota, which other users must not get.
+fn remember(known: &mut StatfsReply, reply: StatfsReply, caller: &Caller) {
+    if caller.uid == 0 || (known.capacity_bytes, known.inodes_max) == (reply.capacity_bytes, reply.inodes_max) {
+        *known = reply;
     }
 }
 

@@ -164,7 +164,10 @@ impl<M: MetaApi> Vfs<M> {
         let (fits, _arriving) = if thread.is_some() { self.room_for(handle, start, len).await? } else { (len, None) };
         data.truncate(fits as usize);
         let is_movable = appends && Feature::MovedAppends.is_at(self.meta.level());
-        let by = thread.map_or(WrittenBy::Mapping, |_| WrittenBy::Call { kill_priv: unprivileged.is_some() });
+        let by = thread.map_or(WrittenBy::Mapping, |thread| WrittenBy::Call {
+            kill_priv: unprivileged.is_some(),
+            process: self.lives().process_of(thread),
+        });
         let taken = self.data.write_payload(&handle.file, (!is_movable).then_some(start), data, by);
         let found_place = pinned::to(session, taken).await?;
         self.inodes.wrote(handle.ino);

@@ -13,8 +13,7 @@ pub(crate) mod tree;
 
 #[doc(hidden)]
 pub use access::with_access_to;
-#[doc(hidden)]
-pub use dying::is_exiting;
+pub use dying::Lives;
 
 use std::fs;
 use std::io;

@@ -5,6 +5,7 @@ pub mod claims;
 mod disks;
 mod hand_over;
 pub mod limits;
+mod losses;
 pub mod owner;
 mod past;
 mod pins;
@@ -14,10 +15,13 @@ mod setup;
 mod sources;
 mod token;
 mod unsaved;
+pub mod waits;
 
 #[cfg(feature = "layers")]
 pub use hand_over::{Inherited, Standby};
 pub use setup::{DiskSetup, PastSetup, Purpose, Setup};
+#[cfg(feature = "layers")]
+pub use unsaved::Saving;
 
 use crate::error::Error;
 use futures::FutureExt;
@@ -30,6 +34,7 @@ use holdfast_blocks::staging::memory::MemoryStage;
 use holdfast_blocks::{BlockStore, Bucket, object};
 use holdfast_common::error::ClientError;
 use holdfast_data::{Data, DataConfig, Tuning};
+use holdfast_meta::config::CALL_DEADLINE;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_notes::kinds;
 use holdfast_proto::{FsErrno, pb};
@@ -42,7 +47,11 @@ use past::OpenPast;
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::task::JoinSet;
+
+/// The hold of a backup also ends by itself, so an unmount does not wait for a store that is away.
+const RELEASE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Dropping it ends its tasks, and saves nothing.
 pub struct Layers {
@@ -121,6 +130,7 @@ impl Layers {
             }
             tasks.spawn(follow::run(self.vfs.clone()).boxed());
             tasks.spawn(unsaved::report(self.vfs.clone(), self.stores.blocks.disk_stage.clone()).boxed());
+            tasks.spawn(losses::report(self.vfs.clone(), self.stores.blocks.disk_stage.clone()).boxed());
             tasks.spawn(atimes::run(self.vfs.clone()).boxed());
             if self.meta.token().is_some() && !self.vfs.options.read_only {
                 tasks.spawn(token::save_before_expiry(self.vfs.clone(), self.settings.name.clone()).boxed());
@@ -131,10 +141,25 @@ impl Layers {
     /// Saves what only this client has, while its session lives. Then ends everything.
     pub(crate) fn close(&self, has_lost_files: bool) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let unsaved = unsaved::save(self, has_lost_files).await;
+            let unsaved = unsaved::save(self, has_lost_files, unsaved::SEND_DEADLINE).await;
             self.abandon().await;
             unsaved.map_or(Ok(()), |unsaved| Err(Error::Unsaved(unsaved)))
         })
+    }
+
+    /// `close` for a mount. It has no time limit, but discards what is not saved when `given_up` ends.
+    ///
+    /// # Errors
+    /// `Error::Unsaved`.
+    pub async fn close_unless(&self, given_up: impl Future<Output = ()>) -> Result<(), Error> {
+        let saved = tokio::select! {
+            biased;
+            unsaved = unsaved::save_without_limit(self).boxed() => Some(unsaved),
+            () = given_up => None,
+        };
+        let unsaved = saved.unwrap_or_else(|| unsaved::discard(self));
+        self.abandon().await;
+        unsaved.map_or(Ok(()), |unsaved| Err(Error::Unsaved(unsaved)))
     }
 
     /// Ends the tasks and the session, and saves nothing. What is on the stage on disk stays there.
@@ -143,6 +168,7 @@ impl Layers {
         tasks.shutdown().await;
         self.vfs.data.guesser().stop();
         self.stores.stop();
+        losses::report_last(&self.vfs, self.stores.blocks.disk_stage.as_deref()).await;
         end_session(&self.meta).await;
         release(self.past.as_deref()).await;
     }
@@ -179,8 +205,10 @@ async fn connect(setup: &mut Setup, earlier: Option<&pb::VolumeSettings>) -> Res
 }
 
 async fn release(past: Option<&OpenPast>) {
-    if let Some(hold) = past.and_then(|open| open.past.hold.as_ref()) {
-        hold.release().await;
+    if let Some(hold) = past.and_then(|open| open.past.hold.as_ref())
+        && tokio::time::timeout(RELEASE_DEADLINE, hold.release()).await.is_err()
+    {
+        tracing::warn!("cannot release the hold of the backup: it ends within six hours");
     }
 }
 
@@ -247,6 +275,9 @@ impl Parts {
             setup.warn_of_memory();
         }
         let data = setup.data.clone().for_volume(&settings, stores.blocks.cipher.clone());
+        if data.waits {
+            stores.blocks.bucket.outlast_outages();
+        }
         if let Some(disks) = &setup.disks {
             disks::start(&mut stores.blocks, (disks, locked.unwrap_or_default()), &settings, &data, read_only).await;
         }
@@ -277,7 +308,13 @@ impl Parts {
             Vfs::with_options(meta.clone(), data.clone(), options)
         };
         let root = match (root, &setup.subdir) {
-            (None, Some(path)) => find_subdir(&below(session.root), &session.path, path).await?,
+            (None, Some(path)) => {
+                let vfs = below(session.root);
+                // The queries of a mount have no deadline of their own.
+                let deadline = setup.meta.call_deadline.max(CALL_DEADLINE);
+                let found = tokio::time::timeout(deadline, find_subdir(&vfs, &session.path, path)).await;
+                found.map_err(|_| Error::Unavailable(format!("no answer to the lookup of {path}")))??
+            }
             (known, _) => known.unwrap_or(session.root),
         };
         meta.notes().put(kinds::ONLY, &kinds::Volume { uuid: settings.uuid.clone(), opened: session.clone(), root });

@@ -2,8 +2,11 @@
 //! runs, and saves them at its end. An end is clean only if nothing was lost and nothing is left.
 
 use super::Layers;
+use super::waits::WaitLog;
 use crate::error::Unsaved;
 use holdfast_blocks::staging::disk::DiskStage;
+use holdfast_common::error::ClientError;
+use holdfast_common::wait::Awaited;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb;
 use holdfast_vfs::Vfs;
@@ -13,13 +16,23 @@ use std::time::Duration;
 const REPORTS_EVERY: Duration = Duration::from_secs(1);
 /// Operations usually wait a tenth of this time. They are reported only if they are late.
 const LATE: Duration = Duration::from_secs(1);
-/// Operations die with this process, so they get most of the 300 s for which systemd waits. The stage survives it.
-const SEND_DEADLINE: Duration = Duration::from_secs(240);
+const POLL: Duration = Duration::from_millis(50);
+/// How long a library or a gateway tries to send its operations at its end. They die with the process.
+pub const SEND_DEADLINE: Duration = Duration::from_secs(240);
 
-/// Never returns. The report also names the fenced programs.
+/// Never returns. The report also names the fenced programs, and the log names the waits.
 pub async fn report(vfs: Arc<Vfs<MetaClient>>, stage: Option<Arc<DiskStage>>) {
+    let mut log = WaitLog::default();
     loop {
-        vfs.meta.tell_unsaved(pb::Unsaved { fenced: vfs.fenced_programs(), ..unsaved(&vfs.meta, stage.as_deref()) });
+        let waits = vfs.waits();
+        log.note(&waits);
+        let mut told = pb::Unsaved { fenced: vfs.fenced_programs(), ..unsaved(&vfs.meta, stage.as_deref()) };
+        if let Some(wait) = waits.iter().find(|wait| wait.on == Awaited::Store) {
+            // Each of these files has a commit that waits for its uploads.
+            told.operations += vfs.data.unsaved_files().len() as u64;
+            told.age_ms = told.age_ms.max(wait.time.as_millis() as u64);
+        }
+        vfs.meta.tell_unsaved(told);
         tokio::time::sleep(REPORTS_EVERY).await;
     }
 }
@@ -38,7 +51,7 @@ fn unsaved(meta: &MetaClient, stage: Option<&DiskStage>) -> pb::Unsaved {
 }
 
 /// The session must live meanwhile. None: all is saved.
-pub async fn save(layers: &Layers, has_lost_files: bool) -> Option<Unsaved> {
+pub async fn save(layers: &Layers, has_lost_files: bool, send_deadline: Duration) -> Option<Unsaved> {
     let (meta, store) = (&layers.meta, &layers.stores.blocks);
     let mut left = Unsaved { lost_file_data: !layers.vfs.shutdown().await || has_lost_files, ..Unsaved::default() };
     let is_stuck = || store.memory_stage.as_ref().is_some_and(|stage| stage.is_stuck());
@@ -48,7 +61,7 @@ pub async fn save(layers: &Layers, has_lost_files: bool) -> Option<Unsaved> {
             tokio::time::sleep(REPORTS_EVERY).await;
         }
     };
-    if tokio::time::timeout(SEND_DEADLINE, send).await.is_err() {
+    if tokio::time::timeout(send_deadline, send).await.is_err() {
         left.unsent_operations = meta.unsent().0 as u64;
         left.lost_file_data |= is_stuck();
     }
@@ -65,4 +78,76 @@ pub async fn save(layers: &Layers, has_lost_files: bool) -> Option<Unsaved> {
     }
     meta.tell_unsaved(unsaved(meta, store.disk_stage.as_deref()));
     (left != Unsaved::default()).then_some(left)
+}
+
+/// The same for a mount. It also waits until a store that refuses data takes it.
+pub async fn save_without_limit(layers: &Layers) -> Option<Unsaved> {
+    let has_lost_files = !layers.vfs.close_files().await;
+    while !layers.vfs.data.unsaved_files().is_empty() {
+        tokio::time::sleep(POLL).await;
+    }
+    save(layers, has_lost_files, Duration::MAX).await
+}
+
+/// Gives up what is only in the memory of this process. None: nothing was left to save.
+pub fn discard(layers: &Layers) -> Option<Unsaved> {
+    let Layers { meta, vfs, stores, .. } = layers;
+    let stage = stores.blocks.disk_stage.as_deref();
+    let files = vfs.data.unsaved_files();
+    let mut left = Unsaved {
+        lost_file_data: vfs.data.has_lost_data() || stores.blocks.memory_stage.iter().any(|stage| stage.is_stuck()),
+        discarded_files: files.len() as u64,
+        discarded_bytes: files.iter().map(|(_, bytes)| bytes).sum(),
+        unsent_operations: meta.unsent().0 as u64,
+        lost_changes: meta.losses() > 0,
+        ..Unsaved::default()
+    };
+    for (ino, bytes) in files {
+        tracing::error!(ino, bytes, "unsaved data of a file is discarded at the unmount");
+    }
+    vfs.data.discard_unsaved(&ClientError::Failed("the mount was ended before it could save the data".into()));
+    if let Some(stage) = stage.filter(|stage| stage.unsaved().0 > 0) {
+        left.staged_bytes = stage.unsaved().0;
+        left.stage = stage.dirs().to_vec();
+    }
+    meta.tell_unsaved(unsaved(meta, stage));
+    (left != Unsaved::default()).then_some(left)
+}
+
+/// Watches a client that saves its data at its end.
+pub struct Saving<'a> {
+    layers: &'a Layers,
+    /// At the last look: bytes of files, operations, and bytes on the stage.
+    backlog: [u64; 3],
+}
+
+impl Saving<'_> {
+    pub fn of(layers: &Layers) -> Saving<'_> {
+        Saving { layers, backlog: [0; 3] }
+    }
+
+    /// The store first. It also counts if it refuses data.
+    pub fn awaited(&self) -> Option<Awaited> {
+        let vfs = &self.layers.vfs;
+        let waits = vfs.waits();
+        if vfs.data.was_short() || waits.iter().any(|wait| wait.on == Awaited::Store) {
+            return Some(Awaited::Store);
+        }
+        waits.first().map(|wait| wait.on)
+    }
+
+    /// Whether uploads move, or something was saved since the last call.
+    pub fn has_progressed(&mut self) -> bool {
+        let Layers { meta, vfs, stores, .. } = self.layers;
+        let backlog = [
+            vfs.data.unsaved_files().iter().map(|(_, bytes)| bytes).sum(),
+            meta.unsent().0 as u64,
+            stores.blocks.disk_stage.as_ref().map_or(0, |stage| stage.unsaved().0),
+        ];
+        let before = std::mem::replace(&mut self.backlog, backlog);
+        let has_shrunk = backlog.iter().zip(before).any(|(now, before)| *now < before);
+        // The attempts at a store that refuses them are uploads too.
+        let is_uploading = vfs.data.is_uploading() && !vfs.data.was_short();
+        has_shrunk || (is_uploading && self.awaited() != Some(Awaited::Store))
+    }
 }

@@ -126,25 +126,18 @@ impl Proposer {
         self.clock.clone()
     }
 
-    /// Queues mutations whose shape was checked, unless they have expired. Each request id is answered exactly once.
+    /// Queues mutations whose shape was checked. Each request id is answered exactly once.
     pub fn submit(self: &Arc<Self>, mutations: impl IntoIterator<Item = (ReplyTo, pb::Mutation)>) {
         let since = Instant::now();
-        let now_ms = u64::try_from(self.clock.now_ns() / 1_000_000).unwrap_or_default();
         let mut turned_away = Vec::new();
-        let mut expired = Vec::new();
         let mutations =
             mutations.into_iter().map(|(reply_to, mutation)| (self.still_waits(reply_to, &mutation), mutation));
         {
             let mut state = self.state.lock();
             for (reply_to, mutation) in mutations {
-                if mutation.expires_ms != 0 && mutation.expires_ms < now_ms {
-                    expired.push(reply_to);
-                } else {
-                    turned_away.extend(state.push(reply_to, mutation, since));
-                }
+                turned_away.extend(state.push(reply_to, mutation, since));
             }
         }
-        self.fail_all(expired, status::expired);
         self.fail_all(turned_away, || {
             status::failure(FailureCode::Unavailable, String::new(), "too many changes are queued")
         });
@@ -294,8 +287,8 @@ impl Proposer {
                         self.attach(&outbox, &outcome.verdict);
                     }
                     let tight = *tight && matches!(outcome.verdict, Verdict::Refused(FsErrno::NoSpc));
-                    let response = status::response(request, index, status::of_verdict(outcome.verdict));
                     let is_retry = outcome.effects.volume == 0 && !opens;
+                    let response = status::response(request, index, status::of_outcome(outcome));
                     to_streams.add_answer((at, is_retry), outbox, pb::Response { tight, ..response });
                 }
                 // The receiver may be gone.

@@ -60,6 +60,7 @@ fn check_lists(op: &mutation::Op) -> Result<(), Misshapen> {
         mutation::Op::DropLocks(op) if op.owners.len() > LOCK_OWNERS_MAX => too_large("too many owners"),
         mutation::Op::Hold(op) if op.inos.len() > BACKGROUND_BATCH_MAX => too_large("too many inodes"),
         mutation::Op::Release(op) if op.inos.len() > BACKGROUND_BATCH_MAX => too_large("too many inodes"),
+        mutation::Op::ReportLosses(op) if op.files.len() > BACKGROUND_BATCH_MAX => too_large("too many files"),
         mutation::Op::UnlinkMany(op) if op.names.len() > UNLINKS_MAX => too_large("too many names"),
         mutation::Op::JoinQuota(op) if op.inos.len() > BACKGROUND_BATCH_MAX => too_large("too many inodes"),
         mutation::Op::PurgeSlices(op) if op.slice_ids.len() > BACKGROUND_BATCH_MAX => too_large("too many slices"),
@@ -87,6 +88,7 @@ pub fn slices_max(mutation: &Mutation) -> usize {
         Some(mutation::Op::TouchAtimes(op)) => op.reads.len(),
         Some(mutation::Op::Hold(op)) => op.inos.len(),
         Some(mutation::Op::Finish(op)) => op.files.len(),
+        Some(mutation::Op::ReportLosses(op)) => op.files.len(),
         Some(mutation::Op::Release(op)) => op.inos.len(),
         // Each rewrites all locks and waits of its file, which may be thousands.
         Some(mutation::Op::SetLock(_) | mutation::Op::CancelLock(_) | mutation::Op::DropLocks(_)) => 32,

@@ -72,11 +72,9 @@ impl Signature {
 
 /// The same for each retry, and never 0. It is logged, so that all nodes agree, whichever fields they can decode.
 fn fingerprint(mutation: &mut pb::Mutation) -> u64 {
-    // These differ between the retries.
-    let expires_ms = std::mem::take(&mut mutation.expires_ms);
+    // This differs between the retries.
     let lacks_blocks = std::mem::take(&mut mutation.lacks_blocks);
     let checksum = crc_fast::checksum(CrcAlgorithm::Crc64Nvme, &mutation.encode_to_vec());
-    mutation.expires_ms = expires_ms;
     mutation.lacks_blocks = lacks_blocks;
     checksum.max(1)
 }
@@ -108,14 +106,17 @@ mod tests {
     }
 
     #[test]
-    fn copies_that_expire_at_different_moments_have_one_fingerprint() {
+    fn the_retries_of_a_client_of_version_0_8_have_one_fingerprint() {
+        /// The key of field 7, in which such a client sends another deadline with each retry.
+        const DEADLINE_KEY: u8 = 7 << 3;
         let signature = Signature { identity: "client/a".into(), sealing: Arc::default() };
-        let [unlimited, expiring] = [0, 77].map(|expires_ms| {
-            let mut copy = request::Body::Mutation(pb::Mutation { session: 1, expires_ms, ..Default::default() });
+        let [first, second] = [1, 77].map(|deadline| {
+            let mut bytes = pb::Mutation { session: 1, ..Default::default() }.encode_to_vec();
+            bytes.extend([DEADLINE_KEY, deadline]);
+            let mut copy = request::Body::Mutation(pb::Mutation::decode(&bytes[..]).expect("decodes"));
             signature.sign(&mut copy);
-            let request::Body::Mutation(signed) = copy else { panic!("{copy:?}") };
-            signed
+            copy
         });
-        assert_eq!(expiring, pb::Mutation { expires_ms: 77, ..unlimited });
+        assert_eq!(first, second);
     }
 }

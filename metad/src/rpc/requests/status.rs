@@ -3,20 +3,14 @@
 use crate::raft::node::{RaftNode, ReadError};
 use holdfast_proto::limits::FRAME_BYTES_MAX;
 use holdfast_proto::pb::{self, FailureCode, response};
-use holdfast_rules::apply::Verdict;
+use holdfast_rules::apply::{Outcome, Verdict};
 
 const REPLY_BYTES_MAX: usize = FRAME_BYTES_MAX / 2 - 1024;
 
 /// Creates a failure, and counts it in the metrics.
 pub fn failure(code: FailureCode, leader: String, message: impl Into<String>) -> pb::Failure {
     metrics::counter!(crate::metrics::FAILURES, "code" => code.as_str_name()).increment(1);
-    pb::Failure { code: code as i32, leader, message: message.into(), has_expired: false }
-}
-
-/// For a mutation that is too late to be proposed.
-pub(crate) fn expired() -> pb::Failure {
-    let failure = failure(FailureCode::Unavailable, String::new(), "the change has reached the leader too late");
-    pb::Failure { has_expired: true, ..failure }
+    pb::Failure { code: code as i32, leader, message: message.into(), is_undone: false }
 }
 
 /// Not done: another node leads, or none does.
@@ -48,6 +42,15 @@ pub fn of_verdict(verdict: Verdict) -> response::Result {
         Verdict::Refused(errno) => response::Result::Errno(errno.number()),
         Verdict::Failed(code) => response::Result::Failure(failure(code, String::new(), failed_text(code))),
     }
+}
+
+/// As `of_verdict`, for a mutation that was applied.
+pub(crate) fn of_outcome(outcome: Outcome) -> response::Result {
+    let mut result = of_verdict(outcome.verdict);
+    if let response::Result::Failure(failure) = &mut result {
+        failure.is_undone = outcome.effects.is_undone;
+    }
+    result
 }
 
 fn failed_text(code: FailureCode) -> &'static str {

@@ -106,6 +106,7 @@ pub fn blank(cx: &Context<'_>, ino: u64, (kind, mode): (FileKind, u32), (uid, gi
         owner: 0,
         read_only: false,
         uncharged: false,
+        appends: None,
     }
 }
 

@@ -25,6 +25,7 @@ mod totals;
 use crate::store::codec::Record;
 use crate::store::inode_record::Inode;
 use crate::store::records::{Usage, VolumeRef};
+use crate::store::slot_record::LapsedSession;
 use crate::store::{KvRead, StoreError, keys, read};
 use cursor::Cursor;
 use problem::{Problem, What};
@@ -110,9 +111,10 @@ fn check_sessions(view: &dyn KvRead, live: &BTreeSet<u64>, found: &mut Tally) ->
             Some(_) => {}
         }
     }
+    let lapsed: BTreeSet<u64> = LapsedSession::all(view)?.into_iter().map(|(id, _)| id).collect();
     each(view, &keys::all_slots(), |key, _| {
         let (session, slot) = keys::parse_slot(key)?;
-        found.expect(live.contains(&session), || What::Slot { session, slot });
+        found.expect(live.contains(&session) || lapsed.contains(&session), || What::Slot { session, slot });
         Ok(())
     })
 }

@@ -10,7 +10,7 @@ use crate::store::{keys, read, txn::Txn};
 use holdfast_proto::pb::{self, FailureCode};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::AheadOp) -> Ruling<pb::AheadReply> {
-    let mut ahead = Ahead { owner: owner::check(txn, cx, op.owner)?, rehearses: false };
+    let mut ahead = Ahead { owner: owner::check(txn, cx, op.owner)?, rehearses: false, level: 0 };
     let session = read::session(txn, cx.session)?.ok_or(Stop::Failed(FailureCode::SessionLost))?;
     let mut confinement = Confinement::at(cx.level, cx.session, &session);
     let holder = Holder::of_session(txn, cx.session, &session)?;

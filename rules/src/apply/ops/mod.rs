@@ -58,6 +58,7 @@ pub mod remove_volume;
 pub mod remove_xattr;
 pub mod rename;
 pub mod repair;
+pub(crate) mod report_losses;
 pub mod restore_volume;
 pub(crate) mod retake_locks;
 pub mod return_locks;

@@ -2,6 +2,7 @@
 //! an unfinished restoration left.
 
 use crate::apply::context::Ruling;
+use crate::apply::sessions::lapsed_slots;
 use crate::apply::totals;
 use crate::store::keys::Key;
 use crate::store::records::PartVolume;
@@ -26,6 +27,7 @@ pub fn apply(txn: &mut Txn<'_>, op: &pb::RemoveVolumeOp) -> Ruling<pb::RemoveVol
             }
             txn.delete(&keys::volume_name(&op.name));
             totals::give_up(txn, there)?;
+            lapsed_slots::forget_volume(txn, there)?;
             PartVolume { volume: there, steps: 0 }
         }
         (None, _) => return Ok(pb::RemoveVolumeReply { after: Default::default(), is_done: true }),

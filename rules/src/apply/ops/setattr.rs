@@ -13,6 +13,7 @@ use crate::apply::tree::trash;
 use crate::store::inode_record::Inode;
 use crate::store::records::{Stamp, Usage};
 use crate::store::{keys, read, txn::Txn};
+use holdfast_proto::features::Feature;
 use holdfast_proto::xattr::ACL_ACCESS;
 use holdfast_proto::{FsErrno, limits, pb};
 
@@ -171,11 +172,14 @@ fn change_size(
     if !cx.is_root() {
         inode.mode = inode::without_set_id_bits(inode.mode);
     }
+    // A truncation to the same size also supersedes data that another client has not committed yet.
+    if usage.is_some() || cx.supports_with_mount(Feature::TruncationVersions) {
+        inode.data_version = cx.version_after(inode.data_version);
+    }
     let Some(mut usage) = usage else { return Ok(()) };
     let is_cut = size < inode.size;
     quota::count_size(txn, cx, &mut usage, inode, size)?;
     inode.size = size;
-    inode.data_version = cx.version_after(inode.data_version);
     if is_cut {
         truncate::cut(txn, cx, &mut usage, inode)?;
     }

@@ -170,3 +170,14 @@ fn a_volume_without_capacity_has_no_more_bytes_than_can_be_counted() {
     fs.truncate(last, FILE_BYTES_MAX).expect("grows");
     fs.check();
 }
+
+#[test]
+fn a_truncation_to_the_same_size_raises_the_data_version_from_level_8_on() {
+    for level in [7, 8] {
+        let (mut fs, ino) = file_of(0, 0, 0o600);
+        fs.set_level(level);
+        let before = fs.attr(ino).data_version;
+        assert_eq!(fs.chmod(ino, 0o644).expect("chmods").data_version, before);
+        assert_eq!(fs.truncate(ino, 0).expect("truncates").data_version > before, level == 8);
+    }
+}

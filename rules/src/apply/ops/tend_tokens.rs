@@ -1,7 +1,7 @@
 //! Tend tokens: takes the next step for the tokens that are due. A token that has ended loses its sessions, then its
 //! TOKEN_SLICE keys, and at last its record.
 
-use super::expire_sessions;
+use super::expire_sessions::{self, Cause};
 use crate::apply::context::{Context, Ruling};
 use crate::store::keys::{self, Key};
 use crate::store::{StoreError, read, token_record, txn::Txn};
@@ -29,7 +29,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, _op: &pb::TendTokensOp) ->
 fn tend(txn: &mut Txn<'_>, cx: &mut Context<'_>, mut token: pb::Token) -> Ruling<()> {
     let removal = token.expires.saturating_add(KEPT_S);
     if let Some(session) = token.sessions.pop() {
-        expire_sessions::apply(txn, cx, &pb::ExpireSessionsOp { sessions: vec![session], timed_out: false })?;
+        expire_sessions::end(txn, cx, &[session], Cause::TokenEnd)?;
     } else if forget_slices(txn, cx, &token.id)? {
         // The sessions of other tokens come first.
         token.due = cx.now.sec.saturating_add(1);

@@ -220,6 +220,7 @@ fn fresh(txn: &Txn<'_>, scope: &Scope, ino: u64, kind: FileKind) -> Result<Inode
         owner: 0,
         read_only: false,
         uncharged: false,
+        appends: None,
     })
 }
 

@@ -223,6 +223,8 @@ pub(super) fn check_op_by(
         Op::DropLocks(op) if op.owners.is_empty() => check(&[op.ino]),
         Op::CancelLock(_) | Op::DropLocks(_) | Op::ReturnLocks(_) => Ok(()),
         Op::Hold(_) | Op::Release(_) | Op::CloseSession(_) => Ok(()),
+        // ops/report_losses checks each file itself, because some may be gone.
+        Op::ReportLosses(_) => Ok(()),
         Op::Own(op) => check(&[op.ino]),
         Op::BeginClone(op) => check(&[op.ino, op.parent]),
         Op::FinishClone(op) => check(&[op.parent]),

@@ -37,6 +37,11 @@ pub fn look(txn: &Txn<'_>, mutation: &pb::Mutation) -> Result<Seen, StoreError> 
     })
 }
 
+/// The seq of the last mutation in the slot of this one. 0: the slot is unused.
+pub fn last_seq(txn: &Txn<'_>, mutation: &pb::Mutation) -> Result<u64, StoreError> {
+    Ok(SlotRecord::find(txn, mutation.session, mutation.slot)?.map_or(0, |stored| stored.slot.seq))
+}
+
 /// Whether another process has used this seq: a fork, or a restored virtual machine.
 fn is_of_another(stored: &SlotRecord, mutation: &pb::Mutation) -> bool {
     // With this operation, the next process of a mount asks for the answers that the last one has missed.

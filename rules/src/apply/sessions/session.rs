@@ -5,21 +5,23 @@ use super::lock;
 use crate::apply::context::Context;
 use crate::apply::writeback::owner;
 use crate::store::records::Session;
-use crate::store::{StoreError, keys, read, txn::Txn};
+use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
 use bytes::Bytes;
 use std::ops::ControlFlow;
 
 pub fn end(txn: &mut Txn<'_>, cx: &mut Context<'_>, id: u64, session: &Session) -> Result<(), StoreError> {
-    let mut slots = Vec::new();
-    let prefix = keys::slots(id);
-    read::scan(txn, &prefix, &prefix.end(), |key, _| {
-        slots.push(keys::parse_slot(key)?.1);
-        Ok(ControlFlow::Continue(()))
-    })?;
+    delete_slots(txn, id)?;
+    end_keeping_slots(txn, cx, id, session)
+}
+
+/// As `end`, but the slots stay (lapsed_slots.rs).
+pub fn end_keeping_slots(
+    txn: &mut Txn<'_>,
+    cx: &mut Context<'_>,
+    id: u64,
+    session: &Session,
+) -> Result<(), StoreError> {
     let details = read::session_details(txn, id)?;
-    for slot in slots {
-        txn.delete(&keys::slot(id, slot));
-    }
     lock::end_session(txn, &mut cx.effects, session.volume, id)?;
     if let Some(details) = details {
         txn.delete(&keys::session_uuid(&details.uuid));
@@ -28,6 +30,24 @@ pub fn end(txn: &mut Txn<'_>, cx: &mut Context<'_>, id: u64, session: &Session) 
     txn.delete(&keys::session_info(id));
     txn.delete(&keys::session(id));
     cx.effects.ended.push(id);
+    Ok(())
+}
+
+/// The slots that a session has used.
+pub fn slots(view: &dyn KvRead, id: u64) -> Result<Vec<u32>, StoreError> {
+    let mut slots = Vec::new();
+    let prefix = keys::slots(id);
+    read::scan(view, &prefix, &prefix.end(), |key, _| {
+        slots.push(keys::parse_slot(key)?.1);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(slots)
+}
+
+pub fn delete_slots(txn: &mut Txn<'_>, id: u64) -> Result<(), StoreError> {
+    for slot in slots(txn, id)? {
+        txn.delete(&keys::slot(id, slot));
+    }
     Ok(())
 }
 

@@ -63,7 +63,7 @@ pub(crate) fn may_do(op: &Op) -> bool {
     let on_names = matches!(op, Create(_) | Tmpfile(_) | Mkdir(_) | Mknod(_) | Symlink(_) | Link(_) | Rename(_));
     let removes = matches!(op, Unlink(_) | UnlinkMany(_) | Rmdir(_));
     let on_attributes = matches!(op, Setattr(_) | SetXattr(_) | RemoveXattr(_) | TouchAtimes(_));
-    let on_data = matches!(op, CommitWrite(_) | Fallocate(_) | CopyFileRange(_) | Finish(_));
+    let on_data = matches!(op, CommitWrite(_) | Fallocate(_) | CopyFileRange(_) | Finish(_) | ReportLosses(_));
     let on_locks = matches!(op, SetLock(_) | CancelLock(_) | DropLocks(_) | RetakeLocks(_) | ReturnLocks(_));
     let on_session = matches!(op, Hold(_) | Release(_) | Own(_) | Ahead(_) | CloseSession(_));
     on_names || removes || on_attributes || on_data || on_locks || on_session

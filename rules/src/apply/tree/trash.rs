@@ -51,6 +51,11 @@ pub fn holds(dir: &Inode) -> bool {
     is_own(dir.parent) && !is_own(dir.ino)
 }
 
+/// Whether an inode is gone, has no name, or is in the trash.
+pub(crate) fn is_removed(view: &dyn KvRead, volume: u32, ino: u64) -> Result<bool, StoreError> {
+    Ok(read::inode(view, volume, ino)?.is_none_or(|inode| inode.is_orphan() || holds(&inode)))
+}
+
 /// EPERM if `dir` belongs to the trash: only removals add names there.
 pub fn check_adds_to(dir: &Inode) -> Ruling<()> {
     if is_own(dir.ino) { Err(FsErrno::Perm.into()) } else { Ok(()) }

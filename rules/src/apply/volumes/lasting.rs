@@ -31,7 +31,18 @@ pub fn lasts(kind: u8) -> bool {
 pub fn strip(key: &[u8], value: &Bytes) -> Option<pb::StatePair> {
     let (_, kind) = keys::volume_and_kind(key)?;
     let key = Bytes::copy_from_slice(keys::without_volume(key)?);
-    lasts(kind).then(|| pb::StatePair { key, value: value.clone() })
+    lasts(kind).then(|| pb::StatePair { key, value: exported(kind, value) })
+}
+
+/// A record without the fields that never leave the nodes. A damaged one stays as it is.
+fn exported(kind: u8, value: &Bytes) -> Bytes {
+    if kind == kind::INODE
+        && let Ok(inode) = Inode::decode(value)
+        && inode.appends.is_some()
+    {
+        return inode.exported().encode();
+    }
+    value.clone()
 }
 
 /// A pair of a backup, converted for this cluster.
@@ -203,7 +214,7 @@ fn sound_name(name: &[u8]) -> Option<&[u8]> {
 
 fn adopt_inode(inode: Inode) -> Inode {
     let orphaned_at = if inode.orphaned_at == 0 { 0 } else { LONG_AGO };
-    Inode { data_version: LONG_AGO, orphaned_at, owner: 0, ..inode }
+    Inode { data_version: LONG_AGO, orphaned_at, owner: 0, ..inode.exported() }
 }
 
 fn adopt_piece(volume: u32, key: &[u8], piece: SlicePiece) -> Option<Adopted> {

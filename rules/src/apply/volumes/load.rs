@@ -112,6 +112,7 @@ fn put_inode(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, attr: &pb::
         owner: 0,
         read_only: attr.read_only && cx.supports(Feature::Clones),
         uncharged: attr.read_only && attr.uncharged && cx.supports(Feature::UnchargedSnapshots),
+        appends: None,
     };
     txn.put(&keys::inode(cx.volume, ino), &inode);
     Ok(())

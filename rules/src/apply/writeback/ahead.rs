@@ -19,6 +19,7 @@ use crate::store::owner_record::Owner;
 use crate::store::records::Stamp;
 use crate::store::{Batch, KvRead, StoreError, read, txn::Txn};
 use bytes::Bytes;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, mutation::Op};
 use prost::Message;
 
@@ -33,6 +34,8 @@ pub struct Ahead {
     pub owner: Owner,
     /// True on the mount, false on the nodes, where the operation was already answered.
     pub rehearses: bool,
+    /// The value of `Step.level`.
+    pub level: u32,
 }
 
 /// Whether a mount may do this ahead of the cluster.
@@ -89,7 +92,7 @@ pub(in crate::apply) fn repeat(
     let nobody = pb::Creds::default();
     let creds = mutation.and_then(|mutation| mutation.creds.as_ref()).unwrap_or(&nobody);
     let mut work = Work::of(REPEATED_PIECES, REPEATED_PIECES);
-    let mut inner = cx.of_step((creds, time.into()), &mut work, *ahead);
+    let mut inner = cx.of_step((creds, time.into()), &mut work, Ahead { level: done.level, ..*ahead });
     let reply = dispatch(txn, &mut inner, permit)?;
     *ahead = inner.ahead.unwrap_or(*ahead);
     let effects = inner.effects;
@@ -179,8 +182,17 @@ pub struct Rehearsed {
     pub verdict: Verdict,
     /// For `Step.result`.
     pub result: u32,
+    /// For `Step.level`.
+    pub level: u32,
     pub batch: Batch,
     pub effects: Effects,
+}
+
+impl Rehearsed {
+    /// The step by which the nodes do the operation again.
+    pub fn step(&self, mutation: pb::Mutation, time: pb::TimeSpec) -> pb::Step {
+        pb::Step { mutation: Some(mutation), time: Some(time), result: self.result, level: self.level }
+    }
 }
 
 impl Rehearsal {
@@ -193,6 +205,8 @@ impl Rehearsal {
         let mut orders = SliceOrders::new(self.order, rules);
         let mut work = Work::of(REHEARSED_PIECES, REHEARSED_PIECES);
         let Rehearsal { volume, session, level, owner, order: log_index } = *self;
+        // Nodes before version 0.9 drop the field, and would give a retry another fingerprint than newer ones.
+        let step_level = if Feature::TruncationVersions.is_at(level) { level } else { 0 };
         let mut cx = Context {
             log_index,
             now,
@@ -206,10 +220,16 @@ impl Rehearsal {
             work: &mut work,
             effects: Effects::default(),
             guards: false,
-            ahead: Some(Ahead { owner, rehearses: true }),
+            ahead: Some(Ahead { owner, rehearses: true, level: step_level }),
         };
         let mut txn = Txn::new(view);
-        let refused = |verdict| Rehearsed { verdict, result: 0, batch: Batch::default(), effects: Effects::default() };
+        let refused = |verdict| Rehearsed {
+            verdict,
+            result: 0,
+            level: step_level,
+            batch: Batch::default(),
+            effects: Effects::default(),
+        };
         let reply = match dispatch(&mut txn, &mut cx, Permit::of_rehearsal(op)) {
             Ok(reply) => reply,
             Err(Stop::Refused(errno)) => return Ok(refused(Verdict::Refused(errno))),
@@ -218,7 +238,7 @@ impl Rehearsal {
         };
         (self.owner, self.order) = (cx.ahead.map_or(owner, |ahead| ahead.owner), self.order + 1);
         let (result, effects) = (result_of(op, &reply), cx.effects);
-        Ok(Rehearsed { verdict: Verdict::Reply(reply), result, batch: txn.into_batch(), effects })
+        Ok(Rehearsed { verdict: Verdict::Reply(reply), result, level: step_level, batch: txn.into_batch(), effects })
     }
 }
 

@@ -49,7 +49,12 @@ impl Mount {
         };
         self.known.apply(rehearsed.batch);
         let mutation = Some(pb::Mutation { creds: Some(creds), op: Some(op), ..Default::default() });
-        self.steps.push(pb::Step { mutation, time: Some(now.into()), result: rehearsed.result });
+        self.steps.push(pb::Step {
+            mutation,
+            time: Some(now.into()),
+            result: rehearsed.result,
+            level: rehearsed.level,
+        });
         Ok(Ok(reply))
     }
 
@@ -106,6 +111,39 @@ fn what_a_mount_does_ahead_has_the_same_result_on_the_nodes() {
     assert_eq!(attr.mtime, written.attr.expect("attr").mtime, "the time that the mount has shown");
     assert_eq!(fs.lookup(sub, "g").map(|attr| attr.ino), Ok(file));
     fs.check();
+}
+
+#[test]
+fn a_step_that_truncates_to_the_same_size_keeps_the_rules_of_its_mount() {
+    for level in [7, 8] {
+        let mut fs = TestFs::new();
+        let mut mount = Mount::new(&mut fs);
+        mount.rehearsal.level = level;
+        let ino = mount.create("f");
+        let created = mount.known.inode(ino).expect("is known").data_version;
+        mount.does(pb::SetattrOp { ino, size: Some(0), ..Default::default() });
+        assert_eq!(mount.sends(&mut fs, Vec::new()).done, 2);
+        assert_eq!(fs.attr(ino).data_version > created, level == 8);
+    }
+}
+
+#[test]
+fn a_mount_leaves_it_to_the_nodes_whether_a_late_append_is_superseded() {
+    let mut fs = TestFs::new();
+    let mut mount = Mount::new(&mut fs);
+    mount.rehearsal.level = 8;
+    let ino = mount.create("f");
+    let found_version = mount.known.inode(ino).expect("is known").data_version;
+    let mut append = |is_late| {
+        let slices = vec![fs.slice(0, 10)];
+        pb::CommitWriteOp { ino, slices, appended_at: Some(0), found_version, is_late, ..Default::default() }
+    };
+    mount.does(append(false));
+    assert!(matches!(mount.try_op(append(true)), Err(StoreError::Unknown(_))));
+    assert_eq!(mount.sends(&mut fs, Vec::new()).done, 2);
+
+    let listed = fs.ask(pb::OwnedQuery { ino: mount.dir, after: 0 }).expect("lists");
+    assert!(listed.pairs.iter().all(|pair| pair.value[0] == 1), "mounts of version 0.8 read only version 1");
 }
 
 #[test]

@@ -23,6 +23,8 @@ use tokio::sync::Notify;
 
 /// The mount cannot tell whether a program has asked with LOCK_NB. So a request waits this long, and then fails.
 const GRANT_TIMEOUT: Duration = Duration::from_secs(10);
+/// If the cluster has been silent for so long, nobody knows whether another mount has the lock.
+const SILENCE_MIN: Duration = Duration::from_millis(500);
 
 /// The open directories of one mount.
 #[derive(Debug, Default)]
@@ -95,7 +97,7 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         let lineage = tree::lineage(thread).await.unwrap_or_default();
-        let deadline = tokio::time::Instant::now() + GRANT_TIMEOUT;
+        let mut deadline = tokio::time::Instant::now() + GRANT_TIMEOUT;
         loop {
             let changed = changed.notified();
             let mut own = table.lock().uncovered();
@@ -110,7 +112,10 @@ impl<M: MetaApi> Vfs<M> {
                 biased;
                 () = changed => {}
                 () = killed() => return Err(FsErrno::Busy),
-                () = tokio::time::sleep_until(deadline) => self.directories.refuse(&own),
+                () = tokio::time::sleep_until(deadline) => match self.meta.longest_wait() < SILENCE_MIN {
+                    true => self.directories.refuse(&own),
+                    false => deadline += GRANT_TIMEOUT,
+                },
             }
         }
     }

@@ -17,7 +17,7 @@ use crate::{Caller, Fh, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_common::suspend::{Suspends, since_boot};
-use holdfast_meta::{Answer, MetaApi, pinned};
+use holdfast_meta::{Answer, MetaApi, await_next_session, pinned};
 use holdfast_notes::Found;
 use holdfast_notes::kinds::{HeldLocks, Holder};
 use holdfast_proto::bugs::{Bug, planted};
@@ -29,8 +29,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, OnceCell};
 
-/// After this much idle time, check the session before sending a mutation. Otherwise the mutation discovers the expiry
-/// and fails with EIO, although the locks could be reclaimed.
+/// After this much idle time, check the session before sending a mutation. Otherwise a write would be accepted although
+/// its lock is lost.
 const SESSION_PROBE_AFTER: Duration = Duration::from_secs(2);
 const SESSION_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Changes wait this long for the first scan after a loss. Then no holder counts as visible.
@@ -175,7 +175,7 @@ impl<M: MetaApi> Vfs<M> {
         creds: &pb::Creds,
         op: O,
     ) -> Result<Answer<O::Reply>, ClientError> {
-        pinned::to(self.may_change(caller.pid).await?, self.meta.mutate(creds, op)).await
+        self.change_as(Writer::Thread { id: caller.pid, file: None }, creds, op).await
     }
 
     /// The same for a mutation of a file's data or attributes.
@@ -186,7 +186,28 @@ impl<M: MetaApi> Vfs<M> {
         ino: u64,
         op: O,
     ) -> Result<Answer<O::Reply>, ClientError> {
-        pinned::to(self.may_change_file(caller.pid, ino).await?, self.meta.mutate(creds, op)).await
+        self.change_as(Writer::Thread { id: caller.pid, file: Some(ino) }, creds, op).await
+    }
+
+    /// A change that a lost session has not done passes the fence again, and is sent under the next one.
+    async fn change_as<O: Op>(
+        &self,
+        writer: Writer,
+        creds: &pb::Creds,
+        op: O,
+    ) -> Result<Answer<O::Reply>, ClientError> {
+        let losses = self.meta.losses();
+        loop {
+            let session = self.meta.session();
+            let change =
+                async { pinned::to(self.pass_fence(writer).await?, self.meta.mutate(creds, op.clone())).await };
+            match change.await {
+                // It may depend on steps of `--writeback` that were lost with the session.
+                Err(ClientError::SessionLost) if self.meta.losses() == losses => {}
+                answer => return answer,
+            }
+            Box::pin(await_next_session(&*self.meta, session, self.root())).await?;
+        }
     }
 
     /// Returns the session to which the change must be pinned.

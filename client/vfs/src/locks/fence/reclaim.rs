@@ -2,7 +2,7 @@
 //!
 //! Invariant: a timeout loses no lock. The reclaim is repeated, and no change passes the fence meanwhile.
 
-use super::LostLock;
+use super::{LostLock, Writer};
 use crate::locks::delegation::Way;
 use crate::locks::expired::ExpiredLocks;
 use crate::locks::send_in_order;
@@ -31,6 +31,35 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(session);
         }
         Box::pin(self.reclaim_all()).await
+    }
+
+    /// Data of an expired session is committed only after its locks were reclaimed.
+    pub(crate) fn reclaim_before_commits(self: &Arc<Self>) {
+        let vfs = Arc::downgrade(self);
+        self.data.set_reclaim(Arc::new(move || {
+            let vfs = vfs.upgrade();
+            Box::pin(async move {
+                let vfs = vfs.ok_or(ClientError::SessionLost)?;
+                let session = vfs.session_after_reclaim().await?;
+                vfs.discard_fenced_data(session).await;
+                Ok(session)
+            })
+        }));
+    }
+
+    /// Discards what was written under earlier sessions, in a file whose lock is lost or by a holder of such a lock.
+    async fn discard_fenced_data(&self, session: u64) {
+        for lost in self.lost_locks() {
+            for (ino, writers) in self.data.foreign_files(session) {
+                let mut is_fenced = ino == lost.ino;
+                for id in writers {
+                    is_fenced = is_fenced || self.is_fenced_by(&lost, Writer::Thread { id, file: Some(ino) }).await;
+                }
+                if is_fenced {
+                    self.data.discard_fenced(ino);
+                }
+            }
+        }
     }
 
     /// An idle holder needs its lock back too, although it sends no change.
@@ -73,6 +102,7 @@ impl<M: MetaApi> Vfs<M> {
                 let own_request = holdfast_notes::Notes::default().request(0, false);
                 own_request.run(pinned::to(Some(session), self.reclaim(expired, session))).await?;
             }
+            self.discard_fenced_data(session).await;
             self.fence.reclaimed_under.store(session, SeqCst);
         }
         Ok(session)

@@ -130,6 +130,7 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         self.discard_fenced_pages(ino, |lost| lost == owner).await;
+        self.save_data_of_dead_writers().await;
         let flushed = self.flush_for_release(handle, strongest, Unsaved::Stays).await;
 
         self.locks.change_if_known(ino, owner, |file| file.begin_unlock(owner, kind, range));
@@ -151,7 +152,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Step 2, which a close takes also without locks. `lock`: the strongest lock that ends. `unsaved`: what becomes of
-    /// data that cannot be saved. The end of a write lock always discards it.
+    /// data that cannot be saved. At the end of a write lock, none may stay.
     pub(crate) async fn flush_for_release(
         &self,
         handle: &FileHandle,

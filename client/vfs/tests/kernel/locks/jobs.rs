@@ -82,6 +82,7 @@ impl<'a> World<'a> {
             let time = Duration::from_secs(pick(&[1, 8, 30]));
             if one_in(2) {
                 dice::trace(format_args!("machine {number} is cut off from the cluster for {time:?}"));
+                machine.was_cut_off.set(true);
                 machine.link().cut_for(time);
             } else {
                 dice::trace(format_args!("machine {number} is cut off from the store for {time:?}"));
@@ -123,22 +124,31 @@ impl<'a> World<'a> {
 
         self.expected.take();
         if one_in(2) {
-            job.killed_at = Some(Instant::now() + Duration::from_millis(below(pick(&[40, 400, 5_000])) as u64));
+            job.kill_at(Instant::now() + Duration::from_millis(below(pick(&[40, 400, 5_000])) as u64));
         }
         let mut open = Vec::from_iter(lock_file);
         let worked = self.work(&job, &mut open).await;
         dice::trace(format_args!("job {} ends: {:?}", job.number, worked.as_ref().err()));
         assert!(worked.is_ok() || job.is_killed() || self.lock.is_none(), "job {} fails: {worked:?}", job.number);
         self.expected.replace(worked.ok());
-        for file in open {
-            let _ = job.close(file).await;
-            if lock_file.is_none_or(|lock_file| lock_file.fh != file.fh) {
-                self.release(&job, file);
-            }
+        if let Some(file) = lock_file.filter(|_| self.lock == Some(LockKind::Flock) && job.is_killed() && one_in(2)) {
+            // As with `flock -o`: the job lacks the descriptor, and is killed together with its parent.
+            let holder_ends = async {
+                parent.close(file).await.expect("closes the lock file");
+                self.release(&parent, file);
+            };
+            let job_ends = async {
+                dice::sleep(50).await;
+                self.exit(&job, &open[1..], None).await;
+            };
+            join(holder_ends, job_ends).await;
+            return;
         }
+        self.exit(&job, &open, lock_file).await;
         let Some(file) = lock_file else { return };
         if self.lock == Some(LockKind::Range) {
             // The next child inherits the descriptor, and gets the job's number from the kernel. It holds no lock.
+            job.machine.deaths.0.lock().remove(&job.number);
             let next_child = Process { killed_at: None, ..job };
             timeout(Duration::from_secs(1), next_child.close(file)).await.expect("a needless wait").expect("closes");
         }
@@ -150,6 +160,23 @@ impl<'a> World<'a> {
             parent.close(file).await.expect("closes the lock file");
             self.release(&parent, file);
         }
+    }
+
+    /// Closes the descriptors of a process. Its parent keeps that of the lock file.
+    async fn exit(&self, process: &Process<'a>, open: &[File], lock_file: Option<File>) {
+        for file in open {
+            let _ = process.close(*file).await;
+            if lock_file.is_none_or(|lock_file| lock_file.fh != file.fh) {
+                self.release(process, *file);
+            }
+        }
+    }
+
+    /// A child that has only inherited a descriptor is killed.
+    async fn kill_idle_child(&self, job: &Process<'a>, file: File) {
+        let mut child = self.spawn(job.machine);
+        child.kill_at(Instant::now());
+        let _ = child.close(file).await;
     }
 
     /// Writes the report in one of three ways, and syncs it. `open` gets the files that the exit must close.
@@ -164,7 +191,10 @@ impl<'a> World<'a> {
         open.push(file);
         maybe_cut_off(job);
         job.truncate(file).await?;
-        job.write(file, &text).await?;
+        job.write(file, &text, one_in(3)).await?;
+        if one_in(4) {
+            self.kill_idle_child(job, file).await;
+        }
         dice::sleep(pick(&[0, 2_000])).await;
         maybe_cut_off(job);
         job.fsync(file).await?;
@@ -214,6 +244,7 @@ fn maybe_cut_off(job: &Process<'_>) {
     if job.killed_at.is_some() && one_in(6) {
         dice::trace(format_args!("the machine of job {} is cut off from the cluster", job.number));
         job.machine.had_outage.set(true);
+        job.machine.was_cut_off.set(true);
         job.machine.link().cut_for(Duration::from_secs(10));
     }
 }

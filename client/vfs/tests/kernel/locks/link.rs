@@ -1,10 +1,10 @@
 //! The connection of one server to the cluster, with outages. As in the real client, a mutation goes on after its
-//! caller has given up unless it is withdrawn, and a client learns of an expired session only by its next request.
+//! caller has given up unless it is cancelled, and a client learns of an expired session only by its next request.
 
 use crate::cluster::{Cluster, Session};
 use crate::dice;
 use holdfast_common::error::ClientError;
-use holdfast_meta::withdrawal::{self, Withdrawal};
+use holdfast_meta::cancellation::{self, Cancellation};
 use holdfast_meta::{Answer, MetaApi, pinned};
 use holdfast_notes::Notes;
 use holdfast_proto::pb::{self, push::Event};
@@ -14,14 +14,15 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Of one copy of a mutation that can be withdrawn.
-const LIFETIME: Duration = Duration::from_secs(1);
+/// Of an outage, the client notices nothing for so long. What it sends meanwhile arrives afterwards.
+const UNNOTICED: Duration = Duration::from_secs(1);
 
 struct State {
     session: Arc<Session>,
+    away_since: Instant,
     away_until: Instant,
     is_dead: bool,
     /// The requests whose callers do not have their answers yet.
@@ -55,7 +56,8 @@ impl Link {
             session.push_to(pushes.clone());
         }
         let receiver = Some(receiver);
-        let state = State { session, away_until: Instant::now(), is_dead: false, requests: Vec::new(), receiver };
+        let now = Instant::now();
+        let state = State { session, away_since: now, away_until: now, is_dead: false, requests: Vec::new(), receiver };
         let notes = Notes::create().expect("shared memory");
         Link { cluster: cluster.clone(), state: Arc::new(state.into()), pushes, flights: Default::default(), notes }
     }
@@ -72,6 +74,9 @@ impl Link {
 
     pub fn cut_for(&self, time: Duration) {
         let mut state = self.state.lock();
+        if state.away_until <= Instant::now() {
+            state.away_since = Instant::now();
+        }
         state.away_until = state.away_until.max(Instant::now() + time);
     }
 
@@ -101,17 +106,17 @@ impl Link {
         request
     }
 
-    /// Sends copies of a mutation until one arrives in time. False: it was withdrawn first.
-    async fn deliver(&self, withdrawal: Option<&Withdrawal>, mut expiry: Instant) -> bool {
-        loop {
-            self.travel().await;
-            let Some(withdrawal) = withdrawal.filter(|_| Instant::now() > expiry) else { return true };
-            self.travel().await;
-            expiry = Instant::now() + LIFETIME;
-            if !withdrawal.renew(expiry) {
-                return false;
-            }
+    fn has_stream(&self) -> bool {
+        let state = self.state.lock();
+        !(state.away_since + UNNOTICED..state.away_until).contains(&Instant::now())
+    }
+
+    /// Waits for a stream to the leader. False: the mutation was cancelled first.
+    async fn may_send(&self, cancellation: &Cancellation) -> bool {
+        while !self.has_stream() && !cancellation.is_cancelled() {
+            sleep(Duration::from_millis(50)).await;
         }
+        cancellation.try_send()
     }
 
     fn live_session(&self) -> Arc<Session> {
@@ -127,27 +132,27 @@ impl Link {
     }
 }
 
-impl MetaApi for Link {
-    async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
+impl Link {
+    async fn send<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
         let under = pinned::check(self.session())?;
         let op = op.into_wire();
-        let withdrawal = withdrawal::covering(&op);
-        let expiry = Instant::now() + LIFETIME;
-        if withdrawal.as_ref().is_some_and(|withdrawal| !withdrawal.begin(expiry)) {
+        let request = self.begin_request();
+        if let Some(cancellation) = cancellation::covering(&op)
+            && !self.may_send(&cancellation).await
+        {
             return Err(FsErrno::Io.into());
         }
-        let request = self.begin_request();
         let _unanswered = request.clone();
         let (flight, _waiting) = watch::channel(());
         self.flights.send_modify(|flights| flights.push(flight.clone()));
         let link = self.clone();
         let creds = creds.clone();
         let sent = tokio::spawn(async move {
-            let is_delivered = link.deliver(withdrawal.as_ref(), expiry).await;
+            link.travel().await;
             let session = link.live_session();
             let mut answer = Err(ClientError::SessionLost);
             if session.session() == under {
-                answer = if is_delivered { session.mutate_now(&creds, op.clone()) } else { Err(FsErrno::Inval.into()) };
+                answer = session.mutate_now(&creds, op.clone());
             }
             request.is_applied.store(true, Relaxed);
             dice::trace(format_args!("    session {under}: {op:?}: {:?}", answer.as_ref().err()));
@@ -155,7 +160,17 @@ impl MetaApi for Link {
             link.flights.send_modify(|flights| flights.retain(|other| !other.same_channel(&flight)));
             answer
         });
-        in_time(sent).await?.expect("the cluster works")
+        sent.await.expect("the cluster works")
+    }
+}
+
+/// Calls have the deadline of a library, so that the model of locks meets requests without an answer.
+impl MetaApi for Link {
+    async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
+        if cancellation::is_change(&op.clone().into_wire()) {
+            return self.send(creds, op).await;
+        }
+        in_time(self.send(creds, op)).await?
     }
 
     async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {

@@ -6,8 +6,11 @@ use crate::server::copy_notes;
 use holdfast_data::{Data, DataConfig};
 use holdfast_notes::kinds;
 use holdfast_vfs::interrupt::Interrupts;
+use holdfast_vfs::process::Lives;
 use holdfast_vfs::{Vfs, VfsOptions, pushes};
+use parking_lot::Mutex;
 use std::cell::Cell;
+use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -19,7 +22,26 @@ pub struct Signal {
     pub is_fatal: bool,
 }
 
+/// When each process is killed. It has one thread, and closes descriptors at its exit only if it was killed.
+#[derive(Clone, Default)]
+pub struct Deaths(pub Arc<Mutex<HashMap<u32, Instant>>>);
+
+impl Lives for Deaths {
+    fn process_of(&self, thread: u32) -> u32 {
+        thread
+    }
+
+    fn is_exiting(&self, thread: u32) -> bool {
+        self.is_killed(thread)
+    }
+
+    fn is_killed(&self, thread: u32) -> bool {
+        self.0.lock().get(&thread).is_some_and(|at| *at <= Instant::now())
+    }
+}
+
 pub struct Machine {
+    pub deaths: Deaths,
     server: watch::Sender<Arc<Vfs<Link>>>,
     pub uplink: Arc<Uplink>,
     requests_count: Cell<u64>,
@@ -27,14 +49,17 @@ pub struct Machine {
     pub had_fault: Cell<bool>,
     /// Only an outage of the cluster or the store justifies that a change is given up.
     pub had_outage: Cell<bool>,
+    /// Only an outage of the cluster justifies that a killed process does not end.
+    pub was_cut_off: Cell<bool>,
 }
 
-fn start_server(link: Link, uplink: Arc<Uplink>, leases: bool) -> Arc<Vfs<Link>> {
+fn start_server(link: Link, uplink: Arc<Uplink>, leases: bool, deaths: Deaths) -> Arc<Vfs<Link>> {
     let link = Arc::new(link);
     let data = Data::new(link.clone(), uplink, DataConfig::default());
     let mut options = VfsOptions::default();
     options.leases = leases;
     let vfs = Vfs::with_options(link, data, options);
+    vfs.set_lives(Box::new(deaths));
     tokio::spawn(pushes::run(vfs.clone()));
     vfs
 }
@@ -42,13 +67,16 @@ fn start_server(link: Link, uplink: Arc<Uplink>, leases: bool) -> Arc<Vfs<Link>>
 impl Machine {
     pub fn start(link: Link, uplink: Uplink, leases: bool) -> Machine {
         let uplink = Arc::new(uplink);
-        let server = watch::Sender::new(start_server(link, uplink.clone(), leases));
+        let deaths = Deaths::default();
+        let server = watch::Sender::new(start_server(link, uplink.clone(), leases, deaths.clone()));
         Machine {
+            deaths,
             server,
             uplink,
             requests_count: Cell::new(0),
             had_fault: Cell::new(false),
             had_outage: Cell::new(false),
+            was_cut_off: Cell::new(false),
         }
     }
 
@@ -64,7 +92,7 @@ impl Machine {
         parcel.leave().expect("shared memory");
         let found = old.notes.read().expect("sound notes");
         let parcel = old.notes.read_parcel(&found).expect("a sound parcel");
-        let new = start_server(old.meta.replace(), self.uplink.clone(), old.options.leases);
+        let new = start_server(old.meta.replace(), self.uplink.clone(), old.options.leases, self.deaths.clone());
         copy_notes::<kinds::Handle>(&found, &new.notes);
         copy_notes::<kinds::HeldLocks>(&found, &new.notes);
         copy_notes::<kinds::Delegation>(&found, &new.notes);

@@ -11,14 +11,15 @@ use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use holdfast_vfs::abandoned::{Ended, Footprint, Killable, Kind, Undelivered};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::set_lock::LockRequest;
-use holdfast_vfs::{Access, AskedMode, Caller, Fh, NameInDir, SetattrRequest, Vfs};
+use holdfast_vfs::ops::write::WriteMode;
+use holdfast_vfs::{Access, AskedMode, Caller, Fh, NameInDir, Route, SetattrRequest, Transfer, Vfs};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The mount notices a kill after this time.
 const GRACE: Duration = Duration::from_millis(500);
-/// Several slow uploads in a row, and less than a long outage.
+/// Several slow uploads in a row. In an outage, a process waits longer for the answer to a change that was sent.
 const DEATH_MAX: Duration = Duration::from_secs(20);
 
 type Server = Arc<Vfs<Link>>;
@@ -38,6 +39,11 @@ pub struct Process<'a> {
 }
 
 impl Process<'_> {
+    pub fn kill_at(&mut self, at: Instant) {
+        self.killed_at = Some(at);
+        self.machine.deaths.0.lock().insert(self.number, at);
+    }
+
     pub fn is_killed(&self) -> bool {
         self.killed_at.is_some_and(|at| at <= Instant::now())
     }
@@ -67,26 +73,27 @@ impl Process<'_> {
             killable.run(Box::pin(work(vfs.clone())), |_| Undelivered::Nothing).await
         };
         let ended = self.machine.request(signal, run).await;
-        assert!(signal.is_none_or(|signal| signal.at.elapsed() < DEATH_MAX), "a kill is ignored: {}", self.number);
+        let is_in_time = signal.is_none_or(|signal| signal.at.elapsed() < DEATH_MAX);
+        assert!(is_in_time || self.machine.was_cut_off.get(), "a kill is ignored: {}", self.number);
         let rest = match ended {
             Ended::Done(result) => return result,
             Ended::Abandoned(rest) => rest,
         };
         dice::trace(format_args!("{} abandons {footprint:?}", self.number));
-        let is_change = !matches!(footprint.kind, Kind::Unordered | Kind::Observes | Kind::Opens);
-        assert!(!is_change || self.machine.had_outage.get(), "a change is given up without an outage: {}", self.number);
+        let is_close = matches!(footprint.kind, Kind::Closes(_));
+        assert!(!is_close || self.machine.had_outage.get(), "a close is given up without an outage: {}", self.number);
         tokio::spawn(rest);
         Err(FsErrno::Io.into())
     }
 
     /// open(2) with O_RDWR. `creates`: and with O_CREAT.
     pub async fn open(&self, name: &Bytes, creates: bool) -> Result<File> {
-        let place = Footprint { ino: ROOT_INO, ..Footprint::changing(ROOT_INO, name) };
+        let place = in_root();
         let lookup = |vfs: Server| {
             let name = name.clone();
             async move { vfs.lookup(Caller::ROOT, ROOT_INO, name).await }
         };
-        match self.call(Footprint { kind: Kind::Observes, names: Vec::new(), ..place.clone() }, lookup).await {
+        match self.call(Footprint { kind: Kind::Observes, ..place.clone() }, lookup).await {
             Ok(pb::Attr { ino, .. }) => {
                 let access = Access::of_flags(libc::O_RDWR);
                 let open = |vfs: Server| async move { vfs.open(Caller::ROOT, ino, access).await };
@@ -115,26 +122,27 @@ impl Process<'_> {
         self.call(on(file, Kind::ChangesInode), truncate).await.map(drop)
     }
 
-    pub async fn write(&self, file: File, bytes: &Bytes) -> Result<()> {
+    /// At the beginning of the file, or with `appends` at its end.
+    pub async fn write(&self, file: File, bytes: &Bytes, appends: bool) -> Result<()> {
+        let transfer = Transfer { fh: file.fh, offset: 0, thread: self.number, route: Route::Direct };
         let write = |vfs: Server| {
-            let bytes = bytes.clone();
-            async move { vfs.write(file.fh, (0, false), bytes, None).await }
+            let data = bytes.clone().into();
+            async move { vfs.write_and_track_pages(transfer, WriteMode { appends, syncs: false }, data, None).await }
         };
         self.call(on(file, Kind::ChangesInode), write).await.map(drop)
     }
 
     pub async fn fsync(&self, file: File) -> Result<()> {
-        self.call(on(file, Kind::Syncs), |vfs| async move { vfs.fsync(file.fh).await }).await
+        self.call(on(file, Kind::Observes), |vfs| async move { vfs.fsync(file.fh).await }).await
     }
 
     pub async fn rename(&self, from: &Bytes, to: &Bytes) -> Result<()> {
         let names = [from, to].map(|name| NameInDir { parent: ROOT_INO, name: name.clone() });
-        let footprint = Footprint { ino: ROOT_INO, names: names.to_vec(), ..Footprint::of(Kind::ChangesNames) };
         let rename = |vfs: Server| {
             let [from, to] = names.clone();
             async move { vfs.rename(Caller::ROOT, from, to, 0).await }
         };
-        self.call(footprint, rename).await
+        self.call(in_root(), rename).await
     }
 
     pub async fn unlink(&self, name: &Bytes) -> Result<()> {
@@ -142,7 +150,7 @@ impl Process<'_> {
             let name = name.clone();
             async move { vfs.unlink(Caller::ROOT, ROOT_INO, name).await }
         };
-        self.call(Footprint { ino: ROOT_INO, ..Footprint::changing(ROOT_INO, name) }, unlink).await
+        self.call(in_root(), unlink).await
     }
 
     /// Waits for a lock of the whole file, or unlocks it.
@@ -155,7 +163,7 @@ impl Process<'_> {
 
     /// Closes a descriptor. A killed process does so at its exit.
     pub async fn close(&self, file: File) -> Result<()> {
-        let closing = self.machine.vfs().closing(file.fh, self.number.into(), || self.is_killed());
+        let closing = self.machine.vfs().closing(file.fh, self.number.into(), self.number);
         self.request(on(file, Kind::Closes(closing)), |vfs| async move { vfs.close_as(closing).await }).await
     }
 }
@@ -169,4 +177,8 @@ pub async fn release(machine: &Machine, file: File) {
 
 fn on(file: File, kind: Kind) -> Footprint {
     Footprint { ino: file.ino, ..Footprint::through(kind, file.fh) }
+}
+
+fn in_root() -> Footprint {
+    Footprint { ino: ROOT_INO, ..Footprint::default() }
 }

@@ -3,6 +3,7 @@
 use crate::cluster::SlowStore;
 use bytes::Bytes;
 use holdfast_blocks::object::{Body, ObjectError, ObjectStore};
+use holdfast_common::wait::{Awaited, Wait};
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
@@ -58,8 +59,9 @@ impl ObjectStore for Uplink {
         self.has_puts() && self.outage().is_none()
     }
 
-    fn upload_stall(&self) -> Duration {
-        self.outage().filter(|_| self.has_puts()).unwrap_or_default()
+    fn stall(&self) -> Option<Wait> {
+        let time = self.outage().filter(|_| self.has_puts())?;
+        Some(Wait { on: Awaited::Store, time, why: String::new() })
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {

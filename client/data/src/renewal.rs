@@ -1,0 +1,93 @@
+//! Unsaved data outlives its session. The cluster takes only slices of the live session, so the data gets new slices,
+//! and its stored blocks are copied.
+//!
+//! Invariant: such data is late, and is committed only after its writers' locks were reclaimed.
+
+use super::Data;
+use super::inode::Inode;
+use futures::future::BoxFuture;
+use futures::{StreamExt, TryStreamExt};
+use holdfast_blocks::read::Block;
+use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
+use holdfast_meta::MetaApi;
+use std::sync::Arc;
+
+/// Each needs the memory of a block.
+const COPIES_AT_ONCE: usize = 4;
+
+/// Reclaims the locks of lost sessions, and discards the data of those who have lost one. Returns the live session.
+pub type Reclaim = Arc<dyn Fn() -> BoxFuture<'static, Result<u64, ClientError>> + Send + Sync>;
+
+impl<M: MetaApi> Data<M> {
+    pub fn set_reclaim(&self, reclaim: Reclaim) {
+        *self.reclaim_locks.lock() = Some(reclaim);
+    }
+
+    /// Others may have changed any file meanwhile. The sooner unsaved data is committed, the less they supersede.
+    pub fn session_lost(&self) {
+        self.all_inodes().iter().for_each(|inode| inode.state.lock().lists.forget());
+        self.dirty_inodes().iter().for_each(|inode| _ = self.flush_in_background(inode));
+    }
+
+    /// The files with data of other sessions than this one, each with the processes that have written it.
+    pub fn foreign_files(&self, session: u64) -> Vec<(u64, Vec<u32>)> {
+        let foreign = |inode: &Arc<Inode>| {
+            let state = inode.state.lock();
+            state.dirty.has_foreign(u64::MAX, session).then(|| (inode.ino, state.writers.all()))
+        };
+        self.dirty_inodes().iter().filter_map(foreign).collect()
+    }
+
+    /// The data of this file was written under a lock that is lost.
+    pub fn discard_fenced(&self, ino: u64) {
+        self.inode(ino).inspect(|inode| _ = inode.give_up(&ClientError::SessionLost, |state| state.is_dirty()));
+    }
+
+    /// Moves a file's slices to the live session. No commit may be running.
+    ///
+    /// # Errors
+    /// The store or the cluster has failed, and the data stays. Or it is lost.
+    pub(super) async fn renew_slices(&self, inode: &Inode) -> Result<(), ClientError> {
+        let reclaim = self.reclaim_locks.lock().clone();
+        let session = match reclaim {
+            Some(reclaim) => reclaim().await?,
+            None => self.meta.session(),
+        };
+        inode.change(|state| state.make_late(None));
+        loop {
+            let mut upload_ended = std::pin::pin!(inode.progress.notified());
+            upload_ended.as_mut().enable();
+            let Some(foreign) = inode.state.lock().dirty.first_foreign(session) else { return inode.check() };
+            if foreign.is_uploading {
+                upload_ended.await;
+                continue;
+            }
+            let copy = self.slice_id(session);
+            self.copy_blocks(inode, &foreign.stored, copy).await?;
+            if inode.change(|state| state.dirty.rename(&foreign, copy, || self.slice_id(session))) {
+                self.delete_originals(&foreign.stored);
+            }
+        }
+    }
+
+    async fn copy_blocks(&self, inode: &Inode, blocks: &[Block], slice_id: u64) -> Result<(), ClientError> {
+        let copies: Vec<_> = blocks.iter().map(|block| self.copy_block(*block, slice_id)).collect();
+        let copied = futures::stream::iter(copies).buffer_unordered(COPIES_AT_ONCE).try_collect().await;
+        if let Err(error @ (ClientError::Damaged(_) | ClientError::NotUploaded(_))) = &copied {
+            inode.give_up(error, |state| state.is_dirty());
+        }
+        copied
+    }
+
+    async fn copy_block(&self, block: Block, slice_id: u64) -> Result<(), ClientError> {
+        let bytes = self.blocks.get(block).await?;
+        self.put_packed(slice_id, block.id.index, bytes).await.map(drop)
+    }
+
+    fn delete_originals(&self, blocks: &[Block]) {
+        let Some(data) = self.me.upgrade() else { return };
+        let names: Vec<_> = blocks.iter().copied().map(Block::name).collect();
+        task::spawn(async move { data.delete_unnamed(&names).await });
+    }
+}

@@ -1,0 +1,81 @@
+//! Cancels the changes of a caller that no longer waits, unless one was sent (docs/internals/killed-calls.md).
+//!
+//! Invariant: either no mutation of the work ever leaves this client, or none is held back.
+
+use holdfast_common::error::ClientError;
+use holdfast_proto::FsErrno;
+use holdfast_proto::op::{Sender, op_sender};
+use holdfast_proto::pb::mutation::Op;
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+tokio::task_local! {
+    static CURRENT: Cancellation;
+}
+
+/// The means to cancel the mutations of one piece of work. Clones refer to the same work.
+#[derive(Clone, Debug, Default)]
+pub struct Cancellation(Arc<Mutex<State>>);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    Unsent,
+    Sent,
+    Cancelled,
+    /// The cancellation came after a mutation was sent.
+    TooLate,
+}
+
+impl Cancellation {
+    /// Runs work whose mutations this can cancel. They end with EIO then.
+    pub fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        CURRENT.scope(self.clone(), work)
+    }
+
+    /// False: a mutation may have reached a leader, so the work goes on.
+    pub fn cancel(&self) -> bool {
+        let mut state = self.0.lock();
+        *state = match *state {
+            State::Unsent | State::Cancelled => State::Cancelled,
+            State::Sent | State::TooLate => State::TooLate,
+        };
+        *state == State::Cancelled
+    }
+
+    /// Call it before a mutation is sent. False: it must not be.
+    pub fn try_send(&self) -> bool {
+        let mut state = self.0.lock();
+        if *state == State::Unsent {
+            *state = State::Sent;
+        }
+        *state != State::Cancelled
+    }
+
+    pub fn is_cancelled(&self) -> bool {
+        *self.0.lock() == State::Cancelled
+    }
+
+    pub fn came_too_late(&self) -> bool {
+        *self.0.lock() == State::TooLate
+    }
+}
+
+/// Whether a mutation changes files for a program. All others concern locks and clean-ups.
+pub fn is_change(op: &Op) -> bool {
+    op_sender(op) == Sender::User && !matches!(op, Op::CancelClone(_))
+}
+
+/// The cancellation that covers this mutation of the current work.
+pub fn covering(op: &Op) -> Option<Cancellation> {
+    CURRENT.try_with(|current| is_change(op).then(|| current.clone())).ok()?
+}
+
+/// # Errors
+/// EIO: the current work is cancelled, and may change nothing.
+pub fn check() -> Result<(), ClientError> {
+    match CURRENT.try_with(Cancellation::is_cancelled) {
+        Ok(true) => Err(FsErrno::Io.into()),
+        Ok(false) | Err(_) => Ok(()),
+    }
+}

@@ -1,0 +1,19 @@
+//! What the calls of a client wait for during an outage.
+
+use crate::Vfs;
+use holdfast_common::wait::{Awaited, Wait};
+use holdfast_meta::MetaApi;
+use std::time::Duration;
+
+/// A wait without progress counts as an outage after this time. A change of the leader takes less.
+pub const STALL_MAX: Duration = Duration::from_secs(2);
+
+impl<M: MetaApi> Vfs<M> {
+    /// Empty unless there is an outage.
+    pub fn waits(&self) -> Vec<Wait> {
+        let time = self.meta.longest_wait();
+        let cluster = (time >= STALL_MAX).then(|| Wait { on: Awaited::Cluster, time, why: self.meta.trouble() });
+        let store = self.data.stall().filter(|wait| wait.time >= STALL_MAX);
+        cluster.into_iter().chain(store).collect()
+    }
+}

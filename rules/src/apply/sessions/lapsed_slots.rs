@@ -1,0 +1,74 @@
+//! The slots of sessions that have timed out or were evicted. They stay, so that a client learns what became of the
+//! mutations that it had in flight. Invariant: a session with a LAPSED_SESSION record has all its slots, and no
+//! mutation changes them.
+
+use super::dedup::{self, Seen};
+use super::session;
+use crate::apply::context::Context;
+use crate::apply::outcome::{Effects, Verdict};
+use crate::store::records::Session;
+use crate::store::slot_record::LapsedSession;
+use crate::store::{KvRead, StoreError, keys, txn::Txn};
+use holdfast_proto::pb;
+use std::cmp::Reverse;
+
+const KEPT_SEC: i64 = 7 * 86_400;
+/// Beyond one of these bounds for the whole cluster, the oldest sessions are forgotten.
+const SESSIONS_MAX: usize = 4096;
+const SLOTS_MAX: u64 = 65_536;
+
+/// Ends a session, and keeps its slots. The caller sweeps afterwards.
+pub fn end(txn: &mut Txn<'_>, cx: &mut Context<'_>, id: u64, session: &Session) -> Result<(), StoreError> {
+    let slots_count = session::slots(txn, id)?.len() as u32;
+    let lapsed = LapsedSession { volume: session.volume, key: session.key, at_sec: cx.now.sec, slots_count };
+    txn.put(&keys::lapsed_session(id), &lapsed);
+    session::end_keeping_slots(txn, cx, id, session)
+}
+
+/// The verdict on a mutation that names no live session of its sender.
+pub fn answer(txn: &Txn<'_>, effects: &mut Effects, mutation: &pb::Mutation) -> Result<Verdict, StoreError> {
+    let lost = Verdict::Failed(pb::FailureCode::SessionLost);
+    if LapsedSession::find(txn, mutation.session)?.is_none_or(|lapsed| lapsed.key != mutation.key) {
+        return Ok(lost);
+    }
+    if let Seen::Again(recorded @ (Verdict::Reply(_) | Verdict::Refused(_))) = dedup::look(txn, mutation)? {
+        return Ok(recorded);
+    }
+    // A slot says nothing about the mutations before its last one.
+    effects.is_undone = dedup::last_seq(txn, mutation)? <= mutation.seq;
+    Ok(lost)
+}
+
+/// The sessions that are too old, or beyond the bounds.
+pub fn due(view: &dyn KvRead, now_sec: i64) -> Result<Vec<u64>, StoreError> {
+    let mut all = LapsedSession::all(view)?;
+    all.sort_unstable_by_key(|(id, lapsed)| Reverse((lapsed.at_sec, *id)));
+    let mut due = Vec::new();
+    let mut slots_count = 0;
+    for (newer_count, (id, lapsed)) in all.into_iter().enumerate() {
+        slots_count += u64::from(lapsed.slots_count);
+        let is_old = now_sec.saturating_sub(lapsed.at_sec) >= KEPT_SEC;
+        if is_old || newer_count >= SESSIONS_MAX || slots_count > SLOTS_MAX {
+            due.push(id);
+        }
+    }
+    Ok(due)
+}
+
+pub fn sweep(txn: &mut Txn<'_>, now_sec: i64) -> Result<(), StoreError> {
+    due(txn, now_sec)?.into_iter().try_for_each(|id| forget(txn, id))
+}
+
+pub fn forget_volume(txn: &mut Txn<'_>, volume: u32) -> Result<(), StoreError> {
+    let mut own = LapsedSession::all(txn)?.into_iter().filter(|(_, lapsed)| lapsed.volume == volume);
+    own.try_for_each(|(id, _)| forget(txn, id))
+}
+
+fn forget(txn: &mut Txn<'_>, id: u64) -> Result<(), StoreError> {
+    txn.delete(&keys::lapsed_session(id));
+    session::delete_slots(txn, id)
+}
+
+#[cfg(test)]
+#[path = "lapsed_slots_test.rs"]
+mod tests;
