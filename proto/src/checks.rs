@@ -8,6 +8,8 @@ pub const PARTS: u32 = 30;
 /// Of an error, a finding, or the name of a process.
 pub const TEXT_BYTES_MAX: usize = 1000;
 pub const LEASE_S: i64 = 30;
+/// Of one `UpkeepMachine`.
+pub const KEYLESS_VOLUMES_MAX: usize = 256;
 
 const DAY_S: u64 = 24 * 3600;
 const RETRY_S: u64 = 3600;

@@ -124,6 +124,8 @@ pub enum Feature {
     LapsedSlots,
     /// The cluster records the losses of data that clients had accepted.
     Losses,
+    /// The cluster records which machines offer to run the upkeep, and which keys they have.
+    UpkeepMachines,
 }
 
 impl Feature {
@@ -146,7 +148,7 @@ impl Feature {
             Catalog | SessionGaps | FairTrash | FewerCloneNotes => 6,
             Machines | Probes | Tokens => 7,
             DeepSnapshots | TrashExemptions | WideJuicefsIds | AnnouncedWrites => 7,
-            CommitCtimes | PackedHoles | DirectoryLocks => 8,
+            CommitCtimes | PackedHoles | DirectoryLocks | UpkeepMachines => 8,
             TruncationVersions | LateAppends | LapsedSlots | Losses => 8,
         }
     }

@@ -48,7 +48,8 @@ drill() {
 printed() {
   awk -v wanted="$1" '/^    / { count += !inside; inside = 1; if (count == wanted) print; next } { inside = 0 }' \
     "$TESTS/../docs/operate/${2:-second-region}.md" |
-    sed "s#http://minio.example.net:9000#$S3#; s#/mnt/myvolume#$PWD/a#; s#/mnt/drill#$PWD/drill#" >block
+    sed "s#http://minio.example.net:9000#$S3#; s#/mnt/myvolume#$PWD/a#; s#/mnt/drill#$PWD/drill#" |
+    sed 's/ data / myvolume /' >block
   test -s block && bash -eux block
 }
 
@@ -79,10 +80,8 @@ the_page_works_as_printed() {
 the_checklist_works_as_printed() {
   HOLDFAST_CLUSTER=$(cut -d / -f 3 <<<"$HOLDFAST_META"); export HOLDFAST_CLUSTER
   formatted; mounted a; write one
-  # There is no systemd here. This shell starts the service when the page has asked for it.
-  mkdir bin; printf '#!/bin/sh\necho "$*" >enabled\n' >bin/systemctl; chmod +x bin/systemctl
-  { eventually grep -qsx 'enable --now holdfast-upkeep' enabled; exec holdfast upkeep; } >upkeep.log 2>&1 &
-  PATH=$PWD/bin:$PATH printed 3 install; test "$(wc -l <block)" -le 5
+  holdfast upkeep >upkeep.log 2>&1 &
+  printed 3 install; test "$(wc -l <block)" -le 3
   is_safe() { works holdfast volumes && grep -qE '^ *myvolume .*([0-9]+m ago +){4}' said && test "$(wc -l <said)" = 2; }
   eventually is_safe
   mkdir drill; points+=("$PWD/drill"); (unset HOLDFAST_CLUSTER HOLDFAST_META; printed 4 install)
@@ -192,8 +191,11 @@ credentials_are_sealed_rotated_and_kept_from_clients() {
       --reader-credentials-file readers
   }
   holdfast cert sealing-key >old.key; holdfast cert sealing-key >new.key; cat new.key old.key >both.key
-  as admin; start old.key; formatted; add 1; follow; mounted a; write one; caught_up
+  as admin; start old.key; formatted
   holdfast access grant job; holdfast access enforce --yes
+  AWS_ACCESS_KEY_ID=WRITER1 holdfast replica add far --storage s3 --bucket "$S3/far-bucket"
+  as job; fails 1 mounted c --replica far; says 'reader'
+  as admin; add 1; follow; mounted a; write one; caught_up
   as job; mounted c --replica far; caught_up
   fails 1 holdfast replica remove far; says 'no administrator'
   as admin; add 2; touch {READER,WRITER}1.disabled; write two; caught_up

@@ -58,9 +58,18 @@ fn the_metad_unit_is_hardened() {
     {
         assert!(unit.contains(line), "metad.service lacks {line}");
     }
+    assert_confined("metad.service");
+}
+
+#[test]
+fn the_proxy_unit_is_confined_like_that_of_metad() {
+    assert_confined("holdfast-proxy@.service");
+}
+
+fn assert_confined(unit: &str) {
     let checked = Command::new("systemd-analyze")
         .args(["security", "--offline=true", "--threshold=30"])
-        .arg(deploy().join("systemd/metad.service"))
+        .arg(deploy().join("systemd").join(unit))
         .output()
         .expect("systemd-analyze: install systemd");
     let verdict = String::from_utf8_lossy(&checked.stdout).lines().last().unwrap_or_default().to_string();

@@ -400,7 +400,10 @@ run_watched() {
 
 # ----------------------------------------------------------------------------------------------------------------------
 
-cluster_verified() { inside client1 holdfast cluster verify; }
+# In the judge's installation, a client is no administrator.
+cluster_verified() {
+  if [ "${runs[0]}" = judge ]; then inside meta1 holdfast cluster verify; else inside client1 holdfast cluster verify; fi
+}
 
 [ "$(id -u)" = 0 ] || die "machines need root"
 remove_all

@@ -85,7 +85,7 @@ fn machines() {
 /// A few of the judge's steps. The soak draws all of them.
 #[test]
 fn operator_judge() {
-    let steps = "revoke backup_key emptied_bucket disabled_unit";
+    let steps = "revoke backup_key emptied_bucket disabled_unit curious_user proxy";
     run(&format!("MACHINES_SET=judge DNS_DELAY=0 HOLDFAST_SEED=1 STEPS='{steps}' tests/suites/machines.sh judge"));
 }
 

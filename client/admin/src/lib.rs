@@ -20,9 +20,9 @@ pub use holdfast_backups::operator::{self, Operator};
 pub use holdfast_backups::time;
 #[doc(hidden)]
 pub use holdfast_common::wildcard;
-pub use installation::{authority, setup};
 #[doc(hidden)]
-pub use installation::{doctor, install};
+pub use installation::{access, doctor, install};
+pub use installation::{authority, setup};
 pub use lifecycle::{create, destroy, reconfigure};
 pub use transfer::{dump, export, import, load};
 pub use volume::{inspection, storage, tree};

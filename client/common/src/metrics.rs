@@ -67,6 +67,7 @@ pub const STAGED_BYTES: &str = "holdfast_mount_staged_bytes";
 /// During an outage: for how long calls have waited.
 pub const CLUSTER_WAIT_SECONDS: &str = "holdfast_mount_cluster_wait_seconds";
 pub const STORE_WAIT_SECONDS: &str = "holdfast_mount_store_wait_seconds";
+const REFUSED: &str = "holdfast_mount_refused";
 pub const BUILD_INFO: &str = "holdfast_mount_build_info";
 const LINES_DROPPED: &str = "holdfast_mount_log_lines_dropped_total";
 
@@ -114,6 +115,7 @@ fn describe() {
     describe_counter!(LINES_DROPPED, "Lines that were dropped, because the log or the access log did not take them");
     describe_counter!(LOSSES, "With writeback: how often operations were lost that programs took for done");
     describe_counter!(LOCK_LOSSES, "File locks that could not be reclaimed after the session expired");
+    describe_gauge!(REFUSED, "1 while the cluster gives this client no session, as after the loss of its grant");
     describe_gauge!(LOST_LOCKS, "Lost file locks that are not released yet: their holders are fenced, and get EIO");
     describe_histogram!(
         REQUEST_SECONDS,
@@ -193,9 +195,22 @@ pub fn waiting(on: Awaited, time: Duration) {
     metrics::gauge!(wait_gauge(on)).set(time.as_secs_f64());
 }
 
+pub fn refused(is_refused: bool) {
+    metrics::gauge!(REFUSED).set(f64::from(is_refused));
+}
+
+fn value_in(totals: &str, gauge: &str) -> Option<f64> {
+    totals.lines().find_map(|line| line.strip_prefix(gauge)?.trim().parse().ok())
+}
+
+/// Whether the `totals` of a mount say that the cluster refuses it.
+pub fn is_refused_in(totals: &str) -> bool {
+    value_in(totals, REFUSED).is_some_and(|value| value > 0.0)
+}
+
 /// The waits in the `totals` of a mount, with their seconds.
 pub fn waits_in(totals: &str) -> Vec<(Awaited, f64)> {
-    let seconds_of = |on| totals.lines().find_map(|line| line.strip_prefix(wait_gauge(on))?.trim().parse::<f64>().ok());
+    let seconds_of = |on| value_in(totals, wait_gauge(on));
     let waits = [Awaited::Cluster, Awaited::Store].into_iter().filter_map(|on| Some((on, seconds_of(on)?)));
     waits.filter(|(_, seconds)| *seconds > 0.0).collect()
 }

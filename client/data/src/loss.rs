@@ -89,11 +89,6 @@ impl OpenFile {
     pub fn check_death(&self) -> Result<(), ClientError> {
         self.inode.check()
     }
-
-    /// Always 0: no report ends a loss.
-    pub fn losses_synced(&self) -> u64 {
-        0
-    }
 }
 
 impl<M: MetaApi> Data<M> {

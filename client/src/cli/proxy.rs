@@ -1,9 +1,12 @@
 //! `holdfast proxy`: serves a volume to the holders of its tokens.
 
 use super::flags::cache::RateFlags;
+use super::flags::proxy::{address, with_port};
 use super::flags::size;
+use super::install::systemd::set_runtime_drop_in;
 use super::stop::Stop;
-use super::{ClusterFlags, cache};
+use super::{ClusterFlags, block_on, cache};
+use holdfast_admin::install::{Service, fill_sandbox, sandbox_exceptions};
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_common::{memory, metrics};
 use holdfast_daemon::token::{PORT_DEFAULT, proxy_host, proxy_label};
@@ -11,12 +14,12 @@ use holdfast_daemon::{core_dump, listen, resources, task};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, renewal};
 use holdfast_mount::metrics_port;
+use holdfast_proto::ROOT_INO;
 use holdfast_proto::features::Feature;
-use holdfast_proto::{ROOT_INO, limits};
 use holdfast_proxy::server::{self, Proxy};
 use holdfast_volume::layers::{Layers, Purpose, Setup};
 use holdfast_volume::{Error, Volume};
-use std::net::Ipv6Addr;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -34,7 +37,8 @@ const CLOSE_WITHIN: Duration = Duration::from_secs(5);
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = EXAMPLES)]
+// The unit appends its own TLS files to the flags of the operator.
+#[command(after_help = EXAMPLES, args_override_self = true)]
 pub struct Args {
     #[command(flatten)]
     cluster: ClusterFlags,
@@ -52,34 +56,21 @@ pub struct Args {
     /// Serve /metrics for Prometheus on this address of the loopback interface
     #[arg(long, value_name = "ADDRESS")]
     metrics: Option<String>,
-}
-
-fn with_port(host: &str, port: u16) -> String {
-    if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
-/// Parses the host of a proxy.
-pub fn host(text: &str) -> Result<String, String> {
-    let is_host =
-        format!("holdfast://{}", with_port(text, PORT_DEFAULT)).parse::<holdfast_meta::url::MetaUrl>().is_ok();
-    match is_host && limits::group_address_ok(&with_port(text, PORT_DEFAULT)) {
-        true => Ok(text.to_owned()),
-        false => Err("write a host name or an address, without a port".to_owned()),
-    }
-}
-
-/// Parses the address of a proxy.
-pub fn address(text: &str) -> Result<String, String> {
-    match host(text) {
-        Ok(host) => Ok(with_port(&host, PORT_DEFAULT)),
-        Err(_) if limits::group_address_ok(text) => Ok(text.to_owned()),
-        Err(_) => Err("write HOST or HOST:PORT".to_owned()),
-    }
+    /// For the unit: copy what the proxy needs into this directory, and exit
+    #[arg(long, value_name = "DIR", hide = true)]
+    prepare_unit: Option<PathBuf>,
 }
 
 /// # Errors
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
+    if let Some(dir) = &args.prepare_unit {
+        let (url, config) = args.cluster.load()?;
+        fill_sandbox(&config, dir)?;
+        let exceptions = block_on(sandbox_exceptions(&config, url.volume()?))?;
+        set_runtime_drop_in(&Service::Proxy(url.volume()?.to_owned()), &exceptions)?;
+        return Ok(ExitCode::SUCCESS);
+    }
     resources::allow_all_descriptors();
     if let Err(error) = core_dump::forbid() {
         tracing::warn!(%error, "cannot turn off core dumps, which would contain secrets and file data");

@@ -1,7 +1,7 @@
 //! Pure: the findings in what the nodes say of themselves.
 
 use super::Severity::{Advice, AvailabilityAtRisk, Outage};
-use super::{Finding, Kind};
+use super::{Command, ENFORCE_GRANTS, Finding, Kind};
 use crate::nodes::{self, NodeView, leader_of};
 use crate::units::show_size;
 use crate::{clusters, tls};
@@ -62,7 +62,7 @@ pub fn warnings(views: &[NodeView], now: u64) -> Vec<Finding> {
     }
     if leader_of(views).is_some_and(|leader| leader.certificate_ends != 0 && !leader.enforced) {
         let problem = "every certificate of the authority may do everything";
-        found.push(Finding::new(Kind::GrantsNotEnforced, Advice, problem, "see `holdfast access --help`"));
+        found.push(Finding::new(Kind::GrantsNotEnforced, Advice, problem, Command::Admin(ENFORCE_GRANTS.to_owned())));
     }
     found
 }

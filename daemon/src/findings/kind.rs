@@ -25,6 +25,7 @@ kinds! {
     FewVoters = "few-voters",
     VersionsDiffer = "versions-differ",
     GrantsNotEnforced = "grants-not-enforced",
+    OneAuthority = "one-authority",
     ClientCertificate = "client-certificate",
     // One node.
     NodeDown = "node-down",
@@ -56,6 +57,7 @@ kinds! {
     NoUpkeep = "no-upkeep",
     NoTrash = "no-trash",
     WrongRights = "wrong-rights",
+    OneBackupKey = "one-backup-key",
     NoProxy = "no-proxy",
     // The probe of a volume.
     BucketUnreachable = "bucket-unreachable",
@@ -71,6 +73,8 @@ kinds! {
     NoFuse = "no-fuse",
     DeadMount = "dead-mount",
     MountWaits = "mount-waits",
+    MountRefused = "mount-refused",
+    ProxyRefused = "proxy-refused",
     UnitMissing = "unit-missing",
     UnitDisabled = "unit-disabled",
     UnitStopped = "unit-stopped",

@@ -13,6 +13,9 @@ use crate::nodes::{self, NodeView};
 use holdfast_proto::pb;
 use serde_json::{Value, json};
 
+/// The arguments of `holdfast` that enforce grants, and lock no client out.
+pub const ENFORCE_GRANTS: &str = "access enforce --keep-clients";
+
 /// The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {

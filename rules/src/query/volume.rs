@@ -109,6 +109,7 @@ fn hide_others(status: &mut pb::VolumeStatusReply, identity: &str) {
         custody.evicted = 0;
     }
     let Some(upkeep) = &mut status.upkeep else { return };
+    upkeep.machines.clear();
     let problems = upkeep.checks.iter_mut().flat_map(|check| [&mut check.error, &mut check.finding]);
     let faults = upkeep.probe.iter_mut().flat_map(|probe| &mut probe.faults).map(|fault| &mut fault.error);
     for text in problems.chain(faults).chain([&mut upkeep.runner]).filter(|text| !text.is_empty()) {
@@ -132,10 +133,8 @@ fn settings_for(view: &View<'_>, volume: u32, role: KeyRole) -> Ruling<pb::Volum
     Ok(settings)
 }
 
-/// If a replica has credentials for readers, only administrators get those that can write. A client with limited keys
-/// for the volume's own bucket never gets them.
+/// Only administrators get the credentials that can write to a replica. Others get those for readers, or none.
 fn replicas_for(view: &View<'_>, settings: &pb::VolumeSettings, role: KeyRole) -> Ruling<Vec<pb::Replica>> {
-    let is_limited = role_keys::keys_for(settings, role).is_some();
     let mut all = replica_record::all(view.kv, settings.id)?;
     for replica in &mut all {
         let storage = replica.storage.get_or_insert_default();
@@ -145,7 +144,7 @@ fn replicas_for(view: &View<'_>, settings: &pb::VolumeSettings, role: KeyRole) -
             storage.secrets = readers.secrets;
             storage.sealed = readers.sealed;
             storage.set_role(KeyRole::Reader);
-        } else if is_limited {
+        } else if role != KeyRole::Full {
             *storage = role_keys::with_keys(storage, KeyRole::Reader, &pb::Storage::default());
         }
         (view.unseal)(storage);

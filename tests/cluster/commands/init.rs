@@ -1,8 +1,10 @@
 //! `holdfast init --dir`. tests/suites/machines/init.sh has the form with systemd.
 
+mod grants;
 mod invitations;
 mod keys;
 mod removal;
+mod repeated;
 mod restarts;
 
 use holdfast_tests::mount::{detach, is_mounted};

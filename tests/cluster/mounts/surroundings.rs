@@ -9,6 +9,7 @@ use nix::mount::{MntFlags, umount2};
 use nix::sys::stat::{fstat, stat};
 use nix::sys::statvfs::statvfs;
 use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 /// Commits must be faster than a tick of the kernel, or no cache could show.
@@ -33,18 +34,45 @@ fn a_directory_that_no_lookup_leads_to_shows_changes_at_once() {
     }
 }
 
+fn on_old_kernel(plain: Command) -> Command {
+    let mut command = Command::new("setarch");
+    command.arg("--uname-2.6").arg(plain.get_program()).args(plain.get_args());
+    process::copy_env(&plain, &mut command);
+    command
+}
+
+#[test]
+fn a_kernel_that_would_give_wrong_bytes_is_refused() {
+    let (meta, mount) = shared::own_volume();
+    mount.umount().ok("umount");
+    let refused = mount.try_again_as(&meta, &[], on_old_kernel);
+    assert!(refused.code == Some(1) && refused.stderr.contains("--unsafe-kernel"), "{}", refused.stderr);
+    assert!(!mount::is_mounted(&mount.dir));
+    mount.try_again_as(&meta, &["-o", "unsafe-kernel"], on_old_kernel).ok("accepted");
+}
+
+#[test]
+fn the_default_log_is_private_also_if_an_old_one_was_not() {
+    let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() });
+    let name = format!("private-log-{}", std::process::id());
+    let meta = cluster.format(&name);
+    let log = format!("/var/log/holdfast-{name}.log");
+    let dir = process::scratch_dir("log");
+    for _ in 0..2 {
+        cluster.holdfast(&["mount", &meta, dir.to_str().unwrap(), "-d"]).ok("mount");
+        cluster.holdfast(&["umount", dir.to_str().unwrap()]).ok("umount");
+        assert_eq!(stat(log.as_str()).unwrap().st_mode & 0o777, 0o600);
+        fs::set_permissions(&log, fs::Permissions::from_mode(0o644)).unwrap();
+    }
+    fs::remove_file(log).unwrap();
+}
+
 #[test]
 fn a_squashed_root_is_refused_also_where_its_lookups_must_succeed() {
     let (meta, admin) = shared::own_volume();
     bash(&admin, "umask 0; mkdir -p ann/dir public; touch ann/file ann/dir/file; ln -s .. ann/link; chmod 700 ann")
         .ok("a home");
-    let on_old_kernel = |plain: Command| {
-        let mut command = Command::new("setarch");
-        command.arg("--uname-2.6").arg(plain.get_program()).args(plain.get_args());
-        process::copy_env(&plain, &mut command);
-        command
-    };
-    let squashed = Mount::start_as(&meta, &["-o", "root_squash"], on_old_kernel);
+    let squashed = Mount::start_as(&meta, &["-o", "root_squash", "--unsafe-kernel"], on_old_kernel);
     for call in [
         "cat ann/file",
         "cat ann/dir/file",

@@ -124,7 +124,6 @@ growth() {
   check "doctor finds nothing wrong" within 30 inside client1 holdfast doctor
   check "the writer has gone on" goes_on meta1
   check "no other installation is overwritten" refused 'another installation' joins client1
-  check "the authority is kept elsewhere" save_authority
 }
 
 # copy_key NAME MACHINE
@@ -205,8 +204,7 @@ losses() {
   check "doctor names it" refused 'availability at risk: the node at meta1' inside client1 holdfast doctor
   check "no synced file is lost" has_files meta3
   check "a new machine of the same name" new_machines meta1
-  check "another node gets the authority" inside meta2 tar -C /etc/holdfast -xf shared/setup.tar
-  check "and invites" invite meta2 meta1.example.net
+  check "another node invites" invite meta2 meta1.example.net
   check "the new machine joins" joins meta1
   check "another node is destroyed" destroy meta3
   check "and removed" inside meta2 holdfast invite meta3.example.net --remove

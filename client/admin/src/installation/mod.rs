@@ -1,5 +1,6 @@
 //! An installation: its machines, their certificates and services, and `doctor`.
 
+pub mod access;
 pub mod authority;
 #[doc(hidden)]
 pub mod doctor;

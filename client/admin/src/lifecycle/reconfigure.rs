@@ -163,6 +163,9 @@ fn explain(error: ClientError, name: &str) -> ClientError {
                 .to_owned(),
         ),
         ClientError::Refused(FsErrno::Busy) => relocate::in_use(&[]),
+        ClientError::Refused(FsErrno::Access) => ClientError::Failed(format!(
+            "this certificate is no administrator, so it cannot change volume \"{name}\": run the command on a node"
+        )),
         error => explain_volume(error, name),
     }
 }

@@ -111,6 +111,11 @@ pub fn mount_as<M: MetaApi>(
     }
     let session = Session::new(adapter, &config.dir, &fuser).map_err(failed)?;
     let mut handshake = session.handshake_result();
+    if let Some(fault) = kernel_support::faults(linux::version(), handshake.kernel_capabilities).first()
+        && !config.options.accepts_unsafe_kernel
+    {
+        return Err(ClientError::Failed(format!("{fault}; if no other client uses these files, add --unsafe-kernel")));
+    }
     if !may_resend {
         handshake.kernel_capabilities.remove(InitFlags::FUSE_HAS_RESEND);
     }
@@ -153,7 +158,8 @@ fn serve<M: MetaApi>(
     vfs.set_device(device);
     let is_sync = config.options.flags.contains(&MountOption::Sync);
     threads.sync_flag.watch(is_sync, File::open(table::PATH).ok(), Box::new(move || table::is_sync(device)));
-    for warning in kernel_support::warnings(linux::version(), InitFlags::from_bits_retain(connection.offered)) {
+    let faults = kernel_support::faults(linux::version(), InitFlags::from_bits_retain(connection.offered));
+    for warning in faults.into_iter().chain(kernel_support::untested(linux::version())) {
         tracing::warn!("{warning}");
     }
     first(&session)?;

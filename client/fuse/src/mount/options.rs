@@ -45,6 +45,8 @@ pub struct MountOptions {
     pub nodiratime: bool,
     /// How users and groups are mapped, and whether root acts as nobody.
     pub ids: IdMap,
+    /// Mount also where the kernel breaks promises between machines.
+    pub accepts_unsafe_kernel: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

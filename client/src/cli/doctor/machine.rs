@@ -1,7 +1,10 @@
 //! The findings about this machine's configuration and mounts. A file that the user may not read is no outage.
 
-use crate::cli::ClusterFlags;
+use super::units;
+use crate::cli::flags::installation::layout;
+use crate::cli::{ClusterFlags, block_on};
 use holdfast_admin::doctor::Report;
+use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_daemon::findings::{Command, Finding, Kind, NotChecked, Severity, quote};
 use holdfast_daemon::machine;
@@ -48,6 +51,17 @@ pub fn configuration(flags: &ClusterFlags, report: &mut Report) -> Option<MetaCo
     None
 }
 
+pub fn examine_proxies() -> Result<Vec<Finding>, ClientError> {
+    let Ok(layout) = layout(None) else { return Ok(Vec::new()) };
+    let mut found = block_on(async { Ok(holdfast_admin::doctor::examine_proxies(&layout).await) })?;
+    if units::has_systemd() {
+        // The settings of a proxy outlast `detach`.
+        let wanted = units::wanted();
+        found.retain(|finding| wanted.contains(&format!("holdfast-proxy@{}.service", finding.subject)));
+    }
+    Ok(found)
+}
+
 pub fn examine_mounts(report: &mut Report) {
     if let Err(error) = check_fuse() {
         // Nodes and gateways need no FUSE.
@@ -88,6 +102,12 @@ fn examine_mount(dir: &Path) -> Option<Finding> {
         return Some(Finding::new(Kind::DeadMount, Severity::Outage, problem, remedy).about(shown));
     }
     let totals = control::ask_mount(dir, control::TOTALS_XATTR).ok()?;
+    if metrics::is_refused_in(&totals) {
+        let problem = format!("the cluster refuses the mount on {shown}, so all calls there fail");
+        let remedy = "on a node, give this machine its grant again with `holdfast access grant`; if its log names \
+                      another cause, remove that and mount again";
+        return Some(Finding::new(Kind::MountRefused, Severity::Outage, problem, remedy).about(shown));
+    }
     let (on, seconds) = metrics::waits_in(&totals).into_iter().next()?;
     let problem = format!("the mount on {shown} has been waiting for {on} for {seconds:.0} s");
     let remedy = format!("repair {on} or the network, and keep the mount running; its log has the cause");

@@ -98,6 +98,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         // A URL may name another cluster than the units use.
         if args.cluster.meta.as_ref().is_none_or(|meta| !meta.contains(':')) {
             own_volumes = std::mem::take(&mut found.volumes);
+            found.findings.extend(machine::examine_proxies()?);
         }
         report.add(found);
     }

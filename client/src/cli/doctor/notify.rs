@@ -38,6 +38,13 @@ fn replace(path: &Path, text: &str) -> Result<(), Failed> {
     write().context(format_args!("cannot write {}", path.display()))
 }
 
+fn remove(path: &Path) -> Result<(), Failed> {
+    if !path.exists() {
+        return Ok(());
+    }
+    fs::remove_file(path).context(format_args!("cannot remove {}", path.display()))
+}
+
 fn deliver(command: &str, text: &str) -> io::Result<()> {
     let mut child = Command::new("/bin/sh").args(["-c", command]).stdin(Stdio::piped()).spawn()?;
     if let Some(mut input) = child.stdin.take() {
@@ -66,17 +73,20 @@ pub fn install_timer(command: &str, as_json: bool) -> Result<(), ClientError> {
     }
     // A run that is under way has the old command.
     systemctl(&["stop", SERVICE])?;
+    let before = [SCRIPT, FLAGS, STATE].map(|path| (Path::new(path), fs::read_to_string(path).ok()));
     replace(SCRIPT.as_ref(), &format!("{command}\n"))?;
     replace(FLAGS.as_ref(), &format!("DOCTOR_FLAGS={}\n", if as_json { "--json" } else { "" }))?;
-    if Path::new(STATE).exists() {
-        fs::remove_file(STATE).context(format_args!("cannot remove {STATE}"))?;
+    remove(STATE.as_ref())?;
+    if systemctl(&["start", SERVICE]).is_err() {
+        for (path, text) in before {
+            text.map_or_else(|| remove(path), |text| replace(path, &text))?;
+        }
+        systemctl(&["reset-failed", SERVICE])?;
+        return Err(ClientError::Failed(format!(
+            "nothing was changed: the first report was not delivered: see `journalctl -u {SERVICE}`, and repeat this"
+        )));
     }
     systemctl(&["enable", "--now", TIMER])?;
-    systemctl(&["start", SERVICE]).map_err(|_| {
-        ClientError::Failed(format!(
-            "the first report was not delivered: see `journalctl -u {SERVICE}`, and repeat this"
-        ))
-    })?;
     print_line(&format!("The command has got a first report. {TIMER} runs it again when the findings change."));
     Ok(())
 }

@@ -3,6 +3,7 @@
 pub mod backup_key;
 pub(crate) mod installation;
 pub mod owner;
+pub(crate) mod proxy;
 pub mod store;
 pub mod volume;
 

@@ -12,6 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs::File;
 use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
@@ -61,7 +62,7 @@ fn name(service: &Service) -> &'static str {
 }
 
 fn open_to_append(path: &Path) -> Result<File, Failed> {
-    File::options().read(true).append(true).create(true).open(path).context(path.display())
+    File::options().read(true).append(true).create(true).mode(0o600).open(path).context(path.display())
 }
 
 fn terminate(child: &mut Child) {

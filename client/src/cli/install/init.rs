@@ -8,7 +8,7 @@ use crate::cli::flags::volume::trash_days;
 use crate::cli::owner::{self, Owner};
 use crate::cli::stop::Stop;
 use crate::cli::{block_on, print_line};
-use holdfast_admin::install::{Init, InitAll, Layout, Services, init_volumes, restorable};
+use holdfast_admin::install::{Chosen, Init, InitAll, Layout, Services, init_volumes, restorable};
 use holdfast_admin::storage::{BucketOptions, names};
 use holdfast_admin::{create, restore, time};
 use holdfast_blocks::codec::key::KEY_VARIABLE;
@@ -76,9 +76,9 @@ pub struct Args {
     /// Do not ask whether another cluster still uses the volume
     #[arg(long)]
     yes: bool,
-    /// Days to keep removed files in /.trash; 0 deletes them at once
-    #[arg(long, value_name = "DAYS", value_parser = trash_days, default_value_t = 7)]
-    trash_days: u32,
+    /// Days to keep removed files in /.trash; 0 deletes them at once [default: 7]
+    #[arg(long, value_name = "DAYS", value_parser = trash_days)]
+    trash_days: Option<u32>,
     /// Encrypt contents with the key in this file, made by `holdfast cert sealing-key`; this cannot be added later
     #[arg(long, value_name = "FILE", env = KEY_VARIABLE)]
     encrypt_key: Option<PathBuf>,
@@ -88,9 +88,9 @@ pub struct Args {
     /// Owner of the volume's root directory [default: you]
     #[arg(long, value_name = "USER[:GROUP]", value_parser = owner::parse)]
     owner: Option<Owner>,
-    /// Permissions of that directory, in octal; with 1777, every user can create files there
-    #[arg(long, value_name = "MODE", value_parser = owner::parse_mode, default_value = "755")]
-    mode: u32,
+    /// Permissions of that directory, in octal; with 1777, every user can create files there [default: 755]
+    #[arg(long, value_name = "MODE", value_parser = owner::parse_mode)]
+    mode: Option<u32>,
     #[command(flatten)]
     store: StoreFlags,
 }
@@ -136,17 +136,19 @@ impl Args {
         }
         let url = self.bucket.unwrap_or_else(|| layout.objects.display().to_string());
         let kind = self.storage.map_or_else(|| names::infer(&url), Ok).map_err(ClientError::Usage)?;
+        let chosen =
+            Chosen { trash_days: self.trash_days.is_some(), owner: self.owner.is_some(), mode: self.mode.is_some() };
         let Owner { uid, gid } = self.owner.unwrap_or_else(Owner::of_this_process);
         let volume = create::Options {
             bucket: BucketOptions { kind, url, no_sync: false, store: self.store.into() },
             block_size: BLOCK_BYTES_DEFAULT,
             capacity: 0,
             inodes: 0,
-            trash_days: self.trash_days,
+            trash_days: self.trash_days.unwrap_or(7),
             inline_max: INLINE_BYTES,
             compress: None,
             encrypt_key: self.encrypt_key,
-            root: pb::RootDirectory { uid, gid, mode: self.mode },
+            root: pb::RootDirectory { uid, gid, mode: self.mode.unwrap_or(0o755) },
         };
         let Args { name, advertise, backup_key, restore, yes, all, key_file, choice, proxy, .. } = self;
         let init = Init {
@@ -156,6 +158,7 @@ impl Args {
             backup_key,
             restores: restore,
             is_confirmed: yes,
+            chosen,
         };
         Ok(Request { init, takes_all: all, key_files: key_file, choice: choice.request()?, has_proxy: proxy })
     }

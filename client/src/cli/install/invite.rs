@@ -1,10 +1,10 @@
 //! `holdfast invite`: prints the invitation of one machine, or revokes it.
 
 use crate::cli::flags::installation::layout;
-use crate::cli::proxy::host;
+use crate::cli::flags::proxy::host;
 use crate::cli::terminal::{Terminal, print_secret};
 use crate::cli::{block_on, print_line};
-use holdfast_admin::install::{Guest, Invite, Revoke, invite_with, revoke_with};
+use holdfast_admin::install::{Guest, Invite, Revoke, Scope, invite_with, revoke_with};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::token::PROXY_PREFIX;
 use holdfast_daemon::units;
@@ -18,6 +18,7 @@ also the key that protects the credentials of buckets. It survives mail and chat
 Examples:
   holdfast invite meta2.example.net >invitation     # then, on that machine: holdfast join invitation
   holdfast invite --client laptop | ssh root@laptop holdfast join -
+  holdfast invite --client viewer --volume data --subdir /reports --read-only >invitation
   holdfast invite --client laptop --revoke
   holdfast invite --proxy edge.example.net | ssh root@edge.example.net holdfast join -
   holdfast invite meta2.example.net --remove        # a node that is lost; a running one has `holdfast leave`
@@ -33,6 +34,16 @@ pub struct Args {
     /// A machine that only mounts, with a name of your choice
     #[arg(long, value_name = "NAME")]
     client: Option<String>,
+    /// With --client or --proxy: grant this volume; may be repeated [default: those that the name is granted already,
+    /// or else those that this machine mounts]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["node", "revoke", "remove"])]
+    volume: Vec<String>,
+    /// With --client: grant only this directory of each volume, which must exist
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["node", "proxy", "revoke", "remove"])]
+    subdir: Option<String>,
+    /// With --client: grant only reading
+    #[arg(long, conflicts_with_all = ["node", "proxy", "revoke", "remove"])]
+    read_only: bool,
     /// A machine that serves tokens, by the name under which their holders reach it
     #[arg(long, value_name = "HOST", value_parser = host, conflicts_with_all = ["node", "client", "remove", "json"])]
     proxy: Option<String>,
@@ -69,8 +80,9 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         block_on(revoke_with(&layout, &guest, options, &Terminal))?;
         print_line("The invitation is revoked.");
     } else {
+        let scope = Scope { volumes: args.volume, subdir: args.subdir, read_only: args.read_only };
         let options =
-            Invite { lifetime_s: if args.json { Some(0) } else { args.expires }, is_for_old_version: args.json };
+            Invite { scope, lifetime_s: if args.json { Some(0) } else { args.expires }, is_for_old_version: args.json };
         let invitation = block_on(invite_with(&layout, &guest, options, &Terminal))?;
         let printed = print_secret(&if args.json { invitation.to_json() } else { invitation.to_text() });
         printed.context("cannot write the invitation")?;

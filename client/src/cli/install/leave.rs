@@ -8,8 +8,9 @@ use holdfast_common::error::ClientError;
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
-Removes the units and mount points of this machine, ends the membership of its node, and revokes its key. The
-configuration and the metadata are put aside, so the machine can join again. A node that the quorum needs is refused.
+Removes the units and mount points of this machine, ends the membership of its node, and revokes its key. The grants
+of its name end too, unless another machine has that name. The configuration and the metadata are put aside, so the
+machine can join again. A node that the quorum needs is refused.
 
 Examples:
   holdfast leave

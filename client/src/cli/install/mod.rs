@@ -9,4 +9,4 @@ pub mod join;
 pub mod leave;
 mod once;
 pub mod renew;
-mod systemd;
+pub mod systemd;

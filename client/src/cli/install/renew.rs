@@ -1,16 +1,18 @@
-//! `holdfast renew`: renews this machine's certificate, and updates its list of nodes.
+//! `holdfast renew`: renews this machine's certificates, and updates its list of nodes.
 
+use super::systemd::Systemd;
 use crate::cli::block_on;
 use crate::cli::flags::installation::layout;
 use crate::cli::terminal::Terminal;
-use holdfast_admin::install::renew;
+use holdfast_admin::install::{Layout, Services, renew};
 use holdfast_common::error::ClientError;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
 For machines of `init` and `join`, where holdfast-renew.timer runs it each night. A certificate is renewed in its last
-year, and running services take it within seconds. The upkeep of a node with /etc/holdfast/setup signs it.
+year, and running services take it within seconds. The upkeep of a node with /etc/holdfast/setup signs it. This also
+covers the certificates of the machine's proxies, mounts, gateways and members of cache groups.
 
 Example:
   holdfast renew
@@ -26,6 +28,14 @@ pub struct Args {
 }
 
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
-    block_on(renew(&layout(args.dir)?, &Terminal))?;
+    let layout = layout(args.dir)?;
+    let renewed = block_on(renew(&layout, &Terminal));
+    // Also after a failure, for the certificates that were renewed.
+    if layout == Layout::system()
+        && let Ok(mut systemd) = Systemd::find("")
+    {
+        systemd.reload_proxies()?;
+    }
+    renewed?;
     Ok(ExitCode::SUCCESS)
 }

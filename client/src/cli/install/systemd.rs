@@ -52,6 +52,18 @@ impl Systemd {
     }
 }
 
+/// Adds settings to the unit until the next boot. They count from its next process on.
+pub fn set_runtime_drop_in(service: &Service, settings: &str) -> Result<(), ClientError> {
+    let dir = Path::new("/run/systemd/system").join(format!("{}.d", unit(service)));
+    let file = dir.join("10-bucket.conf");
+    if std::fs::read_to_string(&file).unwrap_or_default() == settings {
+        return Ok(());
+    }
+    std::fs::create_dir_all(&dir).context(dir.display())?;
+    std::fs::write(&file, settings).context(file.display())?;
+    run(&[], "daemon-reload").map(drop)
+}
+
 /// So that a power loss does not undo `enable` or `disable`.
 fn sync_links() -> Result<(), ClientError> {
     for wants in WANTS.into_iter().filter(|wants| Path::new(wants).exists()) {
@@ -108,6 +120,15 @@ impl Services for Systemd {
             Ok(()) => Err(ClientError::Failed(format!("{} has failed: see {}", unit(service), self.log_of(service)))),
             Err(_) => Ok(()),
         }
+    }
+
+    fn reload_proxies(&mut self) -> Result<(), ClientError> {
+        for unit in self.matching("holdfast-proxy@*.service")? {
+            if run(&["is-active"], &unit).is_ok() {
+                run(&["reload"], &unit)?;
+            }
+        }
+        Ok(())
     }
 
     fn log_of(&self, service: &Service) -> String {

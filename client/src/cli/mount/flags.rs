@@ -116,6 +116,10 @@ pub struct Args {
     #[arg(long)]
     pub no_idmap: bool,
 
+    /// Mount also on Linux before 5.10, or where locks exclude no other machine, as under gVisor
+    #[arg(long)]
+    pub unsafe_kernel: bool,
+
     /// Show files in snapshots with the inode numbers of their sources, so that backup tools find them unchanged
     #[arg(long)]
     pub source_inodes: bool,

@@ -66,6 +66,8 @@ impl Plan {
         }
         let (mut args, mut options) = line.parse()?;
         options.read_only |= args.read_only || is_past;
+        // A past moment never changes, and has no writer to lock out.
+        options.accepts_unsafe_kernel = args.unsafe_kernel || is_past;
         options.flags.extend(line.is_owner_only().then(owner_only));
         if args.writeback && args.no_leases {
             return Err(ClientError::Usage("writeback needs leases: leave out --no-leases".into()));

@@ -5,22 +5,23 @@ use crate::cli::terminal::confirmed;
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line};
 use comfy_table::{ContentArrangement, Table, presets};
+use holdfast_admin::access::{self, in_words};
 use holdfast_common::error::ClientError;
-use holdfast_meta::admin::{Change, ask_leader, change};
+use holdfast_meta::admin::{Change, change};
 use holdfast_proto::{FsErrno, pb};
 use serde_json::json;
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
-CLIENT is the name in the client's certificate (`holdfast cert client NAME`). Until you enforce grants, every
-certificate of the cluster's authority may do everything. Nodes and administrators always may.
+CLIENT is the name in the client's certificate (`holdfast invite --client NAME`). `holdfast init` enforces grants. In a
+cluster that does not, every certificate of its authority may do everything. Nodes and administrators always may.
 
 Examples (with HOLDFAST_META):
   holdfast access grant ci-farm                          # the whole volume
   holdfast access grant viewer --read-only --subdir /reports
   holdfast access grant backup --read-only --all-volumes
   holdfast access list                                   # also shows sessions without a grant
-  holdfast access enforce
+  holdfast access enforce --keep-clients
   holdfast access revoke ci-farm
 
 A change ends the affected sessions within seconds. Their mounts open new sessions by themselves, with the new rights.
@@ -61,6 +62,9 @@ enum What {
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
+        /// First grant each client the volumes that it uses now, and an invited client that uses none all volumes
+        #[arg(long)]
+        keep_clients: bool,
     },
     /// Stop enforcing grants: every certificate may do everything
     Open {
@@ -111,7 +115,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         What::Grant(args) => grant(&args)?,
         What::Revoke(args) => revoke(&args)?,
         What::List { cluster, json } => list(&cluster, json)?,
-        What::Enforce { cluster, yes } => enforce(&cluster, yes)?,
+        What::Enforce { cluster, yes, keep_clients } => enforce(&cluster, yes, keep_clients)?,
         What::Open { cluster } => {
             let (_, config) = cluster.load()?;
             block_on(change(&config, Change::Enforce(false)))?;
@@ -119,16 +123,6 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         }
     }
     Ok(ExitCode::SUCCESS)
-}
-
-fn in_words(grant: &pb::Grant) -> String {
-    if grant.admin {
-        return "everything, as an administrator".to_owned();
-    }
-    let what = if grant.read_only { "read" } else { "read and write" };
-    let below = if grant.path.is_empty() { "all of".to_owned() } else { format!("{} of", grant.path) };
-    let volume = if grant.volume.is_empty() { "every volume" } else { &grant.volume };
-    format!("{what} {below} {volume}")
 }
 
 fn grant(args: &GrantArgs) -> Result<(), ClientError> {
@@ -139,7 +133,7 @@ fn grant(args: &GrantArgs) -> Result<(), ClientError> {
     let grant = pb::Grant { client, volume, path, read_only: args.read_only, admin: args.admin };
     let listed = block_on(async {
         change(&config, Change::Grant(grant.clone())).await?;
-        ask_leader(&config, async |mut admin| admin.list_access(pb::ListAccessRequest {}).await).await
+        access::list(&config).await
     })?;
     print_line(&format!("{} may {}", grant.client, in_words(&grant)));
     if !listed.enforced {
@@ -164,10 +158,15 @@ fn revoke(args: &RevokeArgs) -> Result<(), ClientError> {
     Ok(())
 }
 
-fn enforce(cluster: &ClusterFlags, yes: bool) -> Result<(), ClientError> {
+fn enforce(cluster: &ClusterFlags, yes: bool, keeps_clients: bool) -> Result<(), ClientError> {
     let (_, config) = cluster.load()?;
-    let ask = async |mut admin: holdfast_meta::admin::Admin| admin.list_access(pb::ListAccessRequest {}).await;
-    let listed = block_on(ask_leader(&config, ask))?;
+    // Where grants are enforced, a client without one has lost it on purpose.
+    if keeps_clients && !block_on(access::list(&config))?.enforced {
+        for grant in block_on(Box::pin(access::grant_current_clients(&config)))? {
+            print_line(&format!("{} may {}", grant.client, in_words(&grant)));
+        }
+    }
+    let listed = block_on(access::list(&config))?;
     if !listed.enforced && listed.foreign_count > 0 && !yes {
         print_line(&foreign(&listed));
         if !confirmed("enforce grants, and end these sessions?")? {
@@ -191,8 +190,7 @@ fn foreign(listed: &pb::ListAccessReply) -> String {
 
 fn list(cluster: &ClusterFlags, json: bool) -> Result<(), ClientError> {
     let (_, config) = cluster.load()?;
-    let ask = async |mut admin: holdfast_meta::admin::Admin| admin.list_access(pb::ListAccessRequest {}).await;
-    let listed = block_on(ask_leader(&config, ask))?;
+    let listed = block_on(access::list(&config))?;
     if json {
         print_json(&as_json(&listed));
         return Ok(());
@@ -242,21 +240,4 @@ fn as_json(listed: &pb::ListAccessReply) -> serde_json::Value {
         "sessions_without_grant": listed.foreign.iter().map(session).collect::<Vec<_>>(),
         "sessions_without_grant_count": listed.foreign_count,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_grant_reads_as_a_sentence() {
-        let grant = |volume: &str, path: &str, read_only| pb::Grant {
-            volume: volume.into(),
-            path: path.into(),
-            read_only,
-            ..Default::default()
-        };
-        assert_eq!(in_words(&grant("photos", "", false)), "read and write all of photos");
-        assert_eq!(in_words(&grant("", "/reports", true)), "read /reports of every volume");
-    }
 }

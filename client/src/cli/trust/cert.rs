@@ -66,7 +66,7 @@ enum What {
     /// Create or renew the certificate of a proxy, which serves tokens
     Proxy {
         /// As the holders of tokens reach it. The client is called proxy@HOST
-        #[arg(value_parser = crate::cli::proxy::host)]
+        #[arg(value_parser = crate::cli::flags::proxy::host)]
         host: String,
         #[command(flatten)]
         issue: Issue,

@@ -1,12 +1,12 @@
 //! `holdfast token`: creates, lists, extends and revokes tokens. Only `create` prints a secret.
 
-use crate::cli::flags::split;
+use crate::cli::flags::{proxy, split};
 use crate::cli::mounted::summary;
 use crate::cli::names::for_people;
 use crate::cli::owner::{self, Owner};
 use crate::cli::terminal::{Terminal, print_secret};
 use crate::cli::tls::TlsFlags;
-use crate::cli::{ClusterFlags, block_on, print_line, proxy, size};
+use crate::cli::{ClusterFlags, block_on, print_line, size};
 use holdfast_admin::Operator;
 use holdfast_admin::tokens::{self, Request};
 use holdfast_admin::tree::Tree;

@@ -83,6 +83,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         excluded: wildcards(&args.exclude),
         without_backups: wildcards(&args.no_backup),
         lock_file: layout.upkeep_lock(),
+        authority_key: layout.authority_key(),
     };
     block_on(async {
         let (runner, mut stop) = (Runner::new(config.clone(), options, &Terminal).await?, Stop::listen()?);

@@ -13,6 +13,7 @@ use crate::rpc::clients::push::Hub;
 use crate::rpc::connections::principal::Principal;
 use crate::rpc::members::standing::Standing;
 use crate::rpc::requests::propose::Proposer;
+use holdfast_daemon::certificate::{Identity, Role};
 use holdfast_daemon::net::resolver;
 use holdfast_daemon::nodes::MEMBER_HEADER;
 use holdfast_daemon::nodes::time_for_syncs;
@@ -31,7 +32,7 @@ use holdfast_proto::pb::{
 use holdfast_rules::apply::sessions::access;
 use holdfast_rules::query::background;
 use holdfast_rules::store::node_record::NodeRecord;
-use holdfast_rules::store::{KvCommit, StoreError, keys, read};
+use holdfast_rules::store::{KvCommit, KvRead, StoreError, keys, machine_record, read};
 use rustls::pki_types::UnixTime;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -174,25 +175,7 @@ impl AdminService {
     }
 
     fn access(&self) -> Result<ListAccessReply, Status> {
-        let state = self.node.store().view(|view| {
-            let grants = read::grants(view, &keys::grants())?;
-            let mut lost = Vec::new();
-            for grant in &grants {
-                if access::misses_directory(view, grant)?.is_some() {
-                    lost.push(grant.clone());
-                }
-            }
-            Ok::<_, StoreError>((!access::is_open(view)?, grants, lost, background::ungranted_sessions(view)?))
-        });
-        let (enforced, grants, lost, foreign) = state.map_err(|error| Status::internal(error.to_string()))?;
-        let foreign_count = foreign.len() as u64;
-        Ok(ListAccessReply {
-            enforced,
-            grants,
-            lost,
-            foreign_count,
-            foreign: foreign.into_iter().take(FOREIGN_MAX).collect(),
-        })
+        self.node.store().view(list_access).map_err(|error| Status::internal(error.to_string()))
     }
 
     /// Refuses a grant for a directory that is not there.
@@ -244,6 +227,34 @@ impl AdminService {
         check_remove(&records, &view, id).map_err(Status::failed_precondition)?;
         self.propose(Op::RemoveNode(RemoveNodeOp { id })).await
     }
+}
+
+fn list_access(view: &dyn KvRead) -> Result<ListAccessReply, StoreError> {
+    let grants = read::grants(view, &keys::grants())?;
+    let mut lost = Vec::new();
+    for grant in &grants {
+        if access::misses_directory(view, grant)?.is_some() {
+            lost.push(grant.clone());
+        }
+    }
+    let granted: BTreeSet<&str> = grants.iter().map(|grant| grant.client.as_str()).collect();
+    let invited = machine_record::all(view)?.into_iter().filter(|machine| !machine.keys.is_empty());
+    let invited_without_grant = invited
+        .filter_map(|machine| Identity::parse(&machine.identity))
+        .filter(|owner| owner.role == Role::Client && !granted.contains(owner.name.as_str()))
+        .map(|owner| owner.name)
+        .collect();
+    let mut foreign = background::ungranted_sessions(view)?;
+    let foreign_count = foreign.len() as u64;
+    foreign.truncate(FOREIGN_MAX);
+    Ok(ListAccessReply {
+        enforced: !access::is_open(view)?,
+        grants,
+        lost,
+        foreign_count,
+        foreign,
+        invited_without_grant,
+    })
 }
 
 /// `voter`: whether the node votes in Raft's membership. None: it is not in there.

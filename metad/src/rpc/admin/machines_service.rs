@@ -3,10 +3,11 @@
 use super::trust_service::TrustServer;
 use crate::rpc::connections::principal::Principal;
 use crate::rpc::connections::revocable::caller_of;
+use holdfast_daemon::certificate::{Identity, Role};
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::machines_server::Machines;
 use holdfast_proto::pb::{self, MachineChange, mutation::Op};
-use holdfast_rules::store::{KvCommit, machine_record};
+use holdfast_rules::store::{KvCommit, keys, machine_record, read};
 use tonic::{Request, Response, Status};
 
 /// So many machines fit into a reply, even if all their keys wait for a renewal.
@@ -16,6 +17,19 @@ impl TrustServer {
     fn machine(&self, identity: &str) -> Result<pb::Machine, Status> {
         let found = self.0.node.store().view(|view| machine_record::of(view, identity));
         found.map_err(|error| Status::internal(error.to_string()))
+    }
+
+    /// The name of a client that has grants, and will have no key after this change.
+    fn departing_client(&self, op: &pb::ChangeMachineOp) -> Result<Option<String>, Status> {
+        let Some(Identity { role: Role::Client, name }) = Identity::parse(&op.identity) else { return Ok(None) };
+        let is_last = match op.change() {
+            MachineChange::Revoke => true,
+            MachineChange::Leave => matches!(&self.machine(&op.identity)?.keys[..], [key] if key.key_id == op.key_id),
+            _ => false,
+        };
+        let grants = self.0.node.store().view(|view| read::grants(view, &keys::grants_of(&name)));
+        let grants = grants.map_err(|error| Status::internal(error.to_string()))?;
+        Ok((is_last && !grants.is_empty()).then_some(name))
     }
 
     async fn check_no_member(&self, identity: &str, key_id: &str) -> Result<(), Status> {
@@ -65,6 +79,10 @@ impl Machines for TrustServer {
             }
             MachineChange::Leave => self.check_no_member(&op.identity, &op.key_id).await?,
             _ => {}
+        }
+        // Before the key, because a revoked machine could not repeat the call.
+        if let Some(client) = self.departing_client(&op)? {
+            self.change(&who, Op::RevokeAccess(pb::RevokeAccessOp { client, volume: None })).await?;
         }
         self.change(&who, Op::ChangeMachine(op)).await
     }

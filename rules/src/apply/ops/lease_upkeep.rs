@@ -4,15 +4,27 @@
 use crate::apply::context::{Context, Ruling};
 use crate::store::upkeep_record::Upkeep;
 use crate::store::{keys, txn::Txn};
-use holdfast_proto::checks::{LEASE_S, TEXT_BYTES_MAX};
+use holdfast_proto::checks::{KEYLESS_VOLUMES_MAX, LEASE_S, TEXT_BYTES_MAX};
 use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
+
+const MACHINES_MAX: usize = 16;
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::LeaseUpkeepOp) -> Ruling<pb::LeaseUpkeepReply> {
     if !(1..=TEXT_BYTES_MAX).contains(&op.runner.len()) {
         return Err(FsErrno::Inval.into());
     }
-    let Upkeep(old) = Upkeep::of(txn, keys::CLUSTER)?;
+    let Upkeep(mut old) = Upkeep::of(txn, keys::CLUSTER)?;
+    if let Some(machine) = op.machine.as_ref().filter(|_| cx.supports(Feature::UpkeepMachines)) {
+        if machine.host.len() > TEXT_BYTES_MAX || machine.keyless_volumes.len() > KEYLESS_VOLUMES_MAX {
+            return Err(FsErrno::Inval.into());
+        }
+        old.machines.retain(|other| other.host != machine.host && cx.now.sec.saturating_sub(other.offered) < LEASE_S);
+        if old.machines.len() < MACHINES_MAX {
+            old.machines.push(pb::UpkeepMachine { offered: cx.now.sec, ..machine.clone() });
+        }
+        txn.put(&keys::upkeep(keys::CLUSTER), &Upkeep(old.clone()));
+    }
     let missing_keys = op.missing_keys.filter(|_| cx.supports(Feature::Custody));
     let takes_over = !op.ends && missing_keys.is_some_and(|count| count < old.missing_keys);
     if old.runner != op.runner && cx.now.sec < old.leased_until && !takes_over {
@@ -29,6 +41,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::LeaseUpkeepOp) ->
 mod tests {
     use super::*;
     use crate::apply::test_fs::TestFs;
+    use crate::store::KvCommit;
 
     /// Each operation takes a second here.
     #[test]
@@ -41,6 +54,20 @@ mod tests {
         assert_eq!(ask("a", false), "a");
         (1..LEASE_S).for_each(|second| assert_eq!(ask("b", second % 2 == 0), "a"));
         assert_eq!([ask("b", false), ask("a", false), ask("b", true), ask("a", false)], ["b", "b", "b", "a"]);
+    }
+
+    #[test]
+    fn a_machine_is_recorded_while_it_offers_to_work() {
+        let mut fs = TestFs::new();
+        let mut offer = |host: &str| {
+            let machine = Some(pb::UpkeepMachine { host: host.into(), ..Default::default() });
+            let op = pb::LeaseUpkeepOp { runner: host.into(), machine, ..Default::default() };
+            fs.unsessioned(op).expect("answers");
+            let Upkeep(state) = fs.store().view(|view| Upkeep::of(view, keys::CLUSTER)).expect("reads");
+            state.machines.into_iter().map(|machine| machine.host).collect::<String>()
+        };
+        assert_eq!([offer("a"), offer("b"), offer("a")], ["a", "ab", "ba"]);
+        assert_eq!((0..LEASE_S).map(|_| offer("a")).last().as_deref(), Some("a"));
     }
 
     #[test]

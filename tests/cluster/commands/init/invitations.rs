@@ -4,8 +4,11 @@ use super::Home;
 use holdfast::error::ClientError;
 use holdfast_admin::authority::{self, Authority};
 use holdfast_admin::install::{Attach, Invitation, Join, Layout, Service, Services, join_with};
+use holdfast_admin::machines;
 use holdfast_admin::operator::Unattended;
 use holdfast_daemon::certificate::{self, Identity};
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::renewal;
 use holdfast_tests::process::wait_for;
 use std::fs;
 use std::process::Command;
@@ -33,6 +36,10 @@ impl Services for NoServices {
     }
 }
 
+pub(super) fn block_on<T>(work: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
+}
+
 fn reachable_home() -> Home {
     let home = Home::new();
     assert!(Command::new("ip").args(["address", "add", ADDRESS, "dev", "lo"]).status().expect("ip runs").success());
@@ -40,22 +47,21 @@ fn reachable_home() -> Home {
 }
 
 /// `work` gets the first machine, and an empty one.
-fn with_cluster(work: impl FnOnce(&Home, &Home)) {
+pub(super) fn with_cluster(work: impl FnOnce(&Home, &Home)) {
     let home = reachable_home();
     home.running(&["--bucket", "./bucket", "--advertise", ADDRESS], || work(&home, &home.beside("guest")));
 }
 
 impl Home {
-    fn invite(&self, name: &str, flags: &[&str]) -> String {
+    pub(super) fn invite(&self, name: &str, flags: &[&str]) -> String {
         self.command(&[&["invite", "--client", name], flags].concat()).ok("invite").stdout
     }
 
-    fn join(&self, text: &str) -> Result<(), String> {
+    pub(super) fn join(&self, text: &str) -> Result<(), String> {
         let invitation = Invitation::parse(text)?;
         let layout = Layout::below(&self.dir).unwrap();
         let options = Join { volumes: Attach { without_mount: true, ..Attach::default() }, any_address: false };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let joined = runtime.block_on(join_with(&layout, &invitation, options, &mut NoServices, &Unattended));
+        let joined = block_on(join_with(&layout, &invitation, options, &mut NoServices, &Unattended));
         joined.map_err(|error| error.to_string())
     }
 
@@ -64,6 +70,16 @@ impl Home {
         let status = self.command(&["cluster", "status"]);
         let said = status.stdout + &status.stderr;
         assert!(said.contains("refuses the certificate of this client: it is revoked"), "{said}");
+    }
+
+    /// `stem`: of the machine's certificate and key.
+    pub(super) fn config(&self, stem: &str) -> MetaConfig {
+        let [ca, cert, key] =
+            ["ca.pem".to_owned(), format!("{stem}.pem"), format!("{stem}.key")].map(|name| self.dir.join(name));
+        let settings = fs::read_to_string(self.dir.join("client.env")).unwrap();
+        let nodes = settings.lines().find_map(|line| line.strip_prefix("HOLDFAST_CLUSTER=")).unwrap();
+        let url = format!("holdfast://{}", nodes.trim_matches('"')).parse().unwrap();
+        MetaConfig::new(&url, Some(renewal::load(&ca, &cert, &key).unwrap()))
     }
 
     fn authority(&self) -> Authority {
@@ -152,7 +168,37 @@ fn the_cluster_revokes_an_invitation_that_nobody_has_used() {
         assert!(why.contains("revoked") && why.contains("has expired"), "{why}");
         assert!(!guest.dir.exists());
         guest.join(&home.invite("laptop", &[])).unwrap();
-        assert!(home.command(&["invite", "--client", "laptop"]).ok("invite").stderr.contains("does not expire"));
+    });
+}
+
+#[test]
+fn a_machine_that_joins_again_revokes_its_old_key() {
+    with_cluster(|home, guest| {
+        guest.join(&home.invite("laptop", &[])).unwrap();
+        guest.join(&home.invite("laptop", &[])).unwrap();
+        wait_for("the revocation", || home.command(&["cert", "list"]).stdout.contains("revoked").then_some(()));
+        guest.command(&["status", "data"]).ok("the new key, with the grant");
+    });
+}
+
+#[test]
+fn the_cluster_knows_the_key_of_the_first_node() {
+    let home = Home::new();
+    home.running(&[], || {
+        let key_id = certificate::key_id(&authority::read(&home.dir.join("node.pem")).unwrap()).unwrap();
+        let recorded = block_on(machines::get(&home.config("node"), "node/127.0.0.1")).unwrap();
+        assert_eq!(recorded.keys.iter().map(|key| (&key.key_id, key.expires)).collect::<Vec<_>>(), [(&key_id, 0)]);
+    });
+}
+
+#[test]
+fn renew_covers_the_certificates_of_units() {
+    let home = Home::new();
+    home.running(&["--proxy"], || {
+        let file = home.authority().issue(&Identity::parse("client/proxy@127.0.0.1").unwrap(), &[], 20).unwrap();
+        let ends = |file| certificate::ends(&authority::read(file).unwrap());
+        home.command(&["renew"]).ok("renew");
+        assert!(ends(&file) >= ends(&home.dir.join("node.pem")));
     });
 }
 
@@ -176,7 +222,6 @@ fn an_invitation_survives_mail_and_serves_only_its_own_machine() {
 #[test]
 fn only_an_invited_key_is_renewed_through_the_cluster() {
     with_cluster(|home, guest| {
-        home.command(&["access", "enforce"]).ok("enforce");
         guest.join(&home.invite("laptop", &[])).unwrap();
         let ends = || certificate::ends(&authority::read(&guest.dir.join("client.pem")).unwrap());
         let usual = ends();

@@ -91,7 +91,7 @@ step_lost_first_machine() {
   step_grow && destroy meta1 && sync_files client1 data && notices client1 "meta1 is lost" node-down &&
     new_machines meta1 && give_needed_keys meta1 && use_old_authority meta2 && invite meta2 meta1.example.net &&
     at meta1 "holdfast join shared/invitation $(all_key_flags)" && use_old_authority meta1 &&
-    at meta2 'rm -r /etc/holdfast/setup' && each attach_on_meta1 "${!data_keys[@]}"
+    each attach_on_meta1 "${!data_keys[@]}"
 }
 # The invitation of meta2 names only the volumes that meta2 mounts.
 attach_on_meta1() { at meta1 "holdfast attach $1 --key-file ${data_keys[$1]}"; }
@@ -107,4 +107,13 @@ step_lost_all_machines() {
   for volume in "${volumes[@]}"; do refused "$volume" with_store_keys meta1 "$restore" || return 1; done
   has_no_traces meta1 && give_needed_keys meta1 && with_store_keys meta1 "$restore --all --yes $(all_key_flags)" &&
     runs_its_units meta1 && each is_protected "${volumes[@]}" && save_authority && admit client1
+}
+
+# A node without the authority removes the first one, which nobody has invited.
+step_removed_first_machine() {
+  step_grow && keep_certificate meta1 && destroy meta1 &&
+    eventually at meta3 'holdfast invite meta1.example.net --remove' && kept_certificate_is_refused meta1 &&
+    new_machines meta1 && give_needed_keys meta1 && invite meta2 meta1.example.net &&
+    at meta1 "holdfast join shared/invitation $(all_key_flags)" && use_old_authority meta1 &&
+    each attach_on_meta1 "${!data_keys[@]}" && at client1 'holdfast renew'
 }

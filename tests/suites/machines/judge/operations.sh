@@ -30,7 +30,10 @@ init_volume() { with_store_keys meta1 "$(init_command "$1")" && volumes+=("$1");
 # attach MACHINE VOLUME
 attach() {
   local key=${backup_keys[$2]:-} flags=
-  [ "$1" != client1 ] || key=${data_keys[$2]:-}
+  if [ "$1" = client1 ]; then
+    key=${data_keys[$2]:-}
+    at meta1 "holdfast access grant $2 client1" || return 1
+  fi
   should_mount "$1" "$2" || flags=--no-mount
   give_keys "$1" "$key" && at "$1" "holdfast attach $2 $flags ${key:+--key-file $key}"
 }
@@ -51,6 +54,9 @@ add_volume() {
   at meta1 'systemctl stop holdfast-upkeep' || return 1
   [ ${#nodes[@]} = 1 ] || is_protected data || return 1
   init_volume "$volume" && each is_protected "$volume" data || return 1
+  if [[ $* = *backup* && ${#nodes[@]} != 1 ]]; then
+    notices meta1 "no other node has the backup key" one-backup-key || return 1
+  fi
   for machine in "${nodes[@]:1}" client1; do attach "$machine" "$volume" || return 1; done
 }
 
@@ -106,7 +112,8 @@ use_old_authority() { at "$1" 'rm -rf /etc/holdfast/setup; tar -C /etc/holdfast 
 
 step_grow() {
   [ ${#nodes[@]} = 1 ] || return 0
-  new_machines meta2 meta3 && each admit meta2 meta3 client1 && nodes+=(meta2 meta3)
+  new_machines meta2 meta3 && each admit meta2 meta3 client1 && nodes+=(meta2 meta3) &&
+    notices meta1 "no other node has the authority" one-authority && use_old_authority meta2
 }
 
 leaves() {
@@ -160,6 +167,7 @@ step_notification() {
   at meta1 "holdfast doctor --on-change 'cat >/var/log/told' --install-timer
     systemctl is-enabled holdfast-doctor.timer; systemctl is-active holdfast-doctor.timer
     systemctl disable --now holdfast-doctor.timer; $run" &&
+    refused 'nothing was changed' at meta1 'holdfast doctor --on-change false --install-timer' &&
     at meta1 "systemctl disable metad; $run; grep metad /var/log/told" &&
     at meta1 "$run; test ! -e /var/log/told" &&
     follow_doctor meta1 && at meta1 "$run; grep '$all_clear' /var/log/told"

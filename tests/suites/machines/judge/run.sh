@@ -6,7 +6,8 @@
 #   STEPS='revoke full_bucket' tests/suites/machines.sh judge           only these
 #
 # Each function step_NAME in this folder is a step. It begins and ends with a healthy installation: one or three nodes,
-# and client1. meta1 has the authority and all keys. The first failure ends the run.
+# and client1. meta1 has the authority and all keys, and meta2 a copy of the authority.
+# The first failure ends the run.
 
 # This machine never joins. Restores run on it.
 spare=client2
@@ -86,4 +87,6 @@ run_judge() {
     judged "$step" "step_$step"
     judged "doctor finds no risk, and the facts agree" all_is_well
   done
+  judged "a stolen client reaches only its grant" is_confined
+  judged "a curious user finds nothing private" is_private
 }

@@ -27,7 +27,7 @@ impl MissingKeys {
     }
 
     /// `volumes` must be all of the cluster, so that the counts of processes with different flags are comparable.
-    pub fn count(&self, key_file: Option<&Path>, volumes: &[pb::VolumeSettings]) -> u32 {
+    pub fn ids(&self, key_file: Option<&Path>, volumes: &[pb::VolumeSettings]) -> Vec<u32> {
         let existing: BTreeSet<u32> = volumes.iter().map(|volume| volume.id).collect();
         let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         refused.retain(|id| existing.contains(id));
@@ -36,7 +36,7 @@ impl MissingKeys {
             // Each backup reports a file that cannot be read.
             Some(key) => !keys_of(volume, key_file).unwrap_or_default().fingerprints().contains(&key),
         };
-        volumes.iter().filter(is_missing).count() as u32
+        volumes.iter().filter(is_missing).map(|volume| volume.id).collect()
     }
 }
 
@@ -49,10 +49,10 @@ mod tests {
         let volume = |id, backup_key| pb::VolumeSettings { id, backup_key, ..Default::default() };
         let volumes = [volume(1, Some(7)), volume(2, None), volume(3, Some(FORGOTTEN))];
         let missing = MissingKeys::default();
-        assert_eq!(missing.count(None, &volumes), 1);
+        assert_eq!(missing.ids(None, &volumes), [1]);
         missing.set_refused(2, true);
-        assert_eq!(missing.count(None, &volumes), 2);
+        assert_eq!(missing.ids(None, &volumes), [1, 2]);
         missing.set_refused(2, false);
-        assert_eq!(missing.count(None, &volumes), 1);
+        assert_eq!(missing.ids(None, &volumes), [1]);
     }
 }

@@ -17,8 +17,8 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::checks::lease;
-use holdfast_meta::config::MetaConfig;
-use holdfast_proto::checks::LEASE_S;
+use holdfast_meta::config::{MetaConfig, host};
+use holdfast_proto::checks::{KEYLESS_VOLUMES_MAX, LEASE_S};
 use holdfast_proto::pb::{self, Check};
 use identity::Identity;
 use keys::MissingKeys;
@@ -45,6 +45,8 @@ pub struct Options {
     pub without_backups: Vec<Wildcard>,
     /// With this file, a restarted process need not wait until the lease of its killed predecessor expires.
     pub lock_file: Option<PathBuf>,
+    /// Where this machine has the key of the certificate authority, if it has that.
+    pub authority_key: PathBuf,
 }
 
 pub struct Runner<'a> {
@@ -168,8 +170,12 @@ impl<'a> Runner<'a> {
     /// Returns the process that has the lease now.
     async fn request_lease(&self, offer: &pb::LeaseUpkeepOp) -> Result<String, ClientError> {
         let volumes = self.meta.query_unbound(pb::ListVolumesQuery {}).await?.reply.volumes;
-        let missing_keys = Some(self.missing_keys.count(self.options.backup_key.as_deref(), &volumes));
-        lease(&self.config, &pb::LeaseUpkeepOp { missing_keys, ..offer.clone() }).await
+        let mut keyless_volumes = self.missing_keys.ids(self.options.backup_key.as_deref(), &volumes);
+        let missing_keys = Some(keyless_volumes.len() as u32);
+        keyless_volumes.truncate(KEYLESS_VOLUMES_MAX);
+        let has_authority = self.options.authority_key.exists();
+        let machine = Some(pb::UpkeepMachine { host: host(), has_authority, keyless_volumes, offered: 0 });
+        lease(&self.config, &pb::LeaseUpkeepOp { missing_keys, machine, ..offer.clone() }).await
     }
 
     async fn volumes(&self) -> Result<Vec<pb::VolumeSettings>, ClientError> {

@@ -1,8 +1,10 @@
 //! Gathers the findings of a cluster: those of its dashboard, and those that need its buckets, or this machine's clock
 //! and certificate. A check that cannot be made is listed as not checked.
 
+mod spares;
 mod volume;
 
+use super::install::{Layout, recorded_key};
 use crate::time;
 use futures::StreamExt;
 use futures::future::LocalBoxFuture;
@@ -12,7 +14,7 @@ use holdfast_daemon::nodes::NodeView;
 use holdfast_daemon::{certificate, tls};
 use holdfast_meta::admin::{check_admin, cluster_overview, leader_of};
 use holdfast_meta::config::{MetaConfig, TlsConfig};
-use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_meta::{MetaApi, MetaClient, renewal};
 use holdfast_proto::{FsErrno, pb};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -97,6 +99,12 @@ async fn with_leader(
     let mut recorded = findings::all(views, &volumes, now.unsigned_abs());
     recorded.retain(|finding| !is_probed(finding));
     report.add(probed);
+    if leader_of(views).is_some_and(|leader| leader.members.len() > 1) {
+        report.findings.extend(volumes.iter().filter_map(|status| spares::of_backup_key(status, now)));
+        if is_invited(config).await? {
+            report.findings.extend(volumes.iter().find_map(|status| spares::of_authority(status, now)));
+        }
+    }
     report.volumes = volumes.into_iter().filter_map(|status| status.settings).collect();
     report.findings.extend(recorded);
     for Finding { remedy, .. } in &mut report.findings {
@@ -105,6 +113,32 @@ async fn with_leader(
         }
     }
     Ok(())
+}
+
+/// Whether this machine is one of `init` or `join`.
+async fn is_invited(config: &MetaConfig) -> Result<bool, ClientError> {
+    let own = config.tls.as_ref().and_then(|tls| CertificateDer::from_pem_slice(&tls.cert_pem).ok());
+    let Some(own) = own else { return Ok(false) };
+    Ok(recorded_key(config, &own).await?.is_some())
+}
+
+/// Asks for each volume with the certificate of its proxy on this machine.
+pub fn examine_proxies(layout: &Layout) -> LocalBoxFuture<'_, Vec<Finding>> {
+    Box::pin(async move {
+        let mut found = Vec::new();
+        // Other findings say why the files or the cluster fail.
+        for (volume, config) in layout.proxies().unwrap_or_default() {
+            let Some(owner) = config.tls.as_ref().and_then(renewal::owner) else { continue };
+            let Ok(meta) = MetaClient::connect(config).await else { break };
+            let asked = meta.query_unbound(pb::VolumeQuery { name: volume.clone(), without_sessions: true }).await;
+            if asked.is_err_and(|error| error == ClientError::Refused(FsErrno::Access)) {
+                let problem = format!("this machine's proxy has no grant for volume {volume}, so it serves no token");
+                let remedy = format!("on a node, run `holdfast access grant {volume} {}`", owner.name);
+                found.push(Finding::new(Kind::ProxyRefused, Severity::Outage, problem, remedy).about(volume));
+            }
+        }
+        found
+    })
 }
 
 /// Files get their times from the cluster, and tools such as make and Meson compare those with this machine's clock.

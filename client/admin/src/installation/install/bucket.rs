@@ -13,7 +13,6 @@ use crate::volume::storage::reach::{self, directory, hasty};
 use crate::volume::storage::read_bucket_quietly;
 use crate::{Operator, time};
 use holdfast_backups::store::{BACKUPS_PREFIX, Backup, Backups, locate};
-use holdfast_blocks::codec::formats::is_encrypted;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::spelling;
 use holdfast_common::error::{ClientError, Context};
@@ -148,7 +147,7 @@ pub(super) async fn check_existing(
 ) -> Result<(), ClientError> {
     let name = &init.name;
     let stored = volume.storage.clone().unwrap_or_default();
-    check_same(layout, init, &stored, operator)?;
+    check_same(layout, init, &stored)?;
     if init.restores {
         operator.remark(&format!(
             "note: volume {name} exists, so nothing is restored; `holdfast restore {name} --as NAME --at TIME` makes a \
@@ -196,8 +195,8 @@ pub(super) async fn lacks_encrypted_backup(volume: &pb::VolumeSettings) -> Resul
     Ok(all.iter().rfind(|backup| backup.uuid == hex(&volume.uuid)).is_none_or(|newest| !newest.is_encrypted))
 }
 
-/// A repeated `init` must not seem to have moved or encrypted the volume.
-fn check_same(layout: &Layout, init: &Init, storage: &pb::Storage, operator: &dyn Operator) -> Result<(), ClientError> {
+/// A repeated `init` must not seem to have moved the volume.
+fn check_same(layout: &Layout, init: &Init, storage: &pb::Storage) -> Result<(), ClientError> {
     let Init { name, volume, .. } = init;
     let mut given = pb::Storage { url: volume.bucket.url.clone(), ..storage.clone() };
     let is_readable = read_bucket_quietly(&mut given, &volume.bucket.kind, &volume.bucket.store).is_ok();
@@ -208,9 +207,6 @@ fn check_same(layout: &Layout, init: &Init, storage: &pb::Storage, operator: &dy
         return refuse(format!(
             "volume \"{name}\" exists already, in {url}: leave out --bucket, or choose another name"
         ));
-    }
-    if volume.encrypt_key.is_some() && !is_encrypted(storage) {
-        operator.remark(&format!("warning: volume {name} exists without encryption, which cannot be added"));
     }
     Ok(())
 }

@@ -1,10 +1,11 @@
 //! The members, volumes and recorded keys of an installation's cluster.
 
-use super::refuse;
+use super::{Layout, refuse};
+use crate::installation::authority;
 use crate::installation::setup::nodes::Node;
 use crate::machines;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::certificate::{self, Identity};
+use holdfast_daemon::certificate::{self, Identity, Role};
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{Change, change, cluster_status, leader_of, no_leader};
 use holdfast_meta::config::MetaConfig;
@@ -46,7 +47,7 @@ pub(super) async fn remove_member(config: &MetaConfig, id: u64) -> Result<pb::No
 }
 
 /// The cluster's record of the key of this certificate. None: it was not invited at feature level 7 or above.
-pub(super) async fn recorded_key(
+pub(in crate::installation) async fn recorded_key(
     config: &MetaConfig,
     own: &CertificateDer<'_>,
 ) -> Result<Option<pb::MachineKey>, ClientError> {
@@ -56,4 +57,16 @@ pub(super) async fn recorded_key(
     let owner = Identity::of(own).or_else(|why| refuse(format!("this machine's certificate {why}")))?;
     let key_id = certificate::key_id(own).unwrap_or_default();
     Ok(machines::get(config, &owner.to_string()).await?.keys.into_iter().find(|key| key.key_id == key_id))
+}
+
+/// Records the key of a node that nobody has invited, so that another node can revoke it after its loss.
+pub(super) async fn record_node_key(layout: &Layout) -> Result<(), ClientError> {
+    let config = layout.cluster()?;
+    let own = authority::read(&layout.certificate_file()?)?;
+    let Some(owner) = Identity::of(&own).ok().filter(|owner| owner.role == Role::Node) else { return Ok(()) };
+    if !Feature::Machines.is_at(leader(&config).await?.level) || recorded_key(&config, &own).await?.is_some() {
+        return Ok(());
+    }
+    let key_id = certificate::key_id(&own).unwrap_or_default();
+    machines::change(&config, machines::op(pb::MachineChange::Invite, &owner.to_string(), &key_id)).await
 }

@@ -12,8 +12,6 @@ use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_daemon::certificate::{self, Identity};
 use holdfast_daemon::env_file;
 use holdfast_daemon::machine::KEY_FILE_PREFIX;
-use holdfast_meta::config::MetaConfig;
-use holdfast_meta::renewal;
 use std::fs::{File, Permissions, TryLockError};
 use std::io::ErrorKind;
 use std::net::TcpListener;
@@ -266,14 +264,6 @@ impl Layout {
 
     pub(super) fn certificate_file(&self) -> Result<PathBuf, ClientError> {
         self.needed_variable("HOLDFAST_TLS_CERT").map(PathBuf::from)
-    }
-
-    /// How this machine reaches its cluster.
-    pub(super) fn cluster(&self) -> Result<MetaConfig, ClientError> {
-        let needed = |name: &str| self.needed_variable(name);
-        let [ca, cert, key] = ["HOLDFAST_TLS_CA", "HOLDFAST_TLS_CERT", "HOLDFAST_TLS_KEY"].map(needed);
-        let tls = renewal::load(ca?.as_ref(), cert?.as_ref(), key?.as_ref())?;
-        Ok(MetaConfig::new(&format!("holdfast://{}", needed(nodes::CLUSTER)?).parse()?, Some(tls)))
     }
 }
 

@@ -1,9 +1,10 @@
 //! `init`: a node, a volume, its backups and its mount. A new machine is not changed before the bucket has passed.
 
+use super::cluster::{record_node_key, volumes};
 use super::keys::{self, Keys, Kind};
 use super::services::{self, Waiting};
 use super::{
-    Init, InitAll, Invitation, Layout, Service, Services, Work, address, bucket, proxy, refuse, renew, summary,
+    Init, InitAll, Invitation, Layout, Service, Services, Work, address, bucket, proxy, refuse, renew, repeat, summary,
 };
 use crate::history::restore;
 use crate::installation::authority;
@@ -12,7 +13,7 @@ use crate::{Operator, boxed};
 use holdfast_backups::store::load_keys;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaClient;
-use holdfast_meta::admin::cluster_status;
+use holdfast_meta::admin::{Change, change, cluster_status};
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::{FsErrno, pb};
 use std::time::Duration;
@@ -83,7 +84,7 @@ async fn init_volume(
         choice.key_file = bucket::check_for(layout, init, &choice, keys, operator).await?;
     } else {
         layout.check_not_moved()?;
-        renew::with_own_authority(layout)?;
+        renew::with_own_authority(layout, &layout.certificate_file()?)?;
     }
     let _lock = layout.lock()?;
     if is_new {
@@ -100,16 +101,22 @@ async fn init_volume(
     let node = start_node(layout, init, services, operator).await?;
     let config = layout.cluster()?;
     let meta = MetaClient::connect(config.clone()).await?;
+    if layout.has_authority() {
+        record_node_key(layout).await?;
+    }
     let existing = find(&meta, &init.name).await?;
     match &existing {
-        Some(volume) => bucket::check_existing(layout, init, volume, operator).await?,
+        Some(volume) => {
+            repeat::check_settings(layout, init, volume).await?;
+            bucket::check_existing(layout, init, volume, operator).await?;
+        }
         None if is_new => {}
         None => choice.key_file = bucket::check_for(layout, init, &choice, keys, operator).await?,
     }
     let made = async {
         if existing.is_none() {
             layout.record_keys(choice.key_file.iter().chain(&init.volume.encrypt_key).cloned())?;
-            make_volume(config.clone(), init, choice, operator).await?;
+            make_volume(&meta, config.clone(), init, choice, operator).await?;
         }
         settle_keys(layout, &meta, init, keys, operator).await
     };
@@ -136,6 +143,7 @@ async fn settle_keys(
 ) -> Result<(), ClientError> {
     let name = &init.name;
     let volume = meta.settings(name).await?;
+    repeat::check_encryption(layout, init, &volume)?;
     let defaults = layout.key_files()?;
     for (kind, file) in [(Kind::Data, &init.volume.encrypt_key), (Kind::Backup, &init.backup_key)] {
         // A default of the machine may be meant for its other volumes.
@@ -206,14 +214,20 @@ async fn find(meta: &MetaClient, name: &str) -> Result<Option<pb::VolumeSettings
     }
 }
 
+/// A cluster enforces grants from its first volume on. It cannot have a client before.
 async fn make_volume(
+    meta: &MetaClient,
     config: MetaConfig,
     init: &Init,
     choice: restore::Request,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
+    let is_first = volumes(meta).await?.is_empty();
+    let enforce = async || if is_first { change(&config, Change::Enforce(true)).await } else { Ok(()) };
     if !init.restores {
-        return create::create_with(config, &init.name, &init.volume, new_fingerprint(init)?, operator).await.map(drop);
+        enforce().await?;
+        let backup_key = new_fingerprint(init)?;
+        return create::create_with(config.clone(), &init.name, &init.volume, backup_key, operator).await.map(drop);
     }
     let request = restore::Request {
         bucket: Some(init.volume.bucket.clone()),
@@ -221,7 +235,9 @@ async fn make_volume(
         is_confirmed: true,
         ..choice
     };
-    boxed::restore(config, &init.name, &request, operator, Box::pin(std::future::pending())).await
+    boxed::restore(config.clone(), &init.name, &request, operator, Box::pin(std::future::pending())).await?;
+    // Afterwards, because grants for all volumes come back only to a cluster that enforces none yet.
+    enforce().await
 }
 
 /// `followed`: until when changes were saved before the service started. A later time shows that a job is alive.

@@ -50,13 +50,13 @@ pub(super) struct InvitedNode {
 }
 
 /// The first certificate in a text, if it is complete.
-fn der(pem: &str) -> Option<CertificateDer<'static>> {
+pub(super) fn der(pem: &str) -> Option<CertificateDer<'static>> {
     let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
     yasna::parse_der(&certificate, |reader| reader.read_der()).is_ok().then_some(certificate)
 }
 
 impl Invitation {
-    /// Issues a certificate. An owner who has one keeps the key and the host names.
+    /// Issues a certificate for the key in the authority's directory. An owner who has one keeps the host names.
     pub(super) fn issue(layout: &Layout, owner: &Identity, node: Option<&Node>) -> Result<Invitation, ClientError> {
         let authority = layout.authority();
         if authority.owners()?.contains(owner) {
@@ -140,6 +140,10 @@ impl Invitation {
 
     pub(super) fn ends(&self) -> Option<UnixTime> {
         certificate::ends(&der(&self.certificate)?)
+    }
+
+    pub(super) fn key_id(&self) -> Option<String> {
+        certificate::key_id(&der(&self.certificate)?)
     }
 
     pub(super) fn config(&self) -> Result<MetaConfig, ClientError> {

@@ -1,6 +1,7 @@
 //! `invite`: issues the invitation of one machine. A new node becomes a member only when it joins.
 
 use super::cluster::{leader, members, volumes};
+use super::grants::Grants;
 use super::keys::{Keys, Kind};
 use super::options::BACKUP_KEY_VARIABLE;
 use super::{Guest, Invitation, Invite, Layout, Work, bucket, proxy, refuse, summary};
@@ -12,7 +13,6 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::Identity;
 use holdfast_daemon::token::proxy_host;
 use holdfast_meta::MetaClient;
-use holdfast_meta::admin::certificates;
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, MachineChange};
 use std::time::Duration;
@@ -38,7 +38,7 @@ fn check_authority(layout: &Layout, owner: &Identity) -> Result<(), ClientError>
     }
 }
 
-/// The guest mounts the volumes that this machine has mount points for.
+/// A node mounts the volumes that this machine has mount points for, and a client those that it is granted.
 pub fn invite_with<'a>(
     layout: &'a Layout,
     guest: &'a Guest,
@@ -56,7 +56,14 @@ pub fn invite_with<'a>(
         }
         let config = layout.cluster()?;
         let volumes = volumes(&MetaClient::connect(config.clone()).await?).await?;
-        let mut mounted: Vec<_> = volumes.iter().filter(|volume| layout.mount_point(&volume.name).exists()).collect();
+        let grants = match guest {
+            Guest::Node(_) => None,
+            Guest::Client(name) => Some(Grants::of(&config, name).await?),
+        };
+        let mut mounted = match &grants {
+            Some(grants) => grants.choose(layout, &options.scope, &volumes)?,
+            None => volumes.iter().filter(|volume| layout.mount_point(&volume.name).exists()).collect(),
+        };
         if proxy_host(&owner).is_some() {
             mounted.retain(|volume| {
                 proxy::obstacle(volume).inspect(|why| operator.remark(&format!("note: {why}"))).is_none()
@@ -75,17 +82,20 @@ pub fn invite_with<'a>(
             Guest::Node(given) => Some(note_node(layout, given, &members, peers)?),
             Guest::Client(_) => None,
         };
+        let mounted: Vec<_> = mounted.iter().map(|volume| volume.name.clone()).collect();
+        if let Some(grants) = &grants {
+            grants.give(&config, &options.scope, &mounted, operator).await?;
+        }
         let now = time::now();
-        let lifetime_s =
-            if has_machines { register_key(layout, &owner, options.lifetime_s, operator).await? } else { 0 };
+        let lifetime_s = if has_machines { options.lifetime_s.unwrap_or(LIFETIME_S) } else { 0 };
+        if has_machines {
+            register_key(layout, &owner, lifetime_s).await?;
+        }
         let mut invitation = Invitation::issue(layout, &owner, node.as_ref())?;
         invitation.cluster = members.into_iter().map(|member| member.addr).collect();
-        invitation.volumes = mounted.iter().map(|volume| volume.name.clone()).collect();
+        invitation.volumes = mounted;
         invitation.expires = (lifetime_s > 0).then(|| now + i64::from(lifetime_s));
-        name_key_files(layout, &mut invitation, &volumes, options)?;
-        if node.is_none() && leader.enforced {
-            operator.remark(&format!("grants are enforced: run `holdfast access grant VOLUME {}`", owner.name));
-        }
+        name_key_files(layout, &mut invitation, &volumes, &options)?;
         Ok(invitation)
     })
 }
@@ -109,46 +119,19 @@ fn note_node(layout: &Layout, given: &str, members: &[Node], peers: Vec<Node>) -
     Ok(node)
 }
 
-/// Records the guest's key in the cluster. Returns the seconds until it expires, or 0.
-async fn register_key(
-    layout: &Layout,
-    owner: &Identity,
-    lifetime_s: Option<u32>,
-    operator: &dyn Operator,
-) -> Result<u32, ClientError> {
+/// Makes a new key for the guest, and records it in the cluster. `lifetime_s`: until it expires unused; 0: never.
+async fn register_key(layout: &Layout, owner: &Identity, lifetime_s: u32) -> Result<(), ClientError> {
     let config = layout.cluster()?;
     let machine = machines::get(&config, &owner.to_string()).await?;
-    let revoked = certificates(&config).await?.revoked;
-    let is_valid = |id: &String| match machine.keys.iter().find(|key| key.key_id == *id) {
-        _ if revoked.iter().any(|revocation| revocation.key_id == *id) => false,
-        Some(key) => key.expires == 0,
-        None => !machine.was_revoked,
-    };
-    let path = layout.authority().path(&owner.name, "key");
-    let old = path.exists().then(|| authority::key_of(&path)).transpose()?;
-    // The machine's key stays, so that `holdfast setup` and `cert` still find it in the authority's directory.
-    if let Some(id) = old.as_ref().and_then(authority::id_of).filter(is_valid)
-        && lifetime_s.unwrap_or(0) == 0
-    {
-        if lifetime_s.is_none() {
-            operator.remark(&format!(
-                "note: this invitation has the key that {owner} uses, so it does not expire; --expires makes a new key"
-            ));
-        }
-        return machines::change(&config, machines::op(MachineChange::Invite, &machine.identity, &id))
-            .await
-            .map(|()| 0);
-    }
     // The cluster learns of the key first. Otherwise a kill could leave a key without a deadline.
     let key = authority::new_key()?;
-    let lifetime_s = lifetime_s.unwrap_or(LIFETIME_S);
     let op = machines::op(MachineChange::Invite, &machine.identity, &authority::id_of(&key).unwrap_or_default());
     machines::change(&config, pb::ChangeMachineOp { lifetime_s, ..op }).await?;
-    authority::write(&path, &key.serialize_pem(), authority::PRIVATE)?;
+    authority::write(&layout.authority().path(&owner.name, "key"), &key.serialize_pem(), authority::PRIVATE)?;
     if machine.was_revoked {
         tokio::time::sleep(FOLLOWERS_DELAY).await;
     }
-    Ok(lifetime_s)
+    Ok(())
 }
 
 /// Tells the guest where this machine has its keys. A client needs none for backups.
@@ -156,7 +139,7 @@ fn name_key_files(
     layout: &Layout,
     invitation: &mut Invitation,
     volumes: &[pb::VolumeSettings],
-    options: Invite,
+    options: &Invite,
 ) -> Result<(), ClientError> {
     let keys = Keys::of(layout, &[])?;
     invitation.key_files = layout.key_files()?;

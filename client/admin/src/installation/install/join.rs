@@ -1,8 +1,8 @@
 //! `join`: makes this machine a node or a client of a cluster. Nothing is changed before the machine has reached the
 //! cluster and its buckets, and has shown its address and its keys.
 
-use super::cluster::{leader, members, volumes};
-use super::invitation::InvitedNode;
+use super::cluster::{leader, members, recorded_key, volumes};
+use super::invitation::{InvitedNode, der};
 use super::keys::{Keys, Kind};
 use super::options::BACKUP_KEY_VARIABLE;
 use super::services::{self, Waiting};
@@ -11,17 +11,22 @@ use crate::installation::setup::nodes::Node;
 use crate::{Operator, machines, time};
 use holdfast_backups::store::load_keys;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::certificate;
 use holdfast_daemon::token::proxy_host;
-use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{Change, change};
 use holdfast_meta::config::MetaConfig;
+use holdfast_meta::{MetaClient, renewal};
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 /// Log entries that a learner may lack under load.
 const LAG_MAX: u64 = 500;
+/// A running node loads a new certificate within this time.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(500);
 
 /// Returns when the volumes are mounted, and a node has the metadata.
 pub fn join_with<'a>(
@@ -58,8 +63,10 @@ pub fn join_with<'a>(
 
         let _lock = layout.lock()?;
         confirm(invitation, &config, leader.level).await?;
+        let before = if is_repeated { layout.cluster().ok() } else { None };
         layout.write(invitation, &nodes)?;
         layout.record_keys(plan.key_files)?;
+        services.reload_proxies()?;
         if let Some(own) = &invitation.node {
             leader = become_member(&config, own, services, operator).await?;
             services.start(&Service::Upkeep)?;
@@ -71,6 +78,9 @@ pub fn join_with<'a>(
                 services::mount(services, volume, operator).await?;
                 operator.tell(&summary::mounted(layout, volume));
             }
+        }
+        if let Some(before) = before {
+            retire_key(before, invitation, operator).await;
         }
         operator.tell(&summary::availability(&leader));
         if invitation.node.is_none() && nodes.len() == 1 {
@@ -87,6 +97,28 @@ async fn confirm(invitation: &Invitation, config: &MetaConfig, level: u32) -> Re
         confirmed.map_err(|error| explain(invitation, &error))?;
     }
     Ok(())
+}
+
+/// Revokes the key that the invitation has replaced, which the earlier invitation still contains.
+async fn retire_key(mut before: MetaConfig, invitation: &Invitation, operator: &dyn Operator) {
+    let Some(tls) = &mut before.tls else { return };
+    renewal::forget_paths(tls);
+    let Some(old) = der(&String::from_utf8_lossy(&tls.cert_pem)) else { return };
+    let Some(key_id) = certificate::key_id(&old).filter(|id| Some(id) != invitation.key_id().as_ref()) else { return };
+    // The cluster does not answer a key that is revoked or has expired. One without a record may be shared.
+    if !matches!(recorded_key(&before, &old).await, Ok(Some(_))) {
+        return;
+    }
+    let began = Instant::now();
+    // The cluster refuses while a running node still shows that key.
+    while let Err(error) = machines::change(&before, machines::own_op(pb::MachineChange::Leave)).await {
+        if began.elapsed() > RELOAD_TIMEOUT {
+            return operator.remark(&format!(
+                "the old key of this machine is still valid ({error}): on a node, run `holdfast cert revoke {key_id}`"
+            ));
+        }
+        tokio::time::sleep(POLL).await;
+    }
 }
 
 fn explain(invitation: &Invitation, error: &ClientError) -> ClientError {

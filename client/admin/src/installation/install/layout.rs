@@ -76,8 +76,12 @@ impl Layout {
         self.config.join("setup")
     }
 
+    pub fn authority_key(&self) -> PathBuf {
+        self.authority().path("ca", "key")
+    }
+
     pub(super) fn has_authority(&self) -> bool {
-        self.authority().path("ca", "key").exists()
+        self.authority_key().exists()
     }
 
     pub(super) fn authority(&self) -> Authority {

@@ -27,6 +27,15 @@ pub struct Init {
     pub restores: bool,
     /// No other cluster uses it, so the operator is not asked.
     pub is_confirmed: bool,
+    pub chosen: Chosen,
+}
+
+/// Which settings of `Init::volume` the operator has named. The others are defaults, and count only for a new volume.
+#[derive(Clone, Copy)]
+pub struct Chosen {
+    pub trash_days: bool,
+    pub owner: bool,
+    pub mode: bool,
 }
 
 /// The choices of `init` that concern all its volumes.
@@ -60,8 +69,16 @@ impl Guest {
     }
 }
 
-#[derive(Clone, Copy)]
+/// What an invited client may use.
+pub struct Scope {
+    /// Empty: those that its name is granted already, or else those that this machine mounts.
+    pub volumes: Vec<String>,
+    pub subdir: Option<String>,
+    pub read_only: bool,
+}
+
 pub struct Invite {
+    pub scope: Scope,
     /// Until an unused invitation expires. 0: never. None: a day, where that is possible.
     pub lifetime_s: Option<u32>,
     /// `join` of version 0.7 finds a key only by its variable.

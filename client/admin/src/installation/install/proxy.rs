@@ -1,17 +1,20 @@
 //! Runs the proxies of a machine, one for each volume. A proxy keeps its port, because tokens have its address.
 
 use super::files::{free_port, replace, sync_dir};
+use super::pairs::Pair;
 use super::services::Waiting;
 use super::{Layout, Service, Services, refuse};
 use crate::Operator;
-use crate::installation::authority;
 use crate::installation::setup::{DAYS, read};
+use crate::installation::{access, authority};
 use holdfast_blocks::codec::formats::DATA_KEY;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::certificate::{Identity, Role};
 use holdfast_daemon::env_file::{self, Setting};
 use holdfast_daemon::token::{self, PORT_DEFAULT, PROXY_PREFIX, proxy_host};
 use holdfast_meta::MetaClient;
+use holdfast_meta::admin::{Change, change};
+use holdfast_meta::config::MetaConfig;
 use holdfast_proto::pb;
 use std::path::PathBuf;
 
@@ -40,10 +43,24 @@ impl Layout {
         env_file::value_of(&settings, LISTEN)?.value.rsplit(':').next()?.parse().ok()
     }
 
-    /// The port after those of this machine's other proxies, which may be stopped.
-    fn next_proxy_port(&self) -> Result<u16, ClientError> {
+    /// The volumes that have a proxy here, which may be stopped.
+    fn proxied_volumes(&self) -> Result<Vec<String>, ClientError> {
         let names = self.config.read_dir().context(self.config.display())?.flatten();
-        let ports = names.filter_map(|entry| self.proxy_port(entry.file_name().to_str()?.strip_suffix(SUFFIX)?));
+        Ok(names.filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(SUFFIX)?.to_owned())).collect())
+    }
+
+    /// Each such volume, and how its proxy reaches the cluster.
+    pub(in crate::installation) fn proxies(&self) -> Result<Vec<(String, MetaConfig)>, ClientError> {
+        let with_config = |volume: String| {
+            let pair = Pair::in_settings(&self.proxy_settings(&volume)?).map_or_else(|| self.own_pair(), Ok)?;
+            Ok((volume, self.cluster_as(&pair)?))
+        };
+        self.proxied_volumes()?.into_iter().map(with_config).collect()
+    }
+
+    /// The port after those of this machine's other proxies.
+    fn next_proxy_port(&self) -> Result<u16, ClientError> {
+        let ports = self.proxied_volumes()?.into_iter().filter_map(|volume| self.proxy_port(&volume));
         Ok(free_port(ports.max().map_or(PORT_DEFAULT, |port| port.saturating_add(1))))
     }
 }
@@ -121,6 +138,7 @@ pub(super) async fn start_with_own_authority(
     } else {
         authority.issue(&owner, &[], DAYS)?;
     }
+    change(&layout.cluster()?, Change::Grant(access::whole_volume(&name, volume))).await?;
     let [certificate, key] = ["pem", "key"].map(|kind| authority.path(&name, kind));
     let variables =
         format!("HOLDFAST_TLS_CERT=\"{}\"\nHOLDFAST_TLS_KEY=\"{}\"\n", certificate.display(), key.display());

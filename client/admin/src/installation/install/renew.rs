@@ -1,7 +1,8 @@
-//! `renew`: gives this machine a new certificate for its key. Without the authority, it asks through the cluster, and
+//! `renew`: gives this machine new certificates for its keys. Without the authority, it asks through the cluster, and
 //! the upkeep of a machine with the authority answers. A renewal keeps the key, the identity and the hosts.
 
-use super::cluster::{leader, members, recorded_key};
+use super::cluster::{leader, members, record_node_key, recorded_key};
+use super::pairs::Pair;
 use super::{Layout, Work, armor, files, refuse};
 use crate::installation::authority::{self, PRIVATE};
 use crate::installation::setup::{DAYS, read};
@@ -40,45 +41,76 @@ fn is_valid_for(authorities: &Path, shown: &CertificateDer<'_>) -> Result<bool, 
     Ok(trusted.any(|authority| certificate::verify(shown, &authority).is_ok()))
 }
 
-/// Renews the certificate if that is due, and updates the machine's list of nodes.
+/// Renews each certificate of the machine if that is due, and updates its list of nodes. A certificate that fails does
+/// not stop the others.
 pub fn renew<'a>(layout: &'a Layout, operator: &'a dyn Operator) -> Work<'a> {
     Box::pin(async move {
-        let file = layout.certificate_file()?;
-        let has_signed = with_own_authority(layout)?;
-        let config = layout.cluster()?;
-        let old = authority::read(&file)?;
-        if is_due(&old) {
-            let new = request(&config, &old).await?;
-            let installed = install(layout, &old, &new);
-            // Also after an unusable answer, so that the next run asks again.
-            machines::change(&config, machines::own_op(MachineChange::Confirm)).await?;
-            installed?;
+        let own = layout.own_pair()?;
+        let has_signed = renew_pair(layout, &own).await?;
+        operator.tell(&format!("This machine's certificate is valid until {}.", last_day(&own)?));
+        let mut result = Ok(());
+        for pair in layout.pairs_of_units()? {
+            let file = pair.certificate.display();
+            match renew_pair(layout, &pair).await.and_then(|_| last_day(&pair)) {
+                Ok(day) => operator.tell(&format!("{file} is valid until {day}.")),
+                Err(error) => {
+                    operator.remark(&format!("{file}: {error}"));
+                    result = refuse(format!("{file} was not renewed: make it again with `holdfast cert`"));
+                }
+            }
         }
-        operator.tell(&format!(
-            "This machine's certificate is valid until {}.",
-            tls::day(end_of(&authority::read(&file)?))
-        ));
+        let config = layout.cluster()?;
         let began = Instant::now();
         // A node needs some seconds to replace an expired certificate.
         while has_signed && leader(&config).await.is_err() && began.elapsed() < ANSWER_TIMEOUT {
             tokio::time::sleep(POLL).await;
         }
         let nodes = members(&leader(&config).await?)?;
+        if layout.has_authority() {
+            record_node_key(layout).await?;
+        }
         let _lock = layout.lock()?;
-        layout.set_nodes(&nodes, None)
+        layout.set_nodes(&nodes, None)?;
+        result
     })
 }
 
+fn last_day(pair: &Pair) -> Result<String, ClientError> {
+    Ok(tls::day(end_of(&authority::read(&pair.certificate)?)))
+}
+
+/// Returns whether this machine's own authority has signed.
+async fn renew_pair(layout: &Layout, pair: &Pair) -> Result<bool, ClientError> {
+    if with_own_authority(layout, &pair.certificate)? {
+        return Ok(true);
+    }
+    let old = authority::read(&pair.certificate)?;
+    if is_due(&old) {
+        let config = layout.cluster_as(pair)?;
+        let new = request(&config, &old).await?;
+        let installed = install(layout, &pair.certificate, &old, &new);
+        // Also after an unusable answer, so that the next run asks again.
+        machines::change(&config, machines::own_op(MachineChange::Confirm)).await?;
+        installed?;
+    }
+    Ok(false)
+}
+
 /// Returns whether a renewal was due and possible. It needs no cluster, so it also works after the expiry.
-pub(super) fn with_own_authority(layout: &Layout) -> Result<bool, ClientError> {
-    let old = authority::read(&layout.certificate_file()?)?;
+pub(super) fn with_own_authority(layout: &Layout, file: &Path) -> Result<bool, ClientError> {
+    let old = authority::read(file)?;
     if !is_due(&old) || !layout.has_authority() {
         return Ok(false);
     }
-    install(layout, &old, &layout.authority().extend(&old, DAYS)?).map(|()| true)
+    install(layout, file, &old, &layout.authority().extend(&old, DAYS)?).map(|()| true)
 }
 
-fn install(layout: &Layout, old: &CertificateDer<'_>, new: &CertificateDer<'_>) -> Result<(), ClientError> {
+fn install(
+    layout: &Layout,
+    file: &Path,
+    old: &CertificateDer<'_>,
+    new: &CertificateDer<'_>,
+) -> Result<(), ClientError> {
     let is_successor =
         certificate::key_id(new) == certificate::key_id(old) && Identity::of(new) == Identity::of(old) && !is_due(new);
     if !is_successor || !is_valid_for(layout.needed_variable("HOLDFAST_TLS_CA")?.as_ref(), new)? {
@@ -87,11 +119,10 @@ fn install(layout: &Layout, old: &CertificateDer<'_>, new: &CertificateDer<'_>) 
         ));
     }
     let _lock = layout.lock()?;
-    let file = layout.certificate_file()?;
-    if authority::read(&file)? != *old {
+    if authority::read(file)? != *old {
         return refuse(format!("{} has changed meanwhile: repeat this command", file.display()));
     }
-    files::replace(&file, &(armor::block("CERTIFICATE", new) + "\n"), PRIVATE)
+    files::replace(file, &(armor::block("CERTIFICATE", new) + "\n"), PRIVATE)
 }
 
 /// A request stays in the cluster, so a later run gets a late answer.

@@ -30,10 +30,15 @@ pub fn revoke_with<'a>(layout: &'a Layout, guest: &'a Guest, options: Revoke, op
         let covers_unknown_keys = has_machines && owner.role != Role::Node;
         let is_recorded = machine.was_revoked || !machine.keys.is_empty();
         if key_ids.is_empty() && !is_recorded && !(options.is_forced && covers_unknown_keys) {
-            let advice = match (was_member, covers_unknown_keys) {
-                (true, _) => "pass its certificate to `holdfast cert revoke`",
-                (false, true) => "check the name; if version 0.7 has invited it, add --force",
-                (false, false) => "`holdfast cert list` shows what is in use",
+            if was_member {
+                return refuse(format!(
+                    "the node is removed, but its key is still valid, because the cluster has no record of it: pass \
+                     the certificate of {owner} from the authority's directory to `holdfast cert revoke`"
+                ));
+            }
+            let advice = match covers_unknown_keys {
+                true => "check the name; if version 0.7 has invited it, add --force",
+                false => "`holdfast cert list` shows what is in use",
             };
             return refuse(format!(
                 "nothing was revoked: there is no invitation of {owner} here or in the cluster: {advice}"

@@ -32,6 +32,10 @@ pub trait Services {
     fn log_of(&self, service: &Service) -> String;
     /// Whether a mount of Holdfast is on the volume's mount point, and answers.
     fn is_mounted(&self, volume: &str) -> bool;
+    /// Hands new certificates to the proxies that cannot read the machine's files.
+    fn reload_proxies(&mut self) -> Result<(), ClientError> {
+        Ok(())
+    }
 }
 
 /// The units of systemd, for their removal. A pattern is a name that may have a `*`.

@@ -57,6 +57,7 @@ pub fn of_volume(layout: &Layout, node: &pb::NodeStatus, volume: &pb::VolumeSett
     lines.extend(self::keys(volume, keys));
     if node.members.len() > 1 {
         lines.push(format!("To mount it on another machine, run there: holdfast attach {name}"));
+        lines.push(format!("A client first needs a grant: holdfast access grant {name} CLIENT"));
         if Kind::Backup.fingerprint(volume).is_some() {
             lines.push(format!(
                 "Only nodes with the backup key make its backups. Copy that to the others, and run there: holdfast \
