@@ -17,19 +17,16 @@ hide_files() {
     ln -sf $word-name-1 link'
 }
 
-# finds USER MACHINE VOLUME...: prints the markers that the user finds.
-finds() {
-  inside "$2" runuser -u "$1" -- bash -s "${@:3}" <"$root/tests/suites/machines/snoop.sh" >"$machines/snooped"
-  grep --text --only-matching -e "$private_name" -e "$private_content" "$machines/snooped" | sort -u | xargs
-}
+# snoop USER MACHINE VOLUME...
+snoop() { inside "$2" runuser -u "$1" -- bash -s "${@:3}" <"$root/tests/suites/machines/snoop.sh" >"$machines/snooped"; }
+has_snooped() { grep --text -m 3 "$@" "$machines/snooped" | cut -c 1-200 | grep --text .; }
 
-# keeps_private MACHINE VOLUME...
+# keeps_private MACHINE VOLUME...: the same search by root proves that it can find the files.
 keeps_private() {
-  local found
-  found=$(finds nobody "$@")
-  [ -n "$found" ] || return 0
-  grep --text -m 5 -e "$private_name" -e "$private_content" "$machines/snooped" | cut -c 1-200
-  verdict "an ordinary user of $1 finds: $found"
+  snoop nobody "$@" || return 1
+  ! has_snooped -e "$private_name" -e "$private_content" || verdict "an ordinary user of $1 finds these" || return 1
+  snoop root "$@" && has_snooped "$private_name" && has_snooped "$private_content" && return
+  verdict "not even root of $1 finds the private files"
 }
 
 # On the spare machine, each of these makes a volume `local` with private files, with the defaults of the manual.
@@ -59,12 +56,7 @@ end_trial() {
     rm -rf --one-file-system /srv/trial'
 }
 
-# The same search by root proves that it can find the files.
-trial_keeps_private() {
-  at "$spare" 'install -d /srv/trial' && "$1" && keeps_private "$spare" local || return 1
-  [ "$(finds root "$spare" local)" = "$private_content $private_name" ] || verdict "not even root finds the files" &&
-    end_trial
-}
+trial_keeps_private() { at "$spare" 'install -d /srv/trial' && "$1" && keeps_private "$spare" local && end_trial; }
 
 step_curious_user() { each trial_keeps_private with_directory_bucket with_import; }
 
