@@ -36,6 +36,7 @@ scenes! {
     fn volumes_share_no_prefix_and_spare_those_below_theirs();
     fn a_missing_disk_or_claim_makes_no_backup_and_no_owner();
     fn the_retention_and_the_key_belong_to_the_volume();
+    fn a_plain_backup_behind_encrypted_ones_is_restored_only_on_request();
     fn neither_a_wrong_clock_nor_an_empty_object_hides_a_backup();
     fn a_restore_that_waits_for_a_new_cluster_learns_its_feature_level();
     fn upkeep_checks_the_replica();

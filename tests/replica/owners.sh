@@ -89,6 +89,14 @@ the_retention_and_the_key_belong_to_the_volume() {
   holdfast backup --unpin "$first"; holdfast backup; eventually has_blocks home 0
 }
 
+a_plain_backup_behind_encrypted_ones_is_restored_only_on_request() {
+  holdfast cert sealing-key >one.key
+  formatted; holdfast backup --key one.key
+  holdfast config --forget-backup-key; holdfast backup
+  fails 1 holdfast restore --as copy; says 'may have forged it'
+  holdfast restore --as copy --accept-plain
+}
+
 neither_a_wrong_clock_nor_an_empty_object_hides_a_backup() {
   begin; write one; env $AHEAD holdfast upkeep --once --check-every 0 --scrub-every 0
   write two; holdfast backup; copy; drill

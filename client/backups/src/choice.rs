@@ -100,9 +100,12 @@ pub fn take_key(living: &pb::Storage, backup: &mut Backup) -> bool {
 }
 
 /// Whoever can write to the bucket can forge a plain backup. One that follows an encrypted backup is suspect.
-#[doc(hidden)]
-pub fn warn_if_unvouched(chosen: &Backup, all: &[Stored], operator: &dyn crate::Operator) {
-    if !chosen.is_encrypted && all.iter().any(|other| other.backup.is_encrypted && other.backup.made < chosen.made) {
+pub fn is_suspect(chosen: &Backup, all: &[Stored]) -> bool {
+    !chosen.is_encrypted && all.iter().any(|other| other.backup.is_encrypted && other.backup.made < chosen.made)
+}
+
+pub(crate) fn warn_if_unvouched(chosen: &Backup, all: &[Stored], operator: &dyn crate::Operator) {
+    if is_suspect(chosen, all) {
         let made = chosen.made();
         operator.remark(&format!("warning: the backup of {made} is not encrypted, although earlier ones are"));
     }

@@ -111,6 +111,9 @@ fn the_newest_settings_and_grants_come_back_in_a_new_cluster() {
     let plain = small_cluster();
     restore(&plain, &bucket, &["--as", "open"]).refused(1, "the volume had enforced grants");
     restore(&plain, &bucket, &["--as", "open", "--without-grants"]).ok("restore");
+    objects(&cluster, "/settings-").into_iter().for_each(|path| fs::write(path, "damaged").expect("writes"));
+    let damaged = restore(&plain, &bucket, &["--as", "damaged"]);
+    assert!(damaged.code == Some(1) && damaged.stderr.contains("grants cannot be read"), "{damaged:?}");
     objects(&cluster, "/settings-").into_iter().for_each(|path| fs::remove_file(path).expect("removes"));
     let warned = restore(&plain, &bucket, &["--as", "older"]).ok("a backup as version 0.4 made it").stderr;
     assert!(warned.contains("grants and their enforcement"), "{warned}");

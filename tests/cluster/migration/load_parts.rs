@@ -81,6 +81,19 @@ fn the_dump_of_a_directory_leaves_the_objects_of_the_others() {
 }
 
 #[test]
+fn a_part_adopts_the_objects_of_other_directories_only_with_its_name() {
+    let cluster = one_node();
+    let (dump, bucket) = dumped(&cluster, ("head -c 2M /dev/urandom >b/f", "/a", "true"));
+    load(&cluster, "part", &dump, &bucket).ok("load");
+    let meta = cluster.meta("part");
+    for more in [&[][..], &["--confirm", "other"]] {
+        cluster.holdfast(&[&["gc", &meta, "--adopt", "--delete"], more].concat()).refused(1, "add --confirm part");
+    }
+    assert_eq!(blocks(&bucket).len(), 2);
+    cluster.holdfast(&["gc", &meta, "--adopt", "--confirm", "part"]).ok("gc");
+}
+
+#[test]
 fn an_older_dump_of_a_directory_leaves_what_a_hard_link_needs() {
     a_part_deletes_nothing("ln a/f b/f", true);
 }

@@ -110,6 +110,9 @@ struct ChoiceFlags {
     /// With --restore: leave out the grants and the revoked certificates of the backup
     #[arg(long, requires = "restore")]
     without_grants: bool,
+    /// With --restore: take a plain backup although earlier ones are encrypted
+    #[arg(long, requires = "restore")]
+    accept_plain: bool,
     /// With --restore: take what is there if the backup or files lack objects
     #[arg(long, requires = "restore")]
     incomplete: bool,
@@ -122,6 +125,7 @@ impl ChoiceFlags {
         request.uuid = self.uuid.clone();
         request.cluster = self.of_cluster.clone();
         request.without_grants = self.without_grants;
+        request.accepts_plain = self.accept_plain;
         request.incomplete = self.incomplete;
         Ok(request)
     }

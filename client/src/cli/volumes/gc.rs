@@ -46,6 +46,9 @@ pub struct Args {
     /// previous owner has lose their data
     #[arg(long)]
     pub adopt: bool,
+    /// With --adopt, after the load of one directory: the volume's name, to give up the data of all other directories
+    #[arg(long, value_name = "VOLUME", requires = "adopt")]
+    pub confirm: Option<String>,
     /// Print JSON instead of a table
     #[arg(long)]
     pub json: bool,
@@ -59,7 +62,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         let mut volume = Inspection::open(config, url.volume()?, "gc", &Terminal).await?;
         let report = async {
             if args.adopt {
-                adopt(&mut volume).await?;
+                adopt(&mut volume, args.confirm.as_deref() == Some(url.volume()?)).await?;
             }
             boxed::gc(&volume, args.delete).await
         };

@@ -68,6 +68,9 @@ pub struct Args {
     /// Leave the cluster's grants, their enforcement and its revoked certificates as they are
     #[arg(long)]
     without_grants: bool,
+    /// Take a plain backup although earlier ones are encrypted; whoever can write to the bucket may have forged it
+    #[arg(long)]
+    accept_plain: bool,
     /// Restore what is there if the backup or files lack objects; `holdfast fsck` names the files
     #[arg(long)]
     incomplete: bool,
@@ -99,6 +102,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     request.is_confirmed = args.yes;
     request.path = args.path.clone();
     request.without_grants = args.without_grants;
+    request.accepts_plain = args.accept_plain;
     request.uuid = args.uuid.clone();
     request.cluster = args.of_cluster.clone();
     block_on(boxed::restore(config, name, &request, &Terminal, Box::pin(interruption())))?;

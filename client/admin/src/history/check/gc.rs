@@ -76,11 +76,19 @@ pub struct Report {
     pub foreign: Vec<String>,
 }
 
-/// Lets a loaded, restored or recovered volume own all objects below its prefix, for good.
+/// Lets a loaded, restored or recovered volume own all objects below its prefix, for good. `is_confirmed`: also if it
+/// came from the dump of one directory.
 ///
 /// # Errors
 /// Another volume has the same objects, or the cluster does not answer.
-pub async fn adopt(volume: &mut Inspection<'_>) -> Result<(), ClientError> {
+pub async fn adopt(volume: &mut Inspection<'_>, is_confirmed: bool) -> Result<(), ClientError> {
+    if is_part(&volume.settings) && !is_confirmed {
+        return Err(ClientError::Failed(format!(
+            "nothing was changed: this volume may have only one directory of the dumped volume, and the files of all \
+             others would lose their data: if nobody needs them, add --confirm {}",
+            volume.settings.name
+        )));
+    }
     if Ownership::of(&volume.settings, volume.meta.session()) != Ownership::ALL {
         own_all(volume).await?;
     }
@@ -126,8 +134,12 @@ fn guard_of(volume: &Inspection<'_>) -> Guard {
     Guard::new(volume.meta.clone(), &volume.settings, volume.bucket.objects().clone())
 }
 
+fn is_part(settings: &pb::VolumeSettings) -> bool {
+    claims::directory(settings) != claims::DIRECTORY
+}
+
 async fn own_all(volume: &mut Inspection<'_>) -> Result<(), ClientError> {
-    let was_part = claims::directory(&volume.settings) != claims::DIRECTORY;
+    let was_part = is_part(&volume.settings);
     sharing::refuse(&volume.meta, &volume.settings, "see `holdfast destroy --help`").await?;
     let name = volume.settings.name.clone();
     let mut storage = volume.meta.volume(&name).await?.settings.and_then(|known| known.storage).unwrap_or_default();

@@ -61,6 +61,8 @@ pub struct Request {
     /// Only this directory or file. Needs `beside`.
     pub path: Option<PathBuf>,
     pub without_grants: bool,
+    /// The backup may be plain, although earlier ones are encrypted.
+    pub accepts_plain: bool,
     /// The beginning of a UUID, if the bucket has several volumes of the name.
     pub uuid: Option<String>,
     /// The beginning of a cluster id, if several clusters have backed the volume up.
@@ -199,14 +201,23 @@ async fn find<'a>(
         backups = Backups::open(&storage, name, keys.clone())?.avoiding(damaged);
     }
     backups.check_key(&choice.backup)?;
-    choice::warn_if_unvouched(&choice.backup, &all, operator);
+    if choice::is_suspect(&choice.backup, &all) && !request.accepts_plain {
+        return Err(ClientError::Failed(format!(
+            "nothing was restored: the backup of {} is not encrypted, although earlier ones are, so whoever can write \
+             to the bucket may have forged it: choose an earlier time with --at, or add --accept-plain if you have \
+             ended their encryption",
+            choice.backup.made()
+        )));
+    }
     operator.tell(&format!("restoring \"{name}\" as it was at {}", time::show(choice.time)));
     let chosen = all.iter().find(|stored| stored.backup.name() == choice.backup.name());
     let cluster = chosen.map(|stored| stored.history.cluster.clone()).unwrap_or_default();
     lineage.name_foreign_backup(&cluster);
     let saved = match living {
         Some(_) => None,
-        None => Some(saved::newest(&backups, &preference.narrow(&all, i64::MAX), &choice.backup, operator).await?),
+        None => {
+            Some(saved::newest(&backups, &preference.narrow(&all, i64::MAX), &choice.backup, request, operator).await?)
+        }
     };
     let last = living.map(|living| living.settings).or_else(|| saved.as_ref()?.volume.clone()).unwrap_or_default();
     let (settings, earlier) = settings::merged(&choice.backup, storage, last);

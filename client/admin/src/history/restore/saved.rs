@@ -1,5 +1,6 @@
 //! Reads the settings, grants and revocations that backups have saved, and compares them with the cluster.
 
+use super::Request;
 use super::access::{Plan, Target};
 use crate::history::backup::cluster_id;
 use crate::{Operator, machines};
@@ -21,6 +22,7 @@ pub async fn newest(
     backups: &Backups,
     all: &[Stored],
     chosen: &Backup,
+    request: &Request,
     operator: &dyn Operator,
 ) -> Result<pb::BackupSettings, ClientError> {
     let own = all.iter().filter(|stored| stored.backup.uuid == chosen.uuid);
@@ -29,6 +31,12 @@ pub async fn newest(
     for object in objects.into_iter().rev() {
         match backups.settings(object).await {
             // Later backups may have another key.
+            Err(error @ ClientError::Damaged(_)) if !request.incomplete && !request.without_grants => {
+                return Err(ClientError::Failed(format!(
+                    "nothing was restored: the newest settings and grants cannot be read ({error}): name their key too, \
+                     or add --incomplete to take older ones, which may let revoked clients in again"
+                )));
+            }
             Err(error @ ClientError::Damaged(_)) => {
                 operator.remark(&format!("warning: older settings and grants are used, so check them: {error}"));
             }
