@@ -149,6 +149,18 @@ impl Acl {
         bits(Tag::Owner) << 6 | bits(self.group_class()) << 3 | bits(Tag::Other)
     }
 
+    /// The permission bits that give nobody more without the ACL than they have with it. A named user may be in the
+    /// owning group, and anybody who is named may be among the others.
+    pub fn narrowest_bits(&self) -> u32 {
+        let mask = self.perm(Tag::Mask).unwrap_or(7);
+        let least = |is_meant: fn(Tag) -> bool| {
+            self.0.iter().filter(|entry| is_meant(entry.tag)).fold(7, |least, entry| least & entry.perm & mask)
+        };
+        let group = least(|tag| matches!(tag, Tag::User(_) | Tag::OwningGroup));
+        let named = least(|tag| matches!(tag, Tag::User(_) | Tag::Group(_)));
+        self.mode_bits() & (0o700 | group << 3 | named)
+    }
+
     /// Whether a mode can express the whole ACL.
     pub fn is_mode(&self) -> bool {
         self.0.len() == 3

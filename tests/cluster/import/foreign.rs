@@ -34,8 +34,12 @@ fn markers_become_directories_in_a_listing_of_any_order() {
 }
 
 #[test]
-fn modes_owners_times_and_links_are_kept_on_request_also_after_an_import_without_them() {
+fn modes_owners_times_and_links_are_kept_also_after_an_import_without_them() {
     let (scene, proxy) = bucket_scene();
+    proxy.set_foreign(&[Foreign::Headers("/s3fs-dir", "x-ms-meta-hdi_isfolder: true\r\n")]);
+    scene.sh("mkdir $OBJECTS/d
+        (cd $OBJECTS/d; echo 1 | tee s3fs rclone; printf s3fs >s3fs-link; touch gcsfuse s3fs-dir)
+        holdfast import /later $FROM; printf s3fs >$OBJECTS/d/r.rclonelink");
     proxy.set_foreign(&[
         Foreign::Headers("/s3fs", "x-amz-meta-mode: 35264\r\nx-amz-meta-uid: 15\r\nx-amz-meta-gid: 16\r\n"),
         Foreign::Headers("/s3fs-link", "x-amz-meta-mode: 41471\r\nx-amz-meta-uid: 15\r\n"),
@@ -44,12 +48,9 @@ fn modes_owners_times_and_links_are_kept_on_request_also_after_an_import_without
         Foreign::Headers("/gcsfuse", "x-goog-meta-gcsfuse_symlink_target: ../far\r\n"),
     ]);
     scene.sh(r#"
-        mkdir $OBJECTS/d; (cd $OBJECTS/d; echo 1 | tee s3fs rclone; printf s3fs | tee s3fs-link r.rclonelink
-            touch gcsfuse s3fs-dir)
-        works holdfast import /later $FROM --exclude '*.rclonelink'; says 'add --metadata'
         works holdfast import /later $FROM --metadata --dry-run; says '1 new, 4 changed'; [ ! -L $A/later/d/gcsfuse ]
         for top in new later; do
-            holdfast import /$top $FROM --metadata
+            holdfast import /$top $FROM
             [ "$(cd $A/$top/d; stat -c %a:%u:%g . s3fs s3fs-dir rclone | xargs)" = \
                 '755:0:0 700:15:16 700:17:0 640:0:0' ]
             [ "$(cd $A/$top/d; readlink s3fs-link r gcsfuse | xargs)" = 's3fs s3fs ../far' -a -d $A/$top/d/s3fs-dir ]

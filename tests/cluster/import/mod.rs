@@ -4,6 +4,7 @@ mod again;
 mod bad;
 mod files;
 mod foreign;
+mod modes;
 mod trust;
 mod upkeep;
 

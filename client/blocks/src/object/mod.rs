@@ -37,6 +37,7 @@ mod open;
 pub mod options;
 mod pace;
 mod pending;
+pub mod permissions;
 pub mod place;
 mod pool;
 mod progress;

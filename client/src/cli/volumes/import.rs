@@ -52,16 +52,17 @@ pub struct Args {
     tls: TlsFlags,
     #[command(flatten)]
     place: Option<BucketFlags>,
-    /// Owner of new files and directories, as names or numbers [default: you]
+    /// Owner of new files and directories, as names or numbers [default: the source's, or else you]
     #[arg(long, value_name = "USER[:GROUP]", value_parser = owner::parse)]
     owner: Option<Owner>,
-    /// Permissions of new files, in octal
-    #[arg(long, value_name = "MODE", value_parser = owner::parse_mode, default_value = "644")]
-    mode: u32,
-    /// Permissions of new directories, in octal
-    #[arg(long, value_name = "MODE", value_parser = owner::parse_mode, default_value = "755")]
-    dir_mode: u32,
-    /// Keep the modes, owners, times and links that s3fs, rclone and gcsfuse store; costs a request for each object
+    /// Permissions of new files, in octal [default: the source's, or else 644]
+    #[arg(long, value_name = "MODE", value_parser = owner::parse_mode)]
+    mode: Option<u32>,
+    /// Permissions of new directories, in octal [default: the source's, or else 755]
+    #[arg(long, value_name = "MODE", value_parser = owner::parse_mode)]
+    dir_mode: Option<u32>,
+    /// Ask each object for the mode, owner, time and link that s3fs, rclone and gcsfuse store, even if the first ones
+    /// have none. Then --owner and the modes count only for objects without them
     #[arg(long)]
     metadata: bool,
     /// Take only keys that match: a name such as '*.parquet', or a path such as 'logs/2026-*'; may be repeated
@@ -91,6 +92,17 @@ pub struct Args {
     incomplete: bool,
 }
 
+impl Args {
+    fn extras(&self) -> Extras {
+        let mut extras = Extras::default();
+        extras.metadata = self.metadata;
+        extras.forces_owner = self.owner.is_some() && !self.metadata;
+        extras.forces_file_mode = self.mode.is_some() && !self.metadata;
+        extras.forces_dir_mode = self.dir_mode.is_some() && !self.metadata;
+        extras
+    }
+}
+
 /// # Errors
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
@@ -107,6 +119,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     if directory.contains("://") {
         return Err(ClientError::Usage("name the directory of the volume behind META, e.g. /datasets".to_owned()));
     }
+    let extras = args.extras();
     let (url, config) = ClusterFlags { meta, tls: args.tls }.load()?;
     mount_point::warn_if_on_mount(directory.as_ref());
     let (name, directory, dry_run) = (url.volume()?, directory.to_owned(), args.dry_run);
@@ -131,11 +144,9 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         return Ok(ExitCode::SUCCESS);
     }
     let Owner { uid, gid } = args.owner.unwrap_or_else(Owner::of_this_process);
-    let (file_mode, dir_mode, delete) = (args.mode, args.dir_mode, args.delete);
+    let (file_mode, dir_mode, delete) = (args.mode.unwrap_or(0o644), args.dir_mode.unwrap_or(0o755), args.delete);
     let patterns = Patterns { include: args.include, exclude: args.exclude };
     let options = Options { directory, bucket, owner: (uid, gid), file_mode, dir_mode, patterns, delete, dry_run };
-    let mut extras = Extras::default();
-    extras.metadata = args.metadata;
     let report = block_on(boxed::import(config, name, &options, &extras, &Terminal, Box::pin(interruption())))?;
     let Report { new, changed, unchanged, removed, kept, skipped, bytes } = report;
     print_line(&format!(

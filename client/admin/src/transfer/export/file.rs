@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_blocks::object::ObjectError;
 use holdfast_blocks::object::export::{Content, Fingerprint, Fingerprinter, Mark, PART_BYTES};
+use holdfast_blocks::object::permissions::Permissions;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
@@ -20,8 +21,12 @@ const READS: Access = Access { reads: true, writes: false, appends: false, keeps
 
 impl Job {
     /// `may_exist`: the target was not empty.
-    pub(super) async fn file(self: Arc<Job>, key: String, attr: pb::Attr, may_exist: bool) {
-        match self.export_file(&key, attr, may_exist).await {
+    pub(super) async fn file(self: Arc<Job>, key: String, attr: pb::Attr, way: Vec<Permissions>, may_exist: bool) {
+        let export = async {
+            let written = self.export_file(&key, attr, &way, may_exist).await?;
+            self.update_permissions(&key, way.last().filter(|_| written.is_none())).await.map(|()| written)
+        };
+        match export.await {
             Ok(Some(bytes)) => self.run.tell(Event::Written { path: key, bytes }),
             Ok(None) => self.run.count(|report| report.unchanged += 1),
             // It was removed since its directory was listed, so it is no part of the tree.
@@ -30,11 +35,17 @@ impl Job {
         }
     }
 
-    pub(super) async fn empty_directory(self: Arc<Job>, key: String, may_exist: bool) {
+    /// For a file or folder that an earlier export has written.
+    pub(super) async fn update_permissions(&self, key: &str, own: Option<&Permissions>) -> Result<(), ClientError> {
+        let Some(own) = own.filter(|_| !self.request.dry_run) else { return Ok(()) };
+        Ok(self.target.set_permissions(key, *own).await?)
+    }
+
+    pub(super) async fn empty_directory(self: Arc<Job>, key: String, way: Vec<Permissions>, may_exist: bool) {
         let write = async {
             let is_missing = !may_exist || self.target.find(&key).await?.is_none();
             if is_missing && !self.request.dry_run {
-                self.target.put_folder(&key).await?;
+                self.target.put_folder(&key, &way).await?;
             }
             Ok(is_missing)
         };
@@ -58,9 +69,10 @@ impl Job {
         self: &Arc<Job>,
         key: &str,
         listed: pb::Attr,
+        way: &[Permissions],
         may_exist: bool,
     ) -> Result<Option<u64>, ClientError> {
-        let attr = if self.moment.holds_still(&listed) { listed } else { self.attr(listed.ino).await? };
+        let attr = if self.moment.holds_still(&listed) { listed } else { self.moment.attr(listed.ino).await? };
         let found = if may_exist { self.target.find(key).await? } else { None };
         let (found, layout) = (found.filter(|found| found.size == attr.size), self.layout(&attr).await?);
         if found.and_then(|found| found.mark).is_some_and(|mark| mark.layout == layout) {
@@ -80,7 +92,7 @@ impl Job {
         self.run.go_on()?;
         let vfs = &self.moment.volume.layers().vfs;
         let fh = vfs.open(Caller::ROOT, attr.ino, READS).await?.fh;
-        let source = Arc::new(Source { job: self.clone(), attr, fh, failure: OnceLock::new() });
+        let source = Arc::new(Source { job: self.clone(), attr, way: way.to_vec(), fh, failure: OnceLock::new() });
         let written = self.write(key, source.clone(), layout, found.map(|found| found.mark)).await;
         vfs.release(fh).await?;
         let is_written = written.map_err(|error| source.failure.get().cloned().unwrap_or_else(|| error.into()))?;
@@ -100,7 +112,7 @@ impl Job {
             size @ ..=PART_BYTES => {
                 let bytes = source.read(0..size).await?;
                 let known = Fingerprint::of(&bytes);
-                (Arc::new(bytes), Some(known))
+                (Arc::new(Small { bytes, way: source.way.clone() }), Some(known))
             }
             _ => (source, None),
         };
@@ -116,11 +128,6 @@ impl Job {
             (false, false) => self.target.put(key, content, mark).await?,
         }
         Ok(!is_same)
-    }
-
-    async fn attr(&self, ino: u64) -> Result<pb::Attr, ClientError> {
-        let answer = self.moment.volume.layers().meta.query(&Caller::ROOT.creds(), pb::GetattrQuery { ino }).await?;
-        answer.reply.attr.ok_or_else(|| ClientError::Protocol("getattr: a reply without attributes".to_owned()))
     }
 
     /// Takes each piece with all its fields, so that it also tells apart the kinds of pieces that come later.
@@ -139,10 +146,31 @@ impl Job {
     }
 }
 
+/// A file that was read as a whole.
+struct Small {
+    bytes: Bytes,
+    way: Vec<Permissions>,
+}
+
+impl Content for Small {
+    fn size(&self) -> u64 {
+        self.bytes.size()
+    }
+
+    fn way(&self) -> &[Permissions] {
+        &self.way
+    }
+
+    fn read(&self, range: Range<u64>) -> BoxFuture<'_, Result<Bytes, ObjectError>> {
+        self.bytes.read(range)
+    }
+}
+
 /// An open file of the tree.
 struct Source {
     job: Arc<Job>,
     attr: pb::Attr,
+    way: Vec<Permissions>,
     fh: Fh,
     /// Why a read has failed. The target hands back only a text.
     failure: OnceLock<ClientError>,
@@ -161,7 +189,7 @@ impl Source {
         run.count(|report| report.read_bytes += bytes.len() as u64);
         let may_have_changed = !moment.holds_still(&self.attr) && range.end == self.attr.size;
         let has_changed =
-            bytes.len() != len || (may_have_changed && self.job.attr(self.attr.ino).await?.ctime != self.attr.ctime);
+            bytes.len() != len || (may_have_changed && moment.attr(self.attr.ino).await?.ctime != self.attr.ctime);
         if has_changed && !request.dry_run {
             return Err(ClientError::Failed("it has changed meanwhile; run the export again".to_owned()));
         }
@@ -172,6 +200,10 @@ impl Source {
 impl Content for Source {
     fn size(&self) -> u64 {
         self.attr.size
+    }
+
+    fn way(&self) -> &[Permissions] {
+        &self.way
     }
 
     fn read(&self, range: Range<u64>) -> BoxFuture<'_, Result<Bytes, ObjectError>> {

@@ -3,7 +3,6 @@
 
 use super::moment::Moment;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_vfs::{Caller, path};
@@ -14,20 +13,27 @@ const NOWHERE: &str = "it is a symbolic link that leads nowhere";
 const OUTSIDE: &str = "it is a symbolic link that is absolute, or leads out of the volume";
 pub const CIRCLE: &str = "it is a symbolic link that leads in a circle";
 
-/// What a link in the directory `parent` leads to, or why it leads to nothing.
+/// What a link in the directory `parent` leads to, or why it leads to nothing. `passed` gets the directories
+/// on the way.
 pub async fn follow(
     moment: &Moment,
     parent: u64,
     link: pb::Attr,
+    passed: &mut Vec<pb::Attr>,
 ) -> Result<Result<pb::Attr, &'static str>, ClientError> {
-    match resolve(moment, parent, link).await {
+    match resolve(moment, parent, link, passed).await {
         // Something on the way was removed meanwhile.
         Err(ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt)) => Ok(Err(NOWHERE)),
         found => found,
     }
 }
 
-async fn resolve(moment: &Moment, mut dir: u64, link: pb::Attr) -> Result<Result<pb::Attr, &'static str>, ClientError> {
+async fn resolve(
+    moment: &Moment,
+    mut dir: u64,
+    link: pb::Attr,
+    passed: &mut Vec<pb::Attr>,
+) -> Result<Result<pb::Attr, &'static str>, ClientError> {
     let (vfs, mut rest, mut found, mut links) = (&moment.volume.layers().vfs, Vec::new(), link, 0);
     loop {
         match found.kind() {
@@ -42,27 +48,25 @@ async fn resolve(moment: &Moment, mut dir: u64, link: pb::Attr) -> Result<Result
                 rest.extend(path::names(target).into_iter().rev());
             }
             _ if rest.is_empty() => return Ok(Ok(found)),
-            FileKind::Directory => dir = found.ino,
+            FileKind::Directory => {
+                dir = found.ino;
+                passed.push(found);
+            }
             _ => return Ok(Err(NOWHERE)),
         }
         found = match rest.pop() {
-            None => attr(moment, dir).await?,
+            None => moment.attr(dir).await?,
             Some(name) if name == b".."[..] => {
-                let below = if dir == moment.top { moment.original } else { attr(moment, dir).await? };
+                let below = if dir == moment.top { moment.original } else { moment.attr(dir).await? };
                 if below.ino == vfs.root() {
                     return Ok(Err(OUTSIDE));
                 }
-                attr(moment, below.parent).await?
+                moment.attr(below.parent).await?
             }
             Some(name) => moment.lookup(dir, &name).await?.ok_or(FsErrno::NoEnt)?,
         };
         if found.ino == moment.original.ino {
-            found = attr(moment, moment.top).await?;
+            found = moment.attr(moment.top).await?;
         }
     }
-}
-
-async fn attr(moment: &Moment, ino: u64) -> Result<pb::Attr, ClientError> {
-    let answer = moment.volume.layers().meta.query(&Caller::ROOT.creds(), pb::GetattrQuery { ino }).await?;
-    answer.reply.attr.ok_or_else(|| ClientError::Protocol("getattr: a reply without attributes".to_owned()))
 }

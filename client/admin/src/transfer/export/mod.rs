@@ -219,6 +219,11 @@ impl Job {
     async fn start_each(self: &Arc<Job>, survey: &Arc<Survey>, tasks: &mut JoinSet<()>) -> Result<(), ClientError> {
         let objection = |key: &str, size| survey.obstacle(key).or_else(|| self.target.objection(key, size));
         let mut walk = Walk::new(&self.moment, &self.request, &objection);
+        let gates = self.moment.gates().await?;
+        walk.gates = match self.target.top().await? {
+            Some(top) => top.stricter(gates),
+            None => gates,
+        };
         while let Some(entry) = walk.next().await? {
             if tasks.len() >= self.request.transfers {
                 tasks.join_next().await.transpose().context("a transfer has failed")?;
@@ -226,8 +231,11 @@ impl Job {
             self.run.go_on()?;
             let (job, may_exist) = (self.clone(), !survey.is_empty);
             match entry {
-                Entry::File(key, attr) => _ = tasks.spawn(async move { job.file(key, attr, may_exist).await }),
-                Entry::EmptyDirectory(key) => _ = tasks.spawn(async move { job.empty_directory(key, may_exist).await }),
+                Entry::File(key, attr, way) => _ = tasks.spawn(job.file(key, attr, way, may_exist)),
+                // Before any file is written into it.
+                Entry::Directory(key, own) if may_exist => self.update_permissions(&key, Some(&own)).await?,
+                Entry::Directory(..) => {}
+                Entry::EmptyDirectory(key, way) => _ = tasks.spawn(job.empty_directory(key, way, may_exist)),
                 Entry::Skipped(path, reason) => self.run.tell(Event::Skipped { path, reason }),
                 Entry::Snapshot(path) => self.run.tell(Event::Snapshot { path }),
             }

@@ -5,11 +5,13 @@
 
 use crate::Operator;
 use bytes::Bytes;
+use holdfast_blocks::object::permissions::Permissions;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, FileKind};
+use holdfast_proto::xattr::{self, ACL_ACCESS};
 use holdfast_vfs::path::{self, Follow};
 use holdfast_vfs::{AskedMode, Caller};
 use holdfast_volume::{Errno, Error, Volume};
@@ -75,6 +77,37 @@ impl Moment {
             original: attr,
             is_frozen: attr.read_only,
         })
+    }
+
+    /// The owner and the mode for a copy, which has no ACL.
+    pub async fn permissions(&self, attr: &pb::Attr) -> Result<Permissions, ClientError> {
+        let own = Permissions { uid: attr.uid, gid: attr.gid, mode: attr.mode };
+        if xattr::is_absent(attr.xattrs, ACL_ACCESS) {
+            return Ok(own);
+        }
+        let ask = pb::GetXattrQuery { ino: attr.ino, name: Bytes::from_static(ACL_ACCESS) };
+        match self.volume.layers().meta.query(&Caller::ROOT.creds(), ask).await {
+            Ok(answer) => Ok(own.without_acl(&answer.reply.value)),
+            // It was removed meanwhile.
+            Err(ClientError::Refused(_)) => Ok(Permissions { mode: own.mode & !0o077, ..own }),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The permissions of the exported directory, and of each one above it that this client sees.
+    pub async fn gates(&self) -> Result<Vec<Permissions>, ClientError> {
+        let mut dir = self.original;
+        let mut gates = vec![self.permissions(&dir).await?];
+        while dir.ino != self.volume.layers().vfs.root() && dir.parent != dir.ino {
+            dir = self.attr(dir.parent).await?;
+            gates.push(self.permissions(&dir).await?);
+        }
+        Ok(gates)
+    }
+
+    pub async fn attr(&self, ino: u64) -> Result<pb::Attr, ClientError> {
+        let answer = self.volume.layers().meta.query(&Caller::ROOT.creds(), pb::GetattrQuery { ino }).await?;
+        answer.reply.attr.ok_or_else(|| ClientError::Protocol("getattr: a reply without attributes".to_owned()))
     }
 
     /// Takes a snapshot, unless this is one. `remove_leftovers` removes it.

@@ -166,7 +166,7 @@ impl<'a> Sweep<'a> {
         let Job { moment, request, .. } = self.job;
         match moment.lookup(parent, name.as_bytes()).await? {
             Some(link) if link.kind() == FileKind::Symlink && request.follow_links => {
-                Ok(links::follow(moment, parent, link).await?.ok())
+                Ok(links::follow(moment, parent, link, &mut Vec::new()).await?.ok())
             }
             found => Ok(found),
         }

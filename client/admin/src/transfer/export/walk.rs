@@ -3,14 +3,18 @@
 use super::moment::{Moment, is_holder};
 use super::{Request, links};
 use crate::transfer::walk::{self, Step};
+use holdfast_blocks::object::permissions::Permissions;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_vfs::Caller;
 
 pub enum Entry {
-    File(String, pb::Attr),
+    /// With the permissions of its folders, and then its own.
+    File(String, pb::Attr, Vec<Permissions>),
+    /// Its entries follow. It may get no key, and then is not made.
+    Directory(String, Permissions),
     /// No key below it shows that it exists. Its own key ends with a slash.
-    EmptyDirectory(String),
+    EmptyDirectory(String, Vec<Permissions>),
     /// A path, and why it cannot be an object.
     Skipped(Vec<u8>, String),
     Snapshot(Vec<u8>),
@@ -26,12 +30,16 @@ pub struct Walk<'a> {
     names: walk::Walk<'a>,
     /// The directory that was entered last has no key so far. Each one above it has that directory's.
     is_bare: bool,
+    /// The permissions of the open directories below the top.
+    way: Vec<Permissions>,
+    /// The directories that keep people out of the tree whom the target lets in. The entries at the top do that now.
+    pub gates: Vec<Permissions>,
 }
 
 impl<'a> Walk<'a> {
     pub fn new(moment: &'a Moment, request: &'a Request, objection: Objection<'a>) -> Walk<'a> {
         let names = walk::Walk::new(&moment.volume.layers().meta, Caller::ROOT.creds(), moment.top, true);
-        Walk { moment, request, objection, names, is_bare: false }
+        Walk { moment, request, objection, names, is_bare: false, way: Vec::new(), gates: Vec::new() }
     }
 
     pub async fn next(&mut self) -> Result<Option<Entry>, ClientError> {
@@ -42,7 +50,10 @@ impl<'a> Walk<'a> {
                 Step::End { path, was_removed } => {
                     let is_empty =
                         std::mem::take(&mut self.is_bare) && !was_removed && self.request.patterns.choose(&path);
-                    is_empty.then(|| Entry::EmptyDirectory(String::from_utf8_lossy(&path).into_owned()))
+                    let key = String::from_utf8_lossy(&path).into_owned();
+                    let found = is_empty.then(|| Entry::EmptyDirectory(key, self.way.clone()));
+                    self.way.pop();
+                    found
                 }
             };
             if found.is_some() {
@@ -52,7 +63,7 @@ impl<'a> Walk<'a> {
         Ok(None)
     }
 
-    /// None: it is left out, or it is a directory, whose entries follow.
+    /// None: it is left out.
     async fn entry(&mut self, mut path: Vec<u8>, entry: &pb::DirEntry) -> Result<Option<Entry>, ClientError> {
         let mut attr = entry.attr.ok_or_else(|| ClientError::Protocol("a name came without attributes".to_owned()))?;
         if is_holder(&entry.name, &attr) {
@@ -60,8 +71,9 @@ impl<'a> Walk<'a> {
         }
         let patterns = &self.request.patterns;
         let (is_chosen, may_have_chosen) = (patterns.choose(&path), patterns.may_choose_below(&path));
+        let mut passed = Vec::new();
         if attr.kind() == FileKind::Symlink && self.request.follow_links && may_have_chosen {
-            match links::follow(self.moment, self.names.way().last().unwrap_or_default(), attr).await? {
+            match links::follow(self.moment, self.names.way().last().unwrap_or_default(), attr, &mut passed).await? {
                 Ok(found) => attr = found,
                 Err(why) => return Ok(is_chosen.then(|| Entry::Skipped(path, why.to_owned()))),
             }
@@ -83,10 +95,22 @@ impl<'a> Walk<'a> {
             Err(why) => return Ok(Some(Entry::Skipped(path, why))),
         };
         self.is_bare = is_dir;
-        if is_dir {
-            self.names.enter(attr.ino, path);
+        let own = self.permissions(&attr, &passed).await?;
+        if !is_dir {
+            return Ok(Some(Entry::File(key, attr, [&self.way[..], &[own]].concat())));
         }
-        Ok((!is_dir).then_some(Entry::File(key, attr)))
+        self.names.enter(attr.ino, path);
+        self.way.push(own);
+        Ok(Some(Entry::Directory(key, own)))
+    }
+
+    /// `passed`: the directories through which a symbolic link has led to it.
+    async fn permissions(&self, attr: &pb::Attr, passed: &[pb::Attr]) -> Result<Permissions, ClientError> {
+        let mut gates = if self.way.is_empty() { self.gates.clone() } else { Vec::new() };
+        for dir in passed {
+            gates.push(self.moment.permissions(dir).await?);
+        }
+        Ok(self.moment.permissions(attr).await?.behind(&gates))
     }
 }
 

@@ -50,7 +50,7 @@ async fn complete(run: &Run<'_>, mut entry: Entry) -> Result<Option<Item>, Clien
 async fn place(run: &Run<'_>, items: &[Item]) -> Result<BTreeSet<Bytes>, ClientError> {
     metadata::make_directories(run, items).await?;
     let occupants = run.occupants(items.iter().map(|item| item.entry.key.clone()).collect()).await?;
-    let (mut changes, mut blocked) = (BTreeMap::<Access, Vec<_>>::new(), BTreeSet::new());
+    let (mut changes, mut blocked) = (BTreeMap::<(bool, Access), Vec<_>>::new(), BTreeSet::new());
     for (item, occupant) in items.iter().zip(occupants) {
         let Entry { key, size, version, modified, .. } = item.entry.clone();
         run.note_listed(occupant.attr.map_or(0, |attr| attr.ino));
@@ -60,17 +60,16 @@ async fn place(run: &Run<'_>, items: &[Item]) -> Result<BTreeSet<Bytes>, ClientE
             Fate::New | Fate::Changed => {
                 let replaces = decide::untouched(&occupant, run.source_id, &key);
                 // The new file takes owner and mode from the old one.
-                metadata::set_access(run, item, &occupant).await?;
-                let access = if key.ends_with(b"/") { run.usual_access(b"") } else { item.access(run) };
+                metadata::follow_access(run, item, &occupant).await?;
                 let (slice_id, modified) = (run.slice_ids(size)?, Some(modified));
                 let object = pb::ImportedObject { key, version, size, modified, slice_id, replaces, is_gone: false };
-                changes.entry(access).or_default().push(object);
+                changes.entry((object.key.ends_with(b"/"), item.access(run))).or_default().push(object);
             }
             Fate::Unchanged if metadata::adopt_access(run, item, &occupant).await? => run.count(&key, 0, Fate::Changed),
             fate => run.count(&key, size, fate),
         }
     }
-    for (access, objects) in changes {
+    for ((_, access), objects) in changes {
         blocked.extend(run.send(&objects, access).await?);
     }
     Ok(blocked)

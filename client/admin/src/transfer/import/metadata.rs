@@ -1,24 +1,28 @@
-//! Modes, owners, times and symbolic links that other tools keep in the user metadata of objects. A new file has its
-//! owner and mode from its first moment. No object makes a file set-user-ID or set-group-ID.
+//! Modes and owners of a directory's files, and those that other tools keep in the user metadata of objects, with times
+//! and symbolic links. A new file or directory has its owner and mode from its first moment. No file becomes
+//! set-user-ID or set-group-ID.
 
 use super::decide::{self, CHANGED_HERE, Fate};
 use super::probe;
-use super::run::{Access, Run};
+use super::run::{Access, LOOKS_MAX, Run};
+use crate::transfer::watched::Watched;
 use bytes::Bytes;
 use futures::future::join_all;
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_blocks::object::permissions::Permissions;
 use holdfast_blocks::object::source::{Entry, Posix};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::import::split_key;
-use holdfast_proto::limits::SYMLINK_BYTES_MAX;
+use holdfast_proto::limits::{IMPORTS_MAX, SYMLINK_BYTES_MAX};
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_vfs::Caller;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// With `--links`, rclone gives the name of a link this suffix.
 const RCLONE_LINK: &[u8] = b".rclonelink";
-/// Objects that are asked for metadata which an import would drop.
+/// Objects that are asked whether the bucket has such metadata.
 const SAMPLES: usize = 4;
 const NO_TARGET: &str = "it is a symbolic link without a valid target";
 
@@ -41,23 +45,13 @@ impl Item {
     }
 }
 
-/// Says so if some of the first objects have metadata that this run drops.
-pub async fn warn_if_dropped(run: &Run<'_>, entries: &[Entry]) {
-    if run.reads_metadata || !run.watched.source.is_bucket() {
-        return;
-    }
+/// Whether some of these objects have modes, owners or links.
+pub async fn is_in_samples(watched: &Watched, entries: &[Entry]) -> bool {
     let is_file = |at: &usize| !entries[*at].key.ends_with(b"/") && decide::obstacle(&entries[*at]).is_none();
     let samples = probe::spread(&(0..entries.len()).filter(is_file).collect::<Vec<_>>(), SAMPLES);
-    let found = join_all(samples.into_iter().map(|at| run.watched.source.describe(&entries[at].key))).await;
+    let found = join_all(samples.into_iter().map(|at| watched.source.describe(&entries[at].key))).await;
     let mut items = found.into_iter().flatten().flatten().map(|(entry, posix)| Item { entry, posix });
-    if items.any(|item| item.has_access() || item.posix.is_link)
-        || entries.iter().any(|it| it.key.ends_with(RCLONE_LINK))
-    {
-        run.operator.remark(
-            "warning: objects have modes, owners or links in their metadata, as s3fs, rclone and gcsfuse write them; \
-             add --metadata to keep those",
-        );
-    }
+    items.any(|item| item.has_access() || item.posix.is_link) || entries.iter().any(|it| it.key.ends_with(RCLONE_LINK))
 }
 
 /// Asks about an object if the listing says too little. None: it is gone by now, or is counted as skipped.
@@ -65,6 +59,10 @@ pub async fn describe(run: &Run<'_>, mut entry: Entry) -> Result<Option<Item>, C
     let (source, key) = (&run.watched.source, entry.key.clone());
     if key.ends_with(b"/") {
         return Ok(Some(Item { posix: of_folder(run, &key).await?, entry }));
+    }
+    if source.kind() == "file" {
+        let found = source.permissions(&key).await.inspect_err(|error| run.failed(&key, error));
+        return Ok(found.ok().flatten().map(|found| Item { entry, posix: run.policy.of_file(&key, found) }));
     }
     // Only its metadata tells a folder marker of Azure from an empty file.
     let may_be_folder = entry.size == 0 && source.kind() == "azure";
@@ -93,46 +91,99 @@ pub async fn describe(run: &Run<'_>, mut entry: Entry) -> Result<Option<Item>, C
         entry.key = key.slice_ref(name);
     }
     entry.modified = posix.modified.unwrap_or(entry.modified);
-    Ok(Some(Item { entry, posix }))
+    Ok(Some(Item { posix: run.policy.of_object(&entry.key, posix), entry }))
 }
 
 /// Its marker has a slash at its end, or lacks it. Many servers fail at the one that is not there.
 async fn of_folder(run: &Run<'_>, key: &Bytes) -> Result<Posix, ClientError> {
-    for key in [key.clone(), key.slice(..key.len() - 1)].iter().filter(|_| run.reads_metadata) {
-        if let Ok(Some((_, mut posix))) = run.watched.ask(run.watched.source.describe(key)).await? {
+    let source = &run.watched.source;
+    if source.kind() == "file" {
+        let (uid, gid, _) = run.usual_access(key);
+        let found = source.permissions(key).await.ok().flatten();
+        return Ok(run.policy.of_file(key, found.unwrap_or(Permissions { uid, gid, mode: 0o700 })));
+    }
+    for marker in [key.clone(), key.slice(..key.len() - 1)].iter().filter(|_| run.reads_metadata) {
+        if let Ok(Some((_, mut posix))) = run.watched.ask(source.describe(marker)).await? {
             posix.is_link = false;
-            return Ok(posix);
+            return Ok(run.policy.of_object(key, posix));
         }
     }
     Ok(Posix::default())
 }
 
-/// Makes the directories of items with metadata. Otherwise each would get the owner of its first file.
-pub async fn make_directories(run: &Run<'_>, items: &[Item]) -> Result<(), ClientError> {
-    let special = items.iter().filter(|item| item.has_access() || item.posix.is_link);
-    let folders: BTreeSet<&[u8]> =
-        special.map(|item| split_key(&item.entry.key).0).filter(|it| !it.is_empty()).collect();
-    let keys: Vec<Bytes> = folders.into_iter().map(Bytes::copy_from_slice).collect();
-    let missing = run.occupants(keys.clone()).await?.into_iter().zip(keys).filter(|(found, _)| found.attr.is_none());
-    let markers: Vec<_> = missing.map(|(_, key)| pb::ImportedObject { key, ..Default::default() }).collect();
-    run.apply(&markers, run.usual_access(b"")).await.map(drop)
+/// The same for a folder that may have no marker.
+async fn of_unlisted_folder(run: &Run<'_>, key: &Bytes) -> Result<Posix, ClientError> {
+    let source = &run.watched.source;
+    if !source.is_bucket() {
+        return of_folder(run, key).await;
+    }
+    Ok(run.policy.of_object(key, source.describe_marker(key).await.unwrap_or_default()))
 }
 
-/// Gives what is at an item's path the item's owner and mode. False: nothing had to change.
-pub async fn set_access(run: &Run<'_>, item: &Item, occupant: &pb::Occupant) -> Result<bool, ClientError> {
-    let (uid, gid, mode) = item.access(run);
-    let differs = |attr: &pb::Attr| item.has_access() && (attr.uid, attr.gid, attr.mode) != (uid, gid, mode);
+/// Makes the directories above the items, each with its own owner and mode. The marker of one may be in another batch,
+/// or the patterns may leave it out.
+pub async fn make_directories(run: &Run<'_>, items: &[Item]) -> Result<(), ClientError> {
+    if !(run.reads_metadata || run.watched.source.kind() == "file") || run.options.dry_run {
+        return Ok(());
+    }
+    let above =
+        |key: &Bytes| (0..key.len()).filter(|at| key[*at] == b'/').map(|at| key.slice(..=at)).collect::<Vec<_>>();
+    let keys: Vec<Bytes> =
+        items.iter().flat_map(|item| above(&item.entry.key)).collect::<BTreeSet<_>>().into_iter().collect();
+    let mut missing = Vec::new();
+    for keys in keys.chunks(IMPORTS_MAX) {
+        let found = run.occupants(keys.to_vec()).await?.into_iter().zip(keys);
+        missing.extend(found.filter(|(found, _)| found.attr.is_none()).map(|(_, key)| key.clone()));
+    }
+    let describe = async |key: Bytes| {
+        let posix = match items.iter().find(|item| item.entry.key == key) {
+            Some(marker) => marker.posix.clone(),
+            None => of_unlisted_folder(run, &key).await?,
+        };
+        Ok::<_, ClientError>(Item { entry: Entry { key, ..Entry::default() }, posix })
+    };
+    let folders: Vec<Item> = stream::iter(missing).map(describe).buffered(LOOKS_MAX).try_collect().await?;
+    // By their depth, because a marker makes all missing directories above it with its own mode.
+    let mut groups = BTreeMap::<(usize, Access), Vec<_>>::new();
+    for folder in folders {
+        let group = (above(&folder.entry.key).len(), folder.access(run));
+        groups.entry(group).or_default().push(pb::ImportedObject { key: folder.entry.key, ..Default::default() });
+    }
+    for ((_, access), markers) in groups {
+        for markers in markers.chunks(IMPORTS_MAX) {
+            run.apply(markers, access).await?;
+        }
+    }
+    Ok(())
+}
+
+/// For a file whose object has changed. An owner or a mode that somebody has chosen here stays, but the group and the
+/// others get no more than in the source.
+pub async fn follow_access(run: &Run<'_>, item: &Item, occupant: &pb::Occupant) -> Result<(), ClientError> {
+    let Some(attr) = occupant.attr.filter(|_| item.has_access()) else { return Ok(()) };
+    if !adopt_access(run, item, occupant).await? {
+        let mode = attr.mode & (item.posix.mode.unwrap_or(attr.mode) | !0o077);
+        set_access(run, (attr.uid, attr.gid, mode), occupant).await?;
+    }
+    Ok(())
+}
+
+/// Gives what is at a path this owner and mode. False: nothing had to change.
+async fn set_access(run: &Run<'_>, (uid, gid, mode): Access, occupant: &pb::Occupant) -> Result<bool, ClientError> {
+    let differs = |attr: &pb::Attr| (attr.uid, attr.gid, attr.mode) != (uid, gid, mode);
     let Some(pb::Attr { ino, .. }) = occupant.attr.filter(differs) else { return Ok(false) };
     let op = pb::SetattrOp { ino, uid: Some(uid), gid: Some(gid), mode: Some(mode), ..Default::default() };
     Ok(run.options.dry_run || as_root(run, op).await?.is_some())
 }
 
-/// The same, unless somebody has chosen an owner or a mode here, or the file is not the imported one.
+/// Gives what is at an item's path the item's owner and mode, unless somebody has chosen others here, or the file is
+/// not the imported one. False: nothing has changed.
 pub async fn adopt_access(run: &Run<'_>, item: &Item, occupant: &pb::Occupant) -> Result<bool, ClientError> {
     let (key, (uid, gid, mode)) = (&item.entry.key, run.usual_access(&item.entry.key));
     let is_usual = |attr: pb::Attr| (attr.uid, attr.gid, attr.mode & 0o777) == (uid, gid, mode & 0o777);
     let is_imported = key.ends_with(b"/") || decide::untouched(occupant, run.source_id, key).is_some();
-    Ok(is_imported && occupant.attr.is_some_and(is_usual) && set_access(run, item, occupant).await?)
+    let is_due = item.has_access() && is_imported && occupant.attr.is_some_and(is_usual);
+    Ok(is_due && set_access(run, item.access(run), occupant).await?)
 }
 
 /// Makes a symbolic link, and counts it.

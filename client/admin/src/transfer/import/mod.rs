@@ -10,6 +10,7 @@ pub mod keys;
 mod metadata;
 pub mod moved;
 mod overlap;
+mod permissions;
 mod probe;
 mod run;
 pub mod sources;
@@ -20,6 +21,7 @@ use crate::volume::storage::BucketOptions;
 use crate::volume::tree::Tree;
 use choice::Choice;
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_blocks::object::permissions::Permissions;
 use holdfast_blocks::object::source::Entry;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -29,6 +31,7 @@ use holdfast_proto::features::Feature;
 use holdfast_proto::limits::IMPORTS_MAX;
 use holdfast_proto::{FsErrno, pb};
 use keys::Patterns;
+use permissions::Policy;
 use run::Run;
 
 pub use holdfast_blocks::object::source::{pages, printable};
@@ -41,7 +44,7 @@ pub struct Options {
     /// In the volume. It is made if it is missing.
     pub directory: String,
     pub bucket: BucketOptions,
-    /// User and group of what is new.
+    /// User and group of what is new, if the source has none. So are the modes.
     pub owner: (u32, u32),
     pub file_mode: u32,
     pub dir_mode: u32,
@@ -57,7 +60,12 @@ pub struct Options {
 #[non_exhaustive]
 pub struct Extras {
     /// Take modes, owners, times and symbolic links from the user metadata of objects. It costs a request for each.
+    /// Without this, it is done if some of the first objects have such metadata.
     pub metadata: bool,
+    /// These options count also if the source has an owner or a mode.
+    pub forces_owner: bool,
+    pub forces_file_mode: bool,
+    pub forces_dir_mode: bool,
 }
 
 /// Numbers of objects, without folder markers.
@@ -144,12 +152,10 @@ async fn run(
         Err(ClientError::Refused(FsErrno::NoEnt)) => None,
         found => Some(found.map_err(|error| of_directory(&options.directory, error))?),
     };
-    let reads_metadata = extras.metadata && watched.source.is_bucket();
-    if extras.metadata && !reads_metadata {
-        operator.remark("warning: --metadata has no effect, because only objects in buckets have user metadata");
-    }
-    let mut run = Run::new(tree, (chosen.id(), &watched), top, (options, reads_metadata), operator);
-    metadata::warn_if_dropped(&run, &first).await;
+    let reads_metadata =
+        watched.source.is_bucket() && (extras.metadata || metadata::is_in_samples(&watched, &first).await);
+    let policy = Policy::new(tree, &watched, top, options, extras).await?;
+    let mut run = Run::new(tree, (chosen.id(), &watched), top, (options, reads_metadata), &policy, operator);
     if options.delete {
         gone::refuse_empty_source(&run).await?;
     }
@@ -157,7 +163,8 @@ async fn run(
         overlap::refuse_by_probe(tree, &watched.source).await?;
         sources::keep(tree, &chosen).await?;
         if top.is_none() {
-            run.top = Some(make_top(tree, options).await.map_err(|error| of_directory(&options.directory, error))?);
+            let made = make_top(tree, &options.directory, policy.top).await;
+            run.top = Some(made.map_err(|error| of_directory(&options.directory, error))?);
         }
     }
     let progress = operator.stage("importing", None);
@@ -185,10 +192,10 @@ async fn run(
     Ok(run.report.get())
 }
 
-async fn make_top(tree: &Tree, options: &Options) -> Result<u64, ClientError> {
-    let (ino, is_new) = tree.make_dirs(&options.directory, options.dir_mode).await?;
+async fn make_top(tree: &Tree, directory: &str, wanted: Permissions) -> Result<u64, ClientError> {
+    let (ino, is_new) = tree.make_dirs(directory, wanted.mode).await?;
     if is_new {
-        tree.set_owner(ino, options.owner, options.dir_mode).await?;
+        tree.set_owner(ino, (wanted.uid, wanted.gid), wanted.mode).await?;
     }
     Ok(ino)
 }

@@ -2,6 +2,7 @@
 //! counted once, and each one that is left out is named with its reason.
 
 use super::decide::{self, Fate, IS_DIRECTORY};
+use super::permissions::Policy;
 use super::{Options, Report, mutate, query};
 use crate::Operator;
 use crate::transfer::bits::Bits;
@@ -33,6 +34,7 @@ pub struct Run<'a> {
     pub operator: &'a dyn Operator,
     /// Each object is asked for its user metadata.
     pub reads_metadata: bool,
+    pub policy: &'a Policy,
     /// For `--delete`: the inodes at the paths of listed objects.
     pub listed: RefCell<Bits>,
     /// The files that this run has made where there were none.
@@ -54,6 +56,7 @@ impl<'a> Run<'a> {
         (source_id, watched): (u64, &'a Watched),
         top: Option<u64>,
         (options, reads_metadata): (&'a Options, bool),
+        policy: &'a Policy,
         operator: &'a dyn Operator,
     ) -> Run<'a> {
         let (listed, made, changing, has_objects, restored, report, slices) = Default::default();
@@ -65,6 +68,7 @@ impl<'a> Run<'a> {
             options,
             operator,
             reads_metadata,
+            policy,
             listed,
             made,
             changing,
@@ -117,7 +121,7 @@ impl<'a> Run<'a> {
         Ok(results)
     }
 
-    /// Results for the first objects, which may be none.
+    /// Results for the first objects, which may be none. The mode is that of directories if all are folder markers.
     async fn step(
         &self,
         objects: &[pb::ImportedObject],
@@ -126,7 +130,9 @@ impl<'a> Run<'a> {
         let Some(top) = self.top.filter(|_| !self.options.dry_run) else {
             return Ok(vec![pb::ImportResult::default(); objects.len()]);
         };
-        let (source, dir_mode, objects) = (self.source_id, self.options.dir_mode, objects.to_vec());
+        let are_folders = objects.iter().all(|object| object.key.ends_with(b"/"));
+        let dir_mode = if are_folders { file_mode } else { self.options.dir_mode };
+        let (source, objects) = (self.source_id, objects.to_vec());
         let op = pb::ImportOp { top, source, uid, gid, file_mode, dir_mode, objects };
         Ok(mutate(self.tree, op).await.map_err(|error| self.explain(error))?.results)
     }

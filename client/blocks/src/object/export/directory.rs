@@ -2,7 +2,9 @@
 //! which outlasts a write, so it is sealed with the file's size and time.
 
 use super::mark::Seal;
+use super::modes::{self, Folder};
 use super::{Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, folders, inspected, keys, too_long};
+use crate::object::permissions::Permissions;
 use crate::object::source::Listing;
 use crate::object::{ObjectError, aside};
 use async_trait::async_trait;
@@ -39,17 +41,20 @@ struct Shared {
 /// A file that is being written. It has no name if the filesystem can do that, so that `kill -9` leaves nothing.
 struct Draft {
     file: File,
+    /// Keeps the paths valid.
+    folder: Folder,
     /// Beside the final name.
     name: PathBuf,
     has_name: bool,
 }
 
 impl Draft {
-    fn new(dir: &Path) -> io::Result<Draft> {
-        let name = dir.join(format!(".holdfast-draft-{:016x}", random::number()));
-        match File::options().write(true).custom_flags(libc::O_TMPFILE).open(dir) {
-            Ok(file) => Ok(Draft { file, name, has_name: false }),
-            Err(_) => Ok(Draft { file: File::create_new(&name)?, name, has_name: true }),
+    fn new(folder: Folder) -> io::Result<Draft> {
+        let name = folder.path(&format!(".holdfast-draft-{:016x}", random::number()));
+        let private = || File::options().write(true).mode(0o600).clone();
+        match private().custom_flags(libc::O_TMPFILE).open(folder.path(".")) {
+            Ok(file) => Ok(Draft { file, folder, name, has_name: false }),
+            Err(_) => Ok(Draft { file: private().create_new(true).open(&name)?, folder, name, has_name: true }),
         }
     }
 
@@ -58,7 +63,8 @@ impl Draft {
         runs.filter(|(_, run)| **run != ZEROS).try_for_each(|(offset, run)| self.file.write_all_at(run, offset))
     }
 
-    fn publish(mut self, path: &Path) -> io::Result<()> {
+    fn publish(mut self, name: &str) -> io::Result<()> {
+        let path = &self.folder.path(name);
         if !self.has_name {
             let (own, follow) =
                 (format!("/proc/self/fd/{}", self.file.as_raw_fd()), nix::fcntl::AtFlags::AT_SYMLINK_FOLLOW);
@@ -124,23 +130,46 @@ impl Shared {
         Ok(())
     }
 
-    /// Makes the folders of a key that are missing. Files lose their modes here, so only its owner enters a new top.
-    fn make_folders(&self, key: &str) -> io::Result<()> {
+    /// Makes the folders of a key that are missing, and returns the last one. Only its owner enters a new top, because
+    /// the tree may be from below a private directory.
+    fn make_folders(&self, key: &str, way: &[Permissions]) -> io::Result<Folder> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.top)?;
-        for folder in folders(key).skip(1) {
-            let path = self.top.join(folder);
-            match fs::create_dir(&path) {
-                Ok(()) => self.set_mark(folder, &File::open(&path)?, Mark::default())?,
+        let mut above = Folder::open(&self.top, "")?;
+        for (depth, (folder, name)) in folders(key).skip(1).zip(key.split('/')).enumerate() {
+            match DirBuilder::new().mode(0o700).create(above.path(name)) {
+                Ok(()) => {
+                    let made = above.entry(name)?;
+                    self.set_mark(folder, &made, Mark::default())?;
+                    way.get(depth).map_or(Ok(()), |wanted| modes::set(&made, *wanted))?;
+                }
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(error),
             }
+            above = above.enter(name)?;
         }
-        Ok(())
+        Ok(above)
     }
 
-    fn draft(&self, key: &str, path: &Path) -> io::Result<Draft> {
-        let dir = path.parent().unwrap_or(&self.top);
-        Draft::new(dir).or_else(|_| self.make_folders(key).and_then(|()| Draft::new(dir)))
+    fn draft(&self, key: &str, way: &[Permissions]) -> io::Result<Draft> {
+        let existing = Folder::above(&self.top, key).map(|(folder, _)| folder);
+        Draft::new(existing.or_else(|_| self.make_folders(key, way))?)
+    }
+
+    fn entry(&self, key: &str) -> io::Result<File> {
+        let (folder, name) = Folder::above(&self.top, key)?;
+        folder.entry(name)
+    }
+
+    fn set_permissions(&self, key: &str, path: &Path, wanted: Permissions) -> io::Result<()> {
+        let is_folder = key.ends_with('/');
+        let Some(meta) = unless_missing(fs::symlink_metadata(path.components().as_path()))? else { return Ok(()) };
+        // Something else may have the name, until a file or a deletion replaces it.
+        if modes::of(&meta) == wanted || !(if is_folder { meta.is_dir() } else { meta.is_file() }) {
+            return Ok(());
+        }
+        let is_foreign = is_folder && self.find(key, path)?.is_none_or(|(found, _)| found.mark.is_none());
+        let file = self.entry(key)?;
+        if is_foreign { modes::narrow(&file, wanted) } else { modes::set(&file, wanted) }
     }
 }
 
@@ -197,34 +226,48 @@ impl Target for Directory {
     }
 
     async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError> {
-        let (mut draft, size) = (self.with(key, Shared::draft).await?, content.size());
+        let size = content.size();
+        let way = content.way().to_vec();
+        let own = way.last().copied();
+        let mut draft = self.with(key, move |shared, key, _| shared.draft(key, &way)).await?;
         let mut from = 0;
         while let Some(range) = next_part(&*content, from, u64::MAX).await {
             from = range.end;
             let (offset, bytes) = (range.start, content.read(range).await?);
             draft = self.with(key, move |_, _, _| draft.write(offset, &bytes).map(|()| draft)).await?;
         }
-        let finish = move |shared: &Shared, key: &str, path: &Path| {
+        let finish = move |shared: &Shared, key: &str, _: &Path| {
             draft.file.set_len(size)?;
             shared.set_mark(key, &draft.file, mark)?;
+            own.map_or(Ok(()), |wanted| modes::set(&draft.file, wanted))?;
             if shared.syncs {
                 draft.file.sync_all()?;
             }
-            draft.publish(path)
+            draft.publish(key.rsplit('/').next().unwrap_or(key))
         };
         self.with(key, finish).await
     }
 
-    async fn put_folder(&self, key: &str) -> Result<(), ObjectError> {
-        self.with(key, |shared, key, _| shared.make_folders(key)).await
+    async fn put_folder(&self, key: &str, way: &[Permissions]) -> Result<(), ObjectError> {
+        let way = way.to_vec();
+        self.with(key, move |shared, key, _| shared.make_folders(key, &way).map(drop)).await
+    }
+
+    async fn set_permissions(&self, key: &str, wanted: Permissions) -> Result<(), ObjectError> {
+        self.with(key, move |shared, key, path| shared.set_permissions(key, path, wanted)).await
+    }
+
+    async fn top(&self) -> Result<Option<Permissions>, ObjectError> {
+        let found = self.with("", |_, _, top| unless_missing(fs::metadata(top))).await?;
+        Ok(Some(found.as_ref().map_or(Permissions { uid: 0, gid: 0, mode: 0o700 }, modes::of)))
     }
 
     async fn delete(&self, key: &str) -> Result<bool, ObjectError> {
-        let delete = |_: &Shared, key: &str, path: &Path| match if key.ends_with('/') {
-            fs::remove_dir(path)
-        } else {
-            fs::remove_file(path)
-        } {
+        let remove = |shared: &Shared, key: &str| {
+            let (folder, name) = Folder::above(&shared.top, key)?;
+            if key.ends_with('/') { fs::remove_dir(folder.path(name)) } else { fs::remove_file(folder.path(name)) }
+        };
+        let delete = move |shared: &Shared, key: &str, _: &Path| match remove(shared, key) {
             Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => Ok(false),
             removed => unless_missing(removed).map(|_| true),
         };
@@ -251,7 +294,7 @@ impl Target for Directory {
     }
 
     async fn remark(&self, key: &str, mark: Mark) -> Result<(), ObjectError> {
-        self.with(key, move |shared, key, path| shared.set_mark(key, &File::open(path)?, mark)).await
+        self.with(key, move |shared, key, _| shared.set_mark(key, &shared.entry(key)?, mark)).await
     }
 
     fn keeps_marks(&self) -> bool {
@@ -261,7 +304,7 @@ impl Target for Directory {
     /// The files are synced already, and this saves their names. It also makes the top of an empty tree.
     async fn sync(&self) -> Result<(), ObjectError> {
         let sync = |shared: &Shared, key: &str, top: &Path| {
-            shared.make_folders(key)?;
+            shared.make_folders(key, &[])?;
             if shared.syncs { Ok(nix::unistd::syncfs(File::open(top)?)?) } else { Ok(()) }
         };
         self.with("", sync).await

@@ -5,12 +5,14 @@
 
 mod directory;
 mod mark;
+mod modes;
 mod remote;
 mod webdav;
 
 pub use mark::{Fingerprint, Fingerprinter, Mark, Seal};
 
 use super::open::settings_of;
+use super::permissions::Permissions;
 use super::source::server::Server;
 use super::source::{Entry, Listing};
 use super::{ObjectError, kinds, place};
@@ -34,6 +36,10 @@ pub type Keys<'a> = BoxStream<'a, Result<String, ObjectError>>;
 /// The bytes of a new object.
 pub trait Content: Send + Sync + 'static {
     fn size(&self) -> u64;
+    /// The permissions of each folder of its key, and then its own. Empty: it has none, and is private in a directory.
+    fn way(&self) -> &[Permissions] {
+        &[]
+    }
     /// All bytes of the range. A failure is `Refused`, so that no request is repeated for it.
     fn read(&self, range: Range<u64>) -> BoxFuture<'_, Result<Bytes, ObjectError>>;
     /// The end of the hole at an offset, or the offset itself if it has data.
@@ -83,7 +89,16 @@ pub trait Target: Send + Sync + 'static {
     }
     /// Makes or replaces an object, with the directories above it.
     async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError>;
-    async fn put_folder(&self, key: &str) -> Result<(), ObjectError>;
+    /// `way`: as in `Content::way`.
+    async fn put_folder(&self, key: &str, way: &[Permissions]) -> Result<(), ObjectError>;
+    /// Gives an existing file or folder these permissions, if the store can do that without writing it again.
+    async fn set_permissions(&self, _key: &str, _wanted: Permissions) -> Result<(), ObjectError> {
+        Ok(())
+    }
+    /// The permissions of the target's own directory. None: it has none.
+    async fn top(&self) -> Result<Option<Permissions>, ObjectError> {
+        Ok(None)
+    }
     /// False: it is a directory that is not empty, and stays.
     async fn delete(&self, key: &str) -> Result<bool, ObjectError>;
     /// Whether an object has these bytes. A store that cannot `remark` does not look.

@@ -6,6 +6,7 @@ use super::{
     Buffers, Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, inspected, keys, ranges, too_long,
 };
 use crate::object::failure::{Failure, Retry};
+use crate::object::permissions::Permissions;
 use crate::object::place::decoded;
 use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
@@ -51,6 +52,15 @@ fn part_bytes(size: u64) -> u64 {
     size.div_ceil(PARTS_MAX).next_multiple_of(1 << 20).max(PART_BYTES)
 }
 
+/// Owner and mode as s3fs writes them. A bucket has no directories, so the mode keeps out whom they have kept out.
+fn posix_metadata(key: &str, way: &[Permissions]) -> Option<[(Attribute, String); 3]> {
+    let (own, folders) = way.split_last()?;
+    let Permissions { uid, gid, mode } = own.behind(folders);
+    let mode = if key.ends_with('/') { libc::S_IFDIR | mode & 0o3777 } else { libc::S_IFREG | mode & 0o777 };
+    let numbers = [("uid", uid), ("gid", gid), ("mode", mode)];
+    Some(numbers.map(|(name, number)| (Attribute::Metadata(name.into()), number.to_string())))
+}
+
 impl Remote {
     pub fn new(settings: &Settings<'_>, lister: Server, seal: Seal, buffers: Buffers) -> Result<Remote, ClientError> {
         let opened = kinds::open(settings)?;
@@ -80,10 +90,11 @@ impl Remote {
         Ok((0..slashes).fold(self.plain_path(key)?, |path, _| path.join("")))
     }
 
-    fn attributes(&self, key: &str, size: u64, mark: Mark) -> Attributes {
+    fn attributes(&self, key: &str, size: u64, mark: Mark, way: &[Permissions]) -> Attributes {
         let mark = (Attribute::Metadata(MARK.into()), self.seal.text(key, &size.to_string(), mark));
         let class = self.storage_class.clone().map(|name| (Attribute::StorageClass, name));
-        [mark, (Attribute::ContentType, content_type(key).to_owned())].into_iter().chain(class).collect()
+        let all = [mark, (Attribute::ContentType, content_type(key).to_owned())].into_iter().chain(class);
+        all.chain(posix_metadata(key, way).into_iter().flatten()).collect()
     }
 
     /// None: there is no such object.
@@ -106,10 +117,10 @@ impl Remote {
         }))
     }
 
-    async fn put_whole(&self, key: &str, bytes: Bytes, mark: Mark) -> Result<(), Failure> {
+    async fn put_whole(&self, key: &str, bytes: Bytes, mark: Mark, way: &[Permissions]) -> Result<(), Failure> {
         let (path, size) = (self.path(key)?, bytes.size());
         let once = || async {
-            let put = self.bucket.put_opts(&path, bytes.clone().into(), self.attributes(key, size, mark).into());
+            let put = self.bucket.put_opts(&path, bytes.clone().into(), self.attributes(key, size, mark, way).into());
             put.await.map(drop).map_err(|error| self.failure(&error))
         };
         self.policy.retry(None, ("put", key), size, once).await
@@ -118,7 +129,8 @@ impl Remote {
     async fn put_parts(&self, key: &str, content: &dyn Content, mark: Mark) -> Result<(), Failure> {
         let path = self.path(key)?;
         let begin = || async {
-            let begun = self.bucket.put_multipart_opts(&path, self.attributes(key, content.size(), mark).into()).await;
+            let attributes = self.attributes(key, content.size(), mark, content.way());
+            let begun = self.bucket.put_multipart_opts(&path, attributes.into()).await;
             begun.map_err(|error| self.failure(&error))
         };
         let mut upload = self.policy.retry(None, ("put", key), 0, begin).await?;
@@ -201,7 +213,7 @@ impl Target for Remote {
 
     async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError> {
         if content.size() <= PART_BYTES {
-            return Ok(self.put_whole(key, content.read(0..content.size()).await?, mark).await?);
+            return Ok(self.put_whole(key, content.read(0..content.size()).await?, mark, content.way()).await?);
         }
         for _ in 1..UPLOAD_ATTEMPTS {
             match self.put_parts(key, &*content, mark).await {
@@ -215,8 +227,8 @@ impl Target for Remote {
         Ok(self.put_parts(key, &*content, mark).await?)
     }
 
-    async fn put_folder(&self, key: &str) -> Result<(), ObjectError> {
-        Ok(self.put_whole(key, Bytes::new(), Mark::default()).await?)
+    async fn put_folder(&self, key: &str, way: &[Permissions]) -> Result<(), ObjectError> {
+        Ok(self.put_whole(key, Bytes::new(), Mark::default(), way).await?)
     }
 
     async fn delete(&self, key: &str) -> Result<bool, ObjectError> {

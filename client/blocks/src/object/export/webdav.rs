@@ -6,6 +6,7 @@ use super::{
     Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, folders, inspected, keys, ranges, too_long,
 };
 use crate::object::failure::Failure;
+use crate::object::permissions::Permissions;
 use crate::object::pool::Pool;
 use crate::object::progress::Progress;
 use crate::object::refusals::Refusals;
@@ -277,7 +278,7 @@ impl Target for Webdav {
         }
     }
 
-    async fn put_folder(&self, key: &str) -> Result<(), ObjectError> {
+    async fn put_folder(&self, key: &str, _: &[Permissions]) -> Result<(), ObjectError> {
         Ok(self.make_folders(key).await?)
     }
 

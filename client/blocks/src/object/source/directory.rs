@@ -4,10 +4,13 @@
 use super::{Entry, printable};
 use crate::buffer::AlignedBuf;
 use crate::object::ObjectError;
+use crate::object::permissions::Permissions;
 use bytes::Bytes;
+use holdfast_proto::acl::ACL_BYTES_MAX;
 use holdfast_proto::import::check_key;
 use holdfast_proto::pb;
-use std::ffi::OsStr;
+use nix::errno::Errno;
+use std::ffi::{CStr, CString, OsStr};
 use std::fs::{self, Metadata, OpenOptions, ReadDir};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -17,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const PAGE_ENTRIES: usize = 1000;
+const ACL: &CStr = c"system.posix_acl_access";
 const CLOSED: &str = "this directory cannot be read";
 
 fn path_of(top: &Path, key: &[u8]) -> PathBuf {
@@ -46,6 +50,39 @@ pub fn look(top: &Path, key: Bytes) -> Result<Option<Entry>, ObjectError> {
         Err(error) if is_gone(top, &error) => Ok(None),
         Err(error) => Err(failed(&path, &error)),
     }
+}
+
+/// None: the file is gone, or has become a symbolic link.
+pub fn permissions(top: &Path, key: &[u8]) -> Result<Option<Permissions>, ObjectError> {
+    let path = path_of(top, key.strip_suffix(b"/").unwrap_or(key));
+    match permissions_at(&path) {
+        Err(error) if is_gone(top, &error) => Ok(None),
+        found => found.map(Some).map_err(|error| failed(&path, &error)),
+    }
+}
+
+/// Those of the source's directory, and then of each one above it.
+pub fn way_to(top: &Path) -> Result<Vec<Permissions>, ObjectError> {
+    let way = top.canonicalize().and_then(|top| top.ancestors().map(permissions_at).collect());
+    way.map_err(|error| failed(top, &error))
+}
+
+fn permissions_at(path: &Path) -> io::Result<Permissions> {
+    let file = fs::symlink_metadata(path)?;
+    if file.is_symlink() {
+        return Err(io::Error::from_raw_os_error(libc::ELOOP));
+    }
+    let own = Permissions { uid: file.uid(), gid: file.gid(), mode: file.mode() & 0o7777 };
+    let name = CString::new(path.as_os_str().as_bytes())?;
+    let mut acl = [0_u8; ACL_BYTES_MAX];
+    // SAFETY: both names end with a zero, and the buffer has the length that is given.
+    let len = unsafe { libc::lgetxattr(name.as_ptr(), ACL.as_ptr(), acl.as_mut_ptr().cast(), acl.len()) };
+    Ok(match usize::try_from(len) {
+        Ok(len) => own.without_acl(&acl[..len]),
+        Err(_) if matches!(Errno::last(), Errno::ENODATA | Errno::EOPNOTSUPP) => own,
+        // It may have an ACL that cannot be read.
+        Err(_) => Permissions { mode: own.mode & !0o077, ..own },
+    })
 }
 
 pub fn read(top: &Path, origin: &pb::Origin, range: Range<u64>) -> Result<Bytes, ObjectError> {

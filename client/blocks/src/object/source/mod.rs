@@ -7,6 +7,7 @@ pub(super) mod server;
 
 use super::answers::RawHeaders;
 use super::open::{self, settings_of};
+use super::permissions::Permissions;
 use super::rates::Rates;
 use super::refusals::Refusals;
 use super::retry::Requests;
@@ -30,6 +31,8 @@ pub use pages::Entry;
 pub mod pages {
     pub use crate::object::listing::*;
 }
+
+const MARKER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct Source {
     url: String,
@@ -128,7 +131,31 @@ impl Source {
         Ok(self.describe(key).await?.map(|(entry, _)| entry))
     }
 
-    /// The same, with what other tools have noted about its file.
+    /// Those of a file or folder in a directory. None: it is gone, or the source is no directory.
+    pub async fn permissions(&self, key: &Bytes) -> Result<Option<Permissions>, ObjectError> {
+        let Backend::Directory(top) = &self.backend else { return Ok(None) };
+        checked(key)?;
+        let (top, key) = (top.clone(), key.clone());
+        aside(move || directory::permissions(&top, &key)).await?
+    }
+
+    /// The permissions of the source's directory, and then of each one above it. Empty if it is no directory.
+    pub async fn way(&self) -> Result<Vec<Permissions>, ObjectError> {
+        let Backend::Directory(top) = &self.backend else { return Ok(Vec::new()) };
+        let top = top.clone();
+        aside(move || directory::way_to(&top)).await?
+    }
+
+    /// What other tools have noted in a folder marker that may not exist. There is only one attempt, because servers
+    /// that keep objects in a filesystem fail at the name of a directory.
+    pub async fn describe_marker(&self, key: &Bytes) -> Option<Posix> {
+        let Backend::Server(server) = &self.backend else { return None };
+        checked(key).ok()?;
+        let (entry, RawHeaders(said)) = tokio::time::timeout(MARKER_TIMEOUT, server.look(key)).await.ok()?.ok()??;
+        Some(headers::posix(&said, entry.size))
+    }
+
+    /// `look`, with what other tools have noted about its file.
     #[doc(hidden)]
     pub async fn describe(&self, key: &Bytes) -> Result<Option<(Entry, Posix)>, ObjectError> {
         checked(key)?;
