@@ -107,6 +107,13 @@ impl KeyRing {
         self
     }
 
+    /// Adds keys after those that it has.
+    #[doc(hidden)]
+    pub fn followed_by(mut self, others: KeyRing) -> KeyRing {
+        self.0.extend(others.0);
+        self
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -39,6 +39,7 @@ pub fn settings(settings: &pb::VolumeSettings) -> Value {
             "backup_interval_seconds": settings.backup_interval_s,
             "backup_key": settings.backup_key.filter(|key| *key != 0).map(|key| format!("{key:08x}")),
             "encrypted": storage.options.contains_key(DATA_KEY),
+            "encrypted_backups": settings.derived_key.is_some() || settings.backup_key.is_some_and(|key| key != 0),
             "created": settings.created.as_ref().map(time),
         })
 }

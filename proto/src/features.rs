@@ -124,6 +124,10 @@ pub enum Feature {
     LapsedSlots,
     /// The cluster records the losses of data that clients had accepted.
     Losses,
+    /// The cluster keeps the key of an encrypted volume's backups.
+    DerivedKeys,
+    /// The cluster records how far the newest backup was verified, and which replicas a restore has dropped.
+    BackupFindings,
 }
 
 impl Feature {
@@ -148,6 +152,7 @@ impl Feature {
             DeepSnapshots | TrashExemptions | WideJuicefsIds | AnnouncedWrites => 7,
             CommitCtimes | PackedHoles | DirectoryLocks => 8,
             TruncationVersions | LateAppends | LapsedSlots | Losses => 8,
+            DerivedKeys | BackupFindings => 8,
         }
     }
 

@@ -12,6 +12,8 @@ pub const LEASE_S: i64 = 15;
 pub const ABSENCE_MAX_S: i64 = 600;
 /// As the alert in deploy/monitoring.
 const AGE_MAX_S: i64 = 900;
+/// A copier that fails has had several attempts after this time.
+const FAILING_MAX_S: i64 = 60;
 
 pub fn position(index: u64, time: TimeSpec) -> LogPosition {
     LogPosition { index, time_ms: time.sec.saturating_mul(1000).saturating_add((time.nsec / 1_000_000).into()) }
@@ -37,6 +39,9 @@ pub fn problem(replica: &Replica, now: i64) -> Option<&'static str> {
     let progress = replica.progress.clone().unwrap_or_default();
     match progress.lacking {
         1.. => Some("lacks blocks that were never uploaded"),
+        0 if !progress.problem.is_empty() && !is_within(progress.stored, FAILING_MAX_S, now) => {
+            Some("fails, and has no state of the last minute")
+        }
         0 if is_within(progress.stored, AGE_MAX_S, now) => None,
         0 => Some("has no state of the last 15 minutes"),
     }
@@ -46,4 +51,20 @@ pub fn problem(replica: &Replica, now: i64) -> Option<&'static str> {
 pub fn complaint(replica: &Replica, now: i64) -> Option<String> {
     let what = problem(replica, now)?;
     Some(format!("replica {} {what}: see `holdfast replica list`, and the log of its copier", replica.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_that_fails_is_a_problem_after_a_minute() {
+        let stored = Some(LogPosition { index: 1, time_ms: 0 });
+        let replica = |error: &str| {
+            let progress = ReplicaProgress { stored, problem: error.to_owned(), ..Default::default() };
+            Replica { progress: Some(progress), ..Default::default() }
+        };
+        assert_eq!([problem(&replica("403"), 59), problem(&replica(""), 300)], [None; 2]);
+        assert!(problem(&replica("403"), 60).is_some());
+    }
 }

@@ -49,8 +49,11 @@ pub fn with_keys(full: &Storage, role: KeyRole, keys: &Storage) -> Storage {
     limited
 }
 
-/// Removes the keys of the roles. The roles stay.
+/// Removes the keys of the roles, and the derived key of backups. The settings still show that these exist.
 pub fn forget(settings: &mut VolumeSettings) {
+    if let Some(key) = &mut settings.derived_key {
+        **key = Storage::default();
+    }
     let Some(roles) = &mut settings.role_keys else { return };
     for keys in roles.reader.iter_mut().chain(&mut roles.writer) {
         *keys = Storage::default();

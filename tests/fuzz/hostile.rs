@@ -348,6 +348,7 @@ fn of_leaders_and_operators(random: &mut StdRng) -> Op {
                 weekly: small(random),
             }),
             backup_key: maybe(random, small),
+            derived_key: None,
             history_s: maybe(random, number),
             backup_interval_s: maybe(random, number),
             role_keys: maybe(random, |random| {

@@ -155,7 +155,7 @@ fn survive(home: &Cluster, far: &Cluster, seed: u64) {
             pause();
         }
     }
-    run(format!("restore {new} {store}/far --yes"));
+    run(format!("restore {new} {store}/far --yes {key}"));
     if disaster == FalseAlarm {
         let objects = files_below(&dir.join("far")).len();
         assert_eq!(process::wait_for("the copier's end", || copier.0.try_wait().expect("waits")).code(), Some(1));

@@ -132,7 +132,9 @@ fn a_bucket_that_keeps_or_removes_objects_by_itself_is_told() {
     proxy.heal();
     let rule = "expiry-date=\"Fri, 25 Dec 2026 00:00:00 GMT\", rule-id=\"old\"";
     proxy.inject("PUT", "", Fault::Receipt("x-amz-expiration", rule), u32::MAX);
-    let said = format("expires");
+    let meta = shared::cluster().meta("expires");
+    config.format(&meta, &[]).refused(1, "lifecycle");
+    let said = config.format(&meta, &["--ignore-lifecycle-rules"]).ok("format").stderr;
     assert!(said.contains("warning") && said.contains("lifecycle"), "{said}");
 }
 

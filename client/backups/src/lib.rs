@@ -10,7 +10,9 @@ mod copy;
 #[doc(hidden)]
 pub mod damaged;
 mod deletion;
+pub mod derived;
 pub mod holds;
+mod keys;
 mod manifest;
 mod old_clients;
 pub mod operator;

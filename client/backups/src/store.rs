@@ -18,6 +18,7 @@
 //!     lacking                   a replica lacks blocks of the state, because their writer has not uploaded them
 //! ```
 
+pub use super::keys::{chosen_keys, keys_of, load_keys};
 pub use super::manifest::{Backup, History};
 
 use super::chain::{Chain, Numbered};
@@ -31,13 +32,11 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::codec::sums::crc32c;
 use holdfast_blocks::object::{self, ObjectError, ObjectStore};
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::key_ring::{self, KeyRing};
-use holdfast_daemon::machine;
+use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::pb;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
-use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Before the volume's name, in the bucket.
@@ -61,23 +60,6 @@ pub(crate) const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 const FRAME_BYTES_MAX: u64 = 2 << 30;
 /// Objects that are read at the same time.
 pub(crate) const REQUESTS_MAX: usize = 16;
-
-/// The keys of backups in a file. Without a file, backups are not encrypted.
-///
-/// # Errors
-/// Usage, if the file has no key.
-pub fn load_keys(file: Option<&Path>) -> Result<KeyRing, ClientError> {
-    file.map_or(Ok(KeyRing::default()), KeyRing::load).map_err(ClientError::Usage)
-}
-
-/// The keys for a volume's backups: those of `file`, unless only a key file of this machine has the volume's key.
-#[doc(hidden)]
-pub fn keys_of(volume: &pb::VolumeSettings, file: Option<&Path>) -> Result<KeyRing, ClientError> {
-    let given = load_keys(file)?;
-    let lacking = volume.backup_key.filter(|key| !given.fingerprints().contains(key));
-    let other = lacking.and_then(|key| key_ring::file_with(key, &machine::key_files()));
-    other.map_or(Ok(given), |other| load_keys(Some(&other)))
-}
 
 /// The storage whose folder is spelled like the one that has the backups of a volume.
 pub async fn find_folder(typed: pb::Storage, volume: &str) -> Result<pb::Storage, ClientError> {

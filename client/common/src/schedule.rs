@@ -40,6 +40,12 @@ impl Label {
         Err(format!("a label has 1 to {LABEL_BYTES_MAX} letters, digits, - and _, and begins with a letter or digit"))
     }
 
+    /// The schedule that has given this name.
+    pub fn of(name: &str) -> Option<Label> {
+        let label = Label::parse(name.get(..name.len().checked_sub(TIME.len() + 1)?)?).ok()?;
+        label.own(name.as_bytes()).is_some().then_some(label)
+    }
+
     /// The name of the snapshot of this second since 1970.
     pub fn name_at(&self, seconds: i64) -> String {
         format!("{}-{}", self.0, rfc3339(seconds).replace(':', ""))

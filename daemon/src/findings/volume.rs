@@ -1,7 +1,7 @@
 //! Pure: the findings in the status of a volume, and in the result of its probe.
 
 use super::Severity::{Advice, AvailabilityAtRisk, DataAtRisk, Outage};
-use super::{Command, Finding, Kind, NotChecked, Remedy, losses};
+use super::{Command, Finding, Kind, NotChecked, Remedy, Severity, losses};
 use crate::{show, token};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::{self, Check, ProbeStep, VolumeStatusReply};
@@ -54,6 +54,7 @@ pub(super) fn problems(volume: &VolumeStatusReply, now: i64) -> Vec<Finding> {
             .filter_map(|(state, deadline)| of_check(name, state, deadline.is_some_and(|deadline| deadline < now))),
     );
     found.extend(volume.replicas.iter().filter_map(|replica| of_replica(name, replica, now)));
+    found.extend(of_dropped_replicas(volume));
     found.extend(of_limits(volume).into_iter().flatten());
     found.extend(of_backups(volume, now));
     found.extend(of_tokens(volume));
@@ -90,6 +91,11 @@ pub(super) fn precautions(volume: &VolumeStatusReply, now: i64) -> Vec<Finding> 
         advise(Kind::NoTrash, "has no trash", Command::Admin(format!("config {name} --trash-days 7")).into());
     }
     found.extend(losses::all(volume, now).into_iter().filter(|finding| finding.severity == Advice));
+    let has_just_failed = |replica: &&pb::Replica| {
+        replicas::problem(replica, now).is_none() && replica.progress.as_ref().is_some_and(|it| !it.problem.is_empty())
+    };
+    let failing = volume.replicas.iter().filter(has_just_failed);
+    found.extend(failing.map(|replica| about_replica(&name, replica, Advice, "has failed at its last attempt")));
     found
 }
 
@@ -199,9 +205,26 @@ fn of_check(name: &str, state: &pb::CheckState, is_overdue: bool) -> Option<Find
 }
 
 fn of_replica(name: &str, replica: &pb::Replica, now: i64) -> Option<Finding> {
-    let problem = format!("volume {name}, replica {} {}", replica.name, replicas::problem(replica, now)?);
+    Some(about_replica(name, replica, DataAtRisk, replicas::problem(replica, now)?))
+}
+
+fn about_replica(name: &str, replica: &pb::Replica, severity: Severity, what: &str) -> Finding {
+    let problem = format!("volume {name}, replica {} {what}", replica.name);
     let remedy = format!("see `holdfast replica list {name}`, and the log of its copier");
-    Some(Finding::new(Kind::ReplicaBehind, DataAtRisk, problem, remedy).about(format!("{name}/{}", replica.name)))
+    Finding::new(Kind::ReplicaBehind, severity, problem, remedy).about(format!("{name}/{}", replica.name))
+}
+
+fn of_dropped_replicas(volume: &VolumeStatusReply) -> impl Iterator<Item = Finding> {
+    let name = name_of(volume);
+    let restored = volume.settings.iter().filter_map(|settings| settings.restored.as_ref());
+    restored.flat_map(|restored| &restored.dropped_replicas).map(move |(replica, url)| {
+        let problem = format!("volume {name} has no replica {replica} since its restore (it was in {url})");
+        let remedy = format!(
+            "add it with `holdfast replica add {name} {replica} --bucket URL`, or give it up with `holdfast replica \
+             remove {name} {replica}`"
+        );
+        Finding::new(Kind::ReplicaDropped, DataAtRisk, problem, remedy).about(format!("{name}/{replica}"))
+    })
 }
 
 fn of_limits(volume: &VolumeStatusReply) -> [Option<Finding>; 2] {

@@ -46,7 +46,13 @@ fn due(node: &RaftNode, sealing: &Sealing) -> Result<Vec<(String, mutation::Op)>
                     due.push((name.clone(), mutation::Op::SetReplica(op)));
                 }
             }
-            let pb::VolumeSettings { mut storage, mut role_keys, .. } = read::settings(view, id)?;
+            let pb::VolumeSettings { mut storage, mut role_keys, derived_key, .. } = read::settings(view, id)?;
+            let mut derived_key = derived_key.map(|key| *key);
+            if renew(&mut derived_key) {
+                let derived_key = derived_key.map(Box::new);
+                let op = pb::ConfigVolumeOp { name: name.clone(), derived_key, ..Default::default() };
+                due.push((name.clone(), mutation::Op::ConfigVolume(op)));
+            }
             if role_keys.as_mut().is_some_and(|roles| renew(&mut roles.reader) | renew(&mut roles.writer)) {
                 let op = pb::ConfigVolumeOp { name: name.clone(), role_keys, ..Default::default() };
                 due.push((name.clone(), mutation::Op::ConfigVolume(op)));

@@ -44,6 +44,10 @@ fn credentials(view: &dyn KvRead) -> Result<Vec<Credentials>, StoreError> {
             command: "config --update-credentials",
             storage,
         });
+        if let Some(key) = settings.derived_key {
+            let owner = format!("the backups of volume {}", volume.name);
+            all.push(Credentials { owner, command: "backup", storage: *key });
+        }
         for (role, keys) in role_keys::each(settings.role_keys.as_deref()) {
             let owner = format!("the {}s of volume {}", role_keys::name(role), volume.name);
             all.push(Credentials { owner, command: "keys set", storage: keys.clone() });

@@ -193,7 +193,7 @@ fn volumes(facts: &Value) -> String {
 }
 
 fn encryption(volume: &Value) -> &'static str {
-    match (volume["encrypted"] == true, volume["backup_key"].is_string()) {
+    match (volume["encrypted"] == true, volume["encrypted_backups"] == true) {
         (true, true) => "data and backups",
         (true, false) => "data",
         (false, true) => "backups",

@@ -162,6 +162,7 @@ fn changed_settings(op: &pb::ConfigVolumeOp) -> String {
         backup_interval_s,
         backup_key,
         role_keys,
+        derived_key,
     } = op;
     let changes = [
         (capacity_bytes.is_some(), "capacity"),
@@ -172,7 +173,7 @@ fn changed_settings(op: &pb::ConfigVolumeOp) -> String {
         (*moves, "bucket"),
         (retention.is_some() || history_s.is_some(), "retention of backups"),
         (backup_interval_s.is_some(), "interval of backups"),
-        (backup_key.is_some(), "key of backups"),
+        (backup_key.is_some() || derived_key.is_some(), "key of backups"),
         (role_keys.is_some(), "keys of roles"),
         (keep_changes_s.is_some() || keep_changes_bytes.is_some(), "keep-changes"),
     ];

@@ -128,7 +128,7 @@ fn settings_for(view: &View<'_>, volume: u32, role: KeyRole) -> Ruling<pb::Volum
     if let Some(roles) = &mut settings.role_keys {
         roles.reader.iter_mut().chain(&mut roles.writer).for_each(view.unseal);
     }
-    settings.storage.iter_mut().for_each(view.unseal);
+    settings.storage.iter_mut().chain(settings.derived_key.as_deref_mut()).for_each(view.unseal);
     Ok(settings)
 }
 

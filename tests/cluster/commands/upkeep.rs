@@ -131,6 +131,24 @@ fn a_lifecycle_rule_that_is_added_later_is_reported_until_it_is_removed() {
 }
 
 #[test]
+fn no_volume_and_no_replica_begins_in_a_bucket_whose_rule_will_delete_it() {
+    let (mut scene, bucket) = (Scene::start(""), OpenBucket::start());
+    let proxy = FaultyHttp::start(bucket.port, false);
+    scene.use_store(&bucket.config.through(proxy.port));
+    let rules = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Expiration><Days>30</Days></Expiration></Rule>\
+                 </LifecycleConfiguration>";
+    proxy.inject("GET", "?lifecycle", Fault::Says(200, rules), u32::MAX);
+    let script = r#"
+        refuses() { fails 1 holdfast "$@" $FROM; says 'nothing was changed'; says --ignore-lifecycle-rules; }
+        refuses format $cluster/new; fails 1 holdfast status $cluster/new
+        refuses init data --dir home; test ! -e home
+        refuses replica add far; refuses config
+        holdfast format $cluster/new $FROM --ignore-lifecycle-rules; holdfast config $cluster/new --update-credentials
+        holdfast replica add far $FROM --ignore-lifecycle-rules; holdfast replica add far $FROM --upload-limit 1M"#;
+    sh(&scene, script);
+}
+
+#[test]
 fn fsck_prints_the_rules_that_harm_blocks_or_backups_and_no_others() {
     let (scene, proxy) = behind_a_proxy(&[]);
     let expire = || "<Expiration><Days>7</Days></Expiration>".to_owned();

@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod changes;
+mod destroy;
 pub mod hidden_trash;
 pub mod restore;
 pub mod trash;

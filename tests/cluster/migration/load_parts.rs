@@ -109,7 +109,7 @@ fn objects_that_are_newer_than_a_dump_stay_until_they_are_adopted() {
     empty(&cluster, "whole");
     assert_eq!(blocks(&bucket).len(), 1);
     cluster.holdfast(&["backup", &cluster.meta("whole")]).ok("backup");
-    destroy(&cluster, "whole", &[]);
+    destroy(&cluster, "whole", &["--keep-backups"]);
     let place = ["--storage", "file", "--bucket", &bucket.to_string_lossy(), "--yes"];
     cluster.holdfast(&[&["restore", &cluster.meta("whole")], &place[..]].concat()).ok("restore");
     let gc = |more: &[&str]| {

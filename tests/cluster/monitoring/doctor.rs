@@ -9,6 +9,7 @@ use holdfast_tests::scene::{OpenBucket, Scene};
 use holdfast_tests::shim::Shim;
 use holdfast_tests::tls::make_certificates;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fs;
 
 /// Lines "severity: problem", without advice.
@@ -136,6 +137,96 @@ fn doctor_finds_a_bucket_that_refuses_writes() {
         proxy.heal();
         sh(&scene, "soon lacks bucket-unwritable");
     }
+}
+
+#[test]
+fn doctor_finds_a_cut_object_among_the_changes_of_a_backup_and_reads_each_one_once() {
+    let (mut scene, bucket) = (Scene::start(""), OpenBucket::start());
+    let proxy = FaultyHttp::start(bucket.port, false);
+    scene.meta = scene.cluster.meta("far");
+    bucket.config.through(proxy.port).format(&scene.meta, &[]).ok("format");
+    scene.variables.push(("OBJECTS".to_owned(), bucket.dir.display().to_string()));
+    scene.mount("");
+    let script = r#"
+        has() { [ "$(find $OBJECTS -name "$1-*" | wc -l)" -ge $2 ]; }
+        setpriv --pdeathsig KILL holdfast upkeep --exclude vol --check-every 0 >upkeep.log 2>&1 &
+        soon has settings 1
+        for count in 1 2; do touch $A/$count; soon has changes $count; done"#;
+    sh(&scene, script);
+    let reads_of_first = || {
+        proxy.take_seen();
+        sh(&scene, "lacks backup-unreadable");
+        proxy
+            .seen()
+            .iter()
+            .filter(|seen| seen.target.contains("/changes-") && seen.target.contains("-00000000_"))
+            .count()
+    };
+    assert_eq!([reads_of_first(), reads_of_first()], [1, 0]);
+    sh(&scene, "truncate -s 20 $OBJECTS/backup-far/*/changes-*-00000000_*; cure backup-unreadable");
+}
+
+#[test]
+fn a_job_replaces_the_backup_that_doctor_has_found_damaged() {
+    let mut scene = Scene::start("");
+    scene.mount("");
+    let script = r#"
+        setpriv --pdeathsig KILL holdfast upkeep --check-every 0 >upkeep.log 2>&1 &
+        has() { compgen -G "$BUCKET/backup-vol/*/$1*" && sleep 0.2; }
+        soon has whole; touch $A/file; soon has changes
+        truncate -s 20 $BUCKET/backup-vol/*/changes-*; finds backup-unreadable
+        soon grep -q 'was damaged while it received changes; making a new backup' upkeep.log"#;
+    sh(&scene, script);
+}
+
+#[test]
+fn doctor_finds_a_replica_that_refuses_its_copier() {
+    let (mut scene, bucket) = (Scene::start(""), OpenBucket::start());
+    let proxy = FaultyHttp::start(bucket.port, false);
+    scene.use_store(&bucket.config.through(proxy.port));
+    let add = "holdfast replica add far $FROM --option retry_deadline_ms=300";
+    sh(&scene, &format!("{add}; holdfast backup --replica far; lacks replica-behind"));
+    proxy.inject("PUT", "", Fault::DENIED, u32::MAX);
+    sh(&scene, "fails 1 holdfast backup --replica far; finds replica-behind");
+    proxy.heal();
+    sh(&scene, "holdfast backup --replica far; lacks replica-behind");
+}
+
+#[test]
+fn doctor_finds_the_replicas_and_the_snapshots_that_a_restore_has_dropped() {
+    let mut scene = Scene::start("");
+    scene.mount("");
+    let script = r#"
+        holdfast snapshot $A --label auto --keep 2
+        for name in far gone; do holdfast replica add $name --bucket $PWD/$name; done
+        holdfast backup; lacks snapshots-dropped"#;
+    sh(&scene, script);
+    scene.mounts.clear();
+    let script = r#"
+        soon holdfast destroy --keep-objects --confirm vol; holdfast restore --bucket $BUCKET --yes; holdfast backup
+        finds snapshots-dropped; finds replica-dropped; grep -q 'no replica far since' report
+        holdfast replica remove gone; finds replica-dropped
+        holdfast replica add other --bucket $PWD/far; lacks replica-dropped"#;
+    sh(&scene, script);
+    scene.mount("");
+    sh(&scene, "sleep 1; holdfast snapshot $A --label auto --keep 2; lacks snapshots-dropped");
+}
+
+#[test]
+fn no_two_probes_write_the_same_key_and_refused_deletions_leave_one_object() {
+    let (mut scene, bucket) = (Scene::start(""), OpenBucket::start());
+    let proxy = FaultyHttp::start(bucket.port, false);
+    let flags = ["--option", "retry_deadline_ms=300"];
+    bucket.config.through(proxy.port).format(&scene.cluster.meta("far"), &flags).ok("format");
+    scene.variables.push(("OBJECTS".to_owned(), bucket.dir.display().to_string()));
+    proxy.take_seen();
+    sh(&scene, "ask; ask; ask");
+    let puts = proxy.seen().into_iter().filter(|seen| seen.method == "PUT" && seen.target.contains("/probe"));
+    assert_eq!(puts.map(|seen| seen.target).collect::<BTreeSet<_>>().len(), 3);
+    ["DELETE", "POST"].into_iter().for_each(|method| proxy.inject(method, "", Fault::DENIED, u32::MAX));
+    sh(&scene, "ask; finds bucket-unwritable; [ $(find $OBJECTS/far-* -name 'probe-*' | wc -l) = 1 ]");
+    proxy.heal();
+    sh(&scene, "lacks bucket-unwritable; [ $(find $OBJECTS/far-* -name 'probe-*' | wc -l) = 0 ]");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Small data of an encrypted volume never meets a keystream twice, however often the volume is restored or loaded.
 
-use crate::migration::load::load;
+use crate::migration::load::load_with;
 use crate::security::encryption::{format, new_key};
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;
@@ -41,7 +41,7 @@ fn volumes_from_one_backup_or_dump_share_no_keystream() {
     first.holdfast(&["backup", &meta]).ok("backup");
     for _ in 0..2 {
         let cluster = one_node();
-        let place = ["--storage", "file", "--bucket", &bucket.to_string_lossy(), "--yes"];
+        let place = ["--storage", "file", "--bucket", &bucket.to_string_lossy(), "--yes", "--encrypt-key", &key];
         cluster.holdfast(&[&["restore", &cluster.meta("sealed")], &place[..]].concat()).ok("restore");
         let (text, data) = go_on(&cluster, &key, &["first"], "restored");
         fs::write(&dump, text).expect("writes");
@@ -49,7 +49,7 @@ fn volumes_from_one_backup_or_dump_share_no_keystream() {
     }
     for _ in 0..2 {
         let cluster = one_node();
-        load(&cluster, "sealed", &dump, &bucket).ok("load");
+        load_with(&cluster, "sealed", &dump, &bucket, &["--encrypt-key", &key]).ok("load");
         encrypted.push(go_on(&cluster, &key, &["first", "restored"], "loaded").1);
         go_on(&cluster, &key, &["loaded"], "last");
     }

@@ -7,7 +7,7 @@ use crate::volume::objects::listing::bucket_of;
 use crate::volume::objects::marker::{self, Markers};
 use crate::volume::objects::{pages, sharing};
 use crate::volume::storage::credentials::{StoreOptions, gather};
-use crate::volume::storage::{BucketOptions, place, prove};
+use crate::volume::storage::{BucketOptions, HarmfulRules, place, try_store};
 use crate::{Operator, time};
 use holdfast_backups::bucket::legacy::LegacyUrl;
 use holdfast_backups::store::{BACKUPS_PREFIX, Backup, Backups};
@@ -39,6 +39,8 @@ pub struct Options {
     pub readers_file: Option<PathBuf>,
     /// Bytes a second. None: as before.
     pub upload_limit: Option<u64>,
+    /// Counts only for a new replica.
+    pub harmful_rules: HarmfulRules,
 }
 
 fn refusal(why: &str) -> ClientError {
@@ -86,7 +88,7 @@ pub async fn add(
     }
     let (name, upload_limit) = (name.to_owned(), options.upload_limit.unwrap_or(old.upload_limit));
     let mut new = pb::Replica { volume: home.id, name, storage: Some(storage), upload_limit, ..old.clone() };
-    let there = prove_place(&home, &old, &mut new, meta.level(), operator).await?;
+    let there = prove_place(&home, &old, &mut new, meta.level(), options.harmful_rules, operator).await?;
     if let Some(file) = &options.readers_file {
         new.readers = Some(readers(&there, file.clone(), operator).await?);
     }
@@ -115,6 +117,7 @@ async fn prove_place(
     old: &pb::Replica,
     new: &mut pb::Replica,
     level: u32,
+    rules: HarmfulRules,
     operator: &dyn Operator,
 ) -> Result<pb::VolumeSettings, ClientError> {
     let mut there = settings_in(home, new);
@@ -123,7 +126,8 @@ async fn prove_place(
         place::choose_folder(&mut there, level, operator).await?;
         storage.url.clone_from(&there.storage.get_or_insert_default().url);
     }
-    prove(&there, operator).await?;
+    let rules = if old.id == 0 { rules } else { HarmfulRules::Warn };
+    rules.judge(&try_store(&there).await?, operator)?;
     if old.id == 0 || place::is_tuned(old.storage.as_ref()) {
         tuning::record(storage, place::tune(&mut there).await);
     }
@@ -199,9 +203,17 @@ pub async fn remove(config: MetaConfig, volume: &str, name: &str) -> Result<Stri
     let meta = MetaClient::connect(config.clone()).await?;
     let status = meta.volume(volume).await?;
     check_admin(&config).await?;
-    let old = named(&status, name)?;
+    let volume = status.settings.clone().unwrap_or_default();
+    let old = &match volume.restored.as_ref().and_then(|restored| restored.dropped_replicas.get(name)) {
+        // The cluster has only the record that a restore has dropped it, so any id will do.
+        Some(url) => {
+            let storage = Some(pb::Storage { url: url.clone(), ..Default::default() });
+            pb::Replica { volume: volume.id, name: name.to_owned(), id: 1, storage, ..Default::default() }
+        }
+        None => named(&status, name)?.clone(),
+    };
     set(&meta, pb::Replica { storage: None, readers: None, ..old.clone() }, old.id).await?;
-    Ok(remains(&status.settings.clone().unwrap_or_default(), old))
+    Ok(remains(&volume, old))
 }
 
 pub(crate) fn remains(volume: &pb::VolumeSettings, replica: &pb::Replica) -> String {

@@ -8,8 +8,9 @@ use crate::volume::owner;
 use crate::volume::refusals::exists;
 pub use crate::volume::refusals::refuse_existing;
 use crate::volume::storage::credentials::usual_region;
-use crate::volume::storage::{BucketOptions, PROOF_DEADLINE_MS, compressed, place, prove};
+use crate::volume::storage::{BucketOptions, HarmfulRules, PROOF_DEADLINE_MS, compressed, place, try_store};
 use bytes::Bytes;
+use holdfast_backups::derived;
 use holdfast_backups::store::BACKUPS_PREFIX;
 use holdfast_blocks::codec::formats::Compression;
 use holdfast_blocks::codec::key;
@@ -20,6 +21,7 @@ use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_volume::layers::owner::Claims;
 use std::path::PathBuf;
@@ -44,6 +46,7 @@ pub struct Options {
     /// Has the key that encrypts the contents of files.
     pub encrypt_key: Option<PathBuf>,
     pub root: pb::RootDirectory,
+    pub harmful_rules: HarmfulRules,
 }
 
 /// Returns the settings as the cluster has them.
@@ -71,7 +74,12 @@ pub(crate) async fn create_with(
     refuse_existing(&meta, name).await?;
     let mut settings = new_settings(name, options, operator)?;
     settings.backup_key = backup_key;
-    prove_new(&mut settings, meta.level(), operator).await?;
+    if options.encrypt_key.is_some() && backup_key.is_none() && !Feature::DerivedKeys.is_at(meta.level()) {
+        let why = "nothing was changed: the backups of an encrypted volume are encrypted only from feature level 8 on: \
+                   try again an hour after all nodes have version 0.9";
+        return Err(ClientError::Failed(why.to_owned()));
+    }
+    prove_new(&mut settings, meta.level(), options.harmful_rules, operator).await?;
     place::tune(&mut settings).await;
     prove_backups(&settings, operator).await?;
     refuse_used_prefix(&meta, &settings).await?;
@@ -104,9 +112,16 @@ pub(crate) fn new_settings(
     options: &Options,
     operator: &dyn Operator,
 ) -> Result<pb::VolumeSettings, ClientError> {
+    let mut storage = compressed(options.bucket.storage(operator)?, options.compress)?;
+    let mut derived_key = None;
+    if let Some(file) = &options.encrypt_key {
+        let cipher = key::begin(&mut storage, &KeyRing::load(file).map_err(ClientError::Usage)?)?;
+        derived_key = Some(derived::from_cipher(&cipher)?);
+    }
     Ok(pb::VolumeSettings {
+        derived_key,
         uuid: Bytes::copy_from_slice(&random::bytes::<16>()),
-        storage: Some(new_storage(options, operator)?),
+        storage: Some(storage),
         block_size: options.block_size,
         capacity_bytes: options.capacity,
         inodes_max: options.inodes,
@@ -117,27 +132,28 @@ pub(crate) fn new_settings(
     })
 }
 
-fn new_storage(options: &Options, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
-    let mut storage = compressed(options.bucket.storage(operator)?, options.compress)?;
-    if let Some(file) = &options.encrypt_key {
-        key::begin(&mut storage, &KeyRing::load(file).map_err(ClientError::Usage)?)?;
-    }
-    Ok(storage)
-}
-
-/// `prove`, for a new volume. The region may come from the environment, unless that is the region of other buckets.
+/// Tests the store of a new volume.
 pub(crate) async fn prove_new(
     settings: &mut pb::VolumeSettings,
     level: u32,
+    rules: HarmfulRules,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
     place::choose_folder(settings, level, operator).await?;
+    rules.judge(&try_regions(settings).await?, operator)
+}
+
+/// `try_store`. The region may come from the environment, unless that is the region of other buckets.
+async fn try_regions(settings: &mut pb::VolumeSettings) -> Result<Vec<String>, ClientError> {
     let region = settings.storage.as_ref().and_then(usual_region);
-    let (Some(region), Some(storage)) = (region, &mut settings.storage) else { return prove(settings, operator).await };
+    let (Some(region), Some(storage)) = (region, &mut settings.storage) else { return try_store(settings).await };
     storage.options.insert("region".to_owned(), region);
-    let Err(error) = prove(settings, operator).await else { return Ok(()) };
+    let error = match try_store(settings).await {
+        Ok(warnings) => return Ok(warnings),
+        Err(error) => error,
+    };
     settings.storage.get_or_insert_default().options.remove("region");
-    prove(settings, operator).await.map_err(|_| error)
+    try_store(settings).await.map_err(|_| error)
 }
 
 /// Tries the prefix of the backups, and an object of their size. A failure is only a warning, because backups can go to

@@ -1,4 +1,4 @@
-//! Deletes a volume and the objects that it owns, or the volume alone. No object is deleted unless the bucket names
+//! Deletes a volume with its objects and backups, or the volume alone. No object is deleted unless the bucket names
 //! this cluster as its only owner. A new owner deletes only what it has written, and hands the prefix back.
 
 use crate::history::backup::prune::is_pinned;
@@ -16,23 +16,24 @@ use holdfast_backups::store::{BACKUPS_PREFIX, Backup, History};
 use holdfast_blocks::keys;
 use holdfast_blocks::{Bucket, Listed};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::findings::volume::has_upkeep;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::ownership::Ownership;
-use holdfast_proto::{pb, slice_id};
+use holdfast_proto::{custody, pb, slice_id};
 use holdfast_volume::layers::claims;
 use holdfast_volume::layers::owner::{Claims, Guard, Permit, is_about_copy};
 use holdfast_volume::layers::reservations;
 use std::cell::Cell;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Upkeep ends the backup job of a destroyed volume within this time.
 const UPKEEP_DELAY: Duration = Duration::from_secs(3);
 /// How the names of objects begin that Holdfast and JuiceFS put below a volume's prefix, beside its blocks. Anything
 /// else there may be somebody's own, such as another volume.
-const OF_VOLUMES: [&str; 5] = ["loads/", "proof/", crate::history::probe::WRITERS_KEY, "meta/dump-", "juicefs_uuid"];
+const OF_VOLUMES: [&str; 5] = ["loads/", "proof/", "chunks/probe", "meta/dump-", "juicefs_uuid"];
 
 /// A volume that is to be deleted. Nothing is changed before [`Destruction::run`].
 pub struct Destruction {
@@ -40,7 +41,9 @@ pub struct Destruction {
     meta: Arc<MetaClient>,
     settings: pb::VolumeSettings,
     keep_objects: bool,
-    deletes_backups: bool,
+    keep_backups: bool,
+    /// A job may still write to its backups.
+    has_backup_job: bool,
     /// Where the data of its replicas stays.
     replicas: Vec<String>,
     /// Number of its files and directories.
@@ -70,6 +73,9 @@ impl Destruction {
     ) -> Result<Destruction, ClientError> {
         let meta = Arc::new(MetaClient::connect(config.clone()).await?);
         let there = meta.volume(name).await?;
+        let now = meta.time_at(Instant::now()).sec;
+        let has_follower = there.custody.as_ref().is_some_and(|it| custody::has_follower(it, now));
+        let has_backup_job = has_follower || has_upkeep(&there, now);
         let settings = there.settings.unwrap_or_default();
         check_uuid(&settings, uuid)?;
         if !keep_objects {
@@ -84,15 +90,17 @@ impl Destruction {
             meta,
             settings,
             keep_objects,
-            deletes_backups: false,
+            keep_backups: false,
+            has_backup_job,
             replicas,
             files: there.used_inodes,
         })
     }
 
-    /// Also deletes the volume's backups, unless another cluster may need them.
-    pub(crate) fn with_backups(self) -> Destruction {
-        Destruction { deletes_backups: true, ..self }
+    /// Leaves the volume's backups in the bucket, although its objects are deleted.
+    #[must_use]
+    pub fn keeping_backups(self, keep_backups: bool) -> Destruction {
+        Destruction { keep_backups, ..self }
     }
 
     /// `interruption` is polled once the volume may be gone.
@@ -105,7 +113,7 @@ impl Destruction {
         interruption: impl Future<Output = ClientError>,
     ) -> Result<Destroyed, ClientError> {
         let Rights { permit, shares_claims } = self.rights(operator).await?;
-        let Destruction { config, meta, settings, keep_objects, deletes_backups, replicas, .. } = self;
+        let Destruction { config, meta, settings, keep_objects, keep_backups, has_backup_job, replicas, .. } = self;
         let deleting = permit.as_ref().filter(|_| !keep_objects);
         let own = match deleting {
             Some(permit) => Own::of(config.clone(), &settings, permit, operator).await?,
@@ -115,7 +123,7 @@ impl Destruction {
         let (url, prefix) = (settings.storage.clone().unwrap_or_default().url, keys::volume_prefix(&settings));
         let (name, upkeep, mut interruption) = (&settings.name, upkeep(config, settings.id), pin!(interruption));
         // The cluster forgets the objects, so a message must say where they are.
-        let objects = format!("its objects are left in {url} below {prefix}");
+        let objects = format!("its objects are left in {url} below {prefix} and {BACKUPS_PREFIX}{name}/");
         let remains = |state: &str, error| {
             ClientError::Failed(format!(
                 "the volume {state}, and {objects}; `holdfast destroy {name} --remains` deletes the rest of its \
@@ -143,19 +151,27 @@ impl Destruction {
             }
             return Ok(Destroyed { url, prefix, deleted: None, kept: 0 });
         };
+        let delete = async {
+            let (deleted, listed) = delete_objects((&settings, &bucket), own, deleting, operator).await?;
+            let is_heir = deleting.first_own_session.is_some();
+            if is_heir && deleted > 0 {
+                delete_own_backups(&meta, &settings, deleting).await?;
+            }
+            if is_heir || keep_backups {
+                let why = if is_heir { ", because another cluster may need them" } else { "" };
+                operator.remark(&format!("note: backups stay in {url} below {BACKUPS_PREFIX}{name}/{why}"));
+            } else {
+                delete_all_backups(&settings, has_backup_job, deleting).await?;
+            }
+            Ok((deleted, listed))
+        };
         let deleted = tokio::select! {
-            deleted = delete_objects((&settings, &bucket), own, deleting, operator) => deleted,
+            deleted = delete => deleted,
             error = interruption => Err(error),
         };
         let left =
             |error| ClientError::Failed(format!("the volume is gone, but {objects}: delete them there ({error})"));
         let (deleted, listed) = deleted.map_err(left)?;
-        if deleting.first_own_session.is_some() && deleted > 0 {
-            delete_own_backups(&meta, &settings, deleting).await.map_err(left)?;
-        }
-        if deletes_backups {
-            delete_all_backups(&settings, deleting, operator).await?;
-        }
         give_up_claims(&meta, &settings, Some(deleting), deleted == listed, operator).await;
         Ok(Destroyed { url, prefix, deleted: Some(deleted), kept: listed - deleted })
     }
@@ -210,22 +226,13 @@ async fn delete_own_backups(meta: &MetaClient, settings: &pb::VolumeSettings, _:
     backups.delete(&Backup::of(settings, 0), |name, _| names.iter().any(|own| own == name)).await
 }
 
-async fn delete_all_backups(
-    settings: &pb::VolumeSettings,
-    permit: &Permit,
-    operator: &dyn Operator,
-) -> Result<(), ClientError> {
-    let folder = format!("{BACKUPS_PREFIX}{}/", settings.name);
-    if permit.first_own_session.is_some() {
-        operator.remark(&format!("note: the backups below {folder} stay, because another cluster may need them"));
-        return Ok(());
+async fn delete_all_backups(settings: &pb::VolumeSettings, has_job: bool, _: &Permit) -> Result<(), ClientError> {
+    if has_job {
+        tokio::time::sleep(UPKEEP_DELAY).await;
     }
-    tokio::time::sleep(UPKEEP_DELAY).await;
     match backups_of(settings)?.delete(&Backup::of(settings, 0), |_, _| true).await {
-        Err(error) if !is_absent(&error) => Err(ClientError::Failed(format!(
-            "the volume is gone, but its backups are left below {folder}: delete them there ({error})"
-        ))),
-        _ => Ok(()),
+        Err(error) if is_absent(&error) => Ok(()),
+        deleted => deleted,
     }
 }
 

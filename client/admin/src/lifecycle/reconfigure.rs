@@ -4,7 +4,7 @@ use crate::Operator;
 use crate::history::backup::moving;
 use crate::volume::refusals::refuse_older_mounts;
 use crate::volume::storage::credentials::{StoreOptions, gather, warn_if_they_end};
-use crate::volume::storage::{compressed, names, place, prove, read_bucket, relocate};
+use crate::volume::storage::{HarmfulRules, compressed, names, place, read_bucket, relocate, try_store};
 use holdfast_blocks::codec::formats::Compression;
 use holdfast_blocks::codec::key;
 use holdfast_blocks::object::options::Purpose;
@@ -37,6 +37,8 @@ pub struct Options {
     pub kind: Option<String>,
     pub update_credentials: bool,
     pub store: StoreOptions,
+    /// Of the store at `bucket`.
+    pub harmful_rules: HarmfulRules,
 }
 
 impl Options {
@@ -211,7 +213,8 @@ async fn changed_storage(
             place::tune(&mut settings).await;
         }
     }
-    prove(&settings, operator).await?;
+    let rules = if options.bucket.is_some() { options.harmful_rules } else { HarmfulRules::Warn };
+    rules.judge(&try_store(&settings).await?, operator)?;
     if options.bucket.is_some() || options.renews_credentials() {
         crate::volume::keys::warn_of_roles(&settings, operator).await;
     }

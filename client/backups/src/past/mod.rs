@@ -17,7 +17,7 @@ use crate::choice::{Choice, saved_at, take_key};
 use crate::damaged::DamagedObjects;
 use crate::store::{Backup, Backups, Stored, load_keys};
 use crate::survey::Survey;
-use crate::{Operator, time};
+use crate::{Operator, derived, time};
 use holdfast_blocks::codec::cipher::Cipher;
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::codec::key::{KeyError, KeyFile};
@@ -98,8 +98,9 @@ impl Past {
         if request.backup_key == KeyFile::None {
             crate::choice::warn_if_unvouched(&backup, &all, operator);
         }
-        let backups = with_fitting_key(backups, &backup, &request.backup_key, operator)?;
         let settings = place.settings(&backup, &all)?;
+        let derived = place.derived_key(&backups, &backup, &all, &settings).await?;
+        let backups = with_fitting_key(backups, &backup, &request.backup_key, derived, operator)?;
         let hold_id = request.pinned.as_ref().map_or_else(random::number, |pinned| pinned.hold_id);
         let hold =
             Hold { storage: place.storage.clone(), volume: volume.to_owned(), backup: backup.name(), id: hold_id };
@@ -157,6 +158,20 @@ impl Place<'_> {
         ))
     }
 
+    /// Empty unless the key that is derived from the volume's has encrypted the backup.
+    async fn derived_key(
+        &self,
+        backups: &Backups,
+        backup: &Backup,
+        all: &[Stored],
+        settings: &pb::VolumeSettings,
+    ) -> Result<KeyRing, ClientError> {
+        let stored = all.iter().find(|stored| backup.is_encrypted && stored.backup.name() == backup.name());
+        let Some((stored, storage)) = stored.zip(settings.storage.as_ref()) else { return Ok(KeyRing::default()) };
+        let keys = derived::ring(derived::from_file(storage, self.key)?.as_deref());
+        Ok(if !keys.is_empty() && backups.fits(stored, &keys).await { keys } else { KeyRing::default() })
+    }
+
     /// The first backup makes that directory. A bucket whose disk is not mounted has nothing else either.
     fn lacks_only_backup_directory(&self) -> bool {
         let url = &self.storage.url;
@@ -207,8 +222,12 @@ fn with_fitting_key(
     backups: Backups,
     backup: &Backup,
     key: &KeyFile,
+    derived: KeyRing,
     operator: &dyn Operator,
 ) -> Result<Backups, ClientError> {
+    if !derived.is_empty() {
+        return Ok(backups.with_keys(keys_in(key)?.with_those_of_machine().followed_by(derived)));
+    }
     let made = backup.made();
     if backup.is_encrypted && !matches!(key, KeyFile::Chosen(_)) && !machine::key_files().is_empty() {
         let keys = keys_in(key)?.with_those_of_machine();

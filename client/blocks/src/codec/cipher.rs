@@ -103,6 +103,13 @@ impl Cipher {
         Ok(Cipher { streams: Streams::new(&root, &[])?, objects: root, later_streams: Vec::new(), juicefs: None })
     }
 
+    /// The key of the volume's backups. It does not reveal the data key, or the key of any object.
+    pub fn backup_key(&self) -> Result<[u8; KEY_BYTES], ClientError> {
+        let mut key = [0; KEY_BYTES];
+        let filled = self.objects.expand(&[b"backups"], HKDF_SHA256).and_then(|derived| derived.fill(&mut key));
+        filled.map(|()| key).map_err(|_| ClientError::Failed("cannot derive the key of backups".to_owned()))
+    }
+
     /// `salts`: each with the first session that uses it, oldest first.
     pub(super) fn with_salts(mut self, salts: Vec<(u64, Vec<u8>)>) -> Result<Cipher, ClientError> {
         for (first_session, salt) in salts {

@@ -148,12 +148,13 @@ pub fn keep_juicefs_key(storage: &mut pb::Storage, file: &KeyFile, pkcs8: &[u8])
 ///
 /// # Errors
 /// There is no key.
-pub fn begin(storage: &mut pb::Storage, keys: &KeyRing) -> Result<(), ClientError> {
-    let sealed = keys.seal(CONTEXT, &random::bytes::<KEY_BYTES>());
+pub fn begin(storage: &mut pb::Storage, keys: &KeyRing) -> Result<Cipher, ClientError> {
+    let key = random::bytes::<KEY_BYTES>();
+    let sealed = keys.seal(CONTEXT, &key);
     let sealed = sealed.ok_or_else(|| ClientError::Usage("the file has no key".to_owned()))?;
     storage.options.insert(DATA_KEY.to_owned(), base64::encode(&sealed));
     formats::guard(storage);
-    Ok(())
+    Cipher::new(&key)
 }
 
 /// Encrypts the data key with the first of `keys`. One of them must be the old one.

@@ -5,6 +5,7 @@
 //! mounted, or the directory was moved. That must not look like lost objects, and must not start a second tree.
 
 use super::failure::Failure;
+use super::privacy::{self, MARKER};
 use super::sizes;
 use super::{Body, Cause, ObjectError, ObjectStore};
 use crate::buffer::{ALIGN, AlignedBuf, is_aligned};
@@ -19,9 +20,6 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-
-/// File in the volume's directory. An empty mount point does not have it.
-const MARKER: &str = ".holdfast-volume";
 
 /// Objects from this size on bypass the page cache (O_DIRECT), if the filesystem can do it. On two cores the copy costs
 /// more than the disk, and the data is already in the client's cache and the kernel's.
@@ -268,7 +266,7 @@ impl LocalStore {
     }
 
     fn prepare_blocking(&self) -> Result<(), ObjectError> {
-        fs::create_dir_all(self.root.as_path()).map_err(|error| error_of("make directory", &self.root, &error))?;
+        privacy::create(&self.root).map_err(|error| error_of("make directory", &self.root, &error))?;
         let marker = self.root.join(MARKER);
         let text = "A Holdfast volume keeps its objects here. Without this file its mounts refuse to write.\n";
         let file = File::create(&marker).map_err(|error| error_of("make", &marker, &error))?;

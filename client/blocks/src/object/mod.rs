@@ -40,6 +40,7 @@ mod pending;
 pub mod permissions;
 pub mod place;
 mod pool;
+pub mod privacy;
 mod progress;
 mod prove;
 pub mod rates;

@@ -1,7 +1,7 @@
 //! The flags that say where the objects of a volume are, and how to reach them.
 
 use holdfast_admin::storage::credentials::StoreOptions;
-use holdfast_admin::storage::{BucketOptions, names};
+use holdfast_admin::storage::{BucketOptions, HarmfulRules, names};
 use std::path::PathBuf;
 
 /// Flags that say where a volume's objects are.
@@ -33,6 +33,20 @@ impl BucketFlags {
         // An unclear kind stays empty, and is refused when the options are used.
         let kind = if storage.is_empty() { names::infer(&bucket).unwrap_or_default() } else { storage };
         BucketOptions { kind, url: bucket, no_sync, store: store.into() }
+    }
+}
+
+/// The flag of commands that choose a new place for a volume's objects.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub struct LifecycleFlag {
+    /// Accept a bucket although a lifecycle rule seems to delete or archive the volume's objects
+    #[arg(long)]
+    ignore_lifecycle_rules: bool,
+}
+
+impl From<LifecycleFlag> for HarmfulRules {
+    fn from(flag: LifecycleFlag) -> HarmfulRules {
+        if flag.ignore_lifecycle_rules { HarmfulRules::Warn } else { HarmfulRules::Refuse }
     }
 }
 

@@ -3,7 +3,7 @@
 use super::foreground::Foreground;
 use super::once::Once;
 use super::systemd::Systemd;
-use crate::cli::flags::store::StoreFlags;
+use crate::cli::flags::store::{LifecycleFlag, StoreFlags};
 use crate::cli::flags::volume::trash_days;
 use crate::cli::owner::{self, Owner};
 use crate::cli::stop::Stop;
@@ -93,6 +93,8 @@ pub struct Args {
     mode: u32,
     #[command(flatten)]
     store: StoreFlags,
+    #[command(flatten)]
+    lifecycle: LifecycleFlag,
 }
 
 // The flags of `holdfast restore` that its messages ask for.
@@ -147,6 +149,7 @@ impl Args {
             compress: None,
             encrypt_key: self.encrypt_key,
             root: pb::RootDirectory { uid, gid, mode: self.mode },
+            harmful_rules: self.lifecycle.into(),
         };
         let Args { name, advertise, backup_key, restore, yes, all, key_file, choice, proxy, .. } = self;
         let init = Init {

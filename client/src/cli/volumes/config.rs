@@ -1,6 +1,6 @@
 //! `holdfast config`: shows or changes a volume's settings.
 
-use crate::cli::flags::store::StoreFlags;
+use crate::cli::flags::store::{LifecycleFlag, StoreFlags};
 use crate::cli::flags::volume::{inline_max, trash_days};
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, show, size};
@@ -41,6 +41,8 @@ pub(crate) struct AllArgs {
     keep_changes_size: Option<u64>,
     #[command(flatten)]
     backups: BackupFlags,
+    #[command(flatten)]
+    lifecycle: LifecycleFlag,
 }
 
 #[derive(Debug, Default, clap::Args)]
@@ -62,7 +64,7 @@ struct BackupFlags {
     /// loses as much more; 0: within two seconds
     #[arg(long, value_name = "TIME", value_parser = backup_interval)]
     backup_interval: Option<u64>,
-    /// Let the next backup have any key, or none
+    /// Let the next backup have any key. Without one, only an encrypted volume has encrypted backups
     #[arg(long)]
     forget_backup_key: bool,
 }
@@ -136,7 +138,13 @@ pub struct Args {
 /// # Errors
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
-    run_all(AllArgs { args, keep_changes: None, keep_changes_size: None, backups: BackupFlags::default() })
+    run_all(AllArgs {
+        args,
+        keep_changes: None,
+        keep_changes_size: None,
+        backups: BackupFlags::default(),
+        lifecycle: LifecycleFlag::default(),
+    })
 }
 
 pub(crate) fn run_all(all: AllArgs) -> Result<ExitCode, ClientError> {
@@ -159,6 +167,7 @@ pub(crate) fn run_all(all: AllArgs) -> Result<ExitCode, ClientError> {
         kind,
         update_credentials: args.update_credentials,
         store: args.store.into(),
+        harmful_rules: all.lifecycle.into(),
     };
     let mut settings = block_on(reconfigure(config.clone(), name, &options, &Terminal))?;
     if all.backups.change() != policy::Change::default() {

@@ -1,4 +1,4 @@
-//! `holdfast destroy`: deletes a volume and the objects that it owns, or the volume alone.
+//! `holdfast destroy`: deletes a volume with its objects and backups, or the volume alone.
 
 use crate::cli::stop::Stop;
 use crate::cli::terminal::Terminal;
@@ -10,10 +10,10 @@ use std::io::{BufRead, IsTerminal, Write};
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
-Refused while the volume is mounted anywhere. The volume's backups stay in the bucket (backup-VOLUME), but they are
-useless without its objects. A loaded volume leaves the objects that files outside of its dump may need; to delete those
-too, run `holdfast gc --adopt` first. The same holds for all inherited objects, for a week after a restore, load or
-recovery. While another cluster uses the objects, none is deleted.
+Refused while the volume is mounted anywhere. The volume's backups are deleted with its objects, also the pinned ones.
+A loaded volume leaves the objects that files outside of its dump may need; to delete those too, run `holdfast gc
+--adopt` first. The same holds for all inherited objects and backups, for a week after a restore, load or recovery.
+While another cluster uses the objects, none is deleted.
 
 With --keep-objects, only the cluster forgets the volume. Use it to undo `holdfast load`: then the volume that the dump
 came from still has its data, except for files that were removed or overwritten here.
@@ -37,11 +37,14 @@ pub struct Args {
     /// Confirm with the volume's name, instead of a question
     #[arg(long, value_name = "VOLUME")]
     confirm: Option<String>,
-    /// Keep all objects in the bucket
+    /// Keep all objects and backups in the bucket
     #[arg(long)]
     keep_objects: bool,
+    /// Keep the backups, which have all names and the contents of small files
+    #[arg(long)]
+    keep_backups: bool,
     /// Delete only the metadata that an interrupted destroy, load or restore has left. None of them may still run
-    #[arg(long, conflicts_with_all = ["uuid", "confirm", "keep_objects"])]
+    #[arg(long, conflicts_with_all = ["uuid", "confirm", "keep_objects", "keep_backups"])]
     remains: bool,
 }
 
@@ -58,10 +61,12 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let Destroyed { url, prefix, deleted, kept } = block_on(async {
         let destruction = Destruction::plan(config, name, args.uuid.as_deref(), args.keep_objects).await?;
         check_name(name, destruction.files, args)?;
-        boxed::destroy(destruction, &Terminal, Box::pin(interruption())).await
+        boxed::destroy(destruction.keeping_backups(args.keep_backups), &Terminal, Box::pin(interruption())).await
     })?;
     match deleted {
-        None => print_line(&format!("volume \"{name}\" is gone; its objects stay in {url} below {prefix}")),
+        None => print_line(&format!(
+            "volume \"{name}\" is gone; its objects stay in {url} below {prefix}, and its backups too"
+        )),
         Some(deleted) => print_line(&format!("volume \"{name}\" is gone, with {deleted} objects")),
     }
     if kept > 0 {

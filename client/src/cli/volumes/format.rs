@@ -1,6 +1,6 @@
 //! `holdfast format`: tests the object store, then creates the volume.
 
-use crate::cli::flags::store::BucketFlags;
+use crate::cli::flags::store::{BucketFlags, LifecycleFlag};
 use crate::cli::flags::volume::{inline_max, trash_days};
 use crate::cli::owner::{self, Owner};
 use crate::cli::terminal::Terminal;
@@ -63,8 +63,8 @@ pub struct Args {
     /// Compress new data: lz4, zstd or zstd:LEVEL; random reads still fetch little [default: none]
     #[arg(long, value_name = "CODEC")]
     pub compress: Option<Compression>,
-    /// Encrypt contents with the key in this file, made by `holdfast cert sealing-key`. Each mount needs it, too. Keep
-    /// a copy elsewhere: without the key, all data is lost
+    /// Encrypt contents and backups with the key in this file, made by `holdfast cert sealing-key`. Each mount needs
+    /// it, too. Keep a copy elsewhere: without the key, all data is lost
     #[arg(long, value_name = "FILE", env = KEY_VARIABLE)]
     pub encrypt_key: Option<PathBuf>,
     /// Owner of the volume's root directory, as names or numbers [default: you]
@@ -73,6 +73,8 @@ pub struct Args {
     /// Permissions of the volume's root directory, in octal; with 1777, every user can create files there
     #[arg(long, value_name = "MODE", value_parser = owner::parse_mode, default_value = "755")]
     pub mode: u32,
+    #[command(flatten)]
+    pub lifecycle: LifecycleFlag,
 }
 
 /// # Errors
@@ -102,6 +104,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         compress: args.compress,
         encrypt_key: args.encrypt_key,
         root: pb::RootDirectory { uid, gid, mode: args.mode },
+        harmful_rules: args.lifecycle.into(),
     };
     print_json(&show::settings(&block_on(create(config.clone(), &name, &options, &Terminal))?));
     super::unprotected::warn(config, &name);

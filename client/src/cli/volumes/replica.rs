@@ -1,6 +1,6 @@
 //! `holdfast replica`: adds, lists and removes the replicas of a volume, and waits for one.
 
-use crate::cli::flags::store::BucketFlags;
+use crate::cli::flags::store::{BucketFlags, LifecycleFlag};
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, show, size};
 use holdfast_admin::{replica, time};
@@ -65,6 +65,8 @@ struct Add {
     /// Most bytes a second that the copier sends; 0: no limit
     #[arg(long, value_name = "SIZE", value_parser = size::parse_rate)]
     upload_limit: Option<u64>,
+    #[command(flatten)]
+    lifecycle: LifecycleFlag,
 }
 
 #[derive(Debug, clap::Args)]
@@ -98,9 +100,14 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
 }
 
 async fn add(args: Add) -> Result<(), ClientError> {
-    let Add { replica: Named { cluster, name }, place, reader_credentials_file: readers_file, upload_limit } = args;
-    let ((url, config), options) =
-        (cluster.load()?, replica::Options { bucket: place.options(), readers_file, upload_limit });
+    let Named { cluster, name } = args.replica;
+    let (url, config) = cluster.load()?;
+    let options = replica::Options {
+        bucket: args.place.options(),
+        readers_file: args.reader_credentials_file,
+        upload_limit: args.upload_limit,
+        harmful_rules: args.lifecycle.into(),
+    };
     replica::add(config, url.volume()?, &name, &options, &Terminal).await?;
     print_line(&format!(
         "replica {name} is set: `holdfast upkeep` fills it, or `holdfast backup --follow --replica {name}`"

@@ -8,6 +8,7 @@ use crate::cli::{ClusterFlags, block_on};
 use holdfast_admin::boxed;
 use holdfast_admin::restore::Request;
 use holdfast_admin::time;
+use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_flags::mount_point;
 use std::path::PathBuf;
@@ -49,6 +50,9 @@ pub struct Args {
     place: Option<BucketFlags>,
     #[command(flatten)]
     key: KeyFlag,
+    /// File with the key of an encrypted volume, which also opens its backups [default: $HOLDFAST_ENCRYPT_KEY]
+    #[arg(long, value_name = "FILE")]
+    encrypt_key: Option<PathBuf>,
     /// Restore the volume as it was at this time, e.g. '2026-12-17 21:00' or 2026-12-17T21:00:00Z [default: the newest
     /// state]
     #[arg(long, value_name = "TIME")]
@@ -93,6 +97,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let mut request = Request::default();
     request.bucket = args.place.as_ref().map(BucketFlags::options);
     request.key_file = args.key.backup_key.clone();
+    request.volume_key = KeyFile::or_variable(args.encrypt_key.as_deref());
     request.at = args.at.as_deref().map(time::parse).transpose()?;
     request.beside = args.beside.clone();
     request.incomplete = args.incomplete;

@@ -2,6 +2,7 @@
 //! together and takes them apart.
 
 pub mod claims;
+pub mod derived_key;
 mod disks;
 mod hand_over;
 pub mod limits;
@@ -127,6 +128,12 @@ impl Layers {
             self.vfs.take_settings(&self.settings);
             if self.past.is_none() {
                 tasks.spawn(self.limits.clone().follow(self.vfs.clone()).boxed());
+            }
+            if self.past.is_none()
+                && holdfast_backups::derived::is_wanted(&self.settings)
+                && let Ok(Some(cipher)) = self.stores.blocks.bucket.cipher()
+            {
+                tasks.spawn(derived_key::offer(self.meta.clone(), self.settings.clone(), cipher).boxed());
             }
             tasks.spawn(follow::run(self.vfs.clone()).boxed());
             tasks.spawn(unsaved::report(self.vfs.clone(), self.stores.blocks.disk_stage.clone()).boxed());

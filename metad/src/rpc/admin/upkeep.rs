@@ -216,7 +216,7 @@ impl Upkeep for UpkeepServer {
         let pieces = lasting::pieces_with_objects(&op.pairs);
         let settings = op.settings.get_or_insert_default();
         let (name, is_end) = (settings.name.clone(), op.is_end);
-        if let Some(storage) = &mut settings.storage {
+        for storage in settings.storage.iter_mut().chain(settings.derived_key.as_deref_mut()) {
             self.0.sealing.seal(storage);
         }
         let done = self.0.change::<pb::Empty>(Op::RestoreVolume(op)).await;

@@ -38,9 +38,15 @@ impl Signature {
                 mutation.key = if mutation.session == 0 { 0 } else { self.bind(mutation.key) };
                 match &mut mutation.op {
                     Some(Op::OpenSession(op)) => op.identity.clone_from(&self.identity),
-                    Some(Op::FormatVolume(op)) => self.seal(op.settings.as_mut().and_then(|new| new.storage.as_mut())),
+                    Some(Op::FormatVolume(op)) => {
+                        if let Some(settings) = &mut op.settings {
+                            self.seal(settings.storage.as_mut());
+                            self.seal(settings.derived_key.as_deref_mut());
+                        }
+                    }
                     Some(Op::ConfigVolume(op)) => {
                         self.seal(op.storage.as_mut());
+                        self.seal(op.derived_key.as_deref_mut());
                         if let Some(roles) = &mut op.role_keys {
                             self.seal(roles.reader.as_mut());
                             self.seal(roles.writer.as_mut());

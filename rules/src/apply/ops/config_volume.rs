@@ -63,6 +63,9 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -
     if let Some(new) = op.role_keys.as_deref().filter(|_| cx.supports(Feature::RoleKeys)) {
         set_role_keys(&mut settings, new);
     }
+    if op.derived_key.is_some() && cx.supports(Feature::DerivedKeys) {
+        settings.derived_key.clone_from(&op.derived_key);
+    }
     usage.capacity_bytes = settings.capacity_bytes;
     usage.inodes_max = settings.inodes_max;
     usage.trash_days = settings.trash_days;

@@ -8,6 +8,9 @@ use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb, probes};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteCheckOp) -> Ruling<pb::NoteCheckReply> {
+    if let Some(verified) = op.verified.filter(|_| cx.supports(Feature::BackupFindings)) {
+        return change(txn, op.volume, |state| state.verified = Some(verified));
+    }
     if let Some(probe) = op.probe.as_ref().filter(|_| cx.supports(Feature::Probes)) {
         return note_probe(txn, op.volume, pb::Probe { time: cx.now.sec, ..probe.clone() });
     }
@@ -34,9 +37,13 @@ fn note_probe(txn: &mut Txn<'_>, volume: u32, probe: pb::Probe) -> Ruling<pb::No
     if probe.faults.len() > probes::STEPS.len() || probe.faults.iter().any(|fault| fault.error.len() > TEXT_BYTES_MAX) {
         return Err(FsErrno::Inval.into());
     }
+    change(txn, volume, |state| state.probe = Some(probe))
+}
+
+fn change(txn: &mut Txn<'_>, volume: u32, edit: impl FnOnce(&mut pb::UpkeepState)) -> Ruling<pb::NoteCheckReply> {
     txn.get(&keys::settings(volume))?.ok_or(FsErrno::NoEnt)?;
     let mut record = Upkeep::of(txn, volume)?;
-    record.0.probe = Some(probe);
+    edit(&mut record.0);
     txn.put(&keys::upkeep(volume), &record);
     Ok(pb::NoteCheckReply {})
 }

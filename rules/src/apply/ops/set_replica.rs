@@ -1,8 +1,9 @@
 //! Set replica: adds, changes or removes a replica of a volume. A retry changes nothing.
 
 use crate::apply::context::Ruling;
+use crate::store::records::Settings;
 use crate::store::replica_record::{self, Replicas};
-use crate::store::{KvRead, keys, txn::Txn};
+use crate::store::{KvRead, keys, read, txn::Txn};
 use holdfast_proto::replicas::REPLICAS_MAX;
 use holdfast_proto::{FsErrno, limits, pb};
 use prost::Message;
@@ -35,5 +36,17 @@ pub fn apply(txn: &mut Txn<'_>, op: &pb::SetReplicaOp) -> Ruling<pb::Empty> {
     txn.put(&keys::replicas(new.volume), &Replicas(pb::Replicas { all }));
     // Backups that follow save the names of the replicas when this key is written.
     txn.put_bytes(&keys::settings(new.volume), settings);
+    settle_dropped(txn, new)?;
     Ok(pb::Empty {})
+}
+
+/// Forgets the replicas that a restore has dropped, if `new` has their name or their bucket. Any new replica also
+/// replaces one that has become the volume's own bucket. Lower feature levels record no restore.
+fn settle_dropped(txn: &mut Txn<'_>, new: &pb::Replica) -> Ruling<()> {
+    let mut settings = read::settings(txn, new.volume)?;
+    let Some(restored) = &mut settings.restored else { return Ok(()) };
+    let taken = new.storage.iter().chain(new.storage.as_ref().and(settings.storage.as_ref()));
+    restored.dropped_replicas.retain(|name, url| *name != new.name && taken.clone().all(|other| other.url != *url));
+    txn.put(&keys::settings(new.volume), &Settings(settings));
+    Ok(())
 }

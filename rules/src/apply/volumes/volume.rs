@@ -28,6 +28,12 @@ pub(in crate::apply) fn at_level(cx: &Context<'_>, wanted: &pb::VolumeSettings) 
     if !cx.supports(Feature::RoleKeys) {
         settings.role_keys = None;
     }
+    if !cx.supports(Feature::DerivedKeys) {
+        settings.derived_key = None;
+    }
+    if !cx.supports(Feature::BackupFindings) {
+        settings.restored = None;
+    }
     settings
 }
 

@@ -52,3 +52,17 @@ fn a_later_backup_key_is_in_use_when_init_is_ready_and_no_other_one_is_accepted(
     });
     process::run(home.init(&["--backup-key", "two.key"])).refused(1, "has another backup key");
 }
+
+#[test]
+fn the_key_of_a_volume_is_enough_to_restore_it_and_nothing_less_is() {
+    let home = home_with_keys();
+    home.running(&["--bucket", "./bucket", "--encrypt-key", "one.key"], || {
+        fs::write(home.path("file"), "data").unwrap();
+    });
+    let new = home.beside("new");
+    process::run(new.init(&[&RESTORE[..], &["--key-file", "two.key"]].concat())).refused(1, "lacks the data key");
+    assert!(!new.dir.exists());
+    new.running(&[&RESTORE[..], &["--key-file", "one.key"]].concat(), || {
+        assert_eq!(fs::read_to_string(new.path("file")).unwrap(), "data");
+    });
+}

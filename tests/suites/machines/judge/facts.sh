@@ -103,8 +103,8 @@ bucket_shows() {
 }
 
 keeps_its_secrets() {
-  [ -z "${backup_keys[$1]:-}" ] || ! bucket_shows "$1" "$name_marker" ||
-    verdict "volume $1 has a backup key, but names are readable" || return 1
+  [ -z "${backup_keys[$1]:-}${data_keys[$1]:-}" ] || ! bucket_shows "$1" "$name_marker" ||
+    verdict "volume $1 has a key, but names are readable" || return 1
   [ -z "${data_keys[$1]:-}" ] || ! bucket_shows "$1" "$content_marker" ||
     verdict "volume $1 is encrypted, but contents are readable"
 }
@@ -119,7 +119,8 @@ is_protected() {
   eventually restores_on_spare "$1" || verdict "an empty machine cannot restore the files of volume $1" || return 1
   # The copy now has the new files. Without a key their names must be found, which proves that the search works.
   keeps_its_secrets "$1" || return 1
-  [ -n "${backup_keys[$1]:-}" ] || bucket_shows "$1" "$name_marker" || verdict "no name of volume $1 is readable"
+  [ -n "${backup_keys[$1]:-}${data_keys[$1]:-}" ] || bucket_shows "$1" "$name_marker" ||
+    verdict "no name of volume $1 is readable"
 }
 
 # keep_certificate MACHINE: copies its files to the spare machine, where no command removes them.

@@ -66,7 +66,11 @@ impl Job {
     pub(super) async fn until_storage_changed(&self, old: &pb::Storage, rotation: &Rotation) {
         loop {
             tokio::time::sleep(RETRY_PAUSE).await;
-            let new = self.status_now().await.ok().and_then(|status| status.settings?.storage);
+            let Some(settings) = self.status_now().await.ok().and_then(|status| status.settings) else { continue };
+            if self.keys.current().is_empty() && settings.derived_key.is_some() {
+                return;
+            }
+            let new = settings.storage;
             new.iter().for_each(|new| rotation.take(new));
             if new.is_some_and(|new| new.url != old.url || options_of(&new) != options_of(old)) {
                 return;
@@ -175,7 +179,8 @@ async fn follow(
     let settings = status.settings.clone().unwrap_or_default();
     let storage = settings.storage.clone().unwrap_or_default();
     let rotation = rotation(&job.meta, &settings.name);
-    let backups = Backups::open_rotating(&storage, &job.settings.name, job.keys.clone(), Some(&rotation))?;
+    let backups =
+        Backups::open_rotating(&storage, &job.settings.name, job.keys.for_backup(&settings)?, Some(&rotation))?;
     let guard = Guard::open(&job.meta, &settings)?;
     job.prepare(&status, &backups, &guard).await?;
     let had_catalog = job.has_catalog();
@@ -207,8 +212,8 @@ async fn follow(
             let _ = tokio::time::timeout(RETRY_PAUSE, primary.report_last_changes()).await;
             Ok(())
         }
-        () = primary.until_deleted() => {
-            Err(ClientError::Failed(format!("the backup of {} was deleted while it received changes", backup.made())))
+        fate = primary.until_lost() => {
+            Err(ClientError::Failed(format!("the backup of {} was {fate} while it received changes", backup.made())))
         }
     }
 }
@@ -244,9 +249,10 @@ impl Primary<'_> {
         }
     }
 
-    /// Returns when the backup has lost its manifest. Clients up to version 0.6 prune it, after they have told the
-    /// cluster of their own backup. Only such a note, a write or a failed probe causes a request.
-    async fn until_deleted(&self) {
+    /// Returns when a probe has found the backup damaged, or it has lost its manifest. Clients up to version 0.6 prune
+    /// it, after they have told the cluster of their own backup. Only such a note, a write or a failed probe causes a
+    /// request.
+    async fn until_lost(&self) -> &'static str {
         let Primary { backups, backup, .. } = self;
         let manifest = format!("{}/{MANIFEST}", backup.name());
         let mut newest_index = backup.log_index;
@@ -257,13 +263,17 @@ impl Primary<'_> {
             let is_due = is_suspect || (self.has_appended.get() && Instant::now() >= next_check);
             if is_due {
                 if matches!(backups.store.head(&manifest).await, Err(ObjectError::NotFound(_))) {
-                    return;
+                    return "deleted";
                 }
                 // The other job may still be pruning, so the next write is checked too.
                 next_check = Instant::now() + if is_suspect { Duration::ZERO } else { EXISTENCE_PAUSE };
                 self.has_appended.set(false);
             }
             let status = self.job.status_now().await.unwrap_or_default();
+            let verified = status.upkeep.as_ref().and_then(|upkeep| upkeep.verified);
+            if verified.is_some_and(|verified| verified.is_damaged && verified.backup == backup.made) {
+                return "damaged";
+            }
             let noted_index = status.custody.as_ref().map_or(newest_index, |custody| custody.newest_backup_index);
             let probe = probes::recent(&status, self.job.now());
             is_suspect =

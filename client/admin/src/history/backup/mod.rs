@@ -6,6 +6,7 @@ mod clock;
 pub mod copier;
 mod follow;
 mod idle;
+mod keys;
 #[doc(hidden)]
 pub mod marks;
 pub(crate) mod moving;
@@ -44,6 +45,7 @@ use holdfast_meta::upkeep::Upkeep;
 use holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S;
 use holdfast_proto::{custody, pb};
 use holdfast_volume::layers::owner::{COPY_HAS_TAKEN, Guard, is_full};
+use keys::JobKeys;
 use prune::LastPruning;
 use release::{DeletedSlices, Release};
 use sparse::Sieve;
@@ -53,7 +55,7 @@ use holdfast_blocks::replica::named;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
-use store::{Backups, History, Stored, keys_of, load_keys, locate};
+use store::{Backups, History, Stored, chosen_keys, load_keys, locate};
 use tonic::Streaming;
 use unfinished::Bucket;
 
@@ -166,7 +168,7 @@ pub(crate) async fn cluster_id(config: &MetaConfig) -> String {
 /// The flags of a backup job.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The file with the keys that encrypt backups. None: backups are not encrypted.
+    /// The file with the keys that encrypt backups. None: only an encrypted volume has encrypted backups.
     pub key_file: Option<PathBuf>,
     /// Number of backups to keep. A job that follows keeps at least those of so many hours. It never shortens a
     /// retention that the volume has. 0: as the volume says.
@@ -182,8 +184,7 @@ pub struct Job {
     settings: pb::VolumeSettings,
     /// The backups in the primary bucket, also for a job that writes to a replica.
     backups: Backups,
-    /// The keys that encrypt backups, the newest first.
-    keys: Arc<KeyRing>,
+    keys: JobKeys,
     /// The hourly retention that `--keep` asks for.
     keep: Option<u32>,
     /// The job makes one backup, and does not follow.
@@ -227,9 +228,10 @@ impl Job {
         let meta = Arc::new(MetaClient::connect(config.clone()).await?);
         let status = meta.volume(volume).await?;
         let settings = status.settings.clone().unwrap_or_default();
-        let keys = Arc::new(keys_of(&settings, options.key_file.as_deref())?);
-        let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), volume, keys.clone())?;
+        let chosen = chosen_keys(&settings, options.key_file.as_deref())?;
         check_admin(&config).await?;
+        let keys = JobKeys::new(&meta, &settings, chosen).await?;
+        let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), volume, keys.current())?;
         let upkeep = upkeep(config, settings.id);
         let keep = (options.keep > 0).then(|| u32::try_from(options.keep).unwrap_or(u32::MAX));
         let recovery = status.recovery;

@@ -110,7 +110,7 @@ impl Job {
 
     /// Refuses a process that lacks the key of the volume's backups. Stores the fingerprint of a new key.
     pub(super) async fn check_key(&self, settings: &pb::VolumeSettings, backups: &Backups) -> Result<(), ClientError> {
-        let own = self.keys.fingerprints();
+        let own = &self.keys.chosen;
         let has_key = match settings.backup_key {
             Some(FORGOTTEN) => true,
             Some(key) => own.contains(&key),

@@ -84,7 +84,7 @@ impl Job {
         drop(deleted);
         // The credentials may have changed since the job began.
         let storage = self.status_now().await?.settings.and_then(|settings| settings.storage).unwrap_or_default();
-        let backups = Backups::open(&storage, &self.settings.name, self.keys.clone())?;
+        let backups = Backups::open(&storage, &self.settings.name, self.keys.current())?;
         let mut unnamed = self.sieve.unnamed(&backups, &sparse, candidates, |[slice_id]| *slice_id).await?.sorted()?;
         let examined: Vec<i64> = sparse.iter().map(|stored| stored.backup.made).collect();
         while let Some(page) = unnamed.page().await? {

@@ -1,5 +1,5 @@
 //! The step of a probe that opens the backup with the newest state. The listing shows whether all its objects exist.
-//! Its settings, its last part and its last changes are read and decoded.
+//! Its settings, its last part and its last changes are read and decoded, and all its changes are verified.
 
 use super::{Outcome, Probe};
 use crate::volume::catalog::{Catalog, backups_of};
@@ -30,14 +30,15 @@ impl Probe<'_> {
         let keys = keys_of(&self.settings, self.backup_key).unwrap_or_default();
         let backups = Backups::open(&self.storage, &self.settings.name, keys)?;
         let custody = status.custody.unwrap_or_default();
+        let known = status.upkeep.and_then(|upkeep| upkeep.verified).unwrap_or_default();
         // The catalog saves the listing of all backups, and a read of each manifest.
         if let Some(entry) = self.catalog().await.backups.last()
             && let Ok(Some(stored)) = backups.reread(&Backup::of(&self.settings, entry.made)).await
-            && let Ok(outcome) = self.open_newest(&backups, &[stored], &custody).await
+            && let Ok(outcome) = self.open_newest(&backups, &[stored], &custody, known).await
         {
             return Ok(outcome);
         }
-        let among_all = async || self.open_newest(&backups, &backups.stored().await?, &custody).await;
+        let among_all = async || self.open_newest(&backups, &backups.stored().await?, &custody, known).await;
         match among_all().await {
             // A job may have replaced the backup while it was read.
             Err(_) => among_all().await,
@@ -51,6 +52,7 @@ impl Probe<'_> {
         backups: &Backups,
         listed: &[Stored],
         custody: &pb::Custody,
+        known: pb::VerifiedChanges,
     ) -> Result<Outcome, ClientError> {
         let uuid = hex(&self.settings.uuid);
         // Versions before 0.6 record no cluster. A restored volume has only inherited backups at first.
@@ -61,9 +63,7 @@ impl Probe<'_> {
         let newest = own.max_by_key(|stored| stored.backup.until()).filter(|_| has_noted);
         let newest = newest.ok_or_else(|| ClientError::Damaged(format!("its {MANIFEST} is missing or damaged")))?;
         let backup = &newest.backup;
-        if let Some(damage) = newest.damage() {
-            return Err(ClientError::Damaged(damage));
-        }
+        self.verify_changes(backups, newest, known).await?;
         if backup.until() < custody.newest_state {
             return Err(ClientError::Damaged(format!("its changes of {} are missing", rfc3339(custody.newest_state))));
         }

@@ -3,9 +3,8 @@
 
 mod backup;
 mod blocks;
+mod changes;
 mod write;
-
-pub use write::WRITERS_KEY;
 
 use crate::volume::objects::listing::with_short_deadline;
 use crate::volume::storage::reach;

@@ -4,6 +4,7 @@
 
 mod access;
 mod copies;
+mod keys;
 mod lineage;
 pub(crate) mod names;
 mod part;
@@ -29,6 +30,7 @@ use holdfast_backups::choice;
 use holdfast_backups::damaged::DamagedObjects;
 use holdfast_backups::store::{Backup, Backups, Stored, load_keys, locate};
 use holdfast_backups::survey::{Survey, warn_of_lost_state};
+use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::config::MetaConfig;
@@ -36,6 +38,7 @@ use holdfast_meta::upkeep::Upkeep;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::limits::volume_name_ok;
 use holdfast_proto::{FsErrno, pb};
+use keys::Keys;
 use lineage::Lineage;
 use source::Source;
 use std::path::PathBuf;
@@ -50,6 +53,8 @@ pub struct Request {
     pub bucket: Option<BucketOptions>,
     /// Has the key of encrypted backups.
     pub key_file: Option<PathBuf>,
+    /// Has the key of an encrypted volume, from which that of its backups is derived.
+    pub volume_key: KeyFile,
     /// The time of the state, in seconds since 1970. None: the newest.
     pub at: Option<i64>,
     /// Makes a new volume of this name, and leaves the old one as it is.
@@ -175,8 +180,7 @@ async fn find<'a>(
     operator: &'a dyn Operator,
 ) -> Result<(Source<'a>, Option<pb::BackupSettings>), ClientError> {
     let Origin { storage, living } = origin(meta, name, request, operator).await?;
-    let mut keys = Arc::new(load_keys(request.key_file.as_deref())?);
-    let mut backups = Backups::open(&storage, name, keys.clone())?.avoiding(damaged);
+    let backups = Backups::open(&storage, name, load_keys(request.key_file.as_deref())?)?.avoiding(damaged);
     let survey = match backups.survey().await {
         Ok(survey) if !survey.stored.is_empty() => survey,
         other => return Err(names::none_of(name, &storage, other.err()).await),
@@ -194,10 +198,10 @@ async fn find<'a>(
     lineage.name_rival(&all, &preference, at, request.beside.is_some())?;
     let mut choice = choose(preference.narrow(&all, at), &survey, name, &lineage)?;
     let shares_streams = living.is_some() && choice::take_key(&storage, &mut choice.backup);
-    if choice.backup.is_encrypted && !holdfast_daemon::machine::key_files().is_empty() {
-        keys = Arc::new(load_keys(request.key_file.as_deref())?.with_those_of_machine());
-        backups = Backups::open(&storage, name, keys.clone())?.avoiding(damaged);
-    }
+    let volume = living.as_ref().map(|living| &living.settings);
+    let keys = Keys::find(&backups, &choice.backup, &all, volume, request).await?;
+    let open = |storage: &pb::Storage, ring| Backups::open(storage, name, ring).map(|it| it.avoiding(damaged));
+    let backups = open(&storage, keys.of_state.clone())?;
     backups.check_key(&choice.backup)?;
     choice::warn_if_unvouched(&choice.backup, &all, operator);
     operator.tell(&format!("restoring \"{name}\" as it was at {}", time::show(choice.time)));
@@ -206,15 +210,21 @@ async fn find<'a>(
     lineage.name_foreign_backup(&cluster);
     let saved = match living {
         Some(_) => None,
-        None => Some(saved::newest(&backups, &preference.narrow(&all, i64::MAX), &choice.backup, operator).await?),
+        None => {
+            let readers = saved::Readers { chosen: &backups, encrypted: &open(&storage, keys.all)? };
+            Some(saved::newest(readers, &preference.narrow(&all, i64::MAX), &choice.backup, operator).await?)
+        }
     };
     let last = living.map(|living| living.settings).or_else(|| saved.as_ref()?.volume.clone()).unwrap_or_default();
-    let (settings, earlier) = settings::merged(&choice.backup, storage, last);
+    let (mut settings, earlier) = settings::merged(&choice.backup, storage, last);
+    settings.derived_key = keys.derived;
+    let replaced = saved.as_ref().filter(|_| request.beside.is_none());
+    settings.restored = replaced.map(|saved| settings::restored(saved, time::now()));
     name_options(&earlier, operator);
     let source = Source {
         upkeep: upkeep(config, 0),
         // The bucket may refuse puts without the volume's options.
-        backups: Backups::open(&settings.storage.clone().unwrap_or_default(), name, keys)?.avoiding(damaged),
+        backups: open(&settings.storage.clone().unwrap_or_default(), keys.of_state)?,
         choice,
         cluster,
         path: None,

@@ -16,17 +16,25 @@ const NONE: &str = "warning: the backup has no settings, as before version 0.5. 
                     grants and their enforcement (`holdfast access`); options of the store such as encryption, \
                     storage_class and verify_puts, --upload-limit, --download-limit and --keep-changes (`holdfast config`)";
 
+/// The same backups with different keys.
+pub struct Readers<'a> {
+    /// Has keys if the chosen backup is encrypted, and so refuses plain settings, which anybody could have forged.
+    pub chosen: &'a Backups,
+    pub encrypted: &'a Backups,
+}
+
 /// The newest settings of a volume, also for an earlier state: a grant that was revoked since must not come back.
 pub async fn newest(
-    backups: &Backups,
+    readers: Readers<'_>,
     all: &[Stored],
     chosen: &Backup,
     operator: &dyn Operator,
 ) -> Result<pb::BackupSettings, ClientError> {
     let own = all.iter().filter(|stored| stored.backup.uuid == chosen.uuid);
-    let mut objects: Vec<_> = own.filter_map(|stored| stored.settings.as_ref()).collect();
-    objects.sort_by_key(|object| object.time);
-    for object in objects.into_iter().rev() {
+    let mut objects: Vec<_> = own.filter_map(|stored| Some((stored.settings.as_ref()?, &stored.backup))).collect();
+    objects.sort_by_key(|(object, _)| object.time);
+    for (object, backup) in objects.into_iter().rev() {
+        let backups = if backup.is_encrypted { readers.encrypted } else { readers.chosen };
         match backups.settings(object).await {
             // Later backups may have another key.
             Err(error @ ClientError::Damaged(_)) => {

@@ -59,6 +59,16 @@ pub fn merged(backup: &Backup, given: pb::Storage, last: pb::VolumeSettings) -> 
     (pb::VolumeSettings { id: 0, storage: Some(storage), ..base }, earlier)
 }
 
+/// The record of a restore in the place of a lost volume. It drops all replicas, because no backup has their keys.
+pub fn restored(saved: &pb::BackupSettings, time: i64) -> Box<pb::Restored> {
+    let earlier = saved.volume.as_ref().and_then(|volume| volume.restored.as_ref());
+    let mut dropped_replicas = earlier.map(|restored| restored.dropped_replicas.clone()).unwrap_or_default();
+    for replica in &saved.replicas {
+        dropped_replicas.insert(replica.name.clone(), replica.storage.clone().unwrap_or_default().url);
+    }
+    Box::new(pb::Restored { time, dropped_replicas })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

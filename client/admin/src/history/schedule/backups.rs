@@ -9,7 +9,7 @@ use crate::operator::Unattended;
 use futures::StreamExt;
 use futures::future::{AbortHandle, abortable};
 use futures::stream::FuturesUnordered;
-use holdfast_backups::store::keys_of;
+use holdfast_backups::store::chosen_keys;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::show::hex;
 use holdfast_proto::pb;
@@ -43,7 +43,7 @@ enum KeyState {
 
 impl KeyState {
     fn of(volume: &pb::VolumeSettings, key_file: Option<&Path>) -> KeyState {
-        let own = keys_of(volume, key_file).unwrap_or_default().fingerprints();
+        let own = chosen_keys(volume, key_file).unwrap_or_default().fingerprints();
         match volume.backup_key {
             Some(needed) if needed != FORGOTTEN && !own.contains(&needed) => KeyState::Missing,
             _ => own.first().copied().map_or(KeyState::Plain, KeyState::Encrypts),
@@ -171,7 +171,8 @@ impl Runner<'_> {
             Some(replica) => copier::list(config.clone(), &volume.name, &replica.name).await?,
         };
         old.retain(|backup| backup.uuid == hex(&volume.uuid));
-        if key_file.is_none() && volume.backup_key.is_none() && old.last().is_some_and(|newest| newest.is_encrypted) {
+        let has_key = key_file.is_some() || volume.backup_key.is_some() || volume.derived_key.is_some();
+        if !has_key && old.last().is_some_and(|newest| newest.is_encrypted) {
             let why = "its backups are encrypted: pass --key, or run `holdfast backup` once without a key";
             return Err(ClientError::Usage(why.to_owned()));
         }

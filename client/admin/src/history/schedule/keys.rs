@@ -2,7 +2,7 @@
 //! machine with a wrong key yields to one with the right key, and still does all other work while it is alone.
 
 use crate::history::backup::policy::FORGOTTEN;
-use holdfast_backups::store::keys_of;
+use holdfast_backups::store::chosen_keys;
 use holdfast_proto::pb;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -34,7 +34,7 @@ impl MissingKeys {
         let is_missing = |volume: &&pb::VolumeSettings| match volume.backup_key {
             None | Some(FORGOTTEN) => refused.contains(&volume.id),
             // Each backup reports a file that cannot be read.
-            Some(key) => !keys_of(volume, key_file).unwrap_or_default().fingerprints().contains(&key),
+            Some(key) => !chosen_keys(volume, key_file).unwrap_or_default().fingerprints().contains(&key),
         };
         volumes.iter().filter(is_missing).count() as u32
     }

@@ -4,6 +4,7 @@
 mod backups;
 mod checks;
 mod deletions;
+mod folders;
 mod identity;
 mod keys;
 mod probes;
@@ -101,6 +102,7 @@ impl<'a> Runner<'a> {
         let (end, volumes) = (stop.map(drop).boxed_local().shared(), self.volumes().await?);
         let failed = self.back_up_once(&end).await? + self.check_once(&volumes, &end).await;
         let failed = failed + self.delete_once(&volumes, &end).await + self.probe_once(&volumes, &end).await;
+        before(&end, Box::pin(self.close_folders())).await.iter().flatten().for_each(|line| self.operator.remark(line));
         match failed {
             0 => Ok(()),
             _ if end.peek().is_some() => Err(ClientError::Failed("interrupted".to_owned())),
@@ -130,6 +132,7 @@ impl<'a> Runner<'a> {
             tokio::join!(
                 self.back_up(&end),
                 self.probe_when_due(&end),
+                self.keep_folders_closed(&end),
                 self.delete_for_writers(&end),
                 self.check_when_due(&[Check::Verify, Check::Fsck, Check::Gc], &end),
                 self.check_when_due(&[Check::Scrub], &end)

@@ -1,6 +1,7 @@
 //! Gathers the findings of a cluster: those of its dashboard, and those that need its buckets, or this machine's clock
 //! and certificate. A check that cannot be made is listed as not checked.
 
+mod schedules;
 mod volume;
 
 use crate::time;

@@ -1,16 +1,21 @@
 //! Probes one volume from this machine, and joins the result with the findings in its status.
 
-use super::Report;
+use super::{Report, schedules};
+use crate::history::backup::policy::FORGOTTEN;
 use crate::history::probe::{Outcome, Probe};
 use crate::operator::Unattended;
 use crate::volume::catalog::{Catalog, backups_of};
 use crate::volume::keys;
 use crate::volume::objects::listing::with_short_deadline;
+use crate::volume::storage::folders::Folders;
+use holdfast_backups::derived;
+use holdfast_blocks::object::privacy::Folder;
 use holdfast_daemon::findings::volume::{self, name_of};
-use holdfast_daemon::findings::{Command, Finding, Kind, NotChecked, Remedy, Severity};
-use holdfast_meta::MetaClient;
+use holdfast_daemon::findings::{Command, Finding, Kind, NotChecked, Remedy, Severity, quote};
 use holdfast_meta::config::MetaConfig;
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::date::rfc3339;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, Check, ProbeStep};
 use holdfast_proto::{custody, probes};
 use std::path::Path;
@@ -36,6 +41,27 @@ fn object_of(step: ProbeStep) -> &'static str {
         ProbeStep::Backup => "the newest backup",
         ProbeStep::Blocks => "the data",
     }
+}
+
+/// The folders of a volume in directories that other users of this machine can read.
+async fn open_folders(settings: &pb::VolumeSettings, status: &pb::VolumeStatusReply) -> Option<Finding> {
+    let buckets = Folders::find(settings.clone(), status.replicas.clone()).await;
+    let exposed: Vec<_> = buckets.iter().flat_map(Folders::each).filter(|folder| folder.is_exposed()).collect();
+    let name = &settings.name;
+    let problem = format!("other users can read all files of volume {name} in {}", exposed.first()?.path.display());
+    let close = |folder: &&Folder| {
+        let classes = if folder.open_bits() & 0o070 == 0 { "o" } else { "go" };
+        Command::Local(format!("chmod {classes}= {}", quote(&folder.path.to_string_lossy())))
+    };
+    let advice = buckets.iter().find_map(|folders| folders.dependent(&status.sessions)).map(|session| {
+        format!(
+            "make sure that the client {} on {} runs as the directory's owner, or share the bucket with a group \
+             (docs/operate/object-stores.md)",
+            session.mountpoint, session.host
+        )
+    });
+    let remedy = Remedy { advice: advice.unwrap_or_default(), commands: exposed.iter().map(close).collect() };
+    Some(Finding::new(Kind::BucketOpen, Severity::DataAtRisk, problem, remedy).about(name))
 }
 
 impl Examiner<'_> {
@@ -79,7 +105,24 @@ impl Examiner<'_> {
             report.findings.extend(Box::pin(self.wrong_rights(&settings)).await);
             report.findings.extend(Box::pin(self.lost_backups(status)).await);
         }
+        report.findings.extend(self.plain_backups(&settings));
+        report.findings.extend(open_folders(&settings, status).await);
+        if self.is_admin {
+            report.add(Box::pin(schedules::dropped(self.config, &settings, self.now)).await);
+        }
         report
+    }
+
+    /// Below the feature level, no command could end this finding.
+    fn plain_backups(&self, settings: &pb::VolumeSettings) -> Option<Finding> {
+        let has_key = settings.derived_key.is_some() || settings.backup_key.is_some_and(|key| key != FORGOTTEN);
+        if has_key || !derived::is_wanted(settings) || !Feature::DerivedKeys.is_at(self.meta.level()) {
+            return None;
+        }
+        let name = &settings.name;
+        let problem = format!("volume {name} is encrypted, but its backups show all names");
+        let remedy = Remedy::after("go to a machine that has the volume's key", volume::back_up(name));
+        Some(Finding::new(Kind::PlainBackups, Severity::DataAtRisk, problem, remedy).about(name))
     }
 
     /// The status shows a stopped job only after minutes. Without upkeep, this waits for another job's heartbeat.

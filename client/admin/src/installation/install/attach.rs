@@ -88,7 +88,7 @@ pub fn destroy<'a>(
                  gone, wait a minute"
             ));
         }
-        let destruction = Destruction::plan(config, name, None, false).await?.with_backups();
+        let destruction = Destruction::plan(config, name, None, false).await?;
         let question = format!("delete volume {name} for good, with {} files and its backups?", destruction.files);
         if !is_confirmed && !operator.confirm(&question)? {
             return refuse("nothing was changed".to_owned());

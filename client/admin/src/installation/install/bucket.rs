@@ -8,12 +8,16 @@ use crate::installation::setup::nodes::is_loopback;
 use crate::lifecycle::{create, reconfigure};
 use crate::operator::Unattended;
 use crate::volume::storage;
+use crate::volume::storage::HarmfulRules;
 use crate::volume::storage::credentials::gather;
 use crate::volume::storage::reach::{self, directory, hasty};
 use crate::volume::storage::read_bucket_quietly;
 use crate::{Operator, time};
+use holdfast_backups::derived;
 use holdfast_backups::store::{BACKUPS_PREFIX, Backup, Backups, locate};
+use holdfast_blocks::codec::formats::DATA_KEY;
 use holdfast_blocks::codec::formats::is_encrypted;
+use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::spelling;
 use holdfast_common::error::{ClientError, Context};
@@ -50,7 +54,8 @@ pub(super) async fn check_for(
             make_dir(dir)?;
         }
     }
-    prove(&mut settings, operator).await?;
+    // A lost volume must come back, whatever its bucket will do later.
+    prove(&mut settings, if init.restores { HarmfulRules::Warn } else { volume.harmful_rules }, operator).await?;
     let storage = locate(hasty(settings.storage.unwrap_or_default()), &volume.bucket.url, name, operator).await?;
     let lacks_folder = directory(&storage).is_some_and(|dir| !dir.join(format!("{BACKUPS_PREFIX}{name}")).exists());
     let backups =
@@ -90,8 +95,17 @@ async fn key_of_backups(
         let object = format!("{}/{part}", backup.name());
         match Backups::open(storage, name, KeyRing::default())?.body(&object).await {
             Ok(sealed) => {
-                let file = key_ring::fingerprint_in(&sealed).and_then(|key| key_ring::file_with(key, &keys.files));
-                return file.map(Some).ok_or_else(|| keys.lacking(name, Kind::Backup));
+                let needed = key_ring::fingerprint_in(&sealed).unwrap_or_default();
+                let derive = |file: &PathBuf| {
+                    let key = derived::from_manifests(&backup.uuid, backups.iter(), &KeyFile::Chosen(file.clone()))?;
+                    Some((file.clone(), derived::ring(Some(&key)).fingerprints()))
+                };
+                let data_key = keys.files.iter().find_map(derive);
+                let lacks_data_key = backup.formats.contains_key(DATA_KEY) && data_key.is_none();
+                let deriving = data_key.filter(|(_, derived)| derived.contains(&needed)).map(|(file, _)| file);
+                let file = key_ring::file_with(needed, &keys.files).or(deriving);
+                let kind = if lacks_data_key { Kind::Data } else { Kind::Backup };
+                return file.map(Some).ok_or_else(|| keys.lacking(name, kind));
             }
             Err(error) => damage = Some(error),
         }
@@ -128,10 +142,14 @@ pub fn restorable<'a>(bucket: &'a storage::BucketOptions, operator: &'a dyn Oper
 }
 
 /// The volume will get another UUID, so the folder of this test must not stay in a directory.
-async fn prove(settings: &mut pb::VolumeSettings, operator: &dyn Operator) -> Result<(), ClientError> {
+async fn prove(
+    settings: &mut pb::VolumeSettings,
+    rules: HarmfulRules,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
     let folder = settings.storage.as_ref().and_then(directory).map(|dir| dir.join(volume_prefix(settings)));
     let new_folder = folder.filter(|folder| matches!(folder.try_exists(), Ok(false)));
-    create::prove_new(settings, holdfast_proto::version::levels().newest, operator).await?;
+    create::prove_new(settings, holdfast_proto::version::levels().newest, rules, operator).await?;
     let made = new_folder.filter(|folder| folder.exists());
     if let Some(folder) = made {
         std::fs::remove_dir_all(&folder).context(folder.display())?;

@@ -1,9 +1,10 @@
 //! The keys with which `holdfast load` takes over an encrypted volume of JuiceFS. The new volume is encrypted as well,
 //! and keeps the RSA key under its data key. So its clients need only one file.
 
+use holdfast_backups::derived::{self, DerivedKey};
 use holdfast_blocks::codec::cipher::Cipher;
 use holdfast_blocks::codec::formats;
-use holdfast_blocks::codec::key::{self, KeyFile};
+use holdfast_blocks::codec::key::{self, KeyError, KeyFile};
 use holdfast_blocks::keys::BlockName;
 use holdfast_blocks::{BlockError, Bucket};
 use holdfast_common::error::{ClientError, Context};
@@ -49,6 +50,18 @@ impl Keys {
                 "JuiceFS has encrypted this volume: name its RSA key with --encrypt-rsa-key, and a new key of \
                  `holdfast cert sealing-key` with --encrypt-key",
             ),
+        }
+    }
+
+    /// The key of the new volume's backups. None: the volume is not encrypted.
+    pub(super) fn for_backups(&self, storage: &pb::Storage) -> Result<Option<DerivedKey>, ClientError> {
+        match Cipher::open(storage, &self.file()) {
+            Err(KeyError::Missing) => Err(ClientError::Usage(
+                "nothing was loaded: the volume is encrypted, and the key of its backups is derived from its key: name \
+                 that file with --encrypt-key"
+                    .to_owned(),
+            )),
+            opened => opened?.map(|cipher| derived::from_cipher(&cipher)).transpose(),
         }
     }
 

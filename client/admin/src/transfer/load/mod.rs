@@ -116,6 +116,7 @@ pub async fn load_from_bucket(
     let Some(Item::Head(head)) = items.recv().await else { return Err(ended(reader)) };
     let mut settings = settings(name, options.storage.clone(), &head);
     options.keys.add_to(settings.storage.get_or_insert_default())?;
+    settings.derived_key = options.keys.for_backups(settings.storage.get_or_insert_default())?;
     place::locate(&mut settings, typed, meta.level(), operator).await?;
     prove(&settings, operator).await?;
     sharing::refuse(&meta, &settings, OTHER_VOLUME).await?;

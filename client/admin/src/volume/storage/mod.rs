@@ -1,5 +1,6 @@
 //! The storage settings of a volume: from what people type to what the cluster keeps, and the test that they work.
 
+pub(crate) mod folders;
 pub(crate) mod place;
 pub(crate) mod reach;
 pub(crate) mod relocate;
@@ -30,12 +31,41 @@ pub fn compressed(mut storage: pb::Storage, chosen: Option<Compression>) -> Resu
     Ok(storage)
 }
 
-/// Puts, reads, lists and deletes an object where the volume's objects will be. Warns of a store that keeps what is
+/// What a command does about a lifecycle rule that will delete or archive a volume's objects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HarmfulRules {
+    #[default]
+    Refuse,
+    /// The objects are there already, or the operator knows better.
+    Warn,
+}
+
+impl HarmfulRules {
+    /// Tells the operator the warnings of `try_store`, or refuses the store.
+    pub(crate) fn judge(self, warnings: &[String], operator: &dyn Operator) -> Result<(), ClientError> {
+        let harmful = warnings.iter().find(|warning| object::HARMFUL_RULES.contains(&warning.as_str()));
+        if let Some(rule) = harmful.filter(|_| self == HarmfulRules::Refuse) {
+            return Err(ClientError::Failed(format!(
+                "nothing was changed: {rule}, or limit it to another prefix. If it cannot harm the volume, add \
+                 --ignore-lifecycle-rules"
+            )));
+        }
+        warnings.iter().for_each(|warning| operator.remark(&format!("warning: {warning}")));
+        Ok(())
+    }
+}
+
+/// Puts, reads, lists and deletes an object where the volume's objects are. Warns of a store that keeps what is
 /// deleted, or deletes what is needed.
 ///
 /// # Errors
 /// The store fails at one of these steps.
 pub async fn prove(settings: &pb::VolumeSettings, operator: &dyn Operator) -> Result<(), ClientError> {
+    HarmfulRules::Warn.judge(&try_store(settings).await?, operator)
+}
+
+/// The same, but returns the warnings.
+pub(crate) async fn try_store(settings: &pb::VolumeSettings) -> Result<Vec<String>, ClientError> {
     let mut storage = settings.storage.clone().unwrap_or_default();
     // A person waits for this test. The stored settings keep the usual deadline.
     storage.options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| PROOF_DEADLINE_MS.to_string());
@@ -43,10 +73,7 @@ pub async fn prove(settings: &pb::VolumeSettings, operator: &dyn Operator) -> Re
     let store = object::open(&storage, &prefix, Arc::default())?;
     object::prove(&*store, settings.block_size).await?;
     read_rules(&*store, &settings.name).await;
-    for warning in store.warnings() {
-        operator.remark(&format!("warning: {warning}"));
-    }
-    Ok(())
+    Ok(store.warnings())
 }
 
 /// Afterwards, the store's `warnings` name the bucket's rules for the blocks and the backups of this volume.

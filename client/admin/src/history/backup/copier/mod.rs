@@ -69,7 +69,7 @@ impl Copier {
         let is_encrypted = |all: Vec<Backup>| all.last().is_some_and(|newest| newest.is_encrypted);
         if job.settings.backup_key.is_some() {
             job.check_key(&job.settings, &job.backups).await?;
-        } else if job.keys.is_empty() && job.backups.list().await.is_ok_and(is_encrypted) {
+        } else if job.keys.current().is_empty() && job.backups.list().await.is_ok_and(is_encrypted) {
             let why = "the volume's backups are encrypted, and the replica would show all names: pass --key";
             return Err(ClientError::Usage(why.to_owned()));
         }

@@ -66,7 +66,7 @@ impl PinCopy<'_> {
             return Ok(before);
         }
         let primary =
-            Backups::open(&settings.storage.clone().unwrap_or_default(), &settings.name, self.job.keys.clone())?;
+            Backups::open(&settings.storage.clone().unwrap_or_default(), &settings.name, self.job.keys.current())?;
         let survey = primary.survey().await?;
         let mut failed = Vec::new();
         for made in due {

@@ -121,7 +121,8 @@ impl<'a> SyncPass<'a> {
         let fence = Fence::new(markers, seat.key.clone());
         let guard = Guard::new(job.meta.clone(), &settings, primary.objects().clone());
         let transfer = Transfer::new(job, in_flight, primary, fence.around(open()?, heartbeats.rate.clone()));
-        let mut backups = Backups::open_rotating(&storage, &settings.name, job.keys.clone(), Some(&credentials()))?;
+        let keys = job.keys.for_backup(&settings)?;
+        let mut backups = Backups::open_rotating(&storage, &settings.name, keys, Some(&credentials()))?;
         backups.store = fence.around(backups.store, heartbeats.rate.clone());
         let has_advanced = Notify::new();
         Ok(SyncPass {

@@ -1,0 +1,72 @@
+//! Finds the schedules of snapshots that a restore has dropped. Their timers were on the lost machines, so only the
+//! names of the snapshots in the volume's root show them.
+
+use super::Report;
+use crate::transfer::walk::{Step, Walk};
+use crate::volume::tree::Tree;
+use holdfast_common::error::ClientError;
+use holdfast_common::schedule::{AUTOMATIC, DIRECTORY, Label};
+use holdfast_daemon::findings::{Command, Finding, Kind, NotChecked, Remedy, Severity};
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::own_creds;
+use holdfast_proto::pb;
+use std::collections::BTreeMap;
+
+/// A schedule was in use if it has a snapshot of this time before the restore. After as much time again, the operator
+/// is taken to have given it up.
+const RECENT_S: i64 = 14 * 86_400;
+
+pub(super) async fn dropped(config: &MetaConfig, volume: &pb::VolumeSettings, now: i64) -> Report {
+    let mut report = Report::default();
+    let Some(restored) = volume.restored.as_ref().filter(|restored| now - restored.time < RECENT_S) else {
+        return report;
+    };
+    let name = &volume.name;
+    let listed = async {
+        let tree = Tree::open(config.clone(), name, "doctor").await?;
+        let newest = newest_by_label(&tree).await;
+        tree.close().await;
+        newest
+    };
+    match listed.await {
+        Ok(schedules) => {
+            let has_stopped = |(label, newest): &&(Label, String)| {
+                (label.name_at(restored.time - RECENT_S)..=label.name_at(restored.time)).contains(newest)
+            };
+            report.findings.extend(schedules.iter().filter(has_stopped).map(|(label, _)| finding(name, label)));
+        }
+        // The volume has no such directory.
+        Err(ClientError::Refused(_)) => {}
+        Err(error) => {
+            let what = format!("the snapshots of volume {name}");
+            report.not_checked.push(NotChecked::new(name, what, error.to_string()));
+        }
+    }
+    report
+}
+
+/// Each schedule with the name of its newest snapshot.
+async fn newest_by_label(tree: &Tree) -> Result<Vec<(Label, String)>, ClientError> {
+    let mut walk = Walk::new(&tree.meta, (*own_creds()).clone(), tree.find(DIRECTORY).await?, false);
+    let mut newest = BTreeMap::<String, (Label, String)>::new();
+    while let Some(Step::Entry(path, _)) = walk.next().await? {
+        let name = String::from_utf8_lossy(&path).into_owned();
+        let Some(label) = Label::of(&name) else { continue };
+        if newest.get(&label.to_string()).is_none_or(|(_, other)| *other < name) {
+            newest.insert(label.to_string(), (label, name));
+        }
+    }
+    Ok(newest.into_values().collect())
+}
+
+fn finding(name: &str, label: &Label) -> Finding {
+    let problem = format!("volume {name} has no snapshot of the schedule {label} since its restore");
+    let remedy = if label.to_string() == AUTOMATIC {
+        let unit = format!("holdfast-snapshot@{name}");
+        let start = format!("systemctl enable --now {unit}.timer && systemctl start {unit}.service");
+        Remedy::after("go to a machine that mounts the volume", Command::Local(start))
+    } else {
+        format!("set up the job that runs `holdfast snapshot --label {label}` again, and run it once").into()
+    };
+    Finding::new(Kind::SnapshotsDropped, Severity::DataAtRisk, problem, remedy).about(format!("{name}/{label}"))
+}
