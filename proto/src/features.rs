@@ -126,6 +126,10 @@ pub enum Feature {
     Losses,
     /// The cluster records which machines offer to run the upkeep, and which keys they have.
     UpkeepMachines,
+    /// The cluster keeps the key of an encrypted volume's backups.
+    DerivedKeys,
+    /// The cluster records how far the newest backup was verified, and which replicas a restore has dropped.
+    BackupFindings,
 }
 
 impl Feature {
@@ -150,6 +154,7 @@ impl Feature {
             DeepSnapshots | TrashExemptions | WideJuicefsIds | AnnouncedWrites => 7,
             CommitCtimes | PackedHoles | DirectoryLocks | UpkeepMachines => 8,
             TruncationVersions | LateAppends | LapsedSlots | Losses => 8,
+            DerivedKeys | BackupFindings => 8,
         }
     }
 
