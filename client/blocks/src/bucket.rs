@@ -2,6 +2,7 @@
 //! Those of some slices are compressed or encrypted, and have a header (codec/frames.rs): the id of the slice says so.
 //! JuiceFS has compressed and encrypted whole blocks, and may have named them differently.
 
+mod exclusive;
 mod nearer;
 
 use crate::codec::cipher::{Cipher, fresh_salt};
@@ -27,6 +28,8 @@ use std::time::Duration;
 
 /// Headers that are remembered for random reads. Each takes about 600 bytes.
 const HEADERS_MAX: usize = 1 << 14;
+/// More than a mount has unsaved blocks.
+const CONTESTED_MAX: usize = 1 << 16;
 
 /// Its clones are the same bucket.
 #[derive(Clone, Debug)]
@@ -37,6 +40,8 @@ pub struct Bucket {
     /// None: the volume is not encrypted. Blocks can be listed and deleted without a key.
     cipher: Result<Option<Arc<Cipher>>, KeyError>,
     headers: Arc<Mutex<Lru<BlockName, Arc<Header>, HEADERS_MAX>>>,
+    /// Blocks whose put has found an object.
+    contested: Arc<Mutex<Lru<BlockName, (), CONTESTED_MAX>>>,
     /// Sources of imports keep to them too.
     pub(crate) rates: Arc<Rates>,
     /// Stands before it, and before those sources. Only `BlockStore` asks it.
@@ -74,6 +79,7 @@ impl From<Arc<dyn ObjectStore>> for Bucket {
             formats: None,
             cipher: Ok(None),
             headers: Arc::default(),
+            contested: Arc::default(),
             rates: Arc::default(),
             group: None,
             replica: None,
@@ -157,11 +163,6 @@ impl Bucket {
     /// The key of a block's object.
     pub fn key(&self, name: BlockName) -> String {
         self.formats().key_in_store(name)
-    }
-
-    /// Returns when the block is durable.
-    pub async fn put(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
-        self.objects.put_body(&self.key(name), self.encode(name, body).await?).await
     }
 
     /// As `ObjectStore::put_new`.

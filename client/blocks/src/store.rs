@@ -132,10 +132,15 @@ impl BlockStore {
         Ok(bytes)
     }
 
-    /// Idempotent: a missing block is no error. With the keys of a writer, the object is left to `gc`.
+    /// Idempotent: a missing block is no error. The object is left to `gc` with the keys of a writer, and if it may
+    /// belong to another writer.
     pub async fn delete(&self, name: BlockName) -> Result<(), ObjectError> {
         self.withdraw(name).await;
-        if self.bucket.may_delete() { self.bucket.delete(name).await } else { Ok(()) }
+        if self.bucket.may_delete() && !self.bucket.is_contested(name) {
+            self.bucket.delete(name).await
+        } else {
+            Ok(())
+        }
     }
 
     /// As `ObjectStore::delete_all`.

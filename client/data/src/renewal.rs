@@ -66,7 +66,7 @@ impl<M: MetaApi> Data<M> {
             let copy = self.slice_id(session);
             self.copy_blocks(inode, &foreign.stored, copy).await?;
             if inode.change(|state| state.dirty.rename(&foreign, copy, || self.slice_id(session))) {
-                self.delete_originals(&foreign.stored);
+                self.abandon_originals(&foreign.stored);
             }
         }
     }
@@ -85,9 +85,10 @@ impl<M: MetaApi> Data<M> {
         self.put_packed(slice_id, block.id.index, bytes).await.map(drop)
     }
 
-    fn delete_originals(&self, blocks: &[Block]) {
+    /// Their objects are left to `gc`. If a copy of this machine has taken the session, its files may show them.
+    fn abandon_originals(&self, blocks: &[Block]) {
         let Some(data) = self.me.upgrade() else { return };
         let names: Vec<_> = blocks.iter().copied().map(Block::name).collect();
-        task::spawn(async move { data.delete_unnamed(&names).await });
+        task::spawn(async move { data.blocks.store.withdraw_all(&names).await });
     }
 }

@@ -3,6 +3,7 @@
 pub mod clones;
 pub mod compaction;
 pub mod compression;
+pub mod copied_machines;
 pub mod full;
 pub mod inline;
 pub mod preallocation;

@@ -39,6 +39,8 @@ pub enum Quirk {
     OtherRegion,
     /// A PUT replaces an object in spite of If-None-Match.
     IgnoresConditions,
+    /// A PUT with If-None-Match is not implemented.
+    RefusesConditions,
 }
 
 impl Quirk {
@@ -68,6 +70,9 @@ impl Quirk {
         match self {
             Quirk::WeakEtags if request.header("if-match").is_some() => return Some(Fault::Status(412)),
             Quirk::IgnoresConditions => request.without("if-none-match"),
+            Quirk::RefusesConditions if request.header("if-none-match").is_some() => {
+                return Some(Fault::Says(501, "<Error><Code>NotImplemented</Code></Error>"));
+            }
             Quirk::IgnoresRanges => request.without("range"),
             Quirk::UnpacksGzip if is_unpacked(request) => request.without("range"),
             Quirk::OtherRegion if !request.head.contains("/eu-west-1/s3/") => return Some(Fault::Moved("eu-west-1")),

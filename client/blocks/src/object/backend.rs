@@ -14,6 +14,10 @@ use std::sync::Arc;
 pub trait Backend: Debug + Send + Sync + 'static {
     async fn put(&self, key: &str, body: Body) -> Result<(), Failure>;
     async fn put_new(&self, key: &str, body: Body) -> Result<bool, Failure>;
+    /// As `put_new`, but a directory writes the file in place.
+    async fn put_block(&self, key: &str, body: Body) -> Result<bool, Failure> {
+        self.put_new(key, body).await
+    }
     async fn get(&self, key: &str) -> Result<Bytes, Failure>;
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, Failure>;
     async fn copy(&self, from: &str, to: &str) -> Result<(), Failure>;
@@ -59,6 +63,10 @@ impl Backend for Adapter {
 
     async fn put_new(&self, key: &str, body: Body) -> Result<bool, Failure> {
         Ok(self.0.put_new(key, body).await?)
+    }
+
+    async fn put_block(&self, key: &str, body: Body) -> Result<bool, Failure> {
+        Ok(self.0.put_block(key, body).await?)
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, Failure> {

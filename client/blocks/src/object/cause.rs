@@ -15,6 +15,8 @@ pub enum Cause {
     Throttled,
     /// The body did not match its checksum when it arrived.
     DamagedBody,
+    /// The store has taken a put, but has other bytes than were sent.
+    Misstored,
     PortClosed,
     /// A disk or a quota is full.
     Full,

@@ -27,7 +27,7 @@ impl Failure {
     pub fn new(cause: Cause, detail: impl Display) -> Failure {
         let retry = match cause {
             Cause::Throttled => Retry::After(Duration::ZERO),
-            Cause::Transient | Cause::DamagedBody | Cause::PortClosed => Retry::Soon,
+            Cause::Transient | Cause::DamagedBody | Cause::Misstored | Cause::PortClosed => Retry::Soon,
             _ => Retry::Never,
         };
         Failure { cause: Some(cause), retry, detail: detail.to_string() }

@@ -125,16 +125,21 @@ impl LocalStore {
     /// attempt failed or hangs. Then a new file replaces the old one, because a file whose sync has failed cannot be
     /// trusted.
     fn put_at(&self, path: &Path, parent: &Path, body: &Body) -> io::Result<()> {
+        if self.create_at(path, parent, body)? { Ok(()) } else { self.replace_at(path, parent, body) }
+    }
+
+    /// False: the name exists.
+    fn create_at(&self, path: &Path, parent: &Path, body: &Body) -> io::Result<bool> {
         let file = match OpenOptions::new().write(true).create_new(true).open(path) {
             Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return self.replace_at(path, parent, body),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(false),
             Err(error) => return Err(error),
         };
         crash_point(Point::ObjectCreated);
         // A part of it would keep the last room of a full disk. Not removed: a later attempt may have the name.
         self.fill(&file, path, body).inspect_err(|_| drop(file.set_len(0)))?;
         crash_point(Point::ObjectFilled);
-        self.sync_name(parent)
+        self.sync_name(parent).map(|()| true)
     }
 
     fn replace_at(&self, path: &Path, parent: &Path, body: &Body) -> io::Result<()> {
@@ -335,6 +340,11 @@ impl ObjectStore for LocalStore {
     async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
         let key = key.to_string();
         self.blocking(move |store| store.put_blocking(&key, |path, parent| store.put_at(path, parent, &body))).await
+    }
+
+    async fn put_block(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+        let key = key.to_owned();
+        self.blocking(move |store| store.put_blocking(&key, |path, parent| store.create_at(path, parent, &body))).await
     }
 
     async fn put_new(&self, key: &str, body: Body) -> Result<bool, ObjectError> {

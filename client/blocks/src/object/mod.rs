@@ -19,6 +19,7 @@ mod backend;
 #[doc(hidden)]
 pub mod batch;
 mod cause;
+mod conditions;
 pub mod export;
 mod failure;
 #[doc(hidden)]
@@ -179,6 +180,16 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     #[doc(hidden)]
     async fn put_new(&self, _key: &str, _body: Body) -> Result<bool, ObjectError> {
         Err(Failure::new(Cause::Unsupported, "a conditional PUT").into())
+    }
+    /// As `put_new` where the store has conditions, and otherwise as `put_body`. It costs no more than a plain put.
+    #[doc(hidden)]
+    async fn put_block(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+        self.put_body(key, body).await.map(|()| true)
+    }
+    /// Whether an object that can be read is whole and durable.
+    #[doc(hidden)]
+    fn has_atomic_puts(&self) -> bool {
+        false
     }
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError>;
     /// The same for an object of at most about `len` bytes. Deadlines and rates allow for them.

@@ -38,7 +38,7 @@ impl Refusals {
     }
 
     /// The result of an attempt to put. A refusal that may pass is retried.
-    pub fn of_put(&self, result: Result<(), Failure>) -> Result<(), Failure> {
+    pub fn of_put<T>(&self, result: Result<T, Failure>) -> Result<T, Failure> {
         if result.is_ok() {
             self.trust_settings();
         }

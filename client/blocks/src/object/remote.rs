@@ -199,10 +199,11 @@ impl Backend for RemoteStore {
     }
 
     async fn put_new(&self, key: &str, body: Body) -> Result<bool, Failure> {
-        use object_store::Error::{AlreadyExists, Precondition};
+        use object_store::Error::{AlreadyExists, NotImplemented, Precondition};
         match self.put_in_mode(key, body, PutMode::Create).await {
             Ok(()) => Ok(true),
             Err(AlreadyExists { .. } | Precondition { .. }) => Ok(false),
+            Err(NotImplemented { .. }) => Err(Failure::new(Cause::Unsupported, "a conditional PUT")),
             Err(error) => Err(self.put_error(key, &error)),
         }
     }

@@ -4,6 +4,7 @@
 //! Time counts only while nothing moves, so a slow line does not cut off a request.
 
 use super::backend::{Adapter, Backend};
+use super::conditions::{Attempts, Conditions};
 use super::failure::{Failure, Retry};
 use super::habits::{BLOCKS_FOLDER, Habits};
 use super::line::Line;
@@ -194,6 +195,7 @@ pub struct RetryStore {
     inner: Arc<dyn Backend>,
     requests: Requests,
     puts: Transfers,
+    conditions: Conditions,
     refusals: Arc<Refusals>,
     habits: Arc<Habits>,
     /// A put that is cut off leaves the object as it was, so two puts of a block may run at the same time.
@@ -210,6 +212,7 @@ impl RetryStore {
             inner,
             requests: Requests::new(policy, requests_max, Arc::default()),
             puts: Transfers::default(),
+            conditions: Conditions::default(),
             refusals: Arc::default(),
             habits: Arc::default(),
             has_atomic_puts: false,
@@ -228,8 +231,18 @@ impl RetryStore {
     }
 
     /// Only blocks are hedged. The slower copy may arrive after a delete, and only a block is harmless garbage then.
-    async fn put_once(&self, key: &str, body: &Body) -> Result<(), Failure> {
-        let request = || self.inner.put(key, body.clone());
+    async fn put_once(&self, key: &str, body: &Body, attempts: Option<&Attempts>) -> Result<bool, Failure> {
+        if let Some(attempts) = attempts.filter(|_| self.has_atomic_puts)
+            && attempts.find_object(&*self.inner, key).await
+        {
+            return Ok(false);
+        }
+        let request = || async move {
+            match attempts {
+                Some(attempts) => self.conditions.put(&*self.inner, key, body, attempts).await,
+                None => self.inner.put(key, body.clone()).await.map(|()| true),
+            }
+        };
         let Requests { places, line, rates, .. } = &self.requests;
         let result = if self.has_atomic_puts && key.starts_with(BLOCKS_FOLDER) {
             line.hedged((places, &rates.uploads), Direction::Put, body.len() as u64, request).await
@@ -237,6 +250,18 @@ impl RetryStore {
             request().await
         };
         self.refusals.of_put(result)
+    }
+
+    /// With `attempts`, the put is conditional. False: the key has an object.
+    async fn put_whole(&self, key: &str, body: Body, attempts: Option<&Attempts>) -> Result<bool, ObjectError> {
+        let len = body.len();
+        let put = async {
+            self.requests.rates.uploads.wait(len as u64).await;
+            self.requests.run("put", key, len as u64, || self.puts.attempt(self.put_once(key, &body, attempts))).await
+        };
+        let is_new = self.puts.whole(put).await?;
+        metrics::moved("put", len);
+        Ok(is_new)
     }
 
     /// An attempt of any other request.
@@ -299,14 +324,15 @@ impl Requests {
 #[async_trait]
 impl ObjectStore for RetryStore {
     async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
-        let len = body.len();
-        let put = async {
-            self.requests.rates.uploads.wait(len as u64).await;
-            self.requests.run("put", key, len as u64, || self.puts.attempt(self.put_once(key, &body))).await
-        };
-        self.puts.whole(put).await?;
-        metrics::moved("put", len);
-        Ok(())
+        self.put_whole(key, body, None).await.map(drop)
+    }
+
+    async fn put_block(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+        self.put_whole(key, body, Some(&Attempts::default())).await
+    }
+
+    fn has_atomic_puts(&self) -> bool {
+        self.has_atomic_puts
     }
 
     /// Each refusal is final, so a store without conditional puts is recognised at once.

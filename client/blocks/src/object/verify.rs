@@ -22,7 +22,9 @@ impl VerifyStore {
     async fn verify(&self, key: &str, len: u64) -> Result<(), Failure> {
         match self.inner.head(key).await {
             Ok(found) if found == len => Ok(()),
-            Ok(found) => Err(Failure::unavailable(format!("of {len} bytes that were sent, {found} are stored"))),
+            Ok(found) => {
+                Err(Failure::new(Cause::Misstored, format!("of {len} bytes that were sent, {found} are stored")))
+            }
             Err(failure) if failure.is(Cause::Missing) => {
                 Err(Failure::unavailable("the store reported success, but does not have the object"))
             }
@@ -42,6 +44,15 @@ impl Backend for VerifyStore {
     async fn put_new(&self, key: &str, body: Body) -> Result<bool, Failure> {
         let len = body.len() as u64;
         let is_new = self.inner.put_new(key, body).await?;
+        if is_new {
+            self.verify(key, len).await?;
+        }
+        Ok(is_new)
+    }
+
+    async fn put_block(&self, key: &str, body: Body) -> Result<bool, Failure> {
+        let len = body.len() as u64;
+        let is_new = self.inner.put_block(key, body).await?;
         if is_new {
             self.verify(key, len).await?;
         }
@@ -111,7 +122,7 @@ mod tests {
         assert_eq!(error, Failure::unavailable("the store reported success, but does not have the object"));
         fault.set(|faults| faults.put_short_next = 1);
         let error = store.put("a/b", body.clone().into()).await.expect_err("half of it is there");
-        assert_eq!(error, Failure::unavailable("of 4 bytes that were sent, 2 are stored"));
+        assert_eq!(error, Failure::new(Cause::Misstored, "of 4 bytes that were sent, 2 are stored"));
         assert_eq!(store.put("a/b", body.clone().into()).await, Ok(()));
         assert_eq!(store.get("a/b").await, Ok(body));
     }

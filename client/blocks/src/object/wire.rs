@@ -228,7 +228,7 @@ impl Wire {
         self.own.habits.notice(request.method().as_str(), headers);
         self.own.habits.warn_if_block_expires(path, headers).await;
         if let Some(body) = sent {
-            check_receipt(request.headers(), headers, body).map_err(|wrong| Failure::new(Cause::Transient, wrong))?;
+            check_receipt(request.headers(), headers, body).map_err(|wrong| Failure::new(Cause::Misstored, wrong))?;
         }
         if path.ends_with('/') || path.ends_with("%2F") {
             // Some servers give a folder no ETag, and the crate demands one.

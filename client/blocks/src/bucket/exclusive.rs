@@ -1,0 +1,103 @@
+//! Puts a block without replacing that of another writer. A cloned virtual machine has the session and the slice ids of
+//! its original, so both can use one name for different bytes. The first put wins, and the other one fails.
+
+use super::Bucket;
+use crate::codec::sums;
+use crate::error::{BlockError, Flaw};
+use crate::keys::BlockName;
+use crate::object::{Body, ObjectError};
+use bytes::Bytes;
+use holdfast_proto::bugs::{self, Bug};
+use std::time::Duration;
+
+/// Conditional puts of one block that may find an object, before the caller gets an error and tries again.
+const ROUNDS_MAX: usize = 4;
+/// Time for another put to end, before its object is read again.
+const SETTLE: Duration = Duration::from_millis(300);
+
+/// The object that has the name of a new block.
+#[derive(Debug, PartialEq, Eq)]
+enum Found {
+    /// An earlier attempt has succeeded, or a copy of this process had the same bytes.
+    Same,
+    Missing,
+    /// An earlier attempt was cut off.
+    Damaged(Flaw),
+    Foreign(Bytes),
+}
+
+impl Bucket {
+    /// Returns when the block is durable. It takes one request, unless the name has an object already.
+    ///
+    /// # Errors
+    /// Also `Refused`, if another writer has stored other bytes under this name.
+    pub async fn put(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
+        let key = self.key(name);
+        let block = body.bytes.clone();
+        let object = self.encode(name, body).await?;
+        if bugs::planted(Bug::ReusedIds) {
+            return self.objects.put_body(&key, object).await;
+        }
+        if self.objects.put_block(&key, object.clone()).await? {
+            return Ok(());
+        }
+        Box::pin(self.put_contested(name, &block, object)).await
+    }
+
+    /// Whether a put has found an object with this name. It may belong to a file of another writer.
+    pub(crate) fn is_contested(&self, name: BlockName) -> bool {
+        self.contested.lock().get(&name).is_some()
+    }
+
+    async fn put_contested(&self, name: BlockName, block: &Bytes, object: Body) -> Result<(), ObjectError> {
+        self.contested.lock().insert(name, ());
+        let key = self.key(name);
+        let mut earlier = None;
+        for _ in 0..ROUNDS_MAX {
+            let found = self.compare(name, block).await?;
+            // A read may be damaged on its way, or see a put that has not ended.
+            let is_confirmed = earlier.as_ref() == Some(&found);
+            match found {
+                Found::Same if self.objects.has_atomic_puts() => return Ok(()),
+                // The file in a directory may not be synced.
+                Found::Same => return self.objects.put_body(&key, object).await,
+                Found::Damaged(_) if is_confirmed => return self.objects.put_body(&key, object).await,
+                Found::Foreign(_) if is_confirmed => return Err(taken(name)),
+                Found::Missing if self.objects.put_block(&key, object.clone()).await? => return Ok(()),
+                Found::Missing | Found::Damaged(_) | Found::Foreign(_) => {}
+            }
+            earlier = Some(found);
+            tokio::time::sleep(SETTLE).await;
+        }
+        Err(ObjectError::Unavailable(format!("another put of block {name} is under way")))
+    }
+
+    async fn compare(&self, name: BlockName, block: &Bytes) -> Result<Found, ObjectError> {
+        let object = match self.get_here(name).await {
+            Ok(object) => object,
+            Err(error) if error.is_missing() => return Ok(Found::Missing),
+            Err(BlockError::Flawed(_, flaw)) => return Ok(Found::Damaged(flaw)),
+            Err(BlockError::Store(error)) => return Err(error),
+        };
+        let stored = match Flaw::check(name, None, &object) {
+            Ok(stored) => stored,
+            Err(flaw) => return Ok(Found::Damaged(flaw)),
+        };
+        let has_its_sums = sums::seal(stored.clone()).0.tail == object[stored.len()..];
+        // After a power loss, a small file may have its size, and zeros for its bytes.
+        let is_unwritten = !self.objects.has_atomic_puts() && object.iter().all(|byte| *byte == 0);
+        Ok(if has_its_sums && stored == block {
+            Found::Same
+        } else if has_its_sums && !is_unwritten {
+            Found::Foreign(stored)
+        } else {
+            Found::Damaged(Flaw::Undecodable)
+        })
+    }
+}
+
+fn taken(name: BlockName) -> ObjectError {
+    ObjectError::Refused(format!(
+        "block {name} exists with other bytes, so a copy of this machine uses the same session: mount again"
+    ))
+}
