@@ -54,6 +54,7 @@ services:
       HOLDFAST_CLUSTER: meta1:9460,meta2:9460,meta3:9460
       HOLDFAST_GATEWAY_ACCESS_KEY: trial
       HOLDFAST_GATEWAY_SECRET_KEY: trial-secret
+      HOLDFAST_GATEWAY_INSECURE: "true"
       HOLDFAST_GATEWAY_METRICS: 0.0.0.0:9568
     volumes: [objects:/objects]
     # It fails until the client has made the volume.

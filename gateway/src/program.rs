@@ -20,11 +20,12 @@ use holdfast_flags::past::PastFlags;
 use holdfast_flags::{ClusterFlags, logging};
 use holdfast_vfs::pushes::Jobs;
 use holdfast_volume::layers::{Purpose, Setup};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, lookup_host};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 const EXAMPLES: &str = "\
@@ -77,6 +78,9 @@ struct Args {
     bucket_name: Option<String>,
     #[command(flatten)]
     secrets: SecretFlags,
+    /// Serve plain HTTP on an address that others can reach. They can read files and passwords on their way
+    #[arg(long, env = "HOLDFAST_GATEWAY_INSECURE")]
+    insecure: bool,
     #[command(flatten)]
     front: FrontFlags,
     /// Let anybody get the objects below this directory of the volume, without a signature; repeat it, or use commas
@@ -141,11 +145,26 @@ fn write_manual(dir: &std::path::Path) -> ExitCode {
 }
 
 /// ":9000" means all addresses, as with JuiceFS.
-async fn listen(address: &str) -> Result<TcpListener, Failed> {
+async fn resolve(address: &str) -> Result<Vec<SocketAddr>, Failed> {
     let host = if address.starts_with(':') { "0.0.0.0" } else { "" };
-    TcpListener::bind(holdfast_daemon::listen::usable(&format!("{host}{address}")))
-        .await
-        .context(format_args!("cannot listen on {address}"))
+    let found = lookup_host(holdfast_daemon::listen::usable(&format!("{host}{address}"))).await;
+    Ok(found.context(format_args!("cannot listen on {address}"))?.collect())
+}
+
+async fn listen(address: &str, found: &[SocketAddr]) -> Result<TcpListener, Failed> {
+    TcpListener::bind(found).await.context(format_args!("cannot listen on {address}"))
+}
+
+/// The addresses of the port for clients. Without a certificate or `--insecure`, they must be on loopback.
+async fn allowed(address: &str, may_be_public: bool) -> Result<Vec<SocketAddr>, ClientError> {
+    let found = resolve(address).await?;
+    if may_be_public || found.iter().all(|addr| addr.ip().to_canonical().is_loopback()) {
+        return Ok(found);
+    }
+    Err(ClientError::Usage(format!(
+        "others can reach {address}, and would see files and passwords in plain text: pass --cert-file and --key-file, \
+         or say --insecure"
+    )))
 }
 
 async fn run(args: Args) -> Result<(), ClientError> {
@@ -161,6 +180,7 @@ async fn run(args: Args) -> Result<(), ClientError> {
     let secrets = Arc::new(Secrets::open(args.secrets, aliases)?);
     let (url, config) = args.past.cluster(&args.cluster)?;
     let (name, address) = (url.volume()?.to_owned(), args.address.as_deref().unwrap_or(usual));
+    let found = allowed(address, secrets.tls().is_some() || args.insecure).await?;
     let bucket = args.bucket_name.unwrap_or_else(|| name.clone());
     if !(args.webdav || args.multi_buckets || s3s::path::check_bucket_name(&bucket)) {
         let rule = "give --bucket-name 3 to 63 small letters, digits, dots and hyphens";
@@ -176,7 +196,7 @@ async fn run(args: Args) -> Result<(), ClientError> {
     setup.vfs.jobs = if args.no_bgjob { Jobs::None } else { Jobs::All };
     if let Some(address) = &args.metrics {
         metrics::install(&name, &shown)?;
-        task::spawn(metrics::serve(listen(address).await?));
+        task::spawn(metrics::serve(listen(address, &resolve(address).await?).await?));
     }
     let tree = Arc::new(Tree::open_with(setup).await?);
     let protocol = match args.webdav {
@@ -191,7 +211,7 @@ async fn run(args: Args) -> Result<(), ClientError> {
     let chores = Chores::start(&tree, &secrets, &name).await;
     let server = Arc::new(Server { tree: tree.clone(), secrets: secrets.clone(), protocol });
     let served = tokio::select! {
-        served = serve(server, address) => served,
+        served = serve(server, address, &found) => served,
         why = chores::dead_end(&tree) => return Err(why),
         never = chores.run() => never,
         never = reload(hangup, &secrets) => never,
@@ -203,11 +223,8 @@ async fn run(args: Args) -> Result<(), ClientError> {
 }
 
 /// The port opens last, so an open port means that the gateway is ready.
-async fn serve(server: Arc<Server>, address: &str) -> Result<(), ClientError> {
-    let listener = listen(address).await?;
-    if server.secrets.tls().is_none() && listener.local_addr().is_ok_and(|local| !local.ip().is_loopback()) {
-        tracing::warn!("without --cert-file, others on the network can read files, and the passwords of WebDAV");
-    }
+async fn serve(server: Arc<Server>, address: &str, found: &[SocketAddr]) -> Result<(), ClientError> {
+    let listener = listen(address, found).await?;
     tracing::info!(address, "serving");
     Ok(server.run(listener).await.context("cannot listen for signals")?)
 }

@@ -288,5 +288,5 @@ check "nothing is left" nothing_is_left
 [ $# != 0 ] || run_hand_over
 [ "${1:-}" = short ] || run_stage
 [ "${1:-}" = short ] || check "both gateways join the volume, without privileges" gateways
-[ "${1:-}" = short ] || check "both pass their probes with HTTPS, too" gateways_with_https
+[ "${1:-}" = short ] || check "both pass their probes with a given certificate, too" gateways_with_https
 finish

@@ -118,8 +118,11 @@ gateway:
   volume: ""
   # Secret with the file accounts.toml.
   accountsSecret: holdfast-accounts
-  # Secret with tls.crt and tls.key, for clients. Empty: plain HTTP.
+  # Secret with tls.crt and tls.key, for clients. Empty: the chart makes holdfast-gateway-https, whose ca.crt clients
+  # must trust.
   httpsSecret: ""
+  # Without httpsSecret, true serves plain HTTP, which shows files and passwords to the network.
+  # insecure: false
   # Secret with a certificate of its own for the metadata cluster. Empty: that of the driver.
   tlsSecret: ""
   # Secret with the key of its volume. Empty: encryptSecret above, if the gateway serves the volume above.

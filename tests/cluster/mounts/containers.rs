@@ -91,7 +91,7 @@ fn a_node_a_mount_and_a_gateway_work_with_ipv6_alone() {
         metad --id 1 --peers 1=[::1]:{port} --listen [::]:{port} --admin-listen [::]:{admin} --data-dir data \
             --init --insecure --no-sync &>metad.log &
         holdfast format --storage file --no-sync --bucket $PWD/objects >&2; holdfast mount m -d --log m.log >&2
-        holdfast webdav $HOLDFAST_META [::]:{dav} &>dav.log &
+        holdfast webdav $HOLDFAST_META [::]:{dav} --insecure &>dav.log &
         echo six >m/f; curl -fsg --retry 60 --retry-delay 1 --retry-connrefused -u user:password http://[::1]:{dav}/f
         for host in [::1] 127.0.0.1; do curl -fsg http://$host:{admin}/metrics | grep -c '^holdfast_metad_is_leader'; done"
     );

@@ -70,7 +70,7 @@ run_services() {
 
 # gateway_starts KIND PORT
 gateway_starts() {
-  printf 'HOLDFAST_GATEWAY_%s\n' "ADDRESS=0.0.0.0:$2" ACCESS_KEY=team SECRET_KEY=a-long-secret |
+  printf 'HOLDFAST_GATEWAY_%s\n' "ADDRESS=0.0.0.0:$2" INSECURE=true ACCESS_KEY=team SECRET_KEY=a-long-secret |
     inside client2 tee "/etc/holdfast/myvolume-$1.env" >/dev/null
   inside client2 systemctl enable --now "holdfast-$1@myvolume"
 }

@@ -52,6 +52,24 @@
 {{- end }}
 {{- end -}}
 
+{{- /* A certificate for a Service, and its authority, whose key is not kept. An upgrade keeps both. */ -}}
+{{- define "holdfast.httpsSecret" -}}
+{{- $name := print .service "-https" -}}
+{{- $data := (lookup "v1" "Secret" .root.Release.Namespace $name).data -}}
+{{- if not $data -}}
+  {{- $host := printf "%s.%s" .service .root.Release.Namespace -}}
+  {{- $hosts := list .service $host (print $host ".svc") (print $host ".svc.cluster.local") "localhost" -}}
+  {{- $authority := genCA (print .service " authority") 3650 -}}
+  {{- $made := genSignedCert .service (list "127.0.0.1") $hosts 3650 $authority -}}
+  {{- $data = dict "ca.crt" (b64enc $authority.Cert) "tls.crt" (b64enc $made.Cert) "tls.key" (b64enc $made.Key) -}}
+{{- end -}}
+apiVersion: v1
+kind: Secret
+metadata: {name: {{ $name }}}
+type: kubernetes.io/tls
+data: {{- toYaml $data | nindent 2 }}
+{{- end -}}
+
 {{- /* As JSON. A component's own identity replaces the shared one, but the store's authority stays. */ -}}
 {{- define "holdfast.storeAccess" -}}
 {{- $shared := .shared | default dict -}}

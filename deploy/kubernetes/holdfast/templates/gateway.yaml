@@ -4,6 +4,19 @@
 {{- $hasMainVolume := eq (toString ($own.volume | default $.Values.volume)) (toString $.Values.volume) }}
 {{- $key := $own.encryptSecret | default (and $hasMainVolume $.Values.encryptSecret) }}
 {{- $access := include "holdfast.storeAccess" (dict "own" $own.storeAccess "shared" $.Values.storeAccess) | fromJson }}
+{{- $flags := toString $own.flags }}
+{{- $hasCertificate := or $own.httpsSecret (contains "--cert-file" $flags) }}
+{{- $isPlain := and (not $hasCertificate) (or $own.insecure (contains "--insecure" $flags)) }}
+{{- $https := $own.httpsSecret }}
+{{- if not (or $hasCertificate $isPlain) }}
+{{- $running := lookup "apps/v1" "Deployment" $.Release.Namespace (print "holdfast-" $name) }}
+{{- if and $running (not (contains "--cert-file" (toString $running.spec))) (not (kindIs "bool" $own.insecure)) }}
+{{- fail (printf "holdfast-%s serves plain HTTP, and HTTPS would lock its clients out: set %s.insecure to true to keep that, or to false for HTTPS" $name $name) }}
+{{- end }}
+{{- $https = printf "holdfast-%s-https" $name }}
+---
+{{ include "holdfast.httpsSecret" (dict "root" $ "service" (print "holdfast-" $name)) }}
+{{- end }}
 ---
 # Serves a volume without a mount, so it needs no privileges.
 apiVersion: apps/v1
@@ -36,9 +49,11 @@ spec:
           args:
             - --accounts=/etc/gateway/accounts/accounts.toml
             - "--metrics=[::]:9568"
-            {{- if $own.httpsSecret }}
+            {{- if $https }}
             - --cert-file=/etc/gateway/https/tls.crt
             - --key-file=/etc/gateway/https/tls.key
+            {{- else if and $isPlain (not (contains "--insecure" $flags)) }}
+            - --insecure
             {{- end }}
             {{- if $own.cacheSize }}
             - --cache-dir=/var/cache/holdfast
@@ -51,7 +66,7 @@ spec:
             {{- include "holdfast.keyEnv" $key | nindent 12 }}
             {{- include "holdfast.storeEnv" $access | nindent 12 }}
           ports: [{name: clients, containerPort: {{ $port }}}, {name: metrics, containerPort: 9568}]
-          {{- $scheme := or $own.httpsSecret (contains "--cert-file" (toString $own.flags)) | empty | ternary "HTTP" "HTTPS" }}
+          {{- $scheme := empty $isPlain | ternary "HTTPS" "HTTP" }}
           readinessProbe:
             httpGet: {path: /.s3/health/ready, port: clients, scheme: {{ $scheme }}}
             timeoutSeconds: 5
@@ -64,7 +79,7 @@ spec:
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           volumeMounts:
             - {name: accounts, mountPath: /etc/gateway/accounts, readOnly: true}
-            {{- if $own.httpsSecret }}
+            {{- if $https }}
             - {name: https, mountPath: /etc/gateway/https, readOnly: true}
             {{- end }}
             {{- if $own.cacheSize }}
@@ -75,8 +90,8 @@ spec:
             {{- include "holdfast.keyMount" $key | nindent 12 }}
       volumes:
         - {name: accounts, secret: {secretName: {{ $own.accountsSecret }}, defaultMode: 0440}}
-        {{- if $own.httpsSecret }}
-        - {name: https, secret: {secretName: {{ $own.httpsSecret }}, defaultMode: 0440}}
+        {{- if $https }}
+        - {name: https, secret: {secretName: {{ $https }}, defaultMode: 0440}}
         {{- end }}
         {{- if $own.cacheSize }}
         - {name: cache, emptyDir: {}}
