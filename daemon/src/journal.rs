@@ -116,8 +116,9 @@ impl Stderr {
     }
 }
 
-/// Prints the error that ends a program, as `eprintln!` does.
+/// Prints the error that ends a program, as `eprintln!` does, but without the secrets that the program was given.
 pub fn print_error(text: &str) {
+    let text = crate::secret::hide_given(text);
     // Fails if nobody reads standard error any more.
     let _ = writeln!(Stderr::new().at(Priority::Error, LineKind::Error), "{text}");
 }

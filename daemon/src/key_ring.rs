@@ -1,7 +1,7 @@
 //! Keys in files, and what they encrypt: AES-256-GCM. A value is bound to its place (`context`): at another place it
 //! does not decrypt.
 
-use crate::text_file;
+use crate::{key_file, secret, text_file};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::digest::{SHA256, digest};
 use std::fmt;
@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 #[doc(hidden)]
 pub const FALLBACK: &str = "default";
 const KEY_BYTES: usize = 32;
+const KEY_DIGITS: usize = 2 * KEY_BYTES;
 /// The first bytes of a key's hash. They stand before each value that the key encrypted.
 const ID_BYTES: usize = 4;
 
@@ -25,7 +26,7 @@ impl Key {
         let digits = line.as_bytes().as_chunks::<2>().0;
         let byte = |pair: &[u8; 2]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
         let bytes: Vec<u8> = digits.iter().map(byte).collect::<Option<_>>()?;
-        if line.len() != 2 * KEY_BYTES {
+        if line.len() != KEY_DIGITS {
             return None;
         }
         let hash = digest(&SHA256, &bytes);
@@ -54,6 +55,34 @@ fn cell(line: &str) -> &str {
     line.trim_end_matches(|letter| is_padding(letter) || letter == ';').trim_start_matches(is_padding)
 }
 
+/// The digits of a line, without a label before them, and without what paper, mail and chat add around and between.
+///
+/// # Errors
+/// The line has other letters. It is never skipped, because it may be the key that should encrypt.
+fn digits_in(line: &str) -> Result<String, String> {
+    let is_filler = |letter: &char| {
+        letter.is_whitespace() || "\"'`>-:\u{ad}\u{200b}".contains(*letter) || matches!(letter, '\u{2010}'..='\u{201f}')
+    };
+    let is_digit = |letter: char| letter.is_ascii_hexdigit();
+    let is_label = |text: &str| {
+        let is_words = text.chars().any(|letter| letter.is_alphabetic() && !is_digit(letter));
+        // A damaged key has more digits in a row than a word, and more in all than a title.
+        let has_run = text.split(|letter| !is_digit(letter)).any(|run| run.len() >= KEY_DIGITS / 4);
+        is_words && !has_run && text.chars().filter(|letter| is_digit(*letter)).count() < KEY_DIGITS / 2
+    };
+    let line = cell(text_file::without_comment(cell(line)));
+    let line = line.split_once([':', '=']).filter(|(label, _)| is_label(label)).map_or(line, |(_, rest)| rest);
+    let letters: String = line.chars().filter(|letter| !is_filler(letter)).collect();
+    let digits = letters.strip_prefix("0x").unwrap_or(&letters);
+    match digits.chars().position(|letter| !is_digit(letter)) {
+        None => Ok(digits.to_owned()),
+        Some(_) if digits.chars().filter(|letter| is_digit(*letter)).count() * 4 < digits.len() * 3 => {
+            Err("it is no key of 64 hex digits; a comment begins with #".to_owned())
+        }
+        Some(at) => Err(format!("character {} of the key is none of 0-9 and a-f, such as O for 0 or l for 1", at + 1)),
+    }
+}
+
 /// The first of these files that can be read, and has the key with this fingerprint.
 #[doc(hidden)]
 pub fn file_with(fingerprint: u32, files: &[PathBuf]) -> Option<PathBuf> {
@@ -78,25 +107,43 @@ impl fmt::Debug for KeyRing {
 }
 
 impl KeyRing {
-    /// Reads keys from a file, one a line. A comment begins with #.
+    /// Reads keys from a file. Each begins in a new line. A comment begins with #.
     ///
     /// # Errors
-    /// The file cannot be read, or a line is not a key. The message says what to do.
+    /// The file cannot be read, is open to all users, or is damaged. The message says what to do.
     pub fn load(path: &Path) -> Result<KeyRing, String> {
-        let text = text_file::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-        KeyRing::parse(&text).map_err(|line| {
-            let make = "make one with `holdfast cert sealing-key`";
-            format!("{} line {line}: no key of 64 hex digits; {make}", path.display())
-        })
+        let name = secret::shown(path);
+        let text = key_file::read(path).map_err(|error| format!("cannot use the key file {name}: {error}"))?;
+        let advice = "correct the file from your copy of the key, because no new key opens what this one has encrypted";
+        KeyRing::parse(&text).map_err(|why| format!("{name}, {why}; {advice}"))
     }
 
     /// # Errors
-    /// The number of the first line that is not a key.
-    pub fn parse(text: &str) -> Result<KeyRing, usize> {
-        let lines = text.lines().map(|line| cell(text_file::without_comment(cell(line)))).enumerate();
-        let meant = lines.filter(|(_, line)| !line.is_empty());
-        let keys: Vec<_> = meant.map(|(at, line)| Key::parse(line).ok_or(at + 1)).collect::<Result<_, _>>()?;
-        if keys.is_empty() { Err(1) } else { Ok(KeyRing(keys)) }
+    /// The first line that is wrong, and why. The message has no digit of a key.
+    pub fn parse(text: &str) -> Result<KeyRing, String> {
+        let wrong_length =
+            |line: usize, count: usize| format!("line {line}: the key has {count} hex digits instead of 64");
+        let mut keys = Vec::new();
+        // A key may go on in the next lines. These are its digits so far, and its first line.
+        let mut begun = String::new();
+        let mut first = 1;
+        for (number, line) in (1..).zip(text.lines()) {
+            let digits = digits_in(line).map_err(|why| format!("line {number}: {why}"))?;
+            if begun.is_empty() {
+                first = number;
+            } else if digits.len() == KEY_DIGITS {
+                return Err(wrong_length(first, begun.len()));
+            }
+            begun += &digits;
+            if begun.len() >= KEY_DIGITS {
+                keys.push(Key::parse(&begun).ok_or_else(|| wrong_length(first, begun.len()))?);
+                begun.clear();
+            }
+        }
+        if !begun.is_empty() {
+            return Err(wrong_length(first, begun.len()));
+        }
+        if keys.is_empty() { Err("line 1: the file has no key".to_owned()) } else { Ok(KeyRing(keys)) }
     }
 
     /// Adds the keys of this machine's key files. Only for decrypting: they belong to different volumes.
@@ -170,7 +217,16 @@ mod tests {
 
     #[test]
     fn a_line_that_is_no_key_is_named() {
-        assert_eq!(KeyRing::parse("# a\nnonsense").err(), Some(2));
-        assert_eq!(KeyRing::parse("\n").err(), Some(1));
+        let key = "1".repeat(64);
+        for (text, why) in [
+            ("# a\nnonsense".to_owned(), "line 2: it is no key"),
+            ("\n".to_owned(), "line 1: the file has no key"),
+            (format!("{}\n{key}", &key[1..]), "line 1: the key has 63 hex digits"),
+            (format!("{key}\n{key}1"), "line 2: the key has 65 hex digits"),
+            (format!("11l{}:\n{key}", &key[3..]), "line 1: character 3 of the key"),
+        ] {
+            let said = KeyRing::parse(&text).expect_err(why);
+            assert!(said.starts_with(why), "{said}");
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! What the programs metad and holdfast share: log lines, metrics, TLS errors in plain words, certificates, keys,
 //! the files of operators, man pages, units, and the status of nodes and volumes as JSON. Knows no rules of metadata.
 
+#[doc(hidden)]
+pub mod access_key;
 pub mod block_file;
 pub mod certificate;
 #[doc(hidden)]
@@ -12,9 +14,13 @@ pub mod environment;
 pub mod findings;
 pub mod gateway_name;
 pub mod journal;
+#[doc(hidden)]
+pub mod key_file;
 pub mod key_ring;
 #[doc(hidden)]
 pub mod listen;
+#[doc(hidden)]
+pub mod local_user;
 pub mod log_limit;
 #[doc(hidden)]
 pub mod log_queue;
@@ -34,6 +40,8 @@ pub mod pool;
 pub mod random;
 #[doc(hidden)]
 pub mod resources;
+#[doc(hidden)]
+pub mod secret;
 pub mod show;
 #[doc(hidden)]
 pub mod sickness;

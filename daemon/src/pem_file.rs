@@ -19,7 +19,11 @@ pub enum Wanted {
 /// # Errors
 /// The file cannot be read, or does not have what is wanted. The caller names the file.
 pub fn read(path: &Path, wanted: Wanted) -> io::Result<String> {
-    Ok(blocks(&text_file::read(path)?, wanted)?)
+    let text = match wanted {
+        Wanted::Certificate => text_file::read(path)?,
+        Wanted::Key => crate::key_file::read(path)?,
+    };
+    Ok(blocks(&text, wanted)?)
 }
 
 /// The blocks in a text, without indentation and without the text between them.

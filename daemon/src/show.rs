@@ -1,6 +1,6 @@
 //! Pure: volumes and sessions as JSON, for people and scripts. Secrets are left out here.
 
-use crate::gateway_name;
+use crate::{access_key, gateway_name};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::{checks, pb, probes, role_keys};
 use serde_json::{Value, json};
@@ -8,10 +8,12 @@ use serde_json::{Value, json};
 /// The option of a store that has the sealed key of an encrypted volume.
 const DATA_KEY: &str = "data_key";
 
-/// A volume's settings. Shows the names of the credentials, but not their values.
+/// A volume's settings. Shows the names of the credentials and the ids of access keys, but no secret.
 pub fn settings(settings: &pb::VolumeSettings) -> Value {
     let storage = settings.storage.clone().unwrap_or_default();
     let roles = role_keys::each(settings.role_keys.as_deref()).map(|(role, _)| role_keys::name(role));
+    let id_of = |(role, keys)| (role_keys::name(role).to_owned(), json!(access_key::id(keys)));
+    let role_ids: serde_json::Map<_, _> = role_keys::each(settings.role_keys.as_deref()).map(id_of).collect();
     json!({
             "name": settings.name,
             "id": settings.id,
@@ -21,6 +23,8 @@ pub fn settings(settings: &pb::VolumeSettings) -> Value {
                 "url": storage.url,
                 "options": storage.options,
                 "credentials": storage.secrets.keys().chain(storage.sealed.keys()).collect::<Vec<_>>(),
+                "access_key": access_key::id(&storage),
+                "role_access_keys": role_ids,
                 "role": role_keys::name(storage.role()),
                 "roles": roles.collect::<Vec<_>>(),
             },
@@ -122,6 +126,8 @@ fn replica(replica: &pb::Replica) -> Value {
         "kind": storage.kind,
         "url": storage.url,
         "options": storage.options,
+        "access_key": access_key::id(&storage),
+        "reader_access_key": replica.readers.as_ref().and_then(access_key::id),
         "upload_limit": replica.upload_limit,
         "state_of": progress.stored.map(time),
         "copier_seen": progress.noted.map(time),

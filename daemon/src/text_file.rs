@@ -47,7 +47,11 @@ impl From<Mistake> for io::Error {
 /// # Errors
 /// The file cannot be read, or is no text. The caller names the file.
 pub fn read(path: &Path) -> io::Result<String> {
-    READER.get().map_or_else(|| read_from_disk(path), |reader| reader(path, read_from_disk))
+    read_by(path, read_from_disk)
+}
+
+pub(crate) fn read_by(path: &Path, read: Read) -> io::Result<String> {
+    READER.get().map_or_else(|| read(path), |reader| reader(path, read))
 }
 
 /// For a program that keeps copies of all files that it reads. Only the first call of a process has an effect.
@@ -56,7 +60,7 @@ pub fn read_through(reader: Reader) {
     drop(READER.set(reader));
 }
 
-fn read_from_disk(path: &Path) -> io::Result<String> {
+pub(crate) fn read_from_disk(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)?.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > BYTES_MAX {

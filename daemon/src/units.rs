@@ -58,6 +58,17 @@ pub fn whole_seconds(text: &str) -> Result<u64, String> {
     whole(text, SECOND_MS, "seconds")
 }
 
+/// Parses how long something lasts, in seconds. Only 0 may lack a unit: who writes 7 may mean days.
+///
+/// # Errors
+/// What is wrong, for clap.
+pub fn lifetime_seconds(text: &str) -> Result<u64, String> {
+    match text.trim().parse::<f64>() {
+        Ok(number) if number > 0.0 => Err(format!("write a unit, such as {number}d, {number}h or {number}s")),
+        _ => whole_seconds(text),
+    }
+}
+
 /// Parses a time for an option in days.
 ///
 /// # Errors

@@ -4,7 +4,7 @@ use crate::accounts::{self, Account, Accounts};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::pem_file::{self, Wanted};
-use holdfast_daemon::{environment, text_file};
+use holdfast_daemon::{environment, key_file};
 use parking_lot::RwLock;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
@@ -80,7 +80,7 @@ impl Secrets {
     fn reload_accounts(&self) -> Result<(), ClientError> {
         let mut all: Accounts = self.given.clone().into_iter().collect();
         if let Some(file) = &self.flags.accounts {
-            let text = text_file::read(file).map_err(|error| wrong(file, error))?;
+            let text = key_file::read(file).map_err(|error| wrong(file, error))?;
             all.extend(accounts::parse(&text).map_err(|why| wrong(file, why))?);
         }
         *self.accounts.write() = all;

@@ -56,7 +56,7 @@ struct Loaded {
 fn read(what: &'static str, path: &Path, wanted: Wanted) -> Result<Vec<u8>, MetadError> {
     pem_file::read(path, wanted).map(String::into_bytes).map_err(|source| MetadError::File {
         what,
-        path: path.to_owned(),
+        path: holdfast_daemon::secret::shown(path).into(),
         source,
     })
 }

@@ -83,7 +83,7 @@ pub struct Flags {
     /// Found a cluster of all peers. Does nothing if there is one already
     #[arg(long, env = "HOLDFAST_METAD_INIT")]
     pub init: bool,
-    /// Listen without TLS on an address that others can reach
+    /// Without TLS, serve everybody: other machines, and all users of this one (default: only this user and root)
     #[arg(long, env = "HOLDFAST_METAD_INSECURE")]
     pub insecure: bool,
     /// If all nodes stop at the same log entry: refuse its operations with EIO and go on. Start all nodes once with the
@@ -200,7 +200,7 @@ pub struct Config {
     pub skip_entry: Option<u64>,
     pub sync: bool,
     pub tls: Option<TlsPaths>,
-    /// Runs without TLS on an address that others can reach.
+    /// Serves everybody without TLS. Otherwise a node without TLS serves only its own user and root.
     pub insecure: bool,
     pub sealing: Arc<Sealing>,
     pub audit_files: bool,
@@ -334,8 +334,7 @@ impl Config {
             return refuse(format!("rpc-threads must be 1 to {RPC_THREADS_MAX}"));
         }
         let insecure = flags.insecure || file.insecure.unwrap_or(false);
-        let is_loopback = is_loopback(&listen);
-        if tls.is_none() && !insecure && !is_loopback {
+        if tls.is_none() && !insecure && !is_loopback(&listen) {
             return refuse(format!(
                 "listen address {listen} can be reached by others: set up [tls] with ca, cert and key, or say --insecure"
             ));
@@ -362,7 +361,7 @@ impl Config {
             init: flags.init || file.init.unwrap_or(false),
             skip_entry: flags.skip_entry,
             sync: !flags.no_sync,
-            insecure: tls.is_none() && !is_loopback,
+            insecure: tls.is_none() && insecure,
             tls,
             sealing,
             audit_files: flags.audit_files || file.audit_files.unwrap_or(false),

@@ -21,12 +21,14 @@ use crate::rpc::admin::{admin_http, echo};
 use crate::rpc::clients::meta_service::MetaServer;
 use crate::rpc::connections::connection_limit::ConnectionLimit;
 use crate::rpc::connections::handshake;
+use crate::rpc::connections::listener::Audience;
 use crate::rpc::connections::listener::{self, Taken};
 use crate::rpc::connections::principal::Principal;
 use crate::rpc::members::raft_service::{PeerServer, RaftService};
 use crate::settings::Settings;
 use crate::{memory_watch, page, starting};
 use futures::FutureExt;
+use holdfast_daemon::local_user;
 use holdfast_daemon::sickness::Sickness;
 use holdfast_daemon::task;
 use holdfast_proto::limits::{FRAME_BYTES_MAX, UPKEEP_MESSAGE_BYTES_MAX};
@@ -118,9 +120,11 @@ pub async fn run_with(settings: &Settings) -> Result<(), MetadError> {
         started = Node::start(config, identity, &machine, &fatal) => started?,
         never = starting::extend() => match never {},
     };
-    let (split, accept) =
-        listener::split_within(listener, Arc::new(ConnectionLimit::of(config.memory.connections_max())));
+    let audience = if certificates.is_some() || config.insecure { Audience::All } else { Audience::OwnUser };
+    let limit = Arc::new(ConnectionLimit::of(config.memory.connections_max()));
+    let (split, accept) = listener::split(listener, limit, audience);
     let mut tasks = JoinSet::new();
+    tasks.spawn(refuse_other_users(split.refused).boxed());
     let (raft, parts) = (node.raft.node.clone(), &node.parts);
     let peers = node.peer_service(&dial);
     tasks.spawn_on(serve_peers(peers, split.peers, certificates.clone()).boxed(), &node.raft.handle);
@@ -248,6 +252,15 @@ async fn serve_peers(service: RaftService, streams: mpsc::Receiver<Taken>, certi
     });
     if let Err(error) = handshake::serve(server_builder().add_service(raft), streams, certificates).await {
         tracing::error!(%error, "peers' server ended");
+    }
+}
+
+/// Answers every request with the reason, and knows nothing of the node.
+async fn refuse_other_users(streams: mpsc::Receiver<Taken>) {
+    let refuse = async || tonic::Status::unauthenticated(local_user::REFUSAL).into_http::<axum::body::Body>();
+    let server = server_builder().add_routes(Routes::from(axum::Router::new().fallback(refuse)));
+    if let Err(error) = handshake::serve(server, streams, None).await {
+        tracing::error!(%error, "the server that refuses other users ended");
     }
 }
 

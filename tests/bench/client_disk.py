@@ -305,6 +305,7 @@ class Bench:
         self.format_of("plain")
         self.format_of("zstd", "--compress", "zstd:1")
         key = self.base / "key"
+        key.touch(mode=0o600)
         key.write_text(run("holdfast", "cert", "sealing-key"))
         os.environ["HOLDFAST_ENCRYPT_KEY"] = str(key)
         self.format_of("encrypted", "--encrypt-key", str(key))

@@ -4,6 +4,7 @@
 use crate::small_cluster;
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::files::files_below;
+use holdfast_tests::files::write_key;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, Leftover, env_number};
 use parking_lot::Mutex;
@@ -118,7 +119,7 @@ fn survive(home: &Cluster, far: &Cluster, seed: u64) {
     let (mut random, dir, name) = (StdRng::seed_from_u64(seed), process::scratch_dir("disaster"), format!("v{seed}"));
     let (old, new, top) = (home.meta(&name), far.meta(&name), dir.display());
     let run = |line: String| home.holdfast(&words(&line)).ok(&format!("HOLDFAST_SEED={seed}: {line}")).stdout;
-    fs::write(dir.join("key"), run("cert sealing-key".to_owned())).expect("writes");
+    write_key(dir.join("key"), run("cert sealing-key".to_owned()));
     let mut pick = |all: &[&str]| all.choose(&mut random).expect("some").replace("DIR", &top.to_string());
     let (key, store) = (pick(&["", "--encrypt-key DIR/key"]), format!("--storage file --no-sync --bucket {top}"));
     let format = format!("--compress {} --inline-max {}", pick(&["none", "lz4"]), pick(&["0", "32KiB"]));

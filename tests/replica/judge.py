@@ -111,6 +111,7 @@ class World:
             cluster.must("cluster", "wait")
         first = self.clusters[0]
         for _, file in self.keys[1:]:
+            file.touch(mode=0o600)
             file.write_text(first.run("cert", "sealing-key").stdout)
         self.begin_volume(first)
 

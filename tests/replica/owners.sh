@@ -76,7 +76,8 @@ a_missing_disk_or_claim_makes_no_backup_and_no_owner() {
 }
 
 the_retention_and_the_key_belong_to_the_volume() {
-  backed_up_once; holdfast cert sealing-key >one.key; holdfast cert sealing-key >two.key; cat two.key one.key >both.key
+  backed_up_once; holdfast cert sealing-key >one.key; holdfast cert sealing-key >two.key
+  (umask 077; cat two.key one.key >both.key)
   local first
   first=$(holdfast backup --list | cut -d ' ' -f 1)
   rm a/one; holdfast backup --keep 720 --key one.key; test "$(shows keep_backups hourly)" = 720

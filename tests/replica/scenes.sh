@@ -188,10 +188,11 @@ credentials_are_sealed_rotated_and_kept_from_clients() {
   restart() { kill $node; wait $node; start "$1"; }
   add() {
     printf 'AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n' "READER$1" "$AWS_SECRET_ACCESS_KEY" >readers
+    chmod 600 readers
     AWS_ACCESS_KEY_ID=WRITER$1 holdfast replica add far --storage s3 --bucket "$S3/far-bucket" \
       --reader-credentials-file readers
   }
-  holdfast cert sealing-key >old.key; holdfast cert sealing-key >new.key; cat new.key old.key >both.key
+  holdfast cert sealing-key >old.key; holdfast cert sealing-key >new.key; (umask 077; cat new.key old.key >both.key)
   as admin; start old.key; formatted; add 1; follow; mounted a; write one; caught_up
   holdfast access grant job; holdfast access enforce --yes
   as job; mounted c --replica far; caught_up

@@ -1,6 +1,7 @@
 //! Checks the files in deploy/ for operators: metad accepts the configurations, and alerts use metrics that exist.
 
 use holdfast::cli::setup;
+use holdfast_tests::files::write_key;
 use holdfast_tests::process;
 use metad::config::{Config, Flags};
 use std::collections::BTreeSet;
@@ -16,7 +17,7 @@ fn load(id: usize, nodes: &[String]) -> Config {
     let dir = process::scratch_dir("configuration");
     // metad reads the key when it loads the configuration. This machine has no key in /etc.
     let key = dir.join("secrets.key");
-    std::fs::write(&key, "11".repeat(32)).expect("writes");
+    write_key(&key, "11".repeat(32));
     let path = dir.join(format!("metad-{id}.toml"));
     std::fs::write(&path, text.replace("/etc/holdfast/secrets.key", &key.to_string_lossy())).expect("writes");
     let flags = Flags { config: Some(path), ..Flags::default() };

@@ -55,3 +55,9 @@ pub fn copy_range(from: &File, to: &File, len: usize) -> usize {
     let copied = unsafe { libc::copy_file_range(from, null, to, null, len, 0) };
     usize::try_from(copied).unwrap_or_else(|_| panic!("copy_file_range: {}", io::Error::last_os_error()))
 }
+
+/// Writes a file that only its owner can read.
+pub fn write_key(path: impl AsRef<std::path::Path>, text: impl AsRef<[u8]>) {
+    std::fs::write(&path, text).expect("writes a key");
+    std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o600)).expect("closes a key");
+}

@@ -176,7 +176,7 @@ too_few_and_too_many_rights_are_reported() {
   says 'too few rights: they cannot read data'
   exits 1 holdfast keys set --writer-credentials-file full-user.env
   says "the volume's full keys"
-  head -n 1 writer-one.env >half.env
+  (umask 077 && head -n 1 writer-one.env >half.env)
   exits 2 holdfast keys set --writer-credentials-file half.env
   says 'only a part'
   status_is '.storage.roles == []'

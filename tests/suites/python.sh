@@ -14,6 +14,8 @@
 # a wheel that `short` and `programs` test in place of cargo's library. Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 python=${PYTHON:-/usr/bin/python3}
+# The nodes are root's, and have no TLS.
+export HOLDFAST_METAD_INSECURE=true
 # Outside the checkout, which the user may not be able to enter.
 top=$(mktemp -d) && chmod 755 "$top" && install -d -o nobody "$top"/{home,objects} || die "no directory for the tests"
 

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use holdfast_blocks::object::{self, ObjectError, rotation::Rotation};
 use holdfast_proto::pb::{self, KeyRole};
 use holdfast_tests::cluster::Cluster;
+use holdfast_tests::files::write_key;
 use holdfast_tests::s3::{self, BUCKET, SECRET_KEY};
 use holdfast_tests::{admin, process, token_proxy};
 use parking_lot::Mutex;
@@ -63,7 +64,7 @@ impl RoleBucket {
         for role in ROLES {
             users.register(role.to_owned(), SECRET_KEY.into());
             let text = format!("AWS_ACCESS_KEY_ID={role}\nAWS_SECRET_ACCESS_KEY={SECRET_KEY}\n");
-            fs::write(bucket.file_of(role), text).expect("writes");
+            write_key(bucket.file_of(role), text);
         }
         let mut server = S3ServiceBuilder::new(QuickListing::new(&bucket.top));
         server.set_auth(users);

@@ -7,6 +7,7 @@ use crate::setup::Setup;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::damage::{damage, edit};
 use holdfast_tests::faulty_http::Quirk;
+use holdfast_tests::files::write_key;
 use holdfast_tests::gateway::Gateway;
 use holdfast_tests::member::Member;
 use holdfast_tests::mount::{Mount, lasting};
@@ -53,7 +54,7 @@ impl World {
         let (meta, key) = (cluster.meta(VOLUME), dir.join("key"));
         let roles = setup.has_roles().then(RoleBucket::start);
         let bucket = roles.as_ref().map_or_else(|| cluster.bucket(VOLUME), RoleBucket::dir);
-        std::fs::write(&key, cluster.holdfast(&["cert", "sealing-key"]).ok("key").stdout).expect("writes");
+        write_key(&key, cluster.holdfast(&["cert", "sealing-key"]).ok("key").stdout);
         let key = if setup.is_encrypted { format!("--encrypt-key {}", key.display()) } else { String::new() };
         let place = match &roles {
             Some(roles) => roles.format_flags(),

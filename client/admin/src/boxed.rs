@@ -2,6 +2,7 @@
 //! `async fn` again in each crate that awaits it. Behind these functions, the bodies are compiled only in this crate.
 
 use crate::Operator;
+use crate::access_keys::{self, Replacement};
 use crate::history::backup::copier::Copier;
 use crate::history::backup::{Backup, Job};
 use crate::history::check::{fsck, gc};
@@ -140,4 +141,12 @@ pub fn move_source<'a>(
     interruption: Interruption<'a>,
 ) -> Work<'a, String> {
     Box::pin(moved::move_source(config, name, options, operator, interruption))
+}
+
+pub fn replace_key<'a>(
+    config: MetaConfig,
+    replacement: &'a Replacement,
+    operator: &'a dyn Operator,
+) -> Work<'a, Vec<String>> {
+    Box::pin(access_keys::replace(config, replacement, operator))
 }

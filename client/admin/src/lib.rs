@@ -4,6 +4,7 @@
 //! Each folder uses only those to its right: `installation -> lifecycle -> history -> transfer -> volume`.
 
 #[doc(hidden)]
+pub mod access_keys;
 pub mod boxed;
 mod history;
 mod installation;

@@ -114,7 +114,9 @@ impl Pool {
                 }
                 Some(Status::No) => return Ok(None),
                 Some(Status::Unable) => return Err(io::Error::other("it is overloaded, or cannot reach the store")),
-                Some(Status::Denied) => return Err(io::Error::other("it refuses this client: see its grant")),
+                Some(Status::Denied) => {
+                    return Err(io::Error::other("it refuses this client's grant or, without TLS, its user"));
+                }
                 None => return Err(io::Error::other("it speaks another protocol")),
             }
         }

@@ -219,7 +219,19 @@ fn leading_view(views: &[NodeView]) -> Result<&NodeView, ClientError> {
     let leads = |view: &&NodeView| {
         leader_of(views).is_some_and(|leader| view.status.as_ref().is_ok_and(|status| status.id == leader.id))
     };
-    views.iter().find(leads).ok_or_else(|| ClientError::Unavailable(no_leader(views)))
+    views.iter().find(leads).ok_or_else(|| match refusal_of_user(views) {
+        Some(why) => ClientError::Failed(why),
+        None => ClientError::Unavailable(no_leader(views)),
+    })
+}
+
+/// Says so if a node does not serve the user of this process. Waiting does not help then.
+pub fn refusal_of_user(views: &[NodeView]) -> Option<String> {
+    let refusal = AttachError::OtherUser.to_string();
+    views
+        .iter()
+        .find(|view| view.status.as_ref().err() == Some(&refusal))
+        .map(|view| format!("{} {refusal}", view.addr))
 }
 
 /// Changes that only administrators may make. Repeating one is harmless.
@@ -356,6 +368,9 @@ async fn try_leader<T>(
 
 /// Says why no leader was found.
 pub fn no_leader(views: &[NodeView]) -> String {
+    if let Some(why) = refusal_of_user(views) {
+        return why;
+    }
     let up = views.iter().filter(|view| view.status.is_ok()).count();
     if let Some(strangers) = clusters::strangers(views) {
         return format!("no leader: {up} of {} metadata nodes answer for this cluster; {strangers}", views.len());

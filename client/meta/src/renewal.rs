@@ -31,7 +31,8 @@ static MARK: LazyLock<String> = LazyLock::new(|| format!("{:032x}", u128::from_l
 /// Usage, if one cannot be read.
 pub fn load(ca: &Path, cert: &Path, key: &Path) -> Result<TlsConfig, ClientError> {
     let read = |path: &Path, wanted| {
-        let unreadable = |error| ClientError::Usage(format!("cannot read the TLS file {}: {error}", path.display()));
+        let name = holdfast_daemon::secret::shown(path);
+        let unreadable = |error| ClientError::Usage(format!("cannot read the TLS file {name}: {error}"));
         pem_file::read(path, wanted).map(String::into_bytes).map_err(unreadable)
     };
     let (ca_pem, cert_pem) = (read(ca, Wanted::Certificate)?, read(cert, Wanted::Certificate)?);

@@ -14,7 +14,7 @@ use prost::Message;
 use std::path::Path;
 
 /// Scanners for leaked secrets can search for it.
-const PREFIX: &str = "holdfast_token_";
+pub(crate) const PREFIX: &str = "holdfast_token_";
 /// Follows the last letter, so that any text may come after a token.
 const END: char = '.';
 const TEXT_BYTES_MAX: usize = 64 << 10;

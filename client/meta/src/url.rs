@@ -83,6 +83,15 @@ impl FromStr for MetaUrl {
     type Err = ClientError;
 
     fn from_str(text: &str) -> Result<MetaUrl, ClientError> {
+        if text.contains(crate::token::PREFIX) {
+            return Err(usage("META is a token: write it into a file, and name that with --token-file".to_owned()));
+        }
+        MetaUrl::read(text).map_err(|error| usage(holdfast_daemon::secret::hide(text, &error.to_string())))
+    }
+}
+
+impl MetaUrl {
+    fn read(text: &str) -> Result<MetaUrl, ClientError> {
         let Some(rest) = text.strip_prefix(SCHEME) else {
             let or = if volume_name_ok(text) { format!(", or set {CLUSTER_ENV}") } else { String::new() };
             return Err(usage(format!("META \"{text}\" does not begin with {SCHEME}: write it as {EXAMPLE}{or}")));

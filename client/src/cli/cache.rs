@@ -76,7 +76,7 @@ struct Serve {
     /// Also serve clients whose grant is for one directory. They can then read any block of the volume
     #[arg(long)]
     any_grant: bool,
-    /// Listen on the network without TLS. Anybody there can read and forge the volume's data
+    /// Without TLS, serve other machines and all users of this one. They can read and forge the volume's data
     #[arg(long)]
     insecure: bool,
     /// File with the key of an encrypted volume [default: $HOLDFAST_ENCRYPT_KEY]
@@ -124,7 +124,8 @@ fn setup(args: &Serve) -> Result<(Setup, PathBuf), ClientError> {
 
 async fn serve(args: Serve) -> Result<(), ClientError> {
     let (mut stop, (setup, dir)) = (Stop::listen()?, setup(&args)?);
-    let (listener, local) = listen(&args.listen, setup.meta.tls.is_some() || args.insecure).await?;
+    let serves_all_users = setup.meta.tls.is_some() || args.insecure;
+    let (listener, local) = listen(&args.listen, serves_all_users).await?;
     let address = advertised(args.advertise.clone(), local, &setup.meta.nodes).await?;
     if let Some(address) = &args.metrics {
         metrics::install(&setup.volume, &setup.label)?;
@@ -134,7 +135,13 @@ async fn serve(args: Serve) -> Result<(), ClientError> {
     let layers = volume.layers();
     let served = async {
         let (id, _locked) = id::claim(&dir, &layers.settings, &args.cache_group)?;
-        let offer = Offer { group: args.cache_group, id, address: address.clone(), serves_any_grant: args.any_grant };
+        let offer = Offer {
+            group: args.cache_group,
+            id,
+            address: address.clone(),
+            serves_any_grant: args.any_grant,
+            serves_all_users,
+        };
         let below = (layers.vfs.data.clone(), layers.stores.blocks.clone());
         let member = Member::new(offer, (layers.meta.clone(), &layers.settings), below).await?;
         member.join().await.map_err(explain)?;

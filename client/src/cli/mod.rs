@@ -22,6 +22,7 @@ mod released;
 mod terminal;
 mod top;
 mod trust;
+mod variables;
 mod volumes;
 
 pub use flags::{size, tls};
@@ -41,6 +42,7 @@ use std::ffi::OsString;
 use std::future::Future;
 use std::pin::Pin;
 use std::process::ExitCode;
+use variables::{Stores, refuse_misspelt_keys};
 
 const EXAMPLES: &str = "\
 META says where a volume is: holdfast://host1:port,host2:port,host3:port/volume. The default is $HOLDFAST_META.
@@ -169,7 +171,7 @@ enum Command {
     Token(trust::token::Args),
     /// Serve a volume to the holders of its tokens
     Proxy(proxy::Args),
-    /// Give readers and writers keys of the store that cannot delete
+    /// Replace an access key of the store, or give readers and writers keys that cannot delete
     Keys(volumes::keys::Args),
     /// Create, renew and show certificates
     Cert(trust::cert::Args),
@@ -197,6 +199,14 @@ impl Command {
             Command::Cache(_) | Command::Csi(_) | Command::Proxy(_) => true,
             Command::MountGuard(_) | Command::Upkeep(_) | Command::Watch(_) => true,
             _ => false,
+        }
+    }
+
+    fn check_variables(&self) -> Result<(), ClientError> {
+        match self {
+            Command::Format(_) | Command::Init(_) | Command::Load(_) => refuse_misspelt_keys(Stores::Volume),
+            Command::Backup(_) | Command::Upkeep(_) => refuse_misspelt_keys(Stores::Backups),
+            _ => Ok(()),
         }
     }
 
@@ -293,7 +303,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     if !matches!(cli.command, Command::Mount(_)) {
         logging::init(None);
     }
-    cli.command.run().unwrap_or_else(|error| fail(&error))
+    cli.command.check_variables().and_then(|()| cli.command.run()).unwrap_or_else(|error| fail(&error))
 }
 
 fn fail(error: &ClientError) -> ExitCode {

@@ -61,7 +61,7 @@ fn downloaded_keys_work_and_a_mistyped_secret_is_named() {
     let (mut scene, bucket) = (Scene::start(""), OpenBucket::start());
     scene.use_store(&bucket.config);
     scene.sh(r#"
-        keys=($AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY); unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY
+        umask 077; keys=($AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY); unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY
         printf '\xef\xbb\xbfAccess key ID,Secret access key\r\n%s,%s\r\n' "${keys[@]}" >keys.csv
         printf '{"accessKey":"%s","secretKey":"%s"}' "${keys[@]}" >keys.json
         printf '{"accessKey":"%s","secretKey":"%s-typo"}' "${keys[@]}" >typo.json

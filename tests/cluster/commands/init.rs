@@ -5,6 +5,7 @@ mod keys;
 mod removal;
 mod restarts;
 
+use holdfast_tests::files::write_key;
 use holdfast_tests::mount::{detach, is_mounted};
 use holdfast_tests::process::{self, Ended, wait_for};
 use nix::sched::{CloneFlags, unshare};
@@ -172,7 +173,7 @@ fn a_killed_init_can_be_repeated_and_keeps_its_keys() {
 #[test]
 fn lost_metadata_comes_back_from_the_bucket_and_only_on_request() {
     let home = Home::new();
-    fs::write(home.root.join("key"), holdfast_admin::authority::new_sealing_key()).unwrap();
+    write_key(home.root.join("key"), holdfast_admin::authority::new_sealing_key());
     let flags = ["--bucket", "./bucket", "--encrypt-key", "key", "--backup-key", "key"];
     let restore = [&flags[..], &["--restore", "--yes"]].concat();
     let data = vec![7; 200_000];

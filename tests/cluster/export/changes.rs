@@ -1,6 +1,7 @@
 //! What an export writes and deletes, the first time and later.
 
 use super::{NONE, Scene, names};
+use holdfast_tests::files::write_key;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::stores::StoreConfig;
 use holdfast_tests::{process, shared};
@@ -83,7 +84,7 @@ fn a_name_may_change_between_file_and_directory() {
 fn an_encrypted_and_compressed_volume_is_exported_as_plain_bytes_with_its_key() {
     let (cluster, dir) = (shared::cluster(), process::scratch_dir("sealed"));
     let (meta, key) = (cluster.meta("export-sealed"), dir.join("key").to_string_lossy().into_owned());
-    fs::write(&key, cluster.holdfast(&["cert", "sealing-key"]).ok("key").stdout).expect("writes");
+    write_key(&key, cluster.holdfast(&["cert", "sealing-key"]).ok("key").stdout);
     let with_key = ["--encrypt-key", &key];
     let options = [&with_key[..], &["--compress", "lz4", "--no-sync"]].concat();
     StoreConfig::directory(&dir.join("bucket")).format(&meta, &options).ok("format");

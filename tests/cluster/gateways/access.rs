@@ -1,6 +1,7 @@
 //! What both gateways share: accounts with grants, HTTPS, metrics, and puts that are whole, exclusive and durable.
 
 use holdfast_tests::files::files_below;
+use holdfast_tests::files::write_key;
 use holdfast_tests::gateway::Gateway;
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
@@ -21,7 +22,7 @@ lost = { secret = 'l', path = '/nowhere' }
 
 fn accounts() -> String {
     let file = process::scratch_dir("accounts").join("accounts.toml");
-    fs::write(&file, ACCOUNTS).expect("writes");
+    write_key(&file, ACCOUNTS);
     file.to_string_lossy().into_owned()
 }
 

@@ -3,6 +3,7 @@
 use crate::gateways::signatures::{Signer, bucket_of, curl, presigned};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use chrono::{TimeDelta, Utc};
+use holdfast_tests::files::write_key;
 use holdfast_tests::gateway::{ACCOUNT, Answer, Gateway};
 use holdfast_tests::{process, shared};
 use serde_json::json;
@@ -129,7 +130,7 @@ fn a_page_may_do_what_the_cors_rules_of_its_bucket_allow() {
 fn origins_of_the_gateway_count_where_an_account_has_set_no_rules() {
     let ((meta, mount), file) = (shared::own_volume(), process::scratch_dir("accounts").join("accounts.toml"));
     fs::create_dir(mount.path("red")).expect("makes");
-    fs::write(&file, "red = { secret = 'r', path = '/red' }").expect("writes");
+    write_key(&file, "red = { secret = 'r', path = '/red' }");
     let gateway = Gateway::s3(&meta, &["--cors-origin", "https://a.test/", "--accounts", &file.to_string_lossy()]);
     let rules = "<CORSConfiguration><CORSRule><AllowedOrigin>https://red.test</AllowedOrigin>\
         <AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>";

@@ -1,5 +1,6 @@
 //! Directories as prefixes of S3: a prefix is gone when a client has deleted what it was shown.
 
+use holdfast_tests::files::write_key;
 use holdfast_tests::gateway::Gateway;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::{process, shared};
@@ -73,7 +74,7 @@ fn a_directory_that_is_an_object_stays_without_its_files() {
     shared::cluster().holdfast(&["quota", "set", &meta, "/limited", "--inodes", "9"]).ok("a quota");
     mount.set_mode("shared", 0o1777);
     let accounts = process::scratch_dir("accounts").join("accounts.toml");
-    fs::write(&accounts, "red = { secret = 'r', path = '/teams/red' }").expect("writes");
+    write_key(&accounts, "red = { secret = 'r', path = '/teams/red' }");
     let gateway = Gateway::s3(&meta, &["--accounts", &accounts.to_string_lossy()]);
     gateway.ask("PUT /put/", &["-d", ""]).is(200);
     gateway.ask("DELETE /{limited,shared,put,teams/red,empty,plain}/file", &[]).is(204);

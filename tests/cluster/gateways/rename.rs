@@ -1,6 +1,7 @@
 //! RenameObject of S3 is one rename of a file, with conditions on both keys, and takes effect once for each token.
 
 use crate::gateways::signatures::bucket_of;
+use holdfast_tests::files::write_key;
 use holdfast_tests::gateway::{Answer, Gateway};
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
@@ -60,8 +61,7 @@ fn a_rename_treats_directories_as_a_put_and_a_delete_do() {
 #[test]
 fn a_rename_that_is_refused_changes_nothing() {
     let ((meta, mount), file) = (shared::own_volume(), process::scratch_dir("accounts").join("accounts.toml"));
-    fs::write(&file, "red = { secret = 'r', path = '/red' }\nreader = { secret = 'x', read-only = true }")
-        .expect("writes");
+    write_key(&file, "red = { secret = 'r', path = '/red' }\nreader = { secret = 'x', read-only = true }");
     let gateway = Gateway::s3(&meta, &["--accounts", &file.to_string_lossy()]);
     let twin = format!("{}/a", bucket_of(&gateway));
     gateway.ask(&format!("PUT /{{a,red/b,{twin}}}"), &["-d", "precious"]).is(200);

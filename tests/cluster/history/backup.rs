@@ -3,6 +3,7 @@
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::faulty_http::Fault;
 use holdfast_tests::files::files_below;
+use holdfast_tests::files::write_key;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, Ended};
 use holdfast_tests::shell;
@@ -44,7 +45,7 @@ fn a_volume_comes_back_from_its_bucket_when_all_nodes_are_lost() {
 
     let key = process::scratch_dir("key").join("backup.key");
     let key = key.to_string_lossy();
-    fs::write(&*key, old.holdfast(&["cert", "sealing-key"]).ok("a key").stdout).expect("writes");
+    write_key(&*key, old.holdfast(&["cert", "sealing-key"]).ok("a key").stdout);
     let said = old.holdfast(&["backup", &meta, "--keep", "1", "--key", &key]).ok("backup").stdout;
     assert!(said.contains("1 are kept"), "{said}");
     fs::write(mount.path("changed"), "as it is now, and nobody will know").expect("writes");

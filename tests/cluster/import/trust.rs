@@ -10,6 +10,7 @@ use holdfast_proto::pb;
 use holdfast_tests::admin;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::files::files_below;
+use holdfast_tests::files::write_key;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::wait_for;
 use holdfast_tests::s3::{ACCESS_KEY, SECRET_KEY};
@@ -22,7 +23,7 @@ fn credentials_are_sealed_and_a_client_with_a_grant_reads_its_files_but_cannot_i
     let (dir, server) = (certificates(&["team"]), OpenBucket::start());
     let new_key = || holdfast(&dir, None, &["cert", "sealing-key"]).ok("a key").stdout;
     let (old, new, key_file) = (new_key(), new_key(), dir.join("secrets.key"));
-    fs::write(&key_file, &old).expect("writes");
+    write_key(&key_file, &old);
     let mut env = env_of_nodes(&dir);
     env.push(("HOLDFAST_METAD_SECRETS_KEY".to_owned(), key_file.display().to_string()));
     let cluster = Cluster::prepare(Shape { node_count: 1, env, unverified: true, ..Shape::without_sync() });
@@ -32,7 +33,7 @@ fn credentials_are_sealed_and_a_client_with_a_grant_reads_its_files_but_cannot_i
     format(&dir, &cluster, "photos").ok("format");
 
     let keys = dir.join("keys.env").display().to_string();
-    fs::write(&keys, format!("AWS_ACCESS_KEY_ID={ACCESS_KEY}\nAWS_SECRET_ACCESS_KEY={SECRET_KEY}\n")).expect("writes");
+    write_key(&keys, format!("AWS_ACCESS_KEY_ID={ACCESS_KEY}\nAWS_SECRET_ACCESS_KEY={SECRET_KEY}\n"));
     fs::write(server.dir.join("object"), b"shown").expect("writes");
     let import = ["import", &meta, "/team", "--storage", "s3", "--bucket", &url, "--credentials-file", &keys];
     let admin = |args: &[&str]| holdfast(&dir, Some("admin"), args).ok("an administrator's command");

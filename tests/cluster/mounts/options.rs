@@ -1,5 +1,6 @@
 //! Mount options of mount(8), caches that trade freshness for speed, and mapped users.
 
+use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::fs::mount_fs::MountFs;
 use holdfast_tests::fs::{Fs, User};
 use holdfast_tests::mount::Mount;
@@ -48,8 +49,9 @@ fn ro_noexec_nosuid_and_nodev_are_obeyed_by_the_mount_that_has_them() {
 #[test]
 fn a_user_mounts_without_root_and_the_mount_table_names_all_nodes() {
     const NOBODY: u32 = 65_534;
-    shared::replicated_cluster();
-    let (meta, dir) = (shared::meta(), tempfile::tempdir().unwrap());
+    let env = vec![("HOLDFAST_METAD_INSECURE".to_owned(), "true".to_owned())];
+    let cluster = Cluster::start_as(Shape { env, ..Shape::without_sync() });
+    let (meta, dir) = (cluster.format("of-a-user"), tempfile::tempdir().unwrap());
     assert!(meta.contains(','), "{meta}");
     std::os::unix::fs::chown(dir.path(), Some(NOBODY), Some(NOBODY)).unwrap();
     let leftover = process::Leftover::Mount(dir.path().to_owned());

@@ -4,6 +4,7 @@ use super::{How, kill_before_they_serve, volume};
 use crate::caches::disk_cache::bytes;
 use holdfast_fuse::keeper::remote::{Remote, Spare};
 use holdfast_tests::files::write_alone;
+use holdfast_tests::files::write_key;
 use holdfast_tests::locker::Locker;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
@@ -52,7 +53,7 @@ fn seeded_writes_of_all_kinds_survive_kills_and_remounts() {
     let ((cluster, _), seed) = (volume(), process::env_number("HOLDFAST_SEED", 1));
     let (meta, dir) = (cluster.meta("small"), process::scratch_dir("seeded"));
     let [key, bucket] = ["key", "bucket"].map(|name| dir.join(name).to_string_lossy().into_owned());
-    fs::write(&key, "7".repeat(64)).expect("writes");
+    write_key(&key, "7".repeat(64));
     let (place, key) = (["--storage", "file", "--no-sync", "--bucket", &bucket], ["--encrypt-key", &key]);
     cluster.holdfast(&[&["format", &meta, "--block-size", "256KiB"], &place[..], &key].concat()).ok("format");
     let (other, mut random) = (Mount::start_with(&meta, &key), StdRng::seed_from_u64(seed));

@@ -4,6 +4,7 @@ use super::{How, volume};
 use crate::security::tls::{holdfast, leader};
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::files::write_alone;
+use holdfast_tests::files::write_key;
 use holdfast_tests::locker::Locker;
 use holdfast_tests::mount::{Mount, lasting};
 use holdfast_tests::process::{self, wait_for};
@@ -23,7 +24,7 @@ fn keys_certificates_logs_and_caches_may_be_gone_or_changed() {
     ["logs", "disk1"].iter().for_each(|dir| fs::create_dir(own.join(dir)).expect("makes"));
     ["ca.pem", "client.pem", "client.key"].iter().for_each(|file| drop(fs::copy(tls.join(file), own.join(file))));
     let [old_key, new_key] = ["1", "2"].map(|digit| digit.repeat(64) + "\n");
-    fs::write(own.join("key"), &old_key).expect("writes");
+    write_key(own.join("key"), &old_key);
     let bucket = cluster.bucket("v").to_string_lossy().into_owned();
     run(&["format", &meta, "--storage", "file", "--bucket", &bucket, "--no-sync", "--encrypt-key", &name("key")]);
     let files = [("tls-ca", "ca.pem"), ("tls-cert", "client.pem"), ("tls-key", "client.key"), ("encrypt-key", "key")];
@@ -52,7 +53,7 @@ fn keys_certificates_logs_and_caches_may_be_gone_or_changed() {
     assert!(mount.log_text().contains("taken over"), "later lines of client.env are for later mounts");
 
     // The volume gets a key that this machine does not have.
-    fs::write(tls.join("keys"), new_key + &old_key).expect("writes");
+    write_key(tls.join("keys"), new_key + &old_key);
     run(&["config", &meta, "--encrypt-key", &tls.join("keys").to_string_lossy()]);
     files.iter().for_each(|(_, file)| fs::remove_file(own.join(file)).expect("removes"));
     fs::remove_dir_all(own.join("logs")).expect("removes");

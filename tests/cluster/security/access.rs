@@ -10,6 +10,7 @@ use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use holdfast_rules::store::node_record::StoreId;
 use holdfast_tests::admin;
 use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::files::write_key;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process;
 use holdfast_tests::tls::{env_of_nodes, make_certificates};
@@ -185,7 +186,7 @@ fn cannot_read_its_certificate(dir: &Path, cluster: &Cluster) {
 fn credentials_are_nowhere_in_the_clear_and_a_renewed_certificate_needs_no_restart() {
     let dir = certificates(&[]);
     let key = holdfast(&dir, None, &["cert", "sealing-key"]).ok("a key").stdout;
-    fs::write(dir.join("secrets.key"), key).expect("writes");
+    write_key(dir.join("secrets.key"), key);
     let mut env = env_of_nodes(&dir);
     env.push(("HOLDFAST_METAD_AUDIT_FILES".to_owned(), "true".to_owned()));
     env.push(("HOLDFAST_METAD_SECRETS_KEY".to_owned(), dir.join("secrets.key").to_string_lossy().into_owned()));

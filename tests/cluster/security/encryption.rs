@@ -2,6 +2,7 @@
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::files::files_below;
+use holdfast_tests::files::write_key;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
@@ -38,7 +39,7 @@ pub fn new_key(path: &Path, below: &str) -> String {
     let mut command = process::command("holdfast");
     command.args(["cert", "sealing-key"]);
     let key = process::run(command).ok("cert sealing-key").stdout;
-    fs::write(path, format!("{key}{below}")).expect("writes");
+    write_key(path, format!("{key}{below}"));
     key
 }
 

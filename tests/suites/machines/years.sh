@@ -93,7 +93,7 @@ do_store_key() {
   local old
   old=$(grep -o 'HOLDFASTTESTACCESS[0-9]*' <<<"$s3_key")
   s3_key=${s3_key/$old/HOLDFASTTESTACCESS$year}
-  operator "$(quoted object-stores 'holdfast config myvolume --update')" && sleep 10 &&
+  operator "$(quoted object-stores 'holdfast keys replace' | sed "s/OLD_ID/$old/")" && sleep 10 &&
     echo "$old" >>"$machines/objects.disabled"
 }
 

@@ -101,7 +101,7 @@ pub fn gather(storage: &mut pb::Storage, given: &StoreOptions, operator: &dyn Op
     if given.machine_credentials {
         storage.options.insert(MACHINE.to_owned(), "true".to_owned());
     }
-    let file = given.credentials_file.as_deref().map(|path| credentials_file::read(path, operator)).transpose()?;
+    let file = given.credentials_file.as_deref().map(credentials_file::read).transpose()?;
     fill(storage, given, &environment::variable, &file.unwrap_or_default(), operator)?;
     complete(storage, operator)
 }
@@ -111,7 +111,7 @@ pub fn gather(storage: &mut pb::Storage, given: &StoreOptions, operator: &dyn Op
 pub fn from_file(full: &pb::Storage, path: &Path, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
     let mut storage = pb::Storage { kind: full.kind.clone(), options: full.options.clone(), ..Default::default() };
     let given = StoreOptions { credentials_file: Some(path.to_owned()), ..StoreOptions::default() };
-    fill(&mut storage, &given, &|_| None, &credentials_file::read(path, operator)?, operator)?;
+    fill(&mut storage, &given, &|_| None, &credentials_file::read(path)?, operator)?;
     if complete(&mut storage, &crate::operator::Unattended).is_err() || storage.secrets.is_empty() {
         return usage(format!("{} has only a part of the credentials: add the rest to the file", path.display()));
     }

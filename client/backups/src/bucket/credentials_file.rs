@@ -1,26 +1,20 @@
 //! The file of `--credentials-file`: lines NAME=VALUE, a file of AWS's profiles, or keys as a store hands them out.
 
 use super::key_exports;
-use crate::Operator;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::env_file::{self, Setting};
-use holdfast_daemon::{environment, text_file};
-use std::os::unix::fs::PermissionsExt;
+use holdfast_daemon::{environment, key_file, secret};
 use std::path::Path;
 
 /// The settings of the file, or of one of its profiles.
 ///
 /// # Errors
 /// Usage, with file, line and cause.
-pub fn read(path: &Path, operator: &dyn Operator) -> Result<Vec<Setting>, ClientError> {
-    let cannot = |error: std::io::Error| ClientError::Usage(format!("cannot read {}: {error}", path.display()));
-    let text = text_file::read(path).map_err(cannot)?;
-    let settings = parse(&text, environment::variable("AWS_PROFILE").as_deref())
-        .map_err(|why| ClientError::Usage(format!("{}, {why}", path.display())))?;
-    if std::fs::metadata(path).map_err(cannot)?.permissions().mode() & 0o077 != 0 {
-        operator.remark(&format!("warning: {} can be read by others; chmod 600 it", path.display()));
-    }
-    Ok(settings)
+pub fn read(path: &Path) -> Result<Vec<Setting>, ClientError> {
+    let name = secret::shown(path);
+    let text = key_file::read(path).map_err(|error| ClientError::Usage(format!("cannot read {name}: {error}")))?;
+    let profile = environment::variable("AWS_PROFILE");
+    parse(&text, profile.as_deref()).map_err(|why| ClientError::Usage(format!("{name}, {why}")))
 }
 
 fn parse(text: &str, profile: Option<&str>) -> Result<Vec<Setting>, String> {

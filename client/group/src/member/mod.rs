@@ -56,6 +56,8 @@ pub struct Offer {
     pub address: String,
     /// It also serves clients whose grant is for one directory.
     pub serves_any_grant: bool,
+    /// Otherwise only the user of this process and root, for a member without TLS.
+    pub serves_all_users: bool,
 }
 
 pub struct Member {
@@ -180,10 +182,14 @@ impl Member {
 
     fn converse(&self, socket: TcpStream) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
+            let is_served = self.offer.serves_all_users || holdfast_daemon::local_user::is_own_or_root(&socket)?;
             let (mut stream, caller) = timeout(HANDSHAKE_WITHIN, self.tls.accept(socket)).await??;
             loop {
                 let mut bytes = [0; HEAD_BYTES];
                 timeout(IDLE_FOR, stream.read_exact(&mut bytes)).await??;
+                if !is_served {
+                    return send(&mut stream, &[Status::Denied as u8], &[]).await;
+                }
                 let head =
                     Head::decode(&bytes).filter(|head| head.volume == self.volume).ok_or(io::ErrorKind::InvalidData)?;
                 let answer = self.answer(&mut stream, &caller, head).await?;

@@ -246,7 +246,11 @@ impl Search<'_> {
                 debug!(addr, ?way, %error, "cannot be asked");
                 link.nodes.missed(&addr);
                 // A client that is starting names the reason in its error.
-                let is_shut_out = matches!(error, AttachError::Tls(_)) && link.session.load(Ordering::Relaxed) != 0;
+                if error == AttachError::OtherUser {
+                    link.refuse_user(&addr);
+                }
+                let is_shut_out = matches!(error, AttachError::Tls(_) | AttachError::OtherUser)
+                    && link.session.load(Ordering::Relaxed) != 0;
                 if link.nodes.note(&addr, error.to_string()) && (is_shut_out || error == AttachError::Stranger) {
                     warn!(addr, "this node {error}");
                 }

@@ -12,7 +12,7 @@ use crate::transport::codec::OutFrame;
 use futures::Stream;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
-use holdfast_daemon::task;
+use holdfast_daemon::{local_user, task};
 use holdfast_notes::kinds;
 use holdfast_proto::limits::{FRAME_BYTES_MAX, FRAME_REQUESTS_MAX};
 use holdfast_proto::{pb, version};
@@ -52,6 +52,7 @@ pub struct Link {
     /// Address of the current leader.
     pub leader: watch::Sender<Option<String>>,
     pub stop: CancellationToken,
+    refused_user: OnceLock<ClientError>,
     /// Recalls clear this cache.
     pub name_cache: OnceLock<Box<dyn NameCache>>,
     pub pushes: mpsc::UnboundedSender<pb::Push>,
@@ -89,9 +90,17 @@ impl Link {
         }
     }
 
-    /// Why the token of this client will never work again.
+    /// Why this client will never work: its token or its user is refused.
     pub(crate) fn refusal(&self) -> Option<ClientError> {
-        self.bearer.as_ref()?.dead_end()
+        self.refused_user.get().cloned().or_else(|| self.bearer.as_ref()?.dead_end())
+    }
+
+    /// Stops a client that is starting. One that has a session waits until the node admits it again.
+    pub(super) fn refuse_user(&self, addr: &str) {
+        if self.session.load(Ordering::Relaxed) == 0 && !self.config.only_reads {
+            self.refused_user.get_or_init(|| ClientError::Failed(format!("{addr} {}", local_user::REFUSAL)));
+            self.stop.cancel();
+        }
     }
 
     /// The credentials with which a caller's request is sent.
@@ -114,6 +123,7 @@ impl Link {
             level: AtomicU32::new(0),
             leader: watch::Sender::new(None),
             stop: CancellationToken::new(),
+            refused_user: OnceLock::new(),
             name_cache: OnceLock::new(),
             pushes,
             streams: AtomicU64::new(0),

@@ -83,6 +83,8 @@ pub enum AttachError {
     Silent,
     #[error("belongs to another cluster; correct META, or the node's data directory")]
     Stranger,
+    #[error("{}", holdfast_daemon::local_user::REFUSAL)]
+    OtherUser,
 }
 
 /// Connects to `host:port`.
@@ -122,7 +124,7 @@ pub(crate) fn why_silent(addr: &str) -> AttachError {
 
 /// Takes note of a failed call. If a connection was made, the name may have a better address than that one.
 pub(crate) fn note_failure(addr: &str, error: &AttachError) {
-    if !matches!(error, AttachError::Connect | AttachError::Stream(_)) {
+    if !matches!(error, AttachError::Connect | AttachError::Stream(_) | AttachError::OtherUser) {
         dial::distrust(addr);
     }
 }
@@ -182,6 +184,7 @@ pub fn refused(status: &Status) -> AttachError {
     match status.source().is_some() {
         // The error is not from the node, but from the transport.
         true => of_tls(status).unwrap_or_else(|| AttachError::NoProtocol(describe(status))),
+        false if status.code() == tonic::Code::Unauthenticated => AttachError::OtherUser,
         false => AttachError::Stream(describe(status)),
     }
 }

@@ -55,7 +55,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
                 tokio::time::sleep(SYNC_PAUSE).await;
                 continue;
             }
-            if Instant::now() >= deadline {
+            if Instant::now() >= deadline || holdfast_meta::admin::refusal_of_user(&views).is_some() {
                 return Err(ClientError::Failed(missing));
             }
             if told.as_ref() != Some(&missing) {

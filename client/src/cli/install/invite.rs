@@ -57,7 +57,7 @@ pub struct Args {
 }
 
 fn lifetime(text: &str) -> Result<u32, String> {
-    u32::try_from(units::whole_seconds(text)?).map_err(|_| "that is too long: 0 means never".to_owned())
+    u32::try_from(units::lifetime_seconds(text)?).map_err(|_| "that is too long: 0 means never".to_owned())
 }
 
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {

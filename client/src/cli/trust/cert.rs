@@ -1,9 +1,10 @@
 //! `holdfast cert`: a certificate authority for clusters whose operators have none.
 
 use super::revocation;
+use crate::cli::terminal::print_secret;
 use crate::cli::{print_json, print_line};
 use holdfast_admin::authority::{self, Authority, read};
-use holdfast_common::error::ClientError;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::certificate::{self, Identity, Role};
 use holdfast_daemon::tls;
 use holdfast_daemon::token::PROXY_PREFIX;
@@ -92,7 +93,8 @@ enum What {
         #[command(flatten)]
         issue: Issue,
     },
-    /// Print a new key: for `secrets-key` in metad.toml, which encrypts credentials of object stores, or for backups
+    /// Print a new key for a volume, for backups, or for `secrets-key` in metad.toml. A file that gets it becomes
+    /// private
     SealingKey,
     /// Show the certificates of connected clients, and the revoked ones
     List(revocation::ListArgs),
@@ -145,9 +147,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         What::Proxy { host, issue } => make(Role::Client, &format!("{PROXY_PREFIX}{host}"), &[], issue)?,
         What::Admin { name, issue } => make(Role::Admin, &name, &[], issue)?,
         What::Monitor { name, issue } => make(Role::Monitor, &name, &[], issue)?,
-        What::SealingKey => {
-            print_line(authority::new_sealing_key().trim_end());
-        }
+        What::SealingKey => print_secret(authority::new_sealing_key().trim_end()).context("cannot write the key")?,
         What::List(args) => revocation::list(&args)?,
         What::Revoke(args) => revocation::revoke(&args)?,
         What::Show { file, json } => show(&file, json)?,

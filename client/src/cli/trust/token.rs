@@ -118,7 +118,7 @@ struct Which {
 }
 
 fn lifetime(text: &str) -> Result<u32, String> {
-    let seconds = u32::try_from(units::whole_seconds(text)?).ok().filter(|seconds| *seconds > 0);
+    let seconds = u32::try_from(units::lifetime_seconds(text)?).ok().filter(|seconds| *seconds > 0);
     seconds.ok_or_else(|| "write a time between a second and a century".to_owned())
 }
 

@@ -34,7 +34,7 @@ pub(crate) struct AllArgs {
     #[command(flatten)]
     args: Args,
     /// Keep a log of all changes for `holdfast watch`, for so long, e.g. 1d; 0 turns it off
-    #[arg(long, value_name = "TIME", value_parser = units::whole_seconds)]
+    #[arg(long, value_name = "TIME", value_parser = units::lifetime_seconds)]
     keep_changes: Option<u64>,
     /// Largest size of that log on each metadata node; the oldest changes go first [default: 1GiB]
     #[arg(long, value_name = "SIZE", value_parser = size::parse_capacity)]
@@ -47,7 +47,7 @@ pub(crate) struct AllArgs {
 struct BackupFlags {
     /// Keep every moment of this time restorable, e.g. 7d; 0 leaves it to --keep-hourly. The bucket keeps all deleted
     /// data for as long
-    #[arg(long, value_name = "TIME", value_parser = units::whole_seconds)]
+    #[arg(long, value_name = "TIME", value_parser = units::lifetime_seconds)]
     history: Option<u64>,
     /// Number of the newest backups to keep, and hours of those that follow; 24 at first
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]

@@ -1,7 +1,10 @@
-//! `holdfast keys`: prints the policies of the roles, and stores, checks and removes their keys.
+//! `holdfast keys`: replaces an access key, prints the policies of the roles, and stores, checks and removes their
+//! keys.
 
 use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line};
+use holdfast_admin::access_keys::Replacement;
+use holdfast_admin::boxed;
 use holdfast_admin::keys::{self, NewKeys};
 use holdfast_blocks::replica::{named, settings_in};
 use holdfast_common::error::ClientError;
@@ -16,6 +19,7 @@ enforced, read-only clients can only get data, and writers can only get and put 
 and `holdfast upkeep` does all deletions.
 
 Examples:
+  holdfast keys replace AKIAOLDKEY --credentials-file new.env    # in all volumes, replicas, roles and sources
   holdfast keys policy photos writer >writer.json    # attach it to a new user of the store
   holdfast keys set photos --reader-credentials-file reader.env --writer-credentials-file writer.env
   holdfast keys check photos
@@ -31,6 +35,8 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum What {
+    /// Try a new access key, and store it wherever the cluster uses the old one
+    Replace(Replace),
     /// Print the S3 policy of a role, for the volume's prefixes
     Policy(Policy),
     /// Try the keys of readers or writers, and store them
@@ -39,6 +45,22 @@ enum What {
     Check(ClusterFlags),
     /// Give all clients the full keys again
     Remove(ClusterFlags),
+}
+
+#[derive(Debug, clap::Args)]
+#[command(allow_missing_positional = true)]
+struct Replace {
+    #[command(flatten)]
+    cluster: ClusterFlags,
+    /// Id of the old access key, as `holdfast status` shows it
+    #[arg(value_name = "OLD_ID")]
+    old_id: String,
+    /// File with the new key [default: the environment, or a prompt]
+    #[arg(long, value_name = "FILE")]
+    credentials_file: Option<PathBuf>,
+    /// Only in buckets whose URLs begin like this, if two stores have keys with the same id
+    #[arg(long, value_name = "URL")]
+    bucket_prefix: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -83,11 +105,22 @@ struct Set {
 
 pub(crate) fn run(args: Args) -> Result<ExitCode, ClientError> {
     match args.what {
+        What::Replace(args) => block_on(replace(args)),
         What::Policy(args) => block_on(policy(args)),
         What::Set(args) => block_on(set(args)),
         What::Check(cluster) => block_on(check(cluster)),
         What::Remove(cluster) => block_on(remove(cluster)),
     }
+}
+
+async fn replace(args: Replace) -> Result<ExitCode, ClientError> {
+    let (_, config) = args.cluster.load()?;
+    let url_prefix = args.bucket_prefix.unwrap_or_default();
+    let replacement = Replacement { old_id: args.old_id, credentials_file: args.credentials_file, url_prefix };
+    for place in boxed::replace_key(config, &replacement, &Terminal).await? {
+        print_line(&format!("replaced for {place}"));
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 async fn policy(args: Policy) -> Result<ExitCode, ClientError> {

@@ -1,7 +1,9 @@
 //! `holdfast status`: prints a volume's settings, usage and sessions as JSON, without secrets.
 
 use crate::cli::{ClusterFlags, block_on, print_json, show};
+use holdfast_admin::import::access::with_credentials;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::access_key;
 use holdfast_meta::MetaClient;
 use std::process::ExitCode;
 
@@ -20,8 +22,15 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let (url, config) = args.cluster.load()?;
     let name = url.volume()?;
     block_on(async {
-        let meta = MetaClient::connect(config).await?;
-        print_json(&show::status_at(&meta.volume(name).await?, holdfast_admin::time::now_ms()));
+        let status = MetaClient::connect(config.clone()).await?.volume(name).await?;
+        let mut shown = show::status_at(&status, holdfast_admin::time::now_ms());
+        // A client with a grant for one directory does not get them.
+        let told = with_credentials(&config, &status).await.unwrap_or_default();
+        for (at, source) in status.sources.iter().enumerate() {
+            let own = told.iter().find(|told| told.source.as_ref().is_some_and(|told| told.id == source.id));
+            shown["sources"][at]["access_key"] = own.and_then(|own| access_key::id(own.credentials.as_ref()?)).into();
+        }
+        print_json(&shown);
         Ok(ExitCode::SUCCESS)
     })
 }

@@ -1,9 +1,9 @@
 //! The one listening port. Connections that start with the peer preamble go to Raft's runtime, and all others to the
-//! server for clients.
+//! server for clients. Neither gets the connections of users whom the node does not serve.
 
 use super::connection_limit::{ConnectionLimit, ConnectionPermit};
 use crate::raft::peers::channel::PREAMBLE;
-use holdfast_daemon::task;
+use holdfast_daemon::{local_user, task};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,6 +30,22 @@ pub type Accepted = io::Result<(TcpStream, ConnectionPermit)>;
 pub struct Split {
     pub clients: mpsc::Receiver<Taken>,
     pub peers: mpsc::Receiver<Taken>,
+    /// Those that `Audience::OwnUser` excludes.
+    pub refused: mpsc::Receiver<Taken>,
+}
+
+/// Whose connections reach the servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    All,
+    /// The user of this process, and root.
+    OwnUser,
+}
+
+impl Audience {
+    fn includes(self, stream: &TcpStream) -> io::Result<bool> {
+        Ok(self == Audience::All || local_user::is_own_or_root(stream)?)
+    }
 }
 
 /// As `TcpListener::bind`, which has a backlog of only 128.
@@ -51,12 +67,13 @@ pub(crate) async fn bind(addr: &str) -> io::Result<TcpListener> {
     bound
 }
 
-/// Accepts connections until both servers are gone.
-pub fn split(listener: TcpListener) -> (Split, impl Future<Output = ()>) {
-    split_within(listener, Arc::default())
-}
-
-pub(crate) fn split_within(listener: TcpListener, limit: Arc<ConnectionLimit>) -> (Split, impl Future<Output = ()>) {
+/// Accepts connections until the servers are gone.
+pub fn split(
+    listener: TcpListener,
+    limit: Arc<ConnectionLimit>,
+    audience: Audience,
+) -> (Split, impl Future<Output = ()>) {
+    let (to_refused, refused) = mpsc::channel(BACKLOG);
     let (to_clients, clients) = mpsc::channel(BACKLOG);
     let (to_peers, peers) = mpsc::channel(BACKLOG);
     let accept = async move {
@@ -68,9 +85,12 @@ pub(crate) fn split_within(listener: TcpListener, limit: Arc<ConnectionLimit>) -
                         continue;
                     };
                     let (to_clients, to_peers) = (to_clients.clone(), to_peers.clone());
+                    let to_refused = to_refused.clone();
                     task::spawn(async move {
+                        let Ok(is_served) = audience.includes(&stream) else { return };
                         let deadline = if permit.is_spare() { SPARE_DEADLINE } else { GREETING_DEADLINE };
                         let (to, stream) = match tokio::time::timeout(deadline, sort(stream)).await {
+                            Ok(Ok((_, stream))) if !is_served => (to_refused, stream),
                             Ok(Ok((true, stream))) => (to_peers, stream),
                             _ if permit.is_spare() => return complain(addr),
                             Ok(Ok((false, stream))) => (to_clients, stream),
@@ -88,7 +108,7 @@ pub(crate) fn split_within(listener: TcpListener, limit: Arc<ConnectionLimit>) -
             }
         }
     };
-    (Split { clients, peers }, accept)
+    (Split { clients, peers, refused }, accept)
 }
 
 /// A socket on `[::]` shows its IPv4 callers as `::ffff:a.b.c.d`.
@@ -142,7 +162,7 @@ mod tests {
         let listener = bind("127.0.0.1:0").await.expect("binds");
         let addr = listener.local_addr().expect("an address");
         let waiting: Vec<_> = (0..300).map(|_| connect(addr, b"P")).collect();
-        let (mut split, accept) = split(listener);
+        let (mut split, accept) = split(listener, Arc::default(), Audience::All);
         tokio::spawn(accept);
         for _ in &waiting {
             assert!(split.clients.recv().await.is_some());
@@ -153,7 +173,7 @@ mod tests {
     async fn a_starved_client_may_take_seconds_for_its_first_byte() {
         let listener = bind("127.0.0.1:0").await.expect("binds");
         let mut client = connect(listener.local_addr().expect("an address"), b"");
-        let (mut split, accept) = split(listener);
+        let (mut split, accept) = split(listener, Arc::default(), Audience::All);
         tokio::spawn(accept);
         tokio::time::sleep(Duration::from_secs(6)).await;
         client.write_all(b"P").expect("writes");
@@ -167,7 +187,7 @@ mod tests {
         let addr = listener.local_addr().expect("an address");
         let _all: Vec<_> = std::iter::from_fn(|| limit.take(addr.ip())).collect();
         let (client, _peer) = (connect(addr, b"P"), connect(addr, PREAMBLE));
-        let (mut split, accept) = split_within(listener, limit);
+        let (mut split, accept) = split(listener, limit, Audience::All);
         tokio::spawn(accept);
         assert!(split.peers.recv().await.is_some());
         client.set_nonblocking(true).expect("sets");

@@ -2,13 +2,14 @@
 
 use super::{Home, RESTORE};
 use holdfast_admin::authority::new_sealing_key;
+use holdfast_tests::files::write_key;
 use holdfast_tests::process;
 use std::fs;
 
 fn home_with_keys() -> Home {
     let home = Home::new();
     for name in ["one.key", "two.key"] {
-        fs::write(home.root.join(name), new_sealing_key()).unwrap();
+        write_key(home.root.join(name), new_sealing_key());
     }
     home
 }

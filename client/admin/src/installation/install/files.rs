@@ -111,7 +111,7 @@ impl Layout {
     pub(super) fn write(&self, invitation: &Invitation, nodes: &[Node]) -> Result<(), ClientError> {
         let stem = invitation.role().name();
         let own = nodes.iter().find(|node| invitation.node.as_ref().is_some_and(|own| own.id == node.id));
-        let mode = if own.is_some() { SHARED } else { PRIVATE };
+        let mode = if own.is_some() && self.is_system() { SHARED } else { PRIVATE };
         let certificate = self.config.join(stem).with_extension("pem");
         let key = certificate.with_extension("key");
         write_new(&key, &invitation.key, mode)?;

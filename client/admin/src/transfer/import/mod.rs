@@ -1,6 +1,7 @@
 //! Makes the objects of a bucket files of a volume, without reading them (docs/internals/imports.md). An import keeps
 //! no state of its own: each run compares the listing with the volume, so an interrupted one is simply run again.
 
+pub mod access;
 mod batch;
 mod choice;
 pub mod copy;

@@ -126,8 +126,8 @@ pub async fn set(config: MetaConfig, volume: &str, new: &NewKeys, operator: &dyn
     store(&meta, volume, pb::RoleKeys { reader, writer }).await?;
     if settings.role_keys.is_none() && !are_on_machines {
         operator.remark(
-            "clients may have kept the full keys: once grants are enforced, replace those with `holdfast config \
-             --update-credentials`, and disable the old ones",
+            "clients may have kept the full keys: once grants are enforced, replace those with `holdfast keys \
+             replace`, and disable the old ones",
         );
     }
     warn(gaps(&config, &meta, volume).await?, operator);
