@@ -21,7 +21,13 @@ pub enum Wanted {
 pub fn read(path: &Path, wanted: Wanted) -> io::Result<String> {
     let text = match wanted {
         Wanted::Certificate => text_file::read(path)?,
-        Wanted::Key => crate::key_file::read(path)?,
+        Wanted::Key => crate::key_file::read(path).or_else(|error| {
+            // A certificate in place of the key is open to all, but that is not the mistake.
+            if error.kind() == io::ErrorKind::PermissionDenied {
+                blocks(&text_file::read_from_disk(path)?, wanted)?;
+            }
+            Err(error)
+        })?,
     };
     Ok(blocks(&text, wanted)?)
 }

@@ -14,6 +14,7 @@ const OPENINGS: [&str; 3] = ["holdfast_token_", "PRIVATE KEY-----", "HOLDFAST IN
 const SECRET_NAMES: [&str; 6] = ["secret", "password", "passphrase", "session_token", "accountkey", "account_key"];
 
 /// Removes from a message the secrets that this process has got in its arguments and its variables.
+/// It looks at no file, because an argument may name a mount that hangs.
 pub fn hide_given(message: &str) -> String {
     let text = |value: std::ffi::OsString| value.to_string_lossy().into_owned();
     let variables: Vec<_> = std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
@@ -21,12 +22,12 @@ pub fn hide_given(message: &str) -> String {
     // Such as `--secret-key-env $SECRET`, for which only the variable tells that it is a secret.
     let is_argument =
         |value: &str| given.iter().any(|arg| arg.rsplit_once("-env=").map_or(&**arg, |pair| pair.1) == value);
-    let is_secret = |name: &str, value: &str| is_secret_name(name) && !Path::new(value).exists();
+    let is_secret = |name: &str, value: &str| is_secret_name(name) && !value.starts_with(['/', '.']);
     let passed = variables.iter().filter(|(name, value)| is_argument(value) && is_secret(name, value));
     let message = without(message, passed.map(|(_, value)| &**value).collect());
     let is_ours = |name: &str| name.starts_with("HOLDFAST_") || name.starts_with("GOOGLE_");
     given.extend(variables.into_iter().filter(|(name, _)| is_ours(name)).map(|(_, value)| value));
-    given.iter().filter(|value| !Path::new(value).exists()).fold(message, |message, value| hide(value, &message))
+    given.iter().fold(message, |message, value| hide(value, &message))
 }
 
 /// Removes from a message the secrets that `value` has.

@@ -41,7 +41,7 @@ pub struct Bucket {
     cipher: Result<Option<Arc<Cipher>>, KeyError>,
     headers: Arc<Mutex<Lru<BlockName, Arc<Header>, HEADERS_MAX>>>,
     /// Blocks whose put has found an object.
-    contested: Arc<Mutex<Lru<BlockName, (), CONTESTED_MAX>>>,
+    contested: Arc<Mutex<Lru<BlockName, exclusive::Owner, CONTESTED_MAX>>>,
     /// Sources of imports keep to them too.
     pub(crate) rates: Arc<Rates>,
     /// Stands before it, and before those sources. Only `BlockStore` asks it.

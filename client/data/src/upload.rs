@@ -291,6 +291,9 @@ impl<M: MetaApi> Data<M> {
 
     /// As `DiskStage::drain`. It also fails while the store refuses blocks of the stage in memory.
     pub async fn drain_stage(&self, ino: Option<u64>) -> Result<(), ClientError> {
+        if let Some(stage) = &self.blocks.store.memory_stage {
+            stage.inherited_answered().await;
+        }
         self.stage_refusal().map_or(Ok(()), Err)?;
         let Some(stage) = &self.config.stage else { return Ok(()) };
         stage.drain(ino).await.map_err(|error| self.upload_error(error))

@@ -26,6 +26,15 @@ enum Found {
     Foreign(Bytes),
 }
 
+/// Who has made the object that a put has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Owner {
+    /// Perhaps another writer, whose file may show it.
+    Unknown,
+    /// It was missing or damaged, so this process has written it anew.
+    This,
+}
+
 impl Bucket {
     /// Returns when the block is durable. It takes one request, unless the name has an object already.
     ///
@@ -44,13 +53,16 @@ impl Bucket {
         Box::pin(self.put_contested(name, &block, object)).await
     }
 
-    /// Whether a put has found an object with this name. It may belong to a file of another writer.
+    /// Whether a put has found an object with this name that may belong to a file of another writer.
     pub(crate) fn is_contested(&self, name: BlockName) -> bool {
-        self.contested.lock().get(&name).is_some()
+        self.contested.lock().peek(&name) == Some(&Owner::Unknown)
     }
 
     async fn put_contested(&self, name: BlockName, block: &Bytes, object: Body) -> Result<(), ObjectError> {
-        self.contested.lock().insert(name, ());
+        let note = |owner| self.contested.lock().insert(name, owner);
+        // A full disk leaves remains at each attempt, and only the first ones need a second look.
+        let has_own_remains = self.contested.lock().peek(&name) == Some(&Owner::This);
+        note(Owner::Unknown);
         let key = self.key(name);
         let mut earlier = None;
         for _ in 0..ROUNDS_MAX {
@@ -61,9 +73,15 @@ impl Bucket {
                 Found::Same if self.objects.has_atomic_puts() => return Ok(()),
                 // The file in a directory may not be synced.
                 Found::Same => return self.objects.put_body(&key, object).await,
-                Found::Damaged(_) if is_confirmed => return self.objects.put_body(&key, object).await,
+                Found::Damaged(_) if is_confirmed || has_own_remains => {
+                    note(Owner::This);
+                    return self.objects.put_body(&key, object).await;
+                }
                 Found::Foreign(_) if is_confirmed => return Err(taken(name)),
-                Found::Missing if self.objects.put_block(&key, object.clone()).await? => return Ok(()),
+                Found::Missing if self.objects.put_block(&key, object.clone()).await? => {
+                    note(Owner::This);
+                    return Ok(());
+                }
                 Found::Missing | Found::Damaged(_) | Found::Foreign(_) => {}
             }
             earlier = Some(found);

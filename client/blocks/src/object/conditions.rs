@@ -59,9 +59,10 @@ impl Conditions {
         result
     }
 
-    /// A refusal without an error code may also be that of a proxy whose store is away.
+    /// A refusal without an error code may also be that of a proxy whose store is away. A proxy that drops the header
+    /// breaks the signature.
     fn may_be_about_condition(&self, failure: &Failure) -> bool {
-        let is_unclear = failure.is(Cause::Unsupported) || failure.is(Cause::Unexplained);
+        let is_unclear = matches!(failure.cause, Some(Cause::Unsupported | Cause::Unexplained | Cause::WrongSecret));
         failure.is(Cause::Refused) || (is_unclear && !self.have_worked.load(Relaxed))
     }
 }

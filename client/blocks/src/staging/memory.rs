@@ -39,12 +39,25 @@ struct Put {
     since: Instant,
     /// It hides no bytes that the store has, or no commit names it.
     may_be_passed: bool,
+    /// From an earlier process of the mount, where it may have been stuck and committed.
+    is_inherited: bool,
     unwanted: CancellationToken,
 }
 
 impl Put {
     fn new(name: BlockName, body: Body) -> Put {
-        Put { name, body, since: Instant::now(), may_be_passed: false, unwanted: CancellationToken::new() }
+        Put {
+            name,
+            body,
+            since: Instant::now(),
+            may_be_passed: false,
+            is_inherited: false,
+            unwanted: CancellationToken::new(),
+        }
+    }
+
+    fn inherited(name: BlockName, body: Body) -> Put {
+        Put { is_inherited: true, ..Put::new(name, body) }
     }
 }
 
@@ -189,7 +202,7 @@ impl MemoryStage {
         for ((slice_id, index), kinds::Block { len, bytes, tail, payload }) in parcel.all() {
             let bytes = parcel.payload(payload).unwrap_or(bytes);
             let name = BlockName { slice_id, index: index as u32, len };
-            self.add(&mut table, Put::new(name, Body { bytes, tail }));
+            self.add(&mut table, Put::inherited(name, Body { bytes, tail }));
         }
     }
 
@@ -200,7 +213,7 @@ impl MemoryStage {
         for (key @ (slice_id, index), kinds::KeptUpload { len, tail, .. }) in found.all() {
             let Some(bytes) = self.notes.inherited::<kinds::KeptUpload>(key) else { continue };
             let name = BlockName { slice_id, index: index as u32, len };
-            self.add(&mut table, Put::new(name, Body { bytes, tail }));
+            self.add(&mut table, Put::inherited(name, Body { bytes, tail }));
         }
     }
 
@@ -277,6 +290,16 @@ impl MemoryStage {
             is_stuck
         };
         let _ = tokio::time::timeout(ANSWER_MAX, self.until(is_answered)).await;
+    }
+
+    /// Waits until each block of an earlier process is stored or stuck. Before that, `refusal` cannot know of it.
+    pub async fn inherited_answered(&self) {
+        // They have the lowest numbers.
+        let are_answered = |table: &mut Table| {
+            let mut inherited = table.waiting.iter().take_while(|(_, put)| put.is_inherited);
+            inherited.all(|(number, _)| table.stuck.contains_key(number))
+        };
+        let _ = tokio::time::timeout(ANSWER_MAX, self.until(are_answered)).await;
     }
 
     /// Waits until an object is not on its way any more.
