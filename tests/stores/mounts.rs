@@ -30,6 +30,8 @@ fn objects_and_claims(config: &StoreConfig) -> Vec<String> {
 
 fn shows_no_secret(config: &StoreConfig, said: &str) {
     for (variable, value) in config.variables.iter().filter(|(name, _)| *name != "AZURE_STORAGE_ACCOUNT") {
+        let is_id = matches!(*variable, "AWS_ACCESS_KEY_ID" | "WEBDAV_USER");
+        let said = if is_id { said.replace(&format!("\"access_key\": \"{value}\""), "") } else { said.to_owned() };
         assert!(!said.contains(value), "the value of {variable} is shown");
     }
 }

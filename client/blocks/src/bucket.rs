@@ -165,6 +165,12 @@ impl Bucket {
         self.formats().key_in_store(name)
     }
 
+    /// Puts a block without a condition.
+    #[doc(hidden)]
+    pub async fn replace(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
+        self.objects.put_body(&self.key(name), self.encode(name, body).await?).await
+    }
+
     /// As `ObjectStore::put_new`.
     #[doc(hidden)]
     pub async fn put_new(&self, name: BlockName, body: Body) -> Result<bool, ObjectError> {

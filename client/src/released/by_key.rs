@@ -86,7 +86,13 @@ fn untyped<T: Default>(error: BlockError) -> Result<T, ObjectError> {
 impl ObjectStore for ByKey {
     async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
         let Some(name) = BlockName::parse(key) else { return self.objects().put_body(key, body).await };
-        self.0.put(name, body).await
+        let is_bare = self.0.disk_cache.is_none() && self.0.memory_stage.is_none();
+        if is_bare { self.0.bucket.replace(name, body).await } else { self.0.put(name, body).await }
+    }
+
+    async fn put_block(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+        let Some(name) = BlockName::parse(key) else { return self.objects().put_block(key, body).await };
+        self.0.put(name, body).await.map(|()| true)
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {

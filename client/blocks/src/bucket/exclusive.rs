@@ -41,13 +41,12 @@ impl Bucket {
     /// # Errors
     /// Also `Refused`, if another writer has stored other bytes under this name.
     pub async fn put(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
-        let key = self.key(name);
+        if bugs::planted(Bug::ReusedIds) {
+            return Box::pin(self.replace(name, body)).await;
+        }
         let block = body.bytes.clone();
         let object = self.encode(name, body).await?;
-        if bugs::planted(Bug::ReusedIds) {
-            return self.objects.put_body(&key, object).await;
-        }
-        if self.objects.put_block(&key, object.clone()).await? {
+        if self.objects.put_block(&self.key(name), object.clone()).await? {
             return Ok(());
         }
         Box::pin(self.put_contested(name, &block, object)).await

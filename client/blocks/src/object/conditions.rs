@@ -52,7 +52,8 @@ impl Conditions {
             Err(failure) => Err(failure),
         };
         match result.as_ref().err().and_then(|failure| failure.cause) {
-            Some(Cause::Misstored) => attempts.owns_object.store(true, Relaxed),
+            // Some stores keep a body although they report it as damaged.
+            Some(Cause::Misstored | Cause::DamagedBody) => attempts.owns_object.store(true, Relaxed),
             Some(Cause::Transient) | None => {}
             Some(_) => attempts.may_have_stored.store(false, Relaxed),
         }
