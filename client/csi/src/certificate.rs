@@ -78,6 +78,8 @@ mod tests {
         assert!(certificate.digest.is_empty() && certificate.read().is_none());
         write("ca", "");
         write("key", "");
+        let private = std::os::unix::fs::PermissionsExt::from_mode(0o600);
+        std::fs::set_permissions(dir.path().join("key"), private).expect("closes the key");
         write("cert", "old");
         assert!(certificate.read().is_some() && certificate.read().is_none());
         let before = certificate.digest.clone();

@@ -145,8 +145,12 @@ impl Cluster {
         let (number, peers, dir) = (id.to_string(), self.peers(), self.dir(id));
         let mut args = vec!["--id", &number, "--peers", &peers, "--data-dir", &dir, "--admin-listen", "off"];
         args.extend_from_slice(more);
-        let [ca, cert, key] = ["ca.pem", "node.pem", "node.key"].map(tls_path);
+        let [ca, cert] = ["ca.pem", "node.pem"].map(tls_path);
+        let key = format!("{dir}.key");
         if self.tls {
+            // Git makes files that all users can read, and a node refuses such a key.
+            std::fs::copy(tls_path("node.key"), &key).expect("copies the key");
+            std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).expect("closes it");
             args.extend(["--tls-ca", &ca, "--tls-cert", &cert, "--tls-key", &key]);
         }
         let before = self.log(id).matches(READY).count();
