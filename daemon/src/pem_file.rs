@@ -19,7 +19,17 @@ pub enum Wanted {
 /// # Errors
 /// The file cannot be read, or does not have what is wanted. The caller names the file.
 pub fn read(path: &Path, wanted: Wanted) -> io::Result<String> {
-    Ok(blocks(&text_file::read(path)?, wanted)?)
+    let text = match wanted {
+        Wanted::Certificate => text_file::read(path)?,
+        Wanted::Key => crate::key_file::read(path).or_else(|error| {
+            // A certificate in place of the key is open to all, but that is not the mistake.
+            if error.kind() == io::ErrorKind::PermissionDenied {
+                blocks(&text_file::read_from_disk(path)?, wanted)?;
+            }
+            Err(error)
+        })?,
+    };
+    Ok(blocks(&text, wanted)?)
 }
 
 /// The blocks in a text, without indentation and without the text between them.
