@@ -169,6 +169,8 @@ first_month() {
   check "no client mounts it without its key" refused 'lacks the data key' inside client1 holdfast attach payroll
   check "the client gets the key" copy_key payroll.key client1
   check "and mounts it" by_install_page client1 'holdfast attach'
+  check "the volume gets a separate backup key" inside meta1 bash -euc 'cd /etc/holdfast
+    holdfast cert sealing-key >payroll-backup.key; holdfast init payroll --backup-key payroll-backup.key'
   check "a node leaves" inside meta3 holdfast leave --yes
   check "with its units and mount points" has_no_units meta3
   check "it is invited again" invite meta1 meta3.example.net

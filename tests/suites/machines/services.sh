@@ -80,12 +80,18 @@ gateway_has_one() {
     "http://$machines_net.${machines_known[client2]}:$1")" = 'by client1' ]
 }
 
+# As if version 0.8 had started them.
+gateways_lose_consent() { inside client2 bash -euc 'sed -i /INSECURE/d /etc/holdfast/myvolume-{gateway,webdav}.env'; }
+
 run_gateways() {
   check "the unit of S3" gateway_starts gateway 9000
   check "the unit of WebDAV" gateway_starts webdav 9007
   check "S3 has what a mount wrote" within 60 gateway_has_one 9000/myvolume/one --aws-sigv4 aws:amz:us-east-1:s3 \
     -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'
   check "WebDAV has it" within 60 gateway_has_one 9007/one
+  check "they run without the setting for plain text" gateways_lose_consent
+  check "an upgrade" upgraded client2
+  check "WebDAV still serves" within 60 gateway_has_one 9007/one
   check "both stop" inside client2 systemctl disable --now holdfast-{gateway,webdav}@myvolume
 }
 

@@ -9,7 +9,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
-Checks the bucket and the keys, and enables the unit that mounts /mnt/VOLUME. A node also needs the backup key.
+Checks the bucket and the keys, and enables the unit that mounts /mnt/VOLUME. A client needs a grant, and a
+node the separate backup key if the volume has one.
 
 Examples:
   holdfast attach photos

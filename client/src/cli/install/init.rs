@@ -79,10 +79,11 @@ pub struct Args {
     /// Days to keep removed files in /.trash; 0 deletes them at once [default: 7]
     #[arg(long, value_name = "DAYS", value_parser = trash_days)]
     trash_days: Option<u32>,
-    /// Encrypt contents with the key in this file, made by `holdfast cert sealing-key`; this cannot be added later
+    /// Encrypt contents and backups with the key in this file, made by `holdfast cert sealing-key`; this cannot be added
+    /// later
     #[arg(long, value_name = "FILE", env = KEY_VARIABLE)]
     encrypt_key: Option<PathBuf>,
-    /// Encrypt the backups of this volume with the key in this file
+    /// Encrypt the backups of this volume with a separate key, which is in this file
     #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY", alias = "key")]
     backup_key: Option<PathBuf>,
     /// Owner of the volume's root directory [default: you]

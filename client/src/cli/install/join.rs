@@ -15,7 +15,7 @@ boot. A node also gets the metadata, and stands by to make backups. The second n
 You can repeat the command after any failure, or to update this machine's list of nodes.
 
 No invitation has the keys of volumes. Copy them to the same paths as on the inviting machine, or name them with
---key-file. A node needs the backup keys. It mounts only the volumes whose data keys it has.
+--key-file. A node needs only separate backup keys. It mounts the volumes whose data keys it has.
 
 Example:
   holdfast join invitation
