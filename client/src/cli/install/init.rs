@@ -79,8 +79,8 @@ pub struct Args {
     /// Days to keep removed files in /.trash; 0 deletes them at once [default: 7]
     #[arg(long, value_name = "DAYS", value_parser = trash_days)]
     trash_days: Option<u32>,
-    /// Encrypt contents and backups with the key in this file, made by `holdfast cert sealing-key`; this cannot be added
-    /// later
+    /// Encrypt contents and backups with the key in this file, made by `holdfast cert sealing-key`; this cannot be
+    /// added later
     #[arg(long, value_name = "FILE", env = KEY_VARIABLE)]
     encrypt_key: Option<PathBuf>,
     /// Encrypt the backups of this volume with a separate key, which is in this file
