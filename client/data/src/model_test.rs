@@ -11,6 +11,7 @@ use holdfast_proto::{FsErrno, pb};
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 const INO: u64 = 7;
@@ -182,6 +183,14 @@ impl Case {
     }
 }
 
+/// A flush does not wait for the upload of a slice that was overwritten, and that upload still has its buffer.
+async fn assert_all_memory_is_free(fixture: &Fixture) {
+    while fixture.data.uploading.load(Relaxed) > 0 {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    assert_eq!(fixture.data.buffered_bytes(), 0);
+}
+
 async fn run(seed: u64, steps: u32, faulty: bool) {
     let tuning = Tuning { slices_max: 40, memory_wait_max: Duration::from_secs(600), ..Tuning::default() };
     let inline_max = [0, 4096, 65_536][seed as usize % 3];
@@ -208,7 +217,7 @@ async fn run(seed: u64, steps: u32, faulty: bool) {
         let got = other.read(&file, from, WINDOW as u32).await.expect("read").concat();
         assert!(got == case.model.read(from, WINDOW), "{from} on differs on another mount, seed {seed}");
     }
-    assert_eq!(fixture.data.buffered_bytes(), 0);
+    assert_all_memory_is_free(&fixture).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -269,5 +278,5 @@ async fn writers_and_readers_of_one_file_at_once_see_whole_writes() {
         task.await.expect("no panic");
     }
     assert!(!fixture.data.is_open(INO));
-    assert_eq!(fixture.data.buffered_bytes(), 0);
+    assert_all_memory_is_free(&fixture).await;
 }
