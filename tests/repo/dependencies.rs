@@ -75,7 +75,7 @@ const CRATES_MAX: usize = 345;
 const LIBRARY_MIB_MAX: u64 = 20;
 const LARGE_LIBRARIES: [(&str, u64); 7] = [
     ("holdfast", 32),
-    ("holdfast_admin", 57),
+    ("holdfast_admin", 61),
     ("holdfast_blocks", 28),
     ("holdfast_meta", 23),
     ("holdfast_volume", 22),

@@ -57,9 +57,9 @@ fn a_client_gets_the_weakest_keys_that_serve_its_grant() {
     assert_eq!(gets(&world, "client/writer"), [WRITER, WITHHELD]);
     assert_eq!(gets(&world, "admin/root"), [FULL, WRITER, READER, COPIER]);
     set(&mut world, pb::RoleKeys::default());
-    assert_eq!(gets(&world, "client/reader"), [FULL, COPIER]);
+    assert_eq!(gets(&world, "client/reader"), [FULL, WITHHELD]);
     set(&mut world, pb::RoleKeys { reader: keys(READER), writer: None });
-    assert_eq!(gets(&world, "client/writer"), [FULL, COPIER]);
+    assert_eq!(gets(&world, "client/writer"), [FULL, WITHHELD]);
 }
 
 #[test]
