@@ -36,7 +36,12 @@ pub struct Scene {
 impl Scene {
     /// The volume is `vol`, in the directory $BUCKET. `flags`: of `holdfast format`. The file `key` has a sealing key.
     pub fn start(flags: &str) -> Scene {
-        let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() });
+        Scene::with_env(Vec::new(), flags)
+    }
+
+    /// `env`: variables of the node.
+    pub fn with_env(env: Vec<(String, String)>, flags: &str) -> Scene {
+        let cluster = Cluster::start_as(Shape { node_count: 1, env, ..Shape::without_sync() });
         let (meta, dir) = (cluster.meta("vol"), process::scratch_dir("scene"));
         let variables = vec![("BUCKET".to_owned(), cluster.bucket("vol").display().to_string())];
         let scene = Scene { mounts: Vec::new(), cluster, meta, dir, variables };

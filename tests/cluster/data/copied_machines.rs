@@ -8,7 +8,7 @@ use holdfast_tests::scene::{OpenBucket, Scene};
 const FUNCTIONS: &str = r#"
 save() { head -c 300000 /dev/urandom >$1; dd if=$1 of=$A/$1 bs=1M conv=fsync; }
 last() { find $BUCKET -path '*/chunks/*' -name '*_0_300000' | sort -V | tail -n 1; }
-next() { local name=$(basename $(last)); echo $(dirname $(last))/$((${name%%_*} + 1))_0_300000; }
+next() { local name; name=$(basename $(last)); echo $(dirname $(last))/$((${name%%_*} + 1))_0_300000; }
 "#;
 
 fn behind_http(flags: &str) -> (Scene, FaultyHttp) {

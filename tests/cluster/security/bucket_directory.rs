@@ -30,7 +30,7 @@ fn upkeep_closes_an_open_bucket_unless_a_client_of_another_user_runs() {
         chmod 755 "${folders[@]}"; chown 1000 $BUCKET/vol-*; chmod g+s far
         holdfast upkeep --once --check-every 0; [ "$(modes "${folders[@]}")" = '700 700 750 750' ]
         [ "$(stat -c %u $BUCKET/backup-vol)" = 1000 ]"#;
-    let mut scene = Scene::start("");
+    let mut scene = Scene::with_env(vec![("HOLDFAST_METAD_INSECURE".to_owned(), "true".to_owned())], "");
     scene.mount("");
     scene.sh(&format!("{MODES}{script}"));
 }

@@ -46,7 +46,7 @@ with_plain_node() {
 }
 with_import() {
   with_plain_node && hide_files "$spare" /srv/trial/homes &&
-    at "$spare" "holdfast import $local_meta /homes --bucket /srv/trial/homes"
+    at "$spare" "rm /srv/trial/homes/private/link; holdfast import $local_meta /homes --bucket /srv/trial/homes"
 }
 
 end_trial() {
