@@ -67,6 +67,23 @@ fn a_long_direct_append_keeps_the_order_of_its_parts() {
     assert!(fs::read(&path).unwrap() == record.repeat(8));
 }
 
+/// After a truncation, a later part of the write lies beyond the end, like an append at the old size.
+#[test]
+fn a_long_direct_write_with_rwf_append_keeps_the_order_of_its_parts() {
+    let path = shared::fresh_dir().join("f");
+    let record: Vec<u8> = (0..4).flat_map(|part| vec![part; 1 << 20]).collect();
+    for round in 0..40 {
+        fs::write(&path, [9; 4096]).unwrap();
+        let log =
+            File::options().read(true).write(true).truncate(true).custom_flags(libc::O_DIRECT).open(&path).unwrap();
+        let part = libc::iovec { iov_base: record.as_ptr().cast_mut().cast(), iov_len: record.len() };
+        // SAFETY: the kernel only reads the bytes.
+        let written = unsafe { libc::pwritev2(log.as_raw_fd(), &raw const part, 1, 0, libc::RWF_APPEND) };
+        assert_eq!(written, record.len().cast_signed());
+        assert!(fs::read(&path).unwrap() == record, "round {round}");
+    }
+}
+
 #[test]
 fn a_write_with_rwf_noappend_goes_to_its_offset() {
     const RWF_NOAPPEND: i32 = 0x20;

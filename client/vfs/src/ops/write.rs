@@ -74,10 +74,9 @@ impl<M: MetaApi> Vfs<M> {
             return Box::pin(self.write_back(transfer, data)).await.inspect_err(|_| self.data.lost(ino));
         }
         let handle = self.known_file(fh).await?;
-        let appends = match mode.appends {
-            true => self.pages.admit_append(handle.ino, offset, route).await,
-            false => self.pages.may_be_old_end(handle.ino, offset) && self.appends_by_flag(thread).await,
-        };
+        let may_append =
+            mode.appends || (self.pages.may_be_old_end(handle.ino, offset) && self.appends_by_flag(thread).await);
+        let appends = may_append && self.pages.admit_append(handle.ino, offset, route).await;
         let write = Write { fh, thread, route, range: offset..offset.saturating_add(data.len() as u64), appends };
         let _writing = self.pages.writing(handle.ino, &write);
         self.pages.record_write(handle.ino, offset, &data);

@@ -1,4 +1,4 @@
-//! Pure: which writes of a descriptor with O_APPEND are appends, and in which order they are taken.
+//! Pure: which writes with O_APPEND or RWF_APPEND are appends, and in which order they are taken.
 //!
 //! Invariant: an append has the kernel's size as its offset, or continues the last request of its system call. No
 //! request tells of RWF_NOAPPEND, so only another offset does.
