@@ -36,7 +36,7 @@ fn a_node_and_upkeep_are_stopped() {
         upkeep.args(["upkeep", &meta]);
         let mut upkeep = process::spawn(with(setting, &upkeep)).unwrap();
         let status = || serde_json::from_str::<Value>(&cluster.holdfast(&["status", &meta]).stdout).ok();
-        process::wait_for("upkeep to begin", || status().filter(|status| !status["upkeep"].is_null()));
+        process::wait_for("upkeep to begin", || status()?["upkeep"]["runner"].as_str().map(drop));
         process::signal(upkeep.id(), libc::SIGTERM);
         process::wait_for("the end of upkeep", || upkeep.try_wait().unwrap());
         assert_eq!(cluster.terminate(1), Some(0), "{setting}");
