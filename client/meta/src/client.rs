@@ -173,11 +173,6 @@ impl MetaClient {
         }
     }
 
-    /// Whether the cluster has refused a new session. A new grant may change that.
-    pub fn is_refused(&self) -> bool {
-        matches!(self.link.core.lock().session.state, State::Over(ClientError::Refused(_) | ClientError::Failed(_)))
-    }
-
     /// When the certificate for new connections expires, in seconds since 1970. 0: there is none, or it is unreadable.
     pub fn certificate_ends(&self) -> u64 {
         self.link.tls.read().as_ref().map_or(0, renewal::ends)

@@ -743,6 +743,7 @@ impl Core {
             true => Ok(reply),
             false => Err(ClientError::Failed("another volume has its name now".to_owned())),
         });
+        holdfast_common::metrics::refused(reply.is_err());
         match reply {
             Ok(reply) => self.install(reply.session, self.session.next_key, now),
             // An administrator may grant access again.

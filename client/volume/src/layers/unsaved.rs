@@ -6,7 +6,6 @@ use super::waits::WaitLog;
 use crate::error::Unsaved;
 use holdfast_blocks::staging::disk::DiskStage;
 use holdfast_common::error::ClientError;
-use holdfast_common::metrics;
 use holdfast_common::wait::Awaited;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb;
@@ -27,7 +26,6 @@ pub async fn report(vfs: Arc<Vfs<MetaClient>>, stage: Option<Arc<DiskStage>>) {
     loop {
         let waits = vfs.waits();
         log.note(&waits);
-        metrics::refused(vfs.meta.is_refused());
         let mut told = pb::Unsaved { fenced: vfs.fenced_programs(), ..unsaved(&vfs.meta, stage.as_deref()) };
         if let Some(wait) = waits.iter().find(|wait| wait.on == Awaited::Store) {
             // Each of these files has a commit that waits for its uploads.

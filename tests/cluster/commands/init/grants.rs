@@ -113,9 +113,11 @@ fn the_command_of_doctor_enforces_grants_and_locks_no_client_out() {
 fn doctor_reports_a_mount_without_a_grant() {
     with_cluster(|home, guest| {
         guest.join(&home.invite("laptop", &[])).unwrap();
-        let _mount = guest.mount("data");
+        let mount = guest.mount("data");
         home.command(&["access", "revoke", "data", "laptop"]).ok("revoke");
-        assert!(wait_for("the finding", || guest.remedy_of("mount-refused")).contains("access grant"));
+        let is_refused = |error: &std::io::Error| error.raw_os_error() == Some(libc::EACCES);
+        wait_for("a refusal", || fs::write(mount.path("file"), "text").err().filter(is_refused));
+        assert!(guest.remedy_of("mount-refused").unwrap().contains("access grant"));
         home.command(&["access", "grant", "data", "laptop"]).ok("grant");
         wait_for("its end", || guest.remedy_of("mount-refused").is_none().then_some(()));
     });

@@ -95,7 +95,7 @@ step_limited_client() {
 
 step_lost_grant() {
   at meta1 'holdfast access revoke data client1' && eventually refused '' at client1 'touch /mnt/data/refused' &&
-    sleep 2 && notices client1 "its mount has lost its grant" mount-refused &&
+    notices client1 "its mount has lost its grant" mount-refused &&
     at meta1 'holdfast access grant data client1' && eventually sync_files client1 data
 }
 
