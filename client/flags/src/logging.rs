@@ -6,9 +6,9 @@ use holdfast_daemon::journal;
 use holdfast_daemon::log_limit::LogLimit;
 use holdfast_daemon::log_queue::{LineKind, LogQueue};
 use parking_lot::Mutex;
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
@@ -136,7 +136,17 @@ impl Write for Queued {
 /// Failed, naming the file.
 pub fn open(path: &Path) -> Result<File, ClientError> {
     let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path);
-    Ok(file.context(format_args!("cannot write the log file {}", path.display()))?)
+    let file = file.context(format_args!("cannot write the log file {}", path.display()))?;
+    close_to_others(&file);
+    Ok(file)
+}
+
+/// A log names files and programs of all users.
+fn close_to_others(log: &File) {
+    if let Some(open) = log.metadata().ok().filter(|found| found.is_file() && found.mode() & 0o007 != 0) {
+        // It fails for the file of another user, who has chosen its mode.
+        let _ = log.set_permissions(Permissions::from_mode(open.mode() & 0o700));
+    }
 }
 
 /// `open` for a mount that is in use. It must not wait for a disk that hangs, or for a pipe without a reader.

@@ -52,14 +52,14 @@ fn a_kernel_that_would_give_wrong_bytes_is_refused() {
 }
 
 #[test]
-fn the_default_log_is_private_also_if_an_old_one_was_not() {
+fn a_log_is_private_also_if_an_old_one_was_not() {
     let cluster = Cluster::start_as(Shape { node_count: 1, ..Shape::without_sync() });
     let name = format!("private-log-{}", std::process::id());
     let meta = cluster.format(&name);
     let log = format!("/var/log/holdfast-{name}.log");
     let dir = process::scratch_dir("log");
-    for _ in 0..2 {
-        cluster.holdfast(&["mount", &meta, dir.to_str().unwrap(), "-d"]).ok("mount");
+    for flags in [&[][..], &[], &["--log", &log]] {
+        cluster.holdfast(&[&["mount", &meta, dir.to_str().unwrap(), "-d"], flags].concat()).ok("mount");
         cluster.holdfast(&["umount", dir.to_str().unwrap()]).ok("umount");
         assert_eq!(stat(log.as_str()).unwrap().st_mode & 0o777, 0o600);
         fs::set_permissions(&log, fs::Permissions::from_mode(0o644)).unwrap();

@@ -14,10 +14,8 @@ use nix::unistd::{Pid, getpgrp, getppid, setpgid};
 use sd_notify::NotifyState;
 use std::ffi::OsString;
 use std::fs::OpenOptions;
-use std::fs::Permissions;
 use std::io::{BufRead, BufReader, Write};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -209,21 +207,11 @@ fn child_args(plan: &Plan, log: Option<&Path>) -> Vec<OsString> {
     ["mount".into()].into_iter().chain(plan.arguments(&line)).collect()
 }
 
-/// A log names files and programs of all users. Version 0.8 has left this one open to all.
-fn open_private(path: &Path) -> std::io::Result<()> {
-    let log = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
-    let mode = log.metadata()?.permissions().mode();
-    if log.metadata()?.is_file() && mode & 0o007 != 0 {
-        log.set_permissions(Permissions::from_mode(mode & 0o700))?;
-    }
-    Ok(())
-}
-
 /// The log file of the background process: `--log`, else one in /var/log for root, else none.
 fn log_path(plan: &Plan) -> Option<PathBuf> {
     let default = || {
         let path = PathBuf::from(format!("/var/log/holdfast-{}.log", plan.volume));
-        (nix::unistd::geteuid().is_root() && open_private(&path).is_ok()).then_some(path)
+        (nix::unistd::geteuid().is_root() && logging::open(&path).is_ok()).then_some(path)
     };
     plan.args.log.clone().or_else(default)
 }
