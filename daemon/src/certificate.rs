@@ -126,10 +126,22 @@ pub fn is_key_id(text: &str) -> bool {
 /// # Errors
 /// Says why it is not.
 pub fn verify(certificate: &CertificateDer<'_>, authority: &CertificateDer<'_>) -> Result<(), webpki::Error> {
+    verify_at(certificate, authority, UnixTime::now())
+}
+
+/// Whether the authority has signed a certificate, which may have expired since.
+pub fn is_issued_by(certificate: &CertificateDer<'_>, authority: &CertificateDer<'_>) -> bool {
+    ends(certificate).is_some_and(|ends| verify_at(certificate, authority, ends).is_ok())
+}
+
+fn verify_at(
+    certificate: &CertificateDer<'_>,
+    authority: &CertificateDer<'_>,
+    now: UnixTime,
+) -> Result<(), webpki::Error> {
     let anchors = [webpki::anchor_from_trusted_cert(authority)?];
     let parsed = EndEntityCert::try_from(certificate)?;
-    let (now, usage) = (UnixTime::now(), KeyUsage::client_auth());
-    parsed.verify_for_usage(ALL_VERIFICATION_ALGS, &anchors, &[], now, usage, None, None).map(drop)
+    parsed.verify_for_usage(ALL_VERIFICATION_ALGS, &anchors, &[], now, KeyUsage::client_auth(), None, None).map(drop)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 
 #[doc(hidden)]
 pub mod access_keys;
+#[doc(hidden)]
 pub mod boxed;
 mod history;
 mod installation;

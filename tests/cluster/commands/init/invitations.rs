@@ -197,8 +197,14 @@ fn renew_covers_the_certificates_of_units() {
     home.running(&["--proxy"], || {
         let file = home.authority().issue(&Identity::parse("client/proxy@127.0.0.1").unwrap(), &[], 20).unwrap();
         let ends = |file| certificate::ends(&authority::read(file).unwrap());
+        let other = Authority { dir: holdfast_tests::process::scratch_dir("authority") };
+        other.found(30).unwrap();
+        let foreign = other.issue(&Identity::parse("admin/stranger").unwrap(), &[], 20).unwrap();
+        let copy = home.dir.join("cache.pem");
+        fs::copy(&foreign, &copy).unwrap();
         home.command(&["renew"]).ok("renew");
         assert!(ends(&file) >= ends(&home.dir.join("node.pem")));
+        assert_eq!(fs::read(copy).unwrap(), fs::read(foreign).unwrap());
     });
 }
 

@@ -80,7 +80,7 @@ pub fn join_with<'a>(
             }
         }
         if let Some(before) = before {
-            retire_key(before, invitation, operator).await;
+            retire_key(before, invitation).await?;
         }
         operator.tell(&summary::availability(&leader));
         if invitation.node.is_none() && nodes.len() == 1 {
@@ -100,25 +100,29 @@ async fn confirm(invitation: &Invitation, config: &MetaConfig, level: u32) -> Re
 }
 
 /// Revokes the key that the invitation has replaced, which the earlier invitation still contains.
-async fn retire_key(mut before: MetaConfig, invitation: &Invitation, operator: &dyn Operator) {
-    let Some(tls) = &mut before.tls else { return };
+async fn retire_key(mut before: MetaConfig, invitation: &Invitation) -> Result<(), ClientError> {
+    let Some(tls) = &mut before.tls else { return Ok(()) };
     renewal::forget_paths(tls);
-    let Some(old) = der(&String::from_utf8_lossy(&tls.cert_pem)) else { return };
-    let Some(key_id) = certificate::key_id(&old).filter(|id| Some(id) != invitation.key_id().as_ref()) else { return };
+    let Some(old) = der(&String::from_utf8_lossy(&tls.cert_pem)) else { return Ok(()) };
+    let Some(key_id) = certificate::key_id(&old).filter(|id| Some(id) != invitation.key_id().as_ref()) else {
+        return Ok(());
+    };
     // The cluster does not answer a key that is revoked or has expired. One without a record may be shared.
     if !matches!(recorded_key(&before, &old).await, Ok(Some(_))) {
-        return;
+        return Ok(());
     }
     let began = Instant::now();
     // The cluster refuses while a running node still shows that key.
     while let Err(error) = machines::change(&before, machines::own_op(pb::MachineChange::Leave)).await {
         if began.elapsed() > RELOAD_TIMEOUT {
-            return operator.remark(&format!(
-                "the old key of this machine is still valid ({error}): on a node, run `holdfast cert revoke {key_id}`"
+            return refuse(format!(
+                "this machine has joined, but its old key is still valid ({error}): on a node, run `holdfast cert \
+                 revoke {key_id}`"
             ));
         }
         tokio::time::sleep(POLL).await;
     }
+    Ok(())
 }
 
 fn explain(invitation: &Invitation, error: &ClientError) -> ClientError {

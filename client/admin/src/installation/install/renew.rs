@@ -49,7 +49,7 @@ pub fn renew<'a>(layout: &'a Layout, operator: &'a dyn Operator) -> Work<'a> {
         let has_signed = renew_pair(layout, &own).await?;
         operator.tell(&format!("This machine's certificate is valid until {}.", last_day(&own)?));
         let mut result = Ok(());
-        for pair in layout.pairs_of_units()? {
+        for pair in layout.pairs_of_units()?.into_iter().filter(|pair| !is_foreign(layout, pair)) {
             let file = pair.certificate.display();
             match renew_pair(layout, &pair).await.and_then(|_| last_day(&pair)) {
                 Ok(day) => operator.tell(&format!("{file} is valid until {day}.")),
@@ -73,6 +73,15 @@ pub fn renew<'a>(layout: &'a Layout, operator: &'a dyn Operator) -> Work<'a> {
         layout.set_nodes(&nodes, None)?;
         result
     })
+}
+
+/// A renewal would make the certificate of another authority one of ours.
+fn is_foreign(layout: &Layout, pair: &Pair) -> bool {
+    let trusted = layout.needed_variable("HOLDFAST_TLS_CA").ok().and_then(|file| read(file.as_ref()).ok());
+    // The renewal reports a file that cannot be read.
+    let (Some(trusted), Ok(shown)) = (trusted, authority::read(&pair.certificate)) else { return false };
+    let mut authorities = CertificateDer::pem_slice_iter(trusted.as_bytes()).flatten();
+    !authorities.any(|authority| certificate::is_issued_by(&shown, &authority))
 }
 
 fn last_day(pair: &Pair) -> Result<String, ClientError> {
