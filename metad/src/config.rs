@@ -83,6 +83,9 @@ pub struct Flags {
     /// Found a cluster of all peers. Does nothing if there is one already
     #[arg(long, env = "HOLDFAST_METAD_INIT")]
     pub init: bool,
+    /// A cluster that this node founds enforces grants from the start. Needs TLS
+    #[arg(long, env = "HOLDFAST_METAD_ENFORCE_GRANTS")]
+    pub enforce_grants: bool,
     /// Without TLS, serve everybody: other machines, and all users of this one (default: only this user and root)
     #[arg(long, env = "HOLDFAST_METAD_INSECURE")]
     pub insecure: bool,
@@ -155,6 +158,7 @@ pub(crate) struct ConfigFile {
     pub(crate) disk_stall_max_s: Option<u64>,
     pub(crate) grow_in_pairs: Option<bool>,
     init: Option<bool>,
+    enforce_grants: Option<bool>,
     insecure: Option<bool>,
     secrets_key: Option<PathBuf>,
     audit_files: Option<bool>,
@@ -197,6 +201,7 @@ pub struct Config {
     pub session_lease: Duration,
     pub upgrade_hold: Duration,
     pub init: bool,
+    pub enforce_grants: bool,
     pub skip_entry: Option<u64>,
     pub sync: bool,
     pub tls: Option<TlsPaths>,
@@ -339,6 +344,10 @@ impl Config {
                 "listen address {listen} can be reached by others: set up [tls] with ca, cert and key, or say --insecure"
             ));
         }
+        let enforce_grants = flags.enforce_grants || file.enforce_grants.unwrap_or(false);
+        if enforce_grants && tls.is_none() {
+            return refuse("enforce-grants needs [tls], because only a certificate names a client");
+        }
         let secrets_key = flags.secrets_key.or(file.secrets_key).or_else(credential);
         check_paths(&data_dir, secrets_key.as_deref(), tls.as_ref())?;
         let sealing = Arc::new(secrets_key.as_deref().map(Sealing::load).transpose()?.unwrap_or_default());
@@ -359,6 +368,7 @@ impl Config {
             checkpoint_log_bytes: checkpoint_log_bytes(flags.checkpoint_log_mib.or(file.checkpoint_log_mib), memory)?,
             memory,
             init: flags.init || file.init.unwrap_or(false),
+            enforce_grants,
             skip_entry: flags.skip_entry,
             sync: !flags.no_sync,
             insecure: tls.is_none() && insecure,

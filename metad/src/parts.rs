@@ -152,6 +152,7 @@ impl Parts {
             dial: dial.clone(),
             peers: config.peers.clone(),
             init: config.init,
+            enforce_grants: config.enforce_grants,
             hub: hub.clone(),
             upgrade_hold: config.upgrade_hold,
         };

@@ -197,6 +197,7 @@ impl Machine {
             session_lease: self.session_lease,
             upgrade_hold: Duration::from_secs(3600),
             init: self.init,
+            enforce_grants: false,
             skip_entry: None,
             sync: true,
             tls: None,

@@ -92,7 +92,9 @@ reachable() {
 }
 
 s3_key='export AWS_ACCESS_KEY_ID=HOLDFASTTESTACCESS AWS_SECRET_ACCESS_KEY=holdfast-test-secret-key'
-format_volume() { inside client1 bash -euc "$s3_key"$'\n'"$(printed minio.example.net | grep minio.example.net)"; }
+format_volume() { inside client1 bash -euc "$s3_key"$'\n'"$(printed minio.example.net | grep -v AWS_)"; }
+# as_administrator COMMANDS: runs them on client1, with the certificate that the page names for that.
+as_administrator() { inside client1 bash -euc "$s3_key"$'\n'"$(printed minio.example.net | grep HOLDFAST_TLS)"$'\n'"$1"; }
 
 mount_by_unit() { as_printed client1 'enable --now holdfast@myvolume'; }
 mount_by_fstab() {
@@ -128,6 +130,8 @@ run_install() {
   check "client1 writes" written client1 one 'by client1'
   check "client2 writes" written client2 two 'by client2'
   check "the nodes back the volume up" within 90 is_backed_up_by_nodes
+  [ "${runs[0]}" = release ] || check "a client is no administrator" is_no_administrator client1
+  check "the other runs administer from client1" as_administrator 'holdfast access open myvolume'
   # The other runs start backups of their own, with their own keys.
   check "their upkeep stops" all_nodes systemctl disable --quiet --now holdfast-upkeep
 }
@@ -135,11 +139,7 @@ is_backed_up_by_nodes() { inside client1 holdfast status myvolume | grep '"backe
 
 # ---- who may do what -------------------------------------------------------------------------------------------------
 
-restrict() { as_printed client1 'access enforce'; }
-# The next tests use the nodes with a client's certificate, which would be refused.
-open_again() {
-  inside client1 bash -euc "$(printed 'access enforce' | grep '^export')"$'\n'"holdfast access open"
-}
+restrict() { as_administrator "$(printed 'grant myvolume viewer' by-hand)"$'\n''holdfast access enforce myvolume --yes'; }
 is_no_administrator() { ! inside "$1" holdfast cluster checkpoint; }
 
 run_access() {
@@ -148,7 +148,7 @@ run_access() {
   check "client2 writes" written client2 granted 'by client2'
   check "client1 reads it" reads client1 granted 'by client2'
   check "a client is no administrator" is_no_administrator client1
-  check "open again" open_again
+  check "open again" as_administrator 'holdfast access open myvolume'
 }
 
 # ---- reboot ----------------------------------------------------------------------------------------------------------
@@ -346,7 +346,7 @@ has_backup() { inside client1 holdfast backup myvolume --list | grep -F "${1:-}"
 lose_all() {
   all_nodes systemctl stop metad && all_nodes bash -c 'rm -r /var/lib/holdfast/*' && all_nodes systemctl start metad
 }
-restored() { inside client1 bash -euc "$s3_key"$'\n'"$(printed 'restore myvolume --storage' | sed '1s/$/ --yes/')"; }
+restored() { as_administrator "$(printed 'restore myvolume --storage' | sed '1s/$/ --yes/')"$'\n''holdfast access open myvolume'; }
 
 run_lost() {
   check "a backup that follows" backed_up

@@ -20,8 +20,9 @@ hosts() { local name; for name; do printf ' %s.example.net' "$name"; done; }
 operator() { inside client1 bash -euc "$s3_key"$'\n'"$1"; }
 
 # by_page PAGE WORDS [SED]: runs a printed block on client1, with the present names of the nodes and the bucket.
+# RUN=as_administrator is for a new cluster, in which client1 has no grant yet.
 by_page() {
-  operator "$(printed "$2" "$1" | sed -e "s/\bmeta2\./${nodes[1]}./; s/ meta3.example.net/$(hosts "${nodes[@]:2}")/" \
+  "${RUN:-operator}" "$(printed "$2" "$1" | sed -e "s/\bmeta2\./${nodes[1]}./; s/ meta3.example.net/$(hosts "${nodes[@]:2}")/" \
     -e "s/my-bucket/$bucket/" -e "${3:-}")"
 }
 
@@ -156,7 +157,7 @@ do_recover() {
 
 do_restore() {
   load_ends && within 90 backup_is_right && lose "${nodes[@]}" && starts "${nodes[@]}" &&
-    operator 'holdfast cluster wait' && by_page backup 'restore myvolume --storage' '1s/$/ --yes/' &&
+    operator 'holdfast cluster wait' && RUN=as_administrator by_page backup 'restore myvolume --storage' '1s/$/ --yes/' &&
     operator "$(quoted backup 'systemctl restart holdfast@')" && load_begins
 }
 

@@ -23,7 +23,8 @@ do_replica() {
 do_region() {
   { [ -n "$far_bucket" ] || do_replica; } && load_ends && operator 'holdfast replica wait myvolume far --timeout 240' &&
     lose "${nodes[@]}" && mv "$machines/objects/$bucket" "$machines/left-$year" && starts "${nodes[@]}" &&
-    operator 'holdfast cluster wait' && by_page second-region 'far-bucket --yes' "s/far-bucket/$far_bucket/" &&
+    operator 'holdfast cluster wait' &&
+    RUN=as_administrator by_page second-region 'far-bucket --yes' "s/far-bucket/$far_bucket/" &&
     bucket=$far_bucket far_bucket= && operator "systemctl restart holdfast@myvolume $backup_unit" && load_begins &&
     do_replica
 }

@@ -13,8 +13,8 @@ use serde_json::json;
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
-CLIENT is the name in the client's certificate (`holdfast invite --client NAME`). `holdfast init` enforces grants. In a
-cluster that does not, every certificate of its authority may do everything. Nodes and administrators always may.
+CLIENT is the name in the client's certificate (`holdfast invite --client NAME`). A new installation enforces grants.
+In a cluster that does not, every certificate of its authority may do everything. Nodes and administrators always may.
 
 Examples (with HOLDFAST_META):
   holdfast access grant ci-farm                          # the whole volume

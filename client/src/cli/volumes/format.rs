@@ -54,7 +54,7 @@ pub struct Args {
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     pub inodes: u64,
     /// Days to keep removed files in /.trash; 0 deletes them at once
-    #[arg(long, value_name = "DAYS", value_parser = trash_days, default_value_t = 0)]
+    #[arg(long, value_name = "DAYS", value_parser = trash_days, env = "HOLDFAST_TRASH_DAYS", default_value_t = 0)]
     pub trash_days: u32,
     /// Store files and writes of up to this size in the metadata first, which is fast with any store; with 0, each is
     /// an object

@@ -38,6 +38,7 @@ pub struct Reconciler {
     /// The members to record if this node founds the cluster.
     pub peers: BTreeMap<u64, String>,
     pub init: bool,
+    pub enforce_grants: bool,
     pub hub: Arc<Hub>,
     /// For how long all members must have known a feature level before it is used.
     pub upgrade_hold: Duration,
@@ -207,7 +208,8 @@ impl Reconciler {
             true => self.peers.iter().map(|(id, addr)| pb::NodeAddr { id: *id, addr: addr.clone() }).collect(),
             false => self.node.members().into_iter().map(|(id, addr, _)| pb::NodeAddr { id, addr }).collect(),
         };
-        pb::FoundOp { nodes, done: !is_new, level: if is_new { levels().newest } else { 0 } }
+        let level = if is_new { levels().newest } else { 0 };
+        pb::FoundOp { nodes, done: !is_new, level, enforces_grants: is_new && self.enforce_grants }
     }
 
     async fn propose(&self, op: mutation::Op) -> Result<(), String> {

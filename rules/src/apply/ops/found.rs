@@ -19,6 +19,9 @@ pub fn apply(txn: &mut Txn<'_>, op: &pb::FoundOp) -> Ruling<pb::Empty> {
         if op.level > 0 {
             txn.put(&keys::level(), &Level(op.level));
         }
+        if op.enforces_grants {
+            txn.put_bytes(&keys::closed(), records::marker());
+        }
         if !op.done && !op.nodes.is_empty() {
             txn.put_bytes(&keys::founding(), records::marker());
         }

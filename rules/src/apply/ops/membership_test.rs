@@ -28,7 +28,7 @@ impl Members {
     fn founded(count: u64) -> Members {
         let mut members = Members::default();
         members
-            .run(Op::Found(pb::FoundOp { nodes: (1..=count).map(addr).collect(), done: true, level: 0 }))
+            .run(Op::Found(pb::FoundOp { nodes: (1..=count).map(addr).collect(), done: true, ..Default::default() }))
             .expect("founds");
         members
     }
@@ -78,8 +78,9 @@ impl Members {
 #[test]
 fn members_are_recorded_once_and_the_founding_ends_once() {
     let mut members = Members::default();
-    let found =
-        |ids: &[u64], done| Op::Found(pb::FoundOp { nodes: ids.iter().map(|id| addr(*id)).collect(), done, level: 0 });
+    let found = |ids: &[u64], done| {
+        Op::Found(pb::FoundOp { nodes: ids.iter().map(|id| addr(*id)).collect(), done, ..Default::default() })
+    };
     assert_eq!(members.run(found(&[0], false)), Err(Inval));
     members.run(found(&[1, 2, 3], false)).expect("founds");
     assert!(members.is_founding());

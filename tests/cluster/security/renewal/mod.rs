@@ -1,6 +1,7 @@
 //! Certificates and keys that change while everything runs, on machines that `holdfast setup` has configured.
 
 mod clients;
+mod grants;
 mod nodes;
 mod revocation;
 
@@ -67,7 +68,8 @@ impl Site {
         std::thread::spawn(move || admin::runtime().block_on(s3::serve(listener, store.build())));
         site.sh(&format!(
             "holdfast cluster wait
-            AWS_ACCESS_KEY_ID=OLD holdfast format vol --storage s3 --bucket http://{addr}/bucket"
+            AWS_ACCESS_KEY_ID=OLD holdfast format vol --storage s3 --bucket http://{addr}/bucket
+            holdfast access grant vol client; holdfast access grant vol cache@cache --read-only"
         ));
         site
     }

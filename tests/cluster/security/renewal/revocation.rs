@@ -11,14 +11,14 @@ use std::sync::Arc;
 #[test]
 fn a_revoked_certificate_is_refused_everywhere_until_its_machine_has_a_new_key() {
     let mut site = Site::start(3);
-    site.sh("holdfast setup $N1 $N2 $N3 --client laptop --admin ann; copy laptop laptop; copy ann ann");
+    site.sh("holdfast setup $N1 $N2 $N3 --client laptop --admin ann; copy laptop laptop; copy ann ann
+        holdfast access grant vol laptop");
     let (_other, laptop) = (site.mount("client", &[]), site.mount("laptop", &[]));
     site.run("backup", "ann", "holdfast backup vol --follow");
     site.sh("soon grep -q following backup.log
         fails 1 holdfast cert revoke admin/admin.pem; says 'another administrator'
         fails 1 holdfast cert revoke n2/node.pem; says 'the certificate of node'
         fails 2 holdfast cert revoke admin/ca.pem; fails 1 holdfast cert revoke --undo ann/admin.pem
-        holdfast access grant vol client; holdfast access grant vol laptop; holdfast access enforce --yes
         fails 1 holdfast access revoke vol ann --all; says 'holdfast cert revoke'
         fails 1 on laptop cert revoke ann/admin.pem; says 'no administrator'
         works holdfast cert revoke $(holdfast cert list | awk '/laptop/ {print $1}'); says 'in use at 127.0.0.1'

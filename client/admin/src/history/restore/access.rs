@@ -49,8 +49,8 @@ impl Target {
         if enforced && self.has_volumes {
             return Err("this cluster enforces none, and has other volumes: run `holdfast access enforce` first");
         }
-        // Everybody administers an open cluster, so grants for all of its volumes give nobody more.
-        let is_new = !self.has_volumes && !self.enforced;
+        // A cluster without volumes takes the place of the lost one.
+        let is_new = !self.has_volumes;
         let (mut plan, mut grants, mut narrowed) = (Plan::default(), Vec::new(), Vec::new());
         for grant in &saved.grants {
             let here = pb::Grant { volume: new.to_owned(), admin: false, ..grant.clone() };
@@ -80,6 +80,9 @@ impl Target {
         plan.note("these clients are administrators again", grants.iter().filter(|grant| grant.admin));
         plan.note("these clients have their grants again", grants.iter().filter(|grant| !grant.admin));
         plan.notes.extend(enforced.then(|| "grants are enforced again: see `holdfast access list`".to_owned()));
+        let locks_out =
+            "this cluster enforces grants, and the old one did not: run `holdfast access grant` for each client";
+        plan.notes.extend((self.enforced && !saved.enforced).then(|| locks_out.to_owned()));
         Ok(Plan { added: pb::VolumeAccess { enforced, grants }, ..plan })
     }
 
@@ -134,7 +137,7 @@ mod tests {
                 let after = |volume| rights(enforced || added.enforced, &[&own[..], &added.grants].concat(), volume);
                 let is_told = !own.is_empty() && notes.iter().any(|note| note.contains("had before"));
                 assert!(after("v") == rights(true, &saved.grants, "v") || is_told, "{saved:?} into {target:?}");
-                assert!(!enforced || after("other") == rights(true, &own, "other"), "{saved:?} into {target:?}");
+                assert!(!has_volumes || after("other") == rights(true, &own, "other"), "{saved:?} into {target:?}");
             }
         }
     }

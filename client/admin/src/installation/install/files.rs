@@ -202,7 +202,13 @@ impl Layout {
     }
 
     pub(super) fn set_founds(&self, founds: bool) -> Result<(), ClientError> {
-        self.edit_node_config(|config| config.set_founds(founds))?;
+        self.edit_node_config(|config| {
+            config.set_founds(founds);
+            // The file may be older than this setting.
+            if founds {
+                config.set("enforce-grants", true);
+            }
+        })?;
         sync_dir(&self.config)
     }
 

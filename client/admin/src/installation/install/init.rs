@@ -1,6 +1,6 @@
 //! `init`: a node, a volume, its backups and its mount. A new machine is not changed before the bucket has passed.
 
-use super::cluster::{record_node_key, volumes};
+use super::cluster::record_node_key;
 use super::keys::{self, Keys, Kind};
 use super::services::{self, Waiting};
 use super::{
@@ -13,7 +13,7 @@ use crate::{Operator, boxed};
 use holdfast_backups::store::load_keys;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaClient;
-use holdfast_meta::admin::{Change, change, cluster_status};
+use holdfast_meta::admin::cluster_status;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::{FsErrno, pb};
 use std::time::Duration;
@@ -116,7 +116,7 @@ async fn init_volume(
     let made = async {
         if existing.is_none() {
             layout.record_keys(choice.key_file.iter().chain(&init.volume.encrypt_key).cloned())?;
-            make_volume(&meta, config.clone(), init, choice, operator).await?;
+            make_volume(config.clone(), init, choice, operator).await?;
         }
         settle_keys(layout, &meta, init, keys, operator).await
     };
@@ -214,20 +214,15 @@ async fn find(meta: &MetaClient, name: &str) -> Result<Option<pb::VolumeSettings
     }
 }
 
-/// A cluster enforces grants from its first volume on. It cannot have a client before.
 async fn make_volume(
-    meta: &MetaClient,
     config: MetaConfig,
     init: &Init,
     choice: restore::Request,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
-    let is_first = volumes(meta).await?.is_empty();
-    let enforce = async || if is_first { change(&config, Change::Enforce(true)).await } else { Ok(()) };
     if !init.restores {
-        enforce().await?;
         let backup_key = new_fingerprint(init)?;
-        return create::create_with(config.clone(), &init.name, &init.volume, backup_key, operator).await.map(drop);
+        return create::create_with(config, &init.name, &init.volume, backup_key, operator).await.map(drop);
     }
     let request = restore::Request {
         bucket: Some(init.volume.bucket.clone()),
@@ -235,9 +230,7 @@ async fn make_volume(
         is_confirmed: true,
         ..choice
     };
-    boxed::restore(config.clone(), &init.name, &request, operator, Box::pin(std::future::pending())).await?;
-    // Afterwards, because grants for all volumes come back only to a cluster that enforces none yet.
-    enforce().await
+    boxed::restore(config, &init.name, &request, operator, Box::pin(std::future::pending())).await.map(drop)
 }
 
 /// `followed`: until when changes were saved before the service started. A later time shows that a job is alive.
