@@ -110,6 +110,11 @@ pub enum Feature {
     AnnouncedWrites,
     /// A secret opens one directory for a limited time, through a proxy.
     Tokens,
+    /// The walks of a request, and the steps of a batch, have a budget in each log entry.
+    RequestBudgets,
+    /// A token is limited by rates and refunded for removals. It ends with its directory, reaches no file that was
+    /// removed before its creation, and sets no security attribute.
+    TokenRates,
     /// A commit says whether a program has seen the time of its write. If none has, the ctime is that of the commit.
     CommitCtimes,
     /// A pack joins pieces across small holes.
@@ -152,6 +157,7 @@ impl Feature {
             Catalog | SessionGaps | FairTrash | FewerCloneNotes => 6,
             Machines | Probes | Tokens => 7,
             DeepSnapshots | TrashExemptions | WideJuicefsIds | AnnouncedWrites => 7,
+            RequestBudgets | TokenRates => 8,
             CommitCtimes | PackedHoles | DirectoryLocks | UpkeepMachines => 8,
             TruncationVersions | LateAppends | LapsedSlots | Losses => 8,
             DerivedKeys | BackupFindings => 8,

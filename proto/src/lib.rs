@@ -45,6 +45,7 @@ pub mod role_keys;
 pub mod session_key;
 pub mod slice_id;
 pub mod stat;
+pub mod token_rates;
 pub mod version;
 pub mod xattr;
 

@@ -71,6 +71,10 @@ pub const LOSSES_MAX: usize = 64;
 pub const LOSS_KEPT_S: i64 = 14 * 86_400;
 /// Most names that one operation unlinks.
 pub const UNLINKS_MAX: usize = 128;
+/// Most files that one unlink names as not yet written.
+pub const UNWRITTEN_MAX: usize = 16;
+/// Most directories that the cluster passes to find out whether the files of one request are within its grant (ELOOP).
+pub const REQUEST_WALK_MAX: usize = 32_768;
 /// Most objects that one operation imports.
 pub const IMPORTS_MAX: usize = 256;
 /// Longest key of an imported object below the URL of its source, bytes: as in S3.
@@ -99,7 +103,13 @@ pub const TOKEN_SESSIONS_MAX: usize = 16;
 /// By how much a token may grow the metadata unless its issuer says otherwise, bytes.
 #[doc(hidden)]
 pub const TOKEN_METADATA_BYTES_DEFAULT: u64 = 256 << 20;
-/// A token may upload so many times its capacity through each proxy.
+/// Files and directories in the quota that a new token gets, unless its issuer says otherwise.
+pub const TOKEN_INODES_DEFAULT: u64 = 500_000;
+/// Longest label of a token, bytes.
+pub const TOKEN_LABEL_BYTES_MAX: usize = 255;
+/// A token that has not returned a directory within this time loses all that it owns, whatever it sends meanwhile.
+pub const TOKEN_RETURN_MS: u64 = 4_000;
+/// A token may upload so many times its capacity in an hour, through each proxy.
 #[doc(hidden)]
 pub const TOKEN_UPLOAD_FACTOR: u64 = 10;
 /// Last byte that a lock may cover: OFFSET_MAX of Linux, which stands for "to the end of the file".

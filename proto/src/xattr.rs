@@ -1,6 +1,8 @@
 //! Pure: the extended attributes with a meaning for the filesystem, and the marks by which an inode shows which ones it
 //! has. Marks save requests for missing attributes.
 
+use crate::pb::mutation::Op;
+
 /// POSIX ACL of the inode itself (acl(5)).
 pub const ACL_ACCESS: &[u8] = b"system.posix_acl_access";
 /// Default ACL: a directory gives it to new inodes.
@@ -71,6 +73,17 @@ pub fn marks_of(name: &[u8]) -> u32 {
 pub fn is_absent(marks: u32, name: &[u8]) -> bool {
     let brings = marks_of(name);
     marks & brings != brings
+}
+
+/// Whether an operation changes an attribute `security.*` for a token that is not root's. Capabilities may be removed,
+/// because each write does that.
+pub fn is_denied_to_token(uid: u32, op: &Op) -> bool {
+    let name = match op {
+        Op::SetXattr(op) => &op.name,
+        Op::RemoveXattr(op) if op.name != CAPABILITY => &op.name,
+        _ => return false,
+    };
+    uid != 0 && name.starts_with(b"security.")
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures the mount of a token beside a direct mount, on three nodes with TLS and two proxies.
 
-    tests/bench/tokens.py BIN_DIR [--tokens 100000] [--mounts 200] [--rounds 5] [--local]
+    tests/bench/tokens.py BIN_DIR [--tokens 100000] [--mounts 200] [--rounds 5] [--local] [--only-crowd]
 
 Needs root and a release build, with the examples many_tokens and far_store. The store is that of the cold reads. With
 `--local` it is a directory, so that nothing hides the processor time of the proxy and of TLS.
@@ -189,6 +189,32 @@ def memory(base: Path, count: int) -> list[int]:
         return [peak_mib(process) for process in processes]
 
 
+def timed_calls(path: Path) -> list[float]:
+    """Writes and syncs a GiB, and reads another one that the mount has not cached."""
+    data = os.urandom(MIB)
+    with path.open("wb", buffering=0) as file:
+        calls = [seconds(partial(file.write, data)) for _ in range(1024)]
+        calls.append(seconds(partial(os.fsync, file)))
+    with (path.parent / "input").open("rb", buffering=0) as file:
+        return calls + [seconds(partial(file.read, MIB)) for _ in range(1024)]
+
+
+def crowd(base: Path, count: int) -> str:
+    """So many tokens work through one proxy at once."""
+    jobs = [f"crowd-{number}" for number in range(count)]
+    with proxies(base) as processes, ExitStack() as stack:
+        processes[1].terminate()
+        processes[1].wait()
+        for job in jobs:
+            (base / "whole" / job).mkdir()
+            run("holdfast", "clone", base / "whole/large/file", base / "whole" / job / "input")
+        points = [stack.enter_context(mounted(base, job, True)) for job in jobs]
+        began = time.monotonic()
+        with ThreadPoolExecutor(count) as threads:
+            longest = max(map(max, threads.map(timed_calls, [point / "output" for point in points])))
+        return f"{time.monotonic() - began:.1f} s, longest call {longest:.2f} s, proxy {peak_mib(processes[0])} MiB"
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("programs", type=lambda text: Path(text).resolve())
@@ -196,6 +222,7 @@ def main() -> None:
     parser.add_argument("--mounts", type=int, default=200)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--local", action="store_true")
+    parser.add_argument("--only-crowd", action="store_true")
     args = parser.parse_args()
     os.environ["BIN"] = str(args.programs)
     os.environ["PATH"] = f"{args.programs}:{os.environ['PATH']}"
@@ -204,6 +231,9 @@ def main() -> None:
         start_cluster(stack, base, args.programs)
         mount_volume(stack, base, args.local)
         prepare(base)
+        print(f"eight tokens each write and read a GiB: {crowd(base, 8)}", flush=True)
+        if args.only_crowd:
+            return
         run(args.programs / "examples/many_tokens", args.tokens)
         compare(base, f"create and mount, beside {args.tokens} tokens", start_up, args.rounds)
         compare(base, "a cold GiB", cold_read, args.rounds)

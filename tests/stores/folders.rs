@@ -80,8 +80,13 @@ fn a_replica_keeps_its_folder_when_it_is_added_again_and_restores() {
 /// The server answers for every host name that begins with its bucket, as the HTTP proxy of all commands. So no name is
 /// looked up. The bucket has the objects `public/a` and `private/b`, and $OSS has the flags for it without a folder.
 fn with_bucket_in_host(server: &S3Server) -> Scene {
+    behind_host_proxy(server).0
+}
+
+fn behind_host_proxy(server: &S3Server) -> (Scene, FaultyHttp) {
     let manner = Manner { drop_authorization: true, bucket_in_host: Some(BUCKET), ..Manner::default() };
-    let proxy = format!("http://127.0.0.1:{}", FaultyHttp::start_like(server.port(), manner).port);
+    let store = FaultyHttp::start_like(server.port(), manner);
+    let proxy = format!("http://127.0.0.1:{}", store.port);
     let mut config = StoreConfig::s3(server);
     config.variables.extend(["http_proxy", "HTTP_PROXY"].map(|name| (name, proxy.clone())));
     config.variables.extend(["no_proxy", "NO_PROXY"].map(|name| (name, String::new())));
@@ -90,7 +95,7 @@ fn with_bucket_in_host(server: &S3Server) -> Scene {
     let mut scene = Scene::start("");
     scene.use_store(&config);
     scene.sh("mkdir $OBJECTS/{public,private}; echo a >$OBJECTS/public/a; echo b >$OBJECTS/private/b");
-    scene
+    (scene, store)
 }
 
 #[test]
@@ -105,6 +110,18 @@ fn a_folder_behind_a_host_with_the_bucket_is_that_folder() {
         test ! -e $OBJECTS/a
         HOLDFAST_META=${HOLDFAST_META%/*}/new; holdfast format $OSS/volumes; holdfast backup
         ls $OBJECTS/volumes/backup-new; holdfast backup --list $OSS/volumes | grep ."#);
+}
+
+#[test]
+fn a_block_for_alibaba_has_its_own_condition() {
+    let server = S3Server::open_to_all();
+    let (scene, store) = behind_host_proxy(&server);
+    scene.sh(r#"HOLDFAST_META=${HOLDFAST_META%/*}/new; holdfast format $OSS/volumes
+        mkdir source; head -c 300000 /dev/urandom >source/file; holdfast import /in --storage file --bucket source --copy"#);
+    let mut puts = store.seen();
+    puts.retain(|seen| seen.method == "PUT" && seen.target.ends_with("_300000"));
+    let has_condition = |head: &str| head.contains("x-oss-forbid-overwrite: true") && !head.contains("if-none-match");
+    assert!(!puts.is_empty() && puts.iter().all(|put| has_condition(&put.head.to_lowercase())), "{puts:?}");
 }
 
 /// Gives the volume, its replica and its source the URLs that version 0.6 recorded for `HOST/dropped/FOLDER`.

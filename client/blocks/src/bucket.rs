@@ -171,6 +171,26 @@ impl Bucket {
         self.objects.put_body(&self.key(name), self.encode(name, body).await?).await
     }
 
+    /// Whether the store refuses to replace an object if a put says so. Some ignore that, and some lack it.
+    ///
+    /// # Errors
+    /// The store is away or full, or refuses any put.
+    pub async fn keeps_conditions(&self, session: u64) -> Result<bool, ObjectError> {
+        // No slice has the counter 0. So the block is garbage, which `gc` finds if these keys may not delete.
+        let name = BlockName { slice_id: holdfast_proto::slice_id::new(session, 0), index: 0, len: 1 };
+        let body = || Body::from(Bytes::from_static(&[0]));
+        let replaces =
+            async { Ok::<_, ObjectError>(self.put_new(name, body()).await? && self.put_new(name, body()).await?) };
+        let keeps = match replaces.await {
+            Ok(replaces) => !replaces,
+            Err(error) if error.is_outage() || error.is_full() => return Err(error),
+            // The condition is the reason only if a plain put succeeds.
+            Err(_) => self.objects.put_body(&self.key(name), body()).await.map(|()| false)?,
+        };
+        let _ = self.delete(name).await;
+        Ok(keeps)
+    }
+
     /// As `ObjectStore::put_new`.
     #[doc(hidden)]
     pub async fn put_new(&self, name: BlockName, body: Body) -> Result<bool, ObjectError> {

@@ -120,7 +120,20 @@ impl<M: MetaApi> Data<M> {
         self.rewrite_with(ranges, Layout { block_bytes: self.config.block_bytes, fills_holes: false }).await
     }
 
+    /// Ranges of several files are the volume's upkeep, for which no token pays.
+    fn check_limit(&self, ranges: &[Twins]) -> Result<(), ClientError> {
+        let pieces = || ranges.iter().filter_map(|twins| twins.first());
+        let ino_of = |piece: &pb::FilePiece| piece.key.unwrap_or_default().ino;
+        let ino = pieces().next().map(ino_of).filter(|ino| pieces().all(|piece| ino_of(piece) == *ino));
+        let bytes = pieces().map(|piece| u64::from(len_of(piece))).sum();
+        match self.compaction_limit.get().zip(ino) {
+            Some((allows, ino)) if !allows(ino, bytes) => Err(holdfast_proto::FsErrno::DQuot.into()),
+            _ => Ok(()),
+        }
+    }
+
     async fn rewrite_with(&self, mut ranges: Vec<Twins>, layout: Layout) -> Result<(), ClientError> {
+        self.check_limit(&ranges)?;
         self.crypt_inline(ranges.iter_mut().flatten().filter_map(|piece| piece.slice.as_mut()));
         let mut plan = Vec::new();
         let mut before = None;

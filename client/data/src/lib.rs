@@ -19,7 +19,7 @@ use holdfast_common::error::ClientError;
 use holdfast_common::wait::Wait;
 use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
-use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::pb;
 use inode::Inode;
 use parking_lot::Mutex;
 use read_ahead::{Bounds, Planner};
@@ -173,7 +173,7 @@ pub struct Data<M: MetaApi> {
     /// When the metadata last had no room for inline data.
     inline_refused: Mutex<Option<Instant>>,
     flusher_started: AtomicBool,
-    refuses_writes: AtomicBool,
+    compaction_limit: std::sync::OnceLock<proxied::CompactionLimit>,
 }
 
 impl<M: MetaApi> Data<M> {
@@ -234,7 +234,7 @@ impl<M: MetaApi> Data<M> {
             repacking: tokio::sync::Mutex::default(),
             inline_refused: Mutex::default(),
             flusher_started: AtomicBool::new(false),
-            refuses_writes: AtomicBool::new(false),
+            compaction_limit: std::sync::OnceLock::new(),
             config,
         })
     }
@@ -302,9 +302,6 @@ impl<M: MetaApi> Data<M> {
     ) -> Result<u64, ClientError> {
         if data.is_empty() {
             return Ok(offset.unwrap_or_else(|| self.size(file)));
-        }
-        if self.refuses_writes.load(Relaxed) {
-            return Err(FsErrno::ROFs.into());
         }
         self.start_flusher();
         file.wrote.store(true, Relaxed);

@@ -1,4 +1,4 @@
-//! What a proxy and the client of a token need of the data path (docs/internals/tokens.md).
+//! What a proxy needs of the data path (docs/internals/tokens.md).
 
 use super::Data;
 use super::compact::schedule::Change;
@@ -8,8 +8,10 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use std::ops::Range;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
+
+/// Says whether so many bytes of a file may be written again now.
+pub type CompactionLimit = Box<dyn Fn(u64, u64) -> bool + Send + Sync>;
 
 impl<M: MetaApi> Data<M> {
     /// The verified bytes that these pieces of a file show in a range.
@@ -37,9 +39,8 @@ impl<M: MetaApi> Data<M> {
         self.compact_in_background(ino, effort);
     }
 
-    /// While this is on, writes fail with EROFS. Data that was written before can still be saved.
-    #[doc(hidden)]
-    pub fn refuse_writes(&self, refuses: bool) {
-        self.refuses_writes.store(refuses, Relaxed);
+    /// Call it once, before the first compaction.
+    pub fn limit_compaction(&self, limit: CompactionLimit) {
+        self.compaction_limit.get_or_init(|| limit);
     }
 }

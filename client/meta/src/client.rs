@@ -85,6 +85,7 @@ impl MetaClient {
         let leases = link.core.lock().leases.clone();
         let wire = Wire { link: link.clone(), leases: leases.clone() };
         let (writeback, losses) = (has_writeback && leases.is_some()).then(new_writeback).unzip();
+        writeback.iter().filter(|_| link.bearer.is_some()).for_each(|writeback| writeback.keep_to_token());
         link.core.lock().owned_dirs = writeback.clone().map(|writeback| writeback as Arc<dyn OwnedDirs>);
         spawn_drivers(&wire, writeback.clone());
         let (pushes, losses) = (Mutex::new(Some(pushes)), Mutex::new(losses));

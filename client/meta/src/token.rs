@@ -49,13 +49,16 @@ pub enum Damage {
 pub enum Refusal {
     #[error("the token has expired: ask for a new one")]
     Expired,
-    #[error("the token is revoked: ask for a new one")]
+    #[error("the token is revoked, or its directory is removed: ask for a new one")]
     Revoked,
     #[error("the token is revoked, because it has written too much metadata: ask for one with a larger --metadata")]
     Exhausted,
     #[error("the token is unknown at its proxies: it is of another volume, or has ended more than a day ago")]
     Unknown,
-    #[error("the token is of another cluster: its authority has not signed the certificate of its proxies")]
+    #[error(
+        "the token's authority has not signed the certificate at its proxies' address: the token is of another \
+         cluster, or a load balancer terminates TLS, which it must pass through"
+    )]
     Foreign,
     #[error("the token may write, but the object store of its proxies has no conditional PUT: ask for one that reads")]
     OnlyReaders,
@@ -86,7 +89,7 @@ pub fn admission_of(token: &pb::Token) -> Admission {
         Ok(TokenEnd::None) => Admission::Accepted,
         Ok(TokenEnd::Expired) => Admission::Expired,
         Ok(TokenEnd::Exhausted) => Admission::Exhausted,
-        Ok(TokenEnd::Revoked) | Err(_) => Admission::Revoked,
+        Ok(TokenEnd::Revoked | TokenEnd::Removed) | Err(_) => Admission::Revoked,
     }
 }
 

@@ -15,8 +15,11 @@ use holdfast_proto::pb::{self, proxy_blocks_client::ProxyBlocksClient};
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
+
+const BUSY_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 struct Connection {
@@ -89,6 +92,7 @@ impl ProxyStore {
         match Some(status.code()).filter(|_| std::error::Error::source(status).is_none()) {
             Some(Code::NotFound) => ObjectError::NotFound(key.to_owned()),
             Some(Code::ResourceExhausted) => ObjectError::full(&why),
+            Some(Code::Aborted) => ObjectError::Busy { reason: why, retry_after: BUSY_PAUSE },
             Some(Code::AlreadyExists | Code::InvalidArgument | Code::PermissionDenied) => ObjectError::Refused(why),
             _ => {
                 let mut state = self.state.lock();

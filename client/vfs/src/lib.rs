@@ -9,6 +9,7 @@ pub mod atimes;
 mod attributes;
 mod busy_dirs;
 pub mod caller;
+pub mod closing;
 pub mod dir_stream;
 mod fh;
 mod finishes;
@@ -126,6 +127,8 @@ pub struct Vfs<M: MetaApi> {
     pub(crate) mappings: mappings::Table,
     pub(crate) visited: removed::Visited,
     pub(crate) followed: follow::Followed,
+    /// A `Closing`.
+    closing: std::sync::atomic::AtomicU8,
     pub(crate) finishes: finishes::Finishes,
     #[doc(hidden)]
     pub subscribers: pushes::Subscribers,
@@ -170,6 +173,7 @@ impl<M: MetaApi> Vfs<M> {
             room: Room::default(),
             visited: removed::Visited::default(),
             followed: follow::Followed::default(),
+            closing: 0.into(),
             finishes: finishes::Finishes::default(),
             subscribers: pushes::Subscribers::default(),
             #[allow(deprecated)]

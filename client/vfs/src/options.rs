@@ -34,6 +34,8 @@ pub struct VfsOptions {
     pub fences_only_file: bool,
     /// A call that has waited so long in an outage is treated as if its caller had been killed. None: it waits.
     pub soft_limit: Option<Duration>,
+    /// The user and group of the client's token, as whom all callers act.
+    pub token_user: Option<(u32, u32)>,
 }
 
 impl Default for VfsOptions {
@@ -51,6 +53,7 @@ impl Default for VfsOptions {
             acls: true,
             fences_only_file: false,
             soft_limit: None,
+            token_user: None,
         }
     }
 }

@@ -12,9 +12,10 @@ use crate::rpc::requests::propose::Proposer;
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb::{self, mutation};
+use holdfast_rules::apply::tree::home::Ancestors;
 use holdfast_rules::query::background;
 use holdfast_rules::store::{KvCommit, KvRead, StoreError, read};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -32,6 +33,8 @@ const SCANS_A_ROUND: usize = 16;
 
 /// The log index at which an inode lost its name, and the inode.
 type Orphan = (u64, u64);
+/// Directories, each with an orphan from below it.
+type Inside = BTreeSet<(u64, u64)>;
 
 pub struct OrphanReclaim {
     pub node: Arc<RaftNode>,
@@ -187,7 +190,8 @@ impl OrphanReclaim {
                 return Ok(());
             };
             *cursor = reached;
-            for batch in answered_by_all(found, all).chunks(BACKGROUND_BATCH_MAX) {
+            let inside = self.inside_late_roots(volume, &found, all)?;
+            for batch in answered_by_all(found, all, &inside).chunks(BACKGROUND_BATCH_MAX) {
                 let inos = self.node.store().view(|view| background::unheld(view, volume, batch))?;
                 if !inos.is_empty() && !self.reclaim(volume, inos, index).await {
                     return Ok(());
@@ -196,6 +200,20 @@ impl OrphanReclaim {
         }
         self.hub.orphans.notify_one();
         Ok(())
+    }
+
+    /// Which of these orphans were removed from the directories to which late sessions are limited.
+    fn inside_late_roots(&self, volume: u32, orphans: &[Orphan], all: &[Answerer]) -> Result<Inside, StoreError> {
+        let newest = orphans.last().map_or(0, |(orphaned_at, _)| *orphaned_at);
+        let late = all.iter().filter(|answerer| answerer.answered < newest);
+        let roots: BTreeSet<u64> = late.filter_map(|answerer| answerer.root).collect();
+        let mut ancestors = Ancestors::default();
+        let mut inside = Inside::new();
+        for &(_, ino) in orphans.iter().filter(|_| !roots.is_empty()) {
+            let above = self.node.store().view(|view| ancestors.of(view, volume, ino))?;
+            inside.extend(above.into_iter().filter(|dir| roots.contains(dir)).map(|root| (root, ino)));
+        }
+        Ok(inside)
     }
 
     /// False: it was not proposed, or the outcome is unknown.
@@ -247,12 +265,14 @@ fn questions(
 }
 
 /// The orphans for which every session has answered that may be using them.
-fn answered_by_all(mut orphans: Vec<Orphan>, all: &[Answerer]) -> Vec<Orphan> {
+fn answered_by_all(mut orphans: Vec<Orphan>, all: &[Answerer], inside: &Inside) -> Vec<Orphan> {
     let newest = orphans.iter().map(|(orphaned_at, _)| *orphaned_at).max().unwrap_or(0);
     orphans.sort_unstable_by_key(|(_, ino)| *ino);
     for late in all.iter().filter(|answerer| answerer.answered < newest) {
         for at in concerning(&orphans, late).into_iter().rev() {
-            orphans.remove(at);
+            if late.root.is_none_or(|root| inside.contains(&(root, orphans[at].1))) {
+                orphans.remove(at);
+            }
         }
     }
     orphans
@@ -299,8 +319,13 @@ mod tests {
 
     #[test]
     fn a_late_session_keeps_only_the_orphans_that_it_may_be_using() {
-        let free = |all: &[Answerer]| answered_by_all(orphans_after(90), all).iter().map(|it| it.0).collect::<Vec<_>>();
+        let free = |all: &[Answerer]| {
+            answered_by_all(orphans_after(90), all, &Inside::new()).iter().map(|it| it.0).collect::<Vec<_>>()
+        };
         assert_eq!(free(&[answerer(100, None), answerer(93, Some((1092, 1098)))]), [91, 92, 93, 99, 100]);
         assert_eq!(free(&[answerer(92, None), answerer(0, Some((1091, 1091)))]), [92]);
+        let limited = Answerer { root: Some(7), ..answerer(0, None) };
+        let inside = Inside::from([(7, 1099), (8, 1100)]);
+        assert_eq!(answered_by_all(orphans_after(98), &[limited], &inside), [(100, 1100)]);
     }
 }

@@ -57,7 +57,7 @@ impl Bookkeeping {
                 clones: txn.get(&keys::clones(volume))?.is_some(),
                 copies: notes::Copies::new(),
                 accounts: account::has_quotas(txn, volume, 1)?,
-                pending: log::is_kept(txn, volume)?.then(PendingChanges::default),
+                pending: log::is_kept(txn, volume)?.then(|| super::changes::begin(cx.level)),
             }),
         };
         has.clones |= matches!(op, Op::BeginClone(_));
@@ -87,7 +87,7 @@ impl Bookkeeping {
     fn between_logs(&mut self, txn: &mut Txn<'_>, cx: &mut Context<'_>, permit: Permit<'_>) -> Ruling<Bytes> {
         let reply = dispatch(txn, cx, permit);
         for (volume, has) in &mut self.volumes {
-            has.pending = log::is_kept(txn, *volume)?.then(|| has.pending.take().unwrap_or_default());
+            has.pending = log::is_kept(txn, *volume)?.then(|| has.pending.take().unwrap_or_else(|| super::changes::begin(cx.level)));
         }
         reply
     }

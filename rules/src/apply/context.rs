@@ -1,6 +1,7 @@
 //! What an operation knows beside the state: time, caller, log index. All of it comes from the log entry, so that every
 //! node computes the same result. Also the ways in which an operation can fail.
 
+use super::budget::Budget;
 use super::outcome::Effects;
 use super::rules::Rules;
 use super::writeback::ahead::Ahead;
@@ -187,6 +188,8 @@ impl SliceOrders {
 pub struct Work {
     left: usize,
     operation_max: usize,
+    spent: usize,
+    pub budget: Budget,
 }
 
 impl Default for Work {
@@ -198,7 +201,7 @@ impl Default for Work {
 impl Work {
     /// `operation_max` limits what `earn` grants to one operation. Tests make it small.
     pub fn of(entry: usize, operation_max: usize) -> Work {
-        Work { left: entry, operation_max }
+        Work { left: entry, operation_max, spent: 0, budget: Budget::UNLIMITED }
     }
 
     /// Grants an operation its minimum, even if the budget is used up.
@@ -208,6 +211,11 @@ impl Work {
 
     pub fn spend(&mut self, pieces: usize) {
         self.left = self.left.saturating_sub(pieces);
+        self.spent = self.spent.saturating_add(pieces);
+    }
+
+    pub fn spent(&self) -> usize {
+        self.spent
     }
 
     pub fn left(&self) -> usize {

@@ -6,6 +6,7 @@
 use crate::store::records::Session;
 use crate::store::{KvRead, StoreError, read, txn::Txn};
 use bookkeeping::Bookkeeping;
+use budget::Budget;
 use bytes::Bytes;
 use context::{Context, Ruling, SliceOrders, Stop, Work};
 use holdfast_proto::features::Feature;
@@ -20,6 +21,7 @@ use tokens::holder::Holder;
 
 pub(crate) mod attributes;
 mod bookkeeping;
+pub mod budget;
 pub(crate) mod changes;
 pub mod clone;
 pub mod context;
@@ -90,6 +92,7 @@ fn apply_within(
     let mut txn = Txn::new(view);
     let now = context::advance_clock(&mut txn, entry)?;
     let level = read::level(&txn)?;
+    work.budget = Budget::of_entry(level);
     let mut orders = SliceOrders::new(log_index, rules);
     let mut outcomes = Vec::with_capacity(entry.mutations.len());
     let owns = |mutation: &pb::Mutation| matches!(mutation.op, Some(Op::Own(_)));
@@ -97,6 +100,7 @@ fn apply_within(
     let nobody = pb::Creds::default();
     let mut books = Bookkeeping::default();
     for mutation in &entry.mutations {
+        work.budget.begin_request();
         let creds = mutation.creds.as_ref().unwrap_or(&nobody);
         let effects = Effects::default();
         let (session, tight, orders, work) = (mutation.session, entry.tight, &mut orders, &mut work);
@@ -166,7 +170,7 @@ fn apply_mutation(
         Seen::New => {}
     }
     cx.volume = session.volume;
-    let verdict = match permit(txn, cx.level, &session, mutation, op) {
+    let verdict = match permit(txn, cx, &session, mutation, op) {
         Ok((permit, holder)) => run(txn, cx, books, permit, holder.as_ref())?,
         Err(Stop::Refused(errno)) => Verdict::Refused(errno),
         Err(Stop::Failed(code)) => return Ok(Verdict::Failed(code)),
@@ -182,16 +186,16 @@ fn apply_mutation(
 /// The permit for a mutation of a session, and the token that has opened the session.
 fn permit<'a>(
     view: &dyn KvRead,
-    level: u32,
+    cx: &mut Context<'_>,
     session: &Session,
     mutation: &pb::Mutation,
     op: &'a Op,
 ) -> Ruling<(Permit<'a>, Option<Holder>)> {
     let holder = Holder::of_session(view, mutation.session, session)?;
     if let Some(holder) = &holder {
-        holder.check(view, mutation)?;
+        holder.check(view, cx.level, mutation)?;
     }
-    Ok((Permit::of_session(view, level, (mutation.session, session), op)?, holder))
+    Ok((Permit::of_session(view, cx, session, op)?, holder))
 }
 
 /// The level that brings an operation. Older versions cannot decode it, and find a mutation without an operation.
@@ -254,7 +258,7 @@ fn run(
         }
     }
     if let Some(holder) = charged.filter(|_| ruling.is_ok())
-        && let Err(stop) = tokens::meter::charge(txn, holder, op)
+        && let Err(stop) = tokens::meter::charge(txn, cx.level, holder, (op, false))
     {
         txn.rollback();
         books.take_back();

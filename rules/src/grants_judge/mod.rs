@@ -8,6 +8,7 @@
 //! - The sessions of tokens are judged likewise. Their replies also depend on no credential and no foreign checksum.
 
 mod cases;
+mod costs;
 mod draw;
 mod oracle;
 mod requests;

@@ -138,6 +138,7 @@ impl Change<'_> {
             kind::CHANGE_LOG | kind::CHANGES | kind::CLONES | kind::CLONE_NOTE => true,
             kind::LOSSES => self.has_only_losses_inside(),
             kind::USED_SLICE => !is_removed,
+            kind::TOKEN_ROOT => is_removed && self.is_inside(number),
             // A clone brings back the slices that were deleted since its moment.
             kind::DELETED => !is_removed || self.is_shown(number),
             kind::QUOTA => {
@@ -159,7 +160,15 @@ impl Change<'_> {
     fn keeps_rights(&self, id: &str) -> bool {
         let rights = |state: &State| {
             let token = token_record::stored(state, id).expect("reads");
-            token.map(|token| pb::Token { metadata_bytes: 0, inline_bytes: 0, bytes_outside_quotas: 0, ..token })
+            token.map(|token| pb::Token {
+                metadata_bytes: 0,
+                bytes_outside_quotas: 0,
+                written_bytes: 0,
+                growth_bytes: 0,
+                file_bytes: 0,
+                drained: 0,
+                ..token
+            })
         };
         rights(self.before) == rights(self.after)
     }

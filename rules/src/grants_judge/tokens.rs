@@ -1,5 +1,7 @@
 //! One test for each check of a token that goes beyond those of a grant (docs/internals/tokens.md).
 
+mod rates;
+
 use super::requests::{blank_asks, blank_ops};
 use super::world::{self, Guard, State, VOLUME, World};
 use crate::apply::ahead::Rehearsal;
@@ -8,6 +10,7 @@ use crate::apply::{Verdict, apply_entry};
 use crate::query;
 use crate::store::codec::Record;
 use crate::store::keys::{self, kind};
+use crate::store::level_record::Level;
 use crate::store::records::Settings;
 use crate::store::{read, token_record};
 use holdfast_daemon::certificate::Identity;
@@ -38,6 +41,13 @@ impl Scene {
         let mut scene = Scene { world, admin, identity: String::new(), session: 0 };
         scene.identity = scene.world.token(admin, scene.ino("a"), CAPACITY_BYTES).expect("creates");
         scene.session = scene.world.open(&scene.identity).expect("opens");
+        scene
+    }
+
+    /// Its log entries are still replayed.
+    fn at_level_7() -> Scene {
+        let mut scene = Scene::new();
+        scene.world.state.insert(keys::level().to_bytes(), Level(7).encode());
         scene
     }
 
@@ -240,8 +250,8 @@ fn files_outside_of_all_quotas_do_not_grow_for_ever() {
 }
 
 #[test]
-fn inline_data_counts_as_metadata_once_the_token_has_written_much() {
-    let mut scene = Scene::new();
+fn at_level_7_inline_data_counts_as_metadata_once_the_token_has_written_much() {
+    let mut scene = Scene::at_level_7();
     let limits = pb::ChangeTokenOp { capacity_bytes: Some(1000), metadata_bytes_max: Some(5000), ..Default::default() };
     scene.change(limits).expect("changes");
     let ino = scene.ino("a/f");
@@ -259,8 +269,8 @@ fn inline_data_counts_as_metadata_once_the_token_has_written_much() {
 }
 
 #[test]
-fn a_token_ends_when_it_has_added_too_much_metadata() {
-    let mut scene = Scene::new();
+fn at_level_7_a_token_ends_when_it_has_added_too_much_metadata() {
+    let mut scene = Scene::at_level_7();
     scene.change(pb::ChangeTokenOp { metadata_bytes_max: Some(10_000), ..Default::default() }).expect("changes");
     let ino = scene.ino("a/f");
     let set = |name: String| pb::SetXattrOp { ino, name: name.into(), value: vec![1; 3000].into(), flags: 0 };

@@ -206,7 +206,8 @@ impl World {
         }
         let id = token_id(self.index);
         let metadata_bytes_max = limits::TOKEN_METADATA_BYTES_DEFAULT;
-        let op = pb::CreateTokenOp { id, root, capacity_bytes, metadata_bytes_max, lifetime_s: 3600, uid: 0, gid: 0 };
+        let op =
+            pb::CreateTokenOp { id, root, capacity_bytes, metadata_bytes_max, lifetime_s: 3600, ..Default::default() };
         self.does(admin, op).map(|made| token::identity(&made.id))
     }
 

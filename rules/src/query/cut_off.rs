@@ -1,6 +1,7 @@
 //! Finds the owners whom a rename may cut off from directories that they own, by moving these out of their grant. The
 //! leader lets them send their steps first, because the nodes would refuse those steps afterwards.
 
+use crate::apply::budget::Budget;
 use crate::apply::sessions::{access, screen};
 use crate::apply::tree::home;
 use crate::apply::writeback::owner;
@@ -21,7 +22,8 @@ pub fn owners(view: &dyn KvRead, mutation: &pb::Mutation) -> Result<Vec<u64>, St
     }
     let sender = read::session(view, mutation.session)?.filter(|session| session.key == mutation.key);
     let Some(sender) = sender else { return Ok(found) };
-    if !screen::passes(access::check_op(view, (mutation.session, &sender), wire))? {
+    let mut budget = Budget::OF_REQUEST;
+    if !screen::passes(access::check_op(view, (mutation.session, &sender), wire, &mut budget))? {
         return Ok(found);
     }
     let forth = Move { volume: sender.volume, from: op.parent, name: &op.name, to: op.new_parent };

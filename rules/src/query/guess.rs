@@ -5,7 +5,7 @@ use super::leased::Covered;
 use super::{View, read_slices, readdir, readlink};
 use crate::apply::attributes::xattr;
 use crate::apply::context::{Ruling, Stop};
-use crate::apply::sessions::access;
+use crate::apply::sessions::reach::reaches;
 use crate::apply::tree::trash;
 use crate::apply::writeback::owner;
 use crate::store::totals_record::totals;
@@ -110,7 +110,7 @@ impl Walk {
             Ok(!is_owned && !trash::is_own(inode.scope) && !self.unwanted.contains(&inode.scope) && lease(inode))
         };
         // A directory may have left the grant since an earlier step has listed it.
-        if is_useless || !access::reaches(kv, (id, &session), ino)? || !leases(Covered::dir(ino))? {
+        if is_useless || !reaches(kv, (id, &session), ino)? || !leases(Covered::dir(ino))? {
             return Err(FsErrno::Again.into());
         }
         let bytes_max = PAGE_BYTES.min(self.budget) as u32;

@@ -3,7 +3,7 @@
 
 use super::{View, read_slices};
 use crate::apply::context::Ruling;
-use crate::apply::sessions::access;
+use crate::apply::sessions::reach::reaches;
 use crate::store::{read, token_record};
 use holdfast_proto::{FsErrno, pb};
 
@@ -16,7 +16,7 @@ pub fn answer(view: &View<'_>, query: &pb::ProxyQuery) -> Ruling<pb::ProxyReply>
         let session = read::session(view.kv, query.session)?.filter(|_| is_own).ok_or(FsErrno::Access)?;
         let pb::ProxyQuery { ino, from, to, ahead, .. } = *query;
         if ino != 0 {
-            if !access::reaches(view.kv, (query.session, &session), ino)? {
+            if !reaches(view.kv, (query.session, &session), ino)? {
                 return Err(FsErrno::Access.into());
             }
             pieces = read_slices::answer(view, &pb::ReadSlicesQuery { ino, from, to, ahead })?.slices;

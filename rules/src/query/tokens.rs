@@ -5,7 +5,7 @@ use crate::apply::context::Ruling;
 use crate::store::codec::Record;
 use crate::store::token_record::{self, Token};
 use crate::store::{keys, read};
-use holdfast_proto::pb;
+use holdfast_proto::{pb, token_rates};
 use std::ops::ControlFlow;
 
 /// One reply looks at so many tokens of all volumes.
@@ -15,6 +15,7 @@ pub fn answer(view: &View<'_>, query: &pb::TokensQuery) -> Ruling<pb::TokensRepl
     let now = read::clock(view.kv)?.sec;
     let start = if query.after.is_empty() { keys::token("") } else { keys::token(&query.after).end() };
     let mut reply = pb::TokensReply::default();
+    let mut found = Vec::new();
     let mut looked_at = 0;
     read::scan(view.kv, &start, &keys::token("").end(), |_, value| {
         let token = Token::decode(value)?.0;
@@ -23,9 +24,13 @@ pub fn answer(view: &View<'_>, query: &pb::TokensQuery) -> Ruling<pb::TokensRepl
             reply.reached.clone_from(&token.id);
         }
         if token.volume == view.volume {
-            reply.tokens.push(token_record::at(now, token));
+            found.push(token);
         }
         Ok(if reply.reached.is_empty() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
+    for mut token in found {
+        token_rates::drain(&mut token, now);
+        reply.tokens.push(token_record::current(view.kv, token)?);
+    }
     Ok(reply)
 }

@@ -38,6 +38,8 @@ pub struct PendingChanges {
     pub changes: Vec<pb::Change>,
     /// The paths of directories, until one of them moves.
     pub paths: BTreeMap<u64, pb::ChangedPath>,
+    /// What the log entry may still spend on paths. None: it has no limit.
+    pub budget: Option<usize>,
 }
 
 pub fn log(view: &dyn KvRead, volume: u32) -> Result<Option<pb::ChangeLog>, StoreError> {

@@ -67,6 +67,7 @@
 //!   vvvvvvvv 3d                                   RECOVERY      the state that the last `metad --recover` began with
 //!   vvvvvvvv 3e | ino u64                         LAPSED        locks of sessions that have timed out
 //!   vvvvvvvv 3f | slice id u64                    USED_SLICE    written with a grant for a directory, and not purged
+//!   vvvvvvvv 4f | ino u64                         TOKEN_ROOT    log index of its first token since its last removal
 //!   vvvvvvvv 45                                   UPKEEP        results of periodic checks; also of volume 0
 //!   vvvvvvvv 46                                   REPLICAS      other buckets, and how far their copiers are
 //!   vvvvvvvv 4a                                   CUSTODY       whether this cluster may delete the volume's objects
@@ -411,6 +412,10 @@ pub(crate) fn named(volume: u32, ino: u64, parent: u64, name: &[u8]) -> Key {
 
 pub(crate) fn lapsed(volume: u32, ino: u64) -> Key {
     numbered(volume, kind::LAPSED, ino)
+}
+
+pub(crate) fn token_root(volume: u32, ino: u64) -> Key {
+    numbered(volume, kind::TOKEN_ROOT, ino)
 }
 
 pub(crate) fn used_slice(volume: u32, slice_id: u64) -> Key {

@@ -96,4 +96,5 @@ kinds! {
     TOKEN_SLICE = 0x49,
     #[doc(hidden)]
     TOKEN_COUNTS = 0x4d,
+    TOKEN_ROOT = 0x4f,
 }

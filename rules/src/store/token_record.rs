@@ -38,18 +38,62 @@ pub(crate) fn stored(view: &dyn KvRead, id: &str) -> Result<Option<pb::Token>, S
     Ok(read::record::<Token>(view, &keys::token(id))?.map(|found| found.0))
 }
 
-/// A token expires by the state's clock, also before the leader has tended it.
-pub(crate) fn at(now: i64, mut token: pb::Token) -> pb::Token {
-    if is_live(&token) && token.expires <= now {
+/// The log index of a TOKEN_ROOT key.
+struct Since(u64);
+
+impl Record for Since {
+    const KIND: u8 = kind::TOKEN_ROOT;
+    const SIZE_HINT: usize = 16;
+    fn write(&self, out: &mut Writer) {
+        out.rest(&self.0.encode_to_vec());
+    }
+    fn read(input: &mut Reader<'_>) -> Result<Self, StoreError> {
+        u64::decode(input.rest()).map(Since).map_err(|error| input.damaged(&error.to_string()))
+    }
+}
+
+/// Ties a new token to its directory. One key serves all tokens of the directory, so its removal ends them at once.
+pub(crate) fn tie_to_root(txn: &mut Txn<'_>, token: &pb::Token) -> Result<(), StoreError> {
+    let key = keys::token_root(token.volume, token.root);
+    if txn.get(&key)?.is_none() {
+        txn.put(&key, &Since(token.created_index));
+    }
+    Ok(())
+}
+
+/// Ends the tokens of a directory for good, also if it comes back from the trash.
+pub(crate) fn untie_root(txn: &mut Txn<'_>, volume: u32, ino: u64) -> Result<(), StoreError> {
+    let key = keys::token_root(volume, ino);
+    if txn.get(&key)?.is_some() {
+        txn.delete(&key);
+    }
+    Ok(())
+}
+
+fn has_lost_root(view: &dyn KvRead, token: &pb::Token) -> Result<bool, StoreError> {
+    // A token from below feature level 8 is not tied.
+    if token.created_index == 0 {
+        return Ok(false);
+    }
+    let since = read::record::<Since>(view, &keys::token_root(token.volume, token.root))?;
+    let is_tied = since.is_some_and(|Since(index)| index <= token.created_index);
+    Ok(!is_tied || view.get(&keys::inode(token.volume, token.root))?.is_none())
+}
+
+/// A token ends by the state's clock and with its directory, also before the leader has tended it.
+pub(crate) fn current(view: &dyn KvRead, mut token: pb::Token) -> Result<pb::Token, StoreError> {
+    if is_live(&token) && token.expires <= read::clock(view)?.sec {
         token.set_end(TokenEnd::Expired);
     }
-    token
+    if is_live(&token) && has_lost_root(view, &token)? {
+        token.set_end(TokenEnd::Removed);
+    }
+    Ok(token)
 }
 
 /// A token as it counts now.
 pub fn find(view: &dyn KvRead, id: &str) -> Result<Option<pb::Token>, StoreError> {
-    let now = read::clock(view)?.sec;
-    Ok(stored(view, id)?.map(|token| at(now, token)))
+    stored(view, id)?.map(|token| current(view, token)).transpose()
 }
 
 pub fn is_live(token: &pb::Token) -> bool {

@@ -201,9 +201,6 @@ async fn send(
             answer.reply.settings.ok_or_else(|| ClientError::Protocol("format: a reply without settings".into()))
         }
         Err(ClientError::Refused(FsErrno::Exist)) => Err(exists(&name)),
-        Err(ClientError::Refused(FsErrno::Access)) => Err(ClientError::Failed(
-            "only an administrator may format: run this on a node, or with an administrator's certificate".to_owned(),
-        )),
         Err(error) => Err(error),
     }
 }

@@ -10,6 +10,9 @@ pub async fn refuse_existing(meta: &MetaClient, name: &str) -> Result<(), Client
     match meta.query_unbound(pb::VolumeQuery { name: name.to_owned(), without_sessions: true }).await {
         Ok(_) => Err(exists(name)),
         Err(ClientError::Refused(FsErrno::NoEnt)) => Ok(()),
+        Err(ClientError::Refused(FsErrno::Access)) => Err(ClientError::Failed(
+            "permission denied: only an administrator makes a volume, so run this on a node".to_owned(),
+        )),
         Err(error) => Err(error),
     }
 }

@@ -12,6 +12,7 @@ use holdfast_proto::features::Feature;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb::{self, FileKind, push::Event};
 use holdfast_proto::{FsErrno, ROOT_INO};
+use holdfast_rules::apply::trash;
 use holdfast_vfs::Caller;
 use holdfast_vfs::path::{Follow, names};
 use holdfast_volume::layers::{Purpose, Setup};
@@ -259,6 +260,35 @@ impl Tree {
             Err(error) if is(&error, FsErrno::NoEnt) => return Ok(()),
             found => found?,
         };
+        self.remove_entry(parent, name, ino).await
+    }
+
+    /// The same for a directory that is known by its inode. It leaves no quota behind in the trash.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn remove_with_quota(&self, ino: u64) -> Result<(), ClientError> {
+        let parent = match self.meta.query(&own_creds(), pb::GetattrQuery { ino }).await {
+            Err(error) if is(&error, FsErrno::Stale) => return Ok(()),
+            found => found?.reply.attr.unwrap_or_default().parent,
+        };
+        // A removal from the trash would be for good.
+        if trash::is_own(parent) {
+            return Ok(());
+        }
+        unless(FsErrno::NoEnt, self.do_it(pb::SetQuotaOp { ino, limits: None }).await.map(drop))?;
+        let mut pages = Pages::new(parent, PAGE_BYTES, false);
+        while !pages.is_over()
+            && let Some(page) = self.page(&mut pages).await?
+        {
+            if let Some(entry) = page.into_iter().find(|entry| entry.ino == ino) {
+                return self.remove_entry(parent, entry.name, ino).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn remove_entry(&self, parent: u64, name: Bytes, ino: u64) -> Result<(), ClientError> {
         let mut open = vec![(parent, name, ino)];
         while let Some((parent, name, ino)) = open.last().cloned() {
             let page = self.page(&mut Pages::new(ino, PAGE_BYTES, true)).await?.unwrap_or_default();

@@ -5,6 +5,7 @@ use super::machine;
 use super::renewal::patient;
 use super::rules::RulesReader;
 use super::settings::{BucketUrl, MACHINE, Opened, Settings, bucket_url};
+use super::wire::{Connector, FORBID_OVERWRITE};
 use super::witness::Witness;
 use crate::codec::base64;
 use holdfast_common::error::ClientError;
@@ -104,10 +105,21 @@ fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         true => None,
         false => Some(Arc::new(build(builder.clone().with_disable_bulk_delete(false))?)),
     };
+    let creating = place.endpoint.as_deref().filter(|endpoint| is_of_alibaba(endpoint)).map(|endpoint| {
+        let mut headers = HeaderMap::new();
+        headers.insert(FORBID_OVERWRITE, HeaderValue::from_static("true"));
+        let options = client_options().with_allow_http(plain_http(Some(endpoint))).with_default_headers(headers);
+        build(builder.clone().with_client_options(options)).map(|bucket| Arc::new(bucket) as _)
+    });
+    let creating = creating.transpose()?;
     let bucket = build(builder)?;
     let reader = RulesReader { url: bucket_url, region: region.to_owned(), credentials: bucket.credentials().clone() };
     let rules = (!settings.flag("skip_signature")?).then_some(reader);
-    Ok(Opened { bulk, rules, ..Opened::with_pages(bucket, place.path) })
+    Ok(Opened { bulk, creating, rules, ..Opened::with_pages(bucket, place.path) })
+}
+
+fn is_of_alibaba(endpoint: &str) -> bool {
+    Url::parse(endpoint).is_ok_and(|url| url.host_str().is_some_and(|host| host.ends_with(".aliyuncs.com")))
 }
 
 /// Where requests about the bucket itself go. `builder` may have an endpoint from the machine's settings.
@@ -260,17 +272,21 @@ fn webdav(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     if !url.starts_with("http://") && !url.starts_with("https://") {
         return Err(ClientError::Usage(format!("bucket URL {url:?}: for webdav, write http(s)://host/path")));
     }
-    let bucket = HttpBuilder::new()
-        .with_url(url)
-        .with_client_options(webdav_options(settings)?)
-        .with_http_connector(settings.connector_to(Witness::of_collection(url)))
-        .with_retry(no_retry())
-        .build()
-        .map_err(|error| settings.unusable(&error))?;
+    let build = |only_creates| {
+        HttpBuilder::new()
+            .with_url(url)
+            .with_client_options(webdav_options(settings)?)
+            .with_http_connector(Connector { only_creates, ..settings.connector_to(Witness::of_collection(url)) })
+            .with_retry(no_retry())
+            .build()
+            .map_err(|error| settings.unusable(&error))
+    };
+    let bucket = build(false)?;
+    let creating = Some(Arc::new(build(true)?) as _);
     // The crate's requests are relative to the URL, but its listings are relative to the server.
     let below = Url::parse(url).map_err(|error| ClientError::Usage(format!("bucket URL {url:?}: {error}")))?;
     let listed_below = percent_decoded(below.path()).into_owned();
-    Ok(Opened { listed_below: Some(listed_below), ..Opened::new(bucket, String::new()) })
+    Ok(Opened { listed_below: Some(listed_below), creating, ..Opened::new(bucket, String::new()) })
 }
 
 /// Decodes %XX in a URL's path. Returns the path itself if the result is not UTF-8.

@@ -46,6 +46,8 @@ pub struct RemoteStore {
     /// The same bucket, for requests that delete many objects.
     bulk: Option<Arc<dyn object_store::ObjectStore>>,
     bulk_refusals: AtomicUsize,
+    /// As `Opened::creating`.
+    creating: Option<Arc<dyn object_store::ObjectStore>>,
     prefix: Path,
     /// The store lists one directory at a time, and puts this one before each path. Without slashes at the ends.
     levels_below: Option<String>,
@@ -99,6 +101,7 @@ impl RemoteStore {
         RemoteStore {
             bucket,
             bulk: None,
+            creating: None,
             bulk_refusals: AtomicUsize::new(0),
             prefix,
             levels_below: None,
@@ -106,6 +109,10 @@ impl RemoteStore {
             habits: Arc::default(),
             cleaner,
         }
+    }
+
+    pub fn with_creating(self, creating: Option<Arc<dyn object_store::ObjectStore>>) -> Self {
+        RemoteStore { creating, ..self }
     }
 
     /// For a store that can delete many objects with one request.
@@ -144,8 +151,12 @@ impl RemoteStore {
         if let Some(name) = self.class_of(key, payload.content_length()) {
             attributes.insert(Attribute::StorageClass, name.clone().into());
         }
+        let (bucket, mode) = match (&self.creating, mode) {
+            (Some(creating), PutMode::Create) => (creating, PutMode::Overwrite),
+            (_, mode) => (&self.bucket, mode),
+        };
         let options = PutOptions { mode, attributes, ..Default::default() };
-        self.bucket.put_opts(&self.path(key), payload, options).await.map(drop)
+        bucket.put_opts(&self.path(key), payload, options).await.map(drop)
     }
 
     fn put_error(&self, key: &str, error: &object_store::Error) -> Failure {

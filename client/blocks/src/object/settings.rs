@@ -32,6 +32,8 @@ pub struct Opened {
     pub listed_below: Option<String>,
     /// The same bucket, if one request can delete many of its objects.
     pub bulk: Option<Arc<dyn object_store::ObjectStore>>,
+    /// The same bucket, if the crate lacks its conditional PUT. No put of this one replaces an object.
+    pub creating: Option<Arc<dyn object_store::ObjectStore>>,
     /// The same bucket, if it lists its objects in pages.
     pub pages: Option<Arc<dyn PaginatedListStore>>,
     /// Only for S3.
@@ -40,12 +42,28 @@ pub struct Opened {
 
 impl Opened {
     pub fn new(bucket: impl object_store::ObjectStore, path: String) -> Opened {
-        Opened { bucket: Arc::new(bucket), path, listed_below: None, bulk: None, pages: None, rules: None }
+        Opened {
+            bucket: Arc::new(bucket),
+            path,
+            listed_below: None,
+            bulk: None,
+            creating: None,
+            pages: None,
+            rules: None,
+        }
     }
 
     pub fn with_pages(bucket: impl object_store::ObjectStore + PaginatedListStore, path: String) -> Opened {
         let bucket = Arc::new(bucket);
-        Opened { bucket: bucket.clone(), path, listed_below: None, bulk: None, pages: Some(bucket), rules: None }
+        Opened {
+            bucket: bucket.clone(),
+            path,
+            listed_below: None,
+            bulk: None,
+            creating: None,
+            pages: Some(bucket),
+            rules: None,
+        }
     }
 }
 
@@ -125,7 +143,9 @@ impl Settings<'_> {
             let top = spelling::key_prefix(&self.storage.url, &opened.path, "");
             self.connector.habits.read_settings_with(reader, RuleFolders { top, blocks });
         }
-        let store = RemoteStore::new(opened.bucket, prefix, self.cleaner()).with_bulk(opened.bulk);
+        let store = RemoteStore::new(opened.bucket, prefix, self.cleaner())
+            .with_bulk(opened.bulk)
+            .with_creating(opened.creating);
         let store = store.with_habits(self.connector.habits.clone()).with_storage_class(self.get("storage_class"));
         Arc::new(match &opened.listed_below {
             Some(directory) => store.listed_by_level(directory),

@@ -50,6 +50,9 @@ pub async fn raw_page<T>(list: impl Future<Output = object_store::Result<T>>) ->
     page.get().map_or(listed.map(|_| None), |page| Ok(Some(page.clone())))
 }
 
+/// Alibaba's store has this in the place of If-None-Match, and answers 409.
+pub const FORBID_OVERWRITE: &str = "x-oss-forbid-overwrite";
+
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
     /// For the pages of listings, and the parts of uploads.
@@ -58,6 +61,8 @@ pub struct Connector {
     /// None: each 404 is the store's own.
     pub witness: Option<Witness>,
     pub refusals: Arc<Refusals>,
+    /// Gives each PUT the condition that its object is new.
+    pub only_creates: bool,
     /// Changes each body after it was signed, to find out whether the store notices.
     pub damages_puts: bool,
     /// The crate tries version 1 of Amazon's metadata service if version 2 refuses.
@@ -96,6 +101,9 @@ impl HttpService for Wire {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         // Without this header, a server may choose any compression.
         request.headers_mut().insert("accept-encoding", HeaderValue::from_static("identity"));
+        if self.own.only_creates && request.method() == "PUT" {
+            request.headers_mut().insert("if-none-match", HeaderValue::from_static("*"));
+        }
         let query = request.uri().query().unwrap_or_default();
         let answer = if is_listing(&request) {
             self.persist("list", &request, PAGE_BYTES).await
@@ -106,7 +114,11 @@ impl HttpService for Wire {
         } else {
             self.once(&request).await
         };
-        let response = answer.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+        let mut response = answer.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+        // Some servers say so if the collection above is missing. After a 409 the crate makes it.
+        if self.own.only_creates && response.status() == StatusCode::PRECONDITION_FAILED && self.lacks(&request).await {
+            *response.status_mut() = StatusCode::CONFLICT;
+        }
         if is_batch(&request) { self.read_batch(&request, response).await } else { Ok(response) }
     }
 }
@@ -114,6 +126,14 @@ impl HttpService for Wire {
 impl Wire {
     fn client(&self) -> HttpClient {
         HttpClient::new(self.inner.client())
+    }
+
+    /// Whether the server says that it has no object at the URL of a request.
+    async fn lacks(&self, request: &HttpRequest) -> bool {
+        let mut head = HttpRequest::new(object_store::client::HttpRequestBody::empty());
+        *head.method_mut() = reqwest::Method::HEAD;
+        *head.uri_mut() = request.uri().clone();
+        self.once(&head).await.is_ok_and(|response| response.status() == StatusCode::NOT_FOUND)
     }
 
     /// None: the request goes to a service for credentials, or to a cloud, which marks each reply.
@@ -179,7 +199,7 @@ impl Wire {
     fn status_for_crate(&self, request: &HttpRequest, reply: &Reply) -> Option<StatusCode> {
         let is_webdav = self.own.witness.as_ref().is_some_and(|witness| witness.is_webdav);
         let asks_for_token = request.headers().contains_key("x-aws-ec2-metadata-token-ttl-seconds");
-        let conditions = ["if-none-match", "x-goog-if-generation-match"];
+        let conditions = ["if-none-match", "x-goog-if-generation-match", FORBID_OVERWRITE];
         let is_conditional = conditions.into_iter().any(|name| request.headers().contains_key(name));
         match (request.method().as_str(), reply.status.as_u16()) {
             // Another request has just made the collection.

@@ -68,8 +68,6 @@ struct Table {
     numbers: HashMap<BlockName, u64>,
     /// With their refusals.
     stuck: HashMap<u64, ObjectError>,
-    /// Metadata waits for stuck blocks too.
-    awaits_all: bool,
     bytes: usize,
 }
 
@@ -85,7 +83,7 @@ impl Table {
     fn first_awaited(&self) -> Option<u64> {
         self.waiting
             .iter()
-            .find(|(number, put)| self.awaits_all || !(put.may_be_passed && self.stuck.contains_key(number)))
+            .find(|(number, put)| !(put.may_be_passed && self.stuck.contains_key(number)))
             .map(|(number, _)| *number)
     }
 
@@ -132,12 +130,6 @@ impl MemoryStage {
             stopped: CancellationToken::new(),
             notes,
         })
-    }
-
-    /// For the client of a token, whose proxy forwards no commit of a block that the store lacks.
-    #[doc(hidden)]
-    pub fn await_all(&self) {
-        self.table.lock().awaits_all = true;
     }
 
     /// Gives up the uploads that are left. No metadata names their blocks.

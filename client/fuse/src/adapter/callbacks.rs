@@ -9,6 +9,7 @@ use super::capabilities;
 use super::drive::Needs;
 use super::entries::{self, Page};
 use super::failed_lookups::LookupReply;
+use super::guests;
 use super::idmap::{Judged, as_allowed, with_checked_group};
 use super::ioctl::Ioctl;
 use super::job::{Job, Listing};
@@ -152,7 +153,8 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let caller = with_checked_group(caller, ino, &set);
         let footprint = Footprint { handles: [fh.map(|fh| Fh(fh.0)), None], ..Footprint::of(Kind::ChangesInode) };
         let work = move |vfs: Arc<Vfs<M>>| async move {
-            as_allowed((&vfs, caller), Judged::Inode(ino), |caller| vfs.setattr(caller, ino, set.clone())).await
+            let change = |caller| vfs.setattr(caller, ino, guests::for_cluster(&set));
+            as_allowed((&vfs, caller), Judged::Inode(ino), change).await.inspect(|attr| guests::changed(&set, attr))
         };
         self.run_commit(footprint, (req, "setattr", ino), reply, work, self.with_lifetime(View::attr));
     }
@@ -179,7 +181,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
         let named = name.clone();
         let maker = self.with_group(caller, owner);
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.mknod_by(maker, parent, name, asked, rdev).await };
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            vfs.mknod_by(maker, parent, name, asked, rdev).await.inspect(|attr| guests::made(&caller, parent, attr))
+        };
         let done = move |view: View, reply, attr| view.of_name(&named).entry(reply, attr);
         self.run(Needs::Names, (req, "mknod", parent), reply, work, done);
     }
@@ -199,6 +203,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let moved_dirs = self.moved_dirs.clone();
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let attr = vfs.mkdir(caller, parent, name.clone(), asked).await?;
+            guests::made(&caller, parent, &attr);
             moved_dirs.record(&NameInDir { parent, name }, attr.ino);
             Ok(attr)
         };
@@ -227,7 +232,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     fn symlink(&self, req: &Request, parent: INodeNo, name: &OsStr, target: &Path, owner: Owner, reply: ReplyEntry) {
         let (caller, parent, name, target) =
             (self.maker(req, owner), self.ino(parent), bytes(name), bytes(target.as_os_str()));
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.symlink(caller, parent, name, target).await };
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            vfs.symlink(caller, parent, name, target).await.inspect(|attr| guests::made(&caller, parent, attr))
+        };
         self.run(Needs::Names, (req, "symlink", parent), reply, work, View::entry);
     }
 
@@ -304,6 +311,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let maker = self.with_group(caller, owner);
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let (attr, opened) = vfs.create_by(maker, parent, name, asked, flags).await?;
+            guests::made(&caller, parent, &attr);
             let is_cached = vfs.may_cache_created(&attr);
             Ok(((attr, opened), is_cached))
         };
@@ -659,7 +667,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, parent, asked) = (self.maker(req, owner), self.ino(parent), AskedMode { mode, umask });
         let job = Job::from(Needs::Names).giving(|(_, opened): &(_, Opened)| Undelivered::Handle(opened.fh));
         let maker = self.with_group(caller, owner);
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.tmpfile(maker, parent, asked, flags).await };
+        let work = move |vfs: Arc<Vfs<M>>| async move {
+            vfs.tmpfile(maker, parent, asked, flags).await.inspect(|(attr, _)| guests::made(&caller, parent, attr))
+        };
         self.run(job, (req, "tmpfile", parent), reply, work, View::created);
     }
 

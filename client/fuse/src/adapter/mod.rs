@@ -9,6 +9,7 @@ mod entries;
 mod failed_lookups;
 mod flags;
 pub(crate) mod gate;
+mod guests;
 pub(crate) mod idmap;
 mod intake;
 mod ioctl;
@@ -96,6 +97,9 @@ impl<M: MetaApi> Adapter<M> {
         if visibility::hidden_by_proc().is_some() {
             idmap::remember_owners();
         }
+        if let Some(user) = vfs.options.token_user {
+            guests::begin(user, vfs.notes.clone());
+        }
         // With --entry-cache, the kernel caches all names. With root_squash, each lookup checks permissions.
         let names = KernelNames::new(view.ttl.entry.is_zero() && view.ids.squash.is_none() && thread::are_visible());
         vfs.meta.set_name_cache(Box::new(entries::Recalls {
@@ -125,6 +129,7 @@ impl<M: MetaApi> Adapter<M> {
 
     /// Goes on where an earlier process of the mount has ended.
     pub(crate) fn after(self, found: &Found, parcel: Option<&Found>) -> Self {
+        guests::resume(found);
         let permits = |are_sources| Permits::new(self.vfs.notes.clone(), are_sources, found);
         let repeats = Arc::new(Repeats::after(self.vfs.notes.clone(), parcel));
         Adapter { permits: permits(false), sources: permits(true), repeats, ..self }

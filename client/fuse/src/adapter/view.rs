@@ -1,7 +1,7 @@
 //! View: turns values of vfs into replies: inode numbers and ids as the kernel knows them, cache timeouts, open flags.
 
 use super::reply::{self, InoMap};
-use super::{idmap, names};
+use super::{guests, idmap, names};
 use bytes::Bytes;
 use fuser::{Errno, FileAttr, FileHandle, FopenFlags, Generation, INodeNo, StatxAttr};
 use fuser::{ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyStatx};
@@ -60,8 +60,9 @@ impl View {
     fn shown(self, attr: &pb::Attr) -> FileAttr {
         idmap::tell(attr);
         let mut shown = reply::file_attr(self.map, attr);
-        shown.uid = self.ids.uid_to_local(attr.uid);
-        shown.gid = self.ids.gid_to_local(attr.gid);
+        let (uid, gid) = guests::owners_of(attr);
+        shown.uid = self.ids.uid_to_local(uid);
+        shown.gid = self.ids.gid_to_local(gid);
         shown
     }
 

@@ -47,8 +47,10 @@ pub enum DialError {
     Crowded,
     #[error("cannot reach its cluster or its object store")]
     Unavailable,
-    #[error("is no proxy: it has the certificate of {0}")]
+    #[error("is no proxy, or terminates TLS before one: it has the certificate of {0}")]
     NoProxy(String),
+    #[error("is no proxy, or terminates TLS before one: a load balancer must pass TLS through")]
+    Terminated,
     #[error("{}", tls::explain(.0, "this client"))]
     Tls(rustls::Error),
     #[error("cannot be connected to: {0}")]
@@ -61,6 +63,9 @@ impl From<io::Error> for DialError {
             Some(rustls::Error::InvalidCertificate(
                 CertificateError::UnknownIssuer | CertificateError::BadSignature,
             )) => DialError::Refused(Refusal::Foreign),
+            Some(rustls::Error::AlertReceived(rustls::AlertDescription::NoApplicationProtocol)) => {
+                DialError::Terminated
+            }
             Some(other) => DialError::Tls(other),
             None => DialError::Io(error),
         }
@@ -81,7 +86,9 @@ pub async fn connect(addr: &str, token: &Token) -> Result<Channel, DialError> {
 
 async fn admitted(addr: &str, token: &Token) -> Result<TlsStream<TcpStream>, DialError> {
     let connector = TlsConnector::from(Arc::new(tls_config(token).map_err(DialError::Tls)?));
-    let name = ServerName::from(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+    // Only for load balancers, which route by it. An address is not sent.
+    let host = addr.rsplit_once(':').and_then(|(host, _)| ServerName::try_from(host.to_owned()).ok());
+    let name = host.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED).into());
     let mut stream = connector.connect(name, socket(addr).await?).await?;
     let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     match shown.and_then(|certificate| Identity::of(certificate).ok()) {

@@ -22,6 +22,7 @@ use holdfast_proto::limits::{REQUEST_BYTES_MAX, STEPS_MAX};
 use holdfast_proto::op::{Impact, op_impact};
 use holdfast_proto::pb::{self, mutation::Op, query::Ask};
 use holdfast_proto::places::places;
+use holdfast_proto::xattr;
 use holdfast_proto::{FsErrno, ROOT_INO};
 use holdfast_rules::apply::ahead::{self, Rehearsal, Rehearsed};
 use holdfast_rules::apply::{Verdict, account, trash};
@@ -159,7 +160,9 @@ impl Engine {
     // ---- operations --------------------------------------------------------------------------------------------
 
     pub fn attempt(&mut self, creds: &pb::Creds, op: &Op, time: Stamp, now: Instant) -> Tried {
-        if !ahead::is_possible(op) {
+        // The cluster refuses what the rules of a rehearsal allow.
+        let is_denied = self.queue.is_of_token && xattr::is_denied_to_token(creds.uid, op);
+        if !ahead::is_possible(op) || is_denied {
             return Tried::Unsure;
         }
         for (dir, _) in places(op).into_iter().filter(|(_, name)| name.is_some()) {

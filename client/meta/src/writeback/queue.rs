@@ -8,6 +8,8 @@ use std::time::Instant;
 /// Most steps and bytes that wait. They are away within half a second.
 const STEPS_WAITING_MAX: usize = 8_192;
 const BYTES_WAITING_MAX: usize = 16 << 20;
+/// The same for a token, which must send them all within `TOKEN_RETURN_MS`, also on a slow link.
+const TOKEN_BYTES_WAITING_MAX: usize = 512 << 10;
 /// Most bytes of one request.
 const BATCH_BYTES_MAX: usize = REQUEST_BYTES_MAX * 7 / 8;
 
@@ -31,6 +33,7 @@ pub struct Queue {
     pub since: Option<Instant>,
     /// Objects up to this number are in the store. Steps that may name others are not sent yet.
     pub stored: u64,
+    pub is_of_token: bool,
     /// For each directory and file that waiting steps change, the number of the last one.
     touched: HashMap<u64, u64>,
 }
@@ -45,7 +48,8 @@ impl Queue {
     }
 
     pub fn is_full(&self) -> bool {
-        self.waiting.len() >= STEPS_WAITING_MAX || self.bytes >= BYTES_WAITING_MAX
+        let bytes_max = if self.is_of_token { TOKEN_BYTES_WAITING_MAX } else { BYTES_WAITING_MAX };
+        self.waiting.len() >= STEPS_WAITING_MAX || self.bytes >= bytes_max
     }
 
     /// Whether there are enough steps for a whole request.
@@ -123,7 +127,7 @@ impl Queue {
     /// Gives up what waits. Returns the directories and files concerned.
     pub fn lose(&mut self) -> Vec<u64> {
         let (done, touched) = (self.count(), std::mem::take(&mut self.touched));
-        *self = Queue { done, stored: self.stored, ..Queue::default() };
+        *self = Queue { done, stored: self.stored, is_of_token: self.is_of_token, ..Queue::default() };
         touched.into_keys().collect()
     }
 }

@@ -8,6 +8,7 @@ use crate::outcome::Limits;
 use holdfast_common::metrics;
 use holdfast_notes::kinds::STEPS;
 use holdfast_proto::{Op, pb};
+use holdfast_rules::apply::EVERY_DIR;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -100,7 +101,7 @@ impl Writeback {
         let reply = outcome.and_then(|answered| decode::<pb::AheadReply>(answered.reply?));
         match reply {
             Ok(reply) => {
-                let (done, later) = (reply.done, reply.later);
+                let pb::AheadReply { done, later, returns_all, .. } = reply;
                 let is_same = {
                     let mut state = self.state.lock();
                     state.batch_answered(limits.began);
@@ -113,7 +114,10 @@ impl Writeback {
                     let step = batch.op.steps.get(done as usize);
                     tracing::error!(?step, "the cluster has another result than this mount: please report it");
                     self.lose("the cluster has another result");
-                } else if later {
+                } else if returns_all {
+                    wire.link.clear_owned(self.recalled(&[EVERY_DIR]));
+                }
+                if is_same && later {
                     tokio::time::sleep(LATER).await;
                 }
             }
@@ -149,6 +153,10 @@ impl Writeback {
         tracing::error!(files, why, "what this mount had done and not sent is lost: fsync and close fail with EIO");
         self.losses.fetch_add(1, Ordering::AcqRel);
         metrics::failed(metrics::LOSSES);
+    }
+
+    pub fn keep_to_token(&self) {
+        self.state.lock().engine.queue.is_of_token = true;
     }
 
     pub fn set_volume(&self, volume: u32) {

@@ -2,11 +2,11 @@
 //! live sessions. It puts only those blocks, and never replaces an object.
 
 use super::holder::{ANSWER_LASTS, Holder};
+use super::memory::Loan;
 use super::{Proxy, count_refusal, unavailable};
 use crate::PART_BYTES;
 use bytes::Bytes;
-use futures::SinkExt;
-use futures::channel::mpsc;
+use futures::stream;
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_blocks::codec::sums;
 use holdfast_blocks::keys::BlockName;
@@ -19,15 +19,16 @@ use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::mask::Placement;
+use holdfast_proto::pb;
 use holdfast_proto::pb::proxy_blocks_server::ProxyBlocks;
-use holdfast_proto::pb::{self, Admission};
 use holdfast_proto::slice_id;
 use parking_lot::Mutex;
 use prost::Message;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::SemaphorePermit;
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 /// For each part of a block. A client that stalls must not keep the proxy's memory.
@@ -37,8 +38,6 @@ const BLOCK_BYTES_CHARGED_MIN: u32 = 16 << 10;
 /// The answer about a file may go on for so many bytes, if that adds few pieces.
 const AHEAD_BYTES: u64 = 16 * CHUNK_BYTES as u64;
 const SHOWN_BYTES_MAX: usize = 32 << 20;
-
-type Parts = mpsc::Sender<Result<pb::BlockPart, Status>>;
 
 /// A token, its session, and an inode.
 type OpenFile = (String, u64, u64);
@@ -79,9 +78,8 @@ impl Shown {
 }
 
 /// Waits until the token and the proxy have memory for a block.
-async fn room<'a>(proxy: &'a Proxy, holder: &'a Holder, len: u32) -> [Option<SemaphorePermit<'a>>; 2] {
-    let len = len.max(BLOCK_BYTES_CHARGED_MIN);
-    [holder.transfers.acquire_many(len).await.ok(), proxy.transfers.acquire_many(len).await.ok()]
+async fn room(proxy: &Proxy, holder: &Holder, len: u32) -> Loan {
+    proxy.memory.borrow(&holder.id, len.max(BLOCK_BYTES_CHARGED_MIN) as usize).await
 }
 
 /// The bytes of a block in the bucket. None: it is missing or damaged.
@@ -103,32 +101,32 @@ pub async fn checksum(proxy: &Proxy, holder: &Holder, name: BlockName) -> Result
     Ok(found.inspect(|crc32c| proxy.checksums.lock().insert(name, *crc32c)))
 }
 
-/// Succeeds once the store has refused a conditional put of an object that exists. Some ignore the condition.
-pub async fn check_store(proxy: Arc<Proxy>) -> Result<(), Admission> {
-    // No slice has the counter 0. So the block is garbage, which `gc` finds if these keys may not delete.
-    let name = BlockName { slice_id: slice_id::new(proxy.meta.session(), 0), index: 0, len: 1 };
-    let put = || proxy.bucket.put_new(name, Bytes::from_static(&[0]).into());
-    let check = || async {
-        let replaces = async { Ok::<_, ObjectError>(put().await? && put().await?) }.await;
-        if replaces.is_ok() {
-            let _ = proxy.bucket.delete(name).await;
+/// Whether the store refuses a conditional put of an object that exists. It is tried until it has answered once.
+pub async fn takes_writers(proxy: Arc<Proxy>) -> Result<bool, ObjectError> {
+    let try_store = || async {
+        let keeps = proxy.bucket.keeps_conditions(proxy.meta.session()).await?;
+        if !keeps {
+            tracing::warn!("tokens that write are refused, because the object store has no conditional PUT");
         }
-        let (admission, why) = match replaces {
-            Ok(false) => return Ok(()),
-            Ok(true) => (Admission::OnlyReaders, "it ignores the condition".to_owned()),
-            Err(error @ ObjectError::Refused(_)) if !error.is_full() => (Admission::OnlyReaders, error.to_string()),
-            Err(error) => (Admission::Unavailable, error.to_string()),
-        };
-        tracing::warn!(why, "tokens that write are refused, because a conditional PUT to the object store fails");
-        Err(admission)
+        Ok(keeps)
     };
-    proxy.takes_writers.get_or_try_init(check).await.copied()
+    proxy.takes_writers.get_or_try_init(try_store).await.copied()
 }
 
 #[derive(Clone)]
 pub struct Blocks {
     pub proxy: Arc<Proxy>,
     pub holder: Arc<Holder>,
+    /// Closes the connection of the call.
+    pub connection: CancellationToken,
+}
+
+fn store_error(error: &ObjectError) -> Status {
+    if error.is_full() {
+        Status::resource_exhausted("the object store has no room")
+    } else {
+        unavailable("store a block", error)
+    }
 }
 
 /// The same answer for all causes, so that it tells nothing about what the token may not see.
@@ -180,36 +178,23 @@ impl Blocks {
         }
     }
 
-    async fn send(&self, request: pb::ReadBlockRequest, parts: &mut Parts) -> Result<(), Status> {
+    async fn fetch(self, request: pb::ReadBlockRequest) -> Result<Vec<Bytes>, Status> {
         let pb::ReadBlockRequest { session, key, from, to } = request;
-        let len = u32::try_from(to.saturating_sub(from)).unwrap_or(0);
-        if !(1..=self.proxy.block_bytes).contains(&len) {
-            return Err(Status::invalid_argument("a read has at least a byte, and at most a block"));
+        match (Placement::parse(&key), BlockName::parse(&key)) {
+            (Some(placement), _) => self.read_shown(session, placement, from..to).await,
+            (None, Some(name)) => self.read_own(name, from..to).await,
+            (None, None) => Err(not_shown()),
         }
-        // A whole block may be fetched for a part of it.
-        let _room = room(&self.proxy, &self.holder, len.max(self.proxy.block_bytes / 4)).await;
-        let runs = match (Placement::parse(&key), BlockName::parse(&key)) {
-            (Some(placement), _) => self.read_shown(session, placement, from..to).await?,
-            (None, Some(name)) => self.read_own(name, from..to).await?,
-            (None, None) => return Err(not_shown()),
-        };
-        for mut run in runs {
-            metrics::counter!(PROXY_BYTES, "op" => "read").increment(run.len() as u64);
-            while !run.is_empty() {
-                let part = pb::BlockPart { key: String::new(), data: run.split_to(run.len().min(PART_BYTES)) };
-                let sent = tokio::time::timeout(PART_TIMEOUT, parts.feed(Ok(part))).await;
-                sent.ok()
-                    .and_then(Result::ok)
-                    .ok_or_else(|| Status::deadline_exceeded("the block is taken too slowly"))?;
-            }
-        }
-        Ok(())
     }
 
     async fn store(&self, name: BlockName, block: Bytes) -> Result<(), Status> {
+        if !takes_writers(self.proxy.clone()).await.map_err(|error| store_error(&error))? {
+            return Err(refuse_put(Status::permission_denied("the object store has no conditional PUT")));
+        }
         let charged = name.len.max(BLOCK_BYTES_CHARGED_MIN).into();
-        if !self.holder.spend_upload(charged) {
-            let why = "the token has uploaded ten times its capacity: `holdfast token extend --capacity` allows more";
+        if !self.holder.uploads.lock().put(charged, Instant::now()) {
+            self.holder.report_refused_upload().await;
+            let why = "the token may upload ten times its capacity in an hour: `holdfast token extend --capacity` allows more";
             return Err(refuse_put(Status::resource_exhausted(why)));
         }
         let (body, crc32c) = sums::seal(block.clone());
@@ -220,11 +205,12 @@ impl Blocks {
                 Some(_) => return Err(refuse_put(Status::already_exists("the block exists, with other bytes"))),
                 None => return Err(Status::unavailable("another put of this block is under way")),
             },
-            Err(error) if error.is_full() => {
-                self.holder.refund_upload(charged);
-                return Err(Status::resource_exhausted("the object store has no room"));
+            Err(error) => {
+                if error.is_full() {
+                    self.holder.uploads.lock().refund(charged);
+                }
+                return Err(store_error(&error));
             }
-            Err(error) => return Err(unavailable("store a block", &error)),
         }
         self.proxy.checksums.lock().insert(name, crc32c);
         metrics::counter!(PROXY_BYTES, "op" => "put").increment(name.len.into());
@@ -232,49 +218,72 @@ impl Blocks {
     }
 }
 
+/// Each part but the last must be full, so that a trickle cannot keep the memory.
+async fn receive(first: pb::BlockPart, mut parts: Streaming<pb::BlockPart>, len: usize) -> Result<Bytes, Status> {
+    let mut block = AlignedBuf::with_capacity(len);
+    let mut next = Some(first);
+    while let Some(part) =
+        next.take_if(|part| part.data.len() == PART_BYTES.min(len - block.len()) && block.len() < len)
+    {
+        block.extend(&part.data, len);
+        next = next_part(&mut parts).await?;
+    }
+    if next.is_some() || block.len() != len {
+        return Err(refuse_put(Status::invalid_argument("the parts do not add up to the length in the key")));
+    }
+    Ok(block.freeze())
+}
+
 #[tonic::async_trait]
 impl ProxyBlocks for Blocks {
-    type ReadStream = mpsc::Receiver<Result<pb::BlockPart, Status>>;
+    type ReadStream = stream::Iter<std::vec::IntoIter<Result<pb::BlockPart, Status>>>;
 
+    /// The response has its `Arc<Loan>` as an extension. The caller keeps that until the bytes are sent.
     async fn read(&self, request: Request<pb::ReadBlockRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        // A call that its client resets leaves a task behind, so HTTP/2 does not limit their number.
-        let place = self.holder.reads.clone().acquire_owned().await;
-        let blocks = self.clone();
-        let (mut parts, outbound) = mpsc::channel(0);
-        task::spawn(async move {
-            let _place = place;
-            let sent = blocks.holder.cut_off.run_until_cancelled(blocks.send(request.into_inner(), &mut parts)).await;
-            if let Err(status) = sent.unwrap_or_else(|| Err(Status::unavailable("the token is cut off"))) {
-                // A new sender has room for one message. The client may be gone.
-                let _ = parts.clone().try_send(Err(status));
+        let request = request.into_inner();
+        let len = u32::try_from(request.to.saturating_sub(request.from)).unwrap_or(0);
+        if !(1..=self.proxy.block_bytes).contains(&len) {
+            return Err(Status::invalid_argument("a read has at least a byte, and at most a block"));
+        }
+        // A whole block may be fetched for a part of it.
+        let loan = room(&self.proxy, &self.holder, len.max(self.proxy.block_bytes / 4)).await;
+        // A task keeps the loan during the fetch, also if the client resets its call.
+        let (done, fetched) = oneshot::channel();
+        let fetch = self.clone().fetch(request);
+        task::spawn(async move { drop(done.send((fetch.await, loan))) });
+        let (runs, loan) = fetched.await.map_err(|error| unavailable("read a block", &error))?;
+        let mut parts = Vec::new();
+        for mut run in runs? {
+            metrics::counter!(PROXY_BYTES, "op" => "read").increment(run.len() as u64);
+            while !run.is_empty() {
+                parts.push(Ok(pb::BlockPart { key: String::new(), data: run.split_to(run.len().min(PART_BYTES)) }));
             }
-        });
-        Ok(Response::new(outbound))
+        }
+        // Only the end of the connection frees bytes that HTTP/2 has queued.
+        loan.await_client(self.connection.clone());
+        let mut response = Response::new(stream::iter(parts));
+        response.extensions_mut().insert(Arc::new(loan));
+        Ok(response)
     }
 
     async fn put(&self, request: Request<Streaming<pb::BlockPart>>) -> Result<Response<pb::PutBlockReply>, Status> {
+        let denied = || refuse_put(Status::permission_denied("a token puts only the blocks of its live sessions"));
+        if !self.holder.writes() {
+            return Err(denied());
+        }
+        let _place = self.holder.puts.try_acquire().map_err(|_| Status::aborted("has too many puts of this token"))?;
         let mut parts = request.into_inner();
         let first = next_part(&mut parts).await?.unwrap_or_default();
         let name = match BlockName::parse(&first.key) {
-            Some(name) if self.holder.writes() && self.is_own(name).await? => name,
-            _ => {
-                return Err(refuse_put(Status::permission_denied("a token puts only the blocks of its live sessions")));
-            }
+            Some(name) if self.is_own(name).await? => name,
+            _ => return Err(denied()),
         };
-        let _room = room(&self.proxy, &self.holder, name.len).await;
-        let len = name.len as usize;
-        let mut block = AlignedBuf::with_capacity(len);
-        let mut next = Some(first);
-        // Each part but the last must be full, so that a trickle cannot keep the memory.
-        while let Some(part) =
-            next.take_if(|part| part.data.len() == PART_BYTES.min(len - block.len()) && block.len() < len)
-        {
-            block.extend(&part.data, len);
-            next = next_part(&mut parts).await?;
-        }
-        if next.is_some() || block.len() != len {
-            return Err(refuse_put(Status::invalid_argument("the parts do not add up to the length in the key")));
-        }
-        self.store(name, block.freeze()).await.map(|()| Response::new(pb::PutBlockReply {}))
+        let loan = room(&self.proxy, &self.holder, name.len).await;
+        let taken_back = CancellationToken::new();
+        loan.await_client(taken_back.clone());
+        let block = taken_back.run_until_cancelled(receive(first, parts, name.len as usize)).await;
+        let block = block.ok_or_else(|| Status::aborted("the block comes too slowly for a busy proxy"))??;
+        loan.await_store();
+        self.store(name, block).await.map(|()| Response::new(pb::PutBlockReply {}))
     }
 }

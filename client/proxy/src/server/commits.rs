@@ -80,11 +80,12 @@ impl Unanswered {
         }
     }
 
-    pub fn answered(&self, proxy: &Proxy, answer: &pb::Response) {
+    pub fn answered(&self, proxy: &Proxy, holder: &Holder, answer: &pb::Response) {
         let Some(additions) = self.0.lock().remove(&answer.id) else { return };
         let Some(response::Result::Reply(reply)) = &answer.result else { return };
         let steps_done = pb::AheadReply::decode(reply.clone()).map_or(0, |reply| reply.done);
         for addition in additions.iter().filter(|addition| addition.step.is_none_or(|step| step < steps_done)) {
+            proxy.payers.lock().insert(addition.ino, holder.uploads.clone());
             proxy.data.compact_for_other(addition.ino, addition.slices);
         }
     }

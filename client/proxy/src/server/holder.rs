@@ -2,18 +2,19 @@
 //! Invariant: nothing is served for long after the cluster has last confirmed the token.
 
 use super::pace::Pace;
-use super::unavailable;
+use super::uploads::Uploads;
+use super::{inbox, unavailable};
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
 use holdfast_daemon::task;
 use holdfast_meta::token::admission_of;
 use holdfast_meta::{MetaApi, MetaClient, own_creds};
 use holdfast_proto::FsErrno;
-use holdfast_proto::limits::{TOKEN_SESSIONS_MAX, TOKEN_UPLOAD_FACTOR};
+use holdfast_proto::features::Feature;
+use holdfast_proto::limits::TOKEN_SESSIONS_MAX;
 use holdfast_proto::pb::{self, Admission};
 use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
@@ -28,7 +29,10 @@ pub const ANSWER_LASTS: Duration = Duration::from_secs(5);
 /// A session has one for metadata and one for blocks, and more while it looks for another proxy.
 const CONNECTIONS_MAX: usize = 2 * TOKEN_SESSIONS_MAX + 8;
 const STREAMS_MAX: usize = TOKEN_SESSIONS_MAX + 8;
-const READS_MAX: usize = 128;
+/// Each has up to a window and a part in the proxy, while it waits for memory.
+const PUTS_MAX: usize = 128;
+/// So often the cluster is told that a token is at its limit of uploads.
+const REPORT_EVERY: Duration = Duration::from_secs(30);
 /// Fields of requests that are decoded. An ordinary request has about 30.
 const FIELD_PACE: Pace = Pace::new(Duration::from_micros(1), 1_000_000);
 /// The numbers of sessions are never reused.
@@ -37,7 +41,8 @@ const BUDGETS_MAX: usize = 1 << 17;
 
 /// Outlives the connections of a token.
 struct Budget {
-    uploaded_bytes: u64,
+    uploads: Arc<Mutex<Uploads>>,
+    reported: Option<Instant>,
     fields: Pace,
     sessions: Pace,
 }
@@ -45,22 +50,21 @@ struct Budget {
 pub struct Holder {
     pub id: String,
     meta: Arc<MetaClient>,
-    capacity_bytes: AtomicU64,
+    pub uploads: Arc<Mutex<Uploads>>,
     budget: Arc<Mutex<Budget>>,
     /// When each session was last known to be a live one of this token.
     sessions: Mutex<Lru<u64, Instant, TOKEN_SESSIONS_MAX>>,
     pub connections: Arc<Semaphore>,
     pub streams: Arc<Semaphore>,
-    pub reads: Arc<Semaphore>,
-    /// One permit is a byte.
-    pub transfers: Semaphore,
+    pub puts: Semaphore,
+    /// For `Inbox`. One permit is a byte.
+    pub frames: Arc<Semaphore>,
     /// The token has ended, or nobody knows. All its connections close.
     pub cut_off: CancellationToken,
 }
 
 pub struct Holders {
     meta: Arc<MetaClient>,
-    transfer_bytes: usize,
     connected: Mutex<HashMap<String, Weak<Holder>>>,
     budgets: Mutex<Lru<String, Arc<Mutex<Budget>>, BUDGETS_MAX>>,
 }
@@ -80,9 +84,8 @@ async fn look_up(meta: &MetaClient, id: &str) -> Result<pb::Token, Admission> {
 }
 
 impl Holders {
-    /// `transfer_bytes`: of one token.
-    pub fn new(meta: Arc<MetaClient>, transfer_bytes: usize) -> Holders {
-        Holders { meta, transfer_bytes, connected: Mutex::default(), budgets: Mutex::default() }
+    pub fn new(meta: Arc<MetaClient>) -> Holders {
+        Holders { meta, connected: Mutex::default(), budgets: Mutex::default() }
     }
 
     /// Asks the cluster, so a token that has just ended gets no new connection.
@@ -92,17 +95,23 @@ impl Holders {
         if let Some(known) = connected.get(&id).and_then(Weak::upgrade).filter(|known| !known.cut_off.is_cancelled()) {
             return Ok(known);
         }
-        let new_budget = || Arc::new(Budget { uploaded_bytes: 0, fields: FIELD_PACE, sessions: SESSION_PACE }.into());
+        let new_budget = || {
+            let uploads = Arc::new(Uploads::new(token.capacity_bytes, Instant::now()).into());
+            Arc::new(Budget { uploads, reported: None, fields: FIELD_PACE, sessions: SESSION_PACE }.into())
+        };
+        let budget = self.budgets.lock().get_or(id.clone(), new_budget).clone();
+        let uploads = budget.lock().uploads.clone();
+        uploads.lock().capacity_bytes = token.capacity_bytes;
         let holder = Arc::new(Holder {
             id: id.clone(),
             meta: self.meta.clone(),
-            capacity_bytes: token.capacity_bytes.into(),
-            budget: self.budgets.lock().get_or(id.clone(), new_budget).clone(),
+            uploads,
+            budget,
             sessions: Mutex::default(),
             connections: Semaphore::new(CONNECTIONS_MAX).into(),
             streams: Semaphore::new(STREAMS_MAX).into(),
-            reads: Semaphore::new(READS_MAX).into(),
-            transfers: Semaphore::new(self.transfer_bytes),
+            puts: Semaphore::new(PUTS_MAX),
+            frames: Semaphore::new(inbox::ROOM_BYTES).into(),
             cut_off: CancellationToken::new(),
         });
         if connected.len() == connected.capacity() {
@@ -128,7 +137,7 @@ impl Holder {
     /// Asks the cluster whether the token is live, and cuts it off otherwise.
     pub async fn confirm(&self) -> bool {
         match look_up(&self.meta, &self.id).await {
-            Ok(token) => self.capacity_bytes.store(token.capacity_bytes, Relaxed),
+            Ok(token) => self.uploads.lock().capacity_bytes = token.capacity_bytes,
             Err(why) => {
                 tracing::info!(token = self.id, ?why, "closing the connections of a token");
                 self.cut_off.cancel();
@@ -138,7 +147,7 @@ impl Holder {
     }
 
     pub fn writes(&self) -> bool {
-        self.capacity_bytes.load(Relaxed) > 0
+        self.uploads.lock().capacity_bytes > 0
     }
 
     /// None: the session is no live one of this token, or does not reach the file.
@@ -167,20 +176,20 @@ impl Holder {
         Ok(is_live)
     }
 
-    /// False: the token may not upload so much more.
-    pub fn spend_upload(&self, bytes: u64) -> bool {
-        let bytes_max = self.capacity_bytes.load(Relaxed).saturating_mul(TOKEN_UPLOAD_FACTOR);
-        let mut budget = self.budget.lock();
-        let fits = budget.uploaded_bytes + bytes <= bytes_max;
-        if fits {
-            budget.uploaded_bytes += bytes;
+    /// Tells the cluster, for `token list`, that an upload was over the token's rate.
+    pub async fn report_refused_upload(&self) {
+        {
+            let mut budget = self.budget.lock();
+            let is_recent = budget.reported.is_some_and(|at| at.elapsed() < REPORT_EVERY);
+            if is_recent || !Feature::TokenRates.is_at(self.meta.level()) {
+                return;
+            }
+            budget.reported = Some(Instant::now());
         }
-        fits
-    }
-
-    /// For a put that has certainly stored nothing.
-    pub fn refund_upload(&self, bytes: u64) {
-        self.budget.lock().uploaded_bytes -= bytes;
+        let op = pb::ChangeTokenOp { id: self.id.clone(), is_upload_refused: true, ..Default::default() };
+        if let Err(error) = self.meta.mutate(&own_creds(), op).await {
+            tracing::debug!(token = self.id, %error, "cannot report that a token is at its limit of uploads");
+        }
     }
 
     /// Waits until the token's rates allow so many more fields of requests, and new sessions.

@@ -1,15 +1,18 @@
 //! The proxy: an ordinary client of a whole volume, which serves tokens on one port. Only the metadata cluster decides
 //! what a token may do, so any proxy serves any token.
 //!
-//! door -> {relay -> {frames, commits}, blocks} -> holder -> pace
+//! door -> {relay -> {inbox -> frames, commits}, blocks -> memory} -> holder -> {pace, uploads}
 
 mod blocks;
 mod commits;
 mod door;
 pub mod frames;
 mod holder;
+mod inbox;
+mod memory;
 mod pace;
 mod relay;
+mod uploads;
 
 pub use door::serve;
 
@@ -17,19 +20,23 @@ use holder::Holders;
 use holdfast_blocks::Bucket;
 use holdfast_blocks::keys::BlockName;
 use holdfast_common::lru::Lru;
-use holdfast_common::memory;
 use holdfast_data::Data;
 use holdfast_meta::MetaClient;
+use memory::Memory;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use tokio::sync::{OnceCell, Semaphore};
+use std::time::Instant;
+use tokio::sync::OnceCell;
 use tonic::Status;
+use uploads::Uploads;
 
 /// Blocks on their way between the store and all tokens.
 const TRANSFER_BYTES_MAX: usize = 512 << 20;
-/// One token may take a part of that.
-const TRANSFER_SHARES: usize = 4;
+const PAYERS_MAX: usize = 1 << 16;
 const CHECKSUMS_MAX: usize = 1 << 18;
+
+/// By inode: the token that has last committed to the file, and pays for its compaction.
+type Payers = Mutex<Lru<u64, Arc<Mutex<Uploads>>, PAYERS_MAX>>;
 
 pub struct Proxy {
     meta: Arc<MetaClient>,
@@ -37,22 +44,28 @@ pub struct Proxy {
     bucket: Bucket,
     block_bytes: u32,
     holders: Holders,
-    /// One permit is a byte.
-    transfers: Semaphore,
+    memory: Memory,
+    payers: Arc<Payers>,
     /// Of blocks that the bucket is known to have. They never change.
     checksums: Mutex<Lru<BlockName, u32, CHECKSUMS_MAX>>,
     shown: blocks::Shown,
-    /// Is set when the store has shown that it keeps the condition of a put.
-    takes_writers: OnceCell<()>,
+    /// Whether the store keeps the condition of a put, once it has shown that.
+    takes_writers: OnceCell<bool>,
 }
 
 impl Proxy {
     /// `meta` has a session that may write to the whole volume.
     pub fn new(meta: Arc<MetaClient>, data: Arc<Data<MetaClient>>, bucket: Bucket, block_bytes: u32) -> Arc<Proxy> {
-        let transfer_bytes = memory::fitted(TRANSFER_BYTES_MAX).max(2 * TRANSFER_SHARES * block_bytes as usize);
+        let transfer_bytes = holdfast_common::memory::fitted(TRANSFER_BYTES_MAX);
+        let payers = Arc::<Payers>::default();
+        let known = payers.clone();
+        data.limit_compaction(Box::new(move |ino, bytes| {
+            known.lock().get(&ino).is_none_or(|payer| payer.lock().compact(bytes, Instant::now()))
+        }));
         Arc::new(Proxy {
-            holders: Holders::new(meta.clone(), transfer_bytes / TRANSFER_SHARES),
-            transfers: Semaphore::new(transfer_bytes),
+            holders: Holders::new(meta.clone()),
+            memory: Memory::new(transfer_bytes.max(2 * memory::SHARES * block_bytes as usize)),
+            payers,
             checksums: Mutex::default(),
             shown: blocks::Shown::new(),
             takes_writers: OnceCell::new(),

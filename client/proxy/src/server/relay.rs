@@ -4,6 +4,7 @@
 use super::commits::{self, Unanswered};
 use super::frames::{self, Counted, Frame};
 use super::holder::Holder;
+use super::inbox::Inbox;
 use super::{Proxy, count_refusal, unavailable};
 use bytes::{Buf, BufMut, Bytes};
 use futures::SinkExt;
@@ -25,6 +26,8 @@ use tonic::{Request, Response, Status, Streaming};
 pub const PATH: &str = "/holdfast.v1.Meta/Attach";
 /// For the hello, and the leader's welcome.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+/// For the client to take a frame of answers.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Answers that wait here for a slow client.
 const LEADER_WINDOW_BYTES: u32 = 1 << 20;
 /// A frame is passed on in parts of about so many fields, which bounds what a node decodes at once.
@@ -32,7 +35,7 @@ const PART_FIELDS: u32 = 50_000;
 
 type Answer = Result<pb::ServerFrame, Status>;
 
-/// Leaves the frames of the client encoded.
+/// Encodes the answers. `Inbox` reads the frames of the client.
 struct RawCodec;
 
 impl Codec for RawCodec {
@@ -74,29 +77,34 @@ pub async fn attach(
     holder: Arc<Holder>,
     request: hyper::Request<Incoming>,
 ) -> hyper::Response<tonic::body::Body> {
-    Grpc::new(RawCodec).max_decoding_message_size(frames::BYTES_MAX).streaming(Relay { proxy, holder }, request).await
+    let (head, body) = request.into_parts();
+    let inbox = Inbox::new(body, holder.frames.clone());
+    let call = Call(Some((Relay { proxy, holder }, inbox)));
+    Grpc::new(RawCodec).streaming(call, hyper::Request::from_parts(head, tonic::body::Body::empty())).await
 }
 
-#[derive(Clone)]
+/// tonic calls it once.
+struct Call(Option<(Relay, Inbox)>);
+
 struct Relay {
     proxy: Arc<Proxy>,
     holder: Arc<Holder>,
 }
 
-impl StreamingService<Bytes> for Relay {
+impl StreamingService<Bytes> for Call {
     type Response = pb::ServerFrame;
     type ResponseStream = mpsc::Receiver<Answer>;
     type Future = Ready<Result<Response<Self::ResponseStream>, Status>>;
 
-    fn call(&mut self, request: Request<Streaming<Bytes>>) -> Self::Future {
-        let Ok(place) = self.holder.streams.clone().try_acquire_owned() else {
+    fn call(&mut self, _: Request<Streaming<Bytes>>) -> Self::Future {
+        let Some((relay, inbox)) = self.0.take() else { return ready(Err(ended(()))) };
+        let Ok(place) = relay.holder.streams.clone().try_acquire_owned() else {
             return ready(Err(Status::resource_exhausted("has too many streams of this token")));
         };
-        let relay = self.clone();
         let (mut answers, outbound) = mpsc::channel(0);
         task::spawn(async move {
             let _place = place;
-            let run = relay.run(request.into_inner(), answers.clone());
+            let run = relay.run(inbox, answers.clone());
             if let Some(Err(end)) = relay.holder.cut_off.run_until_cancelled(run).await {
                 // The client may be gone.
                 let _ = answers.try_send(Err(end));
@@ -114,8 +122,8 @@ fn malformed() -> Status {
     Status::invalid_argument("a frame is damaged or too large, or the first one is not only a hello")
 }
 
-async fn next_frame(inbound: &mut Streaming<Bytes>) -> Result<Counted<Frame>, Status> {
-    frames::frame(inbound.message().await?.ok_or_else(|| ended(()))?).ok_or_else(malformed)
+async fn next_frame(inbound: &mut Inbox) -> Result<Counted<Frame>, Status> {
+    frames::frame(inbound.next().await?).ok_or_else(malformed)
 }
 
 /// A stream to the leader.
@@ -126,11 +134,7 @@ struct Upstream {
 }
 
 impl Relay {
-    async fn run(
-        &self,
-        mut inbound: Streaming<Bytes>,
-        mut outbound: mpsc::Sender<Answer>,
-    ) -> Result<Infallible, Status> {
+    async fn run(&self, mut inbound: Inbox, mut outbound: mpsc::Sender<Answer>) -> Result<Infallible, Status> {
         let opened = tokio::time::timeout(OPEN_TIMEOUT, self.open(&mut inbound)).await;
         let (welcome, Upstream { leader, requests, answers }) = opened.map_err(ended)??;
         // The client must not learn of addresses that it would try.
@@ -147,7 +151,7 @@ impl Relay {
         }
     }
 
-    async fn open(&self, inbound: &mut Streaming<Bytes>) -> Result<(pb::Welcome, Upstream), Status> {
+    async fn open(&self, inbound: &mut Inbox) -> Result<(pb::Welcome, Upstream), Status> {
         let first = next_frame(inbound).await?.message;
         let hello = first.hello.filter(|_| first.requests.is_empty()).ok_or_else(malformed)?;
         // The query also makes the proxy's own client find the leader.
@@ -175,7 +179,7 @@ impl Relay {
 
     async fn pass_requests(
         &self,
-        mut inbound: Streaming<Bytes>,
+        mut inbound: Inbox,
         mut leader: mpsc::Sender<OutFrame>,
         unanswered: &Unanswered,
     ) -> Result<Infallible, Status> {
@@ -223,12 +227,12 @@ impl Relay {
             let mut frame = leader.message().await.map_err(ended)?.ok_or_else(|| ended(()))?;
             let has_resigned = frame.welcome.take().is_some_and(|welcome| !welcome.is_leader);
             for answer in &mut frame.responses {
-                unanswered.answered(&self.proxy, answer);
+                unanswered.answered(&self.proxy, &self.holder, answer);
                 if let Some(response::Result::Failure(failure)) = &mut answer.result {
                     failure.leader.clear();
                 }
             }
-            outbound.feed(Ok(frame)).await.map_err(ended)?;
+            tokio::time::timeout(ANSWER_TIMEOUT, outbound.feed(Ok(frame))).await.map_err(ended)?.map_err(ended)?;
             if has_resigned {
                 return Err(Status::unavailable("the leader has resigned"));
             }

@@ -13,9 +13,10 @@ use holdfast_fuse::mount::{automount, checks, scope};
 use nix::unistd::{Pid, getpgrp, getppid, setpgid};
 use sd_notify::NotifyState;
 use std::ffi::OsString;
-use std::fs::OpenOptions;
+use std::fs::{DirBuilder, OpenOptions};
 use std::io::{BufRead, BufReader, Write};
 use std::os::fd::AsFd;
+use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -207,11 +208,18 @@ fn child_args(plan: &Plan, log: Option<&Path>) -> Vec<OsString> {
     ["mount".into()].into_iter().chain(plan.arguments(&line)).collect()
 }
 
-/// The log file of the background process: `--log`, else one in /var/log for root, else none.
+/// The directory of logs: /var/log for root, and that of the XDG Base Directory Specification for other users.
+fn log_dir() -> Option<PathBuf> {
+    if nix::unistd::geteuid().is_root() {
+        return Some("/var/log".into());
+    }
+    let named = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute());
+    let dir = named.or_else(|| Some(std::env::home_dir()?.join(".local/state")))?;
+    DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok().map(|()| dir)
+}
+
+/// The log file of the background process: `--log`, else one in `log_dir`, else none.
 fn log_path(plan: &Plan) -> Option<PathBuf> {
-    let default = || {
-        let path = PathBuf::from(format!("/var/log/holdfast-{}.log", plan.volume));
-        (nix::unistd::geteuid().is_root() && logging::open(&path).is_ok()).then_some(path)
-    };
-    plan.args.log.clone().or_else(default)
+    let default = || Some(log_dir()?.join(format!("holdfast-{}.log", plan.volume)));
+    plan.args.log.clone().or_else(|| default().filter(|path| logging::open(path).is_ok()))
 }

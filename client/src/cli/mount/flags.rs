@@ -70,7 +70,7 @@ pub struct Args {
     /// How long to wait for a cluster that does not answer; `infinity` waits for ever [default: 10]
     #[arg(long, value_name = "SECONDS")]
     pub connect_timeout: Option<String>,
-    /// Log file [default with -d: /var/log/holdfast-VOLUME.log, if writable]
+    /// Log file [default with -d: holdfast-VOLUME.log in /var/log for root, else in ~/.local/state]
     #[arg(long, value_name = "FILE")]
     pub log: Option<PathBuf>,
     /// Write a line for each request of an application to this file: operation, inode, caller, result, seconds

@@ -8,7 +8,7 @@ use crate::cli::terminal::{Terminal, print_secret};
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, block_on, print_line, size};
 use holdfast_admin::Operator;
-use holdfast_admin::tokens::{self, Request};
+use holdfast_admin::tokens::{self, Limits, Request};
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_daemon::token::is_id;
@@ -17,8 +17,9 @@ use holdfast_fuse::table;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::token::Token;
 use holdfast_proto::date::rfc3339;
-use holdfast_proto::limits::TOKEN_METADATA_BYTES_DEFAULT;
+use holdfast_proto::limits::{TOKEN_LABEL_BYTES_MAX, TOKEN_METADATA_BYTES_DEFAULT};
 use holdfast_proto::pb::{self, TokenEnd};
+use holdfast_proto::token_rates::{self, Limit};
 use serde_json::json;
 use std::collections::HashMap;
 use std::fs::File;
@@ -28,7 +29,7 @@ use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
 A token is a secret that opens one directory through a proxy (`holdfast invite --proxy`), until it expires. Its holder
-gets no key of the cluster or of the bucket. Without --capacity it only reads.
+gets no key of the cluster or of the bucket. Without --capacity or --write it only reads.
 
 Examples:
   holdfast token create /mnt/data/jobs/17 --for 2h --capacity 10GiB >token
@@ -36,8 +37,12 @@ Examples:
   holdfast token extend token --for 1h
   holdfast token list data
   holdfast token revoke data 5f0c8e1d2b7a49c3a1e6d4f08b92c7aa
+  holdfast token revoke token --remove              # with its directory and quota
 
 Exit codes: 0 done, 1 failed, 2 wrong usage.";
+
+/// A proxy repeats its report twice a minute, while the token tries to upload.
+const UPLOAD_REFUSAL_SHOWN_S: i64 = 300;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -65,7 +70,13 @@ enum What {
     Extend(Extend),
     /// End a token within ten seconds. Data that its holder has not saved is lost
     #[command(override_usage = "holdfast token revoke [OPTIONS] [META] <FILE|ID>")]
-    Revoke(Which),
+    Revoke {
+        #[command(flatten)]
+        which: Which,
+        /// Also remove its directory, with all files and the quota
+        #[arg(long)]
+        remove: bool,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -76,12 +87,24 @@ struct Create {
     /// Time until the token expires, e.g. 2h
     #[arg(long = "for", value_name = "TIME", value_parser = lifetime)]
     lifetime_s: u32,
-    /// Allow writes, and set the directory's quota to this size
-    #[arg(long, value_name = "SIZE", value_parser = limit)]
+    /// Allow writes up to this size. It becomes the directory's quota, unless that has one
+    #[arg(long, value_name = "SIZE", value_parser = limit, group = "writes")]
     capacity: Option<u64>,
-    /// Revoke the token when it has added so much metadata; a file takes about 400 bytes [default: 256MiB]
+    /// Allow writes within the quota that the directory has
+    #[arg(long, group = "writes")]
+    write: bool,
+    /// Most files and directories in the new quota [default: 500000]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..), requires = "writes")]
+    inodes: Option<u64>,
+    /// Most metadata of the files that it makes; a file takes about 250 bytes [default: 256MiB]
     #[arg(long, value_name = "SIZE", value_parser = limit)]
     metadata: Option<u64>,
+    /// A text that `token list` shows, such as the name of the job
+    #[arg(long, value_name = "TEXT", value_parser = label)]
+    label: Option<String>,
+    /// Print a JSON object, with the secret under "token"
+    #[arg(long)]
+    json: bool,
     /// As whom the holder acts [default: the owner of the directory]
     #[arg(long, value_name = "USER[:GROUP]", value_parser = owner::parse)]
     user: Option<Owner>,
@@ -100,10 +123,13 @@ struct Extend {
     /// Time from now until the token expires
     #[arg(long = "for", value_name = "TIME", value_parser = lifetime, group = "change")]
     lifetime_s: Option<u32>,
-    /// New capacity of a token that writes, and new quota of its directory
+    /// New capacity of a token that writes, and of the quota that it has brought
     #[arg(long, value_name = "SIZE", value_parser = limit, group = "change")]
     capacity: Option<u64>,
-    /// New limit of the metadata that it adds
+    /// New limit of files and directories in that quota
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..), group = "change")]
+    inodes: Option<u64>,
+    /// New limit of the metadata of its files
     #[arg(long, value_name = "SIZE", value_parser = limit, group = "change")]
     metadata: Option<u64>,
 }
@@ -113,6 +139,9 @@ struct Which {
     /// META [default: the token's volume, or $HOLDFAST_META], and the token's file or its id
     #[arg(value_name = "META> <FILE|ID", num_args = 1..=2, required = true)]
     words: Vec<String>,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     tls: TlsFlags,
 }
@@ -126,17 +155,29 @@ fn limit(text: &str) -> Result<u64, String> {
     Some(size::parse_capacity(text)?).filter(|bytes| *bytes > 0).ok_or_else(|| "a token always has a limit".to_owned())
 }
 
+fn label(text: &str) -> Result<String, String> {
+    let fits = text.len() <= TOKEN_LABEL_BYTES_MAX;
+    if fits { Ok(text.to_owned()) } else { Err(format!("a label has at most {TOKEN_LABEL_BYTES_MAX} bytes")) }
+}
+
 /// # Errors
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     match args.what {
         What::Create(args) => create(args)?,
         What::List { cluster, json } => with_tree(&cluster, async |tree, config| list(tree, config, json).await)?,
-        What::Extend(Extend { which, lifetime_s, capacity, metadata }) => {
+        What::Extend(Extend { which, lifetime_s, capacity, inodes, metadata }) => {
             let (capacity_bytes, metadata_bytes_max) = (capacity, metadata);
-            change(which, pb::ChangeTokenOp { lifetime_s, capacity_bytes, metadata_bytes_max, ..Default::default() })?;
+            let op = pb::ChangeTokenOp { lifetime_s, capacity_bytes, metadata_bytes_max, ..Default::default() };
+            change(which, async |tree, id| tokens::change(tree, pb::ChangeTokenOp { id, ..op }, inodes).await)?;
         }
-        What::Revoke(which) => change(which, pb::ChangeTokenOp { revokes: true, ..Default::default() })?,
+        What::Revoke { which, remove } => change(which, async |tree, id| {
+            let token = revoke(tree, id).await?;
+            if remove {
+                tokens::remove_directory(tree, &token).await?;
+            }
+            Ok(token)
+        })?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -186,17 +227,25 @@ fn create(args: Create) -> Result<(), ClientError> {
         let request = Request {
             dir,
             lifetime_s: args.lifetime_s,
-            capacity_bytes: args.capacity.unwrap_or(0),
+            writes: (args.write || args.capacity.is_some())
+                .then_some(Limits { capacity_bytes: args.capacity, inodes_max: args.inodes }),
+            label: args.label.unwrap_or_default(),
             metadata_bytes_max: args.metadata.unwrap_or(TOKEN_METADATA_BYTES_DEFAULT),
             user: args.user.map(|Owner { uid, gid }| (uid, gid)),
             proxies: args.proxy,
         };
-        let token = tokens::create(tree, request).await?;
-        if let Err(error) = print_secret(&token.to_text()) {
-            tokens::change(tree, pb::ChangeTokenOp { id: token.id(), revokes: true, ..Default::default() }).await?;
+        let (token, record) = tokens::create(tree, request, &Terminal).await?;
+        let mut text = token.to_text();
+        if args.json {
+            let mut object = as_json(&record, None);
+            object["token"] = text.into();
+            text = object.to_string();
+        }
+        if let Err(error) = print_secret(&text) {
+            revoke(tree, token.id()).await?;
             return Err(Failed::new("cannot write the token, so it is revoked", error).into());
         }
-        if args.capacity.is_some() && token.file().uid == 0 {
+        if record.capacity_bytes > 0 && record.uid == 0 {
             Terminal.remark(
                 "warning: this token acts as root, so it can make set-user-ID programs and devices in its directory: \
                  give the directory to another user",
@@ -206,15 +255,23 @@ fn create(args: Create) -> Result<(), ClientError> {
     })
 }
 
-fn change(which: Which, op: pb::ChangeTokenOp) -> Result<(), ClientError> {
+async fn revoke(tree: &Tree, id: String) -> Result<pb::Token, ClientError> {
+    tokens::change(tree, pb::ChangeTokenOp { id, revokes: true, ..Default::default() }, None).await
+}
+
+/// `work` gets the id of the token.
+fn change(
+    which: Which,
+    work: impl AsyncFnOnce(&Tree, String) -> Result<pb::Token, ClientError>,
+) -> Result<(), ClientError> {
     let (meta, word) = split(&which.words);
     let (meta, id) = match is_id(word) {
         true => (meta, word.to_owned()),
         false => Token::read(word.as_ref()).map(|token| (meta.or(Some(token.file().volume.clone())), token.id()))?,
     };
     let cluster = ClusterFlags { meta, tls: which.tls };
-    let token = with_tree(&cluster, async |tree, _| tokens::change(tree, pb::ChangeTokenOp { id, ..op }).await)?;
-    print_line(&in_words(&token));
+    let token = with_tree(&cluster, async |tree, _| work(tree, id).await)?;
+    print_line(&if which.json { as_json(&token, None).to_string() } else { in_words(&token) });
     Ok(())
 }
 
@@ -224,11 +281,28 @@ fn state(token: &pb::Token) -> &'static str {
         TokenEnd::Expired => "expired",
         TokenEnd::Revoked => "revoked",
         TokenEnd::Exhausted => "exhausted",
+        TokenEnd::Removed => "removed",
+    }
+}
+
+/// The limit at which a live token is: its name, and what to do.
+fn reached_limit(token: &pb::Token) -> Option<(&'static str, &'static str)> {
+    let is_upload_refused = holdfast_admin::time::now() - token.upload_refused < UPLOAD_REFUSAL_SHOWN_S;
+    match token_rates::reached_limit(token) {
+        _ if token.end() != TokenEnd::None => None,
+        _ if is_upload_refused => Some(("uploads", "at its limit of uploads in an hour: raise --capacity")),
+        Some(Limit::Metadata) => Some(("metadata", "at its limit of metadata: raise --metadata")),
+        Some(Limit::Changes) => Some(("changes", "at its limit of changes in an hour: raise --capacity or --metadata")),
+        None => None,
     }
 }
 
 fn in_words(token: &pb::Token) -> String {
-    let until = if token.end() == TokenEnd::None { "until" } else { "at" };
+    let until = match token.end() {
+        TokenEnd::None => "until",
+        TokenEnd::Removed => "before",
+        _ => "at",
+    };
     let rights = match token.capacity_bytes {
         0 => "reads".to_owned(),
         bytes => format!("writes {}", size::show(bytes)),
@@ -256,10 +330,13 @@ async fn list(tree: &Tree, config: MetaConfig, json: bool) -> Result<(), ClientE
         for token in &page.tokens {
             let path = paths.get(&token.root);
             if json {
-                print_line(&as_json(token, path.map(|path| String::from_utf8_lossy(path).into_owned())));
+                print_line(&as_json(token, path.map(|path| String::from_utf8_lossy(path).into_owned())).to_string());
             } else {
                 let path = path.map_or_else(|| format!("#{}", token.root), |path| for_people(path).to_string());
-                print_line(&format!("{}  {path}", in_words(token)));
+                let label = Some(format!("{:?}", token.label)).filter(|_| !token.label.is_empty());
+                let limit = reached_limit(token).map(|(_, advice)| format!("({advice})"));
+                let columns: Vec<_> = [in_words(token), path].into_iter().chain(label).chain(limit).collect();
+                print_line(&columns.join("  "));
             }
         }
         after = Some(page.reached).filter(|reached| !reached.is_empty());
@@ -267,11 +344,11 @@ async fn list(tree: &Tree, config: MetaConfig, json: bool) -> Result<(), ClientE
     Ok(())
 }
 
-fn as_json(token: &pb::Token, path: Option<String>) -> String {
-    let object = json!({
+fn as_json(token: &pb::Token, path: Option<String>) -> serde_json::Value {
+    json!({
         "id": token.id, "state": state(token), "path": path, "ino": token.root, "uid": token.uid, "gid": token.gid,
         "created": rfc3339(token.created), "expires": rfc3339(token.expires), "capacity_bytes": token.capacity_bytes,
         "metadata_bytes": token.metadata_bytes, "metadata_bytes_max": token.metadata_bytes_max,
-    });
-    object.to_string()
+        "label": token.label, "at_limit": reached_limit(token).map(|(name, _)| name),
+    })
 }

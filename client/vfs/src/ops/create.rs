@@ -1,6 +1,7 @@
 //! open(2) with O_CREAT of a name that the kernel did not find. One commit makes the file and opens it.
 
 use crate::Opened;
+use crate::closing::Closing;
 use crate::ops::access::{R_OK, W_OK, X_OK};
 use crate::ops::flags::check_flags;
 use crate::{Access, AskedMode, Caller, Maker, SetattrRequest, Vfs, attr_of, wire_name};
@@ -40,6 +41,7 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<(pb::Attr, Opened), ClientError> {
         let caller = maker.caller;
         self.writable()?;
+        self.refuse_if(Closing::RefusesOpens)?;
         self.admit(&caller, parent, W_OK | X_OK).await?;
         let AskedMode { mode, umask } = asked.clean();
         let exclusive = flags & libc::O_EXCL != 0;

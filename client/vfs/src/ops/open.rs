@@ -2,6 +2,7 @@
 //! client has committed before (close-to-open).
 
 use crate::atimes::clock;
+use crate::closing::Closing;
 use crate::inodes::NewPages;
 use crate::locks::directories::Intent;
 use crate::ops::access::{R_OK, W_OK};
@@ -25,6 +26,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         if access.writes {
             self.writable()?;
+            self.refuse_if(Closing::RefusesOpens)?;
         }
         self.wait_for_directory_locks(caller.pid, Intent::Read).await?;
         if caller.squashed {

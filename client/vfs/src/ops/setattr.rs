@@ -1,6 +1,7 @@
 //! chmod(2), chown(2), truncate(2) and utimensat(2). The server and the kernel check permission. This file keeps the
 //! order of earlier writes.
 
+use crate::closing::Closing;
 use crate::privileges::{CHOWN, DAC_OVERRIDE, FOWNER, FSETID};
 use crate::{Caller, Vfs, attr_of};
 use futures::future::join;
@@ -78,6 +79,7 @@ impl<M: MetaApi> Vfs<M> {
         let Some(size) = set.size else {
             return self.pages.keeping_size(ino, caller.pid, || self.change_attr(caller, ino, set)).await;
         };
+        self.refuse_if(Closing::RefusesOpens)?;
         let _resizing = self.pages.resizing(ino, size..u64::MAX).await;
         let mut attr = self.change_attr(caller, ino, set).await?;
         self.pages.truncated(caller.pid, &mut attr);

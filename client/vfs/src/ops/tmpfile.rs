@@ -1,5 +1,6 @@
 //! open(2) with O_TMPFILE: a file without a name. It is gone after its last close, unless link(2) has given it one.
 
+use crate::closing::Closing;
 use crate::ops::access::{W_OK, X_OK};
 use crate::orphans::Use;
 use crate::{Access, AskedMode, Caller, Maker, Opened, Vfs, attr_of};
@@ -23,6 +24,7 @@ impl<M: MetaApi> Vfs<M> {
         let maker = maker.into();
         let caller = maker.caller;
         self.writable()?;
+        self.refuse_if(Closing::RefusesOpens)?;
         if !Feature::Tmpfiles.is_at(self.meta.level()) {
             return Err(FsErrno::OpNotSupp.into());
         }

@@ -6,10 +6,8 @@ use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::features::Feature;
+use holdfast_proto::limits::UNWRITTEN_MAX;
 use holdfast_proto::pb;
-
-/// Files in `UnlinkOp::unwritten`.
-const UNWRITTEN_MAX: usize = 16;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors

@@ -1,6 +1,7 @@
 //! write(2): buffers bytes of an open file. They are durable after `flush`, `close` or `fsync`, or at once
 //! with O_SYNC.
 
+use crate::closing::Closing;
 use crate::pages::{Route, Write};
 use crate::process::system_call::SystemCall;
 use crate::{Caller, Fh, FileHandle, Vfs};
@@ -73,6 +74,7 @@ impl<M: MetaApi> Vfs<M> {
             // The kernel does not send refused pages again.
             return Box::pin(self.write_back(transfer, data)).await.inspect_err(|_| self.data.lost(ino));
         }
+        self.refuse_if(Closing::RefusesWrites)?;
         let handle = self.known_file(fh).await?;
         let may_append =
             mode.appends || (self.pages.may_be_old_end(handle.ino, offset) && self.appends_by_flag(thread).await);

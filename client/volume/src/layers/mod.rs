@@ -291,9 +291,6 @@ impl Parts {
         if let Some(uploads) = meta.uploads().filter(|_| setup.stages_in_memory) {
             let (bucket, uploads) = (stores.blocks.bucket.clone(), (uploads, data.uploads_max));
             let stage = MemoryStage::with_notes(bucket, rates, uploads, meta.notes());
-            if meta.token().is_some() {
-                stage.await_all();
-            }
             stores.blocks.memory_stage = Some(stage);
         }
         if let Some(mut group) = setup.group.clone() {

@@ -134,9 +134,7 @@ impl Setup {
     /// # Errors
     /// An option needs the bucket, or the nodes.
     pub(super) fn fit_token(&mut self) -> Result<(), Error> {
-        if Token::in_config(&self.meta).is_none() {
-            return Ok(());
-        }
+        let Some(token) = Token::in_config(&self.meta) else { return Ok(()) };
         let has_stage = self.disks.as_ref().is_some_and(|disks| disks.stage_bytes > 0);
         let options = [
             (self.past.is_some(), "a past moment"),
@@ -149,6 +147,9 @@ impl Setup {
             return Err(Error::InvalidOptions(format!("a token cannot use {what}: leave that option out")));
         }
         self.vfs.jobs = Jobs::None;
+        self.vfs.token_user = Some((token.file().uid, token.file().gid));
+        // A token must return a directory within seconds, so no step may wait for an upload.
+        self.stages_in_memory = false;
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use holdfast_proto::limits::TOKEN_SESSIONS_MAX;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_proxy::store::ProxyStore;
 use holdfast_vfs::Vfs;
+use holdfast_vfs::closing::Closing;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -42,27 +43,35 @@ pub fn explain(meta: &MetaClient, error: ClientError, volume: &str) -> Error {
     })
 }
 
-/// Shortly before the token expires, saves all data and refuses writes. An extension allows them again.
+/// Seconds until the end of the token's life, less its margin; and that margin.
+fn time_left(token: &pb::Token, now: i64) -> (i64, i64) {
+    let margin_s = MARGIN_S.min((token.expires - token.created) / 4);
+    (token.expires - margin_s - now, margin_s)
+}
+
+/// Shortly before the token expires, refuses new work and saves all data. An extension allows work again.
 pub async fn save_before_expiry(vfs: Arc<Vfs<MetaClient>>, volume: String) {
     let mut token = None;
-    let mut is_closing = false;
     while vfs.meta.dead_end().is_none() {
         let ask = pb::VolumeQuery { name: volume.clone(), without_sessions: true };
         token = vfs.meta.query_unbound(ask).await.ok().and_then(|answer| answer.reply.token).or(token);
         let now = vfs.meta.time_at(Instant::now()).sec;
-        let left_s = token
-            .as_ref()
-            .map_or(ASK_EVERY_S, |token| token.expires - MARGIN_S.min((token.expires - token.created) / 4) - now);
-        if is_closing != (left_s <= 0) {
-            is_closing = !is_closing;
-            vfs.data.refuse_writes(is_closing);
+        let (left_s, margin_s) = token.as_ref().map_or((ASK_EVERY_S, 0), |token| time_left(token, now));
+        let closing = match left_s {
+            1.. => Closing::No,
+            _ if -left_s < margin_s / 2 => Closing::RefusesOpens,
+            _ => Closing::RefusesWrites,
+        };
+        let is_closing = closing != Closing::No;
+        let was_closing = vfs.set_closing(closing) != Closing::No;
+        if is_closing != was_closing {
             vfs.meta.pause_writeback(is_closing);
             match is_closing {
                 true => tracing::warn!("the token expires in a few seconds: saving all data, and refusing writes"),
                 false => tracing::info!("the token was extended: taking writes again"),
             }
         }
-        if is_closing && let Err(error) = vfs.data.try_flush_all().await.and(vfs.meta.barrier().await) {
+        if is_closing && let Err(error) = vfs.save_with_mappings().await {
             tracing::error!(%error, "cannot save all data before the token expires");
         }
         tokio::time::sleep(Duration::from_secs(left_s.clamp(1, ASK_EVERY_S).unsigned_abs())).await;

@@ -28,7 +28,7 @@ use holdfast_proto::pb::meta_server::Meta;
 use holdfast_proto::pb::{self, ClientFrame, Welcome, mutation, request, response};
 use holdfast_proto::version::{PROTOCOL, level_for_client};
 use holdfast_rules::apply::Verdict;
-use holdfast_rules::apply::sessions::access;
+use holdfast_rules::apply::sessions::{access, screen};
 use holdfast_rules::store::records::Session;
 use holdfast_rules::store::{KvCommit, machine_record, read};
 use prost::Message;
@@ -246,6 +246,9 @@ impl MetaService {
                     }
                     if matches!(mutation.op, Some(mutation::Op::Ahead(_))) {
                         self.owners.heard(outbox.session());
+                    }
+                    if matches!(mutation.op, Some(mutation::Op::Own(_))) && self.owners.is_barred(&signature.identity) {
+                        mutation.op = Some(screen::REFUSED);
                     }
                     if let Some(mutation::Op::OpenSession(op)) = &mut mutation.op {
                         op.node = Some(self.proposer.clock().process());

@@ -6,6 +6,7 @@ use super::push::Hub;
 use crate::raft::node::RaftNode;
 use crate::rpc::requests::propose::Proposer;
 use futures::future::{Either, join_all, select};
+use holdfast_daemon::token;
 use holdfast_proto::pb::{self, push::Event};
 use holdfast_proto::{Op, limits};
 use holdfast_rules::apply::writeback::owner;
@@ -26,16 +27,24 @@ const LOOKS_EVERY: Duration = Duration::from_millis(50);
 /// Longer than an owner waits for an object store that takes nothing.
 const RECALL_ALL_MAX: Duration = Duration::from_secs(35);
 
+/// A token cannot keep others waiting by sending more. Its mount has no step that waits for an upload.
+const TOKEN_DEADLINE: Duration = Duration::from_millis(limits::TOKEN_RETURN_MS);
+/// A token that has kept others waiting for `ANSWER_DEADLINE` gets no directory for so long.
+const BARRED_FOR: Duration = Duration::from_secs(60);
+
 /// A directory for which others wait.
 struct Wanted {
+    since: Instant,
     /// When the owner was first asked for it, or has sent something since.
     heard: Instant,
     asked: Instant,
+    /// The owner's identity, if it is a token.
+    token: Option<String>,
 }
 
 impl Wanted {
     fn is_late(&self) -> bool {
-        self.heard.elapsed() >= ANSWER_DEADLINE
+        self.heard.elapsed() >= ANSWER_DEADLINE || (self.token.is_some() && self.since.elapsed() >= TOKEN_DEADLINE)
     }
 }
 
@@ -44,6 +53,8 @@ pub struct Owners {
     hub: Arc<Hub>,
     /// By session and directory.
     wanted: Mutex<BTreeMap<(u64, u64), Wanted>>,
+    /// Identities of tokens, and since when.
+    barred: Mutex<BTreeMap<String, Instant>>,
     /// Some session owns less than before.
     returned: Notify,
     /// The table is not empty any more.
@@ -53,7 +64,7 @@ pub struct Owners {
 impl Owners {
     pub fn new(node: Arc<RaftNode>, hub: Arc<Hub>) -> Arc<Owners> {
         let (returned, begins) = <_>::default();
-        Arc::new(Owners { node, hub, wanted: Mutex::default(), returned, begins })
+        Arc::new(Owners { node, hub, wanted: Mutex::default(), barred: Mutex::default(), returned, begins })
     }
 
     /// A log entry was applied.
@@ -67,6 +78,17 @@ impl Owners {
     pub fn heard(&self, session: u64) {
         let now = Instant::now();
         self.wanted.lock().range_mut((session, 0)..=(session, u64::MAX)).for_each(|(_, wanted)| wanted.heard = now);
+    }
+
+    /// Whether a client may not become an owner now.
+    pub fn is_barred(&self, identity: &str) -> bool {
+        self.barred.lock().get(identity).is_some_and(|since| since.elapsed() < BARRED_FOR)
+    }
+
+    fn token_of(&self, session: u64) -> Option<String> {
+        // A state that cannot be read stops the node elsewhere.
+        let details = self.node.store().view(|view| read::session_details(view, session)).ok()??;
+        Some(details.info.identity).filter(|identity| token::id_in(identity).is_some())
     }
 
     /// Waits until no other session owns these directories, or this node does not lead any more. `owned`: each owner
@@ -145,7 +167,10 @@ impl Owners {
             }
             match known {
                 Some(known) => known.asked = now,
-                None => drop(wanted.insert((*session, *dir), Wanted { heard: now, asked: now })),
+                None => {
+                    let new = Wanted { since: now, heard: now, asked: now, token: self.token_of(*session) };
+                    wanted.insert((*session, *dir), new);
+                }
             }
             asks.entry(*session).or_default().push(*dir);
         }
@@ -198,6 +223,11 @@ impl Owners {
             EVERY_DIR => leads && wanted.asked.elapsed() < ANSWER_DEADLINE,
             dir => leads && is_owner(*session, dir).unwrap_or_default(),
         });
+        let mut barred = self.barred.lock();
+        barred.retain(|_, since| since.elapsed() < BARRED_FOR);
+        let slow =
+            wanted.iter().filter(|((_, dir), wanted)| *dir != EVERY_DIR && wanted.since.elapsed() >= ANSWER_DEADLINE);
+        barred.extend(slow.filter_map(|(_, wanted)| Some((wanted.token.clone()?, Instant::now()))));
         let late = wanted.iter().filter(|((_, dir), wanted)| *dir != EVERY_DIR && wanted.is_late());
         let mut sessions: Vec<u64> = late.map(|((session, _), _)| *session).collect();
         sessions.dedup();

@@ -32,6 +32,8 @@ const GATEWAY_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Member {
     volume: u32,
+    /// The directory to which the session is limited.
+    root: Option<u64>,
     expires: Instant,
     /// When its stream ended, if the session has been silent since.
     left: Option<Instant>,
@@ -54,6 +56,7 @@ impl Member {
         let asked_at = Instant::now();
         Member {
             volume,
+            root: None,
             expires,
             left,
             outbox,
@@ -155,7 +158,8 @@ impl Hub {
             outbox.set_quiet();
         }
         let fresh = Member::new(volume, Instant::now() + self.timeout);
-        let member = Member { outbox: Some(outbox.clone()), may_clean: access == access::ALL, ..fresh };
+        let root = Some(access.root).filter(|root| *root != ROOT_INO);
+        let member = Member { outbox: Some(outbox.clone()), root, may_clean: access == access::ALL, ..fresh };
         let mut members = self.members.lock();
         let earlier = members.by_session.get(&session).map(|earlier| (earlier.answered_through, earlier.is_gateway));
         let (answered_through, is_gateway) = earlier.unwrap_or_default();
@@ -201,6 +205,7 @@ impl Hub {
     fn learn(&self, members: &mut Members, SessionState { info, watermark, .. }: &SessionState) {
         let new = || Member::new(info.volume, Instant::now() + self.timeout);
         let member = members.by_session.entry(info.session).or_insert_with(new);
+        member.root = Some(info.root).filter(|root| *root > ROOT_INO);
         member.is_gateway = gateway_name::is_one(&info.mountpoint);
         member.answered_through = member.answered_through.max(*watermark);
     }

@@ -1,12 +1,10 @@
 //! Pure: checks a client's request before it goes to the log or to a query: required fields, bounds, and who may send
 //! it. What an operation means is checked by `apply`.
 
-use holdfast_proto::guess;
 use holdfast_proto::limits::{
-    BACKGROUND_BATCH_MAX, COMMIT_SLICES_MAX, LOCK_OWNERS_MAX, NAME_BYTES_MAX, READDIR_BYTES_MAX, REQUEST_BYTES_MAX,
-    SESSION_SLOTS_MAX, STEPS_MAX, UNLINKS_MAX,
+    COMMIT_SLICES_MAX, NAME_BYTES_MAX, READDIR_BYTES_MAX, REQUEST_BYTES_MAX, SESSION_SLOTS_MAX,
 };
-use holdfast_proto::op::{Sender, ask_sender, op_sender};
+use holdfast_proto::op::{List, Sender, ask_lists, ask_sender, op_lists, op_sender};
 use holdfast_proto::pb::{FailureCode, Mutation, Query, mutation, query};
 use prost::Message;
 
@@ -33,7 +31,7 @@ pub fn check_mutation(mutation: &Mutation) -> Result<(), Misshapen> {
     if mutation.creds.as_ref().is_some_and(|creds| creds.groups.len() > GROUPS_MAX) {
         return too_large("too many groups");
     }
-    check_lists(op)?;
+    check_op(op)?;
     match op_sender(op) {
         Sender::Leader => malformed("only the leader proposes this"),
         Sender::Admin => malformed("administrators do this through the admin and upkeep services"),
@@ -52,23 +50,21 @@ fn check_slot(mutation: &Mutation) -> Result<(), Misshapen> {
     if mutation.seq == 0 { malformed("seq starts at 1") } else { Ok(()) }
 }
 
-/// Bounds of what an operation lists. REQUEST_BYTES_MAX bounds all others.
-fn check_lists(op: &mutation::Op) -> Result<(), Misshapen> {
+fn check_lists(lists: &[List]) -> Result<(), Misshapen> {
+    if lists.iter().any(|list| list.len > list.len_max) {
+        too_large("a list of the request is too long")
+    } else {
+        Ok(())
+    }
+}
+
+fn check_op(op: &mutation::Op) -> Result<(), Misshapen> {
+    check_lists(&op_lists(op))?;
     match op {
         mutation::Op::OpenSession(op) if op.uuid.len() != 16 => malformed("session uuid is not 16 bytes"),
-        mutation::Op::CommitWrite(op) if op.slices.len() > COMMIT_SLICES_MAX => too_large("too many slices"),
-        mutation::Op::DropLocks(op) if op.owners.len() > LOCK_OWNERS_MAX => too_large("too many owners"),
-        mutation::Op::Hold(op) if op.inos.len() > BACKGROUND_BATCH_MAX => too_large("too many inodes"),
-        mutation::Op::Release(op) if op.inos.len() > BACKGROUND_BATCH_MAX => too_large("too many inodes"),
-        mutation::Op::ReportLosses(op) if op.files.len() > BACKGROUND_BATCH_MAX => too_large("too many files"),
-        mutation::Op::UnlinkMany(op) if op.names.len() > UNLINKS_MAX => too_large("too many names"),
-        mutation::Op::JoinQuota(op) if op.inos.len() > BACKGROUND_BATCH_MAX => too_large("too many inodes"),
-        mutation::Op::PurgeSlices(op) if op.slice_ids.len() > BACKGROUND_BATCH_MAX => too_large("too many slices"),
-        mutation::Op::Ahead(op) if op.steps.len() > STEPS_MAX => too_large("too many steps"),
-        mutation::Op::Ahead(op) if op.returned.len() > BACKGROUND_BATCH_MAX => too_large("too many directories"),
         mutation::Op::Ahead(op) => {
             let ops = op.steps.iter().filter_map(|step| step.mutation.as_ref()?.op.as_ref());
-            ops.filter(|op| !matches!(op, mutation::Op::Ahead(_))).try_for_each(check_lists)
+            ops.filter(|op| !matches!(op, mutation::Op::Ahead(_))).try_for_each(check_op)
         }
         _ => Ok(()),
     }
@@ -107,16 +103,14 @@ pub fn check_query(query: &Query) -> Result<(), Misshapen> {
     match ask {
         query::Ask::Lookup(ask) if ask.name.len() > 16 * NAME_BYTES_MAX => too_large("name"),
         query::Ask::Readdir(ask) if ask.bytes_max > READDIR_BYTES_MAX => too_large("readdir bytes_max"),
-        query::Ask::Guess(ask) if ask.starts.len().max(ask.known.len()).max(ask.unwanted.len()) > guess::LIST_MAX => {
-            too_large("too many directories")
-        }
-        _ => Ok(()),
+        _ => check_lists(&ask_lists(ask)),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
     use holdfast_proto::pb;
 
     fn mutation(op: mutation::Op) -> Mutation {
@@ -163,6 +157,12 @@ mod tests {
         assert_eq!(code(check_mutation(&mutation(symlink))), Some(FailureCode::TooLarge));
         let release = mutation::Op::Release(pb::ReleaseOp { inos: vec![1; BACKGROUND_BATCH_MAX + 1] });
         assert_eq!(code(check_mutation(&mutation(release))), Some(FailureCode::TooLarge));
+        let reads = vec![pb::AtimeRead::default(); BACKGROUND_BATCH_MAX + 1];
+        let touch = mutation(mutation::Op::TouchAtimes(pb::TouchAtimesOp { reads }));
+        assert_eq!(code(check_mutation(&touch)), Some(FailureCode::TooLarge));
+        let steps = vec![pb::Step { mutation: Some(touch), ..Default::default() }];
+        let ahead = mutation::Op::Ahead(pb::AheadOp { steps, ..Default::default() });
+        assert_eq!(code(check_mutation(&mutation(ahead))), Some(FailureCode::TooLarge));
         let ask = query::Ask::Readdir(pb::ReaddirQuery { bytes_max: READDIR_BYTES_MAX + 1, ..Default::default() });
         assert_eq!(
             code(check_query(&Query { session: 1, ask: Some(ask), ..Query::default() })),

@@ -9,10 +9,17 @@ use super::tree::trash;
 use crate::store::inode_record::Inode;
 use crate::store::keys::{self, kind};
 use crate::store::{StoreError, read, records, txn::Txn};
+use crate::store::change_record::PendingChanges;
 use holdfast_proto::ROOT_INO;
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{CHANGE_NAMES_MAX, CHANGE_PATH_BYTES_MAX};
 use holdfast_proto::pb::{self, ChangeKind, ChangedPath};
 use std::ops::ControlFlow;
+
+/// What one log entry may spend on paths. A unit is a name in a path that it records. Beyond it, changes are unknown.
+const ENTRY_BUDGET: usize = 1 << 18;
+/// The units for a name that must be read.
+const READ_COST: usize = 16;
 
 /// A directory, and a name in it.
 type Place<'a> = (u64, &'a [u8]);
@@ -21,7 +28,19 @@ enum Path {
     Is(ChangedPath),
     /// In the trash, or in a clone that has no name yet.
     Hidden,
+    /// Or the log entry has spent its budget.
     TooLong,
+}
+
+/// For a log entry that begins to change a volume with a log.
+pub(super) fn begin(level: u32) -> PendingChanges {
+    PendingChanges { budget: Feature::RequestBudgets.is_at(level).then_some(ENTRY_BUDGET), ..PendingChanges::default() }
+}
+
+/// False: the budget was spent before.
+fn spend(txn: &mut Txn<'_>, units: usize) -> bool {
+    let Some(left) = txn.pending.as_mut().and_then(|pending| pending.budget.as_mut()) else { return true };
+    std::mem::replace(left, left.saturating_sub(units)) > 0
 }
 
 /// An entry was added.
@@ -122,6 +141,9 @@ fn path_of(txn: &mut Txn<'_>, volume: u32, (dir, name): Place<'_>, ino: u64) -> 
             None if bytes > CHANGE_PATH_BYTES_MAX => return Ok(Path::TooLong),
             None => {}
         }
+        if !spend(txn, READ_COST) {
+            return Ok(Path::TooLong);
+        }
         let Some((parent, name)) = names_of(txn, volume, at, 1)?.pop() else { return Ok(Path::Hidden) };
         bytes += 1 + name.len();
         way.push((std::mem::replace(&mut at, parent), name));
@@ -129,6 +151,9 @@ fn path_of(txn: &mut Txn<'_>, volume: u32, (dir, name): Place<'_>, ino: u64) -> 
     for (dir, name) in way.into_iter().rev() {
         above = joined(&above, &name, dir);
         txn.pending.iter_mut().for_each(|pending| drop(pending.paths.insert(dir, above.clone())));
+    }
+    if !spend(txn, above.inos.len()) {
+        return Ok(Path::TooLong);
     }
     let found = joined(&above, name, ino);
     Ok(if found.path.len() > CHANGE_PATH_BYTES_MAX { Path::TooLong } else { Path::Is(found) })

@@ -4,9 +4,11 @@
 use crate::apply::context::{Context, Ruling, Stop};
 use crate::apply::sessions::permit::Confinement;
 use crate::apply::tokens::holder::Holder;
+use crate::apply::tokens::meter;
 use crate::apply::writeback::ahead::{Ahead, repeat};
 use crate::apply::writeback::owner;
 use crate::store::{keys, read, txn::Txn};
+use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FailureCode};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::AheadOp) -> Ruling<pb::AheadReply> {
@@ -16,6 +18,10 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::AheadOp) -> Rulin
     let holder = Holder::of_session(txn, cx.session, &session)?;
     let (mut done, mut later) = (0, false);
     for step in &op.steps {
+        if cx.work.budget.is_spent() {
+            later = true;
+            break;
+        }
         let before = ahead;
         txn.begin();
         match repeat(txn, cx, &mut ahead, confinement.as_mut(), holder.as_ref(), step) {
@@ -24,7 +30,8 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::AheadOp) -> Rulin
                 done += 1;
                 continue;
             }
-            Ok(false) | Err(Stop::Refused(_)) => {}
+            Ok(false) => {}
+            Err(Stop::Refused(errno)) => later = errno == FsErrno::Loop && cx.work.budget.is_spent(),
             Err(Stop::Failed(code)) => later = code == FailureCode::Unavailable,
             Err(error @ Stop::Store(_)) => return Err(error),
         }
@@ -35,12 +42,17 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::AheadOp) -> Rulin
     if done == op.steps.len() {
         give_back(txn, cx, op)?;
     }
+    cx.work.budget.begin_request();
     let quotas = match &confinement {
-        Some(confinement) => confinement.visible_quotas(txn, &op.quotas)?,
+        Some(confinement) => confinement.visible_quotas(txn, &op.quotas, &mut cx.work.budget)?,
         None => op.quotas.clone(),
     };
     let allowance = Some(owner::save(txn, cx, ahead.owner, &quotas)?);
-    Ok(pb::AheadReply { done: done as u32, later, allowance })
+    let returns_all = match &holder {
+        Some(holder) => !meter::may_work_ahead(txn, cx.level, holder)?,
+        None => false,
+    };
+    Ok(pb::AheadReply { done: done as u32, later, allowance, returns_all })
 }
 
 fn give_back(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::AheadOp) -> Ruling<()> {

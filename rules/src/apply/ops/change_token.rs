@@ -4,6 +4,7 @@ use crate::apply::context::{Context, Ruling};
 use crate::apply::tokens;
 use crate::store::{token_record, txn::Txn};
 use holdfast_proto::FsErrno;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, TokenEnd};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ChangeTokenOp) -> Ruling<pb::Token> {
@@ -12,6 +13,11 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ChangeTokenOp) ->
         tokens::end(&mut token, TokenEnd::Revoked, cx.now.sec);
     } else {
         extend(&mut token, op, cx.now.sec)?;
+    }
+    if cx.supports(Feature::TokenRates) && op.is_upload_refused {
+        token.upload_refused = cx.now.sec;
+    } else if op.capacity_bytes.is_some() {
+        token.upload_refused = 0;
     }
     token_record::save(txn, &token)?;
     Ok(token)

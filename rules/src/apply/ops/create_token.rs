@@ -6,7 +6,8 @@ use crate::apply::tokens;
 use crate::apply::tree::trash;
 use crate::store::{read, token_record, txn::Txn};
 use holdfast_daemon::token::is_id;
-use holdfast_proto::limits::TOKENS_MAX;
+use holdfast_proto::features::Feature;
+use holdfast_proto::limits::{TOKEN_LABEL_BYTES_MAX, TOKENS_MAX};
 use holdfast_proto::{FsErrno, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CreateTokenOp) -> Ruling<pb::Token> {
@@ -28,7 +29,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CreateTokenOp) ->
         return Err(FsErrno::NoSpc.into());
     }
     let expires = cx.now.sec.saturating_add(op.lifetime_s.into());
-    let token = pb::Token {
+    let mut token = pb::Token {
         id: op.id.clone(),
         volume: cx.volume,
         root: op.root,
@@ -41,6 +42,16 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CreateTokenOp) ->
         due: expires,
         ..Default::default()
     };
+    if cx.supports(Feature::TokenRates) {
+        if op.label.len() > TOKEN_LABEL_BYTES_MAX || trash::holds(&dir) {
+            return Err(FsErrno::Inval.into());
+        }
+        token.label.clone_from(&op.label);
+        token.shares_quota = op.shares_quota;
+        token.created_index = cx.log_index;
+        token.created_nsec = cx.now.nsec;
+        token_record::tie_to_root(txn, &token)?;
+    }
     token_record::save(txn, &token)?;
     Ok(token)
 }

@@ -4,7 +4,8 @@
 //! If another session has the delegation, this one has no locks here, and only asks for its return.
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::sessions::{access, lock};
+use crate::apply::sessions::lock;
+use crate::apply::sessions::reach::Reach;
 use crate::store::{read, txn::Txn};
 use holdfast_proto::pb;
 
@@ -13,7 +14,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::DropLocksOp) -> R
     if before.delegated_from(cx.session).is_some() {
         // A session may give up locks outside its grant, but it may not disturb others there.
         if let Some(session) = read::session(txn, cx.session)?
-            && access::reaches(txn, (cx.session, &session), op.ino)?
+            && Reach::of((cx.session, &session)).has(txn, op.ino, &mut cx.work.budget)?
         {
             lock::recall(&mut cx.effects, &before, (cx.session, op.ino), None);
         }

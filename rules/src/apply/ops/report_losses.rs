@@ -2,7 +2,7 @@
 //! Invariant: the record is bounded, and an identity that reports much displaces only its own entries.
 
 use crate::apply::context::{Context, Ruling, Stop};
-use crate::apply::sessions::access;
+use crate::apply::sessions::reach::Reach;
 use crate::apply::tree::trash;
 use crate::store::loss_record::{self, Losses};
 use crate::store::{keys, read, txn::Txn};
@@ -28,9 +28,10 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ReportLossesOp) -
     let before = loss_record::find(txn, cx.volume)?.unwrap_or_default();
     let mut losses = without_old(before.clone(), now);
     count_unnamed(&mut losses, op.unnamed, now);
+    let mut reach = Reach::of((cx.session, &session));
     for file in &op.files {
         let is_writable = !trash::is_own(file.ino)
-            && access::reaches(txn, (cx.session, &session), file.ino)?
+            && reach.has(txn, file.ino, &mut cx.work.budget)?
             && read::inode(txn, cx.volume, file.ino)?.is_some_and(|inode| !inode.read_only);
         if is_writable && !trash::is_removed(txn, cx.volume, file.ino)? {
             let file = Some(pb::LostFile { time: file.time.clamp(0, now.max(0)), ..*file });

@@ -6,6 +6,8 @@
 //! - A monitor may only read metrics.
 //! - A token opens its directory while it is live, whether or not grants are enforced.
 
+use super::reach::{Reach, reaches};
+use crate::apply::budget::Budget;
 use crate::apply::context::Ruling;
 use crate::apply::tree::home;
 use crate::store::records::{Access, Session, Settings};
@@ -159,16 +161,7 @@ pub fn check_grant(grant: &pb::Grant) -> Ruling<()> {
     if sound { Ok(()) } else { Err(FsErrno::Inval.into()) }
 }
 
-/// Whether a session may use an inode: the inode is below the session's root, or the session holds it open as an
-/// orphan.
-pub fn reaches(view: &dyn KvRead, (id, session): (u64, &Session), ino: u64) -> Result<bool, StoreError> {
-    let root = session.access.root;
-    Ok(root == ROOT_INO
-        || home::is_below(view, session.volume, ino, root)?
-        || view.get(&keys::hold(session.volume, ino, id))?.is_some())
-}
-
-fn check_reaches(inos: &[u64], mut reaches: impl FnMut(u64) -> Result<bool, StoreError>) -> Ruling<()> {
+fn check_reaches(inos: &[u64], mut reaches: impl FnMut(u64) -> Ruling<bool>) -> Ruling<()> {
     for ino in inos.iter().filter(|ino| **ino != 0) {
         if !reaches(*ino)? {
             return Err(FsErrno::Access.into());
@@ -178,15 +171,16 @@ fn check_reaches(inos: &[u64], mut reaches: impl FnMut(u64) -> Result<bool, Stor
 }
 
 /// Refuses an operation with EROFS or EACCES where the session may not do it.
-pub fn check_op(view: &dyn KvRead, session: (u64, &Session), op: &Op) -> Ruling<()> {
-    check_op_by(session.1.access, op, |ino| reaches(view, session, ino))
+pub fn check_op(view: &dyn KvRead, session: (u64, &Session), op: &Op, budget: &mut Budget) -> Ruling<()> {
+    let mut reach = Reach::of(session);
+    check_op_by(session.1.access, op, |ino| reach.has(view, ino, budget))
 }
 
 /// The same with another way to tell whether the session may use an inode.
 pub(super) fn check_op_by(
     Access { root, read_only }: Access,
     op: &Op,
-    mut reaches: impl FnMut(u64) -> Result<bool, StoreError>,
+    mut reaches: impl FnMut(u64) -> Ruling<bool>,
 ) -> Ruling<()> {
     if read_only && op_impact(op) != Impact::Keeps {
         return Err(FsErrno::ROFs.into());

@@ -10,5 +10,6 @@ pub(crate) mod lapsed_slots;
 pub(crate) mod lock;
 pub(super) mod permit;
 #[doc(hidden)]
+pub(crate) mod reach;
 pub mod screen;
 pub(super) mod session;

@@ -2,8 +2,11 @@
 //! around the grant of its session (docs/internals/access.md).
 
 use super::access;
+use super::reach::Reach;
 use crate::apply::attributes::flags;
-use crate::apply::context::Ruling;
+use crate::apply::budget::Budget;
+use crate::apply::context::{Context, Ruling};
+use crate::apply::tokens::holder;
 use crate::apply::tree::{home, trash};
 use crate::apply::writeback::owner;
 use crate::store::inode_record::Inode;
@@ -28,19 +31,24 @@ pub(in crate::apply) struct Permit<'a> {
 
 impl<'a> Permit<'a> {
     /// For an operation of a session. EROFS or EACCES if its grant does not allow the operation.
-    pub fn of_session(view: &dyn KvRead, level: u32, (id, session): (u64, &Session), op: &'a Op) -> Ruling<Permit<'a>> {
-        access::check_op(view, (id, session), op)?;
-        let confinement = Confinement::at(level, id, session);
+    pub fn of_session(view: &dyn KvRead, cx: &mut Context<'_>, session: &Session, op: &'a Op) -> Ruling<Permit<'a>> {
+        access::check_op(view, (cx.session, session), op, &mut cx.work.budget)?;
+        let confinement = Confinement::at(cx.level, cx.session, session);
         if let Some(confinement) = &confinement {
-            confinement.check_op(view, op)?;
+            confinement.check_op(view, op, &mut cx.work.budget)?;
         }
         Ok(Permit { op, is_confined: confinement.is_some() })
     }
 
     /// For a step. `confinement`: None if the session may write to the whole volume, or the level has no such check.
-    pub fn of_step(view: &dyn KvRead, confinement: Option<&mut Confinement>, op: &'a Op) -> Ruling<Permit<'a>> {
+    pub fn of_step(
+        view: &dyn KvRead,
+        confinement: Option<&mut Confinement>,
+        op: &'a Op,
+        budget: &mut Budget,
+    ) -> Ruling<Permit<'a>> {
         let Some(confinement) = confinement else { return Ok(Permit { op, is_confined: false }) };
-        confinement.check_step(view, op)?;
+        confinement.check_step(view, op, budget)?;
         Ok(Permit { op, is_confined: true })
     }
 
@@ -106,10 +114,10 @@ impl Confinement {
     }
 
     /// EACCES for operations that `access::check_op` allows, although they harm or show something outside the grant.
-    pub fn check_op(&self, view: &dyn KvRead, op: &Op) -> Ruling<()> {
+    pub fn check_op(&self, view: &dyn KvRead, op: &Op, budget: &mut Budget) -> Ruling<()> {
         match op {
             Op::Pack(op) => self.check_pack(view, op)?,
-            Op::ContinueClone(op) => self.check_clone(view, op.id)?,
+            Op::ContinueClone(op) => self.check_clone(view, op.id, budget)?,
             _ => {}
         }
         new_slices(op).try_for_each(|slice_id| self.check_unused(view, slice_id))
@@ -126,10 +134,10 @@ impl Confinement {
     }
 
     /// A clone copies its source as it is at the end of the survey. The source may have left the grant by then.
-    fn check_clone(&self, view: &dyn KvRead, id: u64) -> Ruling<()> {
+    fn check_clone(&self, view: &dyn KvRead, id: u64, budget: &mut Budget) -> Ruling<()> {
         let jobs = read::clones(view, self.session.volume)?;
         match jobs.iter().find(|job| job.id == id && job.session == self.id && job.surveys) {
-            Some(job) => allow_if(access::reaches(view, (self.id, &self.session), job.source)?),
+            Some(job) => allow_if(self.reach().has(view, job.source, budget)?),
             None => Ok(()),
         }
     }
@@ -144,12 +152,17 @@ impl Confinement {
     }
 
     /// A step passes the same checks as an operation that comes alone.
-    pub fn check_step(&mut self, view: &dyn KvRead, op: &Op) -> Ruling<()> {
-        access::check_op_by(self.session.access, op, |ino| self.step_reaches(view, ino))?;
-        self.check_op(view, op)
+    pub fn check_step(&mut self, view: &dyn KvRead, op: &Op, budget: &mut Budget) -> Ruling<()> {
+        let mut reach = self.reach();
+        access::check_op_by(self.session.access, op, |ino| self.step_reaches(view, &mut reach, ino, budget))?;
+        self.check_op(view, op, budget)
     }
 
-    fn step_reaches(&mut self, view: &dyn KvRead, ino: u64) -> Result<bool, StoreError> {
+    fn reach(&self) -> Reach {
+        Reach::of((self.id, &self.session))
+    }
+
+    fn step_reaches(&mut self, view: &dyn KvRead, reach: &mut Reach, ino: u64, budget: &mut Budget) -> Ruling<bool> {
         if self.inside.contains(&ino) {
             return Ok(true);
         }
@@ -159,10 +172,10 @@ impl Confinement {
             return Ok(self.reserved.is_none_or(|ranges| ranges.iter().any(has_it)));
         };
         let is_inside = self.inside.contains(&inode.parent)
-            || home::is_below(view, self.session.volume, ino, self.session.access.root)?
+            || reach.has_below(view, ino, budget)?
             || self.owns_too_deep(view, &inode)?;
-        if !is_inside {
-            return access::reaches(view, (self.id, &self.session), ino);
+        if !is_inside || holder::was_removed_before(view, (self.id, &self.session), ino)? {
+            return reach.has(view, ino, budget);
         }
         let dir = if inode.is_dir() { ino } else { inode.parent };
         if dir != 0 && !trash::is_own(dir) {
@@ -180,13 +193,20 @@ impl Confinement {
 
     /// Those of the quotas that the session may see: of users and groups, of its directories, and the one that counts
     /// its root.
-    pub fn visible_quotas(&self, view: &dyn KvRead, wanted: &[u64]) -> Result<Vec<u64>, StoreError> {
+    pub fn visible_quotas(
+        &self,
+        view: &dyn KvRead,
+        wanted: &[u64],
+        budget: &mut Budget,
+    ) -> Result<Vec<u64>, StoreError> {
         let volume = self.session.volume;
         let root = self.session.access.root;
         let of_root = read::inode(view, volume, root)?.map(|root| root.quota);
+        let mut subtree = home::Subtree::new(volume, root);
         let mut visible = Vec::new();
         for &quota in wanted.iter().filter(|quota| **quota != 0).take(QUOTAS_TOLD_MAX) {
-            if Account::of(quota).is_some() || Some(quota) == of_root || home::is_below(view, volume, quota, root)? {
+            if Account::of(quota).is_some() || Some(quota) == of_root || subtree.has(view, quota, budget)? == Some(true)
+            {
                 visible.push(quota);
             }
         }

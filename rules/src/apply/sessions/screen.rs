@@ -4,6 +4,7 @@
 //! retry of a request that was done still gets the stored answer.
 
 use super::permit::Confinement;
+use crate::apply::budget::Budget;
 use crate::apply::context::{Ruling, Stop};
 use crate::apply::writeback::ahead;
 use crate::store::{KvRead, StoreError, read};
@@ -11,8 +12,8 @@ use holdfast_proto::ROOT_INO;
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, mutation::Op};
 
-/// No inode has this number.
-const NO_INO: u64 = u64::MAX;
+/// An operation that every version refuses, because no inode has this number.
+pub const REFUSED: Op = Op::Own(pb::OwnOp { ino: u64::MAX });
 
 /// Whether `screen` may change the mutation.
 ///
@@ -35,16 +36,16 @@ pub fn screen(view: &dyn KvRead, mutation: &mut pb::Mutation) -> Result<(), Stor
     if !is_due(view, mutation)? {
         return Ok(());
     }
-    let refused = Some(Op::Own(pb::OwnOp { ino: NO_INO }));
     let Some(session) = read::session(view, mutation.session)? else {
         // The session has ended, or its client has guessed the number of one that is about to be opened.
-        mutation.op = refused;
+        mutation.op = Some(REFUSED);
         return Ok(());
     };
     let mut confinement = Confinement::before_log(view, mutation.session, &session)?;
+    let mut budget = Budget::UNLIMITED;
     match &mut mutation.op {
         Some(Op::Ahead(op)) => screen_steps(view, &mut confinement, op)?,
-        Some(op) if !passes(confinement.check_op(view, op))? => mutation.op = refused,
+        Some(op) if !passes(confinement.check_op(view, op, &mut budget))? => mutation.op = Some(REFUSED),
         _ => {}
     }
     Ok(())
@@ -52,10 +53,11 @@ pub fn screen(view: &dyn KvRead, mutation: &mut pb::Mutation) -> Result<(), Stor
 
 /// An empty step takes the place of the first forbidden one, and ends the batch in the same way.
 fn screen_steps(view: &dyn KvRead, confinement: &mut Confinement, op: &mut pb::AheadOp) -> Result<(), StoreError> {
-    op.quotas = confinement.visible_quotas(view, &op.quotas)?;
+    let mut budget = Budget::UNLIMITED;
+    op.quotas = confinement.visible_quotas(view, &op.quotas, &mut budget)?;
     for at in 0..op.steps.len() {
         let is_allowed = match ahead::op_of(&op.steps[at]) {
-            Some(step) => passes(confinement.check_step(view, step))?,
+            Some(step) => passes(confinement.check_step(view, step, &mut budget))?,
             None => false,
         };
         if !is_allowed {

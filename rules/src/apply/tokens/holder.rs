@@ -1,14 +1,17 @@
 //! What the holder of a token may send. Everything that is not named here is refused, so a new operation is too.
 
+use super::meter;
 use crate::apply::context::{Ruling, Stop};
 use crate::apply::sessions::access;
 use crate::apply::sessions::permit::new_slices;
+use crate::apply::tree::trash;
 use crate::store::records::Session;
 use crate::store::{KvRead, StoreError, keys, read, token_record};
 use holdfast_daemon::token::id_in;
-use holdfast_proto::FsErrno;
+use holdfast_proto::features::Feature;
 use holdfast_proto::op::{Sender, op_sender};
 use holdfast_proto::pb::{self, mutation::Op, query::Ask};
+use holdfast_proto::{FsErrno, xattr};
 
 /// A token that is live.
 pub(crate) struct Holder(pub pb::Token);
@@ -38,11 +41,17 @@ impl Holder {
     }
 
     /// For a mutation or a step.
-    pub fn check(&self, view: &dyn KvRead, mutation: &pb::Mutation) -> Ruling<()> {
+    pub fn check(&self, view: &dyn KvRead, level: u32, mutation: &pb::Mutation) -> Ruling<()> {
         let Some(op) = &mutation.op else { return Ok(()) };
         let is_its_user = op_sender(op) != Sender::User || mutation.creds == Some(self.creds());
         if !may_do(op) || !is_its_user || self.reuses_slice(view, op)? {
             return Err(FsErrno::Access.into());
+        }
+        if Feature::TokenRates.is_at(level) && xattr::is_denied_to_token(self.0.uid, op) {
+            return Err(FsErrno::Perm.into());
+        }
+        if matches!(op, Op::Own(_)) && self.0.capacity_bytes > 0 && !meter::may_work_ahead(view, level, self)? {
+            return Err(FsErrno::NoSpc.into());
         }
         if mutation.lacks_blocks { Err(FsErrno::Io.into()) } else { Ok(()) }
     }
@@ -56,6 +65,21 @@ impl Holder {
         }
         Ok(false)
     }
+}
+
+/// Whether the session is that of a token, and the inode was removed before the token was created.
+pub(crate) fn was_removed_before(view: &dyn KvRead, (id, session): (u64, &Session), ino: u64) -> Ruling<bool> {
+    let inode = read::inode(view, session.volume, ino)?;
+    let Some(inode) = inode.filter(|inode| inode.is_orphan() || trash::holds(inode)) else { return Ok(false) };
+    if !Feature::TokenRates.is_at(read::level(view)?) {
+        return Ok(false);
+    }
+    let Some(Holder(token)) = Holder::of_session(view, id, session)? else { return Ok(false) };
+    // A later write through an open descriptor moves the ctime, but neither the hour nor the log index.
+    let is_in_earlier_hour = trash::is_hour(inode.parent) && inode.parent < trash::hour_ino(token.created);
+    let is_earlier_orphan = inode.is_orphan() && inode.orphaned_at < token.created_index;
+    let is_unchanged_since = (inode.ctime.sec, inode.ctime.nsec) < (token.created, token.created_nsec);
+    Ok(is_in_earlier_hour || is_earlier_orphan || (trash::holds(&inode) && is_unchanged_since))
 }
 
 pub(crate) fn may_do(op: &Op) -> bool {

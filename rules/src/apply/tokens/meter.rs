@@ -1,97 +1,87 @@
-//! Bounds what a token stores. It judges the records that an operation has written, so it needs no rule for each
-//! operation, and also covers the steps and accepted commits that pass all quotas.
+//! Charges a token for its operations, also for the steps and accepted commits that pass all quotas. What its files
+//! take has a total, and is refunded when it removes them. All else has a rate. At a limit an operation is refused
+//! with ENOSPC, and the token stays live.
 
+use super::cost::Cost;
 use super::holder::Holder;
+use super::totals;
 use crate::apply::context::Ruling;
 use crate::apply::sessions::permit::new_slices;
-use crate::store::codec::Record;
-use crate::store::keys::{self, kind};
-use crate::store::quota_record::Quota;
-use crate::store::records::{self, Usage};
-use crate::store::txn::{Txn, Written};
-use crate::store::{StoreError, read, token_record};
-use bytes::Bytes;
-use holdfast_proto::FsErrno;
-use holdfast_proto::account::Account;
-use holdfast_proto::limits::{INLINE_VOLUME_BYTES_MAX, TOKEN_UPLOAD_FACTOR};
-use holdfast_proto::pb::{self, TokenEnd, mutation::Op};
+use crate::store::{KvRead, StoreError, keys, read, records, token_record, txn::Txn};
+use holdfast_proto::features::Feature;
+use holdfast_proto::op::{Impact, op_impact};
+use holdfast_proto::pb::{self, mutation::Op};
+use holdfast_proto::{FsErrno, token_rates};
 
-/// What one operation has added. Bytes.
-#[derive(Default)]
-struct Growth {
-    /// Keys and values, with inline data.
-    state: i64,
-    inline: i64,
-    is_inline_over_limit: bool,
-    /// Sizes of files: of all, and of those that count in the quota of a directory.
-    files: u64,
-    files_in_quotas: u64,
-    is_far_over_quota: bool,
+/// Steps may pass a limit by so much. A mount has answered them before it hears that it must stop working ahead.
+const STEPS_GRACE_BYTES: u64 = 16 << 20;
+
+/// Whether the token's capacity binds it before the quota of its directory does.
+fn is_below_quota(view: &dyn KvRead, token: &pb::Token) -> Result<bool, StoreError> {
+    let quota = read::quota(view, token.volume, token.root)?;
+    Ok(quota.capacity_bytes == 0 || token.capacity_bytes < quota.capacity_bytes)
 }
 
-fn decoded<R: Record>(value: Option<&Bytes>) -> Result<Option<R>, StoreError> {
-    value.map(|value| R::decode(value)).transpose()
-}
-
-impl Growth {
-    fn add(&mut self, token: &pb::Token, Written { key, before, after }: &Written) -> Result<(), StoreError> {
-        let (before, after) = (before.as_ref(), after.as_ref());
-        let size = |value: Option<&Bytes>| value.map_or(0, |value| (key.len() + value.len()) as i64);
-        self.state += size(after) - size(before);
-        match keys::volume_and_kind(key) {
-            Some((_, kind::USAGE)) => {
-                let Some((old, new)) = decoded::<Usage>(before)?.zip(decoded::<Usage>(after)?) else { return Ok(()) };
-                self.files = new.used_bytes.saturating_sub(old.used_bytes);
-                self.inline = new.inline_bytes.wrapping_sub(old.inline_bytes).cast_signed();
-                self.is_inline_over_limit = new.inline_bytes > INLINE_VOLUME_BYTES_MAX;
-            }
-            Some((_, kind::QUOTA)) if Account::of(keys::parse_number(key)?).is_none() => {
-                let old = decoded::<Quota>(before)?.unwrap_or_default();
-                let new = decoded::<Quota>(after)?.unwrap_or_default();
-                let growth = new.used_bytes.saturating_sub(old.used_bytes);
-                let capacity = if new.capacity_bytes == 0 { token.capacity_bytes } else { new.capacity_bytes };
-                self.files_in_quotas = self.files_in_quotas.saturating_add(growth);
-                self.is_far_over_quota |= growth > 0 && new.used_bytes > capacity.saturating_mul(2);
-            }
-            _ => {}
-        }
-        Ok(())
+/// A mount with `--writeback` keeps to quotas by itself, but knows no other limit of its token.
+pub fn may_work_ahead(view: &dyn KvRead, level: u32, holder: &Holder) -> Result<bool, StoreError> {
+    if !Feature::TokenRates.is_at(level) {
+        return Ok(true);
     }
-
-    /// Inline data leaves the state when it is packed. So it is free, up to what the token could upload instead.
-    fn of_metadata(&self, token: &pb::Token) -> i64 {
-        let has_written_much = token.inline_bytes > token.capacity_bytes.saturating_mul(TOKEN_UPLOAD_FACTOR);
-        let counts_inline = self.inline > 0 && (self.is_inline_over_limit || has_written_much);
-        if counts_inline { self.state } else { self.state - self.inline }
-    }
+    let Some(mut token) = token_record::stored(view, &holder.0.id)? else { return Ok(false) };
+    token_rates::drain(&mut token, read::clock(view)?.sec);
+    Ok(token_rates::reached_limit(&token).is_none() && !is_below_quota(view, &token)?)
 }
 
-/// Charges the token for all that was written since `Txn::begin`, and ends it at its limit.
-/// ENOSPC: files have grown to more than twice their quota, or too much outside of all quotas. The caller rolls back.
-pub fn charge(txn: &mut Txn<'_>, holder: &Holder, op: &Op) -> Ruling<()> {
+/// These free room, or are needed to end work in order.
+fn is_never_refused(op: &Op) -> bool {
+    use Op::*;
+    matches!(op, Unlink(_) | UnlinkMany(_) | Rmdir(_) | Finish(_) | ReportLosses(_) | Own(_))
+}
+
+/// Charges the token for all that was written since `Txn::begin`. After ENOSPC the caller rolls back.
+pub fn charge(txn: &mut Txn<'_>, level: u32, holder: &Holder, (op, is_step): (&Op, bool)) -> Ruling<()> {
     for slice_id in new_slices(op) {
         txn.put_bytes(&keys::token_slice(&holder.0.id, slice_id), records::marker());
     }
     // Earlier steps of the same batch have changed it.
     let mut token = token_record::stored(txn, &holder.0.id)?.ok_or(FsErrno::Access)?;
-    let mut growth = Growth::default();
-    for written in txn.written()? {
-        growth.add(&token, &written)?;
+    if !Feature::TokenRates.is_at(level) {
+        return totals::charge(txn, token);
     }
-    // Files in the trash count in no quota, but fill the volume's capacity, even if they are sparse.
-    let outside_quotas = growth.files.saturating_sub(growth.files_in_quotas);
-    token.bytes_outside_quotas = token.bytes_outside_quotas.saturating_add(outside_quotas);
-    let is_far_outside = token.bytes_outside_quotas > token.capacity_bytes.saturating_mul(TOKEN_UPLOAD_FACTOR);
-    if growth.is_far_over_quota || (outside_quotas > 0 && is_far_outside) {
-        return Err(FsErrno::NoSpc.into());
-    }
-    if growth.state == 0 && growth.inline == 0 && outside_quotas == 0 {
+    // Locks and holds have bounds of their own, and end with their session.
+    if op_impact(op) == Impact::Keeps {
         return Ok(());
     }
-    token.inline_bytes = token.inline_bytes.saturating_add_signed(growth.inline.max(0));
-    token.metadata_bytes = token.metadata_bytes.saturating_add_signed(growth.of_metadata(&token));
-    if token.metadata_bytes > token.metadata_bytes_max {
-        super::end(&mut token, TokenEnd::Exhausted, read::clock(txn)?.sec);
+    let cost = Cost::of(txn, &token)?;
+    token_rates::drain(&mut token, read::clock(txn)?.sec);
+    add(&mut token, &cost);
+    if !is_never_refused(op) && is_over_limit(txn, &token, &cost, is_step)? {
+        return Err(FsErrno::NoSpc.into());
     }
     Ok(token_record::save(txn, &token)?)
+}
+
+fn add(token: &mut pb::Token, cost: &Cost) {
+    token.metadata_bytes = token.metadata_bytes.saturating_add_signed(cost.metadata);
+    token.written_bytes = token.written_bytes.saturating_add(cost.written);
+    token.growth_bytes = token.growth_bytes.saturating_add_signed(cost.growth);
+    token.bytes_outside_quotas = token.bytes_outside_quotas.saturating_add(cost.files_outside_quotas);
+    token.file_bytes = token.file_bytes.saturating_add_signed(cost.files_in_quotas);
+    // Others may have removed its files.
+    token.file_bytes = token.file_bytes.min(cost.quota_used.unwrap_or(u64::MAX));
+}
+
+/// Whether the operation has added to an amount that is over its limit now.
+fn is_over_limit(view: &dyn KvRead, token: &pb::Token, cost: &Cost, is_step: bool) -> Result<bool, StoreError> {
+    let grace = if is_step { STEPS_GRACE_BYTES } else { 0 };
+    let exceeds = |amount: u64, max: u64| amount > max.saturating_add(grace);
+    let is_over = cost.is_far_over_quota
+        || (cost.metadata > 0 && exceeds(token.metadata_bytes, token.metadata_bytes_max))
+        || (cost.written > 0 && exceeds(token.written_bytes, token_rates::written_bytes(token)))
+        || (cost.growth > 0 && exceeds(token.growth_bytes, token_rates::growth_bytes(token)))
+        || (cost.files_outside_quotas > 0
+            && token.bytes_outside_quotas > token_rates::data_bytes(token.capacity_bytes));
+    let files_max = token.capacity_bytes.saturating_mul(if is_step { 2 } else { 1 });
+    let is_over_capacity = cost.files_in_quotas > 0 && token.file_bytes > files_max;
+    Ok(is_over || (is_over_capacity && is_below_quota(view, token)?))
 }

@@ -1,8 +1,10 @@
 //! Tokens (docs/internals/tokens.md). The session of a token is confined like that of a grant. `holder` narrows what it
 //! may send, and `meter` bounds what it stores.
 
+mod cost;
 pub(crate) mod holder;
 pub(in crate::apply) mod meter;
+mod totals;
 
 use crate::store::token_record;
 use holdfast_proto::pb::{self, TokenEnd};

@@ -8,10 +8,12 @@
 //!   the file open. For a directory in the trash `Inode.size` has it, from feature level 3 on.
 
 use super::trash;
+use crate::apply::budget::Budget;
 use crate::store::inode_record::Inode;
 use crate::store::records::HomeNames;
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
 use holdfast_proto::{ROOT_INO, limits};
+use std::collections::btree_map::{BTreeMap, Entry};
 
 /// Homes beyond this many are not looked at.
 const HOMES_MAX: usize = 64;
@@ -67,19 +69,8 @@ pub fn change(txn: &mut Txn<'_>, volume: u32, inode: &mut Inode, from: u64, to: 
 
 /// Whether an inode is `dir`, or has a name somewhere below it.
 pub fn is_below(view: &dyn KvRead, volume: u32, ino: u64, dir: u64) -> Result<bool, StoreError> {
-    if ino == dir {
-        return Ok(true);
-    }
-    let Some(inode) = read::inode(view, volume, ino)? else { return Ok(false) };
-    if inode.parent != 0 {
-        return leads_to(view, volume, last(&inode), dir);
-    }
-    for (home, _) in read::homes(view, volume, ino, HOMES_MAX)? {
-        if leads_to(view, volume, home, dir)? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    let mut budget = Budget::UNLIMITED;
+    Ok(Subtree::new(volume, dir).has(view, ino, &mut budget)? == Some(true))
 }
 
 /// `Inode.parent`, or what it was before the inode went to the trash.
@@ -91,21 +82,86 @@ pub(crate) fn last(inode: &Inode) -> u64 {
     }
 }
 
-fn leads_to(view: &dyn KvRead, volume: u32, mut at: u64, dir: u64) -> Result<bool, StoreError> {
-    for _ in 0..limits::MOVE_DEPTH_MAX {
-        if at == dir {
-            return Ok(true);
-        }
-        if at == ROOT_INO {
-            return Ok(false);
-        }
-        match read::inode(view, volume, at)? {
-            Some(inode) => at = last(&inode),
-            // The state is damaged; fsck repairs this.
-            None => return Ok(false),
-        }
+/// What lies below one directory. It remembers the directories that it has passed, so it is for one state.
+pub struct Subtree {
+    volume: u32,
+    top: u64,
+    /// How far each is below `top`. None: it is outside.
+    depths: BTreeMap<u64, Option<usize>>,
+}
+
+impl Subtree {
+    pub fn new(volume: u32, top: u64) -> Subtree {
+        Subtree { volume, top, depths: BTreeMap::new() }
     }
-    Ok(false)
+
+    /// As `is_below`. None: the budget is spent.
+    pub fn has(&mut self, view: &dyn KvRead, ino: u64, budget: &mut Budget) -> Result<Option<bool>, StoreError> {
+        if ino == self.top {
+            return Ok(Some(true));
+        }
+        let Some(inode) = read::inode(view, self.volume, ino)? else { return Ok(Some(false)) };
+        if inode.parent != 0 {
+            return self.has_dir(view, last(&inode), budget);
+        }
+        let homes = read::homes(view, self.volume, ino, HOMES_MAX)?;
+        budget.spend(homes.len());
+        for (home, _) in homes {
+            let found = self.has_dir(view, home, budget)?;
+            if found != Some(false) {
+                return Ok(found);
+            }
+        }
+        Ok(Some(false))
+    }
+
+    fn has_dir(&mut self, view: &dyn KvRead, mut at: u64, budget: &mut Budget) -> Result<Option<bool>, StoreError> {
+        let mut passed = Vec::new();
+        let depth = loop {
+            if passed.len() == limits::MOVE_DEPTH_MAX {
+                return Ok(Some(false));
+            }
+            if at == self.top {
+                break Some(0);
+            }
+            if budget.is_spent() {
+                return Ok(None);
+            }
+            if at == ROOT_INO {
+                break None;
+            }
+            if let Some(depth) = self.depths.get(&at) {
+                break *depth;
+            }
+            budget.spend(1);
+            // Without it the state is damaged; fsck repairs this.
+            let Some(dir) = read::inode(view, self.volume, at)? else { break None };
+            passed.push(at);
+            at = last(&dir);
+        };
+        let depths = passed.iter().rev().zip(1..).map(|(dir, below)| (*dir, depth.map(|depth| depth + below)));
+        self.depths.extend(depths);
+        Ok(Some(depth.is_some_and(|depth| depth + passed.len() < limits::MOVE_DEPTH_MAX)))
+    }
+}
+
+/// The last homes of removed inodes, and the directories above them. It reads each directory once.
+#[derive(Default)]
+pub struct Ancestors(BTreeMap<u64, u64>);
+
+impl Ancestors {
+    /// The inode itself, and all above it but the root.
+    pub fn of(&mut self, view: &dyn KvRead, volume: u32, mut at: u64) -> Result<Vec<u64>, StoreError> {
+        let mut found = Vec::new();
+        while at > ROOT_INO && found.len() <= limits::MOVE_DEPTH_MAX {
+            found.push(at);
+            at = match self.0.entry(at) {
+                Entry::Occupied(known) => *known.get(),
+                Entry::Vacant(new) => *new.insert(read::inode(view, volume, at)?.map_or(0, |inode| last(&inode))),
+            };
+        }
+        Ok(found)
+    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! that loses a name. It goes to the trash, or is an orphan.
 
 pub(super) mod dir;
-pub(crate) mod home;
+pub mod home;
 pub(crate) mod orphan;
 pub(super) mod removal;
 pub mod trash;

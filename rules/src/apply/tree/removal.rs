@@ -9,6 +9,7 @@ use crate::apply::context::{Context, Ruling};
 use crate::apply::quotas::quota;
 use crate::store::inode_record::Inode;
 use crate::store::records::Usage;
+use crate::store::token_record;
 use crate::store::{StoreError, keys, read, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::features::Feature;
@@ -54,6 +55,9 @@ pub fn lose_name(
         }
         cx.changed_inode(&victim);
         return Ok(false);
+    }
+    if victim.is_dir() && cx.supports(Feature::TokenRates) && !cx.rehearses() {
+        token_record::untie_root(txn, cx.volume, victim.ino)?;
     }
     let is_last = victim.is_dir() || victim.nlink <= 1;
     if !is_last {

@@ -20,6 +20,7 @@ use crate::store::records::Stamp;
 use crate::store::{Batch, KvRead, StoreError, read, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::features::Feature;
+use holdfast_proto::op::op_lists;
 use holdfast_proto::pb::{self, mutation::Op};
 use prost::Message;
 
@@ -85,9 +86,9 @@ pub(in crate::apply) fn repeat(
     if time.nsec >= 1_000_000_000 {
         return Ok(false);
     }
-    let permit = Permit::of_step(txn, confinement, op)?;
+    let permit = Permit::of_step(txn, confinement, op, &mut cx.work.budget)?;
     if let Some((holder, mutation)) = holder.zip(mutation) {
-        holder.check(txn, mutation)?;
+        holder.check(txn, cx.level, mutation)?;
     }
     let nobody = pb::Creds::default();
     let creds = mutation.and_then(|mutation| mutation.creds.as_ref()).unwrap_or(&nobody);
@@ -96,11 +97,13 @@ pub(in crate::apply) fn repeat(
     let reply = dispatch(txn, &mut inner, permit)?;
     *ahead = inner.ahead.unwrap_or(*ahead);
     let effects = inner.effects;
+    let items: usize = op_lists(op).iter().map(|list| list.len).sum();
+    cx.work.budget.spend(1 + items + work.spent());
     if result_of(op, &reply) != done.result || !owns_all(txn, cx.volume, ahead.owner.id, &effects)? {
         return Ok(false);
     }
     if let Some(holder) = holder {
-        meter::charge(txn, holder, op)?;
+        meter::charge(txn, cx.level, holder, (op, true))?;
     }
     for dir in effects.dirs {
         cx.changed_dir(dir);

@@ -1,20 +1,21 @@
 //! A token that has ended, or never was one, gets an error that says which.
 
+use super::hostile::wait;
 use super::{Issued, Scene, WRITES, pattern};
 use bytes::Bytes;
 use holdfast_meta::token::Token;
+use holdfast_meta::transport::proxy::{self, DialError};
 use holdfast_proto::pb;
 use holdfast_tests::faulty_http::{FaultyHttp, Quirk};
 use holdfast_tests::files::new_file;
+use holdfast_tests::mapping::Mapping;
 use holdfast_tests::process::wait_for;
 use holdfast_tests::s3::S3Server;
 use std::fs;
 use std::io::Write;
 
 fn state_of(scene: &Scene, issued: &Issued) -> String {
-    let listed = scene.admin(&["token", "list", &scene.meta, "--json"]).ok("list").stdout;
-    let line = listed.lines().find(|line| line.contains(&issued.token.id())).expect("is listed");
-    let token: serde_json::Value = serde_json::from_str(line).expect("JSON");
+    let token = scene.listed(issued);
     assert_eq!(token["path"], "/job");
     token["state"].as_str().expect("a state").to_owned()
 }
@@ -57,13 +58,54 @@ fn a_mount_saves_its_data_before_the_expiry() {
 }
 
 #[test]
-fn a_token_that_adds_too_much_metadata_is_told_so() {
+fn the_last_seconds_save_mapped_pages_and_empty_no_file() {
     let scene = Scene::new();
-    let issued = scene.issue("job", &[WRITES, &["--metadata", "8KiB"]].concat());
+    let issued = scene.issue("job", WRITES);
     let mount = issued.mount(&[]);
-    assert!((0..200).any(|number| fs::create_dir(mount.path(&number.to_string())).is_err()));
-    issued.try_mount().refused(1, "too much metadata");
-    assert_eq!(state_of(&scene, &issued), "exhausted");
+    fs::write(mount.path("result"), "old").expect("writes");
+    fs::write(mount.path("mapped"), [0; 4096]).expect("writes");
+    let file = fs::File::options().read(true).write(true).open(mount.path("mapped")).expect("opens");
+    let mut mapping = Mapping::of(&file);
+    mapping.bytes()[..6].copy_from_slice(b"stored");
+    scene.admin(&["token", "extend", &scene.meta, &issued.file, "--for", "16s"]).ok("extend");
+    let refusal = wait_for("a refused file", || fs::write(mount.path("probe"), "x").err());
+    assert_eq!(refusal.raw_os_error(), Some(libc::EROFS));
+    assert!(fs::write(mount.path("result"), "new").is_err());
+    wait_for("the expiry", || (state_of(&scene, &issued) == "expired").then_some(()));
+    assert_eq!(fs::read(scene.whole.path("job/result")).expect("reads"), b"old");
+    assert!(fs::read(scene.whole.path("job/mapped")).expect("reads").starts_with(b"stored"));
+}
+
+#[test]
+fn a_token_ends_with_its_directory_and_one_command_removes_both() {
+    let scene = Scene::with(1, None, &["--trash-days", "1"]);
+    let issued = scene.issue("job", WRITES);
+    fs::remove_dir(scene.whole.path("job")).expect("removes");
+    assert_eq!(scene.listed(&issued)["state"], "removed");
+    issued.try_mount().refused(1, "its directory is removed");
+
+    let issued = scene.issue("jobs/17", WRITES);
+    let mount = issued.mount(&["--writeback"]);
+    fs::create_dir(mount.path("out")).and_then(|()| fs::write(mount.path("out/file"), "x")).expect("writes");
+    for _ in 0..2 {
+        let ended = scene.admin(&["token", "revoke", &scene.meta, &issued.file, "--remove", "--json"]).ok("revoke");
+        assert!(ended.stdout.contains(r#""state":"revoked""#), "{}", ended.stdout);
+    }
+    assert_eq!(fs::read_dir(scene.whole.path("jobs")).expect("lists").count(), 0);
+    assert!(!scene.admin(&["quota", "list", &scene.meta]).ok("quotas").stdout.contains("17"));
+    scene.admin(&["fsck", &scene.meta]).ok("fsck");
+}
+
+#[test]
+fn a_dead_token_locks_no_neighbour_out() {
+    let scene = Scene::new();
+    let [dead, live] = ["dead", "live"].map(|dir| scene.issue(dir, &["--for", "1h"]));
+    scene.admin(&["token", "revoke", &scene.meta, &dead.file]).ok("revoke");
+    let dial = |issued: &Issued| wait(proxy::connect(&scene.proxies[0].addr, &issued.token));
+    for _ in 0..600 {
+        assert!(matches!(dial(&dead), Err(DialError::Refused(_))));
+    }
+    assert!(dial(&live).is_ok());
 }
 
 #[test]
@@ -73,7 +115,11 @@ fn a_store_that_ignores_conditions_serves_only_readers() {
     store.set_quirks(&[Quirk::IgnoresConditions]);
     let url = s3.bucket_url().replace(&format!(":{}/", s3.port()), &format!(":{}/", store.port));
     let scene = Scene::with(1, Some(&url), &[]);
-    scene.issue("job", WRITES).try_mount().refused(1, "no conditional PUT");
+    fs::create_dir(scene.whole.path("job")).expect("makes");
+    for quirk in [Quirk::RefusesConditions, Quirk::IgnoresConditions] {
+        store.set_quirks(&[quirk]);
+        scene.admin(&[&["token", "create", &scene.meta, "/job"], WRITES].concat()).refused(1, "no conditional PUT");
+    }
     let data = pattern(0, 200_000);
     fs::write(scene.whole.path("job/input"), &data).expect("writes");
     let reader = scene.issue("job", &["--for", "1h"]).mount(&[]);

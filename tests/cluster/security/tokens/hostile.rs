@@ -30,19 +30,19 @@ use tonic::transport::Channel;
 const SECRET: u8 = 0xee;
 const OWN: u8 = 0x11;
 
-fn wait<T>(work: impl Future<Output = T>) -> T {
+pub(super) fn wait<T>(work: impl Future<Output = T>) -> T {
     admin::runtime().block_on(work)
 }
 
-struct Intruder {
-    meta: MetaClient,
-    root: u64,
+pub(super) struct Intruder {
+    pub meta: MetaClient,
+    pub root: u64,
     /// One for each proxy.
-    blocks: [ProxyBlocksClient<Channel>; 2],
+    pub blocks: [ProxyBlocksClient<Channel>; 2],
 }
 
 impl Intruder {
-    fn new(scene: &Scene, issued: &Issued) -> Intruder {
+    pub fn new(scene: &Scene, issued: &Issued) -> Intruder {
         let token = &issued.token;
         let meta =
             wait(MetaClient::connect(MetaConfig::new(token.url(), Some(token.credentials())))).expect("connects");
@@ -69,7 +69,7 @@ impl Intruder {
         wait(self.blocks[proxy].clone().put(futures::stream::iter([part]))).map(drop).map_err(|status| status.code())
     }
 
-    fn own_block(&self, counter: u64, len: usize) -> BlockName {
+    pub fn own_block(&self, counter: u64, len: usize) -> BlockName {
         BlockName { slice_id: slice_id::new(self.meta.session(), counter), index: 0, len: len as u32 }
     }
 

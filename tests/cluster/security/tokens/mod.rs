@@ -2,6 +2,9 @@
 
 mod ends;
 mod hostile;
+mod jobs;
+mod limits;
+mod neighbours;
 mod work;
 
 use crate::security::access::{certificates, tls_flags};
@@ -9,6 +12,8 @@ use crate::security::grants;
 use crate::security::tls::{holdfast, leader};
 use holdfast_meta::token::Token;
 use holdfast_tests::cluster::{Cluster, Shape};
+use holdfast_tests::files::files_below;
+use holdfast_tests::gateway::ACCOUNT;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, Ended};
 use holdfast_tests::s3::{ACCESS_KEY, SECRET_KEY};
@@ -43,8 +48,8 @@ impl Scene {
         Scene::with(1, None, &[])
     }
 
-    /// `s3`: the URL of a bucket. `more`: flags of `format`.
-    fn with(node_count: u64, s3: Option<&str>, more: &[&str]) -> Scene {
+    /// `bucket`: a URL, of S3 unless the flags say otherwise. `more`: flags of `format`.
+    fn with(node_count: u64, bucket: Option<&str>, more: &[&str]) -> Scene {
         let authority = certificates(&[]);
         let mut env = env_of_nodes(&authority);
         env.push(("HOLDFAST_METAD_AUDIT_FILES".to_owned(), "true".to_owned()));
@@ -54,9 +59,12 @@ impl Scene {
         leader(&authority, &meta);
 
         let mut format = process::command("holdfast");
-        format.args(["format", &meta, "--block-size", "64KiB"]).args(more).args(tls_flags(&authority, "admin"));
+        format.args(["format", &meta]).args(more).args(tls_flags(&authority, "admin"));
+        format.args(["--block-size", "64KiB"].iter().filter(|_| !more.contains(&"--block-size")));
         format.envs([("AWS_ACCESS_KEY_ID", ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)]);
-        match s3 {
+        format.envs([("WEBDAV_USER", ACCOUNT.0), ("WEBDAV_PASSWORD", ACCOUNT.1)]);
+        match bucket {
+            Some(url) if more.contains(&"--storage") => format.args(["--bucket", url]),
             Some(url) => format.args(["--storage", "s3", "--bucket", url]),
             None => format.args(["--storage", "file", "--no-sync", "--bucket"]).arg(cluster.bucket("jobs")),
         };
@@ -68,6 +76,18 @@ impl Scene {
 
     fn admin(&self, args: &[&str]) -> Ended {
         holdfast(&self.authority, Some("admin"), args)
+    }
+
+    /// The object of `token list --json`.
+    fn listed(&self, issued: &Issued) -> serde_json::Value {
+        let listed = self.admin(&["token", "list", &self.meta, "--json"]).ok("list").stdout;
+        let line = listed.lines().find(|line| line.contains(&issued.token.id())).expect("is listed");
+        serde_json::from_str(line).expect("JSON")
+    }
+
+    fn bucket_bytes(&self) -> u64 {
+        let objects = files_below(&self.cluster.bucket("jobs"));
+        objects.iter().filter_map(|path| path.metadata().ok()).map(|object| object.len()).sum()
     }
 
     /// Also makes the directory.

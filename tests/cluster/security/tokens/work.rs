@@ -80,6 +80,14 @@ fn a_token_writes_to_s3_also_with_enforced_grants() {
 }
 
 #[test]
+fn a_token_writes_to_webdav() {
+    let (under, _mount) = holdfast_tests::shared::own_volume();
+    let server = holdfast_tests::gateway::Gateway::webdav(&under, &[]);
+    let scene = Scene::with(1, Some(&server.url), &["--storage", "webdav"]);
+    exchange_files(&scene, &scene.issue("job", WRITES).mount(&[]), "job");
+}
+
+#[test]
 fn the_capacity_is_the_quota_and_can_be_raised() {
     let scene = Scene::new();
     let issued = scene.issue("job", &["--for", "1h", "--capacity", "1MiB"]);

@@ -22,6 +22,8 @@ pub type Reign = (u64, u64);
 pub struct Answerer {
     pub session: u64,
     pub volume: u32,
+    /// The directory to which it is limited. It can hold only orphans from there.
+    pub root: Option<u64>,
     /// It uses no orphan up to this log index without holding it.
     pub answered: u64,
     /// Log index of its last question.
@@ -69,6 +71,7 @@ impl Hub {
         Answerer {
             session,
             volume: member.volume,
+            root: member.root,
             answered: member.answered_through,
             asked: member.asked_through,
             is_attached: member.outbox.is_some(),
