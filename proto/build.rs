@@ -46,6 +46,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .btree_map(".")
         .skip_debug(["holdfast.v1.Storage", "holdfast.v1.TokenFile"])
         // All operations share one enum, which is as large as the largest.
+        .boxed("holdfast.v1.RenameOp.condition")
         .boxed("holdfast.v1.RestoreVolumeOp.settings")
         .boxed("holdfast.v1.RestoreVolumeOp.access")
         .boxed("holdfast.v1.VolumeSettings.role_keys")

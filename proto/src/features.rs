@@ -100,6 +100,10 @@ pub enum Feature {
     Machines,
     /// The cluster records the last probe of each volume.
     Probes,
+    /// A rename or an unlink can require that a name still has a certain version of a file.
+    ConditionalNames,
+    /// A restore keeps the data versions of files.
+    RestoredVersions,
     /// A snapshot takes a tree of any depth, and users leave one clone slot to root.
     DeepSnapshots,
     /// Files with the flag `s` of chattr(1), and unwritten scratch files, bypass the trash.
@@ -158,6 +162,7 @@ impl Feature {
             Machines | Probes | Tokens => 7,
             DeepSnapshots | TrashExemptions | WideJuicefsIds | AnnouncedWrites => 7,
             RequestBudgets | TokenRates => 8,
+            ConditionalNames | RestoredVersions => 8,
             CommitCtimes | PackedHoles | DirectoryLocks | UpkeepMachines => 8,
             TruncationVersions | LateAppends | LapsedSlots | Losses => 8,
             DerivedKeys | BackupFindings => 8,

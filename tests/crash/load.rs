@@ -80,7 +80,15 @@ impl Shared {
             self.create(&name).await;
             if number % 3 == 0 {
                 let (parent, new_parent) = (self.old, self.new);
-                self.mutate(pb::RenameOp { parent, name: bytes(), new_parent, new_name: bytes(), flags: 1 }).await;
+                self.mutate(pb::RenameOp {
+                    parent,
+                    name: bytes(),
+                    new_parent,
+                    new_name: bytes(),
+                    flags: 1,
+                    condition: None,
+                })
+                .await;
                 self.note(&name, Place::New);
             }
             if number % 4 == 0 {

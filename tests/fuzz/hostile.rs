@@ -144,7 +144,7 @@ pub fn of_trees(random: &mut StdRng, ids: &[u64]) -> Op {
         11 => Op::CountQuotas(pb::CountQuotasOp { volume: random.random_range(0..3), numbers: vec![user, parent] }),
         12 => {
             let (new_parent, new_name, name) = (parent, name, id.to_string().into());
-            Op::Rename(pb::RenameOp { parent: workshop::INO, name, new_parent, new_name, flags: 0 })
+            Op::Rename(pb::RenameOp { parent: workshop::INO, name, new_parent, new_name, flags: 0, condition: None })
         }
         15 => {
             let (ino, hour) = (ino(random), pick(random, &[0, 0, TRASH_INO, TRASH_INO + 1]));
@@ -177,7 +177,7 @@ fn of_names(random: &mut StdRng) -> Op {
         7 => Op::Rmdir(pb::RmdirOp { parent, name }),
         _ => {
             let (new_parent, new_name) = (ino(random), self::name(random));
-            Op::Rename(pb::RenameOp { parent, name, new_parent, new_name, flags: flags(random, 4) })
+            Op::Rename(pb::RenameOp { parent, name, new_parent, new_name, flags: flags(random, 4), condition: None })
         }
     }
 }

@@ -83,8 +83,14 @@ async fn write(client: &mut Client, tree: &Tree) -> Option<()> {
         }
         change(client, pb::SetattrOp { ino: file.ino, size: Some(size), ..Default::default() }).await?;
         if replaces {
-            let rename =
-                pb::RenameOp { parent, name: "spare".into(), new_parent: parent, new_name: "f".into(), flags: 0 };
+            let rename = pb::RenameOp {
+                parent,
+                name: "spare".into(),
+                new_parent: parent,
+                new_name: "f".into(),
+                flags: 0,
+                condition: None,
+            };
             let Answer::Reply(_) = client.mutate(rename.into_wire(), 0).await.1.answer else { return None };
         }
         tree.sizes.lock().insert(parent, size);

@@ -286,7 +286,7 @@ async fn readdir(meta: Arc<MetaClient>, ino: Ino) -> Result<(), ClientError> {
 
 async fn rename(meta: Arc<MetaClient>, parent: Ino, number: u64) -> Result<(), ClientError> {
     let (name, new_name) = (file(number).into(), renamed(number).into());
-    let op = pb::RenameOp { parent, name, new_parent: parent, new_name, flags: 0 };
+    let op = pb::RenameOp { parent, name, new_parent: parent, new_name, flags: 0, condition: None };
     meta.mutate(&pb::Creds::default(), op).await.map(drop)
 }
 

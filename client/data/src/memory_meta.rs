@@ -188,7 +188,8 @@ impl State {
         let file = self.files.get(&ask.ino).ok_or(FsErrno::Stale)?;
         let is_in = |slice: &&pb::Piece| overlap(&range_of(slice), &(ask.from..ask.to)).is_some();
         let slices = file.slices.iter().filter(is_in).cloned().collect();
-        Ok(pb::ReadSlicesReply { attr: Some(attr(ask.ino, file)), slices, end: ask.to }.encode_to_vec())
+        Ok(pb::ReadSlicesReply { attr: Some(attr(ask.ino, file)), slices, end: ask.to, appended_since: 0 }
+            .encode_to_vec())
     }
 }
 

@@ -100,7 +100,8 @@ async fn round(log: &mut ClientLog, client: &MetaClient, (home, counter): (u64, 
     }
     log.invoke("rename", owned(&from));
     let (name, new_name) = (bytes(from), bytes(to.clone()));
-    let op = pb::RenameOp { parent: home, name, new_parent: home, new_name: new_name.clone(), flags: 0 };
+    let op =
+        pb::RenameOp { parent: home, name, new_parent: home, new_name: new_name.clone(), flags: 0, condition: None };
     if !end(log, mutate(client, op, |_| json!({})).await) {
         return;
     }

@@ -123,7 +123,14 @@ async fn direct(scene: &Scene, thread: u64, client: &MetaClient) {
             log.invoke("move", moved.input());
             let name = bytes::Bytes::from(moved.token.clone());
             let (parent, new_parent) = (dirs[moved.from as usize], dirs[moved.to as usize]);
-            let op = pb::RenameOp { parent, name: name.clone(), new_parent, new_name: name, flags: NOREPLACE };
+            let op = pb::RenameOp {
+                parent,
+                name: name.clone(),
+                new_parent,
+                new_name: name,
+                flags: NOREPLACE,
+                condition: None,
+            };
             let (done, log_index) = mutate(client, op, |_| json!({})).await;
             log.end(done, log_index);
         }

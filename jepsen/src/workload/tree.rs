@@ -225,7 +225,12 @@ async fn perform(
         Act::Unlink => mutate(client, pb::UnlinkOp { parent, name, ..Default::default() }, |_| json!({})).await,
         Act::Rmdir => mutate(client, pb::RmdirOp { parent, name }, |_| json!({})).await,
         Act::Rename => {
-            mutate(client, pb::RenameOp { parent, name, new_parent, new_name, flags: 0 }, |_| json!({})).await
+            mutate(
+                client,
+                pb::RenameOp { parent, name, new_parent, new_name, flags: 0, condition: None },
+                |_| json!({}),
+            )
+            .await
         }
         Act::Stat => world::query(client, pb::LookupQuery { parent, name }, |reply| seen(reply.attr)).await,
         Act::Readdir => {

@@ -168,7 +168,8 @@ impl Generator {
             50..54 => pb::RmdirOp { parent, name }.into_wire(),
             54..68 => {
                 let flags = self.one_of(&[0, 0, 0, 1, 2, 3, 4, 5]);
-                pb::RenameOp { parent, name, new_parent: self.dir(), new_name: self.name(), flags }.into_wire()
+                pb::RenameOp { parent, name, new_parent: self.dir(), new_name: self.name(), flags, condition: None }
+                    .into_wire()
             }
             68..80 => self.setattr().into_wire(),
             80..92 => self.commit_write(session).into_wire(),

@@ -292,7 +292,7 @@ impl TestFs {
         flags: u32,
     ) -> Answer<pb::RemovedReply> {
         let (name, new_name) = (Bytes::copy_from_slice(name.as_bytes()), Bytes::copy_from_slice(new_name.as_bytes()));
-        let reply = self.mutate(pb::RenameOp { parent, name, new_parent, new_name, flags })?;
+        let reply = self.mutate(pb::RenameOp { parent, name, new_parent, new_name, flags, condition: None })?;
         reply.attrs.iter().for_each(|told| assert_eq!(self.getattr(told.ino), Ok(*told), "what the reply says"));
         Ok(reply)
     }

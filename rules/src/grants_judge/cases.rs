@@ -74,6 +74,7 @@ impl Scene {
             new_parent: self.ino(to),
             new_name: "z".into(),
             flags: 0,
+            condition: None,
         }
     }
 
@@ -139,7 +140,14 @@ fn a_step_takes_nothing_out_of_the_trash() {
         let mut entries = scope::entries(&scene.world.state).into_iter();
         let entry = entries.find(|entry| trash::is_hour(entry.parent) && entry.name.starts_with(prefix.as_bytes()));
         let scope::Entry { parent, name, .. } = entry.expect("the removed file of /b");
-        let steal = pb::RenameOp { parent, name, new_parent: scene.ino("a/x/y"), new_name: "stolen".into(), flags: 0 };
+        let steal = pb::RenameOp {
+            parent,
+            name,
+            new_parent: scene.ino("a/x/y"),
+            new_name: "stolen".into(),
+            flags: 0,
+            condition: None,
+        };
         scene.ahead(vec![steal.into_wire()]) == 1
     });
 }

@@ -133,7 +133,14 @@ impl Trial {
         let Some(entry) = entries.choose(&mut self.random) else { return };
         let new_parent = *targets.choose(&mut self.random).expect("some");
         let new_name = format!("moved{}", self.world.index).into();
-        let op = pb::RenameOp { parent: entry.parent, name: entry.name.clone(), new_parent, new_name, flags: 0 };
+        let op = pb::RenameOp {
+            parent: entry.parent,
+            name: entry.name.clone(),
+            new_parent,
+            new_name,
+            flags: 0,
+            condition: None,
+        };
         self.world.insist(self.admin, op.into_wire());
     }
 

@@ -244,7 +244,7 @@ fn rename(draw: &mut Draw<'_>) -> pb::RenameOp {
     let (parent, name) = draw.entry(|_| true);
     let (new_parent, new_name) = if draw.one_in(3) { draw.entry(|_| true) } else { (draw.dir(), draw.name()) };
     let flags = draw.pick(&[0, 0, 0, libc::RENAME_EXCHANGE, libc::RENAME_WHITEOUT]);
-    pb::RenameOp { parent, name, new_parent, new_name, flags }
+    pb::RenameOp { parent, name, new_parent, new_name, flags, condition: None }
 }
 
 fn file_version(draw: &mut Draw<'_>) -> pb::FileVersion {

@@ -26,7 +26,7 @@ pub fn answer(view: &View<'_>, query: &pb::ReadSlicesQuery) -> Ruling<pb::ReadSl
     let [from, to, ahead] = [query.from, query.to, query.ahead].map(|offset| offset.min(FILE_BYTES_MAX));
     let to = to.max(from);
     let (slices, end) = look(view, (query.ino, block_bytes), from, (to, ahead.max(to)), AHEAD)?;
-    Ok(pb::ReadSlicesReply { attr, slices, end })
+    Ok(pb::ReadSlicesReply { attr, slices, end, appended_since: inode.appended_since() })
 }
 
 /// All pieces of a file. None: they are many.

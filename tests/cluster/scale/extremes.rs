@@ -111,7 +111,7 @@ impl ExtremeClient {
                 // Moves whole trees into others.
                 let (from, new_name) = (self.dirs.clone(), self.name());
                 let new_parent = self.one(&from);
-                let op = pb::RenameOp { parent, name, new_parent, new_name, flags: 0 };
+                let op = pb::RenameOp { parent, name, new_parent, new_name, flags: 0, condition: None };
                 self.client.mutate(creds, op).await.map(|_| None)
             }
             _ => self.client.mutate(creds, pb::UnlinkOp { parent, name, ..Default::default() }).await.map(|_| None),

@@ -210,7 +210,7 @@ impl<M: MetaApi> Fs for OpsFs<M> {
     fn rename(&self, old: &str, new: &str, flags: u32) -> Result<()> {
         let (parent, name, _) = self.place(old)?;
         let (new_parent, new_name, _) = self.place(new)?;
-        self.mutate(pb::RenameOp { parent, name, new_parent, new_name, flags }).map(|_| ())
+        self.mutate(pb::RenameOp { parent, name, new_parent, new_name, flags, condition: None }).map(|_| ())
     }
 
     fn stat(&self, path: &str) -> Result<Stat> {

@@ -81,7 +81,11 @@ pub async fn clone(tree: &Tree, ino: u64, (parent, name): Place<'_>, read_only: 
 
 /// EEXIST: the new name is taken.
 pub async fn rename(tree: &Tree, (parent, name): Place<'_>, (new_parent, to): Place<'_>) -> Result<(), ClientError> {
-    change(tree, pb::RenameOp { parent, name: wire(name), new_parent, new_name: wire(to), flags: NOREPLACE }).await
+    change(
+        tree,
+        pb::RenameOp { parent, name: wire(name), new_parent, new_name: wire(to), flags: NOREPLACE, condition: None },
+    )
+    .await
 }
 
 /// It is no error if the snapshot is gone. EINVAL: this is no snapshot.

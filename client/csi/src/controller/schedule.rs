@@ -72,7 +72,10 @@ async fn move_stranger_aside(tree: &Tree, parent: u64) -> Result<(), ClientError
         return Ok(());
     }
     let (name, new_name) = (DIRECTORY.into(), schedule::aside_name(holdfast_common::random::number()).into());
-    tree.meta.mutate(&creds, pb::RenameOp { parent, name, new_parent: parent, new_name, flags: 0 }).await.map(drop)
+    tree.meta
+        .mutate(&creds, pb::RenameOp { parent, name, new_parent: parent, new_name, flags: 0, condition: None })
+        .await
+        .map(drop)
 }
 
 /// Returns the name of the new snapshot.

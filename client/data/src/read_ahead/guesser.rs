@@ -160,7 +160,7 @@ impl<M: MetaApi> Guesser<M> {
         let bytes = size_of::<List>() + reply.slices.iter().map(crate::slice_lists::bytes_of).sum::<usize>();
         let (map, mut spans) = (SliceMap::new(from..reply.end, reply.slices, block_bytes).ok()?, Vec::new());
         map.pieces(from..reply.end.min(to).min(attr.size).max(from), block_bytes, &mut spans);
-        let version = if answer.log_index >= attr.data_version { attr.data_version } else { 0 };
+        let version = if answer.log_index > 0 { attr.data_version } else { 0 };
         Some((List { version, size: attr.size, map, bytes, at: Instant::now() }, spans))
     }
 }

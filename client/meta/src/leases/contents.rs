@@ -64,6 +64,6 @@ impl Contents {
             let start = u64::from(piece.chunk) * u64::from(CHUNK_BYTES) + u64::from(piece.chunk_offset);
             start < end && start + u64::from(piece.len) > ask.from
         });
-        Some(pb::ReadSlicesReply { attr: Some(*attr), slices, end })
+        Some(pb::ReadSlicesReply { attr: Some(*attr), slices, end, appended_since: 0 })
     }
 }

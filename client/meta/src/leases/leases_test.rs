@@ -258,6 +258,7 @@ fn a_renamed_file_is_known_under_its_new_name() {
         new_parent: DIR,
         new_name: new_name.into(),
         flags: 0,
+        condition: None,
     };
     let renaming = leases.changing(&names("f", "g").into_wire()).expect("it changes the directory");
     assert_eq!((knows(&leases, "f"), knows(&leases, "g")), (None, None), "the outcome is unknown");

@@ -97,8 +97,9 @@ impl Model {
             3 => pb::UnlinkOp { parent, name, ..Default::default() }.into_wire(),
             4 => pb::RmdirOp { parent, name }.into_wire(),
             5 => pb::SetattrOp { ino, mode: Some(random.random_range(0..0o777)), ..Default::default() }.into_wire(),
-            6 | 7 => pb::RenameOp { parent, name, new_parent, new_name, flags: libc::RENAME_EXCHANGE }.into_wire(),
-            _ => pb::RenameOp { parent, name, new_parent, new_name, flags: 0 }.into_wire(),
+            6 | 7 => pb::RenameOp { parent, name, new_parent, new_name, flags: libc::RENAME_EXCHANGE, condition: None }
+                .into_wire(),
+            _ => pb::RenameOp { parent, name, new_parent, new_name, flags: 0, condition: None }.into_wire(),
         }
     }
 

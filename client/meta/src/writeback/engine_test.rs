@@ -357,7 +357,7 @@ impl Deed {
             8 => pb::RmdirOp { parent, name }.into_wire(),
             9 | 10 => {
                 let (new_parent, flags) = (find(fs, &self.to)?, if number % 5 == 0 { 2 } else { 0 });
-                pb::RenameOp { parent, name, new_parent, new_name, flags }.into_wire()
+                pb::RenameOp { parent, name, new_parent, new_name, flags, condition: None }.into_wire()
             }
             11 => {
                 let (ino, new_parent) = (file(fs)?, find(fs, &self.to)?);

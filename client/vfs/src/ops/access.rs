@@ -79,7 +79,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Whether access(2) grants `wanted`, with the ACL if there is one.
-    pub(crate) async fn allows(&self, caller: &Caller, attr: &pb::Attr, wanted: u32) -> Result<bool, ClientError> {
+    pub async fn allows(&self, caller: &Caller, attr: &pb::Attr, wanted: u32) -> Result<bool, ClientError> {
         let creds = if caller.uid == attr.uid { caller.creds() } else { caller.creds_with_groups() };
         if !acl::is_asked(caller.uid, attr.mode, attr.xattrs) {
             return Ok(acl::may_access(attr, None, &creds, wanted));

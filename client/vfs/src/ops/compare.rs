@@ -45,6 +45,10 @@ impl<M: MetaApi> Vfs<M> {
             slice_offset,
             ..pb::Piece::default()
         };
-        Ok(pb::ReadSlicesReply { attr: None, slices: slices.into_iter().take(PIECES_MAX).map(bare).collect(), end })
+        Ok(pb::ReadSlicesReply {
+            slices: slices.into_iter().take(PIECES_MAX).map(bare).collect(),
+            end,
+            ..Default::default()
+        })
     }
 }

@@ -20,6 +20,14 @@ impl<M: MetaApi> Vfs<M> {
         Ok(self.data.size(&self.file(fh)?.file))
     }
 
+    /// The newest data version that this client knows of an open file. No earlier read has shown a newer one.
+    ///
+    /// # Errors
+    /// EBADF.
+    pub fn known_version(&self, fh: Fh) -> Result<Option<u64>, ClientError> {
+        Ok(self.data.version(self.file(fh)?.ino))
+    }
+
     /// Returns pieces as they lie in the cache, together shorter than `len` only at the end of the file. `keeps_atime`:
     /// the descriptor has O_NOATIME now, which fcntl(2) can change after the open.
     ///

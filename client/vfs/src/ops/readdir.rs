@@ -120,9 +120,9 @@ impl<M: MetaApi> Vfs<M> {
         loop {
             let mut reply = self.meta.query(&caller.creds(), ask).await?.reply;
             pages::next_cookie(&reply)?;
-            let is_snapshots = |entry: &DirEntry| entry.name == DIRECTORY && entry.kind() == FileKind::Directory;
+            let is_snapshots = |entry: &DirEntry| entry.name == DIRECTORY;
             if let Some(at) = reply.entries.iter().position(is_snapshots)
-                && self.is_hidden(reply.entries[at].ino).await?
+                && self.is_unlisted(&reply.entries[at].name, reply.entries[at].kind(), reply.entries[at].ino).await?
             {
                 ask.after = reply.entries.remove(at).cookie;
             }
@@ -132,7 +132,14 @@ impl<M: MetaApi> Vfs<M> {
         }
     }
 
-    async fn is_hidden(&self, ino: u64) -> Result<bool, ClientError> {
+    /// Whether listings leave an entry out. Its name still leads to it.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn is_unlisted(&self, name: &[u8], kind: FileKind, ino: u64) -> Result<bool, ClientError> {
+        if name != DIRECTORY.as_bytes() || kind != FileKind::Directory {
+            return Ok(false);
+        }
         match self.meta.query(&own_creds(), pb::GetXattrQuery { ino, name: HIDDEN.into() }).await {
             Err(ClientError::Refused(_)) => Ok(false),
             found => found.map(|_| true),

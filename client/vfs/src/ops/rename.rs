@@ -5,6 +5,7 @@ use crate::two_steps;
 use crate::{Caller, NameInDir, Vfs, wire_name};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
+use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 
 const FLAGS_KNOWN: u32 = libc::RENAME_NOREPLACE | libc::RENAME_EXCHANGE | libc::RENAME_WHITEOUT;
@@ -14,6 +15,20 @@ impl<M: MetaApi> Vfs<M> {
     /// ENOENT, EEXIST (NOREPLACE), ENOTEMPTY, EISDIR, ENOTDIR, EINVAL (a directory into itself, or unknown or
     /// contradictory flags), EPERM or EACCES (sticky directory), EROFS, ENAMETOOLONG.
     pub async fn rename(&self, caller: Caller, from: NameInDir, to: NameInDir, flags: u32) -> Result<(), ClientError> {
+        self.rename_if(caller, (from, to), flags, pb::RenameCondition::default()).await
+    }
+
+    /// The same with a condition, which the cluster checks from feature level 8 on.
+    ///
+    /// # Errors
+    /// As `rename`. ESTALE: the condition does not hold.
+    pub async fn rename_if(
+        &self,
+        caller: Caller,
+        (from, to): (NameInDir, NameInDir),
+        flags: u32,
+        condition: pb::RenameCondition,
+    ) -> Result<(), ClientError> {
         self.writable()?;
         let exchanges = flags & libc::RENAME_EXCHANGE != 0;
         if flags & !FLAGS_KNOWN != 0 || (exchanges && flags != libc::RENAME_EXCHANGE) {
@@ -30,12 +45,14 @@ impl<M: MetaApi> Vfs<M> {
             return self.rename_in_two_steps(caller, from, to).await;
         }
         self.store_replacement(caller, &from, &to).await?;
+        let is_checked = condition != pb::RenameCondition::default() && self.checks_conditions();
         let op = pb::RenameOp {
             parent: from.parent,
             name: wire_name(from.name.clone())?,
             new_parent: to.parent,
             new_name: wire_name(to.name.clone())?,
             flags,
+            condition: is_checked.then(|| Box::new(condition)),
         };
         if flags & libc::RENAME_WHITEOUT != 0 {
             // The whiteout must be the caller's.
@@ -47,6 +64,11 @@ impl<M: MetaApi> Vfs<M> {
             Box::pin(self.guard_rename(caller, place)).await;
         }
         Ok(())
+    }
+
+    /// Older nodes would drop the field of a condition.
+    pub(super) fn checks_conditions(&self) -> bool {
+        Feature::ConditionalNames.is_at(self.meta.level())
     }
 
     /// A file that only this machine's disk has must not replace another one: that disk could take both with it.

@@ -13,9 +13,23 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENOENT, EISDIR, EPERM or EACCES (sticky directory), EROFS.
     pub async fn unlink(&self, caller: Caller, parent: u64, name: Bytes) -> Result<(), ClientError> {
+        self.unlink_if(caller, NameInDir { parent, name }, None).await
+    }
+
+    /// The same if the name has the `expected` file, which the cluster checks from feature level 8 on.
+    ///
+    /// # Errors
+    /// As `unlink`. ESTALE: the name has another file or version.
+    pub async fn unlink_if(
+        &self,
+        caller: Caller,
+        NameInDir { parent, name }: NameInDir,
+        expected: Option<pb::FileVersion>,
+    ) -> Result<(), ClientError> {
         self.writable()?;
         self.admit(&caller, parent, W_OK | X_OK).await?;
-        let op = pb::UnlinkOp { parent, name: wire_name(name.clone())?, unwritten: self.unwritten_files(parent) };
+        let (unwritten, expected) = (self.unwritten_files(parent), expected.filter(|_| self.checks_conditions()));
+        let op = pb::UnlinkOp { parent, name: wire_name(name.clone())?, unwritten, expected };
         self.remove_names_at(&caller, op, &[&NameInDir { parent, name }]).await
     }
 

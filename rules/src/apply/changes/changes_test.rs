@@ -44,7 +44,14 @@ fn count(fs: &TestFs, kind: u8) -> usize {
 }
 
 fn rename(parent: u64, name: &str, new_parent: u64, new_name: &str) -> pb::RenameOp {
-    pb::RenameOp { parent, name: name.to_owned().into(), new_parent, new_name: new_name.to_owned().into(), flags: 0 }
+    pb::RenameOp {
+        parent,
+        name: name.to_owned().into(),
+        new_parent,
+        new_name: new_name.to_owned().into(),
+        flags: 0,
+        condition: None,
+    }
 }
 
 #[test]

@@ -53,7 +53,7 @@ impl World {
             6 => pb::LinkOp { ino, new_parent, new_name, from_trash: false }.into_wire(),
             7..9 => pb::UnlinkOp { parent, name, ..Default::default() }.into_wire(),
             9 => pb::RmdirOp { parent, name }.into_wire(),
-            10..12 => pb::RenameOp { parent, name, new_parent, new_name, flags: id }.into_wire(),
+            10..12 => pb::RenameOp { parent, name, new_parent, new_name, flags: id, condition: None }.into_wire(),
             12..15 => {
                 let slices = (0..6).map(|_| self.slice()).collect();
                 pb::CommitWriteOp { ino, slices, ..Default::default() }.into_wire()

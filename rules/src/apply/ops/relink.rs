@@ -30,7 +30,14 @@ fn take_out(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RelinkOp, file: &I
         return Err(FsErrno::Inval.into());
     }
     let (name, new_name) = (op.entry.clone(), op.new_name.clone());
-    let moves = pb::RenameOp { parent: op.hour, name, new_parent: op.new_parent, new_name, flags: rename::NOREPLACE };
+    let moves = pb::RenameOp {
+        parent: op.hour,
+        name,
+        new_parent: op.new_parent,
+        new_name,
+        flags: rename::NOREPLACE,
+        condition: None,
+    };
     rename::apply(txn, cx, &moves)?;
     // A name that may be cut has its note already.
     if !trash_notes::may_be_cut(&op.entry) {

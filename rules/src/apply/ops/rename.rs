@@ -39,6 +39,10 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RenameOp) -> Ruli
         Some(dentry) => Some(read::named_inode(txn, cx.volume, dentry.ino)?),
         None => None,
     };
+    if let Some(condition) = &op.condition {
+        dir::check_expected(cx, condition.source, Some(&moved))?;
+        dir::check_expected(cx, condition.target, target.as_ref())?;
+    }
     check_trash((&from, &moved), (&to, target.as_ref()), has(EXCHANGE) || has(WHITEOUT))?;
     check_loops(txn, cx, has(EXCHANGE), (&from, &moved), (&to, target.as_ref()))?;
     quota::check_move(txn, cx, &moved, (&from.dir, &to.dir))?;

@@ -21,6 +21,34 @@ fn below_very_many_directories_a_rename_is_refused_and_everything_else_works() {
 }
 
 #[test]
+fn a_condition_holds_only_for_the_file_and_version_that_it_names() {
+    let mut fs = TestFs::new();
+    let version = |attr: pb::Attr| Some(pb::FileVersion { ino: attr.ino, data_version: attr.data_version });
+    let [new, old] = ["new", "old"].map(|name| *fs.create(name, 0o600).expect("creates"));
+    fs.write(old.ino, 0, 1).expect("writes");
+    let written = *fs.attr(old.ino);
+    let mut rename = |to: &'static str, source, target| {
+        let (parent, condition) = (ROOT_INO, Some(Box::new(pb::RenameCondition { source, target })));
+        fs.mutate(pb::RenameOp {
+            parent,
+            name: "new".into(),
+            new_parent: parent,
+            new_name: to.into(),
+            flags: 0,
+            condition,
+        })
+    };
+    assert_eq!(rename("old", None, version(old)).map(drop), Err(FsErrno::Stale));
+    assert_eq!(rename("absent", None, version(written)).map(drop), Err(FsErrno::Stale));
+    assert_eq!(rename("old", version(written), None).map(drop), Err(FsErrno::Stale));
+    rename("old", version(new), version(written)).expect("renames");
+    let mut unlink =
+        |expected| fs.mutate(pb::UnlinkOp { parent: ROOT_INO, name: "old".into(), expected, ..Default::default() });
+    assert_eq!(unlink(version(written)).map(drop), Err(FsErrno::Stale));
+    unlink(version(new)).expect("removes");
+}
+
+#[test]
 fn a_name_moves_within_and_across_directories() {
     let mut fs = TestFs::new();
     let file = fs.create("a", 0o600).expect("creates");

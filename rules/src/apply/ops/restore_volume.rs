@@ -31,7 +31,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RestoreVolumeOp) 
     if op.step != part.steps || part.volume >= 1 << 31 || op.next_session > SESSION_MAX {
         return Err(FsErrno::Inval.into());
     }
-    let adopted: Option<Vec<_>> = op.pairs.iter().map(|pair| lasting::adopt(part.volume, pair)).collect();
+    let adopted: Option<Vec<_>> = op.pairs.iter().map(|pair| lasting::adopt(part.volume, cx.level, pair)).collect();
     let adopted = adopted.ok_or(FsErrno::Inval)?;
     // Older versions cannot decode these records, and refuse them in the same way.
     if !cx.supports(Feature::UnchargedSnapshots) && lasting::has_uncharged(&op.pairs) {

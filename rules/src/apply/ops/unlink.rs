@@ -1,13 +1,17 @@
 //! Unlink: removes one name. It never frees data: that waits for the last close (orphan.rs).
 
 use crate::apply::context::{Context, Ruling};
-use crate::apply::tree::removal;
+use crate::apply::tree::{dir, removal};
 use crate::store::txn::Txn;
 use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::UnlinkOp) -> Ruling<pb::RemovedReply> {
     let unwritten = if cx.supports_requested(Feature::TrashExemptions) { &op.unwritten[..] } else { &[] };
+    if op.expected.is_some() && cx.supports_requested(Feature::ConditionalNames) {
+        let found = dir::find_inode(txn, cx, &dir::load(txn, cx, op.parent)?, &dir::name(&op.name)?)?;
+        dir::check_expected(cx, op.expected, Some(&found))?;
+    }
     removal::remove(txn, cx, (op.parent, &op.name), unwritten, |victim| {
         if victim.is_dir() { Err(FsErrno::IsDir) } else { Ok(()) }
     })

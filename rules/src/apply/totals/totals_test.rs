@@ -99,7 +99,8 @@ fn a_directory_may_be_filled_moved_and_emptied_in_one_entry() {
     let (parent, new_parent) = (ROOT_INO, b);
     fs.send_all(vec![
         pb::CreateOp { parent: a, name: "new".into(), mode: 0o600, exclusive: true, umask: 0 }.into_wire(),
-        pb::RenameOp { parent, name: "a".into(), new_parent, new_name: "a".into(), flags: 0 }.into_wire(),
+        pb::RenameOp { parent, name: "a".into(), new_parent, new_name: "a".into(), flags: 0, condition: None }
+            .into_wire(),
         pb::UnlinkOp { parent: a, name: "old".into(), ..Default::default() }.into_wire(),
     ]);
     assert_eq!(asked(&fs, b).0, Some([1, 2, 0, 0]));

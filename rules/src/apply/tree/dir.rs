@@ -11,6 +11,7 @@ use crate::store::inode_record::Inode;
 use crate::store::records::Dentry;
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
 use bytes::Bytes;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, Name, ROOT_INO, limits};
 
@@ -39,6 +40,13 @@ pub fn find(view: &dyn KvRead, cx: &Context<'_>, dir: &Inode, name: &Name) -> Re
 pub fn find_inode(view: &dyn KvRead, cx: &Context<'_>, dir: &Inode, name: &Name) -> Ruling<Inode> {
     let dentry = find(view, cx, dir, name)?.ok_or(FsErrno::NoEnt)?;
     Ok(read::named_inode(view, cx.volume, dentry.ino)?)
+}
+
+/// ESTALE if a client expects a version of a file at a name, and `found` is something else.
+pub fn check_expected(cx: &Context<'_>, expected: Option<pb::FileVersion>, found: Option<&Inode>) -> Ruling<()> {
+    let found = found.map(|file| pb::FileVersion { ino: file.ino, data_version: file.data_version });
+    let differs = expected.is_some() && expected != found;
+    if differs && cx.supports_requested(Feature::ConditionalNames) { Err(FsErrno::Stale.into()) } else { Ok(()) }
 }
 
 /// EEXIST if the name exists, EPERM in the trash, EMLINK if the directory can take no further subdirectory.

@@ -355,7 +355,8 @@ fn exemptions_need_level_7_and_an_owner_or_an_empty_file() {
         assert_eq!(fs.set_xattr(written, FLAG, b"", 0), Err(refusal));
         fs.become_user(0, 0);
         for (name, bypasses) in [("empty", level == 7), ("written", false)] {
-            let unlink = pb::UnlinkOp { parent: ROOT_INO, name: name.into(), unwritten: vec![empty, written] };
+            let unlink =
+                pb::UnlinkOp { parent: ROOT_INO, name: name.into(), unwritten: vec![empty, written], expected: None };
             assert_eq!(fs.mutate(unlink).expect("removes").orphaned, bypasses);
         }
         fs.check();

@@ -12,6 +12,7 @@ use crate::store::source_record::Source;
 use bytes::Bytes;
 use holdfast_proto::Name;
 use holdfast_proto::account::Account;
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::xattr::mark;
 use holdfast_proto::{pb, slice_id};
@@ -19,6 +20,8 @@ use holdfast_proto::{pb, slice_id};
 /// Replaces log indexes of the old cluster, which mean nothing in another one. It is older than everything that happens
 /// there.
 const LONG_AGO: u64 = 1;
+/// No sound backup has a greater data version. Later changes must not overflow it.
+const VERSION_MAX: u64 = 1 << 62;
 
 /// Whether a backup contains a volume's keys of this kind.
 pub fn lasts(kind: u8) -> bool {
@@ -56,7 +59,7 @@ pub enum Adopted {
 
 /// Converts a pair of a backup for the volume that is restored. None for a pair that no sound state has: it could stop
 /// a node later.
-pub fn adopt(volume: u32, pair: &pb::StatePair) -> Option<Adopted> {
+pub fn adopt(volume: u32, level: u32, pair: &pb::StatePair) -> Option<Adopted> {
     let key = keys::in_volume(volume, &pair.key);
     let (_, kind) = keys::volume_and_kind(&key)?;
     let number = || keys::parse_number(&key).ok();
@@ -65,7 +68,7 @@ pub fn adopt(volume: u32, pair: &pb::StatePair) -> Option<Adopted> {
         kind::USAGE => (keys::usage(volume), Usage::decode(value).ok()?.encode()),
         kind::INODE => {
             let ino = number()?;
-            (keys::inode(volume, ino), adopt_inode(Inode::from_stored(ino, value).ok()?).encode())
+            (keys::inode(volume, ino), adopt_inode(level, Inode::from_stored(ino, value).ok()?).encode())
         }
         kind::DENTRY => {
             let DentryKey { parent, name, .. } = keys::parse_dentry(&key).ok()?;
@@ -105,7 +108,7 @@ pub fn adopt(volume: u32, pair: &pb::StatePair) -> Option<Adopted> {
 /// Whether queries may run on a pair of a backup as it is. The backup may be a stranger's.
 #[doc(hidden)]
 pub fn is_sound(pair: &pb::StatePair) -> bool {
-    match adopt(1, pair) {
+    match adopt(1, 0, pair) {
         None => false,
         Some(Adopted::Piece { chunk, order, piece, .. }) => {
             let is_in_place = order.is_none_or(|order| order == SETTLED | piece.chunk_end());
@@ -212,9 +215,17 @@ fn sound_name(name: &[u8]) -> Option<&[u8]> {
     (1..=255).contains(&name.len()).then_some(name)
 }
 
-fn adopt_inode(inode: Inode) -> Inode {
+/// The data version of a restored file, if it keeps that of its backup. The ETags of gateways depend on it. It may be
+/// ahead of this cluster's log, and then each change adds one.
+pub(super) fn kept_version(level: u32, kind: pb::FileKind, version: u64) -> Option<u64> {
+    let is_kept = Feature::RestoredVersions.is_at(level) && kind == pb::FileKind::Regular;
+    (is_kept && (LONG_AGO..=VERSION_MAX).contains(&version)).then_some(version)
+}
+
+fn adopt_inode(level: u32, inode: Inode) -> Inode {
+    let data_version = kept_version(level, inode.kind, inode.data_version).unwrap_or(LONG_AGO);
     let orphaned_at = if inode.orphaned_at == 0 { 0 } else { LONG_AGO };
-    Inode { data_version: LONG_AGO, orphaned_at, owner: 0, ..inode.exported() }
+    Inode { data_version, orphaned_at, owner: 0, ..inode.exported() }
 }
 
 fn adopt_piece(volume: u32, key: &[u8], piece: SlicePiece) -> Option<Adopted> {
@@ -238,20 +249,26 @@ mod tests {
     }
 
     #[test]
+    fn a_file_keeps_a_sound_data_version_from_level_8_on() {
+        let kept = |(level, version)| kept_version(level, pb::FileKind::Regular, version);
+        assert_eq!([(7, 90), (8, 90), (8, 0), (8, u64::MAX)].map(kept), [None, Some(90), None, None]);
+    }
+
+    #[test]
     fn names_and_data_last_and_sessions_do_not() {
         for key in [keys::hold(1, 2, 3), keys::lock(1, 2), keys::settings(1), keys::backups(1), keys::repaired(1)] {
             assert_eq!(strip(&key, &Bytes::new()), None);
         }
         let value = Dentry { ino: 7, kind: pb::FileKind::Regular }.encode();
         let stripped = pair(&keys::dentry(1, 2, b"name"), value.clone());
-        assert_eq!(adopt(5, &stripped), Some(Adopted::Pair(keys::dentry(5, 2, b"name").to_bytes(), value)));
+        assert_eq!(adopt(5, 0, &stripped), Some(Adopted::Pair(keys::dentry(5, 2, b"name").to_bytes(), value)));
     }
 
     #[test]
     fn what_no_state_has_is_refused() {
         let value = Dentry { ino: 7, kind: pb::FileKind::Regular }.encode();
         let good = pair(&keys::dentry(1, 2, b"name"), value);
-        let of = |key: Vec<u8>, value: Bytes| adopt(1, &pb::StatePair { key: key.into(), value });
+        let of = |key: Vec<u8>, value: Bytes| adopt(1, 0, &pb::StatePair { key: key.into(), value });
         assert!(of(good.key.to_vec(), good.value.clone()).is_some());
         let mut hash = good.key.to_vec();
         hash[12] ^= 1;
@@ -285,8 +302,8 @@ mod tests {
         let piece = SlicePiece::hole(0, 10);
         let waiting = pair(&keys::slice(1, 2, 3, 77), piece.encode());
         let adopted = |order| Some(Adopted::Piece { ino: 2, chunk: 3, order, piece: piece.clone() });
-        assert_eq!(adopt(1, &waiting), adopted(None));
+        assert_eq!(adopt(1, 0, &waiting), adopted(None));
         let settled = pair(&keys::settled(1, 2, 3, 10), piece.encode());
-        assert_eq!(adopt(1, &settled), adopted(Some(SETTLED | 10)));
+        assert_eq!(adopt(1, 0, &settled), adopted(Some(SETTLED | 10)));
     }
 }

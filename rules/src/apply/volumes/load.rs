@@ -1,7 +1,7 @@
 //! Puts the records of a dump into a volume that is being loaded. Link counts, entries and usage are counted here, so a
 //! dump cannot make them wrong.
 
-use super::volume;
+use super::{lasting, volume};
 use crate::apply::attributes::xattr;
 use crate::apply::clone::workshop;
 use crate::apply::context::{Context, Ruling};
@@ -103,7 +103,7 @@ fn put_inode(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, attr: &pb::
         ctime: stamp(attr.ctime)?,
         btime: stamp(attr.btime.or(attr.ctime))?,
         generation: cx.log_index,
-        data_version: cx.log_index,
+        data_version: lasting::kept_version(cx.level, kind, attr.data_version).unwrap_or(cx.log_index),
         parent,
         entries: 0,
         orphaned_at: 0,
