@@ -12,6 +12,9 @@ use std::collections::BTreeMap;
 use subtle::ConstantTimeEq;
 use toml::Spanned;
 
+/// The group of a user whose account names none. That of root would open files.
+const NO_GROUP: u32 = 65534;
+
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Account {
@@ -21,11 +24,10 @@ pub struct Account {
     pub path: String,
     #[serde(default)]
     pub read_only: bool,
-    /// Owner of new files and directories.
+    /// The user whose permissions apply, and who owns new files.
     #[serde(default)]
     pub uid: u32,
-    #[serde(default)]
-    pub gid: u32,
+    pub gid: Option<u32>,
 }
 
 /// By access key, which is the user name of WebDAV.
@@ -33,15 +35,15 @@ pub type Accounts = BTreeMap<String, Account>;
 
 impl Account {
     pub fn unlimited(secret: &str) -> Account {
-        Account { secret: secret.into(), path: String::new(), read_only: false, uid: 0, gid: 0 }
+        Account { secret: secret.into(), path: String::new(), read_only: false, uid: 0, gid: None }
     }
 
     pub fn dirs(&self) -> Vec<Bytes> {
         keys::names(self.path.as_bytes())
     }
 
-    pub fn owner(&self) -> Caller {
-        Caller { uid: self.uid, gid: self.gid, ..Caller::ROOT }
+    pub fn user(&self) -> Caller {
+        Caller::unchecked(self.uid, self.gid.unwrap_or(if self.uid == 0 { 0 } else { NO_GROUP }), 0)
     }
 
     /// Takes the same time wherever a wrong secret differs.

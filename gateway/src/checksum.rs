@@ -42,6 +42,16 @@ impl ObjectChecksum {
         Some((name.parse().ok()?, self.value.parse().ok()?))
     }
 
+    /// GetObjectAttributes shows a composite checksum without the number of parts.
+    pub fn serialize_attribute<W: std::io::Write>(&self, xml: &mut Serializer<W>) -> SerResult {
+        self.serialize_value(self.value.split('-').next().unwrap_or_default(), xml)
+    }
+
+    fn serialize_value<W: std::io::Write>(&self, value: &str, xml: &mut Serializer<W>) -> SerResult {
+        xml.content(&format!("Checksum{}", self.algorithm.name().to_ascii_uppercase()), value)?;
+        xml.content("ChecksumType", self.kind())
+    }
+
     pub fn headers(&self) -> HeaderMap {
         let kind = (s3s::header::X_AMZ_CHECKSUM_TYPE, HeaderValue::from_static(self.kind()));
         self.header().into_iter().chain([kind]).collect()
@@ -50,8 +60,7 @@ impl ObjectChecksum {
 
 impl SerializeContent for ObjectChecksum {
     fn serialize_content<W: std::io::Write>(&self, xml: &mut Serializer<W>) -> SerResult {
-        xml.content(&format!("Checksum{}", self.algorithm.name().to_ascii_uppercase()), &self.value)?;
-        xml.content("ChecksumType", self.kind())
+        self.serialize_value(&self.value, xml)
     }
 }
 

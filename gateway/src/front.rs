@@ -14,6 +14,7 @@ use crate::service::{Authentication, Call, Service};
 use crate::signature::{Kind, Signature};
 use crate::signature_v2::SignatureV2;
 use crate::tree::fresh_name;
+use crate::xml;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
@@ -112,11 +113,16 @@ impl Front {
             Ok(found) => found,
             Err(error) => return refusal(error),
         };
+        let is_object = matches!(aim.path, Some(S3Path::Object { .. }));
+        let sends_data = head.method == Method::GET && is_object && !aim.query.has("uploadId");
         let answered = match head.method {
             Method::OPTIONS => preflight(wish.is_some(), granted.is_some()),
             _ => self.pass_on(aim, head, body).await,
         };
         let mut response = answered.unwrap_or_else(refusal);
+        if !sends_data && let Some(xml) = response.body().bytes().and_then(|xml| xml::with_references(&xml)) {
+            *response.body_mut() = xml.into();
+        }
         response.headers_mut().extend(granted.unwrap_or_default());
         if wish.is_some() {
             response.headers_mut().append(header::VARY, HeaderValue::from_static(VARY));

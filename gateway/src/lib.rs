@@ -38,6 +38,7 @@ pub mod prefix;
 #[doc(hidden)]
 pub mod program;
 mod released;
+pub mod rights;
 pub mod secrets;
 pub mod server;
 pub mod service;
@@ -45,5 +46,6 @@ pub mod signature;
 mod signature_v2;
 pub mod token;
 pub mod tree;
+mod xml;
 
 pub use released::about;

@@ -4,7 +4,7 @@
 use crate::keys::{self, KEY_BYTES_MAX};
 use crate::names::{Names, SMALL_MAX};
 use crate::token::Token;
-use crate::tree::Tree;
+use crate::tree::{LIST_OK, Tree};
 use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
 use holdfast_common::error::ClientError;
@@ -42,7 +42,7 @@ struct Search<'a> {
     shows_all: bool,
 }
 
-/// Lists a bucket. Directories above the prefix are not read.
+/// Lists a bucket. Directories above the prefix are not read, and those below it only if the user may.
 pub async fn list(tree: &Tree, names: &Names, bucket: u64, ask: &Ask) -> Result<Page, ClientError> {
     run(Search { tree, names, ask, page: Page::default(), shows_all: false }, bucket).await
 }
@@ -60,6 +60,7 @@ async fn run(mut search: Search<'_>, bucket: u64) -> Result<Page, ClientError> {
         && let Some(dir) = tree.walk(bucket, &keys::names(path.as_bytes())).await?
         && let Some(dir) = tree.attr(dir).await?
     {
+        tree.require(&dir, LIST_OK).await?;
         search.dir(dir, path.to_owned()).await?;
     }
     Ok(search.page)
@@ -92,9 +93,8 @@ impl Search<'_> {
             let mut next: Option<Box<str>> = ask.first_name(&path).map(Box::from);
             while let Some(from) = next {
                 let window = self.names.of(self.tree, &dir, &from, seen).await?;
-                // An empty directory is an object of its own, so that clients see it and can remove it.
                 let may_be_object = from.is_empty() && !path.is_empty();
-                if may_be_object && (!window.has_entries || self.tree.is_object(&dir).await?) {
+                if may_be_object && self.tree.is_key(&dir, window.has_entries).await? {
                     self.add(&path, Some(dir));
                 }
                 let names = &window.names[window.names.partition_point(|name| *name < from)..];
@@ -124,7 +124,11 @@ impl Search<'_> {
             for (key, attr) in try_join_all(lookups).await?.into_iter().flatten() {
                 match (self.ask.common(&key), attr) {
                     (Some(prefix), _) => self.add(prefix, None),
-                    (None, Some(attr)) if key.ends_with('/') => self.dir(attr, key).await?,
+                    (None, Some(attr)) if key.ends_with('/') => {
+                        if self.tree.may(&attr, LIST_OK).await? {
+                            self.dir(attr, key).await?;
+                        }
+                    }
                     (None, Some(attr)) => self.add(&key, Some(attr)),
                     (None, None) => {}
                 }
@@ -145,6 +149,9 @@ impl Search<'_> {
         }
         let found = self.tree.lookup(dir, &Bytes::copy_from_slice(name.as_bytes())).await?;
         let Some(attr) = found.filter(|attr| attr.kind() == kind) else { return Ok(None) };
+        if self.tree.vfs.is_unlisted(name.as_bytes(), kind, attr.ino).await? {
+            return Ok(None);
+        }
         let is_shown = !is_common || self.tree.has_keys(attr.ino, KEY_BYTES_MAX - key.len()).await?;
         Ok(is_shown.then_some((key, Some(attr))))
     }

@@ -2,6 +2,7 @@
 //! attributes have all of it.
 
 use holdfast_proto::pb;
+use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::{ETag, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -27,7 +28,10 @@ pub struct ObjectInfo {
     /// The data version to which the ETag belongs. A mount may have written since.
     #[serde(skip_serializing_if = "is_zero")]
     pub version: u64,
-    /// The file's mtime at that version. A restore and a clone keep it, and give the file another version.
+    /// The inode and the size of that file. A copy on a mount gets this attribute too, and may reach the same version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file: Option<(u64, u64)>,
+    /// The file's mtime at that version. A clone and the load of a dump keep it, and give the file another version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mtime: Option<(i64, u32)>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -53,6 +57,12 @@ pub struct ObjectInfo {
     /// Of an upload in parts: the inode of its account's directory. 0: the root.
     #[serde(skip_serializing_if = "is_zero")]
     pub root: u64,
+    /// Of an upload in parts: the user who has begun it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uid: Option<u32>,
+    /// Of a copied part: the widest mode that a new object with its bytes may have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mode: Option<u32>,
     /// Of an upload in parts: the checksum that each part stores, and COMPOSITE or FULL_OBJECT.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checksum_algorithm: Option<String>,
@@ -67,10 +77,13 @@ pub struct ObjectInfo {
     /// Of a directory: a put has made it, and it goes with its last object.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_implied: bool,
+    /// Of an implied directory: `Tree::rights_sum` when it was made.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rights: Option<u32>,
     /// Of a directory: a client has put it, as an object whose key ends with a slash.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_object: bool,
-    /// Of a directory: a client has deleted that object while the directory had entries.
+    /// Of a directory: a client has deleted that object, or the last key in it. So it is no key, even if it is empty.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_deleted: bool,
 }
@@ -89,26 +102,52 @@ impl ObjectInfo {
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    /// Drops the metadata that describes earlier contents of a file.
+    /// Ties the ETag to the present bytes of a file.
+    pub fn for_file(self, attr: &pb::Attr) -> ObjectInfo {
+        ObjectInfo { version: attr.data_version, file: Some((attr.ino, attr.size)), mtime: exact_mtime(attr), ..self }
+    }
+
+    fn is_of(&self, attr: &pb::Attr) -> bool {
+        self.version == attr.data_version && self.file.is_none_or(|file| file == (attr.ino, attr.size))
+    }
+
+    /// Drops the headers that describe earlier contents of a file.
     pub fn drop_outdated(&mut self, attr: &pb::Attr) {
-        let has_changed = self.version != attr.data_version && self.mtime != exact_mtime(attr);
-        if attr.kind() == pb::FileKind::Regular && !self.etag.is_empty() && has_changed {
+        let is_clone = self.mtime == exact_mtime(attr) && self.file.is_none_or(|(_, size)| size == attr.size);
+        if attr.kind() == pb::FileKind::Regular && !self.etag.is_empty() && !self.is_of(attr) && !is_clone {
             self.metadata.retain(|name, _| !OF_CONTENTS.contains(&name.as_str()));
+            self.content_encoding = None;
         }
     }
 
     /// The ETag of a file. One that a mount has written gets one that changes with its data. It looks like that of an
     /// upload in parts, so nobody takes it for an MD5.
     pub fn etag_of(&self, attr: &pb::Attr) -> ETag {
-        let is_known = !self.etag.is_empty() && self.version == attr.data_version;
+        // Gateways before version 0.9 have not stored the file.
+        let is_same_file = self.file.is_some() || self.mtime.is_none_or(|mtime| Some(mtime) == exact_mtime(attr));
+        let is_known = !self.etag.is_empty() && self.is_of(attr) && is_same_file;
         ETag::Strong(if attr.kind() == pb::FileKind::Directory {
             MD5_OF_NOTHING.to_owned()
         } else if is_known {
             self.etag.clone()
         } else {
-            format!("{:016x}{:016x}-1", attr.ino, attr.data_version)
+            format!("{}-1", version_tag(attr))
         })
     }
+}
+
+/// Names one version of a file's bytes. A restore keeps all its inputs. Restored volumes can reach the same inode
+/// numbers and versions with other bytes, so the times count too.
+pub fn version_tag(attr: &pb::Attr) -> String {
+    let [born, modified] = [attr.btime, attr.mtime].map(Option::unwrap_or_default);
+    let times = [born, modified].map(|time| [time.sec.cast_unsigned(), time.nsec.into()]).concat();
+    let numbers = [attr.ino, attr.data_version, attr.size].into_iter().chain(times);
+    tag_of(&numbers.flat_map(u64::to_le_bytes).collect::<Vec<_>>())
+}
+
+/// 32 hexadecimal digits that stand for these bytes.
+pub fn tag_of(bytes: &[u8]) -> String {
+    format!("{:032x}", u128::from_be_bytes(Md5::checksum(bytes)))
 }
 
 /// The nearest time that HTTP can name.
@@ -146,6 +185,9 @@ mod tests {
         let attr = |data_version| pb::Attr { ino: 5, data_version, ..pb::Attr::default() };
         assert_eq!(info.etag_of(&attr(7)), ETag::Strong("abc".into()));
         assert_ne!(info.etag_of(&attr(8)), info.etag_of(&attr(9)));
+        let placed = info.for_file(&attr(7));
+        assert_eq!(placed.etag_of(&attr(7)), ETag::Strong("abc".into()));
+        assert_ne!(placed.etag_of(&pb::Attr { ino: 6, ..attr(7) }), ETag::Strong("abc".into()));
         assert_eq!(ObjectInfo::parse(b"nonsense"), ObjectInfo::default());
     }
 }

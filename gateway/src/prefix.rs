@@ -1,15 +1,17 @@
 //! Directories as prefixes of S3. A client that deletes every key that it was shown sees nothing more of the prefix:
-//! each directory is an object itself, or goes with its last object, or has no keys and is not shown.
+//! each directory is an object itself, or goes with its last object, or has no keys and is not shown. Only a directory
+//! that a gateway has implied goes unasked, because the next put makes it again with the same rights.
 
 use crate::keys::Key;
-use crate::object_info::ObjectInfo;
-use crate::tree::{CALLER, Tree, or_none, place};
+use crate::object_info::{ObjectInfo, XATTR};
+use crate::tree::{CALLER, DIR_MODE, LIST_OK, Tree, or_none, place};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
+use holdfast_proto::xattr::mark;
 use holdfast_vfs::NameInDir;
 use std::pin::pin;
 
@@ -27,10 +29,62 @@ fn is_prepared(dir: &pb::Attr) -> bool {
 }
 
 impl Tree {
-    /// Whether a directory is an object also while it has entries. It stays until a client deletes that object.
-    pub async fn is_object(&self, dir: &pb::Attr) -> Result<bool, ClientError> {
+    /// Whether a listing shows a directory as a key of its own. An empty one is, so that clients can remove it.
+    pub async fn is_key(&self, dir: &pb::Attr, has_entries: bool) -> Result<bool, ClientError> {
         let info = self.info(dir).await?;
-        Ok(info.is_object || (is_prepared(dir) && !info.is_deleted))
+        Ok(info.is_object || (!info.is_deleted && (!has_entries || is_prepared(dir))))
+    }
+
+    /// Whether a directory is an object also while it has entries. It stays until a client deletes that object.
+    async fn is_object(&self, dir: &pb::Attr) -> Result<bool, ClientError> {
+        self.is_key(dir, true).await
+    }
+
+    /// Whether a gateway has made a directory, and nobody has changed its rights since.
+    async fn is_implied(&self, dir: &pb::Attr) -> Result<bool, ClientError> {
+        let info = self.info(dir).await?;
+        let has_first_rights = match info.rights {
+            Some(sum) => or_none(self.rights_sum(dir).await)? == Some(sum),
+            // Gateways before version 0.9 have stored no sum.
+            None => dir.mode == 0o755 && dir.xattrs == mark::ANY,
+        };
+        Ok(info.is_implied && has_first_rights)
+    }
+
+    /// Makes the directories of a key. Those that are new go with their last object.
+    ///
+    /// # Errors
+    /// ENOTDIR: one of them is a file.
+    pub async fn make_dirs(&self, mut parent: u64, names: &[Bytes]) -> Result<u64, ClientError> {
+        for name in names {
+            let (dir, is_new) = self.make_dir(place(parent, name), DIR_MODE).await?;
+            if is_new {
+                let rights = Some(self.rights_sum(&dir).await?);
+                let implied = ObjectInfo { is_implied: true, rights, ..ObjectInfo::default() }.encode().into();
+                match self.vfs.set_xattr(CALLER, dir.ino, XATTR.into(), implied, libc::XATTR_CREATE as u32).await {
+                    // Meanwhile a client has put the directory itself.
+                    Err(ClientError::Refused(FsErrno::Exist)) => {}
+                    marked => marked?,
+                }
+            }
+            parent = dir.ino;
+        }
+        Ok(parent)
+    }
+
+    /// Replaces what S3 knows of a directory, but not who has made it.
+    pub async fn tell_dir(&self, dir: &pb::Attr, info: ObjectInfo) -> Result<(), ClientError> {
+        let ObjectInfo { is_implied, rights, .. } = self.info(dir).await?;
+        self.tell(dir.ino, &ObjectInfo { is_implied, rights, ..info }).await
+    }
+
+    /// From here on, a directory is shown only for the keys in it.
+    async fn mark_deleted(&self, dir: &pb::Attr) -> Result<(), ClientError> {
+        match self.tell_dir(dir, ObjectInfo { is_deleted: true, ..ObjectInfo::default() }).await {
+            // It is gone, or the nodes are low on disk space. Deletes must still succeed then.
+            Err(ClientError::Refused(_)) => Ok(()),
+            marked => marked,
+        }
     }
 
     /// Makes the directory at a path an object, so that it stays without its last file. False: there is none.
@@ -44,7 +98,7 @@ impl Tree {
     }
 
     /// Whether a listing shows a key at or below a directory. It shows none for links, devices and names that are not
-    /// UTF-8. `room`: the bytes that a key may have behind the directory's.
+    /// UTF-8. `room`: the bytes that a key may have behind the directory's. A closed directory counts as one with keys.
     pub async fn has_keys(&self, dir: u64, room: usize) -> Result<bool, ClientError> {
         self.look_for_key(dir, room, &mut 0).await
     }
@@ -56,11 +110,18 @@ impl Tree {
         seen: &'a mut usize,
     ) -> BoxFuture<'a, Result<bool, ClientError>> {
         Box::pin(async move {
+            if self.user.uid != 0
+                && let Some(attr) = self.attr(dir).await?
+                && !self.may(&attr, LIST_OK).await?
+            {
+                return Ok(true);
+            }
             let (mut entries, seen_before) = (pin!(self.first_entries(dir)), *seen);
             while let Some(entry) = entries.try_next().await? {
                 *seen += 1;
                 let left = room.checked_sub(entry.name.len()).filter(|_| std::str::from_utf8(&entry.name).is_ok());
                 let is_found = match (entry.kind(), left) {
+                    _ if self.vfs.is_unlisted(&entry.name, entry.kind(), entry.ino).await? => false,
                     (FileKind::Regular, Some(_)) => true,
                     (FileKind::Directory, Some(left @ 1..)) => self.look_for_key(entry.ino, left - 1, seen).await?,
                     _ => false,
@@ -70,7 +131,7 @@ impl Tree {
                 }
             }
             match self.attr(dir).await? {
-                Some(attr) => Ok(*seen == seen_before || self.is_object(&attr).await?),
+                Some(attr) => self.is_key(&attr, *seen > seen_before).await,
                 None => Ok(false),
             }
         })
@@ -87,33 +148,41 @@ impl Tree {
         Ok(path)
     }
 
-    /// Removes an object, and the directories that are empty without it.
-    pub async fn remove(&self, bucket: u64, key: &Key) -> Result<(), ClientError> {
-        let mut path = self.path(bucket, &key.dirs).await?;
+    /// Removes an object, and the prefixes that are empty without it.
+    ///
+    /// # Errors
+    /// ESTALE: the key of a file does not have the `expected` one.
+    pub async fn remove(&self, bucket: u64, key: &Key, expected: Option<pb::FileVersion>) -> Result<(), ClientError> {
+        let path = self.path(bucket, &key.dirs).await?;
         if path.len() < key.dirs.len() {
             return Ok(());
         }
-        let parent = path.last().map_or(bucket, |(_, dir)| dir.ino);
-        let removed = match key.is_dir {
-            true => self.vfs.rmdir(CALLER, parent, key.name.clone()).await,
-            false => self.vfs.unlink(CALLER, parent, key.name.clone()).await,
-        };
-        match or_none(removed) {
-            Err(ClientError::Refused(FsErrno::NotEmpty)) => {
-                let Some(dir) = self.lookup(parent, &key.name).await? else { return Ok(()) };
-                if !self.is_object(&dir).await? {
-                    return Ok(());
-                }
-                // From here on, it is there only for the others. The last of them may have gone meanwhile.
-                or_none(
-                    self.tell(dir.ino, &ObjectInfo { is_implied: true, is_deleted: true, ..ObjectInfo::default() })
-                        .await,
-                )?;
-                path.push((place(parent, &key.name), dir));
+        let at = place(path.last().map_or(bucket, |(_, dir)| dir.ino), &key.name);
+        if key.is_dir {
+            return self.remove_dir(path, at).await;
+        }
+        match self.vfs.unlink_if(self.user, at, expected).await {
+            Err(ClientError::Refused(FsErrno::IsDir | FsErrno::NotDir)) => Ok(()),
+            Err(stale @ ClientError::Refused(FsErrno::Stale)) if expected.is_some() => Err(stale),
+            removed => self.remove_empty(path, or_none(removed)?.is_some()).await,
+        }
+    }
+
+    /// Deletes the key of a directory. `path` leads to its parent.
+    async fn remove_dir(&self, mut path: Path, at: NameInDir) -> Result<(), ClientError> {
+        let Some(dir) = self.lookup(at.parent, &at.name).await? else { return self.remove_empty(path, false).await };
+        if self.info(&dir).await?.is_deleted && !self.is_implied(&dir).await? {
+            return Ok(());
+        }
+        match self.vfs.rmdir(self.user, at.parent, at.name.clone()).await {
+            Err(ClientError::Refused(FsErrno::NotEmpty)) if self.is_object(&dir).await? => {
+                self.mark_deleted(&dir).await?;
+                // Its last entry may have gone meanwhile.
+                path.push((at, dir));
                 self.remove_empty(path, true).await
             }
-            Err(ClientError::Refused(FsErrno::IsDir | FsErrno::NotDir)) => Ok(()),
-            removed => self.remove_empty(path, removed?.is_some()).await,
+            Err(ClientError::Refused(FsErrno::NotEmpty | FsErrno::NotDir)) => Ok(()),
+            removed => self.remove_empty(path, or_none(removed)?.is_some()).await,
         }
     }
 
@@ -122,25 +191,32 @@ impl Tree {
         self.remove_empty(self.path(bucket, names).await?, false).await
     }
 
-    /// Removes the directories of a path that are empty since the caller has moved an object out of the last one.
+    /// Ends the prefixes of a path that are empty since the caller has moved an object out of the last one.
     pub async fn prune_emptied(&self, bucket: u64, names: &[Bytes]) -> Result<(), ClientError> {
         self.remove_empty(self.path(bucket, names).await?, true).await
     }
 
-    /// Removes the empty directories at the end of a path that are no objects. `has_emptied`: the caller has taken an
-    /// entry out of the last one. Otherwise only those of puts go, because the others were empty before.
+    /// Removes the empty, implied directories at the end of a path. `has_emptied`: the caller has taken an entry out of
+    /// the last one. Then a directory that stays must not become a key.
     async fn remove_empty(&self, mut path: Path, has_emptied: bool) -> Result<(), ClientError> {
         while let Some((at, dir)) = path.pop() {
-            // Another request may just have deleted its object, which gives it its first extended attribute.
-            let fresh = if is_prepared(&dir) { self.attr(dir.ino).await? } else { Some(dir) };
-            let Some(dir) = fresh else { break };
-            if self.is_object(&dir).await? || !(has_emptied || self.info(&dir).await?.is_implied) {
+            // Another request may just have given it its first extended attribute.
+            let Some(dir) = self.attr(dir.ino).await? else { break };
+            if self.is_object(&dir).await? {
                 break;
             }
-            match self.vfs.rmdir(CALLER, at.parent, at.name).await {
-                Err(ClientError::Refused(_)) => break,
-                removed => removed?,
+            if self.is_implied(&dir).await? {
+                match self.vfs.rmdir(self.user, at.parent, at.name).await {
+                    Ok(()) => continue,
+                    Err(ClientError::Refused(FsErrno::Access | FsErrno::Perm)) => {}
+                    Err(ClientError::Refused(_)) => break,
+                    Err(error) => return Err(error),
+                }
             }
+            if has_emptied && pin!(self.first_entries(dir.ino)).try_next().await?.is_none() {
+                self.mark_deleted(&dir).await?;
+            }
+            break;
         }
         Ok(())
     }
@@ -153,7 +229,7 @@ impl Tree {
             let found = self.lookup(at.parent, &at.name).await?;
             next += 1;
             let Some(dir) = found else { continue };
-            if dir.kind() != FileKind::Directory || is_prepared(&dir) {
+            if dir.kind() != FileKind::Directory || is_prepared(&dir) || !self.may(&dir, LIST_OK).await? {
                 return Ok(false);
             }
             let mut entries = pin!(self.first_entries(dir.ino));
@@ -165,7 +241,7 @@ impl Tree {
             }
         }
         for at in dirs.into_iter().rev() {
-            match or_none(self.vfs.rmdir(CALLER, at.parent, at.name).await) {
+            match or_none(self.vfs.rmdir(self.user, at.parent, at.name).await) {
                 Err(ClientError::Refused(FsErrno::NotEmpty)) => return Ok(false),
                 // Another put of the same key was faster.
                 Ok(_) | Err(ClientError::Refused(FsErrno::NotDir)) => {}

@@ -1,4 +1,5 @@
-//! Tree: the files of a volume by path. Everything is done through the same layers as on a mount.
+//! Tree: the files of a volume by path, as one user sees them. Everything is done through the same layers as on a
+//! mount.
 
 use crate::keys::{KEY_BYTES_MAX, Key, OWN};
 use crate::object_info::{self, METADATA_PREFIX, ObjectInfo, XATTR};
@@ -11,33 +12,47 @@ use holdfast_meta::config::MetaConfig;
 use holdfast_meta::pages::Pages;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb::{self, FileKind};
+use holdfast_proto::xattr::mark;
 use holdfast_proto::{FsErrno, ROOT_INO};
+use holdfast_vfs::ops::access::{R_OK, X_OK};
 use holdfast_vfs::path::Follow;
-use holdfast_vfs::{Caller, NameInDir, Vfs};
+use holdfast_vfs::{AskedMode, Caller, NameInDir, Vfs};
 use holdfast_volume::Volume;
 use holdfast_volume::layers::{Purpose, Setup};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// The gateway decides who may do what, by keys of its own.
+/// The gateway itself: for its own files and records, and after it has checked a user.
 pub const CALLER: Caller = Caller::ROOT;
-pub const DIR_MODE: u32 = 0o755;
+pub const UMASK: u32 = 0o022;
+pub const DIR_MODE: AskedMode = AskedMode { mode: 0o777, umask: UMASK };
 /// Users of mounts must not see the uploads of others.
-const OWN_MODE: u32 = 0o700;
+pub const OWN_MODE: AskedMode = AskedMode { mode: 0o700, umask: 0 };
 /// Bytes of a page of entries. The first page of a search is small, because its first entry mostly ends it.
 const PAGE_BYTES: u32 = 256 << 10;
 const FIRST_PAGE_BYTES: u32 = 512;
 
+/// The permissions that a listing of a directory needs.
+pub const LIST_OK: u32 = R_OK | X_OK;
+
+#[derive(Clone)]
 pub struct Tree {
     pub vfs: Arc<Vfs<MetaClient>>,
     pub meta: Arc<MetaClient>,
+    /// Lookups, opens and changes of names need this user's permissions.
+    pub user: Caller,
+    pub read_only: bool,
+    process: Arc<Process>,
+}
+
+/// The part of a tree that all users share.
+struct Process {
     /// Where this process makes files, before they get their names: a session, and its directory. Others remove that
     /// when the session has ended, or after a week without a file.
     temporary: Mutex<(u64, u64)>,
     /// The end of that directory's name.
     name: String,
     volume: Volume,
-    pub read_only: bool,
 }
 
 /// Takes "there is no such thing" for an answer.
@@ -87,7 +102,8 @@ impl Tree {
         let volume = Volume::open(setup.into()).await?;
         let layers = volume.layers();
         let (vfs, meta, read_only) = (layers.vfs.clone(), layers.meta.clone(), read_only || layers.session.read_only);
-        let tree = Tree { vfs, meta, volume, temporary: Mutex::default(), name: fresh_name(), read_only };
+        let process = Arc::new(Process { volume, temporary: Mutex::default(), name: fresh_name() });
+        let tree = Tree { vfs, meta, user: CALLER, read_only, process };
         // A full volume must still be served, or nobody could make room.
         if !read_only && let Err(error) = tree.make_temporary().await {
             tracing::warn!(%error, "cannot make a directory in /{OWN}: the next put tries again");
@@ -95,25 +111,53 @@ impl Tree {
         Ok(tree)
     }
 
-    /// A directory of the gateways.
-    pub async fn own(&self, name: &'static str) -> Result<Option<u64>, ClientError> {
-        self.walk(self.root(), &[OWN.into(), name.into()]).await
+    pub fn as_user(&self, user: Caller) -> Tree {
+        Tree { user, ..self.clone() }
     }
 
-    /// The same, which is made if it is missing.
+    /// Whether the user has these permissions, by mode and ACL.
+    pub async fn may(&self, attr: &pb::Attr, wanted: u32) -> Result<bool, ClientError> {
+        Ok(self.user.uid == 0 || self.vfs.allows(&self.user, attr, wanted).await?)
+    }
+
+    /// # Errors
+    /// EACCES: the user lacks one of these permissions.
+    pub async fn require(&self, attr: &pb::Attr, wanted: u32) -> Result<(), ClientError> {
+        if self.may(attr, wanted).await? { Ok(()) } else { Err(FsErrno::Access.into()) }
+    }
+
+    /// Sets or clears the flag no-trash of an inode without other flags. Below feature level 7 there is no such flag.
+    pub async fn bypass_trash(&self, ino: u64, bypasses: bool) -> Result<(), ClientError> {
+        match self.vfs.set_flags(CALLER, ino, if bypasses { mark::NO_TRASH } else { 0 }).await {
+            Err(ClientError::Refused(FsErrno::OpNotSupp)) => Ok(()),
+            set => set,
+        }
+    }
+
+    /// A directory of the gateways.
+    pub async fn own(&self, name: &'static str) -> Result<Option<u64>, ClientError> {
+        self.as_user(CALLER).walk(self.root(), &[OWN.into(), name.into()]).await
+    }
+
+    /// The same, which is made if it is missing. Its entries were never objects, so they bypass the trash.
     pub async fn make_own(&self, name: &'static str) -> Result<u64, ClientError> {
-        let (own, _) = self.make_dir(CALLER, place(self.root(), &OWN.into()), OWN_MODE).await?;
-        Ok(self.make_dir(CALLER, place(own, &name.into()), OWN_MODE).await?.0)
+        let tree = self.as_user(CALLER);
+        let (own, _) = tree.make_dir(place(self.root(), &OWN.into()), OWN_MODE).await?;
+        let (dir, _) = tree.make_dir(place(own.ino, &name.into()), OWN_MODE).await?;
+        if dir.xattrs & mark::NO_TRASH == 0 {
+            self.bypass_trash(dir.ino, true).await?;
+        }
+        Ok(dir.ino)
     }
 
     /// 0: the current session has none yet.
     pub fn temporary(&self) -> u64 {
-        let (session, dir) = *self.temporary.lock();
+        let (session, dir) = *self.process.temporary.lock();
         if session == self.meta.session() { dir } else { 0 }
     }
 
     fn temporary_name(&self, session: u64) -> Bytes {
-        format!("{session}-{}", self.name).into()
+        format!("{session}-{}", self.process.name).into()
     }
 
     pub fn is_own_temporary(&self, name: &[u8]) -> bool {
@@ -122,9 +166,9 @@ impl Tree {
 
     pub async fn make_temporary(&self) -> Result<u64, ClientError> {
         let (all, session) = (self.make_own("tmp").await?, self.meta.session());
-        let (made, _) = self.make_dir(CALLER, place(all, &self.temporary_name(session)), OWN_MODE).await?;
-        *self.temporary.lock() = (session, made);
-        Ok(made)
+        let (made, _) = self.as_user(CALLER).make_dir(place(all, &self.temporary_name(session)), OWN_MODE).await?;
+        *self.process.temporary.lock() = (session, made.ino);
+        Ok(made.ino)
     }
 
     pub async fn remove_all(&self, dir: u64, name: &Bytes) -> Result<(), ClientError> {
@@ -142,13 +186,13 @@ impl Tree {
             // What is left there is found by another gateway.
             let _ = self.remove_all(all, &self.temporary_name(self.meta.session())).await;
         }
-        if let Err(error) = self.volume.close().await {
+        if let Err(error) = self.process.volume.close().await {
             tracing::warn!(%error, "not all was saved at the end");
         }
     }
 
     pub async fn lookup(&self, parent: u64, name: &Bytes) -> Result<Option<pb::Attr>, ClientError> {
-        or_none(self.vfs.lookup(CALLER, parent, name.clone()).await)
+        or_none(self.vfs.lookup(self.user, parent, name.clone()).await)
     }
 
     pub async fn attr(&self, ino: u64) -> Result<Option<pb::Attr>, ClientError> {
@@ -157,7 +201,7 @@ impl Tree {
 
     /// The directory at a path. Symbolic links are not followed.
     pub async fn walk(&self, dir: u64, names: &[Bytes]) -> Result<Option<u64>, ClientError> {
-        match self.vfs.find_dir(CALLER, dir, names, Follow::None).await {
+        match self.vfs.find_dir(self.user, dir, names, Follow::None).await {
             Err(ClientError::Refused(FsErrno::NotDir)) => Ok(None),
             found => or_none(found),
         }
@@ -181,38 +225,18 @@ impl Tree {
     }
 
     /// Returns the directory, and whether this call has made it.
-    pub async fn make_dir(&self, owner: Caller, at: NameInDir, mode: u32) -> Result<(u64, bool), ClientError> {
+    pub async fn make_dir(&self, at: NameInDir, mode: AskedMode) -> Result<(pb::Attr, bool), ClientError> {
         loop {
             match self.lookup(at.parent, &at.name).await? {
-                Some(found) if found.kind() == FileKind::Directory => return Ok((found.ino, false)),
+                Some(found) if found.kind() == FileKind::Directory => return Ok((found, false)),
                 Some(_) => return Err(FsErrno::NotDir.into()),
                 None => {}
             }
-            match self.vfs.mkdir(owner, at.parent, at.name.clone(), mode.into()).await {
+            match self.vfs.mkdir(self.user, at.parent, at.name.clone(), mode).await {
                 Err(ClientError::Refused(FsErrno::Exist)) => {}
-                made => return Ok((made?.ino, true)),
+                made => return Ok((made?, true)),
             }
         }
-    }
-
-    /// Makes the directories of a key. Those that are new go with their last object.
-    ///
-    /// # Errors
-    /// ENOTDIR: one of them is a file.
-    pub async fn make_dirs(&self, owner: Caller, mut dir: u64, names: &[Bytes]) -> Result<u64, ClientError> {
-        for name in names {
-            let is_new;
-            (dir, is_new) = self.make_dir(owner, place(dir, name), DIR_MODE).await?;
-            if is_new {
-                let implied = ObjectInfo { is_implied: true, ..ObjectInfo::default() }.encode().into();
-                match self.vfs.set_xattr(CALLER, dir, XATTR.into(), implied, libc::XATTR_CREATE as u32).await {
-                    // Meanwhile a client has put the directory itself.
-                    Err(ClientError::Refused(FsErrno::Exist)) => {}
-                    marked => marked?,
-                }
-            }
-        }
-        Ok(dir)
     }
 
     pub async fn xattr(&self, attr: &pb::Attr, name: Bytes) -> Result<Option<Bytes>, ClientError> {
@@ -235,8 +259,12 @@ impl Tree {
         Ok(names.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?))).collect())
     }
 
-    /// What S3 knows of a file, without the metadata of users.
+    /// What S3 knows of a file, without the metadata of users. An MD5 can reveal the contents, so the user must be
+    /// allowed to read them.
     pub async fn info(&self, attr: &pb::Attr) -> Result<ObjectInfo, ClientError> {
+        if attr.kind() == FileKind::Regular && or_none(self.may(attr, R_OK).await)? != Some(true) {
+            return Ok(ObjectInfo::default());
+        }
         Ok(ObjectInfo::parse(&or_none(self.xattr(attr, XATTR.into()).await)?.flatten().unwrap_or_default()))
     }
 

@@ -1,9 +1,9 @@
 //! A gateway as a process, and curl as its client.
 
 use crate::admin::http_get;
-use crate::ports;
 use crate::process::{self, wait_for};
-use std::path::PathBuf;
+use crate::{ports, shell};
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 /// Name and secret of the account without limits.
@@ -74,6 +74,11 @@ impl Gateway {
         Answer { status, head: head.to_owned(), body: body.to_owned() }
     }
 
+    /// The header that makes a put of S3 a copy of this key.
+    pub fn copy_source(&self, key: &str) -> String {
+        format!("x-amz-copy-source: {}/{key}", self.url.rsplit('/').next().expect("a bucket"))
+    }
+
     /// The value of a metric, whose name is given without "holdfast_gateway_".
     pub fn metric(&self, name: &str) -> u64 {
         let (text, name) = (http_get(self.metrics_port, "/metrics"), format!("holdfast_gateway_{name} "));
@@ -110,6 +115,14 @@ impl Drop for Gateway {
         // Fails if it has ended.
         let _ = self.child.kill().and(self.child.wait());
     }
+}
+
+/// Runs a shell script in a directory, with the usual umask. Returns its output.
+#[track_caller]
+pub fn shell_in(dir: &Path, script: &str) -> String {
+    let mut shell = Command::new("sh");
+    shell.args(shell::script("-euc", "umask 022; eval \"$1\"")).args(["sh", script]).current_dir(dir);
+    process::run(shell).ok(script).stdout
 }
 
 impl Answer {

@@ -2,9 +2,10 @@
 
 use super::open::Open;
 use super::view::{View, is_shown, names};
-use crate::file::File;
+use crate::file::{File, Replaces};
 use crate::keys;
-use crate::tree::{CALLER, DIR_MODE};
+use crate::rights::mode_of_copy;
+use crate::tree::{CALLER, DIR_MODE, LIST_OK};
 use dav_server::davpath::DavPath;
 use dav_server::fs::*;
 use futures::future::{BoxFuture, ready};
@@ -12,7 +13,6 @@ use futures::{FutureExt, StreamExt, TryStreamExt};
 use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb;
-
 use hyper::StatusCode;
 use std::sync::Arc;
 
@@ -25,13 +25,18 @@ impl DavFileSystem for View {
 
     fn read_dir<'a>(&'a self, path: &'a DavPath, _: ReadDirMeta) -> FsFuture<'a, FsStream<Box<dyn DavDirEntry>>> {
         self.run(async move {
-            let (dir, view) = (self.find(names(path)).await?.ino, self.clone());
+            let (dir, vfs) = (self.find(names(path)).await?, self.tree.vfs.clone());
+            self.tree.require(&dir, LIST_OK).await?;
             let deletes = self.removed.as_ref().is_some_and(|removed| names(path).starts_with(removed));
-            let is_root = dir == self.root;
-            let entries = self.tree.entries(dir, true).try_filter(move |entry| {
+            let is_root = dir.ino == self.root;
+            let entries = self.tree.entries(dir.ino, true).try_filter(move |entry| {
                 ready((deletes || is_shown(entry.kind())) && !(is_root && keys::is_hidden(&entry.name)))
             });
-            Ok(boxed(entries, view))
+            let entries = entries.try_filter_map(move |entry| {
+                let vfs = vfs.clone();
+                async move { Ok((!vfs.is_unlisted(&entry.name, entry.kind(), entry.ino).await?).then_some(entry)) }
+            });
+            Ok(boxed(entries, self.clone()))
         })
     }
 
@@ -42,14 +47,20 @@ impl DavFileSystem for View {
     fn create_dir<'a>(&'a self, path: &'a DavPath) -> FsFuture<'a, ()> {
         self.run(async move {
             let at = self.place(Some(names(path)).filter(|names| !names.is_empty()).ok_or(FsErrno::Exist)?).await?;
-            self.tree.vfs.mkdir(self.owner, at.parent, at.name, DIR_MODE.into()).await.map(drop)
+            let mut asked = DIR_MODE;
+            if let Some((from, to)) = &self.copied
+                && let Some(below) = names(path).strip_prefix(&to[..])
+            {
+                asked.mode = mode_of_copy(&self.find([from, below].concat()).await?);
+            }
+            self.tree.vfs.mkdir(self.tree.user, at.parent, at.name, asked).await.map(drop)
         })
     }
 
     fn remove_dir<'a>(&'a self, path: &'a DavPath) -> FsFuture<'a, ()> {
         self.run(async move {
             let at = self.place(names(path)).await?;
-            self.tree.vfs.rmdir(CALLER, at.parent, at.name).await
+            self.tree.vfs.rmdir(self.tree.user, at.parent, at.name).await
         })
     }
 
@@ -59,25 +70,27 @@ impl DavFileSystem for View {
                 return Ok(());
             }
             let at = self.place(names(path)).await?;
-            self.tree.vfs.unlink(CALLER, at.parent, at.name).await
+            self.tree.vfs.unlink(self.tree.user, at.parent, at.name).await
         })
     }
 
     fn rename<'a>(&'a self, from: &'a DavPath, to: &'a DavPath) -> FsFuture<'a, ()> {
         self.run(async move {
             let flags = if self.overwrites { 0 } else { libc::RENAME_NOREPLACE };
-            self.tree.vfs.rename(CALLER, self.place(names(from)).await?, self.place(names(to)).await?, flags).await
+            let (from, to) = (self.place(names(from)).await?, self.place(names(to)).await?);
+            self.tree.vfs.rename(self.tree.user, from, to, flags).await
         })
     }
 
     fn copy<'a>(&'a self, from: &'a DavPath, to: &'a DavPath) -> FsFuture<'a, ()> {
         self.run(async move {
             let (from, to) = (self.find(names(from)).await?, self.place(names(to)).await?);
-            let mut file = File::hidden(&self.tree, self.owner).await?;
-            file.copy(0, &File::open(&self.tree, from.ino, libc::O_RDONLY).await?, 0..from.size).await?;
+            let (source, mut file) = (File::reader(&self.tree, &from).await?, File::hidden(&self.tree).await?);
+            file.mode = mode_of_copy(&from);
+            file.copy(0, &source, 0..from.size).await?;
             file.written().await?;
-            self.copy_xattrs(&from, file.ino, b"user.").await?;
-            file.publish(to, !self.overwrites).await
+            self.copy_xattrs(&from, file.ino).await?;
+            file.publish(to, if self.overwrites { Replaces::Anything } else { Replaces::Nothing }).await
         })
     }
 
@@ -94,7 +107,7 @@ impl DavFileSystem for View {
     }
 
     fn get_props<'a>(&'a self, path: &'a DavPath, _: bool) -> FsFuture<'a, Vec<DavProp>> {
-        self.run(async move { self.props(&self.find(names(path)).await?).await })
+        self.run(self.shown_props(path))
     }
 
     fn get_prop<'a>(&'a self, path: &'a DavPath, prop: DavProp) -> FsFuture<'a, Vec<u8>> {

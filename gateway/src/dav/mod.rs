@@ -19,6 +19,7 @@ use dav_server::DavHandler;
 use dav_server::davpath::DavPath;
 use dav_server::fs::FsError;
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_common::error::ClientError;
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::Frame;
 use hyper::header::{self, HeaderValue};
@@ -125,18 +126,25 @@ impl Dav {
         }
         let root = self.tree.walk(self.tree.root(), &account.dirs()).await.map_err(|_| UNAVAILABLE)?;
         let mut view = View {
-            tree: self.tree.clone(),
+            tree: self.tree.as_user(account.user()),
             root: root.ok_or((StatusCode::FORBIDDEN, "the directory of this account does not exist"))?,
-            owner: account.owner(),
             removed: if head.method == "DELETE" { Some(names_in(&head.uri)?) } else { None },
             if_match: head.headers.get(header::IF_MATCH).and_then(|value| value.to_str().ok()).map(str::to_owned),
             overwrites: head.headers.get("overwrite").is_none_or(|value| value != "F"),
             replaced: None,
+            copied: None,
             finds_props: head.method == "PROPFIND",
             failure: Arc::default(),
         };
         if view.removed.as_ref().is_some_and(Vec::is_empty) {
             return Err((StatusCode::FORBIDDEN, "the root cannot be removed"));
+        }
+        let lists_nothing = view.finds_props && head.headers.get("depth").is_some_and(|depth| depth == "0");
+        if view.tree.user.uid != 0 && !lists_nothing {
+            view.check_rights(head.method.as_str(), names_in(&head.uri)?).await.map_err(|error| match error {
+                ClientError::Refused(_) => (StatusCode::FORBIDDEN, "the user of this account lacks the permission"),
+                _ => UNAVAILABLE,
+            })?;
         }
         if matches!(head.method.as_str(), "COPY" | "MOVE") {
             let (to, from) = (destination(head)?, view.find(names_in(&head.uri)?).await);
@@ -147,6 +155,7 @@ impl Dav {
                 return Err((StatusCode::BAD_GATEWAY, "the destination has another quota: copy the directory"));
             }
             view.replaced = from.is_ok_and(|from| !view::is_dir(&from)).then(|| to.clone());
+            view.copied = Some((names_in(&head.uri)?, to.clone())).filter(|_| head.method == "COPY");
             view.removed = Some(to);
         }
         Ok(view)

@@ -1,16 +1,17 @@
 //! A file that a request of WebDAV reads or writes. A put of a whole file replaces the old one in one step.
 
-use super::view::{Meta, View, etag, is_dir};
-use crate::file::File;
+use super::view::{Meta, View, is_dir};
+use crate::file::{File, Replaces, version_of};
+use crate::object_info::version_tag;
 use crate::ops::ATTEMPTS_MAX;
-use crate::tree::{CALLER, or_none};
+use crate::tree::or_none;
 use bytes::{Buf, Bytes};
 use dav_server::fs::{DavFile, DavMetaData, FsError, FsFuture, OpenOptions};
 use futures::FutureExt;
 use futures::future::ready;
 use holdfast_common::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
-use holdfast_vfs::{NameInDir, SetattrRequest};
+use holdfast_vfs::NameInDir;
 use hyper::StatusCode;
 use std::fmt;
 use std::io::SeekFrom;
@@ -26,16 +27,16 @@ pub struct Open {
 
 impl Open {
     pub async fn new(view: &View, place: NameInDir, options: OpenOptions) -> Result<Open, ClientError> {
-        let flags = if options.write { libc::O_WRONLY } else { libc::O_RDONLY };
         for _ in 0..ATTEMPTS_MAX {
             let old = view.at(&place).await?;
             let file = match old {
                 Some(old) if is_dir(&old) => return Err(FsErrno::IsDir.into()),
                 Some(_) if options.create_new => return Err(FsErrno::Exist.into()),
                 None if !options.create => return Err(FsErrno::NoEnt.into()),
-                _ if options.truncate => File::hidden(&view.tree, view.owner).await,
-                Some(old) => File::open(&view.tree, old.ino, flags).await,
-                None => File::create(&view.tree, view.owner, place.clone()).await,
+                _ if options.truncate => File::hidden(&view.tree).await,
+                Some(old) if options.write => File::writer(&view.tree, old.ino).await,
+                Some(old) => File::reader(&view.tree, &old).await,
+                None => File::create(&view.tree, place.clone()).await,
             };
             // None: the file was replaced after the lookup.
             if let Some(file) = or_none(file)? {
@@ -53,34 +54,38 @@ impl Open {
         if !self.options.truncate || self.options.size.is_some_and(|size| size != self.offset) {
             return Ok(());
         }
-        let view = &self.view;
-        let _turn = if view.if_match.is_some() { Some(view.tree.turn(&self.place.name).await?) } else { None };
-        let old = view.at(&self.place).await?;
-        let matches = |tags: &str| old.is_some_and(|old| tags == "*" || tags.contains(&format!("\"{}\"", etag(&old))));
-        let published = if view.if_match.as_deref().is_none_or(matches) {
-            if let Some(old) = old {
-                or_none(self.inherit(&old).await)?;
-            }
-            self.file.publish(self.place.clone(), self.options.create_new).await
-        } else {
-            Err(FsErrno::Exist.into())
-        };
+        let published = self.publish().await;
         if published == Err(FsErrno::Exist.into()) {
-            view.failure.get_or_init(|| StatusCode::PRECONDITION_FAILED);
+            self.view.failure.get_or_init(|| StatusCode::PRECONDITION_FAILED);
         }
         published
     }
 
-    /// Saving a file keeps its owner, rights and properties.
-    async fn inherit(&self, old: &pb::Attr) -> Result<(), ClientError> {
-        let (mode, uid, gid) = (Some(old.mode & 0o777), Some(old.uid), Some(old.gid));
-        self.view
-            .tree
-            .vfs
-            .setattr(CALLER, self.file.ino, SetattrRequest { mode, uid, gid, ..Default::default() })
-            .await?;
-        self.view.copy_xattrs(old, self.file.ino, b"user.").await?;
-        self.view.copy_xattrs(old, self.file.ino, holdfast_proto::xattr::ACL_ACCESS).await
+    /// Saving a file keeps its properties.
+    ///
+    /// # Errors
+    /// EEXIST: a condition does not hold.
+    async fn publish(&mut self) -> Result<(), ClientError> {
+        let view = &self.view;
+        let _turn = if view.if_match.is_some() { Some(view.tree.turn(&self.place.name).await?) } else { None };
+        let old = view.at(&self.place).await?;
+        let replaces = match (view.if_match.as_deref(), &old) {
+            (None, _) if self.options.create_new => Replaces::Nothing,
+            (None, _) | (Some("*"), Some(_)) => Replaces::Anything,
+            (Some(tags), Some(old)) if tags.contains(&format!("\"{}\"", version_tag(old))) => {
+                Replaces::Only(version_of(old))
+            }
+            (Some(_), _) => return Err(FsErrno::Exist.into()),
+        };
+        if let Some(old) = old {
+            or_none(view.copy_xattrs(&old, self.file.ino).await)?;
+        }
+        match self.file.publish(self.place.clone(), replaces).await {
+            Err(ClientError::Refused(FsErrno::Stale)) if matches!(replaces, Replaces::Only(_)) => {
+                Err(FsErrno::Exist.into())
+            }
+            published => published,
+        }
     }
 }
 

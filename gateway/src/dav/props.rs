@@ -7,6 +7,7 @@ use dav_server::davpath::DavPath;
 use dav_server::fs::DavProp;
 use holdfast_common::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
+use holdfast_vfs::ops::access::R_OK;
 use hyper::StatusCode;
 
 const XATTR: &str = "user.webdav";
@@ -19,7 +20,7 @@ fn is_same(one: &DavProp, other: &DavProp) -> bool {
 }
 
 impl View {
-    pub async fn props(&self, attr: &pb::Attr) -> Result<Vec<DavProp>, ClientError> {
+    async fn props(&self, attr: &pb::Attr) -> Result<Vec<DavProp>, ClientError> {
         let value = self.tree.xattr(attr, XATTR.into()).await?.unwrap_or_default();
         // A user of a mount may have written anything there.
         let mut stored: Vec<Stored> = serde_json::from_slice(&value).unwrap_or_default();
@@ -30,8 +31,14 @@ impl View {
         Ok(stored.into_iter().map(prop).collect())
     }
 
+    /// As extended attributes, they are only for those who may read the file.
+    pub async fn shown_props(&self, path: &DavPath) -> Result<Vec<DavProp>, ClientError> {
+        let attr = self.find(names(path)).await?;
+        if self.tree.may(&attr, R_OK).await? { self.props(&attr).await } else { Ok(Vec::new()) }
+    }
+
     pub async fn prop(&self, path: &DavPath, wanted: DavProp) -> Result<Vec<u8>, ClientError> {
-        let props = self.props(&self.find(names(path)).await?).await?;
+        let props = self.shown_props(path).await?;
         Ok(props.into_iter().find(|prop| is_same(prop, &wanted)).and_then(|prop| prop.xml).ok_or(FsErrno::NoData)?)
     }
 
@@ -54,14 +61,20 @@ impl View {
             props.into_iter().map(|one| (one.namespace, one.prefix, one.name, text(one.xml))).collect();
         self.tree
             .vfs
-            .set_xattr(CALLER, attr.ino, XATTR.into(), serde_json::to_vec(&stored).unwrap_or_default().into(), 0)
+            .set_xattr(
+                self.tree.user,
+                attr.ino,
+                XATTR.into(),
+                serde_json::to_vec(&stored).unwrap_or_default().into(),
+                0,
+            )
             .await?;
         Ok(done)
     }
 
-    /// Copies the extended attributes whose names begin with `prefix`, without what S3 knows of the contents.
-    pub async fn copy_xattrs(&self, from: &pb::Attr, to: u64, prefix: &[u8]) -> Result<(), ClientError> {
-        for (name, value) in self.tree.xattrs(from, prefix).await? {
+    /// Copies the extended attributes of users, without what S3 knows of the contents.
+    pub async fn copy_xattrs(&self, from: &pb::Attr, to: u64) -> Result<(), ClientError> {
+        for (name, value) in self.tree.xattrs(from, b"user.").await? {
             let metadata = name.strip_prefix(object_info::METADATA_PREFIX.as_bytes());
             if name != object_info::XATTR
                 && !object_info::OF_CONTENTS.iter().any(|one| Some(one.as_bytes()) == metadata)

@@ -2,7 +2,6 @@
 //! drops them, so they are read from the request beside it.
 
 use super::view::View;
-use crate::tree::CALLER;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
@@ -61,11 +60,11 @@ impl View {
     pub async fn set_times(&self, names: Vec<Bytes>, times: Times) -> Result<(), ClientError> {
         let (ino, vfs) = (self.find(names).await?.ino, &self.tree.vfs);
         if let Some(created) = times.created {
-            vfs.set_xattr(CALLER, ino, CREATED.into(), created.to_string().into(), 0).await?;
+            vfs.set_xattr(self.tree.user, ino, CREATED.into(), created.to_string().into(), 0).await?;
         }
         let set = |time: Option<i64>| time.map(|sec| pb::SetTime { now: false, time: Some(spec(sec)) });
         let (atime, mtime) = (set(times.accessed), set(times.modified));
-        vfs.setattr(CALLER, ino, SetattrRequest { atime, mtime, ..SetattrRequest::default() }).await.map(drop)
+        vfs.setattr(self.tree.user, ino, SetattrRequest { atime, mtime, ..SetattrRequest::default() }).await.map(drop)
     }
 
     /// The attributes with the time of creation that Windows has set.

@@ -1,6 +1,6 @@
 //! The files of an account as one request of WebDAV sees them, and their attributes.
 
-use crate::tree::{CALLER, Tree, or_none, place};
+use crate::tree::{CALLER, LIST_OK, Tree, or_none, place};
 use crate::{keys, object_info};
 use bytes::Bytes;
 use dav_server::davpath::DavPath;
@@ -9,7 +9,8 @@ use futures::{FutureExt, TryStreamExt};
 use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
-use holdfast_vfs::{Caller, NameInDir};
+use holdfast_vfs::NameInDir;
+use holdfast_vfs::ops::access::{W_OK, X_OK};
 use hyper::StatusCode;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -17,15 +18,17 @@ use std::time::SystemTime;
 
 #[derive(Clone)]
 pub struct View {
-    pub tree: Arc<Tree>,
+    /// As the account's user sees it.
+    pub tree: Tree,
     pub root: u64,
-    pub owner: Caller,
     /// The path that this request removes. Below it, listings include links and devices.
     pub removed: Option<Vec<Bytes>>,
     pub if_match: Option<String>,
     pub overwrites: bool,
     /// The file that a copy or a move replaces. That takes one step, so the file is not removed before.
     pub replaced: Option<Vec<Bytes>>,
+    /// The source and the destination of a COPY.
+    pub copied: Option<(Vec<Bytes>, Vec<Bytes>)>,
     /// The request is a PROPFIND.
     pub finds_props: bool,
     /// The status of the request, where dav-server would ignore an error or name it wrongly.
@@ -49,10 +52,6 @@ pub fn is_shown(kind: FileKind) -> bool {
 
 pub fn names(path: &DavPath) -> Vec<Bytes> {
     keys::names(path.as_bytes())
-}
-
-pub fn etag(attr: &pb::Attr) -> String {
-    format!("{:x}-{:x}", attr.ino, attr.data_version)
 }
 
 impl View {
@@ -97,6 +96,22 @@ impl View {
         Ok(Box::new(Meta { attr, quotes_etag: self.finds_props }))
     }
 
+    /// The permissions that dav-server would miss, or find lacking too late. It lists a closed directory as an empty
+    /// one, removes the destination of a copy or a move first, and locks any file.
+    pub async fn check_rights(&self, method: &str, names: Vec<Bytes>) -> Result<(), ClientError> {
+        let Ok(attr) = self.find(names.clone()).await else { return Ok(()) };
+        match method {
+            "PROPFIND" | "COPY" if is_dir(&attr) => self.tree.require(&attr, LIST_OK).await,
+            "MOVE" if is_dir(&attr) => {
+                let parent = self.tree.vfs.getattr(CALLER, self.place(names).await?.parent).await?;
+                self.tree.require(&parent, W_OK | X_OK).await?;
+                self.tree.require(&attr, W_OK).await
+            }
+            "LOCK" => self.tree.require(&attr, W_OK).await,
+            _ => Ok(()),
+        }
+    }
+
     /// Whether a move of this directory would remove its destination, and then fail with EXDEV.
     pub async fn fails_half_way(&self, dir: &pb::Attr, to: Vec<Bytes>) -> Result<bool, ClientError> {
         let to = self.place(to).await?;
@@ -132,7 +147,11 @@ impl DavMetaData for Meta {
 
     fn etag(&self) -> Option<String> {
         let changed = self.attr.ctime.unwrap_or_default();
-        let tag = if self.is_dir() { format!("{:x}-{:x}", changed.sec, changed.nsec) } else { etag(&self.attr) };
+        let tag = if self.is_dir() {
+            format!("{:x}-{:x}", changed.sec, changed.nsec)
+        } else {
+            object_info::version_tag(&self.attr)
+        };
         Some(if self.quotes_etag { format!("\"{tag}\"") } else { tag })
     }
 }

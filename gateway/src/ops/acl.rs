@@ -1,4 +1,4 @@
-//! Owners and ACLs. The grants of accounts decide access, so all buckets and objects show one owner and one ACL.
+//! Owners and ACLs. Grants and the modes of files decide access, so all buckets and objects show one owner and one ACL.
 
 use super::Conditions;
 use super::gateway::Gateway;

@@ -2,13 +2,13 @@
 
 use super::gateway::Gateway;
 use super::get::Found;
-use super::xml_response;
+use super::{http_date, xml_response};
 use crate::asked::is_among;
 use crate::checksum::ObjectChecksum;
 use crate::object_info;
-use hyper::header::{HeaderValue, LAST_MODIFIED};
-use s3s::dto::{StorageClass, TimestampFormat};
-use s3s::{Body, S3Error, S3Response, S3Result, s3_error};
+use hyper::header::LAST_MODIFIED;
+use s3s::dto::StorageClass;
+use s3s::{Body, S3Response, S3Result, s3_error};
 
 const ATTRIBUTES: &str = "ETag Checksum ObjectParts StorageClass ObjectSize";
 
@@ -26,7 +26,7 @@ impl Gateway<'_> {
                 xml.content("ETag", info.etag_of(&attr).value())?;
             }
             if let Some(checksum) = ObjectChecksum::stored(&attr, &info).filter(|_| wanted.contains(&"Checksum")) {
-                xml.content("Checksum", &checksum)?;
+                xml.element("Checksum", |xml| checksum.serialize_attribute(xml))?;
             }
             if wanted.contains(&"StorageClass") {
                 xml.content("StorageClass", StorageClass::STANDARD)?;
@@ -36,9 +36,7 @@ impl Gateway<'_> {
             }
             Ok(())
         })?;
-        let mut date = Vec::new();
-        object_info::modified(&attr).format(TimestampFormat::HttpDate, &mut date).map_err(S3Error::internal_error)?;
-        response.headers.insert(LAST_MODIFIED, HeaderValue::from_bytes(&date).map_err(S3Error::internal_error)?);
+        response.headers.extend(http_date(&object_info::modified(&attr)).map(|date| (LAST_MODIFIED, date)));
         Ok(response)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::gateway::Gateway;
 use super::{acl, failure};
-use crate::keys::Key;
+use crate::keys::{KEY_BYTES_MAX, Key};
 use crate::listing::{self, Ask};
 use crate::object_info;
 use crate::token::Token;
@@ -41,7 +41,7 @@ impl Gateway<'_> {
             from: Token::behind(input.continuation_token),
             max: input.max_buckets.unwrap_or(BUCKETS_MAX).clamp(1, BUCKETS_MAX) as usize,
         };
-        let page = listing::list_buckets(self.tree, &self.service.names, self.root, &ask).await.map_err(failure)?;
+        let page = listing::list_buckets(&self.tree, &self.service.names, self.root, &ask).await.map_err(failure)?;
         let mut buckets = Vec::new();
         for (key, _) in page.items {
             let Some((name, "")) = key.split_once('/').filter(|(name, _)| check_bucket_name(name)) else { continue };
@@ -79,18 +79,24 @@ impl Gateway<'_> {
             return Err(s3_error!(InvalidBucketName));
         }
         let at = place(self.root, &Key::parse(&input.bucket)?.name);
-        self.tree.make_dir(self.owner, at, DIR_MODE).await.map(|_| made).map_err(failure)
+        self.tree.make_dir(at, DIR_MODE).await.map(|_| made).map_err(failure)
     }
 
     pub async fn remove_bucket(&self, input: DeleteBucketInput) -> S3Result<DeleteBucketOutput> {
-        self.bucket(&input.bucket).await?;
+        let bucket = self.bucket(&input.bucket).await?;
         if !self.service.has_many {
             return Err(s3_error!(AccessDenied, "the bucket is the volume"));
         }
-        match self.tree.vfs.rmdir(CALLER, self.root, Key::parse(&input.bucket)?.name).await {
-            Ok(()) => Ok(DeleteBucketOutput::default()),
-            Err(ClientError::Refused(FsErrno::NotEmpty)) => Err(s3_error!(BucketNotEmpty)),
-            Err(error) => Err(failure(error)),
-        }
+        let (tree, at) = (&self.tree, place(self.root, &Key::parse(&input.bucket)?.name));
+        let is_gone = async {
+            match tree.vfs.rmdir(tree.user, at.parent, at.name.clone()).await {
+                // Directories of mounts stay without their keys.
+                Err(ClientError::Refused(FsErrno::NotEmpty)) => {
+                    Ok(!tree.has_keys(bucket, KEY_BYTES_MAX).await? && tree.clear(&at).await?)
+                }
+                removed => removed.map(|()| true),
+            }
+        };
+        if is_gone.await.map_err(failure)? { Ok(DeleteBucketOutput::default()) } else { Err(s3_error!(BucketNotEmpty)) }
     }
 }

@@ -95,12 +95,13 @@ impl Gateway<'_> {
         let uploaded = self.parts(dir).await?;
         let parts = choose(&uploaded, listed)?;
         let checksum = self.check_sums(&upload, listed, &parts).await?;
-        let file = File::hidden(self.tree, self.owner).await.map_err(failure)?;
+        let mut file = File::hidden(&self.tree).await.map_err(failure)?;
         let mut md5 = Md5::new();
         let mut at = 0;
         for part in &parts {
-            let source = File::open(self.tree, part.attr.ino, libc::O_RDONLY).await.map_err(failure)?;
+            let source = File::part(&self.service.tree, part.attr.ino).await.map_err(failure)?;
             at = file.copy(at, &source, 0..part.attr.size).await.map_err(failure)?;
+            file.mode &= part.info.mode.unwrap_or(file.mode);
             md5.update(&unhex(&part.info.etag));
         }
         let etag = format!("{}-{}", hex(&md5.finalize()), parts.len());
@@ -110,6 +111,7 @@ impl Gateway<'_> {
             upload: Some(id.to_owned()),
             key: None,
             root: 0,
+            uid: None,
             checksum_algorithm: None,
             checksum_type: None,
             ..upload

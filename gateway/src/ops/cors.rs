@@ -3,7 +3,7 @@
 use super::failure;
 use super::gateway::Gateway;
 use crate::cors;
-use crate::tree::{CALLER, Tree};
+use crate::tree::Tree;
 use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use s3s::dto::*;
@@ -20,18 +20,18 @@ pub async fn rules_of(tree: &Tree, bucket: u64) -> S3Result<Option<Vec<CORSRule>
 
 impl Gateway<'_> {
     pub async fn cors(&self, input: GetBucketCorsInput) -> S3Result<GetBucketCorsOutput> {
-        let rules = rules_of(self.tree, self.bucket(&input.bucket).await?).await?;
+        let rules = rules_of(&self.tree, self.bucket(&input.bucket).await?).await?;
         Ok(GetBucketCorsOutput { cors_rules: Some(rules.ok_or_else(|| s3_error!(NoSuchCORSConfiguration))?) })
     }
 
     pub async fn put_cors(&self, input: PutBucketCorsInput) -> S3Result<PutBucketCorsOutput> {
         let (bucket, xml) = (self.bucket(&input.bucket).await?, cors::encode(&input.cors_configuration)?);
-        self.tree.vfs.set_xattr(CALLER, bucket, XATTR.into(), xml.into(), 0).await.map_err(failure)?;
+        self.tree.vfs.set_xattr(self.tree.user, bucket, XATTR.into(), xml.into(), 0).await.map_err(failure)?;
         Ok(PutBucketCorsOutput::default())
     }
 
     pub async fn delete_cors(&self, input: DeleteBucketCorsInput) -> S3Result<DeleteBucketCorsOutput> {
-        match self.tree.vfs.remove_xattr(CALLER, self.bucket(&input.bucket).await?, XATTR.into()).await {
+        match self.tree.vfs.remove_xattr(self.tree.user, self.bucket(&input.bucket).await?, XATTR.into()).await {
             Ok(()) | Err(ClientError::Refused(FsErrno::NoData)) => Ok(DeleteBucketCorsOutput::default()),
             Err(error) => Err(failure(error)),
         }

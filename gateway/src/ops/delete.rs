@@ -1,11 +1,13 @@
 //! Delete: it is no error if there is nothing.
 
-use super::failure;
 use super::gateway::Gateway;
+use super::{ATTEMPTS_MAX, failure};
 use crate::errors::default_message;
+use crate::file::version_of;
 use crate::keys::Key;
 use crate::object_info;
 use crate::ops::get::Found;
+use crate::tree::or_none;
 use futures::{StreamExt, stream};
 use s3s::dto::*;
 use s3s::{S3Result, s3_error};
@@ -27,19 +29,25 @@ impl Gateway<'_> {
     async fn remove(&self, bucket: u64, key: &str, only: Only) -> S3Result<()> {
         // No object has such a key.
         let Ok(parsed) = Key::parse(key) else { return Ok(()) };
-        let turn;
-        if only != Only::default() {
-            turn = self.tree.turn(&parsed.name).await.map_err(failure)?;
+        if only == Only::default() {
+            return self.tree.remove(bucket, &parsed, None).await.map_err(failure);
+        }
+        let turn = self.tree.turn(&parsed.name).await.map_err(failure)?;
+        for _ in 0..ATTEMPTS_MAX {
             let Some(Found { attr, about: info, .. }) = self.found(bucket, &parsed).await? else { return Ok(()) };
-            let is_etag = only.etag.is_none_or(|etag| super::is_named(&etag, &info.etag_of(&attr)));
+            let is_etag = only.etag.as_ref().is_none_or(|etag| super::is_named(etag, &info.etag_of(&attr)));
             let is_size = only.size.is_none_or(|size| u64::try_from(size) == Ok(attr.size));
-            let is_time = only.modified.is_none_or(|time| time == object_info::modified(&attr));
+            let is_time = only.modified.as_ref().is_none_or(|time| *time == object_info::modified(&attr));
             if !(is_etag && is_size && is_time) {
                 return Err(s3_error!(PreconditionFailed));
             }
             turn.check_session().map_err(failure)?;
+            // None: the object has changed since the check.
+            if or_none(self.tree.remove(bucket, &parsed, Some(version_of(&attr))).await).map_err(failure)?.is_some() {
+                return Ok(());
+            }
         }
-        self.tree.remove(bucket, &parsed).await.map_err(failure)
+        Err(s3_error!(SlowDown, "the object is replaced all the time"))
     }
 
     pub async fn delete(&self, input: DeleteObjectInput) -> S3Result<DeleteObjectOutput> {

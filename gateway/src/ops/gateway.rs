@@ -4,16 +4,15 @@ use super::{Conditions, failure};
 use crate::asked::Asked;
 use crate::buckets::Service;
 use crate::tree::Tree;
-use holdfast_vfs::Caller;
 use s3s::{S3Result, TrailingHeaders, s3_error};
 
 /// The volume as one request sees it.
 pub struct Gateway<'a> {
     pub service: &'a Service,
-    pub tree: &'a Tree,
+    /// As the account's user sees it. The gateways' own files are in `service.tree`.
+    pub tree: Tree,
     /// The directory of the account's grant.
     pub root: u64,
-    pub owner: Caller,
     /// If-Match and If-None-Match of a write. s3s does not read them for a copy.
     pub conditions: Conditions,
     pub asked: &'a Asked,

@@ -1,7 +1,7 @@
-//! Get and head: an object with its headers, or a part of it. Both belong to one file, also while others replace it.
+//! Get and head: an object with its headers, or a part of it. Both belong to one version of one file.
 
 use super::gateway::Gateway;
-use super::{ATTEMPTS_MAX, Conditions, failure};
+use super::{ATTEMPTS_MAX, Conditions, failure, http_date};
 use crate::checksum::ObjectChecksum;
 use crate::file::File;
 use crate::keys::Key;
@@ -10,9 +10,10 @@ use crate::tree::or_none;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_proto::pb;
-use hyper::HeaderMap;
+use holdfast_vfs::ops::access::R_OK;
+use hyper::header::{self, HeaderMap};
 use s3s::dto::*;
-use s3s::{S3Response, S3Result, s3_error};
+use s3s::{S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -82,7 +83,8 @@ impl Gateway<'_> {
     }
 
     async fn open(&self, attr: pb::Attr, key: &Key) -> Result<Found, ClientError> {
-        let file = if key.is_dir { None } else { Some(File::open(self.tree, attr.ino, libc::O_RDONLY).await?) };
+        self.tree.require(&attr, R_OK).await?;
+        let file = if key.is_dir { None } else { Some(File::reader(&self.service.tree, &attr).await?) };
         let info = self.tree.all_info(&attr).await?;
         Ok(Found { attr: pb::Attr { size: if key.is_dir { 0 } else { attr.size }, ..attr }, about: info, file })
     }
@@ -94,8 +96,26 @@ impl Gateway<'_> {
     pub(super) async fn found_if(&self, bucket: &str, key: &str, conditions: &Conditions) -> S3Result<Found> {
         let (bucket, key) = (self.bucket(bucket).await?, Key::parse(key).map_err(|_| s3_error!(NoSuchKey))?);
         let found = self.found(bucket, &key).await?.ok_or_else(|| s3_error!(NoSuchKey))?;
-        conditions.check_read(&found.about.etag_of(&found.attr), &object_info::modified(&found.attr))?;
-        Ok(found)
+        match conditions.check_read(&found.about.etag_of(&found.attr), &object_info::modified(&found.attr)) {
+            Ok(()) => Ok(found),
+            Err(error) if *error.code() == S3ErrorCode::NotModified => Err(self.with_cache_headers(error, &found)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// RFC 9110, 15.4.5: a 304 has the headers for caches that a 200 would have.
+    fn with_cache_headers(&self, mut error: S3Error, Found { attr, about: info, .. }: &Found) -> S3Error {
+        let (query, mut headers) = (&self.asked.query, error.headers().cloned().unwrap_or_default());
+        let control = query.get("response-cache-control").or(info.cache_control.as_deref());
+        let expires = query.get("response-expires").and_then(|date| date.parse().ok());
+        let all = [
+            (header::CACHE_CONTROL, control.and_then(|control| control.parse().ok())),
+            (header::EXPIRES, expires.or_else(|| http_date(info.expires.as_ref()?))),
+            (header::LAST_MODIFIED, http_date(&object_info::modified(attr))),
+        ];
+        headers.extend(all.into_iter().filter_map(|(name, value)| Some((name, value?))));
+        error.set_headers(headers);
+        error
     }
 
     /// The bytes that a request asks for, by a range or by the number of a part. None: all, without a Content-Range.

@@ -45,7 +45,7 @@ impl Gateway<'_> {
     /// `encoding`: what a client asks for. XML cannot have all characters.
     async fn list(&self, bucket: &str, ask: Ask, encoding: Option<&EncodingType>) -> S3Result<Listed> {
         let bucket = self.bucket(bucket).await?;
-        let page = listing::list(self.tree, &self.service.names, bucket, &ask).await.map_err(failure)?;
+        let page = listing::list(&self.tree, &self.service.names, bucket, &ask).await.map_err(failure)?;
         let mut listed = Listed { objects: Vec::new(), prefixes: Vec::new(), next: page.next };
         let mut found = Vec::new();
         for item in page.items {

@@ -21,7 +21,7 @@ use holdfast_common::error::ClientError;
 use holdfast_proto::limits::XATTR_NAME_BYTES_MAX;
 use holdfast_proto::{FsErrno, pb};
 use hyper::{StatusCode, header};
-use s3s::dto::{ETag, ETagCondition, Timestamp};
+use s3s::dto::{ETag, ETagCondition, Timestamp, TimestampFormat};
 use s3s::xml::{SerResult, Serializer};
 use s3s::{Body, S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
 
@@ -85,6 +85,12 @@ fn xml_response(
     let mut response = S3Response::new(Body::from(body));
     response.headers.insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/xml"));
     Ok(response)
+}
+
+fn http_date(time: &Timestamp) -> Option<header::HeaderValue> {
+    let mut date = Vec::new();
+    time.format(TimestampFormat::HttpDate, &mut date).ok()?;
+    header::HeaderValue::from_bytes(&date).ok()
 }
 
 fn not_modified(etag: &ETag) -> S3Error {

@@ -4,10 +4,9 @@ use super::gateway::Gateway;
 use super::{Conditions, acl, failure, info_of, with_sums};
 use crate::checksum;
 use crate::digest::{Algorithm, Said};
-use crate::file::File;
+use crate::file::{File, Replaces};
 use crate::keys::Key;
 use crate::object_info::{self, ObjectInfo};
-use crate::ops::get::Found;
 use crate::part_list::PARTS_MAX;
 use crate::tree::{CALLER, fresh_name, place};
 use bytes::Bytes;
@@ -58,12 +57,18 @@ impl Gateway<'_> {
         if self.root == self.tree.root() { 0 } else { self.root }
     }
 
+    /// A user must not read or change the uploads of another one. Gateways before version 0.9 have stored no user.
+    fn sees(&self, upload: &ObjectInfo) -> bool {
+        let uid = self.tree.user.uid;
+        upload.root == self.scope() && (uid == 0 || upload.uid.is_none_or(|begun_by| begun_by == uid))
+    }
+
     pub async fn begin_upload(&self, input: CreateMultipartUploadInput) -> S3Result<CreateMultipartUploadOutput> {
         self.bucket(&input.bucket).await?;
         Key::parse(&input.key)?;
         let info =
             ObjectInfo { key: Some(format!("{}/{}", input.bucket, input.key)), root: self.scope(), ..info_of!(input)? };
-        let info = self.with_checksum(info)?;
+        let info = self.with_checksum(ObjectInfo { uid: Some(self.tree.user.uid), ..info })?;
         let (all, id) = (self.tree.make_own("uploads").await.map_err(failure)?, fresh_name());
         let dir = self.tree.vfs.mkdir(CALLER, all, id.clone().into(), 0o700.into()).await.map_err(failure)?;
         self.tree.tell(dir.ino, &info).await.map_err(failure)?;
@@ -81,12 +86,12 @@ impl Gateway<'_> {
     pub(super) async fn upload(&self, id: &str, bucket: &str, key: &str) -> S3Result<(u64, ObjectInfo)> {
         let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         let found = match self.tree.own("uploads").await.map_err(failure)? {
-            Some(all) if is_id => self.tree.lookup(all, &id.to_owned().into()).await.map_err(failure)?,
+            Some(all) if is_id => self.service.tree.lookup(all, &id.to_owned().into()).await.map_err(failure)?,
             _ => None,
         };
         let attr = found.ok_or_else(|| s3_error!(NoSuchUpload))?;
         let info = self.tree.all_info(&attr).await.map_err(failure)?;
-        let is_same = info.root == self.scope() && info.key.as_deref() == Some(&format!("{bucket}/{key}"));
+        let is_same = self.sees(&info) && info.key.as_deref() == Some(&format!("{bucket}/{key}"));
         if is_same { Ok((attr.ino, info)) } else { Err(s3_error!(NoSuchUpload)) }
     }
 
@@ -120,7 +125,8 @@ impl Gateway<'_> {
             if_modified_since: input.copy_source_if_modified_since,
             if_unmodified_since: input.copy_source_if_unmodified_since,
         };
-        let Found { attr, file, .. } = self.source(&input.copy_source, &conditions).await?;
+        let source = self.source(&input.copy_source, &conditions).await?;
+        let attr = source.attr;
         let range = match &input.copy_source_range {
             None => 0..attr.size,
             Some(text) => match Range::parse(text).map_err(|_| s3_error!(InvalidArgument))? {
@@ -129,9 +135,10 @@ impl Gateway<'_> {
             },
         };
         // Its data is not read, so this is no MD5.
-        let etag = format!("{:016x}{:016x}", attr.ino ^ range.start, attr.data_version ^ range.end);
-        let file = self.copy_of(file, range).await?;
-        self.keep_part(file, (dir, &name), ObjectInfo { etag: etag.clone(), ..ObjectInfo::default() }).await?;
+        let etag = object_info::tag_of(format!("{} {range:?}", source.about.etag_of(&attr).value()).as_bytes());
+        let file = self.copy_of(&source, range).await?;
+        let info = ObjectInfo { etag: etag.clone(), mode: Some(file.mode), ..ObjectInfo::default() };
+        self.keep_part(file, (dir, &name), info).await?;
         let last_modified = Some(std::time::SystemTime::now().into());
         let result = CopyPartResult { e_tag: Some(ETag::Strong(etag)), last_modified, ..CopyPartResult::default() };
         Ok(UploadPartCopyOutput { copy_part_result: Some(result), ..UploadPartCopyOutput::default() })
@@ -141,14 +148,14 @@ impl Gateway<'_> {
     async fn keep_part(&self, mut file: File, (dir, name): (u64, &Bytes), info: ObjectInfo) -> S3Result<()> {
         file.written().await.map_err(failure)?;
         self.tree.tell(file.ino, &info).await.map_err(failure)?;
-        file.publish(place(dir, name), false).await.map_err(failure)
+        file.rename(place(dir, name), Replaces::Anything).await.map_err(failure)
     }
 
     pub(super) async fn parts(&self, dir: u64) -> S3Result<Vec<Part>> {
         let parts = self.tree.entries(dir, true).map_ok(|entry| async move {
             let number = std::str::from_utf8(&entry.name).ok().and_then(|name| name.parse().ok()).unwrap_or(0);
             let attr = entry.attr.unwrap_or_default();
-            Ok(Part { number, attr, info: self.tree.info(&attr).await? })
+            Ok(Part { number, attr, info: self.service.tree.info(&attr).await? })
         });
         let mut parts: Vec<Part> = parts.try_buffered(ETAGS_MAX).try_collect().await.map_err(failure)?;
         parts.sort_by_key(|part| part.number);
@@ -206,7 +213,7 @@ impl Gateway<'_> {
                 let is_asked = bucket == input.bucket && key.starts_with(input.prefix.as_deref().unwrap_or_default());
                 // A common prefix is an entry without an id.
                 let (key, id) = common_prefix(key, &input).map_or((key, id), |prefix| (prefix, String::new()));
-                if is_asked && info.root == self.scope() && (key, id.as_str()) > after {
+                if is_asked && self.sees(&info) && (key, id.as_str()) > after {
                     found.insert((key.to_owned(), id), object_info::time(attr.btime));
                 }
                 if found.len() > max as usize {

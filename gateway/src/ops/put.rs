@@ -3,23 +3,30 @@
 use super::gateway::Gateway;
 use super::{ATTEMPTS_MAX, failure, info_of, with_sums};
 use crate::digest::{Digest, Digested, Said};
-use crate::file::File;
+use crate::file::{File, Replaces, version_of};
 use crate::keys::Key;
-use crate::object_info::{ObjectInfo, exact_mtime};
-use crate::tree::{or_none, place};
+use crate::object_info::ObjectInfo;
+use crate::tree::{CALLER, or_none, place};
 use futures::StreamExt;
+use holdfast_vfs::ops::access::W_OK;
 use hyper::header::{ETAG, HeaderMap};
 use s3s::dto::*;
 use s3s::{S3Response, S3Result, s3_error};
 
 impl Gateway<'_> {
-    /// Returns whether the object must be new.
-    async fn check(&self, bucket: u64, key: &Key) -> S3Result<bool> {
+    /// Checks the conditions. Returns what the cluster must still find at the rename.
+    async fn check(&self, bucket: u64, key: &Key) -> S3Result<Replaces> {
         let conditions = &self.conditions;
         if conditions.if_match.is_none() && conditions.if_none_match.is_none() {
-            return Ok(false);
+            return Ok(Replaces::Anything);
         }
-        conditions.check_write(self.found(bucket, key).await?.as_ref().map(|found| (&found.attr, &found.about)))
+        let found = self.found(bucket, key).await?;
+        let is_new = conditions.check_write(found.as_ref().map(|found| (&found.attr, &found.about)))?;
+        Ok(match found {
+            Some(found) => Replaces::Only(version_of(&found.attr)),
+            None if is_new => Replaces::Nothing,
+            None => Replaces::Anything,
+        })
     }
 
     /// Gives a written file its name and headers.
@@ -28,26 +35,29 @@ impl Gateway<'_> {
         if key.is_dir && attr.size > 0 {
             return Err(s3_error!(InvalidArgument, "a key that ends with a slash is a directory, which has no data"));
         }
-        let (version, mtime) = (attr.data_version, exact_mtime(&attr));
-        let info = ObjectInfo { version, mtime, is_implied: false, is_object: key.is_dir, ..info };
+        let (is_object, info) = (key.is_dir, info.for_file(&attr));
+        let info = ObjectInfo { is_object, is_implied: false, is_deleted: false, rights: None, ..info };
         self.tree.tell(file.ino, &info).await.map_err(failure)?;
+        // Older gateways, and all below feature level 8, rely on the turn alone.
         let _turn = match self.conditions.if_match {
             Some(_) => Some(self.tree.turn(&key.name).await.map_err(failure)?),
             None => None,
         };
-        let is_new = self.check(bucket, key).await?;
         for _ in 0..ATTEMPTS_MAX {
+            let replaces = self.check(bucket, key).await?;
             let named = async {
-                let parent = self.tree.make_dirs(self.owner, bucket, &key.dirs).await?;
+                let parent = self.tree.make_dirs(bucket, &key.dirs).await?;
                 if !key.is_dir {
-                    return file.publish_object(self.tree, place(parent, &key.name), is_new).await;
+                    return file.publish_object(place(parent, &key.name), replaces).await;
                 }
-                let dir = self.tree.make_dirs(self.owner, parent, std::slice::from_ref(&key.name)).await?;
-                self.tree.tell(dir, &info).await
+                let dir = self.tree.make_dirs(parent, std::slice::from_ref(&key.name)).await?;
+                let dir = self.tree.vfs.getattr(CALLER, dir).await?;
+                self.tree.require(&dir, W_OK).await?;
+                self.tree.tell_dir(&dir, info.clone()).await
             };
             match or_none(named.await) {
                 Ok(Some(())) => return Ok(info.etag_of(&attr)),
-                // A directory has just gone with its last object.
+                // The object has changed since the check, or a directory has just gone with its last object.
                 Ok(None) => {}
                 Err(error) => {
                     // An empty directory would be listed as an object. The client hears of the first error.
@@ -56,7 +66,7 @@ impl Gateway<'_> {
                 }
             }
         }
-        Err(s3_error!(SlowDown, "the directory of the key is removed all the time"))
+        Err(s3_error!(SlowDown, "the object or its directory is replaced all the time"))
     }
 
     /// Writes a body into a new file. `len`: what the client has announced.
@@ -66,7 +76,7 @@ impl Gateway<'_> {
         len: Option<i64>,
         said: Said,
     ) -> S3Result<(File, Digested)> {
-        let file = File::hidden(self.tree, self.owner).await.map_err(failure)?;
+        let file = File::hidden(&self.tree).await.map_err(failure)?;
         let (mut digest, mut at) = (Digest::new(said), 0);
         if let Some(mut body) = body {
             while let Some(piece) = body.next().await {

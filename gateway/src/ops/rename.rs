@@ -5,15 +5,15 @@ use super::gateway::Gateway;
 use super::get::Found;
 use super::{ATTEMPTS_MAX, failure, is_named};
 use crate::digest::hex;
-use crate::file::File;
+use crate::file::{File, version_of};
 use crate::keys::Key;
 use crate::object_info;
-use crate::tree::{CALLER, Tree, or_none, place};
+use crate::tree::{CALLER, OWN_MODE, Tree, or_none, place};
 use bytes::Bytes;
 use crc_fast::CrcAlgorithm;
 use futures::TryStreamExt;
 use holdfast_common::error::ClientError;
-use holdfast_proto::FsErrno;
+use holdfast_proto::{FsErrno, pb};
 use hyper::{StatusCode, header};
 use percent_encoding::percent_decode_str;
 use s3s::crypto::{Checksum as _, Sha256};
@@ -124,16 +124,21 @@ impl Gateway<'_> {
         }
         let record = Record { request, ino: found.attr.ino, is_done: false };
         self.remember(token.as_deref(), &record).await.map_err(failure)?;
+        let condition = pb::RenameCondition {
+            source: self.expected(&format!("{SOURCE}-"), Some(&found)),
+            target: self.expected("", there.as_ref()),
+        };
         let is_link = there.is_some_and(|there| there.attr.ino == found.attr.ino);
         turns.iter().try_for_each(File::check_session).map_err(failure)?;
         let moved = match (from == to, is_link) {
             (true, _) => Ok(()),
             // rename(2) would leave both names of one file.
-            (false, true) => self.tree.remove(bucket, &from).await,
-            (false, false) => self.move_file(bucket, &from, &to).await,
+            (false, true) => self.tree.remove(bucket, &from, condition.source).await,
+            (false, false) => self.move_file(bucket, (&from, &to), condition).await,
         };
         match moved {
             Err(ClientError::Refused(FsErrno::Exist)) => return Ok(unmet("If-None-Match")),
+            Err(ClientError::Refused(FsErrno::Stale)) => return Ok(unmet("If-Match")),
             moved => moved.map_err(failure)?,
         }
         self.remember(token.as_deref(), &Record { is_done: true, ..record }).await.map_err(failure)?;
@@ -185,15 +190,32 @@ impl Gateway<'_> {
         Ok(None)
     }
 
-    async fn move_file(&self, bucket: u64, from: &Key, to: &Key) -> Result<(), ClientError> {
+    /// The version that the cluster must still find at the rename, if the request has a condition on this object.
+    fn expected(&self, prefix: &str, object: Option<&Found>) -> Option<pb::FileVersion> {
+        let is_asked = |name: &&str| self.asked.headers.contains_key(&format!("{prefix}{}", name.to_ascii_lowercase()));
+        object.filter(|_| CONDITIONS.iter().any(is_asked)).map(|found| version_of(&found.attr))
+    }
+
+    /// # Errors
+    /// ESTALE: `condition` does not hold.
+    async fn move_file(
+        &self,
+        bucket: u64,
+        (from, to): (&Key, &Key),
+        condition: pb::RenameCondition,
+    ) -> Result<(), ClientError> {
         let flags = if self.asked.header("if-none-match") == Some("*") { libc::RENAME_NOREPLACE } else { 0 };
         for _ in 0..ATTEMPTS_MAX {
             let moved = async {
                 let old = self.tree.walk(bucket, &from.dirs).await?.ok_or(FsErrno::NoEnt)?;
-                let new = self.tree.make_dirs(self.owner, bucket, &to.dirs).await?;
-                self.tree.vfs.rename(CALLER, place(old, &from.name), place(new, &to.name), flags).await
+                let new = self.tree.make_dirs(bucket, &to.dirs).await?;
+                let places = (place(old, &from.name), place(new, &to.name));
+                self.tree.vfs.rename_if(self.tree.user, places, flags, condition).await
             };
             let error = match or_none(moved.await) {
+                Ok(None) if !self.holds(bucket, [(from, condition.source), (to, condition.target)]).await? => {
+                    FsErrno::Stale.into()
+                }
                 Ok(Some(())) => return self.tree.prune_emptied(bucket, &from.dirs).await,
                 // A directory of the destination has just gone with its last object.
                 Ok(None) if self.tree.find(bucket, from).await?.is_some() => continue,
@@ -206,6 +228,16 @@ impl Gateway<'_> {
             return Err(error);
         }
         Err(ClientError::Unavailable("the directory of the key is removed all the time".to_owned()))
+    }
+
+    /// Whether keys still have the versions that are expected of them.
+    async fn holds(&self, bucket: u64, keys: [(&Key, Option<pb::FileVersion>); 2]) -> Result<bool, ClientError> {
+        for (key, expected) in keys {
+            if expected.is_some() && self.tree.find(bucket, key).await?.as_ref().map(version_of) != expected {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// As for a put: a directory without objects gives way to the key. Returns whether one has.
@@ -247,7 +279,7 @@ impl Gateway<'_> {
 
     async fn record(&self, token: &str) -> Result<Option<Record>, ClientError> {
         let Some(all) = self.tree.own(TOKENS).await? else { return Ok(None) };
-        let Some(dir) = self.tree.lookup(all, &token.to_owned().into()).await? else { return Ok(None) };
+        let Some(dir) = self.service.tree.lookup(all, &token.to_owned().into()).await? else { return Ok(None) };
         let value = or_none(self.tree.xattr(&dir, XATTR.into()).await)?.flatten();
         Ok(value.and_then(|value| serde_json::from_slice(&value).ok()))
     }
@@ -255,8 +287,8 @@ impl Gateway<'_> {
     async fn remember(&self, token: Option<&str>, record: &Record) -> Result<(), ClientError> {
         let Some(token) = token else { return Ok(()) };
         let at = place(self.tree.make_own(TOKENS).await?, &token.to_owned().into());
-        let (dir, _) = self.tree.make_dir(CALLER, at, 0o700).await?;
+        let (dir, _) = self.service.tree.make_dir(at, OWN_MODE).await?;
         let value = serde_json::to_vec(record).unwrap_or_default();
-        self.tree.vfs.set_xattr(CALLER, dir, XATTR.into(), value.into(), 0).await
+        self.tree.vfs.set_xattr(CALLER, dir.ino, XATTR.into(), value.into(), 0).await
     }
 }

@@ -27,15 +27,8 @@ impl Gateway<'_> {
         if let Some(stored) = part.info.sums.get(algorithm.name()).and_then(|sum| base64::decode(sum)) {
             return Ok(stored);
         }
-        let file = File::open(self.tree, part.attr.ino, libc::O_RDONLY).await.map_err(failure)?;
-        let (mut hasher, mut at) = (algorithm.hasher(), 0);
-        while at < part.attr.size {
-            for piece in file.read(at..part.attr.size).await.map_err(failure)? {
-                hasher.update(&piece);
-                at += piece.len() as u64;
-            }
-        }
-        Ok(hasher.finish())
+        let file = File::part(&self.service.tree, part.attr.ino).await.map_err(failure)?;
+        file.checksum(algorithm, part.attr.size).await.map_err(failure)
     }
 
     /// `upload`: what was said at the beginning. `listed` and `parts`: the same parts, as named and as found.

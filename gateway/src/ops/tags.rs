@@ -3,6 +3,7 @@
 use super::gateway::Gateway;
 use super::get::Found;
 use super::{Conditions, failure};
+use holdfast_vfs::ops::access::W_OK;
 use s3s::dto::*;
 use s3s::{S3Result, s3_error};
 use std::collections::BTreeMap;
@@ -58,6 +59,7 @@ impl Gateway<'_> {
     async fn replace_tags(&self, bucket: &str, key: &str, tags: BTreeMap<String, String>) -> S3Result<()> {
         // The open file keeps its inode, if a put replaces the object meanwhile.
         let Found { attr, about: mut info, file: _open } = self.found_if(bucket, key, &Conditions::default()).await?;
+        self.tree.require(&attr, W_OK).await.map_err(failure)?;
         // Older objects have their metadata in the attribute that is rewritten. Other metadata needs no write.
         let embedded = self.tree.info(&attr).await.map_err(failure)?.metadata;
         info.metadata.retain(|name, _| embedded.contains_key(name));

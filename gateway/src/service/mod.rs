@@ -85,8 +85,7 @@ impl Call {
             };
             let (if_match, if_none_match) = (condition("if-match")?, condition("if-none-match")?);
             let conditions = Conditions { if_match, if_none_match, ..Conditions::default() };
-            let owner = account.owner();
-            Ok(Gateway { service, tree, root, owner, conditions, asked, trailers })
+            Ok(Gateway { service, tree: tree.as_user(account.user()), root, conditions, asked, trailers })
         })
     }
 }

@@ -7,7 +7,7 @@ use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::shared;
 use holdfast_tests::tls::make_certificates;
 use std::fs;
-use std::os::unix::fs::{MetadataExt, symlink};
+use std::os::unix::fs::{MetadataExt, chown, symlink};
 
 type Start = fn(&str, &[&str]) -> Gateway;
 
@@ -32,6 +32,7 @@ fn an_account_has_its_directory_and_no_more() {
         let ((meta, mount), file) = (shared::own_volume(), accounts());
         fs::create_dir_all(mount.path("teams/red")).expect("makes");
         fs::write(mount.path("teams/plan"), "private").expect("writes");
+        chown(mount.path("teams/red"), Some(1000), None).expect("gives it away");
         symlink("..", mount.path("teams/red/up")).expect("links");
         let gateway = start(&meta, &["--accounts", &file]);
         gateway.ask("PUT /own", &["-u", "red:r", "-d", "mine"]).is(created);
@@ -154,4 +155,27 @@ fn a_put_that_does_not_fit_is_refused() {
         start(&meta, &[]).ask("PUT /file", &["-T", &body.to_string_lossy()]).is(507);
         assert!(!mount.path("file").exists());
     }
+}
+
+#[test]
+fn only_what_was_an_object_goes_to_the_trash() {
+    let (meta, mount) = shared::own_volume();
+    fs::create_dir(mount.path("team")).expect("makes");
+    shared::cluster().holdfast(&["config", &meta, "--trash-days", "7"]).ok("a trash");
+    shared::cluster().holdfast(&["quota", "set", &meta, "/team", "--inodes", "1"]).ok("a quota");
+    let [s3, dav] = BOTH.map(|(start, ..)| start(&meta, &[]));
+    let list = "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber></Part></CompleteMultipartUpload>";
+    for (method, body, status) in [("DELETE", "", 204), ("POST", list, 200)] {
+        let id = s3.ask("POST /team/film?uploads=", &[]).all("UploadId").remove(0);
+        s3.ask(&format!("PUT /team/film?partNumber=1&uploadId={id}"), &["-d", "film"]).is(200);
+        s3.ask(&format!("{method} /team/film?uploadId={id}"), &["-d", body]).is(status);
+    }
+    for gateway in [&s3, &dav] {
+        gateway.ask("PUT /team/more", &["-d", "refused"]).is(507);
+    }
+    s3.ask("PUT /damaged", &["-H", "x-amz-checksum-crc32: AAAAAA==", "-d", "refused"]).is(400);
+    s3.ask("DELETE /team/film", &[]).is(204);
+    wait_for("the refused files to go", || files_below(&mount.path(".s3/tmp")).is_empty().then_some(()));
+    let kept = files_below(&mount.path(".trash"));
+    assert!(kept.len() == 1 && kept[0].to_string_lossy().ends_with("-film"), "{kept:?}");
 }

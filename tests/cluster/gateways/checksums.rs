@@ -123,6 +123,8 @@ fn each_checksum_works_in_a_multipart_upload() {
         assert_eq!(complete("AAAA").all("Code"), ["InvalidPart"]);
         let of_object = complete(sum).is(200).all(&element);
         assert_eq!(of_object, [gateway.ask("GET /film", &["-H", WITH_CHECKSUM]).header(&header)]);
+        let attributes = gateway.ask("GET /film?attributes=", &["-H", "x-amz-object-attributes: Checksum"]);
+        assert_eq!(attributes.all(&element), [of_object[0].trim_end_matches("-1")]);
     }
 }
 
@@ -149,5 +151,17 @@ fn a_stored_checksum_is_returned_only_with_its_own_data() {
     let changed = ["GET /file", "GET /copy"].map(|request| gateway.ask(request, &["-H", WITH_CHECKSUM]));
     for answer in changed.into_iter().chain([unasked, range]) {
         assert!(answer.body.ends_with("ious") && !answer.head.contains("checksum"), "{answer:?}");
+    }
+}
+
+#[test]
+fn a_copy_gets_the_checksum_that_it_asks_for() {
+    let gateway = Gateway::s3(&shared::own_volume().0, &[]);
+    gateway.ask("PUT /file", &["-d", "precious"]).is(200);
+    for ((algorithm, sum), key) in SUMS.into_iter().zip(["copy", "file"].into_iter().cycle()) {
+        let asked = format!("x-amz-checksum-algorithm: {algorithm}");
+        gateway.ask(&format!("PUT /{key}"), &["-H", &gateway.copy_source("file"), "-H", &asked]).is(200);
+        let copy = gateway.ask(&format!("GET /{key}"), &["-H", WITH_CHECKSUM]);
+        assert_eq!(copy.header(&format!("x-amz-checksum-{algorithm}")), sum);
     }
 }

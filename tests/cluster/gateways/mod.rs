@@ -10,6 +10,8 @@ pub mod prefixes;
 pub mod rename;
 pub mod requests;
 pub mod responses;
+pub mod rights;
 pub mod s3;
 pub mod signatures;
+pub mod versions;
 pub mod webdav;

@@ -1,6 +1,6 @@
 //! Directories as prefixes of S3: a prefix is gone when a client has deleted what it was shown.
 
-use holdfast_tests::files::write_key;
+use holdfast_tests::files::{files_below, write_key};
 use holdfast_tests::gateway::Gateway;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::{process, shared};
@@ -46,7 +46,8 @@ fn a_tree_of_a_mount_goes_in_one_pass() {
     let gateway = Gateway::s3(&meta, &[]);
     delete_what_is_shown(&gateway);
     assert_eq!([keys(&gateway), prefixes(&gateway)], [NOTHING; 2]);
-    assert!(!mount.path("t").exists());
+    assert!(files_below(&mount.path("t")).is_empty() && !mount.path("t/empty/within").exists());
+    assert!(mount.path("t/a/b/c/d").exists(), "a mount has made it");
 }
 
 #[test]
@@ -92,4 +93,46 @@ fn a_key_takes_the_place_of_directories_without_files() {
     gateway.ask("PUT /a", &["-d", "newer", "-H", "If-None-Match: *"]).is(412);
     assert_eq!(keys(&gateway), ["a", "b", "full/0/", "full/1/file"]);
     assert_eq!(fs::read(mount.path("a")).expect("reads"), b"new");
+}
+
+#[test]
+fn a_bucket_without_keys_can_be_deleted() {
+    let (meta, mount) = shared::own_volume();
+    make(&mount, &["photos/2026/summer/film", "photos/empty/"]);
+    let mut gateway = Gateway::s3(&meta, &["--multi-buckets"]);
+    gateway.url = format!("http://{}/photos", gateway.address);
+    gateway.ask("DELETE /2026/summer/film", &[]).is(204);
+    gateway.ask("DELETE ", &[]).is(409);
+    gateway.ask("DELETE /empty/", &[]).is(204);
+    gateway.ask("DELETE ", &[]).is(204);
+    assert!(!mount.path("photos").exists());
+}
+
+#[test]
+fn listings_hide_the_snapshots_that_a_mount_hides() {
+    let (meta, mount) = shared::own_volume();
+    make(&mount, &["sales/january", "plain/.snapshots/file"]);
+    shared::cluster()
+        .holdfast(&["snapshot", &mount.path("sales").to_string_lossy(), "--label", "daily"])
+        .ok("a snapshot");
+    let (gateway, desktop) = (Gateway::s3(&meta, &[]), Gateway::webdav(&meta, &[]));
+    assert_eq!(keys(&gateway), ["plain/.snapshots/file", "sales/january"]);
+    assert!(!gateway.ask("GET ?delimiter=%2F&list-type=2&prefix=sales%2F", &[]).is(200).body.contains(".snapshots"));
+    assert_eq!(desktop.ask("PROPFIND /sales/", &[]).all("D:href"), ["/sales/", "/sales/january"]);
+    delete_what_is_shown(&gateway);
+    assert_eq!([keys(&gateway), prefixes(&gateway)], [NOTHING; 2]);
+    let saved = gateway.ask("GET ?list-type=2&prefix=sales%2F.snapshots%2F", &[]).all("Key");
+    assert_eq!(gateway.ask(&format!("GET /{}", saved[0]), &[]).is(200).body, "x");
+}
+
+#[test]
+fn a_carriage_return_survives_a_listing() {
+    let (meta, mount) = shared::own_volume();
+    fs::write(mount.path("Icon\r"), "<a>\r</a>").expect("writes");
+    let gateway = Gateway::s3(&meta, &[]);
+    assert_eq!(keys(&gateway), ["Icon&#13;"]);
+    assert_eq!(gateway.ask("GET /Icon%0D", &[]).is(200).body, "<a>\r</a>");
+    assert_eq!(Gateway::webdav(&meta, &[]).ask("PROPFIND /", &[]).all("D:href"), ["/", "/Icon%0D"]);
+    delete_what_is_shown(&gateway);
+    assert!(!mount.path("Icon\r").exists());
 }

@@ -70,3 +70,17 @@ fn all_concurrent_completions_of_an_upload_return_its_location() {
         assert_eq!(gateways[0].ask(&format!("GET /{key}"), &[]).body, "data");
     }
 }
+
+#[test]
+fn a_304_has_the_headers_for_caches() {
+    let gateway = Gateway::s3(&shared::own_volume().0, &[]);
+    let headers = ["-H", "Cache-Control: max-age=60", "-H", "Expires: Thu, 01 Jan 2037 00:00:00 GMT", "-d", "p {}"];
+    gateway.ask("PUT /style", &headers).is(200);
+    for request in ["GET /style", "GET /style?response-cache-control=no-cache"] {
+        let whole = gateway.ask(request, &[]).is(200);
+        let short = gateway.ask(request, &["-H", &format!("If-None-Match: {}", whole.header("etag"))]).is(304);
+        for name in ["etag", "cache-control", "expires", "last-modified"] {
+            assert!(!whole.header(name).is_empty() && short.header(name) == whole.header(name), "{name}: {short:?}");
+        }
+    }
+}

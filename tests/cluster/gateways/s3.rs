@@ -340,3 +340,24 @@ fn puts_go_on_when_the_leader_dies() {
         assert_eq!(fs::read_to_string(mount.path(&format!("dir/{number}"))).expect("reads"), number.to_string());
     }
 }
+
+/// If both puts succeed, the conditional one was the first.
+#[test]
+fn a_conditional_put_never_replaces_a_newer_plain_one() {
+    let meta = shared::own_volume().0;
+    let gateway = Gateway::s3(&meta, &[]);
+    let (client, key) = (client(&gateway, &meta), Path::from("state"));
+    block_on(async {
+        for round in 0..process::env_number("HOLDFAST_ROUNDS", 60) {
+            let base = client.put(&key, format!("base {round}").into()).await.expect("puts");
+            let conditional = client.put_opts(&key, "conditional".into(), PutMode::Update(base.into()).into());
+            let plain = async {
+                tokio::time::sleep(Duration::from_millis(round % 3)).await;
+                client.put(&key, "plain".into()).await.expect("puts");
+            };
+            let (first, ()) = futures::join!(conditional, plain);
+            assert!(matches!(first, Ok(_) | Err(object_store::Error::Precondition { .. })), "{first:?}");
+            assert_eq!(client.get(&key).await.expect("gets").bytes().await.expect("reads"), "plain", "{round}");
+        }
+    });
+}
