@@ -1,6 +1,8 @@
 //! The model test: random operations on a reference filesystem and on ours, compared after each step. Many seeds run on
 //! the bare state machine, some on one mount, and some on two mounts in turn. HOLDFAST_SEED=N runs one seed.
 
+mod gateways;
+
 use holdfast_tests::fs::mount_fs::MountFs;
 use holdfast_tests::fs::{Fs, local};
 use holdfast_tests::model::hold::hold_against_model;
@@ -14,6 +16,8 @@ const STATE_MACHINE_STEPS: usize = 120;
 const MOUNT_SEEDS: u64 = 2;
 const TWO_MOUNTS_SEEDS: u64 = 2;
 const MOUNT_STEPS: usize = 150;
+const GATEWAY_SEEDS: u64 = 2;
+const GATEWAY_STEPS: usize = 60;
 
 fn seeds(count: u64) -> Vec<u64> {
     match std::env::var("HOLDFAST_SEED").ok().and_then(|text| text.parse().ok()) {
@@ -66,6 +70,15 @@ fn two_mounts_do_together_what_the_model_does() {
     for seed in seeds {
         let [one, two] = fresh_fs();
         hold_against_model(seed, MOUNT_STEPS, 500_000, &[&one, &two]);
+    }
+}
+
+#[test]
+fn gateways_and_a_mount_do_together_what_a_mount_does_alone() {
+    let seeds = seeds(GATEWAY_SEEDS);
+    process::report(&format!("model: seeds {} to {} on gateways", seeds[0], seeds[seeds.len() - 1]));
+    for seed in seeds {
+        gateways::run(seed, GATEWAY_STEPS);
     }
 }
 
