@@ -199,6 +199,52 @@ spec:
         - name: tls
           secret: {secretName: holdfast-client, defaultMode: 0400}
 ---
+# Source: holdfast/templates/upkeep.yaml
+# Backups, checks and a scrub for all volumes. At an update the new pod stands by until the old one has ended.
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: holdfast-upkeep}
+spec:
+  replicas: 1
+  selector: {matchLabels: {app: holdfast-upkeep}}
+  template:
+    metadata:
+      labels: {app: holdfast-upkeep}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 60
+      securityContext: {runAsNonRoot: true, runAsUser: 65534, runAsGroup: 65534, fsGroup: 65534}
+      containers:
+        - name: upkeep
+          image: holdfast:0.9.0
+          imagePullPolicy: IfNotPresent
+          command: [holdfast, upkeep]
+          args: []
+          env:
+            - {name: HOLDFAST_CLUSTER, value: "holdfast-metad-0.holdfast-metad.holdfast.svc:9460,holdfast-metad-1.holdfast-metad.holdfast.svc:9460,holdfast-metad-2.holdfast-metad.holdfast.svc:9460"}
+            - {name: HOLDFAST_META, value: "data"}
+            - {name: HOLDFAST_LOG, value: info}
+            - {name: HOLDFAST_TLS_CA, value: /etc/holdfast/ca.pem}
+            - {name: HOLDFAST_TLS_CERT, value: /etc/holdfast/admin.pem}
+            - {name: HOLDFAST_TLS_KEY, value: /etc/holdfast/admin.key}
+            # For `holdfast format` in this pod, which does not run as root.
+            - {name: HOLDFAST_TRASH_DAYS, value: "7"}
+            - {name: HOLDFAST_ROOT_OWNER, value: "0:0"}
+          # Only an administrator gets an answer. So a pod with a wrong certificate replaces none that makes backups.
+          readinessProbe: {exec: {command: [holdfast, access, list]}, timeoutSeconds: 10}
+          resources:
+            requests:
+              cpu: 100m
+              memory: 256Mi
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          volumeMounts:
+            - {name: sort, mountPath: /var/tmp}
+            - {name: tls, mountPath: /etc/holdfast, readOnly: true}
+      volumes:
+        - {name: sort, emptyDir: {}}
+        - {name: tls, secret: {secretName: holdfast-admin, defaultMode: 0440}}
+---
 # Source: holdfast/templates/metad.yaml
 apiVersion: apps/v1
 kind: StatefulSet
@@ -254,6 +300,8 @@ spec:
             - {name: HOLDFAST_METAD_TLS_CERT, value: /etc/holdfast/$(POD).pem}
             - {name: HOLDFAST_METAD_TLS_KEY, value: /etc/holdfast/$(POD).key}
             - {name: HOLDFAST_METAD_SECRETS_KEY, value: /etc/holdfast/secrets.key}
+            # Only for a new cluster. An older one stays as it is.
+            - {name: HOLDFAST_METAD_ENFORCE_GRANTS, value: "true"}
           ports: [{name: metad, containerPort: 9460}]
           # The port for this listens on loopback.
           readinessProbe:

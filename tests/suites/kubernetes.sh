@@ -21,7 +21,8 @@ helm_version=3.22.2
 store=10.89.7.1:9100
 export KUBECONFIG=$kube/kubeconfig PATH=$tools/bin:$PATH
 node() { "$root/tests/suites/kubernetes/node.sh" "$kube" "$@"; }
-in_cluster() { kubectl -n holdfast exec deploy/holdfast-controller -- holdfast "$@"; }
+in_upkeep() { kubectl -n holdfast exec deploy/holdfast-upkeep -- "$@"; }
+in_cluster() { in_upkeep holdfast "$@"; }
 
 install_helm() {
   command -v helm >/dev/null || GOFLAGS=-mod=mod GOBIN=$tools/bin go install "helm.sh/helm/v3/cmd/helm@v$helm_version"
@@ -54,7 +55,7 @@ END
   done
 }
 
-# The commands of the page, and disks for the metadata nodes.
+# The commands of the page, and disks for the metadata nodes. Arguments are those of helm install.
 install_chart() {
   sed -n '/kubectl create namespace/,/^       cd \.\./p' "$root/docs/use/kubernetes.md" >"$work/commands"
   (cd "$work" && rm -rf holdfast-setup && PATH=$bin:$PATH && set -e && . ./commands) || return
@@ -63,12 +64,19 @@ install_chart() {
     helm install holdfast "$root/deploy/kubernetes/holdfast" -n holdfast --set image=localhost/holdfast:1 \
       --set imagePullPolicy=Never --set driver.kubeletDir="$kube/kubelet" --set metad.antiAffinity=preferred \
       --set metad.storageClass=disks --set metad.storage=1Gi --set metad.resources.requests.cpu=50m \
-      --set metad.resources.requests.memory=100Mi --set driver.resources.requests.memory=100Mi
+      --set metad.resources.requests.memory=100Mi --set driver.resources.requests.memory=100Mi \
+      --set upkeep.resources.requests.cpu=10m "$@"
 }
 
+# format VOLUME FLAG...
 format() {
-  kubectl -n holdfast exec deploy/holdfast-controller -- env AWS_ACCESS_KEY_ID=HOLDFASTTESTACCESS \
-    AWS_SECRET_ACCESS_KEY=holdfast-test-secret-key holdfast format data --storage s3 --bucket "http://$store/holdfast"
+  in_upkeep env AWS_ACCESS_KEY_ID=HOLDFASTTESTACCESS AWS_SECRET_ACCESS_KEY=holdfast-test-secret-key \
+    holdfast format "$@" --storage s3 --bucket "http://$store/holdfast" >"$work/formatted"
+}
+in_controller() { kubectl -n holdfast exec deploy/holdfast-controller -- holdfast "$@"; }
+driver_needs_its_grant() {
+  ! in_controller status data >/dev/null && in_cluster access grant data client &&
+    in_controller status data >/dev/null && ! in_controller access list
 }
 
 # claim NAME SIZE, and pod NAME CLAIM COMMAND, which runs with the volume at /v. The others only print the manifest.
@@ -169,9 +177,9 @@ many() {
   ps -eo rss,args | awk '/holdfast (csi|mount)/ && !/awk/ {print int($1 / 1024) " MiB", $3, $4}'
 }
 
-# A namespace whose pods mount with a certificate of their own. It may use only its own directory.
+# A namespace whose pods mount with a certificate of their own. It needs a grant of its own.
 make_tenant() {
-  tenant_secret || return
+  tenant_secret && in_cluster access grant data tenant || return
   kubectl get storageclass holdfast -o json | python3 -c '
 import json, sys
 made = json.load(sys.stdin)
@@ -246,10 +254,17 @@ check "what the chart makes of its values" "$root/tests/suites/kubernetes/chart.
 check "a node" node up
 check "an image" make_image
 check "an object store" serve_objects
-check "the chart" install_chart
+# Backups and a trash would keep the objects of deleted claims, whose end most parts wait for.
+case ${1:-} in
+  lost | mistakes) keeps_nothing=() no_trash=() ;;
+  *) keeps_nothing=(--set 'upkeep.flags={--no-backup=*}') no_trash=(--trash-days 0) ;;
+esac
+check "the chart" install_chart "${keeps_nothing[@]}"
 check "three metadata nodes" kubectl -n holdfast rollout status statefulset/holdfast-metad --timeout=120s
 check "the driver" kubectl -n holdfast rollout status daemonset/holdfast-node --timeout=60s
-check "a Holdfast volume" within 30 format
+check "upkeep" kubectl -n holdfast rollout status deploy/holdfast-upkeep --timeout=120s
+check "a Holdfast volume" within 30 format data "${no_trash[@]}"
+check "the driver needs its grant, and is no administrator" driver_needs_its_grant
 check "the manifests for clusters without Helm" manifests_are_current
 if [ "${1:-}" = snapshots ] || [ "${1:-}" = hand-over ] || [ "${1:-}" = lost ]; then
   "run_${1/-/_}"

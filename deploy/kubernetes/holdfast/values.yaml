@@ -29,14 +29,17 @@ storeAccess:
   # As in a container: [{name: NAME, value: VALUE}], or with valueFrom.
   env: []
 
-# Backups, copiers of replicas, checks and a scrub for all Holdfast volumes; see docs/operate/checks.md.
+# Backups, copiers of replicas, checks and a scrub for all Holdfast volumes; see docs/operate/checks.md. Its pod is the
+# only administrator: format volumes and give grants there.
 upkeep:
-  enabled: false
+  enabled: true
+  # The chart refuses a release without upkeep, unless this is true. Set it if upkeep runs elsewhere.
+  declineBackups: false
   # One works, and the others stand by.
   replicas: 1
   # Secret with ca.pem, admin.pem and admin.key, from holdfast-setup/admin. Empty: the certificate of the driver, which
-  # is enough until `holdfast access enforce`.
-  tlsSecret: ""
+  # is enough only in an older cluster that enforces no grants.
+  tlsSecret: holdfast-admin
   # Secret with the file backup.key. Empty: backups are not encrypted.
   backupKeySecret: ""
   # A workload identity of its own, so that only upkeep may delete; see docs/operate/keys.md. Empty: storeAccess above.

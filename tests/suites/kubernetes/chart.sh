@@ -40,6 +40,19 @@ has 0 'HOLDFAST_ENCRYPT_KEY' "no volume is encrypted unless somebody says so"
 has 0 'prometheus.io/scrape' "metrics are not open unless somebody says so"
 has 0 'snapshot' "a cluster may lack the snapshot CRDs, and there is no schedule unless somebody says so"
 has 1 'type: OnDelete' "without a look at the cluster, no update replaces the pods of the mounts"
+has 1 'command: [holdfast, upkeep]' "backups run unless somebody declines them"
+has 1 'HOLDFAST_METAD_ENFORCE_GRANTS' "a new cluster enforces grants"
+has 1 'secretName: holdfast-admin' "only upkeep is an administrator"
+has 1 'HOLDFAST_TRASH_DAYS, value: "7"' "a new volume has a trash"
+refuses upkeep.declineBackups <<<'upkeep: {enabled: false}'
+refuses upkeep.declineBackups <<<'upkeep: {replicas: 0}'
+refuses upkeep.declineBackups <<<'upkeep: null'
+refuses upkeep.tlsSecret <<<'upkeep: {tlsSecret: ""}'
+made=$(make --is-upgrade <<<'upkeep: {tlsSecret: ""}')
+has 0 'admin.pem' "upkeep of an older release keeps the certificate of the driver"
+made=$(make <<<'{upkeep: {enabled: false, declineBackups: true}, tlsSecret: "", metad: {tlsSecret: ""}}') || wrong "$made"
+has 0 'command: [holdfast, upkeep]' "backups can be declined"
+has 0 'HOLDFAST_METAD_ENFORCE_GRANTS' "grants need TLS"
 made=$(make <<<'driver: {updateStrategy: RollingUpdate}')
 has 0 'type: OnDelete' "the operator may know better"
 
@@ -68,7 +81,7 @@ controller: {nodeSelector: {kind: small}, tolerations: [{key: small, operator: E
 storageClass: {parameters: {mode: "0770", uid: 1000, gid: 2000000}}
 END
 )
-has 4 'name: registry' "each pod names the Secret for its image"
+has 5 'name: registry' "each pod names the Secret for its image"
 has 1 'disk: local' "the nodes' machines"
 has 1 'key: metadata' "the nodes' tolerations"
 has 2 'volumes: "yes"' "the driver's machines"
@@ -112,14 +125,15 @@ has 4 'scheme: HTTP}' "also for the probes"
 has 0 'kind: Secret' "it needs no certificate"
 
 made=$(make <<<'{encryptSecret: main-key, gateway: {enabled: true}, webdav: {enabled: true, volume: desks}}')
-has 2 'secretName: "main-key"' "the mounts and the gateway of that volume have its key"
-has 2 'HOLDFAST_ENCRYPT_KEY' "only they look for a key"
-has 2 'mountPath: /etc/holdfast-key' "only they see one"
+has 3 'secretName: "main-key"' "the mounts, upkeep and the gateway of that volume have its key"
+has 3 'HOLDFAST_ENCRYPT_KEY' "only they look for a key"
+has 3 'mountPath: /etc/holdfast-key' "only they see one"
 [ "$(awk '/^metadata: / {pod = $0} /main-key/ {printf "%s", pod}' <<<"$made")" = \
-  'metadata: {name: holdfast-mounts}metadata: {name: holdfast-gateway}' ] || wrong "other pods have the key"
+  'metadata: {name: holdfast-mounts}metadata: {name: holdfast-gateway}metadata: {name: holdfast-upkeep}' ] ||
+  wrong "other pods have the key"
 made=$(make <<<'{encryptSecret: main-key, webdav: {enabled: true, volume: desks, encryptSecret: desk-key}}')
 has 1 'secretName: "desk-key"' "a gateway has the key of its own volume"
-has 1 'secretName: "main-key"' "and no other"
+has 2 'secretName: "main-key"' "and no other"
 
 made=$(make <<<'{driver: {cacheDir: /ssd/cache}, cacheGroup: {name: gpu, nodeSelector: {disk: large}}}')
 has 2 'cache-group=gpu' "the members and the class name the group"
@@ -171,7 +185,7 @@ refuses app <<<'storeAccess: {podLabels: {app: mine}}'
 made=$(make <<<'{encryptSecret: null, gateway: {enabled: true, encryptSecret: null}}') || wrong "$made"
 has 0 'HOLDFAST_ENCRYPT_KEY' "an upgrade adds no key"
 # `helm upgrade --reuse-values` from 0.1 has none of the newer defaults.
-made=$(make <<<'{upkeep: null, storeAccess: null, snapshotSchedule: null, cacheGroup: null, controller: null, gateway: null, webdav: null, driver: {cacheSize: null}}') || wrong "$made"
+made=$(make <<<'{upkeep: {enabled: null, declineBackups: true}, storeAccess: null, snapshotSchedule: null, cacheGroup: null, controller: null, gateway: null, webdav: null, driver: {cacheSize: null}}') || wrong "$made"
 
 made=$(make <<<'{storeAccess: {caSecret: our-authority}, upkeep: {enabled: true, storeAccess: {serviceAccountName: own}}}')
 has 3 'our-authority' "upkeep with its own identity trusts the store, as the mounts and the controller do"

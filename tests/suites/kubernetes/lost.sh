@@ -6,13 +6,10 @@
 commands_of() { sed -n "/^#* $1/,/^#/s/^    //p" "$root/docs/use/kubernetes.md"; }
 as_printed() { (cd "$work" && PATH=$bin:$PATH bash -euo pipefail -c "$1"); }
 
-switch_upkeep_on() {
+give_backup_key() {
   "$bin/holdfast" cert sealing-key >"$work/backup.key" &&
     kubectl -n holdfast create secret generic holdfast-backup --from-file="$work/backup.key" &&
-    kubectl -n holdfast create secret generic holdfast-admin --from-file="$work/holdfast-setup/admin" &&
-    helm upgrade holdfast "$root/deploy/kubernetes/holdfast" -n holdfast --reset-then-reuse-values \
-      --set upkeep.enabled=true,upkeep.tlsSecret=holdfast-admin,upkeep.backupKeySecret=holdfast-backup \
-      --set upkeep.resources.requests.cpu=10m >/dev/null
+    upgrade_chart --set upkeep.backupKeySecret=holdfast-backup && upkeep_is_replaced
 }
 is_looked_after() { in_cluster volumes | grep -E '^ *data .*( +[0-9]+m ago){4}'; }
 
@@ -46,10 +43,10 @@ bring_back() {
 has_its_files() { in_pod "$1" "busybox md5sum -c /v/sum && df -h /v | grep $2"; }
 restart_pods() { kubectl delete pod busy --timeout=120s && busy_pod && pod late idle 'sleep 100000' && running late; }
 new_claim_works() { claim fresh 5Mi && pod fresh fresh 'sleep 100000' && running fresh && in_pod fresh 'echo 1 >/v/f'; }
-is_sound() { kubectl -n holdfast exec deploy/holdfast-upkeep -- holdfast fsck data --deep; }
+is_sound() { in_cluster fsck data --deep; }
 
 run_lost() {
-  check "upkeep is switched on" switch_upkeep_on
+  check "upkeep gets a key for backups" give_backup_key
   check "the volume is backed up and checked" within 120 is_looked_after
   check "a renewal changes each Secret, and leaves secrets.key" renew_all
   check "two claims have files, and a pod writes" fill_claims

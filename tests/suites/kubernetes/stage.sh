@@ -13,11 +13,14 @@ give_key() {
     upgrade_chart --set encryptSecret=holdfast-key,driver.updateStrategy=OnDelete && new_mounts_pod
 }
 format_encrypted() {
-  in_mounts env AWS_ACCESS_KEY_ID=HOLDFASTTESTACCESS AWS_SECRET_ACCESS_KEY=holdfast-test-secret-key holdfast format \
-    sealed --storage s3 --bucket "http://$store/holdfast" --encrypt-key /etc/holdfast-key/volume.key >/dev/null
+  upkeep_is_replaced && format sealed --trash-days 0 --encrypt-key /etc/holdfast-key/volume.key &&
+    in_cluster access grant sealed client
 }
-only_mounts_have_the_key() {
-  [ "$(kubectl -n holdfast get pods -o json | grep -c '"secretName": "holdfast-key"')" = 1 ]
+upkeep_is_replaced() { kubectl -n holdfast rollout status deploy/holdfast-upkeep --timeout=120s && within 90 has_one upkeep; }
+has_one() { [ "$(kubectl -n holdfast get pods -l "app=holdfast-$1" -o name | wc -l)" = 1 ]; }
+only_mounts_and_upkeep_have_the_key() {
+  [ "$(kubectl -n holdfast get pods -o jsonpath='{range .items[*]}{.metadata.labels.app} {..secretName}{"\n"}{end}' |
+    awk '/holdfast-key/ {print $1}' | sort -u | xargs)" = 'holdfast-mounts holdfast-upkeep' ]
 }
 
 # The pod of the mounts does not see the directory yet: `give_key` has turned its updates off.
@@ -57,8 +60,8 @@ claim_goes() {
 
 run_stage() {
   check "the pod of the mounts gets a key" give_key
-  check "no other pod has it" only_mounts_have_the_key
   check "an encrypted volume" format_encrypted
+  check "no other pod has its key but upkeep" only_mounts_and_upkeep_have_the_key
   check "a class with a stage, and a new cacheDir" staged_class
   check "a pod that wants it" staged_pod stager
   check "a stage in the container's layer is refused" within 120 is_refused

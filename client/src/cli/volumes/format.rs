@@ -68,7 +68,7 @@ pub struct Args {
     #[arg(long, value_name = "FILE", env = KEY_VARIABLE)]
     pub encrypt_key: Option<PathBuf>,
     /// Owner of the volume's root directory, as names or numbers [default: you]
-    #[arg(long, value_name = "USER[:GROUP]", value_parser = owner::parse)]
+    #[arg(long, value_name = "USER[:GROUP]", value_parser = owner::parse, env = "HOLDFAST_ROOT_OWNER")]
     pub owner: Option<Owner>,
     /// Permissions of the volume's root directory, in octal; with 1777, every user can create files there
     #[arg(long, value_name = "MODE", value_parser = owner::parse_mode, default_value = "755")]

@@ -32,6 +32,14 @@
 {{- end }}
 {{- end -}}
 
+{{- /* Refuses an upgrade whose new pod would wait unnoticed for a Secret. `helm template` sees no cluster. */ -}}
+{{- define "holdfast.upgradeNeeds" -}}
+{{- $namespace := .root.Release.Namespace -}}
+{{- if and .root.Release.IsUpgrade (lookup "v1" "Namespace" "" $namespace) (not (lookup "v1" "Secret" $namespace (toString .secret))) -}}
+{{- fail (printf "the Secret %v is missing, which is needed for %s: run `kubectl -n %s create secret generic %v --from-file=%s`" .secret .for $namespace .secret .files) -}}
+{{- end -}}
+{{- end -}}
+
 {{- /* The keys of encrypted volumes. Each takes the name of their Secret, which may be empty. */ -}}
 {{- define "holdfast.keyEnv" -}}
 {{- if . }}

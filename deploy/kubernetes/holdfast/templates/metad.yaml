@@ -87,6 +87,8 @@ spec:
             - {name: HOLDFAST_METAD_TLS_CERT, value: /etc/holdfast/$(POD).pem}
             - {name: HOLDFAST_METAD_TLS_KEY, value: /etc/holdfast/$(POD).key}
             - {name: HOLDFAST_METAD_SECRETS_KEY, value: /etc/holdfast/secrets.key}
+            # Only for a new cluster. An older one stays as it is.
+            - {name: HOLDFAST_METAD_ENFORCE_GRANTS, value: "true"}
             {{- else }}
             - {name: HOLDFAST_METAD_INSECURE, value: "true"}
             {{- end }}

@@ -1,5 +1,13 @@
 {{- $own := .Values.upkeep | default dict }}
+{{- if not (or $own.declineBackups (and $own.enabled (dig "replicas" 1 $own))) }}
+{{- fail "this release would make no backups, so its volumes would be lost with the disks of the metadata nodes: set upkeep.enabled=true with at least one replica, or upkeep.declineBackups=true" }}
+{{- end }}
 {{- if $own.enabled }}
+{{- if and .Values.tlsSecret $own.tlsSecret }}
+{{- include "holdfast.upgradeNeeds" (dict "root" . "secret" $own.tlsSecret "files" "holdfast-setup/admin" "for" "backups") }}
+{{- else if and .Values.tlsSecret .Release.IsInstall (not .Values.cluster) }}
+{{- fail "a new cluster enforces grants, so upkeep needs an administrator's certificate: set upkeep.tlsSecret" }}
+{{- end }}
 {{- $access := include "holdfast.storeAccess" (dict "own" $own.storeAccess "shared" $.Values.storeAccess) | fromJson }}
 # Backups, checks and a scrub for all volumes. At an update the new pod stands by until the old one has ended.
 apiVersion: apps/v1
@@ -25,11 +33,16 @@ spec:
           args: {{ $own.flags | default list | toJson }}
           env:
             {{- include "holdfast.env" . | replace "/client." (empty $own.tlsSecret | ternary "/client." "/admin.") | nindent 12 }}
+            # For `holdfast format` in this pod, which does not run as root.
+            - {name: HOLDFAST_TRASH_DAYS, value: "7"}
+            - {name: HOLDFAST_ROOT_OWNER, value: "0:0"}
             {{- include "holdfast.keyEnv" .Values.encryptSecret | nindent 12 }}
             {{- if $own.backupKeySecret }}
             - {name: HOLDFAST_BACKUP_KEY, value: /etc/holdfast-backup/backup.key}
             {{- end }}
             {{- include "holdfast.storeEnv" $access | nindent 12 }}
+          # Only an administrator gets an answer. So a pod with a wrong certificate replaces none that makes backups.
+          readinessProbe: {exec: {command: [holdfast, access, list]}, timeoutSeconds: 10}
           resources: {{- toYaml ($own.resources | default dict) | nindent 12 }}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           volumeMounts:
