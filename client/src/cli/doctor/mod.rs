@@ -4,6 +4,7 @@
 mod machine;
 mod next_start;
 mod notify;
+mod pod;
 mod remedies;
 mod units;
 
@@ -104,6 +105,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     }
     next_start::examine(&own_volumes, &mut report);
     machine::examine_mounts(&mut report);
+    pod::adapt(&mut report.findings);
     report.findings.sort_by_key(|finding| finding.severity);
 
     if let Some((command, state)) = args.on_change.as_ref().zip(args.state.as_ref()) {
