@@ -4,8 +4,8 @@
 
 use super::class::{self, Parameters};
 use super::jobs::{
-    Job, capacity, check, check_class, class_of, is_our_claim, is_our_volume, jobs, name_of, requested, volume_for,
-    without_finalizer,
+    Job, access_modes, capacity, check, check_class, class_of, is_our_claim, is_our_volume, jobs, name_of, requested,
+    volume_for, without_finalizer,
 };
 use super::kube::{Kube, Refusal, Seen, Send, text};
 use super::sources;
@@ -93,6 +93,7 @@ impl Provisioner {
         let (about, done) = match &job {
             Job::Make(claim) => (claim, Box::pin(self.make(claim)).await),
             Job::Enlarge { claim, volume } => (claim, Box::pin(self.enlarge(claim, volume)).await),
+            Job::Reorder(volume) => (volume, self.reorder(volume).await),
             Job::Delete(volume) => (volume, Box::pin(self.delete(volume)).await),
             Job::Forget(volume) => (volume, self.forget(volume).await),
         };
@@ -146,17 +147,23 @@ impl Provisioner {
         let range = CapacityRange { required_bytes: wanted, limit_bytes: 0 };
         let bytes = self.volumes.expand(id, Some(range)).await.map_err(|status| status.message().to_owned())?;
         let capacity = json!({"capacity": {"storage": capacity(claim, bytes)}});
-        let path = format!("{VOLUMES}/{}", text(&volume["metadata"]["name"]));
+        let path = path_of_volume(volume);
         self.kube.send(Send::Merge, &path, &json!({"spec": capacity})).await.map_err(words)?;
         let path = format!("{}/status", path_of(claim));
         self.kube.send(Send::Merge, &path, &json!({"status": capacity})).await.map_err(words)?;
         Ok("enlarged a volume")
     }
 
+    async fn reorder(&self, volume: &Value) -> Result<&'static str, String> {
+        let change = json!({"spec": {"accessModes": access_modes(volume)}});
+        self.kube.send(Send::Merge, &path_of_volume(volume), &change).await.map_err(words)?;
+        Ok("reordered the access modes of a volume")
+    }
+
     async fn delete(&self, volume: &Value) -> Result<&'static str, String> {
         let id = volume["spec"]["csi"]["volumeHandle"].as_str().unwrap_or_default();
         self.volumes.delete(id).await.map_err(|status| status.message().to_owned())?;
-        let path = format!("{VOLUMES}/{}", text(&volume["metadata"]["name"]));
+        let path = path_of_volume(volume);
         for (how, object) in [(Send::Merge, without_finalizer(volume)), (Send::Delete, json!({}))] {
             match self.kube.send(how, &path, &object).await {
                 Err(Refusal { status: 404, .. }) => break,
@@ -167,7 +174,7 @@ impl Provisioner {
     }
 
     async fn forget(&self, volume: &Value) -> Result<&'static str, String> {
-        let path = format!("{VOLUMES}/{}", text(&volume["metadata"]["name"]));
+        let path = path_of_volume(volume);
         match self.kube.send(Send::Merge, &path, &without_finalizer(volume)).await {
             Err(Refusal { status: 404, .. }) => {}
             sent => drop(sent.map_err(words)?),
@@ -205,4 +212,8 @@ fn words(error: impl Display) -> String {
 fn path_of(claim: &Value) -> String {
     let part = |field: &str| text(&claim["metadata"][field]);
     format!("/api/v1/namespaces/{}/persistentvolumeclaims/{}", part("namespace"), part("name"))
+}
+
+fn path_of_volume(volume: &Value) -> String {
+    format!("{VOLUMES}/{}", text(&volume["metadata"]["name"]))
 }

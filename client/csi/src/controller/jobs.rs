@@ -22,6 +22,8 @@ pub enum Job {
     Make(Value),
     /// A claim wants more room than its volume has.
     Enlarge { claim: Value, volume: Value },
+    /// A volume of an older version names a mode that only reads before one that writes.
+    Reorder(Value),
     /// Nobody claims the volume any more.
     Delete(Value),
     /// Somebody has deleted the object of a volume whose files stay.
@@ -33,7 +35,7 @@ impl Job {
     pub fn id(&self) -> String {
         match self {
             Job::Make(claim) | Job::Enlarge { claim, .. } => uid(claim),
-            Job::Delete(volume) | Job::Forget(volume) => uid(volume),
+            Job::Reorder(volume) | Job::Delete(volume) | Job::Forget(volume) => uid(volume),
         }
     }
 
@@ -126,12 +128,23 @@ pub fn jobs(claims: &HashMap<String, Value>, volumes: &HashMap<String, Value>) -
         has_ours && stays && !volume["metadata"]["deletionTimestamp"].is_null()
     };
     let forgotten = volumes.values().filter(is_forgotten).map(|volume| Job::Forget(volume.clone()));
-    claims.values().filter_map(of_claim).chain(deletions).chain(forgotten).collect()
+    let is_misordered = |volume: &&Value| {
+        volume["status"]["phase"] == "Bound" && access_modes(volume)[0] != volume["spec"]["accessModes"][0]
+    };
+    let reordered = volumes.values().filter(is_misordered).map(|volume| Job::Reorder(volume.clone()));
+    claims.values().filter_map(of_claim).chain(reordered).chain(deletions).chain(forgotten).collect()
+}
+
+/// Those of a claim or a volume, with the modes that write first. The kubelet tells the driver only the first one.
+pub fn access_modes(object: &Value) -> Value {
+    let mut modes = object["spec"]["accessModes"].as_array().cloned().unwrap_or_default();
+    modes.sort_by_key(|mode| *mode == "ReadOnlyMany");
+    modes.into()
 }
 
 /// The PersistentVolume for a claim, whose directory is made.
 pub fn volume_for(claim: &Value, class: &Value, secret: Option<Secret>, (id, capacity_bytes): (&str, u64)) -> Value {
-    let (metadata, spec) = (&claim["metadata"], &claim["spec"]);
+    let metadata = &claim["metadata"];
     let policy = class["reclaimPolicy"].as_str().unwrap_or("Delete");
     let mut csi = json!({"driver": DRIVER, "volumeHandle": id});
     if let Some(Secret { name, namespace }) = secret {
@@ -149,7 +162,7 @@ pub fn volume_for(claim: &Value, class: &Value, secret: Option<Secret>, (id, cap
         },
         "spec": {
             "capacity": {"storage": capacity(claim, capacity_bytes)},
-            "accessModes": spec["accessModes"],
+            "accessModes": access_modes(claim),
             "claimRef": {
                 "apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": metadata["namespace"],
                 "name": metadata["name"], "uid": metadata["uid"], "resourceVersion": metadata["resourceVersion"],
@@ -226,6 +239,19 @@ mod tests {
         assert_eq!(jobs(&HashMap::new(), &seen(volume.clone())), [Job::Forget(volume.clone())]);
         volume["status"]["phase"] = "Bound".into();
         assert_eq!(jobs(&HashMap::new(), &seen(volume)), []);
+    }
+
+    #[test]
+    fn a_volume_that_may_be_written_names_such_a_mode_first() {
+        let mut both = claim("", "1Gi", "");
+        both["spec"]["accessModes"] = json!(["ReadOnlyMany", "ReadWriteMany"]);
+        let new = volume_for(&both, &json!({}), None, ("data/csi/pvc-1", 1 << 30));
+        assert_eq!(new["spec"]["accessModes"], json!(["ReadWriteMany", "ReadOnlyMany"]));
+        let mut old = made("Bound");
+        old["spec"]["accessModes"] = both["spec"]["accessModes"].clone();
+        assert_eq!(jobs(&HashMap::new(), &seen(old.clone())), [Job::Reorder(old.clone())]);
+        old["spec"]["accessModes"] = json!(["ReadOnlyMany"]);
+        assert_eq!(jobs(&HashMap::new(), &seen(old)), []);
     }
 
     #[test]
