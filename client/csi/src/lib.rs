@@ -15,6 +15,7 @@ pub mod node;
 mod server;
 mod spares;
 pub mod stage;
+pub mod unused;
 mod volume_id;
 
 pub use certificate::TlsFiles;
@@ -37,4 +38,12 @@ pub const DRIVER: &str = "csi.holdfast.io";
 /// Where the driver keeps its files on a machine.
 fn own_dir(kubelet_dir: &Path) -> PathBuf {
     kubelet_dir.join("plugins").join(DRIVER)
+}
+
+/// Creates the file that the readiness probe of the pod looks for.
+fn announce_ready(file: &Path) {
+    match std::fs::write(file, "") {
+        Ok(()) => tracing::info!("ready"),
+        Err(error) => tracing::error!(%error, file = %file.display(), "cannot tell Kubernetes that this pod is ready"),
+    }
 }

@@ -7,7 +7,6 @@
 //! DIR/<key>/ca.crt, tls.crt, tls.key   the client's certificate, if the volume names a Secret; renewed in place
 //! DIR/<key>/fs             here it is mounted
 //! DIR/<key>/error          why that failed last
-//! DIR/<key>/refusal        the same, from the mount itself, if no further attempt can succeed
 //! ```
 
 use holdfast_common::error::ClientError;
@@ -24,7 +23,6 @@ use std::path::{Path, PathBuf};
 const WANTED: &str = "wanted.json";
 const STAGING: &str = "staging.json";
 const ERROR: &str = "error";
-const REFUSAL: &str = "refusal";
 /// Keys of a Secret of type kubernetes.io/tls, and its authority.
 pub const TLS_FILES: [&str; 3] = ["ca.crt", "tls.crt", "tls.key"];
 
@@ -179,15 +177,6 @@ impl Entry {
             Some(error) => write(&self.dir.join(ERROR), error),
             None => remove(&self.dir.join(ERROR)),
         }
-    }
-
-    pub(crate) fn refusal_file(&self) -> PathBuf {
-        self.dir.join(REFUSAL)
-    }
-
-    /// Why it cannot be mounted until an operator changes something.
-    pub(crate) fn refusal(&self) -> Option<String> {
-        fs::read_to_string(self.refusal_file()).ok()
     }
 
     /// The keeper unmounts it when its data is saved, and removes its directory.

@@ -35,6 +35,10 @@ fn socket(own_dir: &Path) -> PathBuf {
 pub struct Holder(pub PathBuf);
 
 impl Holder {
+    pub fn runs(&self) -> bool {
+        UnixStream::connect(socket(&self.0)).is_ok()
+    }
+
     pub fn hold(&self, key: &str, spare: &Spare) -> io::Result<()> {
         self.send("hold", key, spare)
     }

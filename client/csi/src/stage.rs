@@ -1,46 +1,33 @@
 //! The stage of a mount that the driver makes must be on a disk of the machine. Anything else ends with the pod of the
 //! mounts, or with the machine's power, and takes closed files with it.
 
-use crate::mounts;
-use holdfast_blocks::staging::disk::DiskStage;
 use holdfast_common::error::ClientError;
 use holdfast_fuse::table::{self, MountEntry};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// The keeper sets it for its mounts, to the file in which a mount leaves its refusal. Mounts check themselves, because
-/// only they know what their options come to.
+/// The keeper sets it for its mounts. They check themselves, because only they know what their options come to.
 pub const BY_DRIVER: &str = "HOLDFAST_MOUNTED_BY_CSI";
 /// The kubelet sets it in each container.
 const IN_POD: &str = "KUBERNETES_SERVICE_HOST";
 
 /// # Errors
 /// The driver has started this mount, and a directory of its stage would not outlive the driver's pod.
-pub fn check(stage: &DiskStage) -> Result<(), ClientError> {
-    let Some(refusal_file) = std::env::var_os(BY_DRIVER).filter(|_| stage.takes_blocks()) else { return Ok(()) };
+pub fn check(dirs: &[PathBuf]) -> Result<(), ClientError> {
+    if std::env::var_os(BY_DRIVER).is_none() {
+        return Ok(());
+    }
     let (table, in_pod) = (table::read()?, std::env::var_os(IN_POD).is_some());
-    for dir in stage.dirs() {
+    for dir in dirs {
         let real = dir.ancestors().find_map(|dir| dir.canonicalize().ok()).unwrap_or_default();
         if let Some(place) = fleeting(&table, &real, in_pod) {
-            let refusal = format!(
+            return Err(ClientError::Failed(format!(
                 "a stage must be on a disk of the machine, but {} is {place}: set driver.cacheDir of the chart to it, \
                  then drain this machine and delete its pod holdfast-mounts; or remove the option stage-size",
-                dir.parent().unwrap_or(dir).display()
-            );
-            leave_refusal(refusal_file.as_ref(), &refusal);
-            return Err(ClientError::Failed(refusal));
+                dir.display()
+            )));
         }
     }
     Ok(())
-}
-
-/// Without the file, the node service gives the same message, but only at its deadline.
-fn leave_refusal(file: &Path, refusal: &str) {
-    // A keeper of version 0.7 names no file.
-    if file.is_absolute()
-        && let Err(error) = mounts::write(file, refusal)
-    {
-        tracing::warn!(%error, file = %file.display(), "cannot tell the driver of the refusal");
-    }
 }
 
 /// Where a directory is, if it does not last there.

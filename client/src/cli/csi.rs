@@ -3,10 +3,13 @@
 use super::ClusterFlags;
 use super::stop::Stop;
 use crate::cli::tls::TlsFlags;
+use holdfast_admin::authority::Authority;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_common::schedule::AUTOMATIC;
 use holdfast_csi::controller::{self, ApiAccess, Requests, Schedule};
-use holdfast_csi::{TlsFiles, keeper, node};
+use holdfast_csi::keeper::{self, Readiness};
+use holdfast_csi::{TlsFiles, node, unused};
+use holdfast_daemon::units;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -68,6 +71,9 @@ enum What {
         /// For tests: how long programs wait for the next pod of the mounts. The kubelet may delay a restart by 300 s
         #[arg(long, hide = true, value_name = "SECONDS", default_value_t = 330)]
         patience: u64,
+        /// Serve /metrics of this machine's mounts here, without authentication
+        #[arg(long, value_name = "ADDRESS")]
+        metrics: Option<String>,
         #[command(flatten)]
         kubelet: Kubelet,
     },
@@ -78,6 +84,28 @@ enum What {
         #[command(flatten)]
         tls: TlsFlags,
     },
+    /// Renew the certificates in Secrets, each in its last year
+    Renew {
+        /// Names of the Secrets. Certificates are their files *.pem
+        #[arg(value_name = "SECRET", required = true)]
+        secrets: Vec<String>,
+        /// Namespace of the Secrets
+        #[arg(long, value_name = "NAME")]
+        namespace: String,
+        /// Directory of the authority. Certificates of others are left alone
+        #[arg(long, value_name = "DIR")]
+        authority: PathBuf,
+        #[command(flatten)]
+        kube: KubeFlags,
+    },
+    /// Fail if any machine has a claim mounted; as an administrator, before the metadata nodes are removed
+    Unused {
+        #[command(flatten)]
+        cluster: ClusterFlags,
+        /// Seconds to wait. A mount outlasts its last pod by ten
+        #[arg(long, value_name = "SECONDS", value_parser = units::whole_seconds, default_value = "30")]
+        timeout: u64,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -85,6 +113,9 @@ struct Kubelet {
     /// The kubelet's directory
     #[arg(long, value_name = "DIR", default_value = "/var/lib/kubelet")]
     kubelet_dir: PathBuf,
+    /// Create this file when the pod is ready to replace the last one
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_CSI_READY_FILE")]
+    ready_file: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -134,11 +165,23 @@ async fn serve(what: What) -> Result<(), ClientError> {
             let schedule = Schedule { selector: selector.unwrap_or_default(), label, keep };
             controller::take_snapshots(cluster.load()?, &kube.into(), &schedule, stop.told()).await
         }
-        What::Node { cluster, node_name, patience, kubelet } => {
-            node::run(cluster.load()?.0, node_name, &kubelet.kubelet_dir, Duration::from_secs(patience), stop.told())
-                .await
+        What::Node { cluster, node_name, patience, metrics, kubelet: Kubelet { kubelet_dir, ready_file } } => {
+            let options =
+                node::Options { name: node_name, patience: Duration::from_secs(patience), ready_file, metrics };
+            node::run(cluster.load()?.0, &kubelet_dir, options, stop.told()).await
         }
-        What::Mounts { kubelet, tls } => keeper::run(&kubelet.kubelet_dir, files(tls), stop.told()).await,
+        What::Mounts { kubelet, tls } => {
+            // Without its certificate it could mount nothing, so it must not take the place of a process that can.
+            tls.load()?;
+            let cluster = ClusterFlags { meta: None, tls };
+            let readiness =
+                kubelet.ready_file.map(|file| cluster.load().map(|(_, cluster)| Readiness { cluster, file }));
+            keeper::run(&kubelet.kubelet_dir, files(cluster.tls), readiness.transpose()?, stop.told()).await
+        }
+        What::Renew { secrets, namespace, authority, kube } => {
+            controller::renew_secrets(&kube.into(), &Authority { dir: authority }, &namespace, &secrets).await
+        }
+        What::Unused { cluster, timeout } => unused::wait(&cluster.load()?.1, Duration::from_secs(timeout)).await,
     }
 }
 

@@ -1,5 +1,6 @@
 //! The CSI driver, called as the kubelet and Kubernetes' provisioner call it. tests/suites/kubernetes.sh has real pods.
 
+mod chart;
 mod hand_over;
 mod tenants;
 

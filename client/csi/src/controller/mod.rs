@@ -8,6 +8,7 @@ mod dirs;
 mod jobs;
 mod kube;
 mod quantity;
+mod renewal;
 mod schedule;
 mod service;
 mod snapshots;
@@ -17,6 +18,7 @@ mod volumes;
 
 pub(crate) use jobs::SECRET_ATTRIBUTE;
 pub use kube::ApiAccess;
+pub use renewal::renew_secrets;
 pub use schedule::Schedule;
 pub(crate) use volumes::check_abilities;
 

@@ -5,6 +5,9 @@
 //! Invariant: an entry stays, and is mounted, for as long as this machine has data of it that nobody else has.
 
 mod hand_over;
+mod readiness;
+
+pub use readiness::Readiness;
 
 use crate::certificate::{Certificate, TlsFiles};
 use crate::mounts::{Entry, Mounts, TLS_FILES, Wanted};
@@ -19,6 +22,7 @@ use holdfast_fuse::mount::{ask, end, process, table};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpgid, getpgrp};
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
@@ -66,16 +70,41 @@ struct Known {
 ///
 /// # Errors
 /// The directory cannot be used.
-pub async fn run(kubelet_dir: &Path, tls: TlsFiles, stop: impl Future<Output = &str>) -> Result<(), ClientError> {
+pub async fn run(
+    kubelet_dir: &Path,
+    tls: TlsFiles,
+    readiness: Option<Readiness>,
+    stop: impl Future<Output = &str>,
+) -> Result<(), ClientError> {
     let own_dir = crate::own_dir(kubelet_dir);
-    let (mounts, holder) = (Mounts(own_dir.join("mounts")), Holder(own_dir.clone()));
+    let has_turn = Cell::new(false);
+    let announce = async {
+        if let Some(readiness) = readiness {
+            readiness.announce(&own_dir, &tls, &has_turn).await;
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        ended = keep_all(&own_dir, tls.clone(), &has_turn, stop) => ended,
+        never = announce => never,
+    }
+}
+
+async fn keep_all(
+    own_dir: &Path,
+    tls: TlsFiles,
+    has_turn: &Cell<bool>,
+    stop: impl Future<Output = &str>,
+) -> Result<(), ClientError> {
+    let (mounts, holder) = (Mounts(own_dir.join("mounts")), Holder(own_dir.to_owned()));
     fs::create_dir_all(&mounts.0).context(mounts.0.display())?;
     adopt_mounts();
     let mut stop = pin!(stop);
     let _turn = tokio::select! {
-        turn = take_turn(&own_dir) => turn.context(mounts.0.display())?,
+        turn = take_turn(own_dir) => turn.context(mounts.0.display())?,
         _ = &mut stop => return Ok(()),
     };
+    has_turn.set(true);
     let mut certificate = Certificate::new(tls);
     // None while a thread looks after the entry: one that hangs delays no other.
     let mut known: HashMap<String, Option<Known>> = HashMap::new();
@@ -292,11 +321,14 @@ fn leave(entry: &Entry, known: &mut Known, certificate: &Certificate, holder: &H
     Ok(())
 }
 
+fn totals(entry: &Entry) -> Option<String> {
+    let dir = entry.mount_point();
+    ask::within(ASK_DEADLINE, move || control::ask_mount(&dir, control::TOTALS_XATTR))
+}
+
 /// Whether a mount says that it has no staged blocks and no unsent operations.
 fn is_saved(entry: &Entry) -> bool {
-    let dir = entry.mount_point();
-    let totals = ask::within(ASK_DEADLINE, move || control::ask_mount(&dir, control::TOTALS_XATTR));
-    totals.is_some_and(|totals| {
+    totals(entry).is_some_and(|totals| {
         let mut values = totals.lines().filter_map(|line| line.split_once(' '));
         values.all(|(name, value)| ![metrics::STAGED_BLOCKS, metrics::UNSENT_COUNT].contains(&name) || value == "0")
     })
@@ -359,10 +391,7 @@ fn has_ended(entry: &Entry, known: &mut Known) -> bool {
 fn holdfast(words: &[&str], entry: &Entry) -> Result<(), ClientError> {
     let doing = "cannot start holdfast";
     let mut command = process::this_program().context(doing)?;
-    let refusal_file = entry.refusal_file();
-    let refusal_file = std::path::absolute(&refusal_file).context(refusal_file.display())?;
-    crate::mounts::remove(&refusal_file).context(refusal_file.display())?;
-    command.args(words).arg(entry.mount_point()).env(stage::BY_DRIVER, refusal_file);
+    command.args(words).arg(entry.mount_point()).env(stage::BY_DRIVER, "1");
     command.stdin(Stdio::null()).stdout(Stdio::null());
     let done = command.output().context(doing)?;
     if done.status.success() {

@@ -41,6 +41,8 @@ pub struct Machine {
     pub targets: Targets,
     /// Path of the socket on which the driver listens, as the kubelet sees it.
     pub socket: PathBuf,
+    /// Created when the kubelet has registered the driver.
+    ready_file: Option<PathBuf>,
     /// Until when each mount stays even without a target. Held while targets change.
     turn: Mutex<HashMap<String, Instant>>,
 }
@@ -53,14 +55,21 @@ fn given<'a>(what: &str, value: &'a str) -> Result<&'a str, Status> {
     if value.is_empty() { Err(Status::invalid_argument(format!("no {what} is given"))) } else { Ok(value) }
 }
 
-/// Runs work that may wait for a mount, on a thread without the descriptors of this process. No signal ends such a
-/// wait. So after the driver's end, the thread would keep the spares open, and with them the dead mount that it waits
-/// for.
+/// For a new thread that may wait for a mount. No signal ends such a wait. So after the driver's end, the thread would
+/// keep the spares open, and with them the dead mount that it waits for.
+///
+/// # Safety
+/// From now on, the thread uses no descriptor but stderr and those that it opens.
+pub(super) unsafe fn drop_descriptors() {
+    // SAFETY: only this thread loses descriptors. If the call fails, it goes on sharing them.
+    unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_UNSHARE) };
+}
+
+/// Runs work that may wait for a mount, on a thread without the descriptors of this process.
 fn on_mounts<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     let apart = || {
-        // SAFETY: only this new thread loses descriptors, and `work` uses none but stderr and those that it opens. If
-        // the call fails, the thread goes on sharing them.
-        unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_UNSHARE) };
+        // SAFETY: `work` opens all that it uses.
+        unsafe { drop_descriptors() };
         work()
     };
     let ended = tokio::task::block_in_place(|| std::thread::scope(|scope| scope.spawn(apart).join()));
@@ -68,9 +77,9 @@ fn on_mounts<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result
 }
 
 impl Machine {
-    pub fn new(name: String, url: MetaUrl, dir: &Path) -> Machine {
+    pub fn new(name: String, url: MetaUrl, dir: &Path, ready_file: Option<PathBuf>) -> Machine {
         let (mounts, targets) = (Mounts(dir.join("mounts")), Targets(dir.join("targets")));
-        Machine { name, url, mounts, targets, socket: dir.join("csi.sock"), turn: Mutex::default() }
+        Machine { name, url, mounts, targets, socket: dir.join("csi.sock"), ready_file, turn: Mutex::default() }
     }
 
     /// # Errors
@@ -121,7 +130,8 @@ impl Machine {
         let entry = self.mounts.entry(&there.mount);
         let Ok(wanted) = entry.wanted() else { return Ok(false) };
         let is_volume = wanted.meta.rsplit('/').next() == Some(&id.volume);
-        if !is_volume || there.directory != id.path || there.read_only != read_only {
+        // The controller may have reordered the access modes since the pod has started.
+        if !is_volume || there.directory != id.path || (read_only && !there.read_only) {
             return Err(Status::already_exists(TAKEN));
         }
         renewal::offer(secrets, there, &entry, &self.targets).map(|()| true).map_err(failed)
@@ -192,22 +202,26 @@ fn group_id(group: &str) -> Result<Option<u32>, Status> {
     id.map_err(|_| Status::invalid_argument(format!("\"{group}\" is not the number of a group")))
 }
 
-/// Waits until the keeper has mounted it.
+/// Waits until the keeper has mounted it, or has failed to. The kubelet makes one call at a time for each volume
+/// handle, so a wait for a further attempt would block other pods. It repeats the call by itself.
 async fn wait_for(entry: &Entry) -> Result<(), Status> {
     let deadline = Instant::now() + MOUNT_DEADLINE;
     loop {
-        let refusal = entry.refusal();
-        match entry.device() {
-            Ok(Some(_)) => return Ok(()),
+        let error = entry.error();
+        match (entry.device(), error) {
+            (Ok(Some(_)), _) => return Ok(()),
             // The keeper was just removing a mount of the same kind.
-            Ok(None) if entry.wanted().is_err() => return Err(Status::unavailable("try again")),
-            Ok(None) if refusal.is_some() => return Err(Status::failed_precondition(refusal.unwrap_or_default())),
-            Ok(None) if Instant::now() < deadline => tokio::time::sleep(POLL).await,
-            Ok(None) => {
-                let why = entry.error().unwrap_or_else(|| "does `holdfast csi mounts` run on this machine?".to_owned());
-                return Err(Status::unavailable(format!("the volume is not mounted: {why}")));
+            (Ok(None), _) if entry.wanted().is_err() => return Err(Status::unavailable("try again")),
+            (Ok(None), Some(why)) => {
+                return Err(Status::failed_precondition(format!("the volume is not mounted: {why}")));
             }
-            Err(error) => return Err(Status::internal(error.to_string())),
+            (Ok(None), None) if Instant::now() < deadline => tokio::time::sleep(POLL).await,
+            (Ok(None), None) => {
+                return Err(Status::unavailable(
+                    "the volume is not mounted: does `holdfast csi mounts` run on this machine?",
+                ));
+            }
+            (Err(error), _) => return Err(Status::internal(error.to_string())),
         }
     }
 }
@@ -298,7 +312,10 @@ impl Registration for Arc<Machine> {
         request: Request<RegistrationStatus>,
     ) -> Answer<RegistrationStatusResponse> {
         match request.get_ref() {
-            RegistrationStatus { plugin_registered: true, .. } => tracing::info!("the kubelet knows this driver"),
+            RegistrationStatus { plugin_registered: true, .. } => {
+                tracing::info!("the kubelet knows this driver");
+                self.ready_file.iter().for_each(|file| crate::announce_ready(file));
+            }
             RegistrationStatus { error, .. } => tracing::error!(%error, "the kubelet refuses this driver"),
         }
         Ok(Response::new(RegistrationStatusResponse {}))

@@ -1,6 +1,7 @@
 //! The process that the kubelet of a machine calls. `machine` answers it, and `targets` binds directories into pods.
 
 mod machine;
+mod metrics;
 mod renewal;
 pub(crate) mod targets;
 
@@ -14,25 +15,33 @@ use crate::spec::identity_server::IdentityServer;
 use crate::spec::node_server::NodeServer;
 use holdfast_common::error::ClientError;
 use holdfast_meta::url::MetaUrl;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::transport::Server;
 
-/// Serves until `stop` resolves, and no mount waits for its next keeper. `name` is the machine's name in Kubernetes.
-/// `patience`: how long a mount waits for that keeper.
+pub struct Options {
+    /// The machine's name in Kubernetes.
+    pub name: String,
+    /// How long a mount waits for its next keeper.
+    pub patience: Duration,
+    /// Created when the kubelet has registered the driver.
+    pub ready_file: Option<PathBuf>,
+    /// Where the metrics of the mounts are served.
+    pub metrics: Option<String>,
+}
+
+/// Serves until `stop` resolves, and no mount waits for its next keeper.
 ///
 /// # Errors
-/// The kubelet's directory cannot be used.
-pub async fn run(
-    url: MetaUrl,
-    name: String,
-    kubelet_dir: &Path,
-    patience: Duration,
-    stop: impl Future,
-) -> Result<(), ClientError> {
-    let machine = Arc::new(Machine::new(name, url, &crate::own_dir(kubelet_dir)));
+/// The kubelet's directory or the port for metrics cannot be used.
+pub async fn run(url: MetaUrl, kubelet_dir: &Path, options: Options, stop: impl Future) -> Result<(), ClientError> {
+    let Options { name, patience, ready_file, metrics } = options;
+    let machine = Arc::new(Machine::new(name, url, &crate::own_dir(kubelet_dir), ready_file));
     machine.make_dirs()?;
+    if let Some(address) = &metrics {
+        metrics::start(address, machine.mounts.clone()).await?;
+    }
     let spares = Spares::serve(&crate::own_dir(kubelet_dir), patience)?;
     let stop = async {
         stop.await;

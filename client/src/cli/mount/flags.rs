@@ -136,6 +136,9 @@ pub struct Args {
     /// Do not mount, but go on with the mount whose spare comes from this Unix socket
     #[arg(long, hide = true, value_name = "SOCKET")]
     pub adopt: Option<PathBuf>,
+    /// Do not mount, but try whether this process could serve the mount that runs there
+    #[arg(long, hide = true)]
+    pub rehearse: bool,
     /// For tests: act as on a kernel before Linux 6.9
     #[arg(long, hide = true)]
     pub no_resend: bool,

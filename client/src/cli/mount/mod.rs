@@ -9,6 +9,7 @@ pub(super) mod guard;
 pub mod helper;
 pub(super) mod line;
 mod plan;
+mod rehearsal;
 pub(super) mod remount;
 mod report;
 mod serve;
@@ -42,6 +43,9 @@ pub fn run(line: Line) -> Result<ExitCode, ClientError> {
     let child = line.has("background-child");
     let done = Plan::new(line).and_then(|plan| {
         ulimits::check(&plan.args)?;
+        if plan.args.rehearse {
+            return rehearsal::run(&plan);
+        }
         let is_parent = plan.args.background && !child;
         if !is_parent {
             journal::never_block();

@@ -90,8 +90,8 @@ impl Plan {
         let volume = meta.volume()?.to_owned();
         let dir = match checked {
             Some(dir) => dir,
-            // Nobody answers there now.
-            None if args.adopt.is_some() => std::path::absolute(dir).unwrap_or_else(|_| dir.clone()),
+            // The volume is mounted there, and nobody may answer.
+            None if args.adopt.is_some() || args.rehearse => std::path::absolute(dir).unwrap_or_else(|_| dir.clone()),
             None => checks::check_fuse().and_then(|()| checks::check_mount_point(dir))?,
         };
         args.cache.cache_dir = cache_dirs::find(&args.cache.cache_dir, Some(&dir), &volume)?;

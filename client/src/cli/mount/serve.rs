@@ -92,7 +92,8 @@ impl Command for Served {
     }
 
     fn check(&self, layers: &Layers) -> Result<(), ClientError> {
-        layers.stores.blocks.disk_stage.as_deref().map_or(Ok(()), holdfast_csi::stage::check)
+        let has_stage = layers.stores.blocks.disk_stage.as_deref().is_some_and(|stage| stage.takes_blocks());
+        if has_stage { holdfast_csi::stage::check(&self.plan.args.cache.cache_dir) } else { Ok(()) }
     }
 
     fn mounted(&self) -> Result<(), ClientError> {

@@ -6,6 +6,7 @@ mod spares;
 mod volume;
 
 use super::install::{Layout, recorded_key};
+use crate::history::probe::{Outcome, Probe};
 use crate::time;
 use futures::StreamExt;
 use futures::future::LocalBoxFuture;
@@ -114,6 +115,20 @@ async fn with_leader(
         }
     }
     Ok(())
+}
+
+/// Fails unless the bucket of a volume answers this machine.
+pub fn reach_bucket<'a>(
+    config: &'a MetaConfig,
+    meta: &'a MetaClient,
+    settings: &'a pb::VolumeSettings,
+) -> LocalBoxFuture<'a, Result<(), ClientError>> {
+    Box::pin(async move {
+        match Probe::new(config, meta, settings, None).run(Vec::new()).await.pop() {
+            Some((_, Outcome::Failed(why))) => Err(ClientError::Failed(format!("cannot reach the bucket {why}"))),
+            _ => Ok(()),
+        }
+    })
 }
 
 /// Whether this machine is one of `init` or `join`.

@@ -35,7 +35,7 @@ pub use join::join_with;
 pub use layout::Layout;
 pub use leave::leave;
 pub use options::{Attach, Chosen, Guest, Init, InitAll, Invite, Join, Revoke, Scope};
-pub use renew::{renew, sign_renewals};
+pub use renew::{renew, renewed, sign_renewals};
 pub use revoke::revoke_with;
 pub use sandbox::{fill_sandbox, sandbox_exceptions};
 pub use services::{FIRST_REMARK_AFTER, Service, Services, Units};

@@ -4,7 +4,7 @@
 use super::cluster::{leader, members, record_node_key, recorded_key};
 use super::pairs::Pair;
 use super::{Layout, Work, armor, files, refuse};
-use crate::installation::authority::{self, PRIVATE};
+use crate::installation::authority::{self, Authority, PRIVATE};
 use crate::installation::setup::{DAYS, read};
 use crate::{Operator, machines};
 use futures::future::LocalBoxFuture;
@@ -75,13 +75,31 @@ pub fn renew<'a>(layout: &'a Layout, operator: &'a dyn Operator) -> Work<'a> {
     })
 }
 
+/// The successor of a certificate that is kept elsewhere than in a file, as PEM. None: the text is no certificate of a
+/// machine, is not due, or is of another authority.
+pub fn renewed(authority: &Authority, pem: &[u8]) -> Result<Option<String>, ClientError> {
+    let Ok(old) = CertificateDer::from_pem_slice(pem) else { return Ok(None) };
+    if Identity::of(&old).is_err() || !is_due(&old) || !is_issued_by(&read(&authority.path("ca", "pem"))?, &old) {
+        return Ok(None);
+    }
+    let new = authority.extend(&old, DAYS)?;
+    if !is_valid_for(&authority.path("ca", "pem"), &new)? {
+        return refuse(format!("ca.key and ca.pem in {} do not belong together", authority.dir.display()));
+    }
+    Ok(Some(armor::block("CERTIFICATE", &new) + "\n"))
+}
+
+fn is_issued_by(authorities: &str, shown: &CertificateDer<'_>) -> bool {
+    let mut authorities = CertificateDer::pem_slice_iter(authorities.as_bytes()).flatten();
+    authorities.any(|authority| certificate::is_issued_by(shown, &authority))
+}
+
 /// A renewal would make the certificate of another authority one of ours.
 fn is_foreign(layout: &Layout, pair: &Pair) -> bool {
     let trusted = layout.needed_variable("HOLDFAST_TLS_CA").ok().and_then(|file| read(file.as_ref()).ok());
     // The renewal reports a file that cannot be read.
     let (Some(trusted), Ok(shown)) = (trusted, authority::read(&pair.certificate)) else { return false };
-    let mut authorities = CertificateDer::pem_slice_iter(trusted.as_bytes()).flatten();
-    !authorities.any(|authority| certificate::is_issued_by(&shown, &authority))
+    !is_issued_by(&trusted, &shown)
 }
 
 fn last_day(pair: &Pair) -> Result<String, ClientError> {
