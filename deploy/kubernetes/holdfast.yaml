@@ -1,16 +1,16 @@
 # The chart with its default values, for clusters without Helm: kubectl -n holdfast apply -f holdfast.yaml. Set `image` first.
 # tests/suites/kubernetes.sh checks that it is current. Apart from empty lines, this writes it:
-#   helm template holdfast deploy/kubernetes/holdfast -n holdfast
+#   helm template holdfast deploy/kubernetes/holdfast -n holdfast --no-hooks
 ---
 # Source: holdfast/templates/node.yaml
-# Some clusters allow system-node-critical outside of kube-system only where a quota names it (GKE).
+# Some clusters allow these classes outside of kube-system only where a quota names them (GKE).
 apiVersion: v1
 kind: ResourceQuota
 metadata: {name: holdfast-critical}
 spec:
   hard: {pods: 1G}
   scopeSelector:
-    matchExpressions: [{scopeName: PriorityClass, operator: In, values: [system-node-critical]}]
+    matchExpressions: [{scopeName: PriorityClass, operator: In, values: [system-node-critical, system-cluster-critical]}]
 ---
 # Source: holdfast/templates/metad.yaml
 apiVersion: policy/v1
@@ -25,6 +25,12 @@ spec:
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: holdfast-controller}
+---
+# Source: holdfast/templates/renewal.yaml
+# Renews the certificates of the chart's pods in their last year. No other pod has the key of the authority.
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: holdfast-renew}
 ---
 # Source: holdfast/templates/storageclass.yaml
 apiVersion: storage.k8s.io/v1
@@ -53,6 +59,19 @@ kind: ClusterRoleBinding
 metadata: {name: holdfast-controller}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: holdfast-controller}
 subjects: [{kind: ServiceAccount, name: holdfast-controller, namespace: holdfast}]
+---
+# Source: holdfast/templates/renewal.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: holdfast-renew}
+rules: [{apiGroups: [""], resources: [secrets], resourceNames: ["holdfast-client","holdfast-metad","holdfast-admin"], verbs: [get, patch]}]
+---
+# Source: holdfast/templates/renewal.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: holdfast-renew}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: holdfast-renew}
+subjects: [{kind: ServiceAccount, name: holdfast-renew, namespace: holdfast}]
 ---
 # Source: holdfast/templates/metad.yaml
 # The metadata cluster: three nodes. Each keeps its name and its disk, and one at a time may be away.
@@ -91,25 +110,29 @@ spec:
           image: holdfast:0.9.0
           imagePullPolicy: IfNotPresent
           command: [holdfast, csi, node, --kubelet-dir, /var/lib/kubelet]
+          # The pod is ready once this has passed, and stays so: Kubernetes would replace an old pod that is not ready,
+          # however bad the new one is. A restart would help nobody, so the probe never gives up.
+          startupProbe:
+            exec: {command: [sh, -c, "test -e /ready && test -d /var/lib/kubelet/pods"]}
+            periodSeconds: 2
+            timeoutSeconds: 10
+            failureThreshold: 999999999
           env:
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: HOLDFAST_CSI_READY_FILE, value: /ready}
             - {name: HOLDFAST_CLUSTER, value: "holdfast-metad-0.holdfast-metad.holdfast.svc:9460,holdfast-metad-1.holdfast-metad.holdfast.svc:9460,holdfast-metad-2.holdfast-metad.holdfast.svc:9460"}
             - {name: HOLDFAST_META, value: "data"}
             - {name: HOLDFAST_LOG, value: info}
-            - {name: HOLDFAST_TLS_CA, value: /etc/holdfast/ca.pem}
-            - {name: HOLDFAST_TLS_CERT, value: /etc/holdfast/client.pem}
-            - {name: HOLDFAST_TLS_KEY, value: /etc/holdfast/client.key}
+            - {name: HOLDFAST_CHART_NAMESPACE, value: "holdfast"}
+            - {name: HOLDFAST_CHART_HAS_NODES, value: "yes"}
           resources: {requests: {cpu: 10m, memory: 32Mi}}
           # Only such a pod may mount something that other pods see.
           securityContext: {privileged: true}
           volumeMounts:
             - {name: kubelet, mountPath: /var/lib/kubelet, mountPropagation: Bidirectional}
-            - {name: tls, mountPath: /etc/holdfast, readOnly: true}
       volumes:
         - name: kubelet
           hostPath: {path: /var/lib/kubelet, type: Directory}
-        - name: tls
-          secret: {secretName: holdfast-client, defaultMode: 0400}
 ---
 # Source: holdfast/templates/node.yaml
 # Keeps the mounts. Such a pod leaves them to the next one, unless it has version 0.2 or Linux is older than 6.9.
@@ -141,11 +164,21 @@ spec:
           image: holdfast:0.9.0
           imagePullPolicy: IfNotPresent
           command: [holdfast, csi, mounts, --kubelet-dir, /var/lib/kubelet]
+          # The pod is ready once this has passed, and stays so: Kubernetes would replace an old pod that is not ready,
+          # however bad the new one is. A restart would help nobody, so the probe never gives up.
+          startupProbe:
+            exec: {command: [sh, -c, "test -e /ready && test -d /var/lib/kubelet/pods"]}
+            periodSeconds: 2
+            timeoutSeconds: 10
+            failureThreshold: 999999999
           env:
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: HOLDFAST_CSI_READY_FILE, value: /ready}
             - {name: HOLDFAST_CLUSTER, value: "holdfast-metad-0.holdfast-metad.holdfast.svc:9460,holdfast-metad-1.holdfast-metad.holdfast.svc:9460,holdfast-metad-2.holdfast-metad.holdfast.svc:9460"}
             - {name: HOLDFAST_META, value: "data"}
             - {name: HOLDFAST_LOG, value: info}
+            - {name: HOLDFAST_CHART_NAMESPACE, value: "holdfast"}
+            - {name: HOLDFAST_CHART_HAS_NODES, value: "yes"}
             - {name: HOLDFAST_TLS_CA, value: /etc/holdfast/ca.pem}
             - {name: HOLDFAST_TLS_CERT, value: /etc/holdfast/client.pem}
             - {name: HOLDFAST_TLS_KEY, value: /etc/holdfast/client.key}
@@ -186,9 +219,12 @@ spec:
             - {name: HOLDFAST_CLUSTER, value: "holdfast-metad-0.holdfast-metad.holdfast.svc:9460,holdfast-metad-1.holdfast-metad.holdfast.svc:9460,holdfast-metad-2.holdfast-metad.holdfast.svc:9460"}
             - {name: HOLDFAST_META, value: "data"}
             - {name: HOLDFAST_LOG, value: info}
+            - {name: HOLDFAST_CHART_NAMESPACE, value: "holdfast"}
+            - {name: HOLDFAST_CHART_HAS_NODES, value: "yes"}
             - {name: HOLDFAST_TLS_CA, value: /etc/holdfast/ca.pem}
             - {name: HOLDFAST_TLS_CERT, value: /etc/holdfast/client.pem}
             - {name: HOLDFAST_TLS_KEY, value: /etc/holdfast/client.key}
+          readinessProbe: {exec: {command: [holdfast, volumes]}, timeoutSeconds: 10}
           resources: {requests: {cpu: 10m, memory: 32Mi}}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           volumeMounts:
@@ -225,6 +261,8 @@ spec:
             - {name: HOLDFAST_CLUSTER, value: "holdfast-metad-0.holdfast-metad.holdfast.svc:9460,holdfast-metad-1.holdfast-metad.holdfast.svc:9460,holdfast-metad-2.holdfast-metad.holdfast.svc:9460"}
             - {name: HOLDFAST_META, value: "data"}
             - {name: HOLDFAST_LOG, value: info}
+            - {name: HOLDFAST_CHART_NAMESPACE, value: "holdfast"}
+            - {name: HOLDFAST_CHART_HAS_NODES, value: "yes"}
             - {name: HOLDFAST_TLS_CA, value: /etc/holdfast/ca.pem}
             - {name: HOLDFAST_TLS_CERT, value: /etc/holdfast/admin.pem}
             - {name: HOLDFAST_TLS_KEY, value: /etc/holdfast/admin.key}
@@ -261,6 +299,7 @@ spec:
       labels: {app: holdfast-metad}
     spec:
       automountServiceAccountToken: false
+      priorityClassName: system-cluster-critical
       # A node hands its leadership over and ends within a second.
       terminationGracePeriodSeconds: 30
       securityContext: {runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532, runAsNonRoot: true}
@@ -334,6 +373,35 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 20Gi}}
+---
+# Source: holdfast/templates/renewal.yaml
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: holdfast-renew}
+spec:
+  schedule: "17 3 * * *"
+  concurrencyPolicy: Replace
+  successfulJobsHistoryLimit: 1
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      template:
+        metadata: {labels: {app: holdfast-renew}}
+        spec:
+          restartPolicy: Never
+          serviceAccountName: holdfast-renew
+          securityContext: {runAsNonRoot: true, runAsUser: 65534, runAsGroup: 65534, fsGroup: 65534}
+          containers:
+            - name: renew
+              image: holdfast:0.9.0
+              imagePullPolicy: IfNotPresent
+              command: [holdfast, csi, renew, --authority=/etc/holdfast-authority, --namespace=holdfast]
+              args: ["holdfast-client","holdfast-metad","holdfast-admin"]
+              env: [{name: HOLDFAST_LOG, value: info}]
+              resources: {requests: {cpu: 10m, memory: 32Mi}}
+              securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+              volumeMounts: [{name: authority, mountPath: /etc/holdfast-authority, readOnly: true}]
+          volumes: [{name: authority, secret: {secretName: "holdfast-authority", defaultMode: 0440}}]
 ---
 # Source: holdfast/templates/node.yaml
 apiVersion: storage.k8s.io/v1

@@ -92,6 +92,8 @@ gateway tests/suites/gateway.sh
 csi tests/suites/csi.sh
 kubernetes tests/suites/kubernetes.sh
 kubernetes-lost tests/suites/kubernetes.sh lost
+kubernetes-mistakes tests/suites/kubernetes.sh mistakes
+kubernetes-upgrade tests/suites/kubernetes.sh upgrade
 planted target/debug/jepsen plant --seed $((round * 10 + 1))
 sound target/debug/jepsen plant --sound --seed $((round * 10 + 1))
 jepsen target/debug/jepsen matrix --hours 0.5 --seed $((round * 1000 + 1))

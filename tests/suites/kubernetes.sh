@@ -2,11 +2,13 @@
 # Holdfast on a real Kubernetes node, as docs/use/kubernetes.md installs it: the chart starts metadata nodes and the
 # driver, claims become volumes, and pods go on while things go wrong.
 #
-#   tests/suites/kubernetes.sh [short|stage|snapshots|hand-over|lost]
+#   tests/suites/kubernetes.sh [short|stage|snapshots|hand-over|lost|mistakes|upgrade]
 #
 # stage: short, and an encrypted volume with a stage. snapshots: only the installation, snapshots and clones.
 # hand-over: only the installation, and a pod that writes while the pods of the driver are replaced.
 # lost: only the installation, upkeep, and the loss of all disks of the metadata nodes.
+# mistakes: only the installation, its optional parts, and wrong commands of Helm while a pod writes.
+# upgrade: only the chart and the programs of the release before, and their upgrade while a pod writes.
 #
 # Needs root. The first run builds Kubernetes and Helm with Go (10 minutes), unless PATH has their programs.
 # conda-forge's kubernetes-server, kubernetes-node and kubernetes-helm have them. Ends with "N passed, N failed".
@@ -16,7 +18,10 @@
 . "$root/tests/suites/kubernetes/snapshots.sh"
 . "$root/tests/suites/kubernetes/hand_over.sh"
 . "$root/tests/suites/kubernetes/lost.sh"
+. "$root/tests/suites/kubernetes/mistakes.sh"
+. "$root/tests/suites/kubernetes/upgrade.sh"
 kube=${HOLDFAST_KUBERNETES:-$tools/kubernetes}
+chart=$root/deploy/kubernetes/holdfast
 helm_version=3.22.2
 store=10.89.7.1:9100
 export KUBECONFIG=$kube/kubeconfig PATH=$tools/bin:$PATH
@@ -28,11 +33,11 @@ install_helm() {
   command -v helm >/dev/null || GOFLAGS=-mod=mod GOBIN=$tools/bin go install "helm.sh/helm/v3/cmd/helm@v$helm_version"
 }
 
-# An image with the programs of this build, and the libraries that they need.
+# make_image NAME DIR: an image with the programs of a build, and the libraries that they need.
 make_image() {
   local libraries
-  mapfile -t libraries < <(ldd "$bin/holdfast" "$bin/metad" /bin/bash | grep -oE '/[^ ]+\.so[^ ]*' | sort -u | sed 's|^/\(.*\)|&=\1|')
-  node image localhost/holdfast:1 "$bin/holdfast=bin/holdfast" "$bin/metad=bin/metad" /bin/bash=bin/bash \
+  mapfile -t libraries < <(ldd "$2/holdfast" "$2/metad" /bin/bash | grep -oE '/[^ ]+\.so[^ ]*' | sort -u | sed 's|^/\(.*\)|&=\1|')
+  node image "$1" "$2/holdfast=bin/holdfast" "$2/metad=bin/metad" /bin/bash=bin/bash \
     "$bin/holdfast-gateway=bin/holdfast-gateway" \
     /etc/ssl/certs/ca-certificates.crt=etc/ssl/certs/ca-certificates.crt "${libraries[@]}" -- holdfast
 }
@@ -59,9 +64,11 @@ END
 install_chart() {
   sed -n '/kubectl create namespace/,/^       cd \.\./p' "$root/docs/use/kubernetes.md" >"$work/commands"
   (cd "$work" && rm -rf holdfast-setup && PATH=$bin:$PATH && set -e && . ./commands) || return
+  (umask 077 && "$bin/holdfast" cert sealing-key >"$work/backup.key") &&
+    kubectl -n holdfast create secret generic holdfast-backup --from-file="$work/backup.key" || return
   make_disks 0 1 2
-  helm lint "$root/deploy/kubernetes/holdfast" &&
-    helm install holdfast "$root/deploy/kubernetes/holdfast" -n holdfast --set image=localhost/holdfast:1 \
+  helm lint "$chart" &&
+    helm install holdfast "$chart" -n holdfast --set image=localhost/holdfast:1 \
       --set imagePullPolicy=Never --set driver.kubeletDir="$kube/kubelet" --set metad.antiAffinity=preferred \
       --set metad.storageClass=disks --set metad.storage=1Gi --set metad.resources.requests.cpu=50m \
       --set metad.resources.requests.memory=100Mi --set driver.resources.requests.memory=100Mi \
@@ -129,8 +136,8 @@ in_user_namespace() {
 
 # The manifests for clusters without Helm are those of the chart.
 manifests_are_current() {
-  helm template holdfast "$root/deploy/kubernetes/holdfast" -n holdfast --kube-version 1.34.0 | sed '/^ *$/d' |
-    diff - <(sed 1,3d "$root/deploy/kubernetes/holdfast.yaml")
+  helm template holdfast "$root/deploy/kubernetes/holdfast" -n holdfast --kube-version 1.34.0 --no-hooks |
+    sed '/^ *$/d' | diff - <(sed 1,3d "$root/deploy/kubernetes/holdfast.yaml")
 }
 
 # The example of the page, with the image that is here.
@@ -252,21 +259,27 @@ trap at_end EXIT
 check "helm" install_helm
 check "what the chart makes of its values" "$root/tests/suites/kubernetes/chart.sh"
 check "a node" node up
-check "an image" make_image
+check "an image" make_image localhost/holdfast:1 "$bin"
 check "an object store" serve_objects
+if [ "${1:-}" = upgrade ]; then
+  run_upgrade
+  finish
+  exit
+fi
 # Backups and a trash would keep the objects of deleted claims, whose end most parts wait for.
 case ${1:-} in
-  lost | mistakes) keeps_nothing=() no_trash=() ;;
-  *) keeps_nothing=(--set 'upkeep.flags={--no-backup=*}') no_trash=(--trash-days 0) ;;
+  mistakes) values=() no_trash=() ;;
+  lost) values=(--set upkeep.backupKeySecret=holdfast-backup) no_trash=() ;;
+  *) values=(--set 'upkeep.flags={--no-backup=*}') no_trash=(--trash-days 0) ;;
 esac
-check "the chart" install_chart "${keeps_nothing[@]}"
+check "the chart" install_chart "${values[@]}"
 check "three metadata nodes" kubectl -n holdfast rollout status statefulset/holdfast-metad --timeout=120s
 check "the driver" kubectl -n holdfast rollout status daemonset/holdfast-node --timeout=60s
 check "upkeep" kubectl -n holdfast rollout status deploy/holdfast-upkeep --timeout=120s
 check "a Holdfast volume" within 30 format data "${no_trash[@]}"
 check "the driver needs its grant, and is no administrator" driver_needs_its_grant
 check "the manifests for clusters without Helm" manifests_are_current
-if [ "${1:-}" = snapshots ] || [ "${1:-}" = hand-over ] || [ "${1:-}" = lost ]; then
+if [[ ${1:-} =~ ^(snapshots|hand-over|lost|mistakes)$ ]]; then
   "run_${1/-/_}"
   finish
   exit

@@ -51,6 +51,11 @@ upkeep:
   resources:
     requests: {cpu: 100m, memory: 256Mi}
 
+# Each night, the certificates in the Secrets of this file are renewed in their last year. Not with `cluster`.
+renewal:
+  # Secret with ca.pem and ca.key, from holdfast-setup/authority. Empty: you renew them yourself.
+  authoritySecret: holdfast-authority
+
 metad:
   # Secret with ca.pem, secrets.key and, for each node, NAME.pem and NAME.key (holdfast-metad-0.pem, ...). Empty: no
   # TLS, for trials only.
@@ -61,6 +66,8 @@ metad:
   # The nodes run on different machines, and in different zones if they can.
   # "preferred" allows one machine, for trials only.
   antiAffinity: required
+  # All volumes wait without the nodes, so other pods are evicted first. Empty: the cluster's default.
+  priorityClassName: system-cluster-critical
   nodeSelector: {}
   tolerations: []
   # Serves metrics without TLS on port 9470, to anybody who reaches the pods. They are also on port 9460, for those who
@@ -86,6 +93,9 @@ driver:
   # Of the pods holdfast-mounts: RollingUpdate or OnDelete. auto: RollingUpdate if Helm finds that all machines have
   # Linux 6.9 or newer, and that no such pod has version 0.2. `helm template` cannot look, and says OnDelete.
   updateStrategy: auto
+  # The pods holdfast-node serve the metrics of their machine's mounts, without TLS, to anybody who reaches that port.
+  openMetrics: false
+  metricsPort: 9567
   # Only these machines can run pods with volumes of Holdfast.
   nodeSelector: {}
   tolerations:
@@ -158,6 +168,24 @@ webdav:
   tolerations: []
   resources:
     requests: {cpu: 100m, memory: 1Gi}
+
+# A proxy for tokens at holdfast-proxy:9490; see docs/use/kubernetes.md.
+proxy:
+  enabled: false
+  replicas: 2
+  # Empty: the volume above. It must not be encrypted.
+  volume: ""
+  # Secret with ca.pem, proxy.pem and proxy.key, from `holdfast cert proxy HOST`. Tokens name that host.
+  tlsSecret: holdfast-proxy
+  # Empty: storeAccess above.
+  storeAccess: {}
+  # For instance [--advertise=edge.example.net:443].
+  flags: []
+  serviceType: ClusterIP
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: {cpu: 250m, memory: 1Gi}
 
 storageClass:
   create: true

@@ -16,7 +16,7 @@ wrong() {
 # The manifests for the values on stdin. Arguments are those of helm template.
 make() {
   cat >"$values"
-  helm template holdfast "$chart" -n holdfast --kube-version 1.34.0 --values "$values" "$@" 2>&1
+  helm template holdfast "$chart" -n holdfast --kube-version 1.34.0 --no-hooks="${no_hooks:-true}" --values "$values" "$@" 2>&1
 }
 
 # has COUNT TEXT WHY: a line of $made that has the text stands there so often.
@@ -40,6 +40,13 @@ has 0 'HOLDFAST_ENCRYPT_KEY' "no volume is encrypted unless somebody says so"
 has 0 'prometheus.io/scrape' "metrics are not open unless somebody says so"
 has 0 'snapshot' "a cluster may lack the snapshot CRDs, and there is no schedule unless somebody says so"
 has 1 'type: OnDelete' "without a look at the cluster, no update replaces the pods of the mounts"
+has 3 'readinessProbe:' "the nodes, the controller and upkeep have probes"
+has 2 'test -e /ready' "and so have both pods of the driver"
+has 2 'secretName: holdfast-client' "the node driver needs no certificate"
+has 1 'priorityClassName: system-cluster-critical' "other pods are evicted before the nodes"
+has 1 'secretName: "holdfast-authority"' "only the renewal has the authority"
+has 2 '["holdfast-client","holdfast-metad","holdfast-admin"]' "it may change only the Secrets that it renews"
+has 0 'holdfast-proxy' "no proxy unless somebody says so"
 has 1 'command: [holdfast, upkeep]' "backups run unless somebody declines them"
 has 1 'HOLDFAST_METAD_ENFORCE_GRANTS' "a new cluster enforces grants"
 has 1 'secretName: holdfast-admin' "only upkeep is an administrator"
@@ -55,6 +62,24 @@ has 0 'command: [holdfast, upkeep]' "backups can be declined"
 has 0 'HOLDFAST_METAD_ENFORCE_GRANTS' "grants need TLS"
 made=$(make <<<'driver: {updateStrategy: RollingUpdate}')
 has 0 'type: OnDelete' "the operator may know better"
+
+made=$(make <<<'{driver: {openMetrics: true}, metad: {priorityClassName: own}, renewal: {authoritySecret: ""}}')
+has 1 '--metrics=[::]:9567' "one pod of each machine serves the metrics of its mounts"
+has 1 'priorityClassName: own' "the nodes' priority"
+has 0 'holdfast-renew' "the authority may stay out of the cluster"
+made=$(no_hooks=false make </dev/null)
+has 1 'helm.sh/hook: pre-install' "an installation tries a privileged pod"
+has 1 'helm.sh/hook: pre-delete' "an uninstallation looks for mounts"
+made=$(no_hooks=false make <<<'cluster: "a:9460"')
+has 0 'helm.sh/hook: pre-delete' "nodes that run elsewhere outlast the mounts"
+
+made=$(make --show-only templates/proxy.yaml <<<'{encryptSecret: main-key, proxy: {enabled: true, volume: jobs}}')
+has 1 'holdfast, proxy, "jobs"' "a proxy"
+has 1 '/etc/holdfast/proxy.pem' "it has a certificate of its own"
+has 1 'secretName:' "and no other key"
+has 1 'runAsNonRoot: true' "it has no privileges"
+has 1 'readinessProbe:' "it has a probe"
+refuses tlsSecret <<<'{tlsSecret: "", proxy: {enabled: true}}'
 
 crds=(--api-versions snapshot.storage.k8s.io/v1)
 for values_of in '{}' 'volumeSnapshots: null'; do
@@ -81,12 +106,12 @@ controller: {nodeSelector: {kind: small}, tolerations: [{key: small, operator: E
 storageClass: {parameters: {mode: "0770", uid: 1000, gid: 2000000}}
 END
 )
-has 5 'name: registry' "each pod names the Secret for its image"
+has 6 'name: registry' "each pod names the Secret for its image"
 has 1 'disk: local' "the nodes' machines"
 has 1 'key: metadata' "the nodes' tolerations"
 has 2 'volumes: "yes"' "the driver's machines"
-has 1 'kind: small' "the controller's machines"
-has 1 'key: small' "the controller's tolerations"
+has 2 'kind: small' "the controller's machines, also for the renewal"
+has 2 'key: small' "the controller's tolerations"
 has 1 'value: "[::]:9470"' "open metrics"
 has 1 'prometheus.io/port: "9470"' "open metrics"
 has 1 'mountPath: /ssd/cache' "only the pod that keeps the mounts has the cache"
@@ -185,7 +210,7 @@ refuses app <<<'storeAccess: {podLabels: {app: mine}}'
 made=$(make <<<'{encryptSecret: null, gateway: {enabled: true, encryptSecret: null}}') || wrong "$made"
 has 0 'HOLDFAST_ENCRYPT_KEY' "an upgrade adds no key"
 # `helm upgrade --reuse-values` from 0.1 has none of the newer defaults.
-made=$(make <<<'{upkeep: {enabled: null, declineBackups: true}, storeAccess: null, snapshotSchedule: null, cacheGroup: null, controller: null, gateway: null, webdav: null, driver: {cacheSize: null}}') || wrong "$made"
+made=$(make <<<'{upkeep: {enabled: null, declineBackups: true}, renewal: null, proxy: null, storeAccess: null, snapshotSchedule: null, cacheGroup: null, controller: null, gateway: null, webdav: null, driver: {cacheSize: null}}') || wrong "$made"
 
 made=$(make <<<'{storeAccess: {caSecret: our-authority}, upkeep: {enabled: true, storeAccess: {serviceAccountName: own}}}')
 has 3 'our-authority' "upkeep with its own identity trusts the store, as the mounts and the controller do"

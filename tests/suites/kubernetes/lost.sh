@@ -6,11 +6,6 @@
 commands_of() { sed -n "/^#* $1/,/^#/s/^    //p" "$root/docs/use/kubernetes.md"; }
 as_printed() { (cd "$work" && PATH=$bin:$PATH bash -euo pipefail -c "$1"); }
 
-give_backup_key() {
-  "$bin/holdfast" cert sealing-key >"$work/backup.key" &&
-    kubectl -n holdfast create secret generic holdfast-backup --from-file="$work/backup.key" &&
-    upgrade_chart --set upkeep.backupKeySecret=holdfast-backup && upkeep_is_replaced
-}
 is_looked_after() { in_cluster volumes | grep -E '^ *data .*( +[0-9]+m ago){4}'; }
 
 secrets() { kubectl -n holdfast get secret holdfast-{metad,client,cache,admin} -o jsonpath='{range .items[*]}{.data}{"\n"}{end}'; }
@@ -18,7 +13,7 @@ renew_all() {
   local before
   echo outdated >"$work/holdfast-setup/metad/secrets.key"
   kubectl -n holdfast create secret generic holdfast-cache --from-file="$work/holdfast-setup/cache" &&
-    before=$(secrets) && as_printed "$(commands_of 'Renewing certificates')" && ! secrets | grep -xF "$before" >/dev/null &&
+    before=$(secrets) && as_printed "$(commands_of 'Renewing by hand')" && ! secrets | grep -xF "$before" >/dev/null &&
     ! secrets | grep -F "$(echo outdated | base64)" >/dev/null
 }
 
@@ -46,7 +41,6 @@ new_claim_works() { claim fresh 5Mi && pod fresh fresh 'sleep 100000' && running
 is_sound() { in_cluster fsck data --deep; }
 
 run_lost() {
-  check "upkeep gets a key for backups" give_backup_key
   check "the volume is backed up and checked" within 120 is_looked_after
   check "a renewal changes each Secret, and leaves secrets.key" renew_all
   check "two claims have files, and a pod writes" fill_claims

@@ -7,11 +7,20 @@
 {{- end -}}
 {{- end -}}
 
-{{- /* Environment of every holdfast process. */ -}}
-{{- define "holdfast.env" -}}
+{{- /* Environment of every holdfast process. The last two make `holdfast doctor` give advice for pods. */ -}}
+{{- define "holdfast.plainEnv" -}}
 - {name: HOLDFAST_CLUSTER, value: {{ include "holdfast.cluster" . | quote }}}
 - {name: HOLDFAST_META, value: {{ .Values.volume | quote }}}
 - {name: HOLDFAST_LOG, value: info}
+- {name: HOLDFAST_CHART_NAMESPACE, value: {{ .Release.Namespace | quote }}}
+{{- if not .Values.cluster }}
+- {name: HOLDFAST_CHART_HAS_NODES, value: "yes"}
+{{- end }}
+{{- end -}}
+
+{{- /* The same, with the certificate. */ -}}
+{{- define "holdfast.env" -}}
+{{ include "holdfast.plainEnv" . }}
 {{- if .Values.tlsSecret }}
 - {name: HOLDFAST_TLS_CA, value: /etc/holdfast/ca.pem}
 - {name: HOLDFAST_TLS_CERT, value: /etc/holdfast/client.pem}
@@ -36,7 +45,7 @@
 {{- define "holdfast.upgradeNeeds" -}}
 {{- $namespace := .root.Release.Namespace -}}
 {{- if and .root.Release.IsUpgrade (lookup "v1" "Namespace" "" $namespace) (not (lookup "v1" "Secret" $namespace (toString .secret))) -}}
-{{- fail (printf "the Secret %v is missing, which is needed for %s: run `kubectl -n %s create secret generic %v --from-file=%s`" .secret .for $namespace .secret .files) -}}
+{{- fail (printf "the Secret %v is missing, which is needed for %s: run `kubectl -n %s create secret generic %v --from-file=%s`%s" .secret .for $namespace .secret .files (.or | default "")) -}}
 {{- end -}}
 {{- end -}}
 
@@ -133,6 +142,11 @@ resources: {requests: {cpu: 10m, memory: 32Mi}}
 securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 {{- end -}}
 
+{{- /* For a pod that listens before it has opened its volume. Takes the volume's name. */ -}}
+{{- define "holdfast.hasVolumeProbe" -}}
+startupProbe: {exec: {command: [holdfast, status, {{ quote . }}]}, periodSeconds: 5, timeoutSeconds: 10, failureThreshold: 120}
+{{- end -}}
+
 {{- /* Empty if the driver serves no VolumeSnapshots. */ -}}
 {{- define "holdfast.hasVolumeSnapshots" -}}
 {{- $wanted := toString (dig "enabled" "auto" (.Values.volumeSnapshots | default dict)) -}}
@@ -171,6 +185,7 @@ exec 3<>/dev/tcp/127.0.0.1/9470 && printf 'GET /{{ . }} HTTP/1.0\r\n\r\n' >&3 &&
 {{- $values := .root.Values -}}
 {{- $key := and (eq .name "mounts") $values.encryptSecret -}}
 {{- $access := and (eq .name "mounts") $values.storeAccess | default dict -}}
+{{- $metricsPort := and (eq .name "node") $values.driver.openMetrics ($values.driver.metricsPort | default 9567) -}}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: holdfast-{{ .name }}}
@@ -188,6 +203,8 @@ spec:
       labels: {app: holdfast-{{ .name }}{{ include "holdfast.storeLabels" $access }}}
       {{- if eq .name "mounts" }}
       annotations: {holdfast.io/hands-over: "yes"}
+      {{- else if $metricsPort }}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "{{ $metricsPort }}"}
       {{- end }}
     spec:
       automountServiceAccountToken: false
@@ -206,9 +223,22 @@ spec:
           image: {{ $values.image }}
           imagePullPolicy: {{ $values.imagePullPolicy }}
           command: [holdfast, csi, {{ .name }}, --kubelet-dir, {{ $values.driver.kubeletDir }}]
+          {{- with $metricsPort }}
+          args: ["--metrics=[::]:{{ . }}"]
+          ports: [{name: metrics, containerPort: {{ . }}}]
+          {{- end }}
+          # The pod is ready once this has passed, and stays so: Kubernetes would replace an old pod that is not ready,
+          # however bad the new one is. A restart would help nobody, so the probe never gives up.
+          startupProbe:
+            exec: {command: [sh, -c, "test -e /ready && test -d {{ $values.driver.kubeletDir }}/pods"]}
+            periodSeconds: 2
+            timeoutSeconds: 10
+            failureThreshold: 999999999
           env:
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
-            {{- include "holdfast.env" .root | nindent 12 }}
+            - {name: HOLDFAST_CSI_READY_FILE, value: /ready}
+            {{- /* The node driver never calls the cluster, so a wrong certificate cannot stop it. */}}
+            {{- include (eq .name "mounts" | ternary "holdfast.env" "holdfast.plainEnv") .root | nindent 12 }}
             {{- include "holdfast.keyEnv" $key | nindent 12 }}
             {{- include "holdfast.storeEnv" $access | nindent 12 }}
           {{- if eq .name "mounts" }}
@@ -223,7 +253,9 @@ spec:
             {{- if and $values.driver.cacheDir (eq .name "mounts") }}
             - {name: cache, mountPath: {{ $values.driver.cacheDir }}}
             {{- end }}
+            {{- if eq .name "mounts" }}
             {{- include "holdfast.tlsMount" .root | nindent 12 }}
+            {{- end }}
             {{- include "holdfast.storeMount" $access | nindent 12 }}
             {{- include "holdfast.keyMount" $key | nindent 12 }}
       volumes:
@@ -233,7 +265,9 @@ spec:
         - name: cache
           hostPath: {path: {{ $values.driver.cacheDir }}, type: DirectoryOrCreate}
         {{- end }}
+        {{- if eq .name "mounts" }}
         {{- include "holdfast.tlsVolume" .root | nindent 8 }}
+        {{- end }}
         {{- include "holdfast.keyVolume" $key | nindent 8 }}
         {{- include "holdfast.storeVolume" $access | nindent 8 }}
 {{- end -}}

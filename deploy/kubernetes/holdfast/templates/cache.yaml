@@ -40,6 +40,8 @@ spec:
             {{- include "holdfast.env" . | replace "/client." "/cache." | nindent 12 }}
             {{- include "holdfast.keyEnv" .Values.encryptSecret | nindent 12 }}
             {{- include "holdfast.storeEnv" $access | nindent 12 }}
+          {{- include "holdfast.hasVolumeProbe" .Values.volume | nindent 10 }}
+          readinessProbe: {tcpSocket: {port: {{ $own.port | default 9480 }}}}
           resources: {{- toYaml ($own.resources | default dict) | nindent 12 }}
           # Root, because it shares the files of the cache with the mounts.
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}

@@ -41,6 +41,7 @@ spec:
           command: [holdfast, csi, controller{{ if $snapshots }}, --claims, --listen, /csi/csi.sock{{ end }}]
           env: {{- include "holdfast.env" . | nindent 12 }}
             {{- include "holdfast.storeEnv" $access | nindent 12 }}
+          readinessProbe: {exec: {command: [holdfast, volumes]}, timeoutSeconds: 10}
           {{- include "holdfast.smallContainer" . | nindent 10 }}
           volumeMounts:
             - {name: socket, mountPath: /csi}

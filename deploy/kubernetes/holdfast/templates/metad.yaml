@@ -41,6 +41,9 @@ spec:
       {{- end }}
     spec:
       automountServiceAccountToken: false
+      {{- with dig "priorityClassName" "system-cluster-critical" .Values.metad }}
+      priorityClassName: {{ . }}
+      {{- end }}
       # A node hands its leadership over and ends within a second.
       terminationGracePeriodSeconds: 30
       {{- include "holdfast.pod" (dict "root" . "on" .Values.metad) | nindent 6 }}

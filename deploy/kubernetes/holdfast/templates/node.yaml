@@ -1,11 +1,16 @@
-# Some clusters allow system-node-critical outside of kube-system only where a quota names it (GKE).
+{{- $label := "pod-security.kubernetes.io/enforce" }}
+{{- $level := dig "metadata" "labels" $label "privileged" (lookup "v1" "Namespace" "" .Release.Namespace) }}
+{{- if ne $level "privileged" }}
+{{- fail (printf "the Pod Security level %s allows no pod of the driver: run `kubectl label --overwrite namespace %s %s=privileged`" $level .Release.Namespace $label) }}
+{{- end }}
+# Some clusters allow these classes outside of kube-system only where a quota names them (GKE).
 apiVersion: v1
 kind: ResourceQuota
 metadata: {name: holdfast-critical}
 spec:
   hard: {pods: 1G}
   scopeSelector:
-    matchExpressions: [{scopeName: PriorityClass, operator: In, values: [system-node-critical]}]
+    matchExpressions: [{scopeName: PriorityClass, operator: In, values: [system-node-critical, system-cluster-critical]}]
 ---
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
