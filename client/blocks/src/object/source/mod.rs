@@ -44,7 +44,7 @@ pub struct Source {
 
 enum Backend {
     Directory(Arc<Path>),
-    Server(Server),
+    Server(Box<Server>),
 }
 
 /// A listing that is under way. Its memory does not grow with the objects that it has given.
@@ -74,7 +74,7 @@ impl Source {
         settings.connector.refusals = Arc::new(refusals);
         let backend = match storage.kind.as_str() {
             "file" => Backend::Directory(open::directory(&storage.url)?.into()),
-            _ => Backend::Server(Server::new(kinds::open(&settings)?, settings.cleaner())),
+            _ => Backend::Server(Box::new(Server::new(kinds::open(&settings)?, settings.cleaner()))),
         };
         let requests = Requests::new(settings.connector.policy, requests_max, rates);
         let refusals = settings.connector.refusals;
