@@ -87,7 +87,8 @@ impl Bookkeeping {
     fn between_logs(&mut self, txn: &mut Txn<'_>, cx: &mut Context<'_>, permit: Permit<'_>) -> Ruling<Bytes> {
         let reply = dispatch(txn, cx, permit);
         for (volume, has) in &mut self.volumes {
-            has.pending = log::is_kept(txn, *volume)?.then(|| has.pending.take().unwrap_or_else(|| super::changes::begin(cx.level)));
+            has.pending = log::is_kept(txn, *volume)?
+                .then(|| has.pending.take().unwrap_or_else(|| super::changes::begin(cx.level)));
         }
         reply
     }

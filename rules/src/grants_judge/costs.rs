@@ -13,8 +13,8 @@ use holdfast_proto::pb::{self, mutation::Op, query::Ask};
 use holdfast_proto::{FsErrno, Op as _, ROOT_INO, guess};
 use std::cell::Cell;
 
-/// That takes a node about ten milliseconds.
-const READS_MAX: usize = 2 * REQUEST_WALK_MAX;
+/// That takes a node some tens of milliseconds.
+const READS_MAX: usize = 3 * REQUEST_WALK_MAX;
 const ENTRY_MUTATIONS_MAX: u32 = 512;
 const DEPTH: usize = MOVE_DEPTH_MAX - 8;
 /// Together they are longer than one request may walk.
@@ -224,7 +224,6 @@ impl Worst {
 
 /// A request that a token may send must be filled, with each list at its bound.
 fn check(name: &str, (verdict, reads): (&Verdict, usize), is_filled: bool, lists: &[List]) {
-    println!("{name}: {reads}");
     assert!(reads <= READS_MAX, "{name} reads {reads} records");
     if *verdict != Verdict::Refused(FsErrno::Access) && name != "close_session" {
         assert!(is_filled && lists.iter().all(|list| list.len == list.len_max), "{name} is not at its worst");

@@ -1,5 +1,5 @@
-//! Reads the gRPC messages of a token's stream. A large one needs room in the token's allowance before its first byte is
-//! read, and each must be complete in time.
+//! Reads the gRPC messages of a token's stream. A large one needs room in the token's allowance before its first byte
+//! is read, and each must be complete in time.
 
 use super::frames;
 use bytes::{Buf, Bytes, BytesMut};

@@ -116,8 +116,13 @@ impl Line {
     /// Adds a flag, unless the user gave it.
     #[must_use]
     pub fn or(mut self, flag: &str, value: Option<OsString>) -> Line {
-        self.flags.entry(flag.to_owned()).or_insert(value);
+        self.or_flag(flag, value);
         self
+    }
+
+    /// The same in place.
+    pub fn or_flag(&mut self, flag: &str, value: Option<OsString>) {
+        self.flags.entry(flag.to_owned()).or_insert(value);
     }
 
     /// Names the volume, unless the user did.

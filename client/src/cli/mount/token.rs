@@ -1,10 +1,13 @@
-//! Adds what follows from `--token-file` to the line of a mount: its META, and its map of users.
+//! Adds what follows from `--token-file` to the line of a mount: its META, its map of users, and its buffers.
 
 use super::flags::Args;
 use super::line::Line;
 use holdfast_common::error::ClientError;
 use holdfast_meta::token::Token;
 use nix::unistd::{getegid, geteuid};
+
+/// A proxy is shared, and a call waits for all that its mount has queued there.
+const TRANSFERS: [(&str, &str); 3] = [("max-uploads", "8"), ("buffer-size", "40MiB"), ("read-ahead", "48MiB")];
 
 /// # Errors
 /// Usage: the token cannot be read, or is damaged.
@@ -16,6 +19,9 @@ pub fn settle(line: &mut Line, given: &Args) -> Result<(), ClientError> {
     }
     let token = Token::read(path)?;
     line.or_meta(&token.url().to_string());
+    for (flag, value) in TRANSFERS {
+        line.or_flag(flag, Some(value.into()));
+    }
     // The kernel checks permissions. So the files of the token's user must appear as those of whoever mounts.
     let maps = [("uidmap", geteuid().as_raw(), token.file().uid), ("gidmap", getegid().as_raw(), token.file().gid)];
     for (name, local, in_volume) in maps.into_iter().filter(|(_, local, in_volume)| local != in_volume) {

@@ -6,10 +6,10 @@ mod changes_test;
 pub(crate) mod log;
 
 use super::tree::trash;
+use crate::store::change_record::PendingChanges;
 use crate::store::inode_record::Inode;
 use crate::store::keys::{self, kind};
 use crate::store::{StoreError, read, records, txn::Txn};
-use crate::store::change_record::PendingChanges;
 use holdfast_proto::ROOT_INO;
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{CHANGE_NAMES_MAX, CHANGE_PATH_BYTES_MAX};

@@ -1,5 +1,5 @@
-//! Bad neighbours. A seed draws what several tokens do to one proxy and its cluster. Beside them, an honest token and the
-//! owner of the volume work, and snapshots and backups run.
+//! Bad neighbours. A seed draws what several tokens do to one proxy and its cluster. Beside them, an honest token and
+//! the owner of the volume work, and snapshots and backups run.
 
 use super::hostile::{Intruder, wait};
 use super::{Issued, Scene, WRITES, pattern};
@@ -264,7 +264,7 @@ fn honest_work_goes_on_and_all_bounds_hold() {
     });
     assert_eq!(hung, None);
 
-    let peak_mib = process::status_kib(scene.proxies[0].server.pid(), "VmHWM") >> 10;
+    let peak_mib = process::status_kib(scene.proxies[0].server.pid(), "VmHWM:") >> 10;
     println!(
         "the proxy has taken {peak_mib} MiB; the bucket has {} objects",
         object_count(&scene.cluster.bucket("jobs"))
