@@ -205,6 +205,7 @@ first_year() {
       echo HOLDFAST_ENCRYPT_KEY=/etc/holdfast/myvolume.key | tee -a {holdfast-setup/client,$client2_files}/client.env
       echo $(quoted backup HOLDFAST_BACKUP_KEY) >>holdfast-setup/client/client.env" && spread_setup &&
     operator "holdfast config myvolume --keep-changes 1d --upload-limit 500M --option verify_puts=true
+      holdfast access revoke myvolume client
       holdfast access grant myvolume client --admin
       holdfast access grant myvolume client2.example.net --read-only
       holdfast access enforce myvolume --yes
