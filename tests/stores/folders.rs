@@ -117,7 +117,8 @@ fn a_block_for_alibaba_has_its_own_condition() {
     let server = S3Server::open_to_all();
     let (scene, store) = behind_host_proxy(&server);
     scene.sh(r#"HOLDFAST_META=${HOLDFAST_META%/*}/new; holdfast format $OSS/volumes
-        mkdir source; head -c 300000 /dev/urandom >source/file; holdfast import /in --storage file --bucket source --copy"#);
+        mkdir source; head -c 300000 /dev/urandom >source/file
+        holdfast import /in --storage file --bucket source; holdfast import /in --copy"#);
     let mut puts = store.seen();
     puts.retain(|seen| seen.method == "PUT" && seen.target.ends_with("_300000"));
     let has_condition = |head: &str| head.contains("x-oss-forbid-overwrite: true") && !head.contains("if-none-match");

@@ -94,7 +94,11 @@ impl Scene {
                 assert_eq!(pb::EntryReply { attr: Some(attr), ..Default::default() }.encode_to_vec(), reply);
             }
             Some(Cached::Known(Known::Page(page))) => assert_eq!(page.encode_to_vec(), reply),
-            Some(Cached::Slices(slices)) => assert_eq!(slices.encode_to_vec(), reply),
+            Some(Cached::Slices(slices)) => {
+                // A guess does not know a file's history, and must say so.
+                let reply = pb::ReadSlicesReply::decode(&reply[..]).expect("decodes");
+                assert_eq!(slices, pb::ReadSlicesReply { appended_since: 0, ..reply });
+            }
             Some(other) => panic!("{other:?}"),
             None => {
                 let lease = super::super::can_answer(&ask).into();
