@@ -235,9 +235,19 @@ fn data_that_the_store_refuses_is_an_error_and_arrives_after_the_repair() {
     mount.umount_when_idle();
 }
 
-/// The files are 12 s of that link.
 #[test]
 fn closes_that_queue_on_a_slow_link_succeed_and_send_their_data_once() {
+    close_on_a_slow_link(false);
+}
+
+/// All of them go into one frame, so the node has nothing to answer but pings.
+#[test]
+fn closes_that_queued_in_an_outage_cross_a_slow_link_once() {
+    close_on_a_slow_link(true);
+}
+
+/// The files are 12 s of that link.
+fn close_on_a_slow_link(begins_in_outage: bool) {
     const FILES: usize = 48;
     const LEN: usize = 60_000;
     let cluster = Cluster::start_as(Shape { node_count: 1, partitions: true, clients: 1, ..Shape::without_sync() });
@@ -246,7 +256,13 @@ fn closes_that_queue_on_a_slow_link_succeed_and_send_their_data_once() {
     let link = SlowLink::start(cluster.net(), Net::client(0));
     let jobs: Vec<_> = (0..FILES).map(|number| Job::writes(mount.path(&number.to_string()), bytes(LEN, 1))).collect();
 
+    if begins_in_outage {
+        cluster.kill(1);
+    }
     let closes: Vec<_> = jobs.into_iter().map(Job::begin_close).collect();
+    if begins_in_outage {
+        cluster.start_node(1);
+    }
     let results: Vec<_> = closes.into_iter().map(|close| close.join().expect("no panic")).collect();
     assert_eq!(results, [Ok(()); FILES]);
     let sent_bytes = link.sent_bytes() as usize;

@@ -3,11 +3,15 @@
 use futures::future::BoxFuture;
 use holdfast_daemon::net::{dial, resolver};
 use hyper_util::rt::TokioIo;
+use socket2::SockRef;
 use std::io;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tonic::codegen::{Service, http::Uri};
+
+/// Most bytes that wait unsent in the kernel. A ping queues behind them, and must not time out on a slow link.
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 pub struct Connector {
     /// `host:port`
@@ -31,6 +35,7 @@ impl Service<Uri> for Connector {
         Box::pin(async move {
             resolver::resolve(&addr).await?;
             let stream = tokio::time::timeout(timeout, dial::connect(&addr)).await??;
+            SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
             Ok(TokioIo::new(stream))
         })
     }
