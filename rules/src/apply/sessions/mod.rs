@@ -9,7 +9,7 @@ pub(crate) mod lapsed;
 pub(crate) mod lapsed_slots;
 pub(crate) mod lock;
 pub(super) mod permit;
-#[doc(hidden)]
 pub(crate) mod reach;
+#[doc(hidden)]
 pub mod screen;
 pub(super) mod session;
