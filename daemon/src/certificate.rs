@@ -10,7 +10,6 @@ use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage};
 
 const SCHEME: &str = "holdfast://";
 /// The names of clients that may serve a cache begin like this.
-#[doc(hidden)]
 pub const CACHE_PREFIX: &str = "cache@";
 const KEY_ID_BYTES: usize = 16;
 const NAME_BYTES_MAX: usize = 128;
@@ -68,7 +67,6 @@ impl Identity {
     }
 
     /// Whether its owner may be a member of cache groups.
-    #[doc(hidden)]
     pub fn serves_cache(&self) -> bool {
         self.role == Role::Client && self.name.starts_with(CACHE_PREFIX)
     }
@@ -110,13 +108,11 @@ pub fn ends(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
 }
 
 /// Names the key of a certificate: the first half of the SHA-256 of its public key, in hex. A renewal keeps it.
-#[doc(hidden)]
 pub fn key_id(certificate: &CertificateDer<'_>) -> Option<String> {
     let hash = digest(&SHA256, &EndEntityCert::try_from(certificate).ok()?.subject_public_key_info());
     Some(hash.as_ref()[..KEY_ID_BYTES].iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-#[doc(hidden)]
 pub fn is_key_id(text: &str) -> bool {
     text.len() == 2 * KEY_ID_BYTES && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }

@@ -26,7 +26,6 @@ static QUEUES: OnceLock<Queues> = OnceLock::new();
 
 /// From now on, log lines, panics and the `print_` functions do not wait for a reader of this process's output. For
 /// programs that run until they are stopped. It starts no thread yet.
-#[doc(hidden)]
 pub fn never_block() {
     QUEUES.get_or_init(|| {
         std::panic::set_hook(Box::new(print_panic));
@@ -62,7 +61,6 @@ fn print_panic(info: &PanicHookInfo<'_>) {
 }
 
 /// How the queue of a log treats the line of an event.
-#[doc(hidden)]
 pub fn kind_of(event: &Metadata<'_>) -> LineKind {
     match *event.level() {
         _ if event.target().ends_with("::audit") => LineKind::Audit,
@@ -124,13 +122,11 @@ pub fn print_error(text: &str) {
 }
 
 /// Prints a line to stderr, without a priority. A closed pipe is no error.
-#[doc(hidden)]
 pub fn print_remark(text: &str) {
     let _ = writeln!(Lines { priority: None, kind: LineKind::Message }, "{text}");
 }
 
 /// Prints a line to stdout. A closed pipe is no error.
-#[doc(hidden)]
 pub fn print_line(text: &str) {
     match QUEUES.get() {
         Some(queues) => queues.stdout.push(LineKind::Message, format!("{text}\n").into_bytes()),

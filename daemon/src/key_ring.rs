@@ -8,7 +8,6 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 /// A node that has no `secrets.key` reads the file with this further extension. So copying that one replaces no key.
-#[doc(hidden)]
 pub const FALLBACK: &str = "default";
 const KEY_BYTES: usize = 32;
 const KEY_DIGITS: usize = 2 * KEY_BYTES;
@@ -84,13 +83,11 @@ fn digits_in(line: &str) -> Result<String, String> {
 }
 
 /// The first of these files that can be read, and has the key with this fingerprint.
-#[doc(hidden)]
 pub fn file_with(fingerprint: u32, files: &[PathBuf]) -> Option<PathBuf> {
     files.iter().find(|file| KeyRing::load(file).is_ok_and(|keys| keys.fingerprints().contains(&fingerprint))).cloned()
 }
 
 /// The fingerprint of the key that has encrypted this value.
-#[doc(hidden)]
 pub fn fingerprint_in(sealed: &[u8]) -> Option<u32> {
     sealed.first_chunk().copied().map(u32::from_be_bytes)
 }
@@ -147,7 +144,6 @@ impl KeyRing {
     }
 
     /// Adds the keys of this machine's key files. Only for decrypting: they belong to different volumes.
-    #[doc(hidden)]
     pub fn with_those_of_machine(mut self) -> KeyRing {
         let rings = crate::machine::key_files().into_iter().filter_map(|file| KeyRing::load(&file).ok());
         self.0.extend(rings.flat_map(|ring| ring.0));
@@ -155,7 +151,6 @@ impl KeyRing {
     }
 
     /// Adds keys after those that it has.
-    #[doc(hidden)]
     pub fn followed_by(mut self, others: KeyRing) -> KeyRing {
         self.0.extend(others.0);
         self
@@ -166,7 +161,6 @@ impl KeyRing {
     }
 
     /// Identifies each key without revealing it. The newest comes first.
-    #[doc(hidden)]
     pub fn fingerprints(&self) -> Vec<u32> {
         self.0.iter().map(|key| u32::from_be_bytes(key.id)).collect()
     }

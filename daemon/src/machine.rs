@@ -13,7 +13,6 @@ const FILE_ENV: &str = "HOLDFAST_ENV_FILE";
 /// Variables of other programs are ignored.
 const OURS: &str = "HOLDFAST_";
 /// Settings whose names begin like this name key files. Each is used only for the volumes that need its key.
-#[doc(hidden)]
 pub const KEY_FILE_PREFIX: &str = "HOLDFAST_KEY_FILE_";
 
 /// Whether commands use the installation in the system's directories, which systemd runs.
@@ -62,7 +61,6 @@ pub fn setting(name: &str) -> Option<String> {
 }
 
 /// The key files that the file names now.
-#[doc(hidden)]
 pub fn key_files() -> Vec<PathBuf> {
     let (settings, _) = ours(&text_file::read(&path()).unwrap_or_default());
     let named = settings.into_iter().filter(|setting| setting.name.starts_with(KEY_FILE_PREFIX));

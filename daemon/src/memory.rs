@@ -80,7 +80,6 @@ pub fn limit() -> u64 {
 }
 
 /// The budget for cached names and attributes: an eighth of the memory, within two bounds.
-#[doc(hidden)]
 pub fn metadata_cache_bytes() -> usize {
     const BYTES_MIN: u64 = 2 << 20;
     const BYTES_MAX: u64 = 512 << 20;
@@ -89,7 +88,6 @@ pub fn metadata_cache_bytes() -> usize {
 }
 
 /// For a further limit that only the program can judge. Call it before any cache is made.
-#[doc(hidden)]
 pub fn lower_limit(bytes: u64) {
     LOWERED.fetch_min(bytes, Relaxed);
 }

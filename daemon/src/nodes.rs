@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// With this header, a node passes a query for its status on to the member with that id.
-#[doc(hidden)]
 pub const MEMBER_HEADER: &str = "holdfast-member";
 
 /// A node, and its answer.
@@ -32,20 +31,17 @@ pub fn lag(node: &pb::NodeStatus, leader: Option<&pb::NodeStatus>) -> Option<u64
 }
 
 /// The last log entry that a node has applied and synced. Nodes before version 0.6 do not tell the latter.
-#[doc(hidden)]
 pub fn position(node: &pb::NodeStatus) -> u64 {
     node.applied.min(node.synced.unwrap_or(u64::MAX))
 }
 
 /// Whether a node says that it cannot do its work.
-#[doc(hidden)]
 pub fn is_sick(node: &pb::NodeStatus) -> bool {
     node.members.iter().any(|member| member.id == node.id && !member.sickness.is_empty())
 }
 
 /// The members that cannot do their work. A node that answers speaks for itself. For a silent one, the others repeat
 /// its last report.
-#[doc(hidden)]
 pub fn sick_members(views: &[NodeView]) -> BTreeMap<u64, Sickness> {
     let nodes = || views.iter().filter_map(|view| view.status.as_ref().ok());
     let reports = nodes().flat_map(|node| {
@@ -56,7 +52,6 @@ pub fn sick_members(views: &[NodeView]) -> BTreeMap<u64, Sickness> {
 }
 
 /// What a timeout must allow for the disks of a majority that needs this long for a sync.
-#[doc(hidden)]
 pub fn time_for_syncs(quorum_sync_ms: u32) -> Duration {
     /// An election, and then a change. The simulation checks this bound (tests/sim/progress.rs).
     const SYNCS_MAX: u32 = 10;
@@ -132,7 +127,6 @@ pub fn as_json(views: &[NodeView]) -> Value {
     })
 }
 
-#[doc(hidden)]
 pub fn certificate_as_json(used: &pb::UsedCertificate) -> Value {
     json!({
         "key_id": used.key_id,
@@ -144,7 +138,6 @@ pub fn certificate_as_json(used: &pb::UsedCertificate) -> Value {
 }
 
 /// The machines that use a certificate.
-#[doc(hidden)]
 pub fn users(used: &pb::UsedCertificate) -> String {
     match (used.address_count as usize).saturating_sub(used.addresses.len()) {
         0 => used.addresses.join(", "),

@@ -72,7 +72,6 @@ pub fn status(status: &pb::VolumeStatusReply) -> Value {
 }
 
 /// The same with the age of each replica's state. `now_ms`: milliseconds since 1970.
-#[doc(hidden)]
 pub fn status_at(volume: &pb::VolumeStatusReply, now_ms: i64) -> Value {
     let mut value = status(volume);
     for (at, replica) in volume.replicas.iter().enumerate() {
@@ -177,7 +176,6 @@ fn source(source: &pb::Source, without_credentials: &[u64]) -> Value {
 }
 
 /// Of the members that a group has now, since each has started.
-#[doc(hidden)]
 pub fn cache_group(group: &pb::GroupStatus) -> Value {
     let member = |member: &pb::GroupMember| {
         let pb::GroupCounts { reads, served_bytes, fetches, fetched_bytes } = member.counts.unwrap_or_default();
@@ -205,7 +203,6 @@ pub fn cache_group(group: &pb::GroupStatus) -> Value {
 }
 
 /// What the store would have sent in addition, without the group.
-#[doc(hidden)]
 pub fn spared_bytes(group: &pb::GroupStatus) -> u64 {
     let counts = group.members.iter().filter_map(|member| member.counts);
     counts.map(|counts| counts.served_bytes.saturating_sub(counts.fetched_bytes)).fold(0, u64::saturating_add)

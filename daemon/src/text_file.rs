@@ -13,7 +13,6 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 const END_OF_FILE: char = '\x1a';
 
 /// Reads a file from its disk.
-#[doc(hidden)]
 pub type Read = fn(&Path) -> io::Result<String>;
 type Reader = Box<dyn Fn(&Path, Read) -> io::Result<String> + Send + Sync>;
 
@@ -55,7 +54,6 @@ pub(crate) fn read_by(path: &Path, read: Read) -> io::Result<String> {
 }
 
 /// For a program that keeps copies of all files that it reads. Only the first call of a process has an effect.
-#[doc(hidden)]
 pub fn read_through(reader: Reader) {
     drop(READER.set(reader));
 }

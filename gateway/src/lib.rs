@@ -25,17 +25,14 @@ pub mod honoured;
 pub mod hosts;
 mod http;
 pub mod keys;
-#[doc(hidden)]
 pub mod lenient;
 pub mod listing;
 pub mod metrics;
 pub mod names;
 pub mod object_info;
 pub mod ops;
-#[doc(hidden)]
 pub mod part_list;
 pub mod prefix;
-#[doc(hidden)]
 pub mod program;
 mod released;
 pub mod rights;

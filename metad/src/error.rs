@@ -74,7 +74,6 @@ impl MetadError {
     }
 
     /// The last line of a process: `one_line`, and what to do if the disk is the cause.
-    #[doc(hidden)]
     pub fn with_advice(&self) -> String {
         let line = self.one_line();
         let is_of_disk = !matches!(self, MetadError::Config(_) | MetadError::Listen { .. } | MetadError::Tls(_));

@@ -18,14 +18,12 @@ pub mod metrics;
 pub mod page;
 pub mod parts;
 pub mod priority;
-#[doc(hidden)]
 pub mod program;
 pub mod raft;
 pub mod recovery;
 pub mod rpc;
 pub mod sealing;
 pub mod server;
-#[doc(hidden)]
 pub mod settings;
 mod starting;
 pub mod store;

@@ -100,7 +100,6 @@ pub async fn run(config: Config) -> Result<(), MetadError> {
 ///
 /// # Errors
 /// As `run`.
-#[doc(hidden)]
 pub async fn run_with(settings: &Settings) -> Result<(), MetadError> {
     let config = &settings.config;
     let fatal = Fatal::default();

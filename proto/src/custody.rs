@@ -13,7 +13,6 @@ pub const INHERITANCE_S: i64 = WEEK_S;
 /// A following backup that is further behind has stopped. As the alert in deploy/monitoring.
 pub const FOLLOW_LAG_MAX_S: i64 = 300;
 /// With a longer interval between writes, a following backup would count as stopped.
-#[doc(hidden)]
 pub const BACKUP_INTERVAL_MAX_S: u64 = 240;
 /// Pinned backups of one volume that the cluster records.
 pub const PINS_MAX: usize = 1000;
@@ -41,7 +40,6 @@ pub fn have_backups_expired(volume: &VolumeStatusReply, now: i64) -> bool {
     }
 }
 
-#[doc(hidden)]
 pub fn is_backup_overdue(volume: &VolumeStatusReply, now: i64) -> bool {
     let (Some(last), Some(settings)) = (volume.backed_up, &volume.settings) else { return false };
     now.saturating_sub(last.sec) >= objects_kept_s(settings)

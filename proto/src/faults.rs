@@ -1,7 +1,6 @@
 //! The switches of the feature `faults`, which is for tests. The binaries with it are `metad-faulty` and
 //! `holdfast-faulty`. They have planted bugs (bugs.rs) and `crash_points`.
 
-#[doc(hidden)]
 pub use crate::bugs::{Bug as LaterBug, planted as planted_later};
 #[allow(deprecated)]
 pub use crate::released::{Bug, planted};

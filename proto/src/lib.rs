@@ -3,29 +3,22 @@
 
 pub mod account;
 pub mod acl;
-#[doc(hidden)]
 pub mod bugs;
-#[doc(hidden)]
 pub mod checks;
 pub mod checksums;
 pub mod crash_points;
-#[doc(hidden)]
 pub mod custody;
 pub mod date;
 pub mod delegated_locks;
 pub mod errno;
 pub mod faults;
-#[doc(hidden)]
 pub mod features;
 mod grpc_codec;
-#[doc(hidden)]
 pub mod guess;
 pub mod import;
-#[doc(hidden)]
 pub mod interest;
 pub mod lease;
 pub mod limits;
-#[doc(hidden)]
 pub mod mask;
 pub mod name;
 pub mod op;
@@ -33,14 +26,11 @@ pub mod overlay;
 pub mod ownership;
 pub mod packing;
 pub mod places;
-#[doc(hidden)]
 pub mod probes;
 pub mod range_lock;
 mod redact;
 mod released;
-#[doc(hidden)]
 pub mod replicas;
-#[doc(hidden)]
 pub mod role_keys;
 pub mod session_key;
 pub mod slice_id;

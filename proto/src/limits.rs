@@ -92,16 +92,12 @@ pub const QUOTAS_TOLD_MAX: usize = 48;
 /// Most grants that a cluster has.
 pub const GRANTS_MAX: usize = 4096;
 /// Most revoked certificates that a cluster has.
-#[doc(hidden)]
 pub const REVOCATIONS_MAX: usize = 4096;
 /// Most tokens of one volume. A token counts until a day after its end.
-#[doc(hidden)]
 pub const TOKENS_MAX: u64 = 1_000_000;
 /// Most sessions that one token has at a time.
-#[doc(hidden)]
 pub const TOKEN_SESSIONS_MAX: usize = 16;
 /// By how much a token may grow the metadata unless its issuer says otherwise, bytes.
-#[doc(hidden)]
 pub const TOKEN_METADATA_BYTES_DEFAULT: u64 = 256 << 20;
 /// Files and directories in the quota that a new token gets, unless its issuer says otherwise.
 pub const TOKEN_INODES_DEFAULT: u64 = 500_000;
@@ -110,7 +106,6 @@ pub const TOKEN_LABEL_BYTES_MAX: usize = 255;
 /// A token that has not returned a directory within this time loses all that it owns, whatever it sends meanwhile.
 pub const TOKEN_RETURN_MS: u64 = 4_000;
 /// A token may upload so many times its capacity in an hour, through each proxy.
-#[doc(hidden)]
 pub const TOKEN_UPLOAD_FACTOR: u64 = 10;
 /// Last byte that a lock may cover: OFFSET_MAX of Linux, which stands for "to the end of the file".
 pub const LOCK_LAST_BYTE: u64 = i64::MAX as u64;

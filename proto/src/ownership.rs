@@ -52,7 +52,6 @@ impl Ownership {
 }
 
 /// Whether the cluster has left out this session number. `gaps` are in ascending order.
-#[doc(hidden)]
 pub fn is_skipped(gaps: &[pb::SessionGap], session: u64) -> bool {
     gaps.get(gaps.partition_point(|gap| gap.end <= session)).is_some_and(|gap| gap.start <= session)
 }

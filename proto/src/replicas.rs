@@ -34,7 +34,6 @@ pub fn needed_after(progress: &ReplicaProgress, now: i64) -> Option<u64> {
 }
 
 /// What is wrong with a replica, as the rest of a sentence about it.
-#[doc(hidden)]
 pub fn problem(replica: &Replica, now: i64) -> Option<&'static str> {
     let progress = replica.progress.clone().unwrap_or_default();
     match progress.lacking {

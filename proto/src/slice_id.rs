@@ -28,18 +28,15 @@ const WIDE: u64 = 0xF000 << WIDE_BITS;
 const WIDE_BITS: u32 = 48;
 
 /// The slice with this id in JuiceFS. None from 2^48 on.
-#[doc(hidden)]
 pub fn of_juicefs(id: u64) -> Option<u64> {
     (id >> WIDE_BITS == 0).then_some(if id >> 32 == 0 { id } else { WIDE | id })
 }
 
-#[doc(hidden)]
 pub fn is_wide(slice_id: u64) -> bool {
     (WIDE + (1 << 32)..WIDE + (1 << WIDE_BITS)).contains(&slice_id)
 }
 
 /// The number in the names of a slice's objects.
-#[doc(hidden)]
 pub fn in_store(slice_id: u64) -> u64 {
     if is_wide(slice_id) { slice_id - WIDE } else { slice_id }
 }

@@ -4,11 +4,9 @@
 const BLOCK_BYTES: u64 = 512;
 
 /// Set in the generation of a snapshot's inode. The other bits are the number of the inode that it shows.
-#[doc(hidden)]
 pub const SHOWS_SOURCE: u64 = 1 << 63;
 
 /// The inode of which this one is a snapshot.
-#[doc(hidden)]
 pub fn source_ino(generation: u64) -> Option<u64> {
     (generation & SHOWS_SOURCE != 0).then_some(generation & !SHOWS_SOURCE)
 }

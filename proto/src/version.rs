@@ -1,7 +1,6 @@
 //! Versions of the wire protocol, and the feature levels that a build knows. Messages and fields are only added, and a
 //! retired number is never reused.
 
-#[doc(hidden)]
 pub use crate::features::Feature as LaterFeature;
 #[allow(deprecated)]
 pub use crate::released::Feature;

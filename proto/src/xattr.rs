@@ -11,29 +11,22 @@ pub const ACL_DEFAULT: &[u8] = b"system.posix_acl_default";
 pub const CAPABILITY: &[u8] = b"security.capability";
 
 /// chattr(1)'s `i`. This and the next three are the filesystem's own: no program sees them as attributes.
-#[doc(hidden)]
 pub const IMMUTABLE: &[u8] = b"system.holdfast.immutable";
 /// chattr(1)'s `a`.
-#[doc(hidden)]
 pub const APPEND_ONLY: &[u8] = b"system.holdfast.append_only";
 /// chattr(1)'s `s`.
-#[doc(hidden)]
 pub const NO_TRASH: &[u8] = b"system.holdfast.no_trash";
 /// The file has never had a name. The value is the session that may give it one.
-#[doc(hidden)]
 pub const UNNAMED: &[u8] = b"system.holdfast.unnamed";
 
-#[doc(hidden)]
 pub fn is_own(name: &[u8]) -> bool {
     name == UNNAMED || is_flag(name)
 }
 
-#[doc(hidden)]
 pub fn is_flag(name: &[u8]) -> bool {
     name == IMMUTABLE || name == APPEND_ONLY || name == NO_TRASH
 }
 
-#[doc(hidden)]
 pub fn is_acl(name: &[u8]) -> bool {
     name == ACL_ACCESS || name == ACL_DEFAULT
 }
@@ -48,7 +41,6 @@ pub mod mark {
     pub const IMMUTABLE: u32 = 16;
     pub const APPEND_ONLY: u32 = 32;
     pub const UNNAMED: u32 = 64;
-    #[doc(hidden)]
     pub const NO_TRASH: u32 = 128;
     /// The flags of chattr(1) that forbid changes.
     pub const FLAGS: u32 = IMMUTABLE | APPEND_ONLY;

@@ -3,32 +3,25 @@
 //!
 //! Each folder uses only those to its right: `installation -> lifecycle -> history -> transfer -> volume`.
 
-#[doc(hidden)]
 pub mod access_keys;
-#[doc(hidden)]
 pub mod boxed;
 mod history;
 mod installation;
 mod lifecycle;
-#[doc(hidden)]
 pub mod machines;
 mod transfer;
 mod volume;
 
 pub use history::{backup, check, restore};
-#[doc(hidden)]
 pub use history::{replica, schedule};
 pub use holdfast_backups::operator::{self, Operator};
 pub use holdfast_backups::time;
-#[doc(hidden)]
 pub use holdfast_common::wildcard;
-#[doc(hidden)]
 pub use installation::{access, doctor, install};
 pub use installation::{authority, setup};
 pub use lifecycle::{create, destroy, reconfigure};
 pub use transfer::{dump, export, import, load};
 pub use volume::{inspection, storage, tree};
-#[doc(hidden)]
 pub use volume::{keys, owner, tokens};
 
 use holdfast_backups::spill;

@@ -69,7 +69,6 @@ impl Backups {
     ///
     /// # Errors
     /// The store refuses it.
-    #[doc(hidden)]
     pub async fn mirror_pin(&self, backup: &Backup) -> Result<(), ClientError> {
         self.store.put(&pin_key(backup), Bytes::from_static(MIRRORED_PIN)).await.map_err(store_error)
     }

@@ -15,13 +15,11 @@ pub fn load_keys(file: Option<&Path>) -> Result<KeyRing, ClientError> {
 }
 
 /// The keys for a volume's backups: the operator's, and then the derived one.
-#[doc(hidden)]
 pub fn keys_of(volume: &pb::VolumeSettings, file: Option<&Path>) -> Result<KeyRing, ClientError> {
     Ok(chosen_keys(volume, file)?.followed_by(crate::derived::ring(volume.derived_key.as_deref())))
 }
 
 /// The operator's keys: those of `file`, unless only a key file of this machine has the volume's backup key.
-#[doc(hidden)]
 pub fn chosen_keys(volume: &pb::VolumeSettings, file: Option<&Path>) -> Result<KeyRing, ClientError> {
     let given = load_keys(file)?;
     let lacking = volume.backup_key.filter(|key| !given.fingerprints().contains(key));

@@ -7,7 +7,6 @@ pub mod changes;
 mod check;
 pub mod choice;
 mod copy;
-#[doc(hidden)]
 pub mod damaged;
 mod deletion;
 pub mod derived;
@@ -23,7 +22,6 @@ pub mod spill;
 pub mod store;
 pub mod survey;
 pub mod time;
-#[doc(hidden)]
 pub mod unfinished;
 
 pub use operator::Operator;

@@ -87,7 +87,6 @@ impl Backup {
     }
 
     /// Name of its directory.
-    #[doc(hidden)]
     pub fn name(&self) -> String {
         format!("{:012}-{}", self.made, self.uuid.get(..8).unwrap_or_default())
     }
@@ -115,7 +114,6 @@ impl Backup {
 
     /// Whether the volume has gone back in time since this backup. If it has done so without a skip, the backup may
     /// know sessions that the cluster has not reached.
-    #[doc(hidden)]
     pub fn is_of_another_history(&self, next_session: u64) -> bool {
         self.is_before_restore(next_session) || self.next_session > next_session
     }

@@ -67,7 +67,6 @@ pub async fn find_folder(typed: pb::Storage, volume: &str) -> Result<pb::Storage
 }
 
 /// The same, but also looks where versions up to 0.6 kept the backups. `typed`: the value of `--bucket`.
-#[doc(hidden)]
 pub async fn locate(
     mut storage: pb::Storage,
     typed: &str,
@@ -180,7 +179,6 @@ impl Backups {
     }
 
     /// Reads add the objects with a wrong checksum to `damaged`, and listings treat those as missing.
-    #[doc(hidden)]
     pub fn avoiding(self, damaged: &DamagedObjects) -> Backups {
         Backups { damaged: Some(damaged.clone()), ..self }
     }
@@ -247,7 +245,6 @@ impl Backups {
     }
 
     /// One backup as the bucket has it now. None: its manifest is missing or damaged.
-    #[doc(hidden)]
     pub async fn reread(&self, backup: &Backup) -> Result<Option<Stored>, ClientError> {
         let listed = self.store.list(&backup.name()).await.map_err(store_error)?;
         Ok(self.uncached(self.keys.clone()).stored_among(listed).await?.pop())
@@ -450,7 +447,6 @@ impl Backups {
     ///
     /// # Errors
     /// The store refuses it.
-    #[doc(hidden)]
     pub async fn mark_deferred(&self, backup: &Backup) -> Result<(), ClientError> {
         let text = Bytes::from_static(b"Changes are appended to this backup at longer intervals.\n");
         self.store.put(&format!("{}/{DEFERRED}", backup.name()), text).await.map_err(store_error)

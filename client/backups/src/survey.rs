@@ -56,7 +56,6 @@ impl Directory {
     }
 
     /// Whether it has a pin that does not just mirror the catalog, such as one by version 0.6.
-    #[doc(hidden)]
     pub fn has_own_pin(&self) -> bool {
         let is_mirrored = |object| self.objects.get(&object) == Some(&(crate::holds::MIRRORED_PIN.len() as u64));
         self.holds(0).any(|held| held.is_pin() && !is_mirrored(held.object))

@@ -149,7 +149,6 @@ pub fn now() -> i64 {
 }
 
 /// Milliseconds since 1970.
-#[doc(hidden)]
 pub fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }

@@ -21,7 +21,6 @@ impl Backups {
     }
 
     /// The same, with what `complete` needs.
-    #[doc(hidden)]
     pub async fn claim(
         &self,
         settings: &pb::VolumeSettings,
@@ -43,14 +42,12 @@ impl Backups {
     ///
     /// # Errors
     /// Another job has given it up before, so the data of the state may be gone.
-    #[doc(hidden)]
     pub async fn withdraw(&self, backup: &Backup, claim: &Claim) -> Result<(), ClientError> {
         self.check_claim(backup, claim).await?;
         self.release(&claim.0).await
     }
 
     /// Writes the manifest, unless the backup was given up. A failure leaves no objects behind.
-    #[doc(hidden)]
     pub async fn complete(&self, backup: &Backup, claim: &Claim, history: &History) -> Result<(), ClientError> {
         let completed = async {
             // Without this first check, a kill after the manifest would leave a listed backup without its data.
@@ -83,7 +80,6 @@ impl Backups {
 
     /// Keeps the writer of an unfinished backup from completing it. False: the backup is complete already.
     /// It only deletes, so it works in a full bucket.
-    #[doc(hidden)]
     pub async fn give_up(&self, backup: &Backup) -> Result<bool, ClientError> {
         let name = backup.name();
         let before = self.directory(&name).await?;

@@ -1,9 +1,7 @@
 //! Benchmarks: of a directory on any filesystem, and of the metadata cluster. They return figures, and print nothing.
 
-#[doc(hidden)]
 pub mod boxed;
 pub mod files;
-#[doc(hidden)]
 pub mod fleet;
 pub mod metadata;
 

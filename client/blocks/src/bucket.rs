@@ -111,7 +111,6 @@ impl Bucket {
     ///
     /// # Errors
     /// As `open`.
-    #[doc(hidden)]
     pub fn open_rotating(
         settings: &pb::VolumeSettings,
         key: &KeyFile,
@@ -126,13 +125,11 @@ impl Bucket {
     }
 
     /// Reads blocks from these objects first.
-    #[doc(hidden)]
     pub fn read_first(&mut self, objects: Arc<dyn ObjectStore>) {
         self.replica = Some(Arc::new(Nearer::new(self.in_store(objects))));
     }
 
     /// The same blocks in another store.
-    #[doc(hidden)]
     pub fn in_store(&self, objects: Arc<dyn ObjectStore>) -> Bucket {
         Bucket { formats: self.formats, cipher: self.cipher.clone(), ..objects.into() }
     }
@@ -166,7 +163,6 @@ impl Bucket {
     }
 
     /// Puts a block without a condition.
-    #[doc(hidden)]
     pub async fn replace(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
         self.objects.put_body(&self.key(name), self.encode(name, body).await?).await
     }
@@ -192,7 +188,6 @@ impl Bucket {
     }
 
     /// As `ObjectStore::put_new`.
-    #[doc(hidden)]
     pub async fn put_new(&self, name: BlockName, body: Body) -> Result<bool, ObjectError> {
         self.objects.put_new(&self.key(name), self.encode(name, body).await?).await
     }
@@ -227,7 +222,6 @@ impl Bucket {
     }
 
     /// The object of a block as it is stored, for another bucket. Without the key, only its form and size are checked.
-    #[doc(hidden)]
     pub async fn get_stored(&self, name: BlockName, crc32c: Option<u32>) -> Result<Bytes, BlockError> {
         let object = found(name, self.objects.get_sized(&self.key(name), name.len.into()).await.map(Some))?;
         let checked = match (self.kind(name), &self.cipher) {
@@ -239,7 +233,6 @@ impl Bucket {
     }
 
     /// Whether the name of a block says which size its object has.
-    #[doc(hidden)]
     pub fn is_plain(&self, name: BlockName) -> bool {
         matches!(self.kind(name), Kind::Plain)
     }

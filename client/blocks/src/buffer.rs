@@ -68,7 +68,6 @@ impl AlignedBuf {
     }
 
     /// A buffer in the arena of a mount, as long as that has room.
-    #[doc(hidden)]
     pub fn in_arena(arena: Option<&Arena>, capacity: usize) -> Self {
         let buffer = match arena.filter(|_| capacity > 0).and_then(|arena| arena.buffer(capacity)) {
             Some(buffer) => AlignedBuf::of(Room::Kept { buffer, len: 0 }, capacity),

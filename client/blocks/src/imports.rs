@@ -36,7 +36,6 @@ struct Noted {
 }
 
 /// Keeps the origin of a slice known, however many others are noted meanwhile.
-#[doc(hidden)]
 pub struct Pin(#[allow(dead_code, reason = "it is only counted")] Arc<()>);
 
 struct Reached {
@@ -84,7 +83,6 @@ impl Imports {
     }
 
     /// For the client of a token, whose pieces are masked (proto/src/mask.rs). Call it once, before the first read.
-    #[doc(hidden)]
     pub fn read_from_proxy(&self, proxy: Arc<dyn ObjectStore>) {
         self.proxy.get_or_init(|| proxy);
     }
@@ -95,7 +93,6 @@ impl Imports {
     }
 
     /// The same for pieces of this file. Only they can be read through a cache group.
-    #[doc(hidden)]
     pub fn note_in<'a>(&self, ino: Option<u64>, pieces: impl IntoIterator<Item = &'a pb::Piece>, block_bytes: u32) {
         for (piece, origin) in pieces.into_iter().filter_map(|piece| Some((piece, piece.origin.as_ref()?))) {
             let (slice_id, shown) = (piece.slice_id, ino.map(|ino| Shown { ino, chunk: piece.chunk }));
@@ -112,7 +109,6 @@ impl Imports {
     }
 
     /// For the time of a read. None: the slice is not imported.
-    #[doc(hidden)]
     pub fn pin(&self, slice_id: u64) -> Option<Pin> {
         self.noted(slice_id).map(|noted| Pin(noted.pins.clone()))
     }
@@ -123,7 +119,6 @@ impl Imports {
     }
 
     /// Whether a slice was noted, and the way to its source is known.
-    #[doc(hidden)]
     pub fn reaches(&self, slice_id: u64) -> bool {
         self.noted(slice_id).is_some_and(|noted| !self.wants(noted.origin.source))
     }

@@ -10,14 +10,12 @@ pub mod cache;
 pub mod codec;
 mod disk_health;
 mod error;
-#[doc(hidden)]
 pub mod group;
 pub mod imports;
 pub mod keys;
 pub mod object;
 mod outage;
 pub mod read;
-#[doc(hidden)]
 pub mod replica;
 pub mod staging;
 mod store;

@@ -54,7 +54,6 @@ impl BlockStore {
     }
 
     /// `extends`: whether the block lies behind the end of its file. None: it goes past the stage.
-    #[doc(hidden)]
     pub async fn put_as(&self, name: BlockName, body: Body, extends: Option<bool>) -> Result<(), ObjectError> {
         let is_staged =
             self.memory_stage.as_ref().zip(extends).is_some_and(|(stage, extends)| stage.take_as(name, &body, extends));
@@ -64,19 +63,16 @@ impl BlockStore {
         Ok(())
     }
 
-    #[doc(hidden)]
     pub fn join(&mut self, group: Arc<dyn Group>) {
         self.bucket.group = Some(group);
     }
 
     /// Whether a cache group keeps what is read, in place of the cache on disk.
-    #[doc(hidden)]
     pub fn leaves_to_group(&self) -> bool {
         self.bucket.group.as_ref().is_some_and(|group| !group.config().keeps_copies || self.disk_cache.is_none())
     }
 
     /// As `Group::ask`.
-    #[doc(hidden)]
     pub async fn ask_group(&self, verb: Verb, name: BlockName) -> Option<Bytes> {
         let group = self.bucket.group.as_ref()?;
         let shown = match self.imports.shown(name.slice_id) {
@@ -87,7 +83,6 @@ impl BlockStore {
     }
 
     /// Gives a new block to the cache group, if that is wanted.
-    #[doc(hidden)]
     pub async fn share(&self, name: BlockName, body: &Body) {
         if self.bucket.group.as_ref().is_some_and(|group| group.config().fills) {
             self.ask_group(Verb::Put(cipher::for_disk(&self.cipher, name, body.clone())), name).await;
@@ -150,7 +145,6 @@ impl BlockStore {
     }
 
     /// The local half of `delete_all`, which needs no store.
-    #[doc(hidden)]
     pub async fn withdraw_all(&self, names: &[BlockName]) {
         futures::future::join_all(names.iter().map(|name| self.withdraw(*name))).await;
     }

@@ -71,7 +71,6 @@ impl ClientError {
 /// A step that has failed because of another error.
 #[derive(Debug, thiserror::Error)]
 #[error("{context}: {source}")]
-#[doc(hidden)]
 pub struct Failed {
     /// What was being done, or to which file.
     context: String,
@@ -91,7 +90,6 @@ impl From<Failed> for ClientError {
 }
 
 /// Says of an error what was being done, or to which file.
-#[doc(hidden)]
 pub trait Context<T> {
     /// # Errors
     /// The error of `self`, as the source.

@@ -14,7 +14,6 @@ pub const META_SECONDS: &str = "holdfast_mount_meta_seconds";
 pub const OBJECT_SECONDS: &str = "holdfast_mount_object_seconds";
 pub const OBJECT_BYTES: &str = "holdfast_mount_object_bytes_total";
 pub const OBJECT_FAILURES: &str = "holdfast_mount_object_failures_total";
-#[doc(hidden)]
 pub const OBJECT_EXPIRING: &str = "holdfast_mount_object_expiring_total";
 pub const CACHE_HITS: &str = "holdfast_mount_cache_hits_total";
 pub const CACHE_MISSES: &str = "holdfast_mount_cache_misses_total";
@@ -34,9 +33,7 @@ pub const GROUP_MISSES: &str = "holdfast_mount_cache_group_misses_total";
 pub const GROUP_BYTES: &str = "holdfast_mount_cache_group_bytes_total";
 pub const GROUP_FAILURES: &str = "holdfast_mount_cache_group_failures_total";
 /// With `--replica`.
-#[doc(hidden)]
 pub const REPLICA_HITS: &str = "holdfast_mount_replica_hits_total";
-#[doc(hidden)]
 pub const REPLICA_MISSES: &str = "holdfast_mount_replica_misses_total";
 /// Of `holdfast cache serve`.
 pub const MEMBER_READS: &str = "holdfast_cache_reads_total";
@@ -44,13 +41,9 @@ pub const MEMBER_SERVED_BYTES: &str = "holdfast_cache_served_bytes_total";
 pub const MEMBER_FETCHES: &str = "holdfast_cache_fetches_total";
 pub const MEMBER_FETCHED_BYTES: &str = "holdfast_cache_fetched_bytes_total";
 /// Of `holdfast proxy`.
-#[doc(hidden)]
 pub const PROXY_CONNECTIONS: &str = "holdfast_proxy_connections";
-#[doc(hidden)]
 pub const PROXY_ADMISSIONS: &str = "holdfast_proxy_admissions_total";
-#[doc(hidden)]
 pub const PROXY_BYTES: &str = "holdfast_proxy_bytes_total";
-#[doc(hidden)]
 pub const PROXY_REFUSALS: &str = "holdfast_proxy_refusals_total";
 pub const PACKED_BYTES: &str = "holdfast_mount_settled_bytes_total";
 /// With `--writeback`: what the cluster does not have yet.
@@ -58,7 +51,6 @@ pub const UNSENT_COUNT: &str = "holdfast_mount_unsent_operations";
 pub const UNSENT_SECONDS: &str = "holdfast_mount_unsent_seconds";
 pub const LOSSES: &str = "holdfast_mount_losses_total";
 /// File locks that could not be reclaimed: all so far, and those that still fence their holders.
-#[doc(hidden)]
 pub const LOCK_LOSSES: &str = "holdfast_mount_lock_losses_total";
 const LOST_LOCKS: &str = "holdfast_mount_lost_locks";
 /// With `--stage-size`: what the store does not have yet.
@@ -222,7 +214,6 @@ pub fn staged((blocks, bytes): (usize, u64)) {
 }
 
 /// How many lost locks fence their holders at the moment.
-#[doc(hidden)]
 pub fn lost_locks(count: usize) {
     metrics::gauge!(LOST_LOCKS).set(count as f64);
 }

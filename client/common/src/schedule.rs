@@ -6,7 +6,6 @@ use holdfast_proto::date::rfc3339;
 /// The directory that has the snapshots, in the directory that they show.
 pub const DIRECTORY: &str = ".snapshots";
 /// That directory is left out of listings if it has this extended attribute.
-#[doc(hidden)]
 pub const HIDDEN: &str = "user.holdfast.hidden";
 /// Everybody may enter it. The modes in each snapshot decide who reads what.
 pub const MODE: u32 = 0o755;
@@ -61,7 +60,6 @@ impl Label {
 }
 
 /// A name that nobody can foresee, for what a user has put in the place of `DIRECTORY`.
-#[doc(hidden)]
 pub fn aside_name(random: u64) -> String {
     format!("{DIRECTORY}.moved-{random:016x}")
 }

@@ -83,7 +83,6 @@ impl<M: MetaApi> Data<M> {
     ///
     /// # Errors
     /// That of the first such file.
-    #[doc(hidden)]
     pub async fn try_flush_all(&self) -> Result<(), ClientError> {
         let inodes = self.dirty_inodes();
         let results = futures::future::join_all(inodes.iter().map(|inode| self.flush_inode(inode))).await;
@@ -126,7 +125,6 @@ impl<M: MetaApi> Data<M> {
     ///
     /// # Errors
     /// The data could not be saved, and `unsaved` says what has become of it. Or the file has lost data before.
-    #[doc(hidden)]
     pub async fn save(&self, file: &OpenFile, unsaved: Unsaved) -> Result<Option<pb::Attr>, ClientError> {
         let (inode, wrote) = (&file.inode, file.wrote.swap(false, Relaxed));
         let through = inode.state.lock().dirty.last_seq();
@@ -163,7 +161,6 @@ impl<M: MetaApi> Data<M> {
 
     /// A flush for many writes that come side by side: those that wait share the next commit. Data that it cannot save
     /// stays, and the next flush reports why.
-    #[doc(hidden)]
     pub async fn flush_together(&self, file: &OpenFile) {
         let inode = &file.inode;
         let through = inode.state.lock().dirty.last_seq();

@@ -170,7 +170,6 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// The same for a range that is removed. The size of a file that is not open is unknown.
-    #[doc(hidden)]
     pub fn compact_after_cut(&self, ino: u64, range: Range<u64>) {
         let size_before = self.inode(ino).map_or(u64::MAX, |inode| inode.state.lock().size_now());
         let hidden_bytes = bytes_before(range, size_before);

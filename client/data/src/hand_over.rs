@@ -179,7 +179,6 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Whether a block was on the stage in memory, and has not come to this process. `key`: its slice and index.
-    #[doc(hidden)]
     pub fn has_died(&self, key: Key, found: &Found, parcel: Option<&Found>) -> bool {
         found.get::<kinds::Unstored>(key).is_some()
             && parcel.and_then(|parcel| parcel.get::<kinds::Block>(key)).is_none()

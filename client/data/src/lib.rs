@@ -35,10 +35,8 @@ use upload_places::UploadPlaces;
 pub use config::{DataConfig, Tuning};
 pub use inode::Times;
 pub use near::{Aim, Near};
-#[doc(hidden)]
 pub use payload::Payload;
 pub use read_ahead::{Guesser, Reading};
-#[doc(hidden)]
 pub use shortage::{Cut, Limit};
 pub use shown::Shown;
 pub use writers::WrittenBy;
@@ -89,7 +87,6 @@ mod fault_test;
 mod model_test;
 
 /// What becomes of data that a flush cannot save. Data that others may overwrite next must go: it may not arrive later.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unsaved {
     /// The next flush tries again.
@@ -115,14 +112,12 @@ pub struct OpenFile {
 }
 
 impl OpenFile {
-    #[doc(hidden)]
     pub fn dir(&self) -> u64 {
         self.dir
     }
 
     /// # Errors
     /// Times that had waited for data were not set, and no fsync has reported it yet.
-    #[doc(hidden)]
     pub fn check_times(&self) -> Result<(), ClientError> {
         self.inode.state.lock().times_refused.clone().map_or(Ok(()), Err)
     }
@@ -292,7 +287,6 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// `write_by`, or without an offset `append_by`. Returns the offset of the data.
-    #[doc(hidden)]
     pub async fn write_payload(
         &self,
         file: &OpenFile,
@@ -361,7 +355,6 @@ impl<M: MetaApi> Data<M> {
 
     /// Data versions of an open inode, of which the newest is known, and its size with uncommitted writes. Between
     /// those versions, nobody but this mount has changed the data.
-    #[doc(hidden)]
     pub fn known(&self, ino: u64) -> Option<(RangeInclusive<u64>, u64)> {
         let inode = self.inode(ino)?;
         let state = inode.state.lock();
@@ -370,7 +363,6 @@ impl<M: MetaApi> Data<M> {
 
     /// The versions of `known`, at a moment when no commit of this mount looks like another client's. If newer
     /// attributes have overtaken the answer to a commit, it waits for that answer.
-    #[doc(hidden)]
     pub async fn settled_versions(&self, ino: u64) -> Option<RangeInclusive<u64>> {
         let inode = self.inode(ino)?;
         if let Some(versions) = inode.state.lock().settled_versions() {

@@ -93,26 +93,22 @@ impl OpenFile {
 
 impl<M: MetaApi> Data<M> {
     /// `listener` gets each file that loses data.
-    #[doc(hidden)]
     pub fn on_loss(&self, listener: Box<dyn Fn(u64) + Send + Sync>) {
         // The first one stays.
         let _ = self.losses.listener.set(listener);
     }
 
     /// Whether data was lost since the mount began, and not because of a full volume or a removed file.
-    #[doc(hidden)]
     pub fn has_lost_data(&self) -> bool {
         self.losses.has_failed.load(Relaxed)
     }
 
     /// How often a file has lost data. Excludes removed files, and the losses that `MetaApi::losses` counts.
-    #[doc(hidden)]
     pub fn loss_count(&self) -> u64 {
         self.losses.count.load(Relaxed)
     }
 
     /// The losses that the cluster has not recorded yet.
-    #[doc(hidden)]
     pub fn loss_queue(&self) -> &LossQueue {
         &self.losses.queue
     }
@@ -121,7 +117,6 @@ impl<M: MetaApi> Data<M> {
     ///
     /// # Errors
     /// EIO, once.
-    #[doc(hidden)]
     pub fn take_unreported_loss(&self, ino: u64) -> Result<(), ClientError> {
         let key = request::key::<kinds::Failed>(0);
         let failed = kinds::Failed { errno: FsErrno::Io.number() };
@@ -130,7 +125,6 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Call it when a file was truncated to size 0, which would have removed the lost data anyway.
-    #[doc(hidden)]
     pub fn clear_unreported_loss(&self, ino: u64) {
         self.losses.unreported.remove(ino, |_| ());
     }
@@ -139,7 +133,6 @@ impl<M: MetaApi> Data<M> {
     ///
     /// # Errors
     /// It has lost data, and handles from that time are still open.
-    #[doc(hidden)]
     pub async fn check_file(&self, ino: u64) -> Result<(), ClientError> {
         let Some(inode) = self.inode(ino) else { return Ok(()) };
         let Err(error) = inode.check() else { return Ok(()) };

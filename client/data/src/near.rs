@@ -52,7 +52,6 @@ fn stored(piece: &Span) -> Option<(Block, Range<u32>, u64)> {
 
 impl<M: MetaApi> Data<M> {
     /// Whether `near` is about a cache group, whose members fetch what they lack.
-    #[doc(hidden)]
     pub fn is_near_in_group(&self) -> bool {
         self.blocks.store.leaves_to_group()
     }

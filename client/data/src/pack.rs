@@ -42,7 +42,6 @@ impl<M: MetaApi> Data<M> {
     ///
     /// # Errors
     /// As `pack`.
-    #[doc(hidden)]
     pub async fn pack_for_clone(&self) -> Result<(), ClientError> {
         let _turn = self.packing.lock().await;
         let first = pb::InlineQuery { after: None, bytes_max: 0 };

@@ -21,7 +21,6 @@ impl State {
 impl<M: MetaApi> Data<M> {
     /// Whether the file has dirty data, and a change that erases this range or none may reach the cluster before it.
     /// `grows`: it may raise the size. Other clients would then read zeros for dirty data behind the committed end.
-    #[doc(hidden)]
     pub fn may_overtake(&self, ino: u64, erased: Option<Range<u64>>, grows: bool) -> bool {
         let Some(inode) = self.inode(ino).filter(|_| !self.was_short()) else { return false };
         let session = self.meta.session();
@@ -33,7 +32,6 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// The same for a truncation. The commit would replace a given mtime, and clear set-ID bits.
-    #[doc(hidden)]
     pub fn may_grow_unflushed(&self, op: &pb::SetattrOp) -> bool {
         let sets_more = op.mode.is_some() || op.mtime.is_some_and(|time| !time.now);
         !sets_more && op.size > self.dirty_size(op.ino) && self.may_overtake(op.ino, None, true)
@@ -41,7 +39,6 @@ impl<M: MetaApi> Data<M> {
 
     /// Lets the next commit set the times, as after a write. False: no commit that is still to begin gives the file at
     /// least this size.
-    #[doc(hidden)]
     pub fn touch_with_commit(&self, ino: u64, size: u64) -> bool {
         let Some(inode) = self.inode(ino) else { return false };
         inode.change(|state| {

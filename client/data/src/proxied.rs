@@ -18,7 +18,6 @@ impl<M: MetaApi> Data<M> {
     ///
     /// # Errors
     /// `Damaged`: a block is gone. Others: the store or the cluster has failed.
-    #[doc(hidden)]
     pub async fn read_pieces(
         &self,
         ino: u64,
@@ -30,7 +29,6 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Counts the commit of a client that cannot compact, and compacts the file after many.
-    #[doc(hidden)]
     pub fn compact_for_other(&self, ino: u64, slices: u32) {
         self.start_flusher();
         // The size of the file is unknown, and so are the bytes that the commit has hidden.

@@ -20,7 +20,6 @@ pub(crate) type DeletionGuard = Box<dyn Fn() -> BoxFuture<'static, bool> + Send 
 
 impl<M: MetaApi> Data<M> {
     /// `reclaim` asks this guard before each batch. Only the first call counts.
-    #[doc(hidden)]
     pub fn guard_deletions(&self, guard: DeletionGuard) {
         self.deletion_guard.get_or_init(|| guard);
     }

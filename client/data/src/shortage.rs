@@ -22,7 +22,6 @@ use tokio::sync::OwnedMutexGuard;
 pub(super) const FULL_PAUSE: Duration = Duration::from_millis(500);
 
 /// The files that count together.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Limit {
     /// As `Attr.quota`. 0: all of the volume.
@@ -42,7 +41,6 @@ pub(super) struct Shortage {
 }
 
 /// Unsaved slices that a truncation or a hole is about to remove. Nothing is committed meanwhile.
-#[doc(hidden)]
 pub struct Cut {
     inode: Arc<Inode>,
     /// For a truncation: the size that the cluster gets now. The commit of what stays adds the rest.
@@ -89,19 +87,16 @@ impl State {
 
 impl<M: MetaApi> Data<M> {
     /// The caller keeps to the volume's limits. So the cluster need not.
-    #[doc(hidden)]
     pub fn trust_writers(&self) {
         self.shortage.has_ledger.store(true, Relaxed);
     }
 
     /// Uncommitted growth of open files, bytes.
-    #[doc(hidden)]
     pub fn growth_under(&self, limit: Limit) -> u64 {
         self.all_inodes().iter().map(|inode| inode.state.lock().growth_under(limit)).fold(0, u64::saturating_add)
     }
 
     /// Commits that growth, as far as possible. Its writers hear of a failure at their own flush.
-    #[doc(hidden)]
     pub async fn commit_under(&self, limit: Limit) {
         let inodes = self.all_inodes();
         let grown = inodes.iter().filter(|inode| inode.state.lock().growth_under(limit) > 0);
@@ -109,7 +104,6 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Whether a write must call `check_shortage`.
-    #[doc(hidden)]
     pub fn was_short(&self) -> bool {
         self.shortage.at_cluster.load(Relaxed)
             || self.shortage.at_store.lock().is_some()
@@ -118,7 +112,6 @@ impl<M: MetaApi> Data<M> {
 
     /// # Errors
     /// ENOSPC: the disks of the nodes are full. Or the store still refuses data that waits.
-    #[doc(hidden)]
     pub async fn check_shortage(&self, ino: u64) -> Result<(), ClientError> {
         if self.shortage.at_cluster.load(Relaxed) {
             // Only full nodes refuse a commit of nothing.
@@ -170,7 +163,6 @@ impl<M: MetaApi> Data<M> {
     ///
     /// # Errors
     /// As `flush_ino`.
-    #[doc(hidden)]
     pub async fn flush_for_cut(&self, ino: u64, range: Range<u64>) -> Result<Option<Cut>, ClientError> {
         self.compact_after_cut(ino, range.clone());
         let Some(inode) = self.inode(ino) else { return Ok(None) };
@@ -185,7 +177,6 @@ impl<M: MetaApi> Data<M> {
         Ok(Some(Cut { inode, size, removal, _turn }))
     }
 
-    #[doc(hidden)]
     pub async fn cut(&self, cut: Option<Cut>) {
         let Some(Cut { inode, removal, _turn, .. }) = cut else { return };
         let cut = Box::pin(self.remove_dirty(&inode, &removal)).await;
@@ -240,7 +231,6 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// The last attempt for all such files. False: some data is lost.
-    #[doc(hidden)]
     pub async fn save_all_closed(&self) -> bool {
         let mut is_saved = true;
         for inode in self.all_inodes().iter().filter(|inode| inode.is_left_dirty()) {

@@ -39,7 +39,6 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Whether others have moved the end of the file since data was appended here.
-    #[doc(hidden)]
     pub fn is_displaced(&self, ino: u64) -> bool {
         self.inode(ino).is_some_and(|inode| inode.state.lock().is_displaced())
     }

@@ -106,7 +106,6 @@ impl<M: MetaApi> Data<M> {
 
     /// Call it before the first write. Copies of a cluster can give out the same session number, and two such sessions
     /// must still name their objects differently.
-    #[doc(hidden)]
     pub fn randomize_slice_ids(&self) {
         if !bugs::planted(Bug::ReusedIds) {
             self.slice_next.store(1 + random::number() % SKIPPED_THOUSANDS * 1000, Relaxed);

@@ -111,7 +111,6 @@ pub fn memory_bytes() -> u64 {
     nix::sys::sysinfo::sysinfo().map_or(u64::MAX, |machine| machine.ram_total())
 }
 
-#[doc(hidden)]
 pub fn ratio(text: &str) -> Result<f64, String> {
     let number = text.parse::<f64>().ok().filter(|number| (0.0..1.0).contains(number));
     number.ok_or_else(|| format!("\"{text}\" is not a share between 0 and 1, such as 0.1"))

@@ -9,7 +9,6 @@ pub mod juicefs_table;
 pub mod logging;
 pub mod machine;
 pub mod mount_options;
-#[doc(hidden)]
 pub mod mount_point;
 pub mod past;
 pub mod size;

@@ -53,7 +53,6 @@ impl LogFile {
         Ok(LogFile::of(path, open(path)?))
     }
 
-    #[doc(hidden)]
     pub fn of(path: &Path, file: File) -> LogFile {
         LogFile { path: path.to_owned(), file: Mutex::new(Arc::new(file)) }
     }
@@ -63,7 +62,6 @@ impl LogFile {
     }
 
     /// A queue whose thread writes to this file.
-    #[doc(hidden)]
     pub fn queue(self: Arc<Self>) -> Arc<LogQueue> {
         let name = self.path.display().to_string();
         LogQueue::new(&name, move |text| (&*self).write(text))
@@ -150,7 +148,6 @@ fn close_to_others(log: &File) {
 }
 
 /// `open` for a mount that is in use. It must not wait for a disk that hangs, or for a pipe without a reader.
-#[doc(hidden)]
 pub fn open_in_time(path: &Path) -> Result<File, ClientError> {
     static OPENING: AtomicUsize = AtomicUsize::new(0);
     let failed = |why: String| ClientError::Failed(format!("cannot write the log file {}: {why}", path.display()));

@@ -130,7 +130,6 @@ pub fn near(file: &File, from: u64, aim: Aim) -> io::Result<(Option<u64>, u64, u
 }
 
 /// Whether `near` is about a cache group. Its members fetch what they lack, so nobody needs to read it.
-#[doc(hidden)]
 pub fn is_near_in_group(file: &File) -> bool {
     order(file, IOCTL_IN_GROUP, [0, 0]).is_ok_and(|[is_in_group, ..]| is_in_group == 1)
 }
@@ -200,7 +199,6 @@ pub fn totals(dir: &File, after: Vec<u64>) -> io::Result<TotalsReply> {
 ///
 /// # Errors
 /// Those of `Vfs::digests`. ENOTTY: the mount has a version before 0.4.
-#[doc(hidden)]
 pub fn digests(dir: &File, after: u64) -> io::Result<DigestsReply> {
     Ok(DigestsReply::decode_length_delimited(&exchange(dir, IOCTL_DIGESTS, [after, 0], &[])?[..])?)
 }
@@ -209,7 +207,6 @@ pub fn digests(dir: &File, after: u64) -> io::Result<DigestsReply> {
 ///
 /// # Errors
 /// As `digests`.
-#[doc(hidden)]
 pub fn pieces(file: &File, from: u64) -> io::Result<ReadSlicesReply> {
     Ok(ReadSlicesReply::decode_length_delimited(&exchange(file, IOCTL_PIECES, [from, 0], &[])?[..])?)
 }

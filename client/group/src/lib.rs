@@ -3,7 +3,6 @@
 //!
 //! A `Reader` finds the owner of a block by `placement`, and asks it over a connection of its `pool`. A `Member`
 //! answers from its shelf. Between them are `wire` and `tls`.
-#![doc(hidden)]
 
 pub mod member;
 pub mod placement;

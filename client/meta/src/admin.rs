@@ -71,7 +71,6 @@ async fn ask_through(config: &MetaConfig, addr: &str, member: Option<u64>) -> Re
 
 /// As `cluster_status`, also behind a load balancer: members whose own addresses do not answer are asked through it.
 /// The result is for display, because calls to those addresses would still fail.
-#[doc(hidden)]
 pub async fn cluster_overview(config: &MetaConfig) -> Vec<NodeView> {
     let views = cluster_status(config).await;
     let is_balancer = |view: &&NodeView| view.status.is_ok() && id_of(&view.addr, &views).is_none();
@@ -298,7 +297,6 @@ pub async fn ask_leader<T>(
 ///
 /// # Errors
 /// As `ask_leader`.
-#[doc(hidden)]
 pub async fn top(config: &MetaConfig, request: pb::TopRequest) -> Result<pb::TopReply, ClientError> {
     call_leader(config, async |channel| TopClient::new(channel).top(request.clone()).await).await
 }
@@ -307,7 +305,6 @@ pub async fn top(config: &MetaConfig, request: pb::TopRequest) -> Result<pb::Top
 ///
 /// # Errors
 /// As `ask_leader`.
-#[doc(hidden)]
 pub async fn certificates(config: &MetaConfig) -> Result<pb::ListCertificatesReply, ClientError> {
     let request = pb::ListCertificatesRequest {};
     call_leader(config, async |channel| TrustClient::new(channel).list_certificates(request).await).await
@@ -315,14 +312,12 @@ pub async fn certificates(config: &MetaConfig) -> Result<pb::ListCertificatesRep
 
 /// # Errors
 /// As `ask_leader`.
-#[doc(hidden)]
 pub async fn revoke_key(config: &MetaConfig, revocation: pb::Revocation, undo: bool) -> Result<(), ClientError> {
     let op = pb::RevokeKeyOp { revocation: Some(revocation), undo, ..Default::default() };
     call_leader(config, async |channel| TrustClient::new(channel).revoke_key(op.clone()).await).await.map(drop)
 }
 
 /// As `ask_leader`, for any service.
-#[doc(hidden)]
 pub async fn call_leader<T>(
     config: &MetaConfig,
     ask: impl AsyncFn(Channel) -> Result<Response<T>, Status>,

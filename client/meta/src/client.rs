@@ -9,7 +9,6 @@ mod resume;
 mod session;
 
 pub use explain::explain_volume;
-#[doc(hidden)]
 pub use frozen::Frozen;
 
 use crate::config::{MetaConfig, NO_DEADLINE, TlsConfig};
@@ -147,13 +146,11 @@ impl MetaClient {
     }
 
     /// Changes with the TLS files.
-    #[doc(hidden)]
     pub fn renewals(&self) -> tokio::sync::watch::Receiver<()> {
         self.link.renewals.subscribe()
     }
 
     /// The TLS files for new connections.
-    #[doc(hidden)]
     pub fn tls(&self) -> Option<TlsConfig> {
         self.link.tls.read().clone()
     }

@@ -5,27 +5,21 @@
 
 pub mod admin;
 pub mod cancellation;
-#[doc(hidden)]
 pub mod checks;
 pub mod client;
 #[cfg(test)]
 mod client_test;
 pub mod config;
 pub mod connection;
-#[doc(hidden)]
 pub mod cork;
 pub mod leases;
 pub mod outcome;
-#[doc(hidden)]
 pub mod pages;
-#[doc(hidden)]
 pub mod pinned;
-#[doc(hidden)]
 pub mod renewal;
 pub mod requests;
 #[cfg(test)]
 mod test_fake;
-#[doc(hidden)]
 pub mod token;
 pub mod transport;
 pub mod upkeep;
@@ -88,7 +82,6 @@ pub trait MetaApi: Send + Sync + 'static {
     fn outcomes_known(&self) -> impl Future<Output = Result<(), ClientError>> + Send;
 
     /// The age of the oldest request that the cluster has not answered.
-    #[doc(hidden)]
     fn longest_wait(&self) -> Duration {
         Duration::ZERO
     }
@@ -99,7 +92,6 @@ pub trait MetaApi: Send + Sync + 'static {
     }
 
     /// Whether this client has stopped for good. Its calls then fail as unavailable, and no retry helps.
-    #[doc(hidden)]
     fn has_stopped(&self) -> bool {
         false
     }
@@ -124,19 +116,16 @@ pub trait MetaApi: Send + Sync + 'static {
     }
 
     /// Whether this client hears of the next change of a file before anybody can see it.
-    #[doc(hidden)]
     fn covers(&self, file: &pb::Attr) -> bool {
         self.has_lease(covering(file))
     }
 
     /// A directory in which a file has a name, or 0. Only a hint for prefetching.
-    #[doc(hidden)]
     fn directory_of(&self, file: &pb::Attr) -> u64 {
         file.parent
     }
 
     /// Whether this client shows a past state, which never changes and has no locks.
-    #[doc(hidden)]
     fn is_frozen(&self) -> bool {
         false
     }
@@ -153,7 +142,6 @@ pub trait MetaApi: Send + Sync + 'static {
 
     /// A busy directory, for the kernel's walk through it: `dir` itself, or its subdirectory of this name. Only the
     /// owner, the mode and the marks of ACLs are current. None: send the query.
-    #[doc(hidden)]
     fn attr_for_path(&self, _dir: u64, _name: Option<&Bytes>) -> Option<pb::Attr> {
         None
     }
@@ -189,11 +177,9 @@ pub trait MetaApi: Send + Sync + 'static {
     fn set_name_cache(&self, _cache: Box<dyn NameCache>) {}
 
     /// Tells the leader which background jobs this client does.
-    #[doc(hidden)]
     fn offer_jobs(&self, _jobs: pb::TakenJobs) {}
 
     /// Answers a question with `takes_news`: this client uses none of its orphans. False: send a `HoldOp` instead.
-    #[doc(hidden)]
     fn tell_no_orphans(&self, _through_index: u64) -> bool {
         false
     }

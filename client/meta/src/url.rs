@@ -44,7 +44,6 @@ impl MetaUrl {
     ///
     /// # Errors
     /// Usage, with what to do.
-    #[doc(hidden)]
     pub fn without_cluster(arg: Option<&str>) -> Result<MetaUrl, ClientError> {
         let meta = arg.map(str::to_owned).or_else(|| std::env::var(META_ENV).ok());
         let volume = match meta.filter(|meta| volume_name_ok(meta)) {
@@ -130,7 +129,6 @@ impl fmt::Display for MetaUrl {
 }
 
 /// Adds the default port to a host that has none. A number alone is no host.
-#[doc(hidden)]
 pub fn with_port(node: &str) -> String {
     let is_name = !node.contains(':') && !node.bytes().all(|byte| byte.is_ascii_digit());
     if is_name || node.ends_with(']') { format!("{node}:{PORT_DEFAULT}") } else { node.to_owned() }

@@ -11,14 +11,10 @@ mod locks;
 mod pages;
 mod root;
 
-#[doc(hidden)]
 pub use abandoned::{Abandoned, Closing, Late, Unlocking};
 pub use locks::LockOwner;
-#[doc(hidden)]
 pub use locks::{HeldLocks, Holder};
-#[doc(hidden)]
 pub use pages::{LastAppend, Lowering};
-#[doc(hidden)]
 pub use root::Root;
 
 macro_rules! kinds {
@@ -95,7 +91,6 @@ pub struct Session {
 }
 
 /// The cluster of the session. It has the kind of `Session` and a key of its own, so that version 0.3 ignores it.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Message)]
 pub struct Cluster {
     /// Empty: no leader has answered yet.
@@ -194,7 +189,6 @@ pub struct File {
 pub struct Unsynced {}
 
 /// By inode: a file whose uncommitted data is in `KeptBlock`s. Its `in_commit` has only the last slice.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Message)]
 pub struct KeptFile {
     #[prost(message, required, tag = 1)]
@@ -202,7 +196,6 @@ pub struct KeptFile {
 }
 
 /// By inode, and by the order of its slices << 16 | index: a block of uncommitted data.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Message)]
 pub struct KeptBlock {
     /// Without blocks, as it was when this block changed.
@@ -219,7 +212,6 @@ pub struct KeptBlock {
 }
 
 /// By slice and index: the bytes of an `Unstored` block in the arena.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Message)]
 pub struct KeptUpload {
     #[prost(uint64, tag = 1)]
@@ -232,12 +224,10 @@ pub struct KeptUpload {
 }
 
 /// By inode: its name says that processes share memory through it.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct SharedMemory {}
 
 /// By inode and part: what the guard for LMDB knows of a file. `client/vfs/src/mappings/table.rs` has the parts.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Message)]
 pub struct Lmdb {
     #[prost(uint64, tag = 1)]
@@ -247,7 +237,6 @@ pub struct Lmdb {
 }
 
 /// What a server has found at its start. It is in notes of its own, which can be read while that server runs.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Message)]
 pub struct Inputs {
     /// Keys and certificates, by path.

@@ -10,10 +10,8 @@ mod memory;
 mod parcel;
 pub mod request;
 
-#[doc(hidden)]
 pub use arena::{Arena, Buffer, Kept};
 pub use found::Found;
-#[doc(hidden)]
 pub use kept::{NamesBytes, give_up_data};
 pub use log::{Edit, Flaw, Key, Note};
 pub use memory::VERSION;

@@ -1,9 +1,7 @@
 //! Both ends of a token's way to its volume (docs/internals/tokens.md). `server` is the proxy, and trusts nothing that
 //! it receives. `store` is what the token's client has in the place of a bucket.
 
-#[doc(hidden)]
 pub mod server;
-#[doc(hidden)]
 pub mod store;
 
 /// A block travels in messages of this size.

@@ -87,7 +87,6 @@ impl AclCache {
 impl<M: MetaApi> Vfs<M> {
     /// Call it for each reply that gives the kernel a name of an existing inode. If it returns false, the attributes in
     /// the reply must have a timeout of zero.
-    #[doc(hidden)]
     pub fn validate_kernel_acls(&self, attr: &pb::Attr) -> bool {
         let Some(kernel) = self.kernel() else { return true };
         if !self.has_acls() || internal::Kind::of_ino(attr.ino).is_some() {
@@ -116,7 +115,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Call it when a getattr arrives. The kernel drops the cached ACLs of the inode before it sends one.
-    #[doc(hidden)]
     pub fn kernel_dropped_acls(&self, ino: u64) {
         self.acl_cache.lock().dropped(ino);
     }

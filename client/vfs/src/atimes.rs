@@ -66,7 +66,6 @@ impl<M: MetaApi> Vfs<M> {
 }
 
 /// Sends all access times that the server does not know. After a failure the next call tries again.
-#[doc(hidden)]
 pub async fn tell<M: MetaApi>(vfs: &Vfs<M>) {
     loop {
         let batch = vfs.inodes.untold_reads(BACKGROUND_BATCH_MAX);

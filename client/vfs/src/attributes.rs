@@ -59,7 +59,6 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Whether a reply may give attributes a lifetime. fstat(2) does not ask while that lasts, so those of an open file
     /// need a lease or the leader's invalidations.
-    #[doc(hidden)]
     pub fn may_cache_attr(&self, attr: &pb::Attr) -> bool {
         let may_be_old = attr.ino == self.root() && self.last_known.is_in_use();
         !may_be_old && self.pages.may_cache_attr(attr.ino, || self.is_covered(attr) && !self.pages.awaits_read(attr))
@@ -71,7 +70,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Whether the kernel must ask for the size of an empty file, so that the mount learns of a read.
-    #[doc(hidden)]
     pub fn awaits_read(&self, attr: &pb::Attr) -> bool {
         self.pages.awaits_read(attr)
     }
@@ -81,7 +79,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Call it before the recall of a lease is confirmed.
-    #[doc(hidden)]
     pub fn lease_is_recalled(&self) {
         if !self.options.kernel_caches {
             self.pages.drop_open_attrs();

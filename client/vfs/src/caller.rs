@@ -62,7 +62,6 @@ impl Caller {
 
     /// The kernel does not name the callers of a mount that can be idmapped. Their ids are then those of /proc, without
     /// any mapping.
-    #[doc(hidden)]
     pub fn identified(self) -> Caller {
         let found = (self.uid == u32::MAX && self.pid != 0 && process::has_own_proc())
             .then(|| Status::read(self.pid).ok()?.file_ids());
@@ -99,7 +98,6 @@ impl Caller {
     }
 
     /// Whether only the kernel knows the groups and capabilities that count, because /proc does not show the thread.
-    #[doc(hidden)]
     pub fn is_hidden(&self) -> bool {
         self.uid != 0 && !self.squashed && self.status().is_none()
     }

@@ -89,7 +89,6 @@ fn is_failing(thread: u32) -> bool {
 }
 
 impl<M: MetaApi> Vfs<M> {
-    #[doc(hidden)]
     pub fn take_settings(&self, settings: &pb::VolumeSettings) {
         self.finishes.are_wanted.store(settings.keep_changes_s > 0, Relaxed);
     }
@@ -98,7 +97,6 @@ impl<M: MetaApi> Vfs<M> {
         self.finishes.are_wanted.load(Relaxed) && self.handles.file(fh).is_ok_and(|handle| handle.writable)
     }
 
-    #[doc(hidden)]
     pub fn note_writer(&self, fh: Fh, thread: u32) {
         if thread != 0 && self.may_finish(fh) {
             self.finishes.writers.lock().insert(fh, Writer { thread, ..Writer::default() });
@@ -106,7 +104,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Call it while the thread waits for its close.
-    #[doc(hidden)]
     pub fn note_closer(&self, fh: Fh, thread: u32) {
         if thread == 0 || !self.may_finish(fh) {
             return;
@@ -124,7 +121,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// For a writer that gives up. Call it before the release.
-    #[doc(hidden)]
     pub fn leave_unfinished(&self, fh: Fh) {
         if self.may_finish(fh) {
             self.finishes.writers.lock().entry(fh).or_default().has_failed = true;

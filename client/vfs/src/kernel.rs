@@ -21,7 +21,6 @@ pub trait KernelCache: Send + Sync + 'static {
     /// Reports which of `inos` the kernel refers to.
     fn find_used(&self, inos: Vec<u64>, tell: oneshot::Sender<KernelUse>);
     /// Raises the size of a file, and changes none of its bytes. Then reports to `done`.
-    #[doc(hidden)]
     fn grow(&self, ino: u64, _size: u64, done: oneshot::Sender<()>) {
         self.refresh(ino, false, None, done);
     }
@@ -34,38 +33,31 @@ pub trait KernelCache: Send + Sync + 'static {
         Box::pin(async {})
     }
     /// None: each call of the agent fails.
-    #[doc(hidden)]
     fn agent(&self) -> Option<&dyn Agent> {
         None
     }
-    #[doc(hidden)]
     fn callers(&self) -> &dyn Callers {
         &Proc
     }
     /// Whether a store into a mapping can make the kernel write other pages back too.
-    #[doc(hidden)]
     fn has_large_folios(&self) -> bool {
         false
     }
     /// Whether a request for a new inode says if its caller is in the directory's group (FUSE_CREATE_SUPP_GROUP).
-    #[doc(hidden)]
     fn names_groups(&self) -> bool {
         false
     }
     /// False if the inode is certainly not in the kernel's cache. Invalidates nothing.
-    #[doc(hidden)]
     fn may_have_inode(&self, _ino: u64) -> bool {
         true
     }
     /// Whether programs can map a file whose handle bypasses the pages.
-    #[doc(hidden)]
     fn maps_direct_files(&self) -> bool {
         false
     }
 }
 
 /// Makes system calls on the mount's own files. No notification can lower the kernel's size of a file, or read it.
-#[doc(hidden)]
 pub trait Agent: Send + Sync {
     /// Gets a descriptor of a file that a program has open.
     fn attach(&self, ino: u64, generation: u64) -> BoxFuture<'static, Result<Arc<dyn AgentFile>, AgentError>>;
@@ -74,7 +66,6 @@ pub trait Agent: Send + Sync {
 }
 
 /// The agent's descriptor of a file.
-#[doc(hidden)]
 pub trait AgentFile: Send + Sync {
     /// The kernel's size. It needs neither a request nor a lock.
     fn size(&self) -> Result<u64, AgentError>;

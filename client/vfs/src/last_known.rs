@@ -72,7 +72,6 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// The root is gone, or this client may not use it.
-    #[doc(hidden)]
     pub async fn learn_root(&self) -> Result<(), ClientError> {
         if self.last_known.get().is_some() {
             return Ok(());

@@ -1,7 +1,6 @@
 //! The filesystem without a mount: metadata, file data, and the tables of open files and known inodes. Each operation
 //! is a file in `ops`. Nothing here knows fuser, so tests use a `Vfs` without a kernel.
 
-#[doc(hidden)]
 pub mod abandoned;
 pub mod access_log;
 mod acl_cache;
@@ -13,7 +12,6 @@ pub mod closing;
 pub mod dir_stream;
 mod fh;
 mod finishes;
-#[doc(hidden)]
 pub mod follow;
 pub mod generations;
 mod hand_over;
@@ -22,20 +20,17 @@ mod hidden;
 pub mod ids;
 pub mod inodes;
 pub mod internal;
-#[doc(hidden)]
 pub mod interrupt;
 mod kernel;
 mod last_known;
 #[cfg(test)]
 mod late_test;
 mod left_behind;
-#[doc(hidden)]
 pub mod linux;
 #[cfg(test)]
 mod lock_test;
 pub mod locks;
 mod losses;
-#[doc(hidden)]
 pub mod mappings;
 mod narrow;
 mod neighbours;
@@ -66,21 +61,15 @@ pub use dir_stream::DirItem;
 pub use fh::Fh;
 pub use hand_over::Resumed;
 pub use handles::{Access, DirHandle, FileHandle, Opened};
-#[doc(hidden)]
 pub use hidden::{AclChange, Maker};
-#[doc(hidden)]
 pub use holdfast_data::Payload;
-#[doc(hidden)]
 pub use kernel::{Agent, AgentError, AgentFile};
 pub use ops::copy_file_range::Spot;
 pub use ops::lseek::Seek;
 pub use ops::setattr::SetattrRequest;
 pub use ops::statfs::FsUsage;
-#[doc(hidden)]
 pub use ops::write::Transfer;
-#[doc(hidden)]
 pub use options::VfsOptions;
-#[doc(hidden)]
 pub use pages::Route;
 pub use path::NameInDir;
 #[allow(deprecated)]
@@ -130,10 +119,8 @@ pub struct Vfs<M: MetaApi> {
     /// A `Closing`.
     closing: std::sync::atomic::AtomicU8,
     pub(crate) finishes: finishes::Finishes,
-    #[doc(hidden)]
     pub subscribers: pushes::Subscribers,
     pub(crate) neighbours: Arc<neighbours::Neighbours<M>>,
-    #[doc(hidden)]
     pub options: VfsOptions,
     #[allow(deprecated)]
     pub config: VfsConfig,
@@ -146,7 +133,6 @@ pub struct Vfs<M: MetaApi> {
 }
 
 impl<M: MetaApi> Vfs<M> {
-    #[doc(hidden)]
     pub fn with_options(meta: Arc<M>, data: Arc<Data<M>>, options: VfsOptions) -> Arc<Self> {
         let (uses, uses_rx) = mpsc::unbounded_channel();
         let inodes = Arc::new(Inodes::new(options.open_cache));
@@ -214,7 +200,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Tells in which system call a thread waits.
-    #[doc(hidden)]
     pub fn callers(&self) -> &dyn process::system_call::Callers {
         self.pages.callers()
     }
@@ -234,7 +219,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Saves and closes the files that are still open. Data that the store refuses stays. False: some data is lost.
-    #[doc(hidden)]
     pub async fn close_files(&self) -> bool {
         let mut clean = true;
         for (fh, handle) in self.handles.take_files() {

@@ -13,7 +13,6 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 impl<M: MetaApi> Vfs<M> {
     /// Marks the losses so far.
-    #[doc(hidden)]
     pub fn hear_losses(&self) {
         let Some(mut losses) = self.losses() else { return };
         while let Ok(inos) = losses.try_recv() {

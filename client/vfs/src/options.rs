@@ -6,7 +6,6 @@ use std::time::Duration;
 
 /// What the options of a mount decide.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 #[non_exhaustive]
 pub struct VfsOptions {
     /// Inode of the mount's root directory: the volume's root, or the directory of `--subdir`.

@@ -27,7 +27,6 @@ fn is_mapped(map: &str, id: u32) -> bool {
 
 impl Caller {
     /// Root that is squashed or mapped to another user shall have no privileges, and neither shall anybody beside it.
-    #[doc(hidden)]
     pub fn may_have_privileges(&self) -> bool {
         !self.squashed && self.ids.squash.is_none() && self.ids.uid_to_volume(0) == 0
     }
@@ -60,7 +59,6 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// ESTALE: the inode is gone.
-    #[doc(hidden)]
     pub async fn owners(&self, ino: u64) -> Result<((u32, u32), Option<(u32, u32)>), ClientError> {
         let attr = self.attr_after_change(&Caller::ROOT, ino).await?;
         Ok(((attr.uid, attr.gid), self.handles.owners_of(ino)))

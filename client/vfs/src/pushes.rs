@@ -27,7 +27,6 @@ pub enum Jobs {
 }
 
 /// Wakes those who wait for something of the volume.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Subscribers {
     /// The change log may have grown since the last question about it.

@@ -10,7 +10,6 @@ pub mod after_run;
 pub mod ahead;
 pub mod append;
 pub mod availability;
-#[doc(hidden)]
 pub mod bytes;
 pub mod calls;
 pub mod close_to_open;

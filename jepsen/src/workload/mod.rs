@@ -15,7 +15,6 @@ use std::{fs, io};
 
 mod ahead;
 mod append;
-#[doc(hidden)]
 pub mod bytes;
 mod cached;
 mod close_to_open;

@@ -41,7 +41,6 @@ pub struct DurableOptions {
     /// asks `has_room` never gets that far.
     pub stall_factor: usize,
     /// For tests: the first drain stops for good before this step, as if killed.
-    #[doc(hidden)]
     pub stop_after: Option<usize>,
 }
 

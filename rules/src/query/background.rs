@@ -59,7 +59,6 @@ pub fn sessions_of(view: &dyn KvRead, volume: u32) -> Result<Vec<SessionState>, 
 ///
 /// # Errors
 /// Storage or stored data is damaged: the node must stop.
-#[doc(hidden)]
 pub fn sessions_after(view: &dyn KvRead, after: u64, max: usize) -> Result<Vec<SessionState>, StoreError> {
     let mut found = Vec::new();
     read::scan(view, &keys::session(after.saturating_add(1)), &keys::sessions().end(), |key, value| {
@@ -172,7 +171,6 @@ pub fn orphans_to_ask(view: &dyn KvRead, volume: u32) -> Result<Vec<OrphanAsk>, 
 ///
 /// # Errors
 /// Storage or stored data is damaged: the node must stop.
-#[doc(hidden)]
 pub fn orphans_after(view: &dyn KvRead, volume: u32, index: u64) -> Result<Vec<(u64, u64)>, StoreError> {
     let mut found: Vec<(u64, u64)> = Vec::new();
     orphans_in(view, volume, &keys::orphans_from(volume, index.saturating_add(1)), |orphaned_at, ino| {
@@ -189,7 +187,6 @@ pub fn orphans_after(view: &dyn KvRead, volume: u32, index: u64) -> Result<Vec<(
 ///
 /// # Errors
 /// Storage or stored data is damaged: the node must stop.
-#[doc(hidden)]
 pub fn has_orphans(view: &dyn KvRead, volume: u32) -> Result<bool, StoreError> {
     let mut found = false;
     orphans_in(view, volume, &keys::orphans(volume), |_, _| {
@@ -212,7 +209,6 @@ pub fn reclaimable(view: &dyn KvRead, volume: u32, max: usize) -> Result<Vec<u64
 ///
 /// # Errors
 /// Storage or stored data is damaged: the node must stop.
-#[doc(hidden)]
 pub fn reclaimable_through(view: &dyn KvRead, volume: u32, watermark: u64, max: usize) -> Result<Vec<u64>, StoreError> {
     let mut found = Vec::new();
     if max == 0 {
@@ -240,7 +236,6 @@ pub fn reclaimable_through(view: &dyn KvRead, volume: u32, watermark: u64, max: 
 ///
 /// # Errors
 /// Storage or stored data is damaged: the node must stop.
-#[doc(hidden)]
 pub fn unheld(view: &dyn KvRead, volume: u32, orphans: &[(u64, u64)]) -> Result<Vec<u64>, StoreError> {
     let mut found = Vec::new();
     for &(orphaned_at, ino) in orphans {

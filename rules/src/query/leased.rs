@@ -13,7 +13,6 @@ use prost::Message;
 const RECALLED_INOS_MAX: usize = 16;
 
 /// An inode that an answer shows.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Covered {
     pub ino: u64,
@@ -32,7 +31,6 @@ impl Covered {
 }
 
 /// The inodes of an answer, beginning with the one that the query names. None: no lease can cover it.
-#[doc(hidden)]
 pub fn inodes(ask: &Ask, verdict: &Verdict) -> Option<Vec<Covered>> {
     let mut inodes = match ask {
         Ask::Lookup(lookup) if [&b"."[..], b".."].contains(&&lookup.name[..]) => return None,
@@ -67,7 +65,6 @@ pub fn dirs(ask: &Ask, verdict: &Verdict) -> Option<Vec<u64>> {
 }
 
 /// Whether a recall of `Effects::inos` is enough. Otherwise the leases of `Effects::dirs` must end.
-#[doc(hidden)]
 pub fn is_recalled_by_inode(op: &Op, outcome: &Outcome) -> bool {
     // Writeback also relies on these operations to name every inode that they change.
     crate::apply::ahead::is_possible(op) && outcome.effects.inos.len() <= RECALLED_INOS_MAX
@@ -75,7 +72,6 @@ pub fn is_recalled_by_inode(op: &Op, outcome: &Outcome) -> bool {
 
 /// The scopes of the path leases that an operation ends. Such a lease outlasts changes of its directory's entries,
 /// of the files in it, and of its access time.
-#[doc(hidden)]
 pub fn ended_paths(op: Option<&Op>, outcome: &Outcome) -> impl Iterator<Item = u64> {
     let stays = move |dir: u64| match op {
         Some(Op::TouchAtimes(_)) => true,
@@ -102,7 +98,6 @@ fn is_parent_in(op: &Op, dir: u64) -> bool {
 }
 
 /// The inode that an operation has created. Only its sender knows it yet.
-#[doc(hidden)]
 pub fn created(op: &Op, outcome: &Outcome) -> Option<u64> {
     let (Op::Create(_) | Op::Mkdir(_) | Op::Mknod(_) | Op::Symlink(_), Verdict::Reply(reply)) = (op, &outcome.verdict)
     else {

@@ -13,23 +13,18 @@ use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use prost::Message;
 
 pub mod background;
-#[doc(hidden)]
 pub mod backup_settings;
 mod changes;
-#[doc(hidden)]
 pub mod cut_off;
 mod deleted_slices;
-#[doc(hidden)]
 pub mod depends;
 mod digests;
-#[doc(hidden)]
 pub mod eviction;
 mod follow;
 mod get_lock;
 mod get_xattr;
 mod getattr;
 mod group;
-#[doc(hidden)]
 pub mod guess;
 mod holes;
 mod inline;
@@ -51,7 +46,6 @@ pub mod readable;
 mod readdir;
 mod readlink;
 mod scan_slices;
-#[doc(hidden)]
 pub mod shown;
 mod source;
 mod statfs;

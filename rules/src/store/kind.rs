@@ -28,7 +28,6 @@ kinds! {
     LEVEL = 0x0b,
     OWNER = 0x0c,
     OWNERS = 0x0d,
-    #[doc(hidden)]
     LAPSED_SESSION = 0x0e,
     RAFT_APPLIED = 0x10,
     RAFT_MEMBERSHIP = 0x11,
@@ -61,40 +60,24 @@ kinds! {
     CHANGE_LOG = 0x3a,
     CHANGES = 0x3b,
     NAMED = 0x3c,
-    #[doc(hidden)]
     RECOVERY = 0x3d,
-    #[doc(hidden)]
     LAPSED = 0x3e,
-    #[doc(hidden)]
     USED_SLICE = 0x3f,
-    #[doc(hidden)]
     UPKEEP = 0x45,
-    #[doc(hidden)]
     REPLICAS = 0x46,
-    #[doc(hidden)]
     CUSTODY = 0x4a,
-    #[doc(hidden)]
     CATALOG = 0x4b,
-    #[doc(hidden)]
     SESSION_GAPS = 0x4c,
-    #[doc(hidden)]
     LOSSES = 0x4e,
     REPAIRED = 0x54,
     NODE = 0x50,
     FOUNDING = 0x51,
-    #[doc(hidden)]
     REVOKED = 0x41,
-    #[doc(hidden)]
     REVOCATIONS = 0x42,
-    #[doc(hidden)]
     MACHINE = 0x43,
-    #[doc(hidden)]
     TOKEN = 0x47,
-    #[doc(hidden)]
     TOKEN_DUE = 0x48,
-    #[doc(hidden)]
     TOKEN_SLICE = 0x49,
-    #[doc(hidden)]
     TOKEN_COUNTS = 0x4d,
     TOKEN_ROOT = 0x4f,
 }

@@ -121,7 +121,6 @@ impl Known {
     }
 
     /// Forgets all inodes and names. Records that belong to no inode stay.
-    #[doc(hidden)]
     pub fn forget_inodes(&mut self) {
         let inos: Vec<u64> = self.inodes.keys().copied().collect();
         inos.into_iter().for_each(|ino| self.forget_dir(ino));

@@ -5,13 +5,11 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-#[doc(hidden)]
 pub mod backup_record;
 pub(crate) mod catalog_record;
 pub(crate) mod change_record;
 pub mod clone_record;
 pub mod codec;
-#[doc(hidden)]
 pub mod custody_record;
 pub(crate) mod gap_record;
 pub mod inode_record;
@@ -21,9 +19,7 @@ pub mod kind;
 pub mod known;
 pub mod level_record;
 pub mod lock_record;
-#[doc(hidden)]
 pub mod loss_record;
-#[doc(hidden)]
 pub mod machine_record;
 pub mod mem_store;
 pub mod memtable;
@@ -32,18 +28,13 @@ pub mod owner_record;
 pub mod quota_record;
 pub mod read;
 pub mod records;
-#[doc(hidden)]
 pub mod replica_record;
-#[doc(hidden)]
 pub mod revocation_record;
-#[doc(hidden)]
 pub mod slot_record;
 pub mod source_record;
-#[doc(hidden)]
 pub mod token_record;
 pub mod totals_record;
 pub mod txn;
-#[doc(hidden)]
 pub mod upkeep_record;
 
 /// Storage failed. This is never an answer to a client: the node stops.

@@ -3,8 +3,6 @@
 pub mod backup;
 pub mod check;
 pub(crate) mod probe;
-#[doc(hidden)]
 pub mod replica;
 pub mod restore;
-#[doc(hidden)]
 pub mod schedule;

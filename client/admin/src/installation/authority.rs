@@ -1,6 +1,5 @@
 //! The certificate authority of a cluster: a directory with `ca.pem`, `ca.key` and the certificates that it signed.
 
-#[doc(hidden)]
 pub mod subject;
 
 use holdfast_common::error::{ClientError, Context, Failed};

@@ -2,8 +2,6 @@
 
 pub mod access;
 pub mod authority;
-#[doc(hidden)]
 pub mod doctor;
-#[doc(hidden)]
 pub mod install;
 pub mod setup;

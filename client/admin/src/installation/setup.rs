@@ -179,7 +179,6 @@ pub fn set_up(dir: &Path, given: &[String], operator: &dyn Operator) -> Result<(
 ///
 /// # Errors
 /// As `set_up`.
-#[doc(hidden)]
 pub fn set_up_with(
     dir: &Path,
     given: &[String],

@@ -124,7 +124,6 @@ pub async fn reconfigure(
 ///
 /// # Errors
 /// One line that names what to do.
-#[doc(hidden)]
 pub async fn keep_changes(
     config: MetaConfig,
     name: &str,

@@ -107,7 +107,6 @@ pub fn gather(storage: &mut pb::Storage, given: &StoreOptions, operator: &dyn Op
 }
 
 /// The credentials in a file, for the store of `full`. The environment adds nothing, because it may have the full keys.
-#[doc(hidden)]
 pub fn from_file(full: &pb::Storage, path: &Path, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
     let mut storage = pb::Storage { kind: full.kind.clone(), options: full.options.clone(), ..Default::default() };
     let given = StoreOptions { credentials_file: Some(path.to_owned()), ..StoreOptions::default() };
@@ -223,7 +222,6 @@ pub fn warn_if_they_end(storage: &pb::Storage, operator: &dyn Operator) {
     }
 }
 
-#[doc(hidden)]
 pub fn their_end(storage: &pb::Storage) -> Option<String> {
     if storage.secrets.contains_key("session_token") {
         return Some("the credentials are temporary (AWS_SESSION_TOKEN is set)".to_owned());

@@ -3,9 +3,7 @@
 pub mod credentials;
 mod credentials_file;
 mod endpoints;
-#[doc(hidden)]
 pub mod key_exports;
-#[doc(hidden)]
 pub mod legacy;
 pub mod names;
 
@@ -38,7 +36,6 @@ impl BucketOptions {
     }
 
     /// The same for a store that may be no volume's.
-    #[doc(hidden)]
     pub fn storage_for(&self, purpose: Purpose, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
         let storage = self.storage_of_process(purpose, operator)?;
         warn_if_they_end(&storage, operator);
@@ -46,7 +43,6 @@ impl BucketOptions {
     }
 
     /// The same for credentials that no cluster keeps.
-    #[doc(hidden)]
     pub fn storage_of_process(&self, purpose: Purpose, operator: &dyn Operator) -> Result<pb::Storage, ClientError> {
         let name = match self.kind.as_str() {
             "" => names::infer(&self.url).map_err(ClientError::Usage)?,

@@ -51,7 +51,6 @@ pub fn parse(name: &str) -> Result<String, String> {
 ///
 /// # Errors
 /// It could be that of several kinds of store.
-#[doc(hidden)]
 pub fn infer(url: &str) -> Result<String, String> {
     let url = spelling::unmarked(url);
     let kind = match url.split_once("://") {

@@ -104,7 +104,6 @@ impl DiskCache {
     }
 
     /// Tells all who share the directories that a member of this cache group needs its size. Repeat it daily.
-    #[doc(hidden)]
     pub async fn offer(&self, group: &str) -> io::Result<()> {
         let directories: Vec<_> = self.disks.iter().map(|disk| disk.directory.clone()).collect();
         let group = group.to_owned();

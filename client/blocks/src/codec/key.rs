@@ -119,7 +119,6 @@ impl Cipher {
 }
 
 /// The fingerprint of the key of the users. None: the volume is not encrypted.
-#[doc(hidden)]
 pub fn fingerprint(storage: &pb::Storage) -> Option<u32> {
     key_ring::fingerprint_in(&base64::decode(split_key(storage.options.get(DATA_KEY)?).0)?)
 }

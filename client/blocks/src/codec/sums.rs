@@ -19,7 +19,6 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 }
 
 /// The same of both parts of a body in a row.
-#[doc(hidden)]
 pub fn of_body(body: &Body) -> u32 {
     let mut digest = crc::digest(Crc32Iscsi);
     [&body.bytes, &body.tail].into_iter().for_each(|part| digest.update(part));

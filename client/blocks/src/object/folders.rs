@@ -67,7 +67,6 @@ impl Folders {
 ///
 /// # Errors
 /// The store does not answer.
-#[doc(hidden)]
 pub async fn has_objects_in_any_spelling(storage: &pb::Storage, prefix: &str) -> Result<bool, ClientError> {
     if let Some(folders) = Folders::of(storage)
         && has_objects(&folders.literal, prefix).await?

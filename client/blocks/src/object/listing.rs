@@ -11,7 +11,6 @@ use std::time::UNIX_EPOCH;
 /// Storage classes and tiers whose objects cannot be read.
 pub(super) const ARCHIVES: [&str; 3] = ["GLACIER", "DEEP_ARCHIVE", "Archive"];
 /// The obstacle of such an object.
-#[doc(hidden)]
 pub const ARCHIVED: &str = "it is archived: restore it in the store, or give it a storage class that can be read";
 
 /// An object of a source.

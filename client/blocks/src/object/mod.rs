@@ -16,15 +16,12 @@ use std::time::Duration;
 mod addresses;
 mod answers;
 mod backend;
-#[doc(hidden)]
 pub mod batch;
 mod cause;
 mod conditions;
 pub mod export;
 mod failure;
-#[doc(hidden)]
 pub mod fault;
-#[doc(hidden)]
 pub mod folders;
 mod habits;
 mod http;
@@ -34,7 +31,6 @@ mod listing;
 mod local;
 mod machine;
 mod open;
-#[doc(hidden)]
 pub mod options;
 mod pace;
 mod pending;
@@ -51,7 +47,6 @@ mod refusing;
 mod remote;
 mod renewal;
 pub mod retry;
-#[doc(hidden)]
 pub mod rotation;
 mod rules;
 mod settings;
@@ -59,14 +54,11 @@ mod sizes;
 #[cfg(test)]
 mod slow_deletes_test;
 pub mod source;
-#[doc(hidden)]
 pub mod spelling;
 mod tls;
 mod transfers;
 mod transport;
-#[doc(hidden)]
 pub mod trial;
-#[doc(hidden)]
 pub mod tuning;
 mod uploads;
 mod verdict;
@@ -75,20 +67,14 @@ mod wire;
 mod witness;
 
 pub use crate::body::Body;
-#[doc(hidden)]
 pub use cause::Cause;
-#[doc(hidden)]
 pub use habits::{DELETES_BY_AGE, HARMFUL_RULES, KEEPS_VERSIONS};
 pub(crate) use line::as_guess;
 pub use local::LocalStore;
-#[doc(hidden)]
 pub use machine::{ENDPOINT, record_endpoint};
-#[doc(hidden)]
 pub use open::open_rotating;
 pub use open::{open, with_bucket_in_host};
-#[doc(hidden)]
 pub use pending::PendingDeletes;
-#[doc(hidden)]
 pub use progress::{Progress, moves, pieces_of};
 pub use prove::prove;
 pub use refusing::refusing;
@@ -112,13 +98,11 @@ pub enum ObjectError {
 
 impl ObjectError {
     /// The error for which `is_full` holds.
-    #[doc(hidden)]
     pub fn full(detail: &str) -> ObjectError {
         Failure::new(Cause::Full, detail).into()
     }
 
     /// Whether a put was refused because a disk or the bucket's quota is full.
-    #[doc(hidden)]
     pub fn is_full(&self) -> bool {
         self.kind() == Some(Cause::Full)
     }
@@ -133,13 +117,11 @@ impl ObjectError {
     }
 
     /// Whether a put was refused because of a limit for the size of a body.
-    #[doc(hidden)]
     pub fn is_too_large(&self) -> bool {
         self.kind() == Some(Cause::TooLarge)
     }
 
     /// Whether S3 or Azure has refused a read, because the object is in an archive.
-    #[doc(hidden)]
     pub fn is_archived(&self) -> bool {
         self.kind() == Some(Cause::Archived)
     }
@@ -179,17 +161,14 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
 
     /// A conditional put, for writers that cannot be trusted to repeat the same bytes. False: the key has an object,
     /// which stays. Some stores ignore the condition, so try it before you rely on it.
-    #[doc(hidden)]
     async fn put_new(&self, _key: &str, _body: Body) -> Result<bool, ObjectError> {
         Err(Failure::new(Cause::Unsupported, "a conditional PUT").into())
     }
     /// As `put_new` where the store has conditions, and otherwise as `put_body`. It costs no more than a plain put.
-    #[doc(hidden)]
     async fn put_block(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
         self.put_body(key, body).await.map(|()| true)
     }
     /// Whether an object that can be read is whole and durable.
-    #[doc(hidden)]
     fn has_atomic_puts(&self) -> bool {
         false
     }
@@ -217,7 +196,6 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
         Ok(())
     }
     /// One attempt of `delete_all`. After an error, `pending` has all objects that may be left.
-    #[doc(hidden)]
     async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), ObjectError> {
         self.delete_all(&pending.keys()).await
     }
@@ -245,13 +223,10 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
         Vec::new()
     }
     /// Reads the bucket's lifecycle rules and versioning for `warnings`, where the store and the keys allow that.
-    #[doc(hidden)]
     async fn read_bucket_settings(&self) {}
     /// The same for the rules of a folder with backups, which lies directly below the bucket's URL.
-    #[doc(hidden)]
     async fn read_backup_rules(&self, _folder: &str) {}
     /// Retries refusals from the first request on, as if the store had served one. A mount loses data if it gives up.
-    #[doc(hidden)]
     fn trust_settings(&self) {}
     /// Creates the place for the volume's objects, if the store needs one. Only for new volumes and backups: if the
     /// place of an existing volume is missing, that is an error, and must not be repaired silently.

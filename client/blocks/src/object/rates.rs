@@ -14,7 +14,6 @@ tokio::task_local! {
 }
 
 /// The transfers of one file. They book their turns one at a time, so those of other files get in between.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Flow(Arc<tokio::sync::Mutex<()>>);
 

@@ -85,7 +85,6 @@ impl Guesses {
     }
 
     /// The same for pieces of this file.
-    #[doc(hidden)]
     pub fn note_in(&self, ino: u64, pieces: &[holdfast_proto::pb::Piece], block_bytes: u32) {
         self.blocks.store.imports.note_in(Some(ino), pieces, block_bytes);
     }
@@ -96,7 +95,6 @@ impl Guesses {
     }
 
     /// The same for a whole block, by several transfers side by side: each has a limited speed.
-    #[doc(hidden)]
     pub fn hurry(self: &Arc<Self>, block: Block, bet: Bet) {
         self.begin_by(block.len.div_ceil(TRANSFER_BYTES), block, 0..block.len, Manner::Whole, bet);
     }

@@ -189,7 +189,6 @@ impl Parts {
     }
 
     /// The same in any manner.
-    #[doc(hidden)]
     pub async fn get_alone_as(
         &self,
         block: Block,

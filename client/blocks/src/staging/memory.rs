@@ -199,7 +199,6 @@ impl MemoryStage {
     }
 
     /// Goes on with the blocks in the arenas of earlier processes.
-    #[doc(hidden)]
     pub fn resume(self: &Arc<Self>, found: &Found) {
         let mut table = self.table.lock();
         for (key @ (slice_id, index), kinds::KeptUpload { len, tail, .. }) in found.all() {
@@ -252,12 +251,10 @@ impl MemoryStage {
         self.table.lock().stuck.values().next().cloned()
     }
 
-    #[doc(hidden)]
     pub fn is_stuck(&self) -> bool {
         !self.table.lock().stuck.is_empty()
     }
 
-    #[doc(hidden)]
     pub fn has(&self, name: BlockName) -> bool {
         self.table.lock().numbers.contains_key(&name)
     }
@@ -272,7 +269,6 @@ impl MemoryStage {
     }
 
     /// Waits until a block is stored or stuck. The caller commits no stuck block.
-    #[doc(hidden)]
     pub async fn answered(&self, name: BlockName) {
         let is_answered = |table: &mut Table| {
             let Some(&number) = table.numbers.get(&name) else { return true };

@@ -44,7 +44,6 @@ impl<M: MetaApi> Data<M> {
     ///
     /// # Errors
     /// The file is gone, or the cluster does not answer.
-    #[doc(hidden)]
     pub async fn learn_origin(&self, slice_id: u64, Shown { ino, chunk }: Shown) -> Result<(), ClientError> {
         let (imports, from) = (&self.blocks.store.imports, u64::from(chunk) * u64::from(CHUNK_BYTES));
         if !imports.reaches(slice_id) {

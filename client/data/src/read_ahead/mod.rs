@@ -72,7 +72,6 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// The kernel fills a single page. `is_fault` may block, so it is asked in the background, and ever more seldom.
-    #[doc(hidden)]
     pub fn count_lone_page(&self, file: &OpenFile, is_fault: impl FnOnce() -> bool + Send + 'static) {
         let (count, ino) = (file.lone_pages_count.fetch_add(1, Relaxed), file.ino);
         if count >= LONE_PAGES_MIN
@@ -129,7 +128,6 @@ impl<M: MetaApi> Data<M> {
 
     /// The bytes that are worth as much as one wait for the store, by the shortest reads that it has served. None
     /// are while prefetched bytes stay unused.
-    #[doc(hidden)]
     pub fn bytes_a_wait(&self) -> u64 {
         if self.planner.lock().is_sparing() {
             return 0;

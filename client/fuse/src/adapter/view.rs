@@ -37,7 +37,6 @@ const TTL_MIN: Duration = Duration::from_millis(1);
 static SHOWS_SOURCES: AtomicBool = AtomicBool::new(false);
 
 /// From now on, stat(2) of what is in a snapshot has the inode number of its source.
-#[doc(hidden)]
 pub fn show_source_inodes() {
     SHOWS_SOURCES.store(true, Relaxed);
 }

@@ -13,7 +13,6 @@ use std::path::PathBuf;
 pub const FUSE: &str = "fuse";
 pub const NOTES: &str = "notes";
 /// Copies of the files that a server reads at its start.
-#[doc(hidden)]
 pub const INPUTS: &str = "inputs";
 /// The socket of `mount::verdict`.
 pub const VERDICT: &str = "socket verdict";

@@ -74,7 +74,6 @@ pub fn check_mount_point(dir: &Path) -> Result<PathBuf, ClientError> {
 ///
 /// # Errors
 /// Failed: another mount was faster.
-#[doc(hidden)]
 pub fn reserve(dir: &Path) -> Result<Turn, ClientError> {
     let turn = turn::take(dir);
     check_free(dir, dir).map(|()| turn)

@@ -2,7 +2,6 @@
 
 mod apparmor;
 pub mod ask;
-#[doc(hidden)]
 pub mod automount;
 pub mod checks;
 pub mod end;
@@ -94,7 +93,6 @@ pub fn mount_with<M: MetaApi>(
 ///
 /// # Errors
 /// As `mount`.
-#[doc(hidden)]
 pub fn mount_as<M: MetaApi>(
     vfs: &Arc<Vfs<M>>,
     runtimes: Runtimes,

@@ -142,7 +142,6 @@ fn context_name(option: &str) -> Option<&'static str> {
 }
 
 /// The options in a list. A label such as `context="system_u:object_r:nfs_t:s0:c1,c2"` stays whole.
-#[doc(hidden)]
 pub fn split(list: &str) -> Vec<&str> {
     let mut options = Vec::new();
     let mut start = 0;
@@ -160,11 +159,9 @@ pub fn split(list: &str) -> Vec<&str> {
 }
 
 /// The option that also closes a mount by root to other users.
-#[doc(hidden)]
 pub const OWNER_ONLY: &str = "allow_other=false";
 
 /// Stands for that option in `MountOptions::flags`. The kernel does not get it.
-#[doc(hidden)]
 pub fn owner_only() -> MountOption {
     MountOption::CUSTOM(OWNER_ONLY.to_owned())
 }

@@ -6,7 +6,6 @@
 
 mod inquiry;
 
-#[doc(hidden)]
 pub use inquiry::Inquiry;
 /// Its name in version 0.4.
 pub use inquiry::Inquiry as Watch;

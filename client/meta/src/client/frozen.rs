@@ -16,7 +16,6 @@ use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
 
 /// One state of one volume.
-#[doc(hidden)]
 pub trait Frozen: Debug + Send + Sync {
     /// Stands for the cluster id: it differs between any two states.
     fn id(&self) -> String;
@@ -27,7 +26,6 @@ pub trait Frozen: Debug + Send + Sync {
 
 impl MetaClient {
     /// Its session is open. All mutations fail with EROFS.
-    #[doc(hidden)]
     pub fn frozen(config: MetaConfig, state: Arc<dyn Frozen>) -> MetaClient {
         let (sender, pushes) = mpsc::unbounded_channel();
         let link = Link::new(MetaConfig { leases: false, ..config }, sender);

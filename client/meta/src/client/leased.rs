@@ -24,14 +24,12 @@ const NAMES_BYTES_MAX: u32 = 32 << 10;
 
 impl MetaClient {
     /// Lets the cache answer for so long after the leader's promise has ended. Answers may then be that old.
-    #[doc(hidden)]
     pub fn set_grace(&self, grace: Duration) {
         // Only answers on the stream of the recalls cannot overtake them.
         self.leases.iter().filter(|_| self.reader.is_none()).for_each(|leases| leases.set_grace(grace));
     }
 
     /// Turns the read-ahead of metadata off.
-    #[doc(hidden)]
     pub fn stop_guessing(&self) {
         self.leases.iter().for_each(|leases| leases.stop_guessing());
     }

@@ -9,7 +9,6 @@ use std::time::Instant;
 
 impl MetaClient {
     /// The cluster with which this client stays, also through a hand-over.
-    #[doc(hidden)]
     pub fn cluster_id(&self) -> String {
         self.frozen.as_ref().map_or_else(|| self.link.nodes.known.get().id, |state| state.id())
     }

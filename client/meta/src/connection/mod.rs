@@ -2,7 +2,6 @@
 //! `requests`.
 
 mod bearer;
-#[doc(hidden)]
 pub mod known;
 pub mod leader;
 pub mod link;

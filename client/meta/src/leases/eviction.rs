@@ -95,7 +95,6 @@ impl Dir {
 
 impl Leases {
     /// Sets the budget of the cache.
-    #[doc(hidden)]
     pub fn set_bytes_max(&self, bytes_max: usize) {
         self.lock().budget.bytes_max = bytes_max;
     }

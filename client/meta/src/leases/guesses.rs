@@ -64,7 +64,6 @@ pub fn is_for_content(ask: &Ask) -> bool {
 
 impl Leases {
     /// Looks a query up in the cache. `has_guesses`: the cluster's feature level allows prefetch.
-    #[doc(hidden)]
     pub fn advise(&self, ask: &Ask, has_guesses: bool) -> Advice {
         let mut state = self.lock();
         let now = state.now;
@@ -115,7 +114,6 @@ impl Leases {
     }
 
     /// Stores the reply to a prefetch, and unlocks the cache between its pages. None: the prefetch has failed.
-    #[doc(hidden)]
     pub fn guessed(&self, ask: &pb::GuessQuery, era: Era, answered: Option<&Answered>) {
         let reply = answered.and_then(|answered| pb::GuessReply::decode(answered.reply.clone().ok()?).ok());
         let pb::GuessReply { pages, mut left_out, .. } = reply.unwrap_or_default();

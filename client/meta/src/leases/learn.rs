@@ -32,7 +32,6 @@ impl Leases {
     }
 
     /// The same for a client that gives leases back.
-    #[doc(hidden)]
     pub fn learn_in(&self, era: Era, ask: &query::Ask, answered: &Answered) {
         let mut state = self.lock();
         let index = answered.log_index;

@@ -7,7 +7,6 @@
 
 mod contents;
 mod eviction;
-#[doc(hidden)]
 pub mod guesses;
 mod holes;
 mod inodes;
@@ -16,7 +15,6 @@ mod names;
 mod own_changes;
 mod paths;
 mod planner;
-#[doc(hidden)]
 pub mod returns;
 pub(crate) mod validity;
 mod xattrs;

@@ -78,7 +78,6 @@ impl Dir {
 
 impl Leases {
     /// The directories to return with the next frame. No query may be sent between this call and that frame.
-    #[doc(hidden)]
     pub fn take_returned(&self) -> Vec<u64> {
         let state = &mut *self.lock();
         if state.now < state.returns.not_before {

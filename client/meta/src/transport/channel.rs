@@ -99,7 +99,6 @@ pub async fn connect(addr: &str, tls: Option<&TlsConfig>) -> Result<Channel, Att
 ///
 /// # Errors
 /// As `connect`.
-#[doc(hidden)]
 pub async fn connect_with_window(
     addr: &str,
     tls: Option<&TlsConfig>,

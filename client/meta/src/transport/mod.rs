@@ -1,9 +1,7 @@
 //! Transport: gRPC connections to single nodes, and the bytes on them. Nothing here knows a session or a leader.
 
-#[doc(hidden)]
 pub mod any_name;
 pub mod channel;
 pub mod codec;
 mod connector;
-#[doc(hidden)]
 pub mod proxy;

@@ -4,7 +4,6 @@ use holdfast_proto::pb;
 use prost::Message;
 
 /// By inode: its uncommitted data must not replace what others write after this data version.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct Late {
     #[prost(uint64, tag = 1)]
@@ -15,7 +14,6 @@ pub struct Late {
 }
 
 /// By request: it has had its reply, so the kernel will not send it again, but its work has not ended.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Message)]
 pub struct Abandoned {
     #[prost(uint64, tag = 1)]
@@ -30,7 +28,6 @@ pub struct Abandoned {
 }
 
 /// The close of a descriptor.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Closing {
     #[prost(uint64, tag = 1)]
@@ -44,7 +41,6 @@ pub struct Closing {
     pub exiting: Option<u32>,
 }
 
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct Unlocking {
     #[prost(uint64, tag = 1)]

@@ -5,7 +5,6 @@ use holdfast_proto::pb;
 use prost::Message;
 
 /// By inode and owner: somebody who may hold locks, or wait for some.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Message)]
 pub struct HeldLocks {
     #[prost(uint64, repeated, tag = 1)]
@@ -35,7 +34,6 @@ pub struct HeldLocks {
 }
 
 /// The program behind an owner. 0 stands for a process that the mount cannot see.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct Holder {
     #[prost(uint64, tag = 1)]

@@ -7,7 +7,6 @@ pub(crate) mod proxy;
 pub mod store;
 pub mod volume;
 
-#[doc(hidden)]
 pub use holdfast_flags::group;
 pub use holdfast_flags::values::{seconds, truth};
 pub use holdfast_flags::{cache, cache_dirs, juicefs_table, size, tls};

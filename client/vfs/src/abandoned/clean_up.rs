@@ -27,7 +27,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The kernel has missed the attributes of an inode. `has_changed`: also a change of its bytes or its size.
-    #[doc(hidden)]
     pub fn kernel_has_missed(&self, ino: u64, has_changed: bool) {
         self.pages.update(ino, Pages::miss_reply);
         if has_changed {
@@ -37,7 +36,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Closes a file or directory of which the kernel does not know.
-    #[doc(hidden)]
     pub async fn undo_open(&self, fh: Fh) {
         if let Ok(handle) = self.file(fh) {
             // The reply may have told the kernel to drop its pages.

@@ -28,7 +28,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Call it before `close`, while the thread waits. The request proves that its writes have returned.
-    #[doc(hidden)]
     pub fn begin_close(&self, fh: Fh, thread: u32) {
         self.note_closer(fh, thread);
         let Ok(handle) = self.file(fh) else { return };
@@ -39,7 +38,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Describes a close for `close_as`. Call it while the thread waits.
-    #[doc(hidden)]
     pub fn closing(&self, fh: Fh, owner: u64, thread: u32) -> Closing {
         let ino = self.file(fh).map_or(0, |handle| handle.ino);
         // The kernel soon gives the number of a dead owner to a new process, which must not wait for those locks.
@@ -70,7 +68,6 @@ impl<M: MetaApi> Vfs<M> {
 
     /// # Errors
     /// As `flush`.
-    #[doc(hidden)]
     pub async fn close_as(&self, Closing { fh, owner, exiting }: Closing) -> Result<(), ClientError> {
         let fh = Fh(fh);
         if self.internal.has(fh) {

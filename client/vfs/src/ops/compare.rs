@@ -16,7 +16,6 @@ const RANGE_BYTES: u64 = 64 * CHUNK_BYTES as u64;
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EACCES, ENOTDIR. EOPNOTSUPP: the cluster's feature level has no digests.
-    #[doc(hidden)]
     pub async fn digests(&self, caller: Caller, ino: u64, after: u64) -> Result<pb::DigestsReply, ClientError> {
         if !Feature::Changes.is_at(self.meta.level()) {
             return Err(FsErrno::OpNotSupp.into());
@@ -31,7 +30,6 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// EBADF.
-    #[doc(hidden)]
     pub async fn pieces(&self, fh: Fh, from: u64) -> Result<pb::ReadSlicesReply, ClientError> {
         let ask = pb::ReadSlicesQuery { ino: self.file(fh)?.ino, from, to: from.saturating_add(RANGE_BYTES), ahead: 0 };
         let pb::ReadSlicesReply { slices, end, .. } = self.meta.query(&own_creds(), ask).await?.reply;

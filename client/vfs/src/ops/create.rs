@@ -30,7 +30,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The same with the group that the kernel has checked.
-    #[doc(hidden)]
     pub async fn create_by(
         &self,
         maker: Maker,

@@ -25,14 +25,12 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// ESTALE: the inode is gone.
-    #[doc(hidden)]
     pub async fn flags(&self, caller: Caller, ino: u64) -> Result<u32, ClientError> {
         Ok(self.getattr(caller, ino).await?.xattrs & (mark::FLAGS | mark::NO_TRASH))
     }
 
     /// # Errors
     /// EPERM without CAP_LINUX_IMMUTABLE, but the owner may change no-trash. EOPNOTSUPP: the feature level is too low.
-    #[doc(hidden)]
     pub async fn set_flags(&self, caller: Caller, ino: u64, marks: u32) -> Result<(), ClientError> {
         self.writable()?;
         let old = self.flags(caller, ino).await?;

@@ -35,7 +35,6 @@ impl<M: MetaApi> Vfs<M> {
         Ok(value)
     }
 
-    #[doc(hidden)]
     pub fn has_acls(&self) -> bool {
         self.options.acls
     }

@@ -13,7 +13,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// `fh`: the kernel asks for itself, before a read behind its end of the file or a seek to it.
-    #[doc(hidden)]
     pub async fn getattr_for_kernel(&self, caller: Caller, ino: u64, fh: Option<Fh>) -> Result<pb::Attr, ClientError> {
         let handle = fh.map(|fh| self.file(fh));
         let is_writer = matches!(&handle, Some(Ok(handle)) if handle.writable);

@@ -25,7 +25,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The same with the group that the kernel has checked.
-    #[doc(hidden)]
     pub async fn mknod_by(
         &self,
         maker: Maker,

@@ -15,7 +15,6 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// EBADF.
-    #[doc(hidden)]
     pub fn known_size(&self, fh: Fh) -> Result<u64, ClientError> {
         Ok(self.data.size(&self.file(fh)?.file))
     }
@@ -39,7 +38,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The kernel has asked for the attributes of an open file. For an empty one, that is the only sign of a read.
-    #[doc(hidden)]
     pub fn note_size_request(&self, fh: Fh, attr: &mut pb::Attr) {
         // A write causes the same request.
         let is_first_read = || self.file(fh).is_ok_and(|it| !it.writable && it.atime_due.swap(false, Relaxed));
@@ -52,7 +50,6 @@ impl<M: MetaApi> Vfs<M> {
 
     /// # Errors
     /// As `read`. EIO also if another client has shortened the file, and the kernel's size cannot be lowered.
-    #[doc(hidden)]
     pub async fn read_for_kernel(
         &self,
         transfer: Transfer,

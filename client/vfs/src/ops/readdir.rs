@@ -103,7 +103,6 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// ENOTDIR, ESTALE.
-    #[doc(hidden)]
     pub async fn list(&self, caller: Caller, ino: u64, after: u64) -> Result<pb::ReaddirReply, ClientError> {
         let ask = pb::ReaddirQuery { ino, after, bytes_max: PAGE_BYTES, with_attrs: true };
         let mut reply = self.listed(&caller, ask).await?;

@@ -27,7 +27,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The same with the kernel's verdict on set-group-ID, which counts if the attribute is an ACL.
-    #[doc(hidden)]
     pub async fn set_xattr_for_kernel(
         &self,
         caller: Caller,

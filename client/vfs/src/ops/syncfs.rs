@@ -7,7 +7,6 @@ use holdfast_meta::MetaApi;
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// The first one of a file that cannot be saved, after all others were tried.
-    #[doc(hidden)]
     pub async fn syncfs(&self) -> Result<(), ClientError> {
         let flushed = self.data.try_flush_all().await;
         flushed.and(self.save_closed_work().await)

@@ -13,7 +13,6 @@ use holdfast_proto::{FsErrno, pb};
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// As `create`. EOPNOTSUPP: the cluster's feature level has no such files.
-    #[doc(hidden)]
     pub async fn tmpfile(
         &self,
         maker: impl Into<Maker>,

@@ -16,7 +16,6 @@ use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// A read or a write of the kernel.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Transfer {
     pub fh: Fh,
@@ -60,7 +59,6 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// As `write`.
-    #[doc(hidden)]
     pub async fn write_and_track_pages(
         &self,
         transfer: Transfer,

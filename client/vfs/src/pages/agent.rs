@@ -151,7 +151,6 @@ impl<M: MetaApi> PageCache<M> {
 /// The kernel must not cache the attributes in these replies.
 impl<M: MetaApi> Vfs<M> {
     /// The reply to the lookup by which the agent reaches a file. It changes no size.
-    #[doc(hidden)]
     pub async fn lookup_for_agent(&self, ino: u64) -> Result<pb::Attr, ClientError> {
         let attr = self.fresh_attr(&Caller::ROOT, ino).await?;
         if !self.pages.show_closed(&attr) {
@@ -161,7 +160,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The reply to `AgentFile::stat`.
-    #[doc(hidden)]
     pub async fn getattr_for_agent(&self, process: u32, ino: u64) -> Result<pb::Attr, ClientError> {
         let mut attr = self.fresh_attr(&Caller::ROOT, ino).await?;
         let reply = |pages: &mut Pages, known, _| {
@@ -180,7 +178,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The work of `AgentFile::lock`. Returns when the lock is no longer needed.
-    #[doc(hidden)]
     pub async fn lock_for_agent(&self, ino: u64) {
         self.pages.holding_lock(ino, || self.pages.refresh(ino)).await;
     }

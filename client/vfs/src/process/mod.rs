@@ -7,11 +7,9 @@ pub(crate) mod descriptions;
 pub(crate) mod dying;
 pub(crate) mod flocks;
 pub(crate) mod open_files;
-#[doc(hidden)]
 pub mod system_call;
 pub(crate) mod tree;
 
-#[doc(hidden)]
 pub use access::with_access_to;
 pub use dying::Lives;
 
@@ -92,30 +90,25 @@ fn numbers_in(dir: String) -> impl Iterator<Item = u32> {
 }
 
 /// All visible processes.
-#[doc(hidden)]
 pub fn all() -> impl Iterator<Item = u32> {
     numbers_in("/proc".to_owned())
 }
 
-#[doc(hidden)]
 pub fn threads_of(process: u32) -> impl Iterator<Item = u32> {
     numbers_in(format!("/proc/{process}/task"))
 }
 
 /// The text of a process's mount table.
-#[doc(hidden)]
 pub fn mount_table(process: u32) -> io::Result<Vec<u8>> {
     fs::read(format!("/proc/{process}/mountinfo"))
 }
 
 /// Whether a process has the mount namespace of this one. It waits for a process in execve(2).
-#[doc(hidden)]
 pub fn shares_mount_namespace(process: u32) -> bool {
     fs::read_link("/proc/self/ns/mnt").ok() == fs::read_link(format!("/proc/{process}/ns/mnt")).ok()
 }
 
 /// Opens the program that a process runs, also if it was removed. It waits for a process in execve(2).
-#[doc(hidden)]
 pub fn program_file(process: u32) -> io::Result<fs::File> {
     fs::File::open(format!("/proc/{process}/exe"))
 }
@@ -125,7 +118,6 @@ pub(crate) fn program_path(waiting_thread: u32) -> io::Result<PathBuf> {
 }
 
 /// `uid_map` or `gid_map` of a thread.
-#[doc(hidden)]
 pub fn id_map(thread: u32, map: &str) -> io::Result<String> {
     fs::read_to_string(format!("/proc/{thread}/{map}"))
 }

@@ -184,7 +184,6 @@ impl HealthWatch {
 impl Node {
     /// The checks of a simulated node, on the caller's runtime. `oldest_sync` returns how long the disk has been
     /// working on its oldest unfinished sync. The node never exits.
-    #[doc(hidden)]
     pub fn check_health(&self, dial: Dial, oldest_sync: Box<dyn Fn() -> Duration + Send>) -> BoxFuture<'static, ()> {
         let watch = HealthWatch {
             node: self.raft.node.clone(),

@@ -92,7 +92,6 @@ fn of_token(view: &dyn KvRead, id: &str, volume: &str) -> Result<Option<Access>,
 
 /// Whether `proxy` may send requests in the name of a token. An id is no secret, so the proxy must be able to do by
 /// itself all that any token of that volume can.
-#[doc(hidden)]
 pub fn may_speak_for(view: &dyn KvRead, proxy: &Identity, id: &str) -> Result<bool, StoreError> {
     let Some(token) = token_record::find(view, id)?.filter(token_record::is_live) else { return Ok(false) };
     let Some(volume) = read::record::<Settings>(view, &keys::settings(token.volume))? else { return Ok(false) };

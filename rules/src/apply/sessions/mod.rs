@@ -3,13 +3,11 @@
 
 pub mod access;
 pub(super) mod dedup;
-#[doc(hidden)]
 pub mod key_role;
 pub(crate) mod lapsed;
 pub(crate) mod lapsed_slots;
 pub(crate) mod lock;
 pub(super) mod permit;
 pub(crate) mod reach;
-#[doc(hidden)]
 pub mod screen;
 pub(super) mod session;

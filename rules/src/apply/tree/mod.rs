@@ -7,5 +7,4 @@ pub(crate) mod orphan;
 pub(super) mod removal;
 pub mod trash;
 pub mod trash_notes;
-#[doc(hidden)]
 pub mod trash_space;

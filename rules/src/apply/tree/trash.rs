@@ -95,7 +95,6 @@ pub fn hour_name(ino: u64) -> Option<String> {
 }
 
 /// The start of the oldest hour with entries, in seconds since 1970.
-#[doc(hidden)]
 pub fn since(view: &dyn KvRead, volume: u32) -> Result<Option<i64>, StoreError> {
     let mut found = None;
     read::scan(view, &keys::dentries(volume, HOUR_0_INO), &keys::dentries(volume, INO_END), |key, _| {

@@ -106,7 +106,6 @@ pub fn adopt(volume: u32, level: u32, pair: &pb::StatePair) -> Option<Adopted> {
 }
 
 /// Whether queries may run on a pair of a backup as it is. The backup may be a stranger's.
-#[doc(hidden)]
 pub fn is_sound(pair: &pb::StatePair) -> bool {
     match adopt(1, 0, pair) {
         None => false,
@@ -155,13 +154,11 @@ pub fn has_uncharged(pairs: &[pb::StatePair]) -> bool {
 }
 
 /// Whether the pairs of a backup have a file that is immutable or append-only.
-#[doc(hidden)]
 pub fn has_flags(pairs: &[pb::StatePair]) -> bool {
     values_of(pairs, kind::INODE).any(|value| Inode::decode(value).is_ok_and(|inode| inode.xattrs & mark::FLAGS != 0))
 }
 
 /// Whether the pairs of a backup have an inode with the flag no-trash.
-#[doc(hidden)]
 pub fn has_trash_exemptions(pairs: &[pb::StatePair]) -> bool {
     values_of(pairs, kind::INODE).flat_map(Inode::decode).any(|inode| inode.xattrs & mark::NO_TRASH != 0)
 }
@@ -185,7 +182,6 @@ pub fn last_session(pairs: &[pb::StatePair]) -> u64 {
 }
 
 /// Whether the pairs of a backup have a slice whose id in JuiceFS needs more than 32 bits.
-#[doc(hidden)]
 pub fn has_wide_ids(pairs: &[pb::StatePair]) -> bool {
     slice_ids(pairs).any(slice_id::is_wide)
 }

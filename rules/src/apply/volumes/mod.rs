@@ -4,5 +4,4 @@ pub mod lasting;
 pub(super) mod load;
 pub(super) mod volume;
 
-#[doc(hidden)]
 pub use volume::check_settings;

@@ -2,20 +2,16 @@
 //! it. The cluster keeps the objects that the remaining backups need.
 
 mod clock;
-#[doc(hidden)]
 pub mod copier;
 mod follow;
 mod idle;
 mod keys;
-#[doc(hidden)]
 pub mod marks;
 pub(crate) mod moving;
 pub(crate) mod needs;
 pub(crate) mod newer;
 pub(crate) mod older_levels;
-#[doc(hidden)]
 pub mod policy;
-#[doc(hidden)]
 pub mod prune;
 mod release;
 pub(crate) mod retention;
@@ -72,7 +68,6 @@ pub async fn list(config: MetaConfig, volume: &str, key_file: Option<&Path>) -> 
 ///
 /// # Errors
 /// As `list`.
-#[doc(hidden)]
 pub async fn list_in(
     config: MetaConfig,
     volume: &str,
@@ -83,7 +78,6 @@ pub async fn list_in(
 }
 
 /// A backup in a list.
-#[doc(hidden)]
 #[non_exhaustive]
 pub struct Listed {
     pub backup: Backup,
@@ -95,7 +89,6 @@ pub struct Listed {
 ///
 /// # Errors
 /// As `list`.
-#[doc(hidden)]
 pub async fn list_with_holders(
     config: MetaConfig,
     volume: &str,

@@ -19,7 +19,6 @@ use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-#[doc(hidden)]
 pub use super::history::{DamagedBackup, HistoryOptions};
 
 /// Maximum number of rounds. A round finds problems that earlier rounds have uncovered or not reached.
@@ -63,7 +62,6 @@ impl Report {
 }
 
 /// A report about today's files, and the backups that do not restore.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Examination {
     pub report: Report,

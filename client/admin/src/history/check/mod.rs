@@ -6,7 +6,6 @@ pub mod gc;
 pub(crate) mod history;
 mod mend;
 pub(crate) mod mentions;
-#[doc(hidden)]
 pub mod record;
 mod replicas;
 mod unreadable;

@@ -19,7 +19,6 @@ pub struct Options {
     pub is_confirmed: bool,
 }
 
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
     pub path: Option<PathBuf>,
@@ -42,7 +41,6 @@ pub async fn restore(
 ///
 /// # Errors
 /// As `restore`.
-#[doc(hidden)]
 pub async fn restore_selection(
     config: MetaConfig,
     name: &str,

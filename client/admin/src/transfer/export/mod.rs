@@ -60,7 +60,6 @@ pub struct Request {
     /// A symbolic link is exported as the file or directory of the volume that it leads to.
     pub follow_links: bool,
     /// Exports a past state, which needs no snapshot.
-    #[doc(hidden)]
     pub past: Option<PastSetup>,
 }
 

@@ -98,7 +98,6 @@ pub async fn load(
 ///
 /// # Errors
 /// As `load`.
-#[doc(hidden)]
 pub async fn load_from_bucket(
     config: MetaConfig,
     name: &str,

@@ -66,7 +66,6 @@ impl Seal {
     }
 
     /// Adds a name that the volume keeps when it moves. The attribute of a file has room for two marks.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_lasting_name(mut self, name: &str) -> Seal {
         self.0.truncate(1);

@@ -43,7 +43,6 @@ pub trait Content: Send + Sync + 'static {
     /// All bytes of the range. A failure is `Refused`, so that no request is repeated for it.
     fn read(&self, range: Range<u64>) -> BoxFuture<'_, Result<Bytes, ObjectError>>;
     /// The end of the hole at an offset, or the offset itself if it has data.
-    #[doc(hidden)]
     fn hole_end(&self, offset: u64) -> BoxFuture<'_, u64> {
         Box::pin(std::future::ready(offset))
     }
@@ -83,7 +82,6 @@ pub trait Target: Send + Sync + 'static {
     fn list<'a>(&'a self, folder: &str) -> Keys<'a>;
     async fn find(&self, key: &str) -> Result<Option<Found>, ObjectError>;
     /// `find`, with the number of marks that the object has, also of those that do not fit.
-    #[doc(hidden)]
     async fn inspect(&self, key: &str) -> Result<Option<(Found, usize)>, ObjectError> {
         Ok(self.find(key).await?.map(|found| (found, 0)))
     }
@@ -148,7 +146,6 @@ pub fn open(storage: &pb::Storage, volume: &[u8], buffers: Buffers) -> Result<Ar
 }
 
 /// The same for the volume that has this seal.
-#[doc(hidden)]
 pub fn open_sealed(storage: &pb::Storage, seal: Seal, buffers: Buffers) -> Result<Arc<dyn Target>, ClientError> {
     open_with(storage, seal, buffers, Refusals::doubted())
 }

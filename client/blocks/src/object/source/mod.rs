@@ -23,7 +23,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-#[doc(hidden)]
 pub use headers::Posix;
 pub use pages::Entry;
 
@@ -91,13 +90,11 @@ impl Source {
     }
 
     /// As in `pb::Storage`.
-    #[doc(hidden)]
     pub fn kind(&self) -> &str {
         &self.kind
     }
 
     /// Whether it has keys and no real directories.
-    #[doc(hidden)]
     pub fn is_bucket(&self) -> bool {
         !matches!(self.kind(), "file" | "webdav")
     }
@@ -156,7 +153,6 @@ impl Source {
     }
 
     /// `look`, with what other tools have noted about its file.
-    #[doc(hidden)]
     pub async fn describe(&self, key: &Bytes) -> Result<Option<(Entry, Posix)>, ObjectError> {
         checked(key)?;
         let look = || async {
@@ -185,7 +181,6 @@ impl Source {
     }
 
     /// The same. A bucket leaves out the keys that do not begin with `prefix`, which need not end with a slash.
-    #[doc(hidden)]
     pub fn list_narrowed(&self, prefix: &str) -> Listing<'_> {
         match &self.backend {
             Backend::Server(server) if self.is_bucket() => Listing::of_server(server, prefix),
@@ -211,7 +206,6 @@ impl<'a> Listing<'a> {
     }
 
     /// Leaves out the contents of folders that were listed so far, if each folder costs a request.
-    #[doc(hidden)]
     pub fn prune(&mut self, is_wanted: impl Fn(&[u8]) -> bool) {
         if let Walk::Server(walk) = &mut self.0 {
             walk.prune(is_wanted);

@@ -160,7 +160,6 @@ impl Fence {
 
 impl<M: MetaApi> Vfs<M> {
     /// Major and minor number of the mount's device, by which the fence knows the mount's files in /proc.
-    #[doc(hidden)]
     pub fn set_device(&self, device: (u32, u32)) {
         if let Some(inspector) = Inspector::new(device) {
             self.fence.inspector.get_or_init(|| inspector);

@@ -130,7 +130,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The holders of lost locks, for `holdfast status`.
-    #[doc(hidden)]
     pub fn fenced_programs(&self) -> Vec<pb::FencedProgram> {
         let mut programs = Vec::new();
         for lost in self.lost_locks().into_iter().take(NAMED_MAX) {

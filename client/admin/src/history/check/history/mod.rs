@@ -37,7 +37,6 @@ const NAMED_MAX: usize = 3;
 pub(super) const PRIMARY: &str = "primary";
 
 /// How backups and replicas are checked.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct HistoryOptions {
@@ -50,7 +49,6 @@ pub struct HistoryOptions {
 }
 
 /// A backup that does not restore, or all backups of a bucket that could not be checked.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct DamagedBackup {
     summary: String,
