@@ -74,9 +74,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         self.refuse_if(Closing::RefusesWrites)?;
         let handle = self.known_file(fh).await?;
-        let may_append =
-            mode.appends || (self.pages.may_be_old_end(handle.ino, offset) && self.appends_by_flag(thread).await);
-        let appends = may_append && self.pages.admit_append(handle.ino, offset, route).await;
+        let appends = self.is_append(handle.ino, transfer, mode).await;
         let write = Write { fh, thread, route, range: offset..offset.saturating_add(data.len() as u64), appends };
         let _writing = self.pages.writing(handle.ino, &write);
         self.pages.record_write(handle.ino, offset, &data);
@@ -105,9 +103,21 @@ impl<M: MetaApi> Vfs<M> {
         self.pages.has_paged_writer(ino) && self.handles.has_paged_reader(ino)
     }
 
-    /// No request tells of RWF_APPEND.
-    async fn appends_by_flag(&self, thread: u32) -> bool {
-        self.callers().system_call(thread).await == Some(SystemCall::AppendByFlag)
+    /// Whether the write goes to the end of the file. Waits for the earlier requests of its system call.
+    async fn is_append(&self, ino: u64, transfer: Transfer, mode: WriteMode) -> bool {
+        let Transfer { offset, thread, route, .. } = transfer;
+        if mode.appends {
+            return self.pages.admit_append(ino, offset, route).await;
+        }
+        // No request tells of RWF_APPEND. The flag matters only if the kernel has a wrong end of the file.
+        if !self.pages.may_be_old_end(ino, offset) {
+            return false;
+        }
+        if self.callers().system_call(thread).await != Some(SystemCall::AppendByFlag) {
+            return false;
+        }
+        // The earlier requests of the call may prove the kernel right. The later ones then go to their offsets at once.
+        self.pages.admit_append(ino, offset, route).await && self.pages.may_be_old_end(ino, offset)
     }
 
     /// Takes pages that a mapping has changed.
