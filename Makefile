@@ -56,7 +56,7 @@ demo-stop:
 	@deploy/demo.sh stop
 
 unit:
-	cargo test --workspace --lib
+	cargo test --workspace --lib --bin holdfast
 
 test:
 	@tests/run/quick.sh '$(ONLY)'

@@ -1,10 +1,9 @@
 //! `holdfast` with fault injection (`holdfast_proto::faults`), for tests.
 
+mod cli;
+
 use std::process::ExitCode;
 
-#[path = "main.rs"]
-mod real;
-
 fn main() -> ExitCode {
-    real::main()
+    cli::main(std::env::args_os().collect())
 }

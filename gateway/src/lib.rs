@@ -34,7 +34,6 @@ pub mod ops;
 pub mod part_list;
 pub mod prefix;
 pub mod program;
-mod released;
 pub mod rights;
 pub mod secrets;
 pub mod server;
@@ -44,5 +43,3 @@ mod signature_v2;
 pub mod token;
 pub mod tree;
 mod xml;
-
-pub use released::about;

@@ -28,6 +28,8 @@ const UPGRADE_HOLD_S: u64 = 3600;
 /// The lease must outlast a change of leader, and pauses of a busy machine.
 const SESSION_LEASE_S: std::ops::RangeInclusive<u64> = 2..=3600;
 const CHECKPOINT_LOG_MIB_MAX: u64 = 1 << 20;
+const DISK_STALL_MAX_S: u64 = 20;
+const DISK_STALL_MAX_S_RANGE: std::ops::RangeInclusive<u64> = 1..=86_400;
 
 /// One node of a Holdfast metadata cluster.
 #[derive(Parser, Debug, Default)]
@@ -122,6 +124,16 @@ pub struct Flags {
     /// Key of that certificate, PEM
     #[arg(long, env = "HOLDFAST_METAD_TLS_KEY")]
     pub tls_key: Option<PathBuf>,
+    /// Seconds after which a node whose disk hangs or fails exits, provided that the other nodes work without it
+    /// (default: 20)
+    #[arg(long, env = "HOLDFAST_METAD_DISK_STALL_MAX_S", value_parser = units::whole_seconds)]
+    pub disk_stall_max_s: Option<u64>,
+    /// A cluster of one keeps its second node a learner until a third has joined
+    #[arg(long)]
+    pub grow_in_pairs: bool,
+    /// Read the settings, the certificates and the keys, and exit. It is safe beside a running node
+    #[arg(long)]
+    pub check_config: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
@@ -135,7 +147,7 @@ pub enum LogFormat {
 /// The configuration file. Every key is optional, and unknown keys are refused by name.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub(crate) struct ConfigFile {
+struct ConfigFile {
     id: Option<u64>,
     listen: Option<String>,
     advertise: Option<String>,
@@ -155,8 +167,8 @@ pub(crate) struct ConfigFile {
     #[serde(default, deserialize_with = "amount::seconds")]
     upgrade_hold_s: Option<u64>,
     #[serde(default, deserialize_with = "amount::seconds")]
-    pub(crate) disk_stall_max_s: Option<u64>,
-    pub(crate) grow_in_pairs: Option<bool>,
+    disk_stall_max_s: Option<u64>,
+    grow_in_pairs: Option<bool>,
     init: Option<bool>,
     enforce_grants: Option<bool>,
     insecure: Option<bool>,
@@ -210,6 +222,8 @@ pub struct Config {
     pub sealing: Arc<Sealing>,
     pub audit_files: bool,
     pub timing: Timing,
+    pub disk_stall_max: Duration,
+    pub grow_in_pairs: bool,
 }
 
 fn refuse<T>(why: impl Into<String>) -> Result<T, MetadError> {
@@ -299,21 +313,11 @@ fn timing(file: Option<RaftFile>) -> Result<Timing, MetadError> {
     Ok(timing)
 }
 
-impl ConfigFile {
-    pub(crate) fn named_by(flags: &Flags) -> Result<ConfigFile, MetadError> {
-        flags.config.as_deref().map_or_else(|| Ok(ConfigFile::default()), read_file)
-    }
-}
-
 impl Config {
     /// # Errors
     /// One line that names the wrong setting.
     pub fn load(flags: Flags) -> Result<Config, MetadError> {
-        let file = ConfigFile::named_by(&flags)?;
-        Config::merge(flags, file)
-    }
-
-    pub(crate) fn merge(flags: Flags, mut file: ConfigFile) -> Result<Config, MetadError> {
+        let mut file = flags.config.as_deref().map(read_file).transpose()?.unwrap_or_default();
         let Some(id) = flags.id.or(file.id).filter(|id| *id > 0) else {
             return refuse("--id is needed: the number of this node, from 1");
         };
@@ -376,6 +380,8 @@ impl Config {
             sealing,
             audit_files: flags.audit_files || file.audit_files.unwrap_or(false),
             timing,
+            disk_stall_max: disk_stall_max(flags.disk_stall_max_s.or(file.disk_stall_max_s))?,
+            grow_in_pairs: flags.grow_in_pairs || file.grow_in_pairs.unwrap_or(false),
         })
     }
 }
@@ -391,6 +397,14 @@ fn memory(mib: Option<u64>) -> Result<Memory, MetadError> {
     match mib.unwrap_or_else(|| default_mib(holdfast_daemon::memory::limit())) {
         mib if MEMORY_MIB_RANGE.contains(&mib) => Ok(Memory(mib << 20)),
         mib => refuse(format!("memory-mib must be {least} to {most}, and is {mib}")),
+    }
+}
+
+fn disk_stall_max(seconds: Option<u64>) -> Result<Duration, MetadError> {
+    let (least, most) = DISK_STALL_MAX_S_RANGE.into_inner();
+    match seconds.unwrap_or(DISK_STALL_MAX_S) {
+        seconds if DISK_STALL_MAX_S_RANGE.contains(&seconds) => Ok(Duration::from_secs(seconds)),
+        seconds => refuse(format!("disk-stall-max-s must be {least} to {most}, and is {seconds}")),
     }
 }
 

@@ -24,6 +24,5 @@ pub mod recovery;
 pub mod rpc;
 pub mod sealing;
 pub mod server;
-pub mod settings;
 mod starting;
 pub mod store;

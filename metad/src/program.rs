@@ -1,9 +1,8 @@
 //! metad: reads the settings, sets up logging, and runs one node. Exit codes: 0 stopped in order, 1 failure, 2 usage.
 
 use crate::certificates::Certificates;
-use crate::config::{Config, LogFormat};
+use crate::config::{Config, Flags, LogFormat};
 use crate::error::MetadError;
-use crate::settings::{AllFlags, Settings};
 use clap::{CommandFactory, Parser};
 use holdfast_daemon::log_limit::LogLimit;
 use holdfast_daemon::{core_dump, environment, journal, manual, signals};
@@ -55,21 +54,20 @@ fn check_files(config: &Config) -> Result<(), MetadError> {
     config.tls.as_ref().map(Certificates::open).transpose().map(drop)
 }
 
-fn run(flags: AllFlags) -> Result<(), MetadError> {
-    if let Some(dir) = &flags.released.manual {
-        let written = manual::write(AllFlags::command(), dir);
+fn run(flags: Flags) -> Result<(), MetadError> {
+    if let Some(dir) = &flags.manual {
+        let written = manual::write(Flags::command(), dir);
         return written.map_err(|source| MetadError::Start { what: "writing of the manual", source });
     }
     if flags.check_config {
-        return check_files(&Settings::load(flags)?.config);
+        return check_files(&Config::load(flags)?);
     }
     signals::reset(&[]);
-    let (recover, confirmed) = (flags.released.recover, flags.released.yes);
+    let (recover, confirmed) = (flags.recover, flags.yes);
     if !recover {
         journal::never_block();
     }
-    let settings = Settings::load(flags)?;
-    let config = &settings.config;
+    let config = &Config::load(flags)?;
     start_logging(config.log_format);
     abort_on_panic();
     // Before any thread starts, because each would get an arena, and threads inherit the priority. The first line of
@@ -87,7 +85,7 @@ fn run(flags: AllFlags) -> Result<(), MetadError> {
         .map_err(|source| MetadError::Start { what: "rpc runtime", source })?;
     let end = match recover {
         true => runtime.block_on(crate::recovery::run(config, confirmed)),
-        false => runtime.block_on(crate::server::run_with(&settings)),
+        false => runtime.block_on(crate::server::run(config)),
     };
     if end.is_err() {
         // Threads may wait for the disk that has failed.
@@ -97,8 +95,8 @@ fn run(flags: AllFlags) -> Result<(), MetadError> {
 }
 
 /// Prints help and version as clap formats them, but a wrong flag as one line.
-fn parse_flags() -> Result<AllFlags, MetadError> {
-    AllFlags::try_parse().map_err(|error| {
+fn parse_flags() -> Result<Flags, MetadError> {
+    Flags::try_parse().map_err(|error| {
         if !error.use_stderr() {
             error.exit();
         }

@@ -25,7 +25,6 @@ use crate::rpc::connections::listener::Audience;
 use crate::rpc::connections::listener::{self, Taken};
 use crate::rpc::connections::principal::Principal;
 use crate::rpc::members::raft_service::{PeerServer, RaftService};
-use crate::settings::Settings;
 use crate::{memory_watch, page, starting};
 use futures::FutureExt;
 use holdfast_daemon::local_user;
@@ -92,16 +91,7 @@ impl Host for Machine {
 ///
 /// # Errors
 /// The node cannot start, or a failure has stopped it.
-pub async fn run(config: Config) -> Result<(), MetadError> {
-    run_with(&Settings::with_defaults(config)).await
-}
-
-/// As `run`, with all settings.
-///
-/// # Errors
-/// As `run`.
-pub async fn run_with(settings: &Settings) -> Result<(), MetadError> {
-    let config = &settings.config;
+pub async fn run(config: &Config) -> Result<(), MetadError> {
     let fatal = Fatal::default();
     let prometheus = crate::metrics::install().map_err(|error| MetadError::Config(format!("metrics: {error}")))?;
     let identity = Identity::open(&config.data_dir, config.id)?;
@@ -135,7 +125,7 @@ pub async fn run_with(settings: &Settings) -> Result<(), MetadError> {
         tasks.spawn(certificates.watch().boxed());
     }
     tasks.spawn(accept.boxed());
-    let health = start_health_checks(settings, &node, dial.clone())?;
+    let health = start_health_checks(config, &node, dial.clone())?;
     if let Some(admin) = admin {
         let port = LocalPort { node: raft.clone(), prometheus, rpc: Handle::current() };
         let routes = port.in_front_of(http.merge(page::routes(parts.clone())));
@@ -145,7 +135,7 @@ pub async fn run_with(settings: &Settings) -> Result<(), MetadError> {
     tasks.spawn(secrets_watch::run(parts.clone()).boxed());
     tasks.spawn(unsaved_copy::run(parts.clone()).boxed());
     tasks.spawn(checkpointer::run(raft.clone(), node.room.clone(), config.checkpoint_log_bytes).boxed());
-    node.standing.grows_in_pairs.store(settings.grow_in_pairs, Ordering::Relaxed);
+    node.standing.grows_in_pairs.store(config.grow_in_pairs, Ordering::Relaxed);
     node.begin(config, dial, fatal.clone(), &mut tasks);
     if config.insecure {
         tracing::warn!(
@@ -171,15 +161,15 @@ pub async fn run_with(settings: &Settings) -> Result<(), MetadError> {
     end
 }
 
-fn start_health_checks(settings: &Settings, node: &Node, dial: Dial) -> Result<HealthThread, MetadError> {
+fn start_health_checks(config: &Config, node: &Node, dial: Dial) -> Result<HealthThread, MetadError> {
     let watch = HealthWatch {
         node: node.raft.node.clone(),
         caller: node.standing.caller(),
         dial,
         rpc: Handle::current(),
         raft: node.raft.handle.clone(),
-        probe_dir: settings.config.sync.then(|| settings.config.data_dir.clone()),
-        disk_stall_max: settings.disk_stall_max,
+        probe_dir: config.sync.then(|| config.data_dir.clone()),
+        disk_stall_max: config.disk_stall_max,
     };
     watch.start()
 }

@@ -1,10 +1,6 @@
 //! The switches of the feature `faults`, which is for tests. The binaries with it are `metad-faulty` and
 //! `holdfast-faulty`. They have planted bugs (bugs.rs) and `crash_points`.
 
-pub use crate::bugs::{Bug as LaterBug, planted as planted_later};
-#[allow(deprecated)]
-pub use crate::released::{Bug, planted};
-
 #[cfg(all(feature = "faults", not(debug_assertions)))]
 compile_error!("the feature `faults` is for tests: no release build has it");
 

@@ -29,7 +29,6 @@ pub mod places;
 pub mod probes;
 pub mod range_lock;
 mod redact;
-mod released;
 pub mod replicas;
 pub mod role_keys;
 pub mod session_key;

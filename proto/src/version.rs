@@ -1,10 +1,6 @@
 //! Versions of the wire protocol, and the feature levels that a build knows. Messages and fields are only added, and a
 //! retired number is never reused.
 
-pub use crate::features::Feature as LaterFeature;
-#[allow(deprecated)]
-pub use crate::released::Feature;
-
 use crate::faults;
 use std::fmt;
 

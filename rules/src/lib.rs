@@ -3,7 +3,6 @@
 
 pub mod apply;
 pub mod query;
-mod released;
 pub mod store;
 
 #[cfg(test)]

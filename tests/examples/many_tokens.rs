@@ -1,10 +1,11 @@
 //! `many_tokens COUNT` adds tokens that read the root of `$HOLDFAST_META`, for tests/bench/tokens.py.
 
 use futures::stream::{self, StreamExt, TryStreamExt};
-use holdfast::config::{MetaConfig, TlsFlags};
-use holdfast::meta::url::MetaUrl;
-use holdfast::meta::{MetaApi, MetaClient};
 use holdfast_daemon::token::id_of;
+use holdfast_flags::tls::TlsFlags;
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::url::MetaUrl;
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::{ROOT_INO, pb};
 use std::env;
 

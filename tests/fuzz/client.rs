@@ -1,15 +1,16 @@
 //! Text that a client reads: names of objects in a bucket, command lines, fstab, and the settings of a volume.
 
 use crate::records::number;
-use holdfast::cli::csi::Label;
-use holdfast::cli::{mount_helper, size};
-use holdfast::fuse::options::MountOptions;
-use holdfast::meta::url::MetaUrl;
-use holdfast::object::keys::{self, BlockName};
-use holdfast::object::sums::crc32c;
-use holdfast::vfs::process::system_call::SystemCall;
+use holdfast_blocks::codec::formats::Formats;
+use holdfast_blocks::codec::sums::crc32c;
+use holdfast_blocks::keys::{self, BlockName};
+use holdfast_common::schedule::Label;
+use holdfast_flags::{mount_helper, size};
+use holdfast_fuse::mount::options::MountOptions;
+use holdfast_meta::url::MetaUrl;
 use holdfast_proto::pb;
 use holdfast_tests::fuzz::{Decoder, Law};
+use holdfast_vfs::process::system_call::SystemCall;
 use rand::Rng;
 use rand::rngs::StdRng;
 use std::ffi::OsString;
@@ -70,7 +71,7 @@ fn meta_urls() {
         }
     };
     check("meta-url", Law::Normal, make, |text| {
-        let url: MetaUrl = text.parse().map_err(|error: holdfast::error::ClientError| error.to_string())?;
+        let url: MetaUrl = text.parse().map_err(|error: holdfast_common::error::ClientError| error.to_string())?;
         assert!(!url.nodes.is_empty());
         Ok(url.to_string())
     });
@@ -184,7 +185,8 @@ fn storage_settings() {
         let (kind, url) = (lines.next().unwrap_or_default().to_owned(), lines.next().unwrap_or_default().to_owned());
         let options = lines.filter_map(|line| line.split_once('=')).map(|(a, b)| (a.to_owned(), b.to_owned()));
         let storage = pb::Storage { kind, url, options: options.collect(), ..Default::default() };
-        let opened = holdfast::object::open(&storage, "v-1/");
+        assert!(Formats::of(&storage).err().is_none_or(|error| !error.is_empty()));
+        let opened = holdfast_blocks::object::open(&storage, "v-1/", std::sync::Arc::default());
         assert!(opened.is_ok() || opened.is_err_and(|error| !error.to_string().is_empty()));
         Ok(text.to_owned())
     });
@@ -206,7 +208,7 @@ fn a_block_with_one_other_bit_has_another_checksum() {
 
 #[test]
 fn lines_of_the_access_log() {
-    use holdfast::access_log::Request;
+    use holdfast_vfs::access_log::Request;
     let valid = |random: &mut StdRng| {
         let (uid, gid, pid, ino, seconds) = random.random();
         Request { uid, gid, pid, op: "read", ino, result: "OK", seconds }.to_string().into_bytes()

@@ -1,8 +1,8 @@
 //! Dumps that `holdfast load` reads: of JuiceFS, binary and in JSON, and of Holdfast.
 
 use crate::records::number;
-use holdfast::cli::load_input;
-use holdfast::cli::load_sink::{Item, Sink};
+use holdfast_admin::load::input as load_input;
+use holdfast_admin::load::sink::{Item, Sink};
 use holdfast_proto::pb::dump_record::Record;
 use holdfast_tests::fuzz::{Decoder, Law};
 use rand::Rng;

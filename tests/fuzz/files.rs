@@ -34,7 +34,7 @@ fn format(random: &mut StdRng) -> Format {
 fn the_journal_of_a_drain() {
     let dir = scratch();
     let write = |span, format, changes: &Changes| {
-        journal::write_as(dir.path(), span, format, changes).expect("writes");
+        journal::write(dir.path(), span, format, changes).expect("writes");
         fs::read(dir.path().join("journal")).expect("reads")
     };
     let valid = |random: &mut StdRng| {
@@ -59,7 +59,7 @@ fn a_checkpoint() {
     let dir = scratch();
     let path = dir.path().join("c");
     let write = |head: &Head, format, pairs: BTreeMap<Bytes, Bytes>| {
-        checkpoint::write_as(&path, head, format, pairs.into_iter().map(Ok), |_| {}).expect("writes");
+        checkpoint::write(&path, head, format, pairs.into_iter().map(Ok), |_| {}).expect("writes");
         fs::read(&path).expect("reads")
     };
     let valid = |random: &mut StdRng| {

@@ -3,11 +3,11 @@
 use crate::records::number;
 use dav_server::fs::{self, FsFuture};
 use dav_server::{DavHandler, body::Body, davpath::DavPath, fakels::FakeLs};
-use holdfast::object::base64;
-use holdfast_gateway::about::About;
+use holdfast_blocks::codec::base64;
 use holdfast_gateway::asked::{Asked, Query};
 use holdfast_gateway::chunks::Chunks;
 use holdfast_gateway::dav::guard;
+use holdfast_gateway::object_info::ObjectInfo;
 use holdfast_gateway::signature::Signature;
 use holdfast_gateway::token::Token;
 use holdfast_gateway::{accounts, cors, form, honoured, hosts, keys, lenient, part_list};
@@ -41,7 +41,7 @@ fn tokens_of_listings() {
 #[test]
 fn attributes_of_objects() {
     let valid = |number: u64| format!(r#"{{"etag":"abc","version":{}}}"#, number.max(1));
-    texts("gateway_about", valid, |text| String::from_utf8(About::parse(text.as_bytes()).encode()).ok());
+    texts("gateway_about", valid, |text| String::from_utf8(ObjectInfo::parse(text.as_bytes()).encode()).ok());
 }
 
 #[test]

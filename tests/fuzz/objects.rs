@@ -1,14 +1,14 @@
 //! Objects in the store, and files of the cache on disk. Their contents have checksums of their own, or a tag.
 
 use bytes::Bytes;
-use holdfast::object::Body;
-use holdfast::object::cipher::{Cipher, SALT_BYTES};
-use holdfast::object::disk_cache::entry::{self, Layout};
-use holdfast::object::disk_stage::Staged;
-use holdfast::object::frames::{self, Codec, Seal};
-use holdfast::object::juicefs_key::{DEFAULT_ALGORITHM, JuicefsKey};
-use holdfast::object::keys::BlockName;
-use holdfast::object::sums;
+use holdfast_blocks::cache::disk::entry::{self, Layout};
+use holdfast_blocks::codec::cipher::{Cipher, SALT_BYTES};
+use holdfast_blocks::codec::frames::{self, Codec, Seal};
+use holdfast_blocks::codec::juicefs_key::{DEFAULT_ALGORITHM, JuicefsKey};
+use holdfast_blocks::codec::sums;
+use holdfast_blocks::keys::BlockName;
+use holdfast_blocks::object::Body;
+use holdfast_blocks::staging::disk::Staged;
 use holdfast_tests::fuzz::{Decoder, Law};
 use holdfast_volume::layers::claims;
 use rand::rngs::StdRng;

@@ -1,6 +1,6 @@
 //! Checks the files in deploy/ for operators: metad accepts the configurations, and alerts use metrics that exist.
 
-use holdfast::cli::setup;
+use holdfast_admin::setup;
 use holdfast_tests::files::write_key;
 use holdfast_tests::process;
 use metad::config::{Config, Flags};

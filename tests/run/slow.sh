@@ -8,5 +8,5 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 step tools tests/run/tools.sh
 step build tests/run/build.sh
 stop_if_failed
-step slow tests/run/test.sh --profile slow --ignore-default-filter --lib --test '*' --filterset 'not default()'
+step slow tests/run/test.sh --profile slow --ignore-default-filter --lib --bin holdfast --test '*' --filterset 'not default()'
 summary

@@ -29,7 +29,7 @@ export HOLDFAST_NODES=3
 # $round gives new seeds.
 parts() {
   cat <<END
-slow tests/run/test.sh --profile slow --ignore-default-filter --lib --test '*' --filterset 'not default()'
+slow tests/run/test.sh --profile slow --ignore-default-filter --lib --bin holdfast --test '*' --filterset 'not default()'
 three-nodes HOLDFAST_NODES=3 tests/run/test.sh --test cluster --test stores --test replica
 lint make verify
 semver make semver

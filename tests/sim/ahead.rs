@@ -4,8 +4,8 @@
 use crate::client::{Client, VOLUME_ID};
 use crate::history::{Answer, Answered, Key};
 use crate::tally;
-use holdfast::meta::ahead::TRUST;
-use holdfast::meta::ahead::engine::{Asked, Engine, Tried};
+use holdfast_meta::writeback::TRUST;
+use holdfast_meta::writeback::engine::{Asked, Engine, Tried};
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, mutation, query, request};
 use holdfast_proto::places::places;

@@ -196,6 +196,8 @@ impl Machine {
             reserve_bytes: 0,
             session_lease: self.session_lease,
             upgrade_hold: Duration::from_secs(3600),
+            disk_stall_max: Duration::from_secs(20),
+            grow_in_pairs: false,
             init: self.init,
             enforce_grants: false,
             skip_entry: None,

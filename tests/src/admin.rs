@@ -1,7 +1,7 @@
 //! Asks one node about itself, through its gRPC port or its admin port.
 
 use crate::tls;
-use holdfast::meta::channel::endpoint;
+use holdfast_meta::transport::channel::endpoint;
 use holdfast_proto::pb;
 use holdfast_proto::pb::admin_client::AdminClient;
 use std::io::{Read, Write};

@@ -5,9 +5,9 @@ pub mod varied;
 
 use crate::admin;
 use futures::StreamExt;
-use holdfast::config::MetaConfig;
-use holdfast::meta::url::MetaUrl;
-use holdfast::meta::{MetaApi, MetaClient};
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::url::MetaUrl;
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb;
 use std::ops::Range;
 use std::sync::Arc;

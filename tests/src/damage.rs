@@ -20,7 +20,9 @@ pub fn damage(cluster: &Cluster, break_it: impl Fn(&mut Txn<'_>)) {
         cluster.terminate(id);
     }
     for id in cluster.ids() {
-        let dir = ImageDir::open(&cluster.node(id).data_dir().join("image"), 1 << 20).expect("the image opens");
+        let (dir, interrupted) =
+            ImageDir::open(&cluster.node(id).data_dir().join("image"), 1 << 20).expect("the image opens");
+        assert!(interrupted.is_none(), "a node that stops in order ends its drain");
         let batch = {
             let view: &dyn KvRead = &*dir.image;
             let mut txn = Txn::new(view);

@@ -226,7 +226,7 @@ impl Decoder<'_> {
 }
 
 fn crc(bytes: &[u8]) -> u32 {
-    holdfast::object::sums::crc32c(bytes)
+    holdfast_blocks::codec::sums::crc32c(bytes)
 }
 
 fn corpus_dir(name: &str) -> PathBuf {

@@ -1,7 +1,8 @@
 //! Mutual TLS for test clusters: makes certificates as an operator would, and makes this process use them.
 
 use crate::process;
-use holdfast::config::{TlsConfig, TlsFlags};
+use holdfast_flags::tls::TlsFlags;
+use holdfast_meta::config::TlsConfig;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 

@@ -3,10 +3,11 @@
 
 use bytes::Bytes;
 use futures::future::join_all;
-use holdfast::data::memory_meta::MemoryMeta;
-use holdfast::data::{Data, DataConfig};
-use holdfast::error::ClientError;
-use holdfast::object::{self, ObjectError, ObjectStore, keys};
+use holdfast_blocks::keys;
+use holdfast_blocks::object::{self, ObjectError, ObjectStore};
+use holdfast_common::error::ClientError;
+use holdfast_data::memory_meta::MemoryMeta;
+use holdfast_data::{Data, DataConfig};
 use holdfast_proto::pb;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::process;
@@ -22,11 +23,11 @@ pub const BLOCK_BYTES: u32 = 1 << 20;
 
 /// Opens the whole bucket, with the objects of all volumes.
 pub fn open_bare(config: &StoreConfig) -> Arc<dyn ObjectStore> {
-    object::open(&config.storage(), "").expect("the settings are right")
+    object::open(&config.storage(), "", std::sync::Arc::default()).expect("the settings are right")
 }
 
 pub fn open(storage: &pb::Storage) -> Arc<dyn ObjectStore> {
-    object::open(storage, PREFIX).expect("the settings are right")
+    object::open(storage, PREFIX, std::sync::Arc::default()).expect("the settings are right")
 }
 
 /// A store that hedges nothing, because a hedge needs a second request in flight. The slower copy of a hedged put may

@@ -4,7 +4,7 @@
 use crate::contract::{keeps_all, open};
 use crate::mounts::objects;
 use bytes::Bytes;
-use holdfast::object::keys;
+use holdfast_blocks::keys;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp, Manner};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::s3::{BUCKET, S3Server};

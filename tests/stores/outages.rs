@@ -2,9 +2,9 @@
 
 use crate::contract::open;
 use bytes::Bytes;
-use holdfast::object::{ObjectError, ObjectStore};
 use holdfast_blocks::object::export::{self, Buffers, Mark};
 use holdfast_blocks::object::source::Source;
+use holdfast_blocks::object::{ObjectError, ObjectStore};
 use holdfast_proto::pb;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::s3::S3Server;

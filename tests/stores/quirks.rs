@@ -2,7 +2,7 @@
 
 use crate::contract::open;
 use bytes::Bytes;
-use holdfast::object::ObjectError;
+use holdfast_blocks::object::ObjectError;
 use holdfast_blocks::object::export::{self, Buffers, Mark};
 use holdfast_blocks::object::source::Source;
 use holdfast_proto::pb;

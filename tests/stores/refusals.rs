@@ -2,7 +2,7 @@
 
 use crate::contract::open;
 use bytes::Bytes;
-use holdfast::object::ObjectError;
+use holdfast_blocks::object::ObjectError;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp, Quirk};
 use holdfast_tests::s3::S3Server;
 use holdfast_tests::shared;

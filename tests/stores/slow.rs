@@ -2,7 +2,7 @@
 //! only moves bytes, at its own pace.
 
 use bytes::Bytes;
-use holdfast::object::{self, ObjectError, ObjectStore};
+use holdfast_blocks::object::{self, ObjectError, ObjectStore};
 use holdfast_proto::pb;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -46,7 +46,10 @@ impl SlowStore {
         let options = [("skip_signature", "true"), ("unsigned_payload", "true"), ("retry_deadline_ms", deadline_ms)];
         let options = options.into_iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
         let storage = pb::Storage { kind: "s3".into(), url, options, ..Default::default() };
-        SlowStore { store: object::open(&storage, "v/").expect("the settings are right"), requests }
+        SlowStore {
+            store: object::open(&storage, "v/", std::sync::Arc::default()).expect("the settings are right"),
+            requests,
+        }
     }
 }
 

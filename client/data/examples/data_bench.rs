@@ -3,10 +3,10 @@
 //! line.
 
 use bytes::Bytes;
-use holdfast::data::memory_meta::MemoryMeta;
-use holdfast::data::{Data, DataConfig};
-use holdfast::error::ClientError;
-use holdfast::object::{LocalStore, ObjectStore};
+use holdfast_blocks::object::{LocalStore, ObjectStore};
+use holdfast_common::error::ClientError;
+use holdfast_data::memory_meta::MemoryMeta;
+use holdfast_data::{Data, DataConfig};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
@@ -64,14 +64,14 @@ async fn run(store: Arc<dyn ObjectStore>, mebibytes: u64) -> Result<(), ClientEr
     Ok(())
 }
 
-fn open(data: &Data<MemoryMeta>, meta: &MemoryMeta) -> Result<Arc<holdfast::data::OpenFile>, ClientError> {
+fn open(data: &Data<MemoryMeta>, meta: &MemoryMeta) -> Result<Arc<holdfast_data::OpenFile>, ClientError> {
     let attr = meta.attr(1).ok_or_else(|| ClientError::Protocol("the file is gone".into()))?;
     Ok(data.open(&attr))
 }
 
 async fn read(
     data: &Data<MemoryMeta>,
-    file: &holdfast::data::OpenFile,
+    file: &holdfast_data::OpenFile,
     mebibytes: u64,
     body: &Bytes,
     what: &str,

@@ -1,5 +1,5 @@
 //! What the programs holdfast and holdfast-gateway share: flags, their parsing, the settings of the machine, and the
-//! log. Only for Holdfast's own crates. `holdfast::cli` offers what programs may use.
+//! log.
 
 pub mod cache;
 pub mod cache_dirs;
@@ -8,6 +8,7 @@ pub mod juicefs;
 pub mod juicefs_table;
 pub mod logging;
 pub mod machine;
+pub mod mount_helper;
 pub mod mount_options;
 pub mod mount_point;
 pub mod past;

@@ -5,7 +5,7 @@ use super::stop::Stop;
 use crate::cli::tls::TlsFlags;
 use holdfast_admin::authority::Authority;
 use holdfast_common::error::{ClientError, Context};
-use holdfast_common::schedule::AUTOMATIC;
+use holdfast_common::schedule::{AUTOMATIC, Label};
 use holdfast_csi::controller::{self, ApiAccess, Requests, Schedule};
 use holdfast_csi::keeper::{self, Readiness};
 use holdfast_csi::{TlsFiles, node, unused};
@@ -13,9 +13,6 @@ use holdfast_daemon::units;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
-
-pub use holdfast_common::schedule::Label;
-pub use holdfast_csi::{DRIVER, registration, spec};
 
 const EXAMPLES: &str = "\
 The Helm chart of Holdfast runs these commands. META names the metadata cluster. If it names a volume too,

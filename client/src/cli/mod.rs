@@ -1,43 +1,39 @@
 //! The command line: one file or folder for each subcommand, with its `Args` and `run`. An error is one line on stderr
 //! that says what to do. Exit codes: 0 done, 1 failed, 2 wrong usage.
 
-pub mod bench;
+mod bench;
 mod bench_fleet;
-pub mod bench_meta;
+mod bench_meta;
 mod cache;
-pub mod cluster;
-pub mod csi;
+mod cluster;
+mod csi;
 mod doctor;
-pub mod flags;
+mod flags;
 mod gateway;
 mod help;
 mod install;
 mod manual;
-pub mod mount;
+mod mount;
 mod mounted;
 mod names;
 mod objbench;
 mod proxy;
-mod released;
 mod terminal;
 mod top;
 mod trust;
 mod variables;
 mod volumes;
 
-pub use flags::{size, tls};
-pub use holdfast_admin::time::now;
-pub use holdfast_daemon::show;
-pub use holdfast_flags::{ClusterFlags, juicefs, logging, machine, parse, prepare};
-pub use holdfast_meta::config::host;
-pub use mount::{helper as mount_helper, umount};
-pub use released::*;
-
 use clap::{CommandFactory, Parser, Subcommand};
-use flags::owner;
+use flags::{owner, size, tls};
+use holdfast_admin::time::now;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::journal;
+use holdfast_daemon::show;
+use holdfast_flags::{ClusterFlags, logging, mount_helper, parse, prepare};
+use holdfast_meta::config::host;
 use holdfast_mount::stop;
+use mount::umount;
 use std::ffi::OsString;
 use std::future::Future;
 use std::pin::Pin;
@@ -128,13 +124,13 @@ enum Command {
     /// Collect logs, metrics and settings of a mount in one archive, to report a problem
     Debug(mounted::debug::Args),
     /// Show or change a volume's settings
-    Config(volumes::config::AllArgs),
+    Config(volumes::config::Args),
     /// Limit what a directory, user or group may have
     Quota(volumes::quota::Args),
     /// Run backups, checks and a scrub for all volumes, on a schedule
     Upkeep(volumes::upkeep::Args),
     /// Check a volume's metadata and objects, and repair them
-    Fsck(volumes::fsck::AllArgs),
+    Fsck(volumes::fsck::Args),
     /// Find objects that nothing needs, and delete them
     Gc(volumes::gc::Args),
     /// Back up a volume's metadata to its bucket, or list the backups
@@ -240,10 +236,10 @@ impl Command {
             Command::Stats(args) => mounted::stats::run(&args),
             Command::Profile(args) => mounted::profile::run(&args),
             Command::Debug(args) => mounted::debug::run(&args),
-            Command::Config(args) => volumes::config::run_all(args),
+            Command::Config(args) => volumes::config::run(args),
             Command::Quota(args) => volumes::quota::run(args),
             Command::Upkeep(args) => volumes::upkeep::run(&args),
-            Command::Fsck(args) => volumes::fsck::run_all(args),
+            Command::Fsck(args) => volumes::fsck::run(&args),
             Command::Gc(args) => volumes::gc::run(&args),
             Command::Backup(args) => volumes::backup::run(&args),
             Command::Replica(args) => volumes::replica::run(args),

@@ -1,7 +1,6 @@
 //! Handles, locks and orphans from one process of a mount to the next. Taking them over asks nothing about open files,
 //! so its time does not depend on their number: each asks for its size at its first read or write.
 
-use crate::inodes::NewPages;
 use crate::inodes::file_locks::Close;
 use crate::orphans::Use;
 use crate::{Access, Fh, FileHandle, Opened, Vfs, attr_of};
@@ -132,14 +131,7 @@ impl<M: MetaApi> Vfs<M> {
             lock_session: noted.lock_session.into(),
             attached_session: noted.attached_session.into(),
             is_inherited: true.into(),
-            ..FileHandle::new(
-                self.data.reopen(noted),
-                (noted.uid, noted.gid),
-                access,
-                false,
-                false,
-                NewPages::default(),
-            )
+            ..FileHandle::new(self.data.reopen(noted), (noted.uid, noted.gid), access, false, false)
         };
         if handle.writable && !handle.bypasses_pages {
             self.data.allow_mappings(&handle.file);

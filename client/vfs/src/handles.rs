@@ -3,7 +3,6 @@
 pub use crate::fh::Fh;
 
 use crate::dir_stream::DirStream;
-use crate::inodes::NewPages;
 use holdfast_data::OpenFile;
 use holdfast_notes::request;
 use holdfast_proto::FsErrno;
@@ -81,8 +80,6 @@ pub struct FileHandle {
     /// Session under which a process attached to shared memory with this handle (mappings/sqlite.rs). 0: none.
     /// The files of LMDB have their role here (mappings/lmdb.rs).
     pub attached_session: AtomicU64,
-    /// Not used.
-    pub new_pages: NewPages,
     /// An earlier process of the mount has opened the file, and this one has not asked for its size yet.
     pub is_inherited: AtomicBool,
     /// The report of `info`, which the kernel fetches in pieces.
@@ -90,14 +87,7 @@ pub struct FileHandle {
 }
 
 impl FileHandle {
-    pub fn new(
-        file: Arc<OpenFile>,
-        owners: (u32, u32),
-        access: Access,
-        is_new: bool,
-        atime_due: bool,
-        new_pages: NewPages,
-    ) -> FileHandle {
+    pub fn new(file: Arc<OpenFile>, owners: (u32, u32), access: Access, is_new: bool, atime_due: bool) -> FileHandle {
         FileHandle {
             ino: file.ino,
             file,
@@ -109,7 +99,6 @@ impl FileHandle {
             atime_due: AtomicBool::new(atime_due),
             lock_session: AtomicU64::new(0),
             attached_session: AtomicU64::new(0),
-            new_pages,
             is_inherited: AtomicBool::new(false),
             info: Mutex::new(None),
         }

@@ -13,7 +13,6 @@ pub mod dir_stream;
 mod fh;
 mod finishes;
 pub mod follow;
-pub mod generations;
 mod hand_over;
 pub mod handles;
 mod hidden;
@@ -44,7 +43,6 @@ pub mod path;
 mod privileges;
 pub mod process;
 pub mod pushes;
-mod released;
 mod removed;
 mod room;
 mod set_id;
@@ -72,8 +70,6 @@ pub use ops::write::Transfer;
 pub use options::VfsOptions;
 pub use pages::Route;
 pub use path::NameInDir;
-#[allow(deprecated)]
-pub use released::VfsConfig;
 
 use bytes::Bytes;
 use handles::Handles;
@@ -122,8 +118,6 @@ pub struct Vfs<M: MetaApi> {
     pub subscribers: pushes::Subscribers,
     pub(crate) neighbours: Arc<neighbours::Neighbours<M>>,
     pub options: VfsOptions,
-    #[allow(deprecated)]
-    pub config: VfsConfig,
     pub notes: Notes,
     losses: Mutex<Option<mpsc::UnboundedReceiver<Vec<u64>>>>,
     pub(crate) pages: Arc<pages::PageCache<M>>,
@@ -133,7 +127,7 @@ pub struct Vfs<M: MetaApi> {
 }
 
 impl<M: MetaApi> Vfs<M> {
-    pub fn with_options(meta: Arc<M>, data: Arc<Data<M>>, options: VfsOptions) -> Arc<Self> {
+    pub fn new(meta: Arc<M>, data: Arc<Data<M>>, options: VfsOptions) -> Arc<Self> {
         let (uses, uses_rx) = mpsc::unbounded_channel();
         let inodes = Arc::new(Inodes::new(options.open_cache));
         let notes = meta.notes();
@@ -162,8 +156,6 @@ impl<M: MetaApi> Vfs<M> {
             closing: 0.into(),
             finishes: finishes::Finishes::default(),
             subscribers: pushes::Subscribers::default(),
-            #[allow(deprecated)]
-            config: VfsConfig::of(&options),
             options,
             notes,
             losses: Mutex::default(),

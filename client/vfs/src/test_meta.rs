@@ -142,5 +142,5 @@ pub fn file_attr(ino: u64, size: u64, data_version: u64) -> pb::Attr {
 pub fn vfs(meta: &Arc<FakeMeta>, config: VfsOptions) -> Arc<Vfs<FakeMeta>> {
     let store = Arc::new(LocalStore::new("/nonexistent".into(), false));
     let data = DataConfig { inline_max: 4096, ..DataConfig::default() };
-    Vfs::with_options(meta.clone(), Data::new(meta.clone(), store, data), config)
+    Vfs::new(meta.clone(), Data::new(meta.clone(), store, data), config)
 }

@@ -2,10 +2,7 @@
 //! under the workload and faults that should reveal it. A bug counts as caught only if the expected checker reports an
 //! expected anomaly: a run that fails for another reason has caught nothing.
 
-mod released;
 pub(crate) mod traps;
-
-pub use released::{TRAPS, Trap};
 
 use super::check::load;
 use crate::checker::suite::judge;
@@ -178,7 +175,6 @@ mod tests {
 
     #[test]
     fn every_trap_names_a_workload_faults_and_a_checker_that_exist() {
-        assert!(TRAPS.iter().zip(all_traps()).all(|(released, (name, _))| released.bug.name() == name));
         for (name, trap) in all_traps() {
             assert!(workload::by_name(trap.workload).is_ok(), "{name}");
             assert!(

@@ -70,8 +70,7 @@ impl Run {
     pub(super) fn plan(&self) -> Result<Plan, String> {
         let named =
             |name: &String| Bug::named(name).ok_or_else(|| format!("unknown bug {name:?}; `jepsen list` shows all"));
-        let bug = self.planted.as_ref().map(named).transpose()?;
-        bug.into_iter().for_each(process::plant);
+        let planted = self.planted.as_ref().map(named).transpose()?;
         let setup = Setup::by_name(&self.setup)?;
         let suitable = workload::for_all_faults().filter(|name| setup.suits(name));
         let possible = nemesis::ALL.iter().map(|kind| kind.name).filter(|name| setup.allows(name));
@@ -86,11 +85,11 @@ impl Run {
             nodes: self.nodes,
             clients: self.clients,
             mounts: self.mounts,
-            planted: None,
+            planted,
             at_once: self.at_once,
             setup,
         };
-        println!("{}{}", plan.command(), bug.map(|bug| format!(" --planted {}", bug.name())).unwrap_or_default());
+        println!("{}", plan.command());
         process::end_in_order();
         Ok(plan)
     }

@@ -58,8 +58,7 @@ pub struct Plan {
     pub clients: u64,
     pub mounts: u64,
     /// A bug that all processes have.
-    #[allow(deprecated)]
-    pub planted: Option<holdfast_proto::faults::Bug>,
+    pub planted: Option<Bug>,
     /// Faults of different families that are injected together.
     pub at_once: usize,
     pub setup: &'static Setup,
@@ -145,7 +144,7 @@ pub(crate) fn start(plan: &Plan, say: &dyn Fn(&str)) -> Result<Arc<World>, Strin
     plan.workloads()?;
     plan.setup.check(&plan.workloads, &plan.nemeses)?;
     let families: Vec<_> = plan.kinds()?.iter().map(|kind| kind.family).collect();
-    if let Some(bug) = plan.planted.and_then(|released| Bug::named(released.name())) {
+    if let Some(bug) = plan.planted {
         holdfast_tests::process::plant(bug);
     }
     say("starting the cluster");

@@ -1,6 +1,6 @@
 //! Setups: configurations of the cluster and its mounts, and the workloads whose promises hold there.
 
-use holdfast::config::ReadFrom;
+use holdfast_meta::config::ReadFrom;
 
 /// A configuration.
 #[derive(Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use super::{Scene, Workload, about, places_count};
 use crate::history::edn::TXN;
 use crate::run::recorder::Done;
 use crate::run::world::{self, Mounted, ROOT, World, ending_of_call, mutate};
-use holdfast::meta::MetaClient;
+use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use rand::Rng;
 use rand::rngs::StdRng;

@@ -3,7 +3,7 @@
 
 use crate::run::recorder::{ClientLog, Done, Recorder};
 use crate::run::world::{Mounted, World, ending_of_call};
-use holdfast::meta::MetaClient;
+use holdfast_meta::MetaClient;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@
 use super::{Scene, Workload, about, attempt, places_count};
 use crate::run::recorder::{ClientLog, Done};
 use crate::run::world::{Mounted, World, dir, ending_of_call, mutate, query};
-use holdfast::meta::MetaClient;
+use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use rand::Rng;
 use serde_json::json;

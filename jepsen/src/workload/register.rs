@@ -3,7 +3,7 @@
 use super::{Scene, Workload, about, places_count};
 use crate::run::recorder::Done;
 use crate::run::world::{Mounted, ROOT, World, ending_of_call, mutate, query};
-use holdfast::meta::MetaClient;
+use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use nix::errno::Errno;
 use rand::Rng;

@@ -4,7 +4,7 @@
 use super::{Scene, Workload, about, places_count};
 use crate::run::recorder::{ClientLog, Done};
 use crate::run::world::{self, Mounted, World, ending_of_call, mutate, rename_apart};
-use holdfast::meta::MetaClient;
+use holdfast_meta::MetaClient;
 use holdfast_proto::pb::{self, FileKind};
 use nix::errno::Errno;
 use rand::Rng;

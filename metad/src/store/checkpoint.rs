@@ -4,7 +4,6 @@
 //!   head   "HFCKPT01" if plain, "HFCKPT02" if compressed | index u64 LE | meta: opaque, raft's
 //! ```
 
-pub use super::released::write_checkpoint as write;
 pub use super::run::write_back;
 
 use super::blocks::damaged;
@@ -42,7 +41,7 @@ pub type Pair = (Bytes, Bytes);
 ///
 /// # Errors
 /// The disk failed, or `pairs` did.
-pub fn write_as(
+pub fn write(
     path: &Path,
     head: &Head,
     format: Format,
@@ -147,7 +146,7 @@ mod tests {
 
     fn written(dir: &Path, format: Format, pairs: &BTreeMap<Bytes, Bytes>) -> PathBuf {
         let path = dir.join("c");
-        let len = write_as(&path, &head(), format, pairs.clone().into_iter().map(Ok), |_| {}).expect("writes");
+        let len = write(&path, &head(), format, pairs.clone().into_iter().map(Ok), |_| {}).expect("writes");
         assert_eq!(std::fs::metadata(&path).expect("is there").len(), len);
         path
     }
@@ -200,7 +199,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("temp dir");
         let path = dir.path().join("c");
         let twice = [("b", "1"), ("b", "2")].map(|(key, value)| Ok((Bytes::from(key), Bytes::from(value))));
-        write_as(&path, &head(), Format::Compressed, twice.into_iter(), |_| {}).expect("writes");
+        write(&path, &head(), Format::Compressed, twice.into_iter(), |_| {}).expect("writes");
         assert!(verify(&File::open(&path).expect("opens")).is_err());
     }
 
@@ -209,7 +208,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("temp dir");
         let path = dir.path().join("c");
         let failing = std::iter::once(Err(damaged("the source")));
-        assert!(write_as(&path, &head(), Format::Compressed, failing, |_| {}).is_err());
+        assert!(write(&path, &head(), Format::Compressed, failing, |_| {}).is_err());
         assert!(verify(&File::open(&path).expect("opens")).is_err());
     }
 }

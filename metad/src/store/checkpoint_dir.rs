@@ -52,7 +52,7 @@ impl CheckpointDir {
     ///
     /// # Errors
     /// The directory cannot be read or written.
-    pub fn open_with_journals(dir: &Path) -> Result<CheckpointDir, StoreError> {
+    pub fn open(dir: &Path) -> Result<CheckpointDir, StoreError> {
         let this = CheckpointDir { dir: dir.to_path_buf(), written: 0.into(), is_wanted: false.into() };
         for path in this.files()? {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -134,7 +134,7 @@ impl CheckpointDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn merge_as(&self, head: &Head, format: Format) -> Result<bool, StoreError> {
+    pub fn merge(&self, head: &Head, format: Format) -> Result<bool, StoreError> {
         let base = self.stored()?.pop();
         if base.as_ref().is_some_and(|stored| stored.index >= head.index) {
             return Ok(true);
@@ -219,7 +219,7 @@ impl CheckpointDir {
             let due = Duration::from_secs_f64(bytes as f64 / WRITE_BYTES_A_SECOND as f64);
             std::thread::sleep(due.saturating_sub(started.elapsed()));
         };
-        checkpoint::write_as(part, head, format, pairs, pace)?;
+        checkpoint::write(part, head, format, pairs, pace)?;
         let found = checkpoint::verify(&File::open(part)?).map_err(io::Error::other)?;
         if found != *head {
             return Err(io::Error::other("the checkpoint that was written is another one"));

@@ -8,8 +8,6 @@
 //! 3. The index is written and sled is flushed.
 //! 4. The journal is kept for the next checkpoint.
 
-pub use super::released::run_drain as run;
-
 use super::checkpoint::Pair;
 use super::image_dir::{BATCH_PAIRS, ImageDir, is_damage};
 use super::journal::{self, Span};
@@ -51,7 +49,7 @@ impl Failpoint {
 ///
 /// # Errors
 /// The disk failed. The image may be incomplete, and the store must stop.
-pub fn run_counted(
+pub fn run(
     dir: &ImageDir,
     to_index: u64,
     generation: &Memtable,
@@ -61,7 +59,7 @@ pub fn run_counted(
     failpoint.step("write the journal")?;
     let span = Span { from_index: dir.image.index()?, to_index };
     let format = Format::of(&Layered { upper: generation.changes(), lower: &*dir.image })?;
-    journal::write_as(&dir.path(), span, format, generation.changes())?;
+    journal::write(&dir.path(), span, format, generation.changes())?;
     fill(dir, to_index, generation, written, failpoint)?;
     failpoint.step("keep the journal")?;
     dir.keep_journal(span)
@@ -70,7 +68,7 @@ pub fn run_counted(
 /// Completes a drain that a crash has interrupted after its journal was written.
 ///
 /// # Errors
-/// As `run_counted`.
+/// As `run`.
 pub fn redo(dir: &ImageDir, span: Span, generation: &Memtable, written: &AtomicUsize) -> Result<(), StoreError> {
     crash_point(Point::RedoBegin);
     let done = fill(dir, span.to_index, generation, written, &Failpoint::after(None)).and_then(|()| {

@@ -164,7 +164,7 @@ impl DurableStore {
     }
 
     fn without_drainer(dir: &Path, options: DurableOptions) -> Result<DurableStore, StoreError> {
-        let (image_dir, interrupted) = ImageDir::open_unfinished(dir, options.cache_bytes)?;
+        let (image_dir, interrupted) = ImageDir::open(dir, options.cache_bytes)?;
         let image = image_dir.image.clone();
         let frozen = interrupted.map(|Interrupted { span, changes }| {
             Arc::new(Generation { table: changes, index: span.to_index, interrupted: Some(span), written: 0.into() })
@@ -173,7 +173,7 @@ impl DurableStore {
         let layers = Layers { frozen, ..Layers::at(index, image) };
         let shared = Arc::new(Shared {
             dir: dir.to_path_buf(),
-            checkpoints: CheckpointDir::open_with_journals(&checkpoint_dir_of(dir))?,
+            checkpoints: CheckpointDir::open(&checkpoint_dir_of(dir))?,
             writing: Mutex::default(),
             failpoint: Failpoint::after(options.stop_after),
             options,
@@ -381,7 +381,7 @@ impl Shared {
         };
         let index = generation.index;
         self.undos().iter().for_each(|undo| undo.save(&gate.image, generation.table.changes()));
-        self.poisoning(drain::run_counted(gate, index, &generation.table, &generation.written, &self.failpoint))?;
+        self.poisoning(drain::run(gate, index, &generation.table, &generation.written, &self.failpoint))?;
         self.release(generation);
         Ok(())
     }

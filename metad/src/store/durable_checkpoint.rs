@@ -30,7 +30,7 @@ impl DurableStore {
         let checkpoints = self.checkpoints();
         let _writing = self.shared.writing.lock();
         let (mut wanted, format) = self.still(0, Duration::ZERO, |view| Ok((head(view)?, Format::of(view)?)))??;
-        if !checkpoints.merge_as(&wanted, format)? {
+        if !checkpoints.merge(&wanted, format)? {
             wanted = self.still(0, Duration::ZERO, |view| {
                 let wanted = head(view)?;
                 checkpoints.copy(&wanted, view).map(|()| wanted)

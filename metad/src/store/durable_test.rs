@@ -353,7 +353,7 @@ fn a_replacement_takes_the_place_of_everything_and_stays() {
     let new: Pairs = (0..3000).map(|n| (key(n * 2), Bytes::from_static(b"new"))).collect();
     let file = temp.path().join("a.part");
     let head = Head { index: 90, meta: Bytes::new() };
-    checkpoint::write_as(&file, &head, Format::Plain, new.clone().into_iter().map(Ok), |_| {}).expect("writes");
+    checkpoint::write(&file, &head, Format::Plain, new.clone().into_iter().map(Ok), |_| {}).expect("writes");
     store.load(&fs::File::open(&file).expect("opens")).expect("loads");
     assert_eq!((dump(&store), store.image_index()), (new.clone(), 90));
     commit(&store, 91, 0..10).expect("commits");

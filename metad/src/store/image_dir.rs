@@ -50,7 +50,7 @@ impl ImageDir {
     ///
     /// # Errors
     /// The directory cannot be read or written.
-    pub fn open_unfinished(dir: &Path, cache_bytes: usize) -> Result<Opened, StoreError> {
+    pub fn open(dir: &Path, cache_bytes: usize) -> Result<Opened, StoreError> {
         let checkpoints = checkpoint_dir_of(dir);
         fs::create_dir_all(&checkpoints).map_err(|e| io_error("create", &checkpoints, e))?;
         if let Some(reason) = why_suspect(dir)? {

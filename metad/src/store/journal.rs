@@ -9,8 +9,6 @@
 //!   pair: key len u32 | value len u32 (ffffffff: delete) | key | value
 //! ```
 
-pub use super::released::write_journal as write;
-
 use super::merge::Source;
 use super::run::{self, Format};
 use bytes::Bytes;
@@ -57,7 +55,7 @@ fn path_of(dir: &Path) -> PathBuf {
 ///
 /// # Errors
 /// The disk failed.
-pub fn write_as(dir: &Path, span: Span, format: Format, changes: &Changes) -> Result<(), StoreError> {
+pub fn write(dir: &Path, span: Span, format: Format, changes: &Changes) -> Result<(), StoreError> {
     let unnamed = dir.join("journal.tmp");
     crash_point(Point::JournalWrite);
     let written = match format {
@@ -321,7 +319,7 @@ mod tests {
     fn gives_back(format: Format) {
         let dir = tempfile::tempdir().expect("makes");
         assert!(Journal::find(dir.path()).expect("looks").is_none());
-        write_as(dir.path(), SPAN, format, &changes()).expect("writes");
+        write(dir.path(), SPAN, format, &changes()).expect("writes");
         let journal = Journal::find(dir.path()).expect("reads").expect("is there");
         let mut found = Changes::new();
         let mut keep = |(key, value)| {
@@ -346,7 +344,7 @@ mod tests {
 
     fn finds_damage(format: Format) {
         let dir = tempfile::tempdir().expect("makes");
-        write_as(dir.path(), SPAN, format, &changes()).expect("writes");
+        write(dir.path(), SPAN, format, &changes()).expect("writes");
         let good = fs::read(path_of(dir.path())).expect("reads");
         for at in 0..good.len() {
             let mut bad = good.clone();

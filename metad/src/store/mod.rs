@@ -15,7 +15,6 @@ pub mod journal;
 pub mod journal_chain;
 pub mod merge;
 pub mod packed;
-mod released;
 pub mod run;
 pub mod scratch;
 pub mod sled_image;

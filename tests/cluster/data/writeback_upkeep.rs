@@ -69,7 +69,7 @@ fn a_file_and_its_copy_stay_readable_after_another_mount_has_repacked_the_volume
     let (bytes, old) = write_twice(&writer.path("d/f"), &meta);
     // As the daily repack does, this looks at no directory, so the writer keeps its own.
     let root = File::open(&other.dir).expect("opens");
-    while holdfast::fuse::control::compact(&root, 0).expect("repacks").is_some() {}
+    while holdfast_fuse::control::compact(&root, 0).expect("repacks").is_some() {}
     wait_for("the old object to go", || (!old.exists()).then_some(()));
     fs::copy(writer.path("d/f"), writer.path("d/copy")).expect("shares the slices");
     assert!(read_directly(&writer.path("d/copy")) == bytes);

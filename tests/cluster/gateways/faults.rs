@@ -17,7 +17,7 @@ fn patient_cluster() -> Cluster {
 
 /// A put of WebDAV that sends a part of its body.
 fn stalled_put(gateway: &Gateway, name: &str, part: &[u8]) -> TcpStream {
-    let account = holdfast::object::base64::encode(format!("{}:{}", ACCOUNT.0, ACCOUNT.1).as_bytes());
+    let account = holdfast_blocks::codec::base64::encode(format!("{}:{}", ACCOUNT.0, ACCOUNT.1).as_bytes());
     let (mut socket, len) = (TcpStream::connect(&gateway.address).expect("connects"), part.len() + 1);
     let head = format!("PUT /{name} HTTP/1.1\r\nHost: h\r\nAuthorization: Basic {account}\r\nContent-Length: {len}");
     socket.write_all(&[head.as_bytes(), b"\r\n\r\n", part].concat()).expect("sends");

@@ -3,9 +3,9 @@
 use super::scene;
 use crate::security::access::{certificates, format, tls_flags};
 use crate::security::tls::{holdfast, leader};
-use holdfast::config::MetaConfig;
-use holdfast::meta::MetaClient;
-use holdfast::meta::url::MetaUrl;
+use holdfast_meta::MetaClient;
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::url::MetaUrl;
 use holdfast_proto::pb;
 use holdfast_tests::admin;
 use holdfast_tests::cluster::{Cluster, Shape};

@@ -1,11 +1,11 @@
 //! Copies of a process: forked workers, a volume that a child has inherited, and a session that goes on twice, as after
 //! the snapshot of a virtual machine. No copy gets another's identity or answer.
 
-use holdfast::config::MetaConfig;
-use holdfast::meta::url::MetaUrl;
-use holdfast::meta::{MetaApi, MetaClient};
 use holdfast_blocks::codec::cipher::fresh_salt;
+use holdfast_meta::config::MetaConfig;
 use holdfast_meta::requests::session::Opener;
+use holdfast_meta::url::MetaUrl;
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_notes::Notes;
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use holdfast_tests::{process, shared};

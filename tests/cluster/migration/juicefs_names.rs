@@ -1,7 +1,7 @@
 //! Each command and flag in the help of JuiceFS is taken or answered, and the manual says the same.
 
-use holdfast::cli::flags::juicefs_table::{COMMANDS, IGNORED_FLAGS, OTHER_FLAGS, Row};
-use holdfast::cli::juicefs_names::{IGNORED, SAME, look_up};
+use holdfast_flags::juicefs::names::{IGNORED, SAME, look_up};
+use holdfast_flags::juicefs_table::{COMMANDS, IGNORED_FLAGS, OTHER_FLAGS, Row};
 use holdfast_tests::mount::Mount;
 use holdfast_tests::{process, shared};
 

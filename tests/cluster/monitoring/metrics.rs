@@ -2,8 +2,8 @@
 //! debug`.
 
 use crate::security::tls::{holdfast, leader, start};
-use holdfast::config::TlsFlags;
-use holdfast::meta::channel;
+use holdfast_flags::tls::TlsFlags;
+use holdfast_meta::transport::channel;
 use holdfast_tests::admin::{http_get, runtime};
 use holdfast_tests::tls::make_certificates;
 use holdfast_tests::{ports, process, shared};

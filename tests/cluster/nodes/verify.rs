@@ -91,7 +91,7 @@ fn a_node_that_lost_a_key_is_named_by_the_command_and_by_the_harness() {
     cluster.verify();
     let bad = cluster.follower();
     cluster.terminate(bad);
-    let image = ImageDir::open(&cluster.node(bad).data_dir().join("image"), 1 << 20).expect("the image opens");
+    let (image, _) = ImageDir::open(&cluster.node(bad).data_dir().join("image"), 1 << 20).expect("the image opens");
     image.image.write_batch([(&*keys::inode(1, ino), None)].into_iter()).expect("loses a key");
     image.image.flush().expect("stays lost");
     drop(image);

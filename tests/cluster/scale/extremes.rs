@@ -4,10 +4,10 @@
 //! HOLDFAST_EXTREMES=3600 runs for an hour instead of seconds. HOLDFAST_EXTREMES_SEED repeats a run.
 
 use futures::StreamExt;
-use holdfast::config::MetaConfig;
-use holdfast::error::ClientError;
-use holdfast::meta::url::MetaUrl;
-use holdfast::meta::{MetaApi, MetaClient};
+use holdfast_common::error::ClientError;
+use holdfast_meta::config::MetaConfig;
+use holdfast_meta::url::MetaUrl;
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::limits::{
     CHUNK_BYTES, COMMIT_SLICES_MAX, COPY_BYTES_MAX, FILE_BYTES_MAX, LOCK_LAST_BYTE, READDIR_BYTES_MAX,
     XATTR_VALUE_BYTES_MAX,

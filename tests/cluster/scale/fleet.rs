@@ -1,9 +1,9 @@
 //! Many clients of one cluster: none of them pays for the others. Most are clients of the library, in this process.
 
 use crate::caches::disk_cache::bytes;
-use holdfast::meta::config::{MetaConfig, ReadFrom};
-use holdfast::meta::url::MetaUrl;
-use holdfast::meta::{MetaApi, MetaClient};
+use holdfast_meta::config::{MetaConfig, ReadFrom};
+use holdfast_meta::url::MetaUrl;
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb;
 use holdfast_tests::admin::{http_get, runtime};
 use holdfast_tests::cluster::{Cluster, Shape};

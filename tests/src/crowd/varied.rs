@@ -4,8 +4,8 @@
 use super::{IN_FLIGHT, with_client};
 use bytes::Bytes;
 use futures::StreamExt;
-use holdfast::meta::{MetaApi, MetaClient};
-use holdfast::object::keys::slice_blocks;
+use holdfast_blocks::keys::slice_blocks;
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::{Op, ROOT_INO, pb};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;

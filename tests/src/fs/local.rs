@@ -4,10 +4,10 @@
 use super::ops_fs::OpsFs;
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast::data::{Data, DataConfig};
-use holdfast::error::ClientError;
-use holdfast::meta::{Answer, MetaApi};
-use holdfast::object::{Body, ObjectError, ObjectStore};
+use holdfast_blocks::object::{Body, ObjectError, ObjectStore};
+use holdfast_common::error::ClientError;
+use holdfast_data::{Data, DataConfig};
+use holdfast_meta::{Answer, MetaApi};
 use holdfast_proto::version::levels;
 use holdfast_proto::{Ask, Op, pb, session_key};
 use holdfast_rules::apply::{self, Verdict};

@@ -4,9 +4,9 @@
 use super::{Fs, Kind, Lock, LockMode, Result, SetTime, Stat, Time, User, split};
 use crate::admin::runtime;
 use bytes::Bytes;
-use holdfast::data::Data;
-use holdfast::error::ClientError;
-use holdfast::meta::MetaApi;
+use holdfast_common::error::ClientError;
+use holdfast_data::Data;
+use holdfast_meta::MetaApi;
 use holdfast_proto::{Ask, Op, ROOT_INO, pb};
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -125,11 +125,6 @@ impl Cipher {
         Some(ObjectKey(Arc::new(LessSafeKey::new(key))))
     }
 
-    #[deprecated(note = "it is called `crypt` now")]
-    pub fn veil(&self, kept: Kept, block: (u64, u32), offset: u64, bytes: &[u8]) -> Bytes {
-        self.crypt(kept, block, offset, bytes)
-    }
-
     /// Encrypts or decrypts bytes of a slice, which begin at this offset of its block.
     pub fn crypt(&self, kept: Kept, (slice_id, index): (u64, u32), offset: u64, bytes: &[u8]) -> Bytes {
         let later = self.later_streams.iter().rfind(|(first, _)| *first <= slice_id::session(slice_id));

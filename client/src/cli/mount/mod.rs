@@ -6,7 +6,6 @@ mod descriptors;
 mod fixed;
 mod flags;
 pub(super) mod guard;
-pub mod helper;
 pub(super) mod line;
 mod plan;
 mod rehearsal;

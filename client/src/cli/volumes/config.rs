@@ -27,24 +27,6 @@ Examples:
 
 Running clients use new limits and credentials at once. Mounts use another compression after they are mounted again.";
 
-// `Args` is released, so it takes no new field.
-#[derive(Debug, clap::Args)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct AllArgs {
-    #[command(flatten)]
-    args: Args,
-    /// Keep a log of all changes for `holdfast watch`, for so long, e.g. 1d; 0 turns it off
-    #[arg(long, value_name = "TIME", value_parser = units::lifetime_seconds)]
-    keep_changes: Option<u64>,
-    /// Largest size of that log on each metadata node; the oldest changes go first [default: 1GiB]
-    #[arg(long, value_name = "SIZE", value_parser = size::parse_capacity)]
-    keep_changes_size: Option<u64>,
-    #[command(flatten)]
-    backups: BackupFlags,
-    #[command(flatten)]
-    lifecycle: LifecycleFlag,
-}
-
 #[derive(Debug, Default, clap::Args)]
 struct BackupFlags {
     /// Keep every moment of this time restorable, e.g. 7d; 0 leaves it to --keep-hourly. The bucket keeps all deleted
@@ -133,22 +115,22 @@ pub struct Args {
     /// Accepted for scripts: the output is always JSON
     #[arg(long)]
     pub json: bool,
+    /// Keep a log of all changes for `holdfast watch`, for so long, e.g. 1d; 0 turns it off
+    #[arg(long, value_name = "TIME", value_parser = units::lifetime_seconds)]
+    keep_changes: Option<u64>,
+    /// Largest size of that log on each metadata node; the oldest changes go first [default: 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = size::parse_capacity)]
+    keep_changes_size: Option<u64>,
+    #[command(flatten)]
+    backups: BackupFlags,
+    #[command(flatten)]
+    lifecycle: LifecycleFlag,
 }
 
 /// # Errors
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
-    run_all(AllArgs {
-        args,
-        keep_changes: None,
-        keep_changes_size: None,
-        backups: BackupFlags::default(),
-        lifecycle: LifecycleFlag::default(),
-    })
-}
-
-pub(crate) fn run_all(all: AllArgs) -> Result<ExitCode, ClientError> {
-    let (args, log) = (all.args, (all.keep_changes, all.keep_changes_size));
+    let log = (args.keep_changes, args.keep_changes_size);
     let (url, config) = args.cluster.load()?;
     let name = url.volume()?;
     // A store of any kind may be behind HTTP, so there the volume keeps its own.
@@ -167,11 +149,11 @@ pub(crate) fn run_all(all: AllArgs) -> Result<ExitCode, ClientError> {
         kind,
         update_credentials: args.update_credentials,
         store: args.store.into(),
-        harmful_rules: all.lifecycle.into(),
+        harmful_rules: args.lifecycle.into(),
     };
     let mut settings = block_on(reconfigure(config.clone(), name, &options, &Terminal))?;
-    if all.backups.change() != policy::Change::default() {
-        settings = block_on(policy::configure(config.clone(), name, all.backups.change()))?;
+    if args.backups.change() != policy::Change::default() {
+        settings = block_on(policy::configure(config.clone(), name, args.backups.change()))?;
     }
     if log != (None, None) {
         settings = block_on(keep_changes(config, name, log, &Terminal))?;

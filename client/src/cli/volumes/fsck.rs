@@ -52,14 +52,6 @@ pub struct Args {
     /// Print JSON instead of text
     #[arg(long)]
     pub json: bool,
-}
-
-// `Args` is released, so it takes no new field.
-#[derive(Debug, clap::Args)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct AllArgs {
-    #[command(flatten)]
-    args: Args,
     /// File with the key of encrypted backups. Without it, the data that only they need is not checked
     #[arg(long = "key", value_name = "FILE", env = "HOLDFAST_BACKUP_KEY")]
     backup_key: Option<PathBuf>,
@@ -74,22 +66,15 @@ pub(crate) struct AllArgs {
 /// # Errors
 /// Failed: says what is left, or what to do.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
-    run_with(args, &HistoryOptions::default())
-}
-
-pub(crate) fn run_all(all: AllArgs) -> Result<ExitCode, ClientError> {
     let mut of_history = HistoryOptions::default();
-    of_history.key_file = all.backup_key;
-    of_history.compares = all.compare || (all.args.deep && all.args.repair);
-    of_history.trusted = all.trust;
-    run_with(&all.args, &of_history)
-}
-
-fn run_with(args: &Args, of_history: &HistoryOptions) -> Result<ExitCode, ClientError> {
+    of_history.key_file = args.backup_key.clone();
+    of_history.compares = args.compare || (args.deep && args.repair);
+    of_history.trusted = args.trust.clone();
     let (url, config) = args.cluster.load()?;
     let mut examination = block_on(async {
         let volume = Inspection::open(config, url.volume()?, "fsck", &Terminal).await?;
-        let examination = boxed::fsck_with(&volume, Options { deep: args.deep, repair: args.repair }, of_history).await;
+        let examination =
+            boxed::fsck_with(&volume, Options { deep: args.deep, repair: args.repair }, &of_history).await;
         volume.close().await;
         examination
     })?;

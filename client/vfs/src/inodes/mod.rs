@@ -3,9 +3,6 @@
 //! The bytes of open files are in `data`, and what the kernel has of them in `pages`.
 
 pub(crate) mod file_locks;
-mod released;
-
-pub use released::NewPages;
 
 use file_locks::FileLocks;
 use holdfast_common::lru::Lru;
@@ -49,7 +46,6 @@ struct Inode {
     stamped: Option<Instant>,
     /// Data version of the newest change by this mount. Attributes with a lower one are stale.
     committed: u64,
-    pages: released::PagesVersion,
     /// When attributes arrived last, and which extended attributes they announced.
     xattrs: Option<(Instant, u32)>,
     /// Answer to the last open, for `--open-cache`.
@@ -110,8 +106,6 @@ struct Table {
     inodes: Lru<u64, Inode>,
     /// Inodes with a read that the server does not know of.
     untold: HashSet<u64>,
-    /// How often pages were declared unusable. `NewPages` from before that do not count.
-    pages_lost: u64,
 }
 
 /// The table of one mount.
@@ -124,11 +118,7 @@ pub struct Inodes {
 impl Inodes {
     /// `open_cache`: how long an open may use the answer to an earlier one.
     pub fn new(open_cache: Duration) -> Inodes {
-        let table = Table {
-            inodes: Lru::sparing(unused_max(open_cache), Inode::is_in_use),
-            untold: HashSet::new(),
-            pages_lost: 0,
-        };
+        let table = Table { inodes: Lru::sparing(unused_max(open_cache), Inode::is_in_use), untold: HashSet::new() };
         Inodes { open_cache, table: Mutex::new(table) }
     }
 
@@ -230,7 +220,6 @@ impl Inodes {
         if inode.written {
             inode.committed = inode.committed.max(*own.end());
         }
-        inode.pages.flushed(own);
     }
 
     /// Whether attributes with this data version are older than a change by this mount.
@@ -314,7 +303,6 @@ impl Inodes {
 
     /// The cluster has not taken what this mount had done. Attributes of the cluster count again.
     pub fn lost(&self, ino: u64) {
-        self.pages_are_wrong(ino);
         if let Some(inode) = self.table.lock().inodes.peek_mut(&ino) {
             (inode.committed, inode.opened, inode.removed_here) = (0, None, false);
         }
@@ -325,10 +313,9 @@ impl Inodes {
     /// The session has ended, and with it all that the server has promised to this mount. Returns the open inodes.
     pub fn session_is_lost(&self) -> Vec<u64> {
         let mut table = self.table.lock();
-        table.pages_lost += 1;
         let mut open = Vec::new();
         for (ino, inode) in table.inodes.iter_mut() {
-            (inode.held, inode.removed_here, inode.committed, inode.pages.0, inode.opened) = (false, false, 0, 0, None);
+            (inode.held, inode.removed_here, inode.committed, inode.opened) = (false, false, 0, None);
             if inode.opens > 0 {
                 open.push(*ino);
             }

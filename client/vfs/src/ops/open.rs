@@ -3,7 +3,6 @@
 
 use crate::atimes::clock;
 use crate::closing::Closing;
-use crate::inodes::NewPages;
 use crate::locks::directories::Intent;
 use crate::ops::access::{R_OK, W_OK};
 use crate::ops::flags::check_flags;
@@ -122,7 +121,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         let may_read_unseen = self.pages.may_answer_reads(attr.ino) && !asks_for_size;
         let is_read = due && !access.keeps_atime && may_read_unseen && self.note_read(&shown);
-        let mut handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due, NewPages::default());
+        let mut handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due);
         handle.bypasses_pages |= !access.writes && self.pages.is_better_bypassed(attr.ino);
         self.guard_open(&handle);
         let (bypasses_pages, note) = (handle.bypasses_pages, self.note_of(&handle));

@@ -101,7 +101,7 @@ impl Server {
         let data = Data::new(meta.clone(), store, DataConfig { inline_max, ..DataConfig::default() });
         let mut options = VfsOptions::default();
         options.leases = leases;
-        let vfs = Vfs::with_options(meta.clone(), data, options);
+        let vfs = Vfs::new(meta.clone(), data, options);
         let resumed = parcel.is_some().then(|| vfs.resume(found, parcel));
         vfs.set_kernel_cache(Box::new(Notifier::new(inode, &meta)));
         meta.set_name_cache(Box::new(Recalls(Arc::downgrade(&vfs))));

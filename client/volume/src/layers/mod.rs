@@ -309,7 +309,7 @@ impl Parts {
             options.root = root;
             options.read_only = read_only;
             options.jobs = jobs;
-            Vfs::with_options(meta.clone(), data.clone(), options)
+            Vfs::new(meta.clone(), data.clone(), options)
         };
         let root = match (root, &setup.subdir) {
             (None, Some(path)) => {

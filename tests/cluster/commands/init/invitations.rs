@@ -1,11 +1,11 @@
 //! Invitations of a real cluster. `holdfast join` needs systemd, so its work is called directly, and mounts nothing.
 
 use super::Home;
-use holdfast::error::ClientError;
 use holdfast_admin::authority::{self, Authority};
 use holdfast_admin::install::{Attach, Invitation, Join, Layout, Service, Services, join_with};
 use holdfast_admin::machines;
 use holdfast_admin::operator::Unattended;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::{self, Identity};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::renewal;

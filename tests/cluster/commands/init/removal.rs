@@ -1,9 +1,9 @@
 //! The work of `detach --destroy`, on a machine without units.
 
 use super::Home;
-use holdfast::error::ClientError;
 use holdfast_admin::install::{Layout, Units, destroy};
 use holdfast_admin::operator::Unattended;
+use holdfast_common::error::ClientError;
 
 struct NoUnits;
 

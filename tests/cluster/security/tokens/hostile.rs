@@ -2,9 +2,9 @@
 
 use super::{BLOCK_BYTES, Issued, Scene, USER, WRITES, pattern};
 use bytes::Bytes;
-use holdfast::error::ClientError;
 use holdfast_blocks::codec::sums::crc32c;
 use holdfast_blocks::keys::BlockName;
+use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::transport::channel;
 use holdfast_meta::transport::codec::OutFrame;

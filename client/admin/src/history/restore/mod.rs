@@ -8,15 +8,11 @@ mod keys;
 mod lineage;
 pub(crate) mod names;
 mod part;
-mod released;
 mod saved;
 mod settings;
 mod source;
 mod state;
 mod steps;
-
-#[allow(deprecated)]
-pub use released::*;
 
 use crate::transfer::dependence::{self, Dependence};
 use crate::transfer::import::sources;

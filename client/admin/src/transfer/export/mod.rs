@@ -5,13 +5,10 @@ mod file;
 mod links;
 mod moment;
 mod overlap;
-mod released;
 mod run;
 mod sweep;
 mod walk;
 
-#[allow(deprecated)]
-pub use released::*;
 pub use run::{Event, Report, Run};
 
 use crate::Operator;

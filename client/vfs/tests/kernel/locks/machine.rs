@@ -58,7 +58,7 @@ fn start_server(link: Link, uplink: Arc<Uplink>, leases: bool, deaths: Deaths) -
     let data = Data::new(link.clone(), uplink, DataConfig::default());
     let mut options = VfsOptions::default();
     options.leases = leases;
-    let vfs = Vfs::with_options(link, data, options);
+    let vfs = Vfs::new(link, data, options);
     vfs.set_lives(Box::new(deaths));
     tokio::spawn(pushes::run(vfs.clone()));
     vfs
