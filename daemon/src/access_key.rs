@@ -1,6 +1,5 @@
 //! Pure: the public name of a store's credentials.
 
-use crate::show::hex;
 use aws_lc_rs::digest::{SHA256, digest};
 use holdfast_proto::pb;
 
@@ -16,7 +15,7 @@ pub fn id(credentials: &pb::Storage) -> Option<String> {
     };
     let fingerprint = || {
         let key = ["account_key", "sas_token", "service_account_key"].into_iter().find_map(secret)?;
-        Some(format!("sha256:{}", hex(&digest(&SHA256, key.as_bytes()).as_ref()[..FINGERPRINT_BYTES])))
+        Some(format!("sha256:{}", hex::encode(&digest(&SHA256, key.as_bytes()).as_ref()[..FINGERPRINT_BYTES])))
     };
     secret("access_key_id").or(secret("username")).cloned().or_else(of_google).or_else(fingerprint)
 }

@@ -110,7 +110,7 @@ pub fn ends(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
 /// Names the key of a certificate: the first half of the SHA-256 of its public key, in hex. A renewal keeps it.
 pub fn key_id(certificate: &CertificateDer<'_>) -> Option<String> {
     let hash = digest(&SHA256, &EndEntityCert::try_from(certificate).ok()?.subject_public_key_info());
-    Some(hash.as_ref()[..KEY_ID_BYTES].iter().map(|byte| format!("{byte:02x}")).collect())
+    Some(hex::encode(&hash.as_ref()[..KEY_ID_BYTES]))
 }
 
 pub fn is_key_id(text: &str) -> bool {

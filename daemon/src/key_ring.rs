@@ -22,12 +22,7 @@ struct Key {
 impl Key {
     /// 64 hex digits.
     fn parse(line: &str) -> Option<Key> {
-        let digits = line.as_bytes().as_chunks::<2>().0;
-        let byte = |pair: &[u8; 2]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-        let bytes: Vec<u8> = digits.iter().map(byte).collect::<Option<_>>()?;
-        if line.len() != KEY_DIGITS {
-            return None;
-        }
+        let bytes = hex::decode(line).ok().filter(|_| line.len() == KEY_DIGITS)?;
         let hash = digest(&SHA256, &bytes);
         let id = hash.as_ref().first_chunk::<ID_BYTES>()?;
         Some(Key { id: *id, key: LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &bytes).ok()?) })

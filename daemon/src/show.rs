@@ -17,7 +17,7 @@ pub fn settings(settings: &pb::VolumeSettings) -> Value {
     json!({
             "name": settings.name,
             "id": settings.id,
-            "uuid": hex(&settings.uuid),
+            "uuid": hex::encode(&settings.uuid),
             "storage": {
                 "kind": storage.kind,
                 "url": storage.url,
@@ -271,10 +271,6 @@ fn kind(session: &pb::SessionInfo) -> &'static str {
         _ if session.opened.is_none() => "hidden",
         _ => "command",
     }
-}
-
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// RFC 3339, UTC, whole seconds.

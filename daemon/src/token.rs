@@ -1,7 +1,6 @@
 //! Pure: the names of tokens and of their proxies (docs/internals/tokens.md).
 
 use crate::certificate::{Identity, Role, is_key_id};
-use crate::show;
 use aws_lc_rs::digest::{SHA256, digest};
 use holdfast_proto::pb;
 
@@ -15,7 +14,7 @@ const LABEL_PREFIX: &str = "proxy ";
 const ID_BYTES: usize = 16;
 
 pub fn id_of(secret: &[u8]) -> String {
-    show::hex(&digest(&SHA256, secret).as_ref()[..ID_BYTES])
+    hex::encode(&digest(&SHA256, secret).as_ref()[..ID_BYTES])
 }
 
 pub fn is_id(text: &str) -> bool {

@@ -46,7 +46,10 @@ impl Said {
             known.ok_or_else(|| s3_error!(NotImplemented, "this gateway does not support the trailer {name:?}"))
         });
         let wanted = ["x-amz-checksum-algorithm", "x-amz-sdk-checksum-algorithm"];
-        let hash = asked.header("x-amz-content-sha256").filter(|_| asked.has_signature_v2).map(unhex);
+        let hash = asked
+            .header("x-amz-content-sha256")
+            .filter(|_| asked.has_signature_v2)
+            .and_then(|hash| hex::decode(hash).ok());
         let hash = hash.filter(|hash| hash.len() == 32).map(|hash| (Algorithm::Sha256, base64::encode(&hash)));
         Ok(Said {
             sums: claims(asked).chain(content_md5(asked)).chain(hash).collect(),
@@ -94,21 +97,12 @@ pub struct Digested {
 
 impl Digested {
     pub fn etag(&self) -> String {
-        hex(&self.md5)
+        hex::encode(self.md5)
     }
 
     pub(crate) fn checksum(&self, algorithm: Algorithm) -> Option<ObjectChecksum> {
         Some(ObjectChecksum { algorithm, value: self.all.get(algorithm.name())?.clone() })
     }
-}
-
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// The bytes of a hash in text.
-pub fn unhex(text: &str) -> Vec<u8> {
-    (0..text.len()).step_by(2).filter_map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok()).collect()
 }
 
 impl Digest {

@@ -7,7 +7,6 @@ use holdfast_blocks::codec::formats;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::{self, KeyRing};
-use holdfast_daemon::show::hex;
 use holdfast_proto::pb;
 
 /// Its name among the secrets, where it has 64 hex digits.
@@ -17,7 +16,7 @@ const NAME: &str = "backup_key";
 pub type DerivedKey = Box<pb::Storage>;
 
 pub fn from_cipher(cipher: &Cipher) -> Result<DerivedKey, ClientError> {
-    let secrets = [(NAME.to_owned(), hex(&cipher.backup_key()?))].into();
+    let secrets = [(NAME.to_owned(), hex::encode(cipher.backup_key()?))].into();
     Ok(Box::new(pb::Storage { secrets, ..Default::default() }))
 }
 

@@ -65,7 +65,7 @@ impl Backup {
         Backup {
             version: if formats.is_empty() { PLAIN_VERSION } else { VERSION },
             volume: settings.name.clone(),
-            uuid: settings.uuid.iter().map(|byte| format!("{byte:02x}")).collect(),
+            uuid: hex::encode(&settings.uuid),
             block_size: settings.block_size,
             capacity_bytes: settings.capacity_bytes,
             inodes_max: settings.inodes_max,
@@ -123,10 +123,9 @@ impl Backup {
         storage.options.extend(self.formats.clone());
         storage.options.extend(self.prefix.clone().map(|prefix| (PREFIX.to_owned(), prefix)));
         storage.options.extend(self.owns.clone().map(|owns| (OWNS.to_owned(), owns)));
-        let digits = |at: usize| self.uuid.get(at..at + 2).and_then(|two| u8::from_str_radix(two, 16).ok());
         pb::VolumeSettings {
             name: self.volume.clone(),
-            uuid: (0..32).step_by(2).filter_map(digits).collect(),
+            uuid: hex::decode(&self.uuid).unwrap_or_default().into(),
             storage: Some(storage),
             block_size: self.block_size,
             capacity_bytes: self.capacity_bytes,

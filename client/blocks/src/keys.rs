@@ -100,8 +100,8 @@ pub fn slice_keys(slice_id: u64, slice_len: u32, block_bytes: u32) -> Vec<String
 pub fn volume_prefix(settings: &pb::VolumeSettings) -> String {
     let chosen = settings.storage.as_ref().and_then(|storage| storage.options.get(PREFIX));
     chosen.cloned().unwrap_or_else(|| {
-        let hex: String = settings.uuid.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
-        format!("{}-{hex}/", settings.name)
+        let start = settings.uuid.get(..4).unwrap_or(&settings.uuid);
+        format!("{}-{}/", settings.name, hex::encode(start))
     })
 }
 

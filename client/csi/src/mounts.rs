@@ -10,7 +10,6 @@
 //! ```
 
 use holdfast_common::error::ClientError;
-use holdfast_daemon::show::hex;
 use holdfast_fuse::table::{self, MountEntry};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
@@ -75,7 +74,7 @@ pub fn digest_of(secrets: &BTreeMap<String, String>) -> String {
 /// A short name for a text that no other text has.
 pub fn digest(text: &str) -> String {
     let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, text.as_bytes());
-    hex(&digest.as_ref()[..16])
+    hex::encode(&digest.as_ref()[..16])
 }
 
 /// Writes a file that only root can read, as a whole.

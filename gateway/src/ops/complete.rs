@@ -6,7 +6,6 @@ use super::get::Found;
 use super::multipart::Part;
 use super::{failure, xml_response};
 use crate::checksum::ObjectChecksum;
-use crate::digest::{hex, unhex};
 use crate::file::File;
 use crate::keys::Key;
 use crate::object_info::ObjectInfo;
@@ -102,9 +101,9 @@ impl Gateway<'_> {
             let source = File::part(&self.service.tree, part.attr.ino).await.map_err(failure)?;
             at = file.copy(at, &source, 0..part.attr.size).await.map_err(failure)?;
             file.mode &= part.info.mode.unwrap_or(file.mode);
-            md5.update(&unhex(&part.info.etag));
+            md5.update(&hex::decode(&part.info.etag).unwrap_or_default());
         }
-        let etag = format!("{}-{}", hex(&md5.finalize()), parts.len());
+        let etag = format!("{}-{}", hex::encode(md5.finalize()), parts.len());
         let info = ObjectInfo {
             sums: checksum.as_ref().map(|checksum| checksum.to_store(&etag)).unwrap_or_default(),
             etag,

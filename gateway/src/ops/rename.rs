@@ -4,7 +4,6 @@
 use super::gateway::Gateway;
 use super::get::Found;
 use super::{ATTEMPTS_MAX, failure, is_named};
-use crate::digest::hex;
 use crate::file::{File, version_of};
 use crate::keys::Key;
 use crate::object_info;
@@ -50,7 +49,7 @@ struct Record {
 type Unmet = &'static str;
 
 fn hash(texts: &[&str]) -> String {
-    hex(&Sha256::checksum(texts.join("\0").as_bytes()))
+    hex::encode(Sha256::checksum(texts.join("\0").as_bytes()))
 }
 
 fn file_key(text: &str) -> S3Result<Key> {

@@ -3,7 +3,6 @@
 use aws_lc_rs::{digest, hmac};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use chrono::{DateTime, TimeDelta, Utc};
-use holdfast_gateway::digest::hex;
 use holdfast_tests::gateway::{ACCOUNT, Answer, Gateway};
 use holdfast_tests::{process, shared};
 use std::fs;
@@ -39,7 +38,7 @@ impl Signer {
         let step = |key: Vec<u8>, text: &str| {
             hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes()).as_ref().to_vec()
         };
-        hex(&self.scope.split('/').chain([text]).fold(format!("AWS4{}", ACCOUNT.1).into(), step))
+        hex::encode(self.scope.split('/').chain([text]).fold(format!("AWS4{}", ACCOUNT.1).into(), step))
     }
 
     /// `headers`: sorted, each as `name:value`. Returns their names and the signature.
@@ -47,7 +46,7 @@ impl Signer {
         let names: Vec<&str> = headers.iter().filter_map(|header| header.split(':').next()).collect();
         let (first, names) = (method_path_query.join("\n"), names.join(";"));
         let request = format!("{first}\n{}\n\n{names}\nUNSIGNED-PAYLOAD", headers.join("\n"));
-        let hash = hex(digest::digest(&digest::SHA256, request.as_bytes()).as_ref());
+        let hash = hex::encode(digest::digest(&digest::SHA256, request.as_bytes()));
         (names, self.sign(&format!("AWS4-HMAC-SHA256\n{}\n{}\n{hash}", self.date, self.scope)))
     }
 }

@@ -223,7 +223,7 @@ pub(crate) fn key_of(path: &Path) -> Result<KeyPair, ClientError> {
 /// A new key for `secrets-key` in metad.toml. It encrypts the credentials of object stores.
 pub fn new_sealing_key() -> String {
     let key: [u8; 32] = random::bytes();
-    key.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n"
+    hex::encode(key) + "\n"
 }
 
 /// Writes the whole file or nothing. The file has the permissions `mode` from the beginning.

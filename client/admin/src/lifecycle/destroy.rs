@@ -381,7 +381,7 @@ impl Own {
 
 /// JuiceFS wants the UUID of a volume, and then asks all the same.
 fn check_uuid(settings: &pb::VolumeSettings, typed: Option<&str>) -> Result<(), ClientError> {
-    let own: String = settings.uuid.iter().map(|byte| format!("{byte:02x}")).collect();
+    let own = hex::encode(&settings.uuid);
     match typed.filter(|typed| !typed.replace('-', "").eq_ignore_ascii_case(&own)) {
         None => Ok(()),
         Some(typed) => Err(ClientError::Usage(format!(

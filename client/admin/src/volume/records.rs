@@ -3,7 +3,6 @@
 
 use holdfast_backups::store::{Backup, History, MANIFEST, Stored};
 use holdfast_backups::survey::Survey;
-use holdfast_daemon::show::hex;
 use holdfast_proto::custody::PINS_MAX;
 use holdfast_proto::pb;
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +67,7 @@ pub struct Expected<'a> {
 impl Expected<'_> {
     /// The records of the volume's backups, oldest first.
     pub fn merge(&self, survey: &Survey) -> Vec<Record> {
-        let uuid = hex(&self.settings.uuid);
+        let uuid = hex::encode(&self.settings.uuid);
         let entries = self.known.iter().flat_map(|known| &known.catalog).flat_map(|catalog| &catalog.backups);
         let mut missing: BTreeMap<i64, pb::CatalogEntry> = entries.map(|entry| (entry.made, *entry)).collect();
         let last_known = missing.keys().next_back().copied();

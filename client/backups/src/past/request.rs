@@ -5,7 +5,6 @@ use crate::store::Stored;
 use crate::time;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::show::hex;
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb;
 use std::collections::BTreeMap;
@@ -63,7 +62,7 @@ impl Request {
         if let Some(pinned) = &self.pinned {
             return pinned.find(all);
         }
-        let uuid = self.uuid.clone().or(living.map(|living| hex(&living.settings.uuid)));
+        let uuid = self.uuid.clone().or(living.map(|living| hex::encode(&living.settings.uuid)));
         keep_one(all, "uuid", uuid, i64::MAX, |stored| &stored.backup.uuid)?;
         let at = self.at.unwrap_or(i64::MAX);
         let has_state = |id: &String| all.iter().any(|it| it.history.cluster == *id && it.backup.made <= at);

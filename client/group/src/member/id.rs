@@ -2,7 +2,6 @@
 
 use holdfast_common::error::{ClientError, Context};
 use holdfast_common::random;
-use holdfast_daemon::show;
 use holdfast_proto::pb;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -14,7 +13,7 @@ use std::path::Path;
 /// # Errors
 /// The directory cannot be written to, or another process serves it to this group.
 pub fn claim(dir: &Path, settings: &pb::VolumeSettings, group: &str) -> Result<(u64, File), ClientError> {
-    let path = dir.join(format!("{}.{group}.member", show::hex(&settings.uuid)));
+    let path = dir.join(format!("{}.{group}.member", hex::encode(&settings.uuid)));
     let claim = || -> io::Result<_> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&path)?;

@@ -6,7 +6,6 @@ use super::sizes;
 use super::token;
 use crate::cli::flags::cache_dirs;
 use crate::cli::flags::{seconds, truth};
-use crate::cli::show;
 use holdfast_admin::storage::full_url;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
@@ -180,7 +179,7 @@ impl Plan {
             },
             "Format": {
                 "Name": settings.name,
-                "UUID": show::hex(&settings.uuid),
+                "UUID": hex::encode(&settings.uuid),
                 "Storage": storage.kind,
                 "Bucket": storage.url,
                 "BlockSize": settings.block_size >> 10,

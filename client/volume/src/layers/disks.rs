@@ -4,7 +4,6 @@ use super::DiskSetup;
 use holdfast_blocks::BlockStore;
 use holdfast_blocks::cache::disk::DiskCache;
 use holdfast_blocks::staging::disk::{DiskStage, StageConfig};
-use holdfast_daemon::show;
 use holdfast_data::DataConfig;
 use holdfast_proto::pb;
 use std::fs::File;
@@ -20,7 +19,7 @@ pub async fn start(
     read_only: bool,
 ) {
     // The directory of another volume cannot be taken for that of this one.
-    let volume = show::hex(&settings.uuid);
+    let volume = hex::encode(&settings.uuid);
     let cache = DiskCache::start(&setup.cache, &volume);
     let dirs = setup.cache.dirs.iter().map(|dir| dir.join(format!("{volume}.stage")));
     let stage = StageConfig {

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::{self, Cause, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::show::hex;
 use holdfast_data::Data;
 use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
@@ -60,7 +59,7 @@ impl Claims {
         meta: &MetaClient,
         settings: &pb::VolumeSettings,
     ) -> Result<Claims, ClientError> {
-        let own = Party { cluster: meta.cluster_id(), uuid: hex(&settings.uuid) };
+        let own = Party { cluster: meta.cluster_id(), uuid: hex::encode(&settings.uuid) };
         let mut claims = Claims { store, directory: claims::directory(settings), own, entries: Vec::new() };
         claims.list().await?;
         Ok(claims)

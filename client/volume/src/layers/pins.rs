@@ -6,7 +6,6 @@ use holdfast_backups::survey::{Directory, Survey};
 use holdfast_backups::time;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
-use holdfast_daemon::show::hex;
 use holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S;
 use holdfast_proto::{custody, pb};
 use std::time::Duration;
@@ -56,5 +55,5 @@ async fn has_holds(settings: pb::VolumeSettings, now: i64) -> Result<bool, Clien
         |made: i64, directory: &Directory| made > now - BACKUP_KEEPS_OBJECTS_S && directory.is_unfinished();
     let is_kept =
         |(made, directory): (i64, &Directory)| is_written(made, directory) || directory.holds(now).next().is_some();
-    Ok(survey.of_volume(&hex(&settings.uuid)).any(is_kept))
+    Ok(survey.of_volume(&hex::encode(&settings.uuid)).any(is_kept))
 }

@@ -33,7 +33,6 @@ use clock::{Clock, Seconds};
 use holdfast_backups::holds::PINNED_UNTIL;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
-use holdfast_daemon::show::hex;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{check_admin, cluster_status, leader_of};
 use holdfast_meta::config::MetaConfig;
@@ -116,7 +115,7 @@ pub async fn list_with_holders(
     let all = &survey.stored;
     all.iter().filter_map(Stored::damage).for_each(|damage| operator.remark(&format!("warning: {damage}")));
     warn_of_expired(&status, all, operator);
-    let uuid = status.settings.as_ref().map(|settings| hex(&settings.uuid));
+    let uuid = status.settings.as_ref().map(|settings| hex::encode(&settings.uuid));
     let pins = status.custody.as_ref().map_or(&[][..], |custody| &custody.pins);
     let mut records = Vec::new();
     if let Some(settings) = &status.settings

@@ -8,7 +8,6 @@ use crate::volume::objects::listing::with_short_deadline;
 use crate::volume::objects::marker::Markers;
 use holdfast_backups::store::FOLLOWED;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::show::hex;
 use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use std::collections::BTreeMap;
@@ -52,7 +51,7 @@ pub async fn bring_along(
     target.prepare().await?;
     let there = target.stored().await?;
     let mut count = 0;
-    for stored in survey.stored.iter().filter(|stored| stored.backup.uuid == hex(&old.uuid)) {
+    for stored in survey.stored.iter().filter(|stored| stored.backup.uuid == hex::encode(&old.uuid)) {
         let backup = &stored.backup;
         let directory = survey.directory(backup);
         let is_taken = there.iter().any(|it| it.backup.name() == backup.name() && it.backup.parts != backup.parts);

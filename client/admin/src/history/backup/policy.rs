@@ -5,7 +5,6 @@ use super::Job;
 use super::older_levels::opens_newest;
 use super::store::{Backups, Stored};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::show::hex;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::custody::DEFAULT_RETENTION;
@@ -114,7 +113,7 @@ impl Job {
         let has_key = match settings.backup_key {
             Some(FORGOTTEN) => true,
             Some(key) => own.contains(&key),
-            None => own.is_empty() || opens_newest(backups, &hex(&settings.uuid)).await?,
+            None => own.is_empty() || opens_newest(backups, &hex::encode(&settings.uuid)).await?,
         };
         if !has_key {
             let what = if own.is_empty() { "" } else { " with another key" };

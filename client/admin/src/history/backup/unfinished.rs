@@ -4,7 +4,6 @@
 use super::store::{Backup, Backups};
 use crate::volume::catalog::Contents;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::show::hex;
 use holdfast_proto::custody::DAY_S;
 use holdfast_proto::pb;
 
@@ -35,7 +34,7 @@ impl Unfinished {
         may_delete: bool,
         now: i64,
     ) -> Result<Unfinished, ClientError> {
-        let uuid = hex(&settings.uuid);
+        let uuid = hex::encode(&settings.uuid);
         // A backup with a record was complete, and has lost its manifest.
         let has_record = |made: i64| contents.records.iter().any(|record| record.made() == made);
         let all = contents.survey.incomplete(&uuid).filter(|(made, it)| it.is_unfinished() && !has_record(*made));

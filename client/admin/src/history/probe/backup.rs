@@ -6,7 +6,6 @@ use crate::volume::catalog::{Catalog, backups_of};
 use holdfast_backups::store::{Backup, Backups, MANIFEST, Stored, keys_of};
 use holdfast_blocks::object::ObjectError;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::show::hex;
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb;
 
@@ -54,7 +53,7 @@ impl Probe<'_> {
         custody: &pb::Custody,
         known: pb::VerifiedChanges,
     ) -> Result<Outcome, ClientError> {
-        let uuid = hex(&self.settings.uuid);
+        let uuid = hex::encode(&self.settings.uuid);
         // Versions before 0.6 record no cluster. A restored volume has only inherited backups at first.
         let clusters = [self.meta.cluster_id(), custody.backup_cluster.clone(), String::new()];
         let is_own = |stored: &&Stored| custody.newest_backup_index == 0 || clusters.contains(&stored.history.cluster);

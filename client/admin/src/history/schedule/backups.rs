@@ -11,7 +11,6 @@ use futures::future::{AbortHandle, abortable};
 use futures::stream::FuturesUnordered;
 use holdfast_backups::store::chosen_keys;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::show::hex;
 use holdfast_proto::pb;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -170,7 +169,7 @@ impl Runner<'_> {
             None => backup::list(config.clone(), &volume.name, key_file.as_deref()).await?,
             Some(replica) => copier::list(config.clone(), &volume.name, &replica.name).await?,
         };
-        old.retain(|backup| backup.uuid == hex(&volume.uuid));
+        old.retain(|backup| backup.uuid == hex::encode(&volume.uuid));
         let has_key = key_file.is_some() || volume.backup_key.is_some() || volume.derived_key.is_some();
         if !has_key && old.last().is_some_and(|newest| newest.is_encrypted) {
             let why = "its backups are encrypted: pass --key, or run `holdfast backup` once without a key";

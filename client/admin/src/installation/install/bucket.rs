@@ -21,7 +21,6 @@ use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::spelling;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::key_ring::{self, KeyRing};
-use holdfast_daemon::show::hex;
 use holdfast_proto::pb;
 use std::path::{Path, PathBuf};
 
@@ -210,7 +209,7 @@ pub(super) async fn lacks_encrypted_backup(volume: &pb::VolumeSettings) -> Resul
     }
     let storage = hasty(volume.storage.clone().unwrap_or_default());
     let all = Backups::open(&storage, &volume.name, KeyRing::default())?.list().await?;
-    Ok(all.iter().rfind(|backup| backup.uuid == hex(&volume.uuid)).is_none_or(|newest| !newest.is_encrypted))
+    Ok(all.iter().rfind(|backup| backup.uuid == hex::encode(&volume.uuid)).is_none_or(|newest| !newest.is_encrypted))
 }
 
 /// A repeated `init` must not seem to have moved the volume.

@@ -10,7 +10,6 @@ use holdfast_blocks::object::rates::Rate;
 use holdfast_blocks::object::{self, Body, ObjectError, ObjectStore};
 use holdfast_blocks::replica::settings_in;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::show::hex;
 use holdfast_proto::pb;
 use std::ops::Range;
 use std::sync::Arc;
@@ -30,7 +29,7 @@ pub const GONE: &str = "its bucket is no longer this volume's replica: it was re
 
 /// What the keys of all markers of a volume begin with.
 pub fn of_volume(volume: &pb::VolumeSettings) -> String {
-    format!("{DIRECTORY}/{}-", hex(&volume.uuid))
+    format!("{DIRECTORY}/{}-", hex::encode(&volume.uuid))
 }
 
 pub fn key(volume: &pb::VolumeSettings, id: u64) -> String {

@@ -11,7 +11,6 @@ use crate::volume::records::Record;
 use holdfast_backups::holds::PINNED_UNTIL;
 use holdfast_backups::survey::Survey;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::show::hex;
 use holdfast_proto::custody::HOUR_S;
 use holdfast_proto::date::rfc3339;
 use std::collections::BTreeMap;
@@ -95,7 +94,7 @@ impl PinCopy<'_> {
         made: i64,
         there: Option<&Record>,
     ) -> Result<(), ClientError> {
-        let uuid = hex(&self.job.settings.uuid);
+        let uuid = hex::encode(&self.job.settings.uuid);
         let source = survey.stored.iter().find(|it| it.backup.made == made && it.backup.uuid == uuid);
         let source = source.ok_or_else(|| ClientError::Damaged("the primary bucket has lost it".to_owned()))?;
         let is_partial_copy = |there: &Record| {
