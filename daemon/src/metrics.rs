@@ -1,11 +1,14 @@
 //! The metrics recorder of a process. It keeps each sample of a histogram until the samples are counted. So a thread
-//! counts them every second, even if nobody reads the metrics.
+//! counts them every second, even if nobody reads the metrics. And the HTTP server that Prometheus reads them from.
 
+use axum::Router;
+use axum::routing::get;
 use foldhash::HashMap;
 use metrics::Histogram;
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 use std::cell::RefCell;
 use std::time::Duration;
+use tokio::net::TcpListener;
 
 const SECONDS_BUCKETS: [f64; 14] =
     [0.00005, 0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 1.0, 3.0];
@@ -30,6 +33,18 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
         }
     });
     Ok(handle)
+}
+
+/// Answers `GET /metrics` with the text of `scrape`, until the process ends.
+pub async fn serve<Scrape, Text>(listener: TcpListener, scrape: Scrape)
+where
+    Scrape: FnOnce() -> Text + Clone + Send + Sync + 'static,
+    Text: Future<Output = String> + Send + 'static,
+{
+    let routes: Router = Router::new().route("/metrics", get(scrape));
+    if let Err(error) = axum::serve(listener, routes).await {
+        tracing::warn!(%error, "the metrics port has stopped");
+    }
 }
 
 thread_local! {

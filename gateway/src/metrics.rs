@@ -1,12 +1,9 @@
-//! The metrics of a gateway, and the port for them. Labels never contain text from a client.
+//! The metrics of a gateway. Labels never contain text from a client.
 
-use axum::Router;
-use axum::routing::get;
 use holdfast_common::error::ClientError;
 use hyper::{Method, StatusCode};
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram};
 use std::time::Duration;
-use tokio::net::TcpListener;
 
 const REQUEST_SECONDS: &str = "holdfast_gateway_request_seconds";
 const RESPONSES: &str = "holdfast_gateway_responses_total";
@@ -39,13 +36,5 @@ pub fn answered(method: &Method, status: StatusCode, took: Duration) {
     counter!(RESPONSES, "status" => status.as_str().to_owned()).increment(1);
     if matches!(status, StatusCode::INTERNAL_SERVER_ERROR | StatusCode::SERVICE_UNAVAILABLE) {
         counter!(FAILURES).increment(1);
-    }
-}
-
-/// Serves until the process ends.
-pub async fn serve(listener: TcpListener) {
-    let routes = Router::new().route("/metrics", get(|| async { holdfast_common::metrics::text() }));
-    if let Err(error) = axum::serve(listener, routes).await {
-        tracing::warn!(%error, "the metrics port has stopped");
     }
 }

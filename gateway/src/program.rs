@@ -196,7 +196,8 @@ async fn run(args: Args) -> Result<(), ClientError> {
     setup.vfs.jobs = if args.no_bgjob { Jobs::None } else { Jobs::All };
     if let Some(address) = &args.metrics {
         metrics::install(&name, &shown)?;
-        task::spawn(metrics::serve(listen(address, &resolve(address).await?).await?));
+        let listener = listen(address, &resolve(address).await?).await?;
+        task::spawn(holdfast_daemon::metrics::serve(listener, || async { holdfast_common::metrics::text() }));
     }
     let tree = Arc::new(Tree::open_with(setup).await?);
     let protocol = match args.webdav {

@@ -1,7 +1,5 @@
 //! The HTTP port where Prometheus reads a mount's metrics. It has no authentication, so it is on loopback only.
 
-use axum::Router;
-use axum::routing::get;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_common::metrics;
 use holdfast_fuse::keeper::held::{self, Held};
@@ -43,10 +41,7 @@ pub async fn of_mount(
 
 /// Serves until the process ends.
 pub async fn serve(listener: TcpListener) {
-    let routes = Router::new().route("/metrics", get(|| async { metrics::text() }));
-    if let Err(error) = axum::serve(listener, routes).await {
-        tracing::warn!(%error, "the metrics port has stopped");
-    }
+    holdfast_daemon::metrics::serve(listener, || async { metrics::text() }).await;
 }
 
 #[cfg(test)]

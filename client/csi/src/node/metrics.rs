@@ -3,10 +3,8 @@
 
 use super::machine::drop_descriptors;
 use crate::mounts::Mounts;
-use axum::Router;
-use axum::routing::get;
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::{listen, task};
+use holdfast_daemon::{listen, metrics, task};
 use holdfast_fuse::control;
 use parking_lot::Mutex;
 use std::collections::HashSet;
@@ -29,11 +27,7 @@ pub async fn start(address: &str, mounts: Mounts) -> Result<(), ClientError> {
     let listener = TcpListener::bind(listen::usable(address)).await.context(format_args!("--metrics {address}"))?;
     let collector = Collector { mounts, turn: Arc::default(), asked: Arc::default() };
     let scrape = || async move { task::spawn_blocking(move || collector.text()).await.unwrap_or_default() };
-    task::spawn(async move {
-        if let Err(error) = axum::serve(listener, Router::new().route("/metrics", get(scrape))).await {
-            tracing::warn!(%error, "the metrics port has stopped");
-        }
-    });
+    task::spawn(metrics::serve(listener, scrape));
     Ok(())
 }
 
