@@ -9,7 +9,6 @@ pub mod metrics;
 pub mod schedule;
 pub mod uploads;
 pub mod wait;
+pub mod wildcard;
 
 pub use holdfast_daemon::{memory, random, suspend};
-#[cfg(feature = "wildcard")]
-pub mod wildcard;
