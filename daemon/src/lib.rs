@@ -2,6 +2,7 @@
 //! the files of operators, man pages, units, and the status of nodes and volumes as JSON. Knows no rules of metadata.
 
 pub mod access_key;
+pub mod atomic_file;
 pub mod block_file;
 pub mod certificate;
 pub mod clusters;

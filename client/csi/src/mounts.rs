@@ -10,15 +10,16 @@
 //! ```
 
 use holdfast_common::error::ClientError;
+use holdfast_daemon::atomic_file;
 use holdfast_fuse::table::{self, MountEntry};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+const PRIVATE: u32 = 0o600;
 const WANTED: &str = "wanted.json";
 const STAGING: &str = "staging.json";
 const ERROR: &str = "error";
@@ -77,17 +78,12 @@ pub fn digest(text: &str) -> String {
     hex::encode(&digest.as_ref()[..16])
 }
 
-/// Writes a file that only root can read, as a whole.
+/// Writes a file that only root can read, as a whole. It is not synced.
 pub fn write(path: &Path, text: &str) -> io::Result<()> {
-    write_then(path, text, |_| Ok(()))
-}
-
-fn write_then(path: &Path, text: &str, finish: fn(&fs::File) -> io::Result<()>) -> io::Result<()> {
-    let part = path.with_added_extension("part");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part)?;
-    file.write_all(text.as_bytes())?;
-    finish(&file)?;
-    fs::rename(part, path)
+    let mut part = atomic_file::beside(path, PRIVATE)?;
+    part.as_file_mut().write_all(text.as_bytes())?;
+    part.persist(path)?;
+    Ok(())
 }
 
 /// Removes a file. It is no error if it is not there.
@@ -133,7 +129,7 @@ impl Entry {
     /// A running mount loads them by itself. They are synced, because a stage needs them after a power loss.
     pub fn set_secrets(&self, secrets: &BTreeMap<String, String>) -> io::Result<()> {
         let mut files = TLS_FILES.iter().filter_map(|name| Some((self.dir.join(name), secrets.get(*name)?)));
-        files.try_for_each(|(path, text)| write_then(&path, text, fs::File::sync_data))
+        files.try_for_each(|(path, text)| atomic_file::write(&path, text, PRIVATE))
     }
 
     /// A certificate that a renewal has replaced no longer leads to this mount: it may be revoked.

@@ -4,6 +4,7 @@ pub mod subject;
 
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_common::random;
+use holdfast_daemon::atomic_file;
 use holdfast_daemon::certificate::{self, Identity, Role};
 use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_daemon::token::proxy_host;
@@ -14,8 +15,7 @@ use rcgen::{
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 use subject::Subject;
@@ -231,15 +231,7 @@ pub fn new_sealing_key() -> String {
 /// # Errors
 /// The file cannot be written.
 pub fn write(path: &Path, text: &str, mode: u32) -> Result<(), ClientError> {
-    let part = path.with_extension("part");
-    let written = || {
-        let _ = std::fs::remove_file(&part);
-        let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&part)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(&part, path)
-    };
-    Ok(written().context(path.display())?)
+    Ok(atomic_file::write(path, text, mode).context(path.display())?)
 }
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
 //! The line of a mount in fstab(5). All other lines stay as they are.
 
 use holdfast_common::error::{ClientError, Context};
-use std::fs::File;
-use std::io::Write;
+use holdfast_daemon::atomic_file;
 use std::path::Path;
 
 /// Options for fstab. At boot the mount waits for the cluster, and the boot does not wait for the mount.
@@ -25,13 +24,11 @@ pub fn update(fstab: &Path, source: &str, dir: &Path, options: &[String]) -> Res
         return Ok(());
     }
     // Write a new file and rename it: a machine that stops half-way must still boot.
-    let beside = fstab.with_extension("holdfast-new");
-    let mut file = File::create(&beside).context(&doing)?;
-    file.write_all(new.as_bytes()).and_then(|()| file.sync_all()).context(&doing)?;
+    let part = atomic_file::beside(fstab, 0o666).context(&doing)?;
     if let Ok(metadata) = std::fs::metadata(fstab) {
-        file.set_permissions(metadata.permissions()).context(&doing)?;
+        part.as_file().set_permissions(metadata.permissions()).context(&doing)?;
     }
-    Ok(std::fs::rename(&beside, fstab).context(&doing)?)
+    Ok(atomic_file::persist(part, &new, fstab).context(&doing)?)
 }
 
 /// Escapes blanks within a field, see fstab(5).

@@ -5,10 +5,10 @@ use super::units::{self, TIMER, systemctl};
 use crate::cli::print_line;
 use holdfast_admin::doctor::Report;
 use holdfast_common::error::{ClientError, Context, Failed};
+use holdfast_daemon::atomic_file;
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -28,14 +28,7 @@ fn identities(report: &Report) -> String {
 
 /// Writes the whole file or nothing. Only its owner can read it: the URL of a webhook is a secret.
 fn replace(path: &Path, text: &str) -> Result<(), Failed> {
-    let new = path.with_added_extension("new");
-    let write = || {
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&new, path)
-    };
-    write().context(format_args!("cannot write {}", path.display()))
+    atomic_file::write(path, text, 0o600).context(format_args!("cannot write {}", path.display()))
 }
 
 fn remove(path: &Path) -> Result<(), Failed> {

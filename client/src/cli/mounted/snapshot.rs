@@ -9,7 +9,7 @@ use crate::cli::{now, print_line};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_common::schedule::{self, DIRECTORY, HIDDEN, Label, MODE, NEEDS_LEVEL};
-use holdfast_daemon::journal;
+use holdfast_daemon::{atomic_file, journal};
 use holdfast_fuse::control;
 use holdfast_proto::name::cookie;
 use nix::errno::Errno;
@@ -171,10 +171,9 @@ fn report(metrics: &Path, (dir, label): (&Path, &Label), is_taken: bool) -> io::
     let labels = format!("{{directory=\"{dir}\",label=\"{label}\"}}");
     let values = [("failed", Some(i64::from(!is_taken))), ("timestamp_seconds", is_taken.then(now))];
     for (name, value) in values.into_iter().filter_map(|(name, value)| Some((name, value?))) {
-        let path = metrics.join(format!("holdfast-snapshot-{:016x}-{name}", cookie(labels.as_bytes())));
+        let path = metrics.join(format!("holdfast-snapshot-{:016x}-{name}.prom", cookie(labels.as_bytes())));
         let metric = format!("holdfast_snapshot_{name}");
-        fs::write(path.with_extension("new"), format!("# TYPE {metric} gauge\n{metric}{labels} {value}\n"))?;
-        fs::rename(path.with_extension("new"), path.with_extension("prom"))?;
+        atomic_file::write(&path, &format!("# TYPE {metric} gauge\n{metric}{labels} {value}\n"), 0o666)?;
     }
     Ok(())
 }

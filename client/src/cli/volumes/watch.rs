@@ -6,7 +6,7 @@ use crate::cli::stop::Stop;
 use crate::cli::{ClusterFlags, block_on, names};
 use deliver::Delivered;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::{journal, text_file};
+use holdfast_daemon::{atomic_file, journal, text_file};
 use holdfast_flags::mount_point;
 use holdfast_fuse::mount::table;
 use holdfast_meta::url::MetaUrl;
@@ -14,7 +14,7 @@ use holdfast_proto::date::rfc3339;
 use holdfast_volume::layers::{Purpose, Setup};
 use holdfast_volume::{Change, Cursor, Error, Since, Volume, Watch};
 use serde_json::{Map, Value};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -159,14 +159,8 @@ fn read_cursor(file: &Path) -> Result<Option<Cursor>, ClientError> {
 }
 
 fn write_cursor(file: &Path, cursor: Cursor) -> Result<(), Error> {
-    let new = file.with_added_extension("new");
-    let write = || {
-        let mut written = std::fs::File::create(&new)?;
-        written.write_all(format!("{cursor}\n").as_bytes())?;
-        written.sync_data()?;
-        std::fs::rename(&new, file)
-    };
-    write().map_err(|error| Error::Failed(format!("cannot keep the cursor in {}: {error}", file.display())))
+    atomic_file::write(file, &format!("{cursor}\n"), 0o666)
+        .map_err(|error| Error::Failed(format!("cannot keep the cursor in {}: {error}", file.display())))
 }
 
 fn time_of(change: &Change) -> String {

@@ -10,8 +10,8 @@ use crate::installation::setup::nodes::{self, Node};
 use crate::installation::setup::{AUTHORITY_DAYS, SEALING_KEY, SHARED, make_dir, read};
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_daemon::certificate::{self, Identity};
-use holdfast_daemon::env_file;
 use holdfast_daemon::machine::KEY_FILE_PREFIX;
+use holdfast_daemon::{atomic_file, env_file};
 use std::fs::{File, Permissions, TryLockError};
 use std::io::ErrorKind;
 use std::net::TcpListener;
@@ -276,13 +276,12 @@ impl Layout {
 /// Writes the whole file or nothing. A running metad reads its files through their group. So the umask does not count,
 /// and a file that is replaced keeps its group and its mode.
 pub(super) fn replace(path: &Path, text: &str, mode: u32) -> Result<(), ClientError> {
-    let new = path.with_added_extension("new");
-    authority::write(&new, text, PRIVATE)?;
     let old = path.metadata().ok();
     let install = || {
-        std::os::unix::fs::chown(&new, None, old.as_ref().map(MetadataExt::gid))?;
-        std::fs::set_permissions(&new, Permissions::from_mode(old.as_ref().map_or(mode, MetadataExt::mode)))?;
-        std::fs::rename(&new, path)
+        let part = atomic_file::beside(path, PRIVATE)?;
+        std::os::unix::fs::fchown(part.as_file(), None, old.as_ref().map(MetadataExt::gid))?;
+        part.as_file().set_permissions(Permissions::from_mode(old.as_ref().map_or(mode, MetadataExt::mode)))?;
+        atomic_file::persist(part, text, path)
     };
     Ok(install().context(path.display())?)
 }

@@ -9,6 +9,7 @@ use crate::volume::waiting;
 use crate::{Operator, spill, upkeep};
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_common::error::{ClientError, Context, Failed};
+use holdfast_daemon::atomic_file;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::Upkeep;
@@ -16,9 +17,7 @@ use holdfast_proto::ownership::Ownership;
 use holdfast_proto::pb;
 use lines::Lines;
 use serde_json::json;
-use std::fs::OpenOptions;
 use std::io::{BufWriter, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::{ChildStdin, Command, Stdio};
 
@@ -54,13 +53,14 @@ impl Dump {
     /// # Errors
     /// As `write`.
     pub async fn save(&self, path: &Path, gzip: bool, operator: &dyn Operator) -> Result<(), ClientError> {
-        let part = path.with_added_extension("part");
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part);
-        match (file.context(path.display())?, gzip) {
-            (file, true) => gzipped(file, async |pipe| self.write_showing(pipe, operator).await).await?,
-            (file, false) => self.write_showing(file, operator).await?,
+        let part = atomic_file::beside(path, 0o600).context(path.display())?;
+        let file = part.as_file().try_clone().context(path.display())?;
+        match gzip {
+            true => gzipped(file, async |pipe| self.write_showing(pipe, operator).await).await?,
+            false => self.write_showing(file, operator).await?,
         }
-        Ok(std::fs::rename(&part, path).context(path.display())?)
+        part.persist(path).map_err(|failed| failed.error).context(path.display())?;
+        Ok(())
     }
 
     /// Shows no progress, because the output may end on the terminal.
