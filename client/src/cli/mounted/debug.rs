@@ -2,7 +2,9 @@
 //! archive.
 
 use crate::cli::{host, now, print_line};
-use holdfast_common::error::{ClientError, Context, Failed};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use holdfast_common::error::{ClientError, Context};
 use holdfast_fuse::control;
 use holdfast_fuse::mount::ask;
 use holdfast_fuse::table;
@@ -172,13 +174,10 @@ impl Gathered {
     fn pack(&self, output: &Path) -> Result<(), ClientError> {
         let options = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(output);
         let archive = options.context(output.display())?;
-        let mut tar = Command::new("tar");
-        tar.arg("-cz").arg("-C").arg(&self.parent).arg(&self.name).stdout(archive);
-        match tar.status() {
-            Ok(status) if status.success() => Ok(()),
-            Ok(status) => Err(ClientError::Failed(format!("tar: {status}"))),
-            Err(error) => Err(Failed::new("tar", error).into()),
-        }
+        let mut tar = tar::Builder::new(GzEncoder::new(archive, Compression::default()));
+        tar.append_dir_all(&self.name, self.dir()).context(output.display())?;
+        tar.into_inner().and_then(GzEncoder::finish).context(output.display())?;
+        Ok(())
     }
 }
 

@@ -8,7 +8,8 @@ use crate::{Operator, boxed};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::host;
-use std::process::Command;
+use rustix::fs::{IFlags, Mode, OFlags, ioctl_getflags, ioctl_setflags};
+use std::path::Path;
 
 /// Records the volume's keys, and mounts it now and at each boot.
 pub fn attach<'a>(
@@ -63,9 +64,16 @@ pub fn detach(layout: &Layout, name: &str, units: &mut dyn Units) -> Result<bool
         return Ok(was_attached);
     }
     // The unit has made the directory immutable. If this fails, so does the removal.
-    let _ = Command::new("chattr").arg("-i").arg(&dir).output();
+    let _ = make_mutable(&dir);
     std::fs::remove_dir(&dir).context(dir.display())?;
     Ok(true)
+}
+
+/// As `chattr -i`.
+fn make_mutable(dir: &Path) -> rustix::io::Result<()> {
+    let dir = rustix::fs::open(dir, OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
+    let flags = ioctl_getflags(&dir)?;
+    ioctl_setflags(&dir, flags.difference(IFlags::IMMUTABLE))
 }
 
 /// Detaches the volume, and deletes it with its backups. Nothing is changed while another machine mounts it.

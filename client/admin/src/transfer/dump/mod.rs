@@ -7,8 +7,10 @@ mod subtree;
 use crate::operator::Unattended;
 use crate::volume::waiting;
 use crate::{Operator, spill, upkeep};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use holdfast_blocks::keys::volume_prefix;
-use holdfast_common::error::{ClientError, Context, Failed};
+use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::atomic_file;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
@@ -19,7 +21,6 @@ use lines::Lines;
 use serde_json::json;
 use std::io::{BufWriter, Write};
 use std::path::Path;
-use std::process::{ChildStdin, Command, Stdio};
 
 const WRITING: &str = "cannot write the dump";
 
@@ -54,10 +55,12 @@ impl Dump {
     /// As `write`.
     pub async fn save(&self, path: &Path, gzip: bool, operator: &dyn Operator) -> Result<(), ClientError> {
         let part = atomic_file::beside(path, 0o600).context(path.display())?;
-        let file = part.as_file().try_clone().context(path.display())?;
-        match gzip {
-            true => gzipped(file, async |pipe| self.write_showing(pipe, operator).await).await?,
-            false => self.write_showing(file, operator).await?,
+        if gzip {
+            let mut compressed = GzEncoder::new(part.as_file(), Compression::default());
+            self.write_showing(&mut compressed, operator).await?;
+            compressed.finish().context(WRITING)?;
+        } else {
+            self.write_showing(part.as_file(), operator).await?;
         }
         part.persist(path).map_err(|failed| failed.error).context(path.display())?;
         Ok(())
@@ -90,20 +93,6 @@ impl Dump {
         let _waiting = operator.stage("selecting the directory", None);
         subtree::select(&whole, path, &mut output)?;
         Ok(output.flush().context(WRITING)?)
-    }
-}
-
-/// Compresses with gzip(1), as `holdfast load` decompresses.
-async fn gzipped(
-    file: std::fs::File,
-    write: impl AsyncFnOnce(ChildStdin) -> Result<(), ClientError>,
-) -> Result<(), ClientError> {
-    let gzip = Command::new("gzip").stdin(Stdio::piped()).stdout(file).spawn();
-    let mut gzip = gzip.context("cannot run gzip")?;
-    let written = write(gzip.stdin.take().ok_or("gzip has no input").context(WRITING)?).await;
-    match gzip.wait().context(WRITING)? {
-        status if status.success() => written,
-        status => Err(Failed::new(WRITING, format!("gzip failed ({status})")).into()),
     }
 }
 

@@ -2,11 +2,11 @@
 
 use super::sink::Sink;
 use super::{juicefs, lines};
+use flate2::bufread::MultiGzDecoder;
 use holdfast_common::error::{ClientError, Context};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
@@ -15,7 +15,7 @@ const BUFFER_BYTES: usize = 1 << 20;
 /// # Errors
 /// The file is no dump, or is damaged.
 pub fn read(path: &Path, sink: &mut Sink) -> Result<(), ClientError> {
-    let input: Box<dyn Read + Send> = match path.to_str() {
+    let input: Box<dyn Read> = match path.to_str() {
         Some("-") => Box::new(io::stdin()),
         _ => Box::new(File::open(path).context(path.display())?),
     };
@@ -26,26 +26,13 @@ pub fn read(path: &Path, sink: &mut Sink) -> Result<(), ClientError> {
         return read_plain(BufReader::with_capacity(BUFFER_BYTES, plain), sink);
     }
     if begin.starts_with(&GZIP_MAGIC) {
-        return gunzip(input, sink).context(path.display())?;
+        let mut plain = BufReader::with_capacity(BUFFER_BYTES, MultiGzDecoder::new(input));
+        read_plain(&mut plain, sink)?;
+        // The checksum comes behind the last line.
+        io::copy(&mut plain, &mut io::sink()).context(path.display())?;
+        return Ok(());
     }
     read_plain(input, sink)
-}
-
-/// Every Linux has gzip(1), and so few dumps need it that a library would be too much.
-fn gunzip(mut input: impl Read + Send, sink: &mut Sink) -> io::Result<Result<(), ClientError>> {
-    let mut gzip = Command::new("gzip").arg("-dc").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    let (to_gzip, plain) = (gzip.stdin.take(), gzip.stdout.take());
-    let (Some(mut to_gzip), Some(plain)) = (to_gzip, plain) else { return Err(io::ErrorKind::BrokenPipe.into()) };
-    std::thread::scope(|scope| {
-        // Ends early if gzip does, which says why.
-        scope.spawn(move || io::copy(&mut input, &mut to_gzip));
-        let done = read_plain(BufReader::with_capacity(BUFFER_BYTES, plain), sink);
-        let status = gzip.wait()?;
-        match status.success() || done.is_err() {
-            true => Ok(done),
-            false => Err(io::Error::other(format!("gzip failed ({status}): the file is damaged"))),
-        }
-    })
 }
 
 /// Reads a dump that is not compressed. The first line of our own dump is an object of its own. JuiceFS begins with `{`
@@ -70,6 +57,29 @@ pub fn read_plain(mut input: impl BufRead, sink: &mut Sink) -> Result<(), Client
 #[cfg(test)]
 mod tests {
     use super::*;
+    use flate2::Compression;
+    use flate2::write::GzEncoder;
+    use std::io::Write;
+
+    #[test]
+    fn a_gzipped_dump_with_a_wrong_checksum_is_refused() {
+        let dump = "{\"block_size\":65536,\"format\":3,\"prefix\":\"v-01/\",\"whole\":true}\n{\"end\":true}\n";
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+        encoder.write_all(dump.as_bytes()).expect("compresses");
+        let mut bytes = encoder.finish().expect("compresses");
+        let load = |bytes: &[u8]| {
+            let file = tempfile::NamedTempFile::new().expect("a file");
+            std::fs::write(file.path(), bytes).expect("writes");
+            let (mut sink, _found) = Sink::new(10);
+            read(file.path(), &mut sink)
+        };
+        load(&bytes).expect("a whole dump");
+
+        let checksum_at = bytes.len() - 8;
+        bytes[checksum_at] ^= 1;
+        let refused = load(&bytes).expect_err("damaged").to_string();
+        assert!(refused.contains("checksum"), "{refused}");
+    }
 
     #[test]
     fn an_endless_line_is_refused_with_its_number() {
