@@ -1,11 +1,12 @@
 //! Pure: the CSV and JSON in which Amazon and MinIO hand out new keys, read as settings of AWS's variables.
 
+use csv::ReaderBuilder;
 use holdfast_daemon::env_file::Setting;
 use serde_json::Value;
 
 const ACCESS_KEY: &str = "AWS_ACCESS_KEY_ID";
 const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
-const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
+const SEPARATORS: [u8; 4] = *b",;\t|";
 
 /// None: the text is no such file.
 ///
@@ -70,27 +71,20 @@ fn has_column(labels: &[String], name: &str) -> bool {
 }
 
 /// The separator and the labels of a line that names a key. A comment in a file of variables is no header.
-fn header(line: &str) -> Option<(char, Vec<String>)> {
-    let has_keys = |(separator, labels): &(char, Vec<String>)| {
-        (has_column(labels, ACCESS_KEY) || has_column(labels, SECRET_KEY)) && (*separator == ';' || !line.contains(';'))
+fn header(line: &str) -> Option<(u8, Vec<String>)> {
+    let has_keys = |(separator, labels): &(u8, Vec<String>)| {
+        (has_column(labels, ACCESS_KEY) || has_column(labels, SECRET_KEY))
+            && (*separator == b';' || !line.contains(';'))
     };
     let mut readings = SEPARATORS.into_iter().map(|separator| (separator, cells(line, separator)));
     readings.find(has_keys).filter(|_| !line.contains(['=', '#']))
 }
 
 /// A cell in quotes may have commas, as a password beside the keys does.
-fn cells(line: &str, separator: char) -> Vec<String> {
-    let mut is_quoted = false;
-    let ends_cell = |letter: char| {
-        is_quoted ^= letter == '"';
-        letter == separator && !is_quoted
-    };
-    line.split(ends_cell).map(|cell| unquoted(cell.trim())).collect()
-}
-
-fn unquoted(cell: &str) -> String {
-    let inside = cell.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-    inside.map_or_else(|| cell.to_owned(), |inside| inside.replace("\"\"", "\""))
+fn cells(line: &str, separator: u8) -> Vec<String> {
+    let reader = ReaderBuilder::new().has_headers(false).delimiter(separator).from_reader(line.as_bytes());
+    let record = reader.into_records().next().and_then(Result::ok).unwrap_or_default();
+    record.iter().map(|cell| cell.trim().to_owned()).collect()
 }
 
 #[cfg(test)]
