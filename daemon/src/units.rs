@@ -1,10 +1,10 @@
 //! Pure: reads sizes and times as people write them, such as 4MiB, 10G, 500ms, 30s and 7d. A number without a unit
 //! means what the option says: bytes, MiB, milliseconds, seconds or days.
 
-const SECOND_MS: u32 = 1000;
-const MINUTE_MS: u32 = 60 * SECOND_MS;
-const HOUR_MS: u32 = 60 * MINUTE_MS;
-const DAY_MS: u32 = 24 * HOUR_MS;
+use parse_size::UnitSystem;
+use std::time::Duration;
+
+const DAY: Duration = Duration::from_secs(86_400);
 const MIB: u64 = 1 << 20;
 
 /// Parses a size. `K`, `M`, ... and `KiB`, `MiB`, ... are powers of 1024; `KB`, `MB`, ... of 1000.
@@ -13,19 +13,12 @@ const MIB: u64 = 1 << 20;
 /// What is wrong, for clap.
 pub fn size(text: &str) -> Result<u64, String> {
     let text = text.trim();
-    let split = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = (&text[..split], text[split..].trim().to_ascii_lowercase());
-    let wrong = || format!("\"{text}\" is not a size; write it as 4MiB, 10G or 1048576");
-    let factor = factor_of(&unit).ok_or_else(wrong)?;
-    if let Ok(whole) = number.parse::<u64>() {
-        return whole.checked_mul(factor).ok_or_else(|| format!("\"{text}\" is too large"));
-    }
-    let value: f64 = number.parse().map_err(|_| wrong())?;
-    let bytes = value * factor as f64;
-    if !bytes.is_finite() || bytes < 0.0 || bytes >= u64::MAX as f64 {
-        return Err(format!("\"{text}\" is too large"));
-    }
-    Ok(bytes as u64)
+    // To parse-size, an `i` makes any unit binary.
+    let units = if text.ends_with(['b', 'B']) { UnitSystem::Decimal } else { UnitSystem::Binary };
+    parse_size::Config::new().with_unit_system(units).parse_size(text).map_err(|error| match error {
+        parse_size::Error::PosOverflow => format!("\"{text}\" is too large"),
+        _ => format!("\"{text}\" is not a size; write it as 4MiB, 10G or 1048576"),
+    })
 }
 
 /// Parses a size for an option in MiB.
@@ -47,7 +40,7 @@ pub fn mib(text: &str) -> Result<u64, String> {
 /// # Errors
 /// What is wrong, for clap.
 pub fn whole_ms(text: &str) -> Result<u64, String> {
-    whole(text, 1, "milliseconds")
+    whole(text, Duration::from_millis(1), "milliseconds")
 }
 
 /// Parses a time for an option in whole seconds.
@@ -55,7 +48,7 @@ pub fn whole_ms(text: &str) -> Result<u64, String> {
 /// # Errors
 /// What is wrong, for clap.
 pub fn whole_seconds(text: &str) -> Result<u64, String> {
-    whole(text, SECOND_MS, "seconds")
+    whole(text, Duration::from_secs(1), "seconds")
 }
 
 /// Parses how long something lasts, in seconds. Only 0 may lack a unit: who writes 7 may mean days.
@@ -74,7 +67,7 @@ pub fn lifetime_seconds(text: &str) -> Result<u64, String> {
 /// # Errors
 /// What is wrong, for clap.
 pub fn whole_days(text: &str) -> Result<u64, String> {
-    whole(text, DAY_MS, "days")
+    whole(text, DAY, "days")
 }
 
 /// Parses a time for an option in seconds, which may have a fraction.
@@ -82,49 +75,25 @@ pub fn whole_days(text: &str) -> Result<u64, String> {
 /// # Errors
 /// What is wrong, for clap.
 pub fn seconds(text: &str) -> Result<f64, String> {
-    text.parse().or_else(|_| Ok(milliseconds(text)? / f64::from(SECOND_MS)))
+    text.parse().or_else(|_| Ok(duration(text)?.as_secs_f64()))
 }
 
-fn whole(text: &str, unit_ms: u32, units: &str) -> Result<u64, String> {
+fn whole(text: &str, unit: Duration, units: &str) -> Result<u64, String> {
     if let Ok(number) = text.parse() {
         return Ok(number);
     }
-    let number = milliseconds(text)? / f64::from(unit_ms);
-    match number.fract() == 0.0 && number < u64::MAX as f64 {
-        true => Ok(number as u64),
-        false => Err(format!("\"{text}\" is not a whole number of {units}")),
+    let nanos = duration(text)?.as_nanos();
+    match u64::try_from(nanos / unit.as_nanos()) {
+        Ok(number) if nanos.is_multiple_of(unit.as_nanos()) => Ok(number),
+        _ => Err(format!("\"{text}\" is not a whole number of {units}")),
     }
 }
 
-/// Parses a time with a unit.
-fn milliseconds(text: &str) -> Result<f64, String> {
-    let text = text.trim();
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
-    let factor = match unit.trim() {
-        "ms" => 1,
-        "s" | "S" | "sec" => SECOND_MS,
-        // M could also be a month.
-        "m" | "min" => MINUTE_MS,
-        "h" | "H" => HOUR_MS,
-        "d" | "D" => DAY_MS,
-        "w" | "W" => 7 * DAY_MS,
-        _ => 0,
-    };
-    match number.parse::<f64>() {
-        Ok(number) if factor > 0 => Ok(number * f64::from(factor)),
+/// Parses a time with a unit, in either case. Only M is refused: it could be a minute or a month.
+fn duration(text: &str) -> Result<Duration, String> {
+    match humantime::parse_duration(&text.to_ascii_lowercase()) {
+        Ok(duration) if !text.contains('M') => Ok(duration),
         _ => Err(format!("\"{text}\" is not a time; write it as 500ms, 30s, 5m, 1h or 7d")),
-    }
-}
-
-fn factor_of(unit: &str) -> Option<u64> {
-    if unit.is_empty() || unit == "b" {
-        return Some(1);
-    }
-    let power = "kmgtpe".find(unit.chars().next()?)? as u32 + 1;
-    match &unit[1..] {
-        "" | "i" | "ib" => Some(1 << (10 * power)),
-        "b" => Some(1000u64.pow(power)),
-        _ => None,
     }
 }
 
@@ -176,13 +145,15 @@ mod tests {
             ("1.5m", 90_000),
             ("5min", 300_000),
             ("1h", 3_600_000),
+            ("1h30m", 5_400_000),
             ("7d", 604_800_000),
+            ("7D", 604_800_000),
             ("1w", 604_800_000),
         ] {
             assert_eq!(whole_ms(text), Ok(ms), "{text}");
             assert_eq!(seconds(text), Ok(ms as f64 / 1000.0), "{text}");
         }
-        for text in ["", "s", "1M", "1y", "-1s", "1h30m", "1..5s", "soon"] {
+        for text in ["", "s", "1M", "-1s", "1..5s", "soon"] {
             assert!(whole_ms(text).unwrap_err().contains("write it as 500ms"), "{text}");
         }
     }
@@ -198,7 +169,9 @@ mod tests {
             (Ok(1024), Ok(3), Ok(14), Ok(86_400))
         );
         assert!(mib("1K").unwrap_err().contains("whole number of MiB"));
-        assert!(whole_days("12h").unwrap_err().contains("whole number of days"));
+        for text in ["12h", "1y"] {
+            assert!(whole_days(text).unwrap_err().contains("whole number of days"), "{text}");
+        }
         assert!(whole_seconds("500ms").unwrap_err().contains("whole number of seconds"));
     }
 }
