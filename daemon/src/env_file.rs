@@ -1,7 +1,7 @@
 //! Pure: lines NAME=VALUE. A line means what it means to systemd (EnvironmentFile=). What the shell and files of
 //! profiles add is understood too: `export`, a comment behind a value, lower-case names and `[sections]`.
 
-use crate::text_file::{Mistake, without_comment};
+use crate::text_file::{Mistake, check_value, without_comment};
 
 const NO_PAIR: &str = "it is not of the form NAME=VALUE";
 const OPEN_QUOTE: &str = "the value has no closing quote";
@@ -36,10 +36,13 @@ pub fn parse(text: &str) -> impl Iterator<Item = Result<Setting, Mistake>> {
             if let Some(name) = meant.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
                 section = name.trim();
             } else if !meant.is_empty() {
-                return Some(pair(first, all).map_err(|why| Mistake { line, why }).map(|(name, value, behind)| {
-                    (rest, number) = (behind, line + all[..all.len() - behind.len()].matches('\n').count());
-                    Setting { line, section: section.to_owned(), name, value }
-                }));
+                return Some(pair(first, all).map_err(|why| Mistake { line, why }).and_then(
+                    |(name, value, behind)| {
+                        (rest, number) = (behind, line + all[..all.len() - behind.len()].matches('\n').count());
+                        check_value(line, &value)?;
+                        Ok(Setting { line, section: section.to_owned(), name, value })
+                    },
+                ));
             }
         }
         None

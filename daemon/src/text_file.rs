@@ -1,5 +1,8 @@
 //! Reads the files that an operator writes, however an editor has saved them. Callers get UTF-8 whose lines end with
 //! a line feed, and have the numbers that the editor shows. No error quotes the file, which may hold secrets.
+//!
+//! No encoding is guessed, because a wrong guess gives a wrong secret. Bytes that do not decode become U+FFFD. They do
+//! no harm in a comment, so the parser of each format asks `check_value` about its values.
 
 use std::fmt;
 use std::io::{self, Read as _};
@@ -11,6 +14,8 @@ const BYTES_MAX: u64 = 16 << 20;
 const BYTE_ORDER_MARK: char = '\u{feff}';
 /// Editors of DOS end a file with it.
 const END_OF_FILE: char = '\x1a';
+const ZERO_BYTE: &str = "it has a zero byte, so it is no text, or in an unknown encoding: save the file as UTF-8";
+const UNDECODED: &str = "it has bytes that are not UTF-8, as in Latin-1: save the file as UTF-8";
 
 /// Reads a file from its disk.
 pub type Read = fn(&Path) -> io::Result<String>;
@@ -67,19 +72,12 @@ pub(crate) fn read_from_disk(path: &Path) -> io::Result<String> {
     Ok(decode(&bytes)?)
 }
 
-/// Decodes UTF-8, UTF-16 and UTF-32, with or without a byte order mark. A line that is not UTF-8 is Latin-1.
+/// Decodes UTF-8, or UTF-16 if a byte order mark says so.
 ///
 /// # Errors
 /// The bytes are no text.
 pub fn decode(bytes: &[u8]) -> Result<String, Mistake> {
-    let (text, is_whole) = match bytes {
-        [0xff, 0xfe, 0, 0, ..] => utf32(bytes, u32::from_le_bytes),
-        [0, 0, 0xfe, 0xff, ..] => utf32(bytes, u32::from_be_bytes),
-        // Without a mark, the first letter is ASCII.
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(bytes, u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(bytes, u16::from_be_bytes),
-        _ => (narrow(bytes), true),
-    };
+    let (text, _, _) = encoding_rs::UTF_8.decode(bytes);
     // Files that were joined have a mark in the middle.
     let text = text.replace(BYTE_ORDER_MARK, "");
     let lines: Vec<&str> = text.trim_end_matches(END_OF_FILE).split('\n').collect();
@@ -88,45 +86,23 @@ pub fn decode(bytes: &[u8]) -> Result<String, Mistake> {
         false => line,
     });
     let text = ended.collect::<Vec<_>>().join("\n").replace('\r', "\n");
-    let (at, why) = match text.find('\0') {
-        Some(at) => (at, "it has a zero byte, so it is no text, or has parts in two encodings: save it as UTF-8"),
-        None if !is_whole => (text.len(), "a letter of UTF-16 or UTF-32 is damaged: save the file as UTF-8"),
-        None => return Ok(text),
-    };
-    Err(Mistake { line: line_at(&text, at), why })
+    match text.find('\0') {
+        Some(at) => Err(Mistake { line: line_at(&text, at), why: ZERO_BYTE }),
+        None => Ok(text),
+    }
+}
+
+/// Checks a value from a text of `decode`, which begins in this line.
+///
+/// # Errors
+/// Some of its bytes did not decode.
+pub fn check_value(line: usize, value: &str) -> Result<(), Mistake> {
+    if value.contains(char::REPLACEMENT_CHARACTER) { Err(Mistake { line, why: UNDECODED }) } else { Ok(()) }
 }
 
 /// The number of the line that has this byte.
 pub fn line_at(text: &str, offset: usize) -> usize {
     text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1
-}
-
-fn narrow(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for line in bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')) {
-        match std::str::from_utf8(line) {
-            Ok(line) => text.push_str(line),
-            Err(_) => text.extend(line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line).iter().copied().map(char::from)),
-        }
-    }
-    text
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> (String, bool) {
-    let (units, rest) = bytes.as_chunks();
-    until_damage(char::decode_utf16(units.iter().copied().map(unit)).map(Result::ok), rest)
-}
-
-fn utf32(bytes: &[u8], unit: fn([u8; 4]) -> u32) -> (String, bool) {
-    let (units, rest) = bytes.as_chunks();
-    until_damage(units.iter().copied().map(unit).map(char::from_u32), rest)
-}
-
-/// The letters before the first damaged one, and whether these are all. `rest`: bytes behind the last whole unit.
-fn until_damage(letters: impl Iterator<Item = Option<char>>, rest: &[u8]) -> (String, bool) {
-    let mut is_whole = rest.is_empty();
-    let text = letters.inspect(|letter| is_whole &= letter.is_some()).map_while(|letter| letter).collect();
-    (text, is_whole)
 }
 
 /// A line without spaces at its ends, and without a comment. A comment is a line that begins with `#` or `;`, or begins

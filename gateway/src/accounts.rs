@@ -67,6 +67,10 @@ pub fn parse(text: &str) -> Result<Accounts, String> {
         if name.is_empty() || !name.chars().all(|one| one.is_ascii_alphanumeric() || "-_.@".contains(one)) {
             return Err(at(offset, &format!("the name {name:?} may have only letters, digits and -_.@")));
         }
+        for value in [account.secret.expose(), account.path.as_str()] {
+            let checked = text_file::check_value(text_file::line_at(text, offset), value);
+            checked.map_err(|mistake| at(offset, &format!("in the account {name}, {}", mistake.why)))?;
+        }
         if account.secret.expose().is_empty() {
             return Err(at(offset, &format!("the secret of {name} is empty")));
         }

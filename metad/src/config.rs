@@ -8,6 +8,7 @@ use crate::memory::{MEMORY_MIB_RANGE, Memory, default_mib};
 use crate::raft::node::timing::Timing;
 use crate::sealing::Sealing;
 use clap::Parser;
+use holdfast_daemon::text_file::{self, Mistake};
 use holdfast_daemon::units;
 use holdfast_proto::limits::SESSION_LEASE_MS;
 use serde::Deserialize;
@@ -231,13 +232,25 @@ fn refuse<T>(why: impl Into<String>) -> Result<T, MetadError> {
 }
 
 fn read_file(path: &Path) -> Result<ConfigFile, MetadError> {
-    let text = holdfast_daemon::text_file::read(path)
+    let text = text_file::read(path)
         .map_err(|error| MetadError::Config(format!("read config file {}: {error}", path.display())))?;
-    toml::from_str(&text).map_err(|error| {
-        let line = error.span().map(|span| text[..span.start.min(text.len())].matches('\n').count() + 1);
-        let at = line.map(|line| format!(", line {line}")).unwrap_or_default();
+    let file = toml::from_str(&text).map_err(|error| {
+        let at =
+            error.span().map(|span| format!(", line {}", text_file::line_at(&text, span.start))).unwrap_or_default();
         MetadError::Config(format!("config file {}{at}: {}", path.display(), error.message().replace('\n', " ")))
-    })
+    })?;
+    check_encoding(&text)
+        .map_err(|mistake| MetadError::Config(format!("config file {}, {mistake}", path.display())))?;
+    Ok(file)
+}
+
+/// A path that did not decode would name another directory. Of a table, the error names the first line.
+fn check_encoding(text: &str) -> Result<(), Mistake> {
+    let settings: BTreeMap<toml::Spanned<String>, toml::Value> = toml::from_str(text).unwrap_or_default();
+    for (name, value) in &settings {
+        text_file::check_value(text_file::line_at(text, name.span().start), &value.to_string())?;
+    }
+    Ok(())
 }
 
 /// An empty path would fail later, with an error that names no setting.

@@ -129,6 +129,7 @@ fn amounts_may_have_a_unit_in_the_file_and_in_flags() {
     assert_eq!((config.upgrade_hold, config.session_lease), (Duration::from_secs(3600), Duration::from_secs(300)));
     assert_eq!((config.timing.heartbeat_ms, config.timing.election_max_ms), (100, 1000));
     let refused = |rest: &str| load(rest, &[]).expect_err("a mistake").one_line();
+    assert!(refused("secrets-key = \"/caf\u{fffd}\"\n").contains("line 4: it has bytes that are not UTF-8"));
     assert!(refused("reserve-mib = \"much\"\n").contains("line 4: \"much\" is not a size"));
     assert!(refused("upgrade-hold-s = true\n").contains("a number, or a text with a unit"));
     assert!(refused("upgrade-hold-s = -1\n").contains("less than 0"));

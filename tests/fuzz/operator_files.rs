@@ -14,12 +14,12 @@ use rand::{Rng, SeedableRng};
 
 /// The text as some editor saves it.
 fn saved(text: &str, random: &mut StdRng) -> Vec<u8> {
-    let mark = ["", "\u{feff}"][random.random_range(0..2)];
-    let text = format!("{mark}{}", text.replace('\n', ["\n", "\r\n", "\r"][random.random_range(0..3)]));
-    match random.random_range(0..6) {
-        0 => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        1 => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        2 => format!("\u{feff}{text}").chars().flat_map(|letter| u32::from(letter).to_le_bytes()).collect(),
+    let text = text.replace('\n', ["\n", "\r\n", "\r"][random.random_range(0..3)]);
+    let marked = format!("\u{feff}{text}");
+    match random.random_range(0..4) {
+        0 => marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        1 => marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        2 => marked.into_bytes(),
         _ => text.into_bytes(),
     }
 }
@@ -93,12 +93,17 @@ fn a_line_means_what_its_writer_meant() {
     ] {
         one(format!("A={text}").as_bytes(), value);
     }
-    one(b"# Z\xfcrich\nA=caf\xe9\n", "café");
+    one(b"# Z\xfcrich\nA=caf\xc3\xa9 # caf\xe9\n", "café");
     for (text, why) in [
         (&b"\nA: x"[..], "line 2: it is not of the form NAME=VALUE"),
         (b"A='1\n2'\nA='x", "line 3: the value has no closing quote"),
         (b"A=1\nB\0=\0", "line 2: it has a zero byte"),
-        (b"\xff\xfe\n\0A", "line 2: a letter of UTF-16"),
+        (b"\nA=caf\xe9", "line 2: it has bytes that are not UTF-8"),
+        (b"\nA='a #\xe9'", "line 2: it has bytes that are not UTF-8"),
+        // UTF-16 that is cut off, UTF-16 without a mark, and UTF-32.
+        (b"\xff\xfe\n\0A\0=\0b", "line 2: it has bytes that are not UTF-8"),
+        (b"A\0=\0b\0", "line 1: it has a zero byte"),
+        (b"\xff\xfe\0\0A\0\0\0", "line 1: it has a zero byte"),
     ] {
         assert!(settings(text).is_err_and(|said| said.starts_with(why)), "{why}");
     }

@@ -76,6 +76,18 @@ fn a_mistake_in_credentials_is_named_without_the_secret() {
 }
 
 #[test]
+fn a_value_in_latin_1_is_refused_with_its_file_and_line() {
+    let store = S3Server::start();
+    for bytes in [&b"# Z\xfcrich\nAWS_SECRET_ACCESS_KEY=caf\xe9"[..], b"Access key ID,Secret access key\nid,caf\xe9"] {
+        let ended = format(&store, &["--credentials-file", &private_file(bytes)], &OTHERS);
+        ended.refused(2, "written, line 2: it has bytes that are not UTF-8");
+    }
+    let accounts = private_file(b"# Z\xfcrich\n[red]\nsecret = 'caf\xe9'");
+    let ended = holdfast(&["gateway", &shared::meta(), "--accounts", &accounts], &[]);
+    ended.refused(2, "line 2 is wrong: in the account red, it has bytes that are not UTF-8");
+}
+
+#[test]
 fn variables_may_end_with_a_line_break() {
     let store = S3Server::start();
     for (args, end) in [(&[][..], "\r"), (&[], "\n"), (&["--machine-credentials"], "\r\n")] {

@@ -11,6 +11,7 @@ use crate::installation::authority::{self, Authority, PRIVATE};
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_daemon::certificate::{self, CACHE_PREFIX, Identity, Role};
 use holdfast_daemon::key_ring::FALLBACK;
+use holdfast_daemon::text_file;
 use node_config::NodeConfig;
 use nodes::Node;
 use std::os::unix::fs::DirBuilderExt;
@@ -146,8 +147,13 @@ pub(crate) fn make_dir(dir: &Path) -> Result<(), Failed> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).context(dir.display())
 }
 
+/// The text may be written back, which would destroy a value that did not decode.
 pub(crate) fn read(path: &Path) -> Result<String, Failed> {
-    holdfast_daemon::text_file::read(path).context(path.display())
+    let text = text_file::read(path).context(path.display())?;
+    for (number, line) in (1..).zip(text.lines()) {
+        text_file::check_value(number, text_file::without_comment(line)).context(path.display())?;
+    }
+    Ok(text)
 }
 
 fn copy(from: &Path, to: &Path, mode: u32) -> Result<(), ClientError> {

@@ -3,7 +3,7 @@
 use super::key_exports;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::env_file::{self, Setting};
-use holdfast_daemon::{environment, key_file, secret};
+use holdfast_daemon::{environment, key_file, secret, text_file};
 use std::path::Path;
 
 /// The settings of the file, or of one of its profiles.
@@ -19,11 +19,11 @@ pub fn read(path: &Path) -> Result<Vec<Setting>, ClientError> {
 
 fn parse(text: &str, profile: Option<&str>) -> Result<Vec<Setting>, String> {
     if let Some(settings) = key_exports::parse(text)? {
-        return Ok(settings);
+        return decoded(settings);
     }
     if text.trim_start().starts_with('{') {
         let (name, value) = ("GOOGLE_SERVICE_ACCOUNT_KEY".to_owned(), text.to_owned());
-        return Ok(vec![Setting { line: 1, section: String::new(), name, value }]);
+        return decoded(vec![Setting { line: 1, section: String::new(), name, value }]);
     }
     let all: Result<Vec<Setting>, _> = env_file::parse(text).collect();
     let mut all = all.map_err(|mistake| mistake.to_string())?;
@@ -35,6 +35,13 @@ fn parse(text: &str, profile: Option<&str>) -> Result<Vec<Setting>, String> {
         true => Ok(all),
         false => Err(format!("line {}: no profile is [{chosen}]; name one of the file in AWS_PROFILE", first.line)),
     }
+}
+
+fn decoded(settings: Vec<Setting>) -> Result<Vec<Setting>, String> {
+    for setting in &settings {
+        text_file::check_value(setting.line, &setting.value).map_err(|mistake| mistake.to_string())?;
+    }
+    Ok(settings)
 }
 
 /// ~/.aws/config has the word "profile" before the name.

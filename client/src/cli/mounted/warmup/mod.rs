@@ -8,6 +8,7 @@ use crate::cli::terminal::spinner;
 use crate::cli::{print_json, print_line, size};
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::text_file;
 use holdfast_data::Aim;
 use holdfast_fuse::control;
 use holdfast_proto::limits::CHUNK_BYTES;
@@ -72,14 +73,19 @@ struct Totals {
     links_skipped: u64,
 }
 
+/// The paths in the lines of a file.
+fn read_list(list: &Path) -> io::Result<Vec<PathBuf>> {
+    let text = text_file::decode(&fs::read(list)?)?;
+    (1..).zip(text.lines()).try_for_each(|(number, line)| text_file::check_value(number, line))?;
+    Ok(text.lines().map(str::trim).filter(|line| !line.is_empty()).map(PathBuf::from).collect())
+}
+
 /// # Errors
 /// Failed: a path does not exist, is not readable, or is not on a Holdfast mount. Or the files do not fit.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let mut paths = args.paths.clone();
     if let Some(list) = &args.file {
-        let text = fs::read(list).and_then(|bytes| Ok(holdfast_daemon::text_file::decode(&bytes)?));
-        let text = text.map_err(|error| failed(list, &error))?;
-        paths.extend(text.lines().map(str::trim).filter(|line| !line.is_empty()).map(PathBuf::from));
+        paths.extend(read_list(list).map_err(|error| failed(list, &error))?);
     }
     let aim = match (args.check, args.evict) {
         (true, _) => Aim::Check,
