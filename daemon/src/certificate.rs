@@ -7,14 +7,13 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use std::fmt;
 use std::time::Duration;
 use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage};
+use x509_parser::certificate::X509Certificate;
 
 const SCHEME: &str = "holdfast://";
 /// The names of clients that may serve a cache begin like this.
 pub const CACHE_PREFIX: &str = "cache@";
 const KEY_ID_BYTES: usize = 16;
 const NAME_BYTES_MAX: usize = 128;
-/// Later than the end of any certificate (year 9999).
-const NEVER: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(253_402_300_800));
 
 /// What a certificate is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,16 +94,16 @@ impl Identity {
     }
 }
 
+/// The fields of a certificate. Its signature is not checked. None: it is damaged.
+pub fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
+    let (rest, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
+    rest.is_empty().then_some(parsed)
+}
+
 /// When a certificate expires. None: it cannot be read.
 pub fn ends(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
-    let parsed = EndEntityCert::try_from(certificate).ok()?;
-    // webpki tells the end only of an expired certificate, and checks that first. So ask for a time at which all have
-    // expired.
-    let judged = parsed.verify_for_usage(ALL_VERIFICATION_ALGS, &[], &[], NEVER, KeyUsage::client_auth(), None, None);
-    match judged.err()? {
-        webpki::Error::CertExpired { not_after, .. } => Some(not_after),
-        _ => None,
-    }
+    let seconds = parse(certificate)?.validity().not_after.timestamp();
+    Some(UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(seconds).ok()?)))
 }
 
 /// Names the key of a certificate: the first half of the SHA-256 of its public key, in hex. A renewal keeps it.

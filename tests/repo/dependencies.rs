@@ -71,7 +71,7 @@ fn licence_expressions_are_understood() {
 
 /// Crates of others that `metad` and `holdfast` need, and MiB of each compiled library. The time of the first build
 /// follows them, and should stay under five minutes on two cores. Measure `make demo` before you raise one.
-const CRATES_MAX: usize = 345;
+const CRATES_MAX: usize = 360;
 const LIBRARY_MIB_MAX: u64 = 20;
 const LARGE_LIBRARIES: [(&str, u64); 7] = [
     ("holdfast", 32),

@@ -51,8 +51,7 @@ pub(super) struct InvitedNode {
 
 /// The first certificate in a text, if it is complete.
 pub(super) fn der(pem: &str) -> Option<CertificateDer<'static>> {
-    let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
-    yasna::parse_der(&certificate, |reader| reader.read_der()).is_ok().then_some(certificate)
+    CertificateDer::from_pem_slice(pem.as_bytes()).ok().filter(|der| certificate::parse(der).is_some())
 }
 
 impl Invitation {
@@ -158,8 +157,8 @@ impl Invitation {
     }
 
     fn has_matching_key(&self) -> bool {
-        let Ok(public) = KeyPair::from_pem(&self.key).map(|key| key.subject_public_key_info()) else { return false };
-        der(&self.certificate).is_some_and(|certificate| certificate.windows(public.len()).any(|part| part == public))
+        let (Ok(key), Some(der)) = (KeyPair::from_pem(&self.key), der(&self.certificate)) else { return false };
+        certificate::parse(&der).is_some_and(|parsed| key.subject_public_key_info() == parsed.public_key().raw)
     }
 }
 
