@@ -74,7 +74,7 @@ impl Callers {
     pub fn enter(&self, shown: &CertificateDer<'_>, address: Option<IpAddr>) -> Arc<Caller> {
         let key_id = certificate::key_id(shown).unwrap_or_default();
         let identity = Identity::of(shown).map(|identity| identity.to_string()).unwrap_or_default();
-        let ends = certificate::ends(shown).map_or(u64::MAX, |ends| ends.as_secs());
+        let ends = certificate::ends(shown).map_or(0, |ends| ends.as_secs());
         let mut state = self.0.lock();
         state.entered_count += 1;
         // A resumed TLS session has not passed the verifier.
