@@ -1,15 +1,17 @@
 //! Pure: operations that were done ahead of the cluster, in order, until the cluster has done them, too.
 
-use holdfast_proto::limits::{REQUEST_BYTES_MAX, STEPS_MAX};
+use holdfast_proto::limits::{REQUEST_BYTES_MAX, STEPS_MAX, TOKEN_RETURN_MS};
 use holdfast_proto::pb;
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Most steps and bytes that wait. They are away within half a second.
 const STEPS_WAITING_MAX: usize = 8_192;
 const BYTES_WAITING_MAX: usize = 16 << 20;
-/// The same for a token, which must send them all within `TOKEN_RETURN_MS`, also on a slow link.
-const TOKEN_BYTES_WAITING_MAX: usize = 512 << 10;
+/// A token must send all that waits within `TOKEN_RETURN_MS`. So it queues only what its link has carried in this time.
+const TOKEN_WINDOW: Duration = Duration::from_millis(TOKEN_RETURN_MS / 4);
+const TOKEN_WINDOW_BYTES_MIN: usize = 16 << 10;
+const TOKEN_WINDOW_BYTES_MAX: usize = 512 << 10;
 /// Most bytes of one request.
 const BATCH_BYTES_MAX: usize = REQUEST_BYTES_MAX * 7 / 8;
 
@@ -34,6 +36,8 @@ pub struct Queue {
     /// Objects up to this number are in the store. Steps that may name others are not sent yet.
     pub stored: u64,
     pub is_of_token: bool,
+    /// What the link carries in `TOKEN_WINDOW`, at the rate of the last request.
+    window_bytes: usize,
     /// For each directory and file that waiting steps change, the number of the last one.
     touched: HashMap<u64, u64>,
 }
@@ -48,7 +52,10 @@ impl Queue {
     }
 
     pub fn is_full(&self) -> bool {
-        let bytes_max = if self.is_of_token { TOKEN_BYTES_WAITING_MAX } else { BYTES_WAITING_MAX };
+        let bytes_max = match self.is_of_token {
+            true => self.window_bytes.clamp(TOKEN_WINDOW_BYTES_MIN, TOKEN_WINDOW_BYTES_MAX),
+            false => BYTES_WAITING_MAX,
+        };
         self.waiting.len() >= STEPS_WAITING_MAX || self.bytes >= bytes_max
     }
 
@@ -110,6 +117,7 @@ impl Queue {
 
     /// The cluster has done the first `count` steps.
     pub fn confirm(&mut self, count: usize, now: Instant) {
+        let bytes_before = self.bytes;
         for waiting in self.waiting.drain(..count) {
             self.done += 1;
             self.bytes -= waiting.bytes;
@@ -119,7 +127,9 @@ impl Queue {
                 }
             }
         }
-        if count > 0 {
+        if let Some(since) = self.since.filter(|_| count > 0) {
+            let sent_bytes = (bytes_before - self.bytes) as f64;
+            self.window_bytes = (sent_bytes * TOKEN_WINDOW.div_duration_f64(now - since)) as usize;
             self.since = (!self.waiting.is_empty()).then_some(now);
         }
     }
@@ -152,6 +162,25 @@ mod tests {
         queue.push(pb::Step::default(), BATCH_BYTES_MAX + 1, vec![1], now);
         queue.push(pb::Step::default(), 1, vec![1], now);
         assert_eq!(queue.batch().0.len(), 1, "one step may be larger");
+    }
+
+    #[test]
+    fn a_token_queues_only_what_its_link_carries_before_the_deadline() {
+        for bytes_a_second in [8_000, 50_000, 200_000, 10_000_000] {
+            let (mut queue, mut now) = (Queue { is_of_token: true, ..Queue::default() }, Instant::now());
+            let mut most_bytes = 0;
+            for _ in 0..5 {
+                while !queue.is_full() {
+                    queue.push(pb::Step::default(), 1000, vec![1], now);
+                }
+                let took = Duration::from_millis(20 + queue.bytes as u64 * 1000 / bytes_a_second);
+                assert!(took < Duration::from_millis(TOKEN_RETURN_MS), "{bytes_a_second}: {took:?}");
+                most_bytes = queue.bytes;
+                now += took;
+                queue.confirm(queue.len(), now);
+            }
+            assert!(most_bytes >= TOKEN_WINDOW_BYTES_MAX.min(bytes_a_second as usize / 2), "{bytes_a_second}");
+        }
     }
 
     #[test]
