@@ -267,3 +267,14 @@ fn the_most_expensive_request_of_each_kind_reads_few_records() {
     assert!(matches!(verdicts[0], Verdict::Reply(_)));
     assert_eq!(verdicts.last(), Some(&Verdict::Failed(pb::FailureCode::Unavailable)));
 }
+
+#[test]
+fn a_step_that_no_entry_has_room_for_is_not_put_off_for_ever() {
+    let mut worst = Worst::new();
+    let mut op = pb::AheadOp::default().into_wire();
+    worst.fill(&mut op, CHAINS);
+    let Op::Ahead(op) = op else { panic!("another operation") };
+    let op = pb::AheadOp { owner: op.owner, steps: op.steps, ..Default::default() };
+    let reply = worst.world.does(worst.session, op).expect("owns");
+    assert_eq!((reply.done, reply.later), (0, false));
+}

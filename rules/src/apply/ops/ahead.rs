@@ -31,7 +31,8 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::AheadOp) -> Rulin
                 continue;
             }
             Ok(false) => {}
-            Err(Stop::Refused(errno)) => later = errno == FsErrno::Loop && cx.work.budget.is_spent(),
+            // The first step has had the whole budget, and would get no more later.
+            Err(Stop::Refused(errno)) => later = done > 0 && errno == FsErrno::Loop && cx.work.budget.is_spent(),
             Err(Stop::Failed(code)) => later = code == FailureCode::Unavailable,
             Err(error @ Stop::Store(_)) => return Err(error),
         }
