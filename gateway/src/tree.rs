@@ -126,12 +126,9 @@ impl Tree {
         if self.may(attr, wanted).await? { Ok(()) } else { Err(FsErrno::Access.into()) }
     }
 
-    /// Sets or clears the flag no-trash of an inode without other flags. Below feature level 7 there is no such flag.
+    /// Sets or clears the flag no-trash of an inode without other flags.
     pub async fn bypass_trash(&self, ino: u64, bypasses: bool) -> Result<(), ClientError> {
-        match self.vfs.set_flags(CALLER, ino, if bypasses { mark::NO_TRASH } else { 0 }).await {
-            Err(ClientError::Refused(FsErrno::OpNotSupp)) => Ok(()),
-            set => set,
-        }
+        self.vfs.set_flags(CALLER, ino, if bypasses { mark::NO_TRASH } else { 0 }).await
     }
 
     /// A directory of the gateways.

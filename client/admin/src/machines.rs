@@ -1,10 +1,9 @@
-//! Reads and changes the cluster's records of invited machines, which exist from feature level 7 on.
+//! Reads and changes the cluster's records of invited machines.
 
 use futures::future::LocalBoxFuture;
 use holdfast_common::error::ClientError;
-use holdfast_meta::admin::{call_leader, cluster_status, leader_of};
+use holdfast_meta::admin::call_leader;
 use holdfast_meta::config::MetaConfig;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, MachineChange, machines_client::MachinesClient};
 use holdfast_rules::store::machine_record;
 
@@ -43,9 +42,5 @@ pub fn is_excluded<'a>(
     config: &'a MetaConfig,
     key: &'a pb::Revocation,
 ) -> LocalBoxFuture<'a, Result<bool, ClientError>> {
-    Box::pin(async move {
-        let has_machines =
-            leader_of(&cluster_status(config).await).is_none_or(|leader| Feature::Machines.is_at(leader.level));
-        Ok(has_machines && machine_record::excludes(&get(config, &key.identity).await?, &key.key_id))
-    })
+    Box::pin(async move { Ok(machine_record::excludes(&get(config, &key.identity).await?, &key.key_id)) })
 }

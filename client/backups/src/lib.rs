@@ -4,7 +4,6 @@
 pub mod bucket;
 pub mod chain;
 pub mod changes;
-mod check;
 pub mod choice;
 mod copy;
 pub mod damaged;

@@ -11,8 +11,6 @@ pub const HIDDEN: &str = "user.holdfast.hidden";
 pub const MODE: u32 = 0o755;
 /// The label of the package's timer and of the Helm chart.
 pub const AUTOMATIC: &str = "auto";
-pub const NEEDS_LEVEL: &str = "below feature level 2 each snapshot would contain all earlier ones: upgrade all nodes, \
-    and see `holdfast cluster status`";
 
 const LABEL_BYTES_MAX: usize = 64;
 /// A name has no colons, because Windows, scp and rsync cannot take them as they are.

@@ -1,5 +1,4 @@
-//! Tells the leader the results of periodic checks, and asks it for the lease of `holdfast upkeep`. A cluster below
-//! feature level 4 keeps neither, and that is no error.
+//! Tells the leader the results of periodic checks, and asks it for the lease of `holdfast upkeep`.
 
 use crate::admin::call_leader;
 use crate::config::MetaConfig;
@@ -16,8 +15,8 @@ pub async fn note(config: &MetaConfig, mut op: pb::NoteCheckOp) -> Result<(), Cl
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
     }
     let ask = async |channel| match ChecksClient::new(channel).note(op.clone()).await {
-        // The second one: the volume is gone.
-        Err(status) if matches!(status.code(), Code::Unimplemented | Code::InvalidArgument) => Ok(Response::new(())),
+        // The volume is gone.
+        Err(status) if status.code() == Code::InvalidArgument => Ok(Response::new(())),
         answer => answer.map(|reply| reply.map(drop)),
     };
     call_leader(config, ask).await
@@ -28,9 +27,6 @@ pub async fn note(config: &MetaConfig, mut op: pb::NoteCheckOp) -> Result<(), Cl
 /// # Errors
 /// As `note`.
 pub async fn lease(config: &MetaConfig, op: &pb::LeaseUpkeepOp) -> Result<String, ClientError> {
-    let ask = async |channel| match ChecksClient::new(channel).lease(op.clone()).await {
-        Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(op.runner.clone())),
-        answer => answer.map(|reply| reply.map(|reply| reply.runner)),
-    };
-    call_leader(config, ask).await
+    let ask = async |channel| ChecksClient::new(channel).lease(op.clone()).await;
+    Ok(call_leader(config, ask).await?.runner)
 }

@@ -31,7 +31,6 @@ use holdfast_common::metrics;
 use holdfast_common::uploads::Uploads;
 use holdfast_daemon::task;
 use holdfast_notes::Notes;
-use holdfast_proto::features::Feature;
 use holdfast_proto::lease::covering;
 use holdfast_proto::version::levels;
 use holdfast_proto::{Ask, FsErrno, Op, pb};
@@ -250,7 +249,7 @@ impl MetaClient {
     /// None: the cluster decides each operation.
     fn writeback(&self) -> Option<&Writeback> {
         // With a higher level than this build knows, the nodes have other rules.
-        self.writeback.as_deref().filter(|_| (Feature::Owners.level()..=levels().newest).contains(&self.level()))
+        self.writeback.as_deref().filter(|_| self.level() <= levels().newest)
     }
 }
 

@@ -12,10 +12,9 @@ use holdfast_common::{memory, metrics};
 use holdfast_daemon::token::{PORT_DEFAULT, proxy_host, proxy_label};
 use holdfast_daemon::{core_dump, listen, resources, task};
 use holdfast_meta::config::MetaConfig;
-use holdfast_meta::{MetaApi, renewal};
+use holdfast_meta::renewal;
 use holdfast_mount::metrics_port;
 use holdfast_proto::ROOT_INO;
-use holdfast_proto::features::Feature;
 use holdfast_proxy::server::{self, Proxy};
 use holdfast_volume::layers::{Layers, Purpose, Setup};
 use holdfast_volume::{Error, Volume};
@@ -91,14 +90,11 @@ fn own_host(config: &MetaConfig) -> Result<String, ClientError> {
 }
 
 fn check(layers: &Layers) -> Result<(), ClientError> {
-    let why = if !Feature::Tokens.is_at(layers.meta.level()) {
-        "tokens need feature level 7: upgrade all nodes, and see `holdfast cluster status`"
-    } else if layers.session.root != ROOT_INO || layers.session.read_only {
-        "a proxy must be allowed to write to the whole volume: change its grant with `holdfast access grant`"
-    } else {
-        return Ok(());
-    };
-    Err(ClientError::Failed(why.to_owned()))
+    if layers.session.root != ROOT_INO || layers.session.read_only {
+        let why = "a proxy must be allowed to write to the whole volume: change its grant with `holdfast access grant`";
+        return Err(ClientError::Failed(why.to_owned()));
+    }
+    Ok(())
 }
 
 async fn dead_end(layers: &Layers) -> ClientError {

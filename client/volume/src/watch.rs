@@ -5,7 +5,6 @@ use crate::metadata::time;
 use crate::{Errno, Error, FileType, Result, Volume, paths};
 use bytes::Bytes;
 use holdfast_meta::MetaApi;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
 use holdfast_vfs::path;
 use std::ffi::OsString;
@@ -260,9 +259,6 @@ impl Watch {
     async fn ask(&self) -> Result<pb::ChangesReply> {
         loop {
             let (vfs, caller) = self.volume.parts()?;
-            if !Feature::Changes.is_at(vfs.meta.level()) {
-                return Err(Error::NoChangeLog);
-            }
             match vfs.meta.query(&caller.creds(), self.ask.clone()).await.map_err(Error::from) {
                 Err(Error::Refused(Errno::Again)) if self.ask.after.is_none() => tokio::time::sleep(PREPARING).await,
                 // A new one begins by itself.

@@ -17,10 +17,9 @@ use holdfast_blocks::replica::{named, settings_in};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
+use holdfast_meta::MetaClient;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::config::MetaConfig;
-use holdfast_meta::{MetaApi, MetaClient};
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::volume_name_ok;
 use holdfast_proto::replicas::{REPLICAS_MAX, has_copier};
 use holdfast_proto::{FsErrno, pb};
@@ -64,9 +63,6 @@ pub async fn add(
     let meta = Arc::new(MetaClient::connect(config.clone()).await?);
     let status = meta.volume(volume).await?;
     check_admin(&config).await?;
-    if !Feature::Replicas.is_at(meta.level()) {
-        return Err(refusal("replicas need feature level 4: try again an hour after all nodes have the new version"));
-    }
     let (home, old) = (status.settings.clone().unwrap_or_default(), named(&status, name).cloned().unwrap_or_default());
     if old.id == 0 && status.replicas.len() >= REPLICAS_MAX {
         return Err(refusal(&format!("a volume can have {REPLICAS_MAX} replicas: remove one first")));
@@ -88,7 +84,7 @@ pub async fn add(
     }
     let (name, upload_limit) = (name.to_owned(), options.upload_limit.unwrap_or(old.upload_limit));
     let mut new = pb::Replica { volume: home.id, name, storage: Some(storage), upload_limit, ..old.clone() };
-    let there = prove_place(&home, &old, &mut new, meta.level(), options.harmful_rules, operator).await?;
+    let there = prove_place(&home, &old, &mut new, options.harmful_rules, operator).await?;
     if let Some(file) = &options.readers_file {
         new.readers = Some(readers(&there, file.clone(), operator).await?);
     }
@@ -116,14 +112,13 @@ async fn prove_place(
     home: &pb::VolumeSettings,
     old: &pb::Replica,
     new: &mut pb::Replica,
-    level: u32,
     rules: HarmfulRules,
     operator: &dyn Operator,
 ) -> Result<pb::VolumeSettings, ClientError> {
     let mut there = settings_in(home, new);
     let storage = new.storage.get_or_insert_default();
     if old.id == 0 {
-        place::choose_folder(&mut there, level, operator).await?;
+        place::choose_folder(&mut there, operator).await?;
         storage.url.clone_from(&there.storage.get_or_insert_default().url);
     }
     let rules = if old.id == 0 { rules } else { HarmfulRules::Warn };

@@ -79,7 +79,7 @@ pub(crate) async fn create_with(
                    try again an hour after all nodes have version 0.9";
         return Err(ClientError::Failed(why.to_owned()));
     }
-    prove_new(&mut settings, meta.level(), options.harmful_rules, operator).await?;
+    prove_new(&mut settings, options.harmful_rules, operator).await?;
     place::tune(&mut settings).await;
     prove_backups(&settings, operator).await?;
     refuse_used_prefix(&meta, &settings).await?;
@@ -135,11 +135,10 @@ pub(crate) fn new_settings(
 /// Tests the store of a new volume.
 pub(crate) async fn prove_new(
     settings: &mut pb::VolumeSettings,
-    level: u32,
     rules: HarmfulRules,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
-    place::choose_folder(settings, level, operator).await?;
+    place::choose_folder(settings, operator).await?;
     rules.judge(&try_regions(settings).await?, operator)
 }
 

@@ -13,7 +13,6 @@ use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::client::explain_volume;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient, own_creds};
-use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_volume::layers::limits;
 use std::path::PathBuf;
@@ -79,16 +78,10 @@ pub async fn reconfigure(
     if options.compress.is_some_and(|chosen| chosen.0.is_some()) {
         refuse_older_mounts(&status.sessions, 2, "compressed data")?;
     }
-    if options.bucket.is_some() {
-        relocate::needs_level(meta.level())?;
-    }
     let mut current = status.settings.clone().unwrap_or_default();
     let old_url = current.storage.as_ref().map(|storage| storage.url.clone());
-    let storage = if options.changes_storage() {
-        Some(changed_storage(&current, options, meta.level(), operator).await?)
-    } else {
-        None
-    };
+    let storage =
+        if options.changes_storage() { Some(changed_storage(&current, options, operator).await?) } else { None };
     if options.capacity.is_none()
         && options.inodes.is_none()
         && options.trash_days.is_none()
@@ -99,7 +92,7 @@ pub async fn reconfigure(
     }
     if options.bucket.is_some() {
         current.storage = storage.clone();
-        relocate::check(config.clone(), &current, &status.sessions, operator).await?;
+        relocate::check(config, &current, &status.sessions, operator).await?;
         Box::pin(moving::bring_along(&meta, &status, &current, operator)).await?;
         relocate::claim(&current, &status.replicas).await?;
     }
@@ -115,7 +108,11 @@ pub async fn reconfigure(
     };
     let answer = meta.mutate_unbound(op).await.map_err(|error| explain(error, name))?;
     if status.backed_up.is_some() && current.storage.map(|storage| storage.url) != old_url {
-        relocate::leave_backups(config, name, meta.level(), operator).await?;
+        // The backups count no more, because they may not have been copied.
+        operator.remark(&format!(
+            "note: the volume needs a backup in its new bucket: run `holdfast backup {name}`, unless `backup --follow` \
+             runs"
+        ));
     }
     Ok(answer.reply.settings.unwrap_or_default())
 }
@@ -131,10 +128,6 @@ pub async fn keep_changes(
     operator: &dyn Operator,
 ) -> Result<pb::VolumeSettings, ClientError> {
     let meta = MetaClient::connect(config).await?;
-    if !Feature::Changes.is_at(meta.level()) {
-        let why = "a change log needs feature level 3: upgrade all nodes, and see `holdfast cluster status`";
-        return Err(ClientError::Failed(why.to_owned()));
-    }
     let op = pb::ConfigVolumeOp { name: name.to_owned(), keep_changes_s, keep_changes_bytes, ..Default::default() };
     let settings =
         meta.mutate_unbound(op).await.map_err(|error| explain(error, name))?.reply.settings.unwrap_or_default();
@@ -175,7 +168,6 @@ fn explain(error: ClientError, name: &str) -> ClientError {
 async fn changed_storage(
     current: &pb::VolumeSettings,
     options: &Options,
-    level: u32,
     operator: &dyn Operator,
 ) -> Result<pb::Storage, ClientError> {
     let mut settings = current.clone();
@@ -210,7 +202,7 @@ async fn changed_storage(
     }
     settings.storage = Some(storage);
     if let Some(typed) = &options.bucket {
-        place::locate(&mut settings, typed, level, operator).await?;
+        place::locate(&mut settings, typed, operator).await?;
         if place::is_tuned(current.storage.as_ref()) {
             place::tune(&mut settings).await;
         }

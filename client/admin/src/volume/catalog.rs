@@ -1,5 +1,4 @@
-//! Reads and changes the cluster's catalog of a volume's backups, and reconciles it with the primary bucket. Below
-//! feature level 6 there is no catalog, and the bucket alone counts.
+//! Reads and changes the cluster's catalog of a volume's backups, and reconciles it with the primary bucket.
 
 use crate::volume::records::{Expected, Record};
 use holdfast_backups::holds::pin_key;
@@ -8,9 +7,8 @@ use holdfast_backups::survey::Survey;
 use holdfast_blocks::object::Cause;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
-use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_meta::MetaClient;
 use holdfast_proto::custody::{CATALOG_ENTRIES_MAX, PINS_MAX};
-use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_volume::layers::owner::Guard;
 use std::cmp::Reverse;
@@ -42,19 +40,15 @@ pub fn backups_of(settings: &pb::VolumeSettings) -> Result<Backups, ClientError>
 }
 
 impl Catalog<'_> {
-    /// None: the feature level has no catalog.
-    pub async fn send(self, op: pb::CatalogOp) -> Result<Option<pb::CatalogReply>, ClientError> {
-        if !Feature::Catalog.is_at(self.meta.level()) {
-            return Ok(None);
-        }
-        Ok(Some(self.meta.mutate_unbound(pb::CatalogOp { volume: self.settings.id, ..op }).await?.reply))
+    pub async fn send(self, op: pb::CatalogOp) -> Result<pb::CatalogReply, ClientError> {
+        Ok(self.meta.mutate_unbound(pb::CatalogOp { volume: self.settings.id, ..op }).await?.reply)
     }
 
-    /// Also None for a client that is no administrator. The cluster refuses its deletions later, and says why.
+    /// None: this client is no administrator. The cluster refuses its deletions later, and says why.
     pub async fn fetch(self) -> Result<Option<pb::CatalogReply>, ClientError> {
         match self.send(pb::CatalogOp::default()).await {
             Err(ClientError::Refused(FsErrno::Access)) => Ok(None),
-            known => known,
+            known => known.map(Some),
         }
     }
 
@@ -108,7 +102,7 @@ impl Catalog<'_> {
     }
 
     async fn has_pin(self, made: i64) -> Result<bool, ClientError> {
-        let known = self.send(pb::CatalogOp::default()).await?.and_then(|known| known.catalog).unwrap_or_default();
+        let known = self.send(pb::CatalogOp::default()).await?.catalog.unwrap_or_default();
         Ok(known.backups.iter().any(|entry| entry.made == made && entry.pinned != 0))
     }
 

@@ -58,7 +58,7 @@ impl Record {
 pub struct Expected<'a> {
     pub settings: &'a pb::VolumeSettings,
     pub cluster: String,
-    /// Read after the listing. None for a replica, and below feature level 6.
+    /// Read after the listing. None for a replica, and for a client that is no administrator.
     pub known: Option<&'a pb::CatalogReply>,
     /// The backup that this process has just made.
     pub new: Option<&'a Backup>,

@@ -57,10 +57,7 @@ fn explain(error: ClientError) -> ClientError {
 }
 
 /// Comes first, so that no quota is changed in vain.
-fn check_cluster(tree: &Tree) -> Result<(), ClientError> {
-    if !Feature::Tokens.is_at(tree.meta.level()) {
-        return failed("tokens need feature level 7: upgrade all nodes, and see `holdfast cluster status`");
-    }
+fn check_access(tree: &Tree) -> Result<(), ClientError> {
     let session = &tree.volume.layers().session;
     if session.root != ROOT_INO || session.read_only { Err(explain(FsErrno::Access.into())) } else { Ok(()) }
 }
@@ -125,7 +122,7 @@ async fn proxies_of(tree: &Tree) -> Result<Vec<String>, ClientError> {
 /// The volume cannot have such a token, or the cluster does not answer.
 pub async fn create(tree: &Tree, request: Request, operator: &dyn Operator) -> Result<(Token, pb::Token), ClientError> {
     let Request { dir, lifetime_s, writes, label, metadata_bytes_max, user, proxies } = request;
-    check_cluster(tree)?;
+    check_access(tree)?;
     if !label.is_empty() && !Feature::TokenRates.is_at(tree.meta.level()) {
         return failed("--label needs feature level 8: upgrade all nodes, and see `holdfast cluster status`");
     }
@@ -170,7 +167,7 @@ pub async fn create(tree: &Tree, request: Request, operator: &dyn Operator) -> R
 
 /// The record of a token, also after its end.
 async fn find(tree: &Tree, id: &str) -> Result<pb::Token, ClientError> {
-    check_cluster(tree)?;
+    check_access(tree)?;
     match tree.meta.query(&own_creds(), pb::ProxyQuery { token: id.to_owned(), ..Default::default() }).await {
         Err(ClientError::Refused(FsErrno::NoEnt)) => {
             failed(format!("volume {} has no token {id}: see `holdfast token list`", tree.settings.name))
@@ -233,6 +230,6 @@ pub async fn remove_directory(tree: &Tree, token: &pb::Token) -> Result<(), Clie
 /// # Errors
 /// The cluster does not answer, or refuses.
 pub async fn list(tree: &Tree, after: String) -> Result<pb::TokensReply, ClientError> {
-    check_cluster(tree)?;
+    check_access(tree)?;
     Ok(tree.meta.query(&own_creds(), pb::TokensQuery { after }).await.map_err(explain)?.reply)
 }

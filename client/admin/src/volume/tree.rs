@@ -8,7 +8,6 @@ use holdfast_meta::config::MetaConfig;
 use holdfast_meta::pages::Pages;
 use holdfast_meta::{MetaApi, MetaClient, own_creds};
 use holdfast_proto::account::Account;
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb::{self, FileKind, push::Event};
 use holdfast_proto::{FsErrno, ROOT_INO};
@@ -218,16 +217,13 @@ impl Tree {
     /// Sets the quota of a user or group, or removes it. Then waits until the cluster has counted their files.
     ///
     /// # Errors
-    /// ENOSPC: too many have a quota. EOPNOTSUPP: the cluster's feature level has no such quotas.
+    /// ENOSPC: too many have a quota.
     pub async fn set_account(
         &self,
         account: Account,
         limits: Option<pb::QuotaLimits>,
         progress: impl Fn(u64),
     ) -> Result<(), ClientError> {
-        if !Feature::AccountQuotas.is_at(self.meta.level()) {
-            return Err(FsErrno::OpNotSupp.into());
-        }
         self.do_it(pb::SetQuotaOp { ino: account.number(), limits }).await?;
         while let pb::Quota { is_counting: true, used_inodes, .. } = self.quota(account.number()).await? {
             progress(used_inodes);

@@ -10,10 +10,9 @@ use super::volumes::{Volumes, status};
 use holdfast_admin::time::now;
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
-use holdfast_common::schedule::{self, DIRECTORY, HIDDEN, Label, MODE, NEEDS_LEVEL};
+use holdfast_common::schedule::{self, DIRECTORY, HIDDEN, Label, MODE};
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::FsErrno;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, Attr};
 use std::collections::HashSet;
 
@@ -80,9 +79,6 @@ async fn move_stranger_aside(tree: &Tree, parent: u64) -> Result<(), ClientError
 
 /// Returns the name of the new snapshot.
 async fn take(tree: &Tree, ino: u64, schedule: &Schedule) -> Result<String, ClientError> {
-    if !Feature::SnapshotsSkipSnapshots.is_at(tree.meta.level()) {
-        return Err(ClientError::Failed(NEEDS_LEVEL.to_owned()));
-    }
     move_stranger_aside(tree, ino).await?;
     let dir = dirs::make(tree, (ino, DIRECTORY), MODE).await?;
     let entries = dirs::list(tree, dir).await?;

@@ -13,7 +13,6 @@ use futures::FutureExt;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_daemon::task;
-use holdfast_proto::features::Feature;
 use holdfast_proto::{Ask, pb};
 use std::any::Any;
 use std::sync::Arc;
@@ -41,7 +40,7 @@ impl MetaClient {
         ask: pb::query::Ask,
         limits: Limits,
     ) -> Result<Answer<Q::Reply>, ClientError> {
-        let advice = leases.advise(&ask, Feature::Guesses.is_at(self.level()));
+        let advice = leases.advise(&ask);
         if let Some(answer) = self.follow(leases, advice).and_then(typed) {
             metrics::record(metrics::META_SECONDS, "leased", limits.began.elapsed());
             return answer;

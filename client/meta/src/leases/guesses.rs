@@ -63,8 +63,8 @@ pub fn is_for_content(ask: &Ask) -> bool {
 }
 
 impl Leases {
-    /// Looks a query up in the cache. `has_guesses`: the cluster's feature level allows prefetch.
-    pub fn advise(&self, ask: &Ask, has_guesses: bool) -> Advice {
+    /// Looks a query up in the cache.
+    pub fn advise(&self, ask: &Ask) -> Advice {
         let mut state = self.lock();
         let now = state.now;
         let cached = state.cached(ask);
@@ -73,9 +73,7 @@ impl Leases {
         {
             state.budget.missed(demand.dir);
         }
-        // Older nodes may end all leases of a client and say nothing.
-        state.validity.grace = if has_guesses { state.grace } else { Duration::ZERO };
-        let guess = if has_guesses { state.plan_prefetch(ask, cached.as_ref()) } else { None };
+        let guess = state.plan_prefetch(ask, cached.as_ref());
         let cached = cached.filter(|_| state.may_answer());
         let renews = cached.is_some() && state.validity.starts_renewal(now);
         let needs_task = state.validity.needs_background_renewal(Duration::ZERO);
@@ -101,7 +99,7 @@ impl Leases {
     }
 
     pub(crate) fn set_grace(&self, grace: Duration) {
-        self.lock().grace = grace;
+        self.lock().validity.grace = grace;
     }
 
     pub(crate) fn stop_guessing(&self) {

@@ -85,7 +85,7 @@ impl Scene {
         let (ask, key, log_index) = (ask.into_wire(), session_key::stored(&UUID, ""), self.index);
         let query = pb::Query { session: self.session, key, ask: Some(ask.clone()), ..Default::default() };
         let Ok(Verdict::Reply(reply)) = self.store.view(|view| query::answer(view, &query)) else { panic!("{ask:?}") };
-        let advice = self.leases.advise(&ask, true);
+        let advice = self.leases.advise(&ask);
         if let Some(guess) = advice.guess {
             self.guess(&query, guess, advice.era);
         }
@@ -229,7 +229,7 @@ fn a_guess_that_a_recall_has_overtaken_teaches_nothing_old() {
     let mut scene = Scene::at(80_000);
     let files = scene.make(ROOT_INO, &[9, 1]);
     (0..2).for_each(|dir| _ = scene.stat(&[dir, 0]));
-    let advice = scene.leases.advise(&Ask::Readdir(pb::ReaddirQuery { ino: ROOT_INO, ..Default::default() }), true);
+    let advice = scene.leases.advise(&Ask::Readdir(pb::ReaddirQuery { ino: ROOT_INO, ..Default::default() }));
     let query = pb::Query { session: scene.session, key: session_key::stored(&UUID, ""), ..Default::default() };
     scene.guess(&query, advice.guess.expect("is paid for"), advice.era);
     scene.write(files[8].ino);

@@ -128,8 +128,6 @@ struct State {
     /// When the lock was taken.
     now: Instant,
     validity: Validity,
-    /// The configured `Validity::grace`. It takes effect if the cluster's feature level allows it.
-    grace: Duration,
     /// The time of the last query, while a background task renews the leases. None: no such task runs.
     last_query_at: Option<Instant>,
     /// Detects a suspend of the machine, during which the leases may have expired unnoticed.
@@ -205,7 +203,6 @@ impl Default for Leases {
         let state = State {
             now,
             validity: Validity::none(now),
-            grace: Duration::ZERO,
             last_query_at: None,
             suspends: Suspends::default(),
             streams: 0,

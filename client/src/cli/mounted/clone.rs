@@ -84,15 +84,10 @@ pub(super) fn copy(source: &File, target: (&File, &[u8]), read_only: bool) -> io
 pub(super) fn explain(error: &io::Error, read_only: bool) -> String {
     let why = match error.raw_os_error().unwrap_or_default() {
         libc::ENOTTY | libc::EXDEV => "both must be on the same holdfast mount",
-        libc::EOPNOTSUPP => "clones need feature level 1: upgrade all nodes, and see `holdfast cluster status`",
         libc::EACCES => "permission denied: you must be able to read all of the source, and to make the new name",
         libc::EPERM => "not permitted: only root clones devices, and nobody clones the trash or into it",
         libc::ENOTDIR if read_only => "--read-only is for directories",
         libc::ESTALE => "the clone was interrupted for too long, or its directory has changed: run the command again",
-        libc::ELOOP if read_only => {
-            "a snapshot of more than 4094 levels needs feature level 7: upgrade all nodes, or remove what \
-             `find DIR -mindepth 4095 -type d -prune` prints"
-        }
         libc::ELOOP => "the tree is more than 4094 directories deep: see `find SRC -mindepth 4095 -type d -prune`",
         _ => &error.to_string(),
     };

@@ -8,7 +8,7 @@ use super::files::{Failures, failed};
 use crate::cli::{now, print_line};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
-use holdfast_common::schedule::{self, DIRECTORY, HIDDEN, Label, MODE, NEEDS_LEVEL};
+use holdfast_common::schedule::{self, DIRECTORY, HIDDEN, Label, MODE};
 use holdfast_daemon::{atomic_file, journal};
 use holdfast_fuse::control;
 use holdfast_proto::name::cookie;
@@ -79,10 +79,6 @@ fn take(dir: &Path, args: &Args) -> Result<(), ClientError> {
     let earlier = list(&snapshots, &args.label).map_err(|error| failed(&place, &error))?;
     let refused = |why: &str| ClientError::Failed(format!("cannot take a snapshot of {}: {why}", dir.display()));
     let (name, count) = add(&source, &snapshots, &args.label).map_err(|error| refused(&explain(&error, true)))?;
-    if contains_any(&snapshots, &name, &earlier) {
-        remove(&snapshots, &name).map_err(|error| failed(&place.join(&name), &error))?;
-        return Err(refused(NEEDS_LEVEL));
-    }
     print_line(&format!("made {} of {count} files and directories", place.join(name).display()));
     for name in args.keep.map(|keep| schedule::expired(earlier, keep)).unwrap_or_default() {
         remove(&snapshots, &name).map_err(|error| failed(&place.join(&name), &error))?;
@@ -211,12 +207,6 @@ fn add(source: &File, snapshots: &File, label: &Label) -> io::Result<(String, u6
         }
     }
     Err(Errno::EEXIST.into())
-}
-
-/// Whether the cluster has copied earlier snapshots into the new one. A mount does not tell the feature level.
-fn contains_any(snapshots: &File, new: &str, earlier: &[String]) -> bool {
-    let inner = open_in(snapshots, new).and_then(|top| open_in(&top, DIRECTORY));
-    inner.is_ok_and(|inner| earlier.iter().any(|name| open_in(&inner, name).is_ok()))
 }
 
 /// A snapshot goes in one step. It is no error if another run has removed it.

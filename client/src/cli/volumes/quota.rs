@@ -212,9 +212,6 @@ fn explain(error: ClientError, path: &str) -> ClientError {
         ClientError::Refused(FsErrno::Inval) => "the limits of a whole volume are set by `holdfast config`".to_owned(),
         ClientError::Refused(FsErrno::NoEnt) => "there is no such directory in the volume".to_owned(),
         ClientError::Refused(FsErrno::NoSpc) => format!("at most {ACCOUNTS_MAX} users and groups can have a quota"),
-        ClientError::Refused(FsErrno::OpNotSupp) => {
-            "this quota needs feature level 1: upgrade all nodes, and see `holdfast cluster status`".to_owned()
-        }
         ClientError::Refused(errno) => errno.to_string(),
         other => return other,
     };

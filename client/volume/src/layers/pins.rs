@@ -1,5 +1,5 @@
 //! Looks for pins, holds and unfinished backups in the bucket before a mount deletes what expired backups need. The
-//! cluster knows of no hold, and of no pin below feature level 6 or before its next backup.
+//! cluster knows of no hold, and of no inherited pin before its next backup.
 
 use holdfast_backups::store::Backups;
 use holdfast_backups::survey::{Directory, Survey};

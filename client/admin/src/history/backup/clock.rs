@@ -28,7 +28,7 @@ impl Seconds {
     }
 }
 
-/// Has no reading below feature level 5, and then shows this machine's time.
+/// Shows this machine's time until it has a reading.
 #[derive(Default)]
 pub struct Clock(Mutex<Option<Reading>>);
 

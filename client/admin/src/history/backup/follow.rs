@@ -183,7 +183,6 @@ async fn follow(
         Backups::open_rotating(&storage, &job.settings.name, job.keys.for_backup(&settings)?, Some(&rotation))?;
     let guard = Guard::open(&job.meta, &settings)?;
     job.prepare(&status, &backups, &guard).await?;
-    let had_catalog = job.has_catalog();
     let NewBackup { backup, changes: frames, release, pruning, .. } =
         job.make(&backups, &guard, &settings, true).await?;
     // The receiver is gone if a signal came.
@@ -201,7 +200,6 @@ async fn follow(
         saved_until: Cell::new(backup.made),
         newest_state: Cell::new(backup.made),
         has_appended: Cell::new(false),
-        had_catalog,
     };
     primary.queue(release);
     let start = LogPosition { index: backup.log_index, time_ms: backup.made * 1000 };
@@ -237,8 +235,6 @@ struct Primary<'a> {
     newest_state: Cell<i64>,
     /// Changes were written since the last check that the backup exists.
     has_appended: Cell<bool>,
-    /// The cluster had a catalog when the backup began.
-    had_catalog: bool,
 }
 
 impl Primary<'_> {
@@ -314,10 +310,7 @@ impl Primary<'_> {
 
 impl Destination for Primary<'_> {
     const WRITE_INTERVAL: Duration = Duration::from_secs(2);
-
-    fn silence_timeout(&self) -> Option<Duration> {
-        self.job.has_custody().then_some(3 * HEARTBEAT)
-    }
+    const SILENCE_TIMEOUT: Duration = HEARTBEAT.saturating_mul(3);
 
     async fn save(
         &self,
@@ -368,11 +361,6 @@ impl Destination for Primary<'_> {
             self.job.until_storage_changed(&self.storage, &self.rotation).await;
             self.due.notify_one();
         };
-        let fill_catalog = async {
-            if !self.had_catalog {
-                Box::pin(self.job.fill_new_catalog(self.backups, &self.guard, self.backup)).await;
-            }
-        };
-        tokio::join!(watch_settings, fill_catalog, self.send_heartbeats());
+        tokio::join!(watch_settings, self.send_heartbeats());
     }
 }

@@ -27,8 +27,8 @@ pub fn changes_files(frame: &pb::DumpFrame) -> bool {
 }
 
 impl Job {
-    /// The backup as the bucket has it now. None: it lacks an object, a check has found it damaged, or the feature
-    /// level has no catalog. `replica`: its id, or 0 for the primary bucket.
+    /// The backup as the bucket has it now. None: it lacks an object, a check has found it damaged, or this client may
+    /// not read the catalog. `replica`: its id, or 0 for the primary bucket.
     pub(super) async fn renewable(
         &self,
         backups: &Backups,

@@ -6,11 +6,11 @@ pub mod copier;
 mod follow;
 mod idle;
 mod keys;
+mod legacy;
 pub mod marks;
 pub(crate) mod moving;
 pub(crate) mod needs;
 pub(crate) mod newer;
-pub(crate) mod older_levels;
 pub mod policy;
 pub mod prune;
 mod release;
@@ -339,13 +339,11 @@ impl Job {
         History { cluster: self.cluster.clone(), volume_id: settings.id }
     }
 
-    /// Changes the volume's custody record, and reads the cluster's clock. Below feature level 5 it does nothing.
+    /// Changes the volume's custody record, and reads the cluster's clock.
     async fn update_custody(&self, op: pb::NoteCustodyOp) -> Result<(), ClientError> {
-        if self.has_custody() {
-            let sent = Instant::now();
-            let reply = self.meta.mutate_unbound(pb::NoteCustodyOp { volume: self.settings.id, ..op }).await?.reply;
-            self.clock.set(sent, reply.now_ms);
-        }
+        let sent = Instant::now();
+        let reply = self.meta.mutate_unbound(pb::NoteCustodyOp { volume: self.settings.id, ..op }).await?.reply;
+        self.clock.set(sent, reply.now_ms);
         Ok(())
     }
 

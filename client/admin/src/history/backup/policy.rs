@@ -1,14 +1,12 @@
 //! The retention and the key of backups are settings of the volume. The flags of a process can set or lengthen them,
 //! but only `holdfast config` shortens the history or drops the key.
 
-use super::Job;
-use super::older_levels::opens_newest;
 use super::store::{Backups, Stored};
+use super::{Job, legacy};
 use holdfast_common::error::ClientError;
+use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
-use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::custody::DEFAULT_RETENTION;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, Retention};
 
 /// The fingerprint of a volume that takes any key, or none.
@@ -32,20 +30,10 @@ pub struct Change {
 /// Returns the settings as they are afterwards.
 ///
 /// # Errors
-/// The feature level is too low, or the cluster does not answer.
+/// The cluster does not answer.
 pub async fn configure(config: MetaConfig, name: &str, change: Change) -> Result<pb::VolumeSettings, ClientError> {
     let meta = MetaClient::connect(config).await?;
     let old = meta.settings(name).await?.retention.unwrap_or(DEFAULT_RETENTION);
-    if !Feature::Custody.is_at(meta.level()) {
-        let why = "settings of backups need feature level 5: upgrade all nodes, and see `holdfast cluster status`";
-        return Err(ClientError::Failed(why.to_owned()));
-    }
-    for (flag, value) in [("--history", change.history_s), ("--backup-interval", change.interval_s)] {
-        if value.is_some() && !Feature::Catalog.is_at(meta.level()) {
-            let why = format!("{flag} needs feature level 6: try again an hour after all nodes have version 0.7");
-            return Err(ClientError::Failed(why));
-        }
-    }
     let new = Retention {
         hourly: change.hourly.unwrap_or(old.hourly),
         daily: change.daily.unwrap_or(old.daily),
@@ -64,10 +52,8 @@ pub async fn configure(config: MetaConfig, name: &str, change: Change) -> Result
 
 impl Job {
     async fn store(&self, retention: Option<Retention>, backup_key: Option<u32>) -> Result<(), ClientError> {
-        if self.has_custody() {
-            let name = self.settings.name.clone();
-            self.meta.mutate_unbound(pb::ConfigVolumeOp { name, retention, backup_key, ..Default::default() }).await?;
-        }
+        let name = self.settings.name.clone();
+        self.meta.mutate_unbound(pb::ConfigVolumeOp { name, retention, backup_key, ..Default::default() }).await?;
         Ok(())
     }
 
@@ -99,7 +85,7 @@ impl Job {
         {
             return Ok(retention);
         }
-        let retention = self.retention_of_older_levels(all);
+        let retention = legacy::retention(all);
         // The default leaves one backup more while a job follows.
         if retention.hourly > DEFAULT_RETENTION.hourly + 1 {
             self.store(Some(retention), None).await?;
@@ -113,7 +99,7 @@ impl Job {
         let has_key = match settings.backup_key {
             Some(FORGOTTEN) => true,
             Some(key) => own.contains(&key),
-            None => own.is_empty() || opens_newest(backups, &hex::encode(&settings.uuid)).await?,
+            None => own.is_empty() || legacy::opens_newest(backups, &hex::encode(&settings.uuid)).await?,
         };
         if !has_key {
             let what = if own.is_empty() { "" } else { " with another key" };

@@ -301,7 +301,7 @@ impl Job {
         let is_protected =
             !obstacles.is_empty() || rules.inherits || rules.since != i64::MAX || rules.unfinished.is_some();
         // The next backup would have released deleted data anyway. The old one still restores all unchanged files.
-        let may_give_up = self.is_single && is_shortest && !is_protected && self.has_custody();
+        let may_give_up = self.is_single && is_shortest && !is_protected;
         if may_give_up {
             plan.keep_only_current();
         }

@@ -65,9 +65,7 @@ impl Release {
 impl Job {
     /// A failure only keeps data for longer, so it is a warning.
     pub(super) async fn release(&self, release: Release) {
-        if self.has_catalog()
-            && let Err(error) = Box::pin(self.try_release(release)).await
-        {
+        if let Err(error) = Box::pin(self.try_release(release)).await {
             self.operator.remark(&format!("warning: all data that was deleted since the oldest backup stays: {error}"));
         }
     }

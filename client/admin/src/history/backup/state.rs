@@ -63,8 +63,7 @@ impl Writer<'_> {
     async fn rename_for(&mut self, state_time: i64) -> Result<(), ClientError> {
         let step = if self.has_replicas { 2 } else { 1 };
         let last = state_time - 1 - (state_time - 1 - self.backup.made).rem_euclid(step);
-        // Below feature level 5, names are by this machine's clock.
-        if last <= self.backup.made || !self.job.has_custody() {
+        if last <= self.backup.made {
             return Ok(());
         }
         let next = AtomicI64::new(last);

@@ -35,8 +35,7 @@ pub(super) trait Destination {
     const WRITE_INTERVAL: Duration;
 
     /// Each heartbeat causes a frame, so a node that sends none for this long is cut off from its cluster.
-    /// None: the feature level has no heartbeats.
-    fn silence_timeout(&self) -> Option<Duration>;
+    const SILENCE_TIMEOUT: Duration;
 
     /// Copies the objects that a frame names. The calls come in the order of the frames, and their futures overlap.
     fn copy_objects(&self, _: &pb::DumpFrame) -> LocalBoxFuture<'_, Result<(), ClientError>> {
@@ -189,7 +188,7 @@ impl<D: Destination> Follower<'_, D> {
             sleep(POLL).await;
             self.last_active.set(Instant::now());
         }
-        let silence = self.destination.silence_timeout().unwrap_or(Duration::MAX);
+        let silence = D::SILENCE_TIMEOUT;
         let why = match timeout(silence, frames.message()).await {
             Ok(Ok(Some(frame))) => return Ok(frame),
             Ok(Ok(None)) => "the node has ended".to_owned(),

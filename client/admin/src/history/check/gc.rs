@@ -36,7 +36,6 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::MetaApi;
 use holdfast_proto::crash_points::{Point, crash_point};
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::GARBAGE_SLICES_MAX;
 use holdfast_proto::ownership::SESSIONS_SKIPPED;
 use holdfast_proto::ownership::{OWNS, Ownership};
@@ -96,10 +95,7 @@ pub async fn adopt(volume: &mut Inspection<'_>, is_confirmed: bool) -> Result<()
         let op = pb::NoteCustodyOp { volume: volume.settings.id, adopts: true, ..Default::default() };
         volume.meta.mutate_unbound(op).await?;
     }
-    if Feature::Catalog.is_at(volume.meta.level()) {
-        adopt_sessions(volume).await?;
-    }
-    Ok(())
+    adopt_sessions(volume).await
 }
 
 /// Makes the sessions of other clusters count as ended, such as those of a test restore. Their numbers are then never

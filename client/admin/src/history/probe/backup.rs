@@ -13,7 +13,7 @@ use holdfast_proto::pb;
 const RECENT_COUNT: usize = 3;
 
 impl Probe<'_> {
-    /// Empty below feature level 6, and for a client that is no administrator.
+    /// Empty for a client that is no administrator.
     async fn catalog(&self) -> pb::Catalog {
         let known = Catalog { meta: self.meta, settings: &self.settings }.fetch().await;
         known.ok().flatten().and_then(|known| known.catalog).unwrap_or_default()

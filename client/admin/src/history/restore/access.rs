@@ -10,8 +10,6 @@ pub struct Target {
     pub grants: Vec<pb::Grant>,
     pub has_volumes: bool,
     pub has_tls: bool,
-    /// Its feature level lets a restore add grants.
-    pub takes_grants: bool,
 }
 
 #[derive(Debug, Default)]
@@ -63,14 +61,6 @@ impl Target {
                 narrowed.push(grant);
             }
         }
-        if !self.takes_grants && (enforced || !grants.is_empty()) {
-            plan.note("grants need feature level 4 to come back; grant these clients again", &grants);
-            return if saved.enforced {
-                Err("they come back only at feature level 4: upgrade all nodes")
-            } else {
-                Ok(plan)
-            };
-        }
         let is_own = |grant: &&pb::Grant| match grant.volume.is_empty() {
             true => grant_of(&saved.grants, &grant.client, old).is_none(),
             false => grant.volume == new && !grants.contains(grant),
@@ -88,18 +78,15 @@ impl Target {
 
     /// For a volume of this cluster, whose grants are still there. Under another name, it gets only those that limit a
     /// client's grant for all volumes.
-    pub fn plan_at_home(&self, old: &str, new: &str) -> Result<Plan, &'static str> {
+    pub fn plan_at_home(&self, old: &str, new: &str) -> Plan {
         let own = self.grants.iter().filter(|grant| grant.volume == old && old != new);
         let (limits, others): (Vec<_>, Vec<_>) =
             own.partition(|grant| grant_of(&self.grants, &grant.client, "").is_some());
-        if self.enforced && !self.takes_grants && !limits.is_empty() {
-            return Err("they are copied only at feature level 4: upgrade all nodes");
-        }
         let mut plan = Plan::default();
         plan.note(&format!("grants for \"{old}\" do not count for \"{new}\""), others);
         plan.added.grants =
             limits.into_iter().map(|grant| pb::Grant { volume: new.to_owned(), ..grant.clone() }).collect();
-        Ok(plan)
+        plan
     }
 }
 
@@ -132,7 +119,7 @@ mod tests {
         {
             let saved = pb::VolumeAccess { enforced: true, grants };
             for (enforced, has_volumes) in [(false, false), (true, false), (true, true)] {
-                let target = Target { enforced, grants: own.clone(), has_volumes, has_tls: true, takes_grants: true };
+                let target = Target { enforced, grants: own.clone(), has_volumes, has_tls: true };
                 let Plan { added, notes, .. } = target.plan(&saved, "v", "v").expect("fits");
                 let after = |volume| rights(enforced || added.enforced, &[&own[..], &added.grants].concat(), volume);
                 let is_told = !own.is_empty() && notes.iter().any(|note| note.contains("had before"));
@@ -145,8 +132,8 @@ mod tests {
     #[test]
     fn a_second_volume_gives_no_more_than_the_first() {
         for grants in all_grants() {
-            let target = Target { enforced: true, grants, takes_grants: true, ..Target::default() };
-            let added = target.plan_at_home("v", "old").expect("fits").added.grants;
+            let target = Target { enforced: true, grants, ..Target::default() };
+            let added = target.plan_at_home("v", "old").added.grants;
             assert!(rights(true, &[&target.grants[..], &added].concat(), "old") <= rights(true, &target.grants, "v"));
         }
     }
@@ -154,8 +141,8 @@ mod tests {
     #[test]
     fn a_cluster_that_cannot_enforce_grants_is_refused() {
         let saved = pb::VolumeAccess { enforced: true, ..Default::default() };
-        for (has_volumes, has_tls, takes_grants) in [(true, true, true), (false, false, true), (false, true, false)] {
-            let target = Target { has_volumes, has_tls, takes_grants, ..Target::default() };
+        for (has_volumes, has_tls) in [(true, true), (false, false)] {
+            let target = Target { has_volumes, has_tls, ..Target::default() };
             assert!(
                 target.plan(&saved, "v", "v").is_err() && target.plan(&pb::VolumeAccess::default(), "v", "v").is_ok()
             );

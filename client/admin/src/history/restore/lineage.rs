@@ -6,8 +6,7 @@ use crate::volume::objects::marker::{self, Markers};
 use crate::{Operator, time};
 use holdfast_backups::store::{Backups, Stored};
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, MetaClient};
-use holdfast_proto::features::Feature;
+use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use holdfast_volume::layers::claims::Kind;
 use holdfast_volume::layers::owner::Claims;
@@ -153,10 +152,8 @@ impl Lineage<'_> {
 /// Records whose backup the volume `name` was restored from. Until the volume has a backup of its own, later restores
 /// prefer that cluster's.
 pub async fn record_source(meta: &MetaClient, name: &str, cluster: String) -> Result<(), ClientError> {
-    if Feature::Custody.is_at(meta.level()) {
-        let volume = meta.settings(name).await?.id;
-        meta.mutate_unbound(pb::NoteCustodyOp { volume, backup_cluster: Some(cluster), ..Default::default() }).await?;
-    }
+    let volume = meta.settings(name).await?.id;
+    meta.mutate_unbound(pb::NoteCustodyOp { volume, backup_cluster: Some(cluster), ..Default::default() }).await?;
     Ok(())
 }
 

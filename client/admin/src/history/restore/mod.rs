@@ -28,10 +28,10 @@ use holdfast_backups::store::{Backup, Backups, Stored, load_keys, locate};
 use holdfast_backups::survey::{Survey, warn_of_lost_state};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
+use holdfast_meta::MetaClient;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::Upkeep;
-use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::limits::volume_name_ok;
 use holdfast_proto::{FsErrno, pb};
 use keys::Keys;
@@ -237,7 +237,6 @@ async fn find<'a>(
         access: pb::VolumeAccess::default(),
         last_session: all.iter().map(|stored| stored.backup.next_session).max().filter(|_| saved.is_some()),
         incomplete: request.incomplete,
-        level: meta.level(),
         shares_streams,
         operator,
     };

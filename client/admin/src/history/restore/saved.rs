@@ -7,10 +7,9 @@ use crate::{Operator, machines};
 use holdfast_backups::store::{Backup, Backups, Stored};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::{Identity, Role};
+use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{ask_leader, certificates, revoke_key};
 use holdfast_meta::config::MetaConfig;
-use holdfast_meta::{MetaApi, MetaClient};
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, MachineChange};
 
 const NONE: &str = "warning: the backup has no settings, as before version 0.5. Set these again if the volume had them: \
@@ -69,14 +68,13 @@ pub async fn plan_access(
         grants: listed.grants,
         has_volumes: !meta.query_unbound(pb::ListVolumesQuery {}).await?.reply.volumes.is_empty(),
         has_tls: config.tls.is_some(),
-        takes_grants: Feature::RestoredAccess.is_at(meta.level()),
     };
     let plan = match saved {
         Some(saved) if saved.cluster.is_empty() || saved.cluster != cluster_id(config).await => {
             let plan = target.plan(&saved.access.clone().unwrap_or_default(), old, new);
             plan.map(|plan| Plan { revoked: saved.revoked.clone(), revoked_names: saved.revoked_names.clone(), ..plan })
         }
-        _ => target.plan_at_home(old, new),
+        _ => Ok(target.plan_at_home(old, new)),
     };
     plan.map_err(|why| {
         ClientError::Failed(format!(

@@ -18,7 +18,6 @@ use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_meta::MetaClient;
 use holdfast_meta::upkeep::Upkeep;
-use holdfast_proto::features::Feature;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
 use holdfast_volume::layers::owner::Claims;
@@ -44,8 +43,6 @@ pub struct Source<'a> {
     /// The newest one that any backup knows. None: the cluster has the volume, so its sessions are later anyway.
     pub last_session: Option<u64>,
     pub incomplete: bool,
-    /// The cluster's feature level.
-    pub level: u32,
     /// A volume of this cluster uses the keystreams of the backup. The two never have the same session numbers.
     pub shares_streams: bool,
     pub operator: &'a dyn Operator,
@@ -99,17 +96,12 @@ impl Source<'_> {
         if filled.is_err() {
             self.upkeep.remove_volume(&name, &Bytes::new()).await?;
         }
-        let is_atomic = Feature::RestoreKeepsBackups.is_at(self.level);
-        filled?.finish(&self.access, is_atomic, true).await?;
+        filled?.finish(&self.access, true, true).await?;
         // The volume is back, so this is no failure. Its restored grants may refuse this certificate.
         if let Err(error) = lineage::record_source(meta, &name, self.cluster.clone()).await {
             tracing::info!(%error, "the source of the restored volume is not recorded");
         }
-        if is_atomic {
-            return Ok(());
-        }
-        // Older backups need objects of slices that the restored state lists as deleted.
-        self.upkeep.note_backup(pb::NoteBackupOp { name, ..Default::default() }).await
+        Ok(())
     }
 
     /// Claims the prefix. Returns whether another cluster may still need its objects.
@@ -185,7 +177,7 @@ impl Source<'_> {
             None => None,
         };
         let mut needs = Needs::of(&self.settings, self.operator).await?;
-        let mut steps = Steps::new(&self.upkeep, new, self.level);
+        let mut steps = Steps::new(&self.upkeep, new);
         steps.send_all(self.state("restoring").await?, part, &mut needs).await?;
         if let Some(last) = self.last_session {
             steps.skip_sessions(last.max(needs.last_session));

@@ -5,7 +5,6 @@ use super::part::Part;
 use super::state::State;
 use crate::Operator;
 use crate::spill::Spill;
-use crate::transfer::import;
 use crate::transfer::load::owners;
 use crate::volume::objects::listing::{Listing, bucket_of, list};
 use crate::volume::objects::search::{Found, Search};
@@ -13,7 +12,6 @@ use holdfast_blocks::Listed;
 use holdfast_blocks::codec::{formats, key};
 use holdfast_common::error::ClientError;
 use holdfast_meta::upkeep::{Restoring, Upkeep};
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, dump_record::Record};
 use holdfast_proto::slice_id;
 use holdfast_rules::apply::lasting;
@@ -83,15 +81,13 @@ pub struct Steps<'a> {
     bytes: usize,
     /// The volume's sessions get later numbers.
     last_session: u64,
-    /// The cluster's feature level.
-    level: u32,
 }
 
 impl Steps<'_> {
-    pub fn new<'a>(upkeep: &'a Upkeep, settings: &pb::VolumeSettings, level: u32) -> Steps<'a> {
+    pub fn new<'a>(upkeep: &'a Upkeep, settings: &pb::VolumeSettings) -> Steps<'a> {
         let settings = Some(Box::new(settings.clone()));
         let op = pb::RestoreVolumeOp { settings, checks_owner: true, ..Default::default() };
-        Steps { sent: Restoring::new(upkeep), op, bytes: 0, last_session: 0, level }
+        Steps { sent: Restoring::new(upkeep), op, bytes: 0, last_session: 0 }
     }
 
     /// Sends the state, or a part of it.
@@ -173,7 +169,7 @@ impl Steps<'_> {
     }
 
     /// Makes the volume visible, and adds `access` in the same log entry. `has_backups`: the cluster keeps all
-    /// objects for them. Only from feature level 1 on. `renews`: an encrypted volume gets new keystreams.
+    /// objects for them. `renews`: an encrypted volume gets new keystreams.
     ///
     /// # Errors
     /// The cluster refuses it, or does not answer. Then the volume may exist.
@@ -197,7 +193,6 @@ impl Steps<'_> {
     async fn step(&mut self) -> Result<Option<pb::RestoreVolumeReply>, ClientError> {
         // The first import may be in the changes of a backup, and then its settings do not say so.
         if lasting::has_imports(&self.op) {
-            Feature::Imports.is_at(self.level).then_some(()).ok_or_else(import::needs_level)?;
             formats::guard_imports(self.op.settings.get_or_insert_default().storage.get_or_insert_default());
         }
         self.last_session = self.last_session.max(lasting::last_session(&self.op.pairs));

@@ -10,10 +10,8 @@ use crate::volume::inspection::Inspection;
 use crate::volume::storage::read_rules;
 use holdfast_blocks::codec::key::KeyError;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_meta::verify::cluster_verify;
 use holdfast_proto::checks::{self, PARTS};
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, Check};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -84,7 +82,7 @@ impl Runner<'_> {
         failed
     }
 
-    /// Nothing is due if the volume is gone, the cluster is silent, or its feature level keeps no schedule.
+    /// Nothing is due if the volume is gone, or the cluster is silent.
     async fn due<'v>(&self, volume: &'v pb::VolumeSettings, kinds: &[Check]) -> Vec<Task<'v>> {
         let status = self.meta.query_unbound(pb::VolumeQuery { name: volume.name.clone(), without_sessions: true });
         let states = status.await.ok().and_then(|answer| answer.reply.upkeep).unwrap_or_default().checks;
@@ -179,8 +177,7 @@ impl Runner<'_> {
 fn lacks_key(volume: &Inspection<'_>) -> Result<bool, ClientError> {
     match volume.bucket.cipher() {
         Ok(_) => Ok(false),
-        // At a lower level, the cluster would record the result as that of a full scrub.
-        Err(KeyError::Missing | KeyError::Wrong(_)) if Feature::Custody.is_at(volume.meta.level()) => Ok(true),
+        Err(KeyError::Missing | KeyError::Wrong(_)) => Ok(true),
         Err(error) => Err(error.into()),
     }
 }

@@ -3,8 +3,6 @@
 use super::{End, POLL, Runner, before};
 use crate::history::probe::{Outcome, Probe};
 use futures::StreamExt;
-use holdfast_meta::MetaApi;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, ProbeStep};
 use holdfast_proto::probes::{self, PERIOD_S, STEPS};
 use std::collections::BTreeMap;
@@ -111,8 +109,7 @@ impl Runner<'_> {
                 return;
             }
         }
-        // A lower level would take the note for one of `verify`.
-        if !history.is_recorded && Feature::Probes.is_at(self.meta.level()) {
+        if !history.is_recorded {
             let faults = history.faults.iter();
             let faults = faults.map(|(step, error)| pb::ProbeFault { step: (*step).into(), error: error.clone() });
             let probe = Some(pb::Probe { faults: faults.collect(), ..Default::default() });

@@ -147,7 +147,7 @@ async fn prove(
 ) -> Result<(), ClientError> {
     let folder = settings.storage.as_ref().and_then(directory).map(|dir| dir.join(volume_prefix(settings)));
     let new_folder = folder.filter(|folder| matches!(folder.try_exists(), Ok(false)));
-    create::prove_new(settings, holdfast_proto::version::levels().newest, rules, operator).await?;
+    create::prove_new(settings, rules, operator).await?;
     let made = new_folder.filter(|folder| folder.exists());
     if let Some(folder) = made {
         std::fs::remove_dir_all(&folder).context(folder.display())?;

@@ -9,7 +9,6 @@ use holdfast_daemon::certificate::{self, Identity, Role};
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{Change, change, cluster_status, leader_of, no_leader};
 use holdfast_meta::config::MetaConfig;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
 use rustls::pki_types::CertificateDer;
 use std::time::{Duration, Instant};
@@ -51,9 +50,6 @@ pub(in crate::installation) async fn recorded_key(
     config: &MetaConfig,
     own: &CertificateDer<'_>,
 ) -> Result<Option<pb::MachineKey>, ClientError> {
-    if !Feature::Machines.is_at(leader(config).await?.level) {
-        return Ok(None);
-    }
     let owner = Identity::of(own).or_else(|why| refuse(format!("this machine's certificate {why}")))?;
     let key_id = certificate::key_id(own).unwrap_or_default();
     Ok(machines::get(config, &owner.to_string()).await?.keys.into_iter().find(|key| key.key_id == key_id))
@@ -64,7 +60,7 @@ pub(super) async fn record_node_key(layout: &Layout) -> Result<(), ClientError> 
     let config = layout.cluster()?;
     let own = authority::read(&layout.certificate_file()?)?;
     let Some(owner) = Identity::of(&own).ok().filter(|owner| owner.role == Role::Node) else { return Ok(()) };
-    if !Feature::Machines.is_at(leader(&config).await?.level) || recorded_key(&config, &own).await?.is_some() {
+    if recorded_key(&config, &own).await?.is_some() {
         return Ok(());
     }
     let key_id = certificate::key_id(&own).unwrap_or_default();

@@ -13,14 +13,12 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::Identity;
 use holdfast_daemon::token::proxy_host;
 use holdfast_meta::MetaClient;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, MachineChange};
 use std::time::Duration;
 
 const LIFETIME_S: u32 = 86_400;
 /// Followers need up to half of this to accept the new key of a revoked name.
 const FOLLOWERS_DELAY: Duration = Duration::from_millis(600);
-const BELOW_LEVEL: &str = "invitations expire only from feature level 7 on, an hour after all nodes have version 0.8";
 
 fn check_authority(layout: &Layout, owner: &Identity) -> Result<(), ClientError> {
     if !layout.has_authority() || !layout.node_config().exists() {
@@ -70,14 +68,7 @@ pub fn invite_with<'a>(
             });
         }
         mounted.iter().try_for_each(|volume| bucket::check_shared(layout, volume))?;
-        let leader = leader(&config).await?;
-        let members = members(&leader)?;
-        let has_machines = Feature::Machines.is_at(leader.level);
-        match options.lifetime_s {
-            Some(1..) if !has_machines => return refuse(format!("{BELOW_LEVEL}: leave out --expires")),
-            None if !has_machines => operator.remark(&format!("warning: {BELOW_LEVEL}")),
-            _ => {}
-        }
+        let members = members(&leader(&config).await?)?;
         let node = match guest {
             Guest::Node(given) => Some(note_node(layout, given, &members, peers)?),
             Guest::Client(_) => None,
@@ -87,10 +78,8 @@ pub fn invite_with<'a>(
             grants.give(&config, &options.scope, &mounted, operator).await?;
         }
         let now = time::now();
-        let lifetime_s = if has_machines { options.lifetime_s.unwrap_or(LIFETIME_S) } else { 0 };
-        if has_machines {
-            register_key(layout, &owner, lifetime_s).await?;
-        }
+        let lifetime_s = options.lifetime_s.unwrap_or(LIFETIME_S);
+        register_key(layout, &owner, lifetime_s).await?;
         let mut invitation = Invitation::issue(layout, &owner, node.as_ref())?;
         invitation.cluster = members.into_iter().map(|member| member.addr).collect();
         invitation.volumes = mounted;

@@ -16,7 +16,6 @@ use holdfast_daemon::token::proxy_host;
 use holdfast_meta::admin::{Change, change};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaClient, renewal};
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -44,8 +43,8 @@ pub fn join_with<'a>(
         let config = invitation.config()?;
         if invitation.expires.is_some_and(|expires| expires <= time::now()) {
             // A refusal is likely, so it is not retried, and comes before the lock makes a directory.
-            let leader = leader(&config).await.map_err(|error| explain(invitation, &error))?;
-            confirm(invitation, &config, leader.level).await?;
+            leader(&config).await.map_err(|error| explain(invitation, &error))?;
+            confirm(invitation, &config).await?;
         }
         let meta = MetaClient::connect(config.clone()).await.map_err(|error| explain(invitation, &error))?;
         let mut leader = leader(&config).await?;
@@ -62,7 +61,7 @@ pub fn join_with<'a>(
         mounts.try_for_each(|volume| services::check_mount_point(layout, services, volume))?;
 
         let _lock = layout.lock()?;
-        confirm(invitation, &config, leader.level).await?;
+        confirm(invitation, &config).await?;
         let before = if is_repeated { layout.cluster().ok() } else { None };
         layout.write(invitation, &nodes)?;
         layout.record_keys(plan.key_files)?;
@@ -91,12 +90,9 @@ pub fn join_with<'a>(
 }
 
 /// Tells the cluster that the invitation is used.
-async fn confirm(invitation: &Invitation, config: &MetaConfig, level: u32) -> Result<(), ClientError> {
-    if Feature::Machines.is_at(level) {
-        let confirmed = machines::change(config, machines::own_op(pb::MachineChange::Confirm)).await;
-        confirmed.map_err(|error| explain(invitation, &error))?;
-    }
-    Ok(())
+async fn confirm(invitation: &Invitation, config: &MetaConfig) -> Result<(), ClientError> {
+    let confirmed = machines::change(config, machines::own_op(pb::MachineChange::Confirm)).await;
+    confirmed.map_err(|error| explain(invitation, &error))
 }
 
 /// Revokes the key that the invitation has replaced, which the earlier invitation still contains.

@@ -79,7 +79,7 @@ pub struct Scope {
 
 pub struct Invite {
     pub scope: Scope,
-    /// Until an unused invitation expires. 0: never. None: a day, where that is possible.
+    /// Until an unused invitation expires. 0: never. None: a day.
     pub lifetime_s: Option<u32>,
     /// `join` of version 0.7 finds a key only by its variable.
     pub is_for_old_version: bool,

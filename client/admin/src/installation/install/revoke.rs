@@ -9,7 +9,6 @@ use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::certificate::{self, Identity, Role};
 use holdfast_meta::admin::{certificates, cluster_status, revoke_key};
 use holdfast_meta::config::MetaConfig;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, MachineChange};
 use std::collections::BTreeSet;
 
@@ -21,13 +20,12 @@ pub fn revoke_with<'a>(layout: &'a Layout, guest: &'a Guest, options: Revoke, op
         let config = layout.cluster()?;
         let _lock = layout.lock()?;
         let leader = leader(&config).await?;
-        let has_machines = Feature::Machines.is_at(leader.level);
-        let machine = if has_machines { machines::get(&config, &identity).await? } else { pb::Machine::default() };
+        let machine = machines::get(&config, &identity).await?;
         let issued = issued_key(layout, &owner);
         let mut key_ids = seen_keys(&config, &owner).await?;
         key_ids.extend(issued.clone());
         let was_member = end_membership(layout, &leader, &owner, options, operator).await?;
-        let covers_unknown_keys = has_machines && owner.role != Role::Node;
+        let covers_unknown_keys = owner.role != Role::Node;
         let is_recorded = machine.was_revoked || !machine.keys.is_empty();
         if key_ids.is_empty() && !is_recorded && !(options.is_forced && covers_unknown_keys) {
             if was_member {
@@ -44,9 +42,7 @@ pub fn revoke_with<'a>(layout: &'a Layout, guest: &'a Guest, options: Revoke, op
                 "nothing was revoked: there is no invitation of {owner} here or in the cluster: {advice}"
             ));
         }
-        if has_machines {
-            machines::change(&config, machines::op(MachineChange::Revoke, &identity, "")).await?;
-        }
+        machines::change(&config, machines::op(MachineChange::Revoke, &identity, "")).await?;
         for key_id in key_ids {
             revoke_key(&config, pb::Revocation { key_id, identity: identity.clone() }, false).await?;
         }

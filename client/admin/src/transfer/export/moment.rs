@@ -9,7 +9,6 @@ use holdfast_blocks::object::permissions::Permissions;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::xattr::{self, ACL_ACCESS};
 use holdfast_vfs::path::{self, Follow};
@@ -120,7 +119,6 @@ impl Moment {
             let why = match error {
                 Error::Refused(Errno::ROFs | Errno::Access) => "this client may only read".to_owned(),
                 Error::Refused(Errno::NoSpc | Errno::DQuot) => "it would exceed a quota of the volume".to_owned(),
-                Error::Refused(Errno::OpNotSupp) => "snapshots need feature level 1".to_owned(),
                 Error::Refused(errno) => errno.to_string(),
                 error => return Err(error.into()),
             };
@@ -165,8 +163,7 @@ impl Moment {
 
     /// Whether an entry is a snapshot that a snapshot of this tree would leave out.
     pub fn leaves_out(&self, attr: &pb::Attr) -> bool {
-        let is_top = attr.read_only && attr.kind() == FileKind::Directory && !self.is_frozen;
-        is_top && Feature::SnapshotsSkipSnapshots.is_at(self.volume.layers().meta.level())
+        attr.read_only && attr.kind() == FileKind::Directory && !self.is_frozen
     }
 
     /// None: it is not there, or no part of the export.

@@ -28,7 +28,6 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::config::MetaConfig;
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::IMPORTS_MAX;
 use holdfast_proto::{FsErrno, pb};
 use keys::Patterns;
@@ -84,11 +83,6 @@ pub struct Report {
     pub bytes: u64,
 }
 
-pub(crate) fn needs_level() -> ClientError {
-    let level = Feature::Imports.level();
-    ClientError::Failed(format!("imported files need feature level {level}: upgrade all metadata nodes first"))
-}
-
 /// Does work in a session of an administrator, which ends also if `interruption` is ready first.
 async fn in_session<T>(
     config: MetaConfig,
@@ -98,12 +92,9 @@ async fn in_session<T>(
 ) -> Result<T, ClientError> {
     check_admin(&config).await?;
     let tree = Tree::open(config, name, "import").await?;
-    let done = match Feature::Imports.is_at(tree.meta.level()) {
-        false => Err(needs_level()),
-        true => tokio::select! {
-            done = work(&tree) => done,
-            error = interruption => Err(error),
-        },
+    let done = tokio::select! {
+        done = work(&tree) => done,
+        error = interruption => Err(error),
     };
     tree.close().await;
     done

@@ -7,9 +7,7 @@ use crate::transfer::dependence;
 use crate::transfer::stale::ImportCheck;
 use crate::volume::storage::BucketOptions;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_meta::config::MetaConfig;
-use holdfast_proto::features::Feature;
 
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -35,10 +33,6 @@ pub async fn move_source(
 ) -> Result<String, ClientError> {
     let refused = |why: String| Err(ClientError::Failed(format!("nothing was changed: {why}")));
     in_session(config.clone(), name, interruption, async |tree| {
-        if !Feature::MovedSources.is_at(tree.meta.level()) {
-            let level = Feature::MovedSources.level();
-            return refused(format!("a move needs feature level {level}: upgrade all metadata nodes first"));
-        }
         let known = status(tree).await?.sources;
         let absolute = std::path::absolute(&options.from).unwrap_or_default();
         let spellings = [&*options.from, &*absolute.to_string_lossy()].map(str::to_owned);

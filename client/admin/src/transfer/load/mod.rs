@@ -32,14 +32,12 @@ use holdfast_blocks::{Bucket, Listed};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_common::random;
 use holdfast_daemon::task;
+use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::{Restoring, Upkeep};
-use holdfast_meta::{MetaApi, MetaClient};
-use holdfast_proto::account::Account;
-use holdfast_proto::features::Feature;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb::{self, dump_record::Record};
-use holdfast_proto::{FsErrno, slice_id, xattr};
+use holdfast_proto::{FsErrno, slice_id};
 use holdfast_volume::layers::owner::Claims;
 use holdfast_volume::layers::reservations;
 use names::Names;
@@ -56,10 +54,6 @@ const STEP_RECORDS: usize = 1024;
 const ITEMS_MAX: usize = 4 * STEP_RECORDS;
 const READER_PAUSE: Duration = Duration::from_millis(1);
 const OTHER_VOLUME: &str = "to load it again, remove the other volume first (`holdfast destroy --keep-objects`)";
-const OLDER_NODES: &str = "nodes before version 0.3 let mounts delete the old objects of files that are removed or \
-                           compacted: upgrade all nodes before you mount the volume for writing";
-const NO_FLAGS: &str = "files that were immutable or append-only (chattr) can be changed: flags need feature level 3";
-const NO_EXEMPTIONS: &str = "files with `chattr +s` go to the trash: that flag needs feature level 7";
 const WIDE_IDS: &str = "the dump has slice ids of JuiceFS from 2^32 on, which need version 0.8 on all machines";
 const NOT_DUMPED: &str = "a dump has no grants, options of the store, limits of rates or change log: set them again \
                           (`holdfast access`, `holdfast config`), and start backups of this volume";
@@ -116,7 +110,7 @@ pub async fn load_from_bucket(
     let mut settings = settings(name, options.storage.clone(), &head);
     options.keys.add_to(settings.storage.get_or_insert_default())?;
     settings.derived_key = options.keys.for_backups(settings.storage.get_or_insert_default())?;
-    place::locate(&mut settings, typed, meta.level(), operator).await?;
+    place::locate(&mut settings, typed, operator).await?;
     prove(&settings, operator).await?;
     sharing::refuse(&meta, &settings, OTHER_VOLUME).await?;
     if !options.is_confirmed && !operator.confirm("is the dumped volume out of use, on all machines?")? {
@@ -125,8 +119,7 @@ pub async fn load_from_bucket(
     let mut upkeep = upkeep(config, 0);
     upkeep.remove_volume(name, &Bytes::new()).await?;
     let (mut loading, mut search) = Loading::start(&upkeep, &settings, head.next_session, options, operator).await?;
-    loading.names = Feature::HalfNames.is_at(meta.level()).then(Names::default);
-    loading.take(&mut items, &mut search, meta.level(), operator).await?;
+    loading.take(&mut items, &mut search, operator).await?;
     loading.steps.settle().await?;
     let found = search.end(operator, |_| Ok(())).await?;
     if found.incomplete > 0 && !options.incomplete {
@@ -170,8 +163,8 @@ struct Loading<'a> {
     last_session: u64,
     /// The bucket is empty, so the first file with data is enough to know that it is the wrong one.
     is_empty: bool,
-    /// They are sent last. None: each is sent when it comes, and whole.
-    names: Option<Names>,
+    /// They are sent last.
+    names: Names,
     notes: Vec<String>,
 }
 
@@ -209,14 +202,13 @@ impl Loading<'_> {
         &mut self,
         items: &mut mpsc::Receiver<Item>,
         search: &mut Search,
-        level: u32,
         operator: &dyn Operator,
     ) -> Result<(), ClientError> {
         let (progress, mut some) = (operator.stage("loading records", None), Vec::new());
         while receive(items, &mut some).await {
             progress.advance(some.len() as u64);
             for item in some.drain(..) {
-                self.take_one(item, search, level)?;
+                self.take_one(item, search)?;
                 if self.is_empty && search.files > 0 {
                     return Ok(());
                 }
@@ -227,7 +219,7 @@ impl Loading<'_> {
     }
 
     async fn send_names(&mut self, operator: &dyn Operator) -> Result<(), ClientError> {
-        let Some(names) = self.names.take() else { return Ok(()) };
+        let names = std::mem::take(&mut self.names);
         let (progress, mut some) = (operator.stage("loading names", Some(2 * names.count())), Vec::new());
         let (mut sink, mut items) = Sink::new(ITEMS_MAX);
         let sorting = task::spawn_blocking(move || names.send(&mut sink));
@@ -252,43 +244,23 @@ impl Loading<'_> {
         }
     }
 
-    fn take_one(&mut self, item: Item, search: &mut Search, level: u32) -> Result<(), ClientError> {
+    fn take_one(&mut self, item: Item, search: &mut Search) -> Result<(), ClientError> {
         match item {
             Item::Head(_) => {}
             Item::Note(note) => self.notes.push(note),
             Item::Extent(extent) => self.takeover.extent = extent,
-            Item::Record(Record::Xattr(flag))
-                if flag.name == xattr::NO_TRASH && !Feature::TrashExemptions.is_at(level) =>
-            {
-                self.note_once(NO_EXEMPTIONS);
-            }
-            Item::Record(Record::Xattr(flag)) if xattr::is_flag(&flag.name) && !Feature::FileFlags.is_at(level) => {
-                self.note_once(NO_FLAGS);
-            }
-            Item::Record(Record::Quota(quota))
-                if !Feature::AccountQuotas.is_at(level) && Account::of(quota.ino).is_some() =>
-            {
-                let note = |account| format!("the quota of {account} is not taken over: it needs feature level 1");
-                self.notes.extend(Account::of(quota.ino).map(note));
-            }
-            Item::Record(Record::Source(_)) if !Feature::Imports.is_at(level) => return Err(import::needs_level()),
             Item::Record(record) => {
                 if let Record::Piece(piece) = &record {
-                    if !Feature::Imports.is_at(level) && piece.slice.as_ref().is_some_and(|it| it.origin.is_some()) {
-                        return Err(import::needs_level());
-                    }
                     search.add(piece)?;
                     let id = piece.slice.as_ref().map_or(0, |slice| slice.slice_id);
                     if slice_id::is_wide(id) {
-                        if !Feature::WideJuicefsIds.is_at(level) {
-                            return Err(ClientError::Failed(format!("{WIDE_IDS}, and feature level 7")));
-                        }
                         self.note_once(WIDE_IDS);
                     }
                     self.last_session = self.last_session.max(slice_id::session(id));
                 }
-                let record = if let Some(names) = &mut self.names { names.take(record)? } else { Some(record) };
-                record.into_iter().for_each(|record| self.add(record));
+                if let Some(record) = self.names.take(record)? {
+                    self.add(record);
+                }
             }
         }
         Ok(())
@@ -300,9 +272,6 @@ impl Loading<'_> {
         self.steps.settle().await?;
         let (owns, note) = self.takeover.end(&*self.store, names_all).await?;
         self.notes.extend(note.map(str::to_owned));
-        if !owns.has_named && !Feature::ObjectOwnership.is_at(meta.level()) {
-            self.notes.push(OLDER_NODES.to_owned());
-        }
         let storage = self.op.settings.get_or_insert_default().storage.get_or_insert_default();
         storage.options.insert(OWNS.to_owned(), owns.to_string());
         if shares_key {

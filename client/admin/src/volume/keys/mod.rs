@@ -11,11 +11,10 @@ use crate::volume::refusals::refuse_older_mounts;
 use crate::volume::storage::credentials::{from_file, their_end};
 use holdfast_blocks::object::MACHINE;
 use holdfast_common::error::ClientError;
+use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{Admin, ask_leader, check_admin};
 use holdfast_meta::config::MetaConfig;
-use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::FsErrno;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, KeyRole};
 use holdfast_proto::role_keys::{self, has_credentials};
 use std::path::{Path, PathBuf};
@@ -81,9 +80,6 @@ async fn connect(config: &MetaConfig, volume: &str) -> Result<(MetaClient, pb::V
     let meta = MetaClient::connect(config.clone()).await?;
     let settings = meta.settings(volume).await?;
     check_admin(config).await?;
-    if !Feature::RoleKeys.is_at(meta.level()) {
-        return Err(refusal("keys by role need feature level 5: try again an hour after all nodes have version 0.6"));
-    }
     Ok((meta, settings))
 }
 

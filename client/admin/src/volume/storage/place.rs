@@ -12,18 +12,11 @@ use holdfast_common::random;
 use holdfast_proto::pb;
 use std::sync::Arc;
 
-/// Below this feature level, the cluster can still go back to a version that refuses literal folders.
-const LITERAL_FOLDERS_LEVEL: u32 = 5;
-
 /// Gives a volume the folder that has its objects. If there are none yet, that is the literal one where possible.
 ///
 /// # Errors
 /// As `Folders::with_objects`.
-pub async fn choose_folder(
-    settings: &mut pb::VolumeSettings,
-    level: u32,
-    operator: &dyn Operator,
-) -> Result<(), ClientError> {
+pub async fn choose_folder(settings: &mut pb::VolumeSettings, operator: &dyn Operator) -> Result<(), ClientError> {
     let prefix = volume_prefix(settings);
     let Some(storage) = &mut settings.storage else { return Ok(()) };
     let mut hasty = storage.clone();
@@ -31,7 +24,6 @@ pub async fn choose_folder(
     let Some(folders) = Folders::of(&hasty) else { return Ok(()) };
     let is_literal = match folders.with_objects(&prefix).await? {
         Some(found) => *found == folders.literal,
-        None if level < LITERAL_FOLDERS_LEVEL => false,
         // A policy may have been written for the encoded folder of older volumes.
         None => !refuses_puts(&folders.literal, &prefix).await? || refuses_puts(&folders.encoded, &prefix).await?,
     };
@@ -50,12 +42,11 @@ pub async fn choose_folder(
 pub async fn locate(
     settings: &mut pb::VolumeSettings,
     typed: &str,
-    level: u32,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
     let prefix = volume_prefix(settings);
     legacy::locate(settings.storage.get_or_insert_default(), typed, &prefix, operator).await?;
-    choose_folder(settings, level, operator).await
+    choose_folder(settings, operator).await
 }
 
 async fn refuses_puts(storage: &pb::Storage, prefix: &str) -> Result<bool, ClientError> {

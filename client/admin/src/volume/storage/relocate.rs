@@ -11,7 +11,6 @@ use holdfast_blocks::codec::formats;
 use holdfast_blocks::keys::{PREFIX, volume_prefix};
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
-use holdfast_proto::features::Feature;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
 use holdfast_volume::layers::limits;
@@ -82,35 +81,6 @@ pub async fn claim(settings: &pb::VolumeSettings, replicas: &[pb::Replica]) -> R
             settings.name
         ))),
     }
-}
-
-/// After a move, the backups count no more: they may not have been copied. From level 4 on, nodes know that.
-///
-/// # Errors
-/// The cluster does not answer.
-pub async fn leave_backups(
-    config: MetaConfig,
-    name: &str,
-    level: u32,
-    operator: &dyn Operator,
-) -> Result<(), ClientError> {
-    operator.remark(&format!(
-        "note: the volume needs a backup in its new bucket: run `holdfast backup {name}`, unless `backup --follow` runs"
-    ));
-    if Feature::PlacedBackups.is_at(level) {
-        return Ok(());
-    }
-    crate::upkeep(config, 0).note_backup(pb::NoteBackupOp { name: name.to_owned(), ..Default::default() }).await
-}
-
-/// Below feature level 1, nodes would keep the old place, and give it the credentials of the new one.
-///
-/// # Errors
-/// Failed: the level is too low.
-pub fn needs_level(level: u32) -> Result<(), ClientError> {
-    let why = "nothing was changed: another bucket needs feature level 1: try again an hour after all nodes have the \
-               new version";
-    if Feature::MovedBuckets.is_at(level) { Ok(()) } else { Err(ClientError::Failed(why.to_owned())) }
 }
 
 pub fn in_use(sessions: &[pb::SessionInfo]) -> ClientError {

@@ -165,12 +165,7 @@ fn open_top(path: &Path) -> Result<(Listing, u64), ClientError> {
         listing.peek()?;
         Ok((listing, device))
     };
-    open().map_err(|error: io::Error| match error.raw_os_error() {
-        Some(libc::EOPNOTSUPP) => ClientError::Failed(
-            "diff needs feature level 3: upgrade all nodes, and see `holdfast cluster status`".into(),
-        ),
-        _ => failed(path, &error),
-    })
+    open().map_err(|error: io::Error| failed(path, &error))
 }
 
 /// # Errors

@@ -61,13 +61,6 @@ fn open((ino, dir): &Dir) -> io::Result<File> {
     if opened.metadata()?.ino() == *ino { Ok(opened) } else { Err(io::Error::other("it was replaced meanwhile")) }
 }
 
-/// Whether the cluster's level is too low for notes. The mount says so before it refuses the empty name.
-fn lacks_notes(dir: &Dir) -> bool {
-    let asked =
-        open(dir).and_then(|opened| control::relink(&opened, &pb::RelinkOp { ino: dir.0, ..Default::default() }));
-    asked.is_err_and(|error| error.raw_os_error() == Some(libc::EOPNOTSUPP))
-}
-
 /// # Errors
 /// Failed, with the path.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
@@ -83,9 +76,6 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         [] if work.count == 0 => NOTHING.to_owned(),
         [] => {
             print_line(&back);
-            if work.lacks_notes {
-                eprintln!("note: below feature level 2, the trash keeps neither quotas nor all names of a hard link");
-            }
             return Ok(ExitCode::SUCCESS);
         }
         [first, ..] if work.count == 0 => format!("{NOTHING} and that can come back: {first}"),
@@ -107,14 +97,13 @@ struct Work<'a> {
     count: u64,
     /// A line for each path that is not as it was.
     missing: Vec<String>,
-    lacks_notes: bool,
     tell: &'a mut dyn FnMut(u64),
 }
 
 impl<'a> Work<'a> {
     fn new(tell: &'a mut dyn FnMut(u64)) -> Work<'a> {
         let (hours, settled, links, missing) = Default::default();
-        Work { hours, entries: None, settled, links, count: 0, missing, lacks_notes: false, tell }
+        Work { hours, entries: None, settled, links, count: 0, missing, tell }
     }
 
     fn bring_back(&mut self, args: &Args) -> Result<(), ClientError> {
@@ -159,7 +148,6 @@ impl<'a> Work<'a> {
     /// Brings back what was in a directory, and in what comes back with it, from the hour with the number `first` on.
     /// Ends at an hour that has nothing of it.
     fn fill(&mut self, first: usize, top: Dir) -> Result<(), ClientError> {
-        self.lacks_notes = lacks_notes(&top);
         let mut dirs = vec![top];
         for (number, hour) in self.hours.clone().iter().skip(first).enumerate() {
             let before = self.found_count();
@@ -275,8 +263,6 @@ impl<'a> Work<'a> {
         }
         outcome.map_err(|error| match error.raw_os_error().unwrap_or_default() {
             libc::ENOENT => io::Error::other("it was a hard link of a file that is gone for good"),
-            libc::ENOTTY => io::Error::other("it was a hard link, which only a mount of version 0.3 brings back"),
-            libc::EOPNOTSUPP => io::Error::other("it was a hard link, which needs feature level 2"),
             _ => error,
         })
     }

@@ -60,10 +60,7 @@ pub async fn follow(pass: &SyncPass<'_>, made: SyncedBackup, due: &Notify, stop:
 
 impl Destination for Replica<'_> {
     const WRITE_INTERVAL: Duration = Duration::from_secs(1);
-
-    fn silence_timeout(&self) -> Option<Duration> {
-        Some(SILENCE_TIMEOUT)
-    }
+    const SILENCE_TIMEOUT: Duration = SILENCE_TIMEOUT;
 
     fn copy_objects(&self, frame: &pb::DumpFrame) -> LocalBoxFuture<'_, Result<(), ClientError>> {
         // Outside of the future, so that the first frame with a slice is the one that waits for its objects.

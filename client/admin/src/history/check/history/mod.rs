@@ -11,7 +11,7 @@ use super::mend::{Holder, Mender};
 use super::record::Finding;
 use super::replicas::Replicas;
 use super::unreadable::store_answers;
-use crate::history::backup::{older_levels, sparse};
+use crate::history::backup::sparse;
 use crate::time;
 use crate::volume::catalog::{Catalog, Contents, is_absent};
 use crate::volume::inspection::Inspection;
@@ -173,9 +173,6 @@ impl BucketCheck<'_> {
             staying.retain(|record| !later.survey.directory(&record.stored.backup).is_being_pruned());
             causes.retain(|made, _| staying.iter().any(|record| record.made() == *made));
             causes.extend(self.missing(&later, &catalog).into_iter().filter(|(made, _)| missing.contains_key(made)));
-        }
-        if causes.is_empty() && self.replica.is_none() {
-            causes.extend(older_levels::check_newest(&self.volume.meta, self.status, &self.backups).await);
         }
         for (made, cause) in &causes {
             let summary = format!("the backup of {} in {} does not restore", rfc3339(*made), self.holder.name);
