@@ -4,7 +4,6 @@ mod disasters;
 mod failures;
 mod history;
 mod idle;
-mod old_clients;
 mod owners;
 mod past;
 mod races;

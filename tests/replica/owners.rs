@@ -59,7 +59,7 @@ scenes! {
     fn upkeep_with_a_wrong_key_yields_to_one_with_the_right_key();
     fn a_scrub_without_the_key_checks_sizes_and_clears_only_its_own_findings();
     fn a_scrub_names_an_unreadable_object_and_reads_the_others();
-    fn the_oldest_backup_has_one_hold_that_only_old_clients_respect();
+    fn a_stored_hold_for_old_clients_keeps_no_backup();
     fn a_copier_spares_the_volume_of_a_killed_restore_whose_first_backup_stops_it();
     fn the_owner_removes_the_claim_of_a_killed_restore_from_its_replica();
 }

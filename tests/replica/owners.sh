@@ -210,18 +210,12 @@ a_scrub_names_an_unreadable_object_and_reads_the_others() {
   works holdfast volumes; says 'scrub: 2 objects'
 }
 
-the_oldest_backup_has_one_hold_that_only_old_clients_respect() {
-  local oldest holds
-  is_held() {
-    oldest=$(find home/backup-myvolume -name whole.json -printf '%h\n' | sort | sed -n 1p)
-    holds=$(find home -name 'held-*')
-    [[ $holds =~ ^$oldest/held-0*([0-9]+)-old-clients$ ]] && ((BASH_REMATCH[1] > EPOCHSECONDS + 6 * 86400))
-  }
-  formatted; holdfast backup; fails 1 is_held
-  echo expired >"$oldest/held-000000000001-old-clients"
-  holdfast config --keep-hourly 2; holdfast backup; is_held
-  holdfast backup; test "$(backups)" = 2; is_held
-  rm "$holds"; second_cluster; other holdfast restore $local home --yes; is_held
+a_stored_hold_for_old_clients_keeps_no_backup() {
+  local oldest
+  formatted; holdfast backup; oldest=$(find home/backup-myvolume -name whole.json -printf '%h\n')
+  echo held >"$oldest/held-$(printf %012d $((EPOCHSECONDS + 86400)))-old-clients"
+  holdfast config --keep-hourly 2; holdfast backup; holdfast backup
+  test "$(backups)" = 2; test -z "$(find home -name 'held-*')"
 }
 
 # Leaves the replica as a restore does that is killed after its claim: the marker is still there.

@@ -12,7 +12,6 @@ pub mod derived;
 pub mod holds;
 mod keys;
 mod manifest;
-mod old_clients;
 pub mod operator;
 pub mod past;
 pub mod replay;

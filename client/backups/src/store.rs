@@ -12,7 +12,7 @@
 //!     held-<seconds since 1970>-<host>-<random>    a restore or a mount reads the backup, so it is kept until then
 //!     held-999999999999-pinned              the operator has pinned it
 //!     segment-*                 of an object that the store refuses as too large (segments.rs)
-//!     held-<seconds since 1970>-old-clients   only versions before 0.6 take this for a hold
+//!     held-<seconds since 1970>-old-clients   ignored: versions 0.6 to 0.8 wrote it for earlier ones
 //!     pruning-<seconds since 1970>-<random>   a job is about to delete the backup, so it takes no new hold
 //!     followed                  a job appends changes to the backup, or has done so
 //!     lacking                   a replica lacks blocks of the state, because their writer has not uploaded them

@@ -1,13 +1,7 @@
-//! Who gets the credentials of a source, where they are kept, and which clients may use imported files.
+//! Who gets the credentials of a source, and where they are kept.
 
-use super::scene;
 use crate::security::access::{certificates, format, tls_flags};
 use crate::security::tls::{holdfast, leader};
-use holdfast_meta::MetaClient;
-use holdfast_meta::config::MetaConfig;
-use holdfast_meta::url::MetaUrl;
-use holdfast_proto::pb;
-use holdfast_tests::admin;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::files::files_below;
 use holdfast_tests::files::write_key;
@@ -56,18 +50,4 @@ fn credentials_are_sealed_and_a_client_with_a_grant_reads_its_files_but_cannot_i
         let bytes = fs::read(&file).unwrap_or_default();
         assert!(!String::from_utf8_lossy(&bytes).contains(SECRET_KEY), "{} has the secret", file.display());
     }
-}
-
-#[test]
-fn nothing_is_imported_while_an_older_client_uses_the_volume() {
-    let scene = scene("");
-    admin::runtime().block_on(async {
-        let url = MetaUrl::from_arg_or_env(Some(&scene.meta)).expect("META");
-        let client = MetaClient::connect(MetaConfig::new(&url, None)).await.expect("connects");
-        let (uuid, version) = (vec![1; 16].into(), "0.2.0".to_owned());
-        let open = pb::OpenSessionOp { uuid, volume: "vol".into(), version, ..Default::default() };
-        client.mutate_unbound(open).await.expect("opens");
-    });
-    scene.sh("fails 1 holdfast import /data $FROM; says 'version 0.2.0, which cannot read imported files'
-        holdfast status >said; says '\"used_inodes\": 0'; fails 1 grep verify_puts <(holdfast status)");
 }

@@ -2,7 +2,6 @@
 
 use crate::Operator;
 use crate::history::backup::moving;
-use crate::volume::refusals::refuse_older_mounts;
 use crate::volume::storage::credentials::{StoreOptions, gather, warn_if_they_end};
 use crate::volume::storage::{HarmfulRules, compressed, names, place, read_bucket, relocate, try_store};
 use holdfast_blocks::codec::formats::Compression;
@@ -75,9 +74,6 @@ pub async fn reconfigure(
 ) -> Result<pb::VolumeSettings, ClientError> {
     let meta = MetaClient::connect(config.clone()).await?;
     let status = meta.volume(name).await?;
-    if options.compress.is_some_and(|chosen| chosen.0.is_some()) {
-        refuse_older_mounts(&status.sessions, 2, "compressed data")?;
-    }
     let mut current = status.settings.clone().unwrap_or_default();
     let old_url = current.storage.as_ref().map(|storage| storage.url.clone());
     let storage =
@@ -133,9 +129,6 @@ pub async fn keep_changes(
         meta.mutate_unbound(op).await.map_err(|error| explain(error, name))?.reply.settings.unwrap_or_default();
     if settings.keep_changes_s == 0 {
         return Ok(settings);
-    }
-    if refuse_older_mounts(&meta.volume(name).await?.sessions, 4, "").is_err() {
-        operator.remark("clients before version 0.4 use the volume: the log has their writes, but not `finished`");
     }
     meta.open_session(name, &holdfast_meta::config::host(), "holdfast config").await?;
     let mut progress = None;

@@ -22,16 +22,3 @@ pub(crate) fn exists(name: &str) -> ClientError {
         "volume \"{name}\" exists already and was not changed; choose another name (`holdfast status` shows the volume)"
     ))
 }
-
-/// Clients before version 0.`minor` cannot read `what`.
-pub(crate) fn refuse_older_mounts(sessions: &[pb::SessionInfo], minor: u32, what: &str) -> Result<(), ClientError> {
-    let is_old = |session: &&pb::SessionInfo| {
-        let mut numbers = session.version.split('.').map_while(|number| number.parse::<u32>().ok());
-        (numbers.next(), numbers.next()) < (Some(0), Some(minor))
-    };
-    let Some(old) = sessions.iter().find(is_old) else { return Ok(()) };
-    let pb::SessionInfo { host, mountpoint, version, .. } = old;
-    Err(ClientError::Failed(format!(
-        "{mountpoint} on {host} is served by version {version}, which cannot read {what}: upgrade it first"
-    )))
-}

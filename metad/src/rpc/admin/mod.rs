@@ -8,7 +8,6 @@ mod dump_state;
 pub(crate) mod echo;
 pub(crate) mod local_port;
 mod machines_service;
-mod old_clients;
 pub(crate) mod top_service;
 pub(crate) mod trust_service;
 pub mod upkeep;

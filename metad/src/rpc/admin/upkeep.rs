@@ -3,7 +3,7 @@
 
 use super::dump::{self, Dump};
 use super::verify::{Turn, Verifier};
-use super::{old_clients, while_admin};
+use super::while_admin;
 use crate::raft::node::RaftNode;
 use crate::raft::state::state_machine::applied_index;
 use crate::rpc::audit;
@@ -210,9 +210,6 @@ impl Upkeep for UpkeepServer {
         let access = op.access.as_ref().map_or_else(String::new, |access| {
             format!(" with {} grants{}", access.grants.len(), if access.enforced { ", enforced" } else { "" })
         });
-        if op.is_end && !op.checks_owner {
-            op.inherits = old_clients::inherits(&op);
-        }
         let pieces = lasting::pieces_with_objects(&op.pairs);
         let settings = op.settings.get_or_insert_default();
         let (name, is_end) = (settings.name.clone(), op.is_end);
@@ -232,10 +229,6 @@ impl Upkeep for UpkeepServer {
     ) -> Result<Response<pb::RemoveVolumeReply>, Status> {
         let (who, op) = (Principal::of(&request).identity(), request.into_inner());
         let (name, is_first) = (op.name.clone(), op.after.is_empty() && !op.uuid.is_empty());
-        if is_first && !op.checks_owner {
-            self.0.confirm_leadership().await?;
-            self.0.node.store().view(|view| old_clients::check_removal(view, &name))?;
-        }
         let done = self.0.change(Op::RemoveVolume(op)).await;
         if is_first {
             audit::note(&who, format!("remove volume {name}"), &done);

@@ -65,8 +65,6 @@ pub(super) struct Plan {
     survey: Survey,
     unfinished: Unfinished,
     rules: Rules,
-    /// The retention is a setting of the volume, and no default or flag.
-    is_configured: bool,
     conditions: Conditions,
     /// The right to delete. None: the owner is in doubt, and all backups are kept.
     pub permit: Option<Permit>,
@@ -126,15 +124,8 @@ impl Plan {
         LastPruning { conditions: self.conditions, valid_until, indexes }
     }
 
-    /// Protects the kept backups from clients that read no catalog: puts lost pins back, and holds what versions
-    /// before 0.6 would prune.
-    pub async fn protect(&self, backups: &Backups, catalog: Catalog<'_>) -> Result<(), ClientError> {
-        let is_sole_owner = self.permit.as_ref().is_some_and(|permit| permit.first_own_session.is_none());
-        if let Some(oldest) = self.kept_backups().first()
-            && (self.is_configured || !is_sole_owner)
-        {
-            backups.hold_for_old_clients(oldest, self.rules.now).await;
-        }
+    /// Puts lost pins back, for the readers that have no catalog.
+    pub async fn mirror_pins(&self, backups: &Backups, catalog: Catalog<'_>) -> Result<(), ClientError> {
         for (record, _) in &self.backups {
             if record.is_pinned() && !record.is_lost() && !is_pinned(&record.stored.backup) {
                 catalog.mirror_pin(backups, &record.stored.backup).await?;
@@ -243,9 +234,8 @@ impl Job {
             now,
         };
         let fates = if permit.is_some() { rules.fates(&records) } else { vec![Fate::Continuous; records.len()] };
-        let is_configured = settings.retention.is_some() || settings.history_s > 0;
         let backups = records.into_iter().zip(fates).collect();
-        Ok(Plan { backups, survey, unfinished, rules, is_configured, conditions, permit })
+        Ok(Plan { backups, survey, unfinished, rules, conditions, permit })
     }
 
     /// After a new or renewed backup in the primary bucket. `deleted_bytes`: of the slices that it lists as deleted.
@@ -270,7 +260,7 @@ impl Job {
             ..Default::default()
         };
         self.update_custody(custody).await?;
-        plan.protect(backups, self.catalog(settings)).await?;
+        plan.mirror_pins(backups, self.catalog(settings)).await?;
         plan.execute(backups, Some(self.catalog(settings))).await?;
         for damage in plan.kept().filter(|it| it.stored.missing_part.is_some()).filter_map(|it| it.stored.damage()) {
             self.operator.remark(&format!("warning: {damage}: run `holdfast fsck`"));

@@ -107,16 +107,14 @@ impl Source<'_> {
     /// Claims the prefix. Returns whether another cluster may still need its objects.
     async fn claim(&self, meta: &MetaClient, first_session: u64) -> Result<bool, ClientError> {
         let chosen = &self.choice.backup;
-        let mut all = self.backups.list().await?;
-        all.retain(|backup| backup.uuid == chosen.uuid);
+        let all = self.backups.list().await?;
         // A backup is deleted before the objects that it needs.
-        if all.iter().all(|backup| backup.made != chosen.made) {
+        if !all.iter().any(|backup| backup.uuid == chosen.uuid && backup.made == chosen.made) {
             return Err(ClientError::Failed(format!(
                 "nothing was restored: another cluster has pruned the backup of {} meanwhile; choose a later one",
                 chosen.made()
             )));
         }
-        self.backups.hold_for_old_clients(&all[0], now()).await;
         reservations::add(&**bucket_of(&self.settings)?.objects(), first_session).await?;
         Claims::find(meta, &self.settings).await?.succeed().await
     }

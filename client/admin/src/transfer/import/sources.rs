@@ -5,7 +5,6 @@ use super::probe::Probe;
 use super::{in_session, query, status};
 use crate::Operator;
 use crate::transfer::watched::Watched;
-use crate::volume::refusals::refuse_older_mounts;
 use crate::volume::storage::credentials::{gather, their_end, usual_region};
 use crate::volume::storage::{BucketOptions, names, read_bucket, read_bucket_quietly};
 use crate::volume::tree::Tree;
@@ -159,17 +158,12 @@ pub(super) async fn choose(
 
 /// Makes the volume ready for files of a source.
 pub(super) async fn keep(tree: &Tree, chosen: &Chosen) -> Result<(), ClientError> {
-    let refuse_older = |status: &pb::VolumeStatusReply| refuse_older_mounts(&status.sessions, 3, "imported files");
-    let there = status(tree).await?;
-    refuse_older(&there)?;
-    let before = there.settings.and_then(|settings| settings.storage).unwrap_or_default();
+    let before = status(tree).await?.settings.and_then(|settings| settings.storage).unwrap_or_default();
     let mut storage = before.clone();
     formats::guard_imports(&mut storage);
     if storage != before {
         let name = tree.settings.name.clone();
         tree.meta.mutate_unbound(pb::ConfigVolumeOp { name, storage: Some(storage), ..Default::default() }).await?;
-        // One may have begun in between.
-        refuse_older(&status(tree).await?)?;
     }
     if chosen.is_stored { Ok(()) } else { store(&tree.meta, &tree.settings.name, chosen.told.clone(), false).await }
 }

@@ -7,7 +7,6 @@ mod trial;
 pub use policy::{policy, rehearsal_policy};
 
 use crate::Operator;
-use crate::volume::refusals::refuse_older_mounts;
 use crate::volume::storage::credentials::{from_file, their_end};
 use holdfast_blocks::object::MACHINE;
 use holdfast_common::error::ClientError;
@@ -187,8 +186,6 @@ async fn gaps(config: &MetaConfig, meta: &MetaClient, volume: &str) -> Result<Ve
     if role_keys::keys_for(&settings, KeyRole::Reader).is_some_and(|(owner, _)| owner == KeyRole::Writer) {
         gaps.push("readers get the writer's keys: run `holdfast keys set --reader-credentials-file`".to_owned());
     }
-    let old_client = refuse_older_mounts(&status.sessions, 6, "staged or just compacted data with these keys");
-    gaps.extend(old_client.err().map(|error| error.to_string()));
     gaps.extend(status.replicas.iter().filter_map(without_readers));
     let stores = settings.storage.iter().chain(status.replicas.iter().filter_map(|replica| replica.storage.as_ref()));
     let stores: Vec<_> = stores.filter(|storage| !storage.secrets.is_empty()).collect();

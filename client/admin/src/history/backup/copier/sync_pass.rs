@@ -386,7 +386,7 @@ impl<'a> SyncPass<'a> {
         made: &Backup,
         mut unneeded: Spill<Entry>,
     ) -> Result<Vec<Backup>, ClientError> {
-        plan.protect(&self.backups, self.job.catalog(&self.settings)).await?;
+        plan.mirror_pins(&self.backups, self.job.catalog(&self.settings)).await?;
         plan.execute(&self.backups, None).await?;
         if let Some(permit) = &plan.permit {
             unneeded = Box::pin(self.delete_blocks(&plan, permit, made, unneeded)).await?;
