@@ -470,9 +470,7 @@ impl Client {
     /// To any node.
     pub async fn attach_for_leases(&mut self) -> Option<Line> {
         self.leave();
-        // Some are clients of an older version.
-        let inode_recalls = self.rng.random_bool(0.8);
-        self.attach(self.target, pb::Hello { leases: true, inode_recalls, ..Default::default() }).await
+        self.attach(self.target, pb::Hello { leases: true, ..Default::default() }).await
     }
 
     async fn attach(&self, target: u64, hello: pb::Hello) -> Option<Line> {

@@ -79,9 +79,8 @@ pub async fn cluster_overview(config: &MetaConfig) -> Vec<NodeView> {
         let is_silent = view.status.is_err() && !clusters::is_stranger(view);
         let Some(id) = id_of(&view.addr, &views).filter(|_| is_silent) else { return view.clone() };
         match ask_through(config, &balancer.addr, Some(id)).await {
-            // A node of version 0.5 answers for itself.
-            Ok(status) if status.id == id => NodeView { addr: view.addr.clone(), status: Ok(status) },
-            Ok(_) | Err(_) => view.clone(),
+            Ok(status) => NodeView { addr: view.addr.clone(), status: Ok(status) },
+            Err(_) => view.clone(),
         }
     };
     tidy(join_all(views.iter().map(complete)).await)

@@ -87,7 +87,7 @@ impl Upkeep {
     /// Streams the whole state of a volume. The request may ask for the changes after that, too.
     ///
     /// # Errors
-    /// No leader answers, or it cannot make a checkpoint.
+    /// No leader answers.
     pub async fn dump(&self, request: pb::DumpRequest) -> Result<Streaming<pb::DumpFrame>, ClientError> {
         self.ask(async |mut client: UpkeepClient<Channel>| client.dump(request.clone()).await).await
     }

@@ -11,7 +11,7 @@ use holdfast_proto::pb;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
-use tonic::{Code, Response, Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 /// How many entries ahead of the nodes the index of the comparison is. 0 fits an idle cluster. A busy cluster must
 /// reach the index after all nodes have begun to wait for it, and before they give up.
@@ -65,7 +65,6 @@ pub async fn cluster_verify_showing(
     show: Show<'_>,
 ) -> Result<(Vec<Verified>, Agreement), ClientError> {
     let (deadline, meet_by) = (Instant::now() + timeout, Instant::now() + MEETING_MAX.min(timeout / 2));
-    let mut has_old_node = false;
     for lead in LEADS.iter().cycle() {
         let views = without_removed_nodes(cluster_status(config).await);
         if let Some(strangers) = holdfast_daemon::clusters::strangers(&views) {
@@ -75,23 +74,18 @@ pub async fn cluster_verify_showing(
             views.iter().filter_map(|view| view.status.as_ref().ok()).map(|s| s.applied.max(s.committed)).max();
         let Some(newest) = newest else { return Err(ClientError::Unavailable(no_leader(&views))) };
         let (at, is_last) = (newest + lead, Instant::now() >= meet_by);
-        let answers = if has_old_node {
-            Some(join_all(views.iter().map(|view| until(deadline, ask(config, view, at)))).await)
-        } else {
-            let held = join_all(views.iter().map(|view| until(deadline, hold(config, view, at)))).await;
-            has_old_node = held.iter().any(|held| has_code(held, Code::Unimplemented));
-            let is_refused = held.iter().any(|held| has_code(held, Code::PermissionDenied));
-            match !has_old_node && (is_last || is_refused || have_met(&views, &held)) {
-                true => Some(check_in_turn(&views, held, deadline, show).await),
-                false => None,
-            }
-        };
-        if let Some(answers) = answers {
+        let held = join_all(views.iter().map(|view| until(deadline, hold(config, view, at)))).await;
+        let is_refused = held.iter().any(|held| has_code(held, Code::PermissionDenied));
+        if is_last || is_refused || have_met(&views, &held) {
+            let answers = check_in_turn(&views, held, deadline, show).await;
             let nodes = views.iter().zip(answers).map(verified).collect::<Result<Vec<_>, _>>()?;
             let agreement = compare(&nodes);
             if agreement != Agreement::Unknown || Instant::now() >= meet_by {
                 return Ok((nodes, agreement));
             }
+        } else {
+            // The nodes need not hold their states during the pause.
+            drop(held);
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -118,11 +112,6 @@ async fn until<T>(deadline: Instant, call: impl Future<Output = Result<T, Status
 async fn reach(config: &MetaConfig, view: &NodeView) -> Result<Admin, Status> {
     view.status.as_ref().map_err(Status::unavailable)?;
     connect(config, &view.addr).await.map_err(Status::unavailable)
-}
-
-/// Nodes of version 0.2 hold and check their state in one call.
-async fn ask(config: &MetaConfig, view: &NodeView, at: u64) -> Result<pb::VerifyReply, Status> {
-    reach(config, view).await?.verify(pb::VerifyRequest { at }).await.map(Response::into_inner)
 }
 
 /// A node holds its state at one log index for as long as this lives.

@@ -169,7 +169,6 @@ fn explain(error: ClientError) -> ClientError {
         ClientError::Refused(FsErrno::NoSpc) => {
             format!("the group is full: it takes {} members. Start another group", limits::GROUP_MEMBERS_MAX)
         }
-        ClientError::Protocol(_) => format!("cache groups need metadata nodes of version 0.4: {error}"),
         other => return other,
     })
 }

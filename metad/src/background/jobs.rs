@@ -30,17 +30,15 @@ type Offers = [(u64, Offer)];
 struct Turn {
     /// Among the clients that take the job. 0: none so far.
     worker: u64,
-    /// Among the clients of which that is unknown.
-    candidate: u64,
     /// When the turn began, or the job last made progress. None: the job is not pending.
     since: Option<Instant>,
     asked: Option<Instant>,
 }
 
 impl Turn {
-    /// Returns the sessions to ask now.
-    fn next(&mut self, job: Job, offers: &Offers, now: Instant) -> Vec<u64> {
-        let workers = || offers.iter().filter(|(_, offer)| offer.takes(job) == Some(true));
+    /// Returns the session to ask now.
+    fn next(&mut self, job: Job, offers: &Offers, now: Instant) -> Option<u64> {
+        let workers = || offers.iter().filter(|(_, offer)| offer.takes(job));
         let progress = workers().filter_map(|(session, offer)| Some((offer.progressed(job)?, *session))).max();
         let mut since = *self.since.get_or_insert(now);
         if let Some(progress) = progress.filter(|(at, _)| *at > since) {
@@ -48,27 +46,20 @@ impl Turn {
         }
         let is_stuck = now.saturating_duration_since(since) >= PATIENCE;
         if is_stuck || workers().all(|(session, _)| *session != self.worker) {
-            (since, self.worker) = (now, following(self.worker, offers, job, Some(true)));
+            (since, self.worker) = (now, following(self.worker, offers, job));
         }
         self.since = Some(since);
         if !is_stuck && self.asked.is_some_and(|at| now.saturating_duration_since(at) < ASK_EVERY) {
-            return Vec::new();
+            return None;
         }
         self.asked = Some(now);
-        let mut sessions = vec![self.worker];
-        // These have turns of their own. So a thousand read-only mounts of 0.3 never stand before a worker.
-        if is_stuck || self.worker == 0 {
-            self.candidate = following(self.candidate, offers, job, None);
-            sessions.push(self.candidate);
-        }
-        sessions.retain(|session| *session != 0);
-        sessions
+        (self.worker != 0).then_some(self.worker)
     }
 }
 
-/// The next session after `last`, in a circle, of those whose `Offer::takes` says `takes`. 0: there is none.
-fn following(last: u64, offers: &Offers, job: Job, takes: Option<bool>) -> u64 {
-    let sessions = || offers.iter().filter(|(_, offer)| offer.takes(job) == takes).map(|(session, _)| *session);
+/// The next session after `last`, in a circle, of those that take the job. 0: there is none.
+fn following(last: u64, offers: &Offers, job: Job) -> u64 {
+    let sessions = || offers.iter().filter(|(_, offer)| offer.takes(job)).map(|(session, _)| *session);
     sessions().find(|session| *session > last).or_else(|| sessions().next()).unwrap_or(0)
 }
 
@@ -96,14 +87,14 @@ impl Work {
         let deleting = (Job::Deleting, &mut self.deleting, Event::Reclaim(pb::ReclaimWork {}));
         for (job, turn, event) in [deleting, (Job::Packing, &mut self.packing, Event::Pack(pb::PackWork {}))] {
             if pending.contains(&event) {
-                pushes.extend(turn.next(job, offers, now).into_iter().map(|session| (session, event.clone())));
+                pushes.extend(turn.next(job, offers, now).map(|session| (session, event)));
             } else {
                 turn.since = None;
             }
         }
         if self.is_repack_due(now) {
-            let next = [Some(true), None].map(|takes| following(self.packing.worker, offers, Job::Packing, takes));
-            if let Some(session) = next.into_iter().find(|session| *session != 0) {
+            let session = following(self.packing.worker, offers, Job::Packing);
+            if session != 0 {
                 (self.repacked, self.packing.worker) = (now, session);
                 pushes.push((session, Event::Repack(pb::RepackWork {})));
             }
@@ -190,28 +181,17 @@ mod tests {
 
     #[test]
     fn a_job_stays_while_it_makes_progress_and_then_moves_to_the_next_client_that_takes_it() {
-        let (mut offers, mut turn) = (offers(&[TakenJobs::None, All, TakenJobs::None, All]), Turn::default());
+        let (mut offers, mut turn) = (offers(&[TakenJobs::None, All, Unsaid, All]), Turn::default());
         let mut now = Instant::now();
         for _ in 0..20 {
-            assert_eq!(turn.next(Job::Deleting, &offers, now), [2]);
-            assert_eq!(turn.next(Job::Deleting, &offers, now), [0; 0], "it was just asked");
+            assert_eq!(turn.next(Job::Deleting, &offers, now), Some(2));
+            assert_eq!(turn.next(Job::Deleting, &offers, now), None, "it was just asked");
             now += PATIENCE;
             sends(&mut offers[1].1, pb::PurgeSlicesOp::default(), now - INTERVAL);
         }
-        assert_eq!(turn.next(Job::Deleting, &offers, now + PATIENCE), [4]);
-        assert_eq!(turn.next(Job::Deleting, &offers, now + 2 * PATIENCE), [2]);
-        assert_eq!(turn.next(Job::Deleting, &offers[2..], now + 2 * PATIENCE + ASK_EVERY), [4], "2 has left");
-    }
-
-    #[test]
-    fn clients_that_do_not_say_are_tried_but_never_delay_one_that_writes() {
-        let (mut offers, mut turn, now) = (offers(&[Unsaid; 100]), Turn::default(), Instant::now());
-        assert_eq!([0, 1].map(|step| turn.next(Job::Deleting, &offers, now + step * ASK_EVERY)), [[1], [2]]);
-        sends(&mut offers[10].1, pb::HoldOp::default(), now);
-        sends(&mut offers[70].1, pb::UnlinkOp::default(), now);
-        let now = now + 2 * ASK_EVERY;
-        assert_eq!(turn.next(Job::Deleting, &offers, now), [71]);
-        assert_eq!(turn.next(Job::Deleting, &offers, now + PATIENCE), [71, 3]);
+        assert_eq!(turn.next(Job::Deleting, &offers, now + PATIENCE), Some(4));
+        assert_eq!(turn.next(Job::Deleting, &offers, now + 2 * PATIENCE), Some(2));
+        assert_eq!(turn.next(Job::Deleting, &offers[2..], now + 2 * PATIENCE + ASK_EVERY), Some(4), "2 has left");
     }
 
     #[test]

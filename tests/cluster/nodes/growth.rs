@@ -115,9 +115,3 @@ pub fn end_of_stream(addr: &str, hello: pb::Hello, change: impl FnOnce()) -> Str
     let status = admin::runtime().block_on(ended).expect("the stream ends").expect_err("with a reason");
     status.message().to_owned()
 }
-
-#[test]
-fn a_client_of_the_last_release_is_made_to_connect_again_when_a_node_is_added() {
-    let ((cluster, _), hello) = (alone(2), pb::Hello { newest_level: 2, ..Default::default() });
-    assert_eq!(end_of_stream(&cluster.node(1).addr(), hello, || grow(&cluster)), "the cluster has a new node");
-}

@@ -18,7 +18,7 @@ const DRIVER_FIRST: Duration = Duration::from_secs(2);
 const DRIVER_DEADLINE: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// None: the mount has ended, is of version 0.2, or cannot be taken over, as before Linux 6.9.
+/// None: the mount has ended, or cannot be taken over, as before Linux 6.9.
 pub fn spare_of(entry: &Entry) -> Option<Spare> {
     Remote::connect(&entry.mount_point()).ok()??.spare().ok()
 }

@@ -374,11 +374,7 @@ fn reap(known: &mut Known) {
 /// may be busy.
 fn has_ended(entry: &Entry, known: &mut Known) -> bool {
     let dir = entry.mount_point();
-    // A mount of version 0.2 has only one process.
-    let ask = move || {
-        control::ask_mount(&dir, control::KEEPER_XATTR).or_else(|_| control::ask_mount(&dir, control::DAEMON_XATTR))
-    };
-    let said = ask::within(ASK_DEADLINE, move || match ask() {
+    let said = ask::within(ASK_DEADLINE, move || match control::ask_mount(&dir, control::KEEPER_XATTR) {
         Err(error) if error.raw_os_error() == Some(libc::ENOTCONN) => Ok(String::new()),
         said => said,
     });

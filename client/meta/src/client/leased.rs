@@ -8,7 +8,7 @@ use crate::leases::returns::Era;
 use crate::leases::validity::RENEW_PAUSE;
 use crate::leases::{self, Known, Leases};
 use crate::outcome::{Limits, Outcome};
-use crate::{Answer, MetaApi, own_creds};
+use crate::{Answer, own_creds};
 use futures::FutureExt;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;

@@ -60,7 +60,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
                     return Ok(());
                 }
             };
-            if !after.is_rewritten_since(&before) {
+            if after.compacted_bytes == before.compacted_bytes {
                 return Ok(());
             }
             changed_count += 1;
@@ -88,21 +88,16 @@ fn is_in_snapshot(path: &Path, error: &io::Error) -> bool {
 }
 
 /// What a mount reports about an open file. A rewrite may leave the number of its slices as it is.
-#[derive(Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[derive(Debug, Default, serde::Deserialize)]
 #[serde(default)]
 struct Layout {
     slice_count: u64,
-    /// None from mounts of version 0.2.
-    compacted_bytes: Option<u64>,
+    compacted_bytes: u64,
 }
 
 impl Layout {
     fn of(file: &File) -> io::Result<Layout> {
         Ok(serde_json::from_str(&control::ask(file, control::IOCTL_INFO)?)?)
-    }
-
-    fn is_rewritten_since(&self, before: &Layout) -> bool {
-        if self.compacted_bytes.is_some() { self.compacted_bytes != before.compacted_bytes } else { self != before }
     }
 }
 

@@ -90,15 +90,9 @@ fn take(dir: &Path, args: &Args) -> Result<(), ClientError> {
 /// ENOTTY on another filesystem, such as the empty directory below a mount that has not started.
 fn open_on_mount(dir: &Path) -> io::Result<File> {
     let dir = File::options().read(true).custom_flags(libc::O_DIRECTORY).open(dir)?;
-    match is_in_snapshot(&dir) {
-        Err(error) if error.raw_os_error() == Some(libc::EBADF) => {
-            Err(io::Error::other("its mount is of version 0.2: unmount it and mount it again"))
-        }
-        answer => answer.map(|_| dir),
-    }
+    is_in_snapshot(&dir).map(|_| dir)
 }
 
-/// EBADF on a mount of version 0.2, which reports only on files.
 fn is_in_snapshot(dir: &File) -> io::Result<bool> {
     let report: serde_json::Value = serde_json::from_str(&control::ask(dir, control::IOCTL_INFO)?)?;
     Ok(report["read_only"] == true)

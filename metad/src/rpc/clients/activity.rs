@@ -4,8 +4,6 @@ mod meter;
 pub(crate) mod timeline;
 
 pub(crate) use meter::Meter;
-/// Its name in version 0.4.
-pub use meter::Meter as Watch;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,7 @@
 //! volumes have jobs that nobody takes. All of it is in memory.
 
 use crate::metrics::JOBS_WAITING_SINCE;
-use holdfast_proto::op::{Impact, op_impact};
-use holdfast_proto::pb::{self, TakenJobs, mutation::Op, query::Ask, request::Body};
+use holdfast_proto::pb::{self, TakenJobs, mutation::Op, request::Body};
 use holdfast_rules::query::background;
 use holdfast_rules::store::{KvRead, StoreError};
 use parking_lot::Mutex;
@@ -21,8 +20,6 @@ pub enum Job {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Offer {
     said: TakenJobs,
-    /// The client has changed something, or begun a job. A read-only mount does neither.
-    seems_able: bool,
     /// The volume leaves its deletions to `upkeep`, and this is another client.
     is_kept_from_deleting: bool,
     purged: Option<Instant>,
@@ -45,30 +42,19 @@ impl Offer {
     pub fn note(&mut self, requests: &[pb::Request], now: Instant) {
         for body in requests.iter().filter_map(|request| request.body.as_ref()) {
             match body {
-                Body::Mutation(pb::Mutation { op: Some(op), .. }) => {
-                    self.seems_able |= op_impact(op) != Impact::Keeps;
-                    match op {
-                        Op::PurgeSlices(_) => self.purged = Some(now),
-                        Op::Pack(_) => self.packed = Some(now),
-                        _ => {}
-                    }
-                }
-                Body::Query(pb::Query { ask: Some(Ask::DeletedSlices(_) | Ask::Inline(_)), .. }) => {
-                    self.seems_able = true;
-                }
+                Body::Mutation(pb::Mutation { op: Some(Op::PurgeSlices(_)), .. }) => self.purged = Some(now),
+                Body::Mutation(pb::Mutation { op: Some(Op::Pack(_)), .. }) => self.packed = Some(now),
                 _ => {}
             }
         }
     }
 
-    /// None: the client is older than version 0.4, and has shown nothing so far.
-    pub fn takes(&self, job: Job) -> Option<bool> {
+    pub fn takes(&self, job: Job) -> bool {
         match self.said {
-            _ if job == Job::Deleting && self.is_kept_from_deleting => Some(false),
-            TakenJobs::Unsaid => self.seems_able.then_some(true),
-            TakenJobs::None => Some(false),
-            TakenJobs::Deletions => Some(job == Job::Deleting),
-            TakenJobs::All => Some(true),
+            _ if job == Job::Deleting && self.is_kept_from_deleting => false,
+            TakenJobs::Unsaid | TakenJobs::None => false,
+            TakenJobs::Deletions => job == Job::Deleting,
+            TakenJobs::All => true,
         }
     }
 

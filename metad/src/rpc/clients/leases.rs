@@ -74,14 +74,6 @@ struct Recall {
 /// What is recalled from each client.
 type Recalled = BTreeMap<u64, pb::Recall>;
 
-/// The clients that hold one lease.
-#[derive(Default)]
-struct Holders {
-    streams: BTreeSet<u64>,
-    /// One of them may know only recalls of whole directories, as before version 0.6.
-    has_old_client: bool,
-}
-
 /// One mutation of a log entry.
 struct Change<'a> {
     id: ChangeId,
@@ -105,7 +97,8 @@ struct Table {
     clients: BTreeMap<u64, Client>,
     /// The newest stream of each session.
     streams: HashMap<u64, u64>,
-    holders: HashMap<Dir, Holders>,
+    /// The streams that hold each lease.
+    holders: HashMap<Dir, BTreeSet<u64>>,
     inodes: inodes::Inodes,
     /// Directories of all clients together, and their limit.
     leased_count: usize,
@@ -194,14 +187,6 @@ impl Leases {
         }
         table.end_recalls(outbox.number(), (now, true), |recall| recall.change.0 <= recalled);
         self.publish(&table);
-    }
-
-    /// Leases the directories that an answer shows, read at `index`. Returns the generation of the lease; 0: none.
-    pub fn grant(&self, outbox: &Outbox, dirs: &[Dir], index: u64) -> u32 {
-        if dirs.is_empty() || !self.in_use.load(Ordering::Relaxed) {
-            return 0;
-        }
-        self.table.lock().grant(outbox, dirs, index, Instant::now()).unwrap_or(0)
     }
 
     /// A log entry changes the state, and nobody can see it yet. `sender`: the session that sent a mutation. It forgets

@@ -14,11 +14,16 @@ fn renew(leases: &Leases, outbox: &Outbox, recalled: u64, lasts: Duration) {
     leases.renew(outbox, &pb::ClientFrame { moment_us: 1, recalled, ..Default::default() }, lasts);
 }
 
+/// Returns the generation of the lease; 0: none.
+fn lease(leases: &Leases, outbox: &Outbox, dirs: &[Dir], index: u64) -> u32 {
+    leases.table.lock().grant(outbox, dirs, index, Instant::now()).unwrap_or(0)
+}
+
 fn holder(leases: &Leases, dir: Dir, lasts: Duration) -> Arc<Outbox> {
     let outbox = Arc::new(Outbox::default());
     leases.join(&outbox);
     renew(leases, &outbox, 0, lasts);
-    assert_eq!(leases.grant(&outbox, &[dir], 0), 1);
+    assert_eq!(lease(leases, &outbox, &[dir], 0), 1);
     outbox
 }
 
@@ -101,7 +106,7 @@ fn a_client_that_renews_has_time_for_its_kernel_and_a_silent_one_only_its_promis
 fn a_client_whose_stream_has_ended_counts_until_its_promise_has_run_out() {
     let leases = Leases::default();
     let gone = holder(&leases, (1, DIR), HOUR);
-    assert_eq!(leases.grant(&gone, &[(1, DIR + 1)], 0), 1);
+    assert_eq!(lease(&leases, &gone, &[(1, DIR + 1)], 0), 1);
     assert!(frame(&gone).promise.is_some());
     gone.close(tonic::Status::unavailable("the stream ends"));
     change(&leases, (1, DIR), 10);
@@ -118,7 +123,9 @@ fn a_client_whose_stream_has_ended_counts_until_its_promise_has_run_out() {
 
 /// One mutation that changes these directories. Returns the stream of its sender.
 fn mutate(leases: &Leases, index: u64, dirs: &[u64]) -> Arc<Outbox> {
-    let effects = Effects { volume: 1, dirs: dirs.to_vec(), ..Effects::default() };
+    // So many inodes end the leases of whole directories.
+    let inos = (1000 * index..).take(100).collect();
+    let effects = Effects { volume: 1, dirs: dirs.to_vec(), inos, ..Effects::default() };
     let outcome = Outcome { verdict: Verdict::Reply(Default::default()), effects };
     let op = pb::mutation::Op::Mkdir(pb::MkdirOp { parent: dirs[0], ..Default::default() });
     leases.recall_for(index, [Change { id: (index, 0), sender: 0, op: Some(&op), outcome: &outcome }].into_iter());
@@ -185,7 +192,7 @@ fn guesses_leave_room_in_the_table() {
     let guessed =
         |client| (10..1000).filter(|dir| leases.grant_guess(client, 1, Covered::dir(*dir), 0, Instant::now())).count();
     assert_eq!((guessed(&greedy), guessed(&late)), (198, 99));
-    assert_eq!(leases.grant(&greedy, &[(1, 3)], 0), 1);
+    assert_eq!(lease(&leases, &greedy, &[(1, 3)], 0), 1);
 }
 
 #[test]
@@ -194,7 +201,7 @@ fn a_full_table_leaves_each_client_its_share() {
     leases.set_max(100);
     let [greedy, modest] = [1, 2].map(|dir| holder(&leases, (1, dir), HOUR));
     let granted = |client: &Outbox, dirs: std::ops::Range<u64>| {
-        dirs.filter(|dir| leases.grant(client, &[(1, *dir)], 0) != 0).count()
+        dirs.filter(|dir| lease(&leases, client, &[(1, *dir)], 0) != 0).count()
     };
     assert_eq!((granted(&greedy, 1000..2000), granted(&modest, 2000..3000)), (48, 24));
     leases.table.lock().forget_dirs(greedy.number());

@@ -156,9 +156,6 @@ impl MetaService {
         if hello.path_leases {
             outbox.set_path_leases();
         }
-        if hello.inode_recalls {
-            outbox.set_inode_recalls();
-        }
         if hello.leases {
             outbox.set_leases();
             self.leases.join(outbox);

@@ -93,7 +93,6 @@ pub struct Outbox {
     volume: AtomicU32,
     quiet: AtomicBool,
     leases: AtomicBool,
-    inode_recalls: AtomicBool,
     path_leases: AtomicBool,
     reads: AtomicBool,
     pub(crate) offer: Mutex<Offer>,
@@ -171,15 +170,6 @@ impl Outbox {
 
     pub fn can_lease(&self) -> bool {
         self.leases.load(Ordering::Relaxed)
-    }
-
-    /// The client understands recalls of single inodes.
-    pub(crate) fn set_inode_recalls(&self) {
-        self.inode_recalls.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn takes_inode_recalls(&self) -> bool {
-        self.inode_recalls.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_path_leases(&self) {

@@ -37,20 +37,16 @@ pub(super) fn welcome(node: &Arc<RaftNode>, outbox: &Arc<Outbox>, hello: &Hello,
     if welcome.is_leader && welcome.level < hello.newest_level.min(levels().newest) {
         tasks.spawn(announce_rise(node.clone(), outbox.clone(), welcome.level));
     }
-    // Clients of 0.3 take the members only from the first welcome of a stream.
-    let (follows, reconnects) = (hello.follows_members, hello.newest_level != 0);
-    if !welcome.is_leader || !(follows || reconnects) {
+    if !welcome.is_leader || !hello.follows_members {
         return tasks;
     }
     let (node, outbox) = (node.clone(), outbox.clone());
     tasks.spawn(async move {
         while changes.changed().await.is_ok() {
             let members = node.voter_addrs();
-            if follows && members != welcome.members {
+            if members != welcome.members {
                 welcome.members = members;
                 outbox.welcome(welcome.clone());
-            } else if members.iter().any(|member| !welcome.members.contains(member)) {
-                return outbox.close(Status::unavailable("the cluster has a new node"));
             }
         }
     });

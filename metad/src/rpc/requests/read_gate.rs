@@ -350,11 +350,6 @@ impl ReadGate {
     /// Leases what covers an answer, and appends the terms to it. Returns the lease's generation; 0: none.
     fn lease(&self, Ask { outbox, query, .. }: &Ask, volume: u32, index: u64, verdict: &mut Verdict) -> u32 {
         let Some(ask) = query.ask.as_ref().filter(|_| outbox.can_lease()) else { return 0 };
-        if !outbox.takes_inode_recalls() {
-            let dirs = query::leased::dirs(ask, verdict).unwrap_or_default();
-            let dirs: Vec<_> = dirs.into_iter().map(|dir| (volume, dir)).collect();
-            return self.leases.grant(outbox, &dirs, index);
-        }
         let Some(inodes) = query::leased::inodes(ask, verdict) else { return 0 };
         let is_entry = matches!(ask, pb::query::Ask::Lookup(_) | pb::query::Ask::Getattr(_));
         let may_be_path = is_entry && matches!(verdict, Verdict::Reply(_));

@@ -4,7 +4,6 @@
 use super::Job;
 use super::release::DeletedSlices;
 use super::store::{Backup, Backups};
-use crate::volume::waiting;
 use holdfast_common::error::ClientError;
 use holdfast_proto::custody::HOUR_S;
 use holdfast_proto::pb;
@@ -51,7 +50,7 @@ impl Job {
             return Ok(deleted);
         }
         let request = pb::DumpRequest { volume: self.settings.name.clone(), ..Default::default() };
-        let mut frames = waiting::dump(&self.upkeep, &*self.operator, request).await?;
+        let mut frames = self.upkeep.dump(request).await?;
         while let Ok(Some(frame)) = frames.message().await {
             frame.pairs.iter().for_each(|pair| deleted.take(pair));
             if frame.is_end {

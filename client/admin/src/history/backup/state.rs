@@ -3,7 +3,6 @@
 
 use super::Job;
 use super::store::{Backup, Backups, Sequence};
-use crate::volume::waiting;
 use bytes::Bytes;
 use holdfast_backups::unfinished::Claim;
 use holdfast_common::error::ClientError;
@@ -88,7 +87,7 @@ impl Writer<'_> {
             // A single backup hides the changes of its second, and so does its pinned copy in a replica.
             job.clock.wait_until_after(self.backup.made).await;
         }
-        let mut frames = waiting::dump(&job.upkeep, &*job.operator, request).await?;
+        let mut frames = job.upkeep.dump(request).await?;
         let progress = job.operator.stage("copying metadata", None);
         let mut frame = next_frame(&mut frames).await?;
         self.rename_for(frame.state_time).await?;

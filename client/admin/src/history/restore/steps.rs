@@ -28,8 +28,6 @@ const STEP_RECORDS: usize = 1024;
 /// What the files of a state need from the bucket.
 pub struct Needs {
     search: Search,
-    /// Whether each step was answered by a node that names the objects.
-    is_known: bool,
     /// The newest session that has left a trace among the objects.
     pub last_session: u64,
 }
@@ -48,25 +46,18 @@ impl Needs {
         };
         let search = Search::new(Listing::new(list((settings, &bucket), operator, see).await?)?, settings.block_size);
         let last_session = last_session.max(owners::Reserved::read(&**bucket.objects()).await?.last);
-        Ok(Needs { search, is_known: true, last_session })
+        Ok(Needs { search, last_session })
     }
 
     fn take(&mut self, replies: impl IntoIterator<Item = pb::RestoreVolumeReply>) -> Result<(), ClientError> {
-        replies.into_iter().try_for_each(|reply| {
-            self.is_known &= reply.has_pieces;
-            reply.pieces.iter().try_for_each(|piece| self.search.add(piece))
-        })
+        replies.into_iter().flat_map(|reply| reply.pieces).try_for_each(|piece| self.search.add(&piece))
     }
 
     /// Finds the files that lack objects. `slices` gets id and length of all slices whose objects are needed.
     ///
     /// # Errors
-    /// The sort fails, or the slices are wanted and a node did not name them.
+    /// The sort fails.
     pub async fn end(self, mut slices: Option<&mut Slices>, operator: &dyn Operator) -> Result<Found, ClientError> {
-        let old = "a metadata node has an older version, and cannot say which objects to copy: upgrade all nodes first";
-        if slices.is_some() && !self.is_known {
-            return Err(ClientError::Failed(old.to_owned()));
-        }
         self.search.end(operator, |slice| slices.as_mut().map_or(Ok(()), |slices| slices.push(slice))).await
     }
 }

@@ -5,7 +5,6 @@ pub(crate) mod lines;
 mod subtree;
 
 use crate::operator::Unattended;
-use crate::volume::waiting;
 use crate::{Operator, spill, upkeep};
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -109,7 +108,7 @@ async fn write_all(
     let settings = &volume.settings.clone().unwrap_or_default();
     let lines = Lines { prefix: volume_prefix(settings), block_bytes: settings.block_size.max(1) };
     let request = pb::DumpRequest { volume: settings.name.clone(), readable: true, ..Default::default() };
-    let mut frames = waiting::dump(upkeep, operator, request).await?;
+    let mut frames = upkeep.dump(request).await?;
     let progress = operator.stage("copying metadata", None);
     let mut is_first = true;
     while let Some(frame) = frames.message().await.map_err(|status| broken(status.message()))? {

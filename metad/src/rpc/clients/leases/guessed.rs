@@ -5,7 +5,6 @@ use super::table::dirs_max;
 use super::{DIRS_MAX, Dir, Leases, Table};
 use crate::rpc::clients::outbox::Outbox;
 use holdfast_proto::bugs::{self, Bug};
-use holdfast_proto::lease::is_link_group;
 use holdfast_rules::apply::EVERY_DIR;
 use holdfast_rules::query::leased::Covered;
 use std::time::{Duration, Instant};
@@ -57,9 +56,6 @@ impl Leases {
 
     /// Leases an inode as it is at `index`, or refuses.
     pub(crate) fn grant_guess(&self, outbox: &Outbox, volume: u32, inode: Covered, index: u64, now: Instant) -> bool {
-        if is_link_group(inode.scope) && !outbox.takes_inode_recalls() {
-            return false;
-        }
         let dir = (volume, inode.scope);
         let mut table = self.table.lock();
         let is_calm = |dir: Dir| table.last_changes.is_quiet(dir, index, now) && !table.barriers.is_open(dir);

@@ -114,9 +114,6 @@ impl Table {
     /// the caller must end the leases of the change's directories instead.
     pub(super) fn recall_inodes(&mut self, change: &Change<'_>, now: Instant, recalls: &mut Recalled) -> Option<usize> {
         let op = change.op.filter(|op| leased::is_recalled_by_inode(op, change.outcome))?;
-        if change.dirs().any(|dir| self.holders.get(&dir).is_some_and(|holders| holders.has_old_client)) {
-            return None;
-        }
         if !change.dirs().any(|dir| self.is_shared(dir, change.sender, now)) {
             return Some(0);
         }
@@ -190,7 +187,6 @@ mod tests {
 
     fn reader(leases: &Leases) -> Arc<Outbox> {
         let outbox = Arc::new(Outbox::default());
-        outbox.set_inode_recalls();
         leases.join(&outbox);
         assert_eq!(look_up(leases, &outbox, 8), Some(vec![]));
         outbox
@@ -240,15 +236,6 @@ mod tests {
         assert_eq!(write(&leases, 8, now), Some(vec![]));
         assert_eq!(write(&leases, 9, now), None);
         assert_eq!(write(&leases, 10, now + Duration::from_secs(1)), Some(vec![reader.number()]));
-    }
-
-    #[test]
-    fn a_client_of_an_older_version_loses_the_whole_directory() {
-        let leases = Leases::default();
-        let old = Arc::new(Outbox::default());
-        leases.join(&old);
-        assert_eq!(leases.grant(&old, &[(1, DIR)], 0), 1);
-        assert_eq!(write(&leases, 8, Instant::now()), None);
     }
 
     #[test]

@@ -52,15 +52,13 @@ impl Table {
 
     pub fn add_holder(&mut self, dir: Dir, outbox: &Outbox) {
         if self.clients.get_mut(&outbox.number()).is_some_and(|client| client.dirs.insert(dir)) {
-            let holders = self.holders.entry(dir).or_default();
-            holders.streams.insert(outbox.number());
-            holders.has_old_client |= !outbox.takes_inode_recalls();
+            self.holders.entry(dir).or_default().insert(outbox.number());
             self.leased_count += 1;
         }
     }
 
     pub fn holders_of(&self, dir: Dir) -> impl Iterator<Item = u64> {
-        self.holders.get(&dir).into_iter().flat_map(|holders| holders.streams.iter().copied())
+        self.holders.get(&dir).into_iter().flatten().copied()
     }
 
     pub fn is_paused(&self, dir: Dir, now: Instant) -> bool {
@@ -116,10 +114,6 @@ impl Table {
             self.remove_holder(dir, stream);
             recalls.entry(stream).or_default().dirs.push(dir.1);
             trusting += usize::from(self.await_confirmation(stream, change, None, now));
-        }
-        if let Some(holders) = self.holders.get_mut(&dir) {
-            let mut left = holders.streams.iter().filter_map(|stream| self.clients.get(stream));
-            holders.has_old_client = left.any(|client| !client.outbox.takes_inode_recalls());
         }
         trusting
     }
@@ -177,8 +171,8 @@ impl Table {
             client.dirs.shrink_to_fit();
         }
         let Some(holders) = self.holders.get_mut(&dir) else { return };
-        holders.streams.remove(&number);
-        if holders.streams.is_empty() {
+        holders.remove(&number);
+        if holders.is_empty() {
             self.holders.remove(&dir);
         }
     }
