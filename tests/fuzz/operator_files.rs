@@ -140,7 +140,6 @@ fn invitations() {
     let read = |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
         assert!(Invitation::parse(&text).is_err(), "it has no certificate");
-        assert!(Invitation::parse(&format!("{text}\"holdfast_invitation\"{text}")).is_err());
         Ok(armor::encode(&armor::decode(&text)?).into_bytes())
     };
     Decoder { name: "invitation", law: Law::Normal, cases: 2000, valid: &valid, read: &read }.run();

@@ -24,19 +24,6 @@ const LOG_ENV: &str = "HOLDFAST_LOG";
 const OPEN_DEADLINE: Duration = Duration::from_secs(3);
 /// Most threads that wait for a log file to open.
 const OPENING_MAX: usize = 8;
-const MOVED: [(&str, &str); 11] = [
-    ("holdfast::meta", "holdfast_meta"),
-    ("holdfast::data", "holdfast_data"),
-    ("holdfast::vfs", "holdfast_vfs"),
-    ("holdfast::fuse", "holdfast_fuse"),
-    ("holdfast::fuse", "holdfast_fuse::adapter"),
-    ("holdfast::cli::csi", "holdfast_csi"),
-    ("holdfast::object", "holdfast_blocks"),
-    ("holdfast::cache", "holdfast_blocks::cache"),
-    ("holdfast::cli", "holdfast_admin"),
-    ("holdfast::cli::mount", "holdfast_volume"),
-    ("holdfast::cli::mount", "holdfast_mount"),
-];
 
 /// A log file that can be opened again by its name.
 #[derive(Debug)]
@@ -168,7 +155,7 @@ pub fn open_in_time(path: &Path) -> Result<File, ClientError> {
 /// for a file.
 pub fn init(file: Option<Arc<LogFile>>) {
     let default_level = if file.is_some() { "info" } else { "warn" };
-    let filter = std::env::var(LOG_ENV).ok().and_then(|text| EnvFilter::try_new(with_crates(&text)).ok());
+    let filter = std::env::var(LOG_ENV).ok().and_then(|text| EnvFilter::try_new(text).ok());
     let filter = filter.unwrap_or_else(|| EnvFilter::new(default_level));
     // In a gateway, s3s would log each "no such key" as an error. `s3s::ops=debug` is more specific, and wins.
     let filter = "s3s=off".parse().into_iter().fold(filter, EnvFilter::add_directive);
@@ -184,26 +171,9 @@ pub fn init(file: Option<Arc<LogFile>>) {
     drop(started);
 }
 
-/// Adds to each directive for a module of version 0.2 the same for the crates that have its code now.
-fn with_crates(filter: &str) -> String {
-    let mut directives: Vec<String> = filter.split(',').map(str::to_owned).collect();
-    for (module, now) in MOVED {
-        let rests = filter.split(',').filter_map(|directive| directive.trim().strip_prefix(module));
-        directives.extend(rests.map(|rest| format!("{now}{rest}")));
-    }
-    directives.join(",")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_filter_for_a_module_finds_its_crate() {
-        assert_eq!(with_crates("holdfast::meta=debug,info"), "holdfast::meta=debug,info,holdfast_meta=debug");
-        assert_eq!(with_crates("holdfast::vfs::ops=trace"), "holdfast::vfs::ops=trace,holdfast_vfs::ops=trace");
-        assert_eq!(with_crates("debug"), "debug");
-    }
 
     #[test]
     fn a_log_that_was_renamed_goes_on_under_its_name() {

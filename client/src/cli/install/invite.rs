@@ -45,7 +45,7 @@ pub struct Args {
     #[arg(long, conflicts_with_all = ["node", "proxy", "revoke", "remove"])]
     read_only: bool,
     /// A machine that serves tokens, by the name under which their holders reach it
-    #[arg(long, value_name = "HOST", value_parser = host, conflicts_with_all = ["node", "client", "remove", "json"])]
+    #[arg(long, value_name = "HOST", value_parser = host, conflicts_with_all = ["node", "client", "remove"])]
     proxy: Option<String>,
     /// Shut that machine out, whether it has joined or not
     #[arg(long)]
@@ -59,9 +59,6 @@ pub struct Args {
     /// Revoke the invitation if nobody has joined with it within this time; 0: never [default: 1d]
     #[arg(long, value_name = "TIME", value_parser = lifetime, conflicts_with_all = ["revoke", "remove"])]
     expires: Option<u32>,
-    /// Print JSON, which `join` of version 0.7 needs; such an invitation does not expire
-    #[arg(long, conflicts_with_all = ["revoke", "remove", "expires"])]
-    json: bool,
     /// The directory of `holdfast init --dir` [default: that of $HOLDFAST_ENV_FILE, or the system's installation]
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -81,11 +78,9 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         print_line("The invitation is revoked.");
     } else {
         let scope = Scope { volumes: args.volume, subdir: args.subdir, read_only: args.read_only };
-        let options =
-            Invite { scope, lifetime_s: if args.json { Some(0) } else { args.expires }, is_for_old_version: args.json };
+        let options = Invite { scope, lifetime_s: args.expires };
         let invitation = block_on(invite_with(&layout, &guest, options, &Terminal))?;
-        let printed = print_secret(&if args.json { invitation.to_json() } else { invitation.to_text() });
-        printed.context("cannot write the invitation")?;
+        print_secret(&invitation.to_text()).context("cannot write the invitation")?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -3,7 +3,6 @@
 use super::line::{Line, without_variable};
 use super::{fixed, plan};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::journal;
 use holdfast_fuse::keeper::remote::Remote;
 use holdfast_meta::url::MetaUrl;
 use holdfast_mount::config::covers;
@@ -11,8 +10,6 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// The exit code for a mount of a version that cannot be handed over.
-const TOO_OLD: u8 = 3;
 const UPDATE_FSTAB: &str = "update-fstab";
 
 #[derive(Debug, clap::Args)]
@@ -22,7 +19,7 @@ const UPDATE_FSTAB: &str = "update-fstab";
     mut_arg("background", |arg| arg.hide(true)),
     // Or a mount would get the certificate of whoever remounts it.
     mut_args(without_variable),
-    after_help = "Options that are not given stay as they are. Exit code 3: the mount is of version 0.2, and goes on."
+    after_help = "Options that are not given stay as they are."
 )]
 pub struct Args {
     #[command(flatten)]
@@ -44,11 +41,8 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let meta = meta.first().map(|meta| MetaUrl::from_arg_or_env(Some(&meta.to_string_lossy()))).transpose()?;
     let shown = Path::new(dir).display();
     let Some(remote) = Remote::connect(dir.as_ref())? else {
-        let advice = "it goes on as it is; unmount it and mount it again";
-        journal::print_error(&format!(
-            "holdfast: {shown} is a mount of version 0.2, which cannot be handed over: {advice}"
-        ));
-        return Ok(ExitCode::from(TOO_OLD));
+        let advice = "unmount it and mount it again";
+        return Err(ClientError::Failed(format!("{shown} cannot be handed over, because no keeper answers: {advice}")));
     };
     let failed = |error| match error {
         ClientError::Usage(why) => ClientError::Usage(format!("cannot remount {shown}: {why}")),

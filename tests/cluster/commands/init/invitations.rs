@@ -219,7 +219,7 @@ fn an_invitation_survives_mail_and_serves_only_its_own_machine() {
         assert!(text.lines().all(|line| line.len() <= 64));
         assert!(guest.join(&[&text[..60], &text[61..]].concat()).unwrap_err().contains("damaged"));
         assert!(guest.join(&format!("{text}{of_node}")).unwrap_err().contains("several"));
-        for form in [text.replace('\n', "\r\n> "), text.replace('\n', " "), home.invite("laptop", &["--json"])] {
+        for form in [text.replace('\n', "\r\n> "), text.replace('\n', " ")] {
             guest.join(&format!("Hello,\n```\n{form}```\n-- \nAnn")).unwrap();
         }
     });

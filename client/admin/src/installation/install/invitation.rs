@@ -30,10 +30,8 @@ pub struct Invitation {
     /// The operator copies these files.
     pub(super) key_files: KeyFiles,
     /// Where the inviting machine has the keys of single volumes.
-    #[serde(default)]
     pub(super) key_paths: Vec<String>,
     /// Seconds since 1970. Only for messages: the cluster enforces it.
-    #[serde(default)]
     pub(super) expires: Option<i64>,
     /// None: the machine becomes a client.
     pub(super) node: Option<InvitedNode>,
@@ -89,11 +87,6 @@ impl Invitation {
         armor::encode(&serde_json::to_vec(self).expect("all keys are strings"))
     }
 
-    /// The form of version 0.7.
-    pub fn to_json(&self) -> String {
-        serde_json::to_string_pretty(self).expect("all keys are strings")
-    }
-
     /// # Errors
     /// The file cannot be read, or is no invitation.
     pub fn read(path: &Path) -> Result<Invitation, ClientError> {
@@ -105,14 +98,8 @@ impl Invitation {
     /// Checks all that is written into a configuration, or becomes the name of a unit.
     pub fn parse(text: &str) -> Result<Invitation, String> {
         // serde's own message may quote a secret.
-        let invitation: Invitation = match text.split_once("\"holdfast_invitation\"") {
-            Some((before, _)) => {
-                let json = &text[before.find('{').unwrap_or(0)..];
-                let parsed = Invitation::deserialize(&mut serde_json::Deserializer::from_str(json));
-                parsed.map_err(|_| "its JSON is damaged, as by lines that were wrapped or cut off")?
-            }
-            None => serde_json::from_slice(&armor::decode(text)?).map_err(|_| "a later version has made it")?,
-        };
+        let invitation: Invitation =
+            serde_json::from_slice(&armor::decode(text)?).map_err(|_| "a later version has made it")?;
         let Invitation { format, cluster, volumes, key_files, node, .. } = &invitation;
         let mut addrs = cluster.iter().chain(node.as_ref().map(|node| &node.addr));
         let is_key_file = |(name, path): (&String, &String)| {
@@ -175,18 +162,19 @@ mod tests {
         let mut invitation = Invitation::issue(&layout, &node.identity(), Some(&node)).unwrap();
         invitation.cluster = vec!["meta1:9460".to_owned()];
         invitation.volumes = vec!["photos".to_owned()];
-        let text = invitation.to_json();
+        let text = serde_json::to_string_pretty(&invitation).unwrap();
+        let parse = |json: &str| Invitation::parse(&armor::encode(json.as_bytes()));
 
         let secret = read(&layout.authority().path("ca", "key")).unwrap();
         assert!(!text.contains(secret.lines().nth(2).unwrap()));
-        assert!(Invitation::parse(&text).is_ok());
-        assert!((0..text.len()).all(|length| Invitation::parse(&text[..length]).is_err()));
+        assert!(Invitation::parse(&invitation.to_text()).is_ok() && parse(&text).is_ok());
+        assert!((0..text.len()).all(|length| parse(&text[..length]).is_err()));
         let damaged = |pem: &str| text.replace(&pem[40..60], &pem[41..60]);
         for pem in [&invitation.key, &invitation.authority, &invitation.certificate] {
-            assert!(Invitation::parse(&damaged(pem)).err().unwrap().contains("damaged"));
+            assert!(parse(&damaged(pem)).err().unwrap().contains("damaged"));
         }
         for (good, bad) in [("photos", "../etc"), ("meta2:", "a\\n:"), ("{}", r#"{"PATH": "/x"}"#), (": 1,", ": 2,")] {
-            assert!(Invitation::parse(&text.replace(good, bad)).is_err(), "{bad}");
+            assert!(parse(&text.replace(good, bad)).is_err(), "{bad}");
         }
     }
 }

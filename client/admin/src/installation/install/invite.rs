@@ -8,7 +8,6 @@ use super::{Guest, Invitation, Invite, Layout, Work, bucket, proxy, refuse, summ
 use crate::installation::authority;
 use crate::installation::setup::nodes::{Node, is_loopback};
 use crate::{Operator, machines, time};
-use holdfast_blocks::codec::key::KEY_VARIABLE;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::Identity;
 use holdfast_daemon::token::proxy_host;
@@ -84,7 +83,7 @@ pub fn invite_with<'a>(
         invitation.cluster = members.into_iter().map(|member| member.addr).collect();
         invitation.volumes = mounted;
         invitation.expires = (lifetime_s > 0).then(|| now + i64::from(lifetime_s));
-        name_key_files(layout, &mut invitation, &volumes, &options)?;
+        name_key_files(layout, &mut invitation, &volumes)?;
         Ok(invitation)
     })
 }
@@ -128,7 +127,6 @@ fn name_key_files(
     layout: &Layout,
     invitation: &mut Invitation,
     volumes: &[pb::VolumeSettings],
-    options: &Invite,
 ) -> Result<(), ClientError> {
     let keys = Keys::of(layout, &[])?;
     invitation.key_files = layout.key_files()?;
@@ -137,12 +135,7 @@ fn name_key_files(
     }
     for volume in volumes {
         let path = |kind| keys.find(volume, kind).unwrap_or_default().map(|file| file.display().to_string());
-        if let Some(path) = path(Kind::Data).filter(|_| invitation.volumes.contains(&volume.name)) {
-            if options.is_for_old_version {
-                invitation.key_files.entry(KEY_VARIABLE.to_owned()).or_insert_with(|| path.clone());
-            }
-            invitation.key_paths.push(path);
-        }
+        invitation.key_paths.extend(path(Kind::Data).filter(|_| invitation.volumes.contains(&volume.name)));
         invitation.key_paths.extend(path(Kind::Backup).filter(|_| invitation.node.is_some()));
     }
     Ok(())

@@ -81,8 +81,6 @@ pub struct Invite {
     pub scope: Scope,
     /// Until an unused invitation expires. 0: never. None: a day.
     pub lifetime_s: Option<u32>,
-    /// `join` of version 0.7 finds a key only by its variable.
-    pub is_for_old_version: bool,
 }
 
 #[derive(Clone, Copy, Default)]
