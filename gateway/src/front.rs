@@ -210,7 +210,7 @@ impl Front {
         let signature_v2 = SignatureV2::of(&kind, &head, &asked, aim.hosted.as_deref());
         let authentication = Authentication { signature_v2, public_dirs: self.public_dirs.clone() };
         let call = Call { service: self.service.clone(), asked, hosted: aim.hosted, path: aim.path, xml };
-        call.build_with(authentication).call(Request::from_parts(head, body)).await.map_err(|error| {
+        call.build(authentication).call(Request::from_parts(head, body)).await.map_err(|error| {
             tracing::error!(?error, "cannot make a response");
             s3_error!(InternalError, "cannot make a response")
         })

@@ -199,7 +199,7 @@ async fn run(args: Args) -> Result<(), ClientError> {
         let listener = listen(address, &resolve(address).await?).await?;
         task::spawn(holdfast_daemon::metrics::serve(listener, || async { holdfast_common::metrics::text() }));
     }
-    let tree = Arc::new(Tree::open_with(setup).await?);
+    let tree = Arc::new(Tree::open(setup).await?);
     let protocol = match args.webdav {
         true => Protocol::Dav(Dav::new(tree.clone(), secrets.clone())),
         false => {

@@ -5,10 +5,8 @@ use crate::keys::{KEY_BYTES_MAX, Key, OWN};
 use crate::object_info::{self, METADATA_PREFIX, ObjectInfo, XATTR};
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt, stream};
-use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
-use holdfast_meta::config::MetaConfig;
 use holdfast_meta::pages::Pages;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb::{self, FileKind};
@@ -18,7 +16,7 @@ use holdfast_vfs::ops::access::{R_OK, X_OK};
 use holdfast_vfs::path::Follow;
 use holdfast_vfs::{AskedMode, Caller, NameInDir, Vfs};
 use holdfast_volume::Volume;
-use holdfast_volume::layers::{Purpose, Setup};
+use holdfast_volume::layers::Setup;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
@@ -82,17 +80,7 @@ impl Tree {
     ///
     /// # Errors
     /// The cluster does not answer, has no such volume, or does not admit this client.
-    pub async fn open(config: MetaConfig, volume: &str, shown: &str, read_only: bool) -> Result<Tree, ClientError> {
-        let mut setup = Setup::new(config, volume, shown, Purpose::Files);
-        (setup.key, setup.vfs.read_only) = (KeyFile::or_variable(None), read_only);
-        Tree::open_with(setup).await
-    }
-
-    /// The same with a key, caches and limits.
-    ///
-    /// # Errors
-    /// As `open`.
-    pub async fn open_with(mut setup: Setup) -> Result<Tree, ClientError> {
+    pub async fn open(mut setup: Setup) -> Result<Tree, ClientError> {
         (setup.meta.leases, setup.vfs.leases, setup.meta.writeback) = (true, true, true);
         // Each answer waits for its uploads anyway.
         setup.stages_in_memory = false;

@@ -50,16 +50,12 @@ pub fn upkeep_continuously<'a>(runner: &'a Runner<'_>, stop: Stop<'a>) -> Work<'
     Box::pin(runner.run(stop))
 }
 
-pub fn fsck<'a>(volume: &'a Inspection<'_>, options: fsck::Options) -> Work<'a, fsck::Report> {
-    Box::pin(fsck::examine(volume, options))
-}
-
-pub fn fsck_with<'a>(
+pub fn fsck<'a>(
     volume: &'a Inspection<'_>,
     options: fsck::Options,
     of_history: &'a fsck::HistoryOptions,
 ) -> Work<'a, fsck::Examination> {
-    Box::pin(fsck::examine_with(volume, options, of_history))
+    Box::pin(fsck::examine(volume, options, of_history))
 }
 
 pub fn gc<'a>(volume: &'a Inspection<'_>, delete: bool) -> Work<'a, gc::Report> {
@@ -89,7 +85,7 @@ pub fn load<'a>(
     typed_url: &'a str,
     operator: &'a dyn Operator,
 ) -> Work<'a> {
-    Box::pin(load::load_from_bucket(config, name, options, typed_url, operator))
+    Box::pin(load::load(config, name, options, typed_url, operator))
 }
 
 pub fn restore<'a>(
@@ -120,7 +116,7 @@ pub fn import<'a>(
     operator: &'a dyn Operator,
     interruption: Interruption<'a>,
 ) -> Work<'a, import::Report> {
-    Box::pin(import::import_with(config, name, options, extras, operator, interruption))
+    Box::pin(import::import(config, name, options, extras, operator, interruption))
 }
 
 pub fn copy_imported<'a>(

@@ -51,11 +51,6 @@ impl Backups {
         let _ = tokio::time::timeout(DISCARD_TIMEOUT, self.delete(backup, |name, _| name == own)).await;
     }
 
-    /// Deletes the remains of incomplete backups of a volume. Only for the one process that makes its backups here.
-    pub async fn delete_incomplete(&self, like: &Backup) -> Result<(), ClientError> {
-        self.delete(like, |_, is_complete| !is_complete).await
-    }
-
     /// Deletes directories of one volume's backups. `is_due` gets the name of each, and whether it was finished.
     /// Another cluster may have a volume of the same name in this bucket: its backups stay.
     pub async fn delete(&self, like: &Backup, is_due: impl Fn(&str, bool) -> bool) -> Result<(), ClientError> {

@@ -129,19 +129,11 @@ fn chosen(views: &[NodeView]) -> Option<String> {
     clusters::choose(&nodes.map(claim).collect::<Vec<_>>()).map(str::to_owned)
 }
 
-/// Makes the node at `addr` write a checkpoint.
+/// Makes the node at `addr` write a checkpoint. `show` gets the node's status every second.
 ///
 /// # Errors
 /// The reason why it made none.
-pub async fn make_checkpoint(config: &MetaConfig, addr: &str) -> Result<pb::CheckpointReply, String> {
-    make_checkpoint_showing(config, addr, |_| {}).await
-}
-
-/// The same, with the node's status every second.
-///
-/// # Errors
-/// The reason why it made none.
-pub async fn make_checkpoint_showing(
+pub async fn make_checkpoint(
     config: &MetaConfig,
     addr: &str,
     show: impl Fn(&pb::NodeStatus),

@@ -51,15 +51,7 @@ pub enum Agreement {
 ///
 /// # Errors
 /// Unavailable, if no node answers. Failed, if this client may not verify them.
-pub async fn cluster_verify(config: &MetaConfig, timeout: Duration) -> Result<(Vec<Verified>, Agreement), ClientError> {
-    cluster_verify_showing(config, timeout, &|_, _| {}).await
-}
-
-/// The same, with progress.
-///
-/// # Errors
-/// As `cluster_verify`.
-pub async fn cluster_verify_showing(
+pub async fn cluster_verify(
     config: &MetaConfig,
     timeout: Duration,
     show: Show<'_>,

@@ -66,7 +66,7 @@ struct Hooks {
 
 impl Call {
     /// An s3s for this request alone, because its settings depend on the request.
-    pub(crate) fn build_with(self, authentication: Authentication) -> S3Service {
+    pub(crate) fn build(self, authentication: Authentication) -> S3Service {
         Hooks { call: Arc::new(self), authentication: Arc::new(authentication), first_pass: None }.build()
     }
 

@@ -174,23 +174,11 @@ fn update(path: &Path, mode: u32, change: impl Fn(&str) -> String) -> Result<boo
 
 /// Writes into `dir`, and tells the operator what each directory there is for. `given`: HOST or HOST:PORT of each
 /// metadata node. A later run renews all certificates of the authority, and updates the lists of nodes.
+/// Each of `machines` gets a directory with a certificate of its own.
 ///
 /// # Errors
 /// One line that names what to do.
-pub fn set_up(dir: &Path, given: &[String], operator: &dyn Operator) -> Result<(), ClientError> {
-    set_up_with(dir, given, &[], operator)
-}
-
-/// The same, and each of `machines` gets a directory with a certificate of its own.
-///
-/// # Errors
-/// As `set_up`.
-pub fn set_up_with(
-    dir: &Path,
-    given: &[String],
-    machines: &[Identity],
-    operator: &dyn Operator,
-) -> Result<(), ClientError> {
+pub fn set_up(dir: &Path, given: &[String], machines: &[Identity], operator: &dyn Operator) -> Result<(), ClientError> {
     let mut nodes = nodes::parse(given)?;
     for Identity { name, .. } in machines {
         if [".", "..", "authority", "cache"].contains(&&**name) || nodes.iter().any(|node| node.host == *name) {

@@ -49,21 +49,12 @@ pub struct Options {
     pub harmful_rules: HarmfulRules,
 }
 
-/// Returns the settings as the cluster has them.
+/// Returns the settings as the cluster has them. `backup_key`: the fingerprint of the key of backups. No machine
+/// without that key makes the first backup.
 ///
 /// # Errors
 /// One line that names what to do.
 pub async fn create(
-    config: MetaConfig,
-    name: &str,
-    options: &Options,
-    operator: &dyn Operator,
-) -> Result<pb::VolumeSettings, ClientError> {
-    create_with(config, name, options, None, operator).await
-}
-
-/// The same, with the fingerprint of the key of backups. No machine without that key makes the first backup.
-pub(crate) async fn create_with(
     config: MetaConfig,
     name: &str,
     options: &Options,

@@ -8,7 +8,7 @@ use holdfast_blocks::{Bucket, Listed};
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::Upkeep;
-use holdfast_meta::verify::{Agreement, Verified, cluster_verify_showing};
+use holdfast_meta::verify::{Agreement, Verified, cluster_verify};
 use holdfast_meta::{MetaApi, MetaClient, own_creds};
 use holdfast_proto::pb;
 use std::sync::Arc;
@@ -114,7 +114,7 @@ impl<'a> Inspection<'a> {
         };
         let stalled = async { while tokio::time::timeout(STALL_MAX, told.changed()).await.is_ok() {} };
         tokio::select! {
-            verified = cluster_verify_showing(&self.upkeep.config, COMPARE_MAX, &show) => verified.map(Some),
+            verified = cluster_verify(&self.upkeep.config, COMPARE_MAX, &show) => verified.map(Some),
             () = stalled => Ok(None),
         }
     }

@@ -4,7 +4,7 @@ use crate::cli::terminal::spinner;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::clusters::strangers;
-use holdfast_meta::admin::{cluster_status, make_checkpoint_showing};
+use holdfast_meta::admin::{cluster_status, make_checkpoint};
 use holdfast_proto::pb;
 use serde_json::json;
 use std::process::ExitCode;
@@ -47,7 +47,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
                 let (written, last) = (size::show(status.checkpoint_written), size::show(status.checkpoint_bytes));
                 spinner.set_message(format!("node {}: {written} written; the last checkpoint has {last}", status.id));
             };
-            let made = make_checkpoint_showing(&config, &view.addr, show).await;
+            let made = make_checkpoint(&config, &view.addr, show).await;
             spinner.finish_and_clear();
             match made {
                 Ok(made) if args.json => {

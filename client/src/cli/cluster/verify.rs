@@ -6,7 +6,7 @@ use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_admin::check::record;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
-use holdfast_meta::verify::{Agreement, Verified, cluster_verify_showing};
+use holdfast_meta::verify::{Agreement, Verified, cluster_verify};
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let spinner = spinner("the nodes meet at one log index");
     let show = |id, read| spinner.set_message(format!("node {id} checks its state: {read} records read"));
     let verified = block_on(async {
-        let (nodes, agreement) = cluster_verify_showing(&config, Duration::from_secs(args.timeout), &show).await?;
+        let (nodes, agreement) = cluster_verify(&config, Duration::from_secs(args.timeout), &show).await?;
         record::verified(&config, &nodes, &agreement).await;
         Ok((nodes, agreement))
     });

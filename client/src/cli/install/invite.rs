@@ -4,7 +4,7 @@ use crate::cli::flags::installation::layout;
 use crate::cli::flags::proxy::host;
 use crate::cli::terminal::{Terminal, print_secret};
 use crate::cli::{block_on, print_line};
-use holdfast_admin::install::{Guest, Invite, Revoke, Scope, invite_with, revoke_with};
+use holdfast_admin::install::{Guest, Invite, Revoke, Scope, invite, revoke};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::token::PROXY_PREFIX;
 use holdfast_daemon::units;
@@ -74,12 +74,12 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let guest = args.node.map_or_else(|| Guest::Client(client.unwrap_or_default()), Guest::Node);
     if args.revoke || args.remove {
         let options = Revoke { removes_node: args.remove, is_forced: args.force };
-        block_on(revoke_with(&layout, &guest, options, &Terminal))?;
+        block_on(revoke(&layout, &guest, options, &Terminal))?;
         print_line("The invitation is revoked.");
     } else {
         let scope = Scope { volumes: args.volume, subdir: args.subdir, read_only: args.read_only };
         let options = Invite { scope, lifetime_s: args.expires };
-        let invitation = block_on(invite_with(&layout, &guest, options, &Terminal))?;
+        let invitation = block_on(invite(&layout, &guest, options, &Terminal))?;
         print_secret(&invitation.to_text()).context("cannot write the invitation")?;
     }
     Ok(ExitCode::SUCCESS)

@@ -4,7 +4,7 @@ use super::attach::VolumeFlags;
 use super::systemd::Systemd;
 use crate::cli::block_on;
 use crate::cli::terminal::Terminal;
-use holdfast_admin::install::{Invitation, Join, Layout, join_with};
+use holdfast_admin::install::{Invitation, Join, Layout, join};
 use holdfast_common::error::ClientError;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -39,7 +39,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let invitation = Invitation::read(file)?;
     let mut systemd = Systemd::find("docs/operate/install.md has the installation by hand")?;
     let options = Join { volumes: args.volumes.options(), any_address: args.any_address };
-    block_on(join_with(&Layout::system(), &invitation, options, &mut systemd, &Terminal))?;
+    block_on(join(&Layout::system(), &invitation, options, &mut systemd, &Terminal))?;
     systemd.enable_renewal()?;
     Ok(ExitCode::SUCCESS)
 }

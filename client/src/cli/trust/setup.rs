@@ -2,7 +2,7 @@
 
 use crate::cli::print_line;
 use crate::cli::terminal::Terminal;
-use holdfast_admin::setup::set_up_with;
+use holdfast_admin::setup::set_up;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::{CACHE_PREFIX, Identity, Role};
 use std::path::PathBuf;
@@ -57,7 +57,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let admins = args.admin.iter().map(|name| Identity::new(Role::Admin, name));
     let caches = args.cache.iter().map(|name| Identity::new(Role::Client, &format!("{CACHE_PREFIX}{name}")));
     let machines: Vec<_> = clients.chain(admins).chain(caches).collect::<Result<_, _>>().map_err(ClientError::Usage)?;
-    set_up_with(&args.dir, &args.nodes, &machines, &Terminal)?;
+    set_up(&args.dir, &args.nodes, &machines, &Terminal)?;
     print_line("copy the files of each directory to /etc/holdfast on its machines; to renew, copy only *.pem");
     Ok(ExitCode::SUCCESS)
 }

@@ -109,7 +109,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         }
         if args.list {
             let bucket = args.place.as_ref().map(BucketFlags::options);
-            for listed in backup::list_with_holders(config, name, bucket, args.replica.as_deref(), &Terminal).await? {
+            for listed in backup::list(config, name, bucket, args.replica.as_deref(), &Terminal).await? {
                 show(&listed.backup, &listed.holders, args.json);
             }
             return Ok(ExitCode::SUCCESS);

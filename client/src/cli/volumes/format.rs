@@ -106,7 +106,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         root: pb::RootDirectory { uid, gid, mode: args.mode },
         harmful_rules: args.lifecycle.into(),
     };
-    print_json(&show::settings(&block_on(create(config.clone(), &name, &options, &Terminal))?));
+    print_json(&show::settings(&block_on(create(config.clone(), &name, &options, None, &Terminal))?));
     super::unprotected::warn(config, &name);
     Ok(ExitCode::SUCCESS)
 }

@@ -73,8 +73,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let (url, config) = args.cluster.load()?;
     let mut examination = block_on(async {
         let volume = Inspection::open(config, url.volume()?, "fsck", &Terminal).await?;
-        let examination =
-            boxed::fsck_with(&volume, Options { deep: args.deep, repair: args.repair }, &of_history).await;
+        let examination = boxed::fsck(&volume, Options { deep: args.deep, repair: args.repair }, &of_history).await;
         volume.close().await;
         examination
     })?;

@@ -243,13 +243,8 @@ impl Leases {
         self.waits.notify_one();
     }
 
-    /// Sends answers, except those that some client may still contradict. They wait.
-    pub fn answer(&self, outbox: &Arc<Outbox>, responses: Vec<pb::Response>) {
-        self.answer_in(ANY_VOLUME, outbox, responses);
-    }
-
-    /// The same for answers that show only one volume.
-    pub(crate) fn answer_in(&self, volume: u32, outbox: &Arc<Outbox>, responses: Vec<pb::Response>) {
+    /// Sends answers that show one volume, except those that some client may still contradict. They wait.
+    pub(crate) fn answer(&self, volume: u32, outbox: &Arc<Outbox>, responses: Vec<pb::Response>) {
         let pass = |response| self.pass_query(volume, outbox, response, || Depends::OnVolume);
         outbox.respond(responses.into_iter().filter_map(pass).collect::<Vec<_>>());
     }

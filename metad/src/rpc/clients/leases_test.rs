@@ -41,7 +41,7 @@ fn frame(outbox: &Arc<Outbox>) -> pb::ServerFrame {
 fn asker(leases: &Leases, answers: &[(u32, u64)]) -> Arc<Outbox> {
     let outbox = Arc::new(Outbox::default());
     for &(volume, log_index) in answers {
-        leases.answer_in(volume, &outbox, vec![pb::Response { log_index, ..Default::default() }]);
+        leases.answer(volume, &outbox, vec![pb::Response { log_index, ..Default::default() }]);
     }
     outbox
 }

@@ -2,7 +2,7 @@
 
 use super::Home;
 use holdfast_admin::authority::{self, Authority};
-use holdfast_admin::install::{Attach, Invitation, Join, Layout, Service, Services, join_with};
+use holdfast_admin::install::{Attach, Invitation, Join, Layout, Service, Services, join};
 use holdfast_admin::machines;
 use holdfast_admin::operator::Unattended;
 use holdfast_common::error::ClientError;
@@ -61,7 +61,7 @@ impl Home {
         let invitation = Invitation::parse(text)?;
         let layout = Layout::below(&self.dir).unwrap();
         let options = Join { volumes: Attach { without_mount: true, ..Attach::default() }, any_address: false };
-        let joined = block_on(join_with(&layout, &invitation, options, &mut NoServices, &Unattended));
+        let joined = block_on(join(&layout, &invitation, options, &mut NoServices, &Unattended));
         joined.map_err(|error| error.to_string())
     }
 

@@ -23,7 +23,6 @@ mod unfinished;
 pub(crate) use holdfast_backups::{changes, store};
 pub use store::Backup;
 
-use crate::operator::Unattended;
 use crate::time;
 use crate::volume::catalog::Catalog;
 use crate::volume::objects::marker;
@@ -47,34 +46,12 @@ use sparse::Sieve;
 use state::{WrittenState, write_state};
 
 use holdfast_blocks::replica::named;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
-use store::{Backups, History, Stored, chosen_keys, load_keys, locate};
+use store::{Backups, History, Stored, chosen_keys, locate};
 use tonic::Streaming;
 use unfinished::Bucket;
-
-/// The backups of a volume, oldest first.
-///
-/// # Errors
-/// The cluster or the object store does not answer.
-pub async fn list(config: MetaConfig, volume: &str, key_file: Option<&Path>) -> Result<Vec<Backup>, ClientError> {
-    load_keys(key_file)?;
-    list_in(config, volume, None, &Unattended).await
-}
-
-/// The same, with a warning for each damaged backup. With a bucket, the cluster is not asked.
-///
-/// # Errors
-/// As `list`.
-pub async fn list_in(
-    config: MetaConfig,
-    volume: &str,
-    bucket: Option<BucketOptions>,
-    operator: &dyn Operator,
-) -> Result<Vec<Backup>, ClientError> {
-    Ok(list_with_holders(config, volume, bucket, None, operator).await?.into_iter().map(|it| it.backup).collect())
-}
 
 /// A backup in a list.
 #[non_exhaustive]
@@ -84,11 +61,12 @@ pub struct Listed {
     pub holders: Vec<String>,
 }
 
-/// The same, also for a replica.
+/// The backups of a volume or of its replica, oldest first, with a warning for each damaged one. With a bucket, the
+/// cluster is not asked.
 ///
 /// # Errors
-/// As `list`.
-pub async fn list_with_holders(
+/// The cluster or the object store does not answer.
+pub async fn list(
     config: MetaConfig,
     volume: &str,
     bucket: Option<BucketOptions>,

@@ -79,11 +79,7 @@ impl Examination {
 
 /// # Errors
 /// The cluster or the store does not answer, or the nodes differ before a repair. Problems are no error.
-pub async fn examine(volume: &Inspection<'_>, options: Options) -> Result<Report, ClientError> {
-    examine_with(volume, options, &HistoryOptions::default()).await.map(Examination::into_report)
-}
-
-pub(crate) async fn examine_with(
+pub(crate) async fn examine(
     volume: &Inspection<'_>,
     options: Options,
     of_history: &HistoryOptions,

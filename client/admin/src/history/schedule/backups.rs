@@ -10,6 +10,7 @@ use futures::StreamExt;
 use futures::future::{AbortHandle, abortable};
 use futures::stream::FuturesUnordered;
 use holdfast_backups::store::chosen_keys;
+use holdfast_backups::store::load_keys;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use std::collections::{BTreeMap, BTreeSet};
@@ -165,8 +166,12 @@ impl Runner<'_> {
         // The operator may have changed them since the last attempt.
         let volume = &self.meta.settings(&volume.name).await?;
         let (config, key_file) = (self.config.clone(), self.options.backup_key.clone());
-        let mut old = match replica {
-            None => backup::list(config.clone(), &volume.name, key_file.as_deref()).await?,
+        let mut old: Vec<_> = match replica {
+            None => {
+                load_keys(key_file.as_deref())?;
+                let listed = backup::list(config.clone(), &volume.name, None, None, &Unattended).await?;
+                listed.into_iter().map(|it| it.backup).collect()
+            }
             Some(replica) => copier::list(config.clone(), &volume.name, &replica.name).await?,
         };
         old.retain(|backup| backup.uuid == hex::encode(&volume.uuid));

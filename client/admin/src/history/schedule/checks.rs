@@ -127,7 +127,7 @@ impl Runner<'_> {
     /// None: it was interrupted.
     async fn outcome(&self, task: Task<'_>, end: &End<'_>) -> Option<Result<Outcome, ClientError>> {
         if task.check == Check::Verify {
-            let verified = before(end, cluster_verify(&self.config, VERIFY_MAX)).await?;
+            let verified = before(end, cluster_verify(&self.config, VERIFY_MAX, &|_, _| {})).await?;
             let finding = verified.and_then(|(nodes, agreement)| record::of_nodes(&nodes, &agreement));
             return Some(finding.map(|finding| Outcome { finding, without_key: false }));
         }

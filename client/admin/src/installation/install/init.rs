@@ -222,7 +222,7 @@ async fn make_volume(
 ) -> Result<(), ClientError> {
     if !init.restores {
         let backup_key = new_fingerprint(init)?;
-        return create::create_with(config, &init.name, &init.volume, backup_key, operator).await.map(drop);
+        return create::create(config, &init.name, &init.volume, backup_key, operator).await.map(drop);
     }
     let request = restore::Request {
         bucket: Some(init.volume.bucket.clone()),

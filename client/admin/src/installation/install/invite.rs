@@ -36,7 +36,7 @@ fn check_authority(layout: &Layout, owner: &Identity) -> Result<(), ClientError>
 }
 
 /// A node mounts the volumes that this machine has mount points for, and a client those that it is granted.
-pub fn invite_with<'a>(
+pub fn invite<'a>(
     layout: &'a Layout,
     guest: &'a Guest,
     options: Invite,

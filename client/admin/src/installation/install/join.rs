@@ -28,7 +28,7 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(500);
 
 /// Returns when the volumes are mounted, and a node has the metadata.
-pub fn join_with<'a>(
+pub fn join<'a>(
     layout: &'a Layout,
     invitation: &'a Invitation,
     options: Join,

@@ -30,13 +30,13 @@ pub use bucket::restorable;
 pub(super) use cluster::recorded_key;
 pub use init::init_volumes;
 pub use invitation::Invitation;
-pub use invite::invite_with;
-pub use join::join_with;
+pub use invite::invite;
+pub use join::join;
 pub use layout::Layout;
 pub use leave::leave;
 pub use options::{Attach, Chosen, Guest, Init, InitAll, Invite, Join, Revoke, Scope};
 pub use renew::{renew, renewed, sign_renewals};
-pub use revoke::revoke_with;
+pub use revoke::revoke;
 pub use sandbox::{fill_sandbox, sandbox_exceptions};
 pub use services::{FIRST_REMARK_AFTER, Service, Services, Units};
 

@@ -13,7 +13,7 @@ use holdfast_proto::pb::{self, MachineChange};
 use std::collections::BTreeSet;
 
 /// Shuts the guest out, whether it has joined or not. Its next invitation has a new key.
-pub fn revoke_with<'a>(layout: &'a Layout, guest: &'a Guest, options: Revoke, operator: &'a dyn Operator) -> Work<'a> {
+pub fn revoke<'a>(layout: &'a Layout, guest: &'a Guest, options: Revoke, operator: &'a dyn Operator) -> Work<'a> {
     Box::pin(async move {
         let owner = guest.identity()?;
         let identity = owner.to_string();

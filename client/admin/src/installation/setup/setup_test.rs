@@ -34,7 +34,7 @@ fn what_makes_no_cluster_is_refused() {
 #[test]
 fn a_node_that_was_alone_gets_the_new_peers_and_keeps_its_other_settings() {
     let dir = tempfile::tempdir().expect("directory");
-    let run = |nodes| set_up(dir.path(), &given(nodes), &crate::operator::Unattended).expect("sets up");
+    let run = |nodes| set_up(dir.path(), &given(nodes), &[], &crate::operator::Unattended).expect("sets up");
     let edited = |nodes| format!("memory-mib = 512\n{}", configuration(1, &given(nodes)).expect("nodes"));
     let file = dir.path().join("a/metad.toml");
     run("a");
@@ -49,7 +49,7 @@ fn a_node_that_was_alone_gets_the_new_peers_and_keeps_its_other_settings() {
 fn a_second_run_keeps_keys_and_configurations() {
     let dir = tempfile::tempdir().expect("directory");
     let dir = dir.path().join("s");
-    let run = || set_up(&dir, &given("meta1"), &crate::operator::Unattended);
+    let run = || set_up(&dir, &given("meta1"), &[], &crate::operator::Unattended);
     run().expect("first");
     let read = |name: &str| std::fs::read_to_string(dir.join(name)).expect("reads");
     std::fs::write(dir.join("meta1/metad.toml"), "changed").expect("writes");
@@ -72,7 +72,7 @@ impl Dir {
     }
 
     fn run(&self, nodes: &str) {
-        set_up(self.0.path(), &given(nodes), &crate::operator::Unattended).expect("sets up");
+        set_up(self.0.path(), &given(nodes), &[], &crate::operator::Unattended).expect("sets up");
     }
 
     fn at(&self, name: &str) -> PathBuf {
@@ -138,7 +138,7 @@ fn a_renewal_renews_all_that_was_issued_with_its_hosts_and_keys() {
     let dir = Dir::of("a");
     let authority = Authority { dir: dir.at("authority") };
     let owner = |text| Identity::parse(text).expect("an identity");
-    let own = |text| set_up_with(dir.0.path(), &given("a"), &[owner(text)], &crate::operator::Unattended);
+    let own = |text| set_up(dir.0.path(), &given("a"), &[owner(text)], &crate::operator::Unattended);
     own("client/web1").expect("sets up");
     assert!(["client/a", "client/authority", "client/..", "admin/web1"].into_iter().all(|taken| own(taken).is_err()));
     authority.issue(&owner("node/a"), &given("a a.example.net 10.0.0.1 ::1"), 1).expect("issues");

@@ -109,20 +109,6 @@ pub async fn import(
     config: MetaConfig,
     name: &str,
     options: &Options,
-    operator: &dyn Operator,
-    interruption: impl Future<Output = ClientError>,
-) -> Result<Report, ClientError> {
-    import_with(config, name, options, &Extras::default(), operator, interruption).await
-}
-
-/// [`import`] with further options.
-///
-/// # Errors
-/// Those of `import`.
-pub async fn import_with(
-    config: MetaConfig,
-    name: &str,
-    options: &Options,
     extras: &Extras,
     operator: &dyn Operator,
     interruption: impl Future<Output = ClientError>,

@@ -76,23 +76,11 @@ pub struct Options {
 }
 
 /// Makes the volume `name`, and tells the operator what is different in it.
+/// `typed`: the value of `--bucket`, by which versions up to 0.6 may have placed the objects.
 ///
 /// # Errors
 /// One line that says what to do: also if the volume exists, but has problems.
 pub async fn load(
-    config: MetaConfig,
-    name: &str,
-    options: &Options,
-    operator: &dyn Operator,
-) -> Result<(), ClientError> {
-    load_from_bucket(config, name, options, "", operator).await
-}
-
-/// The same, but also looks where versions up to 0.6 kept the objects. `typed`: the value of `--bucket`.
-///
-/// # Errors
-/// As `load`.
-pub async fn load_from_bucket(
     config: MetaConfig,
     name: &str,
     options: &Options,
