@@ -16,7 +16,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Slices that are remembered as copied. The replica is asked for others.
 const RECENT_MAX: usize = 400_000;
 
@@ -60,7 +59,7 @@ pub async fn follow(pass: &SyncPass<'_>, made: SyncedBackup, due: &Notify, stop:
 
 impl Destination for Replica<'_> {
     const WRITE_INTERVAL: Duration = Duration::from_secs(1);
-    const SILENCE_TIMEOUT: Duration = SILENCE_TIMEOUT;
+    const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
     fn copy_objects(&self, frame: &pb::DumpFrame) -> LocalBoxFuture<'_, Result<(), ClientError>> {
         // Outside of the future, so that the first frame with a slice is the one that waits for its objects.
