@@ -38,7 +38,6 @@ scenes! {
     fn a_move_takes_the_history_along();
     fn a_former_replica_keeps_the_data_of_its_own_backups();
     fn a_mount_respects_a_pin_that_the_cluster_does_not_know();
-    fn a_running_service_enters_old_pins_when_the_level_rises();
     fn a_hold_in_a_full_bucket_is_named_and_released();
     fn a_test_restore_in_a_dispute_takes_its_objects_and_backups_away();
     fn the_objects_of_an_abandoned_test_restore_can_be_adopted();

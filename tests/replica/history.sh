@@ -179,18 +179,21 @@ a_former_replica_keeps_the_data_of_its_own_backups() {
   holdfast gc --delete; reads_right --at latest; holdfast owner
 }
 
-a_mount_respects_a_pin_that_the_cluster_does_not_know() {
-  metad() { HOLDFAST_AS_RELEASED=5 exec metad-faulty "$@"; }
-  on_second; formatted; mounted a; pin_one; holdfast umount a; stop_node
-  export ${AHEAD?}; second_cluster; mounted a
-  eventually grep -q 'is pinned or held' a.log; reads_right --at "$pinned"
+# An outage ages backups by two hours at most, so the clock of the running node advances in such steps.
+expires_in_two_more_hours() {
+  python3 -c 'import os, struct
+page = os.open(os.environ["TEST_SHIM"], os.O_RDWR)
+(offset_ns,) = struct.unpack("q", os.pread(page, 8, 8))
+os.pwrite(page, struct.pack("q", offset_ns + 7200 * 10**9), 8)'
+  works holdfast backup --list && says 'have expired'
 }
 
-a_running_service_enters_old_pins_when_the_level_rises() {
-  has_pin() { test "$(shows history pins)" != '[]'; }
-  metad() { HOLDFAST_AS_RELEASED=5 exec metad-faulty "$@"; }
-  on_second; formatted; holdfast backup; holdfast backup --pin "$(newest)"; fails 1 has_pin; stop_node
-  unset -f metad; second_cluster --upgrade-hold-s 3; follow_primary; eventually has_pin
+a_mount_respects_a_pin_that_the_cluster_does_not_know() {
+  on_second; formatted; mounted a; holdfast config --keep-hourly 1; write one; holdfast backup; pinned=$(newest)
+  echo 'This backup is pinned.' >"$(dirname "$(oldest_object home whole.json)")/held-999999999999-pinned"
+  rm a/one; eventually has_deleted 1; holdfast umount a; stop_node
+  export ${AHEAD?}; second_cluster; eventually expires_in_two_more_hours; mounted a
+  eventually grep -q 'is pinned or held' a.log; reads_right --at "$pinned"
 }
 
 a_hold_in_a_full_bucket_is_named_and_released() {

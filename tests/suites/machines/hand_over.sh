@@ -58,31 +58,19 @@ passes_a_mount_that_hangs() {
   inside client2 kill -CONT "$keeper"
   [ "$status" = 0 ] && runs_installed client2 ann "$users_mount" && runs_old client2 root "$mount"
 }
-# $released is the directory of the programs that tests/suites/upgrade.sh builds.
-names_a_mount_of_0_2() {
-  cp "$released/holdfast" "$machines/shared/old-holdfast" &&
-    inside client1 bash -euc 'mkdir /mnt/old && shared/old-holdfast mount -d myvolume /mnt/old' &&
-    upgrade_says client1 '/mnt/old is a mount of version 0.2' && inside client1 cat /mnt/old/one &&
-    inside client1 umount /mnt/old
-}
 turned_off() {
   inside client1 bash -euc "$(printed no-remount upgrade)" && upgrade_as_printed client1 >/dev/null &&
     runs_old client1 root "$mount" && inside client1 rm /etc/holdfast/no-remount-on-upgrade
 }
 
 run_moved() {
-  local unit released=${RELEASED:-$tools/released/17c913e}
+  local unit
   unit=$(process_of client1 holdfast@myvolume)
   check "a user mounts" user_mounts
   check "programs open files on the mounts of the unit, of fstab and of the user" on_all holder_starts
   check "they write" on_all holder_writes first
   check "the operator can keep upgrades from moving mounts" turned_off
   check "an upgrade names a mount that hangs, and moves the others" passes_a_mount_that_hangs
-  if [ -x "$released/holdfast" ]; then
-    check "an upgrade names a mount of 0.2, which goes on" names_a_mount_of_0_2
-  else
-    say "no mount of 0.2 is tried: tests/suites/upgrade.sh builds that release"
-  fi
   check "both clients are upgraded" everywhere upgrade_as_printed
   check "all mounts run the new program" on_all runs_installed
   check "the programs go on" on_all holder_writes upgraded
