@@ -5,7 +5,7 @@ mod harness;
 
 use harness::{Client, Cluster, KEY, format, free_ports, metad, metad_output, mkdir, open_session};
 use holdfast_proto::pb::{self, FailureCode, mutation, query, request, response};
-use holdfast_proto::version::PROTOCOL;
+use holdfast_proto::version;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn acknowledged_operations_survive_kill_9_of_all_nodes() {
@@ -134,7 +134,7 @@ async fn hostile_streams_end_and_others_go_on() {
         Client::raw_stream(cluster.addr(1), vec![pb::ClientFrame { hello: Some(hello), ..Default::default() }]).await;
     assert_eq!(end.code(), tonic::Code::FailedPrecondition);
     let flood = vec![pb::Request::default(); holdfast_proto::limits::FRAME_REQUESTS_MAX + 1];
-    let hello = pb::Hello { protocol: PROTOCOL, ..Default::default() };
+    let hello = version::hello();
     let flood = pb::ClientFrame { hello: Some(hello.clone()), requests: flood, ..Default::default() };
     assert_eq!(Client::raw_stream(cluster.addr(1), vec![flood]).await.code(), tonic::Code::ResourceExhausted);
     let huge = mutation::Op::Symlink(pb::SymlinkOp { target: vec![0; 9 << 20].into(), ..Default::default() });

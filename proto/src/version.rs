@@ -1,7 +1,7 @@
 //! Versions of the wire protocol, and the feature levels that a build knows. Messages and fields are only added, and a
 //! retired number is never reused.
 
-use crate::faults;
+use crate::{faults, pb};
 use std::fmt;
 
 /// Protocol version in `Hello` and `Welcome`. A server refuses clients with an unknown one.
@@ -22,14 +22,32 @@ const LEVELS: Levels = Levels { oldest: 0, newest: 8 };
 /// Levels of the release before.
 const RELEASED: Levels = Levels { oldest: 0, newest: 7 };
 
-/// The level that a node names to a client that knows the levels up to `newest` (0: it does not say).
+/// The level of the release before. Nodes refuse older clients, and clients refuse a cluster that is still below it.
+pub const FLOOR: u32 = RELEASED.newest;
+
+/// What each stream of this build says first.
+pub fn hello() -> pb::Hello {
+    pb::Hello { protocol: PROTOCOL, newest_level: levels().newest, ..Default::default() }
+}
+
+/// The release that has brought a level.
+pub fn release_of(level: u32) -> String {
+    format!("0.{}", u64::from(level) + 1)
+}
+
+/// What a node tells a client below the floor. `version`: the client's, as far as the node can tell.
+pub fn refusal_of_old_client(version: &str) -> String {
+    let floor = release_of(FLOOR);
+    format!("this client has version {version}, and a node of {BUILD} serves {floor} and later: upgrade the client")
+}
+
+/// The level that a node names to a client that knows the levels up to `newest`.
 ///
-/// A mount stops working ahead when it hears of a level that it does not know, even with steps still unsent. Levels 2
-/// to 8 change no result of their steps unless a file has flags, so older clients are told their own level and go on.
+/// A mount stops working ahead when it hears of a level that it does not know, even with steps still unsent. Level 8
+/// changes no result of their steps, so clients of 0.8 are told their own level and go on.
 /// `TruncationVersions` applies only to the steps of a mount that knows it (`Step.level`).
-/// `StrictGrants` only refuses steps outside the grant, and no mount checks that for itself.
 pub fn level_for_client(level: u32, newest: u32) -> u32 {
-    if level <= 8 { level.min(newest.max(1)) } else { level }
+    if level <= 8 { level.min(newest) } else { level }
 }
 
 /// Levels of this process.
@@ -42,9 +60,6 @@ pub fn levels() -> Levels {
 }
 
 impl Levels {
-    /// Of version 0.1, which does not say its levels.
-    pub const UNSAID: Levels = Levels { oldest: 0, newest: 0 };
-
     pub fn contains(self, level: u32) -> bool {
         (self.oldest..=self.newest).contains(&level)
     }
@@ -68,12 +83,7 @@ mod tests {
 
     #[test]
     fn only_clients_that_know_a_level_hear_of_it() {
-        assert_eq!([0, 1, 2, 3].map(|level| level_for_client(level, 0)), [0, 1, 1, 1]);
-        assert_eq!([0, 1, 2, 3].map(|level| level_for_client(level, 2)), [0, 1, 2, 2]);
-        assert_eq!([0, 1, 2, 3, 4].map(|level| level_for_client(level, 3)), [0, 1, 2, 3, 3]);
-        assert_eq!([3, 4, 5].map(|level| level_for_client(level, 4)), [3, 4, 4]);
-        assert_eq!([5, 6].map(|newest| level_for_client(6, newest)), [5, 6]);
-        assert_eq!([6, 7].map(|newest| level_for_client(7, newest)), [6, 7]);
+        assert_eq!([7, 8].map(|newest| level_for_client(7, newest)), [7, 7]);
         assert_eq!([7, 8].map(|newest| level_for_client(8, newest)), [7, 8]);
     }
 

@@ -111,7 +111,7 @@ pub fn restoration(pairs: &Pairs, next_session: u64) -> pb::RestoreVolumeOp {
     // Sessions may have begun after the first frame.
     let next_session = next_session.max(lasting::last_session(&pairs) + 1);
     let settings = Some(volume_settings().into());
-    pb::RestoreVolumeOp { settings, pairs, next_session, is_end: true, ..Default::default() }
+    pb::RestoreVolumeOp { settings, pairs, next_session, is_end: true, checks_owner: true, ..Default::default() }
 }
 
 /// Applies a log entry with one operation that needs no session.

@@ -11,7 +11,6 @@ use holdfast_meta::leases::guesses::Cached;
 use holdfast_meta::leases::returns::Era;
 use holdfast_meta::leases::{Known, Leases};
 use holdfast_meta::outcome::Answered;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, push::Event, query::Ask, request, response};
 use holdfast_proto::{Op, ROOT_INO};
 use parking_lot::Mutex;
@@ -141,7 +140,7 @@ impl Reader<'_> {
     /// None: the cache does not know, and asks.
     fn lookup(&mut self, parent: u64, name: String) -> Option<pb::Attr> {
         let ask = Ask::Lookup(pb::LookupQuery { parent, name: name.into() });
-        let advice = self.leases.advise(&ask, Feature::Guesses.is_at(self.line.level));
+        let advice = self.leases.advise(&ask);
         for ask in advice.cached.is_none().then_some(ask).into_iter().chain(advice.guess.map(Ask::Guess)) {
             self.requests += 1;
             self.asked.insert(self.requests, (ask.clone(), advice.era));

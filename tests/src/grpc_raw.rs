@@ -110,7 +110,7 @@ pub fn send(addr: &str, messages: Vec<Bytes>) -> Taken {
 
 /// The first message that a client sends.
 pub fn hello() -> Bytes {
-    let hello = pb::Hello { protocol: holdfast_proto::version::PROTOCOL, quiet: true, ..Default::default() };
+    let hello = pb::Hello { quiet: true, ..holdfast_proto::version::hello() };
     frame(pb::ClientFrame { hello: Some(hello), ..Default::default() })
 }
 

@@ -141,7 +141,7 @@ impl World {
                 members: self.members.clone(),
                 relayed: false,
                 reads: false,
-                level: 0,
+                level: holdfast_proto::version::FLOOR,
                 quorum_sync_ms: 0,
                 identity: String::new(),
                 announces_leader: self.announces && !leads,

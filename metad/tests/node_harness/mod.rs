@@ -3,7 +3,7 @@
 use holdfast_proto::pb::admin_client::AdminClient;
 use holdfast_proto::pb::meta_client::MetaClient;
 use holdfast_proto::pb::{self, ClientFrame, ServerFrame, mutation, request, response};
-use holdfast_proto::version::PROTOCOL;
+use holdfast_proto::version;
 use prost::Message;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -298,7 +298,7 @@ impl Client {
         let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{addr}"))?;
         let mut client = MetaClient::new(endpoint.connect().await?).max_decoding_message_size(8 << 20);
         let (frames, body) = mpsc::channel(16);
-        let hello = pb::Hello { protocol: PROTOCOL, quiet: true, ..Default::default() };
+        let hello = pb::Hello { quiet: true, ..version::hello() };
         frames.send(ClientFrame { hello: Some(hello), ..Default::default() }).await?;
         let body = tokio_stream::wrappers::ReceiverStream::new(body);
         let mut inbound = client.attach(body).await?.into_inner();

@@ -3,7 +3,7 @@
 
 use crate::apply::tree::trash;
 use crate::apply::{Outcome, Verdict};
-use holdfast_proto::lease::{is_link_group, path_scope, scope};
+use holdfast_proto::lease::{path_scope, scope};
 use holdfast_proto::pb::mutation::Op;
 use holdfast_proto::pb::query::Ask;
 use holdfast_proto::{FsErrno, pb};
@@ -51,17 +51,6 @@ pub fn inodes(ask: &Ask, verdict: &Verdict) -> Option<Vec<Covered>> {
     inodes.retain(|inode| inode.scope != 0);
     // Each removal changes the trash, and its sender does not know where.
     (!inodes.is_empty() && !inodes.iter().any(|inode| trash::is_own(inode.scope))).then_some(inodes)
-}
-
-/// The directories to lease to a client that knows only recalls of whole ones. None: no lease can cover the answer.
-pub fn dirs(ask: &Ask, verdict: &Verdict) -> Option<Vec<u64>> {
-    let mut dirs = Vec::new();
-    for Covered { scope, .. } in inodes(ask, verdict)? {
-        if !is_link_group(scope) && !dirs.contains(&scope) {
-            dirs.push(scope);
-        }
-    }
-    (!dirs.is_empty()).then_some(dirs)
 }
 
 /// Whether a recall of `Effects::inos` is enough. Otherwise the leases of `Effects::dirs` must end.
@@ -114,13 +103,24 @@ mod tests {
     use crate::query;
     use crate::store::KvCommit;
     use bytes::Bytes;
-    use holdfast_proto::lease::covering;
+    use holdfast_proto::lease::{covering, is_link_group};
     use holdfast_proto::{Ask as _, ROOT_INO};
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom;
     use rand::{Rng, SeedableRng};
 
     const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
+
+    /// The directories whose leases cover an answer.
+    fn dirs(ask: &Ask, verdict: &Verdict) -> Option<Vec<u64>> {
+        let mut dirs = Vec::new();
+        for Covered { scope, .. } in inodes(ask, verdict)? {
+            if !is_link_group(scope) && !dirs.contains(&scope) {
+                dirs.push(scope);
+            }
+        }
+        (!dirs.is_empty()).then_some(dirs)
+    }
 
     /// A client that holds leases, and remembers all that it may.
     #[derive(Default)]

@@ -101,7 +101,6 @@ fn the_next_server_of_a_mount_knows_the_members_and_the_cluster() {
 
 /// Opens a stream to a node, runs `change`, and returns the reason with which the node ends the stream.
 pub fn end_of_stream(addr: &str, hello: pb::Hello, change: impl FnOnce()) -> String {
-    let hello = pb::Hello { protocol: holdfast_proto::version::PROTOCOL, ..hello };
     let (frames, sent) = futures::channel::mpsc::unbounded();
     frames.unbounded_send(pb::ClientFrame { hello: Some(hello), ..Default::default() }).expect("queues");
     let mut inbound = admin::runtime().block_on(async {

@@ -1,9 +1,11 @@
 //! Upgrades: today's node must go on with the data that older versions have written. See tests/fixtures.
 
-use holdfast_proto::version::levels;
+use holdfast_proto::pb;
+use holdfast_proto::pb::upkeep_client::UpkeepClient;
+use holdfast_proto::version::{self, FLOOR, levels};
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::mount::Mount;
-use holdfast_tests::process;
+use holdfast_tests::{admin, grpc_raw, process, shared};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -180,11 +182,50 @@ fn a_cluster_of_version_0_6_opens_whole_and_is_raised() {
 #[test]
 fn a_cluster_of_version_0_7_opens_whole_and_is_raised() {
     open_and_raise(&RELEASES[7]);
+    open_without_a_node(&RELEASES[7]);
 }
 
 #[test]
 fn a_cluster_of_version_0_8_opens_whole() {
     open_and_raise(&RELEASES[8]);
+}
+
+#[test]
+fn a_client_before_the_last_release_is_refused_with_both_versions() {
+    let cluster = shared::cluster();
+    let addr = cluster.node(cluster.leader()).addr();
+    let refusal = |newest_level| {
+        let hello = Some(pb::Hello { newest_level, ..version::hello() });
+        let taken = grpc_raw::send(&addr, vec![grpc_raw::frame(pb::ClientFrame { hello, ..Default::default() })]);
+        taken.end.and_then(Result::err).map(|status| status.message().to_owned())
+    };
+    let ours = version::BUILD;
+    let expected =
+        format!("this client has version 0.7, and a node of {ours} serves 0.8 and later: upgrade the client");
+    assert_eq!(refusal(FLOOR - 1), Some(expected));
+    assert!(refusal(0).is_some_and(|why| why.contains("version 0.2 or older")));
+    assert_eq!(refusal(FLOOR), None);
+
+    // `destroy` and `restore` of 0.5 open no stream.
+    let refusals = admin::runtime().block_on(async {
+        let mut upkeep = UpkeepClient::connect(format!("http://{addr}")).await.expect("connects");
+        let removal = upkeep.remove_volume(pb::RemoveVolumeOp { name: "other".into(), ..Default::default() }).await;
+        let restore = upkeep.restore_volume(pb::RestoreVolumeOp::default()).await;
+        [removal.map(drop), restore.map(drop)].map(|answer| answer.expect_err("refused"))
+    });
+    assert!(refusals.iter().all(|status| status.message().contains("version 0.5 or older")), "{refusals:?}");
+}
+
+/// The level rises only while all members answer.
+fn open_without_a_node(release: &Released) {
+    let mut cluster = Cluster::prepare(Shape::without_sync());
+    release.unpack(&mut cluster);
+    (1..=2).for_each(|id| cluster.start_node(id));
+    assert_eq!(level(&cluster), release.level);
+    let meta = cluster.meta("data");
+    cluster.holdfast(&["status", &meta]).refused(1, "all nodes must be up, with version 0.8 or later");
+    cluster.holdfast(&["cluster", "remove", &meta, "3", "--yes"]).ok("remove");
+    check_files(&Mount::start(&meta), release.pages_count);
 }
 
 fn open_and_raise(release: &Released) {
@@ -194,14 +235,14 @@ fn open_and_raise(release: &Released) {
     cluster.wait_ready();
     let mount = Mount::start(&cluster.meta("data"));
     check_files(&mount, release.pages_count);
-    assert_eq!(level(&cluster), release.level);
+    assert_eq!(level(&cluster), FLOOR, "the release before can still be installed");
     match release.level {
-        0 => check_level_0(&cluster, &mount),
-        1 => check_level_1(&cluster, &mount),
+        0 => {}
+        1 => check_data_of_level_1(&cluster, &mount),
         _ => check_removed_file(&cluster, &mount),
     }
     raise(&cluster);
-    check_level_2(&cluster, &mount);
+    check_newest_level(&cluster, &mount);
     drop(mount);
     let _ = fs::remove_dir_all(release.home);
 }
@@ -222,40 +263,22 @@ fn raise(cluster: &Cluster) {
     process::wait_for("the level to rise", || (level(cluster) == levels().newest).then_some(()));
 }
 
-fn check_level_0(cluster: &Cluster, mount: &Mount) {
-    let [file, clone] = ["before", "clone"].map(|name| mount.path(name).display().to_string());
-    cluster.holdfast(&["clone", &file, &clone]).refused(1, "feature level 1");
-    let quota = ["quota", "set", &cluster.meta("data"), "--uid", "1", "--inodes", "1"];
-    cluster.holdfast(&quota).refused(1, "feature level 1");
-    let elsewhere = cluster.bucket("elsewhere").display().to_string();
-    cluster.holdfast(&["config", &cluster.meta("data"), "--bucket", &elsewhere]).refused(1, "feature level 1");
-    fs::write(mount.path("later/more"), b"more").expect("writes");
-    cluster.holdfast(&["rmr", &mount.path("later").display().to_string()]).ok("rmr at feature level 0");
-    assert!(!mount.path("later").exists() && mount.path("before").exists());
-}
-
-/// The user's files and their snapshot fill his quota.
-fn check_level_1(cluster: &Cluster, mount: &Mount) {
-    let [home, second, removed] = ["home", "second", "removed"].map(|name| mount.path(name).display().to_string());
-    cluster.holdfast(&["clone", "--read-only", &home, &second]).refused(1, "quota");
-    cluster.holdfast(&["untrash", &removed]).ok("untrash at feature level 1");
+fn check_data_of_level_1(cluster: &Cluster, mount: &Mount) {
+    cluster.holdfast(&["untrash", &mount.path("removed").display().to_string()]).ok("untrash without notes");
     for file in ["removed/file", "snapshot/ann/file"] {
         assert_eq!(fs::read_to_string(mount.path(file)).expect("reads"), "kept\n");
     }
-    let script = "mkdir daily; trap '$0 rmr daily' EXIT; $0 snapshot daily --label a; $0 snapshot daily --label a";
-    crate::snapshots::tree_clones::bash(mount, script).refused(1, "feature level 2");
 }
 
-/// The mount hides the trash by itself, where the cluster does not.
 fn check_removed_file(cluster: &Cluster, mount: &Mount) {
     let other = Mount::start(&cluster.meta("data"));
     let script = format!("echo x >open; exec 7<open; rm {}; ln -L /dev/fd/7 again", other.path("open").display());
     crate::snapshots::tree_clones::bash(mount, &script).refused(1, "No such file");
-    cluster.holdfast(&["untrash", &mount.path("removed").display().to_string()]).ok("untrash at feature level 2");
+    cluster.holdfast(&["untrash", &mount.path("removed").display().to_string()]).ok("untrash");
     assert_eq!(fs::read_to_string(mount.path("removed/file")).expect("reads"), "kept\n");
 }
 
-fn check_level_2(cluster: &Cluster, mount: &Mount) {
+fn check_newest_level(cluster: &Cluster, mount: &Mount) {
     let meta = cluster.meta("data");
     cluster.holdfast(&["config", &meta, "--trash-days", "3650"]).ok("config");
     fs::create_dir_all(mount.path("home")).expect("makes");
@@ -263,7 +286,7 @@ fn check_level_2(cluster: &Cluster, mount: &Mount) {
     fs::remove_file(mount.path("home/link")).expect("removes");
     let [home, third, link] = ["home", "third", "home/link"].map(|name| mount.path(name).display().to_string());
     cluster.holdfast(&["untrash", &link]).ok("untrash of a hard link");
-    cluster.holdfast(&["clone", "--read-only", &home, &third]).ok("a snapshot at feature level 2");
+    cluster.holdfast(&["clone", "--read-only", &home, &third]).ok("a snapshot");
     assert_eq!(fs::read(mount.path("third/link")).expect("reads"), b"before");
 }
 

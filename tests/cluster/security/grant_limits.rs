@@ -12,7 +12,7 @@ use holdfast_meta::url::MetaUrl;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::faults::AS_RELEASED;
 use holdfast_proto::pb::upkeep_client::UpkeepClient;
-use holdfast_proto::version::PROTOCOL;
+use holdfast_proto::version;
 use holdfast_proto::{Ask, FsErrno, Op, pb};
 use holdfast_tests::admin::runtime;
 use holdfast_tests::cluster::{Cluster, Shape};
@@ -184,7 +184,7 @@ fn a_client_cannot_ask_for_credentials_in_the_name_of_another() {
     let ask = Some(pb::VolumeQuery { name: "photos".into(), without_sessions: false }.into_wire());
     let query = pb::Query { session: 1, identity: "admin/admin".into(), ask, ..Default::default() };
     let frame = pb::ClientFrame {
-        hello: Some(pb::Hello { protocol: PROTOCOL, ..Default::default() }),
+        hello: Some(version::hello()),
         requests: vec![pb::Request { id: 1, body: Some(pb::request::Body::Query(query)) }],
         ..Default::default()
     };

@@ -10,7 +10,7 @@ use futures::StreamExt;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use holdfast_proto::limits::SESSION_LEASE_MS;
-use holdfast_proto::pb;
+use holdfast_proto::{pb, version};
 use rand::seq::SliceRandom;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -401,6 +401,9 @@ async fn ask(link: &Arc<Link>, way: Way, addr: &str) -> Result<(pb::Welcome, Att
     link.nodes.admit(addr, &welcome)?;
     link.core.lock().slow_disks.note(welcome.quorum_sync_ms, std::time::Instant::now());
     if welcome.is_leader {
+        if welcome.level < version::FLOOR {
+            return Err(AttachError::BelowFloor(welcome.level));
+        }
         link.level.store(welcome.level, Ordering::Release);
     }
     let session_timeout =

@@ -120,7 +120,7 @@ impl Link {
             room: Notify::new(),
             poke: Notify::new(),
             session: AtomicU64::new(0),
-            level: AtomicU32::new(0),
+            level: AtomicU32::new(version::FLOOR),
             leader: watch::Sender::new(None),
             stop: CancellationToken::new(),
             refused_user: OnceLock::new(),
@@ -297,21 +297,17 @@ impl Outbound {
         let (quiet, relay) = (link.config.quiet, way == Way::Relayed);
         // `begin_stream` names the session later. Here it would take the pushes away from the current stream.
         let leases = link.config.leases;
-        let (identity, reads) = (String::new(), link.config.only_reads);
-        let (protocol, newest_level) = (version::PROTOCOL, version::levels().newest);
         let jobs = *link.jobs.lock();
         let hello = pb::Hello {
-            protocol,
             quiet,
             relay,
-            identity,
             leases,
-            reads,
-            newest_level,
+            reads: link.config.only_reads,
+            jobs: jobs.into(),
             inode_recalls: leases,
             path_leases: leases,
             follows_members: true,
-            ..news(jobs)
+            ..version::hello()
         };
         Outbound { link, id, hello: Some(hello), gate: Some(gate), jobs }
     }

@@ -10,7 +10,7 @@ use holdfast_daemon::net::{dial, resolver};
 use holdfast_daemon::tls;
 use holdfast_proto::limits::FRAME_BYTES_MAX;
 use holdfast_proto::pb;
-use holdfast_proto::version::PROTOCOL;
+use holdfast_proto::version::{FLOOR, PROTOCOL, release_of};
 use std::error::Error;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -79,6 +79,11 @@ pub enum AttachError {
     NoProtocol(String),
     #[error("speaks protocol {0}, this client {PROTOCOL}: upgrade the older one")]
     Version(u32),
+    #[error(
+        "leads at feature level {0}, and this client needs {FLOOR}: all nodes must be up, with version {floor} or later",
+        floor = release_of(FLOOR)
+    )]
+    BelowFloor(u32),
     #[error("does not answer")]
     Silent,
     #[error("belongs to another cluster; correct META, or the node's data directory")]
@@ -123,7 +128,10 @@ pub(crate) fn why_silent(addr: &str) -> AttachError {
 
 /// Takes note of a failed call. If a connection was made, the name may have a better address than that one.
 pub(crate) fn note_failure(addr: &str, error: &AttachError) {
-    if !matches!(error, AttachError::Connect | AttachError::Stream(_) | AttachError::OtherUser) {
+    if !matches!(
+        error,
+        AttachError::Connect | AttachError::Stream(_) | AttachError::OtherUser | AttachError::BelowFloor(_)
+    ) {
         dial::distrust(addr);
     }
 }

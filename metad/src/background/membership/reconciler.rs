@@ -109,7 +109,7 @@ impl Reconciler {
         match state {
             Ok((nodes, is_founding, level)) => {
                 let others = nodes.keys().copied().filter(|id| *id != self.node.id);
-                let level_known = self.node.peer_levels().held_by_all(others, self.upgrade_hold);
+                let level_known = self.node.peer_levels().usable(others, self.upgrade_hold);
                 let (id, store) = (self.node.id, Some(self.standing.store));
                 Some(Look { id, store, nodes, is_founding, level, level_known, raft })
             }

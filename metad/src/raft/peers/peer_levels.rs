@@ -2,7 +2,7 @@
 //! level: the two would make different states of the same log.
 
 use holdfast_proto::pb::ProbeReply;
-use holdfast_proto::version::{Levels, levels};
+use holdfast_proto::version::{FLOOR, Levels, levels};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,8 +47,15 @@ impl PeerLevels {
         self.known.lock().get(&node).map(|known| known.levels)
     }
 
+    /// The level to which the cluster may rise. `hold` is the time to go back to the release before. So it delays only
+    /// the levels above the floor, below which no client works.
+    pub fn usable(&self, others: impl Iterator<Item = u64> + Clone, hold: Duration) -> u32 {
+        let at_once = self.held_by_all(others.clone(), Duration::ZERO).min(FLOOR);
+        self.held_by_all(others, hold).max(at_once)
+    }
+
     /// The newest level that this node and all `others` have known for as long as `hold`.
-    pub fn held_by_all(&self, mut others: impl Iterator<Item = u64>, hold: Duration) -> u32 {
+    fn held_by_all(&self, mut others: impl Iterator<Item = u64>, hold: Duration) -> u32 {
         let known = self.known.lock();
         let newest = |node: u64| {
             let known = known.get(&node).filter(|known| known.heard.elapsed() < FRESH)?;
@@ -64,15 +71,20 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_level_counts_once_all_have_known_it_for_a_while_and_still_answer() {
+    async fn the_floor_counts_at_once_and_a_newer_level_after_the_hold_if_all_still_answer() {
         let (peers, hold) = (PeerLevels::default(), Duration::from_secs(60));
-        let common = || peers.held_by_all([2, 3].into_iter(), hold);
-        peers.note(2, Levels::UNSAID);
+        let common = || peers.usable([2, 3].into_iter(), hold);
+        let older = Levels { oldest: 0, newest: FLOOR - 1 };
         for second in 0..200 {
-            let upgraded = if second < 100 { Levels::UNSAID } else { levels() };
+            let upgraded = if second < 100 { older } else { levels() };
             peers.note(2, upgraded);
             peers.note(3, levels());
-            assert_eq!(common(), if second < 160 { 0 } else { levels().newest }, "{second}");
+            let expected = match second {
+                ..100 => older.newest,
+                100..160 => FLOOR,
+                160.. => levels().newest,
+            };
+            assert_eq!(common(), expected, "{second}");
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         tokio::time::sleep(FRESH).await;

@@ -11,16 +11,16 @@ use crate::rpc::clients::owners::Owners;
 use crate::rpc::connections::principal::Principal;
 use crate::rpc::requests::propose::Proposer;
 use crate::sealing::Sealing;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb::mutation::Op;
 use holdfast_proto::pb::upkeep_server::Upkeep;
+use holdfast_proto::version;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_rules::apply::Verdict;
 use holdfast_rules::apply::invariants::{self, Bounds, sorter::Scratch};
 use holdfast_rules::apply::repair::{self, By, Plan, Told};
 use holdfast_rules::apply::volumes::lasting;
 use holdfast_rules::query::upkeep;
-use holdfast_rules::store::{KvCommit, KvRead, StoreError, read};
+use holdfast_rules::store::{KvRead, StoreError};
 use prost::Message;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
@@ -149,6 +149,15 @@ fn finding(told: &Told) -> pb::Finding {
     }
 }
 
+/// These calls have no `Hello`. A client that does not check who owns a bucket would delete another cluster's objects.
+fn check_client(checks_owner: bool) -> Result<(), Status> {
+    match checks_owner {
+        true => Ok(()),
+        // Such a client would retry other codes.
+        false => Err(Status::invalid_argument(version::refusal_of_old_client("0.5 or older"))),
+    }
+}
+
 #[tonic::async_trait]
 impl Upkeep for UpkeepServer {
     async fn check(&self, request: Request<pb::CheckRequest>) -> Result<Response<pb::CheckReply>, Status> {
@@ -182,27 +191,10 @@ impl Upkeep for UpkeepServer {
         request: Request<pb::RestoreVolumeOp>,
     ) -> Result<Response<pb::RestoreVolumeReply>, Status> {
         let (who, mut op) = (Principal::of(&request).identity(), request.into_inner());
-        // Older versions cannot read these records.
-        let level = self.0.node.store().view(read::level).unwrap_or_default();
-        if !Feature::UnchargedSnapshots.is_at(level) && lasting::has_uncharged(&op.pairs) {
-            let why = "the snapshots in this backup need feature level 2: upgrade all nodes first";
-            return Err(Status::invalid_argument(why));
-        }
-        if !Feature::Clones.is_at(level) && lasting::needs_level_1(&op) {
-            let why = "snapshots, clones and quotas of users and groups need feature level 1: upgrade all nodes first";
-            return Err(Status::invalid_argument(why));
-        }
-        if !Feature::FileFlags.is_at(level) && lasting::has_flags(&op.pairs) {
-            let why = "the flags of chattr in this backup need feature level 3: upgrade all nodes first";
-            return Err(Status::invalid_argument(why));
-        }
-        if !Feature::TrashExemptions.is_at(level) && lasting::has_trash_exemptions(&op.pairs) {
-            let why = "the files with `chattr +s` in this backup need feature level 7: upgrade all nodes first";
-            return Err(Status::invalid_argument(why));
-        }
-        if !Feature::WideJuicefsIds.is_at(level) && lasting::has_wide_ids(&op.pairs) {
-            let why = "the slice ids of JuiceFS in this backup need feature level 7: upgrade all nodes first";
-            return Err(Status::invalid_argument(why));
+        check_client(op.checks_owner)?;
+        // Older nodes cannot read all records of a backup.
+        if self.0.node.level() < version::FLOOR {
+            return Err(Status::unavailable("the feature level is too low: upgrade all nodes first"));
         }
         if who.is_empty() && op.access.as_ref().is_some_and(|access| access.enforced) {
             return Err(Status::invalid_argument("without TLS no grant can be enforced: set up certificates first"));
@@ -228,6 +220,7 @@ impl Upkeep for UpkeepServer {
         request: Request<pb::RemoveVolumeOp>,
     ) -> Result<Response<pb::RemoveVolumeReply>, Status> {
         let (who, op) = (Principal::of(&request).identity(), request.into_inner());
+        check_client(op.checks_owner)?;
         let (name, is_first) = (op.name.clone(), op.after.is_empty() && !op.uuid.is_empty());
         let done = self.0.change(Op::RemoveVolume(op)).await;
         if is_first {

@@ -26,7 +26,7 @@ use holdfast_proto::FsErrno;
 use holdfast_proto::limits::FRAME_REQUESTS_MAX;
 use holdfast_proto::pb::meta_server::Meta;
 use holdfast_proto::pb::{self, ClientFrame, Welcome, mutation, request, response};
-use holdfast_proto::version::{PROTOCOL, level_for_client};
+use holdfast_proto::version::{self, PROTOCOL, level_for_client};
 use holdfast_rules::apply::Verdict;
 use holdfast_rules::apply::sessions::{access, screen};
 use holdfast_rules::store::records::Session;
@@ -143,6 +143,14 @@ impl MetaService {
         if hello.protocol != PROTOCOL {
             let theirs = hello.protocol;
             return Err(Status::failed_precondition(format!("client speaks protocol {theirs}, this node {PROTOCOL}")));
+        }
+        if hello.newest_level < version::FLOOR {
+            // Clients name their level from version 0.3 on.
+            let theirs = match hello.newest_level {
+                0 => "0.2 or older".to_owned(),
+                level => version::release_of(level),
+            };
+            return Err(Status::failed_precondition(version::refusal_of_old_client(&theirs)));
         }
         if let Some(dispute) = self.node.dispute() {
             return Err(Status::failed_precondition(dispute));

@@ -69,25 +69,15 @@ impl RaftService {
             return Err(Status::unavailable("this node knows nothing yet, and waits until the leader admits it"));
         }
         self.check_levels(metadata)?;
-        self.check_version(metadata)?;
         self.check_caller(metadata)?;
         self.check_target(metadata)
     }
 
-    /// Version 0.1 does not say its levels, and neither do the versions before it, which must not take part. This
-    /// node's own questions tell them apart.
-    fn check_version(&self, metadata: &MetadataMap) -> Result<(), Status> {
-        let says = !text(metadata, LEVELS_HEADER).is_empty();
-        let caller = text(metadata, NODE_HEADER).parse().ok();
-        if says || caller.is_some_and(|id| self.node.peer_levels().of(id).is_some()) {
-            return Ok(());
-        }
-        Err(Status::unavailable("this node does not know the caller's version yet"))
-    }
-
     /// Refuses a caller whose version does not know the cluster's feature level.
     fn check_levels(&self, metadata: &MetadataMap) -> Result<(), Status> {
-        let levels = Levels::parse(text(metadata, LEVELS_HEADER)).unwrap_or(Levels::UNSAID);
+        let Some(levels) = Levels::parse(text(metadata, LEVELS_HEADER)) else {
+            return Err(Status::failed_precondition("the caller names no feature levels: upgrade that node"));
+        };
         let level = self.node.level();
         if levels.contains(level) {
             return Ok(());

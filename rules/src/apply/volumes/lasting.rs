@@ -1,7 +1,6 @@
 //! Pure: the part of a volume's state that a backup contains. It belongs to the files, and not to the cluster or its
 //! sessions, so another cluster can restore it.
 
-use crate::apply::clone::workshop;
 use crate::apply::data::slices;
 use crate::store::codec::Record;
 use crate::store::inode_record::{Inode, SlicePiece};
@@ -11,10 +10,8 @@ use crate::store::records::{Deleted, Dentry, HomeNames, SliceRefs, Symlink, Usag
 use crate::store::source_record::Source;
 use bytes::Bytes;
 use holdfast_proto::Name;
-use holdfast_proto::account::Account;
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::FILE_BYTES_MAX;
-use holdfast_proto::xattr::mark;
 use holdfast_proto::{pb, slice_id};
 
 /// Replaces log indexes of the old cluster, which mean nothing in another one. It is older than everything that happens
@@ -124,25 +121,6 @@ pub fn is_sound(pair: &pb::StatePair) -> bool {
     }
 }
 
-/// Whether a step of a restoration has a part of a snapshot, an unfinished clone, or the quota of a user or group.
-pub fn needs_level_1(op: &pb::RestoreVolumeOp) -> bool {
-    let in_pair = |pair: &pb::StatePair| {
-        let key = keys::in_volume(0, &pair.key);
-        match (keys::volume_and_kind(&key), keys::parse_number(&key)) {
-            (Some((_, kind::INODE)), Ok(workshop::INO)) => true,
-            (Some((_, kind::INODE)), _) => Inode::decode(&pair.value).is_ok_and(|inode| inode.read_only),
-            (Some((_, kind::QUOTA)), Ok(number)) => Account::of(number).is_some(),
-            _ => false,
-        }
-    };
-    let in_record = |record: &pb::DumpRecord| match &record.record {
-        Some(pb::dump_record::Record::Inode(attr)) => attr.read_only || attr.ino == workshop::INO,
-        Some(pb::dump_record::Record::Quota(quota)) => Account::of(quota.ino).is_some(),
-        _ => false,
-    };
-    op.pairs.iter().any(in_pair) || op.records.iter().any(in_record)
-}
-
 /// The values of all pairs of one kind.
 fn values_of(pairs: &[pb::StatePair], wanted: u8) -> impl Iterator<Item = &[u8]> {
     pairs.iter().filter(move |pair| pair.key.first() == Some(&wanted)).map(|pair| &pair.value[..])
@@ -151,16 +129,6 @@ fn values_of(pairs: &[pb::StatePair], wanted: u8) -> impl Iterator<Item = &[u8]>
 /// Whether the pairs of a backup have a part of a snapshot that counts in no quota of a user or group.
 pub fn has_uncharged(pairs: &[pb::StatePair]) -> bool {
     values_of(pairs, kind::INODE).any(|value| Inode::decode(value).is_ok_and(|inode| inode.uncharged))
-}
-
-/// Whether the pairs of a backup have a file that is immutable or append-only.
-pub fn has_flags(pairs: &[pb::StatePair]) -> bool {
-    values_of(pairs, kind::INODE).any(|value| Inode::decode(value).is_ok_and(|inode| inode.xattrs & mark::FLAGS != 0))
-}
-
-/// Whether the pairs of a backup have an inode with the flag no-trash.
-pub fn has_trash_exemptions(pairs: &[pb::StatePair]) -> bool {
-    values_of(pairs, kind::INODE).flat_map(Inode::decode).any(|inode| inode.xattrs & mark::NO_TRASH != 0)
 }
 
 /// Whether a step of a restoration has a source or an imported piece.
@@ -179,11 +147,6 @@ pub fn has_imports(op: &pb::RestoreVolumeOp) -> bool {
 /// a new slice with such an id would lose its objects.
 pub fn last_session(pairs: &[pb::StatePair]) -> u64 {
     slice_ids(pairs).map(slice_id::session).max().unwrap_or(0)
-}
-
-/// Whether the pairs of a backup have a slice whose id in JuiceFS needs more than 32 bits.
-pub fn has_wide_ids(pairs: &[pb::StatePair]) -> bool {
-    slice_ids(pairs).any(slice_id::is_wide)
 }
 
 fn slice_ids(pairs: &[pb::StatePair]) -> impl Iterator<Item = u64> {

@@ -12,7 +12,7 @@ use holdfast_meta::transport::proxy::{self, DialError};
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::mask::Placement;
 use holdfast_proto::pb::{self, proxy_blocks_client::ProxyBlocksClient};
-use holdfast_proto::version::PROTOCOL;
+use holdfast_proto::version;
 use holdfast_proto::{FsErrno, slice_id};
 use holdfast_tests::admin;
 use holdfast_tests::files::{copy_range, files_below, new_file};
@@ -246,7 +246,7 @@ fn a_commit_in_the_name_of_another_session_makes_the_proxy_read_no_block() {
 
     let proxy = &scene.proxies[0];
     let channel = wait(proxy::connect(&proxy.addr, &scene.issue("job", WRITES).token)).expect("is admitted");
-    let hello = Some(pb::Hello { protocol: PROTOCOL, ..Default::default() });
+    let hello = Some(version::hello());
     let (mut frames, outbound) = futures::channel::mpsc::channel(2);
     frames.try_send(OutFrame { hello, ..Default::default() }).expect("has room");
     frames
@@ -260,7 +260,7 @@ fn a_commit_in_the_name_of_another_session_makes_the_proxy_read_no_block() {
 
 /// The identity for which the leader takes a stream, if it takes it.
 fn welcomed_as(channel: Channel, named: &str) -> Option<String> {
-    let hello = pb::Hello { protocol: PROTOCOL, identity: named.into(), relay: true, ..Default::default() };
+    let hello = pb::Hello { identity: named.into(), relay: true, ..version::hello() };
     let (mut frames, outbound) = futures::channel::mpsc::channel(1);
     frames.try_send(OutFrame { hello: Some(hello), ..Default::default() }).expect("has room");
     wait(channel::attach(channel, outbound)).ok().map(|(welcome, _)| welcome.identity)

@@ -11,7 +11,7 @@ use futures::{FutureExt, StreamExt, stream};
 use holdfast_meta::MetaApi;
 use holdfast_meta::transport::codec::OutFrame;
 use holdfast_meta::transport::{channel, proxy};
-use holdfast_proto::version::PROTOCOL;
+use holdfast_proto::version;
 use holdfast_proto::{Op, pb};
 use holdfast_tests::files::{files_below, object_count};
 use holdfast_tests::process::{self, env_number, wait_for};
@@ -108,7 +108,7 @@ impl Neighbour<'_> {
         let uuid = self.dice.random::<[u8; 16]>().to_vec().into();
         let open = pb::OpenSessionOp { uuid, volume: "jobs".into(), ..Default::default() };
         let body = pb::request::Body::Mutation(pb::Mutation { op: Some(open.into_wire()), ..Default::default() });
-        let hello = Some(pb::Hello { protocol: PROTOCOL, ..Default::default() });
+        let hello = Some(version::hello());
         let requests = vec![pb::Request { id: 1, body: Some(body) }.encode_to_vec().into()];
         let (mut frames, outbound) = mpsc::channel(2);
         frames.try_send(OutFrame { hello, ..Default::default() }).expect("has room");
