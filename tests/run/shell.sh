@@ -11,4 +11,4 @@ shellcheck --external-sources .ci/run tests/run/{build,deps,env,quick,rustc,slow
 shellcheck --external-sources deploy/dist/{build,pgo,train}.sh
 shellcheck --external-sources deploy/install.sh tests/suites/machines/{faults,init,workspaces,judge/*}.sh
 shellcheck --external-sources tests/suites/{durability,file_servers,milvus,tokens,workspaces,recipes/*}.sh
-shellcheck --external-sources tests/suites/outages{,/*}.sh
+shellcheck --external-sources tests/suites/{outages,stored}{,/*}.sh tests/fixtures/stored.sh

@@ -76,6 +76,11 @@ fn tokens() {
 }
 
 #[test]
+fn stored_data_of_earlier_releases() {
+    run("tests/suites/stored.sh");
+}
+
+#[test]
 fn machines() {
     // One after the other, because both use the same machines.
     run("tests/suites/machines.sh short");
