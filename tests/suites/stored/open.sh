@@ -9,9 +9,8 @@
 objects=(--storage file --bucket "$top/objects")
 replica=(--storage file --bucket "$top/replica")
 cache=(--cache-dir "$top/cache" --free-space-ratio 0.01)
-stage=("${cache[@]}" --writeback --stage-size 1GiB)
-# A stage that is not found must fail the read, and not delay it for ten minutes.
-no_stage=(--stage-wait 0)
+# By default, the read of a staged block that is lost fails only after ten minutes.
+stage=("${cache[@]}" --writeback --stage-size 1GiB --stage-wait 60)
 
 # shows MANIFEST VOLUME [FLAG...]: mounts the volume, and compares it.
 shows() {
@@ -33,7 +32,7 @@ uploads_stage() {
   manifest compare "$1" "$mnt"
   sync "$mnt"
   unmount
-  shows "$@" "${no_stage[@]}"
+  shows "$@" --stage-wait 0
 }
 
 # The past is read after a new backup and a collection, which must both respect the pin.
