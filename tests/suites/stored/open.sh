@@ -117,7 +117,8 @@ tokens() {
   seq 100000 | cmp - "$mnt/result"
   unmount
   if mount_token revoked.token 2>/tmp/refusal.log; then die "the revoked token opens its directory"; fi
-  grep revoked /tmp/refusal.log
+  # The cluster forgets a token a day after its end.
+  grep -E 'the token is (revoked|unknown)' /tmp/refusal.log
   keeps_pinned_moment
   reinstalls
 }
