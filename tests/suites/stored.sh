@@ -25,6 +25,16 @@ opens() {
   remove "$dir"
 }
 
+# Three at a time, because each waits for elections.
+open_all() {
+  local fixture
+  for fixture; do
+    [ "$(jobs -rp | wc -l)" -lt 3 ] || wait -n
+    check "$fixture" opens "$fixture" &
+  done
+  wait
+}
+
 # `init` makes its mount points immutable.
 remove() {
   chattr -f -i "$1"/{,*/}holdfast-released/*/mnt/data
@@ -37,11 +47,7 @@ for archive in "$root"/tests/fixtures/stored-*.tar.xz; do
   tar --xattrs --numeric-owner -C "$work/unpacked" -xf "$archive" || die "$archive does not unpack"
 done
 [ $# != 0 ] || set -- "$work"/unpacked/*
-# Three at a time, because each waits for elections.
-for fixture in "${@##*/}"; do
-  [ "$(jobs -rp | wc -l)" -lt 3 ] || wait -n
-  check "$fixture" opens "$fixture" &
-done | tee "$work/results"
+open_all "${@##*/}" | tee "$work/results"
 rm -r "$work/unpacked"
 passed=$(grep -c '^suites: .* \.\.\. ok ' "$work/results")
 printf '%d passed, %d failed\n' "$passed" $(($# - passed))
