@@ -1,11 +1,8 @@
 //! Pure: which cluster a client means if its addresses lead to several, and the nodes of the others. Mounts and
 //! commands choose by the same rule, so they agree.
 
-use crate::nodes::NodeView;
+use crate::nodes::{NodeError, NodeView};
 use std::collections::BTreeMap;
-
-/// Begins what is said about a node of another cluster.
-const STRANGER: &str = "belongs to another cluster";
 
 /// What the node at one address of META says of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,15 +31,15 @@ pub fn mark_strangers(views: &mut [NodeView], ours: Option<&str>) {
     for view in views {
         let Ok(node) = &view.status else { continue };
         if !node.dispute.is_empty() {
-            view.status = Err(format!("{STRANGER}: it {}", node.dispute));
+            view.status = Err(NodeError::Disputed(node.dispute.clone()));
         } else if !node.cluster.is_empty() && ours != Some(&node.cluster) && ours != Some("") {
-            view.status = Err(format!("{STRANGER} ({}); correct META, or the node's data directory", node.cluster));
+            view.status = Err(NodeError::OtherCluster(node.cluster.clone()));
         }
     }
 }
 
 pub fn is_stranger(view: &NodeView) -> bool {
-    view.status.as_ref().is_err_and(|why| why.starts_with(STRANGER))
+    matches!(view.status, Err(NodeError::OtherCluster(_) | NodeError::Disputed(_)))
 }
 
 /// Names the nodes of other clusters, with what to do. None: there are none.

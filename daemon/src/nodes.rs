@@ -15,8 +15,26 @@ pub const MEMBER_HEADER: &str = "holdfast-member";
 #[derive(Clone, Debug)]
 pub struct NodeView {
     pub addr: String,
-    /// Err: why it did not answer.
-    pub status: Result<pb::NodeStatus, String>,
+    pub status: Result<pb::NodeStatus, NodeError>,
+}
+
+/// Why there is no status of a node. The message follows the node's address.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NodeError {
+    /// It does not answer, or refuses the connection.
+    #[error("{0}")]
+    Unreachable(String),
+    /// It does not serve the user of this process.
+    #[error("{0}")]
+    OtherUser(String),
+    #[error("could not be asked, because this machine is overloaded")]
+    Starved,
+    /// With the id of its cluster.
+    #[error("belongs to another cluster ({0}); correct META, or the node's data directory")]
+    OtherCluster(String),
+    /// With `NodeStatus.dispute`.
+    #[error("belongs to another cluster: it {0}")]
+    Disputed(String),
 }
 
 /// The leader. If two nodes claim to lead, the higher term is right.
@@ -115,7 +133,7 @@ pub fn as_json(views: &[NodeView]) -> Value {
             "reachable": false,
             "other_cluster": clusters::is_stranger(view),
             "sickness": sickness(id_of(&view.addr, views)),
-            "error": error,
+            "error": error.to_string(),
         }),
     };
     json!({

@@ -283,7 +283,7 @@ async fn an_object_larger_than_any_of_ours_is_not_read_into_memory() {
     setup.store.put("chunks/0/0/1_0_1", Bytes::from_static(b"x")).await.expect("put");
     setup.proxy.inject("GET", "", Fault::Receipt("content-length", "999999999999"), 1);
     let error = setup.store.get("chunks/0/0/1_0_1").await.expect_err("a terabyte");
-    assert!(matches!(&error, ObjectError::Refused(text) if text.contains("999999999999 bytes")), "{error}");
+    assert!(matches!(&error, ObjectError::Refused(why) if why.to_string().contains("999999999999 bytes")), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -102,6 +102,6 @@ async fn a_store_that_stops_taking_bytes_is_given_up() {
     let stuck = SlowStore::start(STEP_BYTES, "1000");
     let start = Instant::now();
     let error = stuck.store.put("a", Bytes::from(vec![1; PUT_BYTES])).await.expect_err("nothing moves");
-    assert!(matches!(&error, ObjectError::Unavailable(text) if text.contains("timed out")), "{error}");
+    assert!(matches!(&error, ObjectError::Unavailable(why) if why.to_string().contains("timed out")), "{error}");
     assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
 }

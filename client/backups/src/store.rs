@@ -466,7 +466,7 @@ fn time_in(backup: &Backup, kind: &str, key: &str) -> Option<i64> {
 }
 
 pub fn store_error(error: ObjectError) -> ClientError {
-    ClientError::Object(error.to_string())
+    error.into()
 }
 
 #[cfg(test)]

@@ -207,7 +207,7 @@ impl Bucket {
             Kind::Juicefs => aside(move || frames::pack_whole(formats.juicefs_codec, &body.bytes)).await?,
             Kind::Plain | Kind::Framed => return Ok(body),
         };
-        Ok(Bytes::from(object.map_err(ObjectError::Refused)?).into())
+        Ok(Bytes::from(object.map_err(ObjectError::refused)?).into())
     }
 
     /// A block, and the checksums behind it if it has some. They are not checked here.
@@ -298,7 +298,7 @@ impl Bucket {
     }
 
     fn needed_cipher(&self) -> Result<Option<Arc<Cipher>>, ObjectError> {
-        self.cipher().map_err(|error| ObjectError::Refused(ClientError::from(error).to_string()))
+        self.cipher().map_err(|error| ObjectError::refused(ClientError::from(error)))
     }
 
     fn kind(&self, name: BlockName) -> Kind {
@@ -327,7 +327,7 @@ impl Bucket {
         match self.kind(name) {
             Kind::Plain => Ok(Some(object)),
             Kind::Framed => {
-                frames::check_version(&object).map_err(|why| ObjectError::Refused(format!("{name}: {why}")))?;
+                frames::check_version(&object).map_err(|why| ObjectError::refused(format!("{name}: {why}")))?;
                 let cipher = self.needed_cipher()?;
                 aside(move || frames::decode(&object, name.len, cipher.as_deref().map(|cipher| (cipher, name)))).await
             }

@@ -200,7 +200,7 @@ impl BlockStore {
     pub async fn catch_up(&self) -> Result<(), ObjectError> {
         match &self.disk_cache {
             Some(disk) if !disk.catch_up().await => {
-                Err(ObjectError::Unavailable("the disk of the cache does not answer".to_owned()))
+                Err(ObjectError::unavailable("the disk of the cache does not answer"))
             }
             _ => Ok(()),
         }

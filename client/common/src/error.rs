@@ -1,9 +1,11 @@
-//! `ClientError`: every failure below the FUSE adapter, with its errno and its exit code. It is released, and has room
-//! only for a message. So an inner step returns `Failed`, which keeps its source, and `?` converts that at the edge.
+//! `ClientError`: every failure below the FUSE adapter, with its errno and its exit code. Code decides by its variant
+//! and by the cause of a store's error, never by its text.
 
+use crate::object_error::{Cause, ObjectError};
 use holdfast_proto::FsErrno;
 use std::error::Error;
 use std::fmt::Display;
+use std::sync::Arc;
 
 /// `Refused` is an answer. All others mean that the operation failed, or that its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -21,7 +23,7 @@ pub enum ClientError {
     Protocol(String),
     /// The object store failed after all retries.
     #[error("object store: {0}")]
-    Object(String),
+    Object(#[source] Box<ObjectError>),
     /// A block is missing, or its checksum is wrong.
     #[error("damaged data: {0}")]
     Damaged(String),
@@ -34,9 +36,29 @@ pub enum ClientError {
     /// Correct usage, but it cannot be done now. The message says what to do.
     #[error("{0}")]
     Failed(String),
+    /// The same because of another error.
+    #[error("{}", chain(&**.0))]
+    Caused(#[source] Arc<Failed>),
+    /// Unsaved data that nobody waited for was dropped.
+    #[error("another client has changed the file before its data was saved")]
+    Superseded,
+    /// The cluster has not taken what `--writeback` had answered.
+    #[error("operations that this mount had answered are lost")]
+    WritebackLost,
 }
 
 impl ClientError {
+    /// A failure of the store that has no `Cause`.
+    pub fn store(message: impl Display) -> ClientError {
+        ObjectError::refused(message).into()
+    }
+
+    /// None: it is no error of a store, or has no cause.
+    pub fn store_cause(&self) -> Option<Cause> {
+        let ClientError::Object(error) = self else { return None };
+        ObjectError::cause(error)
+    }
+
     /// The errno that an application sees.
     pub fn errno(&self) -> FsErrno {
         match self {
@@ -47,7 +69,10 @@ impl ClientError {
             | ClientError::Object(_)
             | ClientError::Damaged(_)
             | ClientError::NotUploaded(_)
-            | ClientError::Failed(_) => FsErrno::Io,
+            | ClientError::Failed(_)
+            | ClientError::Caused(_)
+            | ClientError::Superseded
+            | ClientError::WritebackLost => FsErrno::Io,
             ClientError::Usage(_) => FsErrno::Inval,
         }
     }
@@ -63,7 +88,10 @@ impl ClientError {
             | ClientError::Object(_)
             | ClientError::Damaged(_)
             | ClientError::NotUploaded(_)
-            | ClientError::Failed(_) => 1,
+            | ClientError::Failed(_)
+            | ClientError::Caused(_)
+            | ClientError::Superseded
+            | ClientError::WritebackLost => 1,
         }
     }
 }
@@ -83,9 +111,23 @@ impl Failed {
     }
 }
 
+impl PartialEq for Failed {
+    fn eq(&self, other: &Failed) -> bool {
+        chain(self) == chain(other)
+    }
+}
+
+impl Eq for Failed {}
+
 impl From<Failed> for ClientError {
     fn from(failed: Failed) -> ClientError {
-        ClientError::Failed(chain(&failed))
+        ClientError::Caused(Arc::new(failed))
+    }
+}
+
+impl From<ObjectError> for ClientError {
+    fn from(error: ObjectError) -> ClientError {
+        ClientError::Object(Box::new(error))
     }
 }
 
@@ -143,9 +185,9 @@ mod tests {
     fn a_failed_step_keeps_its_source_and_its_message_names_each_cause_once() {
         let source = Transport(std::io::Error::other("the port is taken"));
         let failed = Err::<(), _>(source).context("/two  spaces").expect_err("an error");
-        assert!(failed.source().is_some_and(|source| source.is::<Transport>()));
-        let message = "/two  spaces: transport error: the port is taken";
-        assert_eq!(ClientError::from(failed), ClientError::Failed(message.to_owned()));
+        let error = ClientError::from(failed);
+        assert!(error.source().and_then(Error::source).is_some_and(|source| source.is::<Transport>()));
+        assert_eq!(error.to_string(), "/two  spaces: transport error: the port is taken");
     }
 
     #[test]

@@ -6,6 +6,7 @@ pub mod error;
 pub mod loss_queue;
 pub mod lru;
 pub mod metrics;
+pub mod object_error;
 pub mod schedule;
 pub mod uploads;
 pub mod wait;

@@ -43,8 +43,8 @@ fn is_failure(error: &ClientError) -> bool {
 
 fn cause_of(error: &ClientError) -> LossCause {
     match error {
-        _ if *error == super::late::superseded() => LossCause::Superseded,
-        _ if *error == holdfast_meta::writeback::lost() => LossCause::Unsent,
+        ClientError::Superseded => LossCause::Superseded,
+        ClientError::WritebackLost => LossCause::Unsent,
         _ => LossCause::Unsaved,
     }
 }
@@ -66,7 +66,7 @@ impl Losses {
         self.unreported.insert(ino);
         self.queue.push(ino, cause_of(error));
         let is_removed = *error == ClientError::Refused(FsErrno::Stale);
-        if !is_removed && *error != holdfast_meta::writeback::lost() {
+        if !is_removed && *error != ClientError::WritebackLost {
             self.count.fetch_add(1, Relaxed);
         }
     }
@@ -154,7 +154,7 @@ impl<M: MetaApi> Data<M> {
 
     /// The cluster has not taken what this mount had done in this file. What is known of it is dropped.
     pub fn lost(&self, ino: u64) {
-        let error = holdfast_meta::writeback::lost();
+        let error = ClientError::WritebackLost;
         let Some(inode) = self.inode(ino) else { return self.losses.record(ino, &error) };
         inode.give_up(&error, |state| {
             state.lists.forget();

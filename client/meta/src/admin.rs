@@ -30,9 +30,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 const ELECTION_WAIT: Duration = Duration::from_secs(3);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 const CHANGE_PAUSE: Duration = Duration::from_millis(200);
-const STARVED: &str = "could not be asked, because this machine is overloaded";
 
-pub use holdfast_daemon::nodes::{NodeView, leader_of};
+pub use holdfast_daemon::nodes::{NodeError, NodeView, leader_of};
 
 pub type Admin = AdminClient<Channel>;
 
@@ -42,14 +41,14 @@ pub async fn connect(config: &MetaConfig, addr: &str) -> Result<Admin, String> {
     channel.map(AdminClient::new).map_err(|error| error.to_string())
 }
 
-async fn ask(config: &MetaConfig, addr: &str) -> Result<pb::NodeStatus, String> {
+async fn ask(config: &MetaConfig, addr: &str) -> Result<pb::NodeStatus, NodeError> {
     ask_through(config, addr, None).await
 }
 
 /// The status of the node at `addr`, or of another `member` that this node asks.
-async fn ask_through(config: &MetaConfig, addr: &str, member: Option<u64>) -> Result<pb::NodeStatus, String> {
+async fn ask_through(config: &MetaConfig, addr: &str, member: Option<u64>) -> Result<pb::NodeStatus, NodeError> {
     if tokio::time::timeout(DNS_TIMEOUT, resolver::resolve(addr)).await.is_err() {
-        return Err(channel::why_silent(addr).to_string());
+        return Err(NodeError::Unreachable(channel::why_silent(addr).to_string()));
     }
     let asked = async {
         let mut admin = AdminClient::new(renewal::connect(addr, config).await?);
@@ -62,11 +61,14 @@ async fn ask_through(config: &MetaConfig, addr: &str, member: Option<u64>) -> Re
     let error = match timeout::while_running(STATUS_TIMEOUT, asked).await {
         Ok(Ok(status)) => return Ok(status),
         Ok(Err(error)) => error,
-        Err(Elapsed::Starved) => return Err(STARVED.to_owned()),
+        Err(Elapsed::Starved) => return Err(NodeError::Starved),
         Err(_) => AttachError::Silent,
     };
     channel::note_failure(addr, &error);
-    Err(error.to_string())
+    Err(match error {
+        AttachError::OtherUser => NodeError::OtherUser(error.to_string()),
+        _ => NodeError::Unreachable(error.to_string()),
+    })
 }
 
 /// As `cluster_status`, also behind a load balancer: members whose own addresses do not answer are asked through it.
@@ -217,11 +219,10 @@ fn leading_view(views: &[NodeView]) -> Result<&NodeView, ClientError> {
 
 /// Says so if a node does not serve the user of this process. Waiting does not help then.
 pub fn refusal_of_user(views: &[NodeView]) -> Option<String> {
-    let refusal = AttachError::OtherUser.to_string();
-    views
-        .iter()
-        .find(|view| view.status.as_ref().err() == Some(&refusal))
-        .map(|view| format!("{} {refusal}", view.addr))
+    views.iter().find_map(|view| match &view.status {
+        Err(NodeError::OtherUser(refusal)) => Some(format!("{} {refusal}", view.addr)),
+        _ => None,
+    })
 }
 
 /// Changes that only administrators may make. Repeating one is harmless.
@@ -361,7 +362,7 @@ pub fn no_leader(views: &[NodeView]) -> String {
     if let Some(strangers) = clusters::strangers(views) {
         return format!("no leader: {up} of {} metadata nodes answer for this cluster; {strangers}", views.len());
     }
-    let is_starved = |view: &NodeView| view.status.as_ref().is_err_and(|why| why == STARVED);
+    let is_starved = |view: &NodeView| matches!(view.status, Err(NodeError::Starved));
     if views.iter().any(is_starved) {
         return "this machine is too overloaded to ask the metadata nodes: try again, or from another".to_owned();
     }
@@ -383,12 +384,12 @@ mod tests {
     }
 
     fn down(addr: &str) -> NodeView {
-        NodeView { addr: addr.into(), status: Err("not reachable".into()) }
+        NodeView { addr: addr.into(), status: Err(NodeError::Unreachable("not reachable".into())) }
     }
 
     #[test]
     fn a_starved_client_blames_itself_also_if_some_nodes_have_answered() {
-        let unasked = NodeView { addr: "n2:1".into(), status: Err(STARVED.into()) };
+        let unasked = NodeView { addr: "n2:1".into(), status: Err(NodeError::Starved) };
         assert!(no_leader(&[up(1, "follower", 1), unasked]).starts_with("this machine is too overloaded"));
     }
 

@@ -165,7 +165,7 @@ impl MetaClient {
             return Some(ClientError::Failed("a new cluster has replaced the metadata nodes".to_owned()));
         }
         match &self.link.core.lock().session.state {
-            State::Over(why @ ClientError::Failed(_)) => Some(why.clone()),
+            State::Over(why @ (ClientError::Failed(_) | ClientError::Caused(_))) => Some(why.clone()),
             _ => None,
         }
     }

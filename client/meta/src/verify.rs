@@ -102,8 +102,8 @@ async fn until<T>(deadline: Instant, call: impl Future<Output = Result<T, Status
 }
 
 async fn reach(config: &MetaConfig, view: &NodeView) -> Result<Admin, Status> {
-    view.status.as_ref().map_err(Status::unavailable)?;
-    connect(config, &view.addr).await.map_err(Status::unavailable)
+    view.status.as_ref().map_err(|error| Status::unavailable(error.to_string()))?;
+    connect(config, &view.addr).await.map_err(|error| Status::unavailable(error.to_string()))
 }
 
 /// A node holds its state at one log index for as long as this lives.
@@ -180,7 +180,7 @@ async fn check_in_turn(
 fn verified((view, answer): (&NodeView, Result<pb::VerifyReply, Status>)) -> Result<Verified, ClientError> {
     let addr = view.addr.clone();
     match (&view.status, answer) {
-        (Err(why), _) => Ok(Verified { addr, id: 0, reachable: false, answer: Err(why.clone()) }),
+        (Err(why), _) => Ok(Verified { addr, id: 0, reachable: false, answer: Err(why.to_string()) }),
         (_, Err(status)) if status.code() == Code::PermissionDenied => Err(ClientError::Failed(describe(&status))),
         (Ok(node), answer) => {
             Ok(Verified { addr, id: node.id, reachable: true, answer: answer.map_err(|status| describe(&status)) })

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::stream;
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_blocks::keys::block_len;
-use holdfast_blocks::object::{Body, ObjectError, ObjectStore, Progress, pieces_of};
+use holdfast_blocks::object::{Body, Cause, ObjectError, ObjectStore, Progress, pieces_of};
 use holdfast_meta::transport::channel::describe;
 use holdfast_meta::transport::proxy::{self, DialError};
 use holdfast_meta::{MetaApi, MetaClient};
@@ -45,7 +45,7 @@ pub struct ProxyStore {
 }
 
 fn unsupported<T>(what: &str) -> Result<T, ObjectError> {
-    Err(ObjectError::Refused(format!("a token cannot {what}")))
+    Err(ObjectError::refused(format!("a token cannot {what}")))
 }
 
 impl ProxyStore {
@@ -54,7 +54,7 @@ impl ProxyStore {
     }
 
     fn meta(&self) -> Result<Arc<MetaClient>, ObjectError> {
-        self.meta.upgrade().ok_or_else(|| ObjectError::Refused("the volume is closed".to_owned()))
+        self.meta.upgrade().ok_or_else(|| ObjectError::refused("the volume is closed"))
     }
 
     async fn connection(&self) -> Result<Arc<Connection>, ObjectError> {
@@ -76,11 +76,11 @@ impl ProxyStore {
                 *self.state.lock() = State { connection: Some(connection.clone()), failed: None };
                 Ok(connection)
             }
-            Err(DialError::Refused(refusal)) if refusal.is_final() => Err(ObjectError::Refused(refusal.to_string())),
+            Err(DialError::Refused(refusal)) if refusal.is_final() => Err(ObjectError::refused(refusal)),
             Err(error) => {
                 let why = format!("proxy {addr} {error}");
                 self.state.lock().failed = Some(addr);
-                Err(ObjectError::Unavailable(why))
+                Err(ObjectError::unavailable(why))
             }
         }
     }
@@ -91,15 +91,15 @@ impl ProxyStore {
         // With a source, the error is not the proxy's answer, but that of the transport.
         match Some(status.code()).filter(|_| std::error::Error::source(status).is_none()) {
             Some(Code::NotFound) => ObjectError::NotFound(key.to_owned()),
-            Some(Code::ResourceExhausted) => ObjectError::full(&why),
-            Some(Code::Aborted) => ObjectError::Busy { reason: why, retry_after: BUSY_PAUSE },
-            Some(Code::AlreadyExists | Code::InvalidArgument | Code::PermissionDenied) => ObjectError::Refused(why),
+            Some(Code::ResourceExhausted) => ObjectError::new(Cause::Full, why),
+            Some(Code::Aborted) => ObjectError::busy(why, BUSY_PAUSE),
+            Some(Code::AlreadyExists | Code::InvalidArgument | Code::PermissionDenied) => ObjectError::refused(why),
             _ => {
                 let mut state = self.state.lock();
                 if state.connection.take_if(|current| Arc::ptr_eq(current, connection)).is_some() {
                     state.failed = Some(connection.addr.clone());
                 }
-                ObjectError::Unavailable(why)
+                ObjectError::unavailable(why)
             }
         }
     }

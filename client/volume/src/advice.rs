@@ -19,7 +19,7 @@ impl From<Error> for ClientError {
             Error::Key(error) => error.into(),
             Error::Unavailable(why) => ClientError::Unavailable(why),
             Error::SessionLost => ClientError::SessionLost,
-            Error::Store(why) => ClientError::Object(why),
+            Error::Store(why) => ClientError::store(why),
             Error::Damaged(why) => ClientError::Damaged(why),
             Error::Protocol(why) => ClientError::Protocol(why),
             Error::Unsaved(left) => {

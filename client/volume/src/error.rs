@@ -175,10 +175,13 @@ impl From<ClientError> for Error {
             ClientError::SessionLost => Error::SessionLost,
             ClientError::Unavailable(why) => Error::Unavailable(why),
             ClientError::Protocol(why) => Error::Protocol(why),
-            ClientError::Object(why) => Error::Store(why),
+            ClientError::Object(error) => Error::Store(error.to_string()),
             ClientError::Damaged(why) | ClientError::NotUploaded(why) => Error::Damaged(why),
             ClientError::Usage(why) => Error::InvalidOptions(why),
             ClientError::Failed(why) => Error::Failed(why),
+            ClientError::Caused(_) | ClientError::Superseded | ClientError::WritebackLost => {
+                Error::Failed(error.to_string())
+            }
         }
     }
 }

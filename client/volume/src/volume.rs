@@ -117,11 +117,7 @@ impl Volume {
         vfs.meta.barrier().await?;
         vfs.data.drain_stage(None).await?;
         let losses = vfs.meta.losses() + vfs.data.loss_count();
-        if self.0.losses_told.swap(losses, SeqCst) == losses {
-            Ok(())
-        } else {
-            Err(holdfast_meta::writeback::lost().into())
-        }
+        if self.0.losses_told.swap(losses, SeqCst) == losses { Ok(()) } else { Err(ClientError::WritebackLost.into()) }
     }
 
     /// Saves the data of open files, sends what [`Options::writeback`] has held back, and uploads the stage. Then it

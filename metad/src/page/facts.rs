@@ -15,7 +15,7 @@ use crate::rpc::clients::top::Delays;
 use crate::rpc::clients::unsaved;
 use futures::future::join_all;
 use holdfast_daemon::findings::{self, Finding};
-use holdfast_daemon::nodes::{self, NodeView};
+use holdfast_daemon::nodes::{self, NodeError, NodeView};
 use holdfast_daemon::{clusters, show};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::{self, admin_client::AdminClient};
@@ -121,7 +121,8 @@ fn sessions(store: &NodeStore) -> Result<BTreeMap<u32, Vec<pb::SessionInfo>>, St
 }
 
 async fn ask(parts: &Parts, addr: &str) -> (NodeView, Report) {
-    let view = |status| NodeView { addr: addr.to_owned(), status };
+    let view =
+        |status: Result<_, String>| NodeView { addr: addr.to_owned(), status: status.map_err(NodeError::Unreachable) };
     let channel = match connect_lazy(addr, parts.admin.0.dial.certificates.clone(), false) {
         Ok(channel) => channel,
         Err(error) => return (view(Err(format!("has a wrong address: {error}"))), Report::default()),

@@ -54,6 +54,6 @@ impl Watched {
     }
 
     fn is_there(&self) -> Result<(), ClientError> {
-        self.away.get().map_or(Ok(()), |why| Err(ClientError::Object(format!("{} does not answer: {why}", self.url()))))
+        self.away.get().map_or(Ok(()), |why| Err(ClientError::store(format!("{} does not answer: {why}", self.url()))))
     }
 }

@@ -176,7 +176,7 @@ impl Catalog<'_> {
 
 /// Whether a listing has failed because nobody has created the place of the backups.
 pub fn is_absent(error: &ClientError) -> bool {
-    Cause::of(error) == Some(Cause::NoDirectory)
+    error.store_cause() == Some(Cause::NoDirectory)
 }
 
 /// As many entries as the cluster takes. The listing still protects the others.

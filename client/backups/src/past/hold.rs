@@ -87,7 +87,7 @@ impl Hold {
             }
             Ok(())
         };
-        let late = |_| ClientError::Object(format!("no answer within {} s", DEADLINE.as_secs()));
+        let late = |_| ClientError::store(format!("no answer within {} s", DEADLINE.as_secs()));
         tokio::time::timeout(DEADLINE, replace).await.map_err(late)?
     }
 }

@@ -68,7 +68,9 @@ impl Past {
             let known_count = damaged.count();
             match Past::open_avoiding(&place, request, &damaged, operator).await {
                 opened if damaged.explain(&opened, known_count, operator) => {}
-                Err(ClientError::Failed(why)) if known_count > 0 => return Err(ClientError::Damaged(why)),
+                Err(error @ (ClientError::Failed(_) | ClientError::Caused(_))) if known_count > 0 => {
+                    return Err(ClientError::Damaged(error.to_string()));
+                }
                 opened => return opened,
             }
         }

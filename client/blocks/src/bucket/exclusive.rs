@@ -86,7 +86,7 @@ impl Bucket {
             earlier = Some(found);
             tokio::time::sleep(SETTLE).await;
         }
-        Err(ObjectError::Unavailable(format!("another put of block {name} is under way")))
+        Err(ObjectError::unavailable(format!("another put of block {name} is under way")))
     }
 
     async fn compare(&self, name: BlockName, block: &Bytes) -> Result<Found, ObjectError> {
@@ -114,7 +114,7 @@ impl Bucket {
 }
 
 fn taken(name: BlockName) -> ObjectError {
-    ObjectError::Refused(format!(
+    ObjectError::refused(format!(
         "block {name} exists with other bytes, so a copy of this machine uses the same session: mount again"
     ))
 }

@@ -82,7 +82,7 @@ impl Seen {
         match read {
             Ok(_) if self.misses.get(&writer).is_some_and(|misses| slice < misses.lowest_slice) => self.failed = None,
             Ok(_) => (self.failed, _) = (None, self.misses.remove(&writer)),
-            Err(BlockError::Store(ObjectError::Unavailable(why))) => self.fail(why),
+            Err(BlockError::Store(ObjectError::Unavailable(why))) => self.fail(&why.to_string()),
             Err(error) => {
                 let misses = self.misses.entry(writer).or_insert(Misses { count: 0, lowest_slice: slice, last: now });
                 *misses = Misses { count: misses.count + 1, lowest_slice: misses.lowest_slice.min(slice), last: now };

@@ -2,7 +2,7 @@
 //! ASCII, with a length, a date and an ETag, and exactly the range that was asked for. The bytes are always those that
 //! the store keeps, also of an object with a Content-Encoding.
 
-use super::failure::Failure;
+use super::ObjectError;
 use super::habits::Habits;
 use super::listing::in_ascii;
 use super::progress::Progress;
@@ -270,11 +270,11 @@ fn set(headers: &mut HeaderMap, name: &'static str, value: &str) {
 }
 
 fn refused(why: &str) -> HttpError {
-    HttpError::new(HttpErrorKind::Unknown, Failure::refused(why))
+    HttpError::new(HttpErrorKind::Unknown, ObjectError::refused(why))
 }
 
 fn unavailable(why: &str) -> HttpError {
-    HttpError::new(HttpErrorKind::Unknown, Failure::unavailable(why))
+    HttpError::new(HttpErrorKind::Unknown, ObjectError::unavailable(why))
 }
 
 #[cfg(test)]

@@ -1,9 +1,7 @@
 //! Reads the reply to a request that deletes many objects. Its status is a success even if no object was deleted.
 
-use super::ObjectError;
-use super::cause::Cause;
-use super::failure::Failure;
 use super::verdict::{Intent, Reply, element};
+use super::{Cause, ObjectError};
 use object_store::HeaderMap;
 
 /// How a reply names an object of its request.
@@ -25,11 +23,11 @@ pub struct Undeleted {
     /// That of the first one, unless another one was throttled.
     pub error: ObjectError,
     #[source]
-    failure: Failure,
+    failure: ObjectError,
 }
 
 impl Undeleted {
-    fn new(items: Vec<Item>, failure: Failure) -> Undeleted {
+    fn new(items: Vec<Item>, failure: ObjectError) -> Undeleted {
         Undeleted { items, error: failure.clone().into(), failure }
     }
 }
@@ -93,7 +91,7 @@ mod tests {
         let body: String = [202, 403, 404, 503].into_iter().enumerate().map(part).collect();
         let left = of_azure(&body).expect("some have failed");
         assert_eq!(left.items, [Item::Position(1), Item::Position(3)]);
-        assert_eq!(left.failure.cause, Some(Cause::Throttled));
+        assert_eq!(left.failure.cause(), Some(Cause::Throttled));
     }
 
     #[test]

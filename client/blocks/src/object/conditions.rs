@@ -1,9 +1,7 @@
 //! Conditions: whether a store takes conditional puts. Each put of a block has the condition, until the store has shown
 //! that it refuses such puts and takes plain ones.
 
-use super::backend::Backend;
-use super::failure::Failure;
-use super::{Body, Cause};
+use super::{Body, Cause, ObjectError, ObjectStore};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 /// After so many refusals in a row, no condition is sent any more.
@@ -27,15 +25,21 @@ pub struct Attempts {
 impl Attempts {
     /// Whether an earlier attempt has left an object. A store may refuse a condition by closing the connection while
     /// the body is sent, and then no retry would ever get an answer.
-    pub async fn find_object(&self, store: &dyn Backend, key: &str) -> bool {
+    pub async fn find_object(&self, store: &dyn ObjectStore, key: &str) -> bool {
         self.may_have_stored.swap(true, Relaxed) && !self.owns_object.load(Relaxed) && store.head(key).await.is_ok()
     }
 }
 
 impl Conditions {
     /// One attempt. False: the key has an object, which stays.
-    pub async fn put(&self, store: &dyn Backend, key: &str, body: &Body, attempts: &Attempts) -> Result<bool, Failure> {
-        let plain = async || store.put(key, body.clone()).await.map(|()| true);
+    pub async fn put(
+        &self,
+        store: &dyn ObjectStore,
+        key: &str,
+        body: &Body,
+        attempts: &Attempts,
+    ) -> Result<bool, ObjectError> {
+        let plain = async || store.put_body(key, body.clone()).await.map(|()| true);
         if self.refusals.load(Relaxed) >= REFUSALS_MAX || attempts.owns_object.load(Relaxed) {
             attempts.may_have_stored.store(false, Relaxed);
             return plain().await;
@@ -51,7 +55,7 @@ impl Conditions {
             }
             Err(failure) => Err(failure),
         };
-        match result.as_ref().err().and_then(|failure| failure.cause) {
+        match result.as_ref().err().and_then(|failure| failure.cause()) {
             // Some stores keep a body although they report it as damaged.
             Some(Cause::Misstored | Cause::DamagedBody) => attempts.owns_object.store(true, Relaxed),
             Some(Cause::Transient) | None => {}
@@ -62,8 +66,8 @@ impl Conditions {
 
     /// A refusal without an error code may also be that of a proxy whose store is away. A proxy that drops the header
     /// breaks the signature.
-    fn may_be_about_condition(&self, failure: &Failure) -> bool {
-        let is_unclear = matches!(failure.cause, Some(Cause::Unsupported | Cause::Unexplained | Cause::WrongSecret));
+    fn may_be_about_condition(&self, failure: &ObjectError) -> bool {
+        let is_unclear = matches!(failure.cause(), Some(Cause::Unsupported | Cause::Unexplained | Cause::WrongSecret));
         failure.is(Cause::Refused) || (is_unclear && !self.have_worked.load(Relaxed))
     }
 }

@@ -97,12 +97,12 @@ impl FaultStore {
     }
 
     fn put_failure(&self) -> Option<ObjectError> {
-        let failed = || Some(ObjectError::Unavailable("injected: put".into()));
+        let failed = || Some(ObjectError::unavailable("injected: put"));
         let percent = {
             let mut faults = self.faults.lock();
             if let (count @ 1.., retry_after) = faults.puts_busy {
                 faults.puts_busy.0 = count - 1;
-                return Some(ObjectError::Busy { reason: "injected: busy".into(), retry_after });
+                return Some(ObjectError::busy("injected: busy", retry_after));
             }
             if faults.puts_fail_next > 0 {
                 faults.puts_fail_next -= 1;
@@ -160,7 +160,7 @@ impl FaultStore {
             tokio::time::sleep(delay).await;
         }
         if fails || self.hits(percent) {
-            return Err(ObjectError::Unavailable("injected: get".into()));
+            return Err(ObjectError::unavailable("injected: get"));
         }
         Ok(())
     }
@@ -183,7 +183,7 @@ impl ObjectStore for FaultStore {
         let refuses = self.faults.lock().overwrites_refused && self.inner.head(key).await.is_ok();
         let refuses = refuses || self.faults.lock().put_bytes_max.is_some_and(|most| len > most as u64);
         let result = match self.put_failure() {
-            _ if refuses => Err(ObjectError::Refused("injected: refused".into())),
+            _ if refuses => Err(ObjectError::refused("injected: refused")),
             Some(error) => Err(error),
             None => match self.mangle_put(body) {
                 Some(body) => self.inner.put_body(key, body).await,
@@ -211,7 +211,7 @@ impl ObjectStore for FaultStore {
     async fn delete(&self, key: &str) -> Result<(), ObjectError> {
         self.counts.lock().deletes += 1;
         if self.faults.lock().deletes_fail {
-            return Err(ObjectError::Unavailable("injected: delete".into()));
+            return Err(ObjectError::unavailable("injected: delete"));
         }
         self.inner.delete(key).await
     }

@@ -1,10 +1,9 @@
 //! The two folders that a typed bucket URL can mean (spelling.rs), and which of them has a volume's objects.
 
-use super::failure::Retry;
+use super::kinds;
 use super::open::settings_of;
 use super::settings::bucket_url;
 use super::spelling::{self, MARK};
-use super::{ObjectError, kinds};
 use futures::TryStreamExt;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
@@ -84,7 +83,7 @@ async fn has_objects(storage: &pb::Storage, prefix: &str) -> Result<bool, Client
     let first = opened.bucket.list(Some(&below)).try_next().await;
     match first.map_err(|error| settings.cleaner().error(prefix, &error)) {
         // A policy may allow only one of the folders. Wrong credentials fail the command's next request.
-        Err(failure) if failure.retry == Retry::Never => Ok(false),
-        first => Ok(first.map_err(ObjectError::from)?.is_some()),
+        Err(failure) if !failure.is_retryable() => Ok(false),
+        first => Ok(first?.is_some()),
     }
 }

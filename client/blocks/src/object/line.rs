@@ -1,7 +1,7 @@
 //! Line: who may send a request to the store now. A program's own request goes at once. A guess waits until places and
 //! bandwidth are spare, or until a program wants its bytes. So no program waits behind a guess.
 
-use super::failure::Failure;
+use super::ObjectError;
 use super::pace::{Direction, Late, Pace};
 use super::pool::Attempt;
 use super::progress::Progress;
@@ -93,7 +93,7 @@ impl Line {
     }
 
     /// Runs one attempt, and learns whether the store is busy.
-    pub async fn attempt<T>(&self, request: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    pub async fn attempt<T>(&self, request: impl Future<Output = Result<T, ObjectError>>) -> Result<T, ObjectError> {
         let answer = request.await;
         match &answer {
             Err(failure) if failure.is_busy() => self.pace.lock().slow_down(self.began.elapsed()),
@@ -111,9 +111,9 @@ impl Line {
         direction: Direction,
         len: u64,
         request: impl Fn() -> F,
-    ) -> Result<T, Failure>
+    ) -> Result<T, ObjectError>
     where
-        F: Future<Output = Result<T, Failure>>,
+        F: Future<Output = Result<T, ObjectError>>,
     {
         let start = Instant::now();
         let late = self.pace.lock().late(direction, len);

@@ -4,7 +4,6 @@
 //! creates the volume's directory with a marker file. Without the marker, every operation fails: then the disk is not
 //! mounted, or the directory was moved. That must not look like lost objects, and must not start a second tree.
 
-use super::failure::Failure;
 use super::privacy::{self, MARKER};
 use super::sizes;
 use super::{Body, Cause, ObjectError, ObjectStore};
@@ -44,14 +43,14 @@ impl LocalStore {
         let store = self.clone();
         task::spawn_for_store(move || work(&store))
             .await
-            .map_err(|error| ObjectError::Unavailable(format!("local store task: {error}")))?
+            .map_err(|error| ObjectError::unavailable(format!("local store task: {error}")))?
     }
 
     /// Refuses a key that leaves the root, although our own keys never do.
     fn path(&self, key: &str) -> Result<PathBuf, ObjectError> {
         let relative = Path::new(key);
         if !relative.components().all(|part| matches!(part, Component::Normal(_))) {
-            return Err(ObjectError::Refused(format!("object name {key:?} is not a plain path")));
+            return Err(ObjectError::refused(format!("object name {key:?} is not a plain path")));
         }
         Ok(self.root.join(relative))
     }
@@ -62,7 +61,7 @@ impl LocalStore {
         let text =
             format!("the bucket directory {root} has vanished (its marker {MARKER}: {error}): is its disk mounted?");
         let is_denied = error.kind() == io::ErrorKind::PermissionDenied;
-        Err(if is_denied { ObjectError::Refused(text) } else { Failure::new(Cause::NoDirectory, text).into() })
+        Err(if is_denied { ObjectError::refused(text) } else { ObjectError::new(Cause::NoDirectory, text) })
     }
 
     /// The error for a missing object. If the whole bucket is missing, the error says that.
@@ -71,7 +70,7 @@ impl LocalStore {
     }
 
     /// As `error_of`, unless the error is that of a bare mount point.
-    fn failed(&self, what: &str, path: &Path, error: &io::Error) -> ObjectError {
+    fn failed(&self, what: &str, path: &Path, error: io::Error) -> ObjectError {
         self.check_marker().err().filter(ObjectError::is_outage).unwrap_or_else(|| error_of(what, path, error))
     }
 
@@ -90,7 +89,7 @@ impl LocalStore {
             match fs::create_dir(dir) {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                Err(error) => return Err(self.failed("make directory", dir, &error)),
+                Err(error) => return Err(self.failed("make directory", dir, error)),
             }
             // Also if another task has just created it: that task may not have synced it yet.
             self.sync_dir(dir.parent().unwrap_or(dir))?;
@@ -102,7 +101,7 @@ impl LocalStore {
         if !self.sync {
             return Ok(());
         }
-        File::open(dir).and_then(|file| file.sync_all()).map_err(|error| self.failed("sync directory", dir, &error))
+        File::open(dir).and_then(|file| file.sync_all()).map_err(|error| self.failed("sync directory", dir, error))
     }
 
     /// `put` gets the path of the object and of its directory.
@@ -113,9 +112,9 @@ impl LocalStore {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.check_marker()?;
                 self.make_parents(&parent)?;
-                put(&path, &parent).map_err(|error| self.failed("write", &path, &error))
+                put(&path, &parent).map_err(|error| self.failed("write", &path, error))
             }
-            other => other.map_err(|error| self.failed("write", &path, &error)),
+            other => other.map_err(|error| self.failed("write", &path, error)),
         }
     }
 
@@ -190,7 +189,7 @@ impl LocalStore {
             // Not every filesystem has links, or as many.
             Err(_) => {
                 let body = self.get_blocking(from, Some(0..size))?;
-                self.replace_at(&new, parent, &body.into()).map_err(|error| self.failed("write", &new, &error))
+                self.replace_at(&new, parent, &body.into()).map_err(|error| self.failed("write", &new, error))
             }
         }
     }
@@ -200,7 +199,7 @@ impl LocalStore {
         let opened = File::open(&path).and_then(|file| file.metadata().map(|meta| (file, meta.len())));
         opened.map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => self.not_found(key),
-            _ => self.failed("read", &path, &error),
+            _ => self.failed("read", &path, error),
         })
     }
 
@@ -208,10 +207,10 @@ impl LocalStore {
         let (file, size) = self.open_object(key)?;
         let range = range.map_or(0..size, |range| range.start..range.end.min(size));
         if range.start > range.end {
-            return Err(ObjectError::Refused(format!("object {key} has {size} bytes, asked for {range:?}")));
+            return Err(ObjectError::refused(format!("object {key} has {size} bytes, asked for {range:?}")));
         }
         if range.end - range.start > sizes::bytes_max(key) {
-            return Err(ObjectError::Refused(format!(
+            return Err(ObjectError::refused(format!(
                 "object {key} has {size} bytes, more than any object of Holdfast"
             )));
         }
@@ -223,7 +222,7 @@ impl LocalStore {
             }
         }
         let mut body = vec![0_u8; len];
-        file.read_exact_at(&mut body, range.start).map_err(|error| self.failed("read", Path::new(key), &error))?;
+        file.read_exact_at(&mut body, range.start).map_err(|error| self.failed("read", Path::new(key), error))?;
         Ok(body.into())
     }
 
@@ -233,7 +232,7 @@ impl LocalStore {
             Ok(()) => Ok(()),
             // Only if the bucket is there, the object is really gone. Otherwise it would stay for ever.
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.check_marker(),
-            Err(error) => Err(self.failed("delete", &path, &error)),
+            Err(error) => Err(self.failed("delete", &path, error)),
         }
     }
 
@@ -247,10 +246,10 @@ impl LocalStore {
             let entries = match fs::read_dir(&dir) {
                 Ok(entries) => entries,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(self.failed("list", &dir, &error)),
+                Err(error) => return Err(self.failed("list", &dir, error)),
             };
             for entry in entries {
-                let entry = entry.map_err(|error| self.failed("list", &dir, &error))?;
+                let entry = entry.map_err(|error| self.failed("list", &dir, error))?;
                 if entry.file_name().as_encoded_bytes().starts_with(b".") {
                     continue;
                 }
@@ -262,7 +261,7 @@ impl LocalStore {
                         found.push((key.to_string_lossy().into_owned(), meta.len()));
                     }
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    Err(error) => return Err(self.failed("list", &path, &error)),
+                    Err(error) => return Err(self.failed("list", &path, error)),
                 }
             }
         }
@@ -271,11 +270,11 @@ impl LocalStore {
     }
 
     fn prepare_blocking(&self) -> Result<(), ObjectError> {
-        privacy::create(&self.root).map_err(|error| error_of("make directory", &self.root, &error))?;
+        privacy::create(&self.root).map_err(|error| error_of("make directory", &self.root, error))?;
         let marker = self.root.join(MARKER);
         let text = "A Holdfast volume keeps its objects here. Without this file its mounts refuse to write.\n";
-        let file = File::create(&marker).map_err(|error| error_of("make", &marker, &error))?;
-        self.fill(&file, &marker, &Bytes::from(text).into()).map_err(|error| error_of("write", &marker, &error))?;
+        let file = File::create(&marker).map_err(|error| error_of("make", &marker, error))?;
+        self.fill(&file, &marker, &Bytes::from(text).into()).map_err(|error| error_of("write", &marker, error))?;
         for dir in self.root.ancestors().take(3).filter(|dir| !dir.as_os_str().is_empty()) {
             self.sync_dir(dir)?;
         }
@@ -283,15 +282,16 @@ impl LocalStore {
     }
 }
 
-fn error_of(what: &str, path: &Path, error: &io::Error) -> ObjectError {
+fn error_of(what: &str, path: &Path, error: io::Error) -> ObjectError {
     let text = format!("{what} {}: {error}", path.display());
-    match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ObjectError::full(&text),
+    let classified = match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ObjectError::new(Cause::Full, text),
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::NotADirectory => {
-            ObjectError::Refused(text)
+            ObjectError::refused(text)
         }
-        _ => ObjectError::Unavailable(text),
-    }
+        _ => ObjectError::unavailable(text),
+    };
+    classified.with_source(error)
 }
 
 fn open_direct(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
@@ -410,7 +410,7 @@ mod tests {
             store.delete("chunks/0/0/1_0_1").await.expect_err("delete"),
             store.list("").await.expect_err("list"),
         ] {
-            assert!(matches!(&error, ObjectError::Refused(text) if text.contains("vanished")), "{error}");
+            assert!(matches!(&error, ObjectError::Refused(why) if why.to_string().contains("vanished")), "{error}");
         }
         assert!(!bucket.exists());
 

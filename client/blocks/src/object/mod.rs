@@ -1,12 +1,10 @@
 //! Immutable objects in any object store. Nothing here knows of blocks.
-//! `open` builds the stack retry(verify(rotation(backend))), one wrapper for each concern. Inside it, errors are
-//! of the type `Failure`.
+//! `open` builds the stack retry(verify(rotation(backend))), one wrapper for each concern. All are an `ObjectStore`.
+//! Those below `RetryStore` make one attempt for each call.
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use failure::Failure;
 use futures::future::try_join_all;
-use holdfast_common::error::ClientError;
 use holdfast_common::wait::Wait;
 use holdfast_daemon::task;
 use std::fmt::Debug;
@@ -15,12 +13,9 @@ use std::time::Duration;
 
 mod addresses;
 mod answers;
-mod backend;
 pub mod batch;
-mod cause;
 mod conditions;
 pub mod export;
-mod failure;
 pub mod fault;
 pub mod folders;
 mod habits;
@@ -67,8 +62,8 @@ mod wire;
 mod witness;
 
 pub use crate::body::Body;
-pub use cause::Cause;
 pub use habits::{DELETES_BY_AGE, HARMFUL_RULES, KEEPS_VERSIONS};
+pub use holdfast_common::object_error::{Cause, ObjectError};
 pub(crate) use line::as_guess;
 pub use local::LocalStore;
 pub use machine::{ENDPOINT, record_endpoint};
@@ -80,59 +75,6 @@ pub use prove::prove;
 pub use refusing::refusing;
 pub use settings::MACHINE;
 
-/// Why an object operation failed, after the retries that this layer does.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ObjectError {
-    #[error("object {0} does not exist")]
-    NotFound(String),
-    /// Wrong credentials, a missing bucket or a refused request. A retry does not help.
-    #[error("{0}")]
-    Refused(String),
-    /// The store did not answer, or not in time.
-    #[error("{0}")]
-    Unavailable(String),
-    /// The store asks for a pause before the next request.
-    #[error("{reason}")]
-    Busy { reason: String, retry_after: Duration },
-}
-
-impl ObjectError {
-    /// The error for which `is_full` holds.
-    pub fn full(detail: &str) -> ObjectError {
-        Failure::new(Cause::Full, detail).into()
-    }
-
-    /// Whether a put was refused because a disk or the bucket's quota is full.
-    pub fn is_full(&self) -> bool {
-        self.kind() == Some(Cause::Full)
-    }
-
-    /// Whether the store is away. Otherwise the error is its own answer.
-    pub fn is_outage(&self) -> bool {
-        match self {
-            ObjectError::NotFound(_) => false,
-            ObjectError::Refused(_) => self.kind() == Some(Cause::NoDirectory),
-            ObjectError::Unavailable(_) | ObjectError::Busy { .. } => !self.kind().is_some_and(Cause::is_own_refusal),
-        }
-    }
-
-    /// Whether a put was refused because of a limit for the size of a body.
-    pub fn is_too_large(&self) -> bool {
-        self.kind() == Some(Cause::TooLarge)
-    }
-
-    /// Whether S3 or Azure has refused a read, because the object is in an archive.
-    pub fn is_archived(&self) -> bool {
-        self.kind() == Some(Cause::Archived)
-    }
-}
-
-impl From<ObjectError> for ClientError {
-    fn from(error: ObjectError) -> ClientError {
-        ClientError::Object(error.to_string())
-    }
-}
-
 /// Objects that `delete_all` should get at once.
 pub const DELETE_ALL_MAX: usize = 256;
 /// Parallel deletions of a store that deletes one object at a time. Few, because this is a background job.
@@ -141,7 +83,7 @@ const DELETES_MAX: usize = 8;
 /// For work that takes milliseconds, in which a thread of the runtime would do nothing else.
 pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ObjectError> {
     let done = task::spawn_for_store(work).await;
-    done.map_err(|error| ObjectError::Unavailable(format!("a thread failed: {error}")))
+    done.map_err(|error| ObjectError::unavailable(format!("a thread failed: {error}")))
 }
 
 /// What there is of a range.
@@ -162,7 +104,7 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     /// A conditional put, for writers that cannot be trusted to repeat the same bytes. False: the key has an object,
     /// which stays. Some stores ignore the condition, so try it before you rely on it.
     async fn put_new(&self, _key: &str, _body: Body) -> Result<bool, ObjectError> {
-        Err(Failure::new(Cause::Unsupported, "a conditional PUT").into())
+        Err(ObjectError::new(Cause::Unsupported, "a conditional PUT"))
     }
     /// As `put_new` where the store has conditions, and otherwise as `put_body`. It costs no more than a plain put.
     async fn put_block(&self, key: &str, body: Body) -> Result<bool, ObjectError> {

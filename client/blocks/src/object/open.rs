@@ -22,7 +22,6 @@
 //! `storage_class` (not for webdav and file) and `machine_credentials`; those of formats.rs. With an `http://` URL,
 //! nothing is encrypted on its way. A new option gets a row in options.rs, or users are told that it has no effect.
 
-use super::backend::{Adapter, Backend};
 use super::habits::Habits;
 use super::rates::Rates;
 use super::refusals::Refusals;
@@ -74,11 +73,8 @@ pub(super) fn open_watched(
 ) -> Result<(Arc<dyn ObjectStore>, Arc<Habits>), ClientError> {
     let (mut settings, requests_max) = settings_of(storage)?;
     settings.connector.refusals = Arc::new(refusals);
-    let backend: Arc<dyn Backend> = match storage.kind.as_str() {
-        "file" => {
-            let local = LocalStore::new(directory(&storage.url)?.join(prefix), !settings.flag("no_sync")?);
-            Arc::new(Adapter(Arc::new(local)))
-        }
+    let backend: Arc<dyn ObjectStore> = match storage.kind.as_str() {
+        "file" => Arc::new(LocalStore::new(directory(&storage.url)?.join(prefix), !settings.flag("no_sync")?)),
         _ => settings.remote(prefix, kinds::open(&settings)?),
     };
     let backend = match rotation.filter(|_| storage.kind != "file") {
@@ -90,7 +86,7 @@ pub(super) fn open_watched(
         true => Arc::new(VerifyStore::new(backend)),
         false => backend,
     };
-    let store = RetryStore::of_backend(backend, settings.connector.policy, requests_max).with_rates(rates);
+    let store = RetryStore::new(backend, settings.connector.policy, requests_max).with_rates(rates);
     // Some WebDAV servers write into the file itself. There the slower of two puts would cut a stored object short.
     let has_atomic_puts = storage.kind != "webdav" || settings.flag(ATOMIC_PUTS)?;
     let Connector { habits, refusals, .. } = settings.connector;

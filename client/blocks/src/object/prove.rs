@@ -26,7 +26,7 @@ pub async fn prove(store: &dyn ObjectStore, block_bytes: u32) -> Result<(), Clie
     let key = format!("proof/{:016x}", random::number());
     if let Err(error) = store.put(&key, body.clone()).await {
         // At a closed port, the delete would only double the wait.
-        if error.kind() != Some(Cause::PortClosed) {
+        if !error.is(Cause::PortClosed) {
             let _ = store.delete(&key).await;
         }
         return Err(failed("put", &error, "bucket URL, credentials, region, permission to write"));
@@ -45,7 +45,7 @@ pub async fn prove(store: &dyn ObjectStore, block_bytes: u32) -> Result<(), Clie
 async fn steps(store: &dyn ObjectStore, key: &str, body: &Bytes) -> Result<(), ClientError> {
     let got = store.get(key).await.map_err(|error| failed("get", &error, "permission to read"))?;
     if got != body {
-        return Err(ClientError::Object("proof failed at step get: the store returned other bytes".into()));
+        return Err(ClientError::store("proof failed at step get: the store returned other bytes"));
     }
     // After a lost reply, we put an object again. Some stores forbid that, or need another permission for it.
     store
@@ -57,13 +57,13 @@ async fn steps(store: &dyn ObjectStore, key: &str, body: &Bytes) -> Result<(), C
         .await
         .map_err(|error| failed("get range", &error, "does the store support range requests"))?;
     if part != body.slice(RANGE.start as usize..RANGE.end as usize) {
-        return Err(ClientError::Object("proof failed at step get range: the store does not honour ranges".into()));
+        return Err(ClientError::store("proof failed at step get range: the store does not honour ranges"));
     }
     is_listed(store, key).await?;
     store.delete(key).await.map_err(|error| failed("delete", &error, "permission to delete"))?;
     match store.get(key).await {
         Err(ObjectError::NotFound(_)) => Ok(()),
-        Ok(_) => Err(ClientError::Object("proof failed at step delete: the object is still there".into())),
+        Ok(_) => Err(ClientError::store("proof failed at step delete: the object is still there")),
         Err(error) => Err(failed("get after delete", &error, "permission to read and to list")),
     }
 }
@@ -78,7 +78,7 @@ async fn takes_whole_blocks(store: &dyn ObjectStore, key: &str, block_bytes: u32
     store.delete(key).await.map_err(|error| failed("delete", &error, "permission to delete"))?;
     match stored == len {
         true => Ok(()),
-        false => Err(wrong(ObjectError::Refused(format!("of {len} bytes that were sent, {stored} are stored")))),
+        false => Err(wrong(ObjectError::refused(format!("of {len} bytes that were sent, {stored} are stored")))),
     }
 }
 
@@ -92,16 +92,16 @@ async fn is_listed(store: &dyn ObjectStore, key: &str) -> Result<(), ClientError
             return Ok(());
         }
     }
-    Err(ClientError::Object("proof failed at step list: the new object is not listed (check: bucket URL)".into()))
+    Err(ClientError::store("proof failed at step list: the new object is not listed (check: bucket URL)"))
 }
 
 fn failed(step: &str, error: &ObjectError, check: &str) -> ClientError {
-    let check = match error.kind() {
+    let check = match error.cause() {
         Some(Cause::Certificate) => "the store's certificate",
         Some(Cause::PortClosed) => "bucket URL, and that the store runs: nothing listens on that port",
         _ => check,
     };
-    ClientError::Object(format!("proof failed at step {step}: {error} (check: {check})"))
+    ClientError::store(format!("proof failed at step {step}: {error} (check: {check})"))
 }
 
 #[cfg(test)]

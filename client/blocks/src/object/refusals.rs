@@ -2,8 +2,7 @@
 //! settings fail at once. Afterwards the settings are known to be right, and a refusal may be that of a proxy or of a
 //! store that restarts. Then only the store's own answer about the object is final.
 
-use super::Cause;
-use super::failure::{Failure, Retry};
+use super::{Cause, ObjectError};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 #[derive(Debug, Default)]
@@ -38,7 +37,7 @@ impl Refusals {
     }
 
     /// The result of an attempt to put. A refusal that may pass is retried.
-    pub fn of_put<T>(&self, result: Result<T, Failure>) -> Result<T, Failure> {
+    pub fn of_put<T>(&self, result: Result<T, ObjectError>) -> Result<T, ObjectError> {
         if result.is_ok() {
             self.trust_settings();
         }
@@ -48,7 +47,7 @@ impl Refusals {
     }
 
     /// The same for any other request.
-    pub fn of<T>(&self, result: Result<T, Failure>) -> Result<T, Failure> {
+    pub fn of<T>(&self, result: Result<T, ObjectError>) -> Result<T, ObjectError> {
         if result.is_ok() {
             self.note_success();
         }
@@ -56,14 +55,15 @@ impl Refusals {
     }
 
     /// The same for a request that has failed.
-    pub fn of_error(&self, error: Failure) -> Failure {
+    pub fn of_error(&self, error: ObjectError) -> ObjectError {
         retried_if(|cause| self.need_proof() && cause.may_be_outage(), error)
     }
 }
 
-fn retried_if(may_pass: impl FnOnce(Cause) -> bool, mut failure: Failure) -> Failure {
-    if failure.is_refusal() && failure.cause.is_some_and(may_pass) {
-        failure.retry = Retry::Soon;
+fn retried_if(may_pass: impl FnOnce(Cause) -> bool, error: ObjectError) -> ObjectError {
+    let is_retried = error.cause().is_some_and(may_pass);
+    match error {
+        ObjectError::Refused(reason) if is_retried => ObjectError::Unavailable(reason),
+        error => error,
     }
-    failure
 }

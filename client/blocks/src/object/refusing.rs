@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// Refuses every request with this reason.
 pub fn refusing(why: String) -> Arc<dyn ObjectStore> {
-    Arc::new(Refusing(ObjectError::Refused(why)))
+    Arc::new(Refusing(ObjectError::refused(why)))
 }
 
 #[derive(Debug)]

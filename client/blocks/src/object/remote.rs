@@ -1,13 +1,12 @@
 //! A prefix of a bucket behind crate object_store (S3, GCS, Azure Blob, WebDAV). Errors are sorted into our kinds, and
 //! no message of this file contains a credential.
 
-use super::backend::{Backend, delete_each};
 use super::batch::{Item, Undeleted};
-use super::failure::Failure;
 use super::habits::{BLOCKS_FOLDER, Habits};
+use super::pending::delete_each;
 use super::progress::Progress;
 use super::wire::raw_page;
-use super::{Body, Cause, DELETE_ALL_MAX, PendingDeletes, listing, sizes, transport};
+use super::{Body, Cause, DELETE_ALL_MAX, ObjectError, ObjectStore, PendingDeletes, listing, sizes, transport};
 use crate::buffer::AlignedBuf;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -159,32 +158,32 @@ impl RemoteStore {
         bucket.put_opts(&self.path(key), payload, options).await.map(drop)
     }
 
-    fn put_error(&self, key: &str, error: &object_store::Error) -> Failure {
+    fn put_error(&self, key: &str, error: &object_store::Error) -> ObjectError {
         match self.error(key, error) {
             // A put needs no object, so this 404 is about something else.
-            failure if failure.is(Cause::Missing) => Failure::unavailable(self.cleaner.clean(&with_causes(error))),
+            failure if failure.is(Cause::Missing) => ObjectError::unavailable(self.cleaner.clean(&with_causes(error))),
             other => other,
         }
     }
 
-    fn error(&self, key: &str, error: &object_store::Error) -> Failure {
+    fn error(&self, key: &str, error: &object_store::Error) -> ObjectError {
         self.cleaner.error(key, error)
     }
 }
 
 impl Cleaner {
     /// An error of the crate as one of ours. `wire` has classified it, unless the crate had to see the reply.
-    pub fn error(&self, key: &str, error: &object_store::Error) -> Failure {
+    pub fn error(&self, key: &str, error: &object_store::Error) -> ObjectError {
         use object_store::Error;
         let classified = match error {
             Error::Generic { .. } | Error::JoinError { .. } => transport::classify(error),
-            Error::NotFound { .. } => Failure::new(Cause::Missing, key),
-            Error::AlreadyExists { .. } => Failure::new(Cause::Unexplained, with_causes(error)),
-            Error::Precondition { .. } => Failure::new(Cause::Refused, with_causes(error)),
-            _ => Failure::refused(with_causes(error)),
+            Error::NotFound { .. } => ObjectError::new(Cause::Missing, key),
+            Error::AlreadyExists { .. } => ObjectError::new(Cause::Unexplained, with_causes(error)),
+            Error::Precondition { .. } => ObjectError::new(Cause::Refused, with_causes(error)),
+            _ => ObjectError::refused(with_causes(error)),
         };
         if classified.is(Cause::Missing) {
-            return Failure::new(Cause::Missing, key);
+            return ObjectError::new(Cause::Missing, key);
         }
         classified.map_detail(|detail| self.clean(detail))
     }
@@ -204,25 +203,29 @@ pub(super) async fn received(got: GetResult) -> object_store::Result<Bytes> {
 }
 
 #[async_trait]
-impl Backend for RemoteStore {
-    async fn put(&self, key: &str, body: Body) -> Result<(), Failure> {
+impl ObjectStore for RemoteStore {
+    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
         self.put_in_mode(key, body, PutMode::Overwrite).await.map_err(|error| self.put_error(key, &error))
     }
 
-    async fn put_new(&self, key: &str, body: Body) -> Result<bool, Failure> {
+    async fn put_new(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
         use object_store::Error::{AlreadyExists, NotImplemented, Precondition};
         match self.put_in_mode(key, body, PutMode::Create).await {
             Ok(()) => Ok(true),
             Err(AlreadyExists { .. } | Precondition { .. }) => Ok(false),
-            Err(NotImplemented { .. }) => Err(Failure::new(Cause::Unsupported, "a conditional PUT")),
+            Err(NotImplemented { .. }) => Err(ObjectError::new(Cause::Unsupported, "a conditional PUT")),
             Err(error) => Err(self.put_error(key, &error)),
         }
     }
 
-    async fn get(&self, key: &str) -> Result<Bytes, Failure> {
+    async fn put_block(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+        self.put_new(key, body).await
+    }
+
+    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
         let got = self.bucket.get(&self.path(key)).await.map_err(|error| self.error(key, &error))?;
         if got.meta.size > sizes::bytes_max(key) {
-            return Err(Failure::refused(format!(
+            return Err(ObjectError::refused(format!(
                 "object {key} has {} bytes, more than any object of Holdfast",
                 got.meta.size
             )));
@@ -230,34 +233,34 @@ impl Backend for RemoteStore {
         received(got).await.map_err(|error| self.error(key, &error))
     }
 
-    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, Failure> {
+    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
         let options = GetOptions { range: Some(GetRange::Bounded(range)), ..Default::default() };
         let got = self.bucket.get_opts(&self.path(key), options).await.map_err(|error| self.error(key, &error))?;
         received(got).await.map_err(|error| self.error(key, &error))
     }
 
-    async fn copy(&self, from: &str, to: &str) -> Result<(), Failure> {
+    async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
         let copied = self.bucket.copy(&self.path(from), &self.path(to)).await;
         match copied.map_err(|error| self.error(from, &error)) {
             // Not every server can copy.
-            Err(failure) if failure.is_refusal() => self.put(to, self.get(from).await?.into()).await,
+            Err(failure) if failure.is_refusal() => self.put(to, self.get(from).await?).await,
             other => other,
         }
     }
 
-    async fn head(&self, key: &str) -> Result<u64, Failure> {
+    async fn head(&self, key: &str) -> Result<u64, ObjectError> {
         let meta = self.bucket.head(&self.path(key)).await.map_err(|error| self.error(key, &error))?;
         Ok(meta.size)
     }
 
-    async fn delete(&self, key: &str) -> Result<(), Failure> {
+    async fn delete(&self, key: &str) -> Result<(), ObjectError> {
         match self.bucket.delete(&self.path(key)).await.map_err(|error| self.error(key, &error)) {
             Err(failure) if failure.is(Cause::Missing) => Ok(()),
             other => other,
         }
     }
 
-    async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), Failure> {
+    async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), ObjectError> {
         let Some(bulk) = self.bulk.as_ref().filter(|_| self.bulk_refusals.load(Relaxed) < BULK_REFUSALS_MAX) else {
             return delete_each(self, pending).await;
         };
@@ -280,13 +283,9 @@ impl Backend for RemoteStore {
         // The store deletes single objects, so it was not away.
         if is_refused {
             self.habits.notice_refused_bulk_delete();
-            let is_definite = matches!(error.cause, Some(Cause::Unsupported | Cause::Refused | Cause::Denied));
+            let is_definite = matches!(error.cause(), Some(Cause::Unsupported | Cause::Refused | Cause::Denied));
             self.bulk_refusals.fetch_add(is_definite.into(), Relaxed);
         }
-        Ok(())
-    }
-
-    async fn prepare(&self) -> Result<(), Failure> {
         Ok(())
     }
 
@@ -298,7 +297,7 @@ impl Backend for RemoteStore {
         self.habits.warnings()
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, Failure> {
+    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
         let path = self.path(prefix);
         let listed: Vec<(Path, u64)> = match &self.levels_below {
             Some(below) => self.list_levels(path, below).await?,
@@ -345,7 +344,7 @@ impl RemoteStore {
 
     /// Lists a tree one directory at a time. Many servers refuse to list a whole tree, or list only its first level.
     /// Listed paths begin with `below`.
-    async fn list_levels(&self, top: Path, below: &str) -> Result<Vec<(Path, u64)>, Failure> {
+    async fn list_levels(&self, top: Path, below: &str) -> Result<Vec<(Path, u64)>, ObjectError> {
         let (mut found, mut level) = (Vec::new(), vec![top]);
         while !level.is_empty() {
             let listings = std::mem::take(&mut level).into_iter().map(|directory| self.children(directory, below));
@@ -364,10 +363,10 @@ impl RemoteStore {
 
     /// The objects in one directory with their sizes, and the directories in it. The crate's own parser refuses many
     /// listings that RFC 4918 allows.
-    async fn children(&self, directory: Path, below: &str) -> Result<Vec<(Path, Option<u64>)>, Failure> {
+    async fn children(&self, directory: Path, below: &str) -> Result<Vec<(Path, Option<u64>)>, ObjectError> {
         let page = raw_page(self.bucket.list_with_delimiter(Some(&directory))).await;
         let Some(page) = page.map_err(|error| self.error(directory.as_ref(), &error))? else { return Ok(Vec::new()) };
-        let unreadable = |why| Failure::refused(format!("the listing of {directory} cannot be read: {why}"));
+        let unreadable = |why| ObjectError::refused(format!("the listing of {directory} cannot be read: {why}"));
         let (depth, mut children) = (directory.parts().count() + 1, Vec::new());
         for entry in listing::parse(&page).map_err(unreadable)?.entries {
             let key = str::from_utf8(&entry.key).ok().and_then(|key| key.trim_start_matches('/').strip_prefix(below));

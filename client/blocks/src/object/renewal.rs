@@ -2,10 +2,9 @@
 //! retries of a page of a listing, or of a part of an upload, do not cover them. While a renewal fails, the old
 //! credentials serve for as long as they are known to be valid.
 
-use super::failure::Failure;
 use super::remote::Cleaner;
 use super::retry::RetryPolicy;
-use super::{Cause, transport};
+use super::{Cause, ObjectError, transport};
 use async_trait::async_trait;
 use holdfast_common::error::with_causes;
 use object_store::CredentialProvider;
@@ -91,16 +90,16 @@ impl<C: Debug + Send + Sync + 'static> CredentialProvider for Patient<C> {
     }
 }
 
-fn failure(error: &object_store::Error) -> Failure {
+fn failure(error: &object_store::Error) -> ObjectError {
     let cleaner = Cleaner::default();
     // Such as a token file that cannot be read.
     if transport::sources::<HttpError>(error).next().is_none() {
-        return Failure::new(Cause::NoCredentials, cleaner.clean(&with_causes(error)));
+        return ObjectError::new(Cause::NoCredentials, cleaner.clean(&with_causes(error)));
     }
     match cleaner.error("", error) {
         // A metadata service answers so while it is updated.
         failure if failure.is(Cause::Missing) => {
-            Failure::new(Cause::Transient, "the service for credentials answers 404 or 410")
+            ObjectError::new(Cause::Transient, "the service for credentials answers 404 or 410")
         }
         other => other,
     }

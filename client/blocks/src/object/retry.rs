@@ -3,9 +3,7 @@
 //!
 //! Time counts only while nothing moves, so a slow line does not cut off a request.
 
-use super::backend::{Adapter, Backend};
 use super::conditions::{Attempts, Conditions};
-use super::failure::{Failure, Retry};
 use super::habits::{BLOCKS_FOLDER, Habits};
 use super::line::Line;
 use super::pace::Direction;
@@ -17,8 +15,8 @@ use super::transfers::Transfers;
 use super::{Body, Cause, ObjectError, ObjectStore, PendingDeletes};
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::{FutureExt, TryFutureExt};
 use holdfast_common::metrics;
 use holdfast_common::wait::{Awaited, Wait};
 use holdfast_proto::limits::BLOCK_BYTES_MAX;
@@ -73,7 +71,7 @@ impl Default for RetryPolicy {
 impl RetryPolicy {
     /// Makes a request until it has an answer, or the deadline is over. `places` limits the requests in flight.
     /// `object_len`: bytes to transfer, if known.
-    pub async fn persist<T, F, Fut>(
+    pub async fn retry<T, F, Fut>(
         &self,
         places: Option<&Semaphore>,
         (what, key): (&'static str, &str),
@@ -84,21 +82,6 @@ impl RetryPolicy {
         F: FnMut() -> Fut + Send,
         Fut: Future<Output = Result<T, ObjectError>> + Send,
     {
-        Ok(self.retry(places, (what, key), object_len, || attempt_once().err_into()).await?)
-    }
-
-    /// The same with typed errors.
-    pub(super) async fn retry<T, F, Fut>(
-        &self,
-        places: Option<&Semaphore>,
-        (what, key): (&'static str, &str),
-        object_len: u64,
-        mut attempt_once: F,
-    ) -> Result<T, Failure>
-    where
-        F: FnMut() -> Fut + Send,
-        Fut: Future<Output = Result<T, Failure>> + Send,
-    {
         self.retry_boxed(places, (what, key), object_len, &mut || attempt_once().boxed()).await
     }
 
@@ -108,8 +91,8 @@ impl RetryPolicy {
         places: Option<&Semaphore>,
         (what, key): (&'static str, &str),
         object_len: u64,
-        attempt_once: &mut (dyn FnMut() -> BoxFuture<'a, Result<T, Failure>> + Send),
-    ) -> Result<T, Failure> {
+        attempt_once: &mut (dyn FnMut() -> BoxFuture<'a, Result<T, ObjectError>> + Send),
+    ) -> Result<T, ObjectError> {
         let mut left = self.deadline;
         let mut last_max = Duration::from_millis(object_len * 1000 / BYTES_PER_S_USUAL);
         let mut attempt = 0_u32;
@@ -127,32 +110,36 @@ impl RetryPolicy {
             let route = Attempt::new(attempt == 0);
             let answer = progress.watch(idle_max, whole - idle_max, route.clone().scope(attempt_once())).await;
             drop(place);
-            route.report(matches!(answer, Some(Ok(_) | Err(Failure { retry: Retry::Never, .. }))));
+            route.report(answer.as_ref().is_some_and(|answer| !answer.as_ref().is_err_and(ObjectError::is_retryable)));
             left = left.saturating_sub(progress.idle());
             let failure = match answer {
-                Some(Err(failure)) if failure.retry != Retry::Never => failure,
+                Some(Err(failure)) if failure.is_retryable() => failure,
                 Some(answer) => {
                     metrics::record(metrics::OBJECT_SECONDS, what, start.elapsed());
                     return answer;
                 }
-                None if progress.is_sending() => Failure::unavailable("the store takes no more bytes"),
-                None if progress.has_received() => Failure::unavailable("the reply is too slow"),
+                None if progress.is_sending() => ObjectError::unavailable("the store takes no more bytes"),
+                None if progress.has_received() => ObjectError::unavailable("the reply is too slow"),
                 None => {
                     let patient = last_max_on_slow_lines(object_len);
                     if patient > last_max {
                         last_max = patient;
                         left += self.attempt_max + patient;
                     }
-                    Failure::unavailable("no answer in time")
+                    ObjectError::unavailable("no answer in time")
                 }
             };
             metrics::failed(metrics::OBJECT_FAILURES);
-            let asked = if let Retry::After(pause) = failure.retry { pause } else { Duration::ZERO };
+            let asked = if let ObjectError::Busy { retry_after, .. } = failure { retry_after } else { Duration::ZERO };
             let pause = self.pause(attempt, asked).min(left);
             attempt += 1;
             if is_last {
-                let detail = format!("{what} {key}: {} (tried {attempt} times)", failure.detail);
-                return Err(Failure { cause: failure.cause, retry: Retry::Soon, detail });
+                return Err(
+                    match failure.map_detail(|detail| format!("{what} {key}: {detail} (tried {attempt} times)")) {
+                        ObjectError::Busy { reason, .. } => ObjectError::Unavailable(reason),
+                        failure => failure,
+                    },
+                );
             }
             explain_wait(&failure);
             tracing::debug!(what, key, attempt, reason = %failure, "the object store failed, retrying");
@@ -177,7 +164,7 @@ impl RetryPolicy {
 }
 
 /// A closed port is retried, because the store may be starting. A person who has mistyped it should not wait for that.
-fn explain_wait(failure: &Failure) {
+fn explain_wait(failure: &ObjectError) {
     static TOLD: Once = Once::new();
     if failure.is(Cause::PortClosed) && std::io::stderr().is_terminal() {
         TOLD.call_once(|| tracing::warn!("the port of the object store is closed, trying again: {failure}"));
@@ -192,7 +179,7 @@ fn last_max_on_slow_lines(object_len: u64) -> Duration {
 
 #[derive(Debug)]
 pub struct RetryStore {
-    inner: Arc<dyn Backend>,
+    inner: Arc<dyn ObjectStore>,
     requests: Requests,
     puts: Transfers,
     conditions: Conditions,
@@ -204,10 +191,6 @@ pub struct RetryStore {
 
 impl RetryStore {
     pub fn new(inner: Arc<dyn ObjectStore>, policy: RetryPolicy, requests_max: usize) -> Self {
-        RetryStore::of_backend(Arc::new(Adapter(inner)), policy, requests_max)
-    }
-
-    pub(super) fn of_backend(inner: Arc<dyn Backend>, policy: RetryPolicy, requests_max: usize) -> Self {
         RetryStore {
             inner,
             requests: Requests::new(policy, requests_max, Arc::default()),
@@ -231,7 +214,7 @@ impl RetryStore {
     }
 
     /// Only blocks are hedged. The slower copy may arrive after a delete, and only a block is harmless garbage then.
-    async fn put_once(&self, key: &str, body: &Body, attempts: Option<&Attempts>) -> Result<bool, Failure> {
+    async fn put_once(&self, key: &str, body: &Body, attempts: Option<&Attempts>) -> Result<bool, ObjectError> {
         if let Some(attempts) = attempts.filter(|_| self.has_atomic_puts)
             && attempts.find_object(&*self.inner, key).await
         {
@@ -240,7 +223,7 @@ impl RetryStore {
         let request = || async move {
             match attempts {
                 Some(attempts) => self.conditions.put(&*self.inner, key, body, attempts).await,
-                None => self.inner.put(key, body.clone()).await.map(|()| true),
+                None => self.inner.put_body(key, body.clone()).await.map(|()| true),
             }
         };
         let Requests { places, line, rates, .. } = &self.requests;
@@ -267,8 +250,8 @@ impl RetryStore {
     /// An attempt of any other request.
     fn judged<'a, T>(
         &'a self,
-        request: impl Future<Output = Result<T, Failure>> + 'a,
-    ) -> impl Future<Output = Result<T, Failure>> + 'a {
+        request: impl Future<Output = Result<T, ObjectError>> + 'a,
+    ) -> impl Future<Output = Result<T, ObjectError>> + 'a {
         request.map(|result| self.refusals.of(result))
     }
 }
@@ -296,20 +279,20 @@ impl Requests {
         key: &str,
         object_len: u64,
         mut attempt_once: F,
-    ) -> Result<T, Failure>
+    ) -> Result<T, ObjectError>
     where
         F: FnMut() -> Fut + Send,
-        Fut: Future<Output = Result<T, Failure>> + Send,
+        Fut: Future<Output = Result<T, ObjectError>> + Send,
     {
         let _under_way = self.line.enter();
         self.policy.retry(Some(&self.places), (what, key), object_len, || self.line.attempt(attempt_once())).await
     }
 
     /// The same for a read of about `len` bytes, which may be a guess.
-    pub async fn read<F, Fut>(&self, key: &str, len: u64, request: F) -> Result<Bytes, Failure>
+    pub async fn read<F, Fut>(&self, key: &str, len: u64, request: F) -> Result<Bytes, ObjectError>
     where
         F: Fn() -> Fut + Send + Sync,
-        Fut: Future<Output = Result<Bytes, Failure>> + Send,
+        Fut: Future<Output = Result<Bytes, ObjectError>> + Send,
     {
         let (places, rate) = (&self.places, &self.rates.downloads);
         let _under_way = self.line.admit(rate, len).await;
@@ -367,7 +350,7 @@ impl ObjectStore for RetryStore {
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
         let len = range.end.saturating_sub(range.start);
-        Ok(self.requests.read(key, len, || self.judged(self.inner.get_range(key, range.clone()))).await?)
+        self.requests.read(key, len, || self.judged(self.inner.get_range(key, range.clone()))).await
     }
 
     fn read_time(&self, len: u64) -> Option<Duration> {
@@ -375,15 +358,15 @@ impl ObjectStore for RetryStore {
     }
 
     async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
-        Ok(self.requests.run("copy", from, BLOCK_BYTES_MAX.into(), || self.judged(self.inner.copy(from, to))).await?)
+        self.requests.run("copy", from, BLOCK_BYTES_MAX.into(), || self.judged(self.inner.copy(from, to))).await
     }
 
     async fn head(&self, key: &str) -> Result<u64, ObjectError> {
-        Ok(self.requests.run("head", key, 0, || self.judged(self.inner.head(key))).await?)
+        self.requests.run("head", key, 0, || self.judged(self.inner.head(key))).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), ObjectError> {
-        Ok(self.requests.run("delete", key, 0, || self.judged(self.inner.delete(key))).await?)
+        self.requests.run("delete", key, 0, || self.judged(self.inner.delete(key))).await
     }
 
     async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
@@ -395,18 +378,18 @@ impl ObjectStore for RetryStore {
             match self.requests.run("delete", first, weight, || self.judged(self.inner.delete_pending(&pending))).await
             {
                 // A store that throttles gets more time for as long as it deletes.
-                Err(Failure { retry: Retry::Soon, .. }) if pending.count() < count => {}
-                outcome => return Ok(outcome?),
+                Err(ObjectError::Unavailable(_)) if pending.count() < count => {}
+                outcome => return outcome,
             }
         }
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
         if !self.inner.lists_patiently() {
-            return Ok(self.requests.run("list", prefix, LISTING_BYTES, || self.inner.list(prefix)).await?);
+            return self.requests.run("list", prefix, LISTING_BYTES, || self.inner.list(prefix)).await;
         }
         let _place = self.requests.places.acquire().await;
-        Ok(self.inner.list(prefix).await?)
+        self.inner.list(prefix).await
     }
 
     fn warnings(&self) -> Vec<String> {
@@ -426,7 +409,7 @@ impl ObjectStore for RetryStore {
     }
 
     async fn prepare(&self) -> Result<(), ObjectError> {
-        Ok(self.inner.prepare().await?)
+        self.inner.prepare().await
     }
 }
 

@@ -35,7 +35,7 @@ async fn a_longer_one_is_an_error_that_names_the_object() {
     let (fault, retry) = store(dir.path(), 20).await;
     fault.set_puts_fail(true);
     let error = retry.put("a/b", Bytes::from_static(b"x")).await.expect_err("store is down");
-    assert!(matches!(&error, ObjectError::Unavailable(text) if text.contains("put a/b")), "{error}");
+    assert!(matches!(&error, ObjectError::Unavailable(why) if why.to_string().contains("put a/b")), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -44,10 +44,10 @@ async fn the_last_attempt_is_at_the_deadline_whatever_pause_the_store_asks_for()
     for (back_after_s, is_survived) in [(29, true), (31, false)] {
         let start = Instant::now();
         let attempt = || async {
-            let busy = ObjectError::Busy { reason: "busy".into(), retry_after: Duration::from_secs(60) };
+            let busy = ObjectError::busy("busy", Duration::from_secs(60));
             (start.elapsed().as_secs() >= back_after_s).then_some(()).ok_or(busy)
         };
-        assert_eq!(policy.persist(None, ("put", "a"), 0, attempt).await.is_ok(), is_survived);
+        assert_eq!(policy.retry(None, ("put", "a"), 0, attempt).await.is_ok(), is_survived);
     }
 }
 
@@ -76,7 +76,7 @@ async fn a_store_that_asks_to_wait_is_left_alone_for_so_long_and_asked_again() {
     let (fault, retry) = store(dir.path(), 300).await;
     fault.set(|faults| faults.puts_busy = (u32::MAX, Duration::from_secs(3600)));
     let error = retry.put("a/b", Bytes::from_static(b"x")).await.expect_err("busy for longer than we wait");
-    assert!(matches!(&error, ObjectError::Unavailable(text) if text.contains("busy")), "{error}");
+    assert!(matches!(&error, ObjectError::Unavailable(why) if why.to_string().contains("busy")), "{error}");
 }
 
 #[tokio::test]
@@ -90,7 +90,10 @@ async fn a_put_that_a_slow_line_cut_off_gets_the_time_it_needs() {
     assert_eq!(retry.put("a/b", Bytes::from(vec![1; 64 << 10])).await, Ok(()));
     assert_eq!(fault.counts().puts, 2);
     let error = retry.put("a/c", Bytes::from_static(b"x")).await.expect_err("too slow for one byte");
-    assert!(matches!(&error, ObjectError::Unavailable(text) if text.contains("no answer in time")), "{error}");
+    assert!(
+        matches!(&error, ObjectError::Unavailable(why) if why.to_string().contains("no answer in time")),
+        "{error}"
+    );
 }
 
 #[tokio::test]

@@ -1,11 +1,9 @@
 //! A store that takes new credentials while it is in use. It is told of them, and asks for them when a request is
 //! refused. Invariant: it never moves to another bucket.
 
-use super::backend::Backend;
-use super::failure::Failure;
 use super::settings::Settings;
 use super::wire::Connector;
-use super::{Body, Cause, PendingDeletes, kinds, machine};
+use super::{Body, Cause, ObjectError, ObjectStore, PendingDeletes, kinds, machine};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -43,7 +41,7 @@ struct Current {
     key_file: Option<String>,
     prefix: String,
     connector: Connector,
-    backend: Arc<dyn Backend>,
+    backend: Arc<dyn ObjectStore>,
 }
 
 impl Rotation {
@@ -54,10 +52,10 @@ impl Rotation {
 
     pub(super) fn wrap(
         self: &Arc<Self>,
-        backend: Arc<dyn Backend>,
+        backend: Arc<dyn ObjectStore>,
         settings: &Settings<'_>,
         prefix: &str,
-    ) -> Arc<dyn Backend> {
+    ) -> Arc<dyn ObjectStore> {
         let (storage, connector) = (settings.storage.clone(), settings.connector.clone());
         let (key_file, prefix) = (machine::google_key(&storage), prefix.to_owned());
         let first = || Arc::new(RwLock::new(Current { storage, key_file, prefix, connector, backend }));
@@ -120,18 +118,18 @@ impl fmt::Debug for RotatingStore {
 }
 
 impl RotatingStore {
-    fn backend(&self) -> Arc<dyn Backend> {
+    fn backend(&self) -> Arc<dyn ObjectStore> {
         self.current.read().backend.clone()
     }
 
     /// Repeats a refused request if there are other credentials by now.
-    async fn run<T, F>(&self, request: impl Fn(Arc<dyn Backend>) -> F) -> Result<T, Failure>
+    async fn run<T, F>(&self, request: impl Fn(Arc<dyn ObjectStore>) -> F) -> Result<T, ObjectError>
     where
-        F: Future<Output = Result<T, Failure>>,
+        F: Future<Output = Result<T, ObjectError>>,
     {
         let used = self.backend();
         let result = request(used.clone()).await;
-        if !result.as_ref().is_err_and(Failure::is_refusal) {
+        if !result.as_ref().is_err_and(ObjectError::is_refusal) {
             return result;
         }
         self.rotation.refresh().await;
@@ -141,62 +139,66 @@ impl RotatingStore {
 
     /// Amazon and Ceph answer AccessDenied for a missing object if the keys may not list. Readers must take that for
     /// absence: they then wait for a staged block, or look for the new place of a compacted one.
-    fn as_missing(&self, key: &str, error: Failure) -> Failure {
+    fn as_missing(&self, key: &str, error: ObjectError) -> ObjectError {
         if !error.is(Cause::Denied) || !self.rotation.is_limited() {
             return error;
         }
         tracing::debug!(key, %error, "keys that may not list cannot tell a denied object from a missing one");
-        Failure::new(Cause::Missing, key)
+        ObjectError::new(Cause::Missing, key)
     }
 }
 
 #[async_trait]
-impl Backend for RotatingStore {
-    async fn put(&self, key: &str, body: Body) -> Result<(), Failure> {
+impl ObjectStore for RotatingStore {
+    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
         let body = &body;
-        self.run(|store| async move { store.put(key, body.clone()).await }).await
+        self.run(|store| async move { store.put_body(key, body.clone()).await }).await
     }
 
-    async fn put_new(&self, key: &str, body: Body) -> Result<bool, Failure> {
+    async fn put_new(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
         let body = &body;
         self.run(|store| async move { store.put_new(key, body.clone()).await }).await
     }
 
-    async fn get(&self, key: &str) -> Result<Bytes, Failure> {
+    async fn put_block(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+        self.put_new(key, body).await
+    }
+
+    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
         self.run(|store| async move { store.get(key).await }).await.map_err(|error| self.as_missing(key, error))
     }
 
-    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, Failure> {
+    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
         let read = self.run(|store| async move { store.get_range(key, range.start..range.end).await }).await;
         read.map_err(|error| self.as_missing(key, error))
     }
 
-    async fn copy(&self, from: &str, to: &str) -> Result<(), Failure> {
+    async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
         self.run(|store| async move { store.copy(from, to).await }).await
     }
 
-    async fn head(&self, key: &str) -> Result<u64, Failure> {
+    async fn head(&self, key: &str) -> Result<u64, ObjectError> {
         let size = self.run(|store| async move { store.head(key).await }).await;
         // A reply to HEAD has no error code, so only a read tells a denial from other refusals.
-        if size.as_ref().is_err_and(Failure::is_refusal) && self.rotation.is_limited() {
+        if size.as_ref().is_err_and(ObjectError::is_refusal) && self.rotation.is_limited() {
             self.get_range(key, 0..1).await?;
         }
         size
     }
 
-    async fn delete(&self, key: &str) -> Result<(), Failure> {
+    async fn delete(&self, key: &str) -> Result<(), ObjectError> {
         self.run(|store| async move { store.delete(key).await }).await
     }
 
-    async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), Failure> {
+    async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), ObjectError> {
         self.run(|store| async move { store.delete_pending(pending).await }).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, Failure> {
+    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
         self.run(|store| async move { store.list(prefix).await }).await
     }
 
-    async fn prepare(&self) -> Result<(), Failure> {
+    async fn prepare(&self) -> Result<(), ObjectError> {
         self.run(|store| async move { store.prepare().await }).await
     }
 

@@ -1,12 +1,11 @@
 //! The settings of a storage, and the parts of its URL, as every kind of store reads them.
 
-use super::backend::Backend;
 use super::habits::{BLOCKS_FOLDER, RuleFolders};
 use super::remote::{Cleaner, RemoteStore};
 use super::rules::RulesReader;
-use super::spelling;
 use super::wire::Connector;
 use super::witness::Witness;
+use super::{ObjectStore, spelling};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use object_store::list::PaginatedListStore;
@@ -135,7 +134,7 @@ impl Settings<'_> {
         Cleaner::new(self.storage.secrets.values().cloned())
     }
 
-    pub fn remote(&self, prefix: &str, opened: Opened) -> Arc<dyn Backend> {
+    pub fn remote(&self, prefix: &str, opened: Opened) -> Arc<dyn ObjectStore> {
         let prefix = spelling::key_prefix(&self.storage.url, &opened.path, prefix);
         let blocks = prefix.clone().join(BLOCKS_FOLDER);
         self.connector.habits.expect_blocks(&blocks);

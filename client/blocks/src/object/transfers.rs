@@ -1,7 +1,6 @@
 //! Transfers: the puts or the reads of one store. Tells a slow store from one that moves nothing.
 
-use super::failure::Failure;
-use super::{Cause, progress};
+use super::{Cause, ObjectError, progress};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -83,7 +82,7 @@ impl Transfers {
         transfer.await
     }
 
-    pub async fn attempt<T>(&self, request: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    pub async fn attempt<T>(&self, request: impl Future<Output = Result<T, ObjectError>>) -> Result<T, ObjectError> {
         let failure = AtEnd(|| _ = self.failures.fetch_add(1, Relaxed));
         self.attempts.fetch_add(1, Relaxed);
         let end = AtEnd(|| _ = self.attempts.fetch_sub(1, Relaxed));
@@ -116,7 +115,7 @@ mod tests {
         let puts = Transfers::default();
         let put = puts.whole(async {
             sleep(10 * SECOND).await;
-            puts.attempt(async { Err::<(), _>(Failure::refused("no bucket")) }).await.expect_err("fails");
+            puts.attempt(async { Err::<(), _>(ObjectError::refused("no bucket")) }).await.expect_err("fails");
             sleep(10 * SECOND).await;
             puts.attempt(async { Ok(()) }).await.expect("works");
             sleep(10 * SECOND).await;

@@ -1,8 +1,6 @@
 //! Classifies a request that has got no reply, by the types of its errors.
 
-use super::cause::Cause;
-use super::failure::Failure;
-use super::{ObjectError, tls};
+use super::{Cause, ObjectError, tls};
 use holdfast_common::error::with_causes;
 use rustls::CertificateError;
 use std::error::Error;
@@ -23,28 +21,24 @@ pub fn sources<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> impl
 }
 
 /// An error that was classified before stays as it is.
-pub fn classify(error: &(dyn Error + 'static)) -> Failure {
-    if let Some(known) = sources::<Failure>(error).next() {
+pub fn classify(error: &(dyn Error + 'static)) -> ObjectError {
+    if let Some(known) = sources::<ObjectError>(error).next() {
         return known.clone();
-    }
-    // An export cannot read the body that it sends.
-    if let Some(of_content) = sources::<ObjectError>(error).next() {
-        return of_content.clone().into();
     }
     let text = with_causes(error);
     let has_wrong_url = sources::<reqwest::Error>(error).any(|error| error.is_builder() || error.is_redirect());
     let is_closed = sources::<io::Error>(error).any(|error| error.kind() == io::ErrorKind::ConnectionRefused);
     match sources::<rustls::Error>(error).next() {
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            Failure::new(Cause::Certificate, format!("{text}: {UNKNOWN_ISSUER}"))
+            ObjectError::new(Cause::Certificate, format!("{text}: {UNKNOWN_ISSUER}"))
         }
         Some(error) if tls::is_marked_as_authority(error) => {
-            Failure::new(Cause::Certificate, format!("{text}: {SELF_SIGNED}"))
+            ObjectError::new(Cause::Certificate, format!("{text}: {SELF_SIGNED}"))
         }
-        Some(rustls::Error::InvalidCertificate(_)) => Failure::new(Cause::Certificate, text),
-        Some(rustls::Error::InvalidMessage(_)) => Failure::new(Cause::Misdirected, text),
-        _ if has_wrong_url => Failure::new(Cause::Misdirected, text),
-        _ if is_closed => Failure::new(Cause::PortClosed, text),
-        _ => Failure::new(Cause::Transient, text),
+        Some(rustls::Error::InvalidCertificate(_)) => ObjectError::new(Cause::Certificate, text),
+        Some(rustls::Error::InvalidMessage(_)) => ObjectError::new(Cause::Misdirected, text),
+        _ if has_wrong_url => ObjectError::new(Cause::Misdirected, text),
+        _ if is_closed => ObjectError::new(Cause::PortClosed, text),
+        _ => ObjectError::new(Cause::Transient, text),
     }
 }

@@ -5,10 +5,9 @@
 //! - WebDAV: puts are hedged if the server replaces files atomically. No experiment shows that, because a proxy that
 //!   buffers bodies hides a server that writes in place. So only Apache's mod_dav_fs is recognised.
 
-use super::failure::Failure;
 use super::open::{open, settings_of};
 use super::settings::{ATOMIC_PUTS, Settings};
-use super::{Cause, http, kinds};
+use super::{Cause, ObjectError, http, kinds};
 use bytes::Bytes;
 use holdfast_common::random;
 use holdfast_proto::pb;
@@ -88,12 +87,12 @@ impl Probe<'_> {
     }
 
     /// One attempt.
-    async fn put(&self, storage: &pb::Storage, transit: Transit) -> Result<(), Failure> {
-        let (mut settings, _) = settings_of(storage).map_err(Failure::refused)?;
+    async fn put(&self, storage: &pb::Storage, transit: Transit) -> Result<(), ObjectError> {
+        let (mut settings, _) = settings_of(storage).map_err(ObjectError::refused)?;
         settings.connector.damages_puts = transit == Transit::Damaged;
-        let store = settings.remote(self.prefix, kinds::open(&settings).map_err(Failure::refused)?);
+        let store = settings.remote(self.prefix, kinds::open(&settings).map_err(ObjectError::refused)?);
         let answer = tokio::time::timeout(REQUEST_MAX, store.put(&self.key, Bytes::from_static(BODY).into())).await;
-        answer.map_err(|_| Failure::unavailable("no answer in time"))?
+        answer.map_err(|_| ObjectError::unavailable("no answer in time"))?
     }
 }
 

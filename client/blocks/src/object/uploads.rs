@@ -1,6 +1,6 @@
 //! The steps of a multipart upload that are worth repeating. If one failed for good, all parts would be sent again.
 
-use super::failure::Failure;
+use super::ObjectError;
 use super::progress::Progress;
 use super::retry::RetryPolicy;
 use object_store::client::{HttpRequest, HttpResponse};
@@ -21,9 +21,9 @@ pub async fn complete<F>(
     policy: &RetryPolicy,
     request: &HttpRequest,
     send: impl Fn() -> F + Sync,
-) -> Result<HttpResponse, Failure>
+) -> Result<HttpResponse, ObjectError>
 where
-    F: Future<Output = Result<HttpResponse, Failure>> + Send,
+    F: Future<Output = Result<HttpResponse, ObjectError>> + Send,
 {
     let once = || async {
         let (progress, began) = (Progress::current(), tokio::time::Instant::now());

@@ -1,7 +1,6 @@
 //! Classifies a failed reply, by its status and its error code. The name of an object never changes the result.
 
-use super::cause::Cause;
-use super::failure::{Failure, Retry};
+use super::{Cause, ObjectError};
 use object_store::HeaderMap;
 use percent_encoding::percent_decode_str;
 use reqwest::StatusCode;
@@ -161,11 +160,10 @@ impl Reply {
         }
     }
 
-    pub fn error(&self) -> Failure {
-        let failure = Failure::new(self.cause(), self.summary());
-        match self.retry_after() {
-            Some(pause) if failure.is_busy() => Failure { retry: Retry::After(pause), ..failure },
-            _ => failure,
+    pub fn error(&self) -> ObjectError {
+        match (ObjectError::new(self.cause(), self.summary()), self.retry_after()) {
+            (ObjectError::Busy { reason, .. }, Some(retry_after)) => ObjectError::Busy { reason, retry_after },
+            (error, _) => error,
         }
     }
 
@@ -246,7 +244,7 @@ mod tests {
                 let body = format!("<Code>{code}</Code><Key>{name}</Key>").replace("<Code></Code>", "");
                 let target = name.replace(' ', "%20");
                 let reply = Reply { intent: Intent::Write, target, body, ..reply(status, &[]) };
-                assert_eq!(reply.error().cause, Some(cause), "{reply:?}");
+                assert_eq!(reply.error().cause(), Some(cause), "{reply:?}");
             }
         }
     }

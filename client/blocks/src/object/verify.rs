@@ -1,9 +1,7 @@
 //! VerifyStore: after each put, checks that the store has the whole object. Some stores report success too early, such
 //! as a WebDAV server or a proxy. This wrapper is below the retries, so a missing object is put again.
 
-use super::backend::Backend;
-use super::failure::Failure;
-use super::{Body, Cause, PendingDeletes};
+use super::{Body, Cause, ObjectError, ObjectStore, PendingDeletes};
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::ops::Range;
@@ -11,37 +9,38 @@ use std::sync::Arc;
 
 #[derive(Debug)]
 pub struct VerifyStore {
-    inner: Arc<dyn Backend>,
+    inner: Arc<dyn ObjectStore>,
 }
 
 impl VerifyStore {
-    pub fn new(inner: Arc<dyn Backend>) -> Self {
+    pub fn new(inner: Arc<dyn ObjectStore>) -> Self {
         VerifyStore { inner }
     }
 
-    async fn verify(&self, key: &str, len: u64) -> Result<(), Failure> {
+    async fn verify(&self, key: &str, len: u64) -> Result<(), ObjectError> {
         match self.inner.head(key).await {
             Ok(found) if found == len => Ok(()),
             Ok(found) => {
-                Err(Failure::new(Cause::Misstored, format!("of {len} bytes that were sent, {found} are stored")))
+                Err(ObjectError::new(Cause::Misstored, format!("of {len} bytes that were sent, {found} are stored")))
             }
             Err(failure) if failure.is(Cause::Missing) => {
-                Err(Failure::unavailable("the store reported success, but does not have the object"))
+                Err(ObjectError::unavailable("the store reported success, but does not have the object"))
             }
             Err(error) => Err(error),
         }
     }
 }
 
+/// `copy` goes through this machine, so that the copy is verified.
 #[async_trait]
-impl Backend for VerifyStore {
-    async fn put(&self, key: &str, body: Body) -> Result<(), Failure> {
+impl ObjectStore for VerifyStore {
+    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
         let len = body.len() as u64;
-        self.inner.put(key, body).await?;
+        self.inner.put_body(key, body).await?;
         self.verify(key, len).await
     }
 
-    async fn put_new(&self, key: &str, body: Body) -> Result<bool, Failure> {
+    async fn put_new(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
         let len = body.len() as u64;
         let is_new = self.inner.put_new(key, body).await?;
         if is_new {
@@ -50,7 +49,7 @@ impl Backend for VerifyStore {
         Ok(is_new)
     }
 
-    async fn put_block(&self, key: &str, body: Body) -> Result<bool, Failure> {
+    async fn put_block(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
         let len = body.len() as u64;
         let is_new = self.inner.put_block(key, body).await?;
         if is_new {
@@ -59,33 +58,27 @@ impl Backend for VerifyStore {
         Ok(is_new)
     }
 
-    async fn get(&self, key: &str) -> Result<Bytes, Failure> {
+    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
         self.inner.get(key).await
     }
 
-    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, Failure> {
+    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
         self.inner.get_range(key, range).await
     }
 
-    /// Through this machine, so that the copy is verified.
-    async fn copy(&self, from: &str, to: &str) -> Result<(), Failure> {
-        let bytes = self.get(from).await?;
-        self.put(to, bytes.into()).await
-    }
-
-    async fn head(&self, key: &str) -> Result<u64, Failure> {
+    async fn head(&self, key: &str) -> Result<u64, ObjectError> {
         self.inner.head(key).await
     }
 
-    async fn delete(&self, key: &str) -> Result<(), Failure> {
+    async fn delete(&self, key: &str) -> Result<(), ObjectError> {
         self.inner.delete(key).await
     }
 
-    async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), Failure> {
+    async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), ObjectError> {
         self.inner.delete_pending(pending).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, Failure> {
+    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
         self.inner.list(prefix).await
     }
 
@@ -97,7 +90,7 @@ impl Backend for VerifyStore {
         self.inner.warnings()
     }
 
-    async fn prepare(&self) -> Result<(), Failure> {
+    async fn prepare(&self) -> Result<(), ObjectError> {
         self.inner.prepare().await
     }
 }
@@ -105,7 +98,6 @@ impl Backend for VerifyStore {
 #[cfg(test)]
 mod tests {
     use super::super::LocalStore;
-    use super::super::backend::Adapter;
     use super::super::fault::FaultStore;
     use super::*;
 
@@ -114,16 +106,16 @@ mod tests {
         let dir = tempfile::tempdir().expect("tempdir");
         let local = LocalStore::new(dir.path().to_path_buf(), false);
         let fault = Arc::new(FaultStore::new(Arc::new(local)));
-        let store = VerifyStore::new(Arc::new(Adapter(fault.clone())));
+        let store = VerifyStore::new(fault.clone());
         store.prepare().await.expect("prepare");
         let body = Bytes::from_static(b"abcd");
         fault.set(|faults| faults.put_lost_next = 1);
-        let error = store.put("a/b", body.clone().into()).await.expect_err("nothing is there");
-        assert_eq!(error, Failure::unavailable("the store reported success, but does not have the object"));
+        let error = store.put("a/b", body.clone()).await.expect_err("nothing is there");
+        assert_eq!(error, ObjectError::unavailable("the store reported success, but does not have the object"));
         fault.set(|faults| faults.put_short_next = 1);
-        let error = store.put("a/b", body.clone().into()).await.expect_err("half of it is there");
-        assert_eq!(error, Failure::new(Cause::Misstored, "of 4 bytes that were sent, 2 are stored"));
-        assert_eq!(store.put("a/b", body.clone().into()).await, Ok(()));
+        let error = store.put("a/b", body.clone()).await.expect_err("half of it is there");
+        assert_eq!(error, ObjectError::new(Cause::Misstored, "of 4 bytes that were sent, 2 are stored"));
+        assert_eq!(store.put("a/b", body.clone()).await, Ok(()));
         assert_eq!(store.get("a/b").await, Ok(body));
     }
 }

@@ -5,7 +5,6 @@
 //!   we need: the checksum of what the store has received, and `habits`. `answers` tidies them.
 
 use super::answers::{self, Read};
-use super::failure::Failure;
 use super::habits::Habits;
 use super::pool::Pool;
 use super::progress::{self, Progress};
@@ -14,7 +13,7 @@ use super::refusals::Refusals;
 use super::retry::RetryPolicy;
 use super::verdict::{self, Intent, Reply};
 use super::witness::{self, Witness};
-use super::{Cause, batch, http, listing, transport, uploads};
+use super::{Cause, ObjectError, batch, http, listing, transport, uploads};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt;
@@ -148,17 +147,17 @@ impl Wire {
         is_decided_here && self.own.refusals.need_proof() && self.witness(request).is_some()
     }
 
-    async fn persist(&self, what: &'static str, request: &HttpRequest, len: u64) -> Result<HttpResponse, Failure> {
+    async fn persist(&self, what: &'static str, request: &HttpRequest, len: u64) -> Result<HttpResponse, ObjectError> {
         self.own.policy.retry(None, (what, request.uri().path()), len, || self.once(request)).await
     }
 
-    async fn once(&self, request: &HttpRequest) -> Result<HttpResponse, Failure> {
+    async fn once(&self, request: &HttpRequest) -> Result<HttpResponse, ObjectError> {
         Box::pin(self.exchange(request)).await.map_err(|error| {
             let url = request.uri().to_string();
             let place = url.split('?').next().unwrap_or_default();
             let error = error.map_detail(|detail| format!("{} {place}: {detail}", request.method()));
             // `check_origin` has examined all other refusals.
-            let is_unproven = error.cause.is_some_and(Cause::is_before_store);
+            let is_unproven = error.cause().is_some_and(Cause::is_before_store);
             if is_unproven && (is_listing(request) || self.doubts(request)) {
                 self.own.refusals.of_error(error)
             } else {
@@ -167,7 +166,7 @@ impl Wire {
         })
     }
 
-    async fn exchange(&self, request: &HttpRequest) -> Result<HttpResponse, Failure> {
+    async fn exchange(&self, request: &HttpRequest) -> Result<HttpResponse, ObjectError> {
         let len = request.body().content_length();
         let sent = match request.method() == "PUT" && len > 0 {
             true if self.own.damages_puts => Some(vec![vec![0; len].into()]),
@@ -215,10 +214,10 @@ impl Wire {
         }
     }
 
-    fn classify(&self, request: &HttpRequest, reply: &Reply) -> Failure {
+    fn classify(&self, request: &HttpRequest, reply: &Reply) -> ObjectError {
         if let Some(region) = reply.other_region(request.headers()) {
             self.own.habits.other_region.get_or_init(|| region.to_owned());
-            return Failure::new(
+            return ObjectError::new(
                 Cause::OtherRegion,
                 format!(
                     "the bucket is in the region {region}: pass --region {region}, and no endpoint of another region"
@@ -226,7 +225,7 @@ impl Wire {
             );
         }
         let error = reply.error();
-        match error.cause {
+        match error.cause() {
             Some(Cause::Throttled) => self.own.habits.notice_busy(),
             Some(Cause::TooLarge) if reply.status == 413 => return too_large(request.body().content_length()),
             _ => {}
@@ -239,7 +238,7 @@ impl Wire {
         request: &HttpRequest,
         sent: Option<&[Bytes]>,
         mut response: HttpResponse,
-    ) -> Result<HttpResponse, Failure> {
+    ) -> Result<HttpResponse, ObjectError> {
         if !self.own.refusals.need_proof() && self.witness(request).is_some() && !is_batch(request) {
             self.own.refusals.note_success();
         }
@@ -248,7 +247,8 @@ impl Wire {
         self.own.habits.notice(request.method().as_str(), headers);
         self.own.habits.warn_if_block_expires(path, headers).await;
         if let Some(body) = sent {
-            check_receipt(request.headers(), headers, body).map_err(|wrong| Failure::new(Cause::Misstored, wrong))?;
+            check_receipt(request.headers(), headers, body)
+                .map_err(|wrong| ObjectError::new(Cause::Misstored, wrong))?;
         }
         if path.ends_with('/') || path.ends_with("%2F") {
             // Some servers give a folder no ETag, and the crate demands one.
@@ -287,7 +287,7 @@ impl Wire {
 
     /// Fails if the reply is a refusal because the store is away. True: it is a refusal without a mark, and the store
     /// is there. The store may have come back just now, so only a second refusal counts.
-    async fn check_origin(&self, request: &HttpRequest, reply: &Reply) -> Result<bool, Failure> {
+    async fn check_origin(&self, request: &HttpRequest, reply: &Reply) -> Result<bool, ObjectError> {
         let status = reply.status;
         let is_doubted = verdict::may_be_of_proxy(status.as_u16()) && self.doubts(request);
         let needs_witness = is_doubted || matches!(status.as_u16(), 404 | 410);
@@ -295,7 +295,7 @@ impl Wire {
         let is_marked = witness::is_marked(request.method(), reply);
         let is_away = if is_marked { reply.cause() == Cause::NoBucket } else { !witness.may_be_unmarked(status) };
         if is_doubted && is_away {
-            return Err(Failure::new(Cause::Transient, reply.summary()));
+            return Err(ObjectError::new(Cause::Transient, reply.summary()));
         }
         if !is_marked {
             witness.check_presence(&self.client(), status, self.own.habits.has_blocks()).await?;
@@ -330,7 +330,7 @@ impl Wire {
         Ok(response)
     }
 
-    async fn read_page(&self, response: HttpResponse) -> Result<HttpResponse, Failure> {
+    async fn read_page(&self, response: HttpResponse) -> Result<HttpResponse, ObjectError> {
         let (head, body) = response.into_parts();
         let (progress, mut page) = (Progress::current(), BytesMut::new());
         let mut pieces = body.bytes_stream();
@@ -339,7 +339,7 @@ impl Wire {
             page.extend_from_slice(&piece);
         }
         if listing::is_error_page(&page) {
-            return Err(Failure::new(Cause::Misdirected, "the reply is an error page, and no listing"));
+            return Err(ObjectError::new(Cause::Misdirected, "the reply is an error page, and no listing"));
         }
         self.own.refusals.note_success();
         // Outside of `raw_page`, nobody takes it.
@@ -389,7 +389,7 @@ impl Answer {
     }
 }
 
-fn broken(error: HttpError) -> Failure {
+fn broken(error: HttpError) -> ObjectError {
     transport::classify(&error)
 }
 
@@ -414,9 +414,9 @@ fn is_listing(request: &HttpRequest) -> bool {
     request.method() == "PROPFIND" || query.contains("list-type=2") || query.contains("comp=list")
 }
 
-fn too_large(len: usize) -> Failure {
+fn too_large(len: usize) -> ObjectError {
     let advice = "raise its limit (client_max_body_size of nginx) to 32 MiB, or choose a smaller block size";
-    Failure::new(
+    ObjectError::new(
         Cause::TooLarge,
         format!("the store, or a proxy in front of it, takes no bodies of {len} bytes (413): {advice}"),
     )

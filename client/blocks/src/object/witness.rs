@@ -4,7 +4,7 @@
 //! S3, Google and Azure mark their replies. Without such a mark, the bucket itself is requested: a proxy without a
 //! route refuses that request in the same way, and a store does not.
 
-use super::failure::Failure;
+use super::ObjectError;
 use super::verdict::{self, Reply};
 use holdfast_common::error::with_causes;
 use object_store::client::{HttpClient, HttpError, HttpRequest, HttpRequestBody, HttpResponse};
@@ -57,7 +57,7 @@ impl Witness {
         client: &HttpClient,
         refusal: StatusCode,
         must_exist: bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ObjectError> {
         let reply = self.request(client, &self.url).await?;
         let status = reply.status().as_u16();
         let has_failed = verdict::may_pass(status);
@@ -74,11 +74,11 @@ impl Witness {
             }
         }
         let why = format!("the server answers {refusal}, and does not serve the bucket itself: {STORE_IS_AWAY}");
-        Err(Failure::unavailable(why))
+        Err(ObjectError::unavailable(why))
     }
 
     /// A request to a bucket has no signature, because a refusal is proof enough.
-    async fn request(&self, client: &HttpClient, url: &Url) -> Result<HttpResponse, Failure> {
+    async fn request(&self, client: &HttpClient, url: &Url) -> Result<HttpResponse, ObjectError> {
         let mut request = HttpRequest::new(HttpRequestBody::empty());
         let mut url = url.clone();
         if self.is_webdav {
@@ -87,13 +87,13 @@ impl Witness {
         } else {
             url.set_query(Some("list-type=2&max-keys=1"));
         }
-        *request.uri_mut() = url.as_str().parse().map_err(|_| Failure::unavailable(STORE_IS_AWAY))?;
+        *request.uri_mut() = url.as_str().parse().map_err(|_| ObjectError::unavailable(STORE_IS_AWAY))?;
         client.execute(request).await.map_err(broken)
     }
 }
 
-fn broken(error: HttpError) -> Failure {
-    Failure::unavailable(with_causes(&error))
+fn broken(error: HttpError) -> ObjectError {
+    ObjectError::unavailable(with_causes(&error))
 }
 
 fn has_store_header(headers: &HeaderMap) -> bool {

@@ -75,7 +75,7 @@ impl Blocks {
             result
         });
         let fetch = task
-            .map(|joined| joined.unwrap_or_else(|error| Err(ClientError::Object(format!("read task: {error}")))))
+            .map(|joined| joined.unwrap_or_else(|error| Err(ClientError::store(format!("read task: {error}")))))
             .boxed()
             .shared();
         fetches.insert(block.id, fetch.clone());

@@ -211,7 +211,7 @@ impl DiskStage {
             let backlog = self.backlog.lock();
             (backlog.newest(), backlog.failures)
         };
-        let failure = |why| ObjectError::Unavailable(format!("{why}: see the log of the mount"));
+        let failure = |why| ObjectError::unavailable(format!("{why}: see the log of the mount"));
         let outcome = |backlog: &mut Backlog| match backlog.is_done(through) {
             true if backlog.has_lost(ino) => Some(Err(failure("a staged block was damaged on the disk"))),
             true => Some(Ok(())),

@@ -42,7 +42,7 @@ pub(super) fn status(error: ClientError) -> Status {
         ClientError::Refused(errno @ (FsErrno::NoEnt | FsErrno::Stale)) => Status::not_found(errno.to_string()),
         ClientError::Refused(errno) => Status::failed_precondition(errno.to_string()),
         ClientError::Usage(why) => Status::invalid_argument(why),
-        ClientError::Failed(why) => Status::failed_precondition(why),
+        ClientError::Failed(_) | ClientError::Caused(_) => Status::failed_precondition(error.to_string()),
         other => Status::unavailable(other.to_string()),
     }
 }

@@ -36,7 +36,7 @@ impl DirtyBlock {
             buffer.extend(&bytes, bytes.len().max(BUFFER_BYTES_MIN));
             return DirtyBlock::Open { buffer, memory };
         }
-        let error = ClientError::Object("the upload was left to this process".into());
+        let error = ClientError::store("the upload was left to this process");
         if is_inline { DirtyBlock::Inline { bytes, memory } } else { DirtyBlock::Failed { bytes, memory, error } }
     }
 }

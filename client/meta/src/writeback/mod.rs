@@ -271,7 +271,7 @@ impl Writeback {
     /// Waits until the objects that an operation names are in the store.
     pub async fn stored(&self, op: &mutation::Op, limits: Limits) -> Result<(), ClientError> {
         let reached = self.uploads.reached(self.uploads.named_by(op));
-        let late = |_| ClientError::Object("the store has not taken an object in time".to_owned());
+        let late = |_| ClientError::store("the store has not taken an object in time");
         tokio::time::timeout(limits.left(), reached).await.map_err(late)
     }
 
@@ -319,7 +319,7 @@ impl Writeback {
         }
         let losses = self.losses();
         self.flush(limits).await?;
-        if self.losses() == losses { Ok(()) } else { Err(lost()) }
+        if self.losses() == losses { Ok(()) } else { Err(ClientError::WritebackLost) }
     }
 
     /// Waits until this is true.
@@ -467,9 +467,4 @@ impl Drop for Ending<'_> {
 
 fn decode<R: Message + Default>(reply: Bytes) -> Result<R, ClientError> {
     R::decode(reply).map_err(|error| ClientError::Protocol(format!("a reply does not decode: {error}")))
-}
-
-/// The error of whoever waited for what is lost.
-pub fn lost() -> ClientError {
-    ClientError::Failed("operations that this mount had answered are lost".to_owned())
 }

@@ -169,7 +169,7 @@ fn as_table(views: &[NodeView]) -> String {
                     id,
                     view.addr.clone(),
                     member,
-                    if is_stranger(view) { "of another cluster".to_owned() } else { error.clone() },
+                    if is_stranger(view) { "of another cluster".to_owned() } else { error.to_string() },
                     dash(),
                     dash(),
                     dash(),
@@ -208,7 +208,10 @@ mod tests {
         vec![
             NodeView { addr: "n:1".into(), status: Ok(status(1, "leader", 50)) },
             NodeView { addr: "n:2".into(), status: Ok(status(2, "follower", 42)) },
-            NodeView { addr: "c:3".into(), status: Err("not reachable".into()) },
+            NodeView {
+                addr: "c:3".into(),
+                status: Err(holdfast_daemon::nodes::NodeError::Unreachable("not reachable".into())),
+            },
         ]
     }
 

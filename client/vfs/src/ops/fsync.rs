@@ -66,7 +66,7 @@ impl<M: MetaApi> Vfs<M> {
         if dir.losses.swap(losses, Ordering::AcqRel) == losses {
             return ended;
         }
-        let error = holdfast_meta::writeback::lost();
+        let error = ClientError::WritebackLost;
         self.note_reported(fh, &kinds::Dir { ino: dir.ino, keeps_atime: dir.keeps_atime, losses }, &error);
         Err(error)
     }

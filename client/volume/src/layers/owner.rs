@@ -361,7 +361,7 @@ impl Guard {
 
 /// Whether the store has refused a write for lack of space.
 pub fn is_full(error: &ClientError) -> bool {
-    Cause::of(error) == Some(Cause::Full)
+    error.store_cause() == Some(Cause::Full)
 }
 
 /// Writes what the verdict calls for. Returns the generation in which the party owns the prefix, or why it does not.

@@ -52,7 +52,7 @@ impl Unreadable {
         if !is_unreadable {
             self.in_a_row.store(0, Relaxed);
         } else if self.in_a_row.fetch_add(1, Relaxed) >= IN_A_ROW_MAX {
-            return Err(ClientError::Object(format!(
+            return Err(ClientError::store(format!(
                 "the store could not read {IN_A_ROW_MAX} objects in a row: check its disks and the permission to read"
             )));
         }

@@ -23,7 +23,7 @@ const OBJECT_BYTES: usize = 128 << 10;
 const ATTEMPTS: usize = 4;
 
 fn failed(request: &str, error: &ObjectError) -> ClientError {
-    ClientError::Object(format!("{request}: {error}"))
+    ClientError::store(format!("{request}: {error}"))
 }
 
 async fn put_and_get(store: &dyn ObjectStore, key: &str) -> Result<Outcome, ClientError> {

@@ -74,7 +74,7 @@ impl Copies {
         match self.new.head(key).await {
             Ok(found) if found == size => Ok(()),
             Ok(_) | Err(ObjectError::NotFound(_)) => {
-                Err(ObjectError::Refused(format!("the store has confirmed a copy of {from}{key}, but has not made it")))
+                Err(ObjectError::refused(format!("the store has confirmed a copy of {from}{key}, but has not made it")))
             }
             Err(error) => Err(error),
         }

@@ -100,7 +100,9 @@ pub async fn run(
         operator.remark(&format!("warning: replica {name} in {url} is left out: `holdfast replica add` takes it over"));
     }
     let state = time::show(from.choice.time);
-    if from.access.enforced && matches!(check_admin(&config).await, Err(ClientError::Failed(_))) {
+    if from.access.enforced
+        && matches!(check_admin(&config).await, Err(ClientError::Failed(_) | ClientError::Caused(_)))
+    {
         operator.tell(&format!(
             "volume \"{new_name}\" is back as it was at {state}. By its grants, this certificate is no administrator's: \
              run `holdfast fsck {new_name}` and further restores with one that is"

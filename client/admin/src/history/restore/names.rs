@@ -71,7 +71,7 @@ mod tests {
             let url = dir.path().join(name).to_string_lossy().into();
             pb::Storage { kind: "file".into(), url, ..Default::default() }
         };
-        let missing = || Some(ClientError::Object("is its disk mounted?".to_owned()));
+        let missing = || Some(ClientError::store("is its disk mounted?"));
         let said = |error: ClientError| error.to_string();
         assert!(said(none_of("fotos", &at("gone"), missing()).await).contains("disk"));
         std::fs::create_dir_all(dir.path().join("b/backup-empty/1-a")).expect("makes");

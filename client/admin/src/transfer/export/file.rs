@@ -208,8 +208,7 @@ impl Content for Source {
 
     fn read(&self, range: Range<u64>) -> BoxFuture<'_, Result<Bytes, ObjectError>> {
         let read = self.job.run.unless_stopped(self.bytes(range));
-        read.map(|read| read.map_err(|error| ObjectError::Refused(self.failure.get_or_init(|| error).to_string())))
-            .boxed()
+        read.map(|read| read.map_err(|error| ObjectError::refused(self.failure.get_or_init(|| error)))).boxed()
     }
 
     fn hole_end(&self, offset: u64) -> BoxFuture<'_, u64> {

@@ -127,7 +127,10 @@ impl Run {
     /// Damage and changes are a file's own. However many files have those, the others must still be exported.
     pub(super) fn fail(&self, path: String, error: &ClientError) {
         self.tell(Event::Failed { path, reason: error.to_string() });
-        if matches!(error, ClientError::Damaged(_) | ClientError::NotUploaded(_) | ClientError::Failed(_)) {
+        if matches!(
+            error,
+            ClientError::Damaged(_) | ClientError::NotUploaded(_) | ClientError::Failed(_) | ClientError::Caused(_)
+        ) {
             return;
         }
         let mut state = self.state();

@@ -62,7 +62,7 @@ struct Sweep<'a> {
 }
 
 fn unlisted(error: ObjectError) -> ClientError {
-    ClientError::Object(format!("cannot list the target: {error}"))
+    ClientError::store(format!("cannot list the target: {error}"))
 }
 
 /// Lists the target, and makes way where a name has changed between file and directory.
@@ -219,7 +219,7 @@ impl<'a> Sweep<'a> {
         match &deleted {
             Ok(true) => run.tell(Event::Deleted { path: key.to_owned() }),
             Ok(false) => {}
-            Err(error) => run.fail(key.to_owned(), &ClientError::Object(format!("cannot delete it: {error}"))),
+            Err(error) => run.fail(key.to_owned(), &ClientError::store(format!("cannot delete it: {error}"))),
         }
         Ok(deleted == Ok(true))
     }

@@ -87,7 +87,7 @@ impl Area {
                     store = self.open(limited)?;
                 }
                 Err(error) if !is_denial(&error) => {
-                    return Err(ClientError::Object(format!("cannot tell whether the keys may {right}: {error}")));
+                    return Err(ClientError::store(format!("cannot tell whether the keys may {right}: {error}")));
                 }
                 Err(error) if is_allowed => {
                     rights.lacking.push(right);
@@ -107,7 +107,7 @@ fn is_denial(error: &ObjectError) -> bool {
 
 /// In Ceph, an object belongs to its writer. Even the owner of the bucket needs a policy to read it.
 fn unreadable(error: &ObjectError) -> ClientError {
-    ClientError::Object(format!(
+    ClientError::store(format!(
         "the full keys cannot read what the writer's keys have written: {error}; see `holdfast keys policy full`"
     ))
 }

@@ -153,7 +153,7 @@ impl Fence {
         match self.store.head(&self.key).await {
             Err(ObjectError::NotFound(_)) => {
                 self.is_closed.store(true, Relaxed);
-                Err(ObjectError::Refused(GONE.to_owned()))
+                Err(ObjectError::refused(GONE))
             }
             found => found.map(|_| began),
         }

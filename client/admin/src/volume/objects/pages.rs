@@ -72,7 +72,7 @@ pub async fn each_object(
         let is_object = |entry: &Entry| !entry.key.ends_with(b"/");
         let closed = entries.iter().find_map(|entry| Some(entry).filter(|it| !is_object(it)).zip(entry.obstacle));
         if let Some((dir, why)) = closed.filter(|_| is_directory || place.kind == "webdav") {
-            return Err(ClientError::Object(format!("cannot list {}: {why}", source.name_of(&dir.key))));
+            return Err(ClientError::store(format!("cannot list {}: {why}", source.name_of(&dir.key))));
         }
         let slash = if below.is_empty() { "" } else { "/" };
         let object = |entry: Entry| Object {

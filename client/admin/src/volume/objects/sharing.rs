@@ -24,7 +24,7 @@ pub async fn sharer(meta: &MetaClient, settings: &pb::VolumeSettings) -> Result<
         let theirs = meta.volume(&other.name).await?.settings.and_then(|known| known.storage).unwrap_or_default();
         let ours = settings.storage.clone().unwrap_or_default();
         let is_same = is_same_bucket(ours, theirs, &prefix).await.map_err(|error| {
-            ClientError::Object(format!(
+            ClientError::store(format!(
                 "volume \"{}\" has objects below {prefix}, too, and it is unknown if that is the same bucket: {error}",
                 other.name
             ))
@@ -44,12 +44,11 @@ pub async fn is_same_bucket(mut ours: pb::Storage, mut theirs: pb::Storage, pref
     for storage in [&mut ours, &mut theirs] {
         storage.options.insert("retry_deadline_ms".to_owned(), DEADLINE_MS.to_owned());
     }
-    let failed = |error: ObjectError| ClientError::Object(error.to_string());
     let (ours, theirs) = (object::open(&ours, prefix, Arc::default())?, object::open(&theirs, prefix, Arc::default())?);
     let key = format!("proof/{:016x}", random::number());
-    ours.put(&key, Bytes::from_static(b"the same bucket?")).await.map_err(failed)?;
+    ours.put(&key, Bytes::from_static(b"the same bucket?")).await?;
     let seen = theirs.head(&key).await;
-    ours.delete(&key).await.map_err(failed)?;
+    ours.delete(&key).await?;
     match seen {
         Ok(_) => Ok(true),
         Err(ObjectError::NotFound(_)) => Ok(false),

@@ -91,7 +91,7 @@ impl Drop for Draft {
 }
 
 fn failed(path: &Path, error: &io::Error) -> ObjectError {
-    ObjectError::Refused(format!("{}: {error}", path.to_string_lossy().escape_debug()))
+    ObjectError::refused(format!("{}: {error}", path.to_string_lossy().escape_debug()))
 }
 
 /// None: there is no such file.

@@ -5,7 +5,6 @@ use super::mark::Seal;
 use super::{
     Buffers, Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, inspected, keys, ranges, too_long,
 };
-use crate::object::failure::{Failure, Retry};
 use crate::object::permissions::Permissions;
 use crate::object::place::decoded;
 use crate::object::progress::Progress;
@@ -80,12 +79,12 @@ impl Remote {
     }
 
     /// `Path::parse` keeps `%`, `#`, `?` and the like, which `Path::from` would encode. It drops the slash of a folder.
-    fn plain_path(&self, key: &str) -> Result<Path, Failure> {
-        Path::parse(format!("{}{key}", self.prefix)).map_err(Failure::refused)
+    fn plain_path(&self, key: &str) -> Result<Path, ObjectError> {
+        Path::parse(format!("{}{key}", self.prefix)).map_err(ObjectError::refused)
     }
 
     /// An empty part brings the slash of a folder back. The client for Azure drops one such part.
-    fn path(&self, key: &str) -> Result<Path, Failure> {
+    fn path(&self, key: &str) -> Result<Path, ObjectError> {
         let slashes = usize::from(key.ends_with('/')) * (1 + usize::from(self.is_azure));
         Ok((0..slashes).fold(self.plain_path(key)?, |path, _| path.join("")))
     }
@@ -98,18 +97,18 @@ impl Remote {
     }
 
     /// None: there is no such object.
-    fn unless_missing<T>(&self, answer: object_store::Result<T>) -> Result<Option<T>, Failure> {
+    fn unless_missing<T>(&self, answer: object_store::Result<T>) -> Result<Option<T>, ObjectError> {
         match answer.map_err(|error| self.failure(&error)) {
             Err(failure) if failure.is(Cause::Missing) => Ok(None),
             answer => answer.map(Some),
         }
     }
 
-    fn failure(&self, error: &object_store::Error) -> Failure {
+    fn failure(&self, error: &object_store::Error) -> ObjectError {
         self.cleaner.error(&self.prefix, error)
     }
 
-    async fn head(&self, key: &str) -> Result<Inspected, Failure> {
+    async fn head(&self, key: &str) -> Result<Inspected, ObjectError> {
         let got = self.bucket.get_opts(&self.path(key)?, GetOptions { head: true, ..Default::default() }).await;
         Ok(self.unless_missing(got)?.map(|got| {
             let (size, text) = (got.meta.size, got.attributes.get(&Attribute::Metadata(MARK.into())));
@@ -117,7 +116,7 @@ impl Remote {
         }))
     }
 
-    async fn put_whole(&self, key: &str, bytes: Bytes, mark: Mark, way: &[Permissions]) -> Result<(), Failure> {
+    async fn put_whole(&self, key: &str, bytes: Bytes, mark: Mark, way: &[Permissions]) -> Result<(), ObjectError> {
         let (path, size) = (self.path(key)?, bytes.size());
         let once = || async {
             let put = self.bucket.put_opts(&path, bytes.clone().into(), self.attributes(key, size, mark, way).into());
@@ -126,7 +125,7 @@ impl Remote {
         self.policy.retry(None, ("put", key), size, once).await
     }
 
-    async fn put_parts(&self, key: &str, content: &dyn Content, mark: Mark) -> Result<(), Failure> {
+    async fn put_parts(&self, key: &str, content: &dyn Content, mark: Mark) -> Result<(), ObjectError> {
         let path = self.path(key)?;
         let begin = || async {
             let attributes = self.attributes(key, content.size(), mark, content.way());
@@ -148,7 +147,7 @@ impl Remote {
     }
 
     /// Reads one part after the other, as read-ahead likes it, and sends them side by side.
-    async fn send_parts(&self, upload: &mut dyn MultipartUpload, content: &dyn Content) -> Result<(), Failure> {
+    async fn send_parts(&self, upload: &mut dyn MultipartUpload, content: &dyn Content) -> Result<(), ObjectError> {
         let read = |range: std::ops::Range<u64>| async move {
             let room = self.buffers.reserve(range.end - range.start).await;
             Ok((content.read(range).await?, room))
@@ -171,9 +170,9 @@ impl Remote {
         &self,
         request: impl Future<Output = object_store::Result<T>>,
         answer_max: Duration,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, ObjectError> {
         let answer = Arc::new(Progress::default()).watch(self.policy.attempt_max, answer_max, request).await;
-        let answer = answer.ok_or_else(|| Failure::unavailable("no answer in time"))?;
+        let answer = answer.ok_or_else(|| ObjectError::unavailable("no answer in time"))?;
         answer.map_err(|error| self.failure(&error))
     }
 }
@@ -204,7 +203,7 @@ impl Target for Remote {
 
     async fn inspect(&self, key: &str) -> Result<Inspected, ObjectError> {
         if !key.ends_with('/') {
-            return Ok(self.policy.retry(None, ("head", key), 0, || self.head(key)).await?);
+            return self.policy.retry(None, ("head", key), 0, || self.head(key)).await;
         }
         // Servers that keep objects in a filesystem fail here, or answer for a file of that name. Only a mark is proof.
         let found = tokio::time::timeout(self.policy.attempt_max, self.head(key)).await;
@@ -213,22 +212,22 @@ impl Target for Remote {
 
     async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError> {
         if content.size() <= PART_BYTES {
-            return Ok(self.put_whole(key, content.read(0..content.size()).await?, mark, content.way()).await?);
+            return self.put_whole(key, content.read(0..content.size()).await?, mark, content.way()).await;
         }
         for _ in 1..UPLOAD_ATTEMPTS {
             match self.put_parts(key, &*content, mark).await {
-                Err(error) if error.retry != Retry::Never => {
+                Err(error) if error.is_retryable() => {
                     tracing::warn!(?key, %error, "a multipart upload has failed, and begins again");
                     tokio::time::sleep(self.policy.pause_max).await;
                 }
-                done => return Ok(done?),
+                done => return done,
             }
         }
-        Ok(self.put_parts(key, &*content, mark).await?)
+        self.put_parts(key, &*content, mark).await
     }
 
     async fn put_folder(&self, key: &str, way: &[Permissions]) -> Result<(), ObjectError> {
-        Ok(self.put_whole(key, Bytes::new(), Mark::default(), way).await?)
+        self.put_whole(key, Bytes::new(), Mark::default(), way).await
     }
 
     async fn delete(&self, key: &str) -> Result<bool, ObjectError> {

@@ -5,7 +5,6 @@ use super::mark::Seal;
 use super::{
     Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, folders, inspected, keys, ranges, too_long,
 };
-use crate::object::failure::Failure;
 use crate::object::permissions::Permissions;
 use crate::object::pool::Pool;
 use crate::object::progress::Progress;
@@ -82,7 +81,7 @@ impl Webdav {
         (method, key): (&'static str, &str),
         expected: &[u16],
         complete: impl Fn(RequestBuilder) -> RequestBuilder + Sync,
-    ) -> Result<Response, Failure> {
+    ) -> Result<Response, ObjectError> {
         let mut url = self.url.clone();
         _ = url.path_segments_mut().map(|mut path| _ = path.pop_if_empty().extend(key.split('/')));
         let send = || async {
@@ -124,16 +123,16 @@ impl Webdav {
     }
 
     /// A request has failed on its way, or because its content could not be read.
-    fn broken(&self, error: reqwest::Error) -> Failure {
+    fn broken(&self, error: reqwest::Error) -> ObjectError {
         transport::classify(&error.without_url()).map_detail(|detail| self.cleaner.clean(detail))
     }
 
     /// Up to about `bytes_max` of a reply.
-    async fn body(&self, mut reply: Response, bytes_max: usize) -> Result<Vec<u8>, Failure> {
+    async fn body(&self, mut reply: Response, bytes_max: usize) -> Result<Vec<u8>, ObjectError> {
         let mut body = Vec::new();
         while body.len() < bytes_max {
             let piece = tokio::time::timeout(self.policy.attempt_max, reply.chunk()).await;
-            let piece = piece.map_err(|_| Failure::unavailable("the server's reply has stopped"))?;
+            let piece = piece.map_err(|_| ObjectError::unavailable("the server's reply has stopped"))?;
             let Some(piece) = piece.map_err(|error| self.broken(error))? else { break };
             body.extend_from_slice(&piece);
         }
@@ -141,7 +140,7 @@ impl Webdav {
     }
 
     /// The size of an object, and the state with which its mark is sealed. A folder has neither.
-    async fn state(&self, key: &str) -> Result<Option<(u64, String)>, Failure> {
+    async fn state(&self, key: &str) -> Result<Option<(u64, String)>, ObjectError> {
         if key.ends_with('/') {
             return Ok(Some((0, String::new())));
         }
@@ -157,15 +156,15 @@ impl Webdav {
     }
 
     /// The reply to HEAD need not have a length.
-    async fn listed_size(&self, key: &str) -> Result<u64, Failure> {
+    async fn listed_size(&self, key: &str) -> Result<u64, ObjectError> {
         let wanted = "<D:prop><D:getcontentlength/></D:prop>";
         let find = |request: RequestBuilder| xml(request.header("depth", "0"), "propfind", wanted);
         let body = self.body(self.ask(("PROPFIND", key), &[], find).await?, REPLY_BYTES_MAX).await?;
         let size = listing::parse(&body).ok().and_then(|page| Some(page.entries.first()?.size));
-        size.ok_or_else(|| Failure::refused("the server does not say the size of a file"))
+        size.ok_or_else(|| ObjectError::refused("the server does not say the size of a file"))
     }
 
-    async fn set_mark(&self, key: &str, state: &str, mark: Mark) -> Result<(), Failure> {
+    async fn set_mark(&self, key: &str, state: &str, mark: Mark) -> Result<(), ObjectError> {
         if !self.keeps_marks() {
             return Ok(());
         }
@@ -176,7 +175,7 @@ impl Webdav {
     }
 
     /// False: the server keeps no such properties.
-    async fn set_property(&self, key: &str, set: &str) -> Result<bool, Failure> {
+    async fn set_property(&self, key: &str, set: &str) -> Result<bool, ObjectError> {
         let update = |request| xml(request, "propertyupdate", set);
         let reply = self.ask(("PROPPATCH", key), &[400, 403, 405, 501], update).await?;
         let status = reply.status();
@@ -188,14 +187,14 @@ impl Webdav {
         match body.rsplit_once("HTTP/1.1 ").and_then(|(_, rest)| rest.get(..3)?.parse().ok()) {
             // Apache answers 500 if it may not write its database of properties.
             Some(inner) if inner != 500 && verdict::may_pass(inner) => {
-                Err(Failure::new(Cause::Transient, format!("the server answers {inner} for a property")))
+                Err(ObjectError::new(Cause::Transient, format!("the server answers {inner} for a property")))
             }
             inner => Ok(inner == Some(200)),
         }
     }
 
     /// Makes the folders of a key that are missing.
-    async fn make_folders(&self, key: &str) -> Result<(), Failure> {
+    async fn make_folders(&self, key: &str) -> Result<(), ObjectError> {
         for folder in folders(key) {
             let made = self.folders.lock().get_or_default(folder.to_owned()).clone();
             made.get_or_try_init(|| self.make_folder(folder)).await?;
@@ -203,7 +202,7 @@ impl Webdav {
         Ok(())
     }
 
-    async fn make_folder(&self, folder: &str) -> Result<(), Failure> {
+    async fn make_folder(&self, folder: &str) -> Result<(), ObjectError> {
         // 405: it exists. The top may exist where this user makes nothing.
         let expected: &[u16] = if folder.is_empty() { &[403, 405] } else { &[405] };
         let is_new = self.ask(("MKCOL", folder), expected, |request| request).await?.status().is_success();
@@ -273,13 +272,13 @@ impl Target for Webdav {
         self.ask(("PUT", key), &[], put).await?;
         // Servers may report success for an object that they do not have.
         match self.state(key).await? {
-            Some((stored, state)) if stored == size => Ok(self.set_mark(key, &state, mark).await?),
-            _ => Err(ObjectError::Unavailable(format!("the server has taken {size} bytes, but does not have them"))),
+            Some((stored, state)) if stored == size => self.set_mark(key, &state, mark).await,
+            _ => Err(ObjectError::unavailable(format!("the server has taken {size} bytes, but does not have them"))),
         }
     }
 
     async fn put_folder(&self, key: &str, _: &[Permissions]) -> Result<(), ObjectError> {
-        Ok(self.make_folders(key).await?)
+        self.make_folders(key).await
     }
 
     async fn delete(&self, key: &str) -> Result<bool, ObjectError> {
@@ -307,7 +306,7 @@ impl Target for Webdav {
 
     async fn remark(&self, key: &str, mark: Mark) -> Result<(), ObjectError> {
         let Some((_, state)) = self.state(key).await? else { return Ok(()) };
-        Ok(self.set_mark(key, &state, mark).await?)
+        self.set_mark(key, &state, mark).await
     }
 
     fn keeps_marks(&self) -> bool {

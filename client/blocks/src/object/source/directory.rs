@@ -34,7 +34,7 @@ fn entry(key: Bytes, file: &Metadata) -> Entry {
 }
 
 fn failed(path: &Path, error: &io::Error) -> ObjectError {
-    ObjectError::Refused(format!("cannot read {}: {error}", printable(path.as_os_str().as_bytes())))
+    ObjectError::refused(format!("cannot read {}: {error}", printable(path.as_os_str().as_bytes())))
 }
 
 /// Whether an error says that no file has the path. If the whole source is missing, its disk may not be mounted.

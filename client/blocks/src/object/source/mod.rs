@@ -115,12 +115,12 @@ impl Source {
                 Backend::Server(server) => server.read(origin, range.clone()).await,
                 Backend::Directory(top) => {
                     let (top, origin, range) = (top.clone(), origin.clone(), range.clone());
-                    Ok(aside(move || directory::read(&top, &origin, range)).await??)
+                    aside(move || directory::read(&top, &origin, range)).await?
                 }
             }
         };
         // Boxed, or the futures of all callers nest too deeply for the compiler.
-        Ok(self.requests.read(&self.name_of(&origin.key), range.end - range.start, || read().boxed()).await?)
+        self.requests.read(&self.name_of(&origin.key), range.end - range.start, || read().boxed()).await
     }
 
     /// The object that has this key now, without its bytes. None: there is none.
@@ -215,7 +215,7 @@ impl<'a> Listing<'a> {
     /// The next objects, which may be none. None: the listing is complete.
     pub async fn page(&mut self) -> Result<Option<Vec<Entry>>, ObjectError> {
         match &mut self.0 {
-            Walk::Server(walk) => Ok(walk.page().await?),
+            Walk::Server(walk) => walk.page().await,
             Walk::Directory(state) => {
                 let Some(mut walk) = state.take() else { return Ok(None) };
                 let (page, walk) = aside(move || (walk.page(), walk)).await?;
@@ -228,7 +228,7 @@ impl<'a> Listing<'a> {
 
 /// Keys come from the metadata, and must not lead out of the source.
 fn checked(key: &[u8]) -> Result<(), ObjectError> {
-    check_key(key).map_err(|why| ObjectError::Refused(format!("object {}: {why}", printable(key))))
+    check_key(key).map_err(|why| ObjectError::refused(format!("object {}: {why}", printable(key))))
 }
 
 /// A key as text on one line. Control characters, backslashes and bytes that are no UTF-8 are escaped.

@@ -3,13 +3,12 @@
 
 use super::pages::{self, Entry, Page, bare_etag};
 use super::printable;
-use crate::object::Cause;
 use crate::object::answers::{self, RawHeaders};
-use crate::object::failure::Failure;
 use crate::object::kinds::percent_decoded;
 use crate::object::remote::{Cleaner, received};
 use crate::object::settings::Opened;
 use crate::object::wire::raw_page;
+use crate::object::{Cause, ObjectError};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_proto::import::{check_key, split_key};
@@ -61,19 +60,19 @@ impl Server {
         Walk { server: self, folder: folder.to_owned(), due: vec![first.to_owned()], unfinished: Some(Vec::new()) }
     }
 
-    fn path(&self, key: &[u8]) -> Result<Path, Failure> {
+    fn path(&self, key: &[u8]) -> Result<Path, ObjectError> {
         let path = str::from_utf8(key).ok().and_then(|key| Path::parse(format!("{}{key}", self.prefix)).ok());
         // An empty part brings back the slash of a folder marker.
         let is_marker = key.ends_with(b"/") && self.opened.pages.is_some();
         path.map(|path| if is_marker { path.join("") } else { path })
-            .ok_or_else(|| Failure::refused(format!("object {}: {UNASKABLE}", printable(key))))
+            .ok_or_else(|| ObjectError::refused(format!("object {}: {UNASKABLE}", printable(key))))
     }
 
-    fn error(&self, key: &[u8], error: &Error) -> Failure {
+    fn error(&self, key: &[u8], error: &Error) -> ObjectError {
         self.cleaner.error(&printable(key), error)
     }
 
-    pub async fn look(&self, key: &Bytes) -> Result<Option<(Entry, RawHeaders)>, Failure> {
+    pub async fn look(&self, key: &Bytes) -> Result<Option<(Entry, RawHeaders)>, ObjectError> {
         let head = self.opened.bucket.get_opts(&self.path(key)?, GetOptions::new().with_head(true)).await;
         let GetResult { meta: found, mut extensions, .. } = match head.map_err(|error| self.error(key, &error)) {
             Err(failure) if failure.is(Cause::Missing) => return Ok(None),
@@ -85,9 +84,9 @@ impl Server {
         Ok(Some((entry, extensions.remove().unwrap_or_default())))
     }
 
-    pub async fn read(&self, origin: &pb::Origin, range: Range<u64>) -> Result<Bytes, Failure> {
+    pub async fn read(&self, origin: &pb::Origin, range: Range<u64>) -> Result<Bytes, ObjectError> {
         let (key, len) = (&origin.key, range.end - range.start);
-        let changed = || Failure::new(Cause::Missing, printable(key));
+        let changed = || ObjectError::new(Cause::Missing, printable(key));
         let path = self.path(key)?;
         let get = |if_match| {
             let (range, extensions) = (Some(GetRange::Bounded(range.clone())), answers::of_size(origin.size));
@@ -109,14 +108,14 @@ impl Server {
         self.has_weak_etags.fetch_or(is_unmet, Relaxed);
         match received(got).await.map_err(|error| self.error(key, &error))? {
             bytes if bytes.len() as u64 == len => Ok(bytes),
-            bytes => Err(Failure::unavailable(format!("the reply has {} bytes instead of {len}", bytes.len()))),
+            bytes => Err(ObjectError::unavailable(format!("the reply has {} bytes instead of {len}", bytes.len()))),
         }
     }
 
-    fn parsed(&self, key: &str, page: object_store::Result<Option<Bytes>>) -> Result<Page, Failure> {
+    fn parsed(&self, key: &str, page: object_store::Result<Option<Bytes>>) -> Result<Page, ObjectError> {
         let page = page.map_err(|error| self.error(key.as_bytes(), &error))?;
-        let page = page.ok_or_else(|| Failure::new(Cause::Missing, printable(key.as_bytes())))?;
-        pages::parse(&page).map_err(|why| Failure::refused(format!("the store's listing cannot be read: {why}")))
+        let page = page.ok_or_else(|| ObjectError::new(Cause::Missing, printable(key.as_bytes())))?;
+        pages::parse(&page).map_err(|why| ObjectError::refused(format!("the store's listing cannot be read: {why}")))
     }
 
     /// A page of a bucket, and the token of the next one.
@@ -124,20 +123,20 @@ impl Server {
         &self,
         pages: &dyn PaginatedListStore,
         (folder, token): (&str, &str),
-    ) -> Result<(Vec<Entry>, Vec<String>), Failure> {
+    ) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
         let page_token = (!token.is_empty()).then(|| token.to_owned());
         let prefix = format!("{}{folder}", self.prefix);
         let prefix = Some(&*prefix).filter(|prefix| !prefix.is_empty());
         let list = pages.list_paginated(prefix, PaginatedListOptions { page_token, ..Default::default() });
         let Page { entries, next } = self.parsed("", raw_page(list).await)?;
         if next.as_deref() == Some(token) {
-            return Err(Failure::refused("the store lists the same page again and again"));
+            return Err(ObjectError::refused("the store lists the same page again and again"));
         }
         Ok((self.below(&self.prefix, entries)?, next.into_iter().collect()))
     }
 
     /// A directory of WebDAV, and the directories in it.
-    async fn collection(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), Failure> {
+    async fn collection(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
         let path = self.path(dir.as_bytes())?;
         let list = self.opened.bucket.list_with_delimiter(Some(&path).filter(|_| !dir.is_empty()));
         let entries = match self.parsed(dir, raw_page(list).await) {
@@ -153,7 +152,7 @@ impl Server {
     }
 
     /// The same. A directory that fails while the top can be listed is an entry with an obstacle.
-    async fn collection_unless_closed(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), Failure> {
+    async fn collection_unless_closed(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
         match self.collection(dir).await {
             Err(error) if !dir.is_empty() && self.collection("").await.is_ok() => {
                 tracing::debug!(?dir, %error, "cannot list a folder");
@@ -164,7 +163,7 @@ impl Server {
     }
 
     /// The same for an export, which makes the top, and may write longer keys than an import takes.
-    async fn collection_of_target(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), Failure> {
+    async fn collection_of_target(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
         let mut entries = match self.collection(dir).await {
             Err(failure) if failure.is(Cause::Missing) => Vec::new(),
             listed => listed?.0,
@@ -174,12 +173,12 @@ impl Server {
     }
 
     /// The entries with their keys below a prefix, without the prefix itself.
-    fn below(&self, prefix: &str, mut entries: Vec<Entry>) -> Result<Vec<Entry>, Failure> {
+    fn below(&self, prefix: &str, mut entries: Vec<Entry>) -> Result<Vec<Entry>, ObjectError> {
         entries.retain(|entry| entry.key != prefix);
         for entry in &mut entries {
             if !entry.key.starts_with(prefix.as_bytes()) {
                 let (key, prefix) = (printable(&entry.key), printable(prefix.as_bytes()));
-                return Err(Failure::refused(format!("the store lists {key}, which is not below {prefix}")));
+                return Err(ObjectError::refused(format!("the store lists {key}, which is not below {prefix}")));
             }
             entry.key = entry.key.slice(prefix.len()..);
             entry.obstacle =
@@ -196,7 +195,7 @@ impl Walk<'_> {
         }
     }
 
-    pub async fn page(&mut self) -> Result<Option<Vec<Entry>>, Failure> {
+    pub async fn page(&mut self) -> Result<Option<Vec<Entry>>, ObjectError> {
         let (server, now) = (self.server, self.due.split_off(self.due.len().saturating_sub(COLLECTIONS_MAX)));
         let list = async |due: &str| match &server.opened.pages {
             Some(pages) => server.page(&**pages, (&self.folder, due)).await,

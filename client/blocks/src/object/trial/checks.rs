@@ -59,7 +59,7 @@ pub async fn first_put(trial: &Trial) -> Verdict {
     };
     if let Some(region) = trial.habits.other_region.get() {
         trial.advise(&format!("--region {region}"));
-    } else if error.kind() == Some(Cause::NeedsVirtualHost) {
+    } else if error.is(Cause::NeedsVirtualHost) {
         trial.advise("--option virtual_hosted=true");
     } else {
         for (name, value) in REMEDIES {

@@ -4,11 +4,11 @@
 mod checks;
 mod speed;
 
-use super::backend::{Adapter, delete_each};
 use super::export::{self, Buffers, PART_BYTES, Seal, Target};
 use super::folders::Folders;
 use super::habits::Habits;
 use super::open::{self, open_watched, settings_of};
+use super::pending::delete_each;
 use super::refusals::Refusals;
 use super::remote::Cleaner;
 use super::source::Source;
@@ -228,15 +228,15 @@ impl Trial {
         if self.storage.kind != "file" {
             // A store may report a bulk delete that it has not done.
             let left: Vec<String> = self.store.list("").await?.into_iter().map(|(key, _)| key).collect();
-            delete_each(&Adapter(self.store.clone()), &super::PendingDeletes::new(&left)).await?;
+            delete_each(&*self.store, &super::PendingDeletes::new(&left)).await?;
             self.lists("", &BTreeSet::new()).await?;
         }
         Ok(())
     }
 }
 
-fn wrong(what: impl Into<String>) -> ObjectError {
-    ObjectError::Refused(what.into())
+fn wrong(what: impl std::fmt::Display) -> ObjectError {
+    ObjectError::refused(what)
 }
 
 /// Bytes that no store can compress.

@@ -3,7 +3,6 @@
 
 use super::chunk_writer::{Batch, Uploads};
 use super::inode::{Inode, State};
-use super::late::superseded;
 use super::layout::range_of;
 use super::merge::Merge;
 use super::shortage::{FULL_PAUSE, is_final, is_lack_of_room};
@@ -285,7 +284,7 @@ impl<M: MetaApi> Data<M> {
                 };
                 match asked {
                     Err(error @ ClientError::Refused(_)) => Err(self.commit_failed(inode, error).await),
-                    Err(error) if error == superseded() => Err(self.drop_refused(inode, error).await),
+                    Err(error @ ClientError::Superseded) => Err(self.drop_refused(inode, error).await),
                     asked => asked.map(|()| None),
                 }
             }

@@ -15,11 +15,6 @@ use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The error of a file whose late data another client has made obsolete.
-pub fn superseded() -> ClientError {
-    ClientError::Failed("another client has changed the file before its data was saved".to_owned())
-}
-
 impl State {
     /// `since`: changes before that time do not count. None: those before the data was written.
     pub fn make_late(&mut self, since: Option<pb::TimeSpec>) {
@@ -93,15 +88,18 @@ impl<M: MetaApi> Data<M> {
     /// became late, and those do not count.
     ///
     /// # Errors
-    /// `superseded`. ESTALE: the file is gone.
+    /// `Superseded`. ESTALE: the file is gone.
     pub(super) async fn pass_earlier_changes(&self, inode: &Inode) -> Result<(), ClientError> {
         let answer = self.meta.query(&own_creds(), pb::GetattrQuery { ino: inode.ino }).await?;
         let attr = answer.reply.attr.unwrap_or_default();
         let ctime = attr.ctime.unwrap_or_default();
         inode.change(|state| {
             state.observe(&attr);
-            let late = state.late.as_mut().filter(|late| late.version != attr.data_version).ok_or_else(superseded)?;
-            late.since.filter(|since| (ctime.sec, ctime.nsec) < (since.sec, since.nsec)).ok_or_else(superseded)?;
+            let late =
+                state.late.as_mut().filter(|late| late.version != attr.data_version).ok_or(ClientError::Superseded)?;
+            late.since
+                .filter(|since| (ctime.sec, ctime.nsec) < (since.sec, since.nsec))
+                .ok_or(ClientError::Superseded)?;
             late.version = attr.data_version;
             Ok(())
         })

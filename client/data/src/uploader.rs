@@ -164,7 +164,7 @@ impl<M: MetaApi> Data<M> {
                 deadline = Instant::now() + self.tuning.memory_wait_max;
             } else if Instant::now() >= deadline {
                 tracing::error!("write buffers are full, and the object store takes nothing: writing fails");
-                return Err(ClientError::Object("write buffers are full and cannot be uploaded".into()));
+                return Err(ClientError::store("write buffers are full and cannot be uploaded"));
             }
         }
     }
