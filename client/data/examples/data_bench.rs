@@ -1,11 +1,11 @@
 //! Measures the data path alone: writes and reads one file through `Data` on a local-directory store, with metadata in
-//! memory and no FUSE. `cargo run --example data_bench -- [DIRECTORY] [MEBIBYTES] [sync|no_sync]`; prints one figure a
-//! line.
+//! memory and no FUSE. Prints one figure a line:
+//! `cargo run -p holdfast-data --features testing --example data_bench -- [DIRECTORY] [MEBIBYTES] [sync|no_sync]`
 
 use bytes::Bytes;
 use holdfast_blocks::object::{LocalStore, ObjectStore};
 use holdfast_common::error::ClientError;
-use holdfast_data::memory_meta::MemoryMeta;
+use holdfast_data::testing::{self, FileCalls, MemoryMeta};
 use holdfast_data::{Data, DataConfig};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ async fn run(store: Arc<dyn ObjectStore>, mebibytes: u64) -> Result<(), ClientEr
     let body = Bytes::from((0..REQUEST_BYTES).map(|n| ((n * 31) >> 3) as u8).collect::<Vec<u8>>());
     let config = DataConfig::default();
 
-    let data = Data::new(meta.clone(), store.clone(), config.clone());
+    let data = testing::data(meta.clone(), store.clone(), config.clone());
     let file = data.open(&meta.create(1));
     let start = Instant::now();
     for n in 0..mebibytes {
@@ -45,7 +45,7 @@ async fn run(store: Arc<dyn ObjectStore>, mebibytes: u64) -> Result<(), ClientEr
     data.release(file).await;
 
     // A second Data: nothing cached here, though the kernel has the objects in its page cache.
-    let data = Data::new(meta.clone(), store.clone(), config.clone());
+    let data = testing::data(meta.clone(), store.clone(), config.clone());
     let file = open(&data, &meta)?;
     read(&data, &file, mebibytes, &body, "first read").await?;
     let cached = mebibytes.min(config.cache_bytes_max / REQUEST_BYTES / 2);

@@ -74,7 +74,7 @@ enum DirtyBlock {
 
 /// Who writes, and how.
 #[derive(Clone, Copy, Debug)]
-pub struct Writer {
+pub struct Author {
     pub session: u64,
     /// With O_APPEND: the data belongs behind the end of the file, wherever that is at the commit.
     pub appends: bool,
@@ -88,7 +88,7 @@ struct DirtySlice {
     chunk: u32,
     chunk_offset: u32,
     len: u32,
-    /// As `Writer::appends`.
+    /// As `Author::appends`.
     appended: bool,
     /// Takes no further writes.
     sealed: bool,
@@ -134,12 +134,12 @@ impl DirtySlice {
         }
     }
 
-    fn takes(&self, part: &ChunkPart, writer: Writer) -> bool {
-        let from = if writer.appends { self.end() } else { self.open_from() };
+    fn takes(&self, part: &ChunkPart, author: Author) -> bool {
+        let from = if author.appends { self.end() } else { self.open_from() };
         !self.sealed
             && self.chunk == part.chunk
-            && self.appended == writer.appends
-            && slice_id::session(self.slice_id) == writer.session
+            && self.appended == author.appends
+            && slice_id::session(self.slice_id) == author.session
             && (from..=self.end()).contains(&part.offset)
     }
 
@@ -304,7 +304,7 @@ impl Dirty {
         self.block_bytes
     }
 
-    /// From now on, a commit has room for a patch over each of its slices (`merge.rs`).
+    /// From now on, a commit has room for a patch over each of its slices (`committer/merge.rs`).
     pub fn leave_room_for_patches(&mut self) {
         self.batch_max = COMMIT_SLICES_MAX / 2;
     }
@@ -354,13 +354,13 @@ impl Dirty {
         part: &ChunkPart,
         data: &[u8],
         mut memory: Memory,
-        writer: Writer,
+        author: Author,
         new_id: impl FnOnce() -> u64,
     ) -> Vec<UploadJob> {
         let mut jobs = Vec::new();
         let mut target = None;
         for (index, slice) in self.slices.iter().enumerate().rev() {
-            if slice.takes(part, writer) {
+            if slice.takes(part, author) {
                 target = Some(index);
                 break;
             }
@@ -375,7 +375,7 @@ impl Dirty {
                 chunk: part.chunk,
                 chunk_offset: part.offset,
                 len: 0,
-                appended: writer.appends,
+                appended: author.appends,
                 sealed: false,
                 shared: None,
                 blocks: Vec::new(),

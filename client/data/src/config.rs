@@ -2,8 +2,6 @@
 
 use holdfast_blocks::codec::cipher::{Cipher, Kept};
 use holdfast_blocks::codec::formats;
-use holdfast_blocks::staging::disk::DiskStage;
-use holdfast_common::error::ClientError;
 use holdfast_common::memory;
 use holdfast_proto::pb;
 use std::sync::Arc;
@@ -31,26 +29,16 @@ pub struct DataConfig {
     pub has_frames: bool,
     /// Encrypts inline data.
     pub cipher: Option<Arc<Cipher>>,
-    /// Where blocks wait for their upload, on a local disk.
-    pub stage: Option<Arc<DiskStage>>,
     /// How long a read waits for a block that may be on the stage of another mount.
     pub stage_wait: Duration,
     /// No timer fails a call or discards data, as a mount needs it.
     pub waits: bool,
     /// For tests: packs and compacts after each commit, and as much as possible.
     pub pack_eagerly: bool,
+    pub tuning: Tuning,
 }
 
 impl DataConfig {
-    /// For the files of a volume, with the key that the environment names.
-    ///
-    /// # Errors
-    /// The volume is encrypted, and its key is missing.
-    pub fn of(settings: &pb::VolumeSettings) -> Result<DataConfig, ClientError> {
-        let cipher = Cipher::of(&settings.storage.clone().unwrap_or_default())?;
-        Ok(DataConfig::default().for_volume(settings, cipher))
-    }
-
     /// These bounds, with what the volume decides.
     pub fn for_volume(self, settings: &pb::VolumeSettings, cipher: Option<Arc<Cipher>>) -> DataConfig {
         let has_frames = settings.storage.as_ref().is_some_and(formats::has_frames);
@@ -83,10 +71,10 @@ impl Default for DataConfig {
             inline_max: 0,
             has_frames: false,
             cipher: None,
-            stage: None,
             stage_wait: Duration::from_secs(600),
             waits: false,
             pack_eagerly: false,
+            tuning: Tuning::default(),
         }
     }
 }

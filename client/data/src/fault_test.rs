@@ -2,7 +2,8 @@
 //! silence.
 
 use super::model_test::{fixture, read_all, small};
-use super::{Data, DataConfig, Tuning, Unsaved};
+use super::testing::{self, FileCalls};
+use super::{DataConfig, Scope, Tuning, Unsaved};
 use bytes::Bytes;
 use holdfast_blocks::object::retry::{RetryPolicy, RetryStore};
 use holdfast_common::error::ClientError;
@@ -124,14 +125,14 @@ async fn what_a_close_cannot_save_stays_until_another_client_changes_the_file() 
         let file = f.data.open(&f.meta.create(INO));
         f.fault.set_puts_fail(true);
         f.data.write(&file, 0, fill(9, 10)).await.expect("taken");
-        assert!(f.data.save(&file, Unsaved::GoesIfOwn).await.is_err());
+        assert!(f.data.flusher.flush_handle(&file, Unsaved::GoesIfOwn).await.is_err());
         f.data.release(file).await;
-        assert_eq!(f.data.unsaved_files(), [(INO, 10)]);
+        assert_eq!(f.data.files.unsaved_files(), [(INO, 10)]);
         is_superseded.then(|| f.meta.truncate(INO, 3));
         f.fault.set_puts_fail(false);
-        f.data.save_all_closed().await;
+        f.data.flusher.save_all_closed().await;
         assert_eq!(f.meta.attr(INO).expect("attr").size, if is_superseded { 3 } else { 10 });
-        assert_eq!((f.data.is_open(INO), f.data.buffered_bytes()), (false, 0));
+        assert_eq!((f.data.files.is_open(INO), f.data.writer.pool().used()), (false, 0));
     }
 }
 
@@ -141,14 +142,16 @@ async fn after_a_loss_everything_fails_until_the_last_handle_is_released() {
     let file = f.data.open(&f.meta.create(INO));
     f.fault.set_puts_fail(true);
     f.data.write(&file, 0, fill(9, 10)).await.expect("taken");
-    assert!(f.data.save(&file, Unsaved::Goes).await.is_err(), "a library ends its lock");
+    assert!(f.data.flusher.flush_handle(&file, Unsaved::Goes).await.is_err(), "a library ends its lock");
     f.fault.set_puts_fail(false);
     for _ in 0..2 {
-        assert!(f.data.save(&file, Unsaved::GoesIfOwn).await.is_err() && f.data.flush(&file).await.is_err());
+        assert!(
+            f.data.flusher.flush_handle(&file, Unsaved::GoesIfOwn).await.is_err() && f.data.flush(&file).await.is_err()
+        );
         assert!(f.data.write(&file, 10, fill(9, 10)).await.is_err() && f.data.read(&file, 0, 1).await.is_err());
     }
-    assert!(f.data.has_lost_data() && f.data.flush_ino(INO).await.is_err());
-    let (opens, ()) = tokio::join!(f.data.check_file(INO), f.data.release(file));
+    assert!(f.data.files.losses().has_lost_data() && f.data.flusher.flush(Scope::File(INO)).await.is_err());
+    let (opens, ()) = tokio::join!(f.data.files.check_file(INO), f.data.release(file));
     assert_eq!((opens, f.meta.commits()), (Ok(()), 0));
 }
 
@@ -158,7 +161,7 @@ async fn lists_that_stay_older_than_the_file_are_an_error_and_no_endless_questio
     let file = f.data.open(&f.meta.create(INO));
     f.data.write(&file, 0, fill(5, 10)).await.expect("write");
     let attr = f.data.flush(&file).await.expect("flush").expect("a commit happened");
-    f.data.observe(&holdfast_proto::pb::Attr { data_version: attr.data_version + 1, ..attr });
+    f.data.files.observe(&holdfast_proto::pb::Attr { data_version: attr.data_version + 1, ..attr });
     let error = f.data.read(&file, 0, 10).await.expect_err("no list is new enough");
     assert!(matches!(error, ClientError::Unavailable(_)), "{error}");
 }
@@ -169,7 +172,7 @@ async fn a_block_with_a_wrong_byte_is_an_error_and_a_wrong_transfer_is_not() {
     let file = f.data.open(&f.meta.create(INO));
     f.data.write(&file, 0, fill(5, 1000)).await.expect("write");
     f.data.flush(&file).await.expect("flush");
-    let other = Data::new(f.meta.clone(), f.fault.clone(), small());
+    let other = testing::data(f.meta.clone(), f.fault.clone(), small());
     let file = other.open(&f.meta.attr(INO).expect("attr"));
 
     f.fault.set(|faults| faults.gets_wrong = true);
@@ -185,7 +188,7 @@ async fn a_block_with_a_wrong_byte_is_an_error_and_a_wrong_transfer_is_not() {
             faults.get_wrong_next = u32::from(once);
             faults.get_short_next = u32::from(!once);
         });
-        let third = Data::new(f.meta.clone(), f.fault.clone(), small());
+        let third = testing::data(f.meta.clone(), f.fault.clone(), small());
         let file = third.open(&f.meta.attr(INO).expect("attr"));
         assert_eq!(third.read(&file, 0, 1000).await.expect("read").concat(), vec![5; 1000]);
     }
@@ -197,14 +200,14 @@ async fn a_list_that_others_made_old_is_asked_for_again() {
     let file = f.data.open(&f.meta.create(INO));
     f.data.write(&file, 0, fill(5, 1000)).await.expect("write");
     f.data.flush(&file).await.expect("flush");
-    let other = Data::new(f.meta.clone(), f.fault.clone(), DataConfig { cache_bytes_max: 0, ..small() });
+    let other = testing::data(f.meta.clone(), f.fault.clone(), DataConfig { cache_bytes_max: 0, ..small() });
     let seen = other.open(&f.meta.attr(INO).expect("attr"));
     assert_eq!(other.read(&seen, 0, 10).await.expect("read").concat(), vec![5; 10]);
 
-    f.data.observe(&f.meta.truncate(INO, 0).expect("file"));
+    f.data.files.observe(&f.meta.truncate(INO, 0).expect("file"));
     f.data.write(&file, 0, fill(6, 500)).await.expect("write");
     f.data.flush(&file).await.expect("flush");
-    assert_eq!(f.data.reclaim().await, Ok(1));
+    assert_eq!(f.data.reclaimer.reclaim().await, Ok(1));
     assert_eq!(other.read(&seen, 0, 1000).await.expect("read").concat(), vec![6; 500]);
 }
 
@@ -223,7 +226,7 @@ async fn data_of_a_lost_session_is_saved_under_the_next_one() {
     f.data.write(&file, 200_050, fill(5, 10)).await.expect("write");
     f.data.flush(&file).await.expect("flush");
 
-    let other = Data::new(f.meta.clone(), f.fault.clone(), small());
+    let other = testing::data(f.meta.clone(), f.fault.clone(), small());
     let found = other.read(&other.open(&f.meta.attr(INO).expect("attr")), 0, 1 << 20).await.expect("read").concat();
     assert!(found == [vec![1; 200_000], [0, 2, 0, 3, 4, 5].map(|byte| [byte; 10]).concat()].concat());
 }
@@ -234,7 +237,7 @@ async fn data_of_a_lost_session_is_lost_loudly_if_another_client_has_changed_the
     let file = f.data.open(&f.meta.create(INO));
     f.data.write(&file, 0, fill(1, 10)).await.expect("write");
     f.meta.set_session(2);
-    f.data.observe(&f.meta.truncate(INO, 3).expect("is there"));
+    f.data.files.observe(&f.meta.truncate(INO, 3).expect("is there"));
     f.data.write(&file, 10, fill(2, 10)).await.expect("write");
     assert!(f.data.flush(&file).await.is_err() && f.data.read(&file, 0, 1).await.is_err());
     assert_eq!(f.meta.commits(), 0, "later data would stand behind zeros");
@@ -247,15 +250,15 @@ async fn a_file_that_is_gone_takes_its_data_with_it_and_leaves_no_objects() {
     f.data.write(&file, 0, fill(1, 100_000)).await.expect("write");
     f.meta.remove(INO);
     assert_eq!(f.data.flush(&file).await, Err(ClientError::Refused(FsErrno::Stale)));
-    assert_eq!(f.data.dirty_size(INO), None);
-    assert_eq!((f.fault.counts().deletes, f.data.has_lost_data()), (2, false));
+    assert_eq!(f.data.files.dirty_size(INO), None);
+    assert_eq!((f.fault.counts().deletes, f.data.files.losses().has_lost_data()), (2, false));
 }
 
 #[tokio::test]
 async fn a_commit_whose_caller_has_stopped_waiting_is_not_done_twice() {
     let f = fixture(small(), Tuning::default()).await;
     let file = f.data.open(&f.meta.create(INO));
-    f.data.append_by(&file, fill(1, 100_000), false).await.expect("append");
+    f.data.append(&file, fill(1, 100_000)).await.expect("append");
     let silence = f.meta.answers.lock().await;
     while f.meta.commits() == 0 {
         tokio::time::timeout(Duration::from_millis(10), f.data.flush(&file)).await.expect_err("no answer");
@@ -280,14 +283,14 @@ async fn a_commit_whose_outcome_the_cluster_does_not_know_is_a_loss() {
 async fn what_others_append_is_seen_before_what_was_appended_here_later() {
     let f = fixture(small(), Tuning::default()).await;
     let file = f.data.open(&f.meta.create(INO));
-    assert_eq!(f.data.append_by(&file, fill(1, 10), false).await, Ok(0));
+    assert_eq!(f.data.append(&file, fill(1, 10)).await, Ok(0));
     // The others have appended 20 zeros.
     let attr = f.meta.truncate(INO, 20).expect("is there");
-    f.data.observe(&attr);
+    f.data.files.observe(&attr);
     assert_eq!(read_all(&f, &file, 0, 100).await, [vec![0; 20], vec![1; 10]].concat());
-    assert_eq!(f.data.append_by(&file, fill(2, 10), false).await, Ok(30));
+    assert_eq!(f.data.append(&file, fill(2, 10)).await, Ok(30));
     f.data.write(&file, 35, fill(3, 10)).await.expect("write");
-    assert_eq!(f.data.append_by(&file, fill(4, 10), false).await, Ok(45));
+    assert_eq!(f.data.append(&file, fill(4, 10)).await, Ok(45));
     let expected = [vec![0; 20], vec![1; 10], vec![2; 5], vec![3; 10], vec![4; 10]].concat();
     assert_eq!(read_all(&f, &file, 0, 100).await, expected);
     f.data.flush(&file).await.expect("flush");
@@ -315,7 +318,7 @@ async fn written_data_stays_within_its_memory_bound() {
     for (n, file) in files.iter().enumerate() {
         for at in 0..6 {
             f.data.write(file, at * 40_000, fill(n as u8, 40_000)).await.expect("write");
-            assert!(f.data.buffered_bytes() <= 512 << 10);
+            assert!(f.data.writer.pool().used() <= 512 << 10);
         }
     }
     for (n, file) in files.iter().enumerate() {
@@ -323,7 +326,7 @@ async fn written_data_stays_within_its_memory_bound() {
         assert_eq!(read_all(&f, file, 0, 1 << 20).await, vec![n as u8; 240_000]);
     }
     assert!(f.fault.counts().put_bytes_peak <= 512 << 10);
-    assert_eq!(f.data.buffered_bytes(), 0);
+    assert_eq!(f.data.writer.pool().used(), 0);
 }
 
 #[tokio::test]
@@ -350,7 +353,7 @@ async fn a_write_waits_for_a_store_that_is_only_slow() {
     let f = fixture(small(), Tuning::default()).await;
     let store = Arc::new(RetryStore::new(f.fault.clone(), RetryPolicy::default(), 16));
     let tuning = Tuning { memory_wait_max: Duration::from_millis(100), ..Tuning::default() };
-    let data = Data::with_tuning(f.meta.clone(), store, DataConfig { buffer_bytes_max: 256 << 10, ..small() }, tuning);
+    let data = testing::data(f.meta.clone(), store, DataConfig { buffer_bytes_max: 256 << 10, tuning, ..small() });
     let file = data.open(&f.meta.create(INO));
     f.fault.set(|faults| faults.put_delay = Duration::from_millis(600));
     for at in 0..9 {
@@ -373,7 +376,7 @@ async fn small_writes_between_two_syncs_share_objects() {
     let puts = f.fault.counts().puts;
     f.data.flush(&file).await.expect("flush");
     assert_eq!((f.fault.counts().puts - puts, f.meta.commits()), (2, 1), "100 KB in blocks of 64 KiB");
-    let other = Data::new(f.meta.clone(), f.fault.clone(), small());
+    let other = testing::data(f.meta.clone(), f.fault.clone(), small());
     let seen = other.open(&f.meta.attr(INO).expect("attr"));
     for n in 0..99 {
         assert_eq!(other.read(&seen, n * 10_000, 1001).await.expect("read").concat()[998..], [n as u8, n as u8, 0][..]);
@@ -418,7 +421,7 @@ async fn one_block_wanted_by_many_is_fetched_once() {
     let file = f.data.open(&f.meta.create(INO));
     f.data.write(&file, 0, fill(1, BLOCK_BYTES_MIN as usize)).await.expect("write");
     f.data.flush(&file).await.expect("flush");
-    let other = Data::new(f.meta.clone(), f.fault.clone(), small());
+    let other = testing::data(f.meta.clone(), f.fault.clone(), small());
     let file = other.open(&f.meta.attr(INO).expect("attr"));
     f.fault.set(|faults| faults.get_delay = Duration::from_millis(30));
     let reads = (0..20).map(|n| other.read(&file, n * 1000, 1000));
@@ -435,7 +438,7 @@ async fn beyond_the_largest_file_is_efbig_and_beyond_the_end_is_nothing() {
     let far = holdfast_proto::limits::FILE_BYTES_MAX;
     assert_eq!(f.data.write(&file, far - 1, fill(1, 2)).await, Err(ClientError::Refused(FsErrno::FBig)));
     f.data.write(&file, far - 1, fill(1, 1)).await.expect("the last byte");
-    assert_eq!(f.data.dirty_size(INO), Some(far));
+    assert_eq!(f.data.files.dirty_size(INO), Some(far));
     assert_eq!(read_all(&f, &file, far - 3, 100).await, [0, 0, 1]);
     f.data.flush(&file).await.expect("flush");
     assert_eq!(read_all(&f, &file, far - 3, 100).await, [0, 0, 1]);

@@ -1,24 +1,24 @@
 //! Open files from one process of a mount to the next. Their dirty data is in the arena of the notes. A process without
 //! an arena leaves it in a parcel when it stops. Data that is in neither is lost.
 
-use super::chunk_writer::keeping::{kept_slices, stored_blocks};
-use super::inode::{Inode, State, Times};
-use super::loss::{Losses, TRACKED_LOSS};
-use super::write_time::WriteTime;
-use super::writers::Writers;
-use super::{Data, OpenFile};
+use crate::Data;
+use crate::chunk_writer::keeping::{kept_slices, stored_blocks};
+use crate::inode::{Inode, State, Times};
+use crate::loss::{Losses, TRACKED_LOSS};
+use crate::open_file::OpenFile;
+use crate::write_time::WriteTime;
+use crate::writers::Writers;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
-use holdfast_notes::kinds::{self, COMMIT, KeptBlock, KeptFile, KeptUpload, ONLY};
+use holdfast_notes::kinds::{self, COMMIT, KeptBlock, KeptFile, KeptUpload};
 use holdfast_notes::{Edit, Found, Key, Parcel};
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::{FsErrno, pb};
 use prost::Message;
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// After a death, writers get only the memory that uploads free, for so long at most.
@@ -41,13 +41,6 @@ fn loss_of(note: &kinds::File, is_unheard: bool) -> Option<ClientError> {
     (note.losses > 0 && (note.is_untold || is_unheard)).then(|| refusal.unwrap_or_else(failure))
 }
 
-impl OpenFile {
-    /// The directory of the file at the open.
-    pub fn parent(&self) -> u64 {
-        self.dir
-    }
-}
-
 impl<M: MetaApi> Data<M> {
     /// The full blocks that `pack_dirty` would give now.
     pub fn payloads(&self) -> Vec<Bytes> {
@@ -57,7 +50,7 @@ impl<M: MetaApi> Data<M> {
     /// The files whose data would die with this process.
     fn unkept(&self) -> impl Iterator<Item = Arc<Inode>> {
         let is_unkept = |state: &State| state.is_dirty() && state.dirty.has_unkept();
-        self.all_inodes().into_iter().filter(move |inode| is_unkept(&inode.state.lock()))
+        self.files.all().into_iter().filter(move |inode| is_unkept(&inode.state.lock()))
     }
 
     /// Packs the dirty data that is not in the arena. Nothing else may run meanwhile, or afterwards.
@@ -77,21 +70,12 @@ impl<M: MetaApi> Data<M> {
         self.open(&pb::Attr { ino: noted.ino, parent: noted.parent, ..pb::Attr::default() })
     }
 
-    /// The first attributes of a file that was reopened.
-    pub fn learn(&self, file: &OpenFile, attr: &pb::Attr) {
-        let mut state = file.inode.state.lock();
-        (state.quota, state.owners) = (attr.quota, (attr.uid, attr.gid));
-        state.observe(attr);
-    }
-
     /// Call it after each handle is reopened. Returns the files that have lost data, and whether just now.
     pub fn resume(&self, found: &Found, parcel: Option<&Found>) -> Vec<(u64, bool)> {
-        if let Some(ids) = found.get::<kinds::SliceIds>(ONLY).filter(|_| !planted(Bug::ReusedIds)) {
-            self.slice_next.store(ids.unused, Relaxed);
-        }
-        self.losses.has_failed.store(found.get::<kinds::Losses>(kinds::OF_DATA).is_some(), Relaxed);
-        self.losses.unreported.resume(found);
-        self.is_recovering.store(parcel.is_none(), Relaxed);
+        let (notes, losses) = (self.files.notes(), self.files.losses());
+        self.writer.slice_ids().resume(found);
+        losses.resume(found);
+        self.uploader.set_recovering(parcel.is_none());
         let has_not_heard = |handle: &kinds::Handle| {
             handle.writes && found.get::<kinds::File>((handle.ino, 0)).is_some_and(|file| handle.losses < file.losses)
         };
@@ -107,7 +91,7 @@ impl<M: MetaApi> Data<M> {
                 edit.remove::<kinds::File>((ino, 0));
             };
             if noted.is_dirty
-                && !self.is_open(ino)
+                && !self.files.is_open(ino)
                 && let Some(left) = self.left(ino, found, parcel)
             {
                 // It is closed, and its data is still unsaved.
@@ -125,19 +109,18 @@ impl<M: MetaApi> Data<M> {
             let loss = loss_of(&noted, unheard.contains(&ino)).or_else(|| has_died.then(died));
             if has_died {
                 tracing::error!(ino, "written data has died with the last process: the file fails until it is closed");
-                self.losses.queue.push(ino, pb::LossCause::Crash);
-            }
-            if has_died || (loss.is_some() && noted.losses != TRACKED_LOSS) {
-                self.losses.unreported.insert(ino);
+                losses.record_death(ino);
+            } else if loss.is_some() && noted.losses != TRACKED_LOSS {
+                losses.mark_unreported(ino);
             }
             damaged.extend(loss.is_some().then_some((ino, has_died)));
-            let Some(inode) = self.inode(ino) else {
+            let Some(inode) = self.files.get(ino) else {
                 // Its last handle is gone. Data that waited for free space may have died all the same.
                 if has_died {
-                    self.notes.edit(|edit| Losses::note(&died(), edit));
-                    self.losses.report(ino, &died());
+                    notes.edit(|edit| Losses::note(&died(), edit));
+                    losses.report(ino, &died());
                 }
-                self.notes.edit(forget);
+                notes.edit(forget);
                 continue;
             };
             inode.change_with(Some(forget), |state| match (loss, left) {
@@ -168,7 +151,10 @@ impl<M: MetaApi> Data<M> {
             Some(Left { file, slices })
         });
         let kept = || {
-            Some(Left { file: found.get::<KeptFile>((ino, 0))?.file, slices: kept_slices(ino, found, &self.notes)? })
+            Some(Left {
+                file: found.get::<KeptFile>((ino, 0))?.file,
+                slices: kept_slices(ino, found, self.files.notes())?,
+            })
         };
         let is_whole = |left: &Left| {
             let mut stored = left.slices.iter().flat_map(|(_, slice)| stored_blocks(slice));
@@ -182,7 +168,7 @@ impl<M: MetaApi> Data<M> {
     pub fn has_died(&self, key: Key, found: &Found, parcel: Option<&Found>) -> bool {
         found.get::<kinds::Unstored>(key).is_some()
             && parcel.and_then(|parcel| parcel.get::<kinds::Block>(key)).is_none()
-            && self.notes.inherited::<KeptUpload>(key).is_none()
+            && self.files.notes().inherited::<KeptUpload>(key).is_none()
     }
 
     /// `commit`: the reply to a commit that was under way, and has happened.
@@ -191,7 +177,7 @@ impl<M: MetaApi> Data<M> {
         (state.quota, state.kill_priv, state.has_staged) = (file.quota, file.kill_priv, file.has_staged);
         state.times = file.creds.map(|creds| Times { creds, atime: file.atime, mtime: file.mtime });
         state.write_time = WriteTime::inherited(file.shown);
-        slices.into_iter().for_each(|(seq, slice)| state.dirty.unpack(seq, slice, &self.pool));
+        slices.into_iter().for_each(|(seq, slice)| state.dirty.unpack(seq, slice, self.writer.pool()));
         if let Some(reply) = commit {
             state.dirty.remove(&file.in_commit);
             reply.attr.iter().for_each(|attr| state.observe(attr));
@@ -206,23 +192,21 @@ impl<M: MetaApi> Data<M> {
 
     /// Begins to save the data of earlier processes. Call it when the parcel is gone.
     pub fn save_inherited(&self) {
-        let dirty = self.dirty_inodes();
+        let dirty = self.files.dirty();
         if !dirty.is_empty() {
-            self.start_flusher();
+            self.flusher.start_timer();
         }
-        let flushes: Vec<_> = dirty.iter().filter_map(|inode| self.flush_in_background(inode)).collect();
-        let Some(data) = self.me.upgrade().filter(|_| self.is_recovering.load(Relaxed)) else { return };
+        let flushes: Vec<_> = dirty.iter().map(|inode| self.flusher.flush_in_background(inode)).collect();
+        if !self.uploader.is_recovering() {
+            return;
+        }
+        let (pool, uploader) = (self.writer.pool(), self.uploader.clone());
         // The OOM killer frees no kept data. If the writers went on at once, it would end this process too.
-        let free = self.pool.try_take(u32::try_from(self.pool.bytes_max() - self.pool.used()).unwrap_or(u32::MAX));
+        let free = pool.try_take(u32::try_from(pool.bytes_max() - pool.used()).unwrap_or(u32::MAX));
         task::spawn(async move {
             let _ = tokio::time::timeout(RECOVERY_MAX, futures::future::join_all(flushes)).await;
-            data.is_recovering.store(false, Relaxed);
+            uploader.set_recovering(false);
             drop(free);
         });
-    }
-
-    /// Any of the inherited handles may have written.
-    pub fn may_have_written(&self, file: &OpenFile) {
-        file.wrote.store(file.inode.state.lock().is_dirty(), Relaxed);
     }
 }

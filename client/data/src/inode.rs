@@ -1,13 +1,13 @@
 //! The data of one open file: size, committed slices, dirty data, and its loss. All handles of the file share it.
 
 use super::WrittenBy;
-use super::chunk_writer::Dirty;
+use super::chunk_writer::{Dirty, Uploads};
 use super::layout::range_of;
 use super::loss::{Losses, TRACKED_LOSS};
 use super::page_bases::PageBases;
 use super::read_plan::SliceMap;
 use super::slice_lists::SliceLists;
-use super::upload_places::Uploader;
+use super::upload_places::FileUploads;
 use super::write_time::WriteTime;
 use super::writers::Writers;
 use holdfast_blocks::keys::BlockName;
@@ -44,11 +44,11 @@ pub struct Inode {
     pub appends: tokio::sync::Mutex<()>,
     /// Held while `State::times` are sent.
     pub times_turn: tokio::sync::Mutex<()>,
-    /// Held by `Data::flush_together`, and by an attempt to save a closed file.
+    /// Held by a flush of `Scope::Batched`, and by an attempt to save a closed file.
     pub flush_turn: tokio::sync::Mutex<()>,
     /// Held while an announcement of writes is under way.
     pub announcing: Arc<tokio::sync::Mutex<()>>,
-    pub uploader: Uploader,
+    pub uploads: FileUploads,
     notes: Notes,
     losses: Arc<Losses>,
     dirty_files: DirtyFiles,
@@ -74,7 +74,7 @@ pub struct State {
     pub writers: Writers,
     /// The data version and the time when the file got dirty, or of its last commit since.
     pub base: kinds::Late,
-    /// Nobody waits for some of the data. It must not arrive over later changes of others (late.rs).
+    /// Nobody waits for some of the data. It must not arrive over later changes of others (files/late.rs).
     pub late: Option<kinds::Late>,
     /// That data is in the slices up to this number.
     pub late_through: u64,
@@ -339,7 +339,7 @@ impl Inode {
             flush_turn: tokio::sync::Mutex::default(),
             times_turn: tokio::sync::Mutex::default(),
             announcing: Arc::default(),
-            uploader: Uploader::default(),
+            uploads: FileUploads::default(),
         }
     }
 
@@ -409,6 +409,24 @@ impl Inode {
     /// The file has lost data.
     pub fn check(&self) -> Result<(), ClientError> {
         self.state.lock().loss.clone().map_or(Ok(()), Err)
+    }
+
+    /// Waits until no upload of the slices up to `through` is running.
+    ///
+    /// # Errors
+    /// One of them has failed.
+    pub async fn wait_uploaded(&self, through: u64) -> Result<(), ClientError> {
+        loop {
+            let mut notified = std::pin::pin!(self.progress.notified());
+            // Registered first, so that no end of an upload is missed.
+            notified.as_mut().enable();
+            match self.state.lock().dirty.uploads(through) {
+                Uploads::Stored => return Ok(()),
+                Uploads::Failed(error) => return Err(error),
+                Uploads::Running => {}
+            }
+            notified.await;
+        }
     }
 
     /// Whether a background flush should begin: for old data, or for times whose data is committed already.

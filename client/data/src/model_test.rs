@@ -1,7 +1,7 @@
 //! The data path beside a plain array of bytes: random writes, truncations, reads, flushes and reopens, with and
 //! without a failing store. A failure names its seed.
 
-use super::memory_meta::MemoryMeta;
+use super::testing::{self, FileCalls, MemoryMeta};
 use super::{Data, DataConfig, OpenFile, Tuning};
 use holdfast_blocks::object::fault::FaultStore;
 use holdfast_blocks::object::{LocalStore, ObjectStore};
@@ -11,7 +11,6 @@ use holdfast_proto::{FsErrno, pb};
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 const INO: u64 = 7;
@@ -50,7 +49,7 @@ pub async fn fixture(config: DataConfig, tuning: Tuning) -> Fixture {
     local.prepare().await.expect("prepare");
     let meta = Arc::new(MemoryMeta::new());
     let fault = Arc::new(FaultStore::new(Arc::new(local)));
-    let data = Data::with_tuning(meta.clone(), fault.clone(), config, tuning);
+    let data = testing::data(meta.clone(), fault.clone(), DataConfig { tuning, ..config });
     Fixture { meta, fault, data, _dir: dir }
 }
 
@@ -127,7 +126,7 @@ impl Case {
             _ => self.reopen(fixture).await,
         }
         assert_eq!(
-            fixture.data.dirty_size(INO).unwrap_or_else(|| fixture.meta.attr(INO).expect("attr").size),
+            fixture.data.files.dirty_size(INO).unwrap_or_else(|| fixture.meta.attr(INO).expect("attr").size),
             self.model.size,
             "size, seed {}",
             self.seed
@@ -142,7 +141,7 @@ impl Case {
         // With a store that fails a write may be refused after it was taken, for too many slices: the data stays.
         let result = fixture.data.write(&self.file, offset, bytes.into()).await;
         assert!(self.faulty || result.is_ok(), "write: {result:?}, seed {}", self.seed);
-        assert!(fixture.data.buffered_bytes() <= 1 << 20, "memory bound");
+        assert!(fixture.data.writer.pool().used() <= 1 << 20, "memory bound");
     }
 
     async fn read(&mut self, fixture: &Fixture) {
@@ -163,7 +162,7 @@ impl Case {
         while let Err(error) = fixture.data.flush(&self.file).await {
             assert!(self.faulty, "flush: {error}, seed {}", self.seed);
         }
-        assert_eq!(fixture.data.dirty_size(INO), None);
+        assert_eq!(fixture.data.files.dirty_size(INO), None);
     }
 
     /// As vfs does it.
@@ -172,7 +171,7 @@ impl Case {
         let (size, _) = self.place();
         self.model.truncate(size);
         let attr = fixture.meta.truncate(INO, size).expect("file");
-        fixture.data.observe(&attr);
+        fixture.data.files.observe(&attr);
     }
 
     async fn reopen(&mut self, fixture: &Fixture) {
@@ -185,10 +184,10 @@ impl Case {
 
 /// A flush does not wait for the upload of a slice that was overwritten, and that upload still has its buffer.
 async fn assert_all_memory_is_free(fixture: &Fixture) {
-    while fixture.data.uploading.load(Relaxed) > 0 {
+    while fixture.data.committer.has_running_uploads() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    assert_eq!(fixture.data.buffered_bytes(), 0);
+    assert_eq!(fixture.data.writer.pool().used(), 0);
 }
 
 async fn run(seed: u64, steps: u32, faulty: bool) {
@@ -211,7 +210,7 @@ async fn run(seed: u64, steps: u32, faulty: bool) {
     fixture.fault.set(|faults| *faults = Default::default());
 
     // What another mount, with nothing cached, makes of it.
-    let other = Data::new(fixture.meta.clone(), fixture.fault.clone(), small());
+    let other = testing::data(fixture.meta.clone(), fixture.fault.clone(), small());
     let file = other.open(&fixture.meta.attr(INO).expect("attr"));
     for from in [0, BEFORE_BORDER] {
         let got = other.read(&file, from, WINDOW as u32).await.expect("read").concat();
@@ -277,6 +276,6 @@ async fn writers_and_readers_of_one_file_at_once_see_whole_writes() {
     for task in tasks {
         task.await.expect("no panic");
     }
-    assert!(!fixture.data.is_open(INO));
+    assert!(!fixture.data.files.is_open(INO));
     assert_all_memory_is_free(&fixture).await;
 }

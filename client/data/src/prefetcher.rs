@@ -1,11 +1,14 @@
-//! Guesser: fetches files that no program has opened yet. It is no open, and moves no access time. The slices that it
-//! learns serve a later open only if that finds the same data version, so close-to-open holds.
+//! Prefetcher: fetches blocks before a program asks, also of files that none has opened yet. That is no open, and
+//! moves no access time.
+//!
+//! Invariant: the slices that it learns serve a later open only if that finds the same data version, so close-to-open
+//! holds.
 
 use crate::config::DataConfig;
 use crate::read_plan::{SliceMap, Source, Span};
 use futures::StreamExt;
 use holdfast_blocks::cache::disk::DiskCache;
-use holdfast_blocks::read::{Bet, Guesses, Manner};
+use holdfast_blocks::read::{Bet, Blocks, Guesses, Manner, Parts};
 use holdfast_common::lru::Lru;
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
@@ -16,7 +19,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// The readers of guesses that belong to no open file. No inode has these numbers.
+/// The readers of prefetches that belong to no open file. No inode has these numbers.
 const NEIGHBOURS: u64 = 0;
 const DATA_SETS: u64 = u64::MAX;
 /// Files whose slices are being asked for.
@@ -37,9 +40,9 @@ struct List {
     at: Instant,
 }
 
-pub struct Guesser<M> {
+pub struct Prefetcher<M> {
     meta: Arc<M>,
-    config: DataConfig,
+    config: Arc<DataConfig>,
     pub(crate) guesses: Arc<Guesses>,
     disk: Option<Arc<DiskCache>>,
     lists: Mutex<Lru<u64, List, LISTS_BYTES_MAX>>,
@@ -47,22 +50,32 @@ pub struct Guesser<M> {
     stop: CancellationToken,
 }
 
-impl<M: MetaApi> Guesser<M> {
-    pub(crate) fn new(
-        (meta, config): (Arc<M>, DataConfig),
-        (guesses, disk): (Arc<Guesses>, Option<Arc<DiskCache>>),
-        stop: CancellationToken,
-    ) -> Arc<Self> {
+impl<M> Prefetcher<M> {
+    /// Ends all prefetching, for good.
+    pub fn stop(&self) {
+        self.stop.cancel();
+    }
+}
+
+impl<M: MetaApi> Prefetcher<M> {
+    pub(crate) fn new(meta: Arc<M>, config: Arc<DataConfig>, blocks: Arc<Blocks>, parts: Arc<Parts>) -> Self {
+        let disk = blocks.store.disk_cache.clone().filter(|_| !blocks.store.leaves_to_group());
+        let stop = CancellationToken::new();
+        let guesses = Guesses::new(blocks, parts, config.read_ahead_budget(), stop.clone());
         let asking = Arc::new(Semaphore::new(ASKING_MAX));
-        Arc::new(Guesser { meta, config, guesses, disk, lists: Mutex::default(), asking, stop })
+        Prefetcher { meta, config, guesses, disk, lists: Mutex::default(), asking, stop }
     }
 
-    /// Memory for all guesses, bytes. 0: nothing is guessed.
+    pub(crate) fn has_disk(&self) -> bool {
+        self.disk.is_some()
+    }
+
+    /// Memory for all prefetches, bytes. 0: nothing is prefetched.
     pub fn budget(&self) -> u64 {
         self.config.read_ahead_budget()
     }
 
-    /// Whether whole data sets may be fetched: there is a cache on disk, and nobody has turned guessing down.
+    /// Whether whole data sets may be fetched: there is a cache on disk, and nobody has turned prefetching down.
     pub fn takes_data_sets(&self) -> bool {
         self.disk.is_some() && self.budget() >= DataConfig::default().read_ahead_budget()
     }
@@ -75,14 +88,9 @@ impl<M: MetaApi> Guesser<M> {
         }
     }
 
-    /// Runs work in the background, until it ends or guessing does.
+    /// Runs work in the background, until it ends or prefetching does.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         task::spawn(self.stop.clone().run_until_cancelled_owned(work));
-    }
-
-    /// Ends all guessing, for good.
-    pub fn stop(&self) {
-        self.stop.cancel();
     }
 
     /// Begins to fetch the first `len` bytes of a file into memory.

@@ -1,16 +1,19 @@
-//! Deletes the objects of slices that no file refers to, and then removes the slices from metadata's list. Two clients
-//! may do this at the same time: deletion is idempotent, and ids are never used again.
+//! Reclaimer: deletes the objects of slices that no file refers to, and then removes the slices from metadata's list.
+//! Two clients may do this at the same time: deletion is idempotent, and ids are never used again.
+//!
+//! Invariant: a slice leaves the list only after all its objects are gone.
 
-use super::Data;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use holdfast_blocks::keys::{BlockName, slice_blocks};
 use holdfast_blocks::object::DELETE_ALL_MAX;
+use holdfast_blocks::read::Blocks;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
+use std::sync::{Arc, OnceLock};
 
 /// Parallel requests. Few, because this is a background job.
 const REQUESTS_MAX: usize = 4;
@@ -18,7 +21,25 @@ const REQUESTS_MAX: usize = 4;
 /// Says whether this cluster may delete in the volume's bucket now.
 pub(crate) type DeletionGuard = Box<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
 
-impl<M: MetaApi> Data<M> {
+pub struct Reclaimer<M> {
+    meta: Arc<M>,
+    block_bytes: u32,
+    blocks: Arc<Blocks>,
+    reclaiming: tokio::sync::Mutex<()>,
+    deletion_guard: OnceLock<DeletionGuard>,
+}
+
+impl<M: MetaApi> Reclaimer<M> {
+    pub(crate) fn new(meta: Arc<M>, block_bytes: u32, blocks: Arc<Blocks>) -> Self {
+        Reclaimer {
+            meta,
+            block_bytes,
+            blocks,
+            reclaiming: tokio::sync::Mutex::default(),
+            deletion_guard: OnceLock::new(),
+        }
+    }
+
     /// `reclaim` asks this guard before each batch. Only the first call counts.
     pub fn guard_deletions(&self, guard: DeletionGuard) {
         self.deletion_guard.get_or_init(|| guard);
@@ -77,7 +98,7 @@ impl<M: MetaApi> Data<M> {
     fn group(&self, slices: &[pb::DeletedSlice]) -> Vec<(Vec<u64>, Vec<BlockName>)> {
         let mut groups: Vec<(Vec<u64>, Vec<BlockName>)> = Vec::new();
         for slice in slices {
-            let names: Vec<_> = slice_blocks(slice.slice_id, slice.slice_len, self.config.block_bytes).collect();
+            let names: Vec<_> = slice_blocks(slice.slice_id, slice.slice_len, self.block_bytes).collect();
             names.iter().for_each(|name| self.blocks.cache.remove((*name).into()));
             match groups.last_mut().filter(|(_, group)| group.len() + names.len() <= DELETE_ALL_MAX) {
                 Some((ids, group)) => {

@@ -9,7 +9,7 @@ const RESERVES_FROM: usize = 8;
 
 /// The uploads of one file.
 #[derive(Default)]
-pub struct Uploader {
+pub struct FileUploads {
     /// Held by its block in the queue.
     turn: Mutex<()>,
     pub flow: Flow,
@@ -32,8 +32,8 @@ impl UploadPlaces {
         UploadPlaces { all: Semaphore::new(count), for_full_blocks: Semaphore::new(count - reserved) }
     }
 
-    pub async fn take(&self, uploader: &Uploader, is_full_block: bool) -> Place<'_> {
-        let _turn = uploader.turn.lock().await;
+    pub async fn take(&self, uploads: &FileUploads, is_full_block: bool) -> Place<'_> {
+        let _turn = uploads.turn.lock().await;
         let as_full_block = if is_full_block { self.for_full_blocks.acquire().await.ok() } else { None };
         Place { _permits: [as_full_block, self.all.acquire().await.ok()] }
     }
@@ -47,7 +47,7 @@ mod tests {
     #[test]
     fn beside_a_backlog_a_small_block_goes_at_once_and_a_full_one_second() {
         let places = UploadPlaces::new(8);
-        let [copy, other] = [(); 2].map(|()| Uploader::default());
+        let [copy, other] = [(); 2].map(|()| FileUploads::default());
         let mut backlog: Vec<_> = (0..30).map(|_| places.take(&copy, true).boxed()).collect();
         let mut in_flight: Vec<_> = backlog.iter_mut().filter_map(|take| take.now_or_never()).collect();
         assert_eq!(in_flight.len(), 7);

@@ -1,201 +1,68 @@
-//! Takes written bytes into memory, within the bound, and uploads full blocks in parallel.
+//! Uploader: makes blocks durable, in the store or on the stage on disk, and remembers whether the store refuses them.
 //!
 //! Invariant: a block waits on the stage on disk only if it makes its file longer. So the loss of that disk hides no
 //! bytes that the store has.
 
-use super::buffer_pool::Memory;
-use super::chunk_writer::{UploadJob, Writer};
-use super::inode::Inode;
-use super::payload::Payload;
-use super::shortage::is_lack_of_room;
-use super::{Data, OpenFile, WrittenBy, layout};
+use crate::chunk_writer::{Batch, UploadJob};
+use crate::config::DataConfig;
+use crate::inode::Inode;
+use crate::shortage::{FULL_PAUSE, for_program};
+use crate::streams::Streams;
+use crate::upload_places::UploadPlaces;
 use bytes::Bytes;
+use holdfast_blocks::cache::BlockId;
 use holdfast_blocks::codec::sums;
-use holdfast_blocks::object::Body;
+use holdfast_blocks::keys::{BlockName, slice_blocks};
+use holdfast_blocks::object::{Body, ObjectError};
+use holdfast_blocks::read::Blocks;
 use holdfast_blocks::staging::disk::{DiskStage, Staged};
 use holdfast_common::error::ClientError;
-use holdfast_common::random;
-use holdfast_daemon::task;
-use holdfast_meta::{MetaApi, cancellation, pinned};
-use holdfast_notes::{Edit, kinds, request};
+use holdfast_common::wait::Wait;
 use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::crash_points::{Point, crash_point};
-use holdfast_proto::limits::FILE_BYTES_MAX;
-use holdfast_proto::{FsErrno, slice_id};
+use holdfast_proto::pb;
+use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-/// How often a writer that waits for memory checks that an upload is running.
-const RELIEF_PAUSE: Duration = Duration::from_millis(100);
-/// Slice ids that are left for writes that are running when a mount has used up the others.
-const SLICE_IDS_SPARE: u64 = 1 << 20;
-/// A client skips fewer than so many thousands of slice ids, each a directory of the bucket. Three quarters are left.
-const SKIPPED_THOUSANDS: u64 = slice_id::STAGED / 4 / 1000;
-/// Slice ids are noted as used so many at a time. The next process of the mount skips the rest.
-const SLICE_IDS_NOTED: u64 = 256;
 /// Smaller blocks leave the arena for the cache. There they have small pages, which cost more than a copy.
 const STAYS_KEPT_BYTES_MIN: usize = 1 << 20;
 
 /// Delay of `Bug::LateUpload`.
 const LATE: Duration = Duration::from_millis(300);
 
-impl<M: MetaApi> Data<M> {
-    /// Takes `data` into memory, behind the end of the file. Returns its offset. Others may append as well: then the
-    /// commit finds the place.
-    pub(super) async fn take_at_end(
-        &self,
-        inode: &Arc<Inode>,
-        data: &Payload,
-        by: WrittenBy,
-    ) -> Result<u64, ClientError> {
-        let _turn = inode.appends.lock().await;
-        let offset = inode.state.lock().size_now();
-        // An earlier process of the mount may have taken it, or a part of it.
-        let taken = request::earlier::<kinds::Appended>(0).map_or(0, |earlier| data.len().min(earlier.len as usize));
-        self.take(inode, (offset, Some(taken)), data, by).await?;
-        Ok(offset.saturating_sub(taken as u64))
-    }
+pub struct Uploader {
+    config: Arc<DataConfig>,
+    blocks: Arc<Blocks>,
+    places: UploadPlaces,
+    streams: Streams,
+    /// Written data is in the arena of the notes.
+    has_arena: bool,
+    /// The last process of the mount has died, perhaps for want of memory, and its data is not saved yet.
+    is_recovering: AtomicBool,
+    /// When the store last refused a block, and why.
+    refusal: Mutex<Option<(Instant, ClientError)>>,
+}
 
-    /// Takes `data` into memory. `appended`: with O_APPEND, its first bytes that were taken before, and are skipped.
-    pub(super) async fn take(
-        &self,
-        inode: &Arc<Inode>,
-        (offset, appended): (u64, Option<usize>),
-        data: &Payload,
-        by: WrittenBy,
-    ) -> Result<(), ClientError> {
-        inode.check()?;
-        let skipped = appended.unwrap_or(0);
-        let len = data.len() - skipped;
-        let end = offset.checked_add(len as u64).filter(|end| *end <= FILE_BYTES_MAX);
-        end.ok_or(ClientError::Refused(FsErrno::FBig))?;
-        let ids = if self.open_stage().is_some() { slice_id::STAGED } else { slice_id::ENCODED };
-        if self.slice_next.load(Relaxed) > ids - SLICE_IDS_SPARE {
-            return Err(ClientError::Unavailable("this mount has used up its slice ids: mount again".into()));
-        }
-        for part in layout::split(offset, len, self.part_max) {
-            let memory = self.memory(part.len).await?;
-            cancellation::check()?;
-            // Under a lost session, the data shares the fate of what was written before.
-            let session = pinned::session().unwrap_or_else(|| self.meta.session());
-            let writer = Writer { session, appends: appended.is_some() };
-            let in_data = skipped + part.at..skipped + part.at + part.len as usize;
-            let progress = appended.and_then(|_| {
-                let (key, len) = (request::key::<kinds::Appended>(0)?, in_data.end as u64);
-                Some(move |edit: &mut Edit| edit.put(key, &kinds::Appended { len }))
-            });
-            let jobs = inode.change_with(progress, |state| {
-                state.loss.clone().map_or(Ok(()), Err)?;
-                if state.dirty.is_empty() {
-                    self.rebase(state);
-                }
-                state.dirty_since.get_or_insert_with(Instant::now);
-                let start = offset + part.at as u64;
-                state.note_source(start..start + u64::from(part.len), by);
-                state.wrote();
-                let new_id = || self.slice_id(writer.session);
-                let jobs = data.with(|bytes| state.dirty.write(&part, &bytes[in_data], memory, writer, new_id));
-                state.writers.wrote(by.process(), state.dirty.last_seq());
-                Ok::<_, ClientError>(jobs)
-            })?;
-            self.start_uploads(inode, jobs);
-        }
-        self.bound_slices(inode).await
-    }
-
-    /// Call it before the first write. Copies of a cluster can give out the same session number, and two such sessions
-    /// must still name their objects differently.
-    pub fn randomize_slice_ids(&self) {
-        if !bugs::planted(Bug::ReusedIds) {
-            self.slice_next.store(1 + random::number() % SKIPPED_THOUSANDS * 1000, Relaxed);
-        }
-    }
-
-    /// A new slice id. It contains the session, so it is unique in the cluster.
-    pub(super) fn slice_id(&self, session: u64) -> u64 {
-        let format = if self.config.has_frames { slice_id::ENCODED } else { 0 };
-        let staged = if self.open_stage().is_some() { slice_id::STAGED } else { 0 };
-        let (counter, mut unused) = (self.slice_next.fetch_add(1, Relaxed), self.slices_unused.lock());
-        if counter >= *unused {
-            *unused = counter + SLICE_IDS_NOTED;
-            self.notes.put(kinds::ONLY, &kinds::SliceIds { unused: *unused });
-        }
-        slice_id::new(session, counter | format | staged)
-    }
-
-    /// Commits the many small slices of random writes before they become too many.
-    async fn bound_slices(&self, inode: &Arc<Inode>) -> Result<(), ClientError> {
-        let (count, flushes) = {
-            let state = inode.state.lock();
-            (state.dirty.count(), state.flushes)
-        };
-        if count >= self.tuning.slices_max {
-            // This write is taken, and the next one is refused.
-            return self.flush_inode(inode).await.err().filter(|error| !is_lack_of_room(error)).map_or(Ok(()), Err);
-        }
-        if count >= self.tuning.slices_max / 4 && flushes == 0 {
-            self.flush_in_background(inode);
-        }
-        Ok(())
-    }
-
-    /// Waits for `len` bytes of memory. Uploads free it. If none is running, partial blocks are uploaded.
-    ///
-    /// # Errors
-    /// `Object`: the store refuses uploads, or has accepted nothing for `memory_wait_max`.
-    async fn memory(&self, len: u32) -> Result<Memory, ClientError> {
-        if let Some(memory) = self.pool.try_take(len) {
-            return Ok(memory);
-        }
-        let mut deadline = Instant::now() + self.tuning.memory_wait_max;
-        let mut take = std::pin::pin!(self.pool.take(len));
-        loop {
-            // Sealing makes small objects, so it happens only if nothing else frees memory.
-            if self.uploading.load(Relaxed) == 0 {
-                self.relieve();
-            }
-            if let Ok(memory) = tokio::time::timeout(RELIEF_PAUSE, &mut take).await {
-                return memory;
-            }
-            if let Some(refusal) = self.store_refusal() {
-                return Err(refusal);
-            } else if self.config.waits || self.blocks.store.is_uploading() {
-                deadline = Instant::now() + self.tuning.memory_wait_max;
-            } else if Instant::now() >= deadline {
-                tracing::error!("write buffers are full, and the object store takes nothing: writing fails");
-                return Err(ClientError::store("write buffers are full and cannot be uploaded"));
-            }
-        }
-    }
-
-    /// Uploads all data in memory, of all inodes.
-    fn relieve(&self) {
-        for inode in self.all_inodes() {
-            let jobs =
-                inode.change(|state| state.dirty.seal(state.dirty.last_seq(), 0, |session| self.slice_id(session)));
-            self.start_uploads(&inode, jobs);
-        }
-    }
-
-    pub(super) fn start_uploads(&self, inode: &Arc<Inode>, jobs: Vec<UploadJob>) {
-        for job in jobs {
-            let Some(data) = self.me.upgrade() else { return };
-            self.uploading.fetch_add(1, Relaxed);
-            let inode = inode.clone();
-            task::spawn(async move {
-                inode.uploader.flow.scope(data.upload(&inode, job)).await;
-                data.uploading.fetch_sub(1, Relaxed);
-                inode.progress.notify_waiters();
-                data.commit_in_background(&inode);
-            });
+impl Uploader {
+    pub(crate) fn new(config: Arc<DataConfig>, blocks: Arc<Blocks>, has_arena: bool) -> Uploader {
+        Uploader {
+            places: UploadPlaces::new(config.uploads_max),
+            config,
+            blocks,
+            streams: Streams::default(),
+            has_arena,
+            is_recovering: AtomicBool::new(false),
+            refusal: Mutex::default(),
         }
     }
 
     /// Uploads one block. Frees its memory once the block is durable.
-    async fn upload(&self, inode: &Arc<Inode>, job: UploadJob) {
+    pub(crate) async fn upload(&self, inode: &Arc<Inode>, job: UploadJob) {
         let len = job.bytes.len() as u32;
-        let _place = self.upload_places.take(&inode.uploader, len == self.config.block_bytes).await;
+        let _place = self.places.take(&inode.uploads, len == self.config.block_bytes).await;
         let name = job.id.name(len);
         let (body, crc32c) = sums::seal(job.bytes.clone());
         if bugs::planted(Bug::LateUpload) {
@@ -248,7 +115,7 @@ impl<M: MetaApi> Data<M> {
             && !self.is_recovering.load(Relaxed)
             && self.streams.caches(inode.ino, streamed_bytes)
         {
-            let is_copied = job.bytes.len() < STAYS_KEPT_BYTES_MIN && self.notes.arena().is_some();
+            let is_copied = job.bytes.len() < STAYS_KEPT_BYTES_MIN && self.has_arena;
             self.blocks
                 .cache
                 .insert(job.id, if is_copied { Bytes::copy_from_slice(&job.bytes) } else { job.bytes.clone() });
@@ -257,12 +124,12 @@ impl<M: MetaApi> Data<M> {
 
     /// The stage on disk, if it takes new blocks.
     fn open_stage(&self) -> Option<&Arc<DiskStage>> {
-        self.config.stage.as_ref().filter(|stage| stage.takes_blocks())
+        self.blocks.store.disk_stage.as_ref().filter(|stage| stage.takes_blocks())
     }
 
     /// The stage on disk, if blocks wait there or were lost there.
     pub fn busy_stage(&self) -> Option<&DiskStage> {
-        self.config.stage.as_deref().filter(|stage| !stage.is_empty())
+        self.blocks.store.disk_stage.as_deref().filter(|stage| !stage.is_empty())
     }
 
     /// Puts a block on the stage. False: upload it.
@@ -277,12 +144,6 @@ impl<M: MetaApi> Data<M> {
         is_staged
     }
 
-    /// Waits until the cluster has the commits of a file's staged blocks. From then on, they survive a crash.
-    pub async fn secure_staged(&self, file: &OpenFile) -> Result<(), ClientError> {
-        let has_staged = file.inode.state.lock().has_staged;
-        if has_staged { self.meta.barrier().await } else { Ok(()) }
-    }
-
     /// As `DiskStage::has_blocks_of`.
     pub fn has_staged(&self, ino: u64) -> bool {
         self.busy_stage().is_some_and(|stage| stage.has_blocks_of(ino))
@@ -294,7 +155,119 @@ impl<M: MetaApi> Data<M> {
             stage.inherited_answered().await;
         }
         self.stage_refusal().map_or(Ok(()), Err)?;
-        let Some(stage) = &self.config.stage else { return Ok(()) };
+        let Some(stage) = &self.blocks.store.disk_stage else { return Ok(()) };
         stage.drain(ino).await.map_err(|error| self.upload_error(error))
+    }
+
+    /// Stores a block of a new slice, and returns its checksum.
+    pub(crate) async fn put_packed(&self, slice_id: u64, index: u32, block: Bytes) -> Result<u32, ClientError> {
+        let name = BlockName { slice_id, index, len: block.len() as u32 };
+        let (body, crc32c) = sums::seal(block);
+        // Past the stage: these bytes are durable already, and must stay so.
+        self.blocks.store.put_as(name, body, None).await?;
+        Ok(crc32c)
+    }
+
+    /// Deletes the objects of slices that will never be committed. What stays only takes space, and `gc` finds it.
+    pub(crate) async fn delete_unnamed(&self, names: &[BlockName]) {
+        for name in names {
+            if let Err(error) = self.blocks.store.delete(*name).await {
+                tracing::warn!(key = %name, %error, "cannot delete a block that no file needs");
+                return;
+            }
+        }
+    }
+
+    /// Why the store has just refused a block.
+    pub(crate) fn store_refusal(&self) -> Option<ClientError> {
+        let refused = self.refusal.lock().clone();
+        refused.filter(|(at, _)| at.elapsed() < FULL_PAUSE).map(|(_, error)| error)
+    }
+
+    /// Why the store refuses blocks of `--writeback`.
+    pub(crate) fn stage_refusal(&self) -> Option<ClientError> {
+        self.blocks.store.memory_stage.as_ref()?.refusal().map(for_program)
+    }
+
+    /// Whether a commit would name such a block.
+    pub(crate) fn names_stuck_block(&self, batch: &Batch) -> bool {
+        let Some(stage) = self.blocks.store.memory_stage.as_ref().filter(|stage| stage.is_stuck()) else {
+            return false;
+        };
+        let names = |slice: &pb::Piece| slice_blocks(slice.slice_id, slice.slice_len, self.config.block_bytes);
+        batch.slices.iter().flat_map(names).any(|name| stage.has(name))
+    }
+
+    fn upload_error(&self, error: ObjectError) -> ClientError {
+        let is_refusal = !error.is_outage();
+        let error = for_program(error);
+        if is_refusal {
+            *self.refusal.lock() = Some((Instant::now(), error.clone()));
+        }
+        error
+    }
+
+    /// As `ObjectStore::is_uploading`.
+    pub fn is_uploading(&self) -> bool {
+        self.blocks.store.is_uploading()
+    }
+
+    /// As `ObjectStore::stall`.
+    pub fn stall(&self) -> Option<Wait> {
+        self.blocks.store.stall()
+    }
+
+    /// Keeps a block of `put_packed` in the cache, if uploads stay there.
+    pub(crate) fn cache_copy(&self, id: BlockId, block: &[u8]) {
+        if self.config.caches_uploads {
+            self.blocks.cache.insert(id, Bytes::copy_from_slice(block));
+        }
+    }
+
+    /// When the store last refused a block, unless that was forgotten.
+    pub(crate) fn refused_at(&self) -> Option<Instant> {
+        self.refusal.lock().as_ref().map(|(at, _)| *at)
+    }
+
+    /// A later refusal stays.
+    pub(crate) fn forget_refusal(&self, refused_at: Option<Instant>) {
+        self.refusal.lock().take_if(|(at, _)| Some(*at) == refused_at);
+    }
+
+    /// As `Streams::note_read`.
+    pub(crate) fn note_read(&self, ino: u64) {
+        self.streams.note_read(ino);
+    }
+
+    /// Meanwhile, no uploaded block stays in the cache.
+    pub(crate) fn set_recovering(&self, is_recovering: bool) {
+        self.is_recovering.store(is_recovering, Relaxed);
+    }
+
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.is_recovering.load(Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_blocks::BlockStore;
+    use holdfast_blocks::cache::memory::MemCache;
+    use holdfast_blocks::object::{Cause, refusing};
+    use holdfast_proto::FsErrno;
+
+    #[test]
+    fn a_full_store_is_enospc_until_it_is_forgotten_and_an_outage_is_no_refusal() {
+        let store = BlockStore::from(refusing(String::new()));
+        let blocks = Arc::new(Blocks::new(store, Box::new(MemCache::new(0))));
+        let uploader = Uploader::new(Arc::default(), blocks, false);
+        assert_eq!(uploader.upload_error(ObjectError::unavailable("the store is full: ")).errno(), FsErrno::Io);
+        assert_eq!(uploader.refused_at(), None);
+        assert_eq!(uploader.upload_error(ObjectError::new(Cause::Full, "")), FsErrno::NoSpc.into());
+        uploader.forget_refusal(None);
+        assert!(uploader.refused_at().is_some());
+        uploader.forget_refusal(uploader.refused_at());
+        assert_eq!(uploader.store_refusal(), None);
     }
 }

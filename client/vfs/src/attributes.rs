@@ -19,13 +19,13 @@ impl<M: MetaApi> Vfs<M> {
                 return Ok(attr);
             }
             drop(quiet.take());
-            quiet = self.data.quiet(ino).await;
+            quiet = self.data.flusher.quiet(ino).await;
         }
     }
 
     /// The same for the answer to a change. Times that wait for data go on waiting: the kernel asks again for a stat.
     pub(crate) async fn attr_after_change(&self, caller: &Caller, ino: u64) -> Result<pb::Attr, ClientError> {
-        if self.data.has_times(ino) {
+        if self.data.files.has_times(ino) {
             let answer = self.meta.query(&caller.creds(), pb::GetattrQuery { ino }).await?;
             if let Some(attr) = self.received(attr_of(answer.reply)?, true) {
                 return Ok(attr);
@@ -102,14 +102,14 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// None if the server read these attributes before a change by this mount, or if a commit is about to change them.
-    /// `is_quiet`: no commit is under way (`Data::quiet`).
+    /// `is_quiet`: no commit is under way (`Flusher::quiet`).
     fn received(&self, mut attr: pb::Attr, is_quiet: bool) -> Option<pb::Attr> {
         self.hide_trash(&mut attr);
         let mut mtime_is_set = false;
         let is_file = attr.kind() == FileKind::Regular;
         if is_file {
-            self.data.observe(&attr);
-            mtime_is_set = self.data.show_times(&mut attr);
+            self.data.files.observe(&attr);
+            mtime_is_set = self.data.files.show_times(&mut attr);
         }
         self.inodes.received(&mut attr, Instant::now());
         // A mapping may have filled a hole, and only the kernel knows. Programs that see holes do not read them.
@@ -120,12 +120,12 @@ impl<M: MetaApi> Vfs<M> {
             return Some(attr);
         }
         // Dirty data is looked at first, the version second: a commit removes the one and brings the other in one step.
-        match self.data.show_uncommitted(&mut attr, mtime_is_set, is_quiet) {
+        match self.data.files.show_uncommitted(&mut attr, mtime_is_set, is_quiet) {
             Shown::Uncommitted => return Some(attr),
             Shown::Unsure => return None,
             Shown::Committed => {}
         }
-        let is_stale = self.data.version(attr.ino).is_some_and(|known| known > attr.data_version)
+        let is_stale = self.data.files.version(attr.ino).is_some_and(|known| known > attr.data_version)
             || self.inodes.is_stale(attr.ino, attr.data_version);
         (!is_stale).then_some(attr)
     }
@@ -133,9 +133,9 @@ impl<M: MetaApi> Vfs<M> {
     /// This mount has changed an inode, and these are its new attributes.
     pub(crate) fn changed_here(&self, attr: &mut pb::Attr) {
         self.hide_trash(attr);
-        self.data.observe(attr);
-        let mtime_is_set = self.data.show_times(attr);
+        self.data.files.observe(attr);
+        let mtime_is_set = self.data.files.show_times(attr);
         self.inodes.changed_here(attr, Instant::now());
-        self.data.show_uncommitted(attr, mtime_is_set, true);
+        self.data.files.show_uncommitted(attr, mtime_is_set, true);
     }
 }

@@ -136,7 +136,9 @@ impl<M: MetaApi> Vfs<M> {
             return;
         }
         let (ino, dir) = (handle.ino, handle.file.dir());
-        let Some(data_version) = are_wanted.load(Relaxed).then(|| self.data.version(ino)).flatten() else { return };
+        let Some(data_version) = are_wanted.load(Relaxed).then(|| self.data.files.version(ino)).flatten() else {
+            return;
+        };
         let file = pb::FileVersion { ino, data_version };
         if self.meta.owns(dir) {
             return self.send_finishes(vec![file]).await;

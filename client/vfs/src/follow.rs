@@ -116,7 +116,7 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
 
 impl<M: MetaApi> Vfs<M> {
     async fn follow(self: &Arc<Self>, inos: &[u64], closed: &[u64]) -> Result<(), ClientError> {
-        let known = |ino: &u64| Some(pb::FileVersion { ino: *ino, data_version: self.data.version(*ino)? });
+        let known = |ino: &u64| Some(pb::FileVersion { ino: *ino, data_version: self.data.files.version(*ino)? });
         let ask = pb::FollowQuery { files: inos.iter().filter_map(known).collect(), closed: closed.to_vec() };
         let pb::FollowReply { followed, changed } = self.meta.query(&own_creds(), ask).await?.reply;
         let refresh = async |ino: u64| {

@@ -35,7 +35,7 @@ impl<M: MetaApi> Vfs<M> {
             lock_session: handle.lock_session.load(Relaxed),
             attached_session: handle.attached_session.load(Relaxed),
             is_shared_memory: self.mappings.is_of_sqlite(handle.ino),
-            parent: handle.file.parent(),
+            parent: handle.file.dir(),
         }
     }
 
@@ -69,7 +69,7 @@ impl<M: MetaApi> Vfs<M> {
         if handle.is_inherited.load(Relaxed) {
             let asked = Box::pin(async { self.meta.query(&own_creds(), pb::GetattrQuery { ino: handle.ino }).await });
             let mut attr = attr_of(asked.await?.reply)?;
-            self.data.learn(&handle.file, &attr);
+            handle.file.learn(&attr);
             self.pages.update(handle.ino, |pages| pages.generation = attr.generation);
             self.inodes.received(&mut attr, Instant::now());
             handle.is_inherited.store(false, Relaxed);
@@ -90,7 +90,7 @@ impl<M: MetaApi> Vfs<M> {
         let damaged = self.data.resume(found, parcel);
         stale.extend(damaged.iter().map(|(ino, _)| ino));
         let files = found.all::<kinds::Handle>().filter_map(|((fh, _), _)| self.handles.file(Fh(fh)).ok());
-        files.filter(|handle| handle.writable).for_each(|handle| self.data.may_have_written(&handle.file));
+        files.filter(|handle| handle.writable).for_each(|handle| handle.file.may_have_written());
         for ((fh, _), kinds::Dir { ino, keeps_atime, losses }) in found.all() {
             self.handles.put_dir(Fh(fh), ino, keeps_atime, losses);
         }
@@ -134,7 +134,7 @@ impl<M: MetaApi> Vfs<M> {
             ..FileHandle::new(self.data.reopen(noted), (noted.uid, noted.gid), access, false, false)
         };
         if handle.writable && !handle.bypasses_pages {
-            self.data.allow_mappings(&handle.file);
+            self.data.flusher.allow_mappings(&handle.file);
         }
         self.handles.put_file(fh, handle);
         // The notes do not tell.

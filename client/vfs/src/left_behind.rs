@@ -4,6 +4,7 @@
 
 use crate::Vfs;
 use crate::process::{Lives, dying};
+use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
 use holdfast_proto::bugs::{Bug, planted};
 use std::time::Instant;
@@ -21,7 +22,7 @@ impl<M: MetaApi> Vfs<M> {
     /// Call it before a lock is weakened or released.
     pub(crate) async fn save_data_of_dead_writers(&self) {
         if !planted(Bug::EarlyRelease) {
-            self.data.flush_left_behind(None).await;
+            let _ = self.data.flusher.flush(Scope::LeftBehind { exiting: None }).await;
         }
     }
 
@@ -31,9 +32,13 @@ impl<M: MetaApi> Vfs<M> {
         if planted(Bug::EarlyRelease) {
             return;
         }
-        for process in self.data.writers().into_iter().filter(|process| self.lives().is_killed(*process)) {
-            self.data.writer_died(process, Instant::now());
+        for process in self.data.files.writers().into_iter().filter(|process| self.lives().is_killed(*process)) {
+            self.data.files.writer_died(process, Instant::now());
         }
-        self.data.flush_left_behind(exiting.filter(|_| !planted(Bug::UnsavedExit))).await;
+        let _ = self
+            .data
+            .flusher
+            .flush(Scope::LeftBehind { exiting: exiting.filter(|_| !planted(Bug::UnsavedExit)) })
+            .await;
     }
 }

@@ -74,7 +74,7 @@ pub use path::NameInDir;
 use bytes::Bytes;
 use handles::Handles;
 use holdfast_common::error::ClientError;
-use holdfast_data::Data;
+use holdfast_data::{Data, Unsaved};
 use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
 use holdfast_proto::{FsErrno, Name, pb};
@@ -131,8 +131,8 @@ impl<M: MetaApi> Vfs<M> {
         let (uses, uses_rx) = mpsc::unbounded_channel();
         let inodes = Arc::new(Inodes::new(options.open_cache));
         let notes = meta.notes();
-        data.trust_writers();
-        let locks = Locks::with_notes(inodes.clone(), notes.clone()).waiting_for_ever(data.waits());
+        data.committer.trust_writers();
+        let locks = Locks::with_notes(inodes.clone(), notes.clone()).waiting_for_ever(data.flusher.waits());
         let vfs = Arc::new(Vfs {
             neighbours: neighbours::Neighbours::new(meta.clone(), &data, options.root),
             pages: pages::PageCache::new(data.clone(), notes.clone(), inodes::unused_max(options.open_cache)),
@@ -184,7 +184,10 @@ impl<M: MetaApi> Vfs<M> {
         }
         // Or programs would go on reading the lost data from the kernel's pages.
         let pages = Arc::downgrade(&self.pages);
-        self.data.on_loss(Box::new(move |ino| pages.upgrade().iter().for_each(|pages| pages.invalidate(ino))));
+        self.data
+            .files
+            .losses()
+            .on_loss(Box::new(move |ino| pages.upgrade().iter().for_each(|pages| pages.invalidate(ino))));
     }
 
     pub fn kernel(&self) -> Option<&dyn KernelCache> {
@@ -200,9 +203,9 @@ impl<M: MetaApi> Vfs<M> {
     /// no data before.
     pub async fn shutdown(&self) -> bool {
         // Programs behind a kernel often miss the error of a close.
-        let mut clean = self.kernel().is_none() || !self.data.has_lost_data();
+        let mut clean = self.kernel().is_none() || !self.data.files.losses().has_lost_data();
         clean &= self.close_files().await;
-        clean &= self.data.save_all_closed().await;
+        clean &= self.data.flusher.save_all_closed().await;
         // An unmount does not wait for a cluster that is away.
         if tokio::time::timeout(ATIMES_AT_END, atimes::tell(self)).await.is_err() {
             tracing::debug!("access times of the last reads were not sent");
@@ -214,10 +217,10 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn close_files(&self) -> bool {
         let mut clean = true;
         for (fh, handle) in self.handles.take_files() {
-            let flushed = self.data.flush(&handle.file).await;
+            let flushed = self.data.flusher.flush_handle(&handle.file, Unsaved::StaysAtSync).await;
             self.data.release(handle.file.clone()).await;
             if let Err(error) = flushed
-                && self.data.dirty_size(handle.ino).is_none()
+                && self.data.files.dirty_size(handle.ino).is_none()
             {
                 tracing::error!(ino = handle.ino, fh = fh.0, %error, "data of an open file was lost at unmount");
                 clean = false;

@@ -20,16 +20,16 @@ impl<M: MetaApi> Vfs<M> {
         }
     }
 
-    /// As `Data::check_file`.
+    /// As `Files::check_file`.
     pub(crate) async fn check_file(&self, ino: u64) -> Result<(), ClientError> {
         self.hear_losses();
-        self.data.check_file(ino).await
+        self.data.files.check_file(ino).await
     }
 
     /// Fails once after a loss of this file or directory, through whichever descriptor.
     pub(crate) fn take_unsynced(&self, ino: u64) -> Result<(), ClientError> {
         self.hear_losses();
-        self.data.take_unreported_loss(ino)
+        self.data.files.losses().take_unreported_loss(ino)
     }
 
     /// Marks the next one, for the task of `pushes`.
@@ -50,7 +50,7 @@ impl<M: MetaApi> Vfs<M> {
     /// What this mount had done in these directories and files is lost.
     pub(crate) fn lost(&self, inos: &[u64]) {
         for ino in inos {
-            self.data.lost(*ino);
+            self.data.files.lost(*ino);
             self.notes.remove::<kinds::Lost>((*ino, 0));
             self.inodes.lost(*ino);
             self.pages.invalidate(*ino);

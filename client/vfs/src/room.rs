@@ -4,7 +4,7 @@
 
 use crate::{FileHandle, Vfs};
 use holdfast_common::error::ClientError;
-use holdfast_data::Limit;
+use holdfast_data::{Limit, Scope};
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
@@ -110,15 +110,15 @@ impl<M: MetaApi> Vfs<M> {
         offset: u64,
         len: u64,
     ) -> Result<(u64, Option<Arriving>), ClientError> {
-        if self.data.was_short() {
+        if self.data.writer.was_short() {
             self.room.forget();
-            Box::pin(self.data.check_shortage(handle.ino)).await?;
+            Box::pin(self.data.writer.check_shortage(handle.ino)).await?;
         }
-        let wanted = offset.saturating_add(len).saturating_sub(self.data.size(&handle.file));
+        let wanted = offset.saturating_add(len).saturating_sub(handle.file.size());
         if wanted == 0 || len == 0 {
             return Ok((len, None));
         }
-        let limits = [Limit::Quota(self.data.quota(&handle.file)), Limit::Owners(handle.owners)];
+        let limits = [Limit::Quota(handle.file.quota()), Limit::Owners(handle.owners)];
         let mut arriving = Arriving(limits.map(|limit| self.room.ledger(limit)), 0);
         if arriving.has_share(wanted) != [true; 2]
             && let Err(error) = Box::pin(self.renew_shares(handle, limits, &arriving, wanted)).await
@@ -144,7 +144,7 @@ impl<M: MetaApi> Vfs<M> {
         // A commit that is under way counts twice, here and in the cluster. No write is refused because of that.
         for at in (0..2).filter(|at| uncommitted[*at] > 0) {
             if !arriving.has_share(wanted)[at] {
-                self.data.commit_under(limits[at]).await;
+                let _ = self.data.flusher.flush(Scope::Growing(limits[at])).await;
                 self.ask_for_room(handle, limits, arriving).await?;
             }
         }
@@ -159,11 +159,11 @@ impl<M: MetaApi> Vfs<M> {
         Arriving(ledgers, _): &Arriving,
     ) -> Result<[u64; 2], ClientError> {
         let arrived = ledgers.each_ref().map(|ledger| ledger.lock().arrived);
-        let uncommitted = limits.map(|limit| self.data.growth_under(limit));
+        let uncommitted = limits.map(|limit| self.data.files.growth_under(limit));
         let said = self.meta.query(&own_creds(), pb::StatfsQuery { ino: handle.ino }).await?.reply;
         let free = [
             (said.capacity_bytes != 0).then(|| said.capacity_bytes.saturating_sub(said.used_bytes)),
-            said.size_max.map(|max| max.saturating_sub(said.size.unwrap_or_else(|| self.data.size(&handle.file)))),
+            said.size_max.map(|max| max.saturating_sub(said.size.unwrap_or_else(|| handle.file.size()))),
         ];
         for (at, ledger) in ledgers.iter().enumerate() {
             ledger.lock().renew(arrived[at] - i128::from(uncommitted[at]), free[at], Instant::now());

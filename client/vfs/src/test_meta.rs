@@ -5,7 +5,7 @@ use crate::pushes::{self, KernelCache};
 use crate::{Vfs, VfsOptions, orphans};
 use holdfast_blocks::object::LocalStore;
 use holdfast_common::error::ClientError;
-use holdfast_data::{Data, DataConfig};
+use holdfast_data::{DataConfig, testing};
 use holdfast_meta::{Answer, MetaApi};
 use holdfast_proto::pb::{self, mutation::Op as WireOp, query::Ask as WireAsk};
 use holdfast_proto::version::levels;
@@ -142,5 +142,5 @@ pub fn file_attr(ino: u64, size: u64, data_version: u64) -> pb::Attr {
 pub fn vfs(meta: &Arc<FakeMeta>, config: VfsOptions) -> Arc<Vfs<FakeMeta>> {
     let store = Arc::new(LocalStore::new("/nonexistent".into(), false));
     let data = DataConfig { inline_max: 4096, ..DataConfig::default() };
-    Vfs::new(meta.clone(), Data::new(meta.clone(), store, data), config)
+    Vfs::new(meta.clone(), testing::data(meta.clone(), store, data), config)
 }

@@ -2,6 +2,7 @@
 
 use super::test_meta::{Call, FakeMeta, Said, SlowKernel, file_attr, say, say_attr, vfs};
 use super::*;
+use holdfast_data::Scope;
 use holdfast_proto::pb::{DirEntry, mutation::Op as WireOp, query::Ask as WireAsk};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -383,7 +384,7 @@ async fn times_that_were_refused_in_the_background_are_told_at_the_close() {
     let set = SetattrRequest { mtime: Some(pb::SetTime { now: false, time: Some(past) }), ..Default::default() };
     let shown = vfs.setattr(Caller::ROOT, 7, set).await.expect("waits for the data");
     assert_eq!(shown.mtime, Some(past));
-    assert_eq!(vfs.data.flush_ino(7).await, Err(FsErrno::Perm.into()));
+    assert_eq!(vfs.data.flusher.flush(Scope::File(7)).await, Err(FsErrno::Perm.into()));
     assert_eq!(vfs.close(fh, 0).await, Err(FsErrno::Perm.into()));
     assert_eq!(vfs.flush(fh).await, Err(FsErrno::Perm.into()), "another descriptor may be left");
     assert_eq!(vfs.close(fh, 0).await, Ok(()));

@@ -3,6 +3,7 @@
 use crate::layers::Layers;
 use crate::{Error, Options, Result};
 use futures::FutureExt;
+use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_vfs::{Caller, Vfs};
 use std::fmt;
@@ -115,8 +116,8 @@ impl Volume {
     pub async fn sync(&self) -> Result<()> {
         let (vfs, _) = self.parts()?;
         vfs.meta.barrier().await?;
-        vfs.data.drain_stage(None).await?;
-        let losses = vfs.meta.losses() + vfs.data.loss_count();
+        vfs.data.uploader.drain_stage(None).await?;
+        let losses = vfs.meta.losses() + vfs.data.files.losses().loss_count();
         if self.0.losses_told.swap(losses, SeqCst) == losses { Ok(()) } else { Err(ClientError::WritebackLost.into()) }
     }
 

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_blocks::object::{Body, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
-use holdfast_data::{Data, DataConfig};
+use holdfast_data::{DataConfig, testing};
 use holdfast_meta::{Answer, MetaApi};
 use holdfast_proto::version::levels;
 use holdfast_proto::{Ask, Op, pb, session_key};
@@ -26,7 +26,7 @@ pub fn fresh_fs() -> OpsFs<LocalMeta> {
     let config = DataConfig { cache_bytes_max: 64 << 20, ..DataConfig::default() };
     // The data path spawns its tasks on the runtime that makes it.
     let _inside = crate::admin::runtime().enter();
-    let data = Data::new(meta.clone(), Arc::new(MemObjects::default()), config);
+    let data = testing::data(meta.clone(), Arc::new(MemObjects::default()), config);
     OpsFs::new(meta, data)
 }
 

@@ -5,7 +5,8 @@ use super::{Fs, Kind, Lock, LockMode, Result, SetTime, Stat, Time, User, split};
 use crate::admin::runtime;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use holdfast_data::Data;
+use holdfast_data::testing::FileCalls;
+use holdfast_data::{Data, WrittenBy};
 use holdfast_meta::MetaApi;
 use holdfast_proto::{Ask, Op, ROOT_INO, pb};
 use std::cell::RefCell;
@@ -262,7 +263,9 @@ impl<M: MetaApi> Fs for OpsFs<M> {
         let attr = self.opened(path, true)?;
         let file = self.data.open(&attr);
         runtime().block_on(async {
-            let result = self.data.write_by(&file, offset, Bytes::copy_from_slice(data), self.user.uid != 0).await;
+            let by = WrittenBy::Call { kill_priv: self.user.uid != 0, process: 0 };
+            let result =
+                self.data.writer.write(&file, Some(offset), Bytes::copy_from_slice(data).into(), by).await.map(drop);
             let flushed = self.data.flush(&file).await;
             self.data.release(file).await;
             result.and(flushed.map(|_| ())).map_err(errno)

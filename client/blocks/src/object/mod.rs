@@ -16,6 +16,7 @@ mod answers;
 pub mod batch;
 mod conditions;
 pub mod export;
+#[cfg(any(test, feature = "testing"))]
 pub mod fault;
 pub mod folders;
 mod habits;

@@ -96,11 +96,11 @@ impl Dirty {
 mod tests {
     use super::*;
     use crate::buffer_pool::BufferPool;
-    use crate::chunk_writer::Writer;
+    use crate::chunk_writer::Author;
     use crate::layout::ChunkPart;
 
     const SESSION: u64 = 9;
-    const WRITER: Writer = Writer { session: SESSION, appends: false };
+    const AUTHOR: Author = Author { session: SESSION, appends: false };
 
     /// Writes to places apart from each other, each flushed alone and inline.
     fn flushed(count: u32, len: u32) -> Dirty {
@@ -109,7 +109,7 @@ mod tests {
         for n in 0..count {
             let part = ChunkPart { chunk: 0, offset: n * 10_000, len, at: 0 };
             let memory = pool.try_take(len).expect("has room");
-            dirty.write(&part, &vec![n as u8; len as usize], memory, WRITER, || SESSION << 32 | u64::from(n));
+            dirty.write(&part, &vec![n as u8; len as usize], memory, AUTHOR, || SESSION << 32 | u64::from(n));
             assert!(dirty.seal(dirty.last_seq(), len, |_| unreachable!("is inline")).is_empty());
         }
         dirty

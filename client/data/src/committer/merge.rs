@@ -1,22 +1,22 @@
-//! Commits the pages of a mapping without undoing what other clients have committed to other bytes of those pages.
+//! Merger: keeps the commit of a mapping from undoing what other clients have committed to other bytes of its pages.
 //!
 //! Invariant: such a commit is conditional on the data version. It carries *patches*, slices that lie over its pages
 //! and have the other clients' bytes wherever no program has changed the page (`page_bases.rs`).
 
-use super::chunk_reader::View;
-use super::chunk_writer::Batch;
-use super::inode::Inode;
-use super::layout::{overlap, range_of};
-use super::page_bases::{self, Base};
-use super::read_plan::{Source, Span, overlay};
-use super::{Data, OpenFile};
+use crate::chunk_writer::Batch;
+use crate::fetcher::{Fetcher, View};
+use crate::inode::Inode;
+use crate::layout::{chunk_of, overlap, range_of};
+use crate::page_bases::{self, Base};
+use crate::read_plan::{Source, Span, overlay};
+use crate::slice_ids::SliceIds;
+use crate::uploader::Uploader;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::keys::BlockName;
 use holdfast_blocks::read::Manner;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
-use holdfast_meta::MetaApi;
+use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::{CHUNK_BYTES, COMMIT_SLICES_MAX};
 use holdfast_proto::{FsErrno, pb};
 use std::ops::Range;
@@ -29,8 +29,6 @@ const QUIET_ATTEMPTS_MAX: u32 = 16;
 const ATTEMPTS_MAX: u32 = 200;
 /// Patches that are made at the same time. Each needs the memory of three blocks.
 const PATCHES_AT_ONCE: usize = 4;
-/// Lists of slices that are fetched for the pages of a file at a time.
-const LISTS_MAX: usize = 8;
 
 /// A part of a page that another client has changed since the page was filled.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,75 +59,30 @@ fn is_same(range: &Range<u64>, one: &Source, other: &Source) -> bool {
     one == other || block_of(one).is_some_and(|block| Some(block) == block_of(other))
 }
 
-impl<M: MetaApi> Data<M> {
-    /// A program can map the file for writing from now on.
-    pub fn allow_mappings(&self, file: &OpenFile) {
-        file.inode.state.lock().lists.is_mappable = true;
-        self.start_flusher();
-    }
+pub(super) struct Merger<M> {
+    meta: Arc<M>,
+    block_bytes: u32,
+    slice_ids: Arc<SliceIds>,
+    uploader: Arc<Uploader>,
+    fetcher: Arc<Fetcher<M>>,
+}
 
-    /// Fetches the slices of pages that the kernel has kept from an earlier open. False: they are too many, or the
-    /// cluster does not answer.
-    pub async fn list_pages(&self, file: &OpenFile, pages: Range<u64>) -> bool {
-        self.list(&file.inode, pages, 1).await
-    }
-
-    /// The same in the background, for pages whose slices were forgotten.
-    pub(super) fn list_pages_again(&self, inode: &Arc<Inode>) {
-        let (pages, is_mapped) = {
-            let mut state = inode.state.lock();
-            (state.lists.take_unlisted(), state.bases.is_mapped)
-        };
-        let Some(data) = self.me.upgrade().filter(|_| !pages.is_empty()) else { return };
-        let inode = inode.clone();
-        task::spawn(async move { data.list(&inode, pages, if is_mapped { LISTS_MAX } else { 1 }).await });
-    }
-
-    async fn list(&self, inode: &Arc<Inode>, mut range: Range<u64>, plans_max: usize) -> bool {
-        for _ in 0..plans_max {
-            let Ok((plan, size)) = self.plan(inode, range.clone(), View::Committed).await else { return false };
-            range.start = plan.last().map_or(size, |span| span.range.end);
-            if range.start >= range.end.min(size) {
-                return true;
-            }
-        }
-        false
-    }
-
-    /// The kernel has dropped all pages of a file. It began when this data version was known.
-    pub fn pages_dropped(&self, ino: u64, version: u64) {
-        let Some(inode) = self.inode(ino) else { return };
-        inode.state.lock().bases.dropped(version);
-        // The merge needs the old objects, which are deleted soon.
-        if inode.state.lock().bases.has_conflicts() {
-            self.flush_in_background(&inode);
-        }
-    }
-
-    /// Counts a truncation, a fallocate or a copy until `end_own_change`.
-    pub fn begin_own_change(&self, ino: u64) {
-        self.inode(ino).inspect(|inode| inode.state.lock().bases.own_changes += 1);
-    }
-
-    /// `replaced`: the kernel clears or drops these bytes of its pages.
-    pub fn end_own_change(&self, ino: u64, replaced: &Range<u64>) {
-        let Some(inode) = self.inode(ino) else { return };
-        let state = &mut *inode.state.lock();
-        state.bases.own_changes = state.bases.own_changes.saturating_sub(1);
-        state.bases.remove(replaced);
-        self.rebase(state);
+impl<M: MetaApi> Merger<M> {
+    pub fn new(
+        meta: Arc<M>,
+        block_bytes: u32,
+        slice_ids: Arc<SliceIds>,
+        uploader: Arc<Uploader>,
+        fetcher: Arc<Fetcher<M>>,
+    ) -> Self {
+        Merger { meta, block_bytes, slice_ids, uploader, fetcher }
     }
 
     /// Brings `merge` up to date for the next attempt to commit a batch.
     ///
     /// # Errors
     /// The store or the cluster failed, and the data stays. EIO: the old bytes of a page are gone, so the data is lost.
-    pub(super) async fn prepare_merge(
-        &self,
-        inode: &Arc<Inode>,
-        batch: &Batch,
-        merge: &mut Merge,
-    ) -> Result<(), ClientError> {
+    pub async fn prepare(&self, inode: &Inode, batch: &Batch, merge: &mut Merge) -> Result<(), ClientError> {
         // A batch without room for patches was formed before the first write-back.
         let has_room = batch.slices.len() <= COMMIT_SLICES_MAX / 2;
         let is_written_back = |slice| inode.state.lock().bases.is_written_back(range_of(slice));
@@ -161,14 +114,14 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Asks the cluster whether the file has a newer data version than this one.
-    pub(super) async fn is_overtaken(&self, inode: &Inode, version: u64) -> Result<bool, ClientError> {
-        let answer = self.meta.query(&holdfast_meta::own_creds(), pb::GetattrQuery { ino: inode.ino }).await?;
+    pub async fn is_overtaken(&self, inode: &Inode, version: u64) -> Result<bool, ClientError> {
+        let answer = self.meta.query(&own_creds(), pb::GetattrQuery { ino: inode.ino }).await?;
         let mut state = inode.state.lock();
         answer.reply.attr.iter().for_each(|attr| state.observe(attr));
         Ok(state.version > version)
     }
 
-    async fn update_patches(&self, inode: &Arc<Inode>, batch: &Batch, merge: &mut Merge) -> Result<(), ClientError> {
+    async fn update_patches(&self, inode: &Inode, batch: &Batch, merge: &mut Merge) -> Result<(), ClientError> {
         let mut conflicts = Vec::new();
         for slice in &batch.slices {
             let bases = inode.state.lock().bases.conflicts(range_of(slice));
@@ -191,12 +144,12 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Compares a base with the committed slices of its range.
-    async fn find_conflicts(&self, inode: &Arc<Inode>, base: Base, out: &mut Vec<Conflict>) -> Result<(), ClientError> {
+    async fn find_conflicts(&self, inode: &Inode, base: Base, out: &mut Vec<Conflict>) -> Result<(), ClientError> {
         let unknown = || ClientError::Damaged("the mount does not know what the page had when it was read".into());
         let source = base.source.ok_or_else(unknown)?;
         let mut start = base.range.start;
         while start < base.range.end {
-            let (mut plan, _) = self.plan(inode, start..base.range.end, View::Committed).await?;
+            let (mut plan, _) = self.fetcher.plan_in_place(inode, start..base.range.end, View::Committed).await?;
             if plan.is_empty() {
                 plan.push(Span { range: start..base.range.end, source: Source::Hole });
             }
@@ -215,14 +168,14 @@ impl<M: MetaApi> Data<M> {
     async fn store_patch(&self, batch: &Batch, conflicts: &[Conflict]) -> Result<pb::Piece, ClientError> {
         let start = conflicts.first().map_or(0, |first| first.range.start);
         let end = conflicts.last().map_or(0, |last| last.range.end);
-        let slice_id = self.slice_id(self.meta.session());
-        let block_bytes = self.config.block_bytes;
+        let slice_id = self.slice_ids.next(self.meta.session());
+        let block_bytes = self.block_bytes;
         let mut block_crc32c = Vec::new();
         for (index, from) in (0..).zip((start..end).step_by(block_bytes as usize)) {
             let block = self.merged_bytes(batch, conflicts, from..end.min(from + u64::from(block_bytes))).await?;
-            block_crc32c.push(self.put_packed(slice_id, index, block).await?);
+            block_crc32c.push(self.uploader.put_packed(slice_id, index, block).await?);
         }
-        let chunk = super::layout::chunk_of(start);
+        let chunk = chunk_of(start);
         let chunk_offset = (start % u64::from(CHUNK_BYTES)) as u32;
         let len = (end - start) as u32;
         Ok(pb::Piece { chunk, chunk_offset, len, slice_id, slice_len: len, block_crc32c, ..Default::default() })
@@ -234,7 +187,7 @@ impl<M: MetaApi> Data<M> {
         conflicts: &[Conflict],
         range: Range<u64>,
     ) -> Result<Bytes, ClientError> {
-        let ours = self.plan_of(range.clone(), batch.slices.clone())?;
+        let ours = self.fetcher.plan_of(range.clone(), batch.slices.clone())?;
         // Outside of the conflicts, all three are the same.
         let side = |source_of: fn(&Conflict) -> &Source| {
             let inside = conflicts.iter().filter(|conflict| overlap(&conflict.range, &range).is_some());
@@ -244,21 +197,21 @@ impl<M: MetaApi> Data<M> {
         };
         let base = side(|conflict| &conflict.base);
         let theirs = side(|conflict| &conflict.theirs);
-        let base = self.gather(base, Manner::Sparing).await?.concat();
-        let theirs = self.gather(theirs, Manner::Sparing).await?.concat();
-        let mut merged = self.gather(ours, Manner::Sparing).await?.concat();
+        let base = self.fetcher.gather(base, Manner::Sparing).await?.concat();
+        let theirs = self.fetcher.gather(theirs, Manner::Sparing).await?.concat();
+        let mut merged = self.fetcher.gather(ours, Manner::Sparing).await?.concat();
         page_bases::merge(&mut merged, &base, &theirs);
         Ok(merged.into())
     }
 
     /// Only for patches that no commit has taken.
     async fn delete_patches(&self, merge: &mut Merge) {
-        let block_bytes = self.config.block_bytes;
+        let block_bytes = self.block_bytes;
         merge.conflicts.clear();
         for pb::Piece { slice_id, slice_len, .. } in std::mem::take(&mut merge.patches) {
             let name = |index| BlockName { slice_id, index, len: block_bytes.min(slice_len - index * block_bytes) };
             let names: Vec<_> = (0..slice_len.div_ceil(block_bytes)).map(name).collect();
-            self.delete_unnamed(&names).await;
+            self.uploader.delete_unnamed(&names).await;
         }
     }
 }

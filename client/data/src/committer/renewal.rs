@@ -3,14 +3,17 @@
 //!
 //! Invariant: such data is late, and is committed only after its writers' locks were reclaimed.
 
-use super::Data;
-use super::inode::Inode;
+use crate::fetcher::Fetcher;
+use crate::inode::Inode;
+use crate::slice_ids::SliceIds;
+use crate::uploader::Uploader;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::read::Block;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
+use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// Each needs the memory of a block.
@@ -19,36 +22,28 @@ const COPIES_AT_ONCE: usize = 4;
 /// Reclaims the locks of lost sessions, and discards the data of those who have lost one. Returns the live session.
 pub type Reclaim = Arc<dyn Fn() -> BoxFuture<'static, Result<u64, ClientError>> + Send + Sync>;
 
-impl<M: MetaApi> Data<M> {
+pub(super) struct Renewer<M> {
+    meta: Arc<M>,
+    slice_ids: Arc<SliceIds>,
+    uploader: Arc<Uploader>,
+    fetcher: Arc<Fetcher<M>>,
+    reclaim_locks: Mutex<Option<Reclaim>>,
+}
+
+impl<M: MetaApi> Renewer<M> {
+    pub fn new(meta: Arc<M>, slice_ids: Arc<SliceIds>, uploader: Arc<Uploader>, fetcher: Arc<Fetcher<M>>) -> Self {
+        Renewer { meta, slice_ids, uploader, fetcher, reclaim_locks: Mutex::default() }
+    }
+
     pub fn set_reclaim(&self, reclaim: Reclaim) {
         *self.reclaim_locks.lock() = Some(reclaim);
-    }
-
-    /// Others may have changed any file meanwhile. The sooner unsaved data is committed, the less they supersede.
-    pub fn session_lost(&self) {
-        self.all_inodes().iter().for_each(|inode| inode.state.lock().lists.forget());
-        self.dirty_inodes().iter().for_each(|inode| _ = self.flush_in_background(inode));
-    }
-
-    /// The files with data of other sessions than this one, each with the processes that have written it.
-    pub fn foreign_files(&self, session: u64) -> Vec<(u64, Vec<u32>)> {
-        let foreign = |inode: &Arc<Inode>| {
-            let state = inode.state.lock();
-            state.dirty.has_foreign(u64::MAX, session).then(|| (inode.ino, state.writers.all()))
-        };
-        self.dirty_inodes().iter().filter_map(foreign).collect()
-    }
-
-    /// The data of this file was written under a lock that is lost.
-    pub fn discard_fenced(&self, ino: u64) {
-        self.inode(ino).inspect(|inode| _ = inode.give_up(&ClientError::SessionLost, |state| state.is_dirty()));
     }
 
     /// Moves a file's slices to the live session. No commit may be running.
     ///
     /// # Errors
     /// The store or the cluster has failed, and the data stays. Or it is lost.
-    pub(super) async fn renew_slices(&self, inode: &Inode) -> Result<(), ClientError> {
+    pub async fn renew_slices(&self, inode: &Inode) -> Result<(), ClientError> {
         let reclaim = self.reclaim_locks.lock().clone();
         let session = match reclaim {
             Some(reclaim) => reclaim().await?,
@@ -63,9 +58,9 @@ impl<M: MetaApi> Data<M> {
                 upload_ended.await;
                 continue;
             }
-            let copy = self.slice_id(session);
+            let copy = self.slice_ids.next(session);
             self.copy_blocks(inode, &foreign.stored, copy).await?;
-            if inode.change(|state| state.dirty.rename(&foreign, copy, || self.slice_id(session))) {
+            if inode.change(|state| state.dirty.rename(&foreign, copy, || self.slice_ids.next(session))) {
                 self.abandon_originals(&foreign.stored);
             }
         }
@@ -81,14 +76,14 @@ impl<M: MetaApi> Data<M> {
     }
 
     async fn copy_block(&self, block: Block, slice_id: u64) -> Result<(), ClientError> {
-        let bytes = self.blocks.get(block).await?;
-        self.put_packed(slice_id, block.id.index, bytes).await.map(drop)
+        let bytes = self.fetcher.block(block).await?;
+        self.uploader.put_packed(slice_id, block.id.index, bytes).await.map(drop)
     }
 
     /// Their objects are left to `gc`. If a copy of this machine has taken the session, its files may show them.
     fn abandon_originals(&self, blocks: &[Block]) {
-        let Some(data) = self.me.upgrade() else { return };
+        let fetcher = self.fetcher.clone();
         let names: Vec<_> = blocks.iter().copied().map(Block::name).collect();
-        task::spawn(async move { data.blocks.store.withdraw_all(&names).await });
+        task::spawn(async move { fetcher.store().withdraw_all(&names).await });
     }
 }

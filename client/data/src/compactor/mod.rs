@@ -1,16 +1,23 @@
-//! Compaction: joins what random writes have left in many small pieces of a file, and frees objects of which little is
+//! Compactor: joins what random writes have left in many small pieces of a file, and frees objects of which little is
 //! left (repack.rs). The metadata exchanges the pieces like inline ones (pack.rs), and joins neighbours to one piece.
 //! Readers and writers go on meanwhile.
+//!
+//! Invariant: no file shows other bytes afterwards. This mount rewrites one place at a time.
 
 mod copy_in;
-pub(crate) mod schedule;
+mod effort;
+mod pack;
+mod repack;
+mod schedule;
 
-use super::Data;
-use super::effort::{ASKED, AT_REST, EAGER, Effort};
-use super::layout::{chunk_of, chunk_start, len_of, range_of};
-use super::pack::{Pack, Twins};
-use super::patience::Patience;
-use super::repack::Scope;
+use crate::config::DataConfig;
+use crate::fetcher::Fetcher;
+use crate::files::Files;
+use crate::layout::{chunk_of, chunk_start, len_of, range_of};
+use crate::patience::Patience;
+use crate::slice_ids::SliceIds;
+use crate::uploader::Uploader;
+use effort::{ASKED, AT_REST, EAGER, Effort};
 use holdfast_blocks::read::Manner;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
@@ -19,9 +26,15 @@ use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{CHUNK_BYTES, PACK_PIECES_MAX};
 use holdfast_proto::packing::small_hole;
 use holdfast_proto::{SETTLED, pb};
-use schedule::Change;
+use pack::{Pack, Twins};
+use parking_lot::Mutex;
+use repack::Scope;
+use schedule::{Change, Schedule};
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// Larger pieces stay. So a byte that is appended to a log in small steps is rewritten a few times, and not each time.
@@ -55,7 +68,56 @@ struct Choice {
     next: Option<u64>,
 }
 
-impl<M: MetaApi> Data<M> {
+/// Says whether so many bytes of a file may be written again now.
+pub type CompactionLimit = Box<dyn Fn(u64, u64) -> bool + Send + Sync>;
+
+pub struct Compactor<M> {
+    meta: Arc<M>,
+    config: Arc<DataConfig>,
+    files: Arc<Files<M>>,
+    slice_ids: Arc<SliceIds>,
+    uploader: Arc<Uploader>,
+    fetcher: Arc<Fetcher<M>>,
+    schedule: Mutex<Schedule>,
+    has_timer: AtomicBool,
+    limit: OnceLock<CompactionLimit>,
+    /// Held during a rewrite of pieces that are in objects.
+    compacting: tokio::sync::Mutex<()>,
+    /// Held while inline data is packed.
+    packing: tokio::sync::Mutex<()>,
+    /// Held during a pass over the volume.
+    repacking: tokio::sync::Mutex<()>,
+}
+
+impl<M: MetaApi> Compactor<M> {
+    pub(crate) fn new(
+        files: &Arc<Files<M>>,
+        config: &Arc<DataConfig>,
+        slice_ids: &Arc<SliceIds>,
+        uploader: &Arc<Uploader>,
+        fetcher: &Arc<Fetcher<M>>,
+    ) -> Self {
+        Compactor {
+            meta: files.meta().clone(),
+            config: config.clone(),
+            files: files.clone(),
+            slice_ids: slice_ids.clone(),
+            uploader: uploader.clone(),
+            fetcher: fetcher.clone(),
+            schedule: Mutex::default(),
+            has_timer: AtomicBool::new(false),
+            limit: OnceLock::new(),
+            compacting: tokio::sync::Mutex::default(),
+            packing: tokio::sync::Mutex::default(),
+            repacking: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Call it once, before the first compaction.
+    pub fn limit_compaction(&self, limit: CompactionLimit) {
+        self.limit.get_or_init(|| limit);
+    }
+
     /// Joins the pieces of the first place from `from` on that is worth it, or frees some objects at the end of the
     /// file. Returns where to go on, or None if all is done.
     ///
@@ -82,7 +144,7 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Repeats work that has missed a block, because others write and compact meanwhile.
-    pub(super) async fn patiently<T, F>(&self, work: impl Fn() -> F) -> Result<T, ClientError>
+    async fn patiently<T, F>(&self, work: impl Fn() -> F) -> Result<T, ClientError>
     where
         F: Future<Output = Result<T, ClientError>>,
     {
@@ -116,7 +178,7 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Writes the bytes of some pieces into a new slice.
-    pub(super) async fn rewrite(&self, ranges: Vec<Twins>) -> Result<(), ClientError> {
+    async fn rewrite(&self, ranges: Vec<Twins>) -> Result<(), ClientError> {
         self.rewrite_with(ranges, Layout { block_bytes: self.config.block_bytes, fills_holes: false }).await
     }
 
@@ -126,7 +188,7 @@ impl<M: MetaApi> Data<M> {
         let ino_of = |piece: &pb::FilePiece| piece.key.unwrap_or_default().ino;
         let ino = pieces().next().map(ino_of).filter(|ino| pieces().all(|piece| ino_of(piece) == *ino));
         let bytes = pieces().map(|piece| u64::from(len_of(piece))).sum();
-        match self.compaction_limit.get().zip(ino) {
+        match self.limit.get().zip(ino) {
             Some((allows, ino)) if !allows(ino, bytes) => Err(holdfast_proto::FsErrno::DQuot.into()),
             _ => Ok(()),
         }
@@ -134,17 +196,17 @@ impl<M: MetaApi> Data<M> {
 
     async fn rewrite_with(&self, mut ranges: Vec<Twins>, layout: Layout) -> Result<(), ClientError> {
         self.check_limit(&ranges)?;
-        self.crypt_inline(ranges.iter_mut().flatten().filter_map(|piece| piece.slice.as_mut()));
+        self.config.crypt_inline(ranges.iter_mut().flatten().filter_map(|piece| piece.slice.as_mut()));
         let mut plan = Vec::new();
         let mut before = None;
         for piece in ranges.iter().filter_map(|twins| twins.first()) {
             let Some((key, slice)) = piece.key.zip(piece.slice.clone()) else { continue };
-            self.streams.note_read(key.ino);
-            self.reach_sources(key.ino, std::slice::from_ref(&slice)).await?;
+            self.uploader.note_read(key.ino);
+            self.fetcher.reach_sources(key.ino, std::slice::from_ref(&slice)).await?;
             let hole = before.replace(piece).map_or(0, |before| layout.hole(before, piece));
-            plan.extend(self.plan_of(start_of(piece) - u64::from(hole)..end_of(piece), vec![slice])?);
+            plan.extend(self.fetcher.plan_of(start_of(piece) - u64::from(hole)..end_of(piece), vec![slice])?);
         }
-        let bytes = self.gather(plan, Manner::Sparing).await?.concat();
+        let bytes = self.fetcher.gather(plan, Manner::Sparing).await?.concat();
         let mut pieces: Vec<_> = ranges.into_iter().flatten().collect();
         pieces.iter_mut().filter_map(|piece| piece.slice.as_mut()).for_each(|slice| slice.data.clear());
         let mut moved = BTreeMap::<u64, u64>::new();
@@ -153,8 +215,8 @@ impl<M: MetaApi> Data<M> {
         }
         self.store_pack(Pack { pieces, bytes }).await?;
         for (ino, bytes) in moved {
-            self.forget_slices(ino);
-            if let Some(inode) = self.inode(ino) {
+            self.fetcher.forget_slices(ino);
+            if let Some(inode) = self.files.get(ino) {
                 inode.state.lock().compacted_bytes += bytes;
             }
         }
@@ -162,26 +224,37 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Counts a commit, and compacts the file after many.
-    pub(super) fn compact_after_commit(&self, ino: u64, slices: &[pb::Piece], size_before: u64) {
+    pub(crate) fn compact_after_commit(self: &Arc<Self>, ino: u64, slices: &[pb::Piece], size_before: u64) {
         let hidden_bytes = slices.iter().map(|slice| bytes_before(range_of(slice), size_before)).sum();
         let change = Change { slices: slices.len() as u32, hidden_bytes, size_before };
-        let effort = self.schedule.lock().changed(ino, change, self.eager_effort(), Instant::now());
-        self.compact_in_background(ino, effort);
+        self.count(ino, change, self.eager_effort());
+    }
+
+    /// `always`: as for `Schedule::changed`.
+    fn count(self: &Arc<Self>, ino: u64, change: Change, always: Option<Effort>) {
+        self.start_timer();
+        let begins = self.schedule.lock().changed(ino, change, always, Instant::now());
+        self.compact_in_background(ino, begins);
     }
 
     /// The same for a range that is removed. The size of a file that is not open is unknown.
-    pub fn compact_after_cut(&self, ino: u64, range: Range<u64>) {
-        let size_before = self.inode(ino).map_or(u64::MAX, |inode| inode.state.lock().size_now());
+    pub fn compact_after_cut(self: &Arc<Self>, ino: u64, range: Range<u64>) {
+        let size_before = self.files.get(ino).map_or(u64::MAX, |inode| inode.state.lock().size_now());
         let hidden_bytes = bytes_before(range, size_before);
         if (1..size_before).contains(&hidden_bytes) {
-            self.start_flusher();
             let change = Change { slices: 0, hidden_bytes, size_before };
-            let effort = self.schedule.lock().changed(ino, change, None, Instant::now());
-            self.compact_in_background(ino, effort);
+            self.count(ino, change, None);
         }
     }
 
-    pub(super) fn compact_after_close(&self, ino: u64) {
+    /// Counts the commit of a client that cannot compact, and compacts the file after many.
+    pub fn compact_for_other(self: &Arc<Self>, ino: u64, slices: u32) {
+        // The size of the file is unknown, and so are the bytes that the commit has hidden.
+        let change = Change { slices, hidden_bytes: 0, size_before: u64::MAX };
+        self.count(ino, change, None);
+    }
+
+    pub(crate) fn compact_after_close(self: &Arc<Self>, ino: u64) {
         let effort = self.schedule.lock().closed(ino, self.eager_effort());
         self.compact_in_background(ino, effort);
     }
@@ -191,26 +264,28 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Compacts files that have not changed for a while, one at a time, until the mount ends.
-    pub(super) fn start_compacting_at_rest(&self) {
-        let me = self.me.clone();
+    fn start_timer(self: &Arc<Self>) {
+        if self.has_timer.swap(true, Relaxed) {
+            return;
+        }
+        let me = Arc::downgrade(self);
         task::spawn(async move {
-            while let Some(data) = me.upgrade() {
-                let next = data.schedule.lock().next_at_rest(Instant::now());
+            while let Some(this) = me.upgrade() {
+                let next = this.schedule.lock().next_at_rest(Instant::now());
                 if let Some(ino) = next {
-                    data.compact_as_scheduled(ino, AT_REST).await;
+                    this.compact_as_scheduled(ino, AT_REST).await;
                 } else {
-                    drop(data);
+                    drop(this);
                     tokio::time::sleep(RESTS_EVERY).await;
                 }
             }
         });
     }
 
-    pub(super) fn compact_in_background(&self, ino: u64, effort: Option<Effort>) {
-        if let Some(effort) = effort
-            && let Some(data) = self.me.upgrade()
-        {
-            task::spawn(async move { data.compact_as_scheduled(ino, effort).await });
+    fn compact_in_background(self: &Arc<Self>, ino: u64, effort: Option<Effort>) {
+        if let Some(effort) = effort {
+            let this = self.clone();
+            task::spawn(async move { this.compact_as_scheduled(ino, effort).await });
         }
     }
 

@@ -2,11 +2,9 @@
 //! metadata then exchanges the pieces (rules/src/apply/ops/pack.rs). Several mounts may do this at the same time: only
 //! one of them gets each piece, and an object without pieces is deleted.
 
-use super::Data;
+use super::Compactor;
 use bytes::Bytes;
 use holdfast_blocks::cache::BlockId;
-use holdfast_blocks::codec::sums;
-use holdfast_blocks::keys::BlockName;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics::PACKED_BYTES;
 use holdfast_meta::{MetaApi, own_creds};
@@ -27,7 +25,7 @@ pub(super) struct Pack {
     pub bytes: Vec<u8>,
 }
 
-impl<M: MetaApi> Data<M> {
+impl<M: MetaApi> Compactor<M> {
     /// Works until half of what may stay is left (nothing, with `pack_eagerly`). Returns the number of pieces. If
     /// another call is at work, returns 0 at once.
     ///
@@ -76,7 +74,7 @@ impl<M: MetaApi> Data<M> {
             }
             for mut piece in reply.pieces.into_iter().take(PACK_PIECES_MAX - pack.pieces.len()) {
                 let slice = piece.slice.get_or_insert_default();
-                self.crypt_inline([&mut *slice]);
+                self.config.crypt_inline([&mut *slice]);
                 pack.bytes.extend_from_slice(&std::mem::take(&mut slice.data));
                 *after = piece.key;
                 pack.pieces.push(piece);
@@ -89,33 +87,23 @@ impl<M: MetaApi> Data<M> {
 
     /// Writes one slice, mostly one object, and exchanges the pieces for parts of it.
     pub(super) async fn store_pack(&self, pack: Pack) -> Result<(), ClientError> {
-        let (slice_id, bytes) = (self.slice_id(self.meta.session()), Bytes::from(pack.bytes));
+        let (slice_id, bytes) = (self.slice_ids.next(self.meta.session()), Bytes::from(pack.bytes));
         let mut block_crc32c = Vec::new();
         crash_point(Point::UploadBegin);
         for (index, block) in (0..).zip(bytes.chunks(self.config.block_bytes as usize)) {
-            block_crc32c.push(self.put_packed(slice_id, index, bytes.slice_ref(block)).await?);
+            block_crc32c.push(self.uploader.put_packed(slice_id, index, bytes.slice_ref(block)).await?);
             // The next compaction or read of these pieces would download the block.
-            if self.config.caches_uploads {
-                self.blocks.cache.insert(BlockId { slice_id, index }, Bytes::copy_from_slice(block));
-            }
+            self.uploader.cache_copy(BlockId { slice_id, index }, block);
         }
-        self.exchange(pack.pieces, (slice_id, bytes.len() as u32), block_crc32c).await
-    }
-
-    /// Stores a block of a new slice, and returns its checksum.
-    pub(super) async fn put_packed(&self, slice_id: u64, index: u32, block: Bytes) -> Result<u32, ClientError> {
-        let name = BlockName { slice_id, index, len: block.len() as u32 };
-        let (body, crc32c) = sums::seal(block);
-        // Past the stage: these bytes are durable already, and must stay so.
-        self.blocks.store.put_as(name, body, None).await?;
-        Ok(crc32c)
+        self.exchange(pack.pieces, slice_id, bytes.len() as u32, block_crc32c).await
     }
 
     /// Exchanges pieces for parts of a stored slice that has their bytes, one after the other.
     pub(super) async fn exchange(
         &self,
         mut pieces: Vec<pb::FilePiece>,
-        (slice_id, slice_len): (u64, u32),
+        slice_id: u64,
+        slice_len: u32,
         block_crc32c: Vec<u32>,
     ) -> Result<(), ClientError> {
         // The cluster knows a piece by its slice, and a thousand keys would make the request too large.

@@ -2,13 +2,12 @@
 //! a file, or of all files, and counts how much of each slice they show. A slice that others show as well is left
 //! alone. A range that several clones show counts once, and is written once.
 
-use super::Data;
+use super::Compactor;
 use super::effort::{AT_REST, Effort};
-use super::layout::len_of;
 use super::pack::Twins;
+use crate::layout::len_of;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::PACK_PIECES_MAX;
 use holdfast_proto::pb;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -88,7 +87,7 @@ struct Span {
 
 /// Fills new slices, and writes each when it is full.
 struct Packer<'a, M: MetaApi> {
-    data: &'a Data<M>,
+    compactor: &'a Compactor<M>,
     effort: Effort,
     /// When this is 0, further pieces are left as they are.
     packs_left: usize,
@@ -100,7 +99,7 @@ struct Packer<'a, M: MetaApi> {
 impl<M: MetaApi> Packer<'_, M> {
     async fn add(&mut self, twins: Twins) -> Result<(), ClientError> {
         let len = twins.first().map_or(0, len_of);
-        if self.bytes + len > self.data.config.block_bytes || self.piece_count + twins.len() > PACK_PIECES_MAX {
+        if self.bytes + len > self.compactor.config.block_bytes || self.piece_count + twins.len() > PACK_PIECES_MAX {
             self.flush().await?;
         }
         self.bytes += len;
@@ -117,13 +116,13 @@ impl<M: MetaApi> Packer<'_, M> {
             return Ok(());
         }
         self.packs_left -= 1;
-        self.data.rewrite_in_turn(ranges, self.effort).await
+        self.compactor.rewrite_in_turn(ranges, self.effort).await
     }
 
     /// Takes the pieces of slices without twins in the order of their files, so that neighbours become one piece.
     async fn add_unshared(&mut self, mut span: Span, slices: &HashMap<u64, Shown>) -> Result<(), ClientError> {
         while span.after.is_some() && self.packs_left > 0 && !slices.is_empty() {
-            for piece in self.data.next_pieces(&mut span, slices).await? {
+            for piece in self.compactor.next_pieces(&mut span, slices).await? {
                 self.add(vec![piece]).await?;
             }
         }
@@ -135,7 +134,7 @@ impl<M: MetaApi> Packer<'_, M> {
     async fn add_shared(&mut self, mut span: Span, slices: &HashMap<u64, Shown>) -> Result<(), ClientError> {
         let mut gathered = BTreeMap::<SliceRange, Twins>::new();
         while span.after.is_some() && self.packs_left > 0 {
-            for piece in self.data.next_pieces(&mut span, slices).await? {
+            for piece in self.compactor.next_pieces(&mut span, slices).await? {
                 let Some(range) = piece.slice.as_ref().map(SliceRange::of) else { continue };
                 gathered.entry(range).or_default().push(piece);
             }
@@ -167,7 +166,7 @@ impl Scope {
     }
 }
 
-impl<M: MetaApi> Data<M> {
+impl<M: MetaApi> Compactor<M> {
     /// Frees objects of all files of the volume. Returns the number of new objects. If another call is at work, returns
     /// 0 at once.
     ///
@@ -207,7 +206,6 @@ impl<M: MetaApi> Data<M> {
         let (mut shown, mut at, mut looked_at) = (HashMap::<u64, Shown>::new(), Some(begin), 0);
         // Of the slices that may still turn out to be sparse.
         let mut ranges = BTreeSet::new();
-        let twins_share = Feature::Imports.is_at(self.meta.level());
         while let Some(after) = at
             && shown.len() < LOOKED_MAX
         {
@@ -227,7 +225,7 @@ impl<M: MetaApi> Data<M> {
                 }
                 if shown.found >= shown.count || !shown.is_below(effort.shown_min) {
                     ranges.extract_if(SliceRange::all_of(slice.slice_id), |_| true).for_each(drop);
-                } else if twins_share && shown.count <= GATHERED_MAX && ranges.len() < RANGES_MAX {
+                } else if shown.count <= GATHERED_MAX && ranges.len() < RANGES_MAX {
                     ranges.insert(range);
                 }
             }
@@ -247,7 +245,7 @@ impl<M: MetaApi> Data<M> {
         let mut shared: Vec<_> = sparse.extract_if(|_, shown| shown.has_twins).collect();
         shared.sort_unstable_by_key(|(slice_id, _)| *slice_id);
         let mut packer =
-            Packer { data: self, effort, packs_left: packs_max, ranges: Vec::new(), bytes: 0, piece_count: 0 };
+            Packer { compactor: self, effort, packs_left: packs_max, ranges: Vec::new(), bytes: 0, piece_count: 0 };
         packer.add_unshared(span, &sparse).await?;
         while !shared.is_empty() {
             let mut batch = HashMap::new();

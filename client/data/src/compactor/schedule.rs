@@ -1,7 +1,7 @@
 //! Pure: when a file is compacted. The counts outlive its descriptors, because many programs open a file anew for each
 //! change.
 
-use crate::effort::{AT_REST, Effort, THRIFTY};
+use super::effort::{AT_REST, Effort, THRIFTY};
 use holdfast_common::lru::Lru;
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,7 @@
 //! What a reader of imported pieces needs beside them: how to reach their sources. The cluster is asked once for each
 //! source, and again after the source has failed, so new credentials need no new mount.
 
-use crate::Data;
-use crate::inode::Inode;
+use super::Fetcher;
 use crate::read_plan::Span;
 use holdfast_blocks::group::Shown;
 use holdfast_blocks::read::Manner;
@@ -11,15 +10,21 @@ use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::{FsErrno, pb};
 use std::collections::HashSet;
-use std::sync::Arc;
+use std::ops::Range;
 
 /// With what a read of imported blocks has begun.
-pub(super) struct Attempt {
+pub(crate) struct Attempt {
     plan: Vec<Span>,
     renewals: u64,
 }
 
-impl<M: MetaApi> Data<M> {
+impl Attempt {
+    pub fn range(&self) -> Option<Range<u64>> {
+        Some(self.plan.first()?.range.start..self.plan.last()?.range.end)
+    }
+}
+
+impl<M: MetaApi> Fetcher<M> {
     /// Learns how to reach the sources of these pieces of a file.
     ///
     /// # Errors
@@ -62,18 +67,15 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// None: the plan has no imported block.
-    pub(super) fn imported_attempt(&self, plan: &[Span]) -> Option<Attempt> {
+    pub(crate) fn imported_attempt(&self, plan: &[Span]) -> Option<Attempt> {
         let imports = &self.blocks.store.imports;
         let mut blocks = plan.iter().filter_map(|span| span.in_block(Manner::Whole));
         let is_imported = blocks.any(|(block, ..)| block.crc32c.is_none() && imports.has(block.id.slice_id));
         is_imported.then(|| Attempt { plan: plan.to_vec(), renewals: imports.renewals() })
     }
 
-    /// After a source has failed: whether the bytes were copied into the volume meanwhile, or credentials are new.
-    pub(super) async fn may_go_better(&self, inode: &Arc<Inode>, attempt: &Attempt) -> bool {
-        let (Some(first), Some(last)) = (attempt.plan.first(), attempt.plan.last()) else { return false };
-        self.forget_slices(inode.ino);
-        let again = self.plan(inode, first.range.start..last.range.end, super::View::Dirty).await;
-        again.is_ok_and(|(plan, _)| plan != attempt.plan || self.blocks.store.imports.renewals() != attempt.renewals)
+    /// Whether a read of this plan would go elsewhere than that attempt, or with other credentials.
+    pub(crate) fn differs(&self, attempt: &Attempt, plan: &[Span]) -> bool {
+        plan != attempt.plan || self.blocks.store.imports.renewals() != attempt.renewals
     }
 }

@@ -1,21 +1,29 @@
-//! Reads a range of a file: committed slices, with the dirty data of this mount over them.
+//! Fetcher: finds out where the bytes of a range are, and fetches them. It asks the cluster for lists of slices, and
+//! the caches and the store for blocks. It changes no data, so a commit can use it.
+//!
+//! Invariant: a plan and the size that comes with it are of one moment. The memory of all lists is bounded.
 
 mod imported;
 
-use super::inode::{Inode, State};
-use super::patience::Patience;
-use super::read_plan::{SliceMap, Source, Span, overlay};
-use super::{Data, OpenFile};
+pub(crate) use imported::Attempt;
+
+use crate::config::DataConfig;
+use crate::files::Files;
+use crate::inode::{Inode, State};
+use crate::open_file::OpenFile;
+use crate::prefetcher::Prefetcher;
+use crate::read_plan::{SliceMap, Source, Span, overlay};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
-use holdfast_blocks::read::Manner;
+use holdfast_blocks::BlockStore;
+use holdfast_blocks::read::{Block, Blocks, Manner, Parts};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Instant;
 
 /// The server may add the slices of this many further bytes, if they are few. So random reads rarely ask.
 const AHEAD_BYTES: u64 = 64 * CHUNK_BYTES as u64;
@@ -32,9 +40,12 @@ const UNCOPIED_SPANS_MAX: usize = 1024;
 const LISTS_BYTES_MAX: usize = 32 << 20;
 const SMALL_LISTS_BYTES: usize = 256 << 10;
 
+/// Lists of slices that are fetched for the pages of a file at a time.
+const LISTS_MAX: usize = 8;
+
 /// The bytes that a plan is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum View {
+pub(crate) enum View {
     Committed,
     /// With all dirty data.
     Dirty,
@@ -48,102 +59,70 @@ pub(super) enum View {
 
 static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
 
-impl<M: MetaApi> Data<M> {
-    pub(super) async fn read_view(
-        &self,
-        file: &OpenFile,
-        mut range: Range<u64>,
-        mut view: View,
-    ) -> Result<Vec<Bytes>, ClientError> {
-        let inode = &file.inode;
-        inode.check()?;
-        self.streams.note_read(file.ino);
-        let is_unsettled = inode.state.lock().is_unsettled(&range);
-        if is_unsettled && let Err(error) = Box::pin(self.flush_inode(inode)).await {
-            tracing::warn!(ino = inode.ino, %error, "a read returns data whose commit may still change it");
-            view = if view == View::Pages { View::DirtyPages } else { View::Dirty };
-        }
-        let mut pieces = Vec::new();
-        loop {
-            let read = self.read_start(file, range.clone(), view).await;
-            let (more, end) = inode.check().and(read)?;
-            let len: u64 = more.iter().map(|piece| piece.len() as u64).sum();
-            range.start += len;
-            pieces.extend(more);
-            if len == 0 || range.start >= range.end.min(end) {
-                return Ok(pieces);
-            }
+pub struct Fetcher<M> {
+    meta: Arc<M>,
+    config: Arc<DataConfig>,
+    files: Arc<Files<M>>,
+    blocks: Arc<Blocks>,
+    parts: Arc<Parts>,
+    prefetcher: Arc<Prefetcher<M>>,
+}
+
+impl<M: MetaApi> Fetcher<M> {
+    pub(crate) fn new(
+        files: &Arc<Files<M>>,
+        config: &Arc<DataConfig>,
+        blocks: &Arc<Blocks>,
+        prefetcher: &Arc<Prefetcher<M>>,
+        parts: Arc<Parts>,
+    ) -> Self {
+        Fetcher {
+            meta: files.meta().clone(),
+            config: config.clone(),
+            files: files.clone(),
+            blocks: blocks.clone(),
+            parts,
+            prefetcher: prefetcher.clone(),
         }
     }
 
-    /// Reads as much of a range as one plan has. Also returns the end of the file in this view.
-    async fn read_start(
+    pub(crate) fn store(&self) -> &BlockStore {
+        &self.blocks.store
+    }
+
+    /// A whole block.
+    pub(crate) async fn block(&self, block: Block) -> Result<Bytes, ClientError> {
+        self.blocks.get(block).await
+    }
+
+    /// Its object is about to be deleted, or to get other bytes.
+    pub(crate) fn uncache(&self, block: Block) {
+        self.blocks.cache.remove(block.id);
+    }
+
+    /// As `plan`, with appended data where it is now.
+    pub(crate) async fn plan_in_place(
         &self,
-        file: &OpenFile,
+        inode: &Inode,
         range: Range<u64>,
         view: View,
-    ) -> Result<(Vec<Bytes>, u64), ClientError> {
-        let inode = &file.inode;
-        let offset = range.start;
-        let (plan, size) = self.plan(inode, range.clone(), view).await?;
-        let Some(end) = plan.last().map(|piece| piece.range.end) else { return Ok((Vec::new(), size)) };
-        let manner = self.read_ahead(file, &plan, offset..end, size);
-        let (attempt, began) = (self.imported_attempt(&plan), Instant::now());
-        let gathered = self.gather(plan, manner).await;
-        self.count_wait(inode.ino, &(offset..end), began.elapsed());
-        let pieces = match gathered {
-            Err(ClientError::Object(_))
-                if let Some(attempt) = &attempt
-                    && self.may_go_better(inode, attempt).await =>
-            {
-                self.read_again(inode, range, view).await
-            }
-            Err(error @ ClientError::Object(_)) if attempt.is_some() => {
-                tracing::error!(ino = inode.ino, offset, %error, "cannot read an imported file");
-                Err(error)
-            }
-            Err(ClientError::Damaged(_)) if attempt.is_some() => self.read_again(inode, range, view).await,
-            Err(ClientError::Damaged(reason)) => {
-                let ino = inode.ino;
-                tracing::warn!(ino, offset, reason, "a block is damaged or gone, asking metadata for the newest list");
-                self.read_again(inode, range, view).await
-            }
-            Err(ClientError::NotUploaded(_)) => self.read_again(inode, range, view).await,
-            other => other,
-        };
-        Ok((pieces?, size))
-    }
-
-    /// Others may have overwritten a range and deleted its blocks since the list of slices was fetched. So a missing
-    /// block is damage only if the newest list names it, and its writer has had the time to upload it.
-    async fn read_again(&self, inode: &Arc<Inode>, range: Range<u64>, view: View) -> Result<Vec<Bytes>, ClientError> {
-        let mut patience = Patience::new(self.config.stage_wait);
-        let result = loop {
-            self.forget_slices(inode.ino);
-            let (plan, _) = self.plan(inode, range.clone(), view).await?;
-            match self.gather(plan, Manner::Whole).await {
-                Err(error) if patience.tries_again(&error).await => {}
-                result => break result,
-            }
-        };
-        if let Err(error) = &result {
-            tracing::error!(ino = inode.ino, offset = range.start, %error, "cannot read");
-        }
-        result
+    ) -> Result<(Vec<Span>, u64), ClientError> {
+        self.plan(inode, range, view, || std::future::ready(false)).await
     }
 
     /// The spans of a range, or of its beginning if they are many, and the end of the file. Both are of one moment.
-    pub(super) async fn plan(
+    /// `find_place` moves appended data to the end of the file, and returns whether it could.
+    pub(crate) async fn plan<F: Future<Output = bool>>(
         &self,
-        inode: &Arc<Inode>,
+        inode: &Inode,
         range: Range<u64>,
         view: View,
+        find_place: impl Fn() -> F,
     ) -> Result<(Vec<Span>, u64), ClientError> {
         let (mut reached, mut attempts) = (None, 0);
         while attempts < LIST_ATTEMPTS_MAX {
             // Each answer may tell of a truncation. Appends in their old place would then follow a hole.
-            // A commit asks for the committed view, and must not wait for itself.
-            let has_place = view != View::Committed && self.find_place(inode).await;
+            let has_place = find_place().await;
             let (from, to) = {
                 let mut state = inode.state.lock();
                 if has_place && state.is_displaced() && state.dirty.appended_at().is_some_and(|(at, _)| at > state.size)
@@ -169,7 +148,7 @@ impl<M: MetaApi> Data<M> {
             }
             let ask = pb::ReadSlicesQuery { ino: inode.ino, from, to, ahead: to + AHEAD_BYTES };
             let mut reply = self.meta.query(&own_creds(), ask).await?.reply;
-            self.crypt_inline(&mut reply.slices);
+            self.config.crypt_inline(&mut reply.slices);
             self.reach_sources(inode.ino, &reply.slices).await?;
             if reply.end <= from {
                 return Err(ClientError::Protocol(format!("no slices of inode {} from {from} on", inode.ino)));
@@ -188,7 +167,7 @@ impl<M: MetaApi> Data<M> {
         if list_bytes(inode) <= SMALL_LISTS_BYTES {
             return;
         }
-        let mut large = self.all_inodes();
+        let mut large = self.files.all();
         large.retain(|other| list_bytes(other) > SMALL_LISTS_BYTES);
         if large.iter().map(|other| list_bytes(other)).sum::<usize>() > LISTS_BYTES_MAX {
             for other in large {
@@ -202,7 +181,7 @@ impl<M: MetaApi> Data<M> {
     ///
     /// # Errors
     /// The first offset whose slices are unknown.
-    pub(super) fn plan_now(
+    pub(crate) fn plan_now(
         &self,
         ino: u64,
         state: &State,
@@ -239,7 +218,7 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// What these slices show in a range.
-    pub(super) fn plan_of(&self, range: Range<u64>, slices: Vec<pb::Piece>) -> Result<Vec<Span>, ClientError> {
+    pub(crate) fn plan_of(&self, range: Range<u64>, slices: Vec<pb::Piece>) -> Result<Vec<Span>, ClientError> {
         let (mut plan, block_bytes) = (Vec::new(), self.config.block_bytes);
         let map = SliceMap::new(range.clone(), slices, block_bytes).map_err(ClientError::Protocol)?;
         self.blocks.store.imports.note(map.slices_in(range.clone()), block_bytes);
@@ -248,7 +227,7 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Fetches the blocks of a plan side by side, and returns the wanted parts. Only very many of them are copied.
-    pub(super) async fn gather(&self, plan: Vec<Span>, manner: Manner) -> Result<Vec<Bytes>, ClientError> {
+    pub(crate) async fn gather(&self, plan: Vec<Span>, manner: Manner) -> Result<Vec<Bytes>, ClientError> {
         if let [span] = plan.as_slice() {
             return Box::pin(self.bytes_of(span, manner)).await;
         }
@@ -275,11 +254,86 @@ impl<M: MetaApi> Data<M> {
             });
         };
         let _pin = block.crc32c.is_none().then(|| self.blocks.store.imports.pin(block.id.slice_id));
-        match self.guesser.guesses.take(block, range.clone()).await? {
+        match self.prefetcher.guesses.take(block, range.clone()).await? {
             Some(bytes) => Ok(vec![bytes]),
             None if reader != Manner::Whole => self.parts.get_alone_as(block, range, manner).await,
             None => self.parts.get_as(block, range, manner).await,
         }
+    }
+
+    /// The verified bytes that these pieces of a file show in a range.
+    ///
+    /// # Errors
+    /// `Damaged`: a block is gone. Others: the store or the cluster has failed.
+    pub async fn read_pieces(
+        &self,
+        ino: u64,
+        pieces: Vec<pb::Piece>,
+        range: Range<u64>,
+    ) -> Result<Vec<Bytes>, ClientError> {
+        self.reach_sources(ino, &pieces).await?;
+        self.gather(self.plan_of(range, pieces)?, Manner::Sparing).await
+    }
+
+    /// The next read of the file asks the cluster for its slices, which may have been packed into other objects.
+    pub fn forget_slices(&self, ino: u64) {
+        self.meta.forget_slices(ino);
+        self.prefetcher.take_slices(ino, 0);
+        if let Some(inode) = self.files.get(ino) {
+            inode.state.lock().lists.forget();
+        }
+    }
+
+    /// Names of the objects of a slice, below the volume's prefix. A hole has none.
+    pub fn object_keys(&self, slice: &pb::Piece) -> Vec<String> {
+        if slice.slice_id == 0 {
+            return Vec::new();
+        }
+        holdfast_blocks::keys::slice_keys(slice.slice_id, slice.slice_len, self.config.block_bytes)
+    }
+
+    /// Fetches the slices of pages that the kernel has kept from an earlier open. False: they are too many, or the
+    /// cluster does not answer.
+    pub async fn list_pages(&self, file: &OpenFile, pages: Range<u64>) -> bool {
+        self.list(&file.inode, pages, 1).await
+    }
+
+    /// The same in the background, for pages whose slices were forgotten.
+    pub(crate) fn list_pages_again(self: &Arc<Self>, inode: &Arc<Inode>) {
+        let (pages, is_mapped) = {
+            let mut state = inode.state.lock();
+            (state.lists.take_unlisted(), state.bases.is_mapped)
+        };
+        if pages.is_empty() {
+            return;
+        }
+        let (this, inode) = (self.clone(), inode.clone());
+        task::spawn(async move { this.list(&inode, pages, if is_mapped { LISTS_MAX } else { 1 }).await });
+    }
+
+    async fn list(&self, inode: &Inode, mut range: Range<u64>, plans_max: usize) -> bool {
+        for _ in 0..plans_max {
+            let Ok((plan, size)) = self.plan_in_place(inode, range.clone(), View::Committed).await else {
+                return false;
+            };
+            range.start = plan.last().map_or(size, |span| span.range.end);
+            if range.start >= range.end.min(size) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Drops a block from the caches of this machine.
+    pub(crate) fn evict(&self, block: Block) {
+        self.prefetcher.guesses.forget(block.id);
+        self.parts.forget(block);
+        self.blocks.store.forget(block.name());
+    }
+
+    /// Whether the cache in memory has these parts of a block.
+    pub(crate) fn has_in_memory(&self, block: Block, parts: &Range<u32>) -> bool {
+        self.parts.has(block, parts)
     }
 }
 

@@ -1,27 +1,25 @@
 //! What programs see of data that is not committed yet: its size and its times. Both stay true after the commit.
 
-use super::inode::Inode;
-use super::{Data, write_time};
+use super::Files;
+use crate::write_time;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
-use std::sync::Arc;
-use tokio::sync::OwnedMutexGuard;
 
-/// What `Data::show_uncommitted` did.
+/// What `Files::show_uncommitted` did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shown {
     /// Nothing: all data is committed.
     Committed,
     Uncommitted,
-    /// Nothing: a commit decides about size or times. Call `Data::quiet`, and ask the cluster again.
+    /// Nothing: a commit decides about size or times. Call `Flusher::quiet`, and ask the cluster again.
     Unsure,
 }
 
-impl<M: MetaApi> Data<M> {
+impl<M: MetaApi> Files<M> {
     /// Puts size and times of uncommitted writes into attributes. `mtime_is_set`: utimensat(2) came after them.
     /// `is_final`: as far as they are known now, so the answer is not `Unsure`.
     pub fn show_uncommitted(&self, attr: &mut pb::Attr, mtime_is_set: bool, is_final: bool) -> Shown {
-        let Some(inode) = self.inode(attr.ino) else { return Shown::Committed };
+        let Some(inode) = self.get(attr.ino) else { return Shown::Committed };
         inode.change(|state| {
             if !is_final && (state.times.is_some() || state.is_displaced() || state.write_time.is_open()) {
                 return Shown::Unsure;
@@ -40,34 +38,35 @@ impl<M: MetaApi> Data<M> {
 
     /// Whether others have moved the end of the file since data was appended here.
     pub fn is_displaced(&self, ino: u64) -> bool {
-        self.inode(ino).is_some_and(|inode| inode.state.lock().is_displaced())
+        self.get(ino).is_some_and(|inode| inode.state.lock().is_displaced())
     }
 
     pub fn has_waiting_appends(&self, ino: u64) -> bool {
-        self.inode(ino).is_some_and(|inode| inode.state.lock().dirty.appended_at().is_some())
+        self.get(ino).is_some_and(|inode| inode.state.lock().dirty.appended_at().is_some())
     }
 
-    /// Commits what makes attributes unsure. Until the guard is dropped, no other commit of the file begins. So
-    /// attributes that are asked for meanwhile are sure. None: the file is not open.
-    pub async fn quiet(&self, ino: u64) -> Option<OwnedMutexGuard<()>> {
-        let inode = self.inode(ino)?;
-        let has_times = inode.state.lock().times.is_some();
-        match has_times {
-            // The writer gets the error from its own flush.
-            true => drop(self.flush_inode(&inode).await),
-            false => _ = self.find_place(&inode).await,
-        }
-        Some(inode.commits.clone().lock_owned().await)
+    /// Whether there are times that wait.
+    pub fn has_times(&self, ino: u64) -> bool {
+        self.get(ino).is_some_and(|inode| inode.state.lock().times.is_some())
     }
 
-    /// If others have moved the end of the file since data was appended here, commits that data, which moves it to its
-    /// place. After a failure it stays where it is, and the result is false.
-    pub(super) async fn find_place(&self, inode: &Arc<Inode>) -> bool {
-        let is_displaced = inode.state.lock().is_displaced();
-        if is_displaced && let Err(error) = self.flush_written(inode).await {
-            tracing::warn!(ino = inode.ino, %error, "appended data has no final place yet");
-            return false;
-        }
-        true
+    /// Puts times that wait into attributes. True if the mtime is one of them.
+    pub fn show_times(&self, attr: &mut pb::Attr) -> bool {
+        let Some(inode) = self.get(attr.ino) else { return false };
+        let state = inode.state.lock();
+        let Some(times) = &state.times else { return false };
+        attr.atime = times.atime.or(attr.atime);
+        attr.mtime = times.mtime.or(attr.mtime);
+        times.mtime.is_some()
+    }
+
+    /// Lets the next commit set the times, as after a write. False: no commit that is still to begin gives the file at
+    /// least this size.
+    pub fn touch_with_commit(&self, ino: u64, size: u64) -> bool {
+        let Some(inode) = self.get(ino) else { return false };
+        inode.change(|state| {
+            state.wrote();
+            state.in_commit.len() < state.dirty.count() && state.dirty.end() >= Some(size)
+        })
     }
 }

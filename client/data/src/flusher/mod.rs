@@ -1,34 +1,287 @@
-//! The task that saves what no program asks to save.
+//! Flusher: decides when dirty data goes to the committer, and what becomes of data that cannot be saved.
+//!
+//! Invariant: after a flush that has succeeded, all that was written to its files before the call is committed.
 
-use super::Data;
+mod announce;
+mod cut;
+mod timer;
+mod times;
+
+pub use cut::Cut;
+
+use crate::chunk_writer::Uploads;
+use crate::committer::Committer;
+use crate::compactor::Compactor;
+use crate::config::DataConfig;
+use crate::fetcher::Fetcher;
+use crate::files::{Files, Limit};
+use crate::inode::Inode;
+use crate::open_file::OpenFile;
+use crate::shortage::{FULL_PAUSE, is_final, is_lack_of_room};
+use crate::uploader::Uploader;
+use futures::future::join_all;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
+use holdfast_proto::crash_points::{Point, crash_point};
+use holdfast_proto::{FsErrno, pb};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+use tokio::sync::OwnedMutexGuard;
+use tokio::task::JoinHandle;
 
-impl<M: MetaApi> Data<M> {
-    /// Flushes files that are neither closed nor synced, such as logs. Starts with the first write, and ends with the
-    /// mount.
-    pub(super) fn start_flusher(&self) {
-        if self.flusher_started.swap(true, Relaxed) {
-            return;
+/// The files of a flush. Data that it cannot save stays, and the next flush tries again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// One inode, for operations that need the cluster to know all its data.
+    File(u64),
+    /// The same for many writes that come side by side: those that wait share the next commit. It does not repeat an
+    /// upload that has failed.
+    Batched(u64),
+    /// Those whose uncommitted data makes them longer, and counts for this limit.
+    Growing(Limit),
+    All,
+    /// All, before others may change them. What is not saved becomes late.
+    AllOrLate,
+    /// Those of dead writers, and of a process that is exiting. What is not saved becomes late.
+    LeftBehind {
+        exiting: Option<u32>,
+    },
+}
+
+/// What becomes of data that a flush cannot save. Data that others may overwrite next must go: it may not arrive later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unsaved {
+    /// The next flush tries again.
+    Stays,
+    /// The same. The flush also reports, once, that times which had waited for data were refused.
+    StaysAtSync,
+    /// It goes if this handle has written some of it, and the rules of the cluster refuse it.
+    GoesIfOwn,
+    /// It goes. But a mount waits for a store that refuses it, and a library waits for room for some time.
+    Goes,
+}
+
+/// Counts a flush while it runs.
+struct FlushGuard<'a>(&'a Inode);
+
+impl<'a> FlushGuard<'a> {
+    fn new(inode: &'a Inode) -> Self {
+        inode.state.lock().flushes += 1;
+        FlushGuard(inode)
+    }
+}
+
+impl Drop for FlushGuard<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().flushes -= 1;
+    }
+}
+
+pub struct Flusher<M> {
+    meta: Arc<M>,
+    config: Arc<DataConfig>,
+    files: Arc<Files<M>>,
+    committer: Arc<Committer<M>>,
+    fetcher: Arc<Fetcher<M>>,
+    uploader: Arc<Uploader>,
+    compactor: Arc<Compactor<M>>,
+    has_timer: AtomicBool,
+}
+
+impl<M: MetaApi> Flusher<M> {
+    pub(crate) fn new(
+        files: &Arc<Files<M>>,
+        config: &Arc<DataConfig>,
+        committer: &Arc<Committer<M>>,
+        fetcher: &Arc<Fetcher<M>>,
+        uploader: &Arc<Uploader>,
+        compactor: &Arc<Compactor<M>>,
+    ) -> Self {
+        Flusher {
+            meta: files.meta().clone(),
+            config: config.clone(),
+            files: files.clone(),
+            committer: committer.clone(),
+            fetcher: fetcher.clone(),
+            uploader: uploader.clone(),
+            compactor: compactor.clone(),
+            has_timer: AtomicBool::new(false),
         }
-        self.start_compacting_at_rest();
-        let me = self.me.clone();
-        let dirty_max = self.tuning.dirty_max;
-        task::spawn(async move {
-            loop {
-                tokio::time::sleep(dirty_max / 4).await;
-                let Some(data) = me.upgrade() else { return };
-                for inode in data.all_inodes() {
-                    data.announce_writes(&inode);
-                    data.list_pages_again(&inode);
-                    if inode.state.lock().handles == 0 {
-                        data.tend_closed(&inode);
-                    } else if inode.is_flush_due(dirty_max) {
-                        data.flush_in_background(&inode);
-                    }
-                }
+    }
+
+    /// Uploads and commits all data that was written to these files.
+    ///
+    /// # Errors
+    /// That of the first file whose data is not saved. Its writers also get an error at their own flush.
+    pub async fn flush(&self, scope: Scope) -> Result<(), ClientError> {
+        let (Scope::File(ino) | Scope::Batched(ino)) = scope else { return Box::pin(self.flush_many(scope)).await };
+        let Some(inode) = self.files.get(ino) else { return Ok(()) };
+        let mut _turn = None;
+        if scope == Scope::Batched(ino) {
+            let through = inode.state.lock().dirty.last_seq();
+            _turn = Some(inode.flush_turn.lock().await);
+            let dirty = &inode.state.lock().dirty;
+            if !dirty.has_any(through) || matches!(dirty.uploads(through), Uploads::Failed(_)) {
+                return Ok(());
             }
-        });
+        }
+        self.flush_inode(&inode).await.map(drop)
+    }
+
+    async fn flush_many(&self, scope: Scope) -> Result<(), ClientError> {
+        let mut inodes = self.files.dirty();
+        inodes.retain(|inode| scope.has(inode));
+        let flush = async |inode| {
+            let flushed = self.flush_inode(inode).await;
+            if flushed.is_err() && matches!(scope, Scope::AllOrLate | Scope::LeftBehind { .. }) {
+                inode.change(|state| state.make_late(self.files.now()));
+            }
+            flushed.map(drop)
+        };
+        join_all(inodes.iter().map(flush)).await.into_iter().collect()
+    }
+
+    /// The flush of a handle: uploads and commits all data written to its file. Returns the attributes of the last
+    /// commit, if there was one.
+    ///
+    /// # Errors
+    /// The data could not be saved, and `unsaved` says what has become of it. Or the file has lost data before.
+    pub async fn flush_handle(&self, file: &OpenFile, unsaved: Unsaved) -> Result<Option<pb::Attr>, ClientError> {
+        let (inode, wrote) = (&file.inode, file.wrote.swap(false, Relaxed));
+        let through = inode.state.lock().dirty.last_seq();
+        let began = tokio::time::Instant::now();
+        let mut flushed = self.flush_inode(inode).await;
+        let may_pass = |error: &ClientError| match self.config.waits {
+            true => is_lack_of_room(error) || matches!(error, ClientError::Object(_)),
+            false => is_lack_of_room(error) && began.elapsed() < self.config.tuning.memory_wait_max,
+        };
+        while unsaved == Unsaved::Goes && flushed.as_ref().is_err_and(may_pass) && inode.check().is_ok() {
+            tokio::time::sleep(FULL_PAUSE).await;
+            flushed = self.flush_inode(inode).await;
+        }
+        inode.state.lock().streamed_bytes = 0;
+        let is_failed_close = unsaved == Unsaved::GoesIfOwn && wrote && flushed.is_err();
+        *file.close_failed_at.lock() = if is_failed_close { self.files.now() } else { None };
+        match &flushed {
+            Err(error) if unsaved == Unsaved::Goes || (is_failed_close && is_final(error)) => {
+                self.committer
+                    .discard(inode, error, |state| state.dirty.has_any(through) || state.times.is_some())
+                    .await;
+            }
+            Err(_) => _ = file.wrote.fetch_or(wrote, Relaxed),
+            Ok(_) => {}
+        }
+        let refused = if unsaved == Unsaved::StaysAtSync { inode.state.lock().times_refused.take() } else { None };
+        refused.map_or(flushed, Err)
+    }
+
+    /// Uploads and commits all data written before the call.
+    ///
+    /// # Errors
+    /// The data could not be saved, and the next flush tries again. Or the file has lost data.
+    async fn flush_written(&self, inode: &Arc<Inode>) -> Result<Option<pb::Attr>, ClientError> {
+        let through = {
+            let state = inode.state.lock();
+            if state.dirty.is_empty() {
+                return state.loss.clone().map_or(Ok(None), Err);
+            }
+            state.dirty.last_seq()
+        };
+        let _guard = FlushGuard::new(inode);
+        let attr = loop {
+            self.committer.seal(inode, through, self.committer.inline_max());
+            let uploaded = inode.wait_uploaded(through).await;
+            // A proxy refuses the blocks of a lost session. They get other names first.
+            if uploaded.is_err() && !inode.state.lock().dirty.has_foreign(through, self.meta.session()) {
+                uploaded?;
+            }
+            match self.committer.commit_through(inode, through).await {
+                Err(ClientError::Refused(FsErrno::NoBufs)) => {}
+                committed => break committed?,
+            }
+        };
+        crash_point(Point::FlushDone);
+        inode.check().map(|()| attr)
+    }
+
+    pub(crate) fn flush_in_background(self: &Arc<Self>, inode: &Arc<Inode>) -> JoinHandle<()> {
+        let (this, inode) = (self.clone(), inode.clone());
+        task::spawn(async move {
+            if let Err(error) = this.flush_inode(&inode).await {
+                // Waits before the next attempt: the store or the cluster has a problem.
+                if let Some(since) = &mut inode.state.lock().dirty_since {
+                    *since = Instant::now();
+                }
+                tracing::warn!(ino = inode.ino, %error, "background flush failed; the next one tries again");
+            }
+        })
+    }
+
+    /// Others may have changed any file meanwhile. The sooner unsaved data is committed, the less they supersede.
+    pub fn session_lost(self: &Arc<Self>) {
+        self.files.all().iter().for_each(|inode| inode.state.lock().lists.forget());
+        self.files.dirty().iter().for_each(|inode| _ = self.flush_in_background(inode));
+    }
+
+    /// The kernel has dropped all pages of a file. It began when this data version was known.
+    pub fn pages_dropped(self: &Arc<Self>, ino: u64, version: u64) {
+        let Some(inode) = self.files.get(ino) else { return };
+        inode.state.lock().bases.dropped(version);
+        // The merge needs the old objects, which are deleted soon.
+        if inode.state.lock().bases.has_conflicts() {
+            self.flush_in_background(&inode);
+        }
+    }
+
+    /// Commits what makes attributes unsure. Until the guard is dropped, no other commit of the file begins. So
+    /// attributes that are asked for meanwhile are sure. None: the file is not open.
+    pub async fn quiet(&self, ino: u64) -> Option<OwnedMutexGuard<()>> {
+        let inode = self.files.get(ino)?;
+        let has_times = inode.state.lock().times.is_some();
+        match has_times {
+            // The writer gets the error from its own flush.
+            true => drop(self.flush_inode(&inode).await),
+            false => _ = self.find_place(&inode).await,
+        }
+        Some(inode.commits.clone().lock_owned().await)
+    }
+
+    /// If others have moved the end of the file since data was appended here, commits that data, which moves it to its
+    /// place. After a failure it stays where it is, and the result is false.
+    pub(crate) async fn find_place(&self, inode: &Arc<Inode>) -> bool {
+        let is_displaced = inode.state.lock().is_displaced();
+        if is_displaced && let Err(error) = self.flush_written(inode).await {
+            tracing::warn!(ino = inode.ino, %error, "appended data has no final place yet");
+            return false;
+        }
+        true
+    }
+
+    /// Waits until the cluster has the commits of a file's staged blocks. From then on, they survive a crash.
+    pub async fn secure_staged(&self, file: &OpenFile) -> Result<(), ClientError> {
+        let has_staged = file.inode.state.lock().has_staged;
+        if has_staged { self.meta.barrier().await } else { Ok(()) }
+    }
+
+    /// As `DataConfig::waits`.
+    pub fn waits(&self) -> bool {
+        self.config.waits
+    }
+}
+
+impl Scope {
+    fn has(self, inode: &Inode) -> bool {
+        match self {
+            Scope::File(ino) | Scope::Batched(ino) => inode.ino == ino,
+            Scope::Growing(limit) => inode.state.lock().growth_under(limit) > 0,
+            Scope::All | Scope::AllOrLate => true,
+            Scope::LeftBehind { exiting } => {
+                let writers = &inode.state.lock().writers;
+                writers.has_dead() || exiting.is_some_and(|process| writers.may_include(process))
+            }
+        }
     }
 }

@@ -1,57 +1,78 @@
-//! Moves the mtime of a file between the commits of a slow writer. Importers on other machines take a file for complete
-//! when its attributes stand still for some seconds. The size waits for the data, so that nobody reads zeros.
-//!
-//! Invariant: an announcement never goes with the final size. Many tools compare only the size and whole seconds.
+//! Saves what no program asks to save: files that are neither closed nor synced, such as logs, and closed files whose
+//! flush has failed.
 
-use super::Data;
-use super::inode::Inode;
+use super::Flusher;
+use crate::inode::Inode;
+use crate::open_file::OpenFile;
+use crate::shortage::is_final;
+use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
-use holdfast_proto::features::Feature;
-use holdfast_proto::pb;
+use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
-use std::time::Instant;
+use std::sync::atomic::Ordering::Relaxed;
 
-/// How other clients learn that a file is being written.
-enum Announcement {
-    Time(pb::CommitWriteOp),
-    /// The file is overwritten in place, so its new mtime needs its new contents.
-    Commit,
-}
-
-impl<M: MetaApi> Data<M> {
-    /// No commit waits for the announcement. The cluster ignores one that a commit has overtaken.
-    pub(super) fn announce_writes(&self, inode: &Arc<Inode>) {
-        let Ok(turn) = Arc::clone(&inode.announcing).try_lock_owned() else { return };
-        let op = match self.announcement(inode) {
-            Some(Announcement::Time(op)) => op,
-            Some(Announcement::Commit) => return drop(self.flush_in_background(inode)),
-            None => return,
-        };
-        let meta = self.meta.clone();
+impl<M: MetaApi> Flusher<M> {
+    /// Starts with the first write, and ends with the mount.
+    pub(crate) fn start_timer(self: &Arc<Self>) {
+        if self.has_timer.swap(true, Relaxed) {
+            return;
+        }
+        let me = Arc::downgrade(self);
+        let dirty_max = self.config.tuning.dirty_max;
         task::spawn(async move {
-            if let Err(error) = meta.mutate(&own_creds(), op).await {
-                tracing::debug!(%error, "other clients learn of a write only with its commit");
+            loop {
+                tokio::time::sleep(dirty_max / 4).await;
+                let Some(this) = me.upgrade() else { return };
+                for inode in this.files.all() {
+                    this.announce_writes(&inode);
+                    this.fetcher.list_pages_again(&inode);
+                    if inode.state.lock().handles == 0 {
+                        this.tend_closed(&inode);
+                    } else if inode.is_flush_due(dirty_max) {
+                        this.flush_in_background(&inode);
+                    }
+                }
             }
-            drop(turn);
         });
     }
 
-    fn announcement(&self, inode: &Inode) -> Option<Announcement> {
-        let session = self.meta.session();
-        let mut state = inode.state.lock();
-        let is_live = !state.dirty.is_empty() && state.late.is_none() && !state.dirty.has_foreign(u64::MAX, session);
-        if !is_live || state.times.is_some() || !Feature::AnnouncedWrites.is_at(self.meta.level()) {
-            return None;
+    /// A program can map the file for writing from now on.
+    pub fn allow_mappings(self: &Arc<Self>, file: &OpenFile) {
+        file.inode.state.lock().lists.is_mappable = true;
+        self.start_timer();
+    }
+
+    fn tend_closed(self: &Arc<Self>, inode: &Arc<Inode>) {
+        let (this, inode) = (self.clone(), inode.clone());
+        task::spawn(async move {
+            if let Ok(_turn) = inode.flush_turn.try_lock() {
+                this.save_closed(&inode).await;
+            }
+        });
+    }
+
+    /// Tries again to save a file that is closed. Its removal ends that.
+    async fn save_closed(&self, inode: &Arc<Inode>) {
+        let asked = self.meta.query(&own_creds(), pb::GetattrQuery { ino: inode.ino }).await;
+        let saved = match asked.map(|answer| answer.reply.attr.unwrap_or_default()) {
+            Ok(pb::Attr { nlink: 0, .. }) | Err(ClientError::Refused(FsErrno::Stale)) => Err(FsErrno::Stale.into()),
+            _ => self.flush_inode(inode).await,
+        };
+        if let Some(error) = saved.err().filter(is_final) {
+            self.committer.discard(inode, &error, |state| state.handles == 0 && state.is_dirty()).await;
         }
-        if !state.write_time.take_announcement(Instant::now()) {
-            return None;
+        self.files.forget_if_closed(inode);
+    }
+
+    /// The last attempt for all such files. False: some data is lost.
+    pub async fn save_all_closed(&self) -> bool {
+        let mut is_saved = true;
+        for inode in self.files.all().iter().filter(|inode| inode.is_left_dirty()) {
+            self.save_closed(inode).await;
+            is_saved &= !inode.is_left_dirty();
+            self.committer.discard(inode, &FsErrno::NoSpc.into(), |state| state.is_dirty()).await;
         }
-        if state.size_now() == state.size {
-            return (state.flushes == 0).then_some(Announcement::Commit);
-        }
-        let written = state.write_time.interim(|moment| self.meta.time_at(moment));
-        let op = pb::CommitWriteOp { ino: inode.ino, written, found_version: state.version, ..Default::default() };
-        Some(Announcement::Time(op))
+        is_saved
     }
 }

@@ -1,8 +1,8 @@
 //! Times that a program sets on a file with uncommitted data, as tar does before it closes the file. They wait for the
 //! data, and both are committed in one round trip. Until then, other mounts see neither.
 
-use super::Data;
-use super::inode::{Inode, Times};
+use super::Flusher;
+use crate::inode::{Inode, Times};
 use futures::future::join;
 use holdfast_common::error::ClientError;
 use holdfast_meta::cancellation::Cancellation;
@@ -19,12 +19,12 @@ impl Times {
     }
 }
 
-impl<M: MetaApi> Data<M> {
+impl<M: MetaApi> Flusher<M> {
     /// Sets times with the next flush. False: there is no data that one commit can take, so set them now.
     pub fn set_times(&self, ino: u64, times: &Times) -> bool {
-        let Some(inode) = self.inode(ino) else { return false };
+        let Some(inode) = self.files.get(ino) else { return false };
         inode.change(|state| {
-            let waits = self.is_one_commit(state);
+            let waits = self.committer.is_one_commit(state);
             if waits {
                 let earlier = state.times.take();
                 let (atime, mtime) = earlier.map_or((None, None), |earlier| (earlier.atime, earlier.mtime));
@@ -35,26 +35,11 @@ impl<M: MetaApi> Data<M> {
         })
     }
 
-    /// Whether there are times that wait.
-    pub fn has_times(&self, ino: u64) -> bool {
-        self.inode(ino).is_some_and(|inode| inode.state.lock().times.is_some())
-    }
-
-    /// Puts times that wait into attributes. True if the mtime is one of them.
-    pub fn show_times(&self, attr: &mut pb::Attr) -> bool {
-        let Some(inode) = self.inode(attr.ino) else { return false };
-        let state = inode.state.lock();
-        let Some(times) = &state.times else { return false };
-        attr.atime = times.atime.or(attr.atime);
-        attr.mtime = times.mtime.or(attr.mtime);
-        times.mtime.is_some()
-    }
-
     /// Uploads and commits all data written before the call, and times that wait for it.
     ///
     /// # Errors
     /// As `flush_written`. Or the times were refused.
-    pub(super) async fn flush_inode(&self, inode: &Arc<Inode>) -> Result<Option<pb::Attr>, ClientError> {
+    pub(crate) async fn flush_inode(&self, inode: &Arc<Inode>) -> Result<Option<pb::Attr>, ClientError> {
         if inode.state.lock().times.is_none() {
             return self.flush_written(inode).await;
         }

@@ -1,7 +1,6 @@
-//! Read-ahead: tells the planner of each read, and begins the guesses that it advises. Only immutable blocks are
-//! fetched, by their names, so no guess can give an old byte. docs/internals/read-ahead.md has the design.
+//! Read-ahead: tells the planner of each read, and begins the prefetches that it advises. Only immutable blocks are
+//! fetched, by their names, so no prefetch can give an old byte. docs/internals/read-ahead.md has the design.
 
-mod guesser;
 mod pattern;
 mod planner;
 #[cfg(test)]
@@ -10,20 +9,21 @@ mod runs;
 mod usage;
 mod waits;
 
-pub use guesser::Guesser;
-pub(crate) use planner::{Bounds, Planner};
-
-use crate::chunk_reader::View;
+use crate::config::DataConfig;
+use crate::fetcher::{Fetcher, View};
+use crate::open_file::OpenFile;
+use crate::prefetcher::Prefetcher;
 use crate::read_plan::Span;
-use crate::{Data, OpenFile};
 use holdfast_blocks::codec::sums::PART_BYTES;
-use holdfast_blocks::read::Manner;
+use holdfast_blocks::read::{Blocks, Manner};
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
-use planner::File;
+use parking_lot::Mutex;
+use planner::{Bounds, File, Planner};
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long a store takes for a block, until that is measured: as a cloud's does.
 const FETCH_TIME: Duration = Duration::from_millis(60);
@@ -37,61 +37,63 @@ const LONE_PAGES_MIN: u64 = 8;
 /// A shorter read has not waited for a store.
 const WAIT_MIN: Duration = Duration::from_millis(2);
 
-/// How far one handle has come with its file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reading {
-    /// The directory of the file. 0: it has names in several.
-    pub dir: u64,
-    /// This is its first read, and begins the file.
-    pub begins: bool,
-    /// What it has read, with this read. None: it had read as much as the file has.
-    pub bytes: Option<u64>,
-    pub is_whole: bool,
+pub struct ReadAhead<M> {
+    block_bytes: u32,
+    blocks: Arc<Blocks>,
+    fetcher: Arc<Fetcher<M>>,
+    prefetcher: Arc<Prefetcher<M>>,
+    planner: Mutex<Planner>,
+    /// The planner counts time from here.
+    began: Instant,
 }
 
-impl OpenFile {
-    /// From now on, the reads of this handle bring no other files.
-    pub(crate) fn stop_counting(&self, size: u64) {
-        self.read_bytes.fetch_max(size, Relaxed);
+impl<M> Drop for ReadAhead<M> {
+    fn drop(&mut self) {
+        self.prefetcher.stop();
     }
 }
 
-impl<M: MetaApi> Data<M> {
-    pub fn guesser(&self) -> &std::sync::Arc<Guesser<M>> {
-        &self.guesser
+impl<M: MetaApi> ReadAhead<M> {
+    pub(crate) fn new(
+        config: &DataConfig,
+        blocks: Arc<Blocks>,
+        fetcher: Arc<Fetcher<M>>,
+        prefetcher: Arc<Prefetcher<M>>,
+    ) -> Self {
+        let bounds = Bounds {
+            block_bytes: config.block_bytes.into(),
+            cache_bytes: config.cache_bytes_max,
+            budget_bytes: config.read_ahead_budget(),
+            has_disk: prefetcher.has_disk(),
+        };
+        let planner = Mutex::new(Planner::new(bounds));
+        ReadAhead { block_bytes: config.block_bytes, blocks, fetcher, prefetcher, planner, began: Instant::now() }
     }
 
-    /// Counts a read of a handle.
-    pub fn count_read(&self, file: &OpenFile, offset: u64, len: u32) -> Reading {
-        let size = self.size(file);
-        let len = size.saturating_sub(offset).min(len.into());
-        let before = file.read_bytes.fetch_add(len, Relaxed);
-        let (begins, bytes) =
-            (before == 0 && offset == 0 && len > 0, (before < size).then_some(size.min(before + len)));
-        Reading { dir: file.dir, begins, bytes, is_whole: before + len >= size }
+    /// The last handle of a file is gone.
+    pub(crate) fn closed(&self, ino: u64) {
+        self.planner.lock().closed(ino);
+        self.prefetcher.guesses.closed(ino);
     }
 
     /// The kernel fills a single page. `is_fault` may block, so it is asked in the background, and ever more seldom.
-    pub fn count_lone_page(&self, file: &OpenFile, is_fault: impl FnOnce() -> bool + Send + 'static) {
+    pub fn count_lone_page(self: &Arc<Self>, file: &OpenFile, is_fault: impl FnOnce() -> bool + Send + 'static) {
         let (count, ino) = (file.lone_pages_count.fetch_add(1, Relaxed), file.ino);
-        if count >= LONE_PAGES_MIN
-            && count.is_power_of_two()
-            && self.size(file) > pattern::WINDOW_BYTES_MIN
-            && let Some(data) = self.me.upgrade()
-        {
-            task::spawn_blocking(move || is_fault().then(|| data.planner.lock().on_lone_fault(ino)));
+        if count >= LONE_PAGES_MIN && count.is_power_of_two() && file.size() > pattern::WINDOW_BYTES_MIN {
+            let this = self.clone();
+            task::spawn_blocking(move || is_fault().then(|| this.planner.lock().on_lone_fault(ino)));
         }
     }
 
-    /// Begins the guesses that follow from a read. Returns how the read itself fetches.
-    pub(crate) fn read_ahead(&self, file: &OpenFile, plan: &[Span], read: Range<u64>, size: u64) -> Manner {
-        // Most files are small, and leave nothing to guess.
+    /// Begins the prefetches that follow from a read. Returns how the read itself fetches.
+    pub(crate) fn on_read(self: &Arc<Self>, file: &OpenFile, plan: &[Span], read: Range<u64>, size: u64) -> Manner {
+        // Most files are small, and leave nothing to prefetch.
         if read.start == 0 && read.end >= size {
             return Manner::Whole;
         }
         let (ino, version) = (file.ino, file.inode.state.lock().own_since);
-        let fetch_time = self.blocks.store.read_time(self.config.block_bytes.into());
-        let (about, outcome) = (File { ino, dir: file.dir, size, version }, self.guesser.guesses.outcome(ino));
+        let fetch_time = self.blocks.store.read_time(self.block_bytes.into());
+        let (about, outcome) = (File { ino, dir: file.dir(), size, version }, self.prefetcher.guesses.outcome(ino));
         let advice = {
             let mut planner = self.planner.lock();
             planner.learn(outcome);
@@ -99,19 +101,19 @@ impl<M: MetaApi> Data<M> {
         };
         plan.iter().filter_map(|span| span.block_within(&advice.spent)).for_each(|id| self.blocks.cache.retire(id));
         if let Some(Range { start, end }) = advice.urgent.filter(|_| fetch_time.is_some_and(|time| time > HURRY_FROM)) {
-            let known = self.plan_now(ino, &file.inode.state.lock(), start..end, View::Dirty);
-            self.guesser.hurry(ino, known.as_ref().map_or(plan, |(spans, _)| spans));
+            let known = self.fetcher.plan_now(ino, &file.inode.state.lock(), start..end, View::Dirty);
+            self.prefetcher.hurry(ino, known.as_ref().map_or(plan, |(spans, _)| spans));
         }
         for range in advice.guesses {
             let is_backward = range.end <= read.start;
-            let known = self.plan_now(ino, &file.inode.state.lock(), range.clone(), View::Dirty);
+            let known = self.fetcher.plan_now(ino, &file.inode.state.lock(), range.clone(), View::Dirty);
             if let Ok((spans, _)) = known {
-                self.guess(ino, spans, advice.manner, is_backward);
-            } else if let Some(data) = self.me.upgrade() {
-                let inode = file.inode.clone();
-                self.guesser.spawn(async move {
-                    let Ok((spans, _)) = data.plan(&inode, range, View::Dirty).await else { return };
-                    data.guess(ino, spans, advice.manner, is_backward);
+                self.prefetch(ino, spans, advice.manner, is_backward);
+            } else {
+                let (this, inode) = (self.clone(), file.inode.clone());
+                self.prefetcher.spawn(async move {
+                    let Ok((spans, _)) = this.fetcher.plan_in_place(&inode, range, View::Dirty).await else { return };
+                    this.prefetch(ino, spans, advice.manner, is_backward);
                 });
             }
         }
@@ -121,7 +123,7 @@ impl<M: MetaApi> Data<M> {
     /// Tells the planner how long a read has taken. What it has waited behind others does not count.
     pub(crate) fn count_wait(&self, ino: u64, read: &Range<u64>, took: Duration) {
         if took >= WAIT_MIN {
-            let most = self.blocks.store.read_time(self.config.block_bytes.into()).unwrap_or(FETCH_TIME);
+            let most = self.blocks.store.read_time(self.block_bytes.into()).unwrap_or(FETCH_TIME);
             self.planner.lock().on_wait(ino, read, took.min(most).min(2 * FETCH_TIME));
         }
     }
@@ -132,16 +134,16 @@ impl<M: MetaApi> Data<M> {
         if self.planner.lock().is_sparing() {
             return 0;
         }
-        let lengths = std::iter::successors(Some(PART_BYTES), |len| (*len < self.config.block_bytes).then(|| 2 * len));
+        let lengths = std::iter::successors(Some(PART_BYTES), |len| (*len < self.block_bytes).then(|| 2 * len));
         let wait = lengths.into_iter().find_map(|len| self.blocks.store.read_time(len.into()));
         waits::worth(wait.unwrap_or_default().min(2 * FETCH_TIME))
     }
 
-    fn guess(&self, ino: u64, mut spans: Vec<Span>, manner: Manner, is_backward: bool) {
+    fn prefetch(&self, ino: u64, mut spans: Vec<Span>, manner: Manner, is_backward: bool) {
         if is_backward {
             spans.reverse();
         }
-        if let (Some(first), Some(last)) = (self.guesser.begin_spans(ino, &spans, manner), spans.last()) {
+        if let (Some(first), Some(last)) = (self.prefetcher.begin_spans(ino, &spans, manner), spans.last()) {
             let (first, last) = (&first.range, &last.range);
             self.planner.lock().refused(ino, &(first.start.min(last.start)..first.end.max(last.end)));
         }

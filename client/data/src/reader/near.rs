@@ -1,8 +1,9 @@
 //! Near: how much of a file is in the caches of this machine, or in its cache group, for `holdfast warmup`.
 
-use super::chunk_reader::View;
-use super::read_plan::{Source, Span};
-use super::{Data, OpenFile};
+use super::Reader;
+use crate::fetcher::View;
+use crate::open_file::OpenFile;
+use crate::read_plan::{Source, Span};
 use futures::StreamExt;
 use holdfast_blocks::codec::sums::PART_BYTES;
 use holdfast_blocks::group::Verb;
@@ -50,15 +51,15 @@ fn stored(piece: &Span) -> Option<(Block, Range<u32>, u64)> {
     Some((block, offset / PART_BYTES * PART_BYTES..end.next_multiple_of(PART_BYTES).min(block.len), len))
 }
 
-impl<M: MetaApi> Data<M> {
+impl<M: MetaApi> Reader<M> {
     /// Whether `near` is about a cache group, whose members fetch what they lack.
     pub fn is_near_in_group(&self) -> bool {
-        self.blocks.store.leaves_to_group()
+        self.fetcher.store().leaves_to_group()
     }
 
     /// Returns the bytes that the group has, and all.
     async fn near_in_group(&self, plan: &[Span], aim: Aim) -> (u64, u64) {
-        let store = &self.blocks.store;
+        let store = self.fetcher.store();
         let look = |(block, parts, len): (Block, Range<u32>, u64)| async move {
             let verb = if aim == Aim::Complete { Verb::Warm } else { Verb::Has(parts.start.into()..parts.end.into()) };
             (if store.ask_group(verb, block.name()).await.is_some() { len } else { 0 }, len)
@@ -68,7 +69,7 @@ impl<M: MetaApi> Data<M> {
         let found = looks.fold((0, 0), |sums, more| std::future::ready((sums.0 + more.0, sums.1 + more.1))).await;
         if aim == Aim::Evict {
             let forget = |(block, ..): (Block, _, _)| async move {
-                self.evict(block);
+                self.fetcher.evict(block);
                 store.ask_group(Verb::Forget, block.name()).await;
             };
             futures::stream::iter(pieces).for_each_concurrent(ASKED_MAX, forget).await;
@@ -76,19 +77,13 @@ impl<M: MetaApi> Data<M> {
         found
     }
 
-    fn evict(&self, block: Block) {
-        self.guesser.guesses.forget(block.id);
-        self.parts.forget(block);
-        self.blocks.store.forget(block.name());
-    }
-
     /// Looks at one chunk of a file, from an offset on. A warmup names each file that it wants, so what this handle
     /// reads afterwards brings no neighbours.
     pub async fn near(&self, file: &OpenFile, from: u64, aim: Aim) -> Result<Near, ClientError> {
-        let store = &self.blocks.store;
+        let store = self.fetcher.store();
         if from == 0 {
             // The next open reads the objects that the cluster names.
-            self.forget_slices(file.ino);
+            self.fetcher.forget_slices(file.ino);
         }
         let (plan, size) = self.plan(&file.inode, from..from.saturating_add(CHUNK_BYTES.into()), View::Dirty).await?;
         file.stop_counting(size);
@@ -114,10 +109,10 @@ impl<M: MetaApi> Data<M> {
                 on_disk = is_on_disk().await;
             }
             found.total += len;
-            let is_near = if store.disk_cache.is_some() { on_disk } else { self.parts.has(block, &parts) };
+            let is_near = if store.disk_cache.is_some() { on_disk } else { self.fetcher.has_in_memory(block, &parts) };
             found.near += if is_near { len } else { 0 };
             if aim == Aim::Evict {
-                self.evict(block);
+                self.fetcher.evict(block);
             }
         }
         if aim == Aim::Evict {

@@ -1,7 +1,7 @@
 //! Metadata in memory for the data path's own tests and for examples/data_bench. Knows only operations on data, one
-//! volume, and one session at a time. The product never uses it.
+//! volume, and one session at a time.
 
-use super::layout::{overlap, range_of};
+use crate::layout::{overlap, range_of};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{Answer, MetaApi};
 use holdfast_proto::limits::CHUNK_BYTES;

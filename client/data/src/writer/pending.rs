@@ -3,8 +3,8 @@
 //!
 //! Invariant: the file gets the same bytes, whether the change or the commit of the dirty data comes first.
 
-use super::Data;
-use super::inode::State;
+use super::Writer;
+use crate::inode::State;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use std::ops::Range;
@@ -18,11 +18,11 @@ impl State {
     }
 }
 
-impl<M: MetaApi> Data<M> {
+impl<M: MetaApi> Writer<M> {
     /// Whether the file has dirty data, and a change that erases this range or none may reach the cluster before it.
     /// `grows`: it may raise the size. Other clients would then read zeros for dirty data behind the committed end.
     pub fn may_overtake(&self, ino: u64, erased: Option<Range<u64>>, grows: bool) -> bool {
-        let Some(inode) = self.inode(ino).filter(|_| !self.was_short()) else { return false };
+        let Some(inode) = self.files.get(ino).filter(|_| !self.was_short()) else { return false };
         let session = self.meta.session();
         let state = inode.state.lock();
         state.may_be_overtaken()
@@ -34,16 +34,6 @@ impl<M: MetaApi> Data<M> {
     /// The same for a truncation. The commit would replace a given mtime, and clear set-ID bits.
     pub fn may_grow_unflushed(&self, op: &pb::SetattrOp) -> bool {
         let sets_more = op.mode.is_some() || op.mtime.is_some_and(|time| !time.now);
-        !sets_more && op.size > self.dirty_size(op.ino) && self.may_overtake(op.ino, None, true)
-    }
-
-    /// Lets the next commit set the times, as after a write. False: no commit that is still to begin gives the file at
-    /// least this size.
-    pub fn touch_with_commit(&self, ino: u64, size: u64) -> bool {
-        let Some(inode) = self.inode(ino) else { return false };
-        inode.change(|state| {
-            state.wrote();
-            state.in_commit.len() < state.dirty.count() && state.dirty.end() >= Some(size)
-        })
+        !sets_more && op.size > self.files.dirty_size(op.ino) && self.may_overtake(op.ino, None, true)
     }
 }

@@ -78,7 +78,7 @@ impl<M: MetaApi> Adapter<M> {
                 }
                 control::IOCTL_DIGESTS => Ok(vfs.digests(caller, ino, offset).await?.encode_length_delimited_to_vec()),
                 control::IOCTL_PIECES => Ok(vfs.pieces(fh, offset).await?.encode_length_delimited_to_vec()),
-                control::IOCTL_IN_GROUP => Ok(u64::from(vfs.data.is_near_in_group()).to_le_bytes().to_vec()),
+                control::IOCTL_IN_GROUP => Ok(u64::from(vfs.data.reader.is_near_in_group()).to_le_bytes().to_vec()),
                 control::IOCTL_REMOVE => {
                     let (count, is_done) = match vfs.remove_tree(caller, ino, name.ok_or(FsErrno::Inval)?).await {
                         // The last process of the mount has got to the end.

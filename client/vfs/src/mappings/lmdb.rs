@@ -13,7 +13,7 @@ use crate::ops::set_lock::LockRequest;
 use crate::{Caller, Fh, FileHandle, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use holdfast_data::Payload;
+use holdfast_data::{Payload, Scope};
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
@@ -94,7 +94,7 @@ impl<M: MetaApi> Vfs<M> {
         if !self.is_set_up(handle).await? {
             return Ok(());
         }
-        self.data.flush_ino(handle.ino).await?;
+        self.data.flusher.flush(Scope::File(handle.ino)).await?;
         let Some(data_ino) = self.take_role(fh, handle, file, role).await? else { return Ok(()) };
         // LMDB resizes the data file only for MDB_WRITEMAP, and the mount sees no store into that mapping.
         let resized = self.mappings.resized.lock().remove(&data_ino);
@@ -103,7 +103,7 @@ impl<M: MetaApi> Vfs<M> {
             self.exclude_lmdb_readers(handle.ino).await?;
         }
         // The header of a new database.
-        self.data.flush_ino(data_ino).await
+        self.data.flusher.flush(Scope::File(data_ino)).await
     }
 
     /// If only other mounts are attached, tells the process that it is the first. So it sets up this mount's copy of
@@ -207,7 +207,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     async fn is_set_up(&self, handle: &FileHandle) -> Result<bool, ClientError> {
-        Ok(self.data.read(&handle.file, 0, MAGIC.len() as u32).await?.concat() == MAGIC)
+        Ok(self.data.reader.read(&handle.file, 0, MAGIC.len() as u32).await?.concat() == MAGIC)
     }
 
     /// Returns the inode of the data file, if there is one.
@@ -298,12 +298,13 @@ impl<M: MetaApi> Vfs<M> {
         if role_of(handle, 0) != Some(READER) {
             return Ok(false);
         }
-        let (end, size) = (at.saturating_add(data.len() as u64), self.data.size(&handle.file));
+        let (end, size) = (at.saturating_add(data.len() as u64), handle.file.size());
         if end.max(size) > PRIVATE_BYTES_MAX {
             return Err(FsErrno::FBig.into());
         }
         let is_copied = self.mappings.private.lock().contains_key(&handle.ino);
-        let stored = if is_copied { Vec::new() } else { self.data.read(&handle.file, 0, size as u32).await?.concat() };
+        let stored =
+            if is_copied { Vec::new() } else { self.data.reader.read(&handle.file, 0, size as u32).await?.concat() };
         data.with(|bytes| self.mappings.change_private(handle.ino, stored, (at as usize, bytes)));
         Ok(true)
     }

@@ -11,7 +11,7 @@ mod walks_test;
 use data_set::{DataSet, Turn};
 use futures::StreamExt;
 use holdfast_daemon::task;
-use holdfast_data::{Data, Guesser, OpenFile};
+use holdfast_data::{Data, OpenFile, Prefetcher};
 use holdfast_meta::pages::Pages;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::pb;
@@ -30,7 +30,7 @@ const WAIT_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) struct Neighbours<M> {
     meta: Arc<M>,
-    guesser: Arc<Guesser<M>>,
+    prefetcher: Arc<Prefetcher<M>>,
     /// Nothing above it is listed.
     root: u64,
     began: Instant,
@@ -40,20 +40,20 @@ pub(crate) struct Neighbours<M> {
 
 impl<M: MetaApi> Neighbours<M> {
     pub fn new(meta: Arc<M>, data: &Data<M>, root: u64) -> Arc<Self> {
-        let guesser = data.guesser().clone();
-        let walks = Walks::new(guesser.budget() / 3).into();
-        Arc::new(Neighbours { meta, guesser, root, began: Instant::now(), walks, data_set: Mutex::default() })
+        let prefetcher = data.prefetcher.clone();
+        let walks = Walks::new(prefetcher.budget() / 3).into();
+        Arc::new(Neighbours { meta, prefetcher, root, began: Instant::now(), walks, data_set: Mutex::default() })
     }
 
     /// Call it before each read.
     pub fn on_read(self: &Arc<Self>, data: &Data<M>, file: &OpenFile, offset: u64, len: u32) {
-        let (reading, now) = (data.count_read(file, offset, len), self.began.elapsed());
+        let (reading, now) = (file.count_read(offset, len), self.began.elapsed());
         // The files of a directory that this client owns are mostly those that it has just written, and still has.
-        if reading.dir == 0 || self.guesser.budget() == 0 || self.meta.owns(reading.dir) {
+        if reading.dir == 0 || self.prefetcher.budget() == 0 || self.meta.owns(reading.dir) {
             return;
         }
         if reading.begins {
-            let (bytes_a_wait, mut walks) = (data.bytes_a_wait(), self.walks.lock());
+            let (bytes_a_wait, mut walks) = (data.read_ahead.bytes_a_wait(), self.walks.lock());
             walks.bytes_a_wait = bytes_a_wait;
             let steps = walks.on_read(reading.dir, file.ino, now);
             drop(walks);
@@ -61,18 +61,18 @@ impl<M: MetaApi> Neighbours<M> {
         }
         let Some(bytes) = reading.bytes else { return };
         let is_sample = self.walks.lock().on_progress(file.ino, bytes, reading.is_whole) && reading.is_whole;
-        if is_sample && self.guesser.takes_data_sets() && self.data_set.lock().on_whole(reading.dir, bytes, now) {
-            self.guesser.spawn(self.clone().fetch_data_set());
+        if is_sample && self.prefetcher.takes_data_sets() && self.data_set.lock().on_whole(reading.dir, bytes, now) {
+            self.prefetcher.spawn(self.clone().fetch_data_set());
         }
     }
 
     fn take(self: &Arc<Self>, steps: Steps) {
         for (ino, len) in steps.fetch {
-            self.guesser.begin(ino, len);
+            self.prefetcher.begin(ino, len);
         }
         for (dir, count) in steps.list {
             let this = self.clone();
-            self.guesser.spawn(async move {
+            self.prefetcher.spawn(async move {
                 let listing = this.list(dir, count).await.unwrap_or_default();
                 let steps = this.walks.lock().on_listing(dir, listing, this.began.elapsed());
                 this.take(steps);
@@ -95,10 +95,10 @@ impl<M: MetaApi> Neighbours<M> {
     }
 
     async fn fetch_data_set(self: Arc<Self>) {
-        let (this, cache_bytes) = (&*self, self.guesser.disk_bytes().await);
+        let (this, cache_bytes) = (&*self, self.prefetcher.disk_bytes().await);
         let dirs = futures::stream::iter(std::iter::from_fn(|| this.data_set.lock().next_dir()).fuse());
         let files = dirs.flat_map(|dir| this.files_to_fetch(dir, cache_bytes).boxed());
-        files.for_each_concurrent(TO_DISK_MAX, |(ino, size)| this.guesser.bring_to_disk(ino, size)).await;
+        files.for_each_concurrent(TO_DISK_MAX, |(ino, size)| this.prefetcher.bring_to_disk(ino, size)).await;
     }
 
     /// The files of a directory with their sizes, each when its turn has come.

@@ -1,10 +1,10 @@
 //! close(2) of a descriptor. It returns when all data written to the file is durable and committed, or fails. Data that
-//! it cannot save stays (client/data/src/late.rs), unless the rules refuse it or a library ends its write lock.
+//! it cannot save stays (client/data/src/files/late.rs), unless the rules refuse it or a library ends its write lock.
 
 use crate::inodes::file_locks::{Close, Trigger};
 use crate::{Fh, Vfs};
 use holdfast_common::error::ClientError;
-use holdfast_data::Unsaved;
+use holdfast_data::{Scope, Unsaved};
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds::Closing;
 use holdfast_proto::range_lock::Mode;
@@ -22,7 +22,7 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         self.hear_losses();
-        self.data.flush(&handle.file).await?;
+        self.data.flusher.flush_handle(&handle.file, Unsaved::StaysAtSync).await?;
         self.note_saved(handle.ino);
         Ok(())
     }
@@ -44,11 +44,11 @@ impl<M: MetaApi> Vfs<M> {
         let owner = if self.abandoned.is_closing(ino, owner) { NO_OWNER } else { owner };
         let ends_write_lock = self.ending_lock(ino, Close::Descriptor { owner }) == Some(Mode::Exclusive);
         let lives = self.lives();
-        let exit_matters = ends_write_lock || self.data.dirty_size(ino).is_some();
+        let exit_matters = ends_write_lock || self.data.files.dirty_size(ino).is_some();
         let exiting = (exit_matters && lives.is_exiting(thread)).then(|| lives.process_of(thread));
         // Before the commit is sent, so that it has a condition, and the process need not wait for its answer.
         if let Some(process) = exiting.filter(|_| lives.is_killed(thread)) {
-            self.data.writer_died(process, Instant::now());
+            self.data.files.writer_died(process, Instant::now());
         }
         Closing { fh: fh.0, owner, exiting: exiting.filter(|_| ends_write_lock) }
     }
@@ -80,7 +80,7 @@ impl<M: MetaApi> Vfs<M> {
             // While the lock is still on record, so that it is reclaimed if the session is lost meanwhile.
             Box::pin(self.save_data_before_close(exiting)).await;
             // The next flush reports a failure.
-            let _ = Box::pin(self.data.flush_ino(handle.ino)).await;
+            let _ = Box::pin(self.data.flusher.flush(Scope::File(handle.ino))).await;
         }
         let release = self.locks.begin_release(handle.ino, Close::Descriptor { owner });
         let mut flushed = self.flush_for_release(&handle, release.strongest, Unsaved::GoesIfOwn).await;
@@ -89,7 +89,7 @@ impl<M: MetaApi> Vfs<M> {
             self.pages.update(handle.ino, |pages| pages.has_direct_writer = false);
             flushed = handle.file.check_times().and(flushed);
             if flushed.is_ok() {
-                flushed = self.data.secure_staged(&handle.file).await;
+                flushed = self.data.flusher.secure_staged(&handle.file).await;
             }
         }
         self.finish_release(release).await;
@@ -98,6 +98,6 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     pub(crate) fn note_saved(&self, ino: u64) {
-        self.data.known(ino).inspect(|(own, _)| self.inodes.flushed(ino, own));
+        self.data.files.known(ino).inspect(|(own, _)| self.inodes.flushed(ino, own));
     }
 }

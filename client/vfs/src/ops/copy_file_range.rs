@@ -2,6 +2,7 @@
 
 use crate::{Caller, Fh, Vfs};
 use holdfast_common::error::ClientError;
+use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, Op, pb};
 
@@ -27,10 +28,10 @@ impl<M: MetaApi> Vfs<M> {
         let _resizing = self.pages.resizing(target.ino, replaced.clone()).await;
         let _unrecorded = self.pages.forgetting_pages(target.ino, replaced);
         // The server knows only committed data. And earlier writes to the target must not hide the copy.
-        self.data.flush_ino(source.ino).await?;
-        self.data.flush_ino(target.ino).await?;
+        self.data.flusher.flush(Scope::File(source.ino)).await?;
+        self.data.flusher.flush(Scope::File(target.ino)).await?;
         // The stage would not know that the target needs these blocks. After EXDEV, the kernel reads and writes.
-        if self.data.has_staged(source.ino) {
+        if self.data.uploader.has_staged(source.ino) {
             return Err(FsErrno::XDev.into());
         }
         let mut done = 0;

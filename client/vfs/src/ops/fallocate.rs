@@ -2,6 +2,7 @@
 
 use crate::{Caller, Fh, Vfs, attr_of};
 use holdfast_common::error::ClientError;
+use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::xattr::mark;
@@ -23,19 +24,19 @@ impl<M: MetaApi> Vfs<M> {
         let erased = (mode & !KEEP_SIZE != 0).then_some(offset..end);
         let _resizing = self.pages.resizing(handle.ino, erased.clone().unwrap_or_default()).await;
         let _unrecorded = self.pages.forgetting_pages(handle.ino, offset..end);
-        let overtakes = self.data.may_overtake(handle.ino, erased, mode & KEEP_SIZE == 0);
+        let overtakes = self.data.writer.may_overtake(handle.ino, erased, mode & KEEP_SIZE == 0);
         let op = pb::FallocateOp { ino: handle.ino, offset, len, mode };
         if !overtakes {
             // Earlier writes are committed first. A later commit would fill a punched hole again.
             let cut = match mode {
-                PUNCH_HOLE => self.data.flush_for_cut(handle.ino, offset..end).await?,
-                _ => self.data.flush_ino(handle.ino).await.map(|()| None)?,
+                PUNCH_HOLE => self.data.flusher.begin_cut(handle.ino, offset..end).await?,
+                _ => self.data.flusher.flush(Scope::File(handle.ino)).await.map(|()| None)?,
             };
             self.send_fallocate(&caller, op).await?;
-            self.data.cut(cut).await;
+            self.data.flusher.cut(cut).await;
         } else if !self.leave_to_commit(&caller, op).await? {
             if mode == PUNCH_HOLE {
-                self.data.compact_after_cut(handle.ino, offset..end);
+                self.data.compactor.compact_after_cut(handle.ino, offset..end);
             }
             self.send_fallocate(&caller, op).await?;
         }
@@ -66,12 +67,12 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(false);
         }
         Ok(match op.mode {
-            ALLOCATE => self.data.touch_with_commit(ino, op.offset + op.len),
-            KEEP_SIZE => self.data.touch_with_commit(ino, 0),
+            ALLOCATE => self.data.files.touch_with_commit(ino, op.offset + op.len),
+            KEEP_SIZE => self.data.files.touch_with_commit(ino, 0),
             PUNCH_HOLE => {
                 // Another client may have written there. Mostly a lease answers.
                 let committed = attr_of(self.meta.query(&caller.creds(), pb::GetattrQuery { ino }).await?.reply)?;
-                committed.size <= op.offset && self.data.touch_with_commit(ino, 0)
+                committed.size <= op.offset && self.data.files.touch_with_commit(ino, 0)
             }
             _ => false,
         })

@@ -5,6 +5,7 @@ use crate::privileges::{FOWNER, LINUX_IMMUTABLE};
 use crate::{Access, Caller, FileHandle, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
 use holdfast_proto::features::Feature;
 use holdfast_proto::xattr::{APPEND_ONLY, IMMUTABLE, NO_TRASH, mark};
@@ -42,7 +43,7 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::OpNotSupp.into());
         }
         // What was written before must not be refused.
-        self.data.flush_ino(ino).await?;
+        self.data.flusher.flush(Scope::File(ino)).await?;
         let privilege = if marks ^ old == mark::NO_TRASH { FOWNER } else { LINUX_IMMUTABLE };
         let creds = self.creds_over(&caller, ino, privilege).await;
         let among = |marks: u32| {

@@ -4,6 +4,7 @@
 use crate::hand_over::reported_earlier;
 use crate::{Fh, FileHandle, Vfs};
 use holdfast_common::error::ClientError;
+use holdfast_data::{Scope, Unsaved};
 use holdfast_meta::{MetaApi, cancellation};
 use holdfast_notes::kinds;
 use std::sync::atomic::Ordering;
@@ -29,9 +30,9 @@ impl<M: MetaApi> Vfs<M> {
     async fn make_durable(&self, fh: Fh, handle: &FileHandle) -> Result<bool, ClientError> {
         self.hear_losses();
         let flushed = match handle.writable {
-            true => self.data.flush(&handle.file).await,
+            true => self.data.flusher.flush_handle(&handle.file, Unsaved::StaysAtSync).await,
             // It counts for the file, whoever has written: sync(1) opens it only for reading.
-            false => self.data.flush_ino(handle.ino).await.map(|()| None),
+            false => self.data.flusher.flush(Scope::File(handle.ino)).await.map(|()| None),
         };
         let unsynced = self.take_unsynced(handle.ino);
         let committed = flushed?;
@@ -39,7 +40,7 @@ impl<M: MetaApi> Vfs<M> {
         self.meta.barrier().await?;
         // Steps may have been lost just before the barrier.
         self.take_unsynced(handle.ino)?;
-        self.data.drain_stage(Some(handle.ino)).await?;
+        self.data.uploader.drain_stage(Some(handle.ino)).await?;
         self.session_after_reclaim().await?;
         self.check_locks_of(handle.ino, fh)?;
         Ok(committed.is_some())
@@ -61,7 +62,7 @@ impl<M: MetaApi> Vfs<M> {
         reported_earlier()?;
         let dir = self.handles.dir(fh)?;
         self.directories.note_use(fh);
-        let ended = self.meta.barrier().await.and(self.data.drain_stage(Some(dir.ino)).await);
+        let ended = self.meta.barrier().await.and(self.data.uploader.drain_stage(Some(dir.ino)).await);
         let (ended, losses) = (ended.and(self.take_unsynced(dir.ino)), self.meta.losses());
         if dir.losses.swap(losses, Ordering::AcqRel) == losses {
             return ended;

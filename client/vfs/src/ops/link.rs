@@ -4,6 +4,7 @@ use crate::ops::access::{W_OK, X_OK};
 use crate::{Caller, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
 use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
@@ -39,7 +40,7 @@ impl<M: MetaApi> Vfs<M> {
         let is_first = self.inodes.is_open(ino) && self.is_unnamed(&caller, ino).await?;
         if is_first {
             // The name leads to all that was written before.
-            self.data.flush_ino(ino).await?;
+            self.data.flusher.flush(Scope::File(ino)).await?;
         }
         let op = pb::LinkOp { ino, new_parent, new_name: wire_name(new_name)?, from_trash };
         let attr = attr_of(self.change(&caller, &caller.creds(), op).await?.reply)?;

@@ -2,6 +2,7 @@
 
 use crate::{Caller, Fh, Vfs};
 use holdfast_common::error::ClientError;
+use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 
@@ -31,12 +32,12 @@ impl<M: MetaApi> Vfs<M> {
                 Seek::Hole => self.seek_committed(&caller, ino, start, Seek::Data).await,
             };
             let end = match data {
-                Err(ClientError::Refused(FsErrno::NxIo)) => self.data.size(&handle.file),
+                Err(ClientError::Refused(FsErrno::NxIo)) => handle.file.size(),
                 data => data?,
             };
-            let before = self.data.version(ino);
+            let before = self.data.files.version(ino);
             self.pages.write_back_mapped(ino, &(start..end)).await;
-            if self.data.dirty_size(ino).is_none() && self.data.version(ino) == before {
+            if self.data.files.dirty_size(ino).is_none() && self.data.files.version(ino) == before {
                 break;
             }
             let again = self.seek_committed(&caller, ino, start, seek).await;
@@ -51,7 +52,7 @@ impl<M: MetaApi> Vfs<M> {
 
     async fn seek_committed(&self, caller: &Caller, ino: u64, mut offset: u64, seek: Seek) -> Result<u64, ClientError> {
         // The server knows only committed data.
-        self.data.flush_ino(ino).await?;
+        self.data.flusher.flush(Scope::File(ino)).await?;
         loop {
             let ask = pb::LseekQuery { ino, offset, hole: seek == Seek::Hole };
             let reply = self.meta.query(&caller.creds(), ask).await?.reply;

@@ -63,7 +63,7 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(opened);
         }
         // Appends that wait here get their place behind what others have committed.
-        if self.pages.is_ahead(ino) || self.data.is_displaced(ino) {
+        if self.pages.is_ahead(ino) || self.data.files.is_displaced(ino) {
             let seen = Box::pin(self.catch_up(ino, None)).await;
             if seen.is_err() {
                 Box::pin(self.release(opened.fh)).await?;
@@ -90,7 +90,7 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Makes the handle of an open that is counted already. `is_new`: the open has made the file.
     async fn opened(&self, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
-        self.data.observe(attr);
+        self.data.files.observe(attr);
         let opened = self.opened_earlier(attr).unwrap_or_else(|| self.new_handle(thread, attr, access, is_new));
         if access.reads && access.writes {
             self.fence_mappings(thread, attr.ino).await;
@@ -101,7 +101,7 @@ impl<M: MetaApi> Vfs<M> {
     fn new_handle(&self, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
         let file = self.data.open(attr);
         if access.reads && access.writes && self.kernel().is_some() {
-            self.data.allow_mappings(&file);
+            self.data.flusher.allow_mappings(&file);
         }
         let keep_cache = self.pages.open(attr.ino, true);
         self.pages.update(attr.ino, |pages| {

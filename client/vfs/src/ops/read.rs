@@ -16,7 +16,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF.
     pub fn known_size(&self, fh: Fh) -> Result<u64, ClientError> {
-        Ok(self.data.size(&self.file(fh)?.file))
+        Ok(self.file(fh)?.file.size())
     }
 
     /// The newest data version that this client knows of an open file. No earlier read has shown a newer one.
@@ -24,7 +24,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF.
     pub fn known_version(&self, fh: Fh) -> Result<Option<u64>, ClientError> {
-        Ok(self.data.version(self.file(fh)?.ino))
+        Ok(self.data.files.version(self.file(fh)?.ino))
     }
 
     /// Returns pieces as they lie in the cache, together shorter than `len` only at the end of the file. `keeps_atime`:
@@ -82,15 +82,15 @@ impl<M: MetaApi> Vfs<M> {
         self.neighbours.on_read(&self.data, &handle.file, offset, len);
         if route == Route::Pages {
             if u64::from(len) == page_bytes() {
-                self.data.count_lone_page(&handle.file, move || process::waits_in_fault(thread));
+                self.data.read_ahead.count_lone_page(&handle.file, move || process::waits_in_fault(thread));
             }
             return self.pages.fill(&handle.file, Fill { fh, thread, range: offset..end }).await;
         }
         // For other handles, the kernel asks whether the file has grown.
-        if handle.bypasses_pages && !handle.writable && end > self.data.size(&handle.file) {
+        if handle.bypasses_pages && !handle.writable && end > handle.file.size() {
             Box::pin(self.fresh_attr(&Caller::ROOT, handle.ino)).await?;
         }
-        let pieces = self.data.read(&handle.file, offset, len).await;
+        let pieces = self.data.reader.read(&handle.file, offset, len).await;
         self.pages.end_direct_read(handle.ino).await;
         pieces
     }

@@ -17,7 +17,7 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         let handle = self.file(fh)?;
-        self.data.last_descriptor_closed(&handle.file);
+        handle.file.last_descriptor_closed();
         // A close has discarded the pages already, and its program may have made valid changes since.
         let ends_by_munmap = |lost| {
             self.locks.handles_of(handle.ino, lost).contains(&fh) && !self.locks.is_just_closed(handle.ino, lost)

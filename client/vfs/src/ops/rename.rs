@@ -73,7 +73,7 @@ impl<M: MetaApi> Vfs<M> {
 
     /// A file that only this machine's disk has must not replace another one: that disk could take both with it.
     async fn store_replacement(&self, caller: Caller, from: &NameInDir, to: &NameInDir) -> Result<(), ClientError> {
-        if self.data.busy_stage().is_none() {
+        if self.data.uploader.busy_stage().is_none() {
             return Ok(());
         }
         let find = async |place: &NameInDir| match self.lookup(caller, place.parent, place.name.clone()).await {
@@ -82,9 +82,9 @@ impl<M: MetaApi> Vfs<M> {
             found => found.map(|attr| Some(attr.ino)),
         };
         if find(to).await?.is_some()
-            && let Some(ino) = find(from).await?.filter(|ino| self.data.has_staged(*ino))
+            && let Some(ino) = find(from).await?.filter(|ino| self.data.uploader.has_staged(*ino))
         {
-            self.data.drain_stage(Some(ino)).await?;
+            self.data.uploader.drain_stage(Some(ino)).await?;
         }
         Ok(())
     }

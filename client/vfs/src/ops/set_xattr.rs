@@ -5,6 +5,7 @@ use crate::privileges::FOWNER;
 use crate::{AclChange, Caller, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::XATTR_VALUE_BYTES_MAX;
 use holdfast_proto::xattr::{ACL_ACCESS, CAPABILITY, is_own};
@@ -41,7 +42,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         if name == CAPABILITY {
             // The commit of earlier writes would remove the capabilities again.
-            self.data.flush_ino(ino).await?;
+            self.data.flusher.flush(Scope::File(ino)).await?;
         }
         // With groups: an ACL clears set-group-ID if the caller is not in the file's group.
         let mut creds = self.creds_over(&caller, ino, FOWNER).await;

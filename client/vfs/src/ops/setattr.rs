@@ -6,7 +6,7 @@ use crate::privileges::{CHOWN, DAC_OVERRIDE, FOWNER, FSETID};
 use crate::{Caller, Vfs, attr_of};
 use futures::future::join;
 use holdfast_common::error::ClientError;
-use holdfast_data::Times;
+use holdfast_data::{Scope, Times};
 use holdfast_meta::MetaApi;
 use holdfast_meta::cork::corked;
 use holdfast_proto::limits::FILE_BYTES_MAX;
@@ -125,32 +125,32 @@ impl<M: MetaApi> Vfs<M> {
         }
         let (creds, op) = (self.creds_over(&caller, ino, set.privileges()).await, set.into_op(ino));
         // Earlier times must not arrive after these.
-        let keeps_order = !sets_times || !self.data.has_times(ino);
-        let together = !resizes && !sets_id && keeps_order && self.data.has_one_commit(ino);
+        let keeps_order = !sets_times || !self.data.files.has_times(ino);
+        let together = !resizes && !sets_id && keeps_order && self.data.committer.has_one_commit(ino);
         let done = if together { self.set_with_data(&caller, &creds, op).await? } else { None };
         let mut attr = match done {
             Some(attr) => attr,
             None => {
                 let cut = match op.size {
-                    Some(_) if self.data.may_grow_unflushed(&op) => None,
-                    Some(size) => Box::pin(self.data.flush_for_cut(ino, size..u64::MAX)).await?,
-                    None if sets_id || sets_times => self.data.flush_ino(ino).await.map(|()| None)?,
+                    Some(_) if self.data.writer.may_grow_unflushed(&op) => None,
+                    Some(size) => Box::pin(self.data.flusher.begin_cut(ino, size..u64::MAX)).await?,
+                    None if sets_id || sets_times => self.data.flusher.flush(Scope::File(ino)).await.map(|()| None)?,
                     None => None,
                 };
                 let op = pb::SetattrOp { size: cut.as_ref().map(|cut| cut.size).or(op.size), ..op };
                 let attr = attr_of(self.change_file(&caller, &creds, ino, op).await?.reply)?;
-                self.data.observe(&attr);
-                self.data.cut(cut).await;
+                self.data.files.observe(&attr);
+                self.data.flusher.cut(cut).await;
                 attr
             }
         };
         self.changed_here(&mut attr);
         self.inodes.stamped(ino, Instant::now());
-        if let Some(stage) = self.data.busy_stage().filter(|_| resizes && attr.size == 0) {
+        if let Some(stage) = self.data.uploader.busy_stage().filter(|_| resizes && attr.size == 0) {
             stage.emptied(ino);
         }
         if resizes && attr.size == 0 {
-            self.data.clear_unreported_loss(ino);
+            self.data.files.losses().clear_unreported_loss(ino);
         }
         if resizes && lacks_fsetid {
             self.drop_set_id(&caller, &mut attr).await?;
@@ -167,26 +167,29 @@ impl<M: MetaApi> Vfs<M> {
         op: pb::SetattrOp,
     ) -> Result<Option<pb::Attr>, ClientError> {
         let sets_times = op.atime.is_some() || op.mtime.is_some();
-        let (flushed, set) =
-            corked(pin!(join(self.data.flush_ino(op.ino), self.change_file(caller, creds, op.ino, op)))).await;
+        let (flushed, set) = corked(pin!(join(
+            self.data.flusher.flush(Scope::File(op.ino)),
+            self.change_file(caller, creds, op.ino, op)
+        )))
+        .await;
         // Other changes do not depend on the data. Its own next flush tells what is wrong.
         if sets_times {
             flushed?;
         }
         let attr = attr_of(set?.reply)?;
-        let is_overtaken = self.data.version(op.ino).is_some_and(|written| written > attr.data_version);
+        let is_overtaken = self.data.files.version(op.ino).is_some_and(|written| written > attr.data_version);
         Ok((!sets_times || !is_overtaken).then_some(attr))
     }
 
     /// Leaves times to the commit of written data, which comes at the next close or fsync. None: they must be set now.
     async fn set_times_later(&self, caller: &Caller, ino: u64, set: &SetattrRequest) -> Option<pb::Attr> {
         let times = set.only_times(caller.creds())?;
-        if caller.squashed || !self.data.has_one_commit(ino) {
+        if caller.squashed || !self.data.committer.has_one_commit(ino) {
             return None;
         }
         let mut attr = self.fresh_attr(caller, ino).await.ok()?;
         let may_set = caller.uid == 0 || caller.uid == attr.uid;
-        if !may_set || !self.data.set_times(ino, &times) {
+        if !may_set || !self.data.flusher.set_times(ino, &times) {
             return None;
         }
         if times.atime.is_some() {

@@ -2,18 +2,19 @@
 
 use crate::Vfs;
 use holdfast_common::error::ClientError;
+use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// The first one of a file that cannot be saved, after all others were tried.
     pub async fn syncfs(&self) -> Result<(), ClientError> {
-        let flushed = self.data.try_flush_all().await;
+        let flushed = self.data.flusher.flush(Scope::All).await;
         flushed.and(self.save_closed_work().await)
     }
 
     /// Returns when the cluster and the store have all that `--writeback` has answered ahead of them.
     pub(super) async fn save_closed_work(&self) -> Result<(), ClientError> {
-        self.meta.barrier().await.and(self.data.drain_stage(None).await)
+        self.meta.barrier().await.and(self.data.uploader.drain_stage(None).await)
     }
 }

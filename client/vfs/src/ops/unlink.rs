@@ -39,7 +39,7 @@ impl<M: MetaApi> Vfs<M> {
             return Vec::new();
         }
         let mut writers = self.handles.writers_in(dir);
-        writers.retain(|(fh, handle)| self.data.size(&handle.file) == 0 && !self.handles.was_closed(*fh));
+        writers.retain(|(fh, handle)| handle.file.size() == 0 && !self.handles.was_closed(*fh));
         writers.sort_unstable_by_key(|(fh, _)| fh.0);
         writers.iter().rev().take(UNWRITTEN_MAX).map(|(_, handle)| handle.ino).collect()
     }

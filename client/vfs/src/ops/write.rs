@@ -7,7 +7,7 @@ use crate::process::system_call::SystemCall;
 use crate::{Caller, Fh, FileHandle, Vfs};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use holdfast_data::{Payload, WrittenBy};
+use holdfast_data::{Payload, Scope, WrittenBy};
 use holdfast_meta::{MetaApi, own_creds, pinned};
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::FILE_BYTES_MAX;
@@ -70,7 +70,7 @@ impl<M: MetaApi> Vfs<M> {
         if route == Route::Mapping {
             let ino = self.file(fh)?.ino;
             // The kernel does not send refused pages again.
-            return Box::pin(self.write_back(transfer, data)).await.inspect_err(|_| self.data.lost(ino));
+            return Box::pin(self.write_back(transfer, data)).await.inspect_err(|_| self.data.files.lost(ino));
         }
         self.refuse_if(Closing::RefusesWrites)?;
         let handle = self.known_file(fh).await?;
@@ -88,11 +88,11 @@ impl<M: MetaApi> Vfs<M> {
             self.sync_change(fh, &handle).await?;
         } else if settles {
             // The data stays after a failure, and the next fsync or close reports it.
-            let _ = Box::pin(self.data.flush_ino(handle.ino)).await;
+            let _ = Box::pin(self.data.flusher.flush(Scope::File(handle.ino))).await;
         }
         if appends && (syncs || settles) {
             // The commit may have moved the data.
-            start = self.data.size(&handle.file).saturating_sub(len);
+            start = handle.file.size().saturating_sub(len);
         }
         self.pages.wrote(handle.ino, &Write { range: offset..offset.saturating_add(len), ..write }, start).await;
         Ok(len as u32)
@@ -125,7 +125,7 @@ impl<M: MetaApi> Vfs<M> {
         let handle = self.known_file(transfer.fh).await?;
         let len = data.len() as u64;
         // A mapping never extends a file, but the kernel may not know that another client has shortened it.
-        let inside = self.data.size(&handle.file).saturating_sub(transfer.offset).min(len);
+        let inside = handle.file.size().saturating_sub(transfer.offset).min(len);
         data.truncate(inside as usize);
         for (offset, part) in self.pages.changed_parts(handle.ino, transfer.offset, data) {
             self.check_and_buffer(transfer.fh, (&handle, None), (offset, false), part, None).await?;
@@ -177,7 +177,7 @@ impl<M: MetaApi> Vfs<M> {
             kill_priv: unprivileged.is_some(),
             process: self.lives().process_of(thread),
         });
-        let taken = self.data.write_payload(&handle.file, (!is_movable).then_some(start), data, by);
+        let taken = self.data.writer.write(&handle.file, (!is_movable).then_some(start), data, by);
         let found_place = pinned::to(session, taken).await?;
         self.inodes.wrote(handle.ino);
         handle.atime_due.store(true, Relaxed);
@@ -191,12 +191,12 @@ impl<M: MetaApi> Vfs<M> {
         }
         // A cluster below feature level 1 does not move appended data. So at least the first append after a commit asks
         // for the end. Mostly a lease answers.
-        if !Feature::MovedAppends.is_at(self.meta.level()) && self.data.dirty_size(handle.ino).is_none() {
+        if !Feature::MovedAppends.is_at(self.meta.level()) && self.data.files.dirty_size(handle.ino).is_none() {
             match self.meta.query(&own_creds(), pb::GetattrQuery { ino: handle.ino }).await {
-                Ok(answer) => answer.reply.attr.iter().for_each(|attr| self.data.observe(attr)),
+                Ok(answer) => answer.reply.attr.iter().for_each(|attr| self.data.files.observe(attr)),
                 Err(error) => tracing::debug!(%error, "the cluster does not say where the file ends"),
             }
         }
-        self.data.size(&handle.file)
+        handle.file.size()
     }
 }

@@ -52,7 +52,7 @@ impl<M: MetaApi> PageCache<M> {
             return;
         }
         // The file may have been opened since the query.
-        self.data.observe(attr);
+        self.data.files.observe(attr);
         let mut goal = self.refresh_goal(ino, shown.version).await;
         let limit = self.refresh_for(ino, &mut goal, thread, request).await;
         attr.size = attr.size.min(limit.unwrap_or(u64::MAX));
@@ -158,9 +158,9 @@ impl<M: MetaApi> PageCache<M> {
     /// `replaced`: the bytes that it clears or overwrites.
     pub async fn resizing(self: &Arc<Self>, ino: u64, replaced: Range<u64>) -> DropGuard<impl FnMut()> {
         self.update(ino, Pages::begin_resize);
-        self.data.begin_own_change(ino);
+        self.data.files.begin_own_change(ino);
         let guard = DropGuard(move || {
-            self.data.end_own_change(ino, &replaced);
+            self.data.files.end_own_change(ino, &replaced);
             self.update(ino, |pages| pages.kept.resizes -= 1);
         });
         let mut stall = Stall::default();

@@ -107,7 +107,7 @@ impl<M: MetaApi> PageCache<M> {
         self.kernel.get()?;
         let Table { open, closed, with_attr, attached } = &mut *self.table.lock();
         let known =
-            self.data.known(ino).map(|(own, size)| Known { version: *own.end(), own_since: *own.start(), size });
+            self.data.files.known(ino).map(|(own, size)| Known { version: *own.end(), own_since: *own.start(), size });
         let known = known.unwrap_or_default();
         let now = now();
         let pages = open.entry(ino).or_insert_with(|| Pages::new(std::mem::take(closed.get_or_default(ino))));
@@ -161,7 +161,7 @@ impl<M: MetaApi> PageCache<M> {
         let mut dropped_version = None;
         match step {
             Step::Drop => {
-                dropped_version = self.data.version(ino);
+                dropped_version = self.data.files.version(ino);
                 self.table.lock().with_attr.remove(&ino);
                 self.notify(ino, state::WHOLE, move |kernel| kernel.drop_pages(ino, 0, 0, done));
             }
@@ -175,7 +175,7 @@ impl<M: MetaApi> PageCache<M> {
         task::spawn(async move {
             // There is no answer after an unmount.
             let _ = ended.await;
-            dropped_version.inspect(|version| cache.data.pages_dropped(ino, *version));
+            dropped_version.inspect(|version| cache.data.flusher.pages_dropped(ino, *version));
             cache.update(ino, |pages| pages.end_step(now()));
         });
     }
@@ -186,7 +186,7 @@ impl<M: MetaApi> PageCache<M> {
         if self.kernel.get().is_none() || planted(Bug::OwnCommitIsForeign) {
             return RefreshGoal::default();
         }
-        match self.data.settled_versions(ino).await {
+        match self.data.files.settled_versions(ino).await {
             Some(own) if *own.end() >= version_min => RefreshGoal::of_version(*own.start()),
             _ => RefreshGoal::default(),
         }
@@ -222,7 +222,7 @@ impl<M: MetaApi> PageCache<M> {
     /// A program can map the file for writing now. So `data` needs the slices of all pages (`page_bases.rs`).
     pub async fn keep_or_drop_old_pages(&self, file: &OpenFile) {
         let Some(cached) = self.with(file.ino, |pages, known, _| pages.current_pages(known)).flatten() else { return };
-        if !Box::pin(self.data.list_pages(file, cached)).await {
+        if !Box::pin(self.data.fetcher.list_pages(file, cached)).await {
             self.update(file.ino, Pages::invalidate);
         }
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
-use holdfast_data::OpenFile;
+use holdfast_data::{OpenFile, Scope};
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds::LastAppend;
 use holdfast_notes::request;
@@ -23,7 +23,7 @@ impl<M: MetaApi> PageCache<M> {
     /// Reads for the kernel's pages.
     ///
     /// # Errors
-    /// As `Data::read`. EIO: `ShortRead::Refuse`.
+    /// As `Reader::read`. EIO: `ShortRead::Refuse`.
     pub async fn fill(self: &Arc<Self>, file: &OpenFile, fill: Fill) -> Result<Vec<Bytes>, ClientError> {
         let ino = file.ino;
         let offset = fill.range.start;
@@ -31,7 +31,7 @@ impl<M: MetaApi> PageCache<M> {
         let _open = DropGuard(|| _ = self.with(ino, |pages, _, _| pages.end_fill(&fill)));
         let mut hold = Hold::default();
         let pieces = loop {
-            let pieces = self.data.fill(file, fill.range.clone()).await?;
+            let pieces = self.data.reader.fill(file, fill.range.clone()).await?;
             let end = offset + pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
             if end == fill.range.end {
                 break pieces;
@@ -72,7 +72,7 @@ impl<M: MetaApi> PageCache<M> {
     pub async fn commit_mapped(&self, file: &OpenFile, range: &Range<u64>) {
         let is_one_page = range.end - range.start <= page_bytes();
         if self.with(file.ino, |pages, _, now| pages.begin_write_back(range.start, is_one_page, now)) == Some(true) {
-            self.data.flush_together(file).await;
+            let _ = self.data.flusher.flush(Scope::Batched(file.ino)).await;
         }
         self.with(file.ino, |pages, _, now| pages.end_write_back(range.end, now));
     }

@@ -8,7 +8,7 @@ use crate::notifier::Notifier;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
-use holdfast_data::{Data, DataConfig};
+use holdfast_data::{DataConfig, testing};
 use holdfast_meta::{MetaApi, NameCache};
 use holdfast_notes::{Found, Note, Notes, kinds};
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
@@ -98,7 +98,7 @@ impl Server {
     /// `found` and `parcel`: what the last server has left.
     pub fn start(&self, inode: &Arc<Inode>, meta: Arc<Session>, found: &Found, parcel: Option<&Found>) {
         let Setup { store, inline_max, leases } = self.setup.clone();
-        let data = Data::new(meta.clone(), store, DataConfig { inline_max, ..DataConfig::default() });
+        let data = testing::data(meta.clone(), store, DataConfig { inline_max, ..DataConfig::default() });
         let mut options = VfsOptions::default();
         options.leases = leases;
         let vfs = Vfs::new(meta.clone(), data, options);

@@ -16,7 +16,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const LAST_ATTEMPT_MAX: Duration = Duration::from_secs(2);
 
 fn queues<'a>(vfs: &'a Vfs<MetaClient>, stage: Option<&'a DiskStage>) -> Vec<&'a LossQueue> {
-    let mut queues = vec![vfs.data.loss_queue()];
+    let mut queues = vec![vfs.data.files.losses().loss_queue()];
     queues.extend(stage.map(|stage| &stage.loss_queue));
     queues
 }

@@ -34,7 +34,7 @@ use holdfast_blocks::object::rotation::Rotation;
 use holdfast_blocks::staging::memory::MemoryStage;
 use holdfast_blocks::{BlockStore, Bucket, object};
 use holdfast_common::error::ClientError;
-use holdfast_data::{Data, DataConfig, Tuning};
+use holdfast_data::Data;
 use holdfast_meta::config::CALL_DEADLINE;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_notes::kinds;
@@ -173,7 +173,7 @@ impl Layers {
     pub async fn abandon(&self) {
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
-        self.vfs.data.guesser().stop();
+        self.vfs.data.prefetcher.stop();
         self.stores.stop();
         losses::report_last(&self.vfs, self.stores.blocks.disk_stage.as_deref()).await;
         end_session(&self.meta).await;
@@ -300,9 +300,8 @@ impl Parts {
             }
             stores.blocks.join(Arc::new(holdfast_group::Reader::new(meta.clone(), &settings, group)));
         }
-        let data = DataConfig { stage: stores.blocks.disk_stage.clone(), ..data };
-        let data = Data::on(meta.clone(), stores.blocks.clone(), data, Tuning::default());
-        data.randomize_slice_ids();
+        let data = Data::new(meta.clone(), stores.blocks.clone(), data);
+        data.writer.slice_ids().randomize();
         owner::Guard::new(meta.clone(), &settings, stores.blocks.bucket.objects().clone()).protect(&data);
         let below = |root| {
             let mut options = setup.vfs.clone();

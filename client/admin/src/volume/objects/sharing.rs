@@ -52,7 +52,7 @@ pub async fn is_same_bucket(mut ours: pb::Storage, mut theirs: pb::Storage, pref
     match seen {
         Ok(_) => Ok(true),
         Err(ObjectError::NotFound(_)) => Ok(false),
-        Err(error) => Err(failed(error)),
+        Err(error) => Err(error.into()),
     }
 }
 

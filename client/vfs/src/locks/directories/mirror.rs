@@ -13,6 +13,7 @@ use crate::{Fh, Vfs};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use holdfast_common::error::ClientError;
+use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
 use holdfast_notes::{Found, kinds};
 use holdfast_proto::FsErrno;
@@ -119,7 +120,7 @@ impl<M: MetaApi> Vfs<M> {
     /// The mount does not know which files a directory's lock guards.
     async fn save_for_next_holder(&self, ino: u64) {
         if self.locks.strongest_released(ino, Trigger::Close(CLOSE)) == Some(Mode::Exclusive) {
-            Box::pin(self.data.flush_all()).await;
+            let _ = Box::pin(self.data.flusher.flush(Scope::AllOrLate)).await;
         }
     }
 }

@@ -36,7 +36,7 @@ impl<M: MetaApi> Vfs<M> {
     /// Data of an expired session is committed only after its locks were reclaimed.
     pub(crate) fn reclaim_before_commits(self: &Arc<Self>) {
         let vfs = Arc::downgrade(self);
-        self.data.set_reclaim(Arc::new(move || {
+        self.data.committer.set_reclaim(Arc::new(move || {
             let vfs = vfs.upgrade();
             Box::pin(async move {
                 let vfs = vfs.ok_or(ClientError::SessionLost)?;
@@ -50,13 +50,13 @@ impl<M: MetaApi> Vfs<M> {
     /// Discards what was written under earlier sessions, in a file whose lock is lost or by a holder of such a lock.
     async fn discard_fenced_data(&self, session: u64) {
         for lost in self.lost_locks() {
-            for (ino, writers) in self.data.foreign_files(session) {
+            for (ino, writers) in self.data.files.foreign_files(session) {
                 let mut is_fenced = ino == lost.ino;
                 for id in writers {
                     is_fenced = is_fenced || self.is_fenced_by(&lost, Writer::Thread { id, file: Some(ino) }).await;
                 }
                 if is_fenced {
-                    self.data.discard_fenced(ino);
+                    self.data.files.discard_fenced(ino);
                 }
             }
         }

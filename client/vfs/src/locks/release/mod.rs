@@ -164,7 +164,10 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         self.hear_losses();
-        self.data.save(&handle.file, if lock == Some(Mode::Exclusive) { Unsaved::Goes } else { unsaved }).await?;
+        self.data
+            .flusher
+            .flush_handle(&handle.file, if lock == Some(Mode::Exclusive) { Unsaved::Goes } else { unsaved })
+            .await?;
         self.note_saved(handle.ino);
         Ok(())
     }

@@ -3,7 +3,7 @@
 use super::link::Link;
 use super::uplink::Uplink;
 use crate::server::copy_notes;
-use holdfast_data::{Data, DataConfig};
+use holdfast_data::{DataConfig, testing};
 use holdfast_notes::kinds;
 use holdfast_vfs::interrupt::Interrupts;
 use holdfast_vfs::process::Lives;
@@ -55,7 +55,7 @@ pub struct Machine {
 
 fn start_server(link: Link, uplink: Arc<Uplink>, leases: bool, deaths: Deaths) -> Arc<Vfs<Link>> {
     let link = Arc::new(link);
-    let data = Data::new(link.clone(), uplink, DataConfig::default());
+    let data = testing::data(link.clone(), uplink, DataConfig::default());
     let mut options = VfsOptions::default();
     options.leases = leases;
     let vfs = Vfs::new(link, data, options);

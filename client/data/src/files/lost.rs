@@ -1,0 +1,57 @@
+//! Gives the unsaved data of files up, and keeps programs away from a file that has lost some (`loss.rs`).
+
+use super::Files;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use std::time::Duration;
+
+/// The kernel releases a handle after close(2) has returned. A program that opens the file anew waits so long for that.
+const RELEASE_WAIT: Duration = Duration::from_secs(2);
+
+impl<M: MetaApi> Files<M> {
+    /// Call it before a file is used without a handle.
+    ///
+    /// # Errors
+    /// It has lost data, and handles from that time are still open.
+    pub async fn check_file(&self, ino: u64) -> Result<(), ClientError> {
+        let Some(inode) = self.get(ino) else { return Ok(()) };
+        let Err(error) = inode.check() else { return Ok(()) };
+        let released = async {
+            loop {
+                let mut progress = std::pin::pin!(inode.progress.notified());
+                progress.as_mut().enable();
+                if inode.state.lock().is_released {
+                    return;
+                }
+                progress.await;
+            }
+        };
+        Box::pin(tokio::time::timeout(RELEASE_WAIT, released)).await.map_err(|_| {
+            tracing::warn!(ino, "this file has lost written data, and fails until all programs have closed it");
+            error
+        })
+    }
+
+    /// The cluster has not taken what this mount had done in this file. What is known of it is dropped.
+    pub fn lost(&self, ino: u64) {
+        let error = ClientError::WritebackLost;
+        let Some(inode) = self.get(ino) else { return self.losses.record(ino, &error) };
+        inode.give_up(&error, |state| {
+            state.lists.forget();
+            (state.version, state.own_since) = (0, 0);
+            true
+        });
+    }
+
+    /// The data of this file was written under a lock that is lost.
+    pub fn discard_fenced(&self, ino: u64) {
+        self.get(ino).inspect(|inode| _ = inode.give_up(&ClientError::SessionLost, |state| state.is_dirty()));
+    }
+
+    /// Gives all uncommitted data up, because the mount must end.
+    pub fn discard_unsaved(&self, error: &ClientError) {
+        for inode in self.dirty() {
+            inode.give_up(error, |state| state.is_dirty());
+        }
+    }
+}

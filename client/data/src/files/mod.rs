@@ -1,0 +1,217 @@
+//! Files: the table of inodes that have a handle or unsaved data, and what is known of each. It starts no IO.
+//!
+//! Invariant: all handles of a file share one `Inode`. It leaves the table only without handles and unsaved data.
+
+mod late;
+mod lost;
+mod shown;
+
+pub use shown::Shown;
+
+use crate::inode::{DirtyFiles, Inode, State};
+use crate::loss::Losses;
+use crate::open_file::OpenFile;
+use crate::read_plan::SliceMap;
+use holdfast_meta::MetaApi;
+use holdfast_notes::Notes;
+use holdfast_proto::pb;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The files that count together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Limit {
+    /// As `Attr.quota`. 0: all of the volume.
+    Quota(u64),
+    /// Those of this user or this group.
+    Owners((u32, u32)),
+}
+
+pub struct Files<M> {
+    meta: Arc<M>,
+    notes: Notes,
+    block_bytes: u32,
+    inodes: Mutex<HashMap<u64, Arc<Inode>>>,
+    dirty_files: DirtyFiles,
+    losses: Arc<Losses>,
+}
+
+impl State {
+    pub(crate) fn growth_under(&self, limit: Limit) -> u64 {
+        let counts = match limit {
+            Limit::Quota(quota) => quota == 0 || self.quota == quota,
+            Limit::Owners((uid, gid)) => self.owners.0 == uid || self.owners.1 == gid,
+        };
+        if counts { self.size_now() - self.size } else { 0 }
+    }
+}
+
+impl<M: MetaApi> Files<M> {
+    pub(crate) fn new(meta: Arc<M>, block_bytes: u32) -> Self {
+        let notes = meta.notes();
+        let losses = Arc::new(Losses::new(notes.clone()));
+        Files { meta, notes, block_bytes, inodes: Mutex::default(), dirty_files: Arc::default(), losses }
+    }
+
+    pub fn losses(&self) -> &Losses {
+        &self.losses
+    }
+
+    pub(crate) fn meta(&self) -> &Arc<M> {
+        &self.meta
+    }
+
+    pub(crate) fn notes(&self) -> &Notes {
+        &self.notes
+    }
+
+    /// Makes a handle. `prefetched` gives the slices of a data version, if they are known already.
+    pub(crate) fn open(&self, attr: &pb::Attr, prefetched: impl FnOnce(u64) -> Option<SliceMap>) -> OpenFile {
+        let mut inodes = self.inodes.lock();
+        let new = || {
+            let (notes, losses) = (self.notes.clone(), self.losses.clone());
+            Arc::new(Inode::new(attr.ino, self.block_bytes, notes, losses, self.dirty_files.clone()))
+        };
+        let inode = inodes.entry(attr.ino).or_insert_with(new).clone();
+        {
+            let mut state = inode.state.lock();
+            state.handles += 1;
+            (state.quota, state.owners) = (attr.quota, (attr.uid, attr.gid));
+            state.observe(attr);
+            if let Some(map) = prefetched(state.version).filter(|_| state.lists.is_empty()) {
+                state.lists.insert(map);
+            }
+        }
+        OpenFile::new(inode, self.meta.directory_of(attr))
+    }
+
+    /// Takes a handle back. What it has not saved is late. Returns whether it was the last one.
+    pub(crate) fn close(&self, file: &OpenFile) -> bool {
+        file.inode.change(|state| {
+            state.handles = state.handles.saturating_sub(1);
+            if file.wrote.load(Relaxed) {
+                state.make_late(self.now());
+            }
+            state.handles == 0
+        })
+    }
+
+    pub(crate) fn forget_if_closed(&self, inode: &Inode) {
+        let mut inodes = self.inodes.lock();
+        let is_released = inode.change(|state| {
+            // The file may have been opened meanwhile, and also released.
+            if state.handles > 0 || state.is_released {
+                return false;
+            }
+            // What a later handle has written, its own release saves.
+            state.is_released = !state.is_dirty();
+            state.is_released
+        });
+        if is_released {
+            inodes.remove(&inode.ino);
+            inode.progress.notify_waiters();
+        }
+    }
+
+    pub(crate) fn get(&self, ino: u64) -> Option<Arc<Inode>> {
+        self.inodes.lock().get(&ino).cloned()
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<Inode>> {
+        self.inodes.lock().values().cloned().collect()
+    }
+
+    pub(crate) fn dirty(&self) -> Vec<Arc<Inode>> {
+        let inos = self.dirty_files.lock().clone();
+        inos.into_iter().filter_map(|ino| self.get(ino)).collect()
+    }
+
+    /// Whether the inode has a handle.
+    pub(crate) fn is_open(&self, ino: u64) -> bool {
+        self.inodes.lock().contains_key(&ino)
+    }
+
+    /// Attributes arrived. If they are newer, what is known of an older data version is dropped.
+    pub fn observe(&self, attr: &pb::Attr) {
+        if let Some(inode) = self.get(attr.ino) {
+            inode.state.lock().observe(attr);
+        }
+    }
+
+    /// Size with uncommitted writes. None if there are none.
+    pub fn dirty_size(&self, ino: u64) -> Option<u64> {
+        let inode = self.get(ino)?;
+        let state = inode.state.lock();
+        (!state.dirty.is_empty()).then(|| state.size_now())
+    }
+
+    /// Data versions of an open inode, of which the newest is known, and its size with uncommitted writes. Between
+    /// those versions, nobody but this mount has changed the data.
+    pub fn known(&self, ino: u64) -> Option<(RangeInclusive<u64>, u64)> {
+        let inode = self.get(ino)?;
+        let state = inode.state.lock();
+        Some((state.own_since..=state.version, state.size_now()))
+    }
+
+    /// The versions of `known`, at a moment when no commit of this mount looks like another client's. If newer
+    /// attributes have overtaken the answer to a commit, it waits for that answer.
+    pub async fn settled_versions(&self, ino: u64) -> Option<RangeInclusive<u64>> {
+        let inode = self.get(ino)?;
+        if let Some(versions) = inode.state.lock().settled_versions() {
+            return Some(versions);
+        }
+        let _no_commit = inode.commits.lock().await;
+        inode.state.lock().settled_versions()
+    }
+
+    /// Newest known data version of an open inode.
+    pub fn version(&self, ino: u64) -> Option<u64> {
+        Some(self.get(ino)?.state.lock().version)
+    }
+
+    /// Uncommitted growth of open files, bytes.
+    pub fn growth_under(&self, limit: Limit) -> u64 {
+        self.all().iter().map(|inode| inode.state.lock().growth_under(limit)).fold(0, u64::saturating_add)
+    }
+
+    /// Counts a truncation, a fallocate or a copy until `end_own_change`.
+    pub fn begin_own_change(&self, ino: u64) {
+        self.get(ino).inspect(|inode| inode.state.lock().bases.own_changes += 1);
+    }
+
+    /// `replaced`: the kernel clears or drops these bytes of its pages.
+    pub fn end_own_change(&self, ino: u64, replaced: &Range<u64>) {
+        let Some(inode) = self.get(ino) else { return };
+        let state = &mut *inode.state.lock();
+        state.bases.own_changes = state.bases.own_changes.saturating_sub(1);
+        state.bases.remove(replaced);
+        self.rebase(state);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::MemoryMeta;
+
+    #[test]
+    fn handles_share_an_inode_until_the_last_one_is_closed() {
+        let meta = Arc::new(MemoryMeta::new());
+        let files = Files::new(meta.clone(), 1 << 20);
+        let attr = meta.create(3);
+        let [first, second] = [(); 2].map(|()| files.open(&attr, |_| None));
+        assert!(Arc::ptr_eq(&first.inode, &second.inode));
+        assert!(!files.close(&first));
+        files.forget_if_closed(&first.inode);
+        assert!(files.is_open(3));
+        assert!(files.close(&second));
+        files.forget_if_closed(&second.inode);
+        assert!(!files.is_open(3));
+        let _again = files.open(&attr, |_| None);
+        files.forget_if_closed(&second.inode);
+        assert!(files.is_open(3), "an old inode does not remove its successor");
+    }
+}

@@ -1,0 +1,122 @@
+//! OpenFile: one open of a file, with what belongs to that handle alone.
+
+use crate::inode::Inode;
+use holdfast_common::error::ClientError;
+use holdfast_proto::pb;
+use parking_lot::Mutex;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+/// One open of a file. `Data::open` makes it, and `Data::release` takes it back.
+pub struct OpenFile {
+    pub ino: u64,
+    pub(crate) inode: Arc<Inode>,
+    /// The directory of the file at the open. 0: it has names in several.
+    dir: u64,
+    read_bytes: AtomicU64,
+    pub(crate) lone_pages_count: AtomicU64,
+    /// There were writes through this handle since its last successful flush.
+    pub(crate) wrote: AtomicBool,
+    /// When a close last failed to save those writes, by the cluster's clock.
+    pub(crate) close_failed_at: Mutex<Option<pb::TimeSpec>>,
+}
+
+/// How far one handle has come with its file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reading {
+    /// The directory of the file. 0: it has names in several.
+    pub dir: u64,
+    /// This is its first read, and begins the file.
+    pub begins: bool,
+    /// What it has read, with this read. None: it had read as much as the file has.
+    pub bytes: Option<u64>,
+    pub is_whole: bool,
+}
+
+impl OpenFile {
+    pub(crate) fn new(inode: Arc<Inode>, dir: u64) -> OpenFile {
+        OpenFile {
+            ino: inode.ino,
+            inode,
+            dir,
+            read_bytes: AtomicU64::new(0),
+            lone_pages_count: AtomicU64::new(0),
+            wrote: AtomicBool::new(false),
+            close_failed_at: Mutex::default(),
+        }
+    }
+
+    pub fn dir(&self) -> u64 {
+        self.dir
+    }
+
+    /// # Errors
+    /// Times that had waited for data were not set, and no fsync has reported it yet.
+    pub fn check_times(&self) -> Result<(), ClientError> {
+        self.inode.state.lock().times_refused.clone().map_or(Ok(()), Err)
+    }
+
+    /// # Errors
+    /// The file has lost written data, in a death or otherwise.
+    pub fn check_death(&self) -> Result<(), ClientError> {
+        self.inode.check()
+    }
+
+    /// Size of an open file, with uncommitted writes.
+    pub fn size(&self) -> u64 {
+        self.inode.state.lock().size_now()
+    }
+
+    /// The directory whose quota counts an open self. 0: none.
+    pub fn quota(&self) -> u64 {
+        self.inode.state.lock().quota
+    }
+
+    /// Bytes of a file that this mount has compacted since it opened the self.
+    pub fn compacted_bytes(&self) -> u64 {
+        self.inode.state.lock().compacted_bytes
+    }
+
+    /// The first attributes of a file that was reopened.
+    pub fn learn(&self, attr: &pb::Attr) {
+        let mut state = self.inode.state.lock();
+        (state.quota, state.owners) = (attr.quota, (attr.uid, attr.gid));
+        state.observe(attr);
+    }
+
+    /// Any of the inherited handles may have written.
+    pub fn may_have_written(&self) {
+        self.wrote.store(self.inode.state.lock().is_dirty(), Relaxed);
+    }
+
+    /// Call it when the last descriptor of a handle is gone. If its close has failed, the program has gone on since.
+    pub fn last_descriptor_closed(&self) {
+        let since = self.close_failed_at.lock().take();
+        if since.is_some() {
+            self.inode.change(|state| state.make_late(since));
+        }
+    }
+
+    /// Counts a read of a handle.
+    pub fn count_read(&self, offset: u64, len: u32) -> Reading {
+        let size = self.size();
+        let len = size.saturating_sub(offset).min(len.into());
+        let before = self.read_bytes.fetch_add(len, Relaxed);
+        let (begins, bytes) =
+            (before == 0 && offset == 0 && len > 0, (before < size).then_some(size.min(before + len)));
+        Reading { dir: self.dir, begins, bytes, is_whole: before + len >= size }
+    }
+
+    /// From now on, the reads of this handle bring no other files.
+    pub(crate) fn stop_counting(&self, size: u64) {
+        self.read_bytes.fetch_max(size, Relaxed);
+    }
+}
+
+impl fmt::Debug for OpenFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OpenFile").field("ino", &self.ino).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,50 @@
+//! For tests, here and in other crates: metadata in memory, and the data path with plain calls. Only the feature
+//! `testing` has it, so the product does not.
+
+mod memory_meta;
+
+pub use memory_meta::MemoryMeta;
+
+use crate::writers::UNKNOWN;
+use crate::{Data, DataConfig, OpenFile, Unsaved, WrittenBy};
+use bytes::Bytes;
+use holdfast_blocks::object::ObjectStore;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
+use holdfast_proto::pb;
+use std::sync::Arc;
+
+const BY: WrittenBy = WrittenBy::Call { kill_priv: false, process: UNKNOWN };
+
+/// The data path on plain objects: without a cache on disk, a stage or a format.
+pub fn data<M: MetaApi>(meta: Arc<M>, objects: Arc<dyn ObjectStore>, config: DataConfig) -> Arc<Data<M>> {
+    Data::new(meta, objects.into(), config)
+}
+
+/// What a program does with an open file.
+#[expect(async_fn_in_trait, reason = "callers know the type, and so that its futures are Send")]
+pub trait FileCalls {
+    async fn write(&self, file: &OpenFile, offset: u64, bytes: Bytes) -> Result<(), ClientError>;
+    /// Returns the offset of the bytes.
+    async fn append(&self, file: &OpenFile, bytes: Bytes) -> Result<u64, ClientError>;
+    async fn read(&self, file: &OpenFile, offset: u64, len: u32) -> Result<Vec<Bytes>, ClientError>;
+    async fn flush(&self, file: &OpenFile) -> Result<Option<pb::Attr>, ClientError>;
+}
+
+impl<M: MetaApi> FileCalls for Data<M> {
+    async fn write(&self, file: &OpenFile, offset: u64, bytes: Bytes) -> Result<(), ClientError> {
+        self.writer.write(file, Some(offset), bytes.into(), BY).await.map(drop)
+    }
+
+    async fn append(&self, file: &OpenFile, bytes: Bytes) -> Result<u64, ClientError> {
+        self.writer.write(file, None, bytes.into(), BY).await
+    }
+
+    async fn read(&self, file: &OpenFile, offset: u64, len: u32) -> Result<Vec<Bytes>, ClientError> {
+        self.reader.read(file, offset, len).await
+    }
+
+    async fn flush(&self, file: &OpenFile) -> Result<Option<pb::Attr>, ClientError> {
+        self.flusher.flush_handle(file, Unsaved::StaysAtSync).await
+    }
+}
