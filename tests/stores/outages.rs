@@ -4,7 +4,7 @@ use crate::contract::open;
 use bytes::Bytes;
 use holdfast_blocks::object::export::{self, Buffers, Mark};
 use holdfast_blocks::object::source::Source;
-use holdfast_blocks::object::{ObjectError, ObjectStore};
+use holdfast_blocks::object::{ObjectError, ObjectStore, Priority};
 use holdfast_proto::pb;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::s3::S3Server;
@@ -141,7 +141,7 @@ async fn export_and_import_outlast_a_proxy(config: &StoreConfig, port: u16, deni
         let entry = source.look(&"file".into()).await?.expect("it is there");
         let origin = pb::Origin { key: entry.key, version: entry.version, size: 1, ..Default::default() };
         outage();
-        assert_eq!(source.read(&origin, 0..1).await?, BODY);
+        assert_eq!(source.read(&origin, 0..1, Priority::Demand).await?, BODY);
         outage();
         target.delete("file").await?;
         assert_eq!(target.find("file").await?, None, "{fault:?}");
@@ -149,7 +149,7 @@ async fn export_and_import_outlast_a_proxy(config: &StoreConfig, port: u16, deni
     proxy.inject("", "/file", denied, u32::MAX);
     assert!(matches!(put().await, Err(ObjectError::Refused(_))));
     let origin = pb::Origin { key: "file".into(), size: 1, ..Default::default() };
-    assert!(matches!(source.read(&origin, 0..1).await, Err(ObjectError::Refused(_))));
+    assert!(matches!(source.read(&origin, 0..1, Priority::Demand).await, Err(ObjectError::Refused(_))));
     Ok(())
 }
 

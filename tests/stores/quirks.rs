@@ -2,9 +2,9 @@
 
 use crate::contract::open;
 use bytes::Bytes;
-use holdfast_blocks::object::ObjectError;
 use holdfast_blocks::object::export::{self, Buffers, Mark};
 use holdfast_blocks::object::source::Source;
+use holdfast_blocks::object::{ObjectError, Priority};
 use holdfast_proto::pb;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp, Quirk};
 use holdfast_tests::s3::S3Server;
@@ -41,9 +41,12 @@ async fn is_a_target_and_a_source(storage: &pb::Storage) -> Result<(), ObjectErr
     let entry = source.look(&key.into()).await?.expect("it is there");
     assert!(entry.size == LEN && entry.modified.sec > 0, "{entry:?}");
     let origin = pb::Origin { key: entry.key, version: entry.version, size: LEN, ..Default::default() };
-    assert!(source.read(&origin, 3..LEN - 3).await? == body(1).slice(3..LEN as usize - 3));
+    assert!(source.read(&origin, 3..LEN - 3, Priority::Demand).await? == body(1).slice(3..LEN as usize - 3));
     target.put(key, Arc::new(body(2).slice(1..)), Mark::default()).await?;
-    assert!(matches!(source.read(&origin, 3..9).await, Err(ObjectError::NotFound(_))), "another version");
+    assert!(
+        matches!(source.read(&origin, 3..9, Priority::Demand).await, Err(ObjectError::NotFound(_))),
+        "another version"
+    );
     target.delete(key).await.map(drop)
 }
 

@@ -15,7 +15,7 @@ use crate::group::Group;
 use crate::keys::{BLOCKS_PREFIX, BlockName, volume_prefix};
 use crate::object::rates::Rates;
 use crate::object::rotation::Rotation;
-use crate::object::{self, Body, ObjectError, ObjectStore, aside, cut};
+use crate::object::{self, Body, Extent, ObjectError, ObjectStore, Priority, aside, cut};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
@@ -212,18 +212,24 @@ impl Bucket {
 
     /// A block, and the checksums behind it if it has some. They are not checked here.
     pub async fn get(&self, name: BlockName) -> Result<Bytes, BlockError> {
-        self.get_as(name, false).await
+        self.get_as(name, false, Priority::Demand).await
     }
 
     /// `was_damaged`: an earlier read has given wrong bytes, so a replica is the last choice.
-    pub(crate) async fn get_as(&self, name: BlockName, was_damaged: bool) -> Result<Bytes, BlockError> {
-        let Some(replica) = &self.replica else { return self.get_here(name).await };
-        Box::pin(replica.read(name, was_damaged, replica.bucket.get_here(name), self.get_here(name))).await
+    pub(crate) async fn get_as(
+        &self,
+        name: BlockName,
+        was_damaged: bool,
+        priority: Priority<'_>,
+    ) -> Result<Bytes, BlockError> {
+        let Some(replica) = &self.replica else { return self.get_here(name, priority).await };
+        let near = replica.bucket.get_here(name, priority);
+        Box::pin(replica.read(name, was_damaged, near, self.get_here(name, priority))).await
     }
 
     /// The object of a block as it is stored, for another bucket. Without the key, only its form and size are checked.
     pub async fn get_stored(&self, name: BlockName, crc32c: Option<u32>) -> Result<Bytes, BlockError> {
-        let object = found(name, self.objects.get_sized(&self.key(name), name.len.into()).await.map(Some))?;
+        let object = found(name, self.read_object(name, Priority::Demand).await.map(Some))?;
         let checked = match (self.kind(name), &self.cipher) {
             (Kind::Framed, Err(_)) => frames::may_be_sealed(&object, name.len).then_some(()).ok_or(Flaw::Undecodable),
             (Kind::Juicefs, Err(_)) => Flaw::check_size(name, self.plain_size(name, object.len() as u64)),
@@ -237,30 +243,45 @@ impl Bucket {
         matches!(self.kind(name), Kind::Plain)
     }
 
-    async fn get_here(&self, name: BlockName) -> Result<Bytes, BlockError> {
-        let decoded =
-            async { self.decode(name, self.objects.get_sized(&self.key(name), name.len.into()).await?).await };
+    async fn read_object(&self, name: BlockName, priority: Priority<'_>) -> Result<Bytes, ObjectError> {
+        self.objects.read(&self.key(name), Extent::Whole { len: name.len.into() }, priority).await
+    }
+
+    async fn get_here(&self, name: BlockName, priority: Priority<'_>) -> Result<Bytes, BlockError> {
+        let decoded = async { self.decode(name, self.read_object(name, priority).await?).await };
         found(name, decoded.await)
     }
 
     /// A part of what `get` returns. `range` begins inside it, and what is behind its end is left out.
-    pub async fn get_range(&self, name: BlockName, range: Range<u64>) -> Result<Bytes, BlockError> {
-        let Some(replica) = &self.replica else { return self.get_range_here(name, range).await };
-        let near = replica.bucket.get_range_here(name, range.clone());
-        Box::pin(replica.read(name, false, near, self.get_range_here(name, range))).await
+    pub async fn get_range(
+        &self,
+        name: BlockName,
+        range: Range<u64>,
+        priority: Priority<'_>,
+    ) -> Result<Bytes, BlockError> {
+        let Some(replica) = &self.replica else { return self.get_range_here(name, range, priority).await };
+        let near = replica.bucket.get_range_here(name, range.clone(), priority);
+        Box::pin(replica.read(name, false, near, self.get_range_here(name, range, priority))).await
     }
 
-    async fn get_range_here(&self, name: BlockName, range: Range<u64>) -> Result<Bytes, BlockError> {
+    async fn get_range_here(
+        &self,
+        name: BlockName,
+        range: Range<u64>,
+        priority: Priority<'_>,
+    ) -> Result<Bytes, BlockError> {
         let (start, end, len) = (range.start as usize, range.end as usize, name.len as usize);
         match self.kind(name) {
-            Kind::Plain => found(name, self.objects.get_range(&self.key(name), range).await.map(Some)),
-            Kind::Framed if end <= len => found(name, self.get_frames(name, start..end).await),
+            Kind::Plain => {
+                found(name, self.objects.read(&self.key(name), Extent::Range(range), priority).await.map(Some))
+            }
+            Kind::Framed if end <= len => found(name, self.get_frames(name, start..end, priority).await),
             Kind::Framed if start + 1 >= len => {
                 // The header has what is behind the block, with its last byte.
-                let header = found(name, self.header(name).await)?;
+                let header = found(name, self.header(name, priority).await)?;
                 Ok(cut(&Bytes::copy_from_slice(&header.end), start + 1 - len..end + 1 - len))
             }
-            Kind::Framed | Kind::Juicefs => Ok(cut(&self.get_here(name).await?, start..end)),
+            Kind::Framed | Kind::Juicefs => Ok(cut(&self.get_here(name, priority).await?, start..end)),
         }
     }
 
@@ -346,12 +367,13 @@ impl Bucket {
     }
 
     /// None: it is damaged.
-    async fn header(&self, name: BlockName) -> Result<Option<Arc<Header>>, ObjectError> {
+    async fn header(&self, name: BlockName, priority: Priority<'_>) -> Result<Option<Arc<Header>>, ObjectError> {
         if let Some(known) = self.headers.lock().get(&name) {
             return Ok(Some(known.clone()));
         }
         let cipher = self.needed_cipher()?;
-        let bytes = self.objects.get_range(&self.key(name), 0..self.header_len(name) as u64).await?;
+        let bytes =
+            self.objects.read(&self.key(name), Extent::Range(0..self.header_len(name) as u64), priority).await?;
         let header = Header::parse(&bytes, name.len, cipher.as_deref().map(|cipher| (cipher, name)));
         let Some(header) = header.map(Arc::new) else { return Ok(None) };
         self.headers.lock().insert(name, header.clone());
@@ -359,11 +381,16 @@ impl Bucket {
     }
 
     /// A range within a block that has frames. None: they are damaged.
-    async fn get_frames(&self, name: BlockName, range: Range<usize>) -> Result<Option<Bytes>, ObjectError> {
-        let Some(header) = self.header(name).await? else { return Ok(None) };
+    async fn get_frames(
+        &self,
+        name: BlockName,
+        range: Range<usize>,
+        priority: Priority<'_>,
+    ) -> Result<Option<Bytes>, ObjectError> {
+        let Some(header) = self.header(name, priority).await? else { return Ok(None) };
         let part = PART_BYTES as usize;
         let frames = range.start / part..range.end.div_ceil(part);
-        let stored = self.objects.get_range(&self.key(name), header.place(frames.clone())).await?;
+        let stored = self.objects.read(&self.key(name), Extent::Range(header.place(frames.clone())), priority).await?;
         let skip = frames.start * part;
         Ok(header.decode(frames, &stored).map(|decoded| cut(&decoded.into(), range.start - skip..range.end - skip)))
     }
@@ -392,7 +419,7 @@ mod tests {
     async fn check(store: &Bucket, name: BlockName, whole: &[u8]) {
         assert!(store.get(name).await.expect("reads") == whole);
         for range in [0..65_536, 70_000..140_000, 299_999..300_020, 299_999..400_000, 299_990..300_020] {
-            let found = store.get_range(name, range.clone()).await.expect("reads");
+            let found = store.get_range(name, range.clone(), Priority::Demand).await.expect("reads");
             assert!(found == whole[range.start as usize..whole.len().min(range.end as usize)], "{range:?}");
         }
         let size = store.size(name).await.expect("is there");
@@ -411,7 +438,7 @@ mod tests {
         let whole = [&body.bytes[..], &body.tail].concat();
         for id in [slice_id::new(7, 1), slice_id::new(7, 1 | slice_id::ENCODED)] {
             let name = BlockName { slice_id: id, index: 0, len: LEN };
-            store.put(name, body.clone()).await.expect("stores");
+            store.put(name, body.clone(), None).await.expect("stores");
             check(&store, name, &whole).await;
             assert_eq!(inner.head(&name.key()).await.expect("is there") < 60_000, slice_id::is_encoded(id));
             let later = Bucket::new(inner.clone(), Formats::default(), Ok(None));
@@ -429,7 +456,7 @@ mod tests {
         let (body, _) = sums::seal(bytes);
         let whole = [&body.bytes[..], &body.tail].concat();
         let name = BlockName { slice_id: slice_id::new(7, 1 | slice_id::ENCODED), index: 0, len: LEN };
-        store.put(name, body).await.expect("stores");
+        store.put(name, body, None).await.expect("stores");
         check(&store, name, &whole).await;
         let stored = inner.get(&name.key()).await.expect("is there");
         assert!(!stored.windows(6).any(|part| part == b"secret"));
@@ -450,7 +477,7 @@ mod tests {
                 Bucket::new(inner.clone(), Formats { juicefs_codec, juicefs_hashed, ..Formats::default() }, Ok(None));
             let bytes: Bytes = (0..LEN).map(|at| (at / 100) as u8).collect();
             let name = BlockName { slice_id: 1_234_567, index: 0, len: LEN };
-            store.put(name, bytes.clone().into()).await.expect("stores");
+            store.put(name, bytes.clone().into(), None).await.expect("stores");
             check(&store, name, &bytes).await;
             let there = if juicefs_hashed { "chunks/87/1/1234567_0_300000" } else { &name.key() };
             assert_eq!(inner.head(there).await.expect("its name") == u64::from(LEN), juicefs_codec.is_none());

@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Direct IO needs addresses, offsets and lengths that are multiples of this: the largest logical block of common
 /// disks.
-pub const ALIGN: usize = 4096;
+pub(crate) const ALIGN: usize = 4096;
 /// Smaller buffers are not aligned: they are not worth the padding.
 const ALIGNED_MIN: usize = 64 << 10;
 /// Buffers that have a whole block before they need it. The bound of written data counts only their bytes.
@@ -160,7 +160,7 @@ impl AlignedBuf {
     }
 }
 
-pub fn is_aligned(bytes: &[u8]) -> bool {
+pub(crate) fn is_aligned(bytes: &[u8]) -> bool {
     bytes.as_ptr().align_offset(ALIGN) == 0
 }
 

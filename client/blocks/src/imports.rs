@@ -6,7 +6,7 @@ use crate::group::Shown;
 use crate::keys::BlockName;
 use crate::object::rates::Rates;
 use crate::object::source::Source;
-use crate::object::{ObjectError, ObjectStore};
+use crate::object::{Extent, ObjectError, ObjectStore, Priority};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
@@ -165,13 +165,20 @@ impl Imports {
     }
 
     /// A range of a block, without what is behind its end. None: the block is not imported.
-    pub(crate) async fn get(&self, name: BlockName, range: Range<u64>) -> Option<Result<Bytes, BlockError>> {
+    pub(crate) async fn get(
+        &self,
+        name: BlockName,
+        range: Range<u64>,
+        priority: Priority<'_>,
+    ) -> Option<Result<Bytes, BlockError>> {
         let noted = self.noted(name.slice_id)?;
         let start = noted.origin.offset + u64::from(name.index) * u64::from(noted.block_bytes);
         let range = start + range.start..start + range.end.min(name.len.into());
         let read = match (self.proxy.get(), self.source(&noted)) {
-            (Some(proxy), _) => proxy.get_range(&String::from_utf8_lossy(&noted.origin.key), range).await,
-            (None, Some(source)) => async { source?.read(&noted.origin, range).await }.await,
+            (Some(proxy), _) => {
+                proxy.read(&String::from_utf8_lossy(&noted.origin.key), Extent::Range(range), priority).await
+            }
+            (None, Some(source)) => async { source?.read(&noted.origin, range, priority).await }.await,
             (None, None) => return Some(Err(BlockError::Flawed(name, Flaw::NoSource))),
         };
         Some(read.map_err(|error| {

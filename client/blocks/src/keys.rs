@@ -67,7 +67,7 @@ impl BlockName {
         rest.is_empty().then_some(BlockName { slice_id, index, len })
     }
 
-    pub fn last_part(&self) -> String {
+    pub(crate) fn last_part(&self) -> String {
         let BlockName { slice_id, index, len } = self;
         format!("{slice_id}_{index}_{len}")
     }

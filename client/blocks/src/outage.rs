@@ -3,6 +3,7 @@
 use crate::bucket::Bucket;
 use crate::error::BlockError;
 use crate::keys::BlockName;
+use crate::object::rates::Flow;
 use crate::object::{Body, ObjectError};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -25,10 +26,15 @@ impl Bucket {
         self.outlasts_outages && error.is_outage()
     }
 
-    pub(crate) fn put_patiently(&self, name: BlockName, body: Body) -> BoxFuture<'_, Result<(), ObjectError>> {
+    pub(crate) fn put_patiently<'a>(
+        &'a self,
+        name: BlockName,
+        body: Body,
+        flow: Option<&'a Flow>,
+    ) -> BoxFuture<'a, Result<(), ObjectError>> {
         Box::pin(async move {
             loop {
-                match self.put(name, body.clone()).await {
+                match self.put(name, body.clone(), flow).await {
                     Err(error) if self.waits_after(&error) => tokio::time::sleep(PAUSE).await,
                     put => return put,
                 }

@@ -9,7 +9,8 @@ use crate::error::BlockError;
 use crate::group::{Group, Request, Verb};
 use crate::imports::Imports;
 use crate::keys::BlockName;
-use crate::object::{Body, ObjectError, ObjectStore, cut};
+use crate::object::rates::Flow;
+use crate::object::{Body, ObjectError, ObjectStore, Priority, cut};
 use crate::staging::disk::DiskStage;
 use crate::staging::memory::MemoryStage;
 use bytes::Bytes;
@@ -49,15 +50,19 @@ impl From<Arc<dyn ObjectStore>> for BlockStore {
 
 impl BlockStore {
     /// Returns when the block is durable, or when the stage in memory has it.
-    pub async fn put(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
-        self.put_as(name, body, Some(false)).await
-    }
-
+    ///
     /// `extends`: whether the block lies behind the end of its file. None: it goes past the stage.
-    pub async fn put_as(&self, name: BlockName, body: Body, extends: Option<bool>) -> Result<(), ObjectError> {
+    pub async fn put(
+        &self,
+        name: BlockName,
+        body: Body,
+        extends: Option<bool>,
+        flow: Option<&Flow>,
+    ) -> Result<(), ObjectError> {
         let is_staged =
             self.memory_stage.as_ref().zip(extends).is_some_and(|(stage, extends)| stage.take_as(name, &body, extends));
-        let stored = async { if is_staged { Ok(()) } else { self.bucket.put_patiently(name, body.clone()).await } };
+        let stored =
+            async { if is_staged { Ok(()) } else { self.bucket.put_patiently(name, body.clone(), flow).await } };
         tokio::join!(stored, self.share(name, &body)).0?;
         self.keep(name, body);
         Ok(())
@@ -90,7 +95,7 @@ impl BlockStore {
     }
 
     /// As `Bucket::get`.
-    pub async fn get(&self, name: BlockName) -> Result<Bytes, BlockError> {
+    pub async fn get(&self, name: BlockName, priority: Priority<'_>) -> Result<Bytes, BlockError> {
         if let Some(disk) = &self.disk_cache
             && let Some(bytes) = disk.get(name).await
         {
@@ -100,17 +105,22 @@ impl BlockStore {
             self.disk_for_copies().inspect(|disk| disk.put(name, bytes.clone().into()));
             return Ok(self.crypt(name, 0, bytes));
         }
-        self.fetch_and_keep(name, false).await
+        self.fetch_and_keep(name, false, priority).await
     }
 
     /// Reads a block that came damaged once more, and not from a cache.
-    pub async fn get_again(&self, name: BlockName) -> Result<Bytes, BlockError> {
+    pub(crate) async fn get_again(&self, name: BlockName) -> Result<Bytes, BlockError> {
         self.forget(name);
-        tokio::join!(self.fetch_and_keep(name, true), self.ask_group(Verb::Forget, name)).0
+        tokio::join!(self.fetch_and_keep(name, true, Priority::Demand), self.ask_group(Verb::Forget, name)).0
     }
 
     /// As `Bucket::get_range`.
-    pub async fn get_range(&self, name: BlockName, range: Range<u64>) -> Result<Bytes, BlockError> {
+    pub async fn get_range(
+        &self,
+        name: BlockName,
+        range: Range<u64>,
+        priority: Priority<'_>,
+    ) -> Result<Bytes, BlockError> {
         if let Some(disk) = &self.disk_cache
             && let Some(bytes) = disk.get_range(name, &range).await
         {
@@ -120,7 +130,7 @@ impl BlockStore {
             self.disk_for_copies().inspect(|disk| disk.put_range(name, &range, bytes.clone()));
             return Ok(self.crypt(name, range.start, bytes));
         }
-        let bytes = self.patiently(name, &|| self.fetch_range(name, range.clone())).await?;
+        let bytes = self.patiently(name, &|| self.fetch_range(name, range.clone(), priority)).await?;
         if let Some(disk) = &self.disk_cache {
             disk.put_range(name, &range, self.crypt(name, range.start, bytes.clone()));
         }
@@ -172,7 +182,7 @@ impl BlockStore {
     }
 
     /// A range of a block from the cache on disk, if that can verify it alone by the checksum of the block.
-    pub async fn get_pages(&self, name: BlockName, range: Range<u32>, block_crc32c: u32) -> Option<Bytes> {
+    pub(crate) async fn get_pages(&self, name: BlockName, range: Range<u32>, block_crc32c: u32) -> Option<Bytes> {
         // Encrypted bytes have another checksum.
         self.disk_cache.as_ref().filter(|_| self.cipher.is_none())?.get_pages(name, range, block_crc32c).await
     }
@@ -184,7 +194,7 @@ impl BlockStore {
         {
             let body = match self.read_group(Verb::Get, name).await {
                 Some(bytes) => bytes.into(),
-                None => cipher::for_disk(&self.cipher, name, self.fetch(name, false).await?.into()),
+                None => cipher::for_disk(&self.cipher, name, self.fetch(name, false, Priority::Demand).await?.into()),
             };
             disk.put_patiently(name, body).await;
         }
@@ -228,33 +238,48 @@ impl BlockStore {
         }
     }
 
-    fn fetch_range(&self, name: BlockName, range: Range<u64>) -> BoxFuture<'_, Result<Bytes, BlockError>> {
+    fn fetch_range<'a>(
+        &'a self,
+        name: BlockName,
+        range: Range<u64>,
+        priority: Priority<'a>,
+    ) -> BoxFuture<'a, Result<Bytes, BlockError>> {
         Box::pin(async move {
-            if let Some(imported) = self.imports.get(name, range.clone()).await {
+            if let Some(imported) = self.imports.get(name, range.clone(), priority).await {
                 return imported;
             }
             match self.staged(name).await {
                 // A copy, or a cached part would keep the memory of the whole block.
                 Some(whole) => Ok(Bytes::copy_from_slice(&cut(&whole, range.start as usize..range.end as usize))),
-                None => self.bucket.get_range(name, range).await,
+                None => self.bucket.get_range(name, range, priority).await,
             }
         })
     }
 
-    fn fetch(&self, name: BlockName, was_damaged: bool) -> BoxFuture<'_, Result<Bytes, BlockError>> {
+    fn fetch<'a>(
+        &'a self,
+        name: BlockName,
+        was_damaged: bool,
+        priority: Priority<'a>,
+    ) -> BoxFuture<'a, Result<Bytes, BlockError>> {
         Box::pin(async move {
-            if let Some(imported) = self.imports.get(name, 0..name.len.into()).await {
+            if let Some(imported) = self.imports.get(name, 0..name.len.into(), priority).await {
                 return imported;
             }
             match self.staged(name).await {
                 Some(bytes) => Ok(bytes),
-                None => self.bucket.get_as(name, was_damaged).await,
+                None => self.bucket.get_as(name, was_damaged, priority).await,
             }
         })
     }
 
-    async fn fetch_and_keep(&self, name: BlockName, was_damaged: bool) -> Result<Bytes, BlockError> {
-        let bytes = self.patiently(name, &|| self.fetch(name, was_damaged)).await?;
+    async fn fetch_and_keep(
+        &self,
+        name: BlockName,
+        was_damaged: bool,
+        priority: Priority<'_>,
+    ) -> Result<Bytes, BlockError> {
+        let bytes = self.patiently(name, &|| self.fetch(name, was_damaged, priority)).await?;
         self.keep(name, bytes.clone().into());
         Ok(bytes)
     }
@@ -287,7 +312,7 @@ impl BlockStore {
     /// Bytes of a block as they are in the cache on disk, or the other way round.
     fn crypt(&self, name: BlockName, offset: u64, bytes: Bytes) -> Bytes {
         match &self.cipher {
-            Some(cipher) => cipher.crypt(Kept::Cache, (name.slice_id, name.index), offset, &bytes),
+            Some(cipher) => cipher.crypt(Kept::Cache, name.slice_id, name.index, offset, &bytes),
             None => bytes,
         }
     }

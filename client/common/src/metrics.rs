@@ -60,7 +60,7 @@ pub const STAGED_BYTES: &str = "holdfast_mount_staged_bytes";
 pub const CLUSTER_WAIT_SECONDS: &str = "holdfast_mount_cluster_wait_seconds";
 pub const STORE_WAIT_SECONDS: &str = "holdfast_mount_store_wait_seconds";
 const REFUSED: &str = "holdfast_mount_refused";
-pub const BUILD_INFO: &str = "holdfast_mount_build_info";
+pub(crate) const BUILD_INFO: &str = "holdfast_mount_build_info";
 const LINES_DROPPED: &str = "holdfast_mount_log_lines_dropped_total";
 
 static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
@@ -208,7 +208,7 @@ pub fn waits_in(totals: &str) -> Vec<(Awaited, f64)> {
 }
 
 /// How many blocks and bytes wait on the disk for their upload.
-pub fn staged((blocks, bytes): (usize, u64)) {
+pub fn staged(blocks: usize, bytes: u64) {
     metrics::gauge!(STAGED_BLOCKS).set(blocks as f64);
     metrics::gauge!(STAGED_BYTES).set(bytes as f64);
 }

@@ -221,7 +221,8 @@ impl DirtySlice {
         offset: u32,
         mut data: &[u8],
         memory: &mut Memory,
-        (block_bytes, arena): (u32, Option<&Arena>),
+        block_bytes: u32,
+        arena: Option<&Arena>,
         jobs: &mut Vec<UploadJob>,
     ) {
         let mut at = offset - self.chunk_offset;
@@ -384,7 +385,7 @@ impl Dirty {
             self.slices.len() - 1
         });
         let slice = &mut self.slices[index];
-        slice.write(part.offset, data, &mut memory, (self.block_bytes, self.arena.as_ref()), &mut jobs);
+        slice.write(part.offset, data, &mut memory, self.block_bytes, self.arena.as_ref(), &mut jobs);
         let first = (part.offset - slice.chunk_offset) / self.block_bytes;
         self.unnoted.add(slice.seq, first as usize..slice.blocks.len());
         jobs

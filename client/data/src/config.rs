@@ -46,7 +46,7 @@ impl DataConfig {
     }
 
     /// Memory for bytes that are fetched before a program reads them.
-    pub fn read_ahead_budget(&self) -> u64 {
+    pub(crate) fn read_ahead_budget(&self) -> u64 {
         self.read_ahead_max.min(self.cache_bytes_max / 4 * 3)
     }
 
@@ -54,7 +54,7 @@ impl DataConfig {
     pub(crate) fn crypt_inline<'a>(&self, slices: impl IntoIterator<Item = &'a mut pb::Piece>) {
         let Some(cipher) = &self.cipher else { return };
         for slice in slices.into_iter().filter(|slice| slice.is_inline()) {
-            slice.data = cipher.crypt(Kept::Inline, (slice.slice_id, 0), slice.slice_offset.into(), &slice.data);
+            slice.data = cipher.crypt(Kept::Inline, slice.slice_id, 0, slice.slice_offset.into(), &slice.data);
         }
     }
 }

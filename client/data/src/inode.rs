@@ -260,7 +260,7 @@ impl State {
 
     /// This mount has committed these slices. `found`: the data version that the cluster had before. `moved`: the
     /// slices are not where they say, because the end of the file was elsewhere.
-    pub fn commit(&mut self, attr: &pb::Attr, (found, moved): (u64, bool), slices: &[pb::Piece]) {
+    pub fn commit(&mut self, attr: &pb::Attr, found: u64, moved: bool, slices: &[pb::Piece]) {
         let is_own = |before: &mut Before| (before.version, self.version) == (found, attr.data_version) && !moved;
         if let Some(before) = self.overtaken.take_if(is_own) {
             Before { version: self.version, own_since: self.own_since, size: self.size, lists: self.lists } = before;
@@ -460,12 +460,12 @@ mod tests {
     fn after_own_commits_nothing_must_be_asked_for_and_after_those_of_others_all() {
         let mut state = State::new(1 << 20);
         state.observe(&attr(0, 3));
-        state.commit(&attr(20, 4), (3, false), &[slice(10, 10)]);
-        state.commit(&attr(30, 6), (4, false), &[slice(15, 15)]);
+        state.commit(&attr(20, 4), 3, false, &[slice(10, 10)]);
+        state.commit(&attr(30, 6), 4, false, &[slice(15, 15)]);
         let known = state.lists.at(0).map(|map| map.range().clone());
         assert_eq!((known, state.size, state.own_since, state.version), (Some(0..30), 30, 3, 6));
         // Version 7 is somebody else's.
-        state.commit(&attr(40, 8), (7, false), &[slice(0, 1)]);
+        state.commit(&attr(40, 8), 7, false, &[slice(0, 1)]);
         assert_eq!((state.lists.at(0).is_none(), state.size, state.own_since), (true, 40, 8));
     }
 
@@ -476,7 +476,7 @@ mod tests {
             state.observe(&attr(0, 3));
             state.in_commit.push(1);
             state.observe(&attr(9, 5));
-            state.commit(&attr(9, 5), (found, moved), &[slice(0, 9)]);
+            state.commit(&attr(9, 5), found, moved, &[slice(0, 9)]);
             assert_eq!((state.own_since, state.version), (own_since, 5));
         }
     }

@@ -8,7 +8,7 @@ use crate::config::DataConfig;
 use crate::read_plan::{SliceMap, Source, Span};
 use futures::StreamExt;
 use holdfast_blocks::cache::disk::DiskCache;
-use holdfast_blocks::read::{Bet, Blocks, Guesses, Manner, Parts};
+use holdfast_blocks::read::{Bet, Blocks, Manner, Parts, Prefetches};
 use holdfast_common::lru::Lru;
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
@@ -43,7 +43,7 @@ struct List {
 pub struct Prefetcher<M> {
     meta: Arc<M>,
     config: Arc<DataConfig>,
-    pub(crate) guesses: Arc<Guesses>,
+    pub(crate) prefetches: Arc<Prefetches>,
     disk: Option<Arc<DiskCache>>,
     lists: Mutex<Lru<u64, List, LISTS_BYTES_MAX>>,
     asking: Arc<Semaphore>,
@@ -61,9 +61,9 @@ impl<M: MetaApi> Prefetcher<M> {
     pub(crate) fn new(meta: Arc<M>, config: Arc<DataConfig>, blocks: Arc<Blocks>, parts: Arc<Parts>) -> Self {
         let disk = blocks.store.disk_cache.clone().filter(|_| !blocks.store.leaves_to_group());
         let stop = CancellationToken::new();
-        let guesses = Guesses::new(blocks, parts, config.read_ahead_budget(), stop.clone());
+        let prefetches = Prefetches::new(blocks, parts, config.read_ahead_budget(), stop.clone());
         let asking = Arc::new(Semaphore::new(ASKING_MAX));
-        Prefetcher { meta, config, guesses, disk, lists: Mutex::default(), asking, stop }
+        Prefetcher { meta, config, prefetches, disk, lists: Mutex::default(), asking, stop }
     }
 
     pub(crate) fn has_disk(&self) -> bool {
@@ -113,7 +113,7 @@ impl<M: MetaApi> Prefetcher<M> {
         {
             let fetches = futures::stream::iter(spans).for_each_concurrent(TO_DISK_MAX, |span| async move {
                 if let Source::Block(block, _) | Source::Part(block, _) = span.source {
-                    self.guesses.bring_to_disk(block, Bet { reader: DATA_SETS, range: span.range }).await;
+                    self.prefetches.bring_to_disk(block, Bet { reader: DATA_SETS, range: span.range }).await;
                 }
             });
             fetches.await;
@@ -130,7 +130,7 @@ impl<M: MetaApi> Prefetcher<M> {
     ) -> Option<&'a Span> {
         spans.into_iter().find(|span| {
             let Some((block, range, manner)) = span.in_block(manner) else { return false };
-            !self.guesses.begin(block, range, manner, Bet { reader, range: span.range.clone() })
+            !self.prefetches.begin(block, range, manner, Bet { reader, range: span.range.clone() })
         })
     }
 
@@ -138,7 +138,7 @@ impl<M: MetaApi> Prefetcher<M> {
     pub(crate) fn hurry(&self, reader: u64, spans: &[Span]) {
         for span in spans {
             if let Source::Block(block, _) = span.source {
-                self.guesses.hurry(block, Bet { reader, range: span.range.clone() });
+                self.prefetches.hurry(block, Bet { reader, range: span.range.clone() });
             }
         }
     }
@@ -164,7 +164,7 @@ impl<M: MetaApi> Prefetcher<M> {
         let (mut reply, block_bytes) = (answer.reply, self.config.block_bytes);
         let attr = reply.attr.filter(|_| reply.end > from)?;
         self.config.crypt_inline(&mut reply.slices);
-        self.guesses.note_in(ino, &reply.slices, block_bytes);
+        self.prefetches.note_in(ino, &reply.slices, block_bytes);
         let bytes = size_of::<List>() + reply.slices.iter().map(crate::slice_lists::bytes_of).sum::<usize>();
         let (map, mut spans) = (SliceMap::new(from..reply.end, reply.slices, block_bytes).ok()?, Vec::new());
         map.pieces(from..reply.end.min(to).min(attr.size).max(from), block_bytes, &mut spans);

@@ -75,7 +75,7 @@ impl<M: MetaApi> Reclaimer<M> {
             }
             crash_point(Point::ReclaimBegin);
             let results: Vec<Result<Vec<u64>, ClientError>> = futures::stream::iter(groups)
-                .map(|group| self.delete_slices(group))
+                .map(|(slice_ids, names)| self.delete_slices(slice_ids, names))
                 .buffer_unordered(REQUESTS_MAX)
                 .collect()
                 .await;
@@ -112,7 +112,7 @@ impl<M: MetaApi> Reclaimer<M> {
     }
 
     /// The caller has withdrawn the blocks from this machine's stages and caches.
-    async fn delete_slices(&self, (slice_ids, names): (Vec<u64>, Vec<BlockName>)) -> Result<Vec<u64>, ClientError> {
+    async fn delete_slices(&self, slice_ids: Vec<u64>, names: Vec<BlockName>) -> Result<Vec<u64>, ClientError> {
         self.blocks.store.bucket.delete_all(&names).await?;
         Ok(slice_ids)
     }

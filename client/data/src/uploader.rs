@@ -80,7 +80,11 @@ impl Uploader {
         if is_staged {
             self.blocks.store.share(name, &body).await;
         }
-        let stored = if is_staged { Ok(()) } else { self.blocks.store.put_as(name, body, Some(extends)).await };
+        let stored = if is_staged {
+            Ok(())
+        } else {
+            self.blocks.store.put(name, body, Some(extends), Some(&inode.uploads.flow)).await
+        };
         if let Some(stage) = self.blocks.store.memory_stage.as_ref().filter(|_| !extends) {
             stage.answered(name).await;
         }
@@ -164,7 +168,7 @@ impl Uploader {
         let name = BlockName { slice_id, index, len: block.len() as u32 };
         let (body, crc32c) = sums::seal(block);
         // Past the stage: these bytes are durable already, and must stay so.
-        self.blocks.store.put_as(name, body, None).await?;
+        self.blocks.store.put(name, body, None, None).await?;
         Ok(crc32c)
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::stream;
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_blocks::keys::block_len;
-use holdfast_blocks::object::{Body, Cause, ObjectError, ObjectStore, Progress, pieces_of};
+use holdfast_blocks::object::{Attempt, Body, Cause, ObjectError, ObjectStore, pieces};
 use holdfast_meta::transport::channel::describe;
 use holdfast_meta::transport::proxy::{self, DialError};
 use holdfast_meta::{MetaApi, MetaClient};
@@ -113,14 +113,14 @@ fn choose(proxies: &[String], preferred: Option<&String>, failed: Option<&String
 
 async fn receive(connection: &Connection, request: pb::ReadBlockRequest) -> Result<Bytes, Status> {
     let len = request.to.saturating_sub(request.from) as usize;
-    let progress = Progress::current();
+    let attempt = Attempt::current();
     let mut parts = connection.client.clone().read(request).await?.into_inner();
     let mut bytes = AlignedBuf::with_capacity(len);
     while let Some(part) = parts.message().await? {
         if bytes.len() + part.data.len() > len {
             return Err(Status::internal("it sends more bytes than were asked for"));
         }
-        progress.received(part.data.len());
+        attempt.progress.received(part.data.len());
         bytes.extend(&part.data, len);
     }
     Ok(bytes.freeze())
@@ -133,7 +133,7 @@ impl ObjectStore for ProxyStore {
         let connection = self.connection().await?;
         let mut name = key.to_owned();
         let part = move |data| pb::BlockPart { key: std::mem::take(&mut name), data };
-        let parts = stream::iter(pieces_of(vec![body.bytes], PART_BYTES).map(part));
+        let parts = stream::iter(pieces(vec![body.bytes], PART_BYTES, Attempt::current().progress.clone()).map(part));
         let put = connection.client.clone().put(parts).await;
         put.map(drop).map_err(|status| self.error(&connection, key, &status))
     }

@@ -1,8 +1,8 @@
 //! Tells a bad object from a source that is away. One bad object never stops work on the others, and a source that is
 //! away does not cost the deadline of a request for each of its objects.
 
-use holdfast_blocks::object::ObjectError;
 use holdfast_blocks::object::source::Source;
+use holdfast_blocks::object::{ObjectError, Priority};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use std::sync::OnceLock;
@@ -50,7 +50,8 @@ impl Watched {
     /// Reads a few bytes of an object that is not empty. A server that ignores ranges gets the first byte wrong.
     pub async fn sample(&self, origin: &pb::Origin) -> Asked<()> {
         let start = u64::from(origin.size > 1);
-        Ok(self.ask(self.source.read(origin, start..origin.size.min(start + SAMPLE_BYTES))).await?.map(drop))
+        let read = self.source.read(origin, start..origin.size.min(start + SAMPLE_BYTES), Priority::Demand);
+        Ok(self.ask(read).await?.map(drop))
     }
 
     fn is_there(&self) -> Result<(), ClientError> {

@@ -5,7 +5,8 @@ use super::Bucket;
 use crate::codec::sums;
 use crate::error::{BlockError, Flaw};
 use crate::keys::BlockName;
-use crate::object::{Body, ObjectError};
+use crate::object::rates::Flow;
+use crate::object::{Body, ObjectError, Priority};
 use bytes::Bytes;
 use holdfast_proto::bugs::{self, Bug};
 use std::time::Duration;
@@ -40,16 +41,16 @@ impl Bucket {
     ///
     /// # Errors
     /// Also `Refused`, if another writer has stored other bytes under this name.
-    pub async fn put(&self, name: BlockName, body: Body) -> Result<(), ObjectError> {
+    pub async fn put(&self, name: BlockName, body: Body, flow: Option<&Flow>) -> Result<(), ObjectError> {
         if bugs::planted(Bug::ReusedIds) {
             return Box::pin(self.replace(name, body)).await;
         }
         let block = body.bytes.clone();
         let object = self.encode(name, body).await?;
-        if self.objects.put_block(&self.key(name), object.clone()).await? {
+        if self.objects.put_block(&self.key(name), object.clone(), flow).await? {
             return Ok(());
         }
-        Box::pin(self.put_contested(name, &block, object)).await
+        Box::pin(self.put_contested(name, &block, object, flow)).await
     }
 
     /// Whether a put has found an object with this name that may belong to a file of another writer.
@@ -57,7 +58,13 @@ impl Bucket {
         self.contested.lock().peek(&name) == Some(&Owner::Unknown)
     }
 
-    async fn put_contested(&self, name: BlockName, block: &Bytes, object: Body) -> Result<(), ObjectError> {
+    async fn put_contested(
+        &self,
+        name: BlockName,
+        block: &Bytes,
+        object: Body,
+        flow: Option<&Flow>,
+    ) -> Result<(), ObjectError> {
         let note = |owner| self.contested.lock().insert(name, owner);
         // A full disk leaves remains at each attempt, and only the first ones need a second look.
         let has_own_remains = self.contested.lock().peek(&name) == Some(&Owner::This);
@@ -77,7 +84,7 @@ impl Bucket {
                     return self.objects.put_body(&key, object).await;
                 }
                 Found::Foreign(_) if is_confirmed => return Err(taken(name)),
-                Found::Missing if self.objects.put_block(&key, object.clone()).await? => {
+                Found::Missing if self.objects.put_block(&key, object.clone(), flow).await? => {
                     note(Owner::This);
                     return Ok(());
                 }
@@ -90,7 +97,7 @@ impl Bucket {
     }
 
     async fn compare(&self, name: BlockName, block: &Bytes) -> Result<Found, ObjectError> {
-        let object = match self.get_here(name).await {
+        let object = match self.get_here(name, Priority::Demand).await {
             Ok(object) => object,
             Err(error) if error.is_missing() => return Ok(Found::Missing),
             Err(BlockError::Flawed(_, flaw)) => return Ok(Found::Damaged(flaw)),

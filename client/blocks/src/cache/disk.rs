@@ -130,7 +130,7 @@ impl DiskCache {
         self.disk(name)?.read(name, Wanted::Slots(slots)).await
     }
 
-    pub async fn get_pages(&self, name: BlockName, range: Range<u32>, block_crc32c: u32) -> Option<Bytes> {
+    pub(crate) async fn get_pages(&self, name: BlockName, range: Range<u32>, block_crc32c: u32) -> Option<Bytes> {
         self.disk(name)?.read(name, Wanted::Pages { range, block_crc32c }).await
     }
 

@@ -33,6 +33,6 @@ pub trait BlockCache: Send + Sync + 'static {
     fn remove(&self, id: BlockId);
     /// Probably nobody reads this block again. Its memory may go to the next ones, before the cache is full.
     fn retire(&self, _id: BlockId) {}
-    /// From now on, so many of the cache's bytes hold guesses, outside of it.
+    /// From now on, so many of the cache's bytes hold prefetches, outside of it.
     fn lend(&self, _bytes: u64) {}
 }

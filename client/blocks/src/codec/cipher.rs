@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 pub(super) const KEY_BYTES: usize = 32;
 pub const SALT_BYTES: usize = 16;
-pub const TAG_BYTES: usize = 16;
+pub(crate) const TAG_BYTES: usize = 16;
 const AES_BLOCK: usize = 16;
 
 /// What is encrypted at its place. The same bytes look different in each.
@@ -86,15 +86,15 @@ pub fn fresh_salt() -> [u8; SALT_BYTES] {
 }
 
 /// A whole object as local disks have it, or the other way round.
-pub fn for_disk(cipher: &Option<Arc<Cipher>>, name: BlockName, body: Body) -> Body {
+pub(crate) fn for_disk(cipher: &Option<Arc<Cipher>>, name: BlockName, body: Body) -> Body {
     let Some(cipher) = cipher else { return body };
-    let crypt = |offset: usize, bytes| cipher.crypt(Kept::Cache, (name.slice_id, name.index), offset as u64, bytes);
+    let crypt = |offset: usize, bytes| cipher.crypt(Kept::Cache, name.slice_id, name.index, offset as u64, bytes);
     Body { bytes: crypt(0, &body.bytes), tail: crypt(body.bytes.len(), &body.tail) }
 }
 
 impl Cipher {
     /// None: the object is damaged.
-    pub fn open_juicefs(&self, object: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn open_juicefs(&self, object: &[u8]) -> Option<Vec<u8>> {
         self.juicefs.as_ref()?.open(object)
     }
 
@@ -118,7 +118,7 @@ impl Cipher {
         Ok(self)
     }
 
-    pub fn object_key(&self, salt: &[u8; SALT_BYTES], name: BlockName) -> Option<ObjectKey> {
+    pub(crate) fn object_key(&self, salt: &[u8; SALT_BYTES], name: BlockName) -> Option<ObjectKey> {
         let (slice, index) = (name.slice_id.to_le_bytes(), name.index.to_le_bytes());
         let info = [b"object".as_slice(), salt, &slice, &index];
         let key = UnboundKey::from(self.objects.expand(&info, &AES_256_GCM).ok()?);
@@ -126,7 +126,7 @@ impl Cipher {
     }
 
     /// Encrypts or decrypts bytes of a slice, which begin at this offset of its block.
-    pub fn crypt(&self, kept: Kept, (slice_id, index): (u64, u32), offset: u64, bytes: &[u8]) -> Bytes {
+    pub fn crypt(&self, kept: Kept, slice_id: u64, index: u32, offset: u64, bytes: &[u8]) -> Bytes {
         let later = self.later_streams.iter().rfind(|(first, _)| *first <= slice_id::session(slice_id));
         let streams = later.map_or(&self.streams, |(_, streams)| streams);
         let key = if kept == Kept::Inline { &streams.inline } else { &streams.cache };
@@ -175,7 +175,7 @@ mod tests {
     fn encrypted_bytes_can_be_cut_anywhere() {
         let cipher = Cipher::new(&[7; 32]).expect("a cipher");
         let plain: Vec<u8> = (0..1000_u32).map(|at| (at / 3) as u8).collect();
-        let crypt = |kept, id, offset, bytes: &[u8]| cipher.crypt(kept, (id, 0), offset, bytes);
+        let crypt = |kept, id, offset, bytes: &[u8]| cipher.crypt(kept, id, 0, offset, bytes);
         let encrypted = crypt(Kept::Inline, 5, 0, &plain);
         assert_eq!(encrypted.len(), plain.len());
         assert_ne!(&encrypted[..], &plain[..]);

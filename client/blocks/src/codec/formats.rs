@@ -17,15 +17,15 @@ const JUICEFS_HASHED: &str = "juicefs_hash_prefix";
 pub const DATA_KEY: &str = "data_key";
 /// For a volume that JuiceFS has encrypted: the name of its algorithm, and its RSA key under the data key.
 pub const JUICEFS_CIPHER: &str = "juicefs_cipher";
-pub const JUICEFS_KEY: &str = "juicefs_key";
+pub(crate) const JUICEFS_KEY: &str = "juicefs_key";
 
 /// Clients before 0.2 take every value but true and false for an error, and so refuse a volume that they cannot read.
 pub const VERIFY: &str = "verify_puts";
-pub const GUARD: &str = "no: Holdfast reads the objects of this volume from version 0.2 on";
+pub(crate) const GUARD: &str = "no: Holdfast reads the objects of this volume from version 0.2 on";
 /// Clients before 0.3 know only the first keystream of a volume (cipher.rs).
-pub const GUARD_STREAMS: &str = "no: Holdfast reads this restored volume from version 0.3 on";
+pub(crate) const GUARD_STREAMS: &str = "no: Holdfast reads this restored volume from version 0.3 on";
 /// Clients before 0.3 would look for imported files in the volume's own bucket.
-pub const GUARD_IMPORTS: &str = "no: Holdfast reads this volume with imported files from version 0.3 on";
+pub(crate) const GUARD_IMPORTS: &str = "no: Holdfast reads this volume with imported files from version 0.3 on";
 /// What somebody has chosen for VERIFY.
 const VERIFY_CHOSEN: &str = "puts_verified";
 
@@ -66,7 +66,7 @@ impl Formats {
     }
 
     /// Whether the objects of JuiceFS differ from their blocks.
-    pub fn juicefs_encodes(self) -> bool {
+    pub(crate) fn juicefs_encodes(self) -> bool {
         self.juicefs_codec.is_some() || self.juicefs_sealed
     }
 

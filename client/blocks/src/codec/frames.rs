@@ -84,7 +84,7 @@ fn frame_count(len: u32) -> usize {
 }
 
 /// Length of the header of a block with `len` bytes.
-pub fn header_len(len: u32, is_sealed: bool) -> usize {
+pub(crate) fn header_len(len: u32, is_sealed: bool) -> usize {
     let around = if is_sealed { SALT_BYTES + TAG_BYTES } else { SUM_BYTES };
     FIXED_BYTES + around + 4 * frame_count(len) + 1 + tail_len(len) as usize
 }

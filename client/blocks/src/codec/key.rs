@@ -247,7 +247,7 @@ mod tests {
             let stream = |storage: &pb::Storage, session| {
                 let cipher = Cipher::new(&[7; 32])
                     .and_then(|new| new.with_salts(salts_in(split_key(&storage.options[DATA_KEY]).1)?));
-                cipher.expect("a cipher").crypt(kept, (slice_id::new(session, 1), 0), 0, &[0; 32])
+                cipher.expect("a cipher").crypt(kept, slice_id::new(session, 1), 0, 0, &[0; 32])
             };
             assert!([&second, &twin, &third].iter().all(|later| stream(later, 9) == stream(&first, 9)));
             assert!([&first, &twin].iter().all(|other| stream(other, 10) != stream(&second, 10)));

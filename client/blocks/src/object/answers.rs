@@ -3,9 +3,9 @@
 //! the store keeps, also of an object with a Content-Encoding.
 
 use super::ObjectError;
+use super::attempt::Attempt;
 use super::habits::Habits;
 use super::listing::in_ascii;
-use super::progress::Progress;
 use super::sizes::{BLOCK_OBJECT_BYTES_MAX, OTHER_OBJECT_BYTES_MAX};
 use bytes::BytesMut;
 use futures::TryStreamExt;
@@ -220,11 +220,11 @@ async fn take(
     until: u64,
     bytes: &mut BytesMut,
 ) -> Result<u64, HttpError> {
-    let (mut pieces, progress) = (body.bytes_stream(), Progress::current());
+    let (mut pieces, attempt) = (body.bytes_stream(), Attempt::current());
     while at < until
         && let Some(piece) = pieces.try_next().await?
     {
-        progress.received(piece.len());
+        attempt.progress.received(piece.len());
         let inside = |offset: u64| offset.saturating_sub(at).min(piece.len() as u64) as usize;
         bytes.extend_from_slice(&piece[inside(wanted.start)..inside(wanted.end)]);
         at = at.saturating_add(piece.len() as u64);

@@ -44,7 +44,7 @@ impl Conditions {
             attempts.may_have_stored.store(false, Relaxed);
             return plain().await;
         }
-        let result = match store.put_block(key, body.clone()).await {
+        let result = match store.put_block(key, body.clone(), None).await {
             Ok(is_new) => {
                 self.refusals.store(0, Relaxed);
                 self.have_worked.store(true, Relaxed);

@@ -151,7 +151,7 @@ impl Parser {
         match (self.entry.take(), name) {
             (Some((entry, depth)), _) if depth == self.depth => self.finish(entry)?,
             (Some((mut entry, depth)), _) => {
-                self.field(&mut entry, (name, self.depth - depth), text);
+                self.field(&mut entry, name, self.depth - depth, text);
                 self.entry = Some((entry, depth));
             }
             (None, b"NextContinuationToken" | b"NextMarker") => self.page.next = Some(text).filter(|t| !t.is_empty()),
@@ -163,7 +163,7 @@ impl Parser {
     }
 
     /// Takes an element that is `level` below that of its entry.
-    fn field(&mut self, entry: &mut Entry, (name, level): (&[u8], usize), text: String) {
+    fn field(&mut self, entry: &mut Entry, name: &[u8], level: usize, text: String) {
         let value = text.trim();
         match (name, level) {
             (b"status", 1) => self.is_missing = matches!(value.split(' ').nth(1), Some("404" | "410")),

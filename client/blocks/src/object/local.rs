@@ -5,6 +5,7 @@
 //! mounted, or the directory was moved. That must not look like lost objects, and must not start a second tree.
 
 use super::privacy::{self, MARKER};
+use super::rates::Flow;
 use super::sizes;
 use super::{Body, Cause, ObjectError, ObjectStore};
 use crate::buffer::{ALIGN, AlignedBuf, is_aligned};
@@ -340,7 +341,7 @@ impl ObjectStore for LocalStore {
         self.blocking(move |store| store.put_blocking(&key, |path, parent| store.put_at(path, parent, &body))).await
     }
 
-    async fn put_block(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+    async fn put_block(&self, key: &str, body: Body, _flow: Option<&Flow>) -> Result<bool, ObjectError> {
         let key = key.to_owned();
         self.blocking(move |store| store.put_blocking(&key, |path, parent| store.create_at(path, parent, &body))).await
     }

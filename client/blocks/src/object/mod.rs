@@ -7,12 +7,14 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_common::wait::Wait;
 use holdfast_daemon::task;
+use rates::Flow;
 use std::fmt::Debug;
 use std::ops::Range;
 use std::time::Duration;
 
 mod addresses;
 mod answers;
+mod attempt;
 pub mod batch;
 mod conditions;
 pub mod export;
@@ -22,7 +24,6 @@ pub mod folders;
 mod habits;
 mod http;
 mod kinds;
-mod line;
 mod listing;
 mod local;
 mod machine;
@@ -37,6 +38,7 @@ pub mod privacy;
 mod progress;
 mod prove;
 pub mod rates;
+mod raw_page;
 mod receipt;
 mod refusals;
 mod refusing;
@@ -45,6 +47,7 @@ mod renewal;
 pub mod retry;
 pub mod rotation;
 mod rules;
+mod scheduler;
 mod settings;
 mod sizes;
 #[cfg(test)]
@@ -63,17 +66,18 @@ mod wire;
 mod witness;
 
 pub use crate::body::Body;
+pub use attempt::Attempt;
 pub use habits::{DELETES_BY_AGE, HARMFUL_RULES, KEEPS_VERSIONS};
 pub use holdfast_common::object_error::{Cause, ObjectError};
-pub(crate) use line::as_guess;
 pub use local::LocalStore;
 pub use machine::{ENDPOINT, record_endpoint};
 pub use open::open_rotating;
 pub use open::{open, with_bucket_in_host};
 pub use pending::PendingDeletes;
-pub use progress::{Progress, moves, pieces_of};
+pub use progress::{moves, pieces};
 pub use prove::prove;
 pub use refusing::refusing;
+pub use scheduler::Priority;
 pub use settings::MACHINE;
 
 /// Objects that `delete_all` should get at once.
@@ -93,6 +97,16 @@ pub(crate) fn cut(bytes: &Bytes, range: Range<usize>) -> Bytes {
     bytes.slice(range.start.min(end)..end)
 }
 
+/// What a read wants of an object.
+#[derive(Clone, Debug)]
+pub enum Extent {
+    /// It has at most about `len` bytes.
+    Whole {
+        len: u64,
+    },
+    Range(Range<u64>),
+}
+
 /// Keys are relative to the volume's prefix. After a put has returned, the object is durable. An object never changes:
 /// two puts of one key have the same bytes.
 #[async_trait]
@@ -108,7 +122,8 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
         Err(ObjectError::new(Cause::Unsupported, "a conditional PUT"))
     }
     /// As `put_new` where the store has conditions, and otherwise as `put_body`. It costs no more than a plain put.
-    async fn put_block(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+    /// Under a limit of the rate, it takes turns with the other puts of its `flow`.
+    async fn put_block(&self, key: &str, body: Body, _flow: Option<&Flow>) -> Result<bool, ObjectError> {
         self.put_body(key, body).await.map(|()| true)
     }
     /// Whether an object that can be read is whole and durable.
@@ -116,12 +131,15 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
         false
     }
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError>;
-    /// The same for an object of at most about `len` bytes. Deadlines and rates allow for them.
-    async fn get_sized(&self, key: &str, _len: u64) -> Result<Bytes, ObjectError> {
-        self.get(key).await
-    }
     /// `range` begins inside the object. What is behind the object's end is left out, as HTTP does.
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError>;
+    /// `get` or `get_range`, with what deadlines, rates and the order of requests need to know.
+    async fn read(&self, key: &str, extent: Extent, _priority: Priority<'_>) -> Result<Bytes, ObjectError> {
+        match extent {
+            Extent::Whole { .. } => self.get(key).await,
+            Extent::Range(range) => self.get_range(key, range).await,
+        }
+    }
     /// Copies an object to another name, without the way through this machine if the store can do that.
     async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
         let bytes = self.get(from).await?;

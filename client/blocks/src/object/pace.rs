@@ -49,9 +49,9 @@ struct Times {
 pub struct Pace {
     /// Operations of all kinds.
     pub under_way: usize,
-    /// A guess begins only while fewer are under way.
-    guesses_below: f64,
-    guesses_below_max: f64,
+    /// A prefetch begins only while fewer are under way.
+    prefetches_below: f64,
+    prefetches_below_max: f64,
     slowed_at: Option<Duration>,
     times: [Option<Times>; CLASSES],
     put_times: [Option<Times>; CLASSES],
@@ -64,14 +64,14 @@ fn class(len: u64) -> usize {
 }
 
 impl Pace {
-    /// A quarter of the places is never given to guesses.
+    /// A quarter of the places is never given to prefetches.
     pub fn new(requests_max: usize) -> Pace {
         let most = (requests_max as f64 * 0.75).floor().max(1.0);
         let times = [None; CLASSES];
         Pace {
             under_way: 0,
-            guesses_below: most,
-            guesses_below_max: most,
+            prefetches_below: most,
+            prefetches_below_max: most,
             slowed_at: None,
             times,
             put_times: times,
@@ -80,20 +80,20 @@ impl Pace {
     }
 
     pub fn has_spare_place(&self) -> bool {
-        self.under_way < self.guesses_below as usize
+        self.under_way < self.prefetches_below as usize
     }
 
     /// The store has said that it is busy: half as many requests.
     pub fn slow_down(&mut self, now: Duration) {
         if self.slowed_at.is_none_or(|at| now >= at + SLOWED_EVERY) {
-            self.guesses_below = (self.guesses_below.min(self.under_way as f64) / 2.0).max(1.0);
+            self.prefetches_below = (self.prefetches_below.min(self.under_way as f64) / 2.0).max(1.0);
             self.slowed_at = Some(now);
         }
     }
 
     /// The store has served a request. It gets one more at a time after four rounds of these.
     pub fn speed_up(&mut self) {
-        self.guesses_below = (self.guesses_below + 0.25 / self.guesses_below).min(self.guesses_below_max);
+        self.prefetches_below = (self.prefetches_below + 0.25 / self.prefetches_below).min(self.prefetches_below_max);
     }
 
     pub fn measured(&mut self, direction: Direction, len: u64, took: Duration) {

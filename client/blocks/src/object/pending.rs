@@ -1,6 +1,6 @@
 //! The objects of one batch of deletions that are not gone yet. Each attempt goes on where the last one has stopped.
 
-use super::progress::Progress;
+use super::attempt::Attempt;
 use super::{DELETES_MAX, ObjectError, ObjectStore};
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -48,6 +48,6 @@ pub async fn delete_each(store: &dyn ObjectStore, pending: &PendingDeletes) -> R
 async fn delete_one(store: &dyn ObjectStore, pending: &PendingDeletes, key: &str) -> Result<(), ObjectError> {
     store.delete(key).await?;
     pending.remove(key);
-    Progress::current().moved();
+    Attempt::current().progress.moved();
     Ok(())
 }

@@ -3,46 +3,11 @@
 //! name has several addresses, a retry also goes to another one.
 
 use super::addresses::{LANES_MAX, Lanes, Resolver};
-use super::progress::Progress;
+use super::attempt::Attempt;
 use parking_lot::Mutex;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-
-tokio::task_local! {
-    static ATTEMPT: Arc<Attempt>;
-}
-
-/// One attempt of an operation, or its hedge.
-#[derive(Default)]
-pub struct Attempt {
-    /// Its requests get new connections.
-    is_repeat: bool,
-    /// The lane of its last request.
-    lane: Mutex<Option<(Arc<Lanes>, usize)>>,
-}
-
-impl Attempt {
-    pub fn new(is_first: bool) -> Arc<Attempt> {
-        Arc::new(Attempt { is_repeat: !is_first || Attempt::current().is_repeat, lane: Mutex::default() })
-    }
-
-    /// That of this task.
-    pub fn current() -> Arc<Attempt> {
-        ATTEMPT.try_with(Arc::clone).unwrap_or_default()
-    }
-
-    pub fn scope<F: Future>(self: Arc<Self>, requests: F) -> impl Future<Output = F::Output> {
-        ATTEMPT.scope(self, requests)
-    }
-
-    /// Tells the pool whether the address has answered. Only the first report about a request counts.
-    pub fn report(&self, is_sound: bool) {
-        if let Some((lanes, lane)) = self.lane.lock().take() {
-            lanes.report(lane, is_sound);
-        }
-    }
-}
 
 /// Makes an HTTP client that keeps at most so many idle connections, and looks up names with this resolver.
 type Make<C> = Box<dyn Fn(usize, Arc<Resolver>) -> Result<C, String> + Send + Sync>;
@@ -85,11 +50,10 @@ impl<C: Clone> Pool<C> {
     /// The client for this task's request.
     pub fn client(&self) -> C {
         let attempt = Attempt::current();
-        let lane = self.lanes.choose(attempt.is_repeat);
-        *attempt.lane.lock() = Some((self.lanes.clone(), lane));
+        let lane = attempt.choose_lane(&self.lanes);
         let make = |idle_max| (self.make)(idle_max, self.lanes.resolver(lane)).ok();
         let mut clients = self.clients[lane].lock();
-        if attempt.is_repeat {
+        if attempt.is_repeat() {
             clients.single_use = clients.single_use.take().or_else(|| make(0));
             if let Some(client) = &clients.single_use {
                 return client.clone();
@@ -102,7 +66,7 @@ impl<C: Clone> Pool<C> {
             clients.usual = Some((client, Arc::default()));
         }
         let Some((client, is_silent)) = &clients.usual else { return self.fallback.lock().clone() };
-        Progress::current().on_silence(is_silent.clone());
+        attempt.progress.on_silence(is_silent.clone());
         client.clone()
     }
 }
@@ -122,7 +86,7 @@ mod tests {
                 pool.client();
                 tokio::time::sleep(Duration::from_secs(takes_s)).await;
             };
-            Arc::new(Progress::default()).watch(Duration::from_secs(10), Duration::ZERO, request).await
+            Attempt::new(true).watch(Duration::from_secs(10), Duration::ZERO, request).await
         };
         assert_eq!((request(9).await, pool.client()), (Some(()), (0, usize::MAX)));
         assert_eq!(tokio::join!(request(11), request(11)), (None, None));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A body is given to the connection in pieces of this size, bytes.
-const PIECE_BYTES: usize = 16 << 10;
+pub const PIECE_BYTES: usize = 16 << 10;
 /// The kernel takes no bytes until a third of its buffer is free, which is long on a line that many blocks share. It
 /// ends a connection by itself when the other side takes nothing, so this is only a last resort.
 const SENDING_FACTOR: u32 = 10;
@@ -26,10 +26,6 @@ static MOVES: AtomicU64 = AtomicU64::new(0);
 /// Grows while bytes move between this process and a store.
 pub fn moves() -> u64 {
     MOVES.load(Relaxed)
-}
-
-tokio::task_local! {
-    static CURRENT: Arc<Progress>;
 }
 
 /// The progress of one request.
@@ -62,11 +58,6 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// That of the request which this task makes.
-    pub fn current() -> Arc<Progress> {
-        CURRENT.try_with(Arc::clone).unwrap_or_default()
-    }
-
     pub fn moved(&self) {
         MOVES.fetch_add(1, Relaxed);
         self.moved_at.store(self.start.elapsed().as_millis() as u64, Relaxed);
@@ -82,11 +73,6 @@ impl Progress {
 
     pub fn has_received(&self) -> bool {
         self.received_bytes.load(Relaxed) > 0
-    }
-
-    /// Runs a request whose progress this is.
-    pub fn scope<F: Future>(self: Arc<Self>, request: F) -> impl Future<Output = F::Output> {
-        CURRENT.scope(self, request)
     }
 
     /// Ends when nothing has moved for so long.
@@ -120,12 +106,12 @@ impl Progress {
     /// Runs a request until it ends. None: nothing has moved for `idle_max`. When the connection has taken the whole
     /// body, the last bytes and the answer get `last_max` in addition, and more on a line that is slow.
     pub async fn watch<T>(
-        self: &Arc<Self>,
+        &self,
         idle_max: Duration,
         last_max: Duration,
         request: impl Future<Output = T>,
     ) -> Option<T> {
-        let mut request = std::pin::pin!(CURRENT.scope(self.clone(), request));
+        let mut request = std::pin::pin!(request);
         loop {
             let buffer = Duration::from_millis(self.pause.load(Relaxed)) * BUFFER_FACTOR;
             let allowed = if self.is_sending() { idle_max * SENDING_FACTOR } else { idle_max + last_max + buffer };
@@ -141,14 +127,12 @@ impl Progress {
     }
 }
 
-/// The body in pieces. Each one that the connection takes is progress of this task's request.
-pub fn pieces(parts: Vec<Bytes>) -> impl Iterator<Item = Bytes> + Send + 'static {
-    pieces_of(parts, PIECE_BYTES)
-}
-
-/// As `pieces`, with another size.
-pub fn pieces_of(mut parts: Vec<Bytes>, piece_bytes: usize) -> impl Iterator<Item = Bytes> + Send + 'static {
-    let progress = Progress::current();
+/// The body in pieces of at most `piece_bytes`. Each one that the connection takes is progress.
+pub fn pieces(
+    mut parts: Vec<Bytes>,
+    piece_bytes: usize,
+    progress: Arc<Progress>,
+) -> impl Iterator<Item = Bytes> + Send + 'static {
     progress.sends(&parts);
     std::iter::from_fn(move || {
         let part = parts.iter_mut().find(|part| !part.is_empty())?;
@@ -165,27 +149,28 @@ mod tests {
     #[tokio::test]
     async fn a_request_lasts_as_long_as_something_moves() {
         let idle_max = Duration::from_millis(100);
+        let progress = Progress::default();
         let slow = async {
             for _ in 0..10 {
                 tokio::time::sleep(Duration::from_millis(30)).await;
-                Progress::current().moved();
+                progress.moved();
             }
         };
-        assert_eq!(Arc::new(Progress::default()).watch(idle_max, Duration::ZERO, slow).await, Some(()));
+        assert_eq!(progress.watch(idle_max, Duration::ZERO, slow).await, Some(()));
         let stuck = tokio::time::sleep(Duration::from_secs(60));
-        assert_eq!(Arc::new(Progress::default()).watch(idle_max, Duration::ZERO, stuck).await, None);
+        assert_eq!(Progress::default().watch(idle_max, Duration::ZERO, stuck).await, None);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_reply_that_trickles_is_given_up_and_a_slow_one_is_not() {
         for (bytes_per_s, outcome) in [(1, None), (2000, Some(()))] {
+            let progress = Progress::default();
             let reply = async {
                 for _ in 0..100 {
                     tokio::time::sleep(Duration::from_secs(1)).await;
-                    Progress::current().received(bytes_per_s);
+                    progress.received(bytes_per_s);
                 }
             };
-            let progress = Arc::new(Progress::default());
             assert_eq!(progress.watch(Duration::from_secs(15), Duration::ZERO, reply).await, outcome);
         }
     }
@@ -193,8 +178,8 @@ mod tests {
     #[test]
     fn the_pieces_of_a_body_are_the_body() {
         let (bytes, tail) = (Bytes::from(vec![7; 3 * PIECE_BYTES + 5]), Bytes::from_static(b"tail"));
-        let cut: Vec<Bytes> = pieces(vec![bytes.clone(), tail.clone()]).collect();
+        let cut: Vec<Bytes> = pieces(vec![bytes.clone(), tail.clone()], PIECE_BYTES, Arc::default()).collect();
         assert!(cut.concat() == [bytes, tail].concat() && cut.iter().all(|piece| piece.len() <= PIECE_BYTES));
-        assert_eq!(pieces(vec![Bytes::new()]).count(), 0);
+        assert_eq!(pieces(vec![Bytes::new()], PIECE_BYTES, Arc::default()).count(), 0);
     }
 }

@@ -1,7 +1,7 @@
 //! Rates: keep the transfers of a volume below what somebody has chosen, so that it leaves room on the line.
 
+use futures::future::OptionFuture;
 use parking_lot::Mutex;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -9,20 +9,9 @@ use tokio::time::Instant;
 /// A flow books its next turn so long before its last one, so that coarse timers waste no bandwidth.
 const BOOKS_AHEAD: Duration = Duration::from_millis(100);
 
-tokio::task_local! {
-    static FLOW: Flow;
-}
-
 /// The transfers of one file. They book their turns one at a time, so those of other files get in between.
-#[derive(Clone, Debug, Default)]
-pub struct Flow(Arc<tokio::sync::Mutex<()>>);
-
-impl Flow {
-    /// Runs work whose transfers belong to this flow.
-    pub fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
-        FLOW.scope(self.clone(), work)
-    }
-}
+#[derive(Debug, Default)]
+pub struct Flow(tokio::sync::Mutex<()>);
 
 /// Unlimited at first.
 #[derive(Debug, Default)]
@@ -36,9 +25,9 @@ pub struct Rates {
 pub struct Rate {
     /// 0: no limit.
     a_second: AtomicU64,
-    /// When the next transfer may begin that is no guess.
+    /// When the next transfer may begin that is no prefetch.
     next: Mutex<Option<Instant>>,
-    /// When the next guess may begin. All transfers count here.
+    /// When the next prefetch may begin. All transfers count here.
     spare: Mutex<Option<Instant>>,
 }
 
@@ -68,17 +57,17 @@ impl Rate {
         let Some(time) = self.time_of(bytes) else { return };
         let mut spare = self.spare.lock();
         *spare = spare.and_then(|spare| spare.checked_sub(time));
-        // If it was a guess, `next` has not counted it, and is earlier already.
+        // If it was a prefetch, `next` has not counted it, and is earlier already.
         let mut next = self.next.lock();
         *next = (*next).min(*spare);
     }
 
-    /// Takes the turn of a guess, if all earlier transfers have had their time. So guesses exceed the limit by one
-    /// object at most.
+    /// Takes the turn of a prefetch, if all earlier transfers have had their time. So prefetches exceed the limit by
+    /// one object at most.
     ///
     /// # Errors
     /// How long those still need.
-    pub fn take_spare(&self, bytes: u64) -> Result<(), Duration> {
+    pub(crate) fn take_spare(&self, bytes: u64) -> Result<(), Duration> {
         let Some(time) = self.time_of(bytes) else { return Ok(()) };
         let (mut spare, now) = (self.spare.lock(), Instant::now());
         if let Some(later) = spare.filter(|spare| *spare > now) {
@@ -90,11 +79,15 @@ impl Rate {
 
     /// Waits for the turn of a transfer.
     pub async fn wait(&self, bytes: u64) {
+        self.wait_in(None, bytes).await;
+    }
+
+    /// The same for one that may belong to a flow.
+    pub(super) async fn wait_in(&self, flow: Option<&Flow>, bytes: u64) {
         if self.time_of(bytes).is_none() {
             return;
         }
-        let flow = FLOW.try_with(Flow::clone).unwrap_or_default();
-        let booking = flow.0.lock().await;
+        let booking = OptionFuture::from(flow.map(|flow| flow.0.lock())).await;
         let Some(time) = self.time_of(bytes) else { return };
         let turn = {
             let mut spare = self.spare.lock();
@@ -115,6 +108,18 @@ impl Rate {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_transfer_does_not_wait_for_the_backlog_of_another_flow() {
+        let (rate, backlog, began) = (Rate::default(), Flow::default(), Instant::now());
+        rate.set(1000);
+        let other = async {
+            rate.wait(1000).await;
+            began.elapsed().as_secs()
+        };
+        let all = futures::future::join_all((0..10).map(|_| rate.wait_in(Some(&backlog), 1000)));
+        assert_eq!(tokio::join!(all, other).1, 2);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn transfers_take_turns_at_the_chosen_rate() {

@@ -1,11 +1,12 @@
 //! A prefix of a bucket behind crate object_store (S3, GCS, Azure Blob, WebDAV). Errors are sorted into our kinds, and
 //! no message of this file contains a credential.
 
+use super::attempt::Attempt;
 use super::batch::{Item, Undeleted};
 use super::habits::{BLOCKS_FOLDER, Habits};
 use super::pending::delete_each;
-use super::progress::Progress;
-use super::wire::raw_page;
+use super::rates::Flow;
+use super::raw_page;
 use super::{Body, Cause, DELETE_ALL_MAX, ObjectError, ObjectStore, PendingDeletes, listing, sizes, transport};
 use crate::buffer::AlignedBuf;
 use async_trait::async_trait;
@@ -191,12 +192,12 @@ impl Cleaner {
 
 /// Reads the body of a reply.
 pub(super) async fn received(got: GetResult) -> object_store::Result<Bytes> {
-    let progress = Progress::current();
+    let attempt = Attempt::current();
     let size = got.range.end.saturating_sub(got.range.start).min(sizes::BLOCK_OBJECT_BYTES_MAX);
     let mut bytes = AlignedBuf::with_capacity(size as usize);
     let mut pieces = got.into_stream();
     while let Some(piece) = pieces.try_next().await? {
-        progress.received(piece.len());
+        attempt.progress.received(piece.len());
         bytes.extend(&piece, 2 * bytes.len());
     }
     Ok(bytes.freeze())
@@ -218,7 +219,7 @@ impl ObjectStore for RemoteStore {
         }
     }
 
-    async fn put_block(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+    async fn put_block(&self, key: &str, body: Body, _flow: Option<&Flow>) -> Result<bool, ObjectError> {
         self.put_new(key, body).await
     }
 
@@ -364,7 +365,7 @@ impl RemoteStore {
     /// The objects in one directory with their sizes, and the directories in it. The crate's own parser refuses many
     /// listings that RFC 4918 allows.
     async fn children(&self, directory: Path, below: &str) -> Result<Vec<(Path, Option<u64>)>, ObjectError> {
-        let page = raw_page(self.bucket.list_with_delimiter(Some(&directory))).await;
+        let page = raw_page::take(self.bucket.list_with_delimiter(Some(&directory)).await);
         let Some(page) = page.map_err(|error| self.error(directory.as_ref(), &error))? else { return Ok(Vec::new()) };
         let unreadable = |why| ObjectError::refused(format!("the listing of {directory} cannot be read: {why}"));
         let (depth, mut children) = (directory.parts().count() + 1, Vec::new());

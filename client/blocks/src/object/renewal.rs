@@ -85,7 +85,7 @@ impl<C: Debug + Send + Sync + 'static> CredentialProvider for Patient<C> {
             return Ok(credential);
         }
         let once = || async { self.inner.get_credential().await.map_err(|error| failure(&error)) };
-        let renewed = self.policy.retry(None, ("renew", "the machine's credentials"), 0, once).await;
+        let renewed = self.policy.retry(None, "renew", "the machine's credentials", 0, once).await;
         renewed.map_err(|error| object_store::Error::Generic { store: "credentials", source: error.into() })
     }
 }

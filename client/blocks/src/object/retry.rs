@@ -3,16 +3,15 @@
 //!
 //! Time counts only while nothing moves, so a slow line does not cut off a request.
 
+use super::attempt::Attempt;
 use super::conditions::{Attempts, Conditions};
 use super::habits::{BLOCKS_FOLDER, Habits};
-use super::line::Line;
 use super::pace::Direction;
-use super::pool::Attempt;
-use super::progress::Progress;
-use super::rates::Rates;
+use super::rates::{Flow, Rates};
 use super::refusals::Refusals;
+use super::scheduler::{Priority, Scheduler, Transfer};
 use super::transfers::Transfers;
-use super::{Body, Cause, ObjectError, ObjectStore, PendingDeletes};
+use super::{Body, Cause, Extent, ObjectError, ObjectStore, PendingDeletes};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
@@ -74,7 +73,8 @@ impl RetryPolicy {
     pub async fn retry<T, F, Fut>(
         &self,
         places: Option<&Semaphore>,
-        (what, key): (&'static str, &str),
+        what: &'static str,
+        key: &str,
         object_len: u64,
         mut attempt_once: F,
     ) -> Result<T, ObjectError>
@@ -82,14 +82,15 @@ impl RetryPolicy {
         F: FnMut() -> Fut + Send,
         Fut: Future<Output = Result<T, ObjectError>> + Send,
     {
-        self.retry_boxed(places, (what, key), object_len, &mut || attempt_once().boxed()).await
+        self.retry_boxed(places, what, key, object_len, &mut || attempt_once().boxed()).await
     }
 
     /// Compiled once for each type of result, and not for each caller.
     async fn retry_boxed<'a, T>(
         &self,
         places: Option<&Semaphore>,
-        (what, key): (&'static str, &str),
+        what: &'static str,
+        key: &str,
         object_len: u64,
         attempt_once: &mut (dyn FnMut() -> BoxFuture<'a, Result<T, ObjectError>> + Send),
     ) -> Result<T, ObjectError> {
@@ -102,15 +103,16 @@ impl RetryPolicy {
                 Some(places) => places.acquire().await.ok(),
                 None => None,
             };
-            let (start, progress) = (Instant::now(), Arc::new(Progress::default()));
+            let (start, current) = (Instant::now(), Attempt::new(attempt == 0));
+            let progress = &current.progress;
             let is_last = left.is_zero();
             let allowed = left.max(LAST_ATTEMPT_MAX.min(self.deadline));
             let idle_max = self.attempt_max.min(allowed);
             let whole = (self.attempt_max + last_max).min(allowed);
-            let route = Attempt::new(attempt == 0);
-            let answer = progress.watch(idle_max, whole - idle_max, route.clone().scope(attempt_once())).await;
+            let answer = current.watch(idle_max, whole - idle_max, attempt_once()).await;
             drop(place);
-            route.report(answer.as_ref().is_some_and(|answer| !answer.as_ref().is_err_and(ObjectError::is_retryable)));
+            current
+                .report(answer.as_ref().is_some_and(|answer| !answer.as_ref().is_err_and(ObjectError::is_retryable)));
             left = left.saturating_sub(progress.idle());
             let failure = match answer {
                 Some(Err(failure)) if failure.is_retryable() => failure,
@@ -226,9 +228,10 @@ impl RetryStore {
                 None => self.inner.put_body(key, body.clone()).await.map(|()| true),
             }
         };
-        let Requests { places, line, rates, .. } = &self.requests;
+        let Requests { places, scheduler, rates, .. } = &self.requests;
         let result = if self.has_atomic_puts && key.starts_with(BLOCKS_FOLDER) {
-            line.hedged((places, &rates.uploads), Direction::Put, body.len() as u64, request).await
+            let transfer = Transfer { direction: Direction::Put, len: body.len() as u64, priority: Priority::Demand };
+            scheduler.hedged(places, &rates.uploads, transfer, request).await
         } else {
             request().await
         };
@@ -236,10 +239,16 @@ impl RetryStore {
     }
 
     /// With `attempts`, the put is conditional. False: the key has an object.
-    async fn put_whole(&self, key: &str, body: Body, attempts: Option<&Attempts>) -> Result<bool, ObjectError> {
+    async fn put_whole(
+        &self,
+        key: &str,
+        body: Body,
+        attempts: Option<&Attempts>,
+        flow: Option<&Flow>,
+    ) -> Result<bool, ObjectError> {
         let len = body.len();
         let put = async {
-            self.requests.rates.uploads.wait(len as u64).await;
+            self.requests.rates.uploads.wait_in(flow, len as u64).await;
             self.requests.run("put", key, len as u64, || self.puts.attempt(self.put_once(key, &body, attempts))).await
         };
         let is_new = self.puts.whole(put).await?;
@@ -261,7 +270,7 @@ impl RetryStore {
 pub(super) struct Requests {
     policy: RetryPolicy,
     places: Semaphore,
-    pub line: Line,
+    pub scheduler: Scheduler,
     reads: Transfers,
     rates: Arc<Rates>,
 }
@@ -269,7 +278,7 @@ pub(super) struct Requests {
 impl Requests {
     pub fn new(policy: RetryPolicy, requests_max: usize, rates: Arc<Rates>) -> Self {
         let places = Semaphore::new(requests_max.clamp(1, Semaphore::MAX_PERMITS));
-        Requests { policy, places, line: Line::new(requests_max), reads: Transfers::default(), rates }
+        Requests { policy, places, scheduler: Scheduler::new(requests_max), reads: Transfers::default(), rates }
     }
 
     /// `object_len`: bytes to transfer, if known.
@@ -284,21 +293,28 @@ impl Requests {
         F: FnMut() -> Fut + Send,
         Fut: Future<Output = Result<T, ObjectError>> + Send,
     {
-        let _under_way = self.line.enter();
-        self.policy.retry(Some(&self.places), (what, key), object_len, || self.line.attempt(attempt_once())).await
+        let _under_way = self.scheduler.enter();
+        self.policy.retry(Some(&self.places), what, key, object_len, || self.scheduler.attempt(attempt_once())).await
     }
 
-    /// The same for a read of about `len` bytes, which may be a guess.
-    pub async fn read<F, Fut>(&self, key: &str, len: u64, request: F) -> Result<Bytes, ObjectError>
+    /// The same for a read of about `len` bytes.
+    pub async fn read<F, Fut>(
+        &self,
+        key: &str,
+        len: u64,
+        priority: Priority<'_>,
+        request: F,
+    ) -> Result<Bytes, ObjectError>
     where
         F: Fn() -> Fut + Send + Sync,
         Fut: Future<Output = Result<Bytes, ObjectError>> + Send,
     {
         let (places, rate) = (&self.places, &self.rates.downloads);
-        let _under_way = self.line.admit(rate, len).await;
-        let hedged = || self.line.hedged((places, rate), Direction::Read, len, &request);
-        let attempt_once = || self.reads.attempt(self.line.attempt(hedged()));
-        let body = self.reads.whole(self.policy.retry(Some(places), ("get", key), len, attempt_once)).await?;
+        let _under_way = self.scheduler.admit(rate, len, priority).await;
+        let transfer = Transfer { direction: Direction::Read, len, priority };
+        let hedged = || self.scheduler.hedged(places, rate, transfer, &request);
+        let attempt_once = || self.reads.attempt(self.scheduler.attempt(hedged()));
+        let body = self.reads.whole(self.policy.retry(Some(places), "get", key, len, attempt_once)).await?;
         metrics::moved("get", body.len());
         Ok(body)
     }
@@ -307,11 +323,11 @@ impl Requests {
 #[async_trait]
 impl ObjectStore for RetryStore {
     async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
-        self.put_whole(key, body, None).await.map(drop)
+        self.put_whole(key, body, None, None).await.map(drop)
     }
 
-    async fn put_block(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
-        self.put_whole(key, body, Some(&Attempts::default())).await
+    async fn put_block(&self, key: &str, body: Body, flow: Option<&Flow>) -> Result<bool, ObjectError> {
+        self.put_whole(key, body, Some(&Attempts::default()), flow).await
     }
 
     fn has_atomic_puts(&self) -> bool {
@@ -338,23 +354,32 @@ impl ObjectStore for RetryStore {
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
-        self.get_sized(key, 0).await
-    }
-
-    async fn get_sized(&self, key: &str, len: u64) -> Result<Bytes, ObjectError> {
-        let body = self.requests.read(key, len, || self.judged(self.inner.get(key))).await?;
-        // A compressed object is shorter than its block.
-        self.requests.rates.downloads.give_back(len.saturating_sub(body.len() as u64));
-        Ok(body)
+        self.read(key, Extent::Whole { len: 0 }, Priority::Demand).await
     }
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        let len = range.end.saturating_sub(range.start);
-        self.requests.read(key, len, || self.judged(self.inner.get_range(key, range.clone()))).await
+        self.read(key, Extent::Range(range), Priority::Demand).await
+    }
+
+    async fn read(&self, key: &str, extent: Extent, priority: Priority<'_>) -> Result<Bytes, ObjectError> {
+        let len = match &extent {
+            Extent::Whole { len } => *len,
+            Extent::Range(range) => range.end.saturating_sub(range.start),
+        };
+        let request = || match &extent {
+            Extent::Whole { .. } => self.judged(self.inner.get(key)),
+            Extent::Range(range) => self.judged(self.inner.get_range(key, range.clone())),
+        };
+        let body = self.requests.read(key, len, priority, request).await?;
+        if let Extent::Whole { .. } = extent {
+            // A compressed object is shorter than its block.
+            self.requests.rates.downloads.give_back(len.saturating_sub(body.len() as u64));
+        }
+        Ok(body)
     }
 
     fn read_time(&self, len: u64) -> Option<Duration> {
-        self.requests.line.read_time(len)
+        self.requests.scheduler.read_time(len)
     }
 
     async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {

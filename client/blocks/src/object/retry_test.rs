@@ -47,7 +47,7 @@ async fn the_last_attempt_is_at_the_deadline_whatever_pause_the_store_asks_for()
             let busy = ObjectError::busy("busy", Duration::from_secs(60));
             (start.elapsed().as_secs() >= back_after_s).then_some(()).ok_or(busy)
         };
-        assert_eq!(policy.retry(None, ("put", "a"), 0, attempt).await.is_ok(), is_survived);
+        assert_eq!(policy.retry(None, "put", "a", 0, attempt).await.is_ok(), is_survived);
     }
 }
 

@@ -1,6 +1,7 @@
 //! A store that takes new credentials while it is in use. It is told of them, and asks for them when a request is
 //! refused. Invariant: it never moves to another bucket.
 
+use super::rates::Flow;
 use super::settings::Settings;
 use super::wire::Connector;
 use super::{Body, Cause, ObjectError, ObjectStore, PendingDeletes, kinds, machine};
@@ -160,7 +161,7 @@ impl ObjectStore for RotatingStore {
         self.run(|store| async move { store.put_new(key, body.clone()).await }).await
     }
 
-    async fn put_block(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+    async fn put_block(&self, key: &str, body: Body, _flow: Option<&Flow>) -> Result<bool, ObjectError> {
         self.put_new(key, body).await
     }
 

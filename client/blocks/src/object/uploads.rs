@@ -1,7 +1,7 @@
 //! The steps of a multipart upload that are worth repeating. If one failed for good, all parts would be sent again.
 
 use super::ObjectError;
-use super::progress::Progress;
+use super::attempt::Attempt;
 use super::retry::RetryPolicy;
 use object_store::client::{HttpRequest, HttpResponse};
 use std::time::Duration;
@@ -26,16 +26,16 @@ where
     F: Future<Output = Result<HttpResponse, ObjectError>> + Send,
 {
     let once = || async {
-        let (progress, began) = (Progress::current(), tokio::time::Instant::now());
+        let (attempt, began) = (Attempt::current(), tokio::time::Instant::now());
         let mut answer = std::pin::pin!(send());
         // The store's work counts as progress.
         while began.elapsed() < JOINING_MAX {
-            progress.moved();
+            attempt.progress.moved();
             if let Ok(answer) = tokio::time::timeout(Duration::from_secs(1), &mut answer).await {
                 return answer;
             }
         }
         answer.await
     };
-    policy.retry(None, ("put", request.uri().path()), 0, once).await
+    policy.retry(None, "put", request.uri().path(), 0, once).await
 }

@@ -1,6 +1,7 @@
 //! VerifyStore: after each put, checks that the store has the whole object. Some stores report success too early, such
 //! as a WebDAV server or a proxy. This wrapper is below the retries, so a missing object is put again.
 
+use super::rates::Flow;
 use super::{Body, Cause, ObjectError, ObjectStore, PendingDeletes};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -49,9 +50,9 @@ impl ObjectStore for VerifyStore {
         Ok(is_new)
     }
 
-    async fn put_block(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+    async fn put_block(&self, key: &str, body: Body, flow: Option<&Flow>) -> Result<bool, ObjectError> {
         let len = body.len() as u64;
-        let is_new = self.inner.put_block(key, body).await?;
+        let is_new = self.inner.put_block(key, body, flow).await?;
         if is_new {
             self.verify(key, len).await?;
         }

@@ -5,9 +5,11 @@
 //!   we need: the checksum of what the store has received, and `habits`. `answers` tidies them.
 
 use super::answers::{self, Read};
+use super::attempt::Attempt;
 use super::habits::Habits;
 use super::pool::Pool;
-use super::progress::{self, Progress};
+use super::progress::{self, PIECE_BYTES};
+use super::raw_page;
 use super::receipt::check_receipt;
 use super::refusals::Refusals;
 use super::retry::RetryPolicy;
@@ -23,9 +25,8 @@ use object_store::client::{
 use object_store::{ClientOptions, HeaderMap, HeaderValue};
 use reqwest::StatusCode;
 use std::convert::Infallible;
-use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
 
 /// A page of a listing gets as much time as this many bytes, because the server may have to collect it.
 const PAGE_BYTES: u64 = 8 << 20;
@@ -35,19 +36,6 @@ const FAILURE_BYTES_MAX: usize = 64 << 10;
 const COPY_HEADERS: [&str; 3] = ["x-amz-copy-source", "x-goog-copy-source", "x-ms-copy-source"];
 /// Replaces a successful reply of S3. The crate searches that for error codes, and would find them in names too.
 const ALL_DELETED: &str = "<DeleteResult><Deleted><Key>all</Key></Deleted></DeleteResult>";
-
-tokio::task_local! {
-    static PAGE: Arc<OnceLock<Bytes>>;
-}
-
-/// Runs a request for one page of a listing, and returns the page as the store has sent it. The crate only signs the
-/// request: it would fail at a key that is none of its paths, and drops storage classes. None: the crate has taken a
-/// refusal for an empty page.
-pub async fn raw_page<T>(list: impl Future<Output = object_store::Result<T>>) -> object_store::Result<Option<Bytes>> {
-    let page = Arc::new(OnceLock::new());
-    let listed = PAGE.scope(page.clone(), list).await;
-    page.get().map_or(listed.map(|_| None), |page| Ok(Some(page.clone())))
-}
 
 /// Alibaba's store has this in the place of If-None-Match, and answers 409.
 pub const FORBID_OVERWRITE: &str = "x-oss-forbid-overwrite";
@@ -118,6 +106,9 @@ impl HttpService for Wire {
         if self.own.only_creates && response.status() == StatusCode::PRECONDITION_FAILED && self.lacks(&request).await {
             *response.status_mut() = StatusCode::CONFLICT;
         }
+        if raw_page::is_wanted(&request) && response.status().is_success() {
+            return Err(raw_page::past_parser(response.into_body().bytes().await?));
+        }
         if is_batch(&request) { self.read_batch(&request, response).await } else { Ok(response) }
     }
 }
@@ -148,7 +139,7 @@ impl Wire {
     }
 
     async fn persist(&self, what: &'static str, request: &HttpRequest, len: u64) -> Result<HttpResponse, ObjectError> {
-        self.own.policy.retry(None, (what, request.uri().path()), len, || self.once(request)).await
+        self.own.policy.retry(None, what, request.uri().path(), len, || self.once(request)).await
     }
 
     async fn once(&self, request: &HttpRequest) -> Result<HttpResponse, ObjectError> {
@@ -310,7 +301,8 @@ impl Wire {
         headers.insert("content-length", request.body().content_length().into());
         let (mut url, mut redirects) = (request.uri().to_string(), 0);
         let answer = loop {
-            let pieces = futures::stream::iter(progress::pieces(body.to_vec()).map(Ok::<_, Infallible>));
+            let pieces = progress::pieces(body.to_vec(), PIECE_BYTES, Attempt::current().progress.clone());
+            let pieces = futures::stream::iter(pieces.map(Ok::<_, Infallible>));
             let put = self.puts.client().put(url).headers(headers.clone());
             let answer = put.body(reqwest::Body::wrap_stream(pieces)).send().await.map_err(failed)?;
             let to = answer.headers().get("location").and_then(|to| answer.url().join(to.to_str().ok()?).ok());
@@ -332,18 +324,16 @@ impl Wire {
 
     async fn read_page(&self, response: HttpResponse) -> Result<HttpResponse, ObjectError> {
         let (head, body) = response.into_parts();
-        let (progress, mut page) = (Progress::current(), BytesMut::new());
+        let (attempt, mut page) = (Attempt::current(), BytesMut::new());
         let mut pieces = body.bytes_stream();
         while let Some(piece) = pieces.try_next().await.map_err(broken)? {
-            progress.received(piece.len());
+            attempt.progress.received(piece.len());
             page.extend_from_slice(&piece);
         }
         if listing::is_error_page(&page) {
             return Err(ObjectError::new(Cause::Misdirected, "the reply is an error page, and no listing"));
         }
         self.own.refusals.note_success();
-        // Outside of `raw_page`, nobody takes it.
-        let _ = PAGE.try_with(|taker| taker.set(page.split().freeze()));
         Ok(HttpResponse::from_parts(head, HttpResponseBody::from(page.freeze())))
     }
 }

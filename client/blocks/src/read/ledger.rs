@@ -1,27 +1,27 @@
-//! Pure: the guesses that no program has used yet, within one budget of bytes. A guess never pushes out another one
-//! that a reader still moves towards.
+//! Pure: the prefetches that no program has used yet, within one budget of bytes. A prefetch never pushes out another
+//! one that a reader still moves towards.
 
 use crate::cache::BlockId;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::time::Duration;
 
-/// Guesses at one time. Each has a task.
+/// Prefetches at one time. Each has a task.
 const ENTRIES_MAX: usize = 4096;
-/// A guess may be pushed out if its reader has used later ones, and it is so old.
+/// A prefetch may be pushed out if its reader has used later ones, and it is so old.
 const PASSED_AFTER: Duration = Duration::from_secs(1);
 /// The same if its reader has done nothing for so long.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
 /// After so long, both kinds go without need.
 const EXPIRED_AFTER: Duration = Duration::from_secs(30);
 
-/// A block, and where the guessed bytes begin and end in it.
+/// A block, and where the prefetched bytes begin and end in it.
 pub type Key = (BlockId, u32, u32);
 
-/// What a guess was made for.
+/// What a prefetch was made for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bet {
-    /// Names the reader. Its guesses are used about in their order.
+    /// Names the reader. Its prefetches are used about in their order.
     pub reader: u64,
     /// The place of the bytes in the reader's file.
     pub range: Range<u64>,
@@ -40,7 +40,7 @@ pub struct Entry<T> {
 struct Reader {
     /// None: it has closed its file.
     active: Option<Duration>,
-    /// Its newest guess that was used.
+    /// Its newest prefetch that was used.
     reached: u64,
     entries: usize,
 }
@@ -66,7 +66,7 @@ impl<T> Ledger<T> {
         self.bytes
     }
 
-    /// The guess that has this range of a block.
+    /// The prefetch that has this range of a block.
     pub fn find(&self, id: BlockId, range: &Range<u32>) -> Option<Key> {
         let mut before = self.entries.range((id, 0, 0)..=(id, range.start, u32::MAX)).map(|(key, _)| *key);
         before.find(|key| key.2 >= range.end)
@@ -80,7 +80,7 @@ impl<T> Ledger<T> {
         self.entries.get_mut(&key)
     }
 
-    /// The guesses that must go for a new one of `len` bytes. None: there is no room.
+    /// The prefetches that must go for a new one of `len` bytes. None: there is no room.
     pub fn room_for(&self, len: u64, now: Duration) -> Option<Vec<Key>> {
         let mut lacking = (self.bytes + len).saturating_sub(self.bytes_max);
         if lacking == 0 && self.entries.len() < ENTRIES_MAX {
@@ -115,7 +115,7 @@ impl<T> Ledger<T> {
         left.into_iter().map(|(key, _)| *key).collect()
     }
 
-    /// Adds a guess that `find` does not know, after room was made. `value` gets its number.
+    /// Adds a prefetch that `find` does not know, after room was made. `value` gets its number.
     pub fn insert(&mut self, key: Key, bet: Bet, now: Duration, value: impl FnOnce(u64) -> T) {
         self.number += 1;
         self.bytes += len_of(key);
@@ -125,7 +125,7 @@ impl<T> Ledger<T> {
         self.entries.insert(key, Entry { bet, number, made: now, is_wanted: false, value });
     }
 
-    /// A program reads the bytes of a guess.
+    /// A program reads the bytes of a prefetch.
     pub fn want(&mut self, key: Key, now: Duration) -> Option<&mut Entry<T>> {
         let entry = self.entries.get_mut(&key)?;
         let reader = self.readers.get_mut(&entry.bet.reader)?;
@@ -163,7 +163,7 @@ mod tests {
         Duration::from_secs(second)
     }
 
-    /// Guesses 0 and 1 are of reader 0, and 2 and 3 of reader 1.
+    /// Prefetches 0 and 1 are of reader 0, and 2 and 3 of reader 1.
     fn full() -> Ledger<()> {
         let mut ledger = Ledger::new(400);
         for index in 0..4 {
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn guesses_of_slow_readers_stay_and_those_of_readers_that_are_gone_make_room() {
+    fn prefetches_of_slow_readers_stay_and_those_of_readers_that_are_gone_make_room() {
         let mut ledger = full();
         (0..2).for_each(|reader| ledger.note(reader, Some(at(99))));
         assert_eq!((ledger.room_for(1, at(100)), ledger.expired(at(100))), (None, Vec::new()));
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guess_that_its_reader_has_passed_makes_room_and_one_that_is_wanted_never() {
+    fn a_prefetch_that_its_reader_has_passed_makes_room_and_one_that_is_wanted_never() {
         let mut ledger = full();
         ledger.want(key(3), at(0));
         assert_eq!(ledger.room_for(1, at(0)), None);

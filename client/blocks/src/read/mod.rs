@@ -1,14 +1,14 @@
 //! Verified reads of blocks, whole or in parts, through the cache in memory. No byte leaves here without the checksum
 //! that metadata has. An imported block has none; its source checks the version of its object.
 
-mod guesses;
 mod ledger;
 mod parts;
+mod prefetches;
 mod whole;
 
-pub use guesses::{Guesses, Outcome};
 pub use ledger::Bet;
 pub use parts::Parts;
+pub use prefetches::{Outcome, Prefetches};
 pub use whole::Blocks;
 
 use crate::cache::BlockId;

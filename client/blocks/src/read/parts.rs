@@ -5,7 +5,7 @@ use super::{Block, Blocks, Manner};
 use crate::BlockError;
 use crate::cache::BlockId;
 use crate::codec::sums::{PART_BYTES, Sums, tail_len};
-use crate::object::ObjectError;
+use crate::object::{ObjectError, Priority};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
@@ -125,15 +125,7 @@ impl Parts {
     ///
     /// # Errors
     /// Those of `Blocks::get`.
-    pub async fn get(&self, block: Block, range: Range<u32>) -> Result<Vec<Bytes>, ClientError> {
-        self.get_as(block, range, Manner::Sparing).await
-    }
-
-    /// The same in any manner.
-    ///
-    /// # Errors
-    /// Those of `Blocks::get`.
-    pub async fn get_as(&self, block: Block, range: Range<u32>, manner: Manner) -> Result<Vec<Bytes>, ClientError> {
+    pub async fn get(&self, block: Block, range: Range<u32>, manner: Manner) -> Result<Vec<Bytes>, ClientError> {
         let parts = range.start / PART_BYTES..range.end.div_ceil(PART_BYTES);
         if manner != Manner::Whole && !self.blocks.has(block) && self.has_parts(block) {
             if let Some(cached) = parts.clone().map(|part| self.blocks.cache.get(part_id(block.id, part))).collect() {
@@ -148,7 +140,7 @@ impl Parts {
                 && (coming.is_some() || self.blocks.cache.get(first).is_some())
             {
                 let [head, rest] =
-                    [range.start..border, border..range.end].map(|range| Box::pin(self.get_as(block, range, manner)));
+                    [range.start..border, border..range.end].map(|range| Box::pin(self.get(block, range, manner)));
                 let head = async {
                     if let Some(coming) = coming {
                         drop(coming.lock().await);
@@ -162,7 +154,7 @@ impl Parts {
                 Manner::Exact => self.worth_fetching(block, range.clone(), manner).len() < block.len as usize,
                 _ => self.begin(&block, parts.len() as u32).await,
             };
-            if in_parts && let Some(bytes) = self.fetch(block, around(block, &range)).await? {
+            if in_parts && let Some(bytes) = self.fetch(block, around(block, &range), Priority::Demand).await? {
                 metrics::counter!(CACHE_MISSES).increment(1);
                 return Ok(cut(self.keep(block.id, parts.start * PART_BYTES, &bytes), parts.start, range));
             }
@@ -184,17 +176,7 @@ impl Parts {
     ///
     /// # Errors
     /// Those of `Blocks::get`.
-    pub async fn get_alone(&self, block: Block, range: Range<u32>) -> Result<Vec<Bytes>, ClientError> {
-        self.get_alone_as(block, range, Manner::Sparing).await
-    }
-
-    /// The same in any manner.
-    pub async fn get_alone_as(
-        &self,
-        block: Block,
-        range: Range<u32>,
-        manner: Manner,
-    ) -> Result<Vec<Bytes>, ClientError> {
+    pub async fn get_alone(&self, block: Block, range: Range<u32>, manner: Manner) -> Result<Vec<Bytes>, ClientError> {
         if range.len() < PART_BYTES as usize
             && tail_len(block.len) > 0
             && !self.has(block, &range)
@@ -204,17 +186,22 @@ impl Parts {
             metrics::counter!(CACHE_MISSES).increment(1);
             return Ok(vec![bytes]);
         }
-        self.get_as(block, range, manner).await
+        self.get(block, range, manner).await
     }
 
     /// A range of whole parts, past the cache in memory. None if they cannot be verified.
-    pub(super) async fn fetch(&self, block: Block, range: Range<u32>) -> Result<Option<Bytes>, ObjectError> {
+    pub(super) async fn fetch(
+        &self,
+        block: Block,
+        range: Range<u32>,
+        priority: Priority<'_>,
+    ) -> Result<Option<Bytes>, ObjectError> {
         if !self.has_parts(block) {
             return Ok(None);
         }
-        let read = self.blocks.store.get_range(block.name(), range.start.into()..range.end.into());
+        let read = self.blocks.store.get_range(block.name(), range.start.into()..range.end.into(), priority);
         let (bytes, sums) = match (self.count(block.id, |fetched| fetched).sums, block.crc32c) {
-            (None, Some(crc32c)) => tokio::join!(read, self.read_sums(&block, crc32c)),
+            (None, Some(crc32c)) => tokio::join!(read, self.read_sums(&block, crc32c, priority)),
             (sums, _) => (read.await, sums),
         };
         let bytes = match bytes {
@@ -237,9 +224,10 @@ impl Parts {
 
     /// Asks for the last byte of the block, too: an object without checksums has nothing behind it, and stores refuse a
     /// range that begins at the end.
-    async fn read_sums(&self, block: &Block, crc32c: u32) -> Option<Arc<Sums>> {
+    async fn read_sums(&self, block: &Block, crc32c: u32, priority: Priority<'_>) -> Option<Arc<Sums>> {
         let from = u64::from(block.len) - 1;
-        let read = self.blocks.store.get_range(block.name(), from..from + 1 + u64::from(tail_len(block.len))).await;
+        let read =
+            self.blocks.store.get_range(block.name(), from..from + 1 + u64::from(tail_len(block.len)), priority).await;
         let tail = read
             .inspect_err(|error| tracing::debug!(key = %block.name(), %error, "cannot read checksums of parts"))
             .ok()?;
@@ -299,7 +287,7 @@ mod tests {
 
     impl Setup {
         async fn check(&self, range: Range<u32>) {
-            let found = self.parts.get(self.block, range.clone()).await.expect("reads").concat();
+            let found = self.parts.get(self.block, range.clone(), Manner::Sparing).await.expect("reads").concat();
             assert!(found == self.bytes[range.start as usize..range.end as usize], "{range:?}");
         }
 
@@ -351,11 +339,11 @@ mod tests {
         let config = DiskConfig { dirs, bytes_max: 1 << 30, free_ratio: 0.0, only_parts: false, timeout };
         let disk = DiskCache::start(&config, "v");
         let cached = BlockStore { disk_cache: Some(disk.clone()), ..setup.parts.blocks.store.clone() };
-        cached.get(setup.block.name()).await.expect("reads");
+        cached.get(setup.block.name(), Priority::Demand).await.expect("reads");
         let mut looks = (0..6000).map(|_| std::thread::sleep(Duration::from_millis(10)));
         assert!(looks.any(|()| disk.has(setup.block.name(), &(0..LEN.into()))));
         setup.parts = Parts::new(Arc::new(Blocks::new(cached, Box::new(MemCache::new(64 << 20)))));
-        let found = setup.parts.get_alone(setup.block, 70_000..75_000).await.expect("reads").concat();
+        let found = setup.parts.get_alone(setup.block, 70_000..75_000, Manner::Sparing).await.expect("reads").concat();
         assert!(found == setup.bytes[70_000..75_000] && !setup.parts.has(setup.block, &(70_000..75_000)));
         for part in 0..64 {
             setup.check(part * PART_BYTES + 7..part * PART_BYTES + 9).await;
@@ -379,7 +367,7 @@ mod tests {
         setup.store.set(|faults| faults.get_wrong_next = 1);
         setup.check(200_000..200_001).await;
         setup.store.set(|faults| faults.gets_wrong = true);
-        let error = parts_of(&setup.store).get(setup.block, 5..6).await.expect_err("damaged");
+        let error = parts_of(&setup.store).get(setup.block, 5..6, Manner::Sparing).await.expect_err("damaged");
         assert!(matches!(error, ClientError::Damaged(_)), "{error}");
     }
 }

@@ -3,6 +3,7 @@
 
 use super::Block;
 use crate::cache::{BlockCache, BlockId};
+use crate::object::Priority;
 use crate::{BlockError, BlockStore, Flaw};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -87,7 +88,7 @@ impl Blocks {
         let name = block.name();
         let check =
             |object: Bytes| Flaw::check(name, block.crc32c, &object).map_err(|flaw| BlockError::Flawed(name, flaw));
-        match self.store.get(name).await.and_then(check) {
+        match self.store.get(name, Priority::Demand).await.and_then(check) {
             Err(BlockError::Flawed(_, wrong))
                 if !matches!(wrong, Flaw::NotUploaded | Flaw::Changed | Flaw::NoSource) =>
             {

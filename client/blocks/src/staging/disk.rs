@@ -169,7 +169,7 @@ impl DiskStage {
             return is_staged.unwrap_or(false);
         }
         let mut upload = is_uploaded.lock().await;
-        *upload = self.bucket.put(block.name, body).await.is_ok();
+        *upload = self.bucket.put(block.name, body, None).await.is_ok();
         if *upload {
             waiter.give_up();
             self.disks[disk].warn(&"a write is late, so its block went to the store");
@@ -235,7 +235,8 @@ impl DiskStage {
     fn change<T>(&self, change: impl FnOnce(&mut Backlog) -> T) -> T {
         let mut backlog = self.backlog.lock();
         let result = change(&mut backlog);
-        metrics::staged(backlog.size_on_disk());
+        let (blocks, bytes) = backlog.size_on_disk();
+        metrics::staged(blocks, bytes);
         drop(backlog);
         self.changed.notify_waiters();
         result
@@ -299,7 +300,7 @@ impl DiskStage {
             Ok(Some((on_disk, plain))) => {
                 let body = Body { bytes: plain.slice(..name.len as usize), tail: plain.slice(name.len as usize..) };
                 crash_point(Point::StageUpload);
-                self.bucket.put(name, body).await?;
+                self.bucket.put(name, body, None).await?;
                 crash_point(Point::StageUploaded);
                 self.config.cache.put(name, on_disk.into());
             }

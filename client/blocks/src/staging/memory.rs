@@ -110,14 +110,11 @@ fn key_of(name: BlockName) -> Key {
 }
 
 impl MemoryStage {
-    pub fn new(bucket: Bucket, rates: Arc<Rates>, uploads: Uploads, uploads_max: usize) -> Arc<MemoryStage> {
-        MemoryStage::with_notes(bucket, rates, (uploads, uploads_max), Notes::default())
-    }
-
-    pub fn with_notes(
+    pub fn new(
         bucket: Bucket,
         rates: Arc<Rates>,
-        (uploads, uploads_max): (Uploads, usize),
+        uploads: Uploads,
+        uploads_max: usize,
         notes: Notes,
     ) -> Arc<MemoryStage> {
         Arc::new(MemoryStage {
@@ -216,7 +213,7 @@ impl MemoryStage {
             if place.is_none() {
                 place = self.places.acquire().await.ok();
             }
-            let Err(error) = self.bucket.put(name, body.clone()).await else { break };
+            let Err(error) = self.bucket.put(name, body.clone(), None).await else { break };
             tracing::error!(key = %name, %error, "upload failed; what this mount has done since is kept and waits for it");
             if !error.is_outage() {
                 // Metadata waits for the blocks behind this one until they are refused too.
@@ -291,7 +288,7 @@ impl MemoryStage {
     }
 
     /// Waits until an object is not on its way any more.
-    pub async fn uploaded(&self, name: BlockName) {
+    async fn uploaded(&self, name: BlockName) {
         self.until(|table| !table.numbers.contains_key(&name)).await;
     }
 
@@ -321,6 +318,7 @@ impl MemoryStage {
 mod tests {
     use super::*;
     use crate::BlockStore;
+    use crate::object::Priority;
     use crate::object::fault::FaultStore;
     use crate::object::{LocalStore, ObjectStore};
 
@@ -332,7 +330,8 @@ mod tests {
     }
 
     fn staged(objects: Arc<dyn ObjectStore>, uploads: &Uploads) -> BlockStore {
-        let memory_stage = Some(MemoryStage::new(objects.clone().into(), Arc::default(), uploads.clone(), 4));
+        let memory_stage =
+            Some(MemoryStage::new(objects.clone().into(), Arc::default(), uploads.clone(), 4, Notes::default()));
         BlockStore { memory_stage, ..objects.into() }
     }
 
@@ -348,15 +347,15 @@ mod tests {
     async fn a_put_returns_first_and_metadata_waits_until_it_is_stored() {
         let (stage, store, uploads) = stage("first").await;
         store.set(|faults| faults.put_delay = Duration::from_millis(50));
-        stage.put(A, body()).await.expect("takes it");
+        stage.put(A, body(), Some(false), None).await.expect("takes it");
         let begun = uploads.begun();
         assert!(uploads.stored() < begun, "it is on its way");
-        assert_eq!(stage.get(A).await.as_deref(), Ok(&b"abc"[..]));
-        assert_eq!(stage.get_range(A, 1..9).await.as_deref(), Ok(&b"bc"[..]));
+        assert_eq!(stage.get(A, Priority::Demand).await.as_deref(), Ok(&b"abc"[..]));
+        assert_eq!(stage.get_range(A, 1..9, Priority::Demand).await.as_deref(), Ok(&b"bc"[..]));
         uploads.reached(begun).await;
         assert_eq!(store.get(&A.key()).await.as_deref(), Ok(&b"abc"[..]));
         stage.delete(A).await.expect("deletes");
-        assert!(stage.get(A).await.is_err());
+        assert!(stage.get(A, Priority::Demand).await.is_err());
     }
 
     #[tokio::test]
@@ -374,10 +373,10 @@ mod tests {
     async fn while_the_store_is_slow_a_put_takes_as_long_as_the_store() {
         let (stage, store, uploads) = stage("slow").await;
         store.fail_next_puts(1);
-        stage.put(A, body()).await.expect("takes it");
+        stage.put(A, body(), Some(false), None).await.expect("takes it");
         tokio::time::sleep(UPLOAD_MAX).await;
         let begun = uploads.begun();
-        stage.put(B, body()).await.expect("stores it");
+        stage.put(B, body(), Some(false), None).await.expect("stores it");
         assert_eq!((uploads.begun(), store.get(&B.key()).await.as_deref()), (begun, Ok(&b"abc"[..])));
         stage.delete(A).await.expect("waits for its upload");
         assert_eq!(uploads.stored(), begun);

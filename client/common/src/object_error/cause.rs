@@ -79,7 +79,7 @@ impl Cause {
     }
 
     /// Whether the store itself refuses the keys or the request. If retries do not help, somebody must repair that.
-    pub fn is_own_refusal(self) -> bool {
+    pub(crate) fn is_own_refusal(self) -> bool {
         use Cause::*;
         matches!(self, Denied | WrongSecret | UnknownKey | NoBucket | NeedsVirtualHost | Refused)
     }

@@ -138,7 +138,7 @@ impl<M: MetaApi> Committer<M> {
             self.running_uploads.fetch_add(1, Relaxed);
             let (this, inode) = (self.clone(), inode.clone());
             task::spawn(async move {
-                inode.uploads.flow.scope(this.uploader.upload(&inode, job)).await;
+                this.uploader.upload(&inode, job).await;
                 this.running_uploads.fetch_sub(1, Relaxed);
                 inode.progress.notify_waiters();
                 this.commit_in_background(&inode);
@@ -343,7 +343,7 @@ impl<M: MetaApi> Committer<M> {
             if let Some(attr) = &reply.attr {
                 let end = batch.slices.last().map(|slice| range_of(slice).end);
                 let moved = batch.appended_at.is_some() && end != Some(attr.size);
-                state.commit(attr, (reply.found_version, moved || is_patched), &batch.slices);
+                state.commit(attr, reply.found_version, moved || is_patched, &batch.slices);
             }
             state.dirty.remove(&batch.seqs);
             state.rebase_pages(&batch.slices);
@@ -424,5 +424,28 @@ impl<M: MetaApi> Committer<M> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Tuning;
+    use crate::model_test::{fixture, small};
+    use crate::testing::FileCalls;
+
+    #[tokio::test]
+    async fn a_refusal_for_lack_of_room_keeps_the_data_and_is_remembered_until_the_cluster_has_room() {
+        let f = fixture(DataConfig { inline_max: 100, ..small() }, Tuning::default()).await;
+        let (committer, file) = (&f.data.committer, f.data.open(&f.meta.create(3)));
+        f.data.write(&file, 0, "x".into()).await.expect("write");
+        committer.seal(&file.inode, 1, 100);
+        f.meta.fail_next_commit(FsErrno::NoSpc.into());
+        assert_eq!(committer.commit_through(&file.inode, 1).await, Err(FsErrno::NoSpc.into()));
+        assert!(committer.was_short());
+        assert_eq!(committer.check_room(3).await, Ok(()));
+        assert!(!committer.was_short());
+        let attr = committer.commit_through(&file.inode, 1).await.expect("commits");
+        assert_eq!(attr.map(|attr| attr.size), Some(1));
     }
 }

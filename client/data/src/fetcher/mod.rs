@@ -254,10 +254,10 @@ impl<M: MetaApi> Fetcher<M> {
             });
         };
         let _pin = block.crc32c.is_none().then(|| self.blocks.store.imports.pin(block.id.slice_id));
-        match self.prefetcher.guesses.take(block, range.clone()).await? {
+        match self.prefetcher.prefetches.take(block, range.clone()).await? {
             Some(bytes) => Ok(vec![bytes]),
-            None if reader != Manner::Whole => self.parts.get_alone_as(block, range, manner).await,
-            None => self.parts.get_as(block, range, manner).await,
+            None if reader != Manner::Whole => self.parts.get_alone(block, range, manner).await,
+            None => self.parts.get(block, range, manner).await,
         }
     }
 
@@ -326,7 +326,7 @@ impl<M: MetaApi> Fetcher<M> {
 
     /// Drops a block from the caches of this machine.
     pub(crate) fn evict(&self, block: Block) {
-        self.prefetcher.guesses.forget(block.id);
+        self.prefetcher.prefetches.forget(block.id);
         self.parts.forget(block);
         self.blocks.store.forget(block.name());
     }
@@ -346,4 +346,29 @@ fn zeros(len: usize) -> Vec<Bytes> {
         left -= n;
     }
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Tuning;
+    use crate::model_test::{fixture, small};
+    use crate::testing::FileCalls;
+
+    #[tokio::test]
+    async fn each_view_has_its_own_end_and_planning_commits_nothing() {
+        let f = fixture(small(), Tuning::default()).await;
+        let (fetcher, file) = (&f.data.fetcher, f.data.open(&f.meta.create(3)));
+        f.data.write(&file, 0, "a".into()).await.expect("write");
+        f.data.flush(&file).await.expect("flush");
+        f.data.write(&file, 1, "b".into()).await.expect("write");
+        f.data.append(&file, "c".into()).await.expect("append");
+        fetcher.forget_slices(3);
+        for (view, shown) in [(View::Committed, "a"), (View::Settled, "ab"), (View::Dirty, "abc")] {
+            let (plan, size) = fetcher.plan_in_place(&file.inode, 0..10, view).await.expect("plans");
+            assert_eq!(size, shown.len() as u64);
+            assert_eq!(fetcher.gather(plan, Manner::Whole).await.expect("fetches").concat(), shown.as_bytes());
+        }
+        assert_eq!(f.meta.commits(), 1);
+    }
 }

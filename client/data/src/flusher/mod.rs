@@ -285,3 +285,44 @@ impl Scope {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Tuning;
+    use crate::model_test::{fixture, small};
+    use crate::testing::FileCalls;
+
+    #[tokio::test]
+    async fn a_scope_saves_its_files_and_no_others() {
+        let f = fixture(small(), Tuning::default()).await;
+        for (ino, quota) in [(3, 10), (4, 11), (5, 12)] {
+            let file = f.data.open(&pb::Attr { quota, ..f.meta.create(ino) });
+            f.data.write(&file, 0, "x".into()).await.expect("write");
+        }
+        for (scope, left) in [
+            (Scope::LeftBehind { exiting: None }, &[3, 4, 5][..]),
+            (Scope::Growing(Limit::Quota(11)), &[3, 5]),
+            (Scope::File(3), &[5]),
+            (Scope::All, &[]),
+        ] {
+            assert_eq!(f.data.flusher.flush(scope).await, Ok(()));
+            let unsaved: Vec<_> = f.data.files.unsaved_files().into_iter().map(|(ino, _)| ino).collect();
+            assert_eq!(unsaved, left, "{scope:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn after_a_failed_upload_the_scope_decides_about_a_retry_and_whether_the_data_is_late() {
+        let f = fixture(small(), Tuning::default()).await;
+        let file = f.data.open(&f.meta.create(3));
+        f.fault.set_puts_fail(true);
+        f.data.write(&file, 0, "x".into()).await.expect("write");
+        for (scope, puts, is_late) in
+            [(Scope::All, 1, false), (Scope::Batched(3), 1, false), (Scope::AllOrLate, 2, true)]
+        {
+            let _ = f.data.flusher.flush(scope).await;
+            assert_eq!((f.fault.counts().puts, file.inode.state.lock().late.is_some()), (puts, is_late), "{scope:?}");
+        }
+    }
+}

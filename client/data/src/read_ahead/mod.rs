@@ -73,7 +73,7 @@ impl<M: MetaApi> ReadAhead<M> {
     /// The last handle of a file is gone.
     pub(crate) fn closed(&self, ino: u64) {
         self.planner.lock().closed(ino);
-        self.prefetcher.guesses.closed(ino);
+        self.prefetcher.prefetches.closed(ino);
     }
 
     /// The kernel fills a single page. `is_fault` may block, so it is asked in the background, and ever more seldom.
@@ -93,7 +93,7 @@ impl<M: MetaApi> ReadAhead<M> {
         }
         let (ino, version) = (file.ino, file.inode.state.lock().own_since);
         let fetch_time = self.blocks.store.read_time(self.block_bytes.into());
-        let (about, outcome) = (File { ino, dir: file.dir(), size, version }, self.prefetcher.guesses.outcome(ino));
+        let (about, outcome) = (File { ino, dir: file.dir(), size, version }, self.prefetcher.prefetches.outcome(ino));
         let advice = {
             let mut planner = self.planner.lock();
             planner.learn(outcome);
@@ -104,7 +104,7 @@ impl<M: MetaApi> ReadAhead<M> {
             let known = self.fetcher.plan_now(ino, &file.inode.state.lock(), start..end, View::Dirty);
             self.prefetcher.hurry(ino, known.as_ref().map_or(plan, |(spans, _)| spans));
         }
-        for range in advice.guesses {
+        for range in advice.prefetches {
             let is_backward = range.end <= read.start;
             let known = self.fetcher.plan_now(ino, &file.inode.state.lock(), range.clone(), View::Dirty);
             if let Ok((spans, _)) = known {

@@ -1,5 +1,5 @@
-//! Pure: what was read of one file, through all its handles, and which of its bytes come next. No byte is guessed
-//! twice, and guesses that stay unread are a debt that makes the next ones smaller.
+//! Pure: what was read of one file, through all its handles, and which of its bytes come next. No byte is prefetched
+//! twice, and prefetches that stay unread are a debt that makes the next ones smaller.
 
 use super::runs::{LONG_BYTES, Run, Runs, STREAM_BYTES_MIN, Stride};
 use super::usage::Usage;
@@ -52,7 +52,7 @@ pub struct Terms {
     pub share: u64,
     /// Memory for all blocks, bytes.
     pub cache_bytes: u64,
-    /// Bytes that are guessed for each byte of evidence.
+    /// Bytes that are prefetched for each byte of evidence.
     pub stake: u64,
     /// How long the store takes for a block.
     pub fetch_time: Duration,
@@ -65,10 +65,10 @@ pub struct Terms {
 /// What to do about a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Advice {
-    /// For the read itself, and for the guesses.
+    /// For the read itself, and for the prefetches.
     pub manner: Manner,
     /// The most urgent one first.
-    pub guesses: Vec<Range<u64>>,
+    pub prefetches: Vec<Range<u64>>,
     /// The read, and what its reader will wait for next unless that is here.
     pub urgent: Option<Range<u64>>,
     /// Bytes around the read that the cache need not keep.
@@ -82,8 +82,8 @@ pub struct Pattern {
     read: Ranges,
     /// The longest range in `read`.
     longest: u64,
-    /// Guessed, and not read yet.
-    guessed: Ranges,
+    /// Prefetched, and not read yet.
+    prefetched: Ranges,
     waits: Waits,
     /// A read has waited since the last advice.
     has_waited: bool,
@@ -144,9 +144,10 @@ impl Pattern {
             let is_long = len >= STREAM_BYTES_MIN;
             let end = ahead_of_shuffled(&run, terms).end.clamp(read.end, read.end + terms.block_bytes).min(self.size);
             let urgent = is_long.then_some(read.start..end);
-            let guesses = if has_waited || is_long { self.for_shuffled(&run, has_waited, terms) } else { Vec::new() };
+            let prefetches =
+                if has_waited || is_long { self.for_shuffled(&run, has_waited, terms) } else { Vec::new() };
             self.is_streaming = self.read.bytes() < self.size;
-            return Advice { manner: Manner::Whole, guesses, urgent, spent };
+            return Advice { manner: Manner::Whole, prefetches, urgent, spent };
         }
         let is_asked = (has_waited || len >= STREAM_BYTES_MIN) && (!self.has_loader || self.makes_passes);
         let paid =
@@ -169,7 +170,7 @@ impl Pattern {
             (if read.start == 0 { Manner::Whole } else { Manner::Sparing }, Vec::new())
         };
         self.is_streaming = manner == Manner::Whole && self.size > terms.block_bytes && self.read.bytes() < self.size;
-        Advice { manner, guesses: self.take_new(wanted), urgent: None, spent }
+        Advice { manner, prefetches: self.take_new(wanted), urgent: None, spent }
     }
 
     /// A read has waited so long for its bytes.
@@ -192,7 +193,7 @@ impl Pattern {
     pub fn take_usage(&mut self, block_bytes: u64) -> Option<Usage> {
         let used = self.read.bytes();
         let in_blocks = self.read.bytes_of_blocks(block_bytes);
-        let brought = in_blocks.max(used + self.guessed.bytes()).min(self.size);
+        let brought = in_blocks.max(used + self.prefetched.bytes()).min(self.size);
         std::mem::take(&mut self.has_new_reads).then_some(Usage { used, unused: brought.saturating_sub(used) })
     }
 
@@ -203,9 +204,9 @@ impl Pattern {
         (usual <= SHORT_BYTES && run.bytes <= usual + usual / 8).then_some(usual)
     }
 
-    /// A guess was not made after all, or was dropped with so many fetched bytes.
+    /// A prefetch was not made after all, or was dropped with so many fetched bytes.
     pub fn lost(&mut self, range: &Range<u64>, wasted: u64) {
-        self.guessed.remove(range);
+        self.prefetched.remove(range);
         self.wasted += wasted;
     }
 
@@ -220,13 +221,13 @@ impl Pattern {
         let is_next_pass = is_repeated && self.is_nearly_read();
         self.has_follower = !is_next_pass && (self.has_follower || self.repeated > REPEATED_BYTES_MAX);
         let is_again = is_next_pass || self.repeated > (self.read.bytes() / 4).min(REPEATED_BYTES_MAX);
-        if is_again || self.read.count().max(self.guessed.count()) >= RANGES_MAX {
-            (self.read, self.guessed, self.repeated) = Default::default();
+        if is_again || self.read.count().max(self.prefetched.count()) >= RANGES_MAX {
+            (self.read, self.prefetched, self.repeated) = Default::default();
             (self.longest, self.wasted, self.runs.have_met, self.has_loader) = (0, 0, false, false);
             self.is_shuffled = false;
         }
         self.has_new_reads = true;
-        self.guessed.remove(read);
+        self.prefetched.remove(read);
         let solid = self.read.insert(read.clone());
         self.longest = self.longest.max(solid.end - solid.start);
         solid
@@ -268,23 +269,23 @@ impl Pattern {
         let unread = [run.range.end..self.size, 0..run.range.start].map(|side| self.read.gaps(side)).concat();
         if has_waited && Ranges::from_iter(unread.clone()).bytes_of_blocks(block) <= memory {
             // All the rest fits, so what was evicted comes back.
-            self.guessed = Ranges::default();
+            self.prefetched = Ranges::default();
         }
         let next = ahead_of_shuffled(run, terms);
         if has_waited {
-            self.guessed.remove(&next);
+            self.prefetched.remove(&next);
         }
-        let mut guesses = self.take_new(vec![next, run.range.start / block * block..run.range.start]);
+        let mut prefetches = self.take_new(vec![next, run.range.start / block * block..run.range.start]);
         let budget = if self.size > share { share - share / 16 } else { share };
-        let in_memory = memory.saturating_sub(self.guessed.bytes_of_blocks(block));
-        let mut blocks_count = in_memory.min(budget.saturating_sub(self.guessed.bytes())) / block;
-        let fitting = unread.into_iter().flat_map(|gap| self.guessed.gaps(gap)).map_while(|gap| {
+        let in_memory = memory.saturating_sub(self.prefetched.bytes_of_blocks(block));
+        let mut blocks_count = in_memory.min(budget.saturating_sub(self.prefetched.bytes())) / block;
+        let fitting = unread.into_iter().flat_map(|gap| self.prefetched.gaps(gap)).map_while(|gap| {
             let end = gap.end.min((gap.start / block + blocks_count) * block);
             blocks_count -= end.div_ceil(block) - gap.start / block;
             (end > gap.start).then_some(gap.start..end)
         });
-        guesses.extend(self.take_new(fitting.collect()));
-        guesses
+        prefetches.extend(self.take_new(fitting.collect()));
+        prefetches
     }
 
     fn for_any_order(&mut self, run: &Run, window: u64, has_waited: bool, terms: Terms) -> Vec<Range<u64>> {
@@ -297,7 +298,7 @@ impl Pattern {
             .map(|(bytes, is_backward)| beyond(run, bytes, is_backward, terms));
         if has_waited {
             // The unread rest of a block may have been evicted. What is still there is not fetched again.
-            wanted.iter().for_each(|range| self.guessed.remove(range));
+            wanted.iter().for_each(|range| self.prefetched.remove(range));
         }
         wanted.into()
     }
@@ -311,16 +312,16 @@ impl Pattern {
         // Blocks with holes need the memory more than a long window does.
         let window = if before + behind > LEADS_BYTES / 2 { window.min(2 * LEADS_BYTES) } else { window };
         if behind > LEADS_BYTES {
-            // What was guessed for the others may be evicted by now.
-            self.guessed.remove(&beyond(run, window.min(LEADS_BYTES), false, terms));
+            // What was prefetched for the others may be evicted by now.
+            self.prefetched.remove(&beyond(run, window.min(LEADS_BYTES), false, terms));
         }
         around(run, window, terms)
     }
 
     /// How far to read ahead of a run. Its length earns that, and so does the length of the runs before it.
     fn earned(&self, run: &Run, window: u64, terms: Terms) -> u64 {
-        let own = self.guessed.bytes_in(&beyond(run, window, run.is_backward, terms));
-        let debt = (self.guessed.bytes() - own + self.wasted).saturating_sub(self.read.bytes() / 8);
+        let own = self.prefetched.bytes_in(&beyond(run, window, run.is_backward, terms));
+        let debt = (self.prefetched.bytes() - own + self.wasted).saturating_sub(self.read.bytes() / 8);
         // A scan gets its window at once, because each step towards it takes a round trip.
         let is_scan = run.first == 0 && run.bytes >= SCAN_BYTES && self.size >= SCAN_FILE_BYTES_MIN;
         let stake = if is_scan { terms.stake * terms.stake } else { terms.stake };
@@ -328,14 +329,14 @@ impl Pattern {
         by_length.max(self.runs.usual_bytes().saturating_sub(run.bytes)).min(window)
     }
 
-    /// What is in the file, and neither read nor guessed.
+    /// What is in the file, and neither read nor prefetched.
     fn take_new(&mut self, wanted: Vec<Range<u64>>) -> Vec<Range<u64>> {
         let mut new = Vec::new();
         for range in wanted.into_iter().filter(|range| range.start < range.end.min(self.size)) {
             let unread = self.read.gaps(range.start..range.end.min(self.size));
-            let gaps: Vec<_> = unread.into_iter().flat_map(|gap| self.guessed.gaps(gap)).collect();
+            let gaps: Vec<_> = unread.into_iter().flat_map(|gap| self.prefetched.gaps(gap)).collect();
             for gap in gaps {
-                self.guessed.insert(gap.clone());
+                self.prefetched.insert(gap.clone());
                 new.push(gap);
             }
         }
@@ -343,7 +344,7 @@ impl Pattern {
     }
 }
 
-/// About `bytes` before or behind a run. It ends at a multiple of the block size, so most reads add no guess.
+/// About `bytes` before or behind a run. It ends at a multiple of the block size, so most reads add no prefetch.
 fn beyond(run: &Run, bytes: u64, is_backward: bool, terms: Terms) -> Range<u64> {
     let block = terms.block_bytes;
     match is_backward {

@@ -1,5 +1,5 @@
 //! Pure: decides for all files of a mount what is fetched ahead. It divides the budget among the files that are being
-//! read, and lowers the stake when guesses are wasted.
+//! read, and lowers the stake when prefetches are wasted.
 
 use super::pattern::{Advice, Pattern, Terms};
 use super::usage::Usage;
@@ -21,7 +21,7 @@ pub struct Bounds {
     pub block_bytes: u64,
     /// Memory for blocks, with the budget.
     pub cache_bytes: u64,
-    /// Memory for guesses.
+    /// Memory for prefetches.
     pub budget_bytes: u64,
     /// A block that is evicted from memory need not be fetched from the store again.
     pub has_disk: bool,
@@ -106,7 +106,7 @@ impl Planner {
         }
     }
 
-    /// Readers of guesses are named by their inodes.
+    /// Readers of prefetches are named by their inodes.
     pub fn learn(&mut self, outcome: Outcome) {
         self.used += outcome.used_bytes;
         for (bet, wasted) in outcome.lost {
@@ -120,7 +120,7 @@ impl Planner {
         }
     }
 
-    /// A guess had no room. A later read may bring it again.
+    /// A prefetch had no room. A later read may bring it again.
     pub fn refused(&mut self, ino: u64, range: &Range<u64>) {
         if let Some((_, pattern)) = self.files.peek_mut(&ino) {
             pattern.lost(range, 0);

@@ -24,7 +24,7 @@ struct Replay {
     fetched: HashMap<u64, Ranges>,
     misses: u64,
     read: u64,
-    guessed: u64,
+    prefetched: u64,
     /// Most bytes that were fetched and not read.
     unread_max: u64,
     /// As the last advice has it.
@@ -35,7 +35,7 @@ impl Replay {
     fn new(size_mib: u64) -> Replay {
         let (planner, size, pause) = (Planner::new(BOUNDS), size_mib * MIB, Duration::from_millis(1));
         let (now, fetched) = Default::default();
-        Replay { planner, size, now, pause, fetched, misses: 0, read: 0, guessed: 0, unread_max: 0, spent: 0..0 }
+        Replay { planner, size, now, pause, fetched, misses: 0, read: 0, prefetched: 0, unread_max: 0, spent: 0..0 }
     }
 
     fn read(&mut self, ino: u64, offset: u64, len: u64) -> Manner {
@@ -48,8 +48,8 @@ impl Replay {
             (self.misses, self.now) = (self.misses + 1, self.now + FETCH_TIME);
             self.planner.on_wait(ino, &read, if unit == BLOCK { FETCH_TIME } else { FETCH_TIME / 3 });
         }
-        self.guessed += advice.guesses.iter().map(|range| range.end - range.start).sum::<u64>();
-        for Range { start, end } in advice.guesses.into_iter().chain([read]) {
+        self.prefetched += advice.prefetches.iter().map(|range| range.end - range.start).sum::<u64>();
+        for Range { start, end } in advice.prefetches.into_iter().chain([read]) {
             fetched.insert(start / unit * unit..end.next_multiple_of(unit).min(self.size));
         }
         (self.read, self.now) = (self.read + len, self.now + self.pause.mul_f64(len as f64 / MIB as f64));
@@ -192,12 +192,12 @@ fn columns_of_varying_size_cost_little_more_than_their_bytes() {
 }
 
 #[test]
-fn random_reads_bring_no_guesses_also_beside_a_stream() {
+fn random_reads_bring_no_prefetches_also_beside_a_stream() {
     let (mut replay, mut random) = (Replay::new(2048), StdRng::seed_from_u64(1));
     for _ in 0..5000 {
         assert_eq!(replay.read(1, random.random_range(1..1 << 19) * 4096, 4096), Manner::Sparing);
     }
-    assert_eq!(replay.guessed, 0);
+    assert_eq!(replay.prefetched, 0);
     let mut stream_misses = 0;
     for at in 0..256 {
         (0..8).for_each(|_| _ = replay.read(2, random.random_range(1 << 18..1 << 19) * 4096, 4096));
@@ -329,9 +329,9 @@ fn the_stake_falls_with_waste_and_rises_with_use() {
     let mut replay = Replay::new(1024);
     let mut head = |ino, outcome| {
         replay.planner.learn(outcome);
-        replay.guessed = 0;
+        replay.prefetched = 0;
         replay.forwards(ino, 0..8);
-        replay.guessed / MIB
+        replay.prefetched / MIB
     };
     let first = head(1, Outcome::default());
     let lost = vec![(Bet { reader: 1, range: 8 * MIB..40 * MIB }, 32 * MIB)];
@@ -340,7 +340,7 @@ fn the_stake_falls_with_waste_and_rises_with_use() {
 }
 
 #[test]
-fn a_second_pass_and_a_refused_guess_are_fetched_again() {
+fn a_second_pass_and_a_refused_prefetch_are_fetched_again() {
     let mut replay = Replay::new(256);
     replay.forwards(1, 0..256);
     (replay.fetched, replay.misses) = Default::default();

@@ -11,6 +11,7 @@ use holdfast_blocks::cache::memory::MemCache;
 use holdfast_blocks::codec::cipher::Kept;
 use holdfast_blocks::codec::sums;
 use holdfast_blocks::keys::BlockName;
+use holdfast_blocks::object::Priority;
 use holdfast_blocks::{BlockError, BlockStore, Flaw, object};
 use holdfast_common::memory;
 use holdfast_common::metrics::{MEMBER_FETCHED_BYTES, MEMBER_FETCHES, MEMBER_READS, MEMBER_SERVED_BYTES};
@@ -212,8 +213,8 @@ impl Shelf {
     async fn fetch(&self, (name, range): &Key) -> Result<Bytes, Status> {
         self.count_fetch(1);
         let fetched = match range {
-            Some(range) => self.store.get_range(*name, range.clone()).await,
-            None => self.store.get(*name).await,
+            Some(range) => self.store.get_range(*name, range.clone(), Priority::Demand).await,
+            None => self.store.get(*name, Priority::Demand).await,
         };
         self.count_fetch(-1);
         let bytes = match fetched {
@@ -235,7 +236,7 @@ impl Shelf {
         let (Some(cipher), start) = (&self.store.cipher, range.as_ref().map_or(0, |range| range.start)) else {
             return Ok(bytes);
         };
-        Ok(cipher.crypt(Kept::Cache, (name.slice_id, name.index), start, &bytes))
+        Ok(cipher.crypt(Kept::Cache, name.slice_id, name.index, start, &bytes))
     }
 
     fn count_fetch(&self, change: isize) {

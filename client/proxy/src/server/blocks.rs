@@ -10,7 +10,7 @@ use futures::stream;
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_blocks::codec::sums;
 use holdfast_blocks::keys::BlockName;
-use holdfast_blocks::object::ObjectError;
+use holdfast_blocks::object::{ObjectError, Priority};
 use holdfast_blocks::{BlockError, Flaw};
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
@@ -171,7 +171,7 @@ impl Blocks {
         if range.start >= name.len.into() || !self.is_own(name).await? {
             return Err(not_shown());
         }
-        match self.proxy.bucket.get_range(name, range).await {
+        match self.proxy.bucket.get_range(name, range, Priority::Demand).await {
             Ok(bytes) => Ok(vec![bytes]),
             Err(BlockError::Flawed(..)) => Err(not_shown()),
             Err(BlockError::Store(error)) => Err(unavailable("read a block", &error)),

@@ -289,8 +289,8 @@ impl Parts {
             disks::start(&mut stores.blocks, (disks, locked.unwrap_or_default()), &settings, &data, read_only).await;
         }
         if let Some(uploads) = meta.uploads().filter(|_| setup.stages_in_memory) {
-            let (bucket, uploads) = (stores.blocks.bucket.clone(), (uploads, data.uploads_max));
-            let stage = MemoryStage::with_notes(bucket, rates, uploads, meta.notes());
+            let bucket = stores.blocks.bucket.clone();
+            let stage = MemoryStage::new(bucket, rates, uploads, data.uploads_max, meta.notes());
             stores.blocks.memory_stage = Some(stage);
         }
         if let Some(mut group) = setup.group.clone() {

@@ -3,7 +3,7 @@
 
 use holdfast_blocks::Bucket;
 use holdfast_blocks::keys::BlockName;
-use holdfast_blocks::object::ObjectError;
+use holdfast_blocks::object::{Extent, ObjectError, Priority};
 use holdfast_common::error::ClientError;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
@@ -37,7 +37,8 @@ impl Unreadable {
         if !store_answers(bucket).await {
             return Err(error.into());
         }
-        match bucket.objects().get_sized(&bucket.key(block), block.len.into()).await {
+        let extent = Extent::Whole { len: block.len.into() };
+        match bucket.objects().read(&bucket.key(block), extent, Priority::Demand).await {
             Ok(_) | Err(ObjectError::NotFound(_)) => Ok(None),
             Err(error) if store_answers(bucket).await => Ok(Some(error)),
             Err(error) => Err(error.into()),

@@ -9,6 +9,7 @@ use crate::transfer::watched::Watched;
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_blocks::object::Priority;
 use holdfast_blocks::object::permissions::Permissions;
 use holdfast_blocks::object::source::{Entry, Posix};
 use holdfast_common::error::ClientError;
@@ -83,7 +84,11 @@ pub async fn describe(run: &Run<'_>, mut entry: Entry) -> Result<Option<Item>, C
     if posix.is_link && posix.target.is_none() && (1..=SYMLINK_BYTES_MAX as u64).contains(&entry.size) {
         let (version, size) = (entry.version.clone(), entry.size);
         let origin = pb::Origin { key: key.clone(), version, size, ..Default::default() };
-        let read = run.watched.ask(source.read(&origin, 0..size)).await?.inspect_err(|error| run.failed(&key, error));
+        let read = run
+            .watched
+            .ask(source.read(&origin, 0..size, Priority::Demand))
+            .await?
+            .inspect_err(|error| run.failed(&key, error));
         let Ok(target) = read else { return Ok(None) };
         posix.target = Some(Bytes::copy_from_slice(&target));
     }

@@ -5,7 +5,7 @@ use super::{DiskCache, DiskConfig};
 use crate::codec::sums;
 use crate::keys::BlockName;
 use crate::object::fault::FaultStore;
-use crate::object::{LocalStore, ObjectStore};
+use crate::object::{LocalStore, ObjectStore, Priority};
 use crate::store::BlockStore;
 use bytes::Bytes;
 use std::fs;
@@ -47,7 +47,7 @@ impl Setup {
 
     async fn put(&self, mount: &BlockStore, number: u64) -> BlockName {
         let (name, bytes) = block(number);
-        mount.put(name, sums::seal(bytes).0).await.expect("stores");
+        mount.put(name, sums::seal(bytes).0, Some(false), None).await.expect("stores");
         name
     }
 
@@ -92,13 +92,15 @@ async fn what_one_mount_has_written_or_read_the_next_one_has_without_the_store()
     until("the write", || has(&first, name)).await;
     drop(first);
     let second = setup.mount(&setup.config());
-    let found = second.get(name).await.expect("reads");
+    let found = second.get(name, Priority::Demand).await.expect("reads");
     assert!(found[..LEN as usize] == block(1).1);
-    assert!(second.get_range(name, 65_536..131_072).await.expect("reads") == block(1).1[65_536..131_072]);
+    assert!(
+        second.get_range(name, 65_536..131_072, Priority::Demand).await.expect("reads") == block(1).1[65_536..131_072]
+    );
     assert_eq!(setup.gets(), 0);
     second.forget(name);
     until("the removal", || !has(&second, name)).await;
-    assert!(second.get(name).await.expect("reads")[..LEN as usize] == block(1).1);
+    assert!(second.get(name, Priority::Demand).await.expect("reads")[..LEN as usize] == block(1).1);
     assert_eq!(setup.gets(), 1);
     until("the write", || has(&second, name)).await;
 }
@@ -111,11 +113,11 @@ async fn parts_are_kept_alone() {
     let name = setup.put(&mount, 1).await;
     let tail = u64::from(LEN) - 1..u64::from(LEN) + 20;
     for range in [0..65_536, tail] {
-        let first = mount.get_range(name, range.clone()).await.expect("reads");
+        let first = mount.get_range(name, range.clone(), Priority::Demand).await.expect("reads");
         until("the write", || setup.file(name).exists()).await;
         tokio::time::sleep(Duration::from_millis(50)).await;
         let gets = setup.gets();
-        assert!(mount.get_range(name, range).await.expect("reads") == first);
+        assert!(mount.get_range(name, range, Priority::Demand).await.expect("reads") == first);
         assert_eq!(setup.gets(), gets, "it is here");
     }
     assert!(!has(&mount, name), "only a part is here");
@@ -132,18 +134,18 @@ async fn a_damaged_file_is_missing_and_a_damaged_object_is_asked_for_again() {
     let mut stored = fs::read(setup.file(name)).expect("reads");
     stored[100_000] ^= 1;
     fs::write(setup.file(name), stored).expect("writes");
-    assert!(mount.get(name).await.expect("reads")[..LEN as usize] == block(1).1);
+    assert!(mount.get(name, Priority::Demand).await.expect("reads")[..LEN as usize] == block(1).1);
     assert_eq!(setup.gets(), 1);
     // The store sends a wrong byte, and the cache keeps it with a checksum that fits.
     mount.forget(name);
     until("the removal", || !setup.file(name).exists()).await;
     setup.store.set(|faults| faults.get_wrong_next = 1);
-    let wrong = mount.get(name).await.expect("reads");
+    let wrong = mount.get(name, Priority::Demand).await.expect("reads");
     assert!(wrong[..LEN as usize] != block(1).1);
     assert!(mount.get_again(name).await.expect("reads")[..LEN as usize] == block(1).1);
     until("the write", || has(&mount, name)).await;
     tokio::time::sleep(Duration::from_millis(50)).await;
-    assert!(mount.get(name).await.expect("reads")[..LEN as usize] == block(1).1);
+    assert!(mount.get(name, Priority::Demand).await.expect("reads")[..LEN as usize] == block(1).1);
     assert_eq!(setup.gets(), 3);
 }
 
@@ -154,7 +156,7 @@ async fn two_mounts_keep_one_cache_within_its_size_and_what_is_used_stays() {
     let (one, other) = (setup.mount(&config), setup.mount(&config));
     let name = setup.put(&one, 0).await;
     until("the write", || has(&one, name)).await;
-    one.get(name).await.expect("reads");
+    one.get(name, Priority::Demand).await.expect("reads");
     for number in 1..80 {
         setup.put(if number % 2 == 0 { &one } else { &other }, number).await;
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -177,18 +179,21 @@ async fn a_disk_that_hangs_is_gone_or_full_costs_no_read() {
     // Nobody ever writes to this pipe, so its open waits.
     fs::remove_file(setup.file(name)).expect("removes");
     nix::unistd::mkfifo(&setup.file(name), nix::sys::stat::Mode::S_IRWXU).expect("makes a pipe");
-    assert!(mount.get(name).await.expect("reads")[..LEN as usize] == block(1).1);
-    assert!(mount.get(name).await.expect("reads")[..LEN as usize] == block(1).1, "the disk is left out");
+    assert!(mount.get(name, Priority::Demand).await.expect("reads")[..LEN as usize] == block(1).1);
+    assert!(
+        mount.get(name, Priority::Demand).await.expect("reads")[..LEN as usize] == block(1).1,
+        "the disk is left out"
+    );
     assert_eq!(setup.gets(), 2);
     // Lets the thread end.
     fs::OpenOptions::new().write(true).open(setup.file(name)).expect("opens");
 
     let gone = setup.mount(&DiskConfig { dirs: vec!["/proc/nothing".into()], ..setup.config() });
-    assert!(gone.get(name).await.is_ok());
+    assert!(gone.get(name, Priority::Demand).await.is_ok());
     let full = setup.mount(&DiskConfig { free_ratio: 0.9999, ..setup.config() });
     let name = setup.put(&full, 2).await;
     tokio::time::sleep(Duration::from_millis(100)).await;
-    assert!(full.get(name).await.is_ok() && !has(&full, name), "others need the disk");
+    assert!(full.get(name, Priority::Demand).await.is_ok() && !has(&full, name), "others need the disk");
 }
 
 #[tokio::test]

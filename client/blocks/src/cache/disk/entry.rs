@@ -54,7 +54,7 @@ impl Layout {
     }
 
     /// The most that the file of a whole object takes on a disk.
-    pub fn file_bytes(self) -> u64 {
+    pub(crate) fn file_bytes(self) -> u64 {
         let sums = if self.len >= BLOCK_BYTES_MIN { (self.len as usize).div_ceil(PAGE_BYTES) * SUM_BYTES } else { 0 };
         (self.page_sums_at() + sums.next_multiple_of(PAGE_BYTES)) as u64
     }
@@ -144,7 +144,7 @@ fn directly<T>(file: &File, layout: Layout, mut work: impl FnMut() -> io::Result
 }
 
 /// Adds pieces to a file, which may be empty. Others may do the same.
-pub fn write_some(file: &File, layout: Layout, slots: Slots, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn write_some(file: &File, layout: Layout, slots: Slots, bytes: &[u8]) -> io::Result<()> {
     let from = layout.place(slots.start).start;
     file.write_all_at(bytes, (layout.header_len() + from) as u64)?;
     for number in slots {

@@ -174,7 +174,7 @@ impl Room {
         let over = if is_over { used + coming - share(SPARE_PERCENT) } else { 0 };
         let lacks = self.lacks(coming);
         let gone = match lacks > over || is_full {
-            true => self.free_disk(own.files, (over, lacks), now),
+            true => self.free_disk(own.files, over, lacks, now),
             false => eviction::choose(own.files, over),
         };
         remove(&self.dir, &gone)?;
@@ -186,7 +186,7 @@ impl Room {
 
     /// Evicts files of other volumes for the bytes that the disk lacks. Returns the own files that must go as well:
     /// `over` bytes or more.
-    fn free_disk(&self, own: Vec<Cached>, (over, lacks): (u64, u64), now: i64) -> Vec<Cached> {
+    fn free_disk(&self, own: Vec<Cached>, over: u64, lacks: u64, now: i64) -> Vec<Cached> {
         let dirs = listing::neighbours(&self.dir);
         let others: Vec<_> = dirs.iter().map(|dir| listing::list(dir, now).unwrap_or_default().files).collect();
         let total = bytes_of(&own) + others.iter().map(|files| bytes_of(files)).sum::<u64>();

@@ -10,7 +10,7 @@ pub fn lacking(dir: &Path, free_ratio: f64) -> io::Result<u64> {
 }
 
 /// The same once `coming` bytes are written.
-pub fn lacking_after(dir: &Path, free_ratio: f64, coming: u64) -> io::Result<u64> {
+pub(crate) fn lacking_after(dir: &Path, free_ratio: f64, coming: u64) -> io::Result<u64> {
     let about = nix::sys::statvfs::statvfs(dir)?;
     let short = |all: u64, free: u64, more: u64| ((all as f64 * free_ratio) as u64 + more).saturating_sub(free);
     // Some filesystems say that they have no blocks, too.

@@ -113,7 +113,7 @@ impl Shared {
         // SAFETY: both names end with a zero, and the buffer has the length that is given.
         let len = unsafe { libc::lgetxattr(name.as_ptr(), MARK.as_ptr(), text.as_mut_ptr().cast(), text.len()) };
         let text = String::from_utf8_lossy(&text[..usize::try_from(len).unwrap_or_default()]);
-        Ok(Some(inspected(&self.seal, (key, meta.len(), &state(&meta)), &text)))
+        Ok(Some(inspected(&self.seal, key, meta.len(), &state(&meta), &text)))
     }
 
     fn set_mark(&self, key: &str, file: &File, mark: Mark) -> io::Result<()> {

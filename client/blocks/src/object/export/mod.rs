@@ -69,7 +69,7 @@ pub struct Found {
 /// The same with the number of marks that it has, whether their seals fit or not.
 type Inspected = Option<(Found, usize)>;
 
-fn inspected(seal: &Seal, (key, size, state): (&str, u64, &str), text: &str) -> (Found, usize) {
+fn inspected(seal: &Seal, key: &str, size: u64, state: &str, text: &str) -> (Found, usize) {
     (Found { size, mark: seal.mark(key, state, text) }, mark::marks_in(text).count())
 }
 

@@ -5,9 +5,9 @@ use super::mark::Seal;
 use super::{
     Buffers, Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, inspected, keys, ranges, too_long,
 };
+use crate::object::attempt::Attempt;
 use crate::object::permissions::Permissions;
 use crate::object::place::decoded;
-use crate::object::progress::Progress;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
 use crate::object::settings::Settings;
@@ -112,7 +112,7 @@ impl Remote {
         let got = self.bucket.get_opts(&self.path(key)?, GetOptions { head: true, ..Default::default() }).await;
         Ok(self.unless_missing(got)?.map(|got| {
             let (size, text) = (got.meta.size, got.attributes.get(&Attribute::Metadata(MARK.into())));
-            inspected(&self.seal, (key, size, &size.to_string()), text.map_or("", |text| text))
+            inspected(&self.seal, key, size, &size.to_string(), text.map_or("", |text| text))
         }))
     }
 
@@ -122,7 +122,7 @@ impl Remote {
             let put = self.bucket.put_opts(&path, bytes.clone().into(), self.attributes(key, size, mark, way).into());
             put.await.map(drop).map_err(|error| self.failure(&error))
         };
-        self.policy.retry(None, ("put", key), size, once).await
+        self.policy.retry(None, "put", key, size, once).await
     }
 
     async fn put_parts(&self, key: &str, content: &dyn Content, mark: Mark) -> Result<(), ObjectError> {
@@ -132,7 +132,7 @@ impl Remote {
             let begun = self.bucket.put_multipart_opts(&path, attributes.into()).await;
             begun.map_err(|error| self.failure(&error))
         };
-        let mut upload = self.policy.retry(None, ("put", key), 0, begin).await?;
+        let mut upload = self.policy.retry(None, "put", key, 0, begin).await?;
         let sent = self.send_parts(&mut *upload, content).await;
         // After a lost reply, the store has joined the parts, and no longer knows the upload.
         if sent.is_err() && self.find(key).await == Ok(Some(Found { size: content.size(), mark: Some(mark) })) {
@@ -171,7 +171,7 @@ impl Remote {
         request: impl Future<Output = object_store::Result<T>>,
         answer_max: Duration,
     ) -> Result<T, ObjectError> {
-        let answer = Arc::new(Progress::default()).watch(self.policy.attempt_max, answer_max, request).await;
+        let answer = Attempt::new(true).watch(self.policy.attempt_max, answer_max, request).await;
         let answer = answer.ok_or_else(|| ObjectError::unavailable("no answer in time"))?;
         answer.map_err(|error| self.failure(&error))
     }
@@ -203,7 +203,7 @@ impl Target for Remote {
 
     async fn inspect(&self, key: &str) -> Result<Inspected, ObjectError> {
         if !key.ends_with('/') {
-            return self.policy.retry(None, ("head", key), 0, || self.head(key)).await;
+            return self.policy.retry(None, "head", key, 0, || self.head(key)).await;
         }
         // Servers that keep objects in a filesystem fail here, or answer for a file of that name. Only a mark is proof.
         let found = tokio::time::timeout(self.policy.attempt_max, self.head(key)).await;
@@ -233,7 +233,7 @@ impl Target for Remote {
     async fn delete(&self, key: &str) -> Result<bool, ObjectError> {
         let path = self.path(key)?;
         let once = || async { self.unless_missing(self.bucket.delete(&path).await) };
-        self.policy.retry(None, ("delete", key), 0, once).await?;
+        self.policy.retry(None, "delete", key, 0, once).await?;
         Ok(true)
     }
 }

@@ -5,9 +5,9 @@ use super::mark::Seal;
 use super::{
     Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, folders, inspected, keys, ranges, too_long,
 };
+use crate::object::attempt::Attempt;
 use crate::object::permissions::Permissions;
 use crate::object::pool::Pool;
-use crate::object::progress::Progress;
 use crate::object::refusals::Refusals;
 use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
@@ -78,7 +78,8 @@ impl Webdav {
     /// Makes a request until it has an answer. The answer is a success, or has one of the `expected` statuses.
     async fn ask(
         &self,
-        (method, key): (&'static str, &str),
+        method: &'static str,
+        key: &str,
         expected: &[u16],
         complete: impl Fn(RequestBuilder) -> RequestBuilder + Sync,
     ) -> Result<Response, ObjectError> {
@@ -109,7 +110,7 @@ impl Webdav {
             let failed = Reply { intent: Intent::Write, status, headers: reply.headers().clone(), ..Reply::default() };
             Err(failed.error().map_detail(|detail| format!("{detail} to {method}")))
         };
-        self.policy.retry(None, (method, key), PART_BYTES, once).await
+        self.policy.retry(None, method, key, PART_BYTES, once).await
     }
 
     /// Whether a reply may be that of a proxy whose server is away.
@@ -144,7 +145,7 @@ impl Webdav {
         if key.ends_with('/') {
             return Ok(Some((0, String::new())));
         }
-        let reply = self.ask(("HEAD", key), &[404, 405], |request| request).await?;
+        let reply = self.ask("HEAD", key, &[404, 405], |request| request).await?;
         let header = |name| reply.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let size = match header(CONTENT_LENGTH).parse() {
             Err(_) if reply.status().is_success() => self.listed_size(key).await?,
@@ -159,7 +160,7 @@ impl Webdav {
     async fn listed_size(&self, key: &str) -> Result<u64, ObjectError> {
         let wanted = "<D:prop><D:getcontentlength/></D:prop>";
         let find = |request: RequestBuilder| xml(request.header("depth", "0"), "propfind", wanted);
-        let body = self.body(self.ask(("PROPFIND", key), &[], find).await?, REPLY_BYTES_MAX).await?;
+        let body = self.body(self.ask("PROPFIND", key, &[], find).await?, REPLY_BYTES_MAX).await?;
         let size = listing::parse(&body).ok().and_then(|page| Some(page.entries.first()?.size));
         size.ok_or_else(|| ObjectError::refused("the server does not say the size of a file"))
     }
@@ -169,7 +170,7 @@ impl Webdav {
             return Ok(());
         }
         let set = format!("<D:set><D:prop><{PROPERTY}>{}</mark></D:prop></D:set>", self.seal.text(key, state, mark));
-        let is_kept = self.policy.retry(None, ("mark", key), PART_BYTES, || self.set_property(key, &set)).await?;
+        let is_kept = self.policy.retry(None, "mark", key, PART_BYTES, || self.set_property(key, &set)).await?;
         self.keeps_marks.fetch_and(is_kept, Relaxed);
         Ok(())
     }
@@ -177,7 +178,7 @@ impl Webdav {
     /// False: the server keeps no such properties.
     async fn set_property(&self, key: &str, set: &str) -> Result<bool, ObjectError> {
         let update = |request| xml(request, "propertyupdate", set);
-        let reply = self.ask(("PROPPATCH", key), &[400, 403, 405, 501], update).await?;
+        let reply = self.ask("PROPPATCH", key, &[400, 403, 405, 501], update).await?;
         let status = reply.status();
         let body = self.body(reply, REPLY_BYTES_MAX).await?;
         if status != StatusCode::MULTI_STATUS {
@@ -205,7 +206,7 @@ impl Webdav {
     async fn make_folder(&self, folder: &str) -> Result<(), ObjectError> {
         // 405: it exists. The top may exist where this user makes nothing.
         let expected: &[u16] = if folder.is_empty() { &[403, 405] } else { &[405] };
-        let is_new = self.ask(("MKCOL", folder), expected, |request| request).await?.status().is_success();
+        let is_new = self.ask("MKCOL", folder, expected, |request| request).await?.status().is_success();
         if is_new && !folder.is_empty() { self.set_mark(folder, "", Mark::default()).await } else { Ok(()) }
     }
 }
@@ -217,7 +218,8 @@ fn xml(request: RequestBuilder, element: &str, inside: &str) -> RequestBuilder {
 
 /// The content as the body of this task's request. While the volume is slow, the server is not blamed for it.
 fn streamed(content: Arc<dyn Content>) -> reqwest::Body {
-    let (progress, sent) = (Progress::current(), Progress::current());
+    let progress = Attempt::current().progress.clone();
+    let sent = progress.clone();
     let steps = stream::iter(ranges(content.size(), PART_BYTES)).then(move |range| {
         let (content, progress) = (content.clone(), progress.clone());
         async move {
@@ -255,12 +257,12 @@ impl Target for Webdav {
         let Some((size, state)) = self.state(key).await? else { return Ok(None) };
         let wanted = format!("<D:prop><{PROPERTY}/></D:prop>");
         let find = |request: RequestBuilder| xml(request.header("depth", "0"), "propfind", &wanted);
-        let reply = self.ask(("PROPFIND", key), &[404], find).await?;
+        let reply = self.ask("PROPFIND", key, &[404], find).await?;
         if !reply.status().is_success() {
             return Ok(None);
         }
         let body = self.body(reply, REPLY_BYTES_MAX).await?;
-        Ok(Some(inspected(&self.seal, (key, size, &state), &String::from_utf8_lossy(&body))))
+        Ok(Some(inspected(&self.seal, key, size, &state, &String::from_utf8_lossy(&body))))
     }
 
     async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError> {
@@ -269,7 +271,7 @@ impl Target for Webdav {
         let put = |request: RequestBuilder| {
             request.header(CONTENT_LENGTH, size).header(CONTENT_TYPE, content_type(key)).body(streamed(content.clone()))
         };
-        self.ask(("PUT", key), &[], put).await?;
+        self.ask("PUT", key, &[], put).await?;
         // Servers may report success for an object that they do not have.
         match self.state(key).await? {
             Some((stored, state)) if stored == size => self.set_mark(key, &state, mark).await,
@@ -286,14 +288,14 @@ impl Target for Webdav {
         if key.ends_with('/') && self.list(key).try_next().await?.is_some() {
             return Ok(false);
         }
-        self.ask(("DELETE", key), &[404], |request| request).await?;
+        self.ask("DELETE", key, &[404], |request| request).await?;
         Ok(true)
     }
 
     async fn has(&self, key: &str, content: &dyn Content) -> Result<bool, ObjectError> {
         for range in ranges(content.size(), PART_BYTES) {
             let asked = format!("bytes={}-{}", range.start, range.end - 1);
-            let reply = self.ask(("GET", key), &[404, 416], |request| request.header(RANGE, &asked)).await?;
+            let reply = self.ask("GET", key, &[404, 416], |request| request.header(RANGE, &asked)).await?;
             let is_that_range = reply.status() == StatusCode::PARTIAL_CONTENT || content.size() <= PART_BYTES;
             if !(reply.status().is_success() && is_that_range)
                 || self.body(reply, PART_BYTES as usize + 1).await? != content.read(range).await?

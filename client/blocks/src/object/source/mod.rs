@@ -11,7 +11,7 @@ use super::permissions::Permissions;
 use super::rates::Rates;
 use super::refusals::Refusals;
 use super::retry::Requests;
-use super::{ObjectError, aside, kinds};
+use super::{ObjectError, Priority, aside, kinds};
 use bytes::Bytes;
 use futures::FutureExt;
 use holdfast_common::error::ClientError;
@@ -108,7 +108,12 @@ impl Source {
     ///
     /// # Errors
     /// `NotFound`: the object has another version by now, or is gone.
-    pub async fn read(&self, origin: &pb::Origin, range: Range<u64>) -> Result<Bytes, ObjectError> {
+    pub async fn read(
+        &self,
+        origin: &pb::Origin,
+        range: Range<u64>,
+        priority: Priority<'_>,
+    ) -> Result<Bytes, ObjectError> {
         checked(&origin.key)?;
         let read = || async {
             match &self.backend {
@@ -120,7 +125,7 @@ impl Source {
             }
         };
         // Boxed, or the futures of all callers nest too deeply for the compiler.
-        self.requests.read(&self.name_of(&origin.key), range.end - range.start, || read().boxed()).await
+        self.requests.read(&self.name_of(&origin.key), range.end - range.start, priority, || read().boxed()).await
     }
 
     /// The object that has this key now, without its bytes. None: there is none.
@@ -190,7 +195,7 @@ impl Source {
 
     /// How long a read of `len` bytes takes on a free line, as far as it was measured.
     pub fn read_time(&self, len: u64) -> Option<Duration> {
-        self.requests.line.read_time(len)
+        self.requests.scheduler.read_time(len)
     }
 }
 

@@ -5,9 +5,9 @@ use super::pages::{self, Entry, Page, bare_etag};
 use super::printable;
 use crate::object::answers::{self, RawHeaders};
 use crate::object::kinds::percent_decoded;
+use crate::object::raw_page;
 use crate::object::remote::{Cleaner, received};
 use crate::object::settings::Opened;
-use crate::object::wire::raw_page;
 use crate::object::{Cause, ObjectError};
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -122,13 +122,17 @@ impl Server {
     async fn page(
         &self,
         pages: &dyn PaginatedListStore,
-        (folder, token): (&str, &str),
+        folder: &str,
+        token: &str,
     ) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
         let page_token = (!token.is_empty()).then(|| token.to_owned());
         let prefix = format!("{}{folder}", self.prefix);
         let prefix = Some(&*prefix).filter(|prefix| !prefix.is_empty());
-        let list = pages.list_paginated(prefix, PaginatedListOptions { page_token, ..Default::default() });
-        let Page { entries, next } = self.parsed("", raw_page(list).await)?;
+        let list = pages.list_paginated(
+            prefix,
+            PaginatedListOptions { page_token, extensions: raw_page::extensions(), ..Default::default() },
+        );
+        let Page { entries, next } = self.parsed("", raw_page::take(list.await))?;
         if next.as_deref() == Some(token) {
             return Err(ObjectError::refused("the store lists the same page again and again"));
         }
@@ -139,7 +143,7 @@ impl Server {
     async fn collection(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
         let path = self.path(dir.as_bytes())?;
         let list = self.opened.bucket.list_with_delimiter(Some(&path).filter(|_| !dir.is_empty()));
-        let entries = match self.parsed(dir, raw_page(list).await) {
+        let entries = match self.parsed(dir, raw_page::take(list.await)) {
             // Somebody has just removed it.
             Err(failure) if failure.is(Cause::Missing) && !dir.is_empty() => Vec::new(),
             page => page?.entries,
@@ -198,7 +202,7 @@ impl Walk<'_> {
     pub async fn page(&mut self) -> Result<Option<Vec<Entry>>, ObjectError> {
         let (server, now) = (self.server, self.due.split_off(self.due.len().saturating_sub(COLLECTIONS_MAX)));
         let list = async |due: &str| match &server.opened.pages {
-            Some(pages) => server.page(&**pages, (&self.folder, due)).await,
+            Some(pages) => server.page(&**pages, &self.folder, due).await,
             None if self.unfinished.is_none() => server.collection_unless_closed(due).await,
             None => server.collection_of_target(due).await,
         };

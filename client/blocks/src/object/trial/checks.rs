@@ -4,7 +4,7 @@
 use super::{Trial, Verdict, noise, speed, wrong};
 use crate::codec::sums;
 use crate::object::export::{Mark, PART_BYTES};
-use crate::object::{Cause, DELETE_ALL_MAX, ObjectError, open};
+use crate::object::{Cause, DELETE_ALL_MAX, Extent, ObjectError, Priority, open};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -88,7 +88,7 @@ fn same(got: &[u8], expected: &[u8]) -> Result<(), ObjectError> {
 /// Puts an object, and reads it at once.
 async fn stored(trial: &Trial, key: &str, bytes: Bytes) -> Result<(), ObjectError> {
     trial.put(key, bytes.clone()).await?;
-    match trial.store.get_sized(key, bytes.len() as u64).await {
+    match trial.store.read(key, Extent::Whole { len: bytes.len() as u64 }, Priority::Demand).await {
         Err(ObjectError::NotFound(_)) => {
             trial.advise("--option verify_puts=true");
             Err(wrong("the store has reported success, but does not have the object"))
@@ -212,11 +212,11 @@ async fn versions(trial: &Trial) -> Verdict {
     let (key, bytes) = ("versions/a", noise(100));
     trial.put(key, bytes.clone()).await?;
     let old = origin(trial, key).await?;
-    same(&trial.source.read(&old, 1..99).await?, &bytes[1..99])?;
+    same(&trial.source.read(&old, 1..99, Priority::Demand).await?, &bytes[1..99])?;
     for pause in [Duration::ZERO, ETAG_TICK] {
         tokio::time::sleep(pause).await;
         trial.put(key, noise(100)).await?;
-        match trial.source.read(&old, 1..99).await {
+        match trial.source.read(&old, 1..99, Priority::Demand).await {
             Err(ObjectError::NotFound(_)) => {
                 return Ok((!pause.is_zero()).then(|| "two changes within a second may have one ETag".to_owned()));
             }
@@ -242,7 +242,7 @@ async fn names(trial: &Trial) -> Verdict {
             let mut origin = origin(trial, name).await?;
             // An import takes the version of the listing, if that has one.
             origin.version = if entry.version.is_empty() { origin.version } else { entry.version };
-            match trial.source.read(&origin, 0..name.len() as u64).await {
+            match trial.source.read(&origin, 0..name.len() as u64, Priority::Demand).await {
                 Err(ObjectError::NotFound(_)) => return Err(wrong("listings and reads have different ETags")),
                 read => same(&read?, name.as_bytes())?,
             }
@@ -264,6 +264,6 @@ async fn metadata(trial: &Trial) -> Verdict {
 async fn large_object(trial: &Trial) -> Verdict {
     let (bytes, start) = (noise(PART_BYTES as usize + 100), PART_BYTES - 100);
     export(trial, "large/a", bytes.clone()).await?;
-    let read = trial.source.read(&origin(trial, "large/a").await?, start..start + 200).await?;
+    let read = trial.source.read(&origin(trial, "large/a").await?, start..start + 200, Priority::Demand).await?;
     same(&read, &bytes[start as usize..]).map(|()| None)
 }

@@ -1,7 +1,7 @@
 //! Measures latency with one request at a time, and throughput with many. Each measurement ends after some seconds.
 
 use super::{Trial, Verdict, noise, wrong};
-use crate::object::{Body, ObjectError};
+use crate::object::{Body, Extent, ObjectError, Priority};
 use futures::{StreamExt, future, stream};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -52,11 +52,30 @@ pub async fn repeat<F: Future<Output = Result<(), ObjectError>>>(
     numbers.map(timed).buffer_unordered(at_once).collect::<Vec<_>>().await.into_iter().collect()
 }
 
+/// The requests of one measurement.
+struct Load {
+    at_once: usize,
+    count: usize,
+}
+
+impl Load {
+    fn serial(count: usize) -> Load {
+        Load { at_once: 1, count }
+    }
+}
+
+/// Of two measurements, for the report.
+struct Names {
+    puts: &'static str,
+    gets: &'static str,
+}
+
 /// Returns the number of requests that it has made.
 async fn measure<F: Future<Output = Result<(), ObjectError>>>(
     trial: &Trial,
-    (name, bytes): (&'static str, usize),
-    (at_once, count): (usize, usize),
+    name: &'static str,
+    bytes: usize,
+    Load { at_once, count }: Load,
     request: impl Fn(usize) -> F,
 ) -> Result<usize, ObjectError> {
     if count == 0 || trial.is_stopped() {
@@ -73,9 +92,10 @@ async fn measure<F: Future<Output = Result<(), ObjectError>>>(
 /// Puts objects of `len` bytes in a folder, and reads them. Returns their number.
 async fn put_and_get(
     trial: &Trial,
-    (folder, [puts, gets]): (&str, [&'static str; 2]),
+    folder: &str,
+    Names { puts, gets }: Names,
     len: usize,
-    (at_once, count): (usize, usize),
+    Load { at_once, count }: Load,
 ) -> Result<usize, ObjectError> {
     // The number at the end makes each object different.
     let bytes = &noise(len - size_of::<usize>());
@@ -84,31 +104,36 @@ async fn put_and_get(
         trial.written.lock().insert(key.clone());
         trial.store.put_body(&key, Body { bytes: bytes.clone(), tail: number.to_be_bytes().to_vec().into() }).await
     };
-    let count = measure(trial, (puts, len), (at_once, count), put).await?;
+    let count = measure(trial, puts, len, Load { at_once, count }, put).await?;
     let get = |number: usize| async move {
-        let got = trial.store.get_sized(&format!("{folder}/{number}"), len as u64).await?;
+        let got = trial
+            .store
+            .read(&format!("{folder}/{number}"), Extent::Whole { len: len as u64 }, Priority::Demand)
+            .await?;
         let is_same = got.strip_prefix(&bytes[..]) == Some(&number.to_be_bytes()[..]);
         if is_same { Ok(()) } else { Err(wrong("the store returns other bytes than were put")) }
     };
-    measure(trial, (gets, len), (at_once, count), get).await?;
+    measure(trial, gets, len, Load { at_once, count }, get).await?;
     Ok(count)
 }
 
 pub async fn all(trial: &Trial) -> Verdict {
     let (plan, store) = (trial.plan, &trial.store);
-    let samples = (1, plan.small_objects.min(SAMPLES_MAX));
-    let small = put_and_get(trial, ("small", ["put small", "get small"]), SMALL_BYTES, samples).await?;
+    let samples = Load::serial(plan.small_objects.min(SAMPLES_MAX));
+    let small =
+        put_and_get(trial, "small", Names { puts: "put small", gets: "get small" }, SMALL_BYTES, samples).await?;
     let head = |number| async move { store.head(&format!("small/{number}")).await.map(drop) };
-    measure(trial, ("head", 0), (1, small), head).await?;
+    measure(trial, "head", 0, Load::serial(small), head).await?;
     let delete = |number| async move { store.delete(&format!("small/{number}")).await };
-    measure(trial, ("delete", 0), (1, small), delete).await?;
+    measure(trial, "delete", 0, Load::serial(small), delete).await?;
 
     let count = plan.bytes_max.div_ceil(plan.block_bytes.into()) as usize;
-    let names = ("blocks", ["put blocks", "get blocks"]);
-    let blocks = put_and_get(trial, names, plan.block_bytes as usize, (plan.at_once, count)).await?;
+    let names = Names { puts: "put blocks", gets: "get blocks" };
+    let blocks =
+        put_and_get(trial, "blocks", names, plan.block_bytes as usize, Load { at_once: plan.at_once, count }).await?;
     let range =
         |number| async move { store.get_range(&format!("blocks/{number}"), 0..SMALL_BYTES as u64).await.map(drop) };
-    measure(trial, ("get range", SMALL_BYTES), (1, blocks.min(SAMPLES_MAX)), range).await?;
+    measure(trial, "get range", SMALL_BYTES, Load::serial(blocks.min(SAMPLES_MAX)), range).await?;
 
     let busy = trial.habits.busy_count();
     if busy > 0 {

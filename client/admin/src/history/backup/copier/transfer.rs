@@ -9,7 +9,7 @@ use super::inventory::is_complete;
 use crate::history::backup::Job;
 use crate::history::backup::needs::NeededBlock;
 use futures::{Stream, StreamExt, TryStreamExt};
-use holdfast_blocks::object::{ObjectError, ObjectStore};
+use holdfast_blocks::object::{Extent, ObjectError, ObjectStore, Priority};
 use holdfast_blocks::{BlockError, Bucket, Flaw};
 use holdfast_common::error::ClientError;
 use holdfast_proto::slice_id;
@@ -243,7 +243,8 @@ impl<'a> Transfer<'a> {
             self.primary.get_stored(need.block, need.crc32c.0).await.map_err(|error| self.as_damage(need, error))?;
         if !can_decode {
             // Without the volume's key, it is only safe to append.
-            let old = self.replica.get_sized(key, need.block.len.into()).await.map_err(BlockError::Store)?;
+            let extent = Extent::Whole { len: need.block.len.into() };
+            let old = self.replica.read(key, extent, Priority::Demand).await.map_err(BlockError::Store)?;
             if !new.starts_with(&old) {
                 return Err(BlockError::Flawed(need.block, Flaw::Undecodable));
             }

@@ -1,12 +1,12 @@
-//! Guesses: fetches blocks, or parts of them, before a program asks, and keeps them until it does. Their memory is
-//! borrowed from the cache. A guess is verified like every read. One that fails says nothing: the program's own read
+//! Prefetches: fetches blocks, or parts of them, before a program asks, and keeps them until it does. Their memory is
+//! borrowed from the cache. A prefetch is verified like every read. One that fails says nothing: the program's own read
 //! will try again, and report.
 
 use super::ledger::{Bet, Key, Ledger, len_of};
 use super::{Block, Blocks, Manner, Parts};
 use crate::buffer::AlignedBuf;
 use crate::cache::BlockId;
-use crate::object::{ObjectError, as_guess};
+use crate::object::{ObjectError, Priority};
 use crate::{BlockError, Flaw};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -25,16 +25,16 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
-/// Lost guesses that are kept for `outcome`.
+/// Lost prefetches that are kept for `outcome`.
 const LOST_MAX: usize = 4096;
-/// Guesses on disk whose use is counted.
+/// Prefetches on disk whose use is counted.
 const ON_DISK_MAX: usize = 1 << 18;
 /// Bytes on their way to the disk. Its queue takes them all.
 const TO_DISK_BYTES_MAX: usize = 48 << 20;
 /// Of a block that is hurried.
 const TRANSFER_BYTES: u32 = 1 << 20;
 
-/// None: the bytes are missing or damaged, or the guess was given up.
+/// None: the bytes are missing or damaged, or the prefetch was given up.
 type Fetched = Result<Option<Bytes>, ObjectError>;
 type Fetch = Shared<BoxFuture<'static, Fetched>>;
 
@@ -46,7 +46,7 @@ struct Flight {
     _ends_task: DropGuard,
 }
 
-/// What has become of guesses.
+/// What has become of prefetches.
 #[derive(Debug, Default)]
 pub struct Outcome {
     pub used_bytes: u64,
@@ -61,7 +61,7 @@ struct State {
     is_swept: bool,
 }
 
-pub struct Guesses {
+pub struct Prefetches {
     blocks: Arc<Blocks>,
     parts: Arc<Parts>,
     began: Instant,
@@ -70,16 +70,16 @@ pub struct Guesses {
     stop: CancellationToken,
 }
 
-impl Guesses {
+impl Prefetches {
     /// `bytes_max`: the budget, which must be less than the cache. `stop` ends all tasks.
-    pub fn new(blocks: Arc<Blocks>, parts: Arc<Parts>, bytes_max: u64, stop: CancellationToken) -> Arc<Guesses> {
+    pub fn new(blocks: Arc<Blocks>, parts: Arc<Parts>, bytes_max: u64, stop: CancellationToken) -> Arc<Prefetches> {
         let ledger = Ledger::new(bytes_max);
         let state = State { ledger, outcome: Outcome::default(), on_disk: Lru::default(), is_swept: false }.into();
         let to_disk = Semaphore::new(memory::fitted(TO_DISK_BYTES_MAX));
-        Arc::new(Guesses { blocks, parts, began: Instant::now(), state, to_disk, stop })
+        Arc::new(Prefetches { blocks, parts, began: Instant::now(), state, to_disk, stop })
     }
 
-    /// Guesses of imported blocks need the origins of their pieces.
+    /// Prefetches of imported blocks need the origins of their pieces.
     pub fn note(&self, pieces: &[holdfast_proto::pb::Piece], block_bytes: u32) {
         self.blocks.store.imports.note(pieces, block_bytes);
     }
@@ -116,7 +116,7 @@ impl Guesses {
         true
     }
 
-    /// A range of a block, if a guess has it or is fetching it. From then on it is in the cache.
+    /// A range of a block, if a prefetch has it or is fetching it. From then on it is in the cache.
     ///
     /// # Errors
     /// `Object`: the store did not answer.
@@ -125,14 +125,14 @@ impl Guesses {
         Ok(fetch.await?.map(|bytes| bytes.slice((range.start - start) as usize..(range.end - start) as usize)))
     }
 
-    /// Tells that a reader is at work, and returns what has happened to all guesses since the last call.
+    /// Tells that a reader is at work, and returns what has happened to all prefetches since the last call.
     pub fn outcome(&self, reader: u64) -> Outcome {
         let mut state = self.state.lock();
         state.ledger.note(reader, Some(self.began.elapsed()));
         std::mem::take(&mut state.outcome)
     }
 
-    /// The guesses of this reader may make room for others.
+    /// The prefetches of this reader may make room for others.
     pub fn closed(&self, reader: u64) {
         self.state.lock().ledger.note(reader, None);
     }
@@ -193,7 +193,7 @@ impl Guesses {
         let pin = self.blocks.store.imports.pin(block.id.slice_id);
         let task = task::spawn(async move {
             let _pin = pin;
-            let fetch = as_guess(is_wanted, this.fetch(transfers, block, key.1..key.2));
+            let fetch = this.fetch(transfers, block, key.1..key.2, Priority::Prefetch(&is_wanted));
             let fetched = stop.run_until_cancelled(fetch).await.unwrap_or(Ok(None));
             this.arrived(key, number, fetched.clone().ok().flatten());
             fetched
@@ -202,15 +202,16 @@ impl Guesses {
         Flight { block, fetch, bytes: None, wanted, _ends_task }
     }
 
-    async fn fetch(&self, transfers: u32, block: Block, range: Range<u32>) -> Fetched {
+    async fn fetch(&self, transfers: u32, block: Block, range: Range<u32>, priority: Priority<'_>) -> Fetched {
         let fetched = match range.len() == block.len as usize {
             true if transfers > 1 => {
                 let border = |number: u32| u64::from(block.len.min(number * TRANSFER_BYTES));
-                let get = |number| self.blocks.store.get_range(block.name(), border(number)..border(number + 1));
+                let get =
+                    |number| self.blocks.store.get_range(block.name(), border(number)..border(number + 1), priority);
                 futures::future::try_join_all((0..transfers).map(get)).await.map(|pieces| joined(&pieces))
             }
-            true => self.blocks.store.get(block.name()).await,
-            false => return self.parts.fetch(block, range).await,
+            true => self.blocks.store.get(block.name(), priority).await,
+            false => return self.parts.fetch(block, range, priority).await,
         };
         match fetched {
             Ok(object) => Ok(Flaw::check(block.name(), block.crc32c, &object).ok()),
@@ -233,7 +234,7 @@ impl Guesses {
         }
     }
 
-    /// Moves a guess into the cache. That is one step for readers, which look here first.
+    /// Moves a prefetch into the cache. That is one step for readers, which look here first.
     fn hand_over(&self, state: &mut State, key: Key, bytes: &Bytes) {
         let Some(entry) = state.ledger.remove(key) else { return };
         state.outcome.used_bytes += len_of(key);
@@ -269,14 +270,14 @@ fn joined(pieces: &[Bytes]) -> Bytes {
     block.freeze()
 }
 
-/// Drops the guesses that nobody comes for. Ends when there are none left.
-async fn sweep(guesses: Weak<Guesses>) {
+/// Drops the prefetches that nobody comes for. Ends when there are none left.
+async fn sweep(prefetches: Weak<Prefetches>) {
     loop {
         tokio::time::sleep(SWEEP_EVERY).await;
-        let Some(guesses) = guesses.upgrade() else { return };
-        let mut state = guesses.state.lock();
-        state.ledger.expired(guesses.began.elapsed()).into_iter().for_each(|key| state.give_up(key));
-        guesses.borrow_memory(&state);
+        let Some(prefetches) = prefetches.upgrade() else { return };
+        let mut state = prefetches.state.lock();
+        state.ledger.expired(prefetches.began.elapsed()).into_iter().for_each(|key| state.give_up(key));
+        prefetches.borrow_memory(&state);
         if state.ledger.bytes() == 0 {
             state.is_swept = false;
             return;

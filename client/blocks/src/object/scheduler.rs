@@ -1,10 +1,9 @@
-//! Line: who may send a request to the store now. A program's own request goes at once. A guess waits until places and
-//! bandwidth are spare, or until a program wants its bytes. So no program waits behind a guess.
+//! Scheduler: who may send a request to the store now. A program's own request goes at once. A prefetch waits until
+//! places and bandwidth are spare, or until a program wants its bytes. So no program waits behind a prefetch.
 
 use super::ObjectError;
+use super::attempt::Attempt;
 use super::pace::{Direction, Late, Pace};
-use super::pool::Attempt;
-use super::progress::Progress;
 use super::rates::Rate;
 use holdfast_common::metrics::HEDGES;
 use parking_lot::Mutex;
@@ -15,36 +14,47 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// A guess that waits for bandwidth looks again after this time, because the limit may have changed.
+/// A prefetch that waits for bandwidth looks again after this time, because the limit may have changed.
 const RATE_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-tokio::task_local! {
-    static WANTED: CancellationToken;
+/// Who waits for a request.
+#[derive(Clone, Copy, Debug)]
+pub enum Priority<'a> {
+    /// A program.
+    Demand,
+    /// Nobody, until this token is cancelled.
+    Prefetch(&'a CancellationToken),
 }
 
-/// Runs work whose reads are guesses, until `wanted` is cancelled.
-pub fn as_guess<T>(wanted: CancellationToken, work: impl Future<Output = T>) -> impl Future<Output = T> {
-    WANTED.scope(wanted, work)
-}
-
-/// Ends when a program waits for the requests of this task.
-async fn wanted() {
-    if let Ok(wanted) = WANTED.try_with(Clone::clone) {
-        wanted.cancelled().await;
+impl Priority<'_> {
+    /// Ends when a program waits for the request.
+    async fn wanted(self) {
+        if let Priority::Prefetch(wanted) = self {
+            wanted.cancelled().await;
+        }
     }
 }
 
+/// What an attempt moves.
+#[derive(Clone, Copy, Debug)]
+pub struct Transfer<'a> {
+    pub direction: Direction,
+    /// About so many bytes.
+    pub len: u64,
+    pub priority: Priority<'a>,
+}
+
 #[derive(Debug)]
-pub struct Line {
+pub struct Scheduler {
     began: Instant,
     pace: Mutex<Pace>,
-    /// Guesses go in the order in which they came.
+    /// Prefetches go in the order in which they came.
     turn: tokio::sync::Mutex<()>,
     freed: Notify,
 }
 
 /// An operation that is under way, with its retries.
-pub struct UnderWay<'a>(&'a Line);
+pub struct UnderWay<'a>(&'a Scheduler);
 
 impl Drop for UnderWay<'_> {
     fn drop(&mut self) {
@@ -53,9 +63,9 @@ impl Drop for UnderWay<'_> {
     }
 }
 
-impl Line {
-    pub fn new(requests_max: usize) -> Line {
-        Line { began: Instant::now(), pace: Pace::new(requests_max).into(), turn: ().into(), freed: Notify::new() }
+impl Scheduler {
+    pub fn new(requests_max: usize) -> Scheduler {
+        Scheduler { began: Instant::now(), pace: Pace::new(requests_max).into(), turn: ().into(), freed: Notify::new() }
     }
 
     pub fn enter(&self) -> UnderWay<'_> {
@@ -64,17 +74,17 @@ impl Line {
     }
 
     /// Waits for the turn of a read of `len` bytes.
-    pub async fn admit(&self, rate: &Rate, len: u64) -> UnderWay<'_> {
+    pub async fn admit(&self, rate: &Rate, len: u64, priority: Priority<'_>) -> UnderWay<'_> {
         tokio::select! {
             biased;
-            () = wanted() => {}
-            under_way = self.admit_guess(rate, len) => return under_way,
+            () = priority.wanted() => {}
+            under_way = self.admit_prefetch(rate, len) => return under_way,
         }
         rate.wait(len).await;
         self.enter()
     }
 
-    async fn admit_guess(&self, rate: &Rate, len: u64) -> UnderWay<'_> {
+    async fn admit_prefetch(&self, rate: &Rate, len: u64) -> UnderWay<'_> {
         let _turn = self.turn.lock().await;
         loop {
             while !self.pace.lock().has_spare_place() {
@@ -103,13 +113,13 @@ impl Line {
         answer
     }
 
-    /// One attempt to move about `len` bytes. If a program waits for it much longer than usual, the request is sent a
+    /// One attempt. If a program waits for it much longer than usual, the request is sent a
     /// second time, on a new connection, and the first answer counts.
     pub async fn hedged<T, F>(
         &self,
-        (places, rate): (&Semaphore, &Rate),
-        direction: Direction,
-        len: u64,
+        places: &Semaphore,
+        rate: &Rate,
+        Transfer { direction, len, priority }: Transfer<'_>,
         request: impl Fn() -> F,
     ) -> Result<T, ObjectError>
     where
@@ -120,18 +130,19 @@ impl Line {
         let second = async {
             match late {
                 Late::After(time) => tokio::time::sleep(time).await,
-                Late::IdleFor(time) => Progress::current().until_idle_for(time).await,
+                Late::IdleFor(time) => Attempt::current().progress.until_idle_for(time).await,
             }
-            wanted().await;
+            priority.wanted().await;
             let _place = places.try_acquire().ok()?;
             self.pace.lock().take_hedge(self.began.elapsed()).then_some(())?;
             rate.take_spare(len).ok()?;
             metrics::counter!(HEDGES).increment(1);
-            Attempt::current().report(false);
+            let first = Attempt::current();
+            first.report(false);
             // A second body that gets stuck must not count as the first one, which would get more time for that.
-            let progress = if direction == Direction::Put { Arc::default() } else { Progress::current() };
-            let hedge = Attempt::new(false);
-            let answer = hedge.clone().scope(progress.scope(self.attempt(request()))).await.ok();
+            let progress = if direction == Direction::Put { Arc::default() } else { first.progress.clone() };
+            let hedge = Attempt::hedge(progress);
+            let answer = hedge.clone().scope(self.attempt(request())).await.ok();
             hedge.report(answer.is_some());
             answer
         };
@@ -152,43 +163,52 @@ mod tests {
     use futures::FutureExt;
     use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
+    fn transfer(direction: Direction) -> Transfer<'static> {
+        Transfer { direction, len: 1000, priority: Priority::Demand }
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn a_guess_leaves_places_to_programs_and_goes_at_once_when_it_is_wanted() {
-        let (line, rate, wanted) = (Line::new(8), Rate::default(), CancellationToken::new());
-        let guess = || as_guess(wanted.clone(), line.admit(&rate, 1)).boxed();
-        let mut running: Vec<_> = std::iter::from_fn(|| guess().now_or_never()).collect();
+    async fn a_prefetch_leaves_places_to_programs_and_goes_at_once_when_it_is_wanted() {
+        let (scheduler, rate, wanted) = (Scheduler::new(8), Rate::default(), CancellationToken::new());
+        let prefetch = || scheduler.admit(&rate, 1, Priority::Prefetch(&wanted)).boxed();
+        let mut running: Vec<_> = std::iter::from_fn(|| prefetch().now_or_never()).collect();
         assert_eq!(running.len(), 6);
-        assert!(line.admit(&rate, 1).now_or_never().is_some());
+        assert!(scheduler.admit(&rate, 1, Priority::Demand).now_or_never().is_some());
         running.pop();
-        running.push(guess().await);
-        let mut waiting = guess();
+        running.push(prefetch().await);
+        let mut waiting = prefetch();
         assert!((&mut waiting).now_or_never().is_none());
         wanted.cancel();
         assert!(waiting.now_or_never().is_some());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn under_a_limit_a_program_goes_before_guesses_and_the_limit_holds() {
-        let (line, rate, start) = (Line::new(64), Rate::default(), Instant::now());
+    async fn under_a_limit_a_program_goes_before_prefetches_and_the_limit_holds() {
+        let (scheduler, rate, start) = (Scheduler::new(64), Rate::default(), Instant::now());
         rate.set(1000);
-        let guess = || as_guess(CancellationToken::new(), line.admit(&rate, 1000)).map(|_| start.elapsed().as_secs());
+        let wanted = CancellationToken::new();
+        let prefetch = || scheduler.admit(&rate, 1000, Priority::Prefetch(&wanted)).map(|_| start.elapsed().as_secs());
         let own = async {
             tokio::time::sleep(Duration::from_millis(100)).await;
-            line.admit(&rate, 2000).map(|_| start.elapsed().as_millis()).await
+            scheduler.admit(&rate, 2000, Priority::Demand).map(|_| start.elapsed().as_millis()).await
         };
-        assert_eq!(tokio::join!(futures::future::join_all([guess(), guess(), guess()]), own), (vec![0, 3, 4], 100));
+        assert_eq!(
+            tokio::join!(futures::future::join_all([prefetch(), prefetch(), prefetch()]), own),
+            (vec![0, 3, 4], 100)
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_slow_read_among_many_is_sent_again_and_a_slow_store_is_not_flooded() {
-        let (line, places, rate, sent) = (Line::new(8), Semaphore::new(8), Rate::default(), AtomicU32::new(0));
+        let (scheduler, places, rate, sent) =
+            (Scheduler::new(8), Semaphore::new(8), Rate::default(), AtomicU32::new(0));
         let read = async |is_slow: fn(u32) -> bool| {
             let request = || {
                 let time = Duration::from_millis(if is_slow(sent.fetch_add(1, Relaxed)) { 10_000 } else { 20 });
                 tokio::time::sleep(time).map(|()| Ok(Bytes::new()))
             };
             let start = Instant::now();
-            line.hedged((&places, &rate), Direction::Read, 1000, request).await.expect("reads");
+            scheduler.hedged(&places, &rate, transfer(Direction::Read), request).await.expect("reads");
             start.elapsed()
         };
         for _ in 0..200 {
@@ -204,21 +224,21 @@ mod tests {
         let places = Semaphore::new(8);
         for direction in [Direction::Read, Direction::Put] {
             for (moves, sent_count) in [(false, 2), (true, 1)] {
-                let line = Line::new(8);
+                let scheduler = Scheduler::new(8);
                 let sent = AtomicU32::new(0);
                 let request = || async {
                     let seconds = if sent.fetch_add(1, Relaxed) == 0 { 10 } else { 0 };
                     for _ in 0..seconds {
                         tokio::time::sleep(Duration::from_secs(1)).await;
                         if moves {
-                            Progress::current().moved();
+                            Attempt::current().progress.moved();
                         }
                     }
                     Ok(())
                 };
                 let rate = Rate::default();
-                let hedged = line.hedged((&places, &rate), direction, 1000, request);
-                assert_eq!(Arc::new(Progress::default()).scope(hedged).await, Ok(()));
+                let hedged = scheduler.hedged(&places, &rate, transfer(direction), request);
+                assert_eq!(Attempt::new(true).scope(hedged).await, Ok(()));
                 assert_eq!(sent.load(Relaxed), sent_count, "{direction:?}");
             }
         }
