@@ -12,7 +12,7 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::set_lock::LockRequest;
-use holdfast_vfs::{Access, AskedMode, Caller, Fh, NameInDir, Spot};
+use holdfast_vfs::{Access, AskedMode, Caller, Fh, NameInDir, Spot, Transfer, WriteMode};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -113,7 +113,7 @@ impl File {
     /// Also if the file has changed, other than by appends.
     pub async fn read(&self, range: Range<u64>) -> Result<Vec<Bytes>, ClientError> {
         let len = (range.end - range.start).min(READ_BYTES) as u32;
-        let pieces = self.tree.vfs.read(self.fh, range.start, len, true).await?;
+        let pieces = self.tree.vfs.read(Transfer::at(self.fh, range.start), len, true).await?;
         if self.tree.vfs.known_version(self.fh)? > self.version.as_ref().map(|version| version.load(Relaxed)) {
             self.check_unchanged().await?;
         }
@@ -152,7 +152,11 @@ impl File {
         metrics::counter!(RECEIVED_BYTES).increment(data.len() as u64);
         let unprivileged = Some(self.tree.user).filter(|user| user.uid != 0 && self.hidden.is_none());
         while !data.is_empty() {
-            let taken = self.tree.vfs.write(self.fh, (at, false), data.clone(), unprivileged).await?;
+            let taken = self
+                .tree
+                .vfs
+                .write(Transfer::at(self.fh, at), WriteMode::default(), data.clone().into(), unprivileged)
+                .await?;
             data.advance(taken as usize);
             at += u64::from(taken);
         }
@@ -174,7 +178,7 @@ impl File {
 
     /// Ends the writing. Returns the attributes.
     pub async fn written(&self) -> Result<pb::Attr, ClientError> {
-        self.tree.vfs.close(self.fh, self.fh.0).await?;
+        self.tree.vfs.close(self.fh.closed_by(self.fh.0)).await?;
         self.tree.vfs.getattr(CALLER, self.ino).await
     }
 
@@ -210,7 +214,7 @@ impl File {
             Replaces::Only(version) => (0, Some(version)),
         };
         let condition = pb::RenameCondition { source: None, target };
-        self.tree.vfs.rename_if(admitted(self.tree.user), (from, to), flags, condition).await?;
+        self.tree.vfs.rename(admitted(self.tree.user), from, to, flags, Some(condition)).await?;
         self.hidden = None;
         Ok(())
     }
@@ -238,10 +242,10 @@ impl Drop for File {
         let (tree, ino, fh, hidden) = (self.tree.clone(), self.ino, self.fh, self.hidden.take());
         task::spawn(async move {
             let vfs = &tree.vfs;
-            let mut ended = vfs.close(fh, fh.0).await.and(vfs.release(fh).await);
+            let mut ended = vfs.close(fh.closed_by(fh.0)).await.and(vfs.release(fh).await);
             if let Some(at) = hidden {
                 // A refused `publish` has cleared the flag.
-                ended = tree.bypass_trash(ino, true).await.and(vfs.unlink(CALLER, at.parent, at.name).await);
+                ended = tree.bypass_trash(ino, true).await.and(vfs.unlink(CALLER, at, None).await);
             }
             // What stays goes with the directory of this session.
             if let Err(error) = ended {

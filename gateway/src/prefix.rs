@@ -161,7 +161,7 @@ impl Tree {
         if key.is_dir {
             return self.remove_dir(path, at).await;
         }
-        match self.vfs.unlink_if(self.user, at, expected).await {
+        match self.vfs.unlink(self.user, at, expected).await {
             Err(ClientError::Refused(FsErrno::IsDir | FsErrno::NotDir)) => Ok(()),
             Err(stale @ ClientError::Refused(FsErrno::Stale)) if expected.is_some() => Err(stale),
             removed => self.remove_empty(path, or_none(removed)?.is_some()).await,

@@ -37,10 +37,7 @@ fn fill_session(notes: &Notes, n: u64) {
         edit.put(key, &kinds::Lost {});
         edit.put(key, &kinds::Unstored {});
         edit.put(ONLY, &kinds::SliceIds { unused: n });
-        edit.put(
-            key,
-            &kinds::File { is_dirty: yes, is_in_commit: yes, losses: n, errno: 5, is_untold: yes, by_death: 1 },
-        );
+        edit.put(key, &kinds::File { is_dirty: yes, is_in_commit: yes, losses: n, errno: 5, is_untold: yes });
         edit.put(key, &kinds::Unsynced {});
     });
 }
@@ -48,8 +45,8 @@ fn fill_session(notes: &Notes, n: u64) {
 fn fill_handles(notes: &Notes, n: u64) {
     let (small, key, bytes, yes, list) = (n as u32 | 1, (n, 2), Bytes::from_static(b"bytes"), true, vec![n, 7]);
     notes.edit(|edit| {
-        let (ino, uid, gid, losses, lock_session, attached_session, parent) = (n, 14, 15, 16, 17, 18, 19);
-        let (writes, appends, bypasses_pages, is_shared_memory) = (yes, yes, yes, yes);
+        let (ino, uid, gid, losses, attached_session, parent) = (n, 14, 15, 16, 18, 19);
+        let (writes, appends, bypasses_pages) = (yes, yes, yes);
         edit.put(
             key,
             &kinds::Handle {
@@ -60,16 +57,15 @@ fn fill_handles(notes: &Notes, n: u64) {
                 appends,
                 bypasses_pages,
                 losses,
-                lock_session,
                 attached_session,
-                is_shared_memory,
                 parent,
                 syncs: false,
             },
         );
         edit.put(key, &kinds::Dir { ino, keeps_atime: yes, losses });
         edit.put(key, &kinds::Internal { text: Some(bytes.clone()) });
-        edit.put(key, &kinds::LockOwner { handles: list, waits: vec![20], flock: Some(2), is_closed: yes });
+        let (waits, flock) = (vec![20], Some(2));
+        edit.put(key, &kinds::HeldLocks { handles: list, waits, flock, is_closed: yes, ..Default::default() });
         edit.put(key, &kinds::Delegation { delegation: pb::Delegation { since: n, locks: Vec::new() } });
         edit.put(key, &kinds::Orphan { is_limited: yes });
         edit.put(key, &kinds::Permit { is_source: yes, used_by: n });
@@ -174,7 +170,12 @@ fn the_notes_of_version_1_are_read_and_mean_the_same() {
     }
     let file = Notes::create().expect("memory").file().expect("a file").try_clone().expect("copies");
     file.write_all_at(&std::fs::read(path).expect("reads"), 0).expect("writes");
-    assert_eq!(Notes::open(file).and_then(|notes| notes.read()), today.read());
+    let fixture = Notes::open(file).expect("opens");
+    let found = fixture.read().expect("reads");
+    // Writing a note again drops its retired fields.
+    found.all::<kinds::File>().for_each(|(key, note)| fixture.put(key, &note));
+    found.all::<kinds::Handle>().for_each(|(key, note)| fixture.put(key, &note));
+    assert_eq!(fixture.read(), today.read());
 }
 
 #[test]

@@ -166,7 +166,7 @@ impl State {
         let is_in_commit = is_dirty && self.times.is_none() && self.in_commit.len() == self.dirty.count();
         let errno = self.loss.as_ref().map_or(0, |loss| loss.errno().number());
         let losses = if is_untold { TRACKED_LOSS } else { 0 };
-        let file = kinds::File { is_dirty, is_in_commit, losses, errno, is_untold, by_death: 0 };
+        let file = kinds::File { is_dirty, is_in_commit, losses, errno, is_untold };
         let kept = (is_dirty && self.dirty.is_kept()).then(|| kinds::KeptFile { file: self.pack() });
         (((is_dirty || is_untold) && !self.is_released).then_some(file), kept)
     }

@@ -21,8 +21,7 @@ const PIECE_BYTES: usize = ANSWER_BYTES - HEADER_BYTES;
 
 /// The report on an open file or directory. In: offset u64 LE. Out: total length u64 LE, and the text from there on.
 pub const IOCTL_INFO: u32 = ioctl_number(1);
-/// Process id of the mount's daemon, the same way. Only older versions ask by it. Newer ones read DAEMON_XATTR.
-pub const IOCTL_DAEMON: u32 = ioctl_number(2);
+// Number 2 is retired.
 
 /// Compacts the next place of a file that is open for writing, or some objects of all files if it is the mounted
 /// directory. In: where to begin, u64 LE. Out: where to go on; AT_END if nothing follows.
@@ -57,7 +56,7 @@ const NAME_AT: usize = 16;
 /// for names that begin with "system.", so it does not ask the cluster for attributes first.
 pub const DAEMON_XATTR: &CStr = c"system.holdfast.daemon";
 
-/// Extended attribute of the mounted directory: the process id of its keeper. Versions before 0.3 have none.
+/// Extended attribute of the mounted directory: the process id of its keeper.
 pub const KEEPER_XATTR: &CStr = c"system.holdfast.keeper";
 
 /// Extended attribute of the mounted directory: the totals of the mount's metrics, as `metrics::totals` writes them.
@@ -179,7 +178,7 @@ pub fn clone(source: &File, (dir, name): (&File, &[u8]), read_only: bool, id: u6
 /// Asks a mount to give a file a name in `dir`, which takes the place of `op.new_parent`.
 ///
 /// # Errors
-/// Those of `Vfs::relink`. ENOTTY: the mount has a version before 0.3.
+/// Those of `Vfs::relink`.
 pub fn relink(dir: &File, op: &RelinkOp) -> io::Result<()> {
     let op = op.encode_to_vec();
     order_about(dir, IOCTL_RELINK, [op.len() as u64, permit(dir)?], &op).map(drop)
@@ -188,7 +187,7 @@ pub fn relink(dir: &File, op: &RelinkOp) -> io::Result<()> {
 /// Asks a mount for the totals of the next part of a tree. `after` is empty at first, and then that of the last reply.
 ///
 /// # Errors
-/// Those of `Vfs::totals`. ENOTTY: the mount has a version before 0.3.
+/// Those of `Vfs::totals`.
 pub fn totals(dir: &File, after: Vec<u64>) -> io::Result<TotalsReply> {
     let ask = TotalsQuery { ino: 0, after }.encode_to_vec();
     let answer = exchange(dir, IOCTL_TOTALS, [ask.len() as u64, 0], &ask)?;
@@ -198,7 +197,7 @@ pub fn totals(dir: &File, after: Vec<u64>) -> io::Result<TotalsReply> {
 /// Asks a mount for the entries of a directory behind a cookie.
 ///
 /// # Errors
-/// Those of `Vfs::digests`. ENOTTY: the mount has a version before 0.4.
+/// Those of `Vfs::digests`.
 pub fn digests(dir: &File, after: u64) -> io::Result<DigestsReply> {
     Ok(DigestsReply::decode_length_delimited(&exchange(dir, IOCTL_DIGESTS, [after, 0], &[])?[..])?)
 }
@@ -261,7 +260,7 @@ fn exchange(file: &File, number: u32, question: [u64; 2], name: &[u8]) -> io::Re
 /// Asks a mount for the value of DAEMON_XATTR or TOTALS_XATTR.
 ///
 /// # Errors
-/// EOPNOTSUPP: not a Holdfast mount, or one of an older version.
+/// EOPNOTSUPP: not a Holdfast mount.
 pub fn ask_mount(dir: &Path, attribute: &CStr) -> io::Result<String> {
     let path = CString::new(dir.as_os_str().as_bytes())?;
     let mut value = vec![0u8; XATTR_BYTES_MAX];

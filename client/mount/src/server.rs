@@ -239,7 +239,7 @@ impl Server {
         learnt.context("cannot read the directory that is to be mounted")?;
         let mount = self.mount_config(layers);
         let turn = mount::checks::reserve(&mount.dir)?;
-        let mut mounted = mount::mount_as(vfs, self.runtimes.clone(), &mount, (config.resends, config.idmap))?;
+        let mut mounted = mount::mount(vfs, self.runtimes.clone(), &mount, config.resends, config.idmap)?;
         drop(turn);
         let dir = config.mount.dir.display();
         self.command.mounted().inspect_err(|_| mounted.unmount())?;

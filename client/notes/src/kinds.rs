@@ -12,7 +12,6 @@ mod pages;
 mod root;
 
 pub use abandoned::{Abandoned, Closing, Late, Unlocking};
-pub use locks::LockOwner;
 pub use locks::{HeldLocks, Holder};
 pub use pages::{LastAppend, Lowering};
 pub use root::Root;
@@ -90,7 +89,7 @@ pub struct Session {
     pub key: u64,
 }
 
-/// The cluster of the session. It has the kind of `Session` and a key of its own, so that version 0.3 ignores it.
+/// The cluster of the session. It has the kind of `Session` and a key of its own.
 #[derive(Clone, PartialEq, Message)]
 pub struct Cluster {
     /// Empty: no leader has answered yet.
@@ -176,12 +175,10 @@ pub struct File {
     /// Of the last loss.
     #[prost(uint32, tag = 4)]
     pub errno: u32,
-    /// No handle may go on. Version 0.3 has cleared it when one had reported the loss.
+    /// No handle may go on.
     #[prost(bool, tag = 5)]
     pub is_untold: bool,
-    /// Only of version 0.3: number of the last loss that a death has caused.
-    #[prost(uint64, tag = 6)]
-    pub by_death: u64,
+    // Tag 6 is retired.
 }
 
 /// By first inode and count of further ones, open or not: they have a loss that no fsync has reported.
@@ -273,12 +270,9 @@ pub struct Handle {
     /// Only of version 0.3: losses of the file that it has reported to an fsync.
     #[prost(uint64, tag = 7)]
     pub losses: u64,
-    #[prost(uint64, tag = 8)]
-    pub lock_session: u64,
+    // Tags 8 and 10 are retired.
     #[prost(uint64, tag = 9)]
     pub attached_session: u64,
-    #[prost(bool, tag = 10)]
-    pub is_shared_memory: bool,
     #[prost(uint64, tag = 11)]
     pub parent: u64,
     #[prost(bool, tag = 12)]

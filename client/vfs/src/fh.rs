@@ -1,5 +1,14 @@
 //! The number of a handle. The tables of handles, inodes and locks all name it.
 
+use holdfast_notes::kinds::Closing;
+
 /// Number of an open file or directory, as the kernel keeps it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Fh(pub u64);
+
+impl Fh {
+    /// The close of this file by an owner of locks that does not exit.
+    pub fn closed_by(self, owner: u64) -> Closing {
+        Closing { fh: self.0, owner, exiting: None }
+    }
+}

@@ -7,7 +7,6 @@ use futures::StreamExt;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
 use parking_lot::Mutex;
@@ -99,8 +98,7 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
     loop {
         let (inos, closed, has_more) = vfs.followed.take_due();
         let (mut inos, mut closed) = (inos.chunks(BACKGROUND_BATCH_MAX), closed.chunks(BACKGROUND_BATCH_MAX));
-        // A new level ends the stream.
-        while Feature::Changes.is_at(vfs.meta.level()) && inos.len() + closed.len() > 0 {
+        while inos.len() + closed.len() > 0 {
             let inos = inos.next().unwrap_or_default();
             if let Err(error) = vfs.follow(inos, closed.next().unwrap_or_default()).await {
                 tracing::debug!(%error, "open files are not followed");

@@ -32,9 +32,7 @@ impl<M: MetaApi> Vfs<M> {
             syncs: handle.syncs,
             bypasses_pages: handle.bypasses_pages,
             losses: 0,
-            lock_session: handle.lock_session.load(Relaxed),
             attached_session: handle.attached_session.load(Relaxed),
-            is_shared_memory: self.mappings.is_of_sqlite(handle.ino),
             parent: handle.file.dir(),
         }
     }
@@ -128,7 +126,6 @@ impl<M: MetaApi> Vfs<M> {
         };
         let handle = FileHandle {
             bypasses_pages: noted.bypasses_pages,
-            lock_session: noted.lock_session.into(),
             attached_session: noted.attached_session.into(),
             is_inherited: true.into(),
             ..FileHandle::new(self.data.reopen(noted), (noted.uid, noted.gid), access, false, false)

@@ -75,8 +75,6 @@ pub struct FileHandle {
     pub bypasses_pages: bool,
     /// The next read moves the access time.
     pub atime_due: AtomicBool,
-    /// Session under which an earlier version has taken a lock with this handle. 0: none.
-    pub lock_session: AtomicU64,
     /// Session under which a process attached to shared memory with this handle (mappings/sqlite.rs). 0: none.
     /// The files of LMDB have their role here (mappings/lmdb.rs).
     pub attached_session: AtomicU64,
@@ -97,18 +95,10 @@ impl FileHandle {
             syncs: access.syncs,
             bypasses_pages: access.bypasses_pages(is_new),
             atime_due: AtomicBool::new(atime_due),
-            lock_session: AtomicU64::new(0),
             attached_session: AtomicU64::new(0),
             is_inherited: AtomicBool::new(false),
             info: Mutex::new(None),
         }
-    }
-
-    /// # Errors
-    /// EIO: a lock was lost, and neither unlocked nor taken again since.
-    pub fn check_locks(&self, session: u64) -> Result<(), FsErrno> {
-        let under = self.lock_session.load(Ordering::Relaxed);
-        if under == 0 || under == session { Ok(()) } else { Err(FsErrno::Io) }
     }
 
     /// # Errors

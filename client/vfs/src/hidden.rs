@@ -33,6 +33,20 @@ pub enum AclChange {
     Unchecked,
 }
 
+/// The caller of a request that sets an extended attribute.
+#[derive(Clone, Copy, Debug)]
+pub struct XattrSetter {
+    pub caller: Caller,
+    /// Counts if the attribute is an ACL.
+    pub acl: AclChange,
+}
+
+impl From<Caller> for XattrSetter {
+    fn from(caller: Caller) -> XattrSetter {
+        XattrSetter { caller, acl: AclChange::Unchecked }
+    }
+}
+
 impl<M: MetaApi> Vfs<M> {
     /// As `Caller::is_hidden`. Without a kernel, nobody has checked the caller.
     pub(crate) fn cannot_see(&self, caller: &Caller) -> bool {

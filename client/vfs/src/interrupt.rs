@@ -90,11 +90,7 @@ impl Signals {
 }
 
 impl Interrupts {
-    pub fn register(self: &Arc<Self>, request: u64) -> Interruptible {
-        self.register_for(request, Waiter::default())
-    }
-
-    pub fn register_for(self: &Arc<Self>, request: u64, waiter: Waiter) -> Interruptible {
+    pub fn register(self: &Arc<Self>, request: u64, waiter: Waiter) -> Interruptible {
         Interruptible { table: self.clone(), request, waiter, is_listed: false }
     }
 

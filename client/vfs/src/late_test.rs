@@ -3,7 +3,6 @@
 use super::test_meta::{Call, FakeMeta, file_attr, say_attr, vfs};
 use super::*;
 use holdfast_data::Payload;
-use ops::write::WriteMode;
 use pb::mutation::Op;
 use std::time::Instant;
 
@@ -20,7 +19,7 @@ async fn written_file(changed: pb::TimeSpec) -> (Arc<Vfs<FakeMeta>>, Fh) {
     let fh = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
     let transfer = Transfer { fh, offset: 0, thread: std::process::id(), route: Route::Direct };
     let data = Payload::from(Bytes::from_static(b"x"));
-    vfs.write_and_track_pages(transfer, WriteMode::default(), data, None).await.expect("writes");
+    vfs.write(transfer, WriteMode::default(), data, None).await.expect("writes");
     (vfs, fh)
 }
 
@@ -30,7 +29,7 @@ async fn a_close_reports_times_that_were_dropped() {
     let mtime = Some(pb::SetTime { now: false, time: Some(pb::TimeSpec { sec: 5, nsec: 0 }) });
     vfs.setattr(Caller::ROOT, INO, SetattrRequest { mtime, ..SetattrRequest::default() }).await.expect("sets");
     vfs.data.files.writer_died(std::process::id(), Instant::now());
-    assert_eq!(vfs.close(fh, 1).await, Err(FsErrno::Io.into()));
+    assert_eq!(vfs.close(fh.closed_by(1)).await, Err(FsErrno::Io.into()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -40,6 +39,6 @@ async fn only_a_change_after_the_death_of_its_writer_supersedes_data() {
     for (dead, changed, is_saved) in [(writer, past, true), (writer, future, false), (child, future, true)] {
         let (vfs, fh) = written_file(changed).await;
         vfs.data.files.writer_died(dead, Instant::now());
-        assert_eq!(vfs.close(fh, 1).await.is_ok(), is_saved, "{dead} {changed:?}");
+        assert_eq!(vfs.close(fh.closed_by(1)).await.is_ok(), is_saved, "{dead} {changed:?}");
     }
 }

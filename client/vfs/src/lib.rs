@@ -59,14 +59,14 @@ pub use dir_stream::DirItem;
 pub use fh::Fh;
 pub use hand_over::Resumed;
 pub use handles::{Access, DirHandle, FileHandle, Opened};
-pub use hidden::{AclChange, Maker};
+pub use hidden::{AclChange, Maker, XattrSetter};
 pub use holdfast_data::Payload;
 pub use kernel::{Agent, AgentError, AgentFile};
 pub use ops::copy_file_range::Spot;
 pub use ops::lseek::Seek;
 pub use ops::setattr::SetattrRequest;
 pub use ops::statfs::FsUsage;
-pub use ops::write::Transfer;
+pub use ops::write::{Transfer, WriteMode};
 pub use options::VfsOptions;
 pub use pages::Route;
 pub use path::NameInDir;
@@ -132,7 +132,7 @@ impl<M: MetaApi> Vfs<M> {
         let inodes = Arc::new(Inodes::new(options.open_cache));
         let notes = meta.notes();
         data.committer.trust_writers();
-        let locks = Locks::with_notes(inodes.clone(), notes.clone()).waiting_for_ever(data.flusher.waits());
+        let locks = Locks::new(inodes.clone(), notes.clone()).waiting_for_ever(data.flusher.waits());
         let vfs = Arc::new(Vfs {
             neighbours: neighbours::Neighbours::new(meta.clone(), &data, options.root),
             pages: pages::PageCache::new(data.clone(), notes.clone(), inodes::unused_max(options.open_cache)),

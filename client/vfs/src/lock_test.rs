@@ -54,14 +54,14 @@ fn names(calls: &[Call]) -> Vec<&'static str> {
 async fn a_close_asks_only_where_something_may_be_locked() {
     let meta = FakeMeta::new(|call| answer(call, true));
     let (vfs, fh) = opened(&meta).await;
-    vfs.close(fh, OWNER).await.expect("closes");
+    vfs.close(fh.closed_by(OWNER)).await.expect("closes");
     vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("nothing to unlock");
     assert_eq!(meta.call_count(), 0);
     vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Shared), false).await.expect("locks");
-    vfs.close(fh, OWNER + 1).await.expect("closes");
+    vfs.close(fh.closed_by(OWNER + 1)).await.expect("closes");
     assert_eq!(names(&meta.take_calls()), ["set_lock"]);
-    vfs.close(fh, OWNER).await.expect("closes");
-    vfs.close(fh, OWNER).await.expect("closes");
+    vfs.close(fh.closed_by(OWNER)).await.expect("closes");
+    vfs.close(fh.closed_by(OWNER)).await.expect("closes");
     vfs.release(fh).await.expect("releases");
     assert_eq!(names(&meta.take_calls()), ["drop_locks"]);
 }
@@ -85,7 +85,7 @@ async fn a_refused_lock_leaves_nothing_to_give_up() {
     let (vfs, fh) = opened(&meta).await;
     let refused = vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Shared), false).await;
     assert_eq!(refused, Err(FsErrno::Again.into()));
-    vfs.close(fh, OWNER).await.expect("closes");
+    vfs.close(fh.closed_by(OWNER)).await.expect("closes");
     vfs.release(fh).await.expect("releases");
     assert_eq!(names(&meta.take_calls()), ["set_lock"]);
 }
@@ -107,7 +107,7 @@ async fn a_lock_is_free_when_the_close_is_over_however_late_its_release_is_read(
     let next = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
     let flock = |fh, owner| LockRequest { owner, kind: LockKind::Flock, ..request(fh, pb::LockMode::Exclusive) };
     vfs.set_lock(Caller::ROOT, flock(fh, OWNER), false).await.expect("locks");
-    vfs.close(fh, OWNER + 2).await.expect("closes");
+    vfs.close(fh.closed_by(OWNER + 2)).await.expect("closes");
     let (taken, _) = tokio::join!(vfs.set_lock(Caller::ROOT, flock(next, OWNER + 1), false), vfs.release(fh));
     taken.expect("the first open is gone");
 }
@@ -167,7 +167,10 @@ async fn a_lock_that_was_lost_with_its_session_keeps_its_descriptor_from_writing
     assert!(!wait.is_finished());
     wait.abort();
     let eio = Err(FsErrno::Io.into());
-    assert_eq!(vfs.write(fh, (0, false), Bytes::from_static(b"x"), None).await.map(drop), eio);
+    assert_eq!(
+        vfs.write(Transfer::at(fh, 0), WriteMode::default(), Bytes::from_static(b"x").into(), None).await.map(drop),
+        eio
+    );
     assert_eq!(vfs.fsync(fh).await, eio);
     assert_eq!(vfs.fsync(other).await, Ok(()));
     vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("it knows now");
@@ -189,7 +192,7 @@ async fn a_wait_that_nobody_answered_is_cancelled_by_the_close_however_late() {
     let (vfs, fh) = opened(&meta).await;
     let asked = vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Exclusive), true).await;
     assert!(matches!(asked, Err(ClientError::Unavailable(_))), "{asked:?}");
-    vfs.close(fh, OWNER).await.expect("closes");
+    vfs.close(fh.closed_by(OWNER)).await.expect("closes");
     vfs.release(fh).await.expect("releases");
     // The next to lock the file waits until that is done.
     let next = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
@@ -212,7 +215,7 @@ async fn a_request_that_nobody_answered_is_taken_back_without_a_close() {
     vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Exclusive), true).await.expect_err("nobody answers");
     vfs.locks.wait_for_releases(INO).await;
     vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("unlocks");
-    vfs.close(fh, OWNER).await.expect("closes");
+    vfs.close(fh.closed_by(OWNER)).await.expect("closes");
     assert_eq!(names(&meta.take_calls()), ["set_lock", "cancel_lock", "set_lock"]);
 }
 
@@ -258,7 +261,7 @@ async fn a_delegated_file_costs_no_commit_until_it_is_recalled() {
         vfs.get_lock(request(fh, pb::LockMode::Exclusive)).await.expect("answers").map(|held| held.pid),
         Some(1)
     );
-    vfs.close(fh, OWNER + 1).await.expect("closes");
+    vfs.close(fh.closed_by(OWNER + 1)).await.expect("closes");
     vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Exclusive), false).await.expect("is free now");
     assert!(names(&meta.take_calls()).iter().all(|name| *name == "getattr"));
     recall(&meta);
@@ -339,7 +342,7 @@ async fn next_return(meta: &FakeMeta) -> (bool, Vec<u64>) {
 async fn a_recall_waits_for_the_release_of_a_descriptor_that_was_just_closed() {
     let (meta, vfs, fh) = delegated().await;
     vfs.set_lock(Caller::ROOT, flock(fh), false).await.expect("locks");
-    vfs.close(fh, OWNER).await.expect("closes");
+    vfs.close(fh.closed_by(OWNER)).await.expect("closes");
     recall(&meta);
     for _ in 0..50 {
         tokio::task::yield_now().await;
@@ -356,16 +359,16 @@ async fn a_recall_waits_for_no_close_that_cannot_change_the_answer_and_the_next_
     for (mode, waits, closes_again) in [(Shared, false, false), (Exclusive, true, false), (Exclusive, false, true)] {
         let (meta, vfs, fh) = delegated().await;
         vfs.set_lock(Caller::ROOT, LockRequest { mode: Shared, ..flock(fh) }, false).await.expect("locks");
-        vfs.close(fh, OWNER).await.expect("closes a duplicate");
+        vfs.close(fh.closed_by(OWNER)).await.expect("closes a duplicate");
         let wanted = pb::DelegatedLock { kind: pb::LockKind::Flock.into(), mode: mode.into(), ..Default::default() };
         send_recall(&meta, pb::RecallLocks { ino: INO, since: 50, wanted: Some(wanted), waits });
         if closes_again {
             tokio::time::sleep(Duration::from_millis(5)).await;
             assert_eq!(returned(&meta.take_calls()), []);
-            vfs.close(fh, OWNER).await.expect("closes a duplicate");
+            vfs.close(fh.closed_by(OWNER)).await.expect("closes a duplicate");
         }
         assert_eq!(next_return(&meta).await, (false, vec![OWNER + 5]));
-        vfs.close(fh, OWNER).await.expect("closes a duplicate");
+        vfs.close(fh.closed_by(OWNER)).await.expect("closes a duplicate");
         assert_eq!(meta.call_count(), 0);
     }
 }
@@ -376,8 +379,8 @@ async fn a_close_takes_the_decision_about_its_lock_from_the_cluster() {
     recall(&meta);
     assert_eq!(next_return(&meta).await, (false, vec![OWNER]));
     vfs.set_lock(Caller::ROOT, flock(fh), false).await.expect("locks");
-    vfs.close(fh, OWNER).await.expect("closes");
-    vfs.close(fh, OWNER).await.expect("closes a duplicate");
+    vfs.close(fh.closed_by(OWNER)).await.expect("closes");
+    vfs.close(fh.closed_by(OWNER)).await.expect("closes a duplicate");
     let asked = meta.take_calls();
     let asked = asked.iter().filter_map(|call| match call {
         Call::Op(WireOp::SetLock(op)) => Some((op.owner, op.mode(), op.delegate)),
@@ -398,7 +401,7 @@ async fn the_first_close_after_a_hand_over_takes_the_decision_about_its_lock() {
     vfs.set_lock(Caller::ROOT, flock(fh), false).await.expect("locks");
     meta.take_calls();
     vfs.fence.resume(&holdfast_notes::Found::default());
-    vfs.close(fh, OWNER).await.expect("closes");
+    vfs.close(fh.closed_by(OWNER)).await.expect("closes");
     assert_eq!(names(&meta.take_calls()), ["set_lock"]);
 }
 

@@ -40,7 +40,14 @@ impl Scene {
         vfs.set_kernel_cache(Box::new(kernel.clone()));
         vfs.getattr(Caller::ROOT, INO).await.expect("looks up");
         let fh = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
-        vfs.write(fh, (0, false), Bytes::from_static(b"x"), None).await.expect("writes");
+        vfs.write(
+            Transfer { route: Route::Pages, ..Transfer::at(fh, 0) },
+            WriteMode::default(),
+            Bytes::from_static(b"x").into(),
+            None,
+        )
+        .await
+        .expect("writes");
         Scene { meta, vfs, kernel, fh, version }
     }
 

@@ -7,13 +7,13 @@ use holdfast_blocks::object::LocalStore;
 use holdfast_common::error::ClientError;
 use holdfast_data::{DataConfig, testing};
 use holdfast_meta::{Answer, MetaApi};
-use holdfast_proto::pb::{self, mutation::Op as WireOp, query::Ask as WireAsk};
-use holdfast_proto::version::levels;
-use holdfast_proto::{Ask, Op};
+use holdfast_proto::pb::mutation::Op as WireOp;
+use holdfast_proto::pb::query::Ask as WireAsk;
+use holdfast_proto::{Ask, Op, pb};
 use parking_lot::Mutex;
 use prost::Message;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{mpsc, oneshot};
 
 /// A request of vfs.
@@ -34,7 +34,6 @@ pub struct FakeMeta {
     losses: Mutex<Option<mpsc::UnboundedReceiver<Vec<u64>>>>,
     pub lose: mpsc::UnboundedSender<Vec<u64>>,
     pub session: AtomicU64,
-    pub level: AtomicU32,
     /// While it is held, commits of data happen, but their answers wait.
     pub late_commits: tokio::sync::Mutex<()>,
 }
@@ -52,7 +51,6 @@ impl FakeMeta {
             losses: Mutex::new(Some(losses)),
             lose,
             session: AtomicU64::new(1),
-            level: AtomicU32::new(levels().newest),
             late_commits: tokio::sync::Mutex::default(),
         })
     }
@@ -94,10 +92,6 @@ impl MetaApi for FakeMeta {
 
     fn session(&self) -> u64 {
         self.session.load(Ordering::Relaxed)
-    }
-
-    fn level(&self) -> u32 {
-        self.level.load(Ordering::Relaxed)
     }
 
     fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {

@@ -21,6 +21,6 @@ impl<M: MetaApi> Vfs<M> {
         let ask = pb::LookupQuery { parent: from.parent, name: wire_name(from.name.clone())? };
         let ino = attr_of(self.meta.query(&caller.creds(), ask).await?.reply)?.ino;
         self.link(caller, ino, to.parent, to.name).await?;
-        self.unlink(caller, from.parent, from.name).await
+        self.unlink(caller, from, None).await
     }
 }

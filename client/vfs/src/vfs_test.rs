@@ -3,9 +3,10 @@
 use super::test_meta::{Call, FakeMeta, Said, SlowKernel, file_attr, say, say_attr, vfs};
 use super::*;
 use holdfast_data::Scope;
-use holdfast_proto::pb::{DirEntry, mutation::Op as WireOp, query::Ask as WireAsk};
+use holdfast_proto::pb::DirEntry;
+use holdfast_proto::pb::mutation::Op as WireOp;
+use holdfast_proto::pb::query::Ask as WireAsk;
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 fn refuse(errno: FsErrno) -> Said {
@@ -183,7 +184,7 @@ async fn pages_are_not_kept_for_an_open_while_the_kernel_has_yet_to_drop_them_fo
         assert!(!first.keep_cache);
         if has_read {
             let transfer = Transfer { fh: first.fh, offset: 0, thread: 0, route: Route::Pages };
-            vfs.read_for_kernel(transfer, 10, false).await.expect("reads: so the kernel has heard of its open");
+            vfs.read(transfer, 10, false).await.expect("reads: so the kernel has heard of its open");
         }
         let second = tokio::time::timeout(Duration::from_secs(1), open()).await;
         assert_eq!((second.is_ok(), kernel.0.lock().is_empty()), (has_read, has_read));
@@ -268,9 +269,9 @@ async fn a_read_only_mount_asks_nobody_before_it_refuses() {
     assert_eq!(vfs.mknod(root, 1, name(), 0.into(), 0).await.map(drop), refused);
     assert_eq!(vfs.symlink(root, 1, name(), name()).await.map(drop), refused);
     assert_eq!(vfs.link(root, 1, 1, name()).await.map(drop), refused);
-    assert_eq!(vfs.unlink(root, 1, name()).await, refused);
+    assert_eq!(vfs.unlink(root, NameInDir { parent: 1, name: name() }, None).await, refused);
     assert_eq!(vfs.rmdir(root, 1, name()).await, refused);
-    assert_eq!(vfs.rename(root, place(), place(), 0).await, refused);
+    assert_eq!(vfs.rename(root, place(), place(), 0, None).await, refused);
     assert_eq!(vfs.setattr(root, 1, SetattrRequest::default()).await.map(drop), refused);
     assert_eq!(vfs.open(root, 1, Access::of_flags(libc::O_RDWR)).await.map(drop), refused);
     assert_eq!(meta.take_calls(), []);
@@ -289,7 +290,7 @@ async fn bounds_are_checked_before_anybody_is_asked() {
     assert_eq!(vfs.setattr(root, 1, huge).await.map(drop), Err(FsErrno::FBig.into()));
     let place = || NameInDir { parent: 1, name: Bytes::from_static(b"f") };
     for flags in [3, 6, 8] {
-        assert_eq!(vfs.rename(root, place(), place(), flags).await, Err(FsErrno::Inval.into()));
+        assert_eq!(vfs.rename(root, place(), place(), flags, None).await, Err(FsErrno::Inval.into()));
     }
     assert_eq!(meta.take_calls(), []);
 }
@@ -355,7 +356,9 @@ async fn the_data_times_owner_and_mode_that_tar_gives_a_file_take_one_round() {
     });
     let vfs = vfs(&meta, VfsOptions { leases: true, ..VfsOptions::default() });
     let fh = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
-    vfs.write(fh, (0, false), Bytes::from_static(b"data"), None).await.expect("writes");
+    vfs.write(Transfer::at(fh, 0), WriteMode::default(), Bytes::from_static(b"data").into(), None)
+        .await
+        .expect("writes");
     let past = pb::TimeSpec { sec: 5, nsec: 6 };
     let commits = async |set: SetattrRequest| {
         vfs.inodes.stamped(7, Instant::now() + Duration::from_secs(60));
@@ -379,15 +382,17 @@ async fn times_that_were_refused_in_the_background_are_told_at_the_close() {
     });
     let vfs = vfs(&meta, VfsOptions::default());
     let fh = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
-    vfs.write(fh, (0, false), Bytes::from_static(b"data"), None).await.expect("writes");
+    vfs.write(Transfer::at(fh, 0), WriteMode::default(), Bytes::from_static(b"data").into(), None)
+        .await
+        .expect("writes");
     let past = pb::TimeSpec { sec: 5, nsec: 6 };
     let set = SetattrRequest { mtime: Some(pb::SetTime { now: false, time: Some(past) }), ..Default::default() };
     let shown = vfs.setattr(Caller::ROOT, 7, set).await.expect("waits for the data");
     assert_eq!(shown.mtime, Some(past));
     assert_eq!(vfs.data.flusher.flush(Scope::File(7)).await, Err(FsErrno::Perm.into()));
-    assert_eq!(vfs.close(fh, 0).await, Err(FsErrno::Perm.into()));
+    assert_eq!(vfs.close(fh.closed_by(0)).await, Err(FsErrno::Perm.into()));
     assert_eq!(vfs.flush(fh).await, Err(FsErrno::Perm.into()), "another descriptor may be left");
-    assert_eq!(vfs.close(fh, 0).await, Ok(()));
+    assert_eq!(vfs.close(fh.closed_by(0)).await, Ok(()));
 }
 
 #[tokio::test]
@@ -405,33 +410,10 @@ async fn a_loss_is_told_also_while_the_task_for_pushes_waits_for_something_else(
     }
     let writer = open(libc::O_WRONLY).await;
     lose(7);
-    assert!(vfs.close(writer, 0).await.is_err());
+    assert!(vfs.close(writer.closed_by(0)).await.is_err());
     lose(1);
     let dir = vfs.opendir(Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     assert!(vfs.fsync_dir(dir).await.is_err());
-}
-
-#[tokio::test]
-async fn below_feature_level_1_a_mount_asks_for_the_end_before_it_appends() {
-    let meta = FakeMeta::new(|call| match call {
-        Call::Ask(WireAsk::Open(_)) => say_attr(file_attr(7, 100, 1)),
-        // Another mount has truncated the file.
-        Call::Ask(WireAsk::Getattr(_)) => say_attr(file_attr(7, 3, 2)),
-        Call::Op(WireOp::CommitWrite(_)) => say_attr(file_attr(7, 13, 3)),
-        _ => refuse(FsErrno::Stale),
-    });
-    meta.level.store(0, Ordering::Relaxed);
-    let vfs = vfs(&meta, VfsOptions::default());
-    let fh = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
-    for offset in [100, 105] {
-        vfs.write(fh, (offset, true), Bytes::from_static(b"line\n"), None).await.expect("writes");
-    }
-    vfs.flush(fh).await.expect("flushes");
-    let calls = meta.take_calls();
-    assert_eq!(calls.iter().filter(|call| matches!(call, Call::Ask(WireAsk::Getattr(_)))).count(), 1);
-    let Some(Call::Op(WireOp::CommitWrite(commit))) = calls.last() else { panic!("{calls:?}") };
-    let places: Vec<_> = commit.slices.iter().map(|slice| (slice.chunk_offset, slice.len)).collect();
-    assert_eq!((places, commit.appended_at), (vec![(3, 10)], None));
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 use holdfast_proto::limits::COPY_BYTES_MAX;
 use holdfast_proto::pb::FileKind;
 use holdfast_vfs::path::Follow;
-use holdfast_vfs::{Access, AskedMode, Fh, SetattrRequest, Spot};
+use holdfast_vfs::{Access, AskedMode, Fh, SetattrRequest, Spot, Transfer, WriteMode};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -368,14 +368,23 @@ impl Open {
         if !self.access.reads {
             return Err(Errno::BadF.into());
         }
-        Ok(self.volume.vfs().read(self.fh, offset, len as u32, false).await?)
+        Ok(self.volume.vfs().read(Transfer::at(self.fh, offset), len as u32, false).await?)
     }
 
     pub async fn write(&self, mut offset: u64, mut data: Bytes) -> Result<()> {
         let unprivileged = Some(self.volume.caller()).filter(|caller| caller.uid != 0);
         while !data.is_empty() {
             let step = data.slice(..data.len().min(STEP_BYTES));
-            let taken = self.volume.vfs().write(self.fh, (offset, self.access.appends), step, unprivileged).await?;
+            let taken = self
+                .volume
+                .vfs()
+                .write(
+                    Transfer::at(self.fh, offset),
+                    WriteMode { appends: self.access.appends, syncs: false },
+                    step.into(),
+                    unprivileged,
+                )
+                .await?;
             data.advance(taken as usize);
             offset = offset.saturating_add(taken.into());
         }
@@ -384,7 +393,7 @@ impl Open {
 }
 
 async fn close(volume: &Volume, fh: Fh) -> Result<()> {
-    let closed = volume.vfs().close(fh, fh.0).await;
+    let closed = volume.vfs().close(fh.closed_by(fh.0)).await;
     Ok(closed.and(volume.vfs().release(fh).await)?)
 }
 

@@ -98,7 +98,7 @@ impl Volume {
     /// Removes a name that is not a directory's. Whoever has the file open keeps it until the close.
     pub async fn remove_file(&self, path: impl AsRef<Path>) -> Result<()> {
         let at = self.existing_name(path.as_ref()).await?;
-        Ok(self.vfs().unlink(self.caller(), at.parent, at.name).await?)
+        Ok(self.vfs().unlink(self.caller(), at, None).await?)
     }
 
     /// Removes an empty directory.
@@ -141,7 +141,7 @@ impl Volume {
             return Err(Errno::NotDir.into());
         }
         let (from, to) = (self.existing_name(from).await?, self.last_name(to).await?);
-        Ok(self.vfs().rename(self.caller(), from, to, flags).await?)
+        Ok(self.vfs().rename(self.caller(), from, to, flags, None).await?)
     }
 
     /// Gives a file one more name.

@@ -70,7 +70,7 @@ impl DavFileSystem for View {
                 return Ok(());
             }
             let at = self.place(names(path)).await?;
-            self.tree.vfs.unlink(self.tree.user, at.parent, at.name).await
+            self.tree.vfs.unlink(self.tree.user, at, None).await
         })
     }
 
@@ -78,7 +78,7 @@ impl DavFileSystem for View {
         self.run(async move {
             let flags = if self.overwrites { 0 } else { libc::RENAME_NOREPLACE };
             let (from, to) = (self.place(names(from)).await?, self.place(names(to)).await?);
-            self.tree.vfs.rename(self.tree.user, from, to, flags).await
+            self.tree.vfs.rename(self.tree.user, from, to, flags, None).await
         })
     }
 

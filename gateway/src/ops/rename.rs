@@ -208,8 +208,8 @@ impl Gateway<'_> {
             let moved = async {
                 let old = self.tree.walk(bucket, &from.dirs).await?.ok_or(FsErrno::NoEnt)?;
                 let new = self.tree.make_dirs(bucket, &to.dirs).await?;
-                let places = (place(old, &from.name), place(new, &to.name));
-                self.tree.vfs.rename_if(self.tree.user, places, flags, condition).await
+                let (from, to) = (place(old, &from.name), place(new, &to.name));
+                self.tree.vfs.rename(self.tree.user, from, to, flags, Some(condition)).await
             };
             let error = match or_none(moved.await) {
                 Ok(None) if !self.holds(bucket, [(from, condition.source), (to, condition.target)]).await? => {

@@ -5,40 +5,32 @@
 //! Long, because it is one trait, and a trait has one impl.
 
 use super::agent::{self, Purpose};
-use super::capabilities;
 use super::drive::Needs;
 use super::entries::{self, Page};
 use super::failed_lookups::LookupReply;
-use super::guests;
 use super::idmap::{Judged, as_allowed, with_checked_group};
 use super::ioctl::Ioctl;
 use super::job::{Job, Listing};
 use super::lock::RawLock;
-use super::repeats;
-use super::reply;
-use super::space;
 use super::view::{View, open_flags};
-use super::xattr;
-use super::{Adapter, bytes};
+use super::{Adapter, bytes, capabilities, guests, repeats, reply, space, xattr};
 use crate::control;
 use bytes::Bytes;
-use fuser::{Errno, FileHandle, Filesystem, FopenFlags, INodeNo, KernelConfig, LockOwner};
-use fuser::{OpenFlags, Owner, Request};
 use fuser::{
-    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl,
+    Errno, FileHandle, Filesystem, FopenFlags, INodeNo, KernelConfig, LockOwner, OpenFlags, Owner, ReplyAttr,
+    ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock,
+    ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request,
 };
-use fuser::{ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr};
 use holdfast_meta::MetaApi;
 use holdfast_proto::lease::covering;
 use holdfast_proto::limits::NAME_BYTES_MAX;
 use holdfast_proto::pb;
-use holdfast_vfs::Payload;
 use holdfast_vfs::abandoned::{Footprint, Kind, Undelivered};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
-use holdfast_vfs::ops::write::WriteMode;
 use holdfast_vfs::{
-    Access, AclChange, AskedMode, DirItem, Fh, FsUsage, NameInDir, Opened, Route, SetattrRequest, Spot, Transfer, Vfs,
+    Access, AclChange, AskedMode, DirItem, Fh, FsUsage, NameInDir, Opened, Payload, Route, SetattrRequest, Spot,
+    Transfer, Vfs, WriteMode, XattrSetter,
 };
 use std::ffi::OsStr;
 use std::io;
@@ -49,7 +41,7 @@ use std::time::SystemTime;
 
 impl<M: MetaApi> Filesystem for Adapter<M> {
     fn init(&mut self, _req: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        capabilities::ask_except(config, self.view.ttl.any() || self.names.is_on(), capabilities::unwanted(&self.vfs));
+        capabilities::ask(config, self.view.ttl.any() || self.names.is_on(), capabilities::unwanted(&self.vfs));
         capabilities::avoid_timeout(config);
         if self.may_be_idmapped {
             capabilities::allow_idmap(config);
@@ -182,7 +174,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let named = name.clone();
         let maker = self.with_group(caller, owner);
         let work = move |vfs: Arc<Vfs<M>>| async move {
-            vfs.mknod_by(maker, parent, name, asked, rdev).await.inspect(|attr| guests::made(&caller, parent, attr))
+            vfs.mknod(maker, parent, name, asked, rdev).await.inspect(|attr| guests::made(&caller, parent, attr))
         };
         let done = move |view: View, reply, attr| view.of_name(&named).entry(reply, attr);
         self.run(Needs::Names, (req, "mknod", parent), reply, work, done);
@@ -214,8 +206,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let at = [NameInDir { parent, name }];
-            as_allowed((&vfs, caller), Judged::Names(&at), |caller| vfs.unlink(caller, parent, at[0].name.clone()))
-                .await
+            as_allowed((&vfs, caller), Judged::Names(&at), |caller| vfs.unlink(caller, at[0].clone(), None)).await
         };
         self.run(Needs::Names, (req, "unlink", parent), reply, work, View::empty);
     }
@@ -256,7 +247,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let moved_dirs = self.moved_dirs.clone();
         let names = self.names.clone();
         let work = move |vfs: Arc<Vfs<M>>| async move {
-            let rename = |caller| vfs.rename(caller, from.clone(), to.clone(), flags);
+            let rename = |caller| vfs.rename(caller, from.clone(), to.clone(), flags, None);
             as_allowed((&vfs, caller), Judged::Names(&[from.clone(), to.clone()]), rename).await?;
             moved_dirs.renamed(&from, &to, flags & libc::RENAME_EXCHANGE != 0);
             names.renamed((&from, &to), |dir| vfs.meta.has_lease(dir)).await;
@@ -307,16 +298,17 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, parent, name, asked) =
             (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
         let named = name.clone();
-        let job = Job::from(Needs::Names).giving(|((_, opened), _): &((_, Opened), _)| Undelivered::Handle(opened.fh));
+        let job = Job::from(Needs::Names).giving(|(_, opened, _): &(_, Opened, _)| Undelivered::Handle(opened.fh));
         let maker = self.with_group(caller, owner);
         let work = move |vfs: Arc<Vfs<M>>| async move {
-            let (attr, opened) = vfs.create_by(maker, parent, name, asked, flags).await?;
+            let (attr, opened) = vfs.create(maker, parent, name, asked, flags).await?;
             guests::made(&caller, parent, &attr);
             let is_cached = vfs.may_cache_created(&attr);
-            Ok(((attr, opened), is_cached))
+            Ok((attr, opened, is_cached))
         };
-        let done =
-            move |view: View, reply, (created, is_cached)| view.of_name(&named).created_with(reply, created, is_cached);
+        let done = move |view: View, reply, (attr, opened, is_cached)| {
+            view.of_name(&named).created(reply, attr, opened, is_cached)
+        };
         self.run(job, (req, "create", parent), reply, work, done);
     }
 
@@ -337,7 +329,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let transfer = Transfer { fh: Fh(fh.0), offset, thread: req.pid(), route };
         let keeps_atime = Access::of_flags(flags.0).keeps_atime;
         let job = Job::new(Needs::Data, Footprint::through(Kind::Unordered, transfer.fh));
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.read_for_kernel(transfer, size, keeps_atime).await };
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.read(transfer, size, keeps_atime).await };
         self.run(job, (req, "read", self.ino(ino)), reply, work, View::data);
     }
 
@@ -371,7 +363,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         Payload::lend(data, |data| {
             let work = move |vfs: Arc<Vfs<M>>| async move {
                 let _admitted = admitted;
-                vfs.write_and_track_pages(transfer, mode, data, unprivileged).await
+                vfs.write(transfer, mode, data, unprivileged).await
             };
             let done = |_: View, reply: ReplyWrite, written: u32| reply.written(written);
             self.run(job, (req, "write", self.ino(ino)), reply, work, done);
@@ -383,7 +375,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         self.vfs.begin_close(fh, req.pid());
         let closing = self.vfs.closing(fh, owner, req.pid());
         let footprint = Footprint::through(Kind::Closes(closing), fh);
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.close_as(closing).await };
+        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.close(closing).await };
         self.run_commit(footprint, (req, "flush", self.ino(ino)), reply, work, View::empty);
     }
 
@@ -570,14 +562,14 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let value = xattr::to_volume(self.view.ids, name, value);
         let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
         let footprint = Footprint::of(Kind::ChangesInode);
-        let op = pb::SetXattrOp { ino, name, value, flags: flags as u32 };
         let acl = match kills_sgid {
             Some(true) => AclChange::ClearsSetGid,
             Some(false) => AclChange::KeepsSetGid,
             None => AclChange::Unchecked,
         };
         let work = move |vfs: Arc<Vfs<M>>| async move {
-            let set = |caller| vfs.set_xattr_for_kernel(caller, op.clone(), acl);
+            let set =
+                |caller| vfs.set_xattr(XattrSetter { caller, acl }, ino, name.clone(), value.clone(), flags as u32);
             as_allowed((&vfs, caller), Judged::Inode(ino), set).await
         };
         self.run(footprint, (req, "setxattr", ino), reply, work, View::empty);
@@ -670,7 +662,8 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let work = move |vfs: Arc<Vfs<M>>| async move {
             vfs.tmpfile(maker, parent, asked, flags).await.inspect(|(attr, _)| guests::made(&caller, parent, attr))
         };
-        self.run(job, (req, "tmpfile", parent), reply, work, View::created);
+        let done = |view: View, reply, (attr, opened)| view.created(reply, attr, opened, true);
+        self.run(job, (req, "tmpfile", parent), reply, work, done);
     }
 
     // If this overtakes the callback of its request, fuser calls it again afterwards.

@@ -9,11 +9,6 @@ pub const REQUEST_BYTES_MAX: u32 = 1 << 20;
 /// Limit of background requests (read-ahead, release) that the kernel has in flight.
 const BACKGROUND_MAX: u16 = 256;
 
-/// Asks for the features that this kernel has. `caches_names`: the kernel may cache names of a listing.
-pub fn ask(config: &mut KernelConfig, caches_names: bool) {
-    ask_except(config, caches_names, InitFlags::empty());
-}
-
 /// The features that this mount does without. The kernel handles the locks of a past state by itself, among the
 /// programs of its machine.
 pub(super) fn unwanted(vfs: &Vfs<impl MetaApi>) -> InitFlags {
@@ -23,7 +18,8 @@ pub(super) fn unwanted(vfs: &Vfs<impl MetaApi>) -> InitFlags {
     unwanted
 }
 
-pub(super) fn ask_except(config: &mut KernelConfig, caches_names: bool, unwanted: InitFlags) {
+/// Asks for the features that this kernel has. `caches_names`: the kernel may cache names of a listing.
+pub(super) fn ask(config: &mut KernelConfig, caches_names: bool, unwanted: InitFlags) {
     // FUSE_DONT_MASK: the server applies the umask, because a default ACL replaces it.
     // FUSE_HANDLE_KILLPRIV_V2: a write or truncation says whether it clears set-ID bits. Otherwise the kernel would
     // ask for file capabilities before each write.

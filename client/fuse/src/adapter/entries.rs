@@ -174,7 +174,7 @@ impl<M: MetaApi> Page<M> {
             self.vfs.leased_attr(self.dir, item)
         });
         let is_cached = leased.or(item.attr).is_some_and(|attr| self.vfs.validate_kernel_acls(&attr));
-        let is_full = self.view.add_plus_with(&mut self.reply, item, leased, is_cached);
+        let is_full = self.view.add_plus(&mut self.reply, item, leased, is_cached);
         if !is_full && item.kind == pb::FileKind::Directory && leased.or(item.attr).is_some() {
             moved_dirs.record(&NameInDir { parent: self.dir, name: item.name.clone() }, item.ino);
         }

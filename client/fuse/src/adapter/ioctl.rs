@@ -64,7 +64,6 @@ impl<M: MetaApi> Adapter<M> {
             }
             match command {
                 control::IOCTL_INFO => Ok(control::answer(&vfs.info(caller, fh, offset).await?, offset)),
-                control::IOCTL_DAEMON => Ok(control::answer(&std::process::id().to_string(), offset)),
                 control::IOCTL_COMPACT => {
                     let next = match is_root {
                         true => vfs.compact_volume(&caller).await?.then_some(offset),

@@ -143,7 +143,7 @@ impl<M: MetaApi> Adapter<M> {
         let needs_polling = WITHOUT_INTERRUPT.contains(&op) || repeats::is_passed_on();
         // The kernel may name the thread that has caused these, but they are done for all.
         let thread = if matches!(kind, Kind::Releases | Kind::WritesBack) { 0 } else { request.pid() };
-        let interruptible = self.interrupts.register_for(repeats::id_of(request), Waiter { thread, needs_polling });
+        let interruptible = self.interrupts.register(repeats::id_of(request), Waiter { thread, needs_polling });
         self.repeats.drive((&self.runtimes, needs), (request, op), interruptible.run(answer));
     }
 }

@@ -152,12 +152,8 @@ impl View {
         reply.ok();
     }
 
-    pub fn created(self, reply: ReplyCreate, created: (pb::Attr, Opened)) {
-        self.created_with(reply, created, true);
-    }
-
     /// `is_cached`: the kernel may cache the attributes.
-    pub(super) fn created_with(self, reply: ReplyCreate, (attr, opened): (pb::Attr, Opened), is_cached: bool) {
+    pub(super) fn created(self, reply: ReplyCreate, attr: pb::Attr, opened: Opened, is_cached: bool) {
         let shown = self.shown(&attr);
         let (generation, fh) = (self.generation(&attr), FileHandle(opened.fh.0));
         // After the create, open(2) still checks permission.
@@ -165,13 +161,9 @@ impl View {
         reply.created_with_ttls(&attr_ttl, &self.ttl.entry, &shown, generation, fh, open_flags(opened));
     }
 
-    /// True when the buffer is full. `leased`: attributes that the kernel may cache with the name.
-    pub fn add_plus(self, reply: &mut ReplyDirectoryPlus, item: &DirItem, leased: Option<pb::Attr>) -> bool {
-        self.add_plus_with(reply, item, leased, true)
-    }
-
-    /// `is_cached`: the kernel may cache the name and the attributes.
-    pub(super) fn add_plus_with(
+    /// True when the buffer is full. `leased`: attributes that the kernel may cache with the name. `is_cached`: it may
+    /// cache both.
+    pub(super) fn add_plus(
         self,
         reply: &mut ReplyDirectoryPlus,
         item: &DirItem,

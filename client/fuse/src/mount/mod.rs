@@ -68,36 +68,17 @@ pub struct Mounted {
     pub threads: Threads,
 }
 
-/// Mounts `vfs`, and begins to serve requests.
+/// Mounts `vfs`, and begins to serve requests. Without `may_resend` it acts as on a kernel that cannot send requests
+/// again. `idmap`: whether others may make idmapped mounts of it. None: with `allow_other`, if that loses nothing.
 ///
 /// # Errors
 /// Failed, with the message of the kernel or of fusermount3.
-pub fn mount<M: MetaApi>(vfs: &Arc<Vfs<M>>, runtimes: Runtimes, config: &MountConfig) -> Result<Mounted, ClientError> {
-    mount_with(vfs, runtimes, config, true)
-}
-
-/// The same. Without `may_resend` it acts as on a kernel that cannot send requests again.
-///
-/// # Errors
-/// As `mount`.
-pub fn mount_with<M: MetaApi>(
+pub fn mount<M: MetaApi>(
     vfs: &Arc<Vfs<M>>,
     runtimes: Runtimes,
     config: &MountConfig,
     may_resend: bool,
-) -> Result<Mounted, ClientError> {
-    mount_as(vfs, runtimes, config, (may_resend, None))
-}
-
-/// The same. `idmap`: whether others may make idmapped mounts of it. None: with `allow_other`, if that loses nothing.
-///
-/// # Errors
-/// As `mount`.
-pub fn mount_as<M: MetaApi>(
-    vfs: &Arc<Vfs<M>>,
-    runtimes: Runtimes,
-    config: &MountConfig,
-    (may_resend, idmap): (bool, Option<bool>),
+    idmap: Option<bool>,
 ) -> Result<Mounted, ClientError> {
     let (mut adapter, ended) = adapter(vfs, runtimes, config);
     let by_default = || config.options.allow_other && idmap::sees_all_callers();

@@ -3,7 +3,6 @@
 use super::{HELPER, ask, table};
 use crate::control;
 use holdfast_vfs::process::{Status, command_line};
-use std::fs::File;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -33,13 +32,7 @@ pub(crate) fn installed() -> std::io::Result<PathBuf> {
 /// Id of the mount's process. None if it does not answer, or cannot be seen here.
 pub(super) fn find(dir: &Path, device: (u32, u32)) -> Option<u32> {
     let dir = dir.to_owned();
-    let pid = ask::within(ASK_DEADLINE, move || {
-        control::ask_mount(&dir, control::DAEMON_XATTR).or_else(|error| match error.raw_os_error() {
-            // A mount of an older version.
-            Some(libc::EOPNOTSUPP) => control::ask(&File::open(&dir)?, control::IOCTL_DAEMON),
-            _ => Err(error),
-        })
-    });
+    let pid = ask::within(ASK_DEADLINE, move || control::ask_mount(&dir, control::DAEMON_XATTR));
     let pid = pid?.parse().ok()?;
     if serves_a_mount(pid) {
         return is_alive(pid).then_some(pid);

@@ -7,8 +7,6 @@
 mod inquiry;
 
 pub use inquiry::Inquiry;
-/// Its name in version 0.4.
-pub use inquiry::Inquiry as Watch;
 
 use holdfast_common::crc::crc32c;
 use holdfast_common::error::ClientError;

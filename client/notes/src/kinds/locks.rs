@@ -1,6 +1,5 @@
 //! The note of a lock's owner.
 
-use crate::Note;
 use holdfast_proto::pb;
 use prost::Message;
 
@@ -48,21 +47,4 @@ pub struct Holder {
     /// The session has ended, and the locks were not taken again.
     #[prost(bool, tag = 5)]
     pub has_lost: bool,
-}
-
-/// The fields of that note which version 0.4 has.
-#[derive(Clone, PartialEq, Message)]
-pub struct LockOwner {
-    #[prost(uint64, repeated, tag = 1)]
-    pub handles: Vec<u64>,
-    #[prost(uint64, repeated, tag = 2)]
-    pub waits: Vec<u64>,
-    #[prost(int32, optional, tag = 3)]
-    pub flock: Option<i32>,
-    #[prost(bool, tag = 4)]
-    pub is_closed: bool,
-}
-
-impl Note for LockOwner {
-    const KIND: u8 = HeldLocks::KIND;
 }

@@ -12,7 +12,7 @@ pub struct Lowering {
 }
 
 /// The last append past the pages of an open file. The kernel may not have raised the size to its end yet.
-/// It has the kind of `Session` and keys of its own, so that version 0.7 ignores it.
+/// It has the kind of `Session` and keys of its own.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct LastAppend {
     #[prost(uint64, tag = 27)]

@@ -55,7 +55,7 @@ impl<M: MetaApi> Vfs<M> {
 
     async fn end_inherited(self: Arc<Self>, id: u64, kind: Kind) -> Result<Undelivered, ClientError> {
         match kind {
-            Kind::Closes(closing) => self.close_as(closing).await?,
+            Kind::Closes(closing) => self.close(closing).await?,
             Kind::Unlocks(request) => self.set_lock(Caller::ROOT, request, false).await?,
             // The handle of an open has the number of its request. Other requests have no such handle.
             _ => return Ok(Undelivered::Handle(Fh(id))),

@@ -82,11 +82,7 @@ impl Drop for Waiting<'_> {
 }
 
 impl Locks {
-    pub fn new(inodes: Arc<Inodes>) -> Locks {
-        Locks::with_notes(inodes, Notes::default())
-    }
-
-    pub fn with_notes(inodes: Arc<Inodes>, notes: Notes) -> Locks {
+    pub fn new(inodes: Arc<Inodes>, notes: Notes) -> Locks {
         Locks {
             inodes,
             notes,
@@ -229,7 +225,7 @@ mod tests {
     const SESSION: u64 = 3;
 
     fn locks() -> Arc<Locks> {
-        Arc::new(Locks::new(Arc::new(Inodes::new(Duration::ZERO))))
+        Arc::new(Locks::new(Arc::new(Inodes::new(Duration::ZERO)), Notes::default()))
     }
 
     fn whole(kind: LockKind, fh: u64) -> Claim {

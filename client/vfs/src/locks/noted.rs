@@ -91,10 +91,7 @@ impl Locks {
     /// Returns the files with a delegation. Return those before anything else: the last process may have done so too.
     pub fn resume(&self, found: &Found, session: u64) -> Vec<u64> {
         for ((ino, owner), note) in found.all::<kinds::HeldLocks>() {
-            // Version 0.4 has the session only there.
-            let handles = note.handles.iter().filter_map(|fh| found.get::<kinds::Handle>((*fh, 0)));
-            let under = handles.map(|handle| handle.lock_session).find(|under| *under != 0).unwrap_or(session);
-            self.inodes.locks(ino).owners.insert(owner, OwnerLocks::of_note(&note, under));
+            self.inodes.locks(ino).owners.insert(owner, OwnerLocks::of_note(&note, session));
         }
         let delegations = found.all().filter_map(|((ino, _), kinds::Delegation { delegation })| {
             let since = delegation.since;

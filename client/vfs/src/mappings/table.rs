@@ -71,9 +71,7 @@ impl Table {
                 None => self.private.lock().entry(ino).or_default().extend(bytes),
             }
         }
-        let open = found.all::<kinds::Handle>().filter_map(|(_, handle)| handle.is_shared_memory.then_some(handle.ino));
-        let named = found.all::<kinds::SharedMemory>().map(|((ino, _), _)| ino);
-        named.chain(open).for_each(|ino| self.add((ino, Kind::Sqlite), 0, b""));
+        found.all::<kinds::SharedMemory>().for_each(|((ino, _), _)| self.add((ino, Kind::Sqlite), 0, b""));
     }
 
     /// The kernel learns to which inode a name leads.
@@ -81,10 +79,6 @@ impl Table {
         if let Some((kind, data_name)) = kind_of(name) {
             self.add((ino, kind), if kind == Kind::LmdbLock { parent } else { 0 }, data_name);
         }
-    }
-
-    pub fn is_of_sqlite(&self, ino: u64) -> bool {
-        self.get(ino, Kind::Sqlite).is_some()
     }
 
     pub(super) fn get(&self, ino: u64, kind: Kind) -> Option<Arc<File>> {
@@ -150,7 +144,7 @@ mod tests {
         table.inodes.opening(5);
         (5..3 * FILES_MAX as u64).for_each(|ino| table.note(1, b"a.db-shm", ino));
         table.note(1, b"a.db", 4);
-        assert_eq!([4, 5, 6].map(|ino| table.is_of_sqlite(ino)), [false, true, false]);
+        assert_eq!([4, 5, 6].map(|ino| table.get(ino, Kind::Sqlite).is_some()), [false, true, false]);
         assert_eq!(notes.read().expect("reads").all::<kinds::SharedMemory>().count(), FILES_MAX + 1);
     }
 

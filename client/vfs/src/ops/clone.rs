@@ -5,8 +5,7 @@ use crate::pushes::Jobs;
 use crate::{Caller, Vfs, wire_name};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::features::Feature;
-use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::pb;
 use std::time::{Duration, Instant};
 
 /// One call takes about so long. Then the caller can show how far it is, and can be stopped.
@@ -19,7 +18,7 @@ impl<M: MetaApi> Vfs<M> {
     /// clone has its name when the reply says that it is whole.
     ///
     /// # Errors
-    /// Those of proto/clone.proto. EOPNOTSUPP: the cluster's feature level has no clones.
+    /// Those of proto/clone.proto.
     pub async fn clone_tree(
         &self,
         caller: Caller,
@@ -28,9 +27,6 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<pb::CloneReply, ClientError> {
         self.writable()?;
         let session = self.may_change(caller.pid).await?;
-        if !Feature::Clones.is_at(self.meta.level()) {
-            return Err(FsErrno::OpNotSupp.into());
-        }
         self.access(caller, op.parent, W_OK | X_OK).await?;
         if id == 0 {
             Box::pin(self.pack_for_clone()).await;

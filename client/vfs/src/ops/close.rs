@@ -37,7 +37,7 @@ impl<M: MetaApi> Vfs<M> {
         });
     }
 
-    /// Describes a close for `close_as`. Call it while the thread waits.
+    /// Describes a close for `close`. Call it while the thread waits.
     pub fn closing(&self, fh: Fh, owner: u64, thread: u32) -> Closing {
         let ino = self.file(fh).map_or(0, |handle| handle.ino);
         // The kernel soon gives the number of a dead owner to a new process, which must not wait for those locks.
@@ -61,14 +61,8 @@ impl<M: MetaApi> Vfs<M> {
     /// Flushes, then ends all range locks of the process in this file, taken with whichever descriptor (fcntl(2)).
     ///
     /// # Errors
-    /// As flush.
-    pub async fn close(&self, fh: Fh, owner: u64) -> Result<(), ClientError> {
-        self.close_as(Closing { fh: fh.0, owner, exiting: None }).await
-    }
-
-    /// # Errors
     /// As `flush`.
-    pub async fn close_as(&self, Closing { fh, owner, exiting }: Closing) -> Result<(), ClientError> {
+    pub async fn close(&self, Closing { fh, owner, exiting }: Closing) -> Result<(), ClientError> {
         let fh = Fh(fh);
         if self.internal.has(fh) {
             return Ok(());

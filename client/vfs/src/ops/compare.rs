@@ -4,9 +4,8 @@ use crate::ops::access::{R_OK, X_OK};
 use crate::{Caller, Fh, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::CHUNK_BYTES;
-use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::pb;
 
 /// So many fit into the answer to an ioctl.
 const PIECES_MAX: usize = 160;
@@ -15,11 +14,8 @@ const RANGE_BYTES: u64 = 64 * CHUNK_BYTES as u64;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
-    /// EACCES, ENOTDIR. EOPNOTSUPP: the cluster's feature level has no digests.
+    /// EACCES, ENOTDIR.
     pub async fn digests(&self, caller: Caller, ino: u64, after: u64) -> Result<pb::DigestsReply, ClientError> {
-        if !Feature::Changes.is_at(self.meta.level()) {
-            return Err(FsErrno::OpNotSupp.into());
-        }
         if caller.uid != 0 {
             self.access(caller, ino, R_OK | X_OK).await?;
         }

@@ -20,24 +20,13 @@ impl<M: MetaApi> Vfs<M> {
     /// EEXIST (O_EXCL), ENOENT, ENOTDIR, EACCES, ENOSPC, EROFS, ENAMETOOLONG.
     pub async fn create(
         &self,
-        caller: Caller,
+        maker: impl Into<Maker>,
         parent: u64,
         name: Bytes,
         asked: AskedMode,
         flags: i32,
     ) -> Result<(pb::Attr, Opened), ClientError> {
-        self.create_by(caller.into(), parent, name, asked, flags).await
-    }
-
-    /// The same with the group that the kernel has checked.
-    pub async fn create_by(
-        &self,
-        maker: Maker,
-        parent: u64,
-        name: Bytes,
-        asked: AskedMode,
-        flags: i32,
-    ) -> Result<(pb::Attr, Opened), ClientError> {
+        let maker = maker.into();
         let caller = maker.caller;
         self.writable()?;
         self.refuse_if(Closing::RefusesOpens)?;

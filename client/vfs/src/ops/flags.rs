@@ -7,7 +7,6 @@ use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
-use holdfast_proto::features::Feature;
 use holdfast_proto::xattr::{APPEND_ONLY, IMMUTABLE, NO_TRASH, mark};
 use holdfast_proto::{FsErrno, pb};
 
@@ -31,16 +30,12 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// # Errors
-    /// EPERM without CAP_LINUX_IMMUTABLE, but the owner may change no-trash. EOPNOTSUPP: the feature level is too low.
+    /// EPERM without CAP_LINUX_IMMUTABLE, but the owner may change no-trash.
     pub async fn set_flags(&self, caller: Caller, ino: u64, marks: u32) -> Result<(), ClientError> {
         self.writable()?;
         let old = self.flags(caller, ino).await?;
         if marks == old {
             return Ok(());
-        }
-        let feature = if marks & mark::NO_TRASH == 0 { Feature::FileFlags } else { Feature::TrashExemptions };
-        if !feature.is_at(self.meta.level()) {
-            return Err(FsErrno::OpNotSupp.into());
         }
         // What was written before must not be refused.
         self.data.flusher.flush(Scope::File(ino)).await?;

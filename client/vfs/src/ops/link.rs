@@ -6,8 +6,7 @@ use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
-use holdfast_proto::features::Feature;
-use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::pb;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
@@ -33,10 +32,6 @@ impl<M: MetaApi> Vfs<M> {
         self.admit_link(&caller, ino).await?;
         self.admit(&caller, new_parent, W_OK | X_OK).await?;
         let from_trash = self.is_named_by_trash(ino);
-        // An older cluster would link a file that is in the trash.
-        if !Feature::HiddenTrash.is_at(self.meta.level()) && self.fresh_attr(&caller, ino).await?.nlink == 0 {
-            return Err(FsErrno::NoEnt.into());
-        }
         let is_first = self.inodes.is_open(ino) && self.is_unnamed(&caller, ino).await?;
         if is_first {
             // The name leads to all that was written before.
@@ -51,12 +46,9 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// # Errors
-    /// Those of `RelinkOp`. EOPNOTSUPP: the cluster's feature level has no such operation.
+    /// Those of `RelinkOp`.
     pub async fn relink(&self, caller: Caller, op: pb::RelinkOp) -> Result<(), ClientError> {
         self.writable()?;
-        if !Feature::TrashNotes.is_at(self.meta.level()) {
-            return Err(FsErrno::OpNotSupp.into());
-        }
         let op = pb::RelinkOp { new_name: wire_name(op.new_name)?, ..op };
         self.change(&caller, &caller.creds(), op.clone()).await?;
         self.tell_kernel_of(op.new_parent, &op.new_name).await;

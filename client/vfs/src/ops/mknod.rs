@@ -1,7 +1,7 @@
 //! mknod(2): fifos, sockets, devices, and regular files.
 
 use crate::ops::access::{W_OK, X_OK};
-use crate::{AskedMode, Caller, Maker, Vfs, attr_of, wire_name};
+use crate::{AskedMode, Maker, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -15,24 +15,13 @@ impl<M: MetaApi> Vfs<M> {
     /// EINVAL for a type that mknod(2) does not make. Others as `mkdir`.
     pub async fn mknod(
         &self,
-        caller: Caller,
+        maker: impl Into<Maker>,
         parent: u64,
         name: Bytes,
         asked: AskedMode,
         rdev: u32,
     ) -> Result<pb::Attr, ClientError> {
-        self.mknod_by(caller.into(), parent, name, asked, rdev).await
-    }
-
-    /// The same with the group that the kernel has checked.
-    pub async fn mknod_by(
-        &self,
-        maker: Maker,
-        parent: u64,
-        name: Bytes,
-        asked: AskedMode,
-        rdev: u32,
-    ) -> Result<pb::Attr, ClientError> {
+        let maker = maker.into();
         let caller = maker.caller;
         self.writable()?;
         let kind = match asked.mode & libc::S_IFMT {

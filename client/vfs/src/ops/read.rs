@@ -27,16 +27,6 @@ impl<M: MetaApi> Vfs<M> {
         Ok(self.data.files.version(self.file(fh)?.ino))
     }
 
-    /// Returns pieces as they lie in the cache, together shorter than `len` only at the end of the file. `keeps_atime`:
-    /// the descriptor has O_NOATIME now, which fcntl(2) can change after the open.
-    ///
-    /// # Errors
-    /// EBADF. EIO: a block is missing or damaged, or the object store does not answer. Or the file has lost
-    /// written data.
-    pub async fn read(&self, fh: Fh, offset: u64, len: u32, keeps_atime: bool) -> Result<Vec<Bytes>, ClientError> {
-        self.read_for_kernel(Transfer { fh, offset, thread: 0, route: Route::Direct }, len, keeps_atime).await
-    }
-
     /// The kernel has asked for the attributes of an open file. For an empty one, that is the only sign of a read.
     pub fn note_size_request(&self, fh: Fh, attr: &mut pb::Attr) {
         // A write causes the same request.
@@ -48,14 +38,13 @@ impl<M: MetaApi> Vfs<M> {
         }
     }
 
+    /// Returns pieces as they lie in the cache, together shorter than `len` only at the end of the file. `keeps_atime`:
+    /// the descriptor has O_NOATIME now, which fcntl(2) can change after the open.
+    ///
     /// # Errors
-    /// As `read`. EIO also if another client has shortened the file, and the kernel's size cannot be lowered.
-    pub async fn read_for_kernel(
-        &self,
-        transfer: Transfer,
-        len: u32,
-        keeps_atime: bool,
-    ) -> Result<Vec<Bytes>, ClientError> {
+    /// EBADF. EIO: a block is missing or damaged, or the object store does not answer. Or the file has lost written
+    /// data. Or another client has shortened it, and the kernel's size cannot be lowered.
+    pub async fn read(&self, transfer: Transfer, len: u32, keeps_atime: bool) -> Result<Vec<Bytes>, ClientError> {
         let Transfer { fh, offset, thread, route } = transfer;
         if self.internal.has(fh) {
             return Ok(vec![self.internal.read(fh, offset, len).await?]);

@@ -2,14 +2,13 @@
 //! name costs a request of the kernel.
 
 use crate::ops::access::{R_OK, W_OK, X_OK};
-use crate::{Caller, Vfs};
+use crate::{Caller, NameInDir, Vfs};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_meta::pages::Pages;
 use holdfast_proto::FsErrno;
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::UNLINKS_MAX;
 use holdfast_proto::pb::{self, FileKind};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -21,6 +20,8 @@ const CALL_MAX: Duration = Duration::from_millis(500);
 /// Directories and, in each of them, names at the same time.
 const DIRS_MAX: usize = 8;
 const NAMES_MAX: usize = 32;
+/// Batches of files that are removed from one directory at the same time.
+const BATCHES_MAX: usize = 2;
 /// Directories that one call takes at each depth. After FOUND_MAX in all, it takes only NAMES_MAX.
 const LEVEL_MAX: usize = 1_000;
 const FOUND_MAX: usize = 100_000;
@@ -79,7 +80,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         let top = self.lookup(caller, parent, name.clone()).await?;
         if top.kind() != FileKind::Directory {
-            self.unlink(caller, parent, name).await?;
+            self.unlink(caller, NameInDir { parent, name }, None).await?;
             return Ok(Removed { count: 1, is_done: true });
         }
         let (mut levels, mut found) = (vec![vec![Dir { parent, name: name.clone(), ino: top.ino }]], 0);
@@ -127,12 +128,9 @@ impl<M: MetaApi> Vfs<M> {
             let (below, files): (Vec<_>, Vec<_>) =
                 page.into_iter().partition(|entry| entry.kind() == FileKind::Directory);
             dirs.extend(below.into_iter().map(|entry| Dir { parent: ino, name: entry.name, ino: entry.ino }));
-            // Level 1: older nodes take one name at a time.
-            let (names_max, requests_max) =
-                if Feature::UnlinkMany.is_at(self.meta.level()) { (UNLINKS_MAX, 2) } else { (1, NAMES_MAX) };
             let removals: Vec<_> =
-                files.chunks(names_max).map(|some| self.unlink_all(caller, ino, some, call)).collect();
-            stream::iter(removals).buffer_unordered(requests_max).try_collect::<()>().await?;
+                files.chunks(UNLINKS_MAX).map(|some| self.unlink_all(caller, ino, some, call)).collect();
+            stream::iter(removals).buffer_unordered(BATCHES_MAX).try_collect::<()>().await?;
             if pages.is_over() || dirs.len() >= LEVEL_MAX || call.is_over() {
                 return Ok(dirs);
             }
@@ -149,7 +147,7 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<(), ClientError> {
         while !files.is_empty() {
             let done = if let [file] = files {
-                self.unlink(caller, parent, file.name.clone()).await.map(|()| 1)
+                self.unlink(caller, NameInDir { parent, name: file.name.clone() }, None).await.map(|()| 1)
             } else {
                 let op = pb::UnlinkManyOp { parent, names: files.iter().map(|file| file.name.clone()).collect() };
                 self.remove_names(&caller, op, |reply| reply.orphans.clone()).await.map(|reply| reply.done as usize)
@@ -187,7 +185,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_tree_that_another_client_removes_meanwhile_is_no_error() {
-        for (level, gone_at) in [0, 1].into_iter().flat_map(|level| (0..4).map(move |at| (level, at))) {
+        for gone_at in 0..4 {
             let calls = AtomicU64::new(0);
             let attr = |ino| say_attr(pb::Attr { ino, kind: FileKind::Directory as i32, ..pb::Attr::default() });
             let meta = FakeMeta::new(move |call| match call {
@@ -199,13 +197,11 @@ mod tests {
                     let entries = ["a", "b", "c"].map(|name| pb::DirEntry { name: name.into(), ..Default::default() });
                     say(&pb::ReaddirReply { entries: entries.into(), end: true })
                 }
-                Call::Op(WireOp::Unlink(_)) if level == 0 => say(&pb::RemovedReply::default()),
-                Call::Op(WireOp::UnlinkMany(_)) if level == 1 => say(&pb::UnlinkManyReply { done: 1, orphans: vec![] }),
-                other => unreachable!("{other:?} at level {level}"),
+                Call::Op(WireOp::UnlinkMany(_)) => say(&pb::UnlinkManyReply { done: 1, orphans: vec![] }),
+                other => unreachable!("{other:?}"),
             });
-            meta.level.store(level, Relaxed);
             let removed = vfs(&meta, VfsOptions::default()).remove_tree(Caller::ROOT, ABOVE, "t".into()).await;
-            assert_eq!(removed.map(|removed| removed.is_done), Ok(true), "level {level}, request {gone_at}");
+            assert_eq!(removed.map(|removed| removed.is_done), Ok(true), "request {gone_at}");
         }
     }
 

@@ -11,23 +11,19 @@ use holdfast_proto::{FsErrno, pb};
 const FLAGS_KNOWN: u32 = libc::RENAME_NOREPLACE | libc::RENAME_EXCHANGE | libc::RENAME_WHITEOUT;
 
 impl<M: MetaApi> Vfs<M> {
-    /// # Errors
-    /// ENOENT, EEXIST (NOREPLACE), ENOTEMPTY, EISDIR, ENOTDIR, EINVAL (a directory into itself, or unknown or
-    /// contradictory flags), EPERM or EACCES (sticky directory), EROFS, ENAMETOOLONG.
-    pub async fn rename(&self, caller: Caller, from: NameInDir, to: NameInDir, flags: u32) -> Result<(), ClientError> {
-        self.rename_if(caller, (from, to), flags, pb::RenameCondition::default()).await
-    }
-
-    /// The same with a condition, which the cluster checks from feature level 8 on.
+    /// The cluster checks a `condition` from feature level 8 on.
     ///
     /// # Errors
-    /// As `rename`. ESTALE: the condition does not hold.
-    pub async fn rename_if(
+    /// ENOENT, EEXIST (NOREPLACE), ENOTEMPTY, EISDIR, ENOTDIR, EINVAL (a directory into itself, or unknown or
+    /// contradictory flags), EPERM or EACCES (sticky directory), EROFS, ENAMETOOLONG. ESTALE: the condition does not
+    /// hold.
+    pub async fn rename(
         &self,
         caller: Caller,
-        (from, to): (NameInDir, NameInDir),
+        from: NameInDir,
+        to: NameInDir,
         flags: u32,
-        condition: pb::RenameCondition,
+        condition: Option<pb::RenameCondition>,
     ) -> Result<(), ClientError> {
         self.writable()?;
         let exchanges = flags & libc::RENAME_EXCHANGE != 0;
@@ -45,14 +41,14 @@ impl<M: MetaApi> Vfs<M> {
             return self.rename_in_two_steps(caller, from, to).await;
         }
         self.store_replacement(caller, &from, &to).await?;
-        let is_checked = condition != pb::RenameCondition::default() && self.checks_conditions();
+        let condition = condition.filter(|it| *it != pb::RenameCondition::default() && self.checks_conditions());
         let op = pb::RenameOp {
             parent: from.parent,
             name: wire_name(from.name.clone())?,
             new_parent: to.parent,
             new_name: wire_name(to.name.clone())?,
             flags,
-            condition: is_checked.then(|| Box::new(condition)),
+            condition: condition.map(Box::new),
         };
         if flags & libc::RENAME_WHITEOUT != 0 {
             // The whiteout must be the caller's.

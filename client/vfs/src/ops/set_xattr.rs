@@ -2,7 +2,7 @@
 
 use crate::ops::access::W_OK;
 use crate::privileges::FOWNER;
-use crate::{AclChange, Caller, Vfs, attr_of};
+use crate::{Caller, Vfs, XattrSetter, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
@@ -18,23 +18,13 @@ impl<M: MetaApi> Vfs<M> {
     /// EEXIST, ENODATA (by `flags`), E2BIG, ENOSPC, ERANGE, EOPNOTSUPP, EPERM, EINVAL, EROFS.
     pub async fn set_xattr(
         &self,
-        caller: Caller,
+        setter: impl Into<XattrSetter>,
         ino: u64,
         name: Bytes,
         value: Bytes,
         flags: u32,
     ) -> Result<(), ClientError> {
-        self.set_xattr_for_kernel(caller, pb::SetXattrOp { ino, name, value, flags }, AclChange::Unchecked).await
-    }
-
-    /// The same with the kernel's verdict on set-group-ID, which counts if the attribute is an ACL.
-    pub async fn set_xattr_for_kernel(
-        &self,
-        caller: Caller,
-        op: pb::SetXattrOp,
-        acl: AclChange,
-    ) -> Result<(), ClientError> {
-        let pb::SetXattrOp { ino, name, value, flags } = op;
+        let XattrSetter { caller, acl } = setter.into();
         self.writable()?;
         self.admit_xattr_change(&caller, ino, &name).await?;
         if value.len() > XATTR_VALUE_BYTES_MAX {

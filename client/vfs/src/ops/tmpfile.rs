@@ -6,13 +6,12 @@ use crate::orphans::Use;
 use crate::{Access, AskedMode, Caller, Maker, Opened, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::features::Feature;
+use holdfast_proto::pb;
 use holdfast_proto::xattr::mark;
-use holdfast_proto::{FsErrno, pb};
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
-    /// As `create`. EOPNOTSUPP: the cluster's feature level has no such files.
+    /// As `create`.
     pub async fn tmpfile(
         &self,
         maker: impl Into<Maker>,
@@ -24,9 +23,6 @@ impl<M: MetaApi> Vfs<M> {
         let caller = maker.caller;
         self.writable()?;
         self.refuse_if(Closing::RefusesOpens)?;
-        if !Feature::Tmpfiles.is_at(self.meta.level()) {
-            return Err(FsErrno::OpNotSupp.into());
-        }
         self.admit(&caller, parent, W_OK | X_OK).await?;
         let (AskedMode { mode, umask }, ticket) = (asked.clean(), self.under_way.begin());
         let attr = attr_of(self.create_counted(&maker, parent, mode, pb::TmpfileOp { parent, mode, umask }).await?)?;

@@ -3,18 +3,14 @@
 use crate::{Caller, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::features::Feature;
-use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::pb;
 
 impl<M: MetaApi> Vfs<M> {
     /// The next part of a tree.
     ///
     /// # Errors
-    /// EOPNOTSUPP: the cluster's level has no totals. ESTALE: it does not know the directory.
+    /// ESTALE: the cluster does not know the directory.
     pub async fn totals(&self, caller: Caller, ask: pb::TotalsQuery) -> Result<pb::TotalsReply, ClientError> {
-        if !Feature::Totals.is_at(self.meta.level()) {
-            return Err(FsErrno::OpNotSupp.into());
-        }
         Ok(self.meta.query(&caller.creds_with_groups(), ask).await?.reply)
     }
 }

@@ -2,25 +2,17 @@
 
 use crate::ops::access::{W_OK, X_OK};
 use crate::{Caller, NameInDir, Vfs, wire_name};
-use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::UNWRITTEN_MAX;
 use holdfast_proto::pb;
 
 impl<M: MetaApi> Vfs<M> {
-    /// # Errors
-    /// ENOENT, EISDIR, EPERM or EACCES (sticky directory), EROFS.
-    pub async fn unlink(&self, caller: Caller, parent: u64, name: Bytes) -> Result<(), ClientError> {
-        self.unlink_if(caller, NameInDir { parent, name }, None).await
-    }
-
-    /// The same if the name has the `expected` file, which the cluster checks from feature level 8 on.
+    /// The cluster checks from feature level 8 on that the name has the `expected` file.
     ///
     /// # Errors
-    /// As `unlink`. ESTALE: the name has another file or version.
-    pub async fn unlink_if(
+    /// ENOENT, EISDIR, EPERM or EACCES (sticky directory), EROFS. ESTALE: the name has another file or version.
+    pub async fn unlink(
         &self,
         caller: Caller,
         NameInDir { parent, name }: NameInDir,
@@ -35,9 +27,6 @@ impl<M: MetaApi> Vfs<M> {
 
     /// The empty files of a directory that are open for writing, newest first. Naming them all saves a lookup.
     fn unwritten_files(&self, dir: u64) -> Vec<u64> {
-        if !Feature::TrashExemptions.is_at(self.meta.level()) {
-            return Vec::new();
-        }
         let mut writers = self.handles.writers_in(dir);
         writers.retain(|(fh, handle)| handle.file.size() == 0 && !self.handles.was_closed(*fh));
         writers.sort_unstable_by_key(|(fh, _)| fh.0);

@@ -5,17 +5,15 @@ use crate::closing::Closing;
 use crate::pages::{Route, Write};
 use crate::process::system_call::SystemCall;
 use crate::{Caller, Fh, FileHandle, Vfs};
-use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Payload, Scope, WrittenBy};
-use holdfast_meta::{MetaApi, own_creds, pinned};
-use holdfast_proto::features::Feature;
+use holdfast_meta::{MetaApi, pinned};
 use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::{FsErrno, pb};
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// A read or a write of the kernel.
+/// Where a read or a write begins, and who asks for it.
 #[derive(Clone, Copy, Debug)]
 pub struct Transfer {
     pub fh: Fh,
@@ -23,6 +21,13 @@ pub struct Transfer {
     /// As `Caller::pid`.
     pub thread: u32,
     pub route: Route,
+}
+
+impl Transfer {
+    /// That of a program without a kernel.
+    pub fn at(fh: Fh, offset: u64) -> Transfer {
+        Transfer { fh, offset, thread: 0, route: Route::Direct }
+    }
 }
 
 /// The flags of one write. fcntl(2) and pwritev2(2) make them differ from those of the open.
@@ -34,32 +39,17 @@ pub struct WriteMode {
 }
 
 impl<M: MetaApi> Vfs<M> {
-    /// Takes `data`, or the part of it that fits into the volume, and returns its length. Waits while the buffers are
-    /// full. `unprivileged`: the writer, if it lacks CAP_FSETID. The write clears set-ID bits then. Bits that this
-    /// mount knows of are cleared before the write, others by its commit.
+    /// Takes `data`, or the part of it that fits into the volume, and returns its length. The bytes may be borrowed.
+    /// Waits while the buffers are full. `unprivileged`: the writer, if it lacks CAP_FSETID. The write clears set-ID
+    /// bits then. Bits that this mount knows of are cleared before the write, others by its commit.
     ///
-    /// `appends`: the descriptor has O_APPEND now, which fcntl(2) can change after the open. Then `offset` is the end
-    /// of the file as the kernel knows it. This mount may know better, and the cluster decides.
+    /// The offset of an append is the end of the file as the kernel knows it. This mount may know better, and the
+    /// cluster decides.
     ///
     /// # Errors
     /// EBADF (also: not open for writing), EFBIG, ENOSPC. EIO: earlier data of the file or a lock was lost.
     /// EBUSY: another machine may write this database of LMDB.
     pub async fn write(
-        &self,
-        fh: Fh,
-        (offset, appends): (u64, bool),
-        data: Bytes,
-        unprivileged: Option<Caller>,
-    ) -> Result<u32, ClientError> {
-        let transfer = Transfer { fh, offset, thread: 0, route: Route::Pages };
-        self.write_and_track_pages(transfer, WriteMode { appends, syncs: false }, data.into(), unprivileged).await
-    }
-
-    /// Also records what the write does to the kernel's pages. The bytes may be borrowed.
-    ///
-    /// # Errors
-    /// As `write`.
-    pub async fn write_and_track_pages(
         &self,
         transfer: Transfer,
         mode: WriteMode,
@@ -160,7 +150,7 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(offset..offset + data.len() as u64);
         }
         let len = data.len() as u64;
-        let start = self.start_of_write(handle, (offset, appends)).await;
+        let start = if appends { handle.file.size() } else { offset };
         if start.checked_add(len).is_none_or(|end| end > FILE_BYTES_MAX) {
             return Err(FsErrno::FBig.into());
         }
@@ -172,31 +162,14 @@ impl<M: MetaApi> Vfs<M> {
         }
         let (fits, _arriving) = if thread.is_some() { self.room_for(handle, start, len).await? } else { (len, None) };
         data.truncate(fits as usize);
-        let is_movable = appends && Feature::MovedAppends.is_at(self.meta.level());
         let by = thread.map_or(WrittenBy::Mapping, |thread| WrittenBy::Call {
             kill_priv: unprivileged.is_some(),
             process: self.lives().process_of(thread),
         });
-        let taken = self.data.writer.write(&handle.file, (!is_movable).then_some(start), data, by);
+        let taken = self.data.writer.write(&handle.file, (!appends).then_some(start), data, by);
         let found_place = pinned::to(session, taken).await?;
         self.inodes.wrote(handle.ino);
         handle.atime_due.store(true, Relaxed);
         Ok(found_place..found_place + fits)
-    }
-
-    /// Where a write begins, as far as this mount knows.
-    async fn start_of_write(&self, handle: &FileHandle, (offset, appends): (u64, bool)) -> u64 {
-        if !appends {
-            return offset;
-        }
-        // A cluster below feature level 1 does not move appended data. So at least the first append after a commit asks
-        // for the end. Mostly a lease answers.
-        if !Feature::MovedAppends.is_at(self.meta.level()) && self.data.files.dirty_size(handle.ino).is_none() {
-            match self.meta.query(&own_creds(), pb::GetattrQuery { ino: handle.ino }).await {
-                Ok(answer) => answer.reply.attr.iter().for_each(|attr| self.data.files.observe(attr)),
-                Err(error) => tracing::debug!(%error, "the cluster does not say where the file ends"),
-            }
-        }
-        handle.file.size()
     }
 }

@@ -7,9 +7,8 @@ use holdfast_proto::pb::LockMode;
 use holdfast_proto::{FsErrno, ROOT_INO};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::set_lock::LockRequest;
-use holdfast_vfs::ops::write::WriteMode;
 use holdfast_vfs::process::system_call::SystemCall;
-use holdfast_vfs::{Access, AskedMode, Fh, Opened, SetattrRequest};
+use holdfast_vfs::{Access, AskedMode, Fh, Opened, SetattrRequest, WriteMode};
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use tokio::sync::{RwLock, oneshot};
@@ -155,7 +154,7 @@ impl File {
         drop(inode.lock.lock().await);
         let flush = inode.server.ask(thread, "flush", |vfs| async move {
             vfs.begin_close(fh, thread.caller().pid);
-            vfs.close(fh, thread.number.into()).await
+            vfs.close(fh.closed_by(thread.number.into())).await
         });
         flush.await;
         inode.state.lock().files_count -= 1;

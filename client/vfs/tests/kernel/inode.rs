@@ -3,9 +3,8 @@
 
 use crate::dice::{self, pause};
 use crate::server::{Attr, Cell, PAGE, Route, Server, Thread};
-use holdfast_vfs::Fh;
-use holdfast_vfs::ops::write::WriteMode;
 use holdfast_vfs::process::system_call::SystemCall;
+use holdfast_vfs::{Fh, WriteMode};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -12,8 +12,7 @@ use holdfast_data::{DataConfig, testing};
 use holdfast_meta::{MetaApi, NameCache};
 use holdfast_notes::{Found, Note, Notes, kinds};
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
-use holdfast_vfs::ops::write::WriteMode;
-use holdfast_vfs::{Caller, Fh, Vfs, VfsOptions, follow, pushes};
+use holdfast_vfs::{Caller, Fh, Vfs, VfsOptions, WriteMode, follow, pushes};
 pub use holdfast_vfs::{Route, Transfer};
 use std::fmt::{self, Debug};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -182,7 +181,7 @@ impl Server {
     /// None: EIO.
     pub async fn read(&self, thread: Thread, fh: Fh, route: Route, at: usize, len: usize) -> Option<Vec<Cell>> {
         self.ask(thread, ("read", route, at, len), |vfs| async move {
-            let bytes = match vfs.read_for_kernel(thread.transfer(fh, route, at), bytes_of(len) as u32, true).await {
+            let bytes = match vfs.read(thread.transfer(fh, route, at), bytes_of(len) as u32, true).await {
                 Err(ClientError::Refused(FsErrno::Io)) => return Ok(None),
                 read => read?.concat(),
             };
@@ -198,7 +197,7 @@ impl Server {
         }
         let bytes = &Bytes::from(bytes);
         let written = self.ask(thread, ("write", route, at, cells), |vfs| async move {
-            vfs.write_and_track_pages(thread.transfer(fh, route, at), mode, bytes.clone().into(), None).await
+            vfs.write(thread.transfer(fh, route, at), mode, bytes.clone().into(), None).await
         });
         assert_eq!(written.await as usize, bytes.len());
     }

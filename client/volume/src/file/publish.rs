@@ -72,10 +72,10 @@ impl File {
         let replacing = volume.spawn(async move {
             let (vfs, caller) = (open.volume.vfs(), open.volume.caller());
             open.link(beside.clone()).await?;
-            let renamed = vfs.rename(caller, beside.clone(), at, 0).await;
+            let renamed = vfs.rename(caller, beside.clone(), at, 0, None).await;
             if renamed.is_err() {
                 // The first error says more.
-                let _ = vfs.unlink(caller, beside.parent, beside.name).await;
+                let _ = vfs.unlink(caller, beside, None).await;
             }
             Ok(renamed?)
         });

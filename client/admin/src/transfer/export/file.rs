@@ -10,7 +10,7 @@ use holdfast_blocks::object::permissions::Permissions;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
-use holdfast_vfs::{Access, Caller, Fh, Seek};
+use holdfast_vfs::{Access, Caller, Fh, Seek, Transfer};
 use prost::Message;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -183,7 +183,7 @@ impl Source {
         let mut bytes = Vec::with_capacity(len);
         for offset in range.clone().step_by(STEP_BYTES as usize) {
             let step = STEP_BYTES.min(range.end - offset) as u32;
-            let pieces = moment.volume.layers().vfs.read(self.fh, offset, step, true).await?;
+            let pieces = moment.volume.layers().vfs.read(Transfer::at(self.fh, offset), step, true).await?;
             pieces.iter().for_each(|piece| bytes.extend_from_slice(piece));
         }
         run.count(|report| report.read_bytes += bytes.len() as u64);

@@ -21,7 +21,7 @@ pub struct Inquiry {
 }
 
 impl Inquiry {
-    /// None: the mount's process is gone, of an older version, in another network namespace, or not the owner's.
+    /// None: the mount's process is gone, in another network namespace, or not the owner's.
     pub fn connect(device: (u32, u32), owner: u32) -> Option<Inquiry> {
         connect_to(&address(KIND, device).ok()?, owner).map(Inquiry::of)
     }

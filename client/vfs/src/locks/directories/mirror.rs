@@ -6,7 +6,7 @@
 use super::Directories;
 use super::table::Step;
 use crate::inodes::file_locks::{Close, Trigger};
-use crate::interrupt::Interrupts;
+use crate::interrupt::{Interrupts, Waiter};
 use crate::locks::release::RETRY_INTERVAL;
 use crate::process::tree;
 use crate::{Fh, Vfs};
@@ -91,7 +91,12 @@ impl<M: MetaApi> Vfs<M> {
     async fn wait_while_wanted(&self, ino: u64, mode: Mode, thread: u32) -> Result<(), ClientError> {
         const REQUEST: u64 = 1;
         let interrupts = Arc::new(Interrupts::default());
-        let locking = interrupts.register(REQUEST).run(self.lock_directory(ino, OWNER, mode, tree::process_of(thread)));
+        let locking = interrupts.register(REQUEST, Waiter::default()).run(self.lock_directory(
+            ino,
+            OWNER,
+            mode,
+            tree::process_of(thread),
+        ));
         let mut locking = Box::pin(locking);
         tokio::select! {
             biased;

@@ -12,7 +12,6 @@ use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds, pinned};
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -140,9 +139,6 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// The cluster has not decided, so the request must be repeated.
     async fn send_reclaim(&self, expired: ExpiredLocks) -> Result<bool, ClientError> {
-        if !Feature::LapsedLocks.is_at(self.meta.level()) {
-            return Ok(false);
-        }
         match send_in_order(&*self.meta, self.locks.reclaim_op(expired)).await {
             Ok(_) => Ok(true),
             Err(error @ (ClientError::Unavailable(_) | ClientError::SessionLost)) => Err(error),

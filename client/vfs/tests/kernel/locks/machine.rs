@@ -5,7 +5,7 @@ use super::uplink::Uplink;
 use crate::server::copy_notes;
 use holdfast_data::{DataConfig, testing};
 use holdfast_notes::kinds;
-use holdfast_vfs::interrupt::Interrupts;
+use holdfast_vfs::interrupt::{Interrupts, Waiter};
 use holdfast_vfs::process::Lives;
 use holdfast_vfs::{Vfs, VfsOptions, pushes};
 use parking_lot::Mutex;
@@ -115,7 +115,10 @@ impl Machine {
         loop {
             let vfs = servers.borrow_and_update().clone();
             let interrupts = Arc::new(Interrupts::default());
-            let answer = vfs.notes.request(id, is_repeated).run(interrupts.register(id).run(Box::pin(work(&vfs))));
+            let answer = vfs
+                .notes
+                .request(id, is_repeated)
+                .run(interrupts.register(id, Waiter::default()).run(Box::pin(work(&vfs))));
             let send_signal = async {
                 if let Some(signal) = signal {
                     sleep_until(signal.at).await;

@@ -11,8 +11,7 @@ use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use holdfast_vfs::abandoned::{Ended, Footprint, Killable, Kind, Undelivered};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::set_lock::LockRequest;
-use holdfast_vfs::ops::write::WriteMode;
-use holdfast_vfs::{Access, AskedMode, Caller, Fh, NameInDir, Route, SetattrRequest, Transfer, Vfs};
+use holdfast_vfs::{Access, AskedMode, Caller, Fh, NameInDir, Route, SetattrRequest, Transfer, Vfs, WriteMode};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -112,7 +111,7 @@ impl Process<'_> {
     }
 
     pub async fn read(&self, file: File) -> Result<Vec<u8>> {
-        let read = |vfs: Server| async move { vfs.read(file.fh, 0, 1 << 16, true).await };
+        let read = |vfs: Server| async move { vfs.read(Transfer::at(file.fh, 0), 1 << 16, true).await };
         Ok(self.call(on(file, Kind::Unordered), read).await?.concat())
     }
 
@@ -127,7 +126,7 @@ impl Process<'_> {
         let transfer = Transfer { fh: file.fh, offset: 0, thread: self.number, route: Route::Direct };
         let write = |vfs: Server| {
             let data = bytes.clone().into();
-            async move { vfs.write_and_track_pages(transfer, WriteMode { appends, syncs: false }, data, None).await }
+            async move { vfs.write(transfer, WriteMode { appends, syncs: false }, data, None).await }
         };
         self.call(on(file, Kind::ChangesInode), write).await.map(drop)
     }
@@ -140,7 +139,7 @@ impl Process<'_> {
         let names = [from, to].map(|name| NameInDir { parent: ROOT_INO, name: name.clone() });
         let rename = |vfs: Server| {
             let [from, to] = names.clone();
-            async move { vfs.rename(Caller::ROOT, from, to, 0).await }
+            async move { vfs.rename(Caller::ROOT, from, to, 0, None).await }
         };
         self.call(in_root(), rename).await
     }
@@ -148,7 +147,7 @@ impl Process<'_> {
     pub async fn unlink(&self, name: &Bytes) -> Result<()> {
         let unlink = |vfs: Server| {
             let name = name.clone();
-            async move { vfs.unlink(Caller::ROOT, ROOT_INO, name).await }
+            async move { vfs.unlink(Caller::ROOT, NameInDir { parent: ROOT_INO, name }, None).await }
         };
         self.call(in_root(), unlink).await
     }
@@ -164,7 +163,7 @@ impl Process<'_> {
     /// Closes a descriptor. A killed process does so at its exit.
     pub async fn close(&self, file: File) -> Result<()> {
         let closing = self.machine.vfs().closing(file.fh, self.number.into(), self.number);
-        self.request(on(file, Kind::Closes(closing)), |vfs| async move { vfs.close_as(closing).await }).await
+        self.request(on(file, Kind::Closes(closing)), |vfs| async move { vfs.close(closing).await }).await
     }
 }
 

@@ -127,7 +127,7 @@ impl Program<'_> {
             self.bytes.take();
         }
         let process = if self.kind == LockKind::Range { self.owner } else { 0 };
-        let _ = self.machine.request(None, async |vfs| vfs.close(fh, process).await).await;
+        let _ = self.machine.request(None, async |vfs| vfs.close(fh.closed_by(process)).await).await;
         if is_last {
             self.fh.set(None);
             dice::pause().await;
