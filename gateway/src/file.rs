@@ -1,18 +1,17 @@
 //! An open file. Dropping it closes it, ends its lock, and removes it if it was never published. A reader gets the
 //! bytes of one version, or an error.
 
+use bytes::{Buf, Bytes};
 use crate::algorithm::Algorithm;
 use crate::metrics::{RECEIVED_BYTES, SENT_BYTES};
 use crate::rights::FILE_MODE;
 use crate::tree::{CALLER, Tree, UMASK, fresh_name, place};
-use bytes::{Buf, Bytes};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
-use holdfast_vfs::locks::LockKind;
-use holdfast_vfs::ops::set_lock::LockRequest;
 use holdfast_vfs::{Access, AskedMode, Caller, Fh, NameInDir, Spot, Transfer, WriteMode};
+use holdfast_vfs::locks::{LockKind, LockRequest};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

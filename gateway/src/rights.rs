@@ -1,14 +1,14 @@
 //! The owner, mode and ACL of a file that a gateway has written apart and then names. It gets those that a program on a
 //! mount would leave: a replaced file passes its own on, and a new one inherits from its directory.
 
-use crate::tree::{CALLER, Tree, UMASK, or_none};
 use bytes::Bytes;
+use crate::tree::{CALLER, Tree, UMASK, or_none};
 use holdfast_common::error::ClientError;
 use holdfast_proto::acl::Acl;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT, is_absent, mark};
-use holdfast_vfs::ops::access::{W_OK, X_OK};
 use holdfast_vfs::{NameInDir, SetattrRequest};
+use holdfast_vfs::permissions::{W_OK, X_OK};
 
 /// The mode of a new file, before the umask or a default ACL narrows it.
 pub const FILE_MODE: u32 = 0o666;

@@ -1,20 +1,20 @@
 //! Tree: the files of a volume by path, as one user sees them. Everything is done through the same layers as on a
 //! mount.
 
+use bytes::Bytes;
 use crate::keys::{KEY_BYTES_MAX, Key, OWN};
 use crate::object_info::{self, METADATA_PREFIX, ObjectInfo, XATTR};
-use bytes::Bytes;
 use futures::{Stream, TryStreamExt, stream};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
-use holdfast_meta::pages::Pages;
 use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_meta::pages::Pages;
+use holdfast_proto::{FsErrno, ROOT_INO};
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::xattr::mark;
-use holdfast_proto::{FsErrno, ROOT_INO};
-use holdfast_vfs::ops::access::{R_OK, X_OK};
-use holdfast_vfs::path::Follow;
 use holdfast_vfs::{AskedMode, Caller, NameInDir, Vfs};
+use holdfast_vfs::path::Follow;
+use holdfast_vfs::permissions::{R_OK, X_OK};
 use holdfast_volume::Volume;
 use holdfast_volume::layers::Setup;
 use parking_lot::Mutex;
@@ -105,7 +105,7 @@ impl Tree {
 
     /// Whether the user has these permissions, by mode and ACL.
     pub async fn may(&self, attr: &pb::Attr, wanted: u32) -> Result<bool, ClientError> {
-        Ok(self.user.uid == 0 || self.vfs.allows(&self.user, attr, wanted).await?)
+        Ok(self.user.uid == 0 || self.vfs.permissions.allows(&self.user, attr, wanted).await?)
     }
 
     /// # Errors

@@ -234,7 +234,7 @@ impl Server {
             return Err(ClientError::Usage(format!("{why}: mount without --attr-cache and --entry-cache")));
         }
         self.command.check(layers)?;
-        let learnt = tokio::time::timeout(config.connect_timeout.max(CALL_DEADLINE), vfs.learn_root()).await;
+        let learnt = tokio::time::timeout(config.connect_timeout.max(CALL_DEADLINE), vfs.attributes.learn_root()).await;
         let learnt = learnt.map_err(|_| ClientError::Unavailable("no answer within the connect timeout".into()))?;
         learnt.context("cannot read the directory that is to be mounted")?;
         let mount = self.mount_config(layers);
@@ -296,7 +296,7 @@ impl Server {
         tracing::info!(dir = %config.dir.display(), meta = %config.source, version, "taken over");
         // Version 0.8 leaves no last known state.
         let vfs = layers.vfs.clone();
-        task::spawn(async move { vfs.learn_root().await });
+        task::spawn(async move { vfs.attributes.learn_root().await });
         Ok((Volume::taken_over(layers), mounted))
     }
 

@@ -1,24 +1,23 @@
 //! `holdfast cache serve`: offers the cache of this machine to a group.
 
-use super::ClusterFlags;
-use super::flags::cache::{CacheFlags, RateFlags};
-use super::flags::{group, size};
-use super::stop::Stop;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_common::metrics;
-use holdfast_daemon::resources;
-use holdfast_daemon::task;
+use holdfast_daemon::{resources, task};
 use holdfast_group::member::{Member, Offer, id};
 use holdfast_mount::metrics_port;
 use holdfast_proto::{FsErrno, limits};
-use holdfast_vfs::pushes::Jobs;
+use holdfast_vfs::Jobs;
 use holdfast_volume::Volume;
 use holdfast_volume::layers::{Purpose, Setup};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
+use super::ClusterFlags;
+use super::flags::cache::{CacheFlags, RateFlags};
+use super::flags::{group, size};
+use super::stop::Stop;
 use tokio::net::{TcpListener, TcpSocket, UdpSocket, lookup_host};
 
 const EXAMPLES: &str = "\

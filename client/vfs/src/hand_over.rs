@@ -1,69 +1,24 @@
 //! Handles, locks and orphans from one process of a mount to the next. Taking them over asks nothing about open files,
 //! so its time does not depend on their number: each asks for its size at its first read or write.
 
-use crate::inodes::file_locks::Close;
-use crate::orphans::Use;
-use crate::{Access, Fh, FileHandle, Opened, Vfs, attr_of};
+use crate::locks::InheritedLocks;
+use crate::{Access, Fh, FileHandle, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
-use holdfast_notes::{Found, Note, kinds, request};
-use holdfast_proto::bugs::{Bug, planted};
-use holdfast_proto::{FsErrno, pb};
+use holdfast_notes::{Found, kinds};
+use holdfast_proto::pb;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-/// # Errors
-/// The one that this fsync has taken from its handle in an earlier process.
-pub(crate) fn reported_earlier() -> Result<(), FsErrno> {
-    request::earlier::<kinds::Failed>(0)
-        .map_or(Ok(()), |noted| Err(FsErrno::from_number(noted.errno).unwrap_or(FsErrno::Io)))
-}
-
 impl<M: MetaApi> Vfs<M> {
-    pub(crate) fn note_of(&self, handle: &FileHandle) -> kinds::Handle {
-        kinds::Handle {
-            ino: handle.ino,
-            uid: handle.owners.0,
-            gid: handle.owners.1,
-            writes: handle.writable,
-            appends: handle.appends,
-            syncs: handle.syncs,
-            bypasses_pages: handle.bypasses_pages,
-            losses: 0,
-            attached_session: handle.attached_session.load(Relaxed),
-            parent: handle.file.dir(),
-        }
-    }
-
-    pub(crate) fn note_handle(&self, fh: Fh, handle: &FileHandle) {
-        self.notes.put((fh.0, 0), &self.note_of(handle));
-    }
-
-    /// An fsync has taken the error of a directory. If it comes again in the next process, it must fail again.
-    pub(crate) fn note_reported(&self, fh: Fh, handle: &impl Note, error: &ClientError) {
-        let key = request::key::<kinds::Failed>(0);
-        self.notes.edit(|edit| {
-            edit.put((fh.0, 0), handle);
-            key.into_iter().for_each(|key| edit.put(key, &kinds::Failed { errno: error.errno().number() }));
-        });
-    }
-
-    /// The handle that an earlier process has made for this open. The open is counted twice then, so one count ends.
-    pub(crate) fn opened_earlier(&self, attr: &pb::Attr) -> Option<Opened> {
-        let fh = Fh(request::is_repeated().then(request::id)??);
-        let handle = self.handles.file(fh).ok().filter(|handle| handle.ino == attr.ino)?;
-        self.closed(attr.ino);
-        Some(Opened { fh, keep_cache: true, bypasses_pages: handle.bypasses_pages, is_read: false })
-    }
-
     /// An open file whose size is known.
     ///
     /// # Errors
     /// EBADF, or the cluster does not answer.
     pub async fn known_file(&self, fh: Fh) -> Result<Arc<FileHandle>, ClientError> {
-        let handle = self.file(fh)?;
+        let handle = self.files.file(fh)?;
         if handle.is_inherited.load(Relaxed) {
             let asked = Box::pin(async { self.meta.query(&own_creds(), pb::GetattrQuery { ino: handle.ino }).await });
             let mut attr = attr_of(asked.await?.reply)?;
@@ -78,7 +33,6 @@ impl<M: MetaApi> Vfs<M> {
     /// Takes over what an earlier process has noted, and the data in its parcel. Sends nothing, so the parcel stays
     /// true. Call `go_on` next.
     pub fn resume(&self, found: &Found, parcel: Option<&Found>) -> Resumed {
-        self.acl_cache.lock().may_have_acls = true;
         let mut stale = Vec::new();
         for ((fh, _), noted) in found.all::<kinds::Handle>() {
             self.reopen(Fh(fh), &noted);
@@ -87,32 +41,24 @@ impl<M: MetaApi> Vfs<M> {
         }
         let damaged = self.data.resume(found, parcel);
         stale.extend(damaged.iter().map(|(ino, _)| ino));
-        let files = found.all::<kinds::Handle>().filter_map(|((fh, _), _)| self.handles.file(Fh(fh)).ok());
+        let files = found.all::<kinds::Handle>().filter_map(|((fh, _), _)| self.files.file(Fh(fh)).ok());
         files.filter(|handle| handle.writable).for_each(|handle| handle.file.may_have_written());
         for ((fh, _), kinds::Dir { ino, keeps_atime, losses }) in found.all() {
-            self.handles.put_dir(Fh(fh), ino, keeps_atime, losses);
+            self.files.put_dir(Fh(fh), ino, keeps_atime, losses);
         }
         self.internal.resume(found);
-        self.last_known.resume(found);
+        self.attributes.resume(found);
         self.mappings.resume(found);
-        for ((ino, _), noted) in found.all() {
-            // Fails only after an unmount.
-            let _ = self.uses.send(Use::Inherited(ino, noted));
-        }
-        let closed = found.all::<kinds::HeldLocks>().filter(|(_, owner)| owner.is_closed || planted(Bug::DroppedLocks));
-        let closed = closed.map(|(key, _)| key).collect();
-        let unsettled =
-            found.all::<kinds::HeldLocks>().filter(|(_, owner)| owner.has_leftovers || !owner.waits.is_empty());
-        let unsettled = unsettled.map(|(key, _)| key).collect();
+        self.orphans.resume(found);
         let lost = found.all::<kinds::Lost>().map(|((ino, _), _)| ino).collect();
-        let delegated = self.locks.resume(found, self.meta.session());
+        let locks = self.locks.resume(found);
         self.fence.resume(found);
-        self.resume_directories(found);
+        self.directory_locks.resume(&self.locks, found);
         let abandoned = found.all().map(|((id, _), note)| (id, note)).collect();
         let lowerings = found.all::<kinds::Lowering>().map(|(key, _)| key).collect();
         let appends = found.all::<kinds::LastAppend>().filter(|(key, _)| *key == kinds::LastAppend::key(key.0));
         let appends = appends.map(|((ino, _), append)| (ino, append.start..append.end)).collect();
-        Resumed { stale, lost, closed, unsettled, delegated, abandoned, lowerings, appends }
+        Resumed { stale, lost, locks, abandoned, lowerings, appends }
     }
 
     fn reopen(&self, fh: Fh, noted: &kinds::Handle) {
@@ -133,28 +79,23 @@ impl<M: MetaApi> Vfs<M> {
         if handle.writable && !handle.bypasses_pages {
             self.data.flusher.allow_mappings(&handle.file);
         }
-        self.handles.put_file(fh, handle);
+        self.files.put_file(fh, handle);
         // The notes do not tell.
-        noted.writes.then(|| self.handles.note_close(fh));
+        noted.writes.then(|| self.files.note_close(fh));
     }
 
     /// Begins the work that the earlier process has left. Call it when the parcel is gone and the kernel's cache is
     /// set, before the first request.
     pub fn go_on(self: &Arc<Self>, resumed: Resumed) {
-        let Resumed { stale, lost, closed, unsettled, delegated, abandoned, lowerings, appends } = resumed;
+        let Resumed { stale, lost, locks, abandoned, lowerings, appends } = resumed;
         for (ino, range) in appends {
             self.pages.update(ino, |pages| pages.inherit_append(range));
         }
         lowerings.into_iter().for_each(|(ino, process)| self.pages.inherit_lowering(ino, process as u32));
-        self.lost(&lost);
+        self.writer.lost(&lost);
         stale.into_iter().for_each(|ino| self.pages.invalidate(ino));
         self.data.save_inherited();
-        delegated.into_iter().for_each(|ino| self.begin_to_return_locks(ino));
-        for (ino, owner) in closed {
-            let Some(dropping) = self.locks.begin_release(ino, Close::Descriptor { owner }).dropping else { continue };
-            self.release_in_background(dropping);
-        }
-        self.repair_inherited_locks(unsettled);
+        self.locks.go_on(locks);
         self.resume_abandoned(abandoned);
     }
 }
@@ -167,11 +108,7 @@ pub struct Resumed {
     stale: Vec<u64>,
     /// Files and directories whose steps are lost.
     lost: Vec<u64>,
-    /// Files and owners whose locks a close has ended.
-    closed: Vec<(u64, u64)>,
-    /// Files and owners with leftovers or unanswered requests.
-    unsettled: Vec<(u64, u64)>,
-    delegated: Vec<u64>,
+    locks: InheritedLocks,
     /// The work of killed callers, by request.
     abandoned: Vec<(u64, kinds::Abandoned)>,
     /// Files, and the agent's processes that may still clear their pages.

@@ -1,7 +1,6 @@
 //! The options of one mounted filesystem.
 
 use crate::atimes::AtimePolicy;
-use crate::pushes::Jobs;
 use std::time::Duration;
 
 /// What the options of a mount decide.
@@ -55,4 +54,13 @@ impl Default for VfsOptions {
             token_user: None,
         }
     }
+}
+
+/// The background jobs that a client takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Jobs {
+    All,
+    /// Needs no key.
+    OnlyDeletions,
+    None,
 }

@@ -1,20 +1,24 @@
 //! Orphans: removed files and directories that a process on this machine still uses. The server keeps an orphan while a
 //! session holds it. Invariant: this mount holds each orphan that is open here, or that the kernel can still open (a
-//! working directory, an O_PATH descriptor). One task owns the `Orphans`, so holds and releases leave in order.
+//! working directory, an O_PATH descriptor). One task owns the `Holds`, so holds and releases leave in order.
 
-pub use crate::kernel::KernelUse;
+mod under_way;
 
-use crate::{Caller, Vfs, attr_of};
+use crate::inodes::Inodes;
+use crate::pages::PageCache;
+use crate::{Caller, KernelUse, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
-use holdfast_notes::kinds;
+use holdfast_notes::{Found, Notes, kinds};
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
-use holdfast_proto::{FsErrno, Op, pb};
+use holdfast_proto::{FsErrno, pb};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
+use under_way::{Ticket, UnderWay};
 
 /// How often the kernel is asked about the orphans that it uses.
 pub const ASK_KERNEL_EVERY: Duration = Duration::from_secs(1);
@@ -35,16 +39,79 @@ pub(crate) enum Use {
     Inherited(u64, kinds::Orphan),
 }
 
-/// Decides which orphans this mount holds.
+/// The orphans of one mount, as operations see them.
 pub(crate) struct Orphans<M: MetaApi> {
-    vfs: Arc<Vfs<M>>,
+    meta: Arc<M>,
+    notes: Notes,
+    inodes: Arc<Inodes>,
+    pages: Arc<PageCache<M>>,
+    under_way: UnderWay,
+    uses: mpsc::UnboundedSender<Use>,
+    /// Until the task of `Holds` takes it.
+    receiver: Mutex<Option<mpsc::UnboundedReceiver<Use>>>,
+}
+
+impl<M: MetaApi> Orphans<M> {
+    pub fn new(meta: Arc<M>, inodes: Arc<Inodes>, pages: Arc<PageCache<M>>) -> Self {
+        let (uses, receiver) = mpsc::unbounded_channel();
+        let receiver = Mutex::new(Some(receiver));
+        Orphans { notes: meta.notes(), meta, inodes, pages, under_way: UnderWay::default(), uses, receiver }
+    }
+
+    pub fn sender(&self) -> mpsc::UnboundedSender<Use> {
+        self.uses.clone()
+    }
+
+    /// The events for `Holds::note`. Can be taken once.
+    pub fn take_uses(&self) -> Option<mpsc::UnboundedReceiver<Use>> {
+        self.receiver.lock().take()
+    }
+
+    /// Takes over the holds of an earlier process of the mount.
+    pub fn resume(&self, found: &Found) {
+        for ((ino, _), noted) in found.all() {
+            // Fails only after an unmount.
+            let _ = self.uses.send(Use::Inherited(ino, noted));
+        }
+    }
+
+    /// A create or a removal is about to be sent. Drop the ticket when the inode of its reply is noted.
+    pub fn begin_change(&self) -> Ticket<'_> {
+        self.under_way.begin()
+    }
+
+    /// A file that was made without a name has got one.
+    pub fn named(&self, ino: u64) {
+        self.inodes.take_removed_here(&[ino]);
+        // Fails only at unmount.
+        let _ = self.uses.send(Use::Named(ino));
+    }
+
+    /// Attributes of an orphan that is opened again, for instance through /proc/self/fd. The caller has counted the
+    /// open.
+    ///
+    /// # Errors
+    /// ESTALE: the server has deleted the inode.
+    pub(crate) async fn reopen(&self, caller: &Caller, ino: u64) -> Result<pb::Attr, ClientError> {
+        let (tell, held) = oneshot::channel();
+        let stale = |_| ClientError::from(FsErrno::Stale);
+        self.uses.send(Use::Begins(ino, tell)).map_err(|_| FsErrno::Stale)?;
+        held.await.map_err(stale)??;
+        // Inode numbers are never used again: an inode that exists after the hold is held.
+        attr_of(self.meta.query(&caller.creds(), pb::GetattrQuery { ino }).await?.reply)
+    }
+}
+
+/// Decides which orphans this mount holds.
+pub(crate) struct Holds<'a, M: MetaApi> {
+    orphans: &'a Orphans<M>,
     /// Orphans that are held because the kernel refers to them, open or not, and until when at most.
     used_by_kernel: BTreeMap<u64, Option<Instant>>,
 }
 
-impl<M: MetaApi> Orphans<M> {
-    pub fn new(vfs: Arc<Vfs<M>>) -> Orphans<M> {
-        Orphans { vfs, used_by_kernel: BTreeMap::new() }
+impl<'a, M: MetaApi> Holds<'a, M> {
+    pub fn new(orphans: &'a Orphans<M>) -> Self {
+        Holds { orphans, used_by_kernel: BTreeMap::new() }
     }
 
     /// Tells the server which of these orphans are used here.
@@ -52,13 +119,13 @@ impl<M: MetaApi> Orphans<M> {
         if question.through_index == 0 {
             return;
         }
-        question.inos.iter().for_each(|ino| self.vfs.inodes.changed_elsewhere(*ino));
-        self.vfs.under_way.earlier_ended().await;
+        question.inos.iter().for_each(|ino| self.orphans.inodes.changed_elsewhere(*ino));
+        self.orphans.under_way.earlier_ended().await;
         self.ask_kernel_of_new(&question.inos).await;
         let mut inos = question.inos;
-        let open: HashSet<u64> = self.vfs.inodes.hold(&inos).into_iter().collect();
+        let open: HashSet<u64> = self.orphans.inodes.hold(&inos).into_iter().collect();
         inos.retain(|ino| open.contains(ino) || self.used_by_kernel.contains_key(ino));
-        if inos.is_empty() && question.takes_news && self.vfs.meta.tell_no_orphans(question.through_index) {
+        if inos.is_empty() && question.takes_news && self.orphans.meta.tell_no_orphans(question.through_index) {
             return;
         }
         // The last part carries the log index, which means: no others up to here.
@@ -80,15 +147,15 @@ impl<M: MetaApi> Orphans<M> {
 
     async fn hold(&self, through_index: u64, inos: Vec<u64>) -> Result<(), ClientError> {
         let note = |ino| kinds::Orphan { is_limited: self.used_by_kernel.get(ino) != Some(&None) };
-        self.vfs.notes.edit(|edit| inos.iter().for_each(|ino| edit.put((*ino, 0), &note(ino))));
-        self.vfs.meta.mutate(&own_creds(), pb::HoldOp { through_index, inos }).await.map(drop)
+        self.orphans.notes.edit(|edit| inos.iter().for_each(|ino| edit.put((*ino, 0), &note(ino))));
+        self.orphans.meta.mutate(&own_creds(), pb::HoldOp { through_index, inos }).await.map(drop)
     }
 
     /// If this mount removed an orphan, the kernel refers to it only while a process uses it. If another mount did, the
     /// kernel's reference may be a cached name without a user. Since Linux 6.18 that happens only for parents of cached
     /// names, so such orphans are held for a day at most. Older kernels cannot tell, and nothing is held for them.
     async fn ask_kernel_of_new(&mut self, inos: &[u64]) {
-        let removed_here = self.vfs.inodes.take_removed_here(inos);
+        let removed_here = self.orphans.inodes.take_removed_here(inos);
         let used = self.kernel_use(inos.to_vec()).await;
         for ino in used.inos {
             if removed_here.contains(&ino) {
@@ -100,7 +167,7 @@ impl<M: MetaApi> Orphans<M> {
     }
 
     async fn kernel_use(&self, inos: Vec<u64>) -> KernelUse {
-        let Some(kernel) = self.vfs.kernel() else { return KernelUse::default() };
+        let Some(kernel) = self.orphans.pages.kernel() else { return KernelUse::default() };
         let (tell, told) = oneshot::channel();
         kernel.find_used(inos, tell);
         // There is no answer after the unmount.
@@ -120,7 +187,7 @@ impl<M: MetaApi> Orphans<M> {
                 Use::Begins(ino, held) => {
                     self.release(std::mem::take(&mut ended)).await;
                     // Marked first, so that a close during the request is seen.
-                    self.vfs.inodes.hold(&[ino]);
+                    self.orphans.inodes.hold(&[ino]);
                     // The caller may have given up.
                     let _ = held.send(self.hold(0, vec![ino]).await);
                 }
@@ -137,7 +204,7 @@ impl<M: MetaApi> Orphans<M> {
     /// Releases orphans that neither the kernel nor an open file uses any longer.
     pub async fn ask_kernel(&mut self) {
         let closed: Vec<u64> =
-            self.used_by_kernel.keys().copied().filter(|ino| !self.vfs.inodes.is_open(*ino)).collect();
+            self.used_by_kernel.keys().copied().filter(|ino| !self.orphans.inodes.is_open(*ino)).collect();
         if closed.is_empty() {
             return;
         }
@@ -153,10 +220,10 @@ impl<M: MetaApi> Orphans<M> {
 
     async fn release(&self, inos: Vec<u64>) {
         for part in inos.chunks(BACKGROUND_BATCH_MAX) {
-            if let Err(error) = self.vfs.meta.mutate(&own_creds(), pb::ReleaseOp { inos: part.to_vec() }).await {
+            if let Err(error) = self.orphans.meta.mutate(&own_creds(), pb::ReleaseOp { inos: part.to_vec() }).await {
                 tracing::warn!(%error, "could not release removed files; their space returns when this mount ends");
             }
-            self.vfs.notes.edit(|edit| part.iter().for_each(|ino| edit.remove::<kinds::Orphan>((*ino, 0))));
+            self.orphans.notes.edit(|edit| part.iter().for_each(|ino| edit.remove::<kinds::Orphan>((*ino, 0))));
         }
     }
 
@@ -166,50 +233,12 @@ impl<M: MetaApi> Orphans<M> {
     }
 }
 
-impl<M: MetaApi> Vfs<M> {
-    /// Sends an operation that removes a name, and notes the inode that it orphans.
-    pub(crate) async fn remove_name<O>(&self, caller: &Caller, op: O) -> Result<(), ClientError>
-    where
-        O: Op<Reply = pb::RemovedReply>,
-    {
-        self.remove_names(caller, op, |reply| reply.orphaned.then_some(reply.ino)).await.map(drop)
-    }
-
-    /// The same for any operation. `orphans` finds them in its reply.
-    pub(crate) async fn remove_names<O: Op, Inos: IntoIterator<Item = u64>>(
-        &self,
-        caller: &Caller,
-        op: O,
-        orphans: fn(&O::Reply) -> Inos,
-    ) -> Result<O::Reply, ClientError> {
-        let _ticket = self.under_way.begin();
-        let reply = self.change(caller, &caller.creds(), op).await.map(|answer| answer.reply);
-        reply.iter().flat_map(orphans).for_each(|ino| self.inodes.removed_here(ino));
-        reply
-    }
-
-    /// Attributes of an orphan that is opened again, for instance through /proc/self/fd. The caller has counted the
-    /// open.
-    ///
-    /// # Errors
-    /// ESTALE: the server has deleted the inode.
-    pub(crate) async fn reopen_orphan(&self, caller: &Caller, ino: u64) -> Result<pb::Attr, ClientError> {
-        let (tell, held) = oneshot::channel();
-        let stale = |_| ClientError::from(FsErrno::Stale);
-        self.uses.send(Use::Begins(ino, tell)).map_err(|_| FsErrno::Stale)?;
-        held.await.map_err(stale)??;
-        // Inode numbers are never used again: an inode that exists after the hold is held.
-        attr_of(self.meta.query(&caller.creds(), pb::GetattrQuery { ino }).await?.reply)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pushes::{KernelCache, LastByte};
     use crate::test_meta::{Call, FakeMeta, say, vfs};
+    use crate::{KernelCache, LastByte};
     use crate::{VfsOptions, pushes};
-    use parking_lot::Mutex;
     use pb::mutation::Op as WireOp;
 
     /// A kernel that refers to these inodes.

@@ -1,7 +1,7 @@
 //! Unit tests of when the kernel's pages are dropped. A commit by this mount is never the reason.
 
 use super::locks::LockKind;
-use super::ops::set_lock::LockRequest;
+use super::locks::LockRequest;
 use super::test_meta::{Call, FakeMeta, SlowKernel, file_attr, say, say_attr, vfs};
 use super::*;
 use bytes::Bytes;
@@ -181,6 +181,6 @@ async fn files_whose_pages_cannot_be_dropped_do_not_delay_the_follower_of_others
         vfs.open(Caller::ROOT, ino, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     }
     version.store(2, Relaxed);
-    let _ = timeout(Duration::from_secs(1), follow::run(vfs)).await;
+    let _ = timeout(Duration::from_secs(1), vfs.reader.clone().follow_open_files()).await;
     assert_eq!(kernel.0.lock().len() as u64, FILES_COUNT, "a drop has begun for each file");
 }

@@ -1,14 +1,6 @@
-//! Finds the inode at a path, for clients without a kernel that would do it.
+//! Pure: paths, and the names in them.
 
-use crate::{Caller, Vfs};
 use bytes::Bytes;
-use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
-use holdfast_proto::FsErrno;
-use holdfast_proto::pb::{self, FileKind};
-
-/// Symbolic links in one path, as in Linux.
-const LINKS_MAX: u32 = 40;
 
 /// Where an entry is, or will be.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,67 +21,4 @@ pub enum Follow {
 pub fn names(path: impl AsRef<[u8]>) -> Vec<Bytes> {
     let names = path.as_ref().split(|byte| *byte == b'/').filter(|name| !name.is_empty() && *name != b".");
     names.map(Bytes::copy_from_slice).collect()
-}
-
-impl<M: MetaApi> Vfs<M> {
-    /// The inode at these names below `top`. No ".." and no link leads above `top`.
-    ///
-    /// # Errors
-    /// ENOENT, ENOTDIR, EACCES, ELOOP, ENAMETOOLONG.
-    pub async fn find(
-        &self,
-        caller: Caller,
-        top: u64,
-        names: &[Bytes],
-        follow: Follow,
-    ) -> Result<pb::Attr, ClientError> {
-        let mut rest: Vec<Bytes> = names.iter().rev().cloned().collect();
-        let (mut way, mut links): (Vec<pb::Attr>, _) = (Vec::new(), 0);
-        while let Some(name) = rest.pop() {
-            if way.last().is_some_and(|last| last.kind() != FileKind::Directory) {
-                return Err(FsErrno::NotDir.into());
-            }
-            if name == b".."[..] {
-                way.pop();
-                continue;
-            }
-            let found = self.lookup(caller, way.last().map_or(top, |dir| dir.ino), name).await?;
-            let follows = follow == Follow::All || (follow == Follow::AllButLast && !rest.is_empty());
-            if found.kind() != FileKind::Symlink || !follows {
-                way.push(found);
-                continue;
-            }
-            links += 1;
-            if links > LINKS_MAX {
-                return Err(FsErrno::Loop.into());
-            }
-            let target = self.readlink(caller, found.ino).await?;
-            if target.starts_with(b"/") {
-                way.clear();
-            }
-            rest.extend(self::names(target).into_iter().rev());
-        }
-        match way.pop() {
-            Some(found) => Ok(found),
-            None => self.getattr(caller, top).await,
-        }
-    }
-
-    /// The same for a directory. Without names it is `top`, and nothing is asked.
-    ///
-    /// # Errors
-    /// Those of `find`.
-    pub async fn find_dir(
-        &self,
-        caller: Caller,
-        top: u64,
-        names: &[Bytes],
-        follow: Follow,
-    ) -> Result<u64, ClientError> {
-        if names.is_empty() {
-            return Ok(top);
-        }
-        let found = self.find(caller, top, names, follow).await?;
-        if found.kind() == FileKind::Directory { Ok(found.ino) } else { Err(FsErrno::NotDir.into()) }
-    }
 }

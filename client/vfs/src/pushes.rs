@@ -1,30 +1,19 @@
 //! Messages that the server sends on its own: stale caches, questions about orphans, granted locks, the end of the
 //! session. One task serves them, so holds and releases of an inode leave in order.
 
-pub use crate::kernel::{KernelCache, LastByte};
-
-use crate::Vfs;
-use crate::locks::{directories, fence};
-use crate::orphans::{ASK_KERNEL_EVERY, Orphans};
+use crate::orphans::{ASK_KERNEL_EVERY, Holds};
+use crate::{Jobs, Vfs};
 use holdfast_daemon::task;
 use holdfast_data::Data;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
-use holdfast_proto::pb::{self, push::Event};
+use holdfast_proto::pb;
+use holdfast_proto::pb::push::Event;
 use std::future::poll_fn;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
-
-/// The background jobs that a client takes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Jobs {
-    All,
-    /// Needs no key.
-    OnlyDeletions,
-    None,
-}
 
 /// Wakes those who wait for something of the volume.
 #[derive(Debug, Default)]
@@ -36,7 +25,7 @@ pub struct Subscribers {
 
 /// Serves the messages of a session until the client is closed. Returns at once if another task serves them.
 pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
-    let (Some(mut pushes), Some(mut uses)) = (vfs.meta.take_pushes(), vfs.uses_rx.lock().take()) else {
+    let (Some(mut pushes), Some(mut uses)) = (vfs.meta.take_pushes(), vfs.orphans.take_uses()) else {
         return;
     };
     vfs.meta.offer_jobs(match vfs.options.jobs {
@@ -46,21 +35,21 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
     });
     // The drop of the set ends the task.
     let mut tasks = JoinSet::new();
-    tasks.spawn(fence::watch(vfs.clone()));
-    tasks.spawn(directories::watch(vfs.clone()));
-    let mut orphans = Orphans::new(vfs.clone());
+    tasks.spawn(vfs.fence.clone().watch());
+    tasks.spawn(vfs.directory_locks.clone().watch(vfs.locks.clone()));
+    let mut holds = Holds::new(&vfs.orphans);
     let mut ask_kernel = tokio::time::interval(ASK_KERNEL_EVERY);
     ask_kernel.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             biased;
             push = pushes.recv() => match push {
-                Some(push) => handle_with_waiting(&vfs, &mut orphans, push, &mut pushes).await,
+                Some(push) => handle_with_waiting(&vfs, &mut holds, push, &mut pushes).await,
                 None => return,
             },
-            () = poll_fn(|context| vfs.poll_loss(context)) => {}
-            Some(noted) = uses.recv() => orphans.note(noted, &mut || uses.try_recv().ok()).await,
-            _ = ask_kernel.tick(), if orphans.holds_for_kernel() => orphans.ask_kernel().await,
+            () = poll_fn(|context| vfs.writer.poll_loss(context)) => {}
+            Some(noted) = uses.recv() => holds.note(noted, &mut || uses.try_recv().ok()).await,
+            _ = ask_kernel.tick(), if holds.holds_for_kernel() => holds.ask_kernel().await,
         }
     }
 }
@@ -68,7 +57,7 @@ pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
 /// Handles a message and those that wait behind it. Many questions about orphans get one answer.
 async fn handle_with_waiting<M: MetaApi>(
     vfs: &Arc<Vfs<M>>,
-    orphans: &mut Orphans<M>,
+    holds: &mut Holds<'_, M>,
     first: pb::Push,
     pushes: &mut mpsc::UnboundedReceiver<pb::Push>,
 ) {
@@ -82,9 +71,9 @@ async fn handle_with_waiting<M: MetaApi>(
                 question.inos.extend(asked.inos);
             }
             Some(other) => {
-                orphans.answer(std::mem::take(&mut question)).await;
+                holds.answer(std::mem::take(&mut question)).await;
                 if matches!(other, Event::SessionLost(_)) {
-                    orphans.forget_session();
+                    holds.forget_session();
                 }
                 handle(vfs, other);
             }
@@ -92,7 +81,7 @@ async fn handle_with_waiting<M: MetaApi>(
         }
         next = if question.inos.len() < BACKGROUND_BATCH_MAX { pushes.try_recv().ok() } else { None };
     }
-    orphans.answer(question).await;
+    holds.answer(question).await;
 }
 
 fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
@@ -106,24 +95,24 @@ fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
         Event::Pack(_) | Event::Repack(_) if vfs.options.jobs != Jobs::All => {}
         Event::Reclaim(_) | Event::Pack(_) | Event::Repack(_) => work(&vfs.data, event),
         Event::NewStream(_) => {
-            vfs.followed.stream_is_new();
+            vfs.files.followed().stream_is_new();
             vfs.subscribers.changes.send_replace(());
         }
         Event::LockGranted(over) => vfs.locks.granted(&over.waits),
         Event::Changed(changed) => {
-            vfs.followed.ask_again(&changed.inos, std::time::Duration::ZERO);
-            (changed.has_settings || changed.has_quotas).then(|| vfs.room.forget());
+            vfs.files.followed().ask_again(&changed.inos, std::time::Duration::ZERO);
+            (changed.has_settings || changed.has_quotas).then(|| vfs.writer.forget_room());
             changed.has_changes.then(|| vfs.subscribers.changes.send_replace(()));
             changed.has_settings.then(|| vfs.subscribers.settings.send_replace(()));
         }
-        Event::RecallLocks(recall) => vfs.recall_locks(&recall),
+        Event::RecallLocks(recall) => vfs.locks.recall_locks(&recall),
         Event::SessionLost(lost) => session_lost(vfs, lost.session),
     }
 }
 
 fn invalidate<M: MetaApi>(vfs: &Arc<Vfs<M>>, stale: &pb::Invalidate) {
     stale.inos.iter().for_each(|ino| vfs.inodes.changed_elsewhere(*ino));
-    let Some(kernel) = vfs.kernel() else { return };
+    let Some(kernel) = vfs.pages.kernel() else { return };
     stale.inos.iter().for_each(|ino| vfs.pages.drop_attr(*ino));
     stale.dentries.iter().for_each(|dentry| kernel.drop_name(dentry.parent, &dentry.name));
 }
@@ -149,6 +138,6 @@ pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
 pub(crate) fn session_lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, session: u64) {
     tracing::warn!(session, "the session was lost: unsaved data is kept unless others have changed its file");
     vfs.data.flusher.session_lost();
-    vfs.reclaim_in_background(session);
+    vfs.fence.reclaim_in_background(session);
     vfs.inodes.session_is_lost().into_iter().for_each(|ino| vfs.pages.invalidate(ino));
 }

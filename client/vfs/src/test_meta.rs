@@ -1,11 +1,11 @@
 //! A metadata cluster for unit tests, which script its answers and see the order of calls. What operations do is tested
 //! with the real state machine, in the crate `tests`.
 
-use crate::pushes::{self, KernelCache};
-use crate::{Vfs, VfsOptions, orphans};
+use crate::base::Base;
+use crate::{Access, FileHandle, KernelCache, KernelUse, LastByte, Vfs, VfsOptions};
 use holdfast_blocks::object::LocalStore;
 use holdfast_common::error::ClientError;
-use holdfast_data::{DataConfig, testing};
+use holdfast_data::{Data, DataConfig, testing};
 use holdfast_meta::{Answer, MetaApi};
 use holdfast_proto::pb::mutation::Op as WireOp;
 use holdfast_proto::pb::query::Ask as WireAsk;
@@ -110,14 +110,14 @@ pub struct SlowKernel(pub Arc<Mutex<Vec<oneshot::Sender<()>>>>);
 impl KernelCache for SlowKernel {
     fn drop_inode(&self, _: u64) {}
     fn drop_attr(&self, _: u64) {}
-    fn refresh(&self, _: u64, _: bool, _: Option<pushes::LastByte>, done: oneshot::Sender<()>) {
+    fn refresh(&self, _: u64, _: bool, _: Option<LastByte>, done: oneshot::Sender<()>) {
         self.0.lock().push(done);
     }
     fn drop_pages(&self, _: u64, _: u64, _: u32, done: oneshot::Sender<()>) {
         self.0.lock().push(done);
     }
     fn drop_name(&self, _: u64, _: &[u8]) {}
-    fn find_used(&self, _: Vec<u64>, _: oneshot::Sender<orphans::KernelUse>) {}
+    fn find_used(&self, _: Vec<u64>, _: oneshot::Sender<KernelUse>) {}
 }
 
 pub fn say(reply: &impl Message) -> Said {
@@ -132,9 +132,23 @@ pub fn file_attr(ino: u64, size: u64, data_version: u64) -> pb::Attr {
     pb::Attr { ino, size, data_version, kind: pb::FileKind::Regular as i32, mode: 0o644, ..pb::Attr::default() }
 }
 
-/// A Vfs over `meta`, with a store that no test of vfs writes to: written data is committed inline.
-pub fn vfs(meta: &Arc<FakeMeta>, config: VfsOptions) -> Arc<Vfs<FakeMeta>> {
+/// Has a store that no test of vfs writes to: written data is committed inline.
+fn data(meta: &Arc<FakeMeta>) -> Arc<Data<FakeMeta>> {
     let store = Arc::new(LocalStore::new("/nonexistent".into(), false));
-    let data = DataConfig { inline_max: 4096, ..DataConfig::default() };
-    Vfs::new(meta.clone(), testing::data(meta.clone(), store, data), config)
+    testing::data(meta.clone(), store, DataConfig { inline_max: 4096, ..DataConfig::default() })
+}
+
+pub fn vfs(meta: &Arc<FakeMeta>, options: VfsOptions) -> Arc<Vfs<FakeMeta>> {
+    Vfs::new(meta.clone(), data(meta), options)
+}
+
+/// For the tests of a single part.
+pub(crate) fn base(meta: &Arc<FakeMeta>, options: VfsOptions) -> Base<FakeMeta> {
+    Base::new(meta.clone(), data(meta), options)
+}
+
+/// The handle of a file that is opened with these flags of open(2).
+pub(crate) fn handle(base: &Base<FakeMeta>, attr: &pb::Attr, flags: i32) -> FileHandle {
+    base.inodes.opening(attr.ino);
+    FileHandle::new(base.data.open(attr), (attr.uid, attr.gid), Access::of_flags(flags), false, true)
 }

@@ -6,6 +6,7 @@ use holdfast_data::Scope;
 use holdfast_proto::pb::DirEntry;
 use holdfast_proto::pb::mutation::Op as WireOp;
 use holdfast_proto::pb::query::Ask as WireAsk;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::time::Instant;
 

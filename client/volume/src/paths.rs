@@ -1,12 +1,12 @@
 //! What a volume does with paths. On a mount, the kernel does this part.
 
-use crate::{Errno, Error, Metadata, ReadDir, Result, Volume};
 use bytes::Bytes;
+use crate::{Errno, Error, Metadata, ReadDir, Result, Volume};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, FileKind};
-use holdfast_vfs::ops::access::{R_OK, X_OK};
-use holdfast_vfs::path::{self, Follow};
 use holdfast_vfs::{AskedMode, NameInDir};
+use holdfast_vfs::path::{self, Follow};
+use holdfast_vfs::permissions::{R_OK, X_OK};
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};

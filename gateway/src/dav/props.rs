@@ -1,14 +1,14 @@
 //! The properties that clients of WebDAV give a file. One extended attribute has them all, so a patch is one step.
 
-use super::view::{View, names};
 use crate::object_info;
 use crate::tree::CALLER;
 use dav_server::davpath::DavPath;
 use dav_server::fs::DavProp;
 use holdfast_common::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
-use holdfast_vfs::ops::access::R_OK;
+use holdfast_vfs::permissions::R_OK;
 use hyper::StatusCode;
+use super::view::{View, names};
 
 const XATTR: &str = "user.webdav";
 

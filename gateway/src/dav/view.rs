@@ -1,8 +1,8 @@
 //! The files of an account as one request of WebDAV sees them, and their attributes.
 
-use crate::tree::{CALLER, LIST_OK, Tree, or_none, place};
-use crate::{keys, object_info};
 use bytes::Bytes;
+use crate::{keys, object_info};
+use crate::tree::{CALLER, LIST_OK, Tree, or_none, place};
 use dav_server::davpath::DavPath;
 use dav_server::fs::{DavMetaData, FsError, FsFuture, FsResult};
 use futures::{FutureExt, TryStreamExt};
@@ -10,7 +10,7 @@ use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_vfs::NameInDir;
-use holdfast_vfs::ops::access::{W_OK, X_OK};
+use holdfast_vfs::permissions::{W_OK, X_OK};
 use hyper::StatusCode;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};

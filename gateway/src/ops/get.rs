@@ -1,7 +1,5 @@
 //! Get and head: an object with its headers, or a part of it. Both belong to one version of one file.
 
-use super::gateway::Gateway;
-use super::{ATTEMPTS_MAX, Conditions, failure, http_date};
 use crate::checksum::ObjectChecksum;
 use crate::file::File;
 use crate::keys::Key;
@@ -10,10 +8,12 @@ use crate::tree::or_none;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_proto::pb;
-use holdfast_vfs::ops::access::R_OK;
+use holdfast_vfs::permissions::R_OK;
 use hyper::header::{self, HeaderMap};
-use s3s::dto::*;
 use s3s::{S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
+use s3s::dto::*;
+use super::{ATTEMPTS_MAX, Conditions, failure, http_date};
+use super::gateway::Gateway;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 

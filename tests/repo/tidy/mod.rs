@@ -263,6 +263,24 @@ fn only_one_module_of_a_mount_reads_the_files_of_other_processes() {
     report(&complaints);
 }
 
+/// Whoever has a `Vfs` can reach all state. Its parts get only the parts that they need.
+#[test]
+fn no_part_of_the_filesystem_knows_the_whole() {
+    const ABOVE_THE_PARTS: [&str; 5] = ["lib.rs", "ops/", "hand_over.rs", "pushes.rs", "test_meta.rs"];
+    let mut complaints = Vec::new();
+    for source in sources().iter().filter(|source| !source.is_test()) {
+        let Some(file) = source.path.strip_prefix("client/vfs/src/") else { continue };
+        if ABOVE_THE_PARTS.iter().any(|place| file.starts_with(place)) {
+            continue;
+        }
+        let names_vfs = |line: &str| line.split(|c: char| !c.is_alphanumeric()).any(|word| word == "Vfs");
+        for (number, _) in source.code().filter(|(_, line)| names_vfs(line)) {
+            complaints.push(format!("{}:{number}: a part must not name Vfs", source.path));
+        }
+    }
+    report(&complaints);
+}
+
 #[test]
 fn the_work_of_commands_neither_reads_arguments_nor_prints() {
     let mut complaints = Vec::new();

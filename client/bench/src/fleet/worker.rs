@@ -6,7 +6,7 @@ use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
-use holdfast_vfs::pushes::Jobs;
+use holdfast_vfs::Jobs;
 use holdfast_volume::Volume;
 use holdfast_volume::layers::Setup;
 use std::ffi::OsString;

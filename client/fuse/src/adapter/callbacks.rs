@@ -25,12 +25,12 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::lease::covering;
 use holdfast_proto::limits::NAME_BYTES_MAX;
 use holdfast_proto::pb;
-use holdfast_vfs::abandoned::{Footprint, Kind, Undelivered};
+use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
 use holdfast_vfs::{
     Access, AclChange, AskedMode, DirItem, Fh, FsUsage, NameInDir, Opened, Payload, Route, SetattrRequest, Spot,
-    Transfer, Vfs, WriteMode, XattrSetter,
+    Transfer, Undelivered, Vfs, WriteMode, XattrSetter,
 };
 use std::ffi::OsStr;
 use std::io;
@@ -265,7 +265,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             if covering(&attr) == 0 {
                 names.linked().await;
             }
-            Ok((attr, vfs.validate_kernel_acls(&attr) && vfs.may_cache_attr(&attr)))
+            Ok((attr, vfs.attributes.validate_kernel_acls(&attr) && vfs.attributes.may_cache_attr(&attr)))
         };
         let done = move |view: View, reply, (attr, is_cached)| view.of_name(&named).entry_with(reply, attr, is_cached);
         self.run(job, (req, "link", ino), reply, work, done);
@@ -303,7 +303,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let work = move |vfs: Arc<Vfs<M>>| async move {
             let (attr, opened) = vfs.create(maker, parent, name, asked, flags).await?;
             guests::made(&caller, parent, &attr);
-            let is_cached = vfs.may_cache_created(&attr);
+            let is_cached = vfs.attributes.may_cache_created(&attr);
             Ok((attr, opened, is_cached))
         };
         let done = move |view: View, reply, (attr, opened, is_cached)| {
@@ -346,7 +346,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         reply: ReplyWrite,
     ) {
         self.solo.note_copy(data.len());
-        self.vfs.note_writer(Fh(fh.0), req.pid());
+        self.vfs.writer.note_writer(Fh(fh.0), req.pid());
         let route = match flags {
             _ if flags.contains(fuser::WriteFlags::FUSE_WRITE_CACHE) => Route::Mapping,
             _ if flags.contains(fuser::WriteFlags::FUSE_WRITE_LOCKOWNER) => Route::Direct,

@@ -31,7 +31,7 @@ impl<M: MetaApi> fmt::Debug for Recalls<M> {
 
 impl<M: MetaApi> NameCache for Recalls<M> {
     fn recalled(&self, dirs: &[u64]) -> Option<BoxFuture<'static, ()>> {
-        self.vfs.upgrade().inspect(|vfs| vfs.lease_is_recalled());
+        self.vfs.upgrade().inspect(|vfs| vfs.attributes.lease_is_recalled());
         self.names.recalled(dirs)
     }
 }
@@ -51,11 +51,13 @@ impl<M: MetaApi> Replier<M> {
     pub fn lookup(&self, view: View, reply: ReplyEntry, place: &NameInDir, found: Option<pb::Attr>) {
         match found {
             Some(attr) if self.failed_lookups.is_deferred(attr.ino) => view.entry_with(reply, attr, false),
-            Some(attr) if !self.vfs.validate_kernel_acls(&attr) => {
+            Some(attr) if !self.vfs.attributes.validate_kernel_acls(&attr) => {
                 view.of_name(&place.name).entry_with(reply, attr, false)
             }
             Some(dir) if dir.kind() == pb::FileKind::Directory => self.dir(view, reply, place, dir),
-            Some(file) if !self.vfs.may_cache_attr(&file) => view.of_name(&place.name).entry_with(reply, file, false),
+            Some(file) if !self.vfs.attributes.may_cache_attr(&file) => {
+                view.of_name(&place.name).entry_with(reply, file, false)
+            }
             found => view.of_name(&place.name).entry_or_none(reply, found),
         }
     }
@@ -86,10 +88,10 @@ impl<M: MetaApi> Replier<M> {
         ino: u64,
         send: fn(View, R, pb::Attr),
     ) -> impl FnOnce(View, R, pb::Attr) + Send + use<M, R> {
-        self.vfs.kernel_dropped_acls(ino);
+        self.vfs.attributes.kernel_dropped_acls(ino);
         let was_leased = self.vfs.meta.has_lease(ino);
         move |view, reply, attr| {
-            let may_cache = was_leased && !self.failed_lookups.is_deferred(ino) && !self.vfs.awaits_read(&attr);
+            let may_cache = was_leased && !self.failed_lookups.is_deferred(ino) && !self.vfs.pages.awaits_read(&attr);
             let sending = if may_cache { self.sending_attr(view, ino) } else { None };
             let view = view.of_attr(&self.vfs, &attr);
             match sending.filter(|_| self.vfs.meta.has_lease(ino)) {
@@ -117,7 +119,7 @@ pub async fn open<M: MetaApi>(
 ) -> Result<Opened, ClientError> {
     let opened = vfs.open(caller, ino, access).await?;
     if opened.is_read && names.has_listings() {
-        vfs.drop_kernel_attr(ino);
+        vfs.pages.drop_attr(ino);
     }
     Ok(opened)
 }
@@ -130,7 +132,7 @@ pub async fn getattr<M: MetaApi>(
 ) -> Result<pb::Attr, ClientError> {
     let mut attr = vfs.getattr_for_kernel(caller, ino, fh.map(|fh| Fh(fh.0))).await?;
     if let Some(fh) = fh {
-        vfs.note_size_request(Fh(fh.0), &mut attr);
+        vfs.reader.note_size_request(Fh(fh.0), &mut attr);
     }
     Ok(attr)
 }
@@ -171,9 +173,9 @@ impl<M: MetaApi> Page<M> {
             } else {
                 sending.add_file(item.ino);
             }
-            self.vfs.leased_attr(self.dir, item)
+            self.vfs.attributes.leased_attr(self.dir, item)
         });
-        let is_cached = leased.or(item.attr).is_some_and(|attr| self.vfs.validate_kernel_acls(&attr));
+        let is_cached = leased.or(item.attr).is_some_and(|attr| self.vfs.attributes.validate_kernel_acls(&attr));
         let is_full = self.view.add_plus(&mut self.reply, item, leased, is_cached);
         if !is_full && item.kind == pb::FileKind::Directory && leased.or(item.attr).is_some() {
             moved_dirs.record(&NameInDir { parent: self.dir, name: item.name.clone() }, item.ino);

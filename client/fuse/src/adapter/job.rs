@@ -2,17 +2,16 @@
 
 use super::call::Asked;
 use super::drive::Needs;
-use super::repeats;
 use super::view::View;
-use super::{Adapter, Refuse, refuse};
+use super::{Adapter, Refuse, refuse, repeats};
 use fuser::Errno;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
-use holdfast_vfs::Vfs;
-use holdfast_vfs::abandoned::{Ended, Footprint, Killable, Kind, Undelivered};
+use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::interrupt::Waiter;
+use holdfast_vfs::{Ended, Killable, Undelivered, Vfs};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tracing::Instrument;

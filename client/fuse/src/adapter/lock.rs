@@ -8,8 +8,7 @@ use fuser::{Errno, FileHandle, LockOwner, ReplyEmpty, ReplyLock, Request};
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use holdfast_vfs::abandoned::{Footprint, Kind};
-use holdfast_vfs::locks::LockKind;
-use holdfast_vfs::ops::set_lock::LockRequest;
+use holdfast_vfs::locks::{LockKind, LockRequest};
 use holdfast_vfs::{Fh, Vfs};
 use std::sync::Arc;
 

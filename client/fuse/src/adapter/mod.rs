@@ -135,7 +135,7 @@ impl<M: MetaApi> Adapter<M> {
         Adapter { permits: permits(false), sources: permits(true), repeats, ..self }
     }
 
-    /// Replies with attributes that last as long as `Vfs::may_cache_attr` allows.
+    /// Replies with attributes that last as long as `Attributes::may_cache_attr` allows.
     fn with_lifetime<R>(&self, done: fn(View, R, pb::Attr)) -> impl FnOnce(View, R, pb::Attr) + Send + use<M, R> {
         let vfs = self.vfs.clone();
         move |view, reply, attr| done(view.of_attr(&vfs, &attr), reply, attr)

@@ -84,7 +84,11 @@ impl View {
 
     /// For a reply that has only these attributes.
     pub(super) fn of_attr<M: MetaApi>(self, vfs: &Vfs<M>, attr: &pb::Attr) -> View {
-        let attr = if self.ttl.attr.is_zero() || !vfs.may_cache_attr(attr) { Duration::ZERO } else { self.ttl.attr };
+        let attr = if self.ttl.attr.is_zero() || !vfs.attributes.may_cache_attr(attr) {
+            Duration::ZERO
+        } else {
+            self.ttl.attr
+        };
         View { ttl: CacheTtl { attr, ..self.ttl }, ..self }
     }
 
@@ -97,7 +101,7 @@ impl View {
         self.entry_with(reply, attr, true);
     }
 
-    /// `is_cached`: as `Vfs::may_cache_attr`.
+    /// `is_cached`: as `Attributes::may_cache_attr`.
     pub(super) fn entry_with(self, reply: ReplyEntry, attr: pb::Attr, is_cached: bool) {
         let shown = self.shown(&attr);
         let view = if attr.kind() == pb::FileKind::Directory { self } else { self.for_this_call() };

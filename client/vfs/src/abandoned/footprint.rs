@@ -1,7 +1,7 @@
 //! What a request works on, and which abandoned work it must wait for.
 
 use crate::Fh;
-use crate::ops::set_lock::LockRequest;
+use crate::lock_request::LockRequest;
 use holdfast_notes::kinds::Closing;
 
 #[derive(Clone, Debug, Default)]

@@ -27,7 +27,7 @@ struct Work {
 }
 
 /// Work in the table. The drop lets later requests go on.
-pub(super) struct Running {
+pub(crate) struct Running {
     table: Arc<Table>,
     id: u64,
     _end: watch::Sender<()>,
@@ -67,14 +67,14 @@ impl Table {
     }
 
     /// Call it before the reply.
-    pub(super) fn add(self: &Arc<Self>, id: u64, footprint: Footprint) -> Running {
+    pub(crate) fn add(self: &Arc<Self>, id: u64, footprint: Footprint) -> Running {
         self.notes.put((id, 0), &footprint.to_note());
         let (_end, end) = watch::channel(());
         self.works.write().push(Work { id, footprint, end });
         Running { table: self.clone(), id, _end }
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.works.read().len() < WORKS_MAX
     }
 
@@ -87,7 +87,7 @@ impl Table {
     }
 
     /// The work that a new request waits for.
-    pub(super) fn before(&self, new: &Footprint) -> Earlier {
+    pub(crate) fn before(&self, new: &Footprint) -> Earlier {
         self.select(|work| new.conflicts_with(&work.footprint))
     }
 

@@ -6,11 +6,12 @@
 //!
 //! Invariant: at most one live session has the role of the writer, and only its changes to the lock file are stored.
 
+use super::MappingGuard;
 use super::table::{File, Kind};
 use crate::handles::OF_LMDB;
 use crate::interrupt::interrupted;
-use crate::ops::set_lock::LockRequest;
-use crate::{Caller, Fh, FileHandle, Vfs, attr_of};
+use crate::lock_request::LockRequest;
+use crate::{Caller, Fh, FileHandle, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Payload, Scope};
@@ -39,20 +40,22 @@ fn role_of(handle: &FileHandle, file: u64) -> Option<u64> {
     (attached & (OF_LMDB | OF_DATA | SETS_UP) == OF_LMDB | file).then_some(attached & (SETS_UP - 1))
 }
 
-impl<M: MetaApi> Vfs<M> {
+impl<M: MetaApi> MappingGuard<M> {
     /// Takes the lock that attaches a process, and gives its handles the role of this mount.
     ///
     /// # Errors
     /// As set_lock.
     pub(super) async fn attach_lmdb(
         &self,
-        (caller, handle): (Caller, &FileHandle),
+        caller: Caller,
+        handle: &FileHandle,
         file: &File,
-        (request, waits): (&LockRequest, bool),
+        request: &LockRequest,
+        waits: bool,
     ) -> Result<(), ClientError> {
         let session = self.meta.session();
         if request.mode == pb::LockMode::Exclusive {
-            return match self.lock(caller, handle, request, waits).await {
+            return match self.locks.lock(caller, handle, request, waits).await {
                 Ok(()) => {
                     self.set_role(request.fh, handle, SETS_UP | session);
                     *file.set_up_since.lock() = Some(Instant::now());
@@ -66,24 +69,24 @@ impl<M: MetaApi> Vfs<M> {
             if handle.attached_session.load(Relaxed) == OF_LMDB | SETS_UP | session {
                 self.share_memory(request.fh, handle, file, session).await?;
             } else if role_of(handle, 0) == Some(READER) {
-                self.unlock(handle, &self.own_byte(request, 0, pb::LockMode::Unlock)).await?;
+                self.locks.unlock(handle, &self.own_byte(request, 0, pb::LockMode::Unlock)).await?;
             }
-            return self.lock(caller, handle, request, false).await;
+            return self.locks.lock(caller, handle, request, false).await;
         }
         // LMDB never waits to convert its lock. Another program must not queue behind those that wait for that lock.
         let sets_up = |held: &Arc<FileHandle>| held.attached_session.load(Relaxed) & SETS_UP != 0;
         if self.lockers(handle.ino, |owner| owner == request.owner).iter().any(sets_up) {
-            return self.lock(caller, handle, request, true).await;
+            return self.locks.lock(caller, handle, request, true).await;
         }
         let _turn = tokio::select! {
             biased;
             turn = file.turn.lock() => turn,
             () = interrupted(caller.pid) => return Err(FsErrno::Intr.into()),
         };
-        self.lock(caller, handle, request, true).await?;
+        self.locks.lock(caller, handle, request, true).await?;
         let joined = self.join_memory(caller, handle, file, request).await;
         if joined.is_err() {
-            self.unlock(handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
+            self.locks.unlock(handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
         }
         joined
     }
@@ -97,7 +100,7 @@ impl<M: MetaApi> Vfs<M> {
         self.data.flusher.flush(Scope::File(handle.ino)).await?;
         let Some(data_ino) = self.take_role(fh, handle, file, role).await? else { return Ok(()) };
         // LMDB resizes the data file only for MDB_WRITEMAP, and the mount sees no store into that mapping.
-        let resized = self.mappings.resized.lock().remove(&data_ino);
+        let resized = self.table.resized.lock().remove(&data_ino);
         let set_up_since = *file.set_up_since.lock();
         if resized.zip(set_up_since).is_some_and(|(resized, since)| resized >= since) {
             self.exclude_lmdb_readers(handle.ino).await?;
@@ -125,17 +128,17 @@ impl<M: MetaApi> Vfs<M> {
         if self.role_here(handle.ino).is_some() {
             return Err(FsErrno::Again.into());
         }
-        self.lock(caller, handle, &LockRequest { mode: pb::LockMode::Shared, ..*request }, false).await?;
+        self.locks.lock(caller, handle, &LockRequest { mode: pb::LockMode::Shared, ..*request }, false).await?;
         let may_read = match self.is_held_elsewhere(handle.ino, request).await? {
             true => self.exclude_lmdb_writers(caller, handle, request).await,
             false => Err(FsErrno::Again.into()),
         };
         if may_read.is_err() {
-            self.unlock(handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
+            self.locks.unlock(handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
             return may_read;
         }
         // The next processes of this mount wait for this byte.
-        self.lock(caller, handle, &self.own_byte(request, 0, pb::LockMode::Exclusive), false).await?;
+        self.locks.lock(caller, handle, &self.own_byte(request, 0, pb::LockMode::Exclusive), false).await?;
         self.begin_role(handle.ino).await;
         self.take_role(request.fh, handle, file, READER).await.map(drop)
     }
@@ -154,8 +157,8 @@ impl<M: MetaApi> Vfs<M> {
         let session = self.meta.session();
         let role = match self.role_here(handle.ino) {
             Some(READER) => {
-                self.lock(caller, handle, &self.own_byte(request, 0, pb::LockMode::Shared), true).await?;
-                self.unlock(handle, &self.own_byte(request, 0, pb::LockMode::Unlock)).await?;
+                self.locks.lock(caller, handle, &self.own_byte(request, 0, pb::LockMode::Shared), true).await?;
+                self.locks.unlock(handle, &self.own_byte(request, 0, pb::LockMode::Unlock)).await?;
                 READER
             }
             Some(role) => role,
@@ -181,7 +184,7 @@ impl<M: MetaApi> Vfs<M> {
     async fn is_held_elsewhere(&self, ino: u64, request: &LockRequest) -> Result<bool, ClientError> {
         self.locks.wait_for_releases(ino).await;
         let (mode, range) = (pb::LockMode::Exclusive.into(), Some(pb::LockRange { first: 0, last: 0 }));
-        let held = self.find_lock(pb::GetLockQuery { ino, owner: request.owner, mode, range }).await?;
+        let held = self.locks.find_lock(pb::GetLockQuery { ino, owner: request.owner, mode, range }).await?;
         Ok(held.is_some_and(|held| held.session != self.meta.session()))
     }
 
@@ -196,14 +199,14 @@ impl<M: MetaApi> Vfs<M> {
             let owners = file.owners.iter().filter(|(owner, _)| counts(**owner));
             owners.flat_map(|(_, locks)| locks.fhs.iter().copied()).collect::<Vec<_>>()
         });
-        fhs.into_iter().flatten().filter_map(|fh| self.handles.file(fh).ok()).collect()
+        fhs.into_iter().flatten().filter_map(|fh| self.files.file(fh).ok()).collect()
     }
 
     /// The kernel writes its changed pages of the lock file, and forgets all. Those of earlier readers are void.
     async fn begin_role(&self, lock_ino: u64) {
         self.pages.invalidate(lock_ino);
         self.pages.drop_stale(lock_ino).await;
-        self.mappings.drop_private(|ino| ino == lock_ino || !self.inodes.is_open(ino));
+        self.table.drop_private(|ino| ino == lock_ino || !self.inodes.is_open(ino));
     }
 
     async fn is_set_up(&self, handle: &FileHandle) -> Result<bool, ClientError> {
@@ -222,11 +225,11 @@ impl<M: MetaApi> Vfs<M> {
         let data_ino = data.ino;
         // A reader opens the data file before it attaches, and another mount may have committed in between.
         if self.inodes.is_open(data_ino) {
-            self.catch_up(data_ino, Some(data)).await?;
+            self.attributes.catch_up(data_ino, Some(data)).await?;
         }
-        self.mappings.add((data_ino, Kind::LmdbData), handle.ino, b"");
+        self.table.add((data_ino, Kind::LmdbData), handle.ino, b"");
         // The first process has opened the data file by now. The others do so next.
-        for (fh, data) in self.handles.writers(data_ino) {
+        for (fh, data) in self.files.writers(data_ino) {
             if data.attached_session.load(Relaxed) == 0 {
                 self.set_role(fh, &data, OF_DATA | role);
             }
@@ -236,12 +239,12 @@ impl<M: MetaApi> Vfs<M> {
 
     fn set_role(&self, fh: Fh, handle: &FileHandle, role: u64) {
         handle.attached_session.store(OF_LMDB | role, Relaxed);
-        self.note_handle(fh, handle);
+        self.files.note_handle(fh, handle);
     }
 
     /// Gives a new handle of a data file the role of this mount.
     pub(crate) fn guard_open(&self, handle: &FileHandle) {
-        let data = handle.writable.then(|| self.mappings.get(handle.ino, Kind::LmdbData)).flatten();
+        let data = handle.writable.then(|| self.table.get(handle.ino, Kind::LmdbData)).flatten();
         if let Some(role) = data.and_then(|data| self.role_here(data.other)) {
             handle.attached_session.store(OF_LMDB | OF_DATA | role, Relaxed);
         }
@@ -257,7 +260,7 @@ impl<M: MetaApi> Vfs<M> {
                 Err(FsErrno::Busy.into())
             }
             Some(session) if session != self.meta.session() => Err(FsErrno::Io.into()),
-            Some(_) => match self.mappings.get(handle.ino, Kind::LmdbData) {
+            Some(_) => match self.table.get(handle.ino, Kind::LmdbData) {
                 Some(data) => self.exclude_lmdb_readers(data.other).await,
                 None => Ok(()),
             },
@@ -270,12 +273,12 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// As `check_lmdb_write`.
     pub(crate) async fn guard_resize(&self, ino: u64) -> Result<(), ClientError> {
-        self.mappings.resized.lock().insert(ino, Instant::now());
-        if self.mappings.get(ino, Kind::LmdbData).is_none() {
+        self.table.resized.lock().insert(ino, Instant::now());
+        if self.table.get(ino, Kind::LmdbData).is_none() {
             return Ok(());
         }
         // Older handles may be of processes that have outlived their session.
-        match self.handles.writers(ino).into_iter().max_by_key(|(fh, _)| *fh) {
+        match self.files.writers(ino).into_iter().max_by_key(|(fh, _)| *fh) {
             Some((_, newest)) => self.check_lmdb_write(&newest).await,
             None => Ok(()),
         }
@@ -284,7 +287,7 @@ impl<M: MetaApi> Vfs<M> {
     /// None: the handle reads the stored file.
     pub(crate) fn guard_read(&self, handle: &FileHandle, offset: u64, len: u32) -> Option<Bytes> {
         role_of(handle, 0).filter(|role| *role == READER)?;
-        let private = self.mappings.private.lock();
+        let private = self.table.private.lock();
         let rest = private.get(&handle.ino)?.get(usize::try_from(offset).ok()?..)?;
         Some(Bytes::copy_from_slice(&rest[..rest.len().min(len as usize)]))
     }
@@ -302,10 +305,10 @@ impl<M: MetaApi> Vfs<M> {
         if end.max(size) > PRIVATE_BYTES_MAX {
             return Err(FsErrno::FBig.into());
         }
-        let is_copied = self.mappings.private.lock().contains_key(&handle.ino);
+        let is_copied = self.table.private.lock().contains_key(&handle.ino);
         let stored =
             if is_copied { Vec::new() } else { self.data.reader.read(&handle.file, 0, size as u32).await?.concat() };
-        data.with(|bytes| self.mappings.change_private(handle.ino, stored, (at as usize, bytes)));
+        data.with(|bytes| self.table.change_private(handle.ino, stored, at as usize, bytes));
         Ok(true)
     }
 

@@ -3,10 +3,10 @@
 //!
 //! Invariant: while a mount with the role of a reader is attached, no mount writes the data file.
 
-use crate::inodes::file_locks::{Claim, FileLocks};
-use crate::locks::LockKind;
-use crate::ops::set_lock::LockRequest;
-use crate::{Caller, Fh, FileHandle, Vfs};
+use super::MappingGuard;
+use crate::inodes::file_locks::{Claim, FileLocks, LockKind};
+use crate::lock_request::LockRequest;
+use crate::{Caller, Fh, FileHandle};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
@@ -45,7 +45,7 @@ fn missing_bytes(file: &FileLocks) -> Vec<LockRequest> {
     requests.collect()
 }
 
-impl<M: MetaApi> Vfs<M> {
+impl<M: MetaApi> MappingGuard<M> {
     /// Call it before a process of a reading mount attaches.
     ///
     /// # Errors
@@ -57,7 +57,7 @@ impl<M: MetaApi> Vfs<M> {
         attach: &LockRequest,
     ) -> Result<(), ClientError> {
         let request = LockRequest { mode: pb::LockMode::Shared, first: ACCESS.first, last: ACCESS.last, ..*attach };
-        self.lock(caller, handle, &request, false).await
+        self.locks.lock(caller, handle, &request, false).await
     }
 
     /// Call it before each change of the data file.
@@ -73,15 +73,15 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     async fn lock_for_process(&self, request: &LockRequest) -> Result<(), ClientError> {
-        let Ok(handle) = self.file(request.fh) else { return Ok(()) };
-        let locked = self.lock(Caller::ROOT, &handle, request, false).await;
+        let Ok(handle) = self.files.file(request.fh) else { return Ok(()) };
+        let locked = self.locks.lock(Caller::ROOT, &handle, request, false).await;
         if locked == Err(FsErrno::Again.into()) {
             tracing::warn!(ino = handle.ino, "LMDB cannot write a database here: another machine has it open");
             return Err(FsErrno::Busy.into());
         }
         // The process may have closed the file meanwhile, and then nothing else would end this lock.
         if self.inodes.with_locks(handle.ino, |file| is_attached(file, request.owner)) != Some(true) {
-            self.unlock(&handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
+            self.locks.unlock(&handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
         }
         locked
     }

@@ -3,31 +3,75 @@
 //!
 //! A mount cannot see a mapping. It knows the file by its name, and a process that *attaches* by the lock of one byte.
 //! `table` has the files; `sqlite` and `lmdb` say what attaching means.
+//!
+//! Invariant: the processes that may change such a file through its mapping are all on one mount.
 
 mod lmdb;
 mod lmdb_access;
 mod sqlite;
 mod table;
 
-pub(crate) use table::Table;
 pub use table::is_guarded;
 
-use crate::locks::LockKind;
-use crate::ops::set_lock::LockRequest;
-use crate::{Caller, FileHandle, NameInDir, Vfs};
+use crate::attributes::Attributes;
+use crate::base::Base;
+use crate::inodes::Inodes;
+use crate::inodes::file_locks::LockKind;
+use crate::lock_request::LockRequest;
+use crate::locks::Locks;
+use crate::locks::fence::Fence;
+use crate::open_files::OpenFiles;
+use crate::pages::PageCache;
+use crate::{Caller, FileHandle};
 use holdfast_common::error::ClientError;
+use holdfast_data::Data;
 use holdfast_meta::MetaApi;
+use holdfast_notes::Found;
 use holdfast_proto::pb;
-use table::Kind;
+use std::sync::Arc;
+use table::{Kind, Table};
 
-impl<M: MetaApi> Vfs<M> {
-    /// The kernel moves the name that it has cached, so no lookup would tell the guard of the new one.
-    pub(crate) async fn guard_rename(&self, caller: Caller, to: &NameInDir) {
-        let Some(kernel) = self.kernel().filter(|_| is_guarded(&to.name)) else { return };
-        // For an open that overtakes the drop.
-        if self.lookup(caller, to.parent, to.name.clone()).await.is_ok_and(|to| to.kind() == pb::FileKind::Regular) {
-            kernel.drop_name(to.parent, &to.name);
+/// The guard of one mount.
+pub(crate) struct MappingGuard<M: MetaApi> {
+    meta: Arc<M>,
+    data: Arc<Data<M>>,
+    inodes: Arc<Inodes>,
+    pages: Arc<PageCache<M>>,
+    files: Arc<OpenFiles>,
+    attributes: Arc<Attributes<M>>,
+    fence: Arc<Fence<M>>,
+    locks: Arc<Locks<M>>,
+    table: Table,
+}
+
+impl<M: MetaApi> MappingGuard<M> {
+    pub(crate) fn new(
+        base: &Base<M>,
+        attributes: Arc<Attributes<M>>,
+        fence: Arc<Fence<M>>,
+        locks: Arc<Locks<M>>,
+    ) -> Self {
+        MappingGuard {
+            meta: base.meta.clone(),
+            data: base.data.clone(),
+            inodes: base.inodes.clone(),
+            pages: base.pages.clone(),
+            files: base.files.clone(),
+            attributes,
+            fence,
+            locks,
+            table: Table::new(base.inodes.clone(), base.notes.clone()),
         }
+    }
+
+    /// Call it after the handles of the earlier process are open again.
+    pub fn resume(&self, found: &Found) {
+        self.table.resume(found);
+    }
+
+    /// The kernel learns to which inode a name leads.
+    pub fn note(&self, parent: u64, name: &[u8], ino: u64) {
+        self.table.note(parent, name, ino);
     }
 
     /// Takes a lock, which may attach its process.
@@ -35,17 +79,18 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         caller: Caller,
         handle: &FileHandle,
-        (request, waits): (&LockRequest, bool),
+        request: &LockRequest,
+        waits: bool,
     ) -> Result<(), ClientError> {
-        let attaches = attached_by(request, waits).and_then(|kind| Some((kind, self.mappings.get(handle.ino, kind)?)));
+        let attaches = attached_by(request, waits).and_then(|kind| Some((kind, self.table.get(handle.ino, kind)?)));
         if attaches.is_some() {
-            self.probe_session_if_idle().await;
-            handle.check_attached(self.session_after_reclaim().await?)?;
+            self.fence.probe_session_if_idle().await;
+            handle.check_attached(self.fence.session_after_reclaim().await?)?;
         }
         match attaches {
-            Some((Kind::Sqlite, file)) => Box::pin(self.attach_sqlite((caller, handle), &file, request)).await,
-            Some((_, file)) => Box::pin(self.attach_lmdb((caller, handle), &file, (request, waits))).await,
-            None => self.lock(caller, handle, request, waits).await,
+            Some((Kind::Sqlite, file)) => Box::pin(self.attach_sqlite(caller, handle, &file, request)).await,
+            Some((_, file)) => Box::pin(self.attach_lmdb(caller, handle, &file, request, waits)).await,
+            None => self.locks.lock(caller, handle, request, waits).await,
         }
     }
 }

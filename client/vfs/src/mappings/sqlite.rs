@@ -4,9 +4,10 @@
 //! session has that lock, the lock is refused here, and SQLite reports an error. The locks of a machine that died end
 //! with its session. If the machine lives after all, it gets no further locks until it attaches anew.
 
+use super::MappingGuard;
 use super::table::File;
-use crate::ops::set_lock::LockRequest;
-use crate::{Caller, FileHandle, Vfs};
+use crate::lock_request::LockRequest;
+use crate::{Caller, FileHandle};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
@@ -15,14 +16,15 @@ use std::sync::atomic::Ordering;
 /// The byte that is locked while the file is mapped (SQLite's os_unix.c: UNIX_SHM_DMS).
 pub(super) const ATTACHED_BYTE: u64 = 128;
 
-impl<M: MetaApi> Vfs<M> {
+impl<M: MetaApi> MappingGuard<M> {
     /// Takes the lock that attaches a process to shared memory.
     ///
     /// # Errors
     /// EAGAIN: processes of another mount are attached. Others as set_lock.
     pub(super) async fn attach_sqlite(
         &self,
-        (caller, handle): (Caller, &FileHandle),
+        caller: Caller,
+        handle: &FileHandle,
         file: &File,
         request: &LockRequest,
     ) -> Result<(), ClientError> {
@@ -31,16 +33,16 @@ impl<M: MetaApi> Vfs<M> {
         if self.is_attached_elsewhere(handle.ino, request).await? {
             return Err(FsErrno::Again.into());
         }
-        self.lock(caller, handle, request, false).await?;
+        self.locks.lock(caller, handle, request, false).await?;
         // Of two mounts that attach at the same time, the one that locked last sees the other.
         match self.is_attached_elsewhere(handle.ino, request).await {
             Ok(false) => {
                 handle.attached_session.store(session, Ordering::Relaxed);
-                self.note_handle(request.fh, handle);
+                self.files.note_handle(request.fh, handle);
                 Ok(())
             }
             refused => {
-                self.unlock(handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
+                self.locks.unlock(handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
                 refused.and(Err(FsErrno::Again.into()))
             }
         }
@@ -50,7 +52,7 @@ impl<M: MetaApi> Vfs<M> {
     async fn is_attached_elsewhere(&self, ino: u64, request: &LockRequest) -> Result<bool, ClientError> {
         let range = Some(pb::LockRange { first: request.first, last: request.last });
         let ask = pb::GetLockQuery { ino, owner: request.owner, mode: pb::LockMode::Exclusive.into(), range };
-        let held = self.find_lock(ask).await?;
+        let held = self.locks.find_lock(ask).await?;
         let is_elsewhere = held.is_some_and(|held| held.session != self.meta.session());
         if is_elsewhere {
             tracing::warn!(ino, "SQLite cannot open a database in WAL mode here: another machine has it open");

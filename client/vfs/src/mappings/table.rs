@@ -48,7 +48,7 @@ pub fn is_guarded(name: &[u8]) -> bool {
 }
 
 #[derive(Debug)]
-pub(crate) struct Table {
+pub(super) struct Table {
     files: Mutex<Lru<(u64, Kind), Arc<File>, FILES_MAX>>,
     /// Lock files of LMDB as the readers of this mount have changed them.
     pub(super) private: Mutex<HashMap<u64, Vec<u8>>>,
@@ -106,7 +106,7 @@ impl Table {
     }
 
     /// `stored`: the file, if there is no private copy yet.
-    pub(super) fn change_private(&self, ino: u64, stored: Vec<u8>, (at, data): (usize, &[u8])) {
+    pub(super) fn change_private(&self, ino: u64, stored: Vec<u8>, at: usize, data: &[u8]) {
         let (mut private, end) = (self.private.lock(), at + data.len());
         let noted_len = private.get(&ino).map(Vec::len);
         let bytes = private.entry(ino).or_insert(stored);
@@ -155,8 +155,8 @@ mod tests {
         first.note(1, b"db-lock", 5);
         first.add((6, Kind::LmdbData), 5, b"");
         for ino in [5, 7] {
-            first.change_private(ino, vec![1; 9_000], (5_000, b"here"));
-            first.change_private(ino, Vec::new(), (20_000, b"far"));
+            first.change_private(ino, vec![1; 9_000], 5_000, b"here");
+            first.change_private(ino, Vec::new(), 20_000, b"far");
         }
         first.drop_private(|ino| ino == 7);
         next.resume(&notes.read().expect("reads"));

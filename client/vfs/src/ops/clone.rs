@@ -1,8 +1,7 @@
 //! `holdfast clone`: asks the cluster for one step of a clone after the other, in the caller's name.
 
-use crate::ops::access::{W_OK, X_OK};
-use crate::pushes::Jobs;
-use crate::{Caller, Vfs, wire_name};
+use crate::permissions::{W_OK, X_OK};
+use crate::{Caller, Jobs, Vfs, wire_name};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
@@ -26,7 +25,7 @@ impl<M: MetaApi> Vfs<M> {
         id: u64,
     ) -> Result<pb::CloneReply, ClientError> {
         self.writable()?;
-        let session = self.may_change(caller.pid).await?;
+        let session = self.fence.may_change(caller.pid).await?;
         self.access(caller, op.parent, W_OK | X_OK).await?;
         if id == 0 {
             Box::pin(self.pack_for_clone()).await;
@@ -71,7 +70,7 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Waits until the kernel has forgotten a name that has changed without it, and the attributes of its directory.
     pub(super) async fn tell_kernel_of(&self, parent: u64, name: &[u8]) {
-        let Some(kernel) = self.kernel() else { return };
+        let Some(kernel) = self.pages.kernel() else { return };
         let (done, forgotten) = tokio::sync::oneshot::channel();
         kernel.drop_name(parent, name);
         kernel.refresh(parent, false, None, done);

@@ -1,7 +1,7 @@
 //! close(2) of a descriptor. It returns when all data written to the file is durable and committed, or fails. Data that
 //! it cannot save stays (client/data/src/files/late.rs), unless the rules refuse it or a library ends its write lock.
 
-use crate::inodes::file_locks::{Close, Trigger};
+use crate::inodes::file_locks::Close;
 use crate::{Fh, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_data::{Scope, Unsaved};
@@ -17,20 +17,20 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENOSPC, EDQUOT. EIO: the file has lost data.
     pub async fn flush(&self, fh: Fh) -> Result<(), ClientError> {
-        let handle = self.file(fh)?;
+        let handle = self.files.file(fh)?;
         if !handle.writable {
             return Ok(());
         }
-        self.hear_losses();
+        self.writer.hear_losses();
         self.data.flusher.flush_handle(&handle.file, Unsaved::StaysAtSync).await?;
-        self.note_saved(handle.ino);
+        self.writer.note_saved(handle.ino);
         Ok(())
     }
 
     /// Call it before `close`, while the thread waits. The request proves that its writes have returned.
     pub fn begin_close(&self, fh: Fh, thread: u32) {
-        self.note_closer(fh, thread);
-        let Ok(handle) = self.file(fh) else { return };
+        self.writer.note_closer(fh, thread);
+        let Ok(handle) = self.files.file(fh) else { return };
         self.pages.update(handle.ino, |pages| {
             pages.confirm_replies_to(thread);
             pages.detach_if_idle();
@@ -39,11 +39,11 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Describes a close for `close`. Call it while the thread waits.
     pub fn closing(&self, fh: Fh, owner: u64, thread: u32) -> Closing {
-        let ino = self.file(fh).map_or(0, |handle| handle.ino);
+        let ino = self.files.file(fh).map_or(0, |handle| handle.ino);
         // The kernel soon gives the number of a dead owner to a new process, which must not wait for those locks.
         let owner = if self.abandoned.is_closing(ino, owner) { NO_OWNER } else { owner };
-        let ends_write_lock = self.ending_lock(ino, Close::Descriptor { owner }) == Some(Mode::Exclusive);
-        let lives = self.lives();
+        let ends_write_lock = self.locks.ending_lock(ino, Close::Descriptor { owner }) == Some(Mode::Exclusive);
+        let lives = self.writer.lives();
         let exit_matters = ends_write_lock || self.data.files.dirty_size(ino).is_some();
         let exiting = (exit_matters && lives.is_exiting(thread)).then(|| lives.process_of(thread));
         // Before the commit is sent, so that it has a condition, and the process need not wait for its answer.
@@ -51,11 +51,6 @@ impl<M: MetaApi> Vfs<M> {
             self.data.files.writer_died(process, Instant::now());
         }
         Closing { fh: fh.0, owner, exiting: exiting.filter(|_| ends_write_lock) }
-    }
-
-    /// The strongest lock that a close ends.
-    pub(crate) fn ending_lock(&self, ino: u64, close: Close) -> Option<Mode> {
-        self.locks.strongest_released(ino, Trigger::Close(close))
     }
 
     /// Flushes, then ends all range locks of the process in this file, taken with whichever descriptor (fcntl(2)).
@@ -67,31 +62,26 @@ impl<M: MetaApi> Vfs<M> {
         if self.internal.has(fh) {
             return Ok(());
         }
-        let handle = self.file(fh)?;
-        let may_end = |lost| lost == owner || self.locks.handles_of(handle.ino, lost).contains(&fh);
-        self.discard_fenced_pages(handle.ino, may_end).await;
-        if self.ending_lock(handle.ino, Close::Descriptor { owner }).is_some() {
+        let handle = self.files.file(fh)?;
+        self.locks.discard_fenced_at_close(handle.ino, fh, owner).await;
+        if self.locks.ending_lock(handle.ino, Close::Descriptor { owner }).is_some() {
             // While the lock is still on record, so that it is reclaimed if the session is lost meanwhile.
-            Box::pin(self.save_data_before_close(exiting)).await;
+            Box::pin(self.writer.save_data_before_close(exiting)).await;
             // The next flush reports a failure.
             let _ = Box::pin(self.data.flusher.flush(Scope::File(handle.ino))).await;
         }
         let release = self.locks.begin_release(handle.ino, Close::Descriptor { owner });
-        let mut flushed = self.flush_for_release(&handle, release.strongest, Unsaved::GoesIfOwn).await;
+        let mut flushed = self.writer.flush_for_release(&handle, release.strongest, Unsaved::GoesIfOwn).await;
         if handle.writable {
-            self.handles.note_close(fh);
+            self.files.note_close(fh);
             self.pages.update(handle.ino, |pages| pages.has_direct_writer = false);
             flushed = handle.file.check_times().and(flushed);
             if flushed.is_ok() {
                 flushed = self.data.flusher.secure_staged(&handle.file).await;
             }
         }
-        self.finish_release(release).await;
-        self.expect_last_close(handle.ino, fh).await;
+        self.locks.finish_release(release).await;
+        self.locks.expect_last_close(handle.ino, fh).await;
         flushed
-    }
-
-    pub(crate) fn note_saved(&self, ino: u64) {
-        self.data.files.known(ino).inspect(|(own, _)| self.inodes.flushed(ino, own));
     }
 }

@@ -1,6 +1,6 @@
 //! `holdfast diff`: what it needs to know of a directory and of a file, without reading data.
 
-use crate::ops::access::{R_OK, X_OK};
+use crate::permissions::{R_OK, X_OK};
 use crate::{Caller, Fh, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
@@ -27,7 +27,8 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF.
     pub async fn pieces(&self, fh: Fh, from: u64) -> Result<pb::ReadSlicesReply, ClientError> {
-        let ask = pb::ReadSlicesQuery { ino: self.file(fh)?.ino, from, to: from.saturating_add(RANGE_BYTES), ahead: 0 };
+        let ask =
+            pb::ReadSlicesQuery { ino: self.files.file(fh)?.ino, from, to: from.saturating_add(RANGE_BYTES), ahead: 0 };
         let pb::ReadSlicesReply { slices, end, .. } = self.meta.query(&own_creds(), ask).await?.reply;
         let start = |piece: &pb::Piece| u64::from(piece.chunk) * u64::from(CHUNK_BYTES) + u64::from(piece.chunk_offset);
         let end = slices.get(PIECES_MAX).map_or(end, start);

@@ -20,7 +20,7 @@ impl<M: MetaApi> Vfs<M> {
     /// EBADF (also: the target is not open for writing), EINVAL (overlapping ranges of one file), EFBIG, ENOSPC. EIO:
     /// earlier writes to one of the files could not be made durable.
     pub async fn copy_file_range(&self, caller: Caller, from: Spot, to: Spot, len: u64) -> Result<u64, ClientError> {
-        let (source, target) = (self.file(from.fh)?, self.file(to.fh)?);
+        let (source, target) = (self.files.file(from.fh)?, self.files.file(to.fh)?);
         if !target.writable {
             return Err(FsErrno::BadF.into());
         }
@@ -68,13 +68,13 @@ impl<M: MetaApi> Vfs<M> {
         op: O,
         len: u64,
     ) -> Result<u64, ClientError> {
-        let reply = self.change_file(caller, &caller.creds(), ino, op).await?.reply;
+        let reply = self.fence.change_file(caller, &caller.creds(), ino, op).await?.reply;
         let (Some(mut attr), true) = (reply.attr, reply.done <= len) else {
             return Err(ClientError::Protocol("a reply about a range contradicts itself".into()));
         };
-        self.changed_here(&mut attr);
+        self.attributes.changed_here(&mut attr);
         if caller.uid != 0 {
-            self.drop_set_id(caller, &mut attr).await?;
+            self.attributes.drop_set_id(caller, &mut attr).await?;
         }
         Ok(reply.done)
     }

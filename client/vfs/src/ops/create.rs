@@ -1,10 +1,8 @@
 //! open(2) with O_CREAT of a name that the kernel did not find. One commit makes the file and opens it.
 
-use crate::Opened;
-use crate::closing::Closing;
-use crate::ops::access::{R_OK, W_OK, X_OK};
-use crate::ops::flags::check_flags;
-use crate::{Access, AskedMode, Caller, Maker, SetattrRequest, Vfs, attr_of, wire_name};
+use crate::permissions::{R_OK, W_OK, X_OK, check_flags};
+use crate::writer::Closing;
+use crate::{Access, AskedMode, Caller, Maker, Opened, SetattrRequest, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -29,8 +27,8 @@ impl<M: MetaApi> Vfs<M> {
         let maker = maker.into();
         let caller = maker.caller;
         self.writable()?;
-        self.refuse_if(Closing::RefusesOpens)?;
-        self.admit(&caller, parent, W_OK | X_OK).await?;
+        self.writer.refuse_if(Closing::RefusesOpens)?;
+        self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
         let AskedMode { mode, umask } = asked.clean();
         let exclusive = flags & libc::O_EXCL != 0;
         let op = pb::CreateOp { parent, name: wire_name(name.clone())?, mode, exclusive, umask };
@@ -38,7 +36,7 @@ impl<M: MetaApi> Vfs<M> {
         let created = reply.created;
         let mut attr = attr_of(reply)?;
         self.mappings.note(parent, &name, attr.ino);
-        let opening = self.counted_opening(attr.ino);
+        let opening = self.files.counted_opening(attr.ino);
         if !created {
             attr = self.admit_existing(caller, attr, flags).await?;
         } else {
@@ -58,9 +56,9 @@ impl<M: MetaApi> Vfs<M> {
         mode: u32,
         op: impl Op<Reply = pb::EntryReply>,
     ) -> Result<pb::EntryReply, ClientError> {
-        let creds = self.creds_for_new(maker, parent, mode).await?;
-        let _ticket = self.under_way.begin();
-        let answer = self.change(&maker.caller, &creds, op).await;
+        let creds = self.permissions.creds_for_new(maker, parent, mode).await?;
+        let _ticket = self.orphans.begin_change();
+        let answer = self.fence.change(&maker.caller, &creds, op).await;
         if let Ok(answer) = &answer
             && let Some(attr) = &answer.reply.attr
         {
@@ -87,14 +85,14 @@ impl<M: MetaApi> Vfs<M> {
             libc::O_WRONLY => W_OK,
             _ => R_OK | W_OK,
         };
-        if !self.allows(&caller, &attr, wanted).await? {
+        if !self.permissions.allows(&caller, &attr, wanted).await? {
             // Only the kernel knows the groups of a hidden caller. It checks them after its next lookup.
-            let errno = if self.cannot_see(&caller) { FsErrno::Stale } else { FsErrno::Access };
+            let errno = if self.permissions.cannot_see(&caller) { FsErrno::Stale } else { FsErrno::Access };
             return Err(errno.into());
         }
         check_flags(&attr, Access::of_flags(flags))?;
         if flags & libc::O_TRUNC == 0 {
-            return self.checked_attr(&caller, attr).await;
+            return self.attributes.checked_attr(&caller, attr).await;
         }
         let lacks_fsetid = caller.uid != 0;
         let truncate = SetattrRequest { size: Some(0), by_handle: true, lacks_fsetid, ..SetattrRequest::default() };

@@ -16,7 +16,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF (also: not open for writing), EFBIG, ENOSPC, EOPNOTSUPP. EIO: earlier writes could not be made durable.
     pub async fn fallocate(&self, caller: Caller, fh: Fh, offset: u64, len: u64, mode: u32) -> Result<(), ClientError> {
-        let handle = self.file(fh)?;
+        let handle = self.files.file(fh)?;
         if !handle.writable {
             return Err(FsErrno::BadF.into());
         }
@@ -62,7 +62,7 @@ impl<M: MetaApi> Vfs<M> {
     /// True: the call changes only the times, and the commit of the file's dirty data will set those.
     async fn leave_to_commit(&self, caller: &Caller, op: pb::FallocateOp) -> Result<bool, ClientError> {
         let ino = op.ino;
-        self.may_change_file(caller.pid, ino).await?;
+        self.fence.may_change_file(caller.pid, ino).await?;
         if self.inodes.marks(ino) & mark::FLAGS != 0 || self.inodes.set_id(ino).is_some() {
             return Ok(false);
         }

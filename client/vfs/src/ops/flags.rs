@@ -1,24 +1,14 @@
 //! The flags of chattr(1): immutable, append-only and no-trash. The cluster enforces them. The kernel does not know
 //! them, so this mount refuses opens and writes whose commit would be refused.
 
-use crate::privileges::{FOWNER, LINUX_IMMUTABLE};
-use crate::{Access, Caller, FileHandle, Vfs, attr_of};
+use crate::permissions::privileges::{FOWNER, LINUX_IMMUTABLE};
+use crate::{Caller, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
+use holdfast_proto::pb;
 use holdfast_proto::xattr::{APPEND_ONLY, IMMUTABLE, NO_TRASH, mark};
-use holdfast_proto::{FsErrno, pb};
-
-/// # Errors
-/// EPERM: the file may not be opened in this way.
-pub(crate) fn check_flags(attr: &pb::Attr, access: Access) -> Result<(), FsErrno> {
-    if access.writes && forbids(attr.xattrs, access.appends) { Err(FsErrno::Perm) } else { Ok(()) }
-}
-
-fn forbids(marks: u32, appends: bool) -> bool {
-    marks & if appends { mark::IMMUTABLE } else { mark::FLAGS } != 0
-}
 
 impl<M: MetaApi> Vfs<M> {
     /// The marks of the flags that an inode has.
@@ -40,7 +30,7 @@ impl<M: MetaApi> Vfs<M> {
         // What was written before must not be refused.
         self.data.flusher.flush(Scope::File(ino)).await?;
         let privilege = if marks ^ old == mark::NO_TRASH { FOWNER } else { LINUX_IMMUTABLE };
-        let creds = self.creds_over(&caller, ino, privilege).await;
+        let creds = self.permissions.creds_over(&caller, ino, privilege).await;
         let among = |marks: u32| {
             let all = [(mark::IMMUTABLE, IMMUTABLE), (mark::APPEND_ONLY, APPEND_ONLY), (mark::NO_TRASH, NO_TRASH)];
             all.into_iter()
@@ -51,20 +41,13 @@ impl<M: MetaApi> Vfs<M> {
         // New flags come first, so that the file is never unprotected in between.
         for name in among(marks & !old) {
             let set = pb::SetXattrOp { ino, name, ..pb::SetXattrOp::default() };
-            self.changed_here(&mut attr_of(self.change_file(&caller, &creds, ino, set).await?.reply)?);
+            self.attributes.changed_here(&mut attr_of(self.fence.change_file(&caller, &creds, ino, set).await?.reply)?);
         }
         for name in among(old & !marks) {
-            self.changed_here(&mut attr_of(
-                self.change_file(&caller, &creds, ino, pb::RemoveXattrOp { ino, name }).await?.reply,
+            self.attributes.changed_here(&mut attr_of(
+                self.fence.change_file(&caller, &creds, ino, pb::RemoveXattrOp { ino, name }).await?.reply,
             )?);
         }
         Ok(())
-    }
-
-    /// For a flag that was set after the open. Asks the cluster only if the last attributes had one.
-    pub(super) async fn check_flags_of_write(&self, handle: &FileHandle, appends: bool) -> Result<(), ClientError> {
-        let is_forbidden = forbids(self.inodes.marks(handle.ino), appends)
-            && forbids(self.attr_after_change(&Caller::ROOT, handle.ino).await?.xattrs, appends);
-        if is_forbidden { Err(FsErrno::Perm.into()) } else { Ok(()) }
     }
 }

@@ -1,7 +1,7 @@
 //! getxattr(2). The kernel also calls it by itself: for the ACL before it checks a permission, and for file
 //! capabilities before a write.
 
-use crate::ops::access::R_OK;
+use crate::permissions::R_OK;
 use crate::{Caller, Vfs, internal};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -22,24 +22,20 @@ impl<M: MetaApi> Vfs<M> {
         }
         // Anybody may read ACLs and security labels.
         if !is_acl(&name) && !name.starts_with(b"security.") {
-            self.admit(&caller, ino, R_OK).await?;
+            self.permissions.admit(&caller, ino, R_OK).await?;
         }
         if self.inodes.lacks_xattr(ino, &name, Instant::now()) {
             return Err(FsErrno::NoData.into());
         }
         let is_acl = is_acl(&name);
-        let value = self.xattr_value(&caller.creds(), ino, name).await?;
+        let value = self.attributes.xattr_value(&caller.creds(), ino, name).await?;
         if is_acl {
-            self.acl_cache.lock().sending_acl(ino);
+            self.attributes.sending_acl(ino);
         }
         Ok(value)
     }
 
-    pub fn has_acls(&self) -> bool {
-        self.options.acls
-    }
-
     pub(crate) fn hides_xattr(&self, name: &[u8]) -> bool {
-        !self.has_acls() && is_acl(name)
+        !self.options.acls && is_acl(name)
     }
 }

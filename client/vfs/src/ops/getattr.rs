@@ -1,6 +1,7 @@
 //! stat(2) of an inode, with uncommitted writes of this mount. Afterwards open descriptors read what it tells of.
 
-use crate::{AttrRequest, Caller, Fh, Vfs, internal};
+use crate::pages::AttrRequest;
+use crate::{Caller, Fh, Vfs, internal};
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
@@ -15,7 +16,7 @@ impl<M: MetaApi> Vfs<M> {
 
     /// `fh`: the kernel asks for itself, before a read behind its end of the file or a seek to it.
     pub async fn getattr_for_kernel(&self, caller: Caller, ino: u64, fh: Option<Fh>) -> Result<pb::Attr, ClientError> {
-        let handle = fh.map(|fh| self.file(fh));
+        let handle = fh.map(|fh| self.files.file(fh));
         let is_writer = matches!(&handle, Some(Ok(handle)) if handle.writable);
         // A follower asks for the size before it reads appended bytes from the kernel's pages.
         if !is_writer && self.data.files.has_waiting_appends(ino) && self.has_paged_follower(ino) {
@@ -28,7 +29,7 @@ impl<M: MetaApi> Vfs<M> {
             None => AttrRequest::Getattr,
         };
         let attr = self.current_attr(caller, ino, request).await?;
-        let uses_offset = fh.is_some_and(|fh| self.file(fh).is_ok_and(|handle| !handle.appends));
+        let uses_offset = fh.is_some_and(|fh| self.files.file(fh).is_ok_and(|handle| !handle.appends));
         if uses_offset && self.pages.may_be_stale_seek(ino, caller.pid).await {
             return Err(FsErrno::Io.into());
         }
@@ -39,8 +40,17 @@ impl<M: MetaApi> Vfs<M> {
         if let Some(kind) = internal::Kind::of_ino(ino) {
             return Ok(kind.attr());
         }
-        let mut attr = self.attr_or_last_known(&caller, ino).await?;
+        let mut attr = self.attributes.attr_or_last_known(&caller, ino).await?;
         self.pages.show(caller.pid, &mut attr, request).await;
         Ok(attr)
+    }
+
+    /// User and group of an inode: as they are now, and as an open has found them.
+    ///
+    /// # Errors
+    /// ESTALE: the inode is gone.
+    pub async fn owners(&self, ino: u64) -> Result<((u32, u32), Option<(u32, u32)>), ClientError> {
+        let attr = self.attributes.attr_after_change(&Caller::ROOT, ino).await?;
+        Ok(((attr.uid, attr.gid), self.files.owners_of(ino)))
     }
 }

@@ -32,17 +32,17 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF. EIO: the cluster does not answer.
     pub async fn info(&self, caller: Caller, fh: Fh, offset: u64) -> Result<Arc<str>, ClientError> {
-        if let Ok(dir) = self.handles.dir(fh) {
-            let attr = self.fresh_attr(&caller, dir.ino).await?;
+        if let Ok(dir) = self.files.dir(fh) {
+            let attr = self.attributes.fresh_attr(&caller, dir.ino).await?;
             return Ok(json!({"ino": attr.ino, "read_only": attr.read_only}).to_string().into());
         }
-        let handle = self.file(fh)?;
+        let handle = self.files.file(fh)?;
         if offset > 0
             && let Some(kept) = handle.info.lock().clone()
         {
             return Ok(kept);
         }
-        let attr = self.fresh_attr(&caller, handle.ino).await?;
+        let attr = self.attributes.fresh_attr(&caller, handle.ino).await?;
         self.data.fetcher.forget_slices(handle.ino);
         let Slices { count, told, imported } = self.slices(&caller, &attr).await?;
         let slices: Vec<_> = told.iter().map(|slice| self.slice_report(slice)).collect();
@@ -59,7 +59,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF: not open for writing. EIO: the store or the cluster failed.
     pub async fn compact(&self, fh: Fh, from: u64) -> Result<Option<u64>, ClientError> {
-        let handle = self.file(fh)?;
+        let handle = self.files.file(fh)?;
         if !handle.writable {
             return Err(FsErrno::BadF.into());
         }
@@ -71,7 +71,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF. EIO: the cluster does not answer.
     pub async fn near(&self, fh: Fh, from: u64, aim: Aim) -> Result<Near, ClientError> {
-        self.data.reader.near(&self.file(fh)?.file, from, aim).await
+        self.data.reader.near(&self.files.file(fh)?.file, from, aim).await
     }
 
     /// Frees some objects that files share, and of which little is left. Returns whether there may be more.

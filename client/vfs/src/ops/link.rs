@@ -1,6 +1,6 @@
 //! link(2): another name for a file. `holdfast untrash` also gives files the names that they had.
 
-use crate::ops::access::{W_OK, X_OK};
+use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -29,20 +29,20 @@ impl<M: MetaApi> Vfs<M> {
         new_name: Bytes,
     ) -> Result<pb::Attr, ClientError> {
         self.writable()?;
-        self.admit_link(&caller, ino).await?;
-        self.admit(&caller, new_parent, W_OK | X_OK).await?;
-        let from_trash = self.is_named_by_trash(ino);
+        self.permissions.admit_link(&caller, ino).await?;
+        self.permissions.admit(&caller, new_parent, W_OK | X_OK).await?;
+        let from_trash = self.attributes.is_named_by_trash(ino);
         let is_first = self.inodes.is_open(ino) && self.is_unnamed(&caller, ino).await?;
         if is_first {
             // The name leads to all that was written before.
             self.data.flusher.flush(Scope::File(ino)).await?;
         }
         let op = pb::LinkOp { ino, new_parent, new_name: wire_name(new_name)?, from_trash };
-        let attr = attr_of(self.change(&caller, &caller.creds(), op).await?.reply)?;
+        let attr = attr_of(self.fence.change(&caller, &caller.creds(), op).await?.reply)?;
         if is_first {
-            self.has_got_name(ino);
+            self.orphans.named(ino);
         }
-        self.checked_attr(&caller, attr).await
+        self.attributes.checked_attr(&caller, attr).await
     }
 
     /// # Errors
@@ -50,7 +50,7 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn relink(&self, caller: Caller, op: pb::RelinkOp) -> Result<(), ClientError> {
         self.writable()?;
         let op = pb::RelinkOp { new_name: wire_name(op.new_name)?, ..op };
-        self.change(&caller, &caller.creds(), op.clone()).await?;
+        self.fence.change(&caller, &caller.creds(), op.clone()).await?;
         self.tell_kernel_of(op.new_parent, &op.new_name).await;
         if op.hour != 0 {
             self.tell_kernel_of(op.hour, &op.entry).await;

@@ -1,6 +1,6 @@
 //! listxattr(2): all names in one reply.
 
-use crate::ops::access::R_OK;
+use crate::permissions::R_OK;
 use crate::{Caller, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
@@ -12,7 +12,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ESTALE: the inode is gone.
     pub async fn list_xattr(&self, caller: Caller, ino: u64) -> Result<Vec<u8>, ClientError> {
-        self.admit(&caller, ino, R_OK).await?;
+        self.permissions.admit(&caller, ino, R_OK).await?;
         // Only root's list is complete, so only that one is cached.
         let mut names = self.meta.query(&own_creds(), pb::ListXattrQuery { ino }).await?.reply.names;
         if caller.creds().uid != 0 {

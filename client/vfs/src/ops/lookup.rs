@@ -1,8 +1,9 @@
 //! Finds the inode of a name, with its attributes, in one round trip.
 
 use crate::locks::directories::Intent;
-use crate::ops::access::X_OK;
-use crate::{AttrRequest, Caller, Vfs, attr_of, internal, wire_name};
+use crate::pages::AttrRequest;
+use crate::permissions::X_OK;
+use crate::{Caller, Vfs, attr_of, internal, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -17,9 +18,9 @@ impl<M: MetaApi> Vfs<M> {
         name: Bytes,
     ) -> Result<Option<pb::Attr>, ClientError> {
         // The open or the change that follows fails. An error here would make older kernels unmount all below the name.
-        let _ = self.wait_for_directory_locks(caller.pid, Intent::Read).await;
-        if let Some(dir) = self.attr_for_path(&caller, parent, Some(&name)) {
-            self.visited.note(&dir);
+        let _ = self.directory_locks.wait_for_directory_locks(caller.pid, Intent::Read).await;
+        if let Some(dir) = self.attributes.attr_for_path(&caller, parent, Some(&name)) {
+            self.attributes.looked_up(&dir);
             return Ok(Some(dir));
         }
         if parent == self.root() && internal::Kind::of_name(&name).is_some() {
@@ -46,7 +47,7 @@ impl<M: MetaApi> Vfs<M> {
                 Err(_) => return found,
                 Ok(_) => None,
             };
-            self.last_known.update(|root| {
+            self.attributes.update_last_known(|root| {
                 root.taken_names.retain(|taken| *taken != name);
                 // After ENOENT, the caller may create the file.
                 root.taken_names.extend(internal.is_none().then(|| name.clone()));
@@ -54,10 +55,10 @@ impl<M: MetaApi> Vfs<M> {
             internal.map_or(found, Ok)
         };
         let known = async {
-            self.last_known.get().filter(|root| !root.taken_names.contains(&name))?;
+            self.attributes.last_known_root().filter(|root| !root.taken_names.contains(&name))?;
             self.internal.lookup(&caller, name.clone()).await.map(Ok)
         };
-        self.ask_unless_silent(ask, known).await
+        self.attributes.ask_unless_silent(ask, known).await
     }
 
     /// # Errors
@@ -66,15 +67,15 @@ impl<M: MetaApi> Vfs<M> {
         // The kernel asks like this for an inode of which it knows only a file handle (open_by_handle_at(2), NFS). It
         // never asks for a removed inode that is in use here.
         if name == b"."[..] {
-            let attr = self.fresh_attr(&caller, parent).await?;
+            let attr = self.attributes.fresh_attr(&caller, parent).await?;
             return if attr.nlink == 0 { Err(FsErrno::Stale.into()) } else { Ok(attr) };
         }
-        self.admit(&caller, parent, X_OK).await?;
+        self.permissions.admit(&caller, parent, X_OK).await?;
         let name = if name == b".."[..] { name } else { wire_name(name)? };
         let ask = pb::LookupQuery { parent, name: name.clone() };
         let attr = attr_of(self.meta.query(&caller.creds(), ask).await?.reply)?;
         self.mappings.note(parent, &name, attr.ino);
-        self.visited.note(&attr);
-        self.checked_attr(&caller, attr).await
+        self.attributes.looked_up(&attr);
+        self.attributes.checked_attr(&caller, attr).await
     }
 }

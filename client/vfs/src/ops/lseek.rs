@@ -17,7 +17,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF. ENXIO: `offset` is not before the end, or no data follows. EIO: earlier writes could not be made durable.
     pub async fn lseek(&self, caller: Caller, fh: Fh, offset: u64, seek: Seek) -> Result<u64, ClientError> {
-        let handle = self.file(fh)?;
+        let handle = self.files.file(fh)?;
         let ino = handle.ino;
         let mut found = self.seek_committed(&caller, ino, offset, seek).await;
         // The kernel does not write mapped pages back before it asks. So each hole in the answer is checked.

@@ -1,6 +1,6 @@
 //! mkdir(2).
 
-use crate::ops::access::{W_OK, X_OK};
+use crate::permissions::{W_OK, X_OK};
 use crate::{AskedMode, Caller, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -18,9 +18,9 @@ impl<M: MetaApi> Vfs<M> {
         asked: AskedMode,
     ) -> Result<pb::Attr, ClientError> {
         self.writable()?;
-        self.admit(&caller, parent, W_OK | X_OK).await?;
+        self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
         let AskedMode { mode, umask } = asked.clean();
         let op = pb::MkdirOp { parent, name: wire_name(name)?, mode, umask };
-        attr_of(self.change(&caller, &caller.creds_for_mode(mode), op).await?.reply)
+        attr_of(self.fence.change(&caller, &caller.creds_for_mode(mode), op).await?.reply)
     }
 }

@@ -1,6 +1,6 @@
 //! mknod(2): fifos, sockets, devices, and regular files.
 
-use crate::ops::access::{W_OK, X_OK};
+use crate::permissions::{W_OK, X_OK};
 use crate::{AskedMode, Maker, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -32,10 +32,10 @@ impl<M: MetaApi> Vfs<M> {
             libc::S_IFBLK => FileKind::Block,
             _ => return Err(FsErrno::Inval.into()),
         };
-        self.admit(&caller, parent, W_OK | X_OK).await?;
+        self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
         let AskedMode { mode, umask } = asked.clean();
         let op = pb::MknodOp { parent, name: wire_name(name)?, mode, kind: kind as i32, rdev, umask };
-        let creds = self.creds_for_new(&maker, parent, mode).await?;
-        attr_of(self.change(&caller, &creds, op).await?.reply)
+        let creds = self.permissions.creds_for_new(&maker, parent, mode).await?;
+        attr_of(self.fence.change(&caller, &creds, op).await?.reply)
     }
 }

@@ -1,19 +1,22 @@
-//! The operations. Each is a file with an `impl Vfs` of its own, takes decoded arguments, and returns a value or a
-//! `ClientError`. Types of the kernel and of fuser stay in `fuse`.
+//! The operations. Each is a file with an `impl Vfs` of its own, which calls the parts in the right order and keeps no
+//! state. It takes decoded arguments, and returns a value or a `ClientError`. Types of fuser stay in `fuse`.
 
-pub mod access;
+mod access;
+mod agent;
 mod clone;
 mod close;
 mod compare;
 pub mod copy_file_range;
 mod create;
 mod fallocate;
-pub(crate) mod flags;
+mod find;
+mod flags;
 mod fsync;
 mod get_lock;
 mod get_xattr;
 mod getattr;
 pub mod info;
+pub(crate) mod killable;
 mod link;
 mod list_xattr;
 mod lookup;
@@ -28,9 +31,8 @@ mod release;
 pub mod remove_tree;
 mod remove_xattr;
 mod rename;
-mod return_locks;
 mod rmdir;
-pub mod set_lock;
+mod set_lock;
 mod set_xattr;
 pub mod setattr;
 pub mod statfs;
@@ -38,5 +40,7 @@ mod symlink;
 mod syncfs;
 mod tmpfile;
 mod totals;
+mod two_steps;
 mod unlink;
-pub mod write;
+mod waits;
+mod write;

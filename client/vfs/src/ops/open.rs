@@ -2,14 +2,13 @@
 //! client has committed before (close-to-open).
 
 use crate::atimes::clock;
-use crate::closing::Closing;
 use crate::locks::directories::Intent;
-use crate::ops::access::{R_OK, W_OK};
-use crate::ops::flags::check_flags;
+use crate::permissions::{R_OK, W_OK, check_flags};
+use crate::writer::Closing;
 use crate::{Access, Caller, Fh, FileHandle, Opened, Vfs, attr_of, internal};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_notes::{kinds, request};
+use holdfast_notes::request;
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::{FsErrno, pb};
 use std::time::Instant;
@@ -25,21 +24,21 @@ impl<M: MetaApi> Vfs<M> {
         }
         if access.writes {
             self.writable()?;
-            self.refuse_if(Closing::RefusesOpens)?;
+            self.writer.refuse_if(Closing::RefusesOpens)?;
         }
-        self.wait_for_directory_locks(caller.pid, Intent::Read).await?;
+        self.directory_locks.wait_for_directory_locks(caller.pid, Intent::Read).await?;
         if caller.squashed {
             let wanted = if access.reads { R_OK } else { 0 } | if access.writes { W_OK } else { 0 };
-            self.admit(&caller, ino, wanted).await?;
+            self.permissions.admit(&caller, ino, wanted).await?;
         }
         if access.keeps_atime {
-            self.admit_owner(&caller, ino).await?;
+            self.permissions.admit_owner(&caller, ino).await?;
         }
         // An open that comes again may have its handle already, and only the kernel can release that.
         if !request::is_repeated() {
-            self.check_file(ino).await?;
+            self.writer.check_file(ino).await?;
         }
-        let opening = self.opening(ino);
+        let opening = self.files.opening(ino);
         let attr = match self.inodes.last_opened(ino, Instant::now()) {
             Some(attr) => attr,
             None => match self.meta.query(&caller.creds(), pb::OpenQuery { ino }).await {
@@ -49,7 +48,7 @@ impl<M: MetaApi> Vfs<M> {
                     attr
                 }
                 // The file is removed, and still in use here: through /proc/self/fd it can be opened again.
-                Err(ClientError::Refused(FsErrno::Stale)) => self.reopen_orphan(&caller, ino).await?,
+                Err(ClientError::Refused(FsErrno::Stale)) => self.orphans.reopen(&caller, ino).await?,
                 Err(error) => return Err(error),
             },
         };
@@ -64,17 +63,17 @@ impl<M: MetaApi> Vfs<M> {
         }
         // Appends that wait here get their place behind what others have committed.
         if self.pages.is_ahead(ino) || self.data.files.is_displaced(ino) {
-            let seen = Box::pin(self.catch_up(ino, None)).await;
+            let seen = Box::pin(self.attributes.catch_up(ino, None)).await;
             if seen.is_err() {
                 Box::pin(self.release(opened.fh)).await?;
             }
             seen?;
         }
         if access.reads && access.writes {
-            self.pages.keep_or_drop_old_pages(&self.file(opened.fh)?.file).await;
+            self.pages.keep_or_drop_old_pages(&self.files.file(opened.fh)?.file).await;
         }
         self.pages.refresh(ino).await;
-        if !self.is_covered(&attr) || self.pages.awaits_read(&attr) {
+        if !self.attributes.is_covered(&attr) || self.pages.awaits_read(&attr) {
             self.pages.drop_attr(ino);
         }
         Ok(opened)
@@ -91,16 +90,16 @@ impl<M: MetaApi> Vfs<M> {
     /// Makes the handle of an open that is counted already. `is_new`: the open has made the file.
     async fn opened(&self, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
         self.data.files.observe(attr);
-        let opened = self.opened_earlier(attr).unwrap_or_else(|| self.new_handle(thread, attr, access, is_new));
+        let opened = self.files.opened_earlier(attr).unwrap_or_else(|| self.new_handle(thread, attr, access, is_new));
         if access.reads && access.writes {
-            self.fence_mappings(thread, attr.ino).await;
+            self.fence.fence_mappings(thread, attr.ino).await;
         }
         opened
     }
 
     fn new_handle(&self, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
         let file = self.data.open(attr);
-        if access.reads && access.writes && self.kernel().is_some() {
+        if access.reads && access.writes && self.pages.kernel().is_some() {
             self.data.flusher.allow_mappings(&file);
         }
         let keep_cache = self.pages.open(attr.ino, true);
@@ -120,20 +119,19 @@ impl<M: MetaApi> Vfs<M> {
             self.pages.update(attr.ino, |pages| pages.awaits_read = true);
         }
         let may_read_unseen = self.pages.may_answer_reads(attr.ino) && !asks_for_size;
-        let is_read = due && !access.keeps_atime && may_read_unseen && self.note_read(&shown);
+        let is_read = due && !access.keeps_atime && may_read_unseen && self.reader.note_read(&shown);
         let mut handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due);
         handle.bypasses_pages |= !access.writes && self.pages.is_better_bypassed(attr.ino);
-        self.guard_open(&handle);
-        let (bypasses_pages, note) = (handle.bypasses_pages, self.note_of(&handle));
-        let fh = self.handles.insert_file(handle);
-        if let Ok(handle) = self.file(fh) {
+        self.mappings.guard_open(&handle);
+        let bypasses_pages = handle.bypasses_pages;
+        let fh = self.files.insert_file(handle);
+        if let Ok(handle) = self.files.file(fh) {
             self.pages.add_use(fh, &handle, !keep_cache);
         }
-        self.handles.note_opener(fh, thread);
-        if access.reads && !attr.read_only && self.kernel().is_some() {
-            self.followed.opened(attr.ino);
+        self.files.note_opener(fh, thread);
+        if access.reads && !attr.read_only && self.pages.kernel().is_some() {
+            self.files.followed().opened(attr.ino);
         }
-        self.notes.put((fh.0, 0), &note);
         Opened { fh, keep_cache, bypasses_pages, is_read }
     }
 
@@ -143,21 +141,18 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EACCES for a squashed root. EBUSY: as `wait_for_directory_locks`.
     pub async fn opendir(&self, caller: Caller, ino: u64, access: Access) -> Result<Fh, ClientError> {
-        self.admit(&caller, ino, R_OK).await?;
+        self.permissions.admit(&caller, ino, R_OK).await?;
         if access.keeps_atime {
-            self.admit_owner(&caller, ino).await?;
+            self.permissions.admit_owner(&caller, ino).await?;
         }
-        self.wait_for_directory_locks(caller.pid, Intent::Read).await?;
-        let losses = self.meta.losses();
-        let fh = self.handles.insert_dir(ino, access, losses);
-        self.watch_directory(fh, ino, caller.pid);
-        self.notes.put((fh.0, 0), &kinds::Dir { ino, keeps_atime: access.keeps_atime, losses });
+        self.directory_locks.wait_for_directory_locks(caller.pid, Intent::Read).await?;
+        let fh = self.files.insert_dir(ino, access, self.meta.losses());
+        self.directory_locks.watch_directory(fh, ino, caller.pid);
         Ok(fh)
     }
 
     pub fn releasedir(&self, fh: Fh) {
-        self.handles.remove_dir(fh);
-        self.directories.close(fh);
-        self.notes.remove::<kinds::Dir>((fh.0, 0));
+        self.files.remove_dir(fh);
+        self.directory_locks.close(fh);
     }
 }

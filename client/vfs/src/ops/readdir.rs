@@ -1,8 +1,8 @@
 //! readdir(3): a listing in pages. A cookie says where each page begins, so the server keeps no state, and concurrent
 //! changes neither hide nor repeat other entries.
 
+use crate::attributes::is_in_trash;
 use crate::dir_stream::{DirItem, DirStream, OFFSET_DOT, OFFSET_DOTDOT};
-use crate::removed::is_in_trash;
 use crate::{Caller, DirHandle, Fh, Vfs, attr_of, narrow};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -29,8 +29,8 @@ impl<M: MetaApi> Vfs<M> {
         offset: u64,
         fill: &mut (dyn FnMut(&DirItem) -> bool + Send),
     ) -> Result<(), ClientError> {
-        let dir = self.handles.dir(fh)?;
-        self.directories.note_use(fh);
+        let dir = self.files.dir(fh)?;
+        self.directory_locks.note_use(fh);
         let mut stream = dir.stream.lock().await;
         let mut fresh = false;
         let mut parent = None;
@@ -78,7 +78,7 @@ impl<M: MetaApi> Vfs<M> {
         if !dir.keeps_atime {
             let mut shown = attr;
             self.inodes.received(&mut shown, Instant::now());
-            self.note_read(&shown);
+            self.reader.note_read(&shown);
         }
         let parent = if dir.ino == self.options.root { dir.ino } else { attr.parent };
         Ok((attr.nlink > 0 && !is_in_trash(&attr)).then_some(parent))
@@ -108,7 +108,7 @@ impl<M: MetaApi> Vfs<M> {
         let mut reply = self.listed(&caller, ask).await?;
         for attr in reply.entries.iter_mut().filter_map(|entry| entry.attr.as_mut()) {
             if self.inodes.is_open(attr.ino) {
-                *attr = self.checked_attr(&caller, *attr).await.unwrap_or(*attr);
+                *attr = self.attributes.checked_attr(&caller, *attr).await.unwrap_or(*attr);
             }
         }
         Ok(reply)
@@ -149,9 +149,12 @@ impl<M: MetaApi> Vfs<M> {
     /// gone.
     async fn prepare_attr(&self, caller: &Caller, item: &mut DirItem, fresh: bool) -> Result<bool, ClientError> {
         let Some(attr) = item.attr.take() else { return Ok(true) };
-        self.visited.note(&attr);
-        let checked =
-            if fresh { self.checked_attr(caller, attr).await } else { self.fresh_attr(caller, attr.ino).await };
+        self.attributes.looked_up(&attr);
+        let checked = if fresh {
+            self.attributes.checked_attr(caller, attr).await
+        } else {
+            self.attributes.fresh_attr(caller, attr.ino).await
+        };
         match checked {
             Ok(attr) => item.attr = self.pages.show_closed(&attr).then_some(attr),
             Err(ClientError::Refused(_)) => return Ok(false),

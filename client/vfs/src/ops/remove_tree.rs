@@ -1,7 +1,7 @@
 //! `holdfast rmr`: removes a directory with all that is in it. The mount does it by itself, many names at a time, so no
 //! name costs a request of the kernel.
 
-use crate::ops::access::{R_OK, W_OK, X_OK};
+use crate::permissions::{R_OK, W_OK, X_OK};
 use crate::{Caller, NameInDir, Vfs};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -75,7 +75,7 @@ impl<M: MetaApi> Vfs<M> {
         self.writable()?;
         let call = &Call { began: Instant::now(), count: AtomicU64::new(0) };
         // The kernel does not see these operations, so it has checked nothing.
-        if !self.allows(&caller, &self.fresh_attr(&caller, parent).await?, W_OK | X_OK).await? {
+        if !self.permissions.allows(&caller, &self.attributes.fresh_attr(&caller, parent).await?, W_OK | X_OK).await? {
             return Err(FsErrno::Access.into());
         }
         let top = self.lookup(caller, parent, name.clone()).await?;
@@ -111,11 +111,11 @@ impl<M: MetaApi> Vfs<M> {
         if call.is_over() {
             return Ok(dirs);
         }
-        let Some(attr) = unless_gone(self.fresh_attr(&caller, ino).await)? else { return Ok(dirs) };
+        let Some(attr) = unless_gone(self.attributes.fresh_attr(&caller, ino).await)? else { return Ok(dirs) };
         if attr.read_only {
             return unless_gone(self.remove_name(&caller, pb::RemoveSnapshotOp { parent, name }).await).map(|_| dirs);
         }
-        if !self.allows(&caller, &attr, R_OK | W_OK | X_OK).await? {
+        if !self.permissions.allows(&caller, &attr, R_OK | W_OK | X_OK).await? {
             // An empty one goes without these rights.
             return match unless_gone(self.rmdir(caller, parent, name).await) {
                 Err(ClientError::Refused(FsErrno::NotEmpty)) => Err(FsErrno::Access.into()),

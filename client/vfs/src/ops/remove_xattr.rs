@@ -1,6 +1,6 @@
 //! removexattr(2).
 
-use crate::privileges::FOWNER;
+use crate::permissions::privileges::FOWNER;
 use crate::{Caller, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -17,10 +17,10 @@ impl<M: MetaApi> Vfs<M> {
         self.writable()?;
         self.admit_xattr_change(&caller, ino, &name).await?;
         let is_acl = is_acl(&name);
-        let creds = self.creds_over(&caller, ino, FOWNER).await;
-        match self.change_file(&caller, &creds, ino, pb::RemoveXattrOp { ino, name }).await {
-            Ok(answer) => self.changed_here(&mut attr_of(answer.reply)?),
-            Err(ClientError::Refused(FsErrno::NoData)) if is_acl => self.admit_owner(&caller, ino).await?,
+        let creds = self.permissions.creds_over(&caller, ino, FOWNER).await;
+        match self.fence.change_file(&caller, &creds, ino, pb::RemoveXattrOp { ino, name }).await {
+            Ok(answer) => self.attributes.changed_here(&mut attr_of(answer.reply)?),
+            Err(ClientError::Refused(FsErrno::NoData)) if is_acl => self.permissions.admit_owner(&caller, ino).await?,
             Err(error) => return Err(error),
         }
         Ok(())

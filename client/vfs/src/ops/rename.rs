@@ -1,7 +1,8 @@
 //! rename(2), and renameat2(2) with NOREPLACE, EXCHANGE or WHITEOUT. One commit.
 
-use crate::ops::access::{W_OK, X_OK};
-use crate::two_steps;
+use super::two_steps;
+use crate::mappings::is_guarded;
+use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, NameInDir, Vfs, wire_name};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -30,8 +31,8 @@ impl<M: MetaApi> Vfs<M> {
         if flags & !FLAGS_KNOWN != 0 || (exchanges && flags != libc::RENAME_EXCHANGE) {
             return Err(FsErrno::Inval.into());
         }
-        self.admit(&caller, from.parent, W_OK | X_OK).await?;
-        self.admit(&caller, to.parent, W_OK | X_OK).await?;
+        self.permissions.admit(&caller, from.parent, W_OK | X_OK).await?;
+        self.permissions.admit(&caller, to.parent, W_OK | X_OK).await?;
         if caller.squashed && from.parent != to.parent {
             for place in std::iter::once(&from).chain(exchanges.then_some(&to)) {
                 Box::pin(self.admit_move(&caller, place)).await?;
@@ -83,5 +84,27 @@ impl<M: MetaApi> Vfs<M> {
             self.data.uploader.drain_stage(Some(ino)).await?;
         }
         Ok(())
+    }
+
+    /// A directory that gets another parent must be writable, because its entry `..` changes.
+    ///
+    /// # Errors
+    /// EACCES.
+    async fn admit_move(&self, caller: &Caller, place: &NameInDir) -> Result<(), ClientError> {
+        match self.lookup(*caller, place.parent, place.name.clone()).await {
+            Ok(attr) if attr.kind() == pb::FileKind::Directory => self.permissions.admit(caller, attr.ino, W_OK).await,
+            // The rename gives the right refusal, or the answer that an earlier process of the mount has got.
+            Ok(_) | Err(ClientError::Refused(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The kernel moves the name that it has cached, so no lookup would tell the guard of the new one.
+    async fn guard_rename(&self, caller: Caller, to: &NameInDir) {
+        let Some(kernel) = self.pages.kernel().filter(|_| is_guarded(&to.name)) else { return };
+        // For an open that overtakes the drop.
+        if self.lookup(caller, to.parent, to.name.clone()).await.is_ok_and(|to| to.kind() == pb::FileKind::Regular) {
+            kernel.drop_name(to.parent, &to.name);
+        }
     }
 }

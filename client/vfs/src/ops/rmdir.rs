@@ -1,6 +1,6 @@
 //! rmdir(2): removes an empty directory, even while a process has it open.
 
-use crate::ops::access::{W_OK, X_OK};
+use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, NameInDir, Vfs, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -12,7 +12,7 @@ impl<M: MetaApi> Vfs<M> {
     /// ENOTEMPTY, ENOENT, ENOTDIR, EPERM or EACCES (sticky directory), EROFS.
     pub async fn rmdir(&self, caller: Caller, parent: u64, name: Bytes) -> Result<(), ClientError> {
         self.writable()?;
-        self.admit(&caller, parent, W_OK | X_OK).await?;
+        self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
         let op = pb::RmdirOp { parent, name: wire_name(name.clone())? };
         self.remove_names_at(&caller, op, &[&NameInDir { parent, name }]).await
     }

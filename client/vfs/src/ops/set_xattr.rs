@@ -1,7 +1,7 @@
 //! setxattr(2). The server checks names, sizes and permission.
 
-use crate::ops::access::W_OK;
-use crate::privileges::FOWNER;
+use crate::permissions::W_OK;
+use crate::permissions::privileges::FOWNER;
 use crate::{Caller, Vfs, XattrSetter, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -35,12 +35,12 @@ impl<M: MetaApi> Vfs<M> {
             self.data.flusher.flush(Scope::File(ino)).await?;
         }
         // With groups: an ACL clears set-group-ID if the caller is not in the file's group.
-        let mut creds = self.creds_over(&caller, ino, FOWNER).await;
+        let mut creds = self.permissions.creds_over(&caller, ino, FOWNER).await;
         if name == ACL_ACCESS {
-            creds.groups.extend(self.group_for_acl(&caller, ino, acl).await?);
+            creds.groups.extend(self.permissions.group_for_acl(&caller, ino, acl).await?);
         }
-        let answer = self.change_file(&caller, &creds, ino, pb::SetXattrOp { ino, name, value, flags }).await?;
-        self.changed_here(&mut attr_of(answer.reply)?);
+        let answer = self.fence.change_file(&caller, &creds, ino, pb::SetXattrOp { ino, name, value, flags }).await?;
+        self.attributes.changed_here(&mut attr_of(answer.reply)?);
         Ok(())
     }
 
@@ -56,13 +56,13 @@ impl<M: MetaApi> Vfs<M> {
         if !name.starts_with(b"user.") {
             return Err(FsErrno::Perm.into());
         }
-        let attr = self.fresh_attr(caller, ino).await?;
+        let attr = self.attributes.fresh_attr(caller, ino).await?;
         if attr.kind() == pb::FileKind::Directory
             && attr.mode & libc::S_ISVTX != 0
             && ![0, attr.uid].contains(&caller.uid)
         {
             return Err(FsErrno::Perm.into());
         }
-        self.admit(caller, ino, W_OK).await
+        self.permissions.admit(caller, ino, W_OK).await
     }
 }

@@ -1,8 +1,8 @@
 //! chmod(2), chown(2), truncate(2) and utimensat(2). The server and the kernel check permission. This file keeps the
 //! order of earlier writes.
 
-use crate::closing::Closing;
-use crate::privileges::{CHOWN, DAC_OVERRIDE, FOWNER, FSETID};
+use crate::permissions::privileges::{CHOWN, DAC_OVERRIDE, FOWNER, FSETID};
+use crate::writer::Closing;
 use crate::{Caller, Vfs, attr_of};
 use futures::future::join;
 use holdfast_common::error::ClientError;
@@ -79,7 +79,7 @@ impl<M: MetaApi> Vfs<M> {
         let Some(size) = set.size else {
             return self.pages.keeping_size(ino, caller.pid, || self.change_attr(caller, ino, set)).await;
         };
-        self.refuse_if(Closing::RefusesOpens)?;
+        self.writer.refuse_if(Closing::RefusesOpens)?;
         let _resizing = self.pages.resizing(ino, size..u64::MAX).await;
         let mut attr = self.change_attr(caller, ino, set).await?;
         self.pages.truncated(caller.pid, &mut attr);
@@ -94,19 +94,19 @@ impl<M: MetaApi> Vfs<M> {
         set: SetattrRequest,
     ) -> Result<pb::Attr, ClientError> {
         self.writable()?;
-        self.may_change_file(caller.pid, ino).await?;
+        self.fence.may_change_file(caller.pid, ino).await?;
         // The cluster lets anybody clear set-ID bits, as a write does.
         if set.mode.is_some() {
-            self.admit_owner(&caller, ino).await?;
+            self.permissions.admit_owner(&caller, ino).await?;
         }
         if set.size.is_some_and(|size| size > FILE_BYTES_MAX) {
             return Err(FsErrno::FBig.into());
         }
         if set.size.is_some() && !set.by_handle {
-            self.check_file(ino).await?;
+            self.writer.check_file(ino).await?;
         }
         if set.size.is_some() {
-            self.guard_resize(ino).await?;
+            self.mappings.guard_resize(ino).await?;
         }
         if let Some(attr) = self.idle_setattr(&caller, ino, &set).await {
             return Ok(attr);
@@ -123,7 +123,7 @@ impl<M: MetaApi> Vfs<M> {
         if set.atime.is_some() {
             self.inodes.atime_is_set(ino);
         }
-        let (creds, op) = (self.creds_over(&caller, ino, set.privileges()).await, set.into_op(ino));
+        let (creds, op) = (self.permissions.creds_over(&caller, ino, set.privileges()).await, set.into_op(ino));
         // Earlier times must not arrive after these.
         let keeps_order = !sets_times || !self.data.files.has_times(ino);
         let together = !resizes && !sets_id && keeps_order && self.data.committer.has_one_commit(ino);
@@ -138,13 +138,13 @@ impl<M: MetaApi> Vfs<M> {
                     None => None,
                 };
                 let op = pb::SetattrOp { size: cut.as_ref().map(|cut| cut.size).or(op.size), ..op };
-                let attr = attr_of(self.change_file(&caller, &creds, ino, op).await?.reply)?;
+                let attr = attr_of(self.fence.change_file(&caller, &creds, ino, op).await?.reply)?;
                 self.data.files.observe(&attr);
                 self.data.flusher.cut(cut).await;
                 attr
             }
         };
-        self.changed_here(&mut attr);
+        self.attributes.changed_here(&mut attr);
         self.inodes.stamped(ino, Instant::now());
         if let Some(stage) = self.data.uploader.busy_stage().filter(|_| resizes && attr.size == 0) {
             stage.emptied(ino);
@@ -153,7 +153,7 @@ impl<M: MetaApi> Vfs<M> {
             self.data.files.losses().clear_unreported_loss(ino);
         }
         if resizes && lacks_fsetid {
-            self.drop_set_id(&caller, &mut attr).await?;
+            self.attributes.drop_set_id(&caller, &mut attr).await?;
         }
         Ok(attr)
     }
@@ -169,7 +169,7 @@ impl<M: MetaApi> Vfs<M> {
         let sets_times = op.atime.is_some() || op.mtime.is_some();
         let (flushed, set) = corked(pin!(join(
             self.data.flusher.flush(Scope::File(op.ino)),
-            self.change_file(caller, creds, op.ino, op)
+            self.fence.change_file(caller, creds, op.ino, op)
         )))
         .await;
         // Other changes do not depend on the data. Its own next flush tells what is wrong.
@@ -187,7 +187,7 @@ impl<M: MetaApi> Vfs<M> {
         if caller.squashed || !self.data.committer.has_one_commit(ino) {
             return None;
         }
-        let mut attr = self.fresh_attr(caller, ino).await.ok()?;
+        let mut attr = self.attributes.fresh_attr(caller, ino).await.ok()?;
         let may_set = caller.uid == 0 || caller.uid == attr.uid;
         if !may_set || !self.data.flusher.set_times(ino, &times) {
             return None;
@@ -195,7 +195,7 @@ impl<M: MetaApi> Vfs<M> {
         if times.atime.is_some() {
             self.inodes.atime_is_set(ino);
         }
-        self.changed_here(&mut attr);
+        self.attributes.changed_here(&mut attr);
         Some(attr)
     }
 
@@ -206,7 +206,7 @@ impl<M: MetaApi> Vfs<M> {
         if !may_be_idle || !self.inodes.is_just_stamped(ino, Instant::now()) {
             return None;
         }
-        let attr = self.attr_after_change(caller, ino).await.ok()?;
+        let attr = self.attributes.attr_after_change(caller, ino).await.ok()?;
         (set.is_idle(&attr) && self.inodes.is_just_stamped(ino, Instant::now())).then_some(attr)
     }
 }

@@ -37,12 +37,12 @@ impl<M: MetaApi> Vfs<M> {
         let ask = async {
             let reply = self.meta.query(&caller.creds(), pb::StatfsQuery { ino }).await?.reply;
             if ino == self.root() {
-                self.last_known.update(|root| remember(&mut root.usage, reply, &caller));
+                self.attributes.update_last_known(|root| remember(&mut root.usage, reply, &caller));
             }
             Ok(reply)
         };
-        let known = async { self.last_known.get().map(|root| Ok(root.usage)) };
-        let mut usage = usage(&self.ask_unless_silent(ask, known).await?);
+        let known = async { self.attributes.last_known_root().map(|root| Ok(root.usage)) };
+        let mut usage = usage(&self.attributes.ask_unless_silent(ask, known).await?);
         if self.options.compat32 {
             (usage.blocks, usage.blocks_free) = narrow::counts(usage.blocks, usage.blocks_free);
             (usage.inodes, usage.inodes_free) = narrow::counts(usage.inodes, usage.inodes_free);

@@ -1,6 +1,6 @@
 //! symlink(2).
 
-use crate::ops::access::{W_OK, X_OK};
+use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -25,8 +25,8 @@ impl<M: MetaApi> Vfs<M> {
         if target.is_empty() {
             return Err(FsErrno::NoEnt.into());
         }
-        self.admit(&caller, parent, W_OK | X_OK).await?;
+        self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
         let op = pb::SymlinkOp { parent, name: wire_name(name)?, target };
-        attr_of(self.change(&caller, &caller.creds(), op).await?.reply)
+        attr_of(self.fence.change(&caller, &caller.creds(), op).await?.reply)
     }
 }

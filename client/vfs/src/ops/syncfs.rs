@@ -17,4 +17,17 @@ impl<M: MetaApi> Vfs<M> {
     pub(super) async fn save_closed_work(&self) -> Result<(), ClientError> {
         self.meta.barrier().await.and(self.data.uploader.drain_stage(None).await)
     }
+
+    /// As `syncfs`, and first makes the kernel write the changed pages of mappings.
+    ///
+    /// # Errors
+    /// As `syncfs`.
+    pub async fn save_with_mappings(&self) -> Result<(), ClientError> {
+        let files = self.files.all_files();
+        for (_, handle) in files.iter().filter(|(_, handle)| handle.writable) {
+            self.pages.invalidate(handle.ino);
+            self.pages.refresh(handle.ino).await;
+        }
+        self.syncfs().await
+    }
 }

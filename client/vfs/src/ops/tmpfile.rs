@@ -1,8 +1,7 @@
 //! open(2) with O_TMPFILE: a file without a name. It is gone after its last close, unless link(2) has given it one.
 
-use crate::closing::Closing;
-use crate::ops::access::{W_OK, X_OK};
-use crate::orphans::Use;
+use crate::permissions::{W_OK, X_OK};
+use crate::writer::Closing;
 use crate::{Access, AskedMode, Caller, Maker, Opened, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -22,9 +21,9 @@ impl<M: MetaApi> Vfs<M> {
         let maker = maker.into();
         let caller = maker.caller;
         self.writable()?;
-        self.refuse_if(Closing::RefusesOpens)?;
-        self.admit(&caller, parent, W_OK | X_OK).await?;
-        let (AskedMode { mode, umask }, ticket) = (asked.clean(), self.under_way.begin());
+        self.writer.refuse_if(Closing::RefusesOpens)?;
+        self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
+        let (AskedMode { mode, umask }, ticket) = (asked.clean(), self.orphans.begin_change());
         let attr = attr_of(self.create_counted(&maker, parent, mode, pb::TmpfileOp { parent, mode, umask }).await?)?;
         self.inodes.removed_here(attr.ino);
         drop(ticket);
@@ -34,12 +33,6 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Whether an open file has never had a name.
     pub(super) async fn is_unnamed(&self, caller: &Caller, ino: u64) -> Result<bool, ClientError> {
-        Ok(self.attr_after_change(caller, ino).await?.xattrs & mark::UNNAMED != 0)
-    }
-
-    pub(super) fn has_got_name(&self, ino: u64) {
-        self.inodes.take_removed_here(&[ino]);
-        // Fails only at unmount.
-        let _ = self.uses.send(Use::Named(ino));
+        Ok(self.attributes.attr_after_change(caller, ino).await?.xattrs & mark::UNNAMED != 0)
     }
 }

@@ -1,11 +1,12 @@
 //! unlink(2): removes one name. The data of the file stays until its last close, on whichever client.
 
-use crate::ops::access::{W_OK, X_OK};
+use crate::permissions::privileges::FOWNER;
+use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, NameInDir, Vfs, wire_name};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::UNWRITTEN_MAX;
-use holdfast_proto::pb;
+use holdfast_proto::{FsErrno, Op, pb};
 
 impl<M: MetaApi> Vfs<M> {
     /// The cluster checks from feature level 8 on that the name has the `expected` file.
@@ -19,7 +20,7 @@ impl<M: MetaApi> Vfs<M> {
         expected: Option<pb::FileVersion>,
     ) -> Result<(), ClientError> {
         self.writable()?;
-        self.admit(&caller, parent, W_OK | X_OK).await?;
+        self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
         let (unwritten, expected) = (self.unwritten_files(parent), expected.filter(|_| self.checks_conditions()));
         let op = pb::UnlinkOp { parent, name: wire_name(name.clone())?, unwritten, expected };
         self.remove_names_at(&caller, op, &[&NameInDir { parent, name }]).await
@@ -27,9 +28,54 @@ impl<M: MetaApi> Vfs<M> {
 
     /// The empty files of a directory that are open for writing, newest first. Naming them all saves a lookup.
     fn unwritten_files(&self, dir: u64) -> Vec<u64> {
-        let mut writers = self.handles.writers_in(dir);
-        writers.retain(|(fh, handle)| handle.file.size() == 0 && !self.handles.was_closed(*fh));
+        let mut writers = self.files.writers_in(dir);
+        writers.retain(|(fh, handle)| handle.file.size() == 0 && !self.files.was_closed(*fh));
         writers.sort_unstable_by_key(|(fh, _)| fh.0);
         writers.iter().rev().take(UNWRITTEN_MAX).map(|(_, handle)| handle.ino).collect()
+    }
+
+    /// Sends an operation that removes a name, and notes the inode that it orphans.
+    pub(crate) async fn remove_name<O>(&self, caller: &Caller, op: O) -> Result<(), ClientError>
+    where
+        O: Op<Reply = pb::RemovedReply>,
+    {
+        self.remove_names(caller, op, |reply| reply.orphaned.then_some(reply.ino)).await.map(drop)
+    }
+
+    /// The same for any operation. `orphans` finds them in its reply.
+    pub(crate) async fn remove_names<O: Op, Inos: IntoIterator<Item = u64>>(
+        &self,
+        caller: &Caller,
+        op: O,
+        orphans: fn(&O::Reply) -> Inos,
+    ) -> Result<O::Reply, ClientError> {
+        let _ticket = self.orphans.begin_change();
+        let reply = self.fence.change(caller, &caller.creds(), op).await.map(|answer| answer.reply);
+        reply.iter().flat_map(orphans).for_each(|ino| self.inodes.removed_here(ino));
+        reply
+    }
+
+    /// As `remove_name`. Few directories are sticky, so privileges are looked for only after a refusal.
+    pub(crate) async fn remove_names_at<O>(
+        &self,
+        caller: &Caller,
+        op: O,
+        places: &[&NameInDir],
+    ) -> Result<(), ClientError>
+    where
+        O: Op<Reply = pb::RemovedReply> + Clone,
+    {
+        let removed = self.remove_name(caller, op.clone()).await;
+        if removed != Err(FsErrno::Perm.into()) || !caller.has_any(caller.status().as_ref(), FOWNER) {
+            return removed;
+        }
+        for NameInDir { parent, name } in places {
+            match self.lookup(*caller, *parent, name.clone()).await {
+                Ok(attr) if caller.reaches(&attr) => {}
+                Err(ClientError::Refused(FsErrno::NoEnt)) => {}
+                _ => return removed,
+            }
+        }
+        self.remove_name(&Caller { pid: caller.pid, ..Caller::ROOT }, op).await
     }
 }

@@ -4,15 +4,13 @@
 
 use super::state::LockHolder;
 use super::{DropGuard, PageCache, Pages, now};
-use crate::kernel::{AgentError, AgentFile, KernelCache};
+use crate::KernelCache;
+use crate::kernel::{AgentError, AgentFile};
 use crate::process::system_call::SystemCall;
-use crate::{Caller, Vfs};
 use futures::future::{BoxFuture, ready};
-use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
 use holdfast_notes::{kinds, request};
-use holdfast_proto::pb;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -146,22 +144,9 @@ impl<M: MetaApi> PageCache<M> {
     pub fn abandon_lock(&self, ino: u64, request: u64) {
         self.update(ino, |pages| pages.kept.lock_holder.take_if(|holder| holder.request == Some(request)));
     }
-}
 
-/// The kernel must not cache the attributes in these replies.
-impl<M: MetaApi> Vfs<M> {
-    /// The reply to the lookup by which the agent reaches a file. It changes no size.
-    pub async fn lookup_for_agent(&self, ino: u64) -> Result<pb::Attr, ClientError> {
-        let attr = self.fresh_attr(&Caller::ROOT, ino).await?;
-        if !self.pages.show_closed(&attr) {
-            self.kernel().inspect(|kernel| kernel.drop_attr(ino));
-        }
-        Ok(attr)
-    }
-
-    /// The reply to `AgentFile::stat`.
-    pub async fn getattr_for_agent(&self, process: u32, ino: u64) -> Result<pb::Attr, ClientError> {
-        let mut attr = self.fresh_attr(&Caller::ROOT, ino).await?;
+    /// The size in the reply to `AgentFile::stat`. None: the reply must not change the kernel's.
+    pub fn size_for_agent(&self, ino: u64, process: u32) -> Option<u64> {
         let reply = |pages: &mut Pages, known, _| {
             let size = pages.reply_to_agent(process, known)?;
             self.notes.put((ino, process.into()), &kinds::Lowering { size });
@@ -170,15 +155,6 @@ impl<M: MetaApi> Vfs<M> {
             }
             Some(size)
         };
-        match self.pages.with(ino, reply).flatten() {
-            Some(size) => attr.size = size,
-            None => _ = self.kernel().inspect(|kernel| kernel.drop_attr(ino)),
-        }
-        Ok(attr)
-    }
-
-    /// The work of `AgentFile::lock`. Returns when the lock is no longer needed.
-    pub async fn lock_for_agent(&self, ino: u64) {
-        self.pages.holding_lock(ino, || self.pages.refresh(ino)).await;
+        self.with(ino, reply)?
     }
 }

@@ -10,9 +10,9 @@ mod notifications;
 mod state;
 mod transfers;
 
-use crate::kernel::{AgentFile, KernelCache};
+use crate::kernel::AgentFile;
 use crate::process::system_call::{Callers, Proc};
-use crate::{Fh, FileHandle};
+use crate::{Fh, FileHandle, KernelCache};
 pub use attributes::AttrRequest;
 use holdfast_common::lru::Lru;
 use holdfast_daemon::task;
@@ -45,7 +45,7 @@ struct Table {
 pub struct PageCache<M: MetaApi> {
     data: Arc<Data<M>>,
     /// Unset in a client without a mount.
-    pub kernel: OnceLock<Box<dyn KernelCache>>,
+    kernel: OnceLock<Box<dyn KernelCache>>,
     table: Mutex<Table>,
     /// Wakes the callers of `run` after each event.
     changed: Notify,
@@ -98,6 +98,17 @@ impl<M: MetaApi> PageCache<M> {
         })
     }
 
+    /// False: there is a kernel already.
+    pub(crate) fn set_kernel(&self, kernel: Box<dyn KernelCache>) -> bool {
+        self.kernel.set(kernel).is_ok()
+    }
+
+    /// None: this client has no mount.
+    pub fn kernel(&self) -> Option<&dyn KernelCache> {
+        self.kernel.get().map(Box::as_ref)
+    }
+
+    /// Tells in which system call a thread waits.
     pub fn callers(&self) -> &dyn Callers {
         self.kernel.get().map_or(&Proc, |kernel| kernel.callers())
     }
@@ -294,6 +305,15 @@ impl<M: MetaApi> PageCache<M> {
         if self.update(ino, Pages::invalidate).is_some() {
             let cache = self.clone();
             task::spawn(async move { cache.refresh(ino).await });
+        }
+    }
+
+    /// The kernel has missed the attributes of an inode. `has_changed`: also a change of its bytes or its size.
+    pub fn kernel_has_missed(self: &Arc<Self>, ino: u64, has_changed: bool) {
+        self.update(ino, Pages::miss_reply);
+        if has_changed {
+            self.invalidate(ino);
+            self.drop_attr(ino);
         }
     }
 }

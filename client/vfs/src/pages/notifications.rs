@@ -3,7 +3,7 @@
 //! Invariant: notifications that wait for the store leave threads for those that do not.
 
 use super::PageCache;
-use crate::kernel::KernelCache;
+use crate::KernelCache;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
 use std::ops::Range;

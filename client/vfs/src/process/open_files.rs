@@ -30,7 +30,7 @@ pub(super) type Device = (u32, u32);
 
 /// Files of this mount, by inode.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OpenFiles(BTreeMap<u64, OpenFile>);
+pub struct ProcessFiles(BTreeMap<u64, OpenFile>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct OpenFile {
@@ -53,12 +53,12 @@ pub enum Unreadable {
 pub struct Inspector {
     pub(super) device: Device,
     /// The descriptors of each process, and when they expire.
-    cached: Mutex<Lru<u32, (OpenFiles, Instant), CACHED_PROCESSES_MAX>>,
+    cached: Mutex<Lru<u32, (ProcessFiles, Instant), CACHED_PROCESSES_MAX>>,
     /// Reads that have timed out, by process. No further thread is spent on a process until its read has ended.
     stuck: Mutex<HashMap<u32, AbortHandle>>,
 }
 
-impl OpenFiles {
+impl ProcessFiles {
     pub fn has(&self, ino: u64) -> bool {
         self.0.contains_key(&ino)
     }
@@ -80,7 +80,7 @@ impl Inspector {
         (device != (0, 0) && has_own_proc()).then(|| Arc::new(inspector))
     }
 
-    pub async fn descriptors(self: &Arc<Self>, pid: u32) -> Result<OpenFiles, Unreadable> {
+    pub async fn descriptors(self: &Arc<Self>, pid: u32) -> Result<ProcessFiles, Unreadable> {
         let inspector = self.clone();
         let read = move || {
             let began = Instant::now();
@@ -103,13 +103,15 @@ impl Inspector {
     }
 
     /// The files with shared, writable mappings.
-    pub async fn mappings(&self, pid: u32) -> Result<OpenFiles, Unreadable> {
+    pub async fn mappings(&self, pid: u32) -> Result<ProcessFiles, Unreadable> {
         let device = self.device;
         let read = move || {
             let maps = fs::read(format!("/proc/{pid}/maps"))?;
             let maps = String::from_utf8_lossy(&maps);
             let mapped = OpenFile { is_mappable: true, fds: Vec::new() };
-            Ok(OpenFiles(maps.lines().filter_map(|line| Some((written_file(line, device)?, mapped.clone()))).collect()))
+            Ok(ProcessFiles(
+                maps.lines().filter_map(|line| Some((written_file(line, device)?, mapped.clone()))).collect(),
+            ))
         };
         self.read(pid, read).await
     }
@@ -170,10 +172,10 @@ fn has_ended(pid: u32) -> bool {
     }
 }
 
-pub(super) fn read_descriptors(pid: u32, device: Device) -> io::Result<OpenFiles> {
+pub(super) fn read_descriptors(pid: u32, device: Device) -> io::Result<ProcessFiles> {
     // The mode of a link says how its file was opened. A shared mapping that writes needs both bits.
     const READ_WRITE: u32 = libc::S_IRUSR | libc::S_IWUSR;
-    let mut files = OpenFiles::default();
+    let mut files = ProcessFiles::default();
     for entry in fs::read_dir(format!("/proc/{pid}/fd"))? {
         let link = entry?.path();
         match cached_stat(&link) {

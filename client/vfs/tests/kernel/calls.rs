@@ -5,8 +5,7 @@ use crate::inode::{ALL, Inode, Linux, Page};
 use crate::server::{Attr, Cell, NAME, PAGE, Route, Thread, bytes_of, cells_of};
 use holdfast_proto::pb::LockMode;
 use holdfast_proto::{FsErrno, ROOT_INO};
-use holdfast_vfs::locks::LockKind;
-use holdfast_vfs::ops::set_lock::LockRequest;
+use holdfast_vfs::locks::{LockKind, LockRequest};
 use holdfast_vfs::process::system_call::SystemCall;
 use holdfast_vfs::{Access, AskedMode, Fh, Opened, SetattrRequest, WriteMode};
 use std::ops::{Range, RangeInclusive};
@@ -115,9 +114,10 @@ impl File {
         let created = inode.server.ask(thread, "create", |vfs| async move {
             let mode = AskedMode { mode: 0o644, umask: 0 };
             match vfs.create(thread.caller(), ROOT_INO, NAME, mode, libc::O_RDWR).await {
-                Ok((attr, opened)) => {
-                    Ok(Some((Attr { has_lifetime: vfs.may_cache_created(&attr), ..Attr::uncached(&attr) }, opened)))
-                }
+                Ok((attr, opened)) => Ok(Some((
+                    Attr { has_lifetime: vfs.attributes.may_cache_created(&attr), ..Attr::uncached(&attr) },
+                    opened,
+                ))),
                 Err(error) if error.errno() == FsErrno::Stale => Ok(None),
                 Err(error) => Err(error),
             }

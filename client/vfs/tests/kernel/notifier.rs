@@ -5,10 +5,8 @@ use crate::dice::{self, pause};
 use crate::inode::{ALL, Inode, Linux};
 use crate::server::{Attr, PAGE, Thread, bytes_of, cells_of};
 use futures::future::BoxFuture;
-use holdfast_vfs::orphans::KernelUse;
 use holdfast_vfs::process::system_call::{Callers, SystemCall};
-use holdfast_vfs::pushes::{KernelCache, LastByte};
-use holdfast_vfs::{Agent, AgentError, AgentFile};
+use holdfast_vfs::{Agent, AgentError, AgentFile, KernelCache, KernelUse, LastByte};
 use std::sync::{Arc, Weak};
 use tokio::sync::oneshot;
 

@@ -12,7 +12,7 @@ use holdfast_data::{DataConfig, testing};
 use holdfast_meta::{MetaApi, NameCache};
 use holdfast_notes::{Found, Note, Notes, kinds};
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
-use holdfast_vfs::{Caller, Fh, Vfs, VfsOptions, WriteMode, follow, pushes};
+use holdfast_vfs::{Caller, Fh, Vfs, VfsOptions, WriteMode, pushes};
 pub use holdfast_vfs::{Route, Transfer};
 use std::fmt::{self, Debug};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -106,7 +106,7 @@ impl Server {
         meta.set_name_cache(Box::new(Recalls(Arc::downgrade(&vfs))));
         resumed.into_iter().for_each(|resumed| vfs.go_on(resumed));
         tokio::spawn(pushes::run(vfs.clone()));
-        tokio::spawn(follow::run(vfs.clone()));
+        tokio::spawn(vfs.reader.clone().follow_open_files());
         self.current.send_replace(Some(vfs));
     }
 
@@ -166,7 +166,7 @@ impl Server {
     pub async fn lookup(&self, thread: Thread) -> Attr {
         self.ask(thread, "lookup", |vfs| async move {
             let attr = vfs.lookup_for_kernel(thread.caller(), ROOT_INO, NAME).await?.expect("it exists");
-            Ok(Attr { has_lifetime: vfs.may_cache_attr(&attr), ..Attr::uncached(&attr) })
+            Ok(Attr { has_lifetime: vfs.attributes.may_cache_attr(&attr), ..Attr::uncached(&attr) })
         })
         .await
     }
@@ -214,7 +214,7 @@ impl Debug for Recalls {
 
 impl NameCache for Recalls {
     fn recalled(&self, _: &[u64]) -> Option<BoxFuture<'static, ()>> {
-        self.0.upgrade()?.lease_is_recalled();
+        self.0.upgrade()?.attributes.lease_is_recalled();
         None
     }
 }

@@ -1,13 +1,12 @@
 //! Locks of whole files. They are those of flock(2), so programs on mounts see them.
 
-use super::File;
 use crate::{Errno, Error, Result};
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::pb::LockMode;
 use holdfast_vfs::Caller;
-use holdfast_vfs::locks::LockKind;
-use holdfast_vfs::ops::set_lock::LockRequest;
+use holdfast_vfs::locks::{LockKind, LockRequest};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use super::File;
 use tokio::sync::oneshot;
 
 /// Whether the owner of a file has a lock or waits for one. A request goes on when its caller has given up, and then

@@ -1,15 +1,15 @@
 //! Files that get their name when they are whole. If the process dies before, nothing is left of them.
 
-use super::{File, Open};
-use crate::{Errno, Error, Result, Volume};
 use bytes::Bytes;
+use crate::{Errno, Error, Result, Volume};
 use holdfast_common::random;
 use holdfast_proto::xattr::{ACL_ACCESS, mark};
-use holdfast_vfs::ops::access::W_OK;
-use holdfast_vfs::path::Follow;
 use holdfast_vfs::{Access, AskedMode, NameInDir, SetattrRequest};
+use holdfast_vfs::path::Follow;
+use holdfast_vfs::permissions::W_OK;
 use std::path::Path;
 use std::sync::atomic::Ordering::SeqCst;
+use super::{File, Open};
 
 const TEMPORARY: &str = ".holdfast-";
 

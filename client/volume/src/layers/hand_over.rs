@@ -1,17 +1,17 @@
 //! The layers of a mount from one process to the next. What may fail is done while the old process still serves.
 
-use super::{Layers, Parts, Setup, Source, connect};
 use crate::error::Error;
 use holdfast_meta::MetaApi;
 use holdfast_meta::requests::session::Opener;
 use holdfast_notes::{Flaw, Found, Parcel, kinds};
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::pb;
-use holdfast_vfs::{Resumed, atimes};
+use holdfast_vfs::Resumed;
 use std::collections::HashSet;
 use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
+use super::{Layers, Parts, Setup, Source, connect};
 
 /// Programs that change something may wait with it.
 const STEPS_WAIT: Duration = Duration::from_millis(250);
@@ -119,7 +119,7 @@ impl Layers {
     pub async fn send_steps(&self) {
         self.meta.pause_writeback(true);
         // Access times are not in the notes.
-        let send = async { tokio::join!(self.meta.barrier(), atimes::tell(&self.vfs)) };
+        let send = async { tokio::join!(self.meta.barrier(), self.vfs.reader.send_atimes()) };
         // A loss is reported to those whom it concerns.
         let _ = tokio::time::timeout(STEPS_WAIT, send).await;
     }

@@ -68,7 +68,7 @@ impl Limits {
         loop {
             // The leader tells of new settings, but a message may get lost with its stream.
             let _ = tokio::time::timeout(LOOKS_EVERY, news.changed()).await;
-            self.look().await.inspect(|settings| vfs.take_settings(settings));
+            self.look().await.inspect(|settings| vfs.writer.take_settings(settings));
         }
     }
 }

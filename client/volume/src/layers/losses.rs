@@ -32,7 +32,7 @@ pub async fn report(vfs: Arc<Vfs<MetaClient>>, stage: Option<Arc<DiskStage>>) {
 
 /// Call it when the task of `report` has ended, before the session does.
 pub async fn report_last(vfs: &Vfs<MetaClient>, stage: Option<&DiskStage>) {
-    vfs.hear_losses();
+    vfs.writer.hear_losses();
     for queue in queues(vfs, stage) {
         if tokio::time::timeout(LAST_ATTEMPT_MAX, send(&vfs.meta, queue)).await != Ok(true) {
             tracing::warn!("cannot report lost data to the cluster: `holdfast doctor` will not name it");

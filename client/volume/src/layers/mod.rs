@@ -28,20 +28,19 @@ use crate::error::Error;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use holdfast_backups::past::Past;
+use holdfast_blocks::{BlockStore, Bucket, object};
 use holdfast_blocks::codec::key::KeyError;
 use holdfast_blocks::object::rates::Rates;
 use holdfast_blocks::object::rotation::Rotation;
 use holdfast_blocks::staging::memory::MemoryStage;
-use holdfast_blocks::{BlockStore, Bucket, object};
 use holdfast_common::error::ClientError;
 use holdfast_data::Data;
-use holdfast_meta::config::CALL_DEADLINE;
 use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_meta::config::CALL_DEADLINE;
 use holdfast_notes::kinds;
 use holdfast_proto::{FsErrno, pb};
+use holdfast_vfs::{Caller, Jobs, Vfs, pushes};
 use holdfast_vfs::path::{self, Follow};
-use holdfast_vfs::pushes::{self, Jobs};
-use holdfast_vfs::{Caller, Vfs, atimes, follow};
 use limits::Limits;
 use parking_lot::Mutex;
 use past::OpenPast;
@@ -125,7 +124,7 @@ impl Layers {
             tasks.spawn(hold.keep().boxed());
         }
         if setup.purpose == Purpose::Files {
-            self.vfs.take_settings(&self.settings);
+            self.vfs.writer.take_settings(&self.settings);
             if self.past.is_none() {
                 tasks.spawn(self.limits.clone().follow(self.vfs.clone()).boxed());
             }
@@ -135,10 +134,10 @@ impl Layers {
             {
                 tasks.spawn(derived_key::offer(self.meta.clone(), self.settings.clone(), cipher).boxed());
             }
-            tasks.spawn(follow::run(self.vfs.clone()).boxed());
+            tasks.spawn(self.vfs.reader.clone().follow_open_files().boxed());
             tasks.spawn(unsaved::report(self.vfs.clone(), self.stores.blocks.disk_stage.clone()).boxed());
             tasks.spawn(losses::report(self.vfs.clone(), self.stores.blocks.disk_stage.clone()).boxed());
-            tasks.spawn(atimes::run(self.vfs.clone()).boxed());
+            tasks.spawn(self.vfs.reader.clone().send_atimes_forever().boxed());
             if self.meta.token().is_some() && !self.vfs.options.read_only {
                 tasks.spawn(token::save_before_expiry(self.vfs.clone(), self.settings.name.clone()).boxed());
             }

@@ -7,11 +7,11 @@ use holdfast_blocks::object::rates::Rates;
 use holdfast_blocks::object::retry::{RetryPolicy, RetryStore};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, MetaClient};
-use holdfast_proto::limits::TOKEN_SESSIONS_MAX;
 use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::limits::TOKEN_SESSIONS_MAX;
 use holdfast_proxy::store::ProxyStore;
 use holdfast_vfs::Vfs;
-use holdfast_vfs::closing::Closing;
+use holdfast_vfs::writer::Closing;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -63,7 +63,7 @@ pub async fn save_before_expiry(vfs: Arc<Vfs<MetaClient>>, volume: String) {
             _ => Closing::RefusesWrites,
         };
         let is_closing = closing != Closing::No;
-        let was_closing = vfs.set_closing(closing) != Closing::No;
+        let was_closing = vfs.writer.set_closing(closing) != Closing::No;
         if is_closing != was_closing {
             vfs.meta.pause_writeback(is_closing);
             match is_closing {

@@ -26,7 +26,7 @@ pub async fn report(vfs: Arc<Vfs<MetaClient>>, stage: Option<Arc<DiskStage>>) {
     loop {
         let waits = vfs.waits();
         log.note(&waits);
-        let mut told = pb::Unsaved { fenced: vfs.fenced_programs(), ..unsaved(&vfs.meta, stage.as_deref()) };
+        let mut told = pb::Unsaved { fenced: vfs.fence.fenced_programs(), ..unsaved(&vfs.meta, stage.as_deref()) };
         if let Some(wait) = waits.iter().find(|wait| wait.on == Awaited::Store) {
             // Each of these files has a commit that waits for its uploads.
             told.operations += vfs.data.files.unsaved_files().len() as u64;

@@ -138,7 +138,7 @@ fn announce(txn: &mut Txn<'_>, cx: &mut Context<'_>, inode: &mut Inode, op: &pb:
     Ok(())
 }
 
-/// Clients keep to the limits by themselves before they accept a write (client/vfs/src/room.rs).
+/// Clients keep to the limits by themselves before they accept a write (client/vfs/src/writer/room.rs).
 pub(in crate::apply) fn is_accepted(cx: &Context<'_>, op: &pb::CommitWriteOp) -> bool {
     op.is_accepted && cx.supports(Feature::AcceptedWrites)
 }

@@ -1,7 +1,7 @@
 //! Reads in /proc whether open directories have a flock, and records that in the table.
 
+use super::DirectoryLocks;
 use super::table::Look;
-use crate::Vfs;
 use crate::process;
 use crate::process::flocks::Flocked;
 use crate::process::open_files::Unreadable;
@@ -17,35 +17,35 @@ const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The pause after a poll or a search is this many times as long as that has taken, within the limits above.
 const PAUSE_FACTOR: u32 = 20;
 
-/// Never returns.
-pub(super) async fn poll<M: MetaApi>(vfs: &Vfs<M>) {
-    let table = &vfs.directories.table;
-    let mut next_search = Instant::now();
-    loop {
-        if table.lock().is_empty() {
-            vfs.directories.opened.notified().await;
-        }
-        let began = Instant::now();
-        let looks = table.lock().looks_at_flocks();
-        vfs.look_at_directories(looks, None).await;
-        tokio::time::sleep((began.elapsed() * PAUSE_FACTOR).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX)).await;
+impl<M: MetaApi> DirectoryLocks<M> {
+    /// Never returns.
+    pub(super) async fn poll(&self) {
+        let table = &self.table;
+        let mut next_search = Instant::now();
+        loop {
+            if table.lock().is_empty() {
+                self.opened.notified().await;
+            }
+            let began = Instant::now();
+            let looks = table.lock().looks_at_flocks();
+            self.look_at_directories(looks, None).await;
+            tokio::time::sleep((began.elapsed() * PAUSE_FACTOR).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX)).await;
 
-        vfs.survey_directories().await;
-        let began = Instant::now();
-        if began >= next_search {
-            vfs.search_for_directories().await;
-            next_search = Instant::now() + (began.elapsed() * PAUSE_FACTOR).min(SEARCH_PAUSE_MAX);
+            self.survey_directories().await;
+            let began = Instant::now();
+            if began >= next_search {
+                self.search_for_directories().await;
+                next_search = Instant::now() + (began.elapsed() * PAUSE_FACTOR).min(SEARCH_PAUSE_MAX);
+            }
         }
     }
-}
 
-impl<M: MetaApi> Vfs<M> {
     pub(super) async fn survey_directories(&self) {
         let began = Instant::now();
-        let looks = self.directories.table.lock().begin_survey(began);
+        let looks = self.table.lock().begin_survey(began);
         if !looks.is_empty() {
             self.look_at_directories(looks, None).await;
-            self.directories.table.lock().end_survey(began, Instant::now());
+            self.table.lock().end_survey(began, Instant::now());
         }
     }
 
@@ -69,7 +69,7 @@ impl<M: MetaApi> Vfs<M> {
                         self.end_look(&look, thread, seen);
                     }
                 }
-                Err(Unreadable::Denied) => looks.iter().for_each(|look| self.directories.table.lock().hide(look)),
+                Err(Unreadable::Denied) => looks.iter().for_each(|look| self.table.lock().hide(look)),
                 Err(Unreadable::Busy) => {}
             }
         }
@@ -83,7 +83,7 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Searches all processes for the descriptors that their threads do not have any more.
     async fn search_for_directories(&self) {
-        let looks = self.directories.table.lock().begin_search();
+        let looks = self.table.lock().begin_search();
         if looks.is_empty() {
             return;
         }
@@ -104,14 +104,14 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Gives one result for each look.
     async fn read_flocks(&self, thread: u32, looks: &[Look]) -> Result<Vec<Flocked>, Unreadable> {
-        let inspector = self.fence.inspector().ok_or(Unreadable::Denied)?;
-        let in_kernel = |ino| if ino == self.root() { ROOT_INO } else { ino };
+        let inspector = self.inspector.get().ok_or(Unreadable::Denied)?;
+        let in_kernel = |ino| if ino == self.options.root { ROOT_INO } else { ino };
         inspector.flocks(thread, looks.iter().map(|look| (in_kernel(look.ino), look.fds.clone())).collect()).await
     }
 
     fn end_look(&self, look: &Look, thread: u32, seen: Flocked) {
-        if self.directories.table.lock().end_look(look, thread, seen) {
-            self.directories.changed.notify_waiters();
+        if self.table.lock().end_look(look, thread, seen) {
+            self.changed.notify_waiters();
         }
     }
 }

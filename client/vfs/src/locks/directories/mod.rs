@@ -9,14 +9,17 @@ mod table;
 
 pub(crate) use table::Intent;
 
+use super::Locks;
+use crate::base::Base;
 use crate::interrupt::killed;
+use crate::process::open_files::Inspector;
 use crate::process::tree;
-use crate::{Fh, Vfs};
+use crate::{Fh, VfsOptions};
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::features::Feature;
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use table::{Table, Uncovered};
 use tokio::sync::Notify;
@@ -27,15 +30,38 @@ const GRANT_TIMEOUT: Duration = Duration::from_secs(10);
 const SILENCE_MIN: Duration = Duration::from_millis(500);
 
 /// The open directories of one mount.
-#[derive(Debug, Default)]
-pub(crate) struct Directories {
+pub(crate) struct DirectoryLocks<M: MetaApi> {
+    meta: Arc<M>,
+    options: VfsOptions,
     table: Mutex<Table>,
+    /// Unset if /proc cannot show who has files open, as for a library.
+    inspector: OnceLock<Arc<Inspector>>,
     /// A flock or a lock in the cluster has changed.
     changed: Notify,
     opened: Notify,
 }
 
-impl Directories {
+impl<M: MetaApi> DirectoryLocks<M> {
+    pub(crate) fn new(base: &Base<M>) -> Self {
+        DirectoryLocks {
+            meta: base.meta.clone(),
+            options: base.options.clone(),
+            table: Mutex::default(),
+            inspector: OnceLock::new(),
+            changed: Notify::new(),
+            opened: Notify::new(),
+        }
+    }
+
+    pub fn set_inspector(&self, inspector: Arc<Inspector>) {
+        self.inspector.get_or_init(|| inspector);
+    }
+
+    /// Follows the flocks of directories. Never returns.
+    pub async fn watch(self: Arc<Self>, locks: Arc<Locks<M>>) {
+        tokio::join!(self.poll(), self.mirror(&locks));
+    }
+
     /// The directory is listed or synced.
     pub fn note_use(&self, fh: Fh) {
         self.table.lock().note_use(fh);
@@ -58,22 +84,15 @@ impl Directories {
         }
         self.changed.notify_waiters();
     }
-}
 
-/// Follows the flocks of directories. Never returns.
-pub(crate) async fn watch<M: MetaApi>(vfs: Arc<Vfs<M>>) {
-    tokio::join!(looks::poll(&vfs), mirror::run(&vfs));
-}
-
-impl<M: MetaApi> Vfs<M> {
     fn can_lock_directories(&self) -> bool {
         Feature::DirectoryLocks.is_at(self.meta.level()) && !self.meta.is_frozen()
     }
 
     pub(crate) fn watch_directory(&self, fh: Fh, ino: u64, thread: u32) {
-        if thread != 0 && self.fence.inspector().is_some() && self.can_lock_directories() {
-            self.directories.table.lock().open(fh, ino, thread, Instant::now());
-            self.directories.opened.notify_one();
+        if thread != 0 && self.inspector.get().is_some() && self.can_lock_directories() {
+            self.table.lock().open(fh, ino, thread, Instant::now());
+            self.opened.notify_one();
         }
     }
 
@@ -82,14 +101,14 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBUSY: another mount has kept such a lock for too long.
     pub(crate) async fn wait_for_directory_locks(&self, thread: u32, intent: Intent) -> Result<(), FsErrno> {
-        if thread == 0 || self.directories.table.lock().is_empty() {
+        if thread == 0 || self.table.lock().is_empty() {
             return Ok(());
         }
         Box::pin(self.look_and_wait(thread, intent)).await
     }
 
     async fn look_and_wait(&self, thread: u32, intent: Intent) -> Result<(), FsErrno> {
-        let Directories { table, changed, .. } = &self.directories;
+        let DirectoryLocks { table, changed, .. } = self;
         self.survey_directories().await;
         let looks = table.lock().looks_for(thread, intent, Instant::now());
         self.look_at_directories(looks, Some(thread)).await;
@@ -113,7 +132,7 @@ impl<M: MetaApi> Vfs<M> {
                 () = changed => {}
                 () = killed() => return Err(FsErrno::Busy),
                 () = tokio::time::sleep_until(deadline) => match self.meta.longest_wait() < SILENCE_MIN {
-                    true => self.directories.refuse(&own),
+                    true => self.refuse(&own),
                     false => deadline += GRANT_TIMEOUT,
                 },
             }

@@ -1,19 +1,19 @@
 //! The rule of the fence. A process holds a lost lock if it has the locked file open, unless other opens
 //! explain all its descriptors. Holders and their descendants are fenced.
 
-use super::{Holders, LostLock};
+use super::{Fence, Holders, LostLock};
+use crate::Fh;
 use crate::process::descriptions::Descriptor;
 use crate::process::tree;
-use crate::{Fh, Vfs};
 use holdfast_meta::MetaApi;
 use std::collections::BTreeSet;
 
-impl<M: MetaApi> Vfs<M> {
+impl<M: MetaApi> Fence<M> {
     /// Whether the process of a thread, or one of its ancestors, is a holder. None: /proc hides the thread, or all
     /// holders.
     pub(super) async fn descends_from_holder(&self, lost: &LostLock, thread: u32) -> Option<bool> {
-        let inspector = self.fence.inspector.get()?;
-        let known = self.fence.visible_holders(lost).await?;
+        let inspector = self.inspector.get()?;
+        let known = self.visible_holders(lost).await?;
         let lineage = tree::lineage(thread).await?;
         for (generation, pid) in lineage.iter().enumerate() {
             let is_known = known.processes.contains_key(pid);
@@ -38,7 +38,7 @@ impl<M: MetaApi> Vfs<M> {
     /// /proc names only the file behind a descriptor. So this goes up through the ancestors that have the file open,
     /// until one is a `known` holder, or they have made as many other opens as they have open file descriptions.
     async fn looks_like_holder(&self, lost: &LostLock, known: &Holders, lineage: &[u32]) -> bool {
-        let Some(inspector) = self.fence.inspector.get() else { return true };
+        let Some(inspector) = self.inspector.get() else { return true };
         let mut descriptors = Vec::new();
         let mut opens = BTreeSet::new();
         for &pid in lineage {
@@ -65,7 +65,7 @@ impl<M: MetaApi> Vfs<M> {
     /// An open outlives its opener's descriptor in a mapping or a child, and then explains one descriptor too many. So
     /// this compares the descriptors with the only one of a known holder.
     async fn shares_with_holder(&self, lost: &LostLock, known: &Holders, descriptors: &[Descriptor]) -> bool {
-        let Some(inspector) = self.fence.inspector.get() else { return true };
+        let Some(inspector) = self.inspector.get() else { return true };
         let Some(&pid) = known.processes.keys().find(|pid| self.own_opens(lost, **pid).is_empty()) else {
             return false;
         };
@@ -76,10 +76,10 @@ impl<M: MetaApi> Vfs<M> {
 
     /// The handles that a process has opened or locked the file with, except those of the lost lock.
     fn own_opens(&self, lost: &LostLock, pid: u32) -> Vec<Fh> {
-        let lost_handles = self.locks.handles_of(lost.ino, lost.owner);
-        let openers = self.handles.openers(|_, handle| handle.ino == lost.ino);
+        let lost_handles = self.table.handles_of(lost.ino, lost.owner);
+        let openers = self.files.openers(|_, handle| handle.ino == lost.ino);
         let opened = openers.iter().filter(|opener| tree::is_thread_of(opener.thread, pid)).map(|opener| opener.fh);
         // A hand-over keeps only the openers of handles with locks.
-        opened.chain(self.locks.handles_of_process(lost.ino, pid)).filter(|fh| !lost_handles.contains(fh)).collect()
+        opened.chain(self.table.handles_of_process(lost.ino, pid)).filter(|fh| !lost_handles.contains(fh)).collect()
     }
 }

@@ -2,24 +2,23 @@
 //!
 //! Invariant: nothing that a program has done under a lost lock takes effect afterwards.
 
-use super::LostLock;
-use crate::Vfs;
+use super::{Fence, LostLock};
 use crate::inodes::file_locks::{Claim, FileLocks};
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
 
-impl<M: MetaApi> Vfs<M> {
+impl<M: MetaApi> Fence<M> {
     /// Call it before an owner with a lost lock asks for a lock of that file.
     ///
     /// # Errors
     /// EIO: the owner would not notice its loss.
     pub(crate) async fn may_lock_again(&self, ino: u64, owner: u64, claim: Claim) -> Result<(), FsErrno> {
         // The lost lock may be that of a closed file with the same owner number.
-        self.locks.wait_for_last_closes(ino).await;
+        self.table.wait_for_last_closes(ino).await;
         if self.inodes.with_locks(ino, |file| file.would_hide_loss(owner, claim)) == Some(true) {
-            self.locks.tell_loss(ino, owner);
+            self.table.tell_loss(ino, owner);
             return Err(FsErrno::Io);
         }
         self.discard_fenced_pages(ino, |lost| lost == owner).await;
@@ -29,11 +28,11 @@ impl<M: MetaApi> Vfs<M> {
     /// Makes the kernel write back what fenced programs have stored in mappings, while the fence still refuses it. Call
     /// it before locks of a file end. `may_end` selects their owners.
     pub(crate) async fn discard_fenced_pages(&self, ino: u64, may_end: impl Fn(u64) -> bool) {
-        if self.kernel().is_none() || !self.fence.has_locked.load(SeqCst) {
+        if self.pages.kernel().is_none() || !self.has_locked.load(SeqCst) {
             return;
         }
         let has_holder = |file: &mut FileLocks| file.owners.values().any(|locks| locks.holds());
-        if self.meta.session() != self.fence.reclaimed_under.load(SeqCst)
+        if self.meta.session() != self.reclaimed_under.load(SeqCst)
             && self.inodes.with_locks(ino, has_holder) == Some(true)
         {
             // If the cluster is away, the release reports that.
@@ -49,10 +48,10 @@ impl<M: MetaApi> Vfs<M> {
     async fn write_back_mapped_files(&self, lost: &LostLock) {
         let _running = lost.discards.subscribe();
         lost.discards.send_modify(|count| *count += 1);
-        let inos: BTreeSet<u64> = if self.fence.visible_holders(lost).await.is_some() {
+        let inos: BTreeSet<u64> = if self.visible_holders(lost).await.is_some() {
             lost.mapped_files.lock().clone()
         } else {
-            let mappable = self.handles.openers(|_, handle| handle.writable && !handle.bypasses_pages);
+            let mappable = self.files.openers(|_, handle| handle.writable && !handle.bypasses_pages);
             mappable.iter().map(|opener| opener.ino).collect()
         };
         inos.iter().for_each(|ino| self.pages.invalidate(*ino));

@@ -8,15 +8,20 @@ mod lift;
 mod reclaim;
 mod scan;
 
-pub(crate) use scan::watch;
-
+use super::directories::DirectoryLocks;
+use super::table::LockTable;
+use crate::base::Base;
+use crate::inodes::Inodes;
 use crate::locks::directories::Intent;
+use crate::open_files::OpenFiles;
+use crate::pages::PageCache;
 use crate::process::open_files::Inspector;
 use crate::process::tree;
-use crate::{Caller, Fh, Vfs};
+use crate::{Caller, Fh, VfsOptions};
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_common::suspend::{Suspends, since_boot};
+use holdfast_data::Data;
 use holdfast_meta::{Answer, MetaApi, await_next_session, pinned};
 use holdfast_notes::Found;
 use holdfast_notes::kinds::{HeldLocks, Holder};
@@ -37,8 +42,15 @@ const SESSION_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const FIRST_SCAN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The lost locks of one client.
-#[derive(Debug)]
-pub(crate) struct Fence {
+pub struct Fence<M: MetaApi> {
+    meta: Arc<M>,
+    data: Arc<Data<M>>,
+    options: VfsOptions,
+    inodes: Arc<Inodes>,
+    pages: Arc<PageCache<M>>,
+    files: Arc<OpenFiles>,
+    table: Arc<LockTable>,
+    directory_locks: Arc<DirectoryLocks<M>>,
     /// A client that has never asked for a lock skips all checks.
     has_locked: AtomicBool,
     /// Each lock is held under this session, or known to be lost.
@@ -83,38 +95,54 @@ struct Holders {
 
 /// The origin of a change.
 #[derive(Clone, Copy, Debug)]
-enum Writer {
+enum Origin {
     /// `file`: the file whose data or attributes it changes, if any.
     Thread { id: u32, file: Option<u64> },
     /// The kernel writes pages of this inode back. It does not say who has changed them.
     Mapping(u64),
 }
 
-impl Writer {
+impl Origin {
     fn file(self) -> Option<u64> {
         match self {
-            Writer::Thread { file, .. } => file,
-            Writer::Mapping(ino) => Some(ino),
+            Origin::Thread { file, .. } => file,
+            Origin::Mapping(ino) => Some(ino),
         }
     }
 }
 
-impl Fence {
-    pub fn new(session: u64) -> Fence {
-        Fence {
+impl<M: MetaApi> Fence<M> {
+    pub(crate) fn new(base: &Base<M>, table: Arc<LockTable>, directory_locks: Arc<DirectoryLocks<M>>) -> Arc<Self> {
+        let fence = Arc::new(Fence {
+            meta: base.meta.clone(),
+            data: base.data.clone(),
+            options: base.options.clone(),
+            inodes: base.inodes.clone(),
+            pages: base.pages.clone(),
+            files: base.files.clone(),
+            table,
+            directory_locks,
             has_locked: false.into(),
-            reclaimed_under: session.into(),
+            reclaimed_under: base.meta.session().into(),
             reclaiming: Default::default(),
             lost: Mutex::default(),
             inspector: OnceLock::new(),
             needs_scan: Notify::new(),
             last_change: Mutex::new(Instant::now()),
             suspends: Suspends::default(),
-        }
+        });
+        fence.reclaim_before_commits();
+        fence
     }
 
-    /// Takes over the lost locks of an earlier process of the mount. Call it after `Locks::resume`.
-    pub fn resume(&self, found: &Found) {
+    /// From now on the fence finds the holders of lost locks in /proc.
+    pub(crate) fn set_inspector(&self, inspector: Arc<Inspector>) {
+        self.inspector.get_or_init(|| inspector);
+        self.needs_scan.notify_one();
+    }
+
+    /// Takes over the lost locks of an earlier process of the mount. Call it after `LockTable::resume`.
+    pub(crate) fn resume(&self, found: &Found) {
         for ((ino, owner), noted) in found.all::<HeldLocks>() {
             self.has_locked.store(true, SeqCst);
             if let Some(holder) = noted.holder.filter(|holder| holder.has_lost) {
@@ -123,10 +151,6 @@ impl Fence {
         }
         // The last process may have ended in the middle of `reclaim_all`.
         self.reclaimed_under.store(u64::MAX, SeqCst);
-    }
-
-    pub fn inspector(&self) -> Option<&Arc<Inspector>> {
-        self.inspector.get()
     }
 
     fn add(&self, ino: u64, owner: u64, recorded: Holder) -> Arc<LostLock> {
@@ -156,16 +180,6 @@ impl Fence {
             tokio::time::timeout(FIRST_SCAN_TIMEOUT, scans.wait_for(Option::is_some)).await.ok()?.ok()?.clone();
         holders.filter(|holders| !holders.processes.is_empty())
     }
-}
-
-impl<M: MetaApi> Vfs<M> {
-    /// Major and minor number of the mount's device, by which the fence knows the mount's files in /proc.
-    pub fn set_device(&self, device: (u32, u32)) {
-        if let Some(inspector) = Inspector::new(device) {
-            self.fence.inspector.get_or_init(|| inspector);
-            self.fence.needs_scan.notify_one();
-        }
-    }
 
     /// A mutation that a program has asked for.
     pub(crate) async fn change<O: Op>(
@@ -174,7 +188,7 @@ impl<M: MetaApi> Vfs<M> {
         creds: &pb::Creds,
         op: O,
     ) -> Result<Answer<O::Reply>, ClientError> {
-        self.change_as(Writer::Thread { id: caller.pid, file: None }, creds, op).await
+        self.change_as(Origin::Thread { id: caller.pid, file: None }, creds, op).await
     }
 
     /// The same for a mutation of a file's data or attributes.
@@ -185,13 +199,13 @@ impl<M: MetaApi> Vfs<M> {
         ino: u64,
         op: O,
     ) -> Result<Answer<O::Reply>, ClientError> {
-        self.change_as(Writer::Thread { id: caller.pid, file: Some(ino) }, creds, op).await
+        self.change_as(Origin::Thread { id: caller.pid, file: Some(ino) }, creds, op).await
     }
 
     /// A change that a lost session has not done passes the fence again, and is sent under the next one.
     async fn change_as<O: Op>(
         &self,
-        writer: Writer,
+        origin: Origin,
         creds: &pb::Creds,
         op: O,
     ) -> Result<Answer<O::Reply>, ClientError> {
@@ -199,13 +213,13 @@ impl<M: MetaApi> Vfs<M> {
         loop {
             let session = self.meta.session();
             let change =
-                async { pinned::to(self.pass_fence(writer).await?, self.meta.mutate(creds, op.clone())).await };
+                async { pinned::to(self.pass_fence(origin).await?, self.meta.mutate(creds, op.clone())).await };
             match change.await {
                 // It may depend on steps of `--writeback` that were lost with the session.
                 Err(ClientError::SessionLost) if self.meta.losses() == losses => {}
                 answer => return answer,
             }
-            Box::pin(await_next_session(&*self.meta, session, self.root())).await?;
+            Box::pin(await_next_session(&*self.meta, session, self.options.root)).await?;
         }
     }
 
@@ -214,29 +228,29 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EIO: the thread is fenced. EBUSY: another mount has the lock of a directory that its program has locked.
     pub(crate) async fn may_change(&self, thread: u32) -> Result<Option<u64>, ClientError> {
-        self.pass_fence(Writer::Thread { id: thread, file: None }).await
+        self.pass_fence(Origin::Thread { id: thread, file: None }).await
     }
 
     /// The same for a change of a file's data or attributes.
     pub(crate) async fn may_change_file(&self, thread: u32, ino: u64) -> Result<Option<u64>, ClientError> {
-        self.pass_fence(Writer::Thread { id: thread, file: Some(ino) }).await
+        self.pass_fence(Origin::Thread { id: thread, file: Some(ino) }).await
     }
 
     /// The same for pages that were changed through a mapping.
     pub(crate) async fn may_write_back(&self, ino: u64) -> Result<Option<u64>, ClientError> {
-        self.pass_fence(Writer::Mapping(ino)).await
+        self.pass_fence(Origin::Mapping(ino)).await
     }
 
-    async fn pass_fence(&self, writer: Writer) -> Result<Option<u64>, ClientError> {
-        if let Writer::Thread { id, .. } = writer {
-            self.wait_for_directory_locks(id, Intent::Change).await?;
+    async fn pass_fence(&self, origin: Origin) -> Result<Option<u64>, ClientError> {
+        if let Origin::Thread { id, .. } = origin {
+            self.directory_locks.wait_for_directory_locks(id, Intent::Change).await?;
         }
         self.probe_session_if_idle().await;
-        if !self.fence.has_locked.load(SeqCst) {
+        if !self.has_locked.load(SeqCst) {
             return Ok(None);
         }
         let session = self.session_after_reclaim().await?;
-        if self.fence.may_have_lost_locks() && Box::pin(self.is_fenced(writer)).await {
+        if self.may_have_lost_locks() && Box::pin(self.is_fenced(origin)).await {
             return Err(FsErrno::Io.into());
         }
         Ok(Some(session))
@@ -244,25 +258,25 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Finds out whether the session has expired during a pause.
     pub(crate) async fn probe_session_if_idle(&self) {
-        let last_change = *self.fence.last_change.lock();
-        let may_have_lost_locks = self.fence.has_locked.load(SeqCst) && last_change.elapsed() > SESSION_PROBE_AFTER;
-        if self.fence.suspends.any_since(last_change) || may_have_lost_locks {
-            let _ = Box::pin(tokio::time::timeout(SESSION_PROBE_TIMEOUT, self.probe_session(self.root()))).await;
+        let last_change = *self.last_change.lock();
+        let may_have_lost_locks = self.has_locked.load(SeqCst) && last_change.elapsed() > SESSION_PROBE_AFTER;
+        if self.suspends.any_since(last_change) || may_have_lost_locks {
+            let _ = Box::pin(tokio::time::timeout(SESSION_PROBE_TIMEOUT, self.probe_session(self.options.root))).await;
         }
-        *self.fence.last_change.lock() = Instant::now();
+        *self.last_change.lock() = Instant::now();
     }
 
     /// Call it before a request for a lock. `locker`: its process.
     pub(crate) async fn holder(&self, fh: Fh, locker: u32) -> Result<Holder, ClientError> {
-        self.fence.has_locked.store(true, SeqCst);
+        self.has_locked.store(true, SeqCst);
         let session = self.session_after_reclaim().await?;
-        let opener = self.handles.opener(fh, locker, tree::process_of);
+        let opener = self.files.opener(fh, locker, tree::process_of);
         Ok(Holder { session, opener, locker, since_ms: since_boot().as_millis() as u64, has_lost: false })
     }
 
     /// A thread has opened a file for reading and writing. It could map and change the file before the next scan.
     pub(crate) async fn fence_mappings(&self, thread: u32, ino: u64) {
-        if !self.fence.may_have_lost_locks() {
+        if !self.may_have_lost_locks() {
             return;
         }
         for lost in self.lost_locks() {
@@ -274,32 +288,32 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Call it after a request for a lock has failed. An unanswered downgrade loses the lock.
     pub(crate) fn fence_if_lost(&self, ino: u64, owner: u64) {
-        let Some(holder) = self.locks.lost_holder(ino, owner) else { return };
+        let Some(holder) = self.table.lost_holder(ino, owner) else { return };
         if !self.lost_locks().iter().any(|lost| (lost.ino, lost.owner) == (ino, owner)) {
             metrics::failed(metrics::LOCK_LOSSES);
             tracing::error!(pid = holder.locker, ino, "file lock lost: the cluster did not answer its downgrade");
-            self.fence.add(ino, owner, holder);
+            self.add(ino, owner, holder);
         }
     }
 
     /// # Errors
     /// EIO: a lock that was taken with this handle is lost.
     pub(crate) fn check_locks_of(&self, ino: u64, fh: Fh) -> Result<(), FsErrno> {
-        if !self.fence.may_have_lost_locks() {
+        if !self.may_have_lost_locks() {
             return Ok(());
         }
         let is_of_handle =
-            |lost: &Arc<LostLock>| lost.ino == ino && self.locks.handles_of(ino, lost.owner).contains(&fh);
+            |lost: &Arc<LostLock>| lost.ino == ino && self.table.handles_of(ino, lost.owner).contains(&fh);
         let Some(lost) = self.lost_locks().into_iter().find(is_of_handle) else { return Ok(()) };
-        self.locks.tell_loss(ino, lost.owner);
+        self.table.tell_loss(ino, lost.owner);
         Err(FsErrno::Io)
     }
 
     /// The lost locks that their owners have not released yet.
     fn lost_locks(&self) -> Vec<Arc<LostLock>> {
-        let mut all = self.fence.lost.lock();
+        let mut all = self.lost.lock();
         all.retain(|(ino, owner), lost| {
-            let is_lost = self.locks.is_lost(*ino, *owner);
+            let is_lost = self.table.is_lost(*ino, *owner);
             if !is_lost {
                 // No scan will come, and a change may be waiting for the first one.
                 lost.holders.send_replace(Some(Holders::default()));
@@ -309,24 +323,24 @@ impl<M: MetaApi> Vfs<M> {
         all.values().cloned().collect()
     }
 
-    async fn is_fenced(&self, writer: Writer) -> bool {
+    async fn is_fenced(&self, origin: Origin) -> bool {
         for lost in self.lost_locks() {
             let discards_count = *lost.discards.borrow();
             let is_discarded = || {
                 let is_running = lost.discards.receiver_count() > 0;
-                matches!(writer, Writer::Mapping(_)) && (is_running || *lost.discards.borrow() != discards_count)
+                matches!(origin, Origin::Mapping(_)) && (is_running || *lost.discards.borrow() != discards_count)
             };
             let was_discarded = is_discarded();
-            if !self.is_fenced_by(&lost, writer).await {
+            if !self.is_fenced_by(&lost, origin).await {
                 continue;
             }
             if !was_discarded {
                 // close(2) does not wait for the release that ends its lock.
-                self.locks.wait_for_last_closes(lost.ino).await;
+                self.table.wait_for_last_closes(lost.ino).await;
             }
-            if was_discarded || is_discarded() || self.locks.is_lost(lost.ino, lost.owner) {
-                if matches!(writer, Writer::Thread { .. }) {
-                    self.locks.tell_loss(lost.ino, lost.owner);
+            if was_discarded || is_discarded() || self.table.is_lost(lost.ino, lost.owner) {
+                if matches!(origin, Origin::Thread { .. }) {
+                    self.table.tell_loss(lost.ino, lost.owner);
                 }
                 return true;
             }
@@ -334,15 +348,35 @@ impl<M: MetaApi> Vfs<M> {
         false
     }
 
-    async fn is_fenced_by(&self, lost: &LostLock, writer: Writer) -> bool {
-        if self.options.fences_only_file && writer.file() != Some(lost.ino) {
+    async fn is_fenced_by(&self, lost: &LostLock, origin: Origin) -> bool {
+        if self.options.fences_only_file && origin.file() != Some(lost.ino) {
             return false;
         }
-        match writer {
-            Writer::Thread { id, .. } => self.descends_from_holder(lost, id).await.unwrap_or(true),
-            Writer::Mapping(ino) => {
-                self.fence.visible_holders(lost).await.is_none() || lost.mapped_files.lock().contains(&ino)
+        match origin {
+            Origin::Thread { id, .. } => self.descends_from_holder(lost, id).await.unwrap_or(true),
+            Origin::Mapping(ino) => {
+                self.visible_holders(lost).await.is_none() || lost.mapped_files.lock().contains(&ino)
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_meta::{FakeMeta, base, say};
+
+    #[tokio::test]
+    async fn changes_are_pinned_to_a_session_only_after_the_first_request_for_a_lock() {
+        let meta = FakeMeta::new(|_| say(&pb::Empty {}));
+        let base = base(&meta, VfsOptions::default());
+        let table = Arc::new(LockTable::new(base.inodes.clone(), base.notes.clone()));
+        let fence = Fence::new(&base, table, Arc::new(DirectoryLocks::new(&base)));
+        assert_eq!(fence.may_change(0).await, Ok(None));
+        assert_eq!(fence.holder(Fh(1), 0).await.map(|holder| holder.session), Ok(1));
+        assert_eq!(fence.may_change(0).await, Ok(Some(1)));
+        meta.session.store(2, SeqCst);
+        assert_eq!(fence.may_change(0).await, Ok(Some(2)));
+        assert_eq!(meta.call_count(), 0, "there was no lock to reclaim");
     }
 }

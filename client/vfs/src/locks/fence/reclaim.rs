@@ -2,12 +2,12 @@
 //!
 //! Invariant: a timeout loses no lock. The reclaim is repeated, and no change passes the fence meanwhile.
 
-use super::{LostLock, Writer};
-use crate::locks::delegation::Way;
-use crate::locks::expired::ExpiredLocks;
+use super::{Fence, LostLock, Origin};
 use crate::locks::send_in_order;
+use crate::locks::table::delegation::Way;
+use crate::locks::table::expired::ExpiredLocks;
 use crate::process::Status;
-use crate::{Fh, Vfs, attr_of};
+use crate::{Fh, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_daemon::task;
@@ -22,25 +22,25 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const LISTED_BYTES: u32 = 128 << 10;
 const NAMES_MAX: usize = 32;
 
-impl<M: MetaApi> Vfs<M> {
+impl<M: MetaApi> Fence<M> {
     /// The live session, after all locks of earlier ones were reclaimed or found to be lost.
     pub(crate) async fn session_after_reclaim(&self) -> Result<u64, ClientError> {
         let session = self.meta.session();
-        if session == self.fence.reclaimed_under.load(SeqCst) {
+        if session == self.reclaimed_under.load(SeqCst) {
             return Ok(session);
         }
         Box::pin(self.reclaim_all()).await
     }
 
     /// Data of an expired session is committed only after its locks were reclaimed.
-    pub(crate) fn reclaim_before_commits(self: &Arc<Self>) {
-        let vfs = Arc::downgrade(self);
+    pub(super) fn reclaim_before_commits(self: &Arc<Self>) {
+        let fence = Arc::downgrade(self);
         self.data.committer.set_reclaim(Arc::new(move || {
-            let vfs = vfs.upgrade();
+            let fence = fence.upgrade();
             Box::pin(async move {
-                let vfs = vfs.ok_or(ClientError::SessionLost)?;
-                let session = vfs.session_after_reclaim().await?;
-                vfs.discard_fenced_data(session).await;
+                let fence = fence.ok_or(ClientError::SessionLost)?;
+                let session = fence.session_after_reclaim().await?;
+                fence.discard_fenced_data(session).await;
                 Ok(session)
             })
         }));
@@ -52,7 +52,7 @@ impl<M: MetaApi> Vfs<M> {
             for (ino, writers) in self.data.files.foreign_files(session) {
                 let mut is_fenced = ino == lost.ino;
                 for id in writers {
-                    is_fenced = is_fenced || self.is_fenced_by(&lost, Writer::Thread { id, file: Some(ino) }).await;
+                    is_fenced = is_fenced || self.is_fenced_by(&lost, Origin::Thread { id, file: Some(ino) }).await;
                 }
                 if is_fenced {
                     self.data.files.discard_fenced(ino);
@@ -63,11 +63,11 @@ impl<M: MetaApi> Vfs<M> {
 
     /// An idle holder needs its lock back too, although it sends no change.
     pub(crate) fn reclaim_in_background(self: &Arc<Self>, expired: u64) {
-        let vfs = Arc::downgrade(self);
+        let fence = Arc::downgrade(self);
         task::spawn(async move {
-            while let Some(vfs) = vfs.upgrade().filter(|vfs| !vfs.meta.has_stopped()) {
-                let Err(ClientError::Unavailable(_)) = vfs.reclaim_under_next_session(expired).await else { return };
-                drop(vfs);
+            while let Some(fence) = fence.upgrade().filter(|fence| !fence.meta.has_stopped()) {
+                let Err(ClientError::Unavailable(_)) = fence.reclaim_under_next_session(expired).await else { return };
+                drop(fence);
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         });
@@ -75,8 +75,8 @@ impl<M: MetaApi> Vfs<M> {
 
     async fn reclaim_under_next_session(&self, expired: u64) -> Result<u64, ClientError> {
         // The client names the expired session until the next one is open.
-        if self.fence.has_locked.load(SeqCst) && self.meta.session() == expired {
-            self.probe_session(self.root()).await?;
+        if self.has_locked.load(SeqCst) && self.meta.session() == expired {
+            self.probe_session(self.options.root).await?;
         }
         self.session_after_reclaim().await
     }
@@ -91,18 +91,18 @@ impl<M: MetaApi> Vfs<M> {
 
     async fn reclaim_all(&self) -> Result<u64, ClientError> {
         if self.meta.session() == 0 {
-            self.probe_session(self.root()).await?;
+            self.probe_session(self.options.root).await?;
         }
-        let _turn = self.fence.reclaiming.lock().await;
+        let _turn = self.reclaiming.lock().await;
         let session = Some(self.meta.session()).filter(|session| *session != 0).ok_or(ClientError::SessionLost)?;
-        if session != self.fence.reclaimed_under.load(SeqCst) {
-            for expired in self.locks.expire(session) {
+        if session != self.reclaimed_under.load(SeqCst) {
+            for expired in self.table.expire(session) {
                 // These mutations are no part of the kernel's request that has come here first.
                 let own_request = holdfast_notes::Notes::default().request(0, false);
                 own_request.run(pinned::to(Some(session), self.reclaim(expired, session))).await?;
             }
             self.discard_fenced_data(session).await;
-            self.fence.reclaimed_under.store(session, SeqCst);
+            self.reclaimed_under.store(session, SeqCst);
         }
         Ok(session)
     }
@@ -111,23 +111,23 @@ impl<M: MetaApi> Vfs<M> {
         let ino = expired.ino;
         // No unlock may pass the request.
         let way = loop {
-            match self.locks.way_alone(ino).await? {
+            match self.table.way_alone(ino).await? {
                 // The answer to a request of the expired session has just brought a delegation.
-                Way::Here(()) if self.locks.end_delegation(ino, &mut self.inodes.locks(ino), session) => {}
+                Way::Here(()) if self.table.end_delegation(ino, &mut self.inodes.locks(ino), session) => {}
                 way => break way,
             }
         };
         let is_reclaimed = matches!(way, Way::Cluster(_)) && self.send_reclaim(expired).await?;
-        let owners = self.locks.end_reclaim(expired, is_reclaimed.then_some(session));
+        let owners = self.table.end_reclaim(expired, is_reclaimed.then_some(session));
         drop(way);
         if is_reclaimed {
             tracing::info!(ino, "file locks reclaimed after the session expired: their holders go on");
-            for fh in owners.keys().flat_map(|owner| self.locks.handles_of(ino, *owner)) {
+            for fh in owners.keys().flat_map(|owner| self.table.handles_of(ino, *owner)) {
                 self.renew_handle(fh, expired, session);
             }
             return Ok(());
         }
-        let all_lost: Vec<_> = owners.into_iter().map(|(owner, holder)| self.fence.add(ino, owner, holder)).collect();
+        let all_lost: Vec<_> = owners.into_iter().map(|(owner, holder)| self.add(ino, owner, holder)).collect();
         let Some(first) = all_lost.first() else { return Ok(()) };
         let file = self.path_of(first).await;
         all_lost.iter().for_each(|lost| report(lost, file));
@@ -139,7 +139,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// The cluster has not decided, so the request must be repeated.
     async fn send_reclaim(&self, expired: ExpiredLocks) -> Result<bool, ClientError> {
-        match send_in_order(&*self.meta, self.locks.reclaim_op(expired)).await {
+        match send_in_order(&*self.meta, self.table.reclaim_op(expired)).await {
             Ok(_) => Ok(true),
             Err(error @ (ClientError::Unavailable(_) | ClientError::SessionLost)) => Err(error),
             Err(_) => Ok(false),
@@ -147,9 +147,9 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     fn renew_handle(&self, fh: Fh, expired: ExpiredLocks, session: u64) {
-        let Ok(handle) = self.file(fh) else { return };
+        let Ok(handle) = self.files.file(fh) else { return };
         let _ = handle.attached_session.compare_exchange(expired.session, session, SeqCst, SeqCst);
-        self.note_handle(fh, &handle);
+        self.files.note_handle(fh, &handle);
     }
 
     pub(super) async fn path_of<'a>(&self, lost: &'a LostLock) -> &'a str {
@@ -159,7 +159,7 @@ impl<M: MetaApi> Vfs<M> {
     /// The path of a file below the mount, or as much of its end as is easily found.
     async fn find_path(&self, mut ino: u64) -> String {
         let mut names = Vec::new();
-        while ino != self.root()
+        while ino != self.options.root
             && names.len() < NAMES_MAX
             && let Some((parent, name)) = self.name_of(ino).await
         {

@@ -1,9 +1,8 @@
 //! Scans /proc while a lock is lost. A scan finds the holders, and the files that fenced processes may have mapped.
 //! So a write-back reads nothing in /proc, where it could wait for the process that waits for it.
 
-use super::{Holders, LostLock};
-use crate::Vfs;
-use crate::process::open_files::{Inspector, OpenFiles, Unreadable};
+use super::{Fence, Holders, LostLock};
+use crate::process::open_files::{Inspector, ProcessFiles, Unreadable};
 use crate::process::{self, tree};
 use holdfast_common::metrics;
 use holdfast_meta::MetaApi;
@@ -23,32 +22,7 @@ const NAMED_MAX: usize = 16;
 struct Scan {
     processes: tree::Table,
     /// By process id.
-    descriptors: BTreeMap<u32, Result<OpenFiles, Unreadable>>,
-}
-
-/// Never returns.
-pub(crate) async fn watch<M: MetaApi>(vfs: Arc<Vfs<M>>) {
-    loop {
-        let all_lost = vfs.lost_locks();
-        metrics::lost_locks(all_lost.len());
-        if all_lost.is_empty() {
-            vfs.fence.needs_scan.notified().await;
-            continue;
-        }
-        let began = Instant::now();
-        if let Some(inspector) = vfs.fence.inspector.get() {
-            let scan = Scan::take(inspector).await;
-            for lost in &all_lost {
-                vfs.update_holders(inspector, &scan, lost).await;
-            }
-        }
-        let pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
-        // A hand-over does not keep the paths.
-        for lost in all_lost.iter().take(NAMED_MAX) {
-            vfs.path_of(lost).await;
-        }
-        let _ = tokio::time::timeout(pause, vfs.fence.needs_scan.notified()).await;
-    }
+    descriptors: BTreeMap<u32, Result<ProcessFiles, Unreadable>>,
 }
 
 impl Scan {
@@ -78,7 +52,32 @@ impl Scan {
     }
 }
 
-impl<M: MetaApi> Vfs<M> {
+impl<M: MetaApi> Fence<M> {
+    /// Never returns.
+    pub(crate) async fn watch(self: Arc<Self>) {
+        loop {
+            let all_lost = self.lost_locks();
+            metrics::lost_locks(all_lost.len());
+            if all_lost.is_empty() {
+                self.needs_scan.notified().await;
+                continue;
+            }
+            let began = Instant::now();
+            if let Some(inspector) = self.inspector.get() {
+                let scan = Scan::take(inspector).await;
+                for lost in &all_lost {
+                    self.update_holders(inspector, &scan, lost).await;
+                }
+            }
+            let pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+            // A hand-over does not keep the paths.
+            for lost in all_lost.iter().take(NAMED_MAX) {
+                self.path_of(lost).await;
+            }
+            let _ = tokio::time::timeout(pause, self.needs_scan.notified()).await;
+        }
+    }
+
     async fn update_holders(&self, inspector: &Arc<Inspector>, scan: &Scan, lost: &LostLock) {
         let earlier = lost.holders.borrow().clone();
         let known = match &earlier {
@@ -103,7 +102,7 @@ impl<M: MetaApi> Vfs<M> {
         lost.mapped_files.lock().extend(mapped);
         lost.mapped_files.lock().retain(|ino| self.inodes.is_open(*ino));
         let is_news = earlier.is_none_or(|earlier| earlier.processes.is_empty() != holders.processes.is_empty());
-        if is_news && self.locks.is_lost(lost.ino, lost.owner) {
+        if is_news && self.table.is_lost(lost.ino, lost.owner) {
             log(lost.ino, &holders);
         }
         lost.holders.send_replace(Some(holders));
@@ -117,10 +116,10 @@ impl<M: MetaApi> Vfs<M> {
                 continue;
             }
             let mappings = inspector.mappings(*pid).await;
-            inos.extend([descriptors, &mappings].into_iter().flatten().flat_map(OpenFiles::mappable));
+            inos.extend([descriptors, &mappings].into_iter().flatten().flat_map(ProcessFiles::mappable));
             // /proc shows no files of a protected or exiting process, so the handles that it has opened count too.
             let is_protected = matches!(descriptors, Err(Unreadable::Denied));
-            for opener in self.handles.openers(|_, handle| handle.writable && !handle.bypasses_pages) {
+            for opener in self.files.openers(|_, handle| handle.writable && !handle.bypasses_pages) {
                 if tree::is_thread_of(opener.thread, *pid) || (is_protected && !process::is_visible(opener.thread)) {
                     inos.insert(opener.ino);
                 }
@@ -137,7 +136,7 @@ impl<M: MetaApi> Vfs<M> {
             let everybody = pb::FencedProgram { ino: lost.ino, file, ..Default::default() };
             let holders = lost.holders.borrow().clone();
             match holders {
-                None if self.fence.inspector.get().is_some() => {}
+                None if self.inspector.get().is_some() => {}
                 Some(Holders { processes, .. }) if !processes.is_empty() => {
                     let named = |(pid, program)| pb::FencedProgram { pid, program, ..everybody.clone() };
                     programs.extend(processes.into_iter().map(named));

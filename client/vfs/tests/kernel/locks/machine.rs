@@ -59,7 +59,7 @@ fn start_server(link: Link, uplink: Arc<Uplink>, leases: bool, deaths: Deaths) -
     let mut options = VfsOptions::default();
     options.leases = leases;
     let vfs = Vfs::new(link, data, options);
-    vfs.set_lives(Box::new(deaths));
+    vfs.writer.set_lives(Box::new(deaths));
     tokio::spawn(pushes::run(vfs.clone()));
     vfs
 }

@@ -8,10 +8,12 @@ use holdfast_common::error::ClientError;
 use holdfast_notes::request;
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
-use holdfast_vfs::abandoned::{Ended, Footprint, Killable, Kind, Undelivered};
-use holdfast_vfs::locks::LockKind;
-use holdfast_vfs::ops::set_lock::LockRequest;
-use holdfast_vfs::{Access, AskedMode, Caller, Fh, NameInDir, Route, SetattrRequest, Transfer, Vfs, WriteMode};
+use holdfast_vfs::abandoned::{Footprint, Kind};
+use holdfast_vfs::locks::{LockKind, LockRequest};
+use holdfast_vfs::{
+    Access, AskedMode, Caller, Ended, Fh, Killable, NameInDir, Route, SetattrRequest, Transfer, Undelivered, Vfs,
+    WriteMode,
+};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -1,0 +1,35 @@
+//! The layers below the filesystem, and the tables that all its parts share. A part copies from here what it needs.
+
+use crate::inodes::{Inodes, unused_max};
+use crate::open_files::OpenFiles;
+use crate::orphans::Orphans;
+use crate::pages::PageCache;
+use crate::{VfsOptions, abandoned};
+use holdfast_data::Data;
+use holdfast_meta::MetaApi;
+use holdfast_notes::Notes;
+use std::sync::Arc;
+
+pub(crate) struct Base<M: MetaApi> {
+    pub meta: Arc<M>,
+    pub data: Arc<Data<M>>,
+    pub notes: Notes,
+    pub options: VfsOptions,
+    pub inodes: Arc<Inodes>,
+    pub pages: Arc<PageCache<M>>,
+    pub orphans: Orphans<M>,
+    pub files: Arc<OpenFiles>,
+    pub abandoned: Arc<abandoned::Table>,
+}
+
+impl<M: MetaApi> Base<M> {
+    pub fn new(meta: Arc<M>, data: Arc<Data<M>>, options: VfsOptions) -> Self {
+        let notes = meta.notes();
+        let inodes = Arc::new(Inodes::new(options.open_cache));
+        let pages = PageCache::new(data.clone(), notes.clone(), unused_max(options.open_cache));
+        let orphans = Orphans::new(meta.clone(), inodes.clone(), pages.clone());
+        let files = Arc::new(OpenFiles::new(notes.clone(), inodes.clone(), orphans.sender()));
+        let abandoned = Arc::new(abandoned::Table::new(notes.clone()));
+        Base { meta, data, notes, options, inodes, pages, orphans, files, abandoned }
+    }
+}

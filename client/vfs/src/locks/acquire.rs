@@ -1,0 +1,412 @@
+//! Takes locks. The first lock of a file costs one commit. If no other client asks for any, the cluster leaves the
+//! file's locks to this mount (table/delegation.rs), and further ones cost nothing. Else the caller gets EAGAIN, or
+//! waits in the cluster's queue until the server grants the lock.
+//!
+//! As on NFS, locks order data. Written data is committed before a lock is released or weakened. The next holder sees
+//! it, also through descriptors that were open before.
+//!
+//! Invariant: a request that fails leaves no lock and no wait behind (repair.rs).
+
+use super::Locks;
+use super::table::delegation::{Asking, Decided, Way};
+use super::table::{WaitState, Waiting};
+use crate::inodes::file_locks::{Claim, Took};
+use crate::interrupt::{EndedBy, interrupted, unless_ended};
+use crate::lock_request::LockRequest;
+use crate::locks::send_in_order;
+use crate::process::system_call::SystemCall;
+use crate::{Caller, FileHandle};
+use holdfast_common::error::ClientError;
+use holdfast_data::Unsaved;
+use holdfast_meta::{MetaApi, await_next_session, own_creds, pinned};
+use holdfast_notes::kinds::Holder;
+use holdfast_notes::request;
+use holdfast_proto::bugs::{Bug, planted};
+use holdfast_proto::range_lock::{Mode, Range};
+use holdfast_proto::{FsErrno, pb};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often a waiting request asks whether it still waits. A lost connection or leader may have lost the grant.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Another client has this long to return a delegation. Then it counts as the holder of the lock, for those that do not
+/// wait.
+const RECALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The pause before each question whether it has done so is half of the time so far, within these limits.
+const RECALL_PAUSE: Duration = Duration::from_millis(1);
+const RECALL_PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// Between two attempts to get into a full queue. Doubles up to the second value, and has jitter.
+const QUEUE_PAUSE: Duration = Duration::from_millis(250);
+const QUEUE_PAUSE_MAX: Duration = Duration::from_secs(8);
+
+/// How one attempt ended.
+enum Attempt {
+    Granted(Option<pb::Attr>),
+    /// Another owner holds the lock, and the caller does not wait.
+    Held,
+    /// Nobody has decided yet: a delegation has been returned, or another client was asked to return one.
+    Undecided,
+}
+
+/// Pauses between attempts, while another client returns a delegation.
+struct RecallBackoff {
+    begun: Instant,
+}
+
+impl RecallBackoff {
+    pub fn new() -> RecallBackoff {
+        RecallBackoff { begun: Instant::now() }
+    }
+
+    /// The other client counts as the holder.
+    pub fn is_over(&self) -> bool {
+        self.begun.elapsed() > RECALL_TIMEOUT
+    }
+
+    pub async fn pause(&self) {
+        tokio::time::sleep((self.begun.elapsed() / 2).clamp(RECALL_PAUSE, RECALL_PAUSE_MAX)).await;
+    }
+}
+
+impl<M: MetaApi> Locks<M> {
+    pub(crate) async fn lock(
+        &self,
+        caller: Caller,
+        handle: &FileHandle,
+        request: &LockRequest,
+        waits: bool,
+    ) -> Result<(), ClientError> {
+        self.lock_inode(caller, handle.ino, Some(handle), request, waits).await
+    }
+
+    /// `handle`: None for a directory. A request whose session is lost asks again under the next one.
+    pub(super) async fn lock_inode(
+        &self,
+        caller: Caller,
+        ino: u64,
+        handle: Option<&FileHandle>,
+        request: &LockRequest,
+        waits: bool,
+    ) -> Result<(), ClientError> {
+        loop {
+            let session = self.meta.session();
+            match self.lock_in_session(caller, ino, handle, request, waits).await {
+                Err(ClientError::SessionLost) => {}
+                locked => return locked,
+            }
+            let replaced = Box::pin(await_next_session(&*self.meta, session, ino));
+            unless_ended(EndedBy::FatalSignal, replaced).await.ok_or(FsErrno::Intr)??;
+        }
+    }
+
+    async fn lock_in_session(
+        &self,
+        caller: Caller,
+        ino: u64,
+        handle: Option<&FileHandle>,
+        request: &LockRequest,
+        waits: bool,
+    ) -> Result<(), ClientError> {
+        let owner = request.owner;
+        let claim = request.claim()?;
+        let weakens = self.table.strongest_released(ino, request.replacing(claim)) > Some(claim.mode);
+        if let Some(handle) = handle.filter(|_| weakens && !planted(Bug::UnsavedDowngrade)) {
+            self.writer.save_data_of_dead_writers().await;
+            // After a failure the write lock stays, and so does the data.
+            self.writer.flush_for_release(handle, Some(claim.mode), Unsaved::Stays).await?;
+        }
+        let may_block =
+            waits && !weakens && self.inodes.with_locks(ino, |file| file.has_all_of(owner, claim)) != Some(true);
+        let ended_by = if may_block { EndedBy::AnySignal { thread: caller.pid } } else { EndedBy::FatalSignal };
+        let repeated = request::id().filter(|_| request::is_repeated());
+        let prepared = unless_ended(ended_by, self.prepare_lock(ino, handle, request, claim)).await;
+        let holder = prepared.unwrap_or(Err(FsErrno::Intr.into())).inspect_err(|error| {
+            // A lock that is reported as lost stays lost.
+            if *error != FsErrno::Io.into() {
+                self.repair_locks(ino, owner, |file| file.fail_unsent(owner, claim, repeated));
+                self.fence.fence_if_lost(ino, owner);
+            }
+        })?;
+
+        self.table.begin_claim(ino, owner, claim);
+        let mut open_wait = repeated;
+        let taking =
+            pinned::to(Some(holder.session), self.take_and_refresh(caller, ino, request, waits, &mut open_wait));
+        let taken = unless_ended(ended_by, taking).await;
+        let took = match &taken {
+            Some(Ok(())) => Took::Yes(request.mode),
+            Some(Err(ClientError::Refused(_))) if open_wait.is_none() => Took::No,
+            Some(Err(_)) | None => Took::Perhaps,
+        };
+        if let Some(wait) = open_wait.filter(|_| took == Took::Perhaps) {
+            self.table.abandon(ino, owner, wait);
+        }
+        let mut result = taken.unwrap_or(Err(FsErrno::Intr.into()));
+        let in_this_session = || {
+            if self.meta.session() == holder.session {
+                return took;
+            }
+            result = Err(ClientError::SessionLost);
+            Took::No
+        };
+        if let Some(repair) = self.table.end_claim(ino, owner, holder, claim, in_this_session) {
+            self.release_in_background(repair);
+        }
+        result.inspect_err(|_| self.fence.fence_if_lost(ino, owner))
+    }
+
+    /// Waits until the owner's earlier locks are settled: released, reclaimed, or known to be lost.
+    async fn prepare_lock(
+        &self,
+        ino: u64,
+        handle: Option<&FileHandle>,
+        request: &LockRequest,
+        claim: Claim,
+    ) -> Result<Holder, ClientError> {
+        self.abandoned.before_lock(ino).ended().await;
+        let away = |_| ClientError::Unavailable("earlier locks of the file are not released yet".into());
+        tokio::time::timeout(self.table.transit_timeout, self.table.wait_for_releases(ino)).await.map_err(away)?;
+        self.fence.probe_session_if_idle().await;
+        let holder = self.fence.holder(request.fh, request.pid).await?;
+        if let Some(handle) = handle {
+            handle.check_attached(holder.session).inspect_err(|_| self.table.tell_loss(ino, request.owner))?;
+        }
+        if self.table.is_lost(ino, request.owner) {
+            Box::pin(self.fence.may_lock_again(ino, request.owner, claim)).await?;
+        }
+        Ok(holder)
+    }
+
+    /// `open_wait` has the number of the request's wait for as long as that may stand in the cluster's queue.
+    async fn take_and_refresh(
+        &self,
+        caller: Caller,
+        ino: u64,
+        request: &LockRequest,
+        waits: bool,
+        open_wait: &mut Option<u64>,
+    ) -> Result<(), ClientError> {
+        let Attempt::Granted(attr) = self.take_lock(caller, ino, request, waits, open_wait).await? else {
+            // An earlier process of the mount cannot have got the lock either.
+            *open_wait = None;
+            return Err(FsErrno::Again.into());
+        };
+        if !planted(Bug::LockWithoutRefresh) {
+            self.attributes.catch_up(ino, attr).await?;
+        }
+        Ok(())
+    }
+
+    async fn take_lock(
+        &self,
+        caller: Caller,
+        ino: u64,
+        request: &LockRequest,
+        waits: bool,
+        open_wait: &mut Option<u64>,
+    ) -> Result<Attempt, ClientError> {
+        let mut op = request.op(ino);
+        let backoff = RecallBackoff::new();
+        let mut is_queue_full = false;
+        let mut queue_pause = QUEUE_PAUSE;
+        loop {
+            let releases_begun = self.table.wait_for_releases(ino).await;
+            let attempt = match self.table.way(ino, self.options.leases).await? {
+                Way::Here(()) => self.lock_here(&op, waits).await,
+                Way::Cluster(asking) if waits && !is_queue_full => {
+                    self.wait_for_lock(caller, &op, asking, open_wait).await
+                }
+                Way::Cluster(asking) => self.try_lock(op, asking).await,
+            };
+            match attempt {
+                Ok(Attempt::Undecided) => {
+                    if !waits && backoff.is_over() {
+                        return Ok(Attempt::Held);
+                    }
+                    tokio::select! {
+                        () = backoff.pause() => {}
+                        () = interrupted(caller.pid), if waits => return Err(FsErrno::Intr.into()),
+                    }
+                }
+                // An attempt that does not wait tells a full queue from too many locks.
+                Err(ClientError::Refused(FsErrno::NoLck)) if waits && !is_queue_full => is_queue_full = true,
+                Ok(Attempt::Held) if is_queue_full => {
+                    is_queue_full = false;
+                    let percent = 50 + (holdfast_common::random::number() % 50) as u32;
+                    tokio::select! {
+                        () = tokio::time::sleep(queue_pause * percent / 100) => {}
+                        () = interrupted(caller.pid) => return Err(FsErrno::Intr.into()),
+                    }
+                    queue_pause = (queue_pause * 2).min(QUEUE_PAUSE_MAX);
+                }
+                // A close on this mount has released locks meanwhile.
+                Ok(Attempt::Held) if self.table.overtaken(ino, op.owner, releases_begun).await => {}
+                Err(ClientError::Refused(FsErrno::Deadlk))
+                    if !op.no_deadlock
+                        && self.pages.callers().system_call(caller.pid).await == Some(SystemCall::OfdLockWait) =>
+                {
+                    op.no_deadlock = true;
+                }
+                ended => return ended,
+            }
+        }
+    }
+
+    /// This mount decides about the file's locks.
+    async fn lock_here(&self, op: &pb::SetLockOp, waits: bool) -> Result<Attempt, ClientError> {
+        let session = pinned::check(self.meta.session())?;
+        // The caller must see what others have written. The answer also proves that the session lives: otherwise
+        // another client could have the lock.
+        let reply = self.meta.query(&own_creds(), pb::GetattrQuery { ino: op.ino }).await?.reply;
+        pinned::check(self.meta.session())?;
+        match self.table.take_here(session, op) {
+            Decided::Granted => Ok(Attempt::Granted(reply.attr)),
+            Decided::Held if !waits => Ok(Attempt::Held),
+            // Who waits stands in the cluster's queue.
+            Decided::Held | Decided::NotHere => {
+                self.table.is_now_shared(op.ino);
+                self.table.keep_closes_from_retaking(op.ino);
+                self.begin_to_return_locks(op.ino);
+                Ok(Attempt::Undecided)
+            }
+        }
+    }
+
+    /// Sends a request for a lock to the cluster. The answer may bring a delegation.
+    pub(crate) async fn ask_for_lock(
+        &self,
+        op: pb::SetLockOp,
+        asking: Asking,
+    ) -> Result<pb::SetLockReply, ClientError> {
+        let session = self.meta.session();
+        let op = pb::SetLockOp { delegate: asking.is_alone, ..op };
+        let reply = send_in_order(&*self.meta, op).await?;
+        if reply.recalls {
+            self.table.is_now_shared(op.ino);
+        }
+        if let Some(delegation) = &reply.delegation {
+            asking.received(session, delegation);
+            self.return_when_unused(op.ino, delegation.since);
+        }
+        Ok(reply)
+    }
+
+    async fn try_lock(&self, op: pb::SetLockOp, asking: Asking) -> Result<Attempt, ClientError> {
+        match self.ask_for_lock(op, asking).await {
+            Ok(reply) if reply.recalls => Ok(Attempt::Undecided),
+            Ok(reply) if reply.granted => Ok(Attempt::Granted(reply.attr)),
+            Ok(_) | Err(ClientError::Refused(FsErrno::Again)) => Ok(Attempt::Held),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn wait_for_lock(
+        &self,
+        caller: Caller,
+        op: &pb::SetLockOp,
+        asking: Asking,
+        open_wait: &mut Option<u64>,
+    ) -> Result<Attempt, ClientError> {
+        let mut waiting = self.table.wait();
+        let op = pb::SetLockOp { wait: waiting.number, ..*op };
+        *open_wait = Some(waiting.number);
+        self.table.note_own_wait(&op, true);
+        let ended = self.queue_for_lock(caller, op, asking, &mut waiting).await;
+        self.table.note_own_wait(&op, false);
+        if matches!(ended, Ok(_) | Err(ClientError::Refused(_))) {
+            *open_wait = None;
+        }
+        ended
+    }
+
+    async fn queue_for_lock(
+        &self,
+        caller: Caller,
+        op: pb::SetLockOp,
+        asking: Asking,
+        waiting: &mut Waiting<'_>,
+    ) -> Result<Attempt, ClientError> {
+        let session = self.meta.session();
+        let ino = op.ino;
+        let reply = self.ask_for_lock(op, asking).await?;
+        if reply.recalls {
+            return Ok(Attempt::Undecided);
+        }
+        if reply.granted {
+            return Ok(Attempt::Granted(reply.attr));
+        }
+        let mut interrupted = std::pin::pin!(interrupted(caller.pid));
+        loop {
+            let state = *waiting.state.borrow_and_update();
+            match state {
+                WaitState::Granted => return Ok(Attempt::Granted(None)),
+                WaitState::Lost => return Err(ClientError::SessionLost),
+                WaitState::Waits => {}
+                WaitState::Unsure(_) => {
+                    if !self.is_waiting(session, ino, waiting.number).await? {
+                        return Ok(Attempt::Granted(None));
+                    }
+                }
+            }
+            tokio::select! {
+                // Fails only if the sender is gone, and this request owns it.
+                _ = waiting.state.changed() => {}
+                () = &mut interrupted => return self.cancel_wait(ino, waiting.number).await,
+                () = tokio::time::sleep(POLL_INTERVAL) => {
+                    if !self.is_waiting(session, ino, waiting.number).await? {
+                        return Ok(Attempt::Granted(None));
+                    }
+                }
+            }
+        }
+    }
+
+    async fn is_waiting(&self, session: u64, ino: u64, wait: u64) -> Result<bool, ClientError> {
+        match self.meta.query(&own_creds(), pb::LockWaitQuery { session, ino, wait }).await {
+            Ok(answer) => Ok(answer.reply.waiting),
+            Err(ClientError::Refused(FsErrno::Stale)) => Err(ClientError::SessionLost),
+            // There is no leader. The request keeps waiting, and a signal still ends it.
+            Err(ClientError::Unavailable(_)) => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Cancels a wait after a signal. If the grant was faster, the caller has the lock.
+    async fn cancel_wait(&self, ino: u64, wait: u64) -> Result<Attempt, ClientError> {
+        match self.meta.mutate(&own_creds(), pb::CancelLockOp { ino, wait }).await?.reply.cancelled {
+            true => Err(FsErrno::Intr.into()),
+            false => Ok(Attempt::Granted(None)),
+        }
+    }
+
+    pub(crate) async fn find_lock(&self, ask: pb::GetLockQuery) -> Result<Option<pb::LockHeld>, ClientError> {
+        let range = ask.range.as_ref().and_then(Range::from_wire).ok_or(FsErrno::Inval)?;
+        // Since Linux 6.6, F_OFD_GETLK may ask for F_UNLCK.
+        let mode = Mode::from_wire(ask.mode()).ok_or(FsErrno::Inval)?;
+        if self.table.delegated_since(ask.ino) != Some(0) {
+            // A delegation ends with its session.
+            self.fence.probe_session(ask.ino).await?;
+            self.fence.session_after_reclaim().await?;
+        }
+        let backoff = RecallBackoff::new();
+        loop {
+            let _asking = match self.table.decide(ask.ino, || self.table.held_here(&ask, (mode, range))).await? {
+                Way::Here(held) => return Ok(held),
+                Way::Cluster(asking) => asking,
+            };
+            let reply = self.meta.query(&own_creds(), ask).await?.reply;
+            if !reply.delegated {
+                return Ok(reply.held);
+            }
+            if backoff.is_over() {
+                // Another client decides, and does not answer. It counts as the holder.
+                let mode = pb::LockMode::Exclusive.into();
+                let range = Some(Range::ALL.to_wire());
+                return Ok(Some(pb::LockHeld { mode, range, ..Default::default() }));
+            }
+            self.meta.mutate(&own_creds(), pb::DropLocksOp { ino: ask.ino, owners: Vec::new() }).await?;
+            backoff.pause().await;
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Returns the delegation of a file's locks to the cluster: another client asks for a lock, a process waits for one, or
+//! nobody has used them for a moment. If this client died with it, others would wait until its session ends.
+
+use super::table::LockTable;
+use super::table::delegation::Returning;
+use super::{Locks, RETRY_INTERVAL};
+use holdfast_common::error::ClientError;
+use holdfast_daemon::task;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::bugs::{self, Bug};
+use holdfast_proto::pb;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Without locks for so long, a file needs no delegation.
+const UNUSED_MAX: Duration = Duration::from_secs(1);
+
+impl<M: MetaApi> Locks<M> {
+    /// Requests about the file's locks wait from here on, until the cluster decides.
+    pub(crate) fn begin_to_return_locks(&self, ino: u64) {
+        if let Some(returning) = self.table.begin_return(ino) {
+            let meta = self.meta.clone();
+            task::spawn(async move { send_return(&*meta, returning).await });
+        }
+    }
+
+    /// Another client asks for a lock of the file.
+    pub(crate) fn recall_locks(&self, recall: &pb::RecallLocks) {
+        let recall = *recall;
+        let pb::RecallLocks { ino, since, .. } = recall;
+        let arrived = Instant::now();
+        self.table.is_now_shared(ino);
+        let meta = self.meta.clone();
+        let locks = self.table.clone();
+        match locks.delegated_since(ino) {
+            // The answer that brings it may be on its way. The other client asks again.
+            None => {}
+            Some(known) if known == since => {
+                task::spawn(async move {
+                    locks.wait_for_closes_in_the_way(&recall, arrived).await;
+                    if locks.delegated_since(ino) == Some(since) {
+                        locks.keep_closes_from_retaking(ino);
+                        return_delegation(&*meta, &locks, ino).await;
+                    }
+                });
+            }
+            // The answer that brought it was lost.
+            Some(_) => {
+                let delegation = Some(pb::Delegation { since, locks: Vec::new() });
+                let op = pb::ReturnLocksOp { ino, delegation, unused: true };
+                task::spawn(async move {
+                    if let Err(error) = meta.mutate(&own_creds(), op).await {
+                        tracing::debug!(ino, %error, "locks are not returned yet; they will be asked for again");
+                    }
+                });
+            }
+        }
+    }
+
+    pub(crate) fn return_when_unused(&self, ino: u64, since: u64) {
+        let meta = self.meta.clone();
+        let locks = self.table.clone();
+        task::spawn(async move {
+            while let Some(unused) = locks.unused_for(ino, since) {
+                if unused >= UNUSED_MAX {
+                    return return_delegation(&*meta, &locks, ino).await;
+                }
+                tokio::time::sleep(UNUSED_MAX - unused).await;
+            }
+        });
+    }
+}
+
+async fn return_delegation<M: MetaApi>(meta: &M, locks: &Arc<LockTable>, ino: u64) {
+    if let Some(returning) = locks.begin_return(ino) {
+        send_return(meta, returning).await;
+    }
+}
+
+async fn send_return<M: MetaApi>(meta: &M, returning: Returning) {
+    let ino = returning.ino;
+    let mut delegation = returning.delegation.clone();
+    if bugs::planted(Bug::KeptLock) {
+        delegation.locks.clear();
+    }
+    let op = pb::ReturnLocksOp { ino, delegation: Some(delegation), unused: false };
+    loop {
+        match meta.mutate(&own_creds(), op.clone()).await {
+            // The delegation ends with the session.
+            Err(_) if meta.has_stopped() => return,
+            Err(error @ ClientError::Unavailable(_)) => {
+                tracing::warn!(ino, %error, "cannot return a lock delegation to the cluster; retrying");
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            Err(error) => return tracing::warn!(ino, %error, "cannot return a lock delegation to the cluster"),
+            Ok(_) => return,
+        }
+    }
+}
