@@ -1,17 +1,17 @@
 //! An open file. Dropping it closes it, ends its lock, and removes it if it was never published. A reader gets the
 //! bytes of one version, or an error.
 
-use bytes::{Buf, Bytes};
 use crate::algorithm::Algorithm;
 use crate::metrics::{RECEIVED_BYTES, SENT_BYTES};
 use crate::rights::FILE_MODE;
 use crate::tree::{CALLER, Tree, UMASK, fresh_name, place};
+use bytes::{Buf, Bytes};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
-use holdfast_vfs::{Access, AskedMode, Caller, Fh, NameInDir, Spot, Transfer, WriteMode};
 use holdfast_vfs::locks::{LockKind, LockRequest};
+use holdfast_vfs::{Access, AskedMode, Caller, Fh, NameInDir, RequestContext, Spot, Transfer, WriteMode};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -57,7 +57,8 @@ impl File {
 
     async fn open(tree: &Tree, ino: u64, flags: i32) -> Result<File, ClientError> {
         let session = tree.meta.session();
-        let opened = tree.vfs.open(tree.user, ino, Access::of_flags(flags | libc::O_NOATIME)).await?;
+        let opened =
+            tree.vfs.open(RequestContext::NONE, tree.user, ino, Access::of_flags(flags | libc::O_NOATIME)).await?;
         Ok(File::new(tree, session, ino, opened.fh))
     }
 
@@ -85,7 +86,7 @@ impl File {
     async fn create_as(tree: &Tree, caller: Caller, at: NameInDir) -> Result<File, ClientError> {
         let (flags, session) = (libc::O_WRONLY | libc::O_CREAT, tree.meta.session());
         let mode = AskedMode { mode: FILE_MODE, umask: UMASK };
-        let (attr, opened) = tree.vfs.create(caller, at.parent, at.name, mode, flags).await?;
+        let (attr, opened) = tree.vfs.create(RequestContext::NONE, caller, at.parent, at.name, mode, flags).await?;
         Ok(File::new(tree, session, attr.ino, opened.fh))
     }
 
@@ -154,7 +155,13 @@ impl File {
             let taken = self
                 .tree
                 .vfs
-                .write(Transfer::at(self.fh, at), WriteMode::default(), data.clone().into(), unprivileged)
+                .write(
+                    RequestContext::NONE,
+                    Transfer::at(self.fh, at),
+                    WriteMode::default(),
+                    data.clone().into(),
+                    unprivileged,
+                )
                 .await?;
             data.advance(taken as usize);
             at += u64::from(taken);
@@ -166,7 +173,8 @@ impl File {
     pub async fn copy(&self, mut at: u64, source: &File, mut range: Range<u64>) -> Result<u64, ClientError> {
         while !range.is_empty() {
             let (from, to) = (Spot { fh: source.fh, offset: range.start }, Spot { fh: self.fh, offset: at });
-            match self.tree.vfs.copy_file_range(CALLER, from, to, range.end - range.start).await? {
+            match self.tree.vfs.copy_file_range(RequestContext::NONE, CALLER, from, to, range.end - range.start).await?
+            {
                 0 => return Err(changed()),
                 done => (range.start, at) = (range.start + done, at + done),
             }
@@ -213,7 +221,7 @@ impl File {
             Replaces::Only(version) => (0, Some(version)),
         };
         let condition = pb::RenameCondition { source: None, target };
-        self.tree.vfs.rename(admitted(self.tree.user), from, to, flags, Some(condition)).await?;
+        self.tree.vfs.rename(RequestContext::NONE, admitted(self.tree.user), from, to, flags, Some(condition)).await?;
         self.hidden = None;
         Ok(())
     }
@@ -228,7 +236,7 @@ impl File {
     pub async fn lock(&self, byte: u64) -> Result<(), ClientError> {
         let (kind, mode) = (LockKind::Range, pb::LockMode::Exclusive);
         let request = LockRequest { fh: self.fh, owner: self.fh.0, kind, mode, first: byte, last: byte, pid: 0 };
-        self.tree.vfs.set_lock(CALLER, request, true).await
+        self.tree.vfs.set_lock(RequestContext::NONE, CALLER, request, true).await
     }
 }
 
@@ -244,7 +252,8 @@ impl Drop for File {
             let mut ended = vfs.close(fh.closed_by(fh.0)).await.and(vfs.release(fh).await);
             if let Some(at) = hidden {
                 // A refused `publish` has cleared the flag.
-                ended = tree.bypass_trash(ino, true).await.and(vfs.unlink(CALLER, at, None).await);
+                ended =
+                    tree.bypass_trash(ino, true).await.and(vfs.unlink(RequestContext::NONE, CALLER, at, None).await);
             }
             // What stays goes with the directory of this session.
             if let Err(error) = ended {

@@ -12,7 +12,7 @@ use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::xattr::mark;
-use holdfast_vfs::NameInDir;
+use holdfast_vfs::{NameInDir, RequestContext};
 use std::pin::pin;
 
 /// Entries that one look below a directory reads. A larger tree counts as one with keys.
@@ -61,7 +61,11 @@ impl Tree {
             if is_new {
                 let rights = Some(self.rights_sum(&dir).await?);
                 let implied = ObjectInfo { is_implied: true, rights, ..ObjectInfo::default() }.encode().into();
-                match self.vfs.set_xattr(CALLER, dir.ino, XATTR.into(), implied, libc::XATTR_CREATE as u32).await {
+                match self
+                    .vfs
+                    .set_xattr(RequestContext::NONE, CALLER, dir.ino, XATTR.into(), implied, libc::XATTR_CREATE as u32)
+                    .await
+                {
                     // Meanwhile a client has put the directory itself.
                     Err(ClientError::Refused(FsErrno::Exist)) => {}
                     marked => marked?,
@@ -161,7 +165,7 @@ impl Tree {
         if key.is_dir {
             return self.remove_dir(path, at).await;
         }
-        match self.vfs.unlink(self.user, at, expected).await {
+        match self.vfs.unlink(RequestContext::NONE, self.user, at, expected).await {
             Err(ClientError::Refused(FsErrno::IsDir | FsErrno::NotDir)) => Ok(()),
             Err(stale @ ClientError::Refused(FsErrno::Stale)) if expected.is_some() => Err(stale),
             removed => self.remove_empty(path, or_none(removed)?.is_some()).await,
@@ -174,7 +178,7 @@ impl Tree {
         if self.info(&dir).await?.is_deleted && !self.is_implied(&dir).await? {
             return Ok(());
         }
-        match self.vfs.rmdir(self.user, at.parent, at.name.clone()).await {
+        match self.vfs.rmdir(RequestContext::NONE, self.user, at.parent, at.name.clone()).await {
             Err(ClientError::Refused(FsErrno::NotEmpty)) if self.is_object(&dir).await? => {
                 self.mark_deleted(&dir).await?;
                 // Its last entry may have gone meanwhile.
@@ -206,7 +210,7 @@ impl Tree {
                 break;
             }
             if self.is_implied(&dir).await? {
-                match self.vfs.rmdir(self.user, at.parent, at.name).await {
+                match self.vfs.rmdir(RequestContext::NONE, self.user, at.parent, at.name).await {
                     Ok(()) => continue,
                     Err(ClientError::Refused(FsErrno::Access | FsErrno::Perm)) => {}
                     Err(ClientError::Refused(_)) => break,
@@ -241,7 +245,7 @@ impl Tree {
             }
         }
         for at in dirs.into_iter().rev() {
-            match or_none(self.vfs.rmdir(self.user, at.parent, at.name).await) {
+            match or_none(self.vfs.rmdir(RequestContext::NONE, self.user, at.parent, at.name).await) {
                 Err(ClientError::Refused(FsErrno::NotEmpty)) => return Ok(false),
                 // Another put of the same key was faster.
                 Ok(_) | Err(ClientError::Refused(FsErrno::NotDir)) => {}

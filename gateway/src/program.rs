@@ -1,6 +1,5 @@
 //! `holdfast-gateway`, which `holdfast gateway` and `holdfast webdav` start: serves a volume without a mount.
 
-use clap::{ArgAction, CommandFactory, Parser};
 use crate::anonymous::PublicDir;
 use crate::chores::{self, Chores};
 use crate::dav::Dav;
@@ -11,13 +10,14 @@ use crate::secrets::{SecretFlags, Secrets};
 use crate::server::{Protocol, Server};
 use crate::service::Service;
 use crate::tree::Tree;
+use clap::{ArgAction, CommandFactory, Parser};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_daemon::task;
-use holdfast_flags::{ClusterFlags, logging};
 use holdfast_flags::cache::{CacheFlags, RateFlags};
 use holdfast_flags::group::GroupFlags;
 use holdfast_flags::past::PastFlags;
+use holdfast_flags::{ClusterFlags, logging};
 use holdfast_vfs::Jobs;
 use holdfast_volume::layers::{Purpose, Setup};
 use std::net::SocketAddr;

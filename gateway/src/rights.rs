@@ -1,14 +1,14 @@
 //! The owner, mode and ACL of a file that a gateway has written apart and then names. It gets those that a program on a
 //! mount would leave: a replaced file passes its own on, and a new one inherits from its directory.
 
-use bytes::Bytes;
 use crate::tree::{CALLER, Tree, UMASK, or_none};
+use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_proto::acl::Acl;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT, is_absent, mark};
-use holdfast_vfs::{NameInDir, SetattrRequest};
 use holdfast_vfs::permissions::{W_OK, X_OK};
+use holdfast_vfs::{NameInDir, RequestContext, SetattrRequest};
 
 /// The mode of a new file, before the umask or a default ACL narrows it.
 pub const FILE_MODE: u32 = 0o666;
@@ -68,12 +68,12 @@ impl Tree {
         let file = self.vfs.getattr(CALLER, ino).await?;
         if (file.uid, file.gid, file.mode) != (uid, gid, mode) {
             let change = SetattrRequest { uid: Some(uid), gid: Some(gid), mode: Some(mode), ..Default::default() };
-            self.vfs.setattr(CALLER, ino, change).await?;
+            self.vfs.setattr(RequestContext::NONE, CALLER, ino, change).await?;
         }
         match acl {
-            Some(acl) => self.vfs.set_xattr(CALLER, ino, ACL_ACCESS.into(), acl, 0).await?,
+            Some(acl) => self.vfs.set_xattr(RequestContext::NONE, CALLER, ino, ACL_ACCESS.into(), acl, 0).await?,
             None if is_absent(file.xattrs, ACL_ACCESS) => {}
-            None => self.vfs.remove_xattr(CALLER, ino, ACL_ACCESS.into()).await?,
+            None => self.vfs.remove_xattr(RequestContext::NONE, CALLER, ino, ACL_ACCESS.into()).await?,
         }
         self.bypass_trash(ino, bypasses_trash).await
     }

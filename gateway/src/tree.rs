@@ -1,20 +1,20 @@
 //! Tree: the files of a volume by path, as one user sees them. Everything is done through the same layers as on a
 //! mount.
 
-use bytes::Bytes;
 use crate::keys::{KEY_BYTES_MAX, Key, OWN};
 use crate::object_info::{self, METADATA_PREFIX, ObjectInfo, XATTR};
+use bytes::Bytes;
 use futures::{Stream, TryStreamExt, stream};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
-use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_meta::pages::Pages;
-use holdfast_proto::{FsErrno, ROOT_INO};
+use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::xattr::mark;
-use holdfast_vfs::{AskedMode, Caller, NameInDir, Vfs};
+use holdfast_proto::{FsErrno, ROOT_INO};
 use holdfast_vfs::path::Follow;
 use holdfast_vfs::permissions::{R_OK, X_OK};
+use holdfast_vfs::{AskedMode, Caller, NameInDir, RequestContext, Vfs};
 use holdfast_volume::Volume;
 use holdfast_volume::layers::Setup;
 use parking_lot::Mutex;
@@ -116,7 +116,7 @@ impl Tree {
 
     /// Sets or clears the flag no-trash of an inode without other flags.
     pub async fn bypass_trash(&self, ino: u64, bypasses: bool) -> Result<(), ClientError> {
-        self.vfs.set_flags(CALLER, ino, if bypasses { mark::NO_TRASH } else { 0 }).await
+        self.vfs.set_flags(RequestContext::NONE, CALLER, ino, if bypasses { mark::NO_TRASH } else { 0 }).await
     }
 
     /// A directory of the gateways.
@@ -157,7 +157,9 @@ impl Tree {
     }
 
     pub async fn remove_all(&self, dir: u64, name: &Bytes) -> Result<(), ClientError> {
-        while or_none(self.vfs.remove_tree(CALLER, dir, name.clone()).await)?.is_some_and(|removed| !removed.is_done) {}
+        while or_none(self.vfs.remove_tree(RequestContext::NONE, CALLER, dir, name.clone()).await)?
+            .is_some_and(|removed| !removed.is_done)
+        {}
         Ok(())
     }
 
@@ -217,7 +219,7 @@ impl Tree {
                 Some(_) => return Err(FsErrno::NotDir.into()),
                 None => {}
             }
-            match self.vfs.mkdir(self.user, at.parent, at.name.clone(), mode).await {
+            match self.vfs.mkdir(RequestContext::NONE, self.user, at.parent, at.name.clone(), mode).await {
                 Err(ClientError::Refused(FsErrno::Exist)) => {}
                 made => return Ok((made?, true)),
             }
@@ -268,9 +270,18 @@ impl Tree {
 
     pub async fn tell(&self, ino: u64, info: &ObjectInfo) -> Result<(), ClientError> {
         for (name, value) in &info.metadata {
-            self.vfs.set_xattr(CALLER, ino, format!("{METADATA_PREFIX}{name}").into(), value.clone().into(), 0).await?;
+            self.vfs
+                .set_xattr(
+                    RequestContext::NONE,
+                    CALLER,
+                    ino,
+                    format!("{METADATA_PREFIX}{name}").into(),
+                    value.clone().into(),
+                    0,
+                )
+                .await?;
         }
-        self.vfs.set_xattr(CALLER, ino, XATTR.into(), info.encode().into(), 0).await
+        self.vfs.set_xattr(RequestContext::NONE, CALLER, ino, XATTR.into(), info.encode().into(), 0).await
     }
 
     /// The entries of a directory, in no useful order. A directory that is gone has none.

@@ -10,12 +10,11 @@
 use crate::unreported::Unreported;
 use holdfast_common::error::ClientError;
 use holdfast_common::loss_queue::LossQueue;
-use holdfast_notes::{Edit, Found, Notes, kinds, request};
+use holdfast_notes::{Edit, Found, Notes, Request, kinds};
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::LossCause;
 use std::sync::OnceLock;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// In `kinds::File::losses`: the loss has a `kinds::Unsynced` unless an fsync has reported it. Version 0.6 writes 1.
 pub const TRACKED_LOSS: u64 = u64::MAX;
@@ -119,8 +118,8 @@ impl Losses {
     ///
     /// # Errors
     /// EIO, once.
-    pub fn take_unreported_loss(&self, ino: u64) -> Result<(), ClientError> {
-        let key = request::key::<kinds::Failed>(0);
+    pub fn take_unreported_loss(&self, request: Option<&Request>, ino: u64) -> Result<(), ClientError> {
+        let key = request.and_then(|request| request.key::<kinds::Failed>(0));
         let failed = kinds::Failed { errno: FsErrno::Io.number() };
         let note_failure = |edit: &mut Edit| key.into_iter().for_each(|key| edit.put(key, &failed));
         if self.unreported.remove(ino, note_failure) { Err(FsErrno::Io.into()) } else { Ok(()) }

@@ -2,18 +2,12 @@
 //!
 //! Invariant: either no mutation of the work ever leaves this client, or none is held back.
 
-use holdfast_common::error::ClientError;
-use holdfast_proto::FsErrno;
 use holdfast_proto::op::{Sender, op_sender};
 use holdfast_proto::pb::mutation::Op;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-tokio::task_local! {
-    static CURRENT: Cancellation;
-}
-
-/// The means to cancel the mutations of one piece of work. Clones refer to the same work.
+/// The means to cancel the mutations of one piece of work, which end with EIO then. Clones refer to the same work.
 #[derive(Clone, Debug, Default)]
 pub struct Cancellation(Arc<Mutex<State>>);
 
@@ -28,11 +22,6 @@ enum State {
 }
 
 impl Cancellation {
-    /// Runs work whose mutations this can cancel. They end with EIO then.
-    pub fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
-        CURRENT.scope(self.clone(), work)
-    }
-
     /// False: a mutation may have reached a leader, so the work goes on.
     pub fn cancel(&self) -> bool {
         let mut state = self.0.lock();
@@ -64,18 +53,4 @@ impl Cancellation {
 /// Whether a mutation changes files for a program. All others concern locks and clean-ups.
 pub fn is_change(op: &Op) -> bool {
     op_sender(op) == Sender::User && !matches!(op, Op::CancelClone(_))
-}
-
-/// The cancellation that covers this mutation of the current work.
-pub fn covering(op: &Op) -> Option<Cancellation> {
-    CURRENT.try_with(|current| is_change(op).then(|| current.clone())).ok()?
-}
-
-/// # Errors
-/// EIO: the current work is cancelled, and may change nothing.
-pub fn check() -> Result<(), ClientError> {
-    match CURRENT.try_with(Cancellation::is_cancelled) {
-        Ok(true) => Err(FsErrno::Io.into()),
-        Ok(false) | Err(_) => Ok(()),
-    }
 }

@@ -23,7 +23,7 @@ use crate::requests::session::State;
 use crate::requests::{answers, retry};
 use crate::transport::channel;
 use crate::writeback::Writeback;
-use crate::{Answer, MetaApi, NameCache, renewal};
+use crate::{Answer, MetaApi, MutationContext, NameCache, renewal};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
@@ -184,21 +184,22 @@ impl MetaClient {
     /// The part of a mutation that is the same for all operations.
     fn mutate_within<'a>(
         &'a self,
+        cx: MutationContext<'a>,
         creds: &'a pb::Creds,
         op: pb::mutation::Op,
         limits: Limits,
     ) -> BoxFuture<'a, Result<AnsweredBy, ClientError>> {
         Box::pin(async move {
-            if let Some(earlier) = answers::earlier(&op) {
+            if let Some(earlier) = cx.request.and_then(|request| answers::earlier(request, &op)) {
                 return earlier.map(|reply| AnsweredBy::Writeback(Ok(reply)));
             }
             if let Some(writeback) = self.writeback() {
-                return writeback.mutate(&self.wire, creds, op, limits).await;
+                return writeback.mutate(&self.wire, cx, creds, op, limits).await;
             }
             if let Some(writeback) = &self.writeback {
                 writeback.stored(&op, limits).await?;
             }
-            self.wire.mutate(creds, op, limits).await.map(AnsweredBy::Cluster)
+            self.wire.mutate(cx, creds, op, limits).await.map(AnsweredBy::Cluster)
         })
     }
 
@@ -263,18 +264,23 @@ fn spawn_drivers(wire: &Wire, writeback: Option<Arc<Writeback>>) {
 }
 
 impl MetaApi for MetaClient {
-    async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
+    async fn mutate_in<O: Op>(
+        &self,
+        cx: MutationContext<'_>,
+        creds: &pb::Creds,
+        op: O,
+    ) -> Result<Answer<O::Reply>, ClientError> {
         if self.is_frozen() {
             return Err(FsErrno::ROFs.into());
         }
         let (op, limits) = (op.into_wire(), Limits { began: Instant::now(), wait: self.link.config.op_deadline });
-        finish(O::NAME, limits.began, self.mutate_within(self.link.creds_for(creds), op, limits).await)
+        finish(O::NAME, limits.began, self.mutate_within(cx, self.link.creds_for(creds), op, limits).await)
     }
 
-    async fn commit(&self, op: pb::CommitWriteOp) -> Result<pb::EntryReply, ClientError> {
+    async fn commit(&self, cx: MutationContext<'_>, op: pb::CommitWriteOp) -> Result<pb::EntryReply, ClientError> {
         let limits = Limits { began: Instant::now(), wait: NO_DEADLINE };
         let creds = super::own_creds();
-        let outcome = self.mutate_within(self.link.creds_for(&creds), op.into_wire(), limits).await;
+        let outcome = self.mutate_within(cx, self.link.creds_for(&creds), op.into_wire(), limits).await;
         Ok(finish(pb::CommitWriteOp::NAME, limits.began, outcome)?.reply)
     }
 

@@ -11,11 +11,11 @@ pub mod client;
 mod client_test;
 pub mod config;
 pub mod connection;
+mod context;
 pub mod cork;
 pub mod leases;
 pub mod outcome;
 pub mod pages;
-pub mod pinned;
 pub mod renewal;
 pub mod requests;
 #[cfg(test)]
@@ -28,6 +28,7 @@ pub mod verify;
 pub mod writeback;
 
 pub use client::MetaClient;
+pub use context::MutationContext;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -54,16 +55,30 @@ pub struct Answer<R> {
 ///
 /// A change that fails with `SessionLost` has not happened. After `Unavailable`, it may have, or still may.
 pub trait MetaApi: Send + Sync + 'static {
-    /// Does `op` exactly once.
-    fn mutate<O: Op>(
+    /// Does `op` exactly once, for the request and under the session of the context.
+    fn mutate_in<O: Op>(
         &self,
+        cx: MutationContext<'_>,
         creds: &pb::Creds,
         op: O,
     ) -> impl Future<Output = Result<Answer<O::Reply>, ClientError>> + Send;
 
-    /// As `mutate`, but without a deadline: only the answer tells what has become of the data.
-    fn commit(&self, op: pb::CommitWriteOp) -> impl Future<Output = Result<pb::EntryReply, ClientError>> + Send {
-        async { Ok(self.mutate(&own_creds(), op).await?.reply) }
+    /// A mutation of the client itself: no request of a kernel waits for it, and any session will do.
+    fn mutate<O: Op>(
+        &self,
+        creds: &pb::Creds,
+        op: O,
+    ) -> impl Future<Output = Result<Answer<O::Reply>, ClientError>> + Send {
+        self.mutate_in(MutationContext::NONE, creds, op)
+    }
+
+    /// As `mutate_in`, but without a deadline: only the answer tells what has become of the data.
+    fn commit(
+        &self,
+        cx: MutationContext<'_>,
+        op: pb::CommitWriteOp,
+    ) -> impl Future<Output = Result<pb::EntryReply, ClientError>> + Send {
+        async move { Ok(self.mutate_in(cx, &own_creds(), op).await?.reply) }
     }
 
     /// Ends when a call that begins now has reached its deadline. A mount has none.

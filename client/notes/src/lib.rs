@@ -8,7 +8,7 @@ pub mod kinds;
 mod log;
 mod memory;
 mod parcel;
-pub mod request;
+mod request;
 
 pub use arena::{Arena, Buffer, Kept};
 pub use found::Found;
@@ -16,6 +16,7 @@ pub use kept::{NamesBytes, give_up_data};
 pub use log::{Edit, Flaw, Key, Note};
 pub use memory::VERSION;
 pub use parcel::Parcel;
+pub use request::Request;
 
 use memory::Memory;
 use parking_lot::Mutex;

@@ -105,16 +105,17 @@ fn a_parcel_may_be_empty_but_lacks_no_payload() {
     assert!(notes.read_parcel(&notes.read().unwrap()).is_err());
 }
 
-#[tokio::test]
-async fn a_repeated_request_finds_its_notes_once_and_they_end_with_it() {
+#[test]
+fn a_repeated_request_finds_its_notes_once_and_they_end_with_it() {
     let notes = Notes::create().unwrap();
     for id in [10, 12] {
         notes.put((id, 0), &Appended { len: id });
     }
     let next = reopened(&notes);
     next.inherit_requests(&next.read().unwrap());
-    let found = next.request(10, true).run(async { [request::earlier::<Appended>(0), request::earlier(0)] }).await;
-    assert_eq!(found, [Some(Appended { len: 10 }), None]);
+    let request = next.request(10, true);
+    assert_eq!([request.earlier(0), request.earlier(0)], [Some(Appended { len: 10 }), None]);
+    drop(request);
     assert_eq!(next.read().unwrap().all::<Appended>().count(), 1);
     next.forget_inherited();
     assert_eq!(next.read(), Ok(Found::default()));

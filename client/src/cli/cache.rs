@@ -1,5 +1,9 @@
 //! `holdfast cache serve`: offers the cache of this machine to a group.
 
+use super::ClusterFlags;
+use super::flags::cache::{CacheFlags, RateFlags};
+use super::flags::{group, size};
+use super::stop::Stop;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_common::metrics;
@@ -14,10 +18,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
-use super::ClusterFlags;
-use super::flags::cache::{CacheFlags, RateFlags};
-use super::flags::{group, size};
-use super::stop::Stop;
 use tokio::net::{TcpListener, TcpSocket, UdpSocket, lookup_host};
 
 const EXAMPLES: &str = "\

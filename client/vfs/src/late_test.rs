@@ -1,6 +1,6 @@
 //! Unit tests of the data of a process that has died.
 
-use super::test_meta::{Call, FakeMeta, file_attr, say_attr, vfs};
+use super::test_meta::{CX, Call, FakeMeta, file_attr, say_attr, vfs};
 use super::*;
 use holdfast_data::Payload;
 use pb::mutation::Op;
@@ -16,10 +16,10 @@ async fn written_file(changed: pb::TimeSpec) -> (Arc<Vfs<FakeMeta>>, Fh) {
         _ => say_attr(pb::Attr { ctime: Some(changed), ..file_attr(INO, 1, 2) }),
     });
     let vfs = vfs(&meta, VfsOptions::default());
-    let fh = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
+    let fh = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
     let transfer = Transfer { fh, offset: 0, thread: std::process::id(), route: Route::Direct };
     let data = Payload::from(Bytes::from_static(b"x"));
-    vfs.write(transfer, WriteMode::default(), data, None).await.expect("writes");
+    vfs.write(CX, transfer, WriteMode::default(), data, None).await.expect("writes");
     (vfs, fh)
 }
 
@@ -27,7 +27,7 @@ async fn written_file(changed: pb::TimeSpec) -> (Arc<Vfs<FakeMeta>>, Fh) {
 async fn a_close_reports_times_that_were_dropped() {
     let (vfs, fh) = written_file(pb::TimeSpec::default()).await;
     let mtime = Some(pb::SetTime { now: false, time: Some(pb::TimeSpec { sec: 5, nsec: 0 }) });
-    vfs.setattr(Caller::ROOT, INO, SetattrRequest { mtime, ..SetattrRequest::default() }).await.expect("sets");
+    vfs.setattr(CX, Caller::ROOT, INO, SetattrRequest { mtime, ..SetattrRequest::default() }).await.expect("sets");
     vfs.data.files.writer_died(std::process::id(), Instant::now());
     assert_eq!(vfs.close(fh.closed_by(1)).await, Err(FsErrno::Io.into()));
 }

@@ -7,6 +7,7 @@ pub mod atimes;
 mod attributes;
 mod base;
 mod caller;
+mod context;
 mod dir_stream;
 mod fh;
 mod hand_over;
@@ -46,6 +47,7 @@ mod vfs_test;
 pub mod writer;
 
 pub use caller::{AskedMode, Caller};
+pub use context::{RequestContext, RequestState};
 pub use dir_stream::DirItem;
 pub use fh::Fh;
 pub use hand_over::Resumed;

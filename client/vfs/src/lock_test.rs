@@ -2,7 +2,7 @@
 
 use super::locks::LockKind;
 use super::locks::LockRequest;
-use super::test_meta::{Call, FakeMeta, Said, SlowKernel, file_attr, say, say_attr, vfs};
+use super::test_meta::{CX, Call, FakeMeta, Said, SlowKernel, file_attr, say, say_attr, vfs};
 use super::*;
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::pb::{mutation::Op as WireOp, push::Event, query::Ask as WireAsk};
@@ -33,7 +33,7 @@ fn answer(call: &Call, waiting: bool) -> Said {
 /// An open file, and nothing asked so far.
 async fn opened(meta: &Arc<FakeMeta>) -> (Arc<Vfs<FakeMeta>>, Fh) {
     let vfs = vfs(meta, VfsOptions::default());
-    let fh = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
+    let fh = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
     meta.take_calls();
     (vfs, fh)
 }
@@ -55,9 +55,9 @@ async fn a_close_asks_only_where_something_may_be_locked() {
     let meta = FakeMeta::new(|call| answer(call, true));
     let (vfs, fh) = opened(&meta).await;
     vfs.close(fh.closed_by(OWNER)).await.expect("closes");
-    vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("nothing to unlock");
+    vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("nothing to unlock");
     assert_eq!(meta.call_count(), 0);
-    vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Shared), false).await.expect("locks");
+    vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Shared), false).await.expect("locks");
     vfs.close(fh.closed_by(OWNER + 1)).await.expect("closes");
     assert_eq!(names(&meta.take_calls()), ["set_lock"]);
     vfs.close(fh.closed_by(OWNER)).await.expect("closes");
@@ -70,8 +70,8 @@ async fn a_close_asks_only_where_something_may_be_locked() {
 async fn a_lock_that_is_unlocked_costs_two_commits_and_its_close_none() {
     let meta = FakeMeta::new(|call| answer(call, true));
     let (vfs, fh) = opened(&meta).await;
-    vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Exclusive), false).await.expect("locks");
-    vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("unlocks");
+    vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Exclusive), false).await.expect("locks");
+    vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("unlocks");
     vfs.release(fh).await.expect("releases");
     assert_eq!(names(&meta.take_calls()), ["set_lock", "set_lock"]);
 }
@@ -83,7 +83,7 @@ async fn a_refused_lock_leaves_nothing_to_give_up() {
         other => answer(other, true),
     });
     let (vfs, fh) = opened(&meta).await;
-    let refused = vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Shared), false).await;
+    let refused = vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Shared), false).await;
     assert_eq!(refused, Err(FsErrno::Again.into()));
     vfs.close(fh.closed_by(OWNER)).await.expect("closes");
     vfs.release(fh).await.expect("releases");
@@ -104,11 +104,11 @@ async fn a_lock_is_free_when_the_close_is_over_however_late_its_release_is_read(
         other => answer(other, true),
     });
     let (vfs, fh) = opened(&meta).await;
-    let next = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
+    let next = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
     let flock = |fh, owner| LockRequest { owner, kind: LockKind::Flock, ..request(fh, pb::LockMode::Exclusive) };
-    vfs.set_lock(Caller::ROOT, flock(fh, OWNER), false).await.expect("locks");
+    vfs.set_lock(CX, Caller::ROOT, flock(fh, OWNER), false).await.expect("locks");
     vfs.close(fh.closed_by(OWNER + 2)).await.expect("closes");
-    let (taken, _) = tokio::join!(vfs.set_lock(Caller::ROOT, flock(next, OWNER + 1), false), vfs.release(fh));
+    let (taken, _) = tokio::join!(vfs.set_lock(CX, Caller::ROOT, flock(next, OWNER + 1), false), vfs.release(fh));
     taken.expect("the first open is gone");
 }
 
@@ -119,7 +119,7 @@ async fn a_wait_ends_by_a_push_and_without_a_question() {
     tokio::spawn(pushes::run(vfs.clone()));
     let waiter = vfs.clone();
     let wait =
-        tokio::spawn(async move { waiter.set_lock(Caller::ROOT, request(fh, pb::LockMode::Shared), true).await });
+        tokio::spawn(async move { waiter.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Shared), true).await });
     while meta.call_count() == 0 {
         tokio::task::yield_now().await;
     }
@@ -136,7 +136,7 @@ async fn a_new_stream_makes_a_wait_ask_whether_it_goes_on() {
     tokio::spawn(pushes::run(vfs.clone()));
     let waiter = vfs.clone();
     let wait =
-        tokio::spawn(async move { waiter.set_lock(Caller::ROOT, request(fh, pb::LockMode::Shared), true).await });
+        tokio::spawn(async move { waiter.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Shared), true).await });
     while meta.call_count() == 0 {
         tokio::task::yield_now().await;
     }
@@ -150,11 +150,11 @@ async fn a_lock_that_was_lost_with_its_session_keeps_its_descriptor_from_writing
     let meta = FakeMeta::new(|call| answer(call, true));
     let (vfs, fh) = opened(&meta).await;
     tokio::spawn(pushes::run(vfs.clone()));
-    vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Exclusive), false).await.expect("locks");
-    let other = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
+    vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Exclusive), false).await.expect("locks");
+    let other = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
     let waiter = vfs.clone();
     let another = LockRequest { owner: OWNER + 1, ..request(other, pb::LockMode::Shared) };
-    let wait = tokio::spawn(async move { waiter.set_lock(Caller::ROOT, another, true).await });
+    let wait = tokio::spawn(async move { waiter.set_lock(CX, Caller::ROOT, another, true).await });
     while names(&meta.take_calls()).last() != Some(&"set_lock") {
         tokio::task::yield_now().await;
     }
@@ -168,13 +168,13 @@ async fn a_lock_that_was_lost_with_its_session_keeps_its_descriptor_from_writing
     wait.abort();
     let eio = Err(FsErrno::Io.into());
     assert_eq!(
-        vfs.write(Transfer::at(fh, 0), WriteMode::default(), Bytes::from_static(b"x").into(), None).await.map(drop),
+        vfs.write(CX, Transfer::at(fh, 0), WriteMode::default(), Bytes::from_static(b"x").into(), None).await.map(drop),
         eio
     );
-    assert_eq!(vfs.fsync(fh).await, eio);
-    assert_eq!(vfs.fsync(other).await, Ok(()));
-    vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("it knows now");
-    assert_eq!(vfs.fsync(fh).await, Ok(()));
+    assert_eq!(vfs.fsync(CX, fh).await, eio);
+    assert_eq!(vfs.fsync(CX, other).await, Ok(()));
+    vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("it knows now");
+    assert_eq!(vfs.fsync(CX, fh).await, Ok(()));
 }
 
 /// The cluster is away for the first of these calls; who waited has closed the file when it is back.
@@ -190,13 +190,13 @@ async fn a_wait_that_nobody_answered_is_cancelled_by_the_close_however_late() {
         other => answer(other, true),
     });
     let (vfs, fh) = opened(&meta).await;
-    let asked = vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Exclusive), true).await;
+    let asked = vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Exclusive), true).await;
     assert!(matches!(asked, Err(ClientError::Unavailable(_))), "{asked:?}");
     vfs.close(fh.closed_by(OWNER)).await.expect("closes");
     vfs.release(fh).await.expect("releases");
     // The next to lock the file waits until that is done.
-    let next = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
-    vfs.set_lock(Caller::ROOT, request(next, pb::LockMode::Exclusive), false).await.expect("locks");
+    let next = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
+    vfs.set_lock(CX, Caller::ROOT, request(next, pb::LockMode::Exclusive), false).await.expect("locks");
     let told = names(&meta.take_calls());
     let told: Vec<_> = told.into_iter().filter(|name| name.contains("lock")).collect();
     let tries = ["set_lock", "cancel_lock", "cancel_lock", "cancel_lock"];
@@ -212,9 +212,9 @@ async fn a_request_that_nobody_answered_is_taken_back_without_a_close() {
         other => answer(other, true),
     });
     let (vfs, fh) = opened(&meta).await;
-    vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Exclusive), true).await.expect_err("nobody answers");
+    vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Exclusive), true).await.expect_err("nobody answers");
     vfs.locks.wait_for_releases(INO).await;
-    vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("unlocks");
+    vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("unlocks");
     vfs.close(fh.closed_by(OWNER)).await.expect("closes");
     assert_eq!(names(&meta.take_calls()), ["set_lock", "cancel_lock", "set_lock"]);
 }
@@ -232,9 +232,9 @@ async fn delegated() -> (Arc<FakeMeta>, Arc<Vfs<FakeMeta>>, Fh) {
         other => answer(other, true),
     });
     let vfs = vfs(&meta, VfsOptions { leases: true, ..VfsOptions::default() });
-    let fh = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
+    let fh = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
     tokio::spawn(pushes::run(vfs.clone()));
-    vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Shared), false).await.expect("locks");
+    vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Shared), false).await.expect("locks");
     meta.take_calls();
     (meta, vfs, fh)
 }
@@ -254,22 +254,22 @@ fn returned(calls: &[Call]) -> Vec<(bool, Vec<u64>)> {
 async fn a_delegated_file_costs_no_commit_until_it_is_recalled() {
     let (meta, vfs, fh) = delegated().await;
     let other = LockRequest { owner: OWNER + 1, ..request(fh, pb::LockMode::Shared) };
-    vfs.set_lock(Caller::ROOT, other, false).await.expect("both share it");
-    let upgrade = vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Exclusive), false).await;
+    vfs.set_lock(CX, Caller::ROOT, other, false).await.expect("both share it");
+    let upgrade = vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Exclusive), false).await;
     assert_eq!(upgrade, Err(FsErrno::Again.into()));
     assert_eq!(
         vfs.get_lock(request(fh, pb::LockMode::Exclusive)).await.expect("answers").map(|held| held.pid),
         Some(1)
     );
     vfs.close(fh.closed_by(OWNER + 1)).await.expect("closes");
-    vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Exclusive), false).await.expect("is free now");
+    vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Exclusive), false).await.expect("is free now");
     assert!(names(&meta.take_calls()).iter().all(|name| *name == "getattr"));
     recall(&meta);
     while meta.call_count() == 0 {
         tokio::task::yield_now().await;
     }
     assert_eq!(returned(&meta.take_calls()), [(false, vec![OWNER])]);
-    vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("unlocks");
+    vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("unlocks");
     assert_eq!(names(&meta.take_calls()), ["set_lock"], "the cluster decides");
 }
 
@@ -295,7 +295,7 @@ async fn who_waits_for_a_lock_waits_in_the_queue_of_the_cluster() {
     let (meta, vfs, fh) = delegated().await;
     let other = LockRequest { owner: OWNER + 1, ..request(fh, pb::LockMode::Exclusive) };
     let waiter = vfs.clone();
-    let wait = tokio::spawn(async move { waiter.set_lock(Caller::ROOT, other, true).await });
+    let wait = tokio::spawn(async move { waiter.set_lock(CX, Caller::ROOT, other, true).await });
     let asked = loop {
         tokio::time::sleep(Duration::from_millis(1)).await;
         if let Some(Call::Op(WireOp::SetLock(op))) = meta.take_calls().pop() {
@@ -312,7 +312,7 @@ async fn a_delegation_without_locks_is_returned_soon() {
     let (meta, vfs, fh) = delegated().await;
     tokio::time::sleep(Duration::from_secs(100)).await;
     assert_eq!(meta.call_count(), 0, "a lock is held");
-    vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("unlocks");
+    vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("unlocks");
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(returned(&meta.take_calls()), [(false, vec![])]);
 }
@@ -341,7 +341,7 @@ async fn next_return(meta: &FakeMeta) -> (bool, Vec<u64>) {
 #[tokio::test(start_paused = true)]
 async fn a_recall_waits_for_the_release_of_a_descriptor_that_was_just_closed() {
     let (meta, vfs, fh) = delegated().await;
-    vfs.set_lock(Caller::ROOT, flock(fh), false).await.expect("locks");
+    vfs.set_lock(CX, Caller::ROOT, flock(fh), false).await.expect("locks");
     vfs.close(fh.closed_by(OWNER)).await.expect("closes");
     recall(&meta);
     for _ in 0..50 {
@@ -358,7 +358,7 @@ async fn a_recall_waits_for_no_close_that_cannot_change_the_answer_and_the_next_
     use pb::LockMode::{Exclusive, Shared};
     for (mode, waits, closes_again) in [(Shared, false, false), (Exclusive, true, false), (Exclusive, false, true)] {
         let (meta, vfs, fh) = delegated().await;
-        vfs.set_lock(Caller::ROOT, LockRequest { mode: Shared, ..flock(fh) }, false).await.expect("locks");
+        vfs.set_lock(CX, Caller::ROOT, LockRequest { mode: Shared, ..flock(fh) }, false).await.expect("locks");
         vfs.close(fh.closed_by(OWNER)).await.expect("closes a duplicate");
         let wanted = pb::DelegatedLock { kind: pb::LockKind::Flock.into(), mode: mode.into(), ..Default::default() };
         send_recall(&meta, pb::RecallLocks { ino: INO, since: 50, wanted: Some(wanted), waits });
@@ -378,7 +378,7 @@ async fn a_close_takes_the_decision_about_its_lock_from_the_cluster() {
     let (meta, vfs, fh) = delegated().await;
     recall(&meta);
     assert_eq!(next_return(&meta).await, (false, vec![OWNER]));
-    vfs.set_lock(Caller::ROOT, flock(fh), false).await.expect("locks");
+    vfs.set_lock(CX, Caller::ROOT, flock(fh), false).await.expect("locks");
     vfs.close(fh.closed_by(OWNER)).await.expect("closes");
     vfs.close(fh.closed_by(OWNER)).await.expect("closes a duplicate");
     let asked = meta.take_calls();
@@ -397,8 +397,8 @@ async fn a_close_takes_the_decision_about_its_lock_from_the_cluster() {
 async fn the_first_close_after_a_hand_over_takes_the_decision_about_its_lock() {
     let meta = FakeMeta::new(|call| answer(call, true));
     let vfs = vfs(&meta, VfsOptions { leases: true, ..VfsOptions::default() });
-    let fh = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
-    vfs.set_lock(Caller::ROOT, flock(fh), false).await.expect("locks");
+    let fh = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
+    vfs.set_lock(CX, Caller::ROOT, flock(fh), false).await.expect("locks");
     meta.take_calls();
     vfs.fence.resume(&holdfast_notes::Found::default());
     vfs.close(fh.closed_by(OWNER)).await.expect("closes");
@@ -414,13 +414,13 @@ async fn who_shared_memory_under_a_lost_session_gets_no_more_locks() {
     let (vfs, fh) = opened(&meta).await;
     vfs.mappings.note(1, b"db-shm", INO);
     let byte = |fh, at| LockRequest { first: at, last: at, ..request(fh, pb::LockMode::Shared) };
-    vfs.set_lock(Caller::ROOT, byte(fh, 128), false).await.expect("attaches");
-    vfs.set_lock(Caller::ROOT, byte(fh, 124), false).await.expect("locks");
+    vfs.set_lock(CX, Caller::ROOT, byte(fh, 128), false).await.expect("attaches");
+    vfs.set_lock(CX, Caller::ROOT, byte(fh, 124), false).await.expect("locks");
     meta.session.store(2, Relaxed);
-    assert_eq!(vfs.set_lock(Caller::ROOT, byte(fh, 124), false).await, Err(FsErrno::Io.into()));
-    let anew = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
-    vfs.set_lock(Caller::ROOT, byte(anew, 128), false).await.expect("attaches");
-    vfs.set_lock(Caller::ROOT, byte(anew, 124), false).await.expect("locks");
+    assert_eq!(vfs.set_lock(CX, Caller::ROOT, byte(fh, 124), false).await, Err(FsErrno::Io.into()));
+    let anew = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
+    vfs.set_lock(CX, Caller::ROOT, byte(anew, 128), false).await.expect("attaches");
+    vfs.set_lock(CX, Caller::ROOT, byte(anew, 124), false).await.expect("locks");
 }
 
 #[tokio::test(start_paused = true)]
@@ -432,7 +432,7 @@ async fn a_lock_is_not_given_while_an_invalidation_could_hide_the_size_of_its_fi
     let follower = vfs.clone();
     tokio::spawn(async move { follower.pages.refresh(INO).await });
     tokio::time::sleep(long).await;
-    let mut lock = std::pin::pin!(vfs.set_lock(Caller::ROOT, request(fh, pb::LockMode::Exclusive), false));
+    let mut lock = std::pin::pin!(vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Exclusive), false));
     assert!(tokio::time::timeout(long, &mut lock).await.is_err());
     kernel.0.lock().pop().expect("pages are being dropped").send(()).expect("is awaited");
     lock.await.expect("locks");
@@ -443,9 +443,9 @@ async fn a_release_that_comes_after_the_next_lock_of_its_owner_leaves_that_lock(
     for kind in [LockKind::Flock, LockKind::Range] {
         let meta = FakeMeta::new(|call| answer(call, true));
         let (vfs, old) = opened(&meta).await;
-        let new = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
+        let new = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
         for fh in [old, new] {
-            vfs.set_lock(Caller::ROOT, LockRequest { kind, ..flock(fh) }, false).await.expect("locks");
+            vfs.set_lock(CX, Caller::ROOT, LockRequest { kind, ..flock(fh) }, false).await.expect("locks");
         }
         meta.take_calls();
         vfs.release(old).await.expect("releases");
@@ -467,25 +467,25 @@ async fn a_timeout_of_the_reclaim_loses_no_lock_and_the_reclaim_is_repeated() {
     });
     let (vfs, fh) = opened(&meta).await;
     tokio::spawn(pushes::run(vfs.clone()));
-    vfs.set_lock(Caller::ROOT, flock(fh), false).await.expect("locks");
+    vfs.set_lock(CX, Caller::ROOT, flock(fh), false).await.expect("locks");
     meta.take_calls();
     meta.session.store(2, Relaxed);
     meta.push.send(pb::Push { event: Some(Event::SessionLost(pb::SessionLost { session: 1 })) }).unwrap();
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(names(&meta.take_calls()), ["retake_locks", "retake_locks"]);
-    assert_eq!(vfs.fence.may_change(0).await, Ok(Some(2)));
+    assert_eq!(vfs.fence.may_change(CX, 0).await, Ok(Some(2)));
 }
 
 #[tokio::test]
 async fn a_lost_lock_is_never_converted_and_is_granted_again_only_after_an_error() {
     let meta = FakeMeta::new(|call| answer(call, true));
     let (vfs, fh) = opened(&meta).await;
-    let lock = async |mode| vfs.set_lock(Caller::ROOT, request(fh, mode), false).await;
+    let lock = async |mode| vfs.set_lock(CX, Caller::ROOT, request(fh, mode), false).await;
     lock(pb::LockMode::Shared).await.expect("locks");
     meta.session.store(2, Relaxed);
     assert_eq!(lock(pb::LockMode::Shared).await, Err(FsErrno::Io.into()));
     assert_eq!(lock(pb::LockMode::Exclusive).await, Err(FsErrno::Io.into()));
-    assert_eq!(vfs.fence.may_change(0).await, Err(FsErrno::Io.into()));
+    assert_eq!(vfs.fence.may_change(CX, 0).await, Err(FsErrno::Io.into()));
     lock(pb::LockMode::Shared).await.expect("locks again");
-    assert_eq!(vfs.fence.may_change(0).await, Ok(Some(2)));
+    assert_eq!(vfs.fence.may_change(CX, 0).await, Ok(Some(2)));
 }

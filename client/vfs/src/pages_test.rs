@@ -2,7 +2,7 @@
 
 use super::locks::LockKind;
 use super::locks::LockRequest;
-use super::test_meta::{Call, FakeMeta, SlowKernel, file_attr, say, say_attr, vfs};
+use super::test_meta::{CX, Call, FakeMeta, SlowKernel, file_attr, say, say_attr, vfs};
 use super::*;
 use bytes::Bytes;
 use holdfast_data::Scope;
@@ -39,8 +39,9 @@ impl Scene {
         let (vfs, kernel) = (vfs(&meta, VfsOptions::default()), SlowKernel::default());
         vfs.set_kernel_cache(Box::new(kernel.clone()));
         vfs.getattr(Caller::ROOT, INO).await.expect("looks up");
-        let fh = vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
+        let fh = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
         vfs.write(
+            CX,
             Transfer { route: Route::Pages, ..Transfer::at(fh, 0) },
             WriteMode::default(),
             Bytes::from_static(b"x").into(),
@@ -67,7 +68,7 @@ impl Scene {
     }
 
     async fn open_keeps_pages(&self) -> bool {
-        let opened = timeout(4 * LONG, self.vfs.open(Caller::ROOT, INO, Access::of_flags(libc::O_RDONLY))).await;
+        let opened = timeout(4 * LONG, self.vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDONLY))).await;
         assert_eq!(opened.is_ok(), self.kernel.0.lock().is_empty(), "it waits for a drop, and for nothing else");
         opened.is_ok_and(|opened| opened.expect("opens").keep_cache)
     }
@@ -75,7 +76,7 @@ impl Scene {
     async fn lock(&self) {
         let (kind, mode) = (LockKind::Range, pb::LockMode::Exclusive);
         let request = LockRequest { fh: self.fh, owner: 9, kind, mode, first: 0, last: 0, pid: 1 };
-        self.vfs.set_lock(Caller::ROOT, request, false).await.expect("locks");
+        self.vfs.set_lock(CX, Caller::ROOT, request, false).await.expect("locks");
     }
 
     async fn stat(&self) {
@@ -178,7 +179,7 @@ async fn files_whose_pages_cannot_be_dropped_do_not_delay_the_follower_of_others
     vfs.set_kernel_cache(Box::new(kernel.clone()));
     for ino in INO..INO + FILES_COUNT {
         vfs.getattr(Caller::ROOT, ino).await.expect("looks up");
-        vfs.open(Caller::ROOT, ino, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
+        vfs.open(CX, Caller::ROOT, ino, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     }
     version.store(2, Relaxed);
     let _ = timeout(Duration::from_secs(1), vfs.reader.clone().follow_open_files()).await;

@@ -2,11 +2,11 @@
 //! with the real state machine, in the crate `tests`.
 
 use crate::base::Base;
-use crate::{Access, FileHandle, KernelCache, KernelUse, LastByte, Vfs, VfsOptions};
+use crate::{Access, FileHandle, KernelCache, KernelUse, LastByte, RequestContext, Vfs, VfsOptions};
 use holdfast_blocks::object::LocalStore;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Data, DataConfig, testing};
-use holdfast_meta::{Answer, MetaApi};
+use holdfast_meta::{Answer, MetaApi, MutationContext};
 use holdfast_proto::pb::mutation::Op as WireOp;
 use holdfast_proto::pb::query::Ask as WireAsk;
 use holdfast_proto::{Ask, Op, pb};
@@ -15,6 +15,9 @@ use prost::Message;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{mpsc, oneshot};
+
+/// The tests have no kernel that could repeat or interrupt a request.
+pub const CX: RequestContext<'static> = RequestContext::NONE;
 
 /// A request of vfs.
 #[derive(Clone, Debug, PartialEq)]
@@ -77,8 +80,13 @@ impl FakeMeta {
 }
 
 impl MetaApi for FakeMeta {
-    async fn mutate<O: Op>(&self, _creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
-        holdfast_meta::pinned::check(self.session())?;
+    async fn mutate_in<O: Op>(
+        &self,
+        cx: MutationContext<'_>,
+        _creds: &pb::Creds,
+        op: O,
+    ) -> Result<Answer<O::Reply>, ClientError> {
+        cx.check_session(self.session())?;
         self.call(Call::Op(op.into_wire())).await
     }
 

@@ -1,6 +1,6 @@
 //! Unit tests of `Vfs` with scripted metadata: which requests it sends, in which order, and which it saves.
 
-use super::test_meta::{Call, FakeMeta, Said, SlowKernel, file_attr, say, say_attr, vfs};
+use super::test_meta::{CX, Call, FakeMeta, Said, SlowKernel, file_attr, say, say_attr, vfs};
 use super::*;
 use holdfast_data::Scope;
 use holdfast_proto::pb::DirEntry;
@@ -74,9 +74,13 @@ async fn every_entry_is_listed_once_whatever_the_buffer_takes() {
     let cookies = [10, 20, 30, 30, 30, 40, 50, 50, 60, 70, 80];
     let vfs = vfs(&directory(entries(&cookies)), VfsOptions::default());
     for room in 1..15 {
-        let names =
-            list(&vfs, vfs.opendir(Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens"), 0, room)
-                .await;
+        let names = list(
+            &vfs,
+            vfs.opendir(CX, Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens"),
+            0,
+            room,
+        )
+        .await;
         let expected: Vec<String> =
             [".", ".."].map(String::from).into_iter().chain((0..cookies.len()).map(|n| format!("n{n}"))).collect();
         assert_eq!(names, expected, "room {room}");
@@ -86,7 +90,7 @@ async fn every_entry_is_listed_once_whatever_the_buffer_takes() {
 #[tokio::test]
 async fn a_listing_goes_on_from_any_offset_it_ever_gave() {
     let vfs = vfs(&directory(entries(&[10, 20, 30, 40, 50])), VfsOptions::default());
-    let fh = vfs.opendir(Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
+    let fh = vfs.opendir(CX, Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     assert_eq!(list(&vfs, fh, 0, 3).await.len(), 7);
     assert_eq!(list(&vfs, fh, 30, 3).await, ["n3", "n4"]);
     assert_eq!(list(&vfs, fh, 2, 9).await, ["n0", "n1", "n2", "n3", "n4"]);
@@ -98,7 +102,7 @@ async fn a_listing_goes_on_from_any_offset_it_ever_gave() {
 async fn a_rewind_asks_the_server_again() {
     let meta = directory(entries(&[10, 20]));
     let vfs = vfs(&meta, VfsOptions::default());
-    let fh = vfs.opendir(Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
+    let fh = vfs.opendir(CX, Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     list(&vfs, fh, 0, 1).await;
     let first = meta.take_calls().len();
     list(&vfs, fh, 0, 1).await;
@@ -116,7 +120,7 @@ async fn dot_dot_of_the_mounts_root_is_the_root_itself() {
         };
         vfs.readdir(
             Caller::ROOT,
-            vfs.opendir(Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens"),
+            vfs.opendir(CX, Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens"),
             0,
             &mut fill,
         )
@@ -140,7 +144,8 @@ async fn attributes_that_waited_are_not_given_out() {
     });
     let vfs = vfs(&meta, VfsOptions { kernel_caches: true, ..VfsOptions::default() });
     assert_eq!(
-        list(&vfs, vfs.opendir(Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens"), 0, 3).await,
+        list(&vfs, vfs.opendir(CX, Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens"), 0, 3)
+            .await,
         [".", "..", "n0", "n1", "n2"]
     );
     let pages = meta.take_calls().iter().filter(|call| matches!(call, Call::Ask(WireAsk::Readdir(_)))).count();
@@ -152,7 +157,7 @@ async fn an_open_that_is_refused_is_not_counted() {
     let meta = FakeMeta::new(|_| refuse(FsErrno::Stale));
     let vfs = vfs(&meta, VfsOptions::default());
     let pushes = tokio::spawn(pushes::run(vfs.clone()));
-    assert_eq!(vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await, Err(FsErrno::Stale.into()));
+    assert_eq!(vfs.open(CX, Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await, Err(FsErrno::Stale.into()));
     assert!(!vfs.inodes.is_open(7));
     pushes.abort();
 }
@@ -166,7 +171,7 @@ async fn pages_are_kept_while_nobody_commits() {
     let mut kept = Vec::new();
     for _ in 0..3 {
         vfs.getattr(Caller::ROOT, 7).await.expect("looks up");
-        let opened = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
+        let opened = vfs.open(CX, Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
         kept.push(opened.keep_cache);
         vfs.release(opened.fh).await.expect("releases");
     }
@@ -180,7 +185,7 @@ async fn pages_are_not_kept_for_an_open_while_the_kernel_has_yet_to_drop_them_fo
         let (vfs, kernel) = (vfs(&meta, VfsOptions::default()), SlowKernel::default());
         vfs.set_kernel_cache(Box::new(kernel.clone()));
         vfs.getattr(Caller::ROOT, 7).await.expect("looks up");
-        let open = || vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY));
+        let open = || vfs.open(CX, Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY));
         let first = open().await.expect("opens");
         assert!(!first.keep_cache);
         if has_read {
@@ -200,7 +205,7 @@ async fn an_orphan_question_is_answered_with_what_is_open_and_the_last_close_rel
     });
     let vfs = vfs(&meta, VfsOptions::default());
     let pushes = tokio::spawn(pushes::run(vfs.clone()));
-    let opened = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
+    let opened = vfs.open(CX, Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     let ask = |through_index, inos| pb::Push {
         event: Some(pb::push::Event::Orphaned(pb::OrphanQuestion { through_index, inos, ..Default::default() })),
     };
@@ -224,7 +229,7 @@ async fn an_orphan_question_waits_for_creates_under_way() {
     let vfs = vfs(&meta, VfsOptions::default());
     let pushes = tokio::spawn(pushes::run(vfs.clone()));
     let question = pb::OrphanQuestion { through_index: 5, inos: vec![9], takes_news: true, inos_end: 0 };
-    let create = vfs.create(Caller::ROOT, 1, Bytes::from_static(b"f"), 0o644.into(), libc::O_RDWR);
+    let create = vfs.create(CX, Caller::ROOT, 1, Bytes::from_static(b"f"), 0o644.into(), libc::O_RDWR);
     let question = pb::Push { event: Some(pb::push::Event::Orphaned(question)) };
     // The question arrives while the reply of the create, which made inode 9, is on its way.
     let (created, ()) = tokio::join!(create, async { meta.push.send(question).expect("pushes") });
@@ -265,16 +270,16 @@ async fn a_read_only_mount_asks_nobody_before_it_refuses() {
     let (root, name) = (Caller::ROOT, || Bytes::from_static(b"f"));
     let place = || NameInDir { parent: 1, name: name() };
     let refused = Err(ClientError::Refused(FsErrno::ROFs));
-    assert_eq!(vfs.mkdir(root, 1, name(), 0.into()).await.map(drop), refused);
-    assert_eq!(vfs.create(root, 1, name(), 0.into(), 0).await.map(drop), refused);
-    assert_eq!(vfs.mknod(root, 1, name(), 0.into(), 0).await.map(drop), refused);
-    assert_eq!(vfs.symlink(root, 1, name(), name()).await.map(drop), refused);
-    assert_eq!(vfs.link(root, 1, 1, name()).await.map(drop), refused);
-    assert_eq!(vfs.unlink(root, NameInDir { parent: 1, name: name() }, None).await, refused);
-    assert_eq!(vfs.rmdir(root, 1, name()).await, refused);
-    assert_eq!(vfs.rename(root, place(), place(), 0, None).await, refused);
-    assert_eq!(vfs.setattr(root, 1, SetattrRequest::default()).await.map(drop), refused);
-    assert_eq!(vfs.open(root, 1, Access::of_flags(libc::O_RDWR)).await.map(drop), refused);
+    assert_eq!(vfs.mkdir(CX, root, 1, name(), 0.into()).await.map(drop), refused);
+    assert_eq!(vfs.create(CX, root, 1, name(), 0.into(), 0).await.map(drop), refused);
+    assert_eq!(vfs.mknod(CX, root, 1, name(), 0.into(), 0).await.map(drop), refused);
+    assert_eq!(vfs.symlink(CX, root, 1, name(), name()).await.map(drop), refused);
+    assert_eq!(vfs.link(CX, root, 1, 1, name()).await.map(drop), refused);
+    assert_eq!(vfs.unlink(CX, root, NameInDir { parent: 1, name: name() }, None).await, refused);
+    assert_eq!(vfs.rmdir(CX, root, 1, name()).await, refused);
+    assert_eq!(vfs.rename(CX, root, place(), place(), 0, None).await, refused);
+    assert_eq!(vfs.setattr(CX, root, 1, SetattrRequest::default()).await.map(drop), refused);
+    assert_eq!(vfs.open(CX, root, 1, Access::of_flags(libc::O_RDWR)).await.map(drop), refused);
     assert_eq!(meta.take_calls(), []);
 }
 
@@ -285,13 +290,16 @@ async fn bounds_are_checked_before_anybody_is_asked() {
     let (root, long) = (Caller::ROOT, || Bytes::from(vec![b'n'; 256]));
     let too_long = Err(ClientError::Refused(FsErrno::NameTooLong));
     assert_eq!(vfs.lookup(root, 1, long()).await.map(drop), too_long);
-    assert_eq!(vfs.create(root, 1, long(), 0.into(), 0).await.map(drop), too_long);
-    assert_eq!(vfs.symlink(root, 1, Bytes::from_static(b"l"), Bytes::from(vec![b't'; 4096])).await.map(drop), too_long);
+    assert_eq!(vfs.create(CX, root, 1, long(), 0.into(), 0).await.map(drop), too_long);
+    assert_eq!(
+        vfs.symlink(CX, root, 1, Bytes::from_static(b"l"), Bytes::from(vec![b't'; 4096])).await.map(drop),
+        too_long
+    );
     let huge = SetattrRequest { size: Some(u64::MAX), ..SetattrRequest::default() };
-    assert_eq!(vfs.setattr(root, 1, huge).await.map(drop), Err(FsErrno::FBig.into()));
+    assert_eq!(vfs.setattr(CX, root, 1, huge).await.map(drop), Err(FsErrno::FBig.into()));
     let place = || NameInDir { parent: 1, name: Bytes::from_static(b"f") };
     for flags in [3, 6, 8] {
-        assert_eq!(vfs.rename(root, place(), place(), flags, None).await, Err(FsErrno::Inval.into()));
+        assert_eq!(vfs.rename(CX, root, place(), place(), flags, None).await, Err(FsErrno::Inval.into()));
     }
     assert_eq!(meta.take_calls(), []);
 }
@@ -303,11 +311,11 @@ async fn a_create_that_found_a_file_checks_what_the_kernel_could_not() {
     let meta = FakeMeta::new(move |_| say(&existing));
     let vfs = vfs(&meta, VfsOptions::default());
     let stranger = Caller { uid: 6, gid: 6, ..Caller::ROOT };
-    let refused = vfs.create(stranger, 1, Bytes::from_static(b"f"), 0o644.into(), libc::O_WRONLY).await;
+    let refused = vfs.create(CX, stranger, 1, Bytes::from_static(b"f"), 0o644.into(), libc::O_WRONLY).await;
     assert_eq!(refused.map(drop), Err(FsErrno::Access.into()));
     assert!(!vfs.inodes.is_open(7), "a refused open is not counted");
     let owner = Caller { uid: 5, gid: 5, ..Caller::ROOT };
-    assert!(vfs.create(owner, 1, Bytes::from_static(b"f"), 0o644.into(), libc::O_WRONLY).await.is_ok());
+    assert!(vfs.create(CX, owner, 1, Bytes::from_static(b"f"), 0o644.into(), libc::O_WRONLY).await.is_ok());
 }
 
 #[tokio::test]
@@ -316,7 +324,7 @@ async fn a_setattr_that_changes_nothing_right_after_another_change_costs_no_comm
     let vfs = vfs(&meta, VfsOptions { leases: true, ..VfsOptions::default() });
     let mode = file_attr(7, 0, 1).mode;
     let commits = async |set: SetattrRequest| {
-        vfs.setattr(Caller::ROOT, 7, set).await.expect("sets");
+        vfs.setattr(CX, Caller::ROOT, 7, set).await.expect("sets");
         meta.take_calls().iter().filter(|call| matches!(call, Call::Op(_))).count()
     };
     let same = SetattrRequest { mode: Some(mode), uid: Some(0), ..SetattrRequest::default() };
@@ -339,7 +347,9 @@ async fn that_is_so_on_a_cluster_with_slow_disks_too() {
     let vfs = vfs(&meta, VfsOptions { leases: true, ..VfsOptions::default() });
     let mode = file_attr(7, 0, 1).mode;
     for mode in [mode ^ 1, mode] {
-        vfs.setattr(Caller::ROOT, 7, SetattrRequest { mode: Some(mode), ..Default::default() }).await.expect("sets");
+        vfs.setattr(CX, Caller::ROOT, 7, SetattrRequest { mode: Some(mode), ..Default::default() })
+            .await
+            .expect("sets");
     }
     assert_eq!(meta.take_calls().iter().filter(|call| matches!(call, Call::Op(_))).count(), 1);
 }
@@ -356,14 +366,14 @@ async fn the_data_times_owner_and_mode_that_tar_gives_a_file_take_one_round() {
         say_attr(*attr.lock())
     });
     let vfs = vfs(&meta, VfsOptions { leases: true, ..VfsOptions::default() });
-    let fh = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
-    vfs.write(Transfer::at(fh, 0), WriteMode::default(), Bytes::from_static(b"data").into(), None)
+    let fh = vfs.open(CX, Caller::ROOT, 7, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
+    vfs.write(CX, Transfer::at(fh, 0), WriteMode::default(), Bytes::from_static(b"data").into(), None)
         .await
         .expect("writes");
     let past = pb::TimeSpec { sec: 5, nsec: 6 };
     let commits = async |set: SetattrRequest| {
         vfs.inodes.stamped(7, Instant::now() + Duration::from_secs(60));
-        let shown = vfs.setattr(Caller::ROOT, 7, set).await.expect("sets");
+        let shown = vfs.setattr(CX, Caller::ROOT, 7, set).await.expect("sets");
         let count = meta.take_calls().iter().filter(|call| matches!(call, Call::Op(_))).count();
         assert!(shown.size == 4 && (count > 0 || shown.mtime == Some(past)), "{shown:?}");
         count
@@ -382,13 +392,13 @@ async fn times_that_were_refused_in_the_background_are_told_at_the_close() {
         _ => say_attr(file_attr(7, 4, 2)),
     });
     let vfs = vfs(&meta, VfsOptions::default());
-    let fh = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
-    vfs.write(Transfer::at(fh, 0), WriteMode::default(), Bytes::from_static(b"data").into(), None)
+    let fh = vfs.open(CX, Caller::ROOT, 7, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
+    vfs.write(CX, Transfer::at(fh, 0), WriteMode::default(), Bytes::from_static(b"data").into(), None)
         .await
         .expect("writes");
     let past = pb::TimeSpec { sec: 5, nsec: 6 };
     let set = SetattrRequest { mtime: Some(pb::SetTime { now: false, time: Some(past) }), ..Default::default() };
-    let shown = vfs.setattr(Caller::ROOT, 7, set).await.expect("waits for the data");
+    let shown = vfs.setattr(CX, Caller::ROOT, 7, set).await.expect("waits for the data");
     assert_eq!(shown.mtime, Some(past));
     assert_eq!(vfs.data.flusher.flush(Scope::File(7)).await, Err(FsErrno::Perm.into()));
     assert_eq!(vfs.close(fh.closed_by(0)).await, Err(FsErrno::Perm.into()));
@@ -400,21 +410,21 @@ async fn times_that_were_refused_in_the_background_are_told_at_the_close() {
 async fn a_loss_is_told_also_while_the_task_for_pushes_waits_for_something_else() {
     let meta = FakeMeta::new(|_| say_attr(file_attr(7, 4, 2)));
     let vfs = vfs(&meta, VfsOptions::default());
-    let open = async |flags| vfs.open(Caller::ROOT, 7, Access::of_flags(flags)).await.expect("opens").fh;
+    let open = async |flags| vfs.open(CX, Caller::ROOT, 7, Access::of_flags(flags)).await.expect("opens").fh;
     let lose = |ino| meta.lose.send(vec![ino]).expect("is heard");
     for flags in [libc::O_WRONLY, libc::O_RDONLY] {
         let fh = open(flags).await;
-        assert_eq!(vfs.fsync(fh).await, Ok(()));
+        assert_eq!(vfs.fsync(CX, fh).await, Ok(()));
         lose(7);
-        assert!(vfs.fsync(fh).await.is_err() && vfs.fsync(fh).await.is_err());
+        assert!(vfs.fsync(CX, fh).await.is_err() && vfs.fsync(CX, fh).await.is_err());
         vfs.release(fh).await.expect("releases");
     }
     let writer = open(libc::O_WRONLY).await;
     lose(7);
     assert!(vfs.close(writer.closed_by(0)).await.is_err());
     lose(1);
-    let dir = vfs.opendir(Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
-    assert!(vfs.fsync_dir(dir).await.is_err());
+    let dir = vfs.opendir(CX, Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
+    assert!(vfs.fsync_dir(CX, dir).await.is_err());
 }
 
 #[tokio::test]
@@ -426,11 +436,11 @@ async fn with_an_open_cache_the_second_open_asks_nobody_until_the_file_changes()
     let vfs = vfs(&meta, VfsOptions { open_cache: Duration::from_secs(60), ..VfsOptions::default() });
     let reading = Access::of_flags(libc::O_RDONLY);
     for _ in 0..3 {
-        vfs.open(Caller::ROOT, 7, reading).await.expect("opens");
+        vfs.open(CX, Caller::ROOT, 7, reading).await.expect("opens");
     }
     assert_eq!(meta.call_count(), 1);
     vfs.inodes.changed_elsewhere(7);
-    vfs.open(Caller::ROOT, 7, reading).await.expect("opens");
+    vfs.open(CX, Caller::ROOT, 7, reading).await.expect("opens");
     assert_eq!(meta.call_count(), 2);
 }
 
@@ -451,12 +461,12 @@ fn copying(step: u64, fails_at: u64) -> Arc<FakeMeta> {
 async fn a_copy_goes_on_in_steps_and_says_how_far_it_came() {
     for (fails_at, asked, copied) in [(1000, 70, Ok(70)), (1000, 500, Ok(100)), (60, 500, Ok(60)), (0, 5, Err(()))] {
         let vfs = vfs(&copying(30, fails_at), VfsOptions::default());
-        let source = vfs.open(Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await.expect("opens").fh;
-        let target = vfs.open(Caller::ROOT, 8, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
+        let source = vfs.open(CX, Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await.expect("opens").fh;
+        let target = vfs.open(CX, Caller::ROOT, 8, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
         let (from, to) = (Spot { fh: source, offset: 0 }, Spot { fh: target, offset: 5 });
-        let found = vfs.copy_file_range(Caller::ROOT, from, to, asked).await;
+        let found = vfs.copy_file_range(CX, Caller::ROOT, from, to, asked).await;
         assert_eq!(found.map_err(drop), copied, "{asked} bytes, refused at {fails_at}");
-        let other_way = vfs.copy_file_range(Caller::ROOT, to, from, 1).await;
+        let other_way = vfs.copy_file_range(CX, Caller::ROOT, to, from, 1).await;
         assert_eq!(other_way, Err(FsErrno::BadF.into()), "the target is open for reading only");
     }
 }

@@ -3,9 +3,9 @@
 use crate::{Errno, Error, Result, Volume};
 use bytes::Bytes;
 use holdfast_proto::pb;
-use holdfast_vfs::SetattrRequest;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
 use holdfast_vfs::path::Follow;
+use holdfast_vfs::{RequestContext, SetattrRequest};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -93,18 +93,18 @@ impl Volume {
         value: impl Into<Bytes>,
     ) -> Result<()> {
         let ino = self.ino_of(path.as_ref()).await?;
-        Ok(self.vfs().set_xattr(self.caller(), ino, bytes(name), value.into(), 0).await?)
+        Ok(self.vfs().set_xattr(RequestContext::NONE, self.caller(), ino, bytes(name), value.into(), 0).await?)
     }
 
     /// Removes one. ENODATA if the file has none of this name.
     pub async fn remove_xattr(&self, path: impl AsRef<Path>, name: impl AsRef<OsStr>) -> Result<()> {
         let ino = self.ino_of(path.as_ref()).await?;
-        Ok(self.vfs().remove_xattr(self.caller(), ino, bytes(name)).await?)
+        Ok(self.vfs().remove_xattr(RequestContext::NONE, self.caller(), ino, bytes(name)).await?)
     }
 
     /// Of the volume, or of the quota that counts this path if that has less room.
     pub async fn usage(&self, path: impl AsRef<Path>) -> Result<Usage> {
-        let found = self.vfs().statfs(self.caller(), self.ino_of(path.as_ref()).await?).await?;
+        let found = self.vfs().statfs(RequestContext::NONE, self.caller(), self.ino_of(path.as_ref()).await?).await?;
         let [bytes, free_bytes] = [found.blocks, found.blocks_free].map(|blocks| blocks * STATFS_BLOCK_BYTES);
         Ok(Usage { bytes, free_bytes, inodes: found.inodes, free_inodes: found.inodes_free })
     }
@@ -115,6 +115,6 @@ impl Volume {
 
     async fn set(&self, path: &Path, set: SetattrRequest) -> Result<()> {
         let ino = self.ino_of(path).await?;
-        Ok(self.vfs().setattr(self.caller(), ino, set).await.map(drop)?)
+        Ok(self.vfs().setattr(RequestContext::NONE, self.caller(), ino, set).await.map(drop)?)
     }
 }

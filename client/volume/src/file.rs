@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 use holdfast_proto::limits::COPY_BYTES_MAX;
 use holdfast_proto::pb::FileKind;
 use holdfast_vfs::path::Follow;
-use holdfast_vfs::{Access, AskedMode, Fh, SetattrRequest, Spot, Transfer, WriteMode};
+use holdfast_vfs::{Access, AskedMode, Fh, RequestContext, SetattrRequest, Spot, Transfer, WriteMode};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -176,7 +176,8 @@ impl Volume {
         let mut offset = 0;
         loop {
             let [from, to] = [&source, &target].map(|file| Spot { fh: file.open.fh, offset });
-            let copied = self.vfs().copy_file_range(self.caller(), from, to, COPY_BYTES_MAX).await;
+            let copied =
+                self.vfs().copy_file_range(RequestContext::NONE, self.caller(), from, to, COPY_BYTES_MAX).await;
             match copied.inspect_err(|_| target.leave_unfinished())? {
                 0 => return source.close().await.and(target.close().await).map(|()| offset),
                 done => offset += done,
@@ -204,7 +205,11 @@ impl Volume {
                 let at = self.last_name(path).await?;
                 let mode =
                     AskedMode { mode: options.mode.unwrap_or(0o666), umask: options.mode.map_or(self.umask(), |_| 0) };
-                return match vfs.create(caller, at.parent, at.name, mode, flags).await.map_err(Error::from) {
+                return match vfs
+                    .create(RequestContext::NONE, caller, at.parent, at.name, mode, flags)
+                    .await
+                    .map_err(Error::from)
+                {
                     Ok((attr, opened)) => Ok(File::new(self, attr.ino, opened.fh, access)),
                     // A link that leads nowhere.
                     Err(Error::Refused(Errno::Stale)) if self.read_link(path).await.is_ok() => Err(Errno::NoEnt.into()),
@@ -219,7 +224,8 @@ impl Volume {
             FileKind::Directory => return Err(Errno::IsDir.into()),
             _ => return Err(Errno::NxIo.into()),
         }
-        let file = File::new(self, found.ino, vfs.open(caller, found.ino, access).await?.fh, access);
+        let file =
+            File::new(self, found.ino, vfs.open(RequestContext::NONE, caller, found.ino, access).await?.fh, access);
         if options.truncate {
             file.set_len(0).await?;
         }
@@ -285,7 +291,7 @@ impl File {
         }
         let set =
             SetattrRequest { size: Some(len), by_handle: true, lacks_fsetid: caller.uid != 0, ..Default::default() };
-        Ok(vfs.setattr(caller, self.open.ino, set).await.map(drop)?)
+        Ok(vfs.setattr(RequestContext::NONE, caller, self.open.ino, set).await.map(drop)?)
     }
 
     /// The attributes as they are now. The file need not have a name any more.
@@ -297,7 +303,7 @@ impl File {
     /// Returns when the data, and all that this client did before, is durable in the store and in the cluster.
     pub async fn sync(&self) -> Result<()> {
         self.stream.written(&self.open).await?;
-        Ok(self.open.volume.parts()?.0.fsync(self.open.fh).await?)
+        Ok(self.open.volume.parts()?.0.fsync(RequestContext::NONE, self.open.fh).await?)
     }
 
     /// Saves the data, and closes the file. Without [`Options::writeback`](crate::Options::writeback) it is durable
@@ -379,6 +385,7 @@ impl Open {
                 .volume
                 .vfs()
                 .write(
+                    RequestContext::NONE,
                     Transfer::at(self.fh, offset),
                     WriteMode { appends: self.access.appends, syncs: false },
                     step.into(),

@@ -1,7 +1,7 @@
 //! Options: which volume is opened, and how.
 
-use crate::{Error, Past, Result};
 use crate::layers::{DiskSetup, Purpose, Setup};
+use crate::{Error, Past, Result};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::group::GroupConfig;
 use holdfast_common::error::ClientError;
@@ -11,8 +11,8 @@ use holdfast_meta::renewal;
 use holdfast_meta::token::Token;
 use holdfast_meta::url::{CLUSTER_ENV, META_ENV, MetaUrl};
 use holdfast_proto::limits;
-use holdfast_vfs::{Caller, Jobs};
 use holdfast_vfs::atimes::AtimePolicy;
+use holdfast_vfs::{Caller, Jobs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

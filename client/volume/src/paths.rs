@@ -1,12 +1,12 @@
 //! What a volume does with paths. On a mount, the kernel does this part.
 
-use bytes::Bytes;
 use crate::{Errno, Error, Metadata, ReadDir, Result, Volume};
+use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, FileKind};
-use holdfast_vfs::{AskedMode, NameInDir};
 use holdfast_vfs::path::{self, Follow};
 use holdfast_vfs::permissions::{R_OK, X_OK};
+use holdfast_vfs::{AskedMode, NameInDir, RequestContext};
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
@@ -98,13 +98,13 @@ impl Volume {
     /// Removes a name that is not a directory's. Whoever has the file open keeps it until the close.
     pub async fn remove_file(&self, path: impl AsRef<Path>) -> Result<()> {
         let at = self.existing_name(path.as_ref()).await?;
-        Ok(self.vfs().unlink(self.caller(), at, None).await?)
+        Ok(self.vfs().unlink(RequestContext::NONE, self.caller(), at, None).await?)
     }
 
     /// Removes an empty directory.
     pub async fn remove_dir(&self, path: impl AsRef<Path>) -> Result<()> {
         let at = self.existing_name(path.as_ref()).await?;
-        Ok(self.vfs().rmdir(self.caller(), at.parent, at.name).await?)
+        Ok(self.vfs().rmdir(RequestContext::NONE, self.caller(), at.parent, at.name).await?)
     }
 
     /// Removes a directory with all that is in it, or a snapshot. Follows no symbolic link in it.
@@ -113,7 +113,13 @@ impl Volume {
         if self.vfs().lookup(self.caller(), at.parent, at.name.clone()).await?.kind() != FileKind::Directory {
             return Err(Errno::NotDir.into());
         }
-        while !self.parts()?.0.remove_tree(self.caller(), at.parent, at.name.clone()).await?.is_done {}
+        while !self
+            .parts()?
+            .0
+            .remove_tree(RequestContext::NONE, self.caller(), at.parent, at.name.clone())
+            .await?
+            .is_done
+        {}
         Ok(())
     }
 
@@ -141,20 +147,20 @@ impl Volume {
             return Err(Errno::NotDir.into());
         }
         let (from, to) = (self.existing_name(from).await?, self.last_name(to).await?);
-        Ok(self.vfs().rename(self.caller(), from, to, flags, None).await?)
+        Ok(self.vfs().rename(RequestContext::NONE, self.caller(), from, to, flags, None).await?)
     }
 
     /// Gives a file one more name.
     pub async fn hard_link(&self, original: impl AsRef<Path>, link: impl AsRef<Path>) -> Result<()> {
         let file = self.find(original.as_ref(), Follow::AllButLast).await?;
         let at = self.last_name(link.as_ref()).await?;
-        Ok(self.vfs().link(self.caller(), file.ino, at.parent, at.name).await.map(drop)?)
+        Ok(self.vfs().link(RequestContext::NONE, self.caller(), file.ino, at.parent, at.name).await.map(drop)?)
     }
 
     /// Makes a symbolic link that leads to `target`.
     pub async fn symlink(&self, target: impl AsRef<Path>, link: impl AsRef<Path>) -> Result<()> {
         let (target, at) = (Bytes::copy_from_slice(bytes(target.as_ref())), self.last_name(link.as_ref()).await?);
-        Ok(self.vfs().symlink(self.caller(), at.parent, at.name, target).await.map(drop)?)
+        Ok(self.vfs().symlink(RequestContext::NONE, self.caller(), at.parent, at.name, target).await.map(drop)?)
     }
 
     /// Where a symbolic link leads.
@@ -188,7 +194,7 @@ impl Volume {
         let (source, at) = (self.find(from, Follow::All).await?, self.last_name(to).await?);
         let (op, mut id) = (pb::BeginCloneOp { ino: source.ino, parent: at.parent, name: at.name, read_only }, 0);
         loop {
-            match self.parts()?.0.clone_tree(self.caller(), op.clone(), id).await {
+            match self.parts()?.0.clone_tree(RequestContext::NONE, self.caller(), op.clone(), id).await {
                 Ok(step) if step.is_whole => return Ok(step.count),
                 Ok(step) => id = step.id,
                 Err(ClientError::Refused(Errno::Busy)) if id == 0 => tokio::time::sleep(BUSY_PAUSE).await,
@@ -199,7 +205,7 @@ impl Volume {
 
     async fn make_dir(&self, at: NameInDir) -> Result<()> {
         let mode = AskedMode { mode: 0o777, umask: self.umask() };
-        Ok(self.vfs().mkdir(self.caller(), at.parent, at.name, mode).await.map(drop)?)
+        Ok(self.vfs().mkdir(RequestContext::NONE, self.caller(), at.parent, at.name, mode).await.map(drop)?)
     }
 
     pub(crate) async fn find(&self, path: &Path, follow: Follow) -> Result<pb::Attr> {

@@ -11,8 +11,8 @@ use dav_server::fs::*;
 use futures::future::{BoxFuture, ready};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use holdfast_common::error::ClientError;
-use holdfast_proto::FsErrno;
-use holdfast_proto::pb;
+use holdfast_proto::{FsErrno, pb};
+use holdfast_vfs::RequestContext;
 use hyper::StatusCode;
 use std::sync::Arc;
 
@@ -53,14 +53,14 @@ impl DavFileSystem for View {
             {
                 asked.mode = mode_of_copy(&self.find([from, below].concat()).await?);
             }
-            self.tree.vfs.mkdir(self.tree.user, at.parent, at.name, asked).await.map(drop)
+            self.tree.vfs.mkdir(RequestContext::NONE, self.tree.user, at.parent, at.name, asked).await.map(drop)
         })
     }
 
     fn remove_dir<'a>(&'a self, path: &'a DavPath) -> FsFuture<'a, ()> {
         self.run(async move {
             let at = self.place(names(path)).await?;
-            self.tree.vfs.rmdir(self.tree.user, at.parent, at.name).await
+            self.tree.vfs.rmdir(RequestContext::NONE, self.tree.user, at.parent, at.name).await
         })
     }
 
@@ -70,7 +70,7 @@ impl DavFileSystem for View {
                 return Ok(());
             }
             let at = self.place(names(path)).await?;
-            self.tree.vfs.unlink(self.tree.user, at, None).await
+            self.tree.vfs.unlink(RequestContext::NONE, self.tree.user, at, None).await
         })
     }
 
@@ -78,7 +78,7 @@ impl DavFileSystem for View {
         self.run(async move {
             let flags = if self.overwrites { 0 } else { libc::RENAME_NOREPLACE };
             let (from, to) = (self.place(names(from)).await?, self.place(names(to)).await?);
-            self.tree.vfs.rename(self.tree.user, from, to, flags, None).await
+            self.tree.vfs.rename(RequestContext::NONE, self.tree.user, from, to, flags, None).await
         })
     }
 
@@ -116,7 +116,7 @@ impl DavFileSystem for View {
 
     fn get_quota(&self) -> FsFuture<'_, (u64, Option<u64>)> {
         self.run(async move {
-            let usage = self.tree.vfs.statfs(CALLER, self.root).await?;
+            let usage = self.tree.vfs.statfs(RequestContext::NONE, CALLER, self.root).await?;
             let bytes = |blocks: u64| blocks * holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
             Ok((bytes(usage.blocks - usage.blocks_free), Some(bytes(usage.blocks))))
         })

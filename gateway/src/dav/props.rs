@@ -1,14 +1,15 @@
 //! The properties that clients of WebDAV give a file. One extended attribute has them all, so a patch is one step.
 
+use super::view::{View, names};
 use crate::object_info;
 use crate::tree::CALLER;
 use dav_server::davpath::DavPath;
 use dav_server::fs::DavProp;
 use holdfast_common::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
+use holdfast_vfs::RequestContext;
 use holdfast_vfs::permissions::R_OK;
 use hyper::StatusCode;
-use super::view::{View, names};
 
 const XATTR: &str = "user.webdav";
 
@@ -62,6 +63,7 @@ impl View {
         self.tree
             .vfs
             .set_xattr(
+                RequestContext::NONE,
                 self.tree.user,
                 attr.ino,
                 XATTR.into(),
@@ -79,7 +81,7 @@ impl View {
             if name != object_info::XATTR
                 && !object_info::OF_CONTENTS.iter().any(|one| Some(one.as_bytes()) == metadata)
             {
-                self.tree.vfs.set_xattr(CALLER, to, name, value, 0).await?;
+                self.tree.vfs.set_xattr(RequestContext::NONE, CALLER, to, name, value, 0).await?;
             }
         }
         Ok(())

@@ -5,7 +5,7 @@ use super::view::View;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
-use holdfast_vfs::SetattrRequest;
+use holdfast_vfs::{RequestContext, SetattrRequest};
 use xmltree::Element;
 
 const MICROSOFT: &str = "urn:schemas-microsoft-com:";
@@ -60,11 +60,19 @@ impl View {
     pub async fn set_times(&self, names: Vec<Bytes>, times: Times) -> Result<(), ClientError> {
         let (ino, vfs) = (self.find(names).await?.ino, &self.tree.vfs);
         if let Some(created) = times.created {
-            vfs.set_xattr(self.tree.user, ino, CREATED.into(), created.to_string().into(), 0).await?;
+            vfs.set_xattr(RequestContext::NONE, self.tree.user, ino, CREATED.into(), created.to_string().into(), 0)
+                .await?;
         }
         let set = |time: Option<i64>| time.map(|sec| pb::SetTime { now: false, time: Some(spec(sec)) });
         let (atime, mtime) = (set(times.accessed), set(times.modified));
-        vfs.setattr(self.tree.user, ino, SetattrRequest { atime, mtime, ..SetattrRequest::default() }).await.map(drop)
+        vfs.setattr(
+            RequestContext::NONE,
+            self.tree.user,
+            ino,
+            SetattrRequest { atime, mtime, ..SetattrRequest::default() },
+        )
+        .await
+        .map(drop)
     }
 
     /// The attributes with the time of creation that Windows has set.

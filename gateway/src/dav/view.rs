@@ -1,8 +1,8 @@
 //! The files of an account as one request of WebDAV sees them, and their attributes.
 
-use bytes::Bytes;
-use crate::{keys, object_info};
 use crate::tree::{CALLER, LIST_OK, Tree, or_none, place};
+use crate::{keys, object_info};
+use bytes::Bytes;
 use dav_server::davpath::DavPath;
 use dav_server::fs::{DavMetaData, FsError, FsFuture, FsResult};
 use futures::{FutureExt, TryStreamExt};

@@ -9,6 +9,7 @@ use crate::token::Token;
 use crate::tree::{CALLER, DIR_MODE, place};
 use holdfast_common::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
+use holdfast_vfs::RequestContext;
 use s3s::dto::*;
 use s3s::path::check_bucket_name;
 use s3s::{S3Result, s3_error};
@@ -89,7 +90,7 @@ impl Gateway<'_> {
         }
         let (tree, at) = (&self.tree, place(self.root, &Key::parse(&input.bucket)?.name));
         let is_gone = async {
-            match tree.vfs.rmdir(tree.user, at.parent, at.name.clone()).await {
+            match tree.vfs.rmdir(RequestContext::NONE, tree.user, at.parent, at.name.clone()).await {
                 // Directories of mounts stay without their keys.
                 Err(ClientError::Refused(FsErrno::NotEmpty)) => {
                     Ok(!tree.has_keys(bucket, KEY_BYTES_MAX).await? && tree.clear(&at).await?)

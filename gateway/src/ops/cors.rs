@@ -6,6 +6,7 @@ use crate::cors;
 use crate::tree::Tree;
 use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
+use holdfast_vfs::RequestContext;
 use s3s::dto::*;
 use s3s::{S3Result, s3_error};
 
@@ -26,12 +27,21 @@ impl Gateway<'_> {
 
     pub async fn put_cors(&self, input: PutBucketCorsInput) -> S3Result<PutBucketCorsOutput> {
         let (bucket, xml) = (self.bucket(&input.bucket).await?, cors::encode(&input.cors_configuration)?);
-        self.tree.vfs.set_xattr(self.tree.user, bucket, XATTR.into(), xml.into(), 0).await.map_err(failure)?;
+        self.tree
+            .vfs
+            .set_xattr(RequestContext::NONE, self.tree.user, bucket, XATTR.into(), xml.into(), 0)
+            .await
+            .map_err(failure)?;
         Ok(PutBucketCorsOutput::default())
     }
 
     pub async fn delete_cors(&self, input: DeleteBucketCorsInput) -> S3Result<DeleteBucketCorsOutput> {
-        match self.tree.vfs.remove_xattr(self.tree.user, self.bucket(&input.bucket).await?, XATTR.into()).await {
+        match self
+            .tree
+            .vfs
+            .remove_xattr(RequestContext::NONE, self.tree.user, self.bucket(&input.bucket).await?, XATTR.into())
+            .await
+        {
             Ok(()) | Err(ClientError::Refused(FsErrno::NoData)) => Ok(DeleteBucketCorsOutput::default()),
             Err(error) => Err(failure(error)),
         }

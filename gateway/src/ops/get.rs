@@ -1,5 +1,7 @@
 //! Get and head: an object with its headers, or a part of it. Both belong to one version of one file.
 
+use super::gateway::Gateway;
+use super::{ATTEMPTS_MAX, Conditions, failure, http_date};
 use crate::checksum::ObjectChecksum;
 use crate::file::File;
 use crate::keys::Key;
@@ -10,10 +12,8 @@ use holdfast_daemon::task;
 use holdfast_proto::pb;
 use holdfast_vfs::permissions::R_OK;
 use hyper::header::{self, HeaderMap};
-use s3s::{S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
 use s3s::dto::*;
-use super::{ATTEMPTS_MAX, Conditions, failure, http_date};
-use super::gateway::Gateway;
+use s3s::{S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 

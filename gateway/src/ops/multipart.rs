@@ -12,6 +12,7 @@ use crate::tree::{CALLER, fresh_name, place};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use holdfast_proto::pb;
+use holdfast_vfs::RequestContext;
 use s3s::dto::*;
 use s3s::{S3Response, S3Result, s3_error};
 use std::collections::BTreeMap;
@@ -70,7 +71,12 @@ impl Gateway<'_> {
             ObjectInfo { key: Some(format!("{}/{}", input.bucket, input.key)), root: self.scope(), ..info_of!(input)? };
         let info = self.with_checksum(ObjectInfo { uid: Some(self.tree.user.uid), ..info })?;
         let (all, id) = (self.tree.make_own("uploads").await.map_err(failure)?, fresh_name());
-        let dir = self.tree.vfs.mkdir(CALLER, all, id.clone().into(), 0o700.into()).await.map_err(failure)?;
+        let dir = self
+            .tree
+            .vfs
+            .mkdir(RequestContext::NONE, CALLER, all, id.clone().into(), 0o700.into())
+            .await
+            .map_err(failure)?;
         self.tree.tell(dir.ino, &info).await.map_err(failure)?;
         Ok(CreateMultipartUploadOutput {
             bucket: Some(input.bucket),

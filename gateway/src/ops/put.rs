@@ -1,5 +1,7 @@
 //! Put: an object appears whole, with its headers, or not at all. Of several puts with the same condition, one wins.
 
+use super::gateway::Gateway;
+use super::{ATTEMPTS_MAX, failure, info_of, with_sums};
 use crate::digest::{Digest, Digested, Said};
 use crate::file::{File, Replaces, version_of};
 use crate::keys::Key;
@@ -8,10 +10,8 @@ use crate::tree::{CALLER, or_none, place};
 use futures::StreamExt;
 use holdfast_vfs::permissions::W_OK;
 use hyper::header::{ETAG, HeaderMap};
-use s3s::{S3Response, S3Result, s3_error};
 use s3s::dto::*;
-use super::{ATTEMPTS_MAX, failure, info_of, with_sums};
-use super::gateway::Gateway;
+use s3s::{S3Response, S3Result, s3_error};
 
 impl Gateway<'_> {
     /// Checks the conditions. Returns what the cluster must still find at the rename.

@@ -13,6 +13,7 @@ use crc_fast::CrcAlgorithm;
 use futures::TryStreamExt;
 use holdfast_common::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
+use holdfast_vfs::RequestContext;
 use hyper::{StatusCode, header};
 use percent_encoding::percent_decode_str;
 use s3s::crypto::{Checksum as _, Sha256};
@@ -88,7 +89,7 @@ async fn remove_old_records(tree: &Tree) -> Result<(), ClientError> {
     let mut entries = pin!(tree.entries(all, true));
     while let Some(entry) = entries.try_next().await? {
         if entry.attr.is_some_and(|attr| object_info::time(attr.mtime).elapsed().is_ok_and(|age| age > TOKEN_AGE_MAX)) {
-            or_none(tree.vfs.rmdir(CALLER, all, entry.name).await)?;
+            or_none(tree.vfs.rmdir(RequestContext::NONE, CALLER, all, entry.name).await)?;
         }
     }
     Ok(())
@@ -209,7 +210,7 @@ impl Gateway<'_> {
                 let old = self.tree.walk(bucket, &from.dirs).await?.ok_or(FsErrno::NoEnt)?;
                 let new = self.tree.make_dirs(bucket, &to.dirs).await?;
                 let (from, to) = (place(old, &from.name), place(new, &to.name));
-                self.tree.vfs.rename(self.tree.user, from, to, flags, Some(condition)).await
+                self.tree.vfs.rename(RequestContext::NONE, self.tree.user, from, to, flags, Some(condition)).await
             };
             let error = match or_none(moved.await) {
                 Ok(None) if !self.holds(bucket, [(from, condition.source), (to, condition.target)]).await? => {
@@ -288,6 +289,6 @@ impl Gateway<'_> {
         let at = place(self.tree.make_own(TOKENS).await?, &token.to_owned().into());
         let (dir, _) = self.service.tree.make_dir(at, OWN_MODE).await?;
         let value = serde_json::to_vec(record).unwrap_or_default();
-        self.tree.vfs.set_xattr(CALLER, dir.ino, XATTR.into(), value.into(), 0).await
+        self.tree.vfs.set_xattr(RequestContext::NONE, CALLER, dir.ino, XATTR.into(), value.into(), 0).await
     }
 }

@@ -1,12 +1,12 @@
 //! The tags of objects. A change of tags keeps the ETag and the time of the object. No rule depends on them.
 
-use holdfast_vfs::permissions::W_OK;
-use s3s::{S3Result, s3_error};
-use s3s::dto::*;
-use std::collections::BTreeMap;
-use super::{Conditions, failure};
 use super::gateway::Gateway;
 use super::get::Found;
+use super::{Conditions, failure};
+use holdfast_vfs::permissions::W_OK;
+use s3s::dto::*;
+use s3s::{S3Result, s3_error};
+use std::collections::BTreeMap;
 
 /// The limits of S3, in tags and characters.
 const TAGS_MAX: usize = 10;

@@ -7,11 +7,12 @@ use bytes::Bytes;
 use holdfast_blocks::object::{Body, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
 use holdfast_data::{DataConfig, testing};
-use holdfast_meta::{Answer, MetaApi};
+use holdfast_meta::{Answer, MetaApi, MutationContext};
 use holdfast_proto::version::levels;
 use holdfast_proto::{Ask, Op, pb, session_key};
 use holdfast_rules::apply::{self, Verdict};
-use holdfast_rules::store::{KvCommit, mem_store::MemStore};
+use holdfast_rules::store::KvCommit;
+use holdfast_rules::store::mem_store::MemStore;
 use parking_lot::Mutex;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -113,7 +114,12 @@ impl LocalMeta {
 }
 
 impl MetaApi for LocalMeta {
-    async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
+    async fn mutate_in<O: Op>(
+        &self,
+        _cx: MutationContext<'_>,
+        creds: &pb::Creds,
+        op: O,
+    ) -> Result<Answer<O::Reply>, ClientError> {
         let mut state = self.state.lock();
         state.seq += 1;
         let (session, seq) = (self.session, state.seq);

@@ -264,8 +264,18 @@ impl<M: MetaApi> Fs for OpsFs<M> {
         let file = self.data.open(&attr);
         runtime().block_on(async {
             let by = WrittenBy::Call { kill_priv: self.user.uid != 0, process: 0 };
-            let result =
-                self.data.writer.write(&file, Some(offset), Bytes::copy_from_slice(data).into(), by).await.map(drop);
+            let result = self
+                .data
+                .writer
+                .write(
+                    holdfast_meta::MutationContext::NONE,
+                    &file,
+                    Some(offset),
+                    Bytes::copy_from_slice(data).into(),
+                    by,
+                )
+                .await
+                .map(drop);
             let flushed = self.data.flush(&file).await;
             self.data.release(file).await;
             result.and(flushed.map(|_| ())).map_err(errno)

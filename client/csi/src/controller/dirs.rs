@@ -6,7 +6,7 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::pages::Pages;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, Op, pb};
-use holdfast_vfs::Caller;
+use holdfast_vfs::{Caller, RequestContext};
 use std::time::Duration;
 
 /// The driver's own directory in a Holdfast volume. Only root may enter it, and no claim is in it.
@@ -71,7 +71,10 @@ pub async fn list(tree: &Tree, ino: u64) -> Result<Vec<(String, pb::Attr)>, Clie
 pub async fn clone(tree: &Tree, ino: u64, (parent, name): Place<'_>, read_only: bool) -> Result<u64, ClientError> {
     let (op, mut id) = (pb::BeginCloneOp { ino, parent, name: wire(name), read_only }, 0);
     loop {
-        match unless(FsErrno::Busy, tree.volume.layers().vfs.clone_tree(Caller::ROOT, op.clone(), id).await)? {
+        match unless(
+            FsErrno::Busy,
+            tree.volume.layers().vfs.clone_tree(RequestContext::NONE, Caller::ROOT, op.clone(), id).await,
+        )? {
             Some(reply) if reply.is_whole => return Ok(reply.id),
             Some(reply) => id = reply.id,
             None => tokio::time::sleep(BUSY_PAUSE).await,

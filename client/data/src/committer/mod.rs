@@ -21,7 +21,7 @@ use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::cancellation::Cancellation;
-use holdfast_meta::{MetaApi, await_next_session, own_creds, pinned};
+use holdfast_meta::{MetaApi, MutationContext, await_next_session, own_creds};
 use holdfast_notes::kinds::{COMMIT, Late};
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::features::Feature;
@@ -30,8 +30,7 @@ use merge::{Merge, Merger};
 use parking_lot::Mutex;
 use renewal::{Reclaim, Renewer};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedMutexGuard;
 
@@ -220,7 +219,8 @@ impl<M: MetaApi> Committer<M> {
             self.merger.prepare(inode, &batch, &mut merge).await?;
             // The next process of the mount finds the answer by the inode. It stays until the notes say what follows.
             let request = self.files.notes().request(COMMIT + inode.ino, false);
-            match request.run(pinned::to(Some(session), self.commit(inode, &batch, &merge, kill_priv))).await {
+            let cx = MutationContext { request: Some(&request), session: Some(session), cancellation: None };
+            match self.commit(cx, inode, &batch, &merge, kill_priv).await {
                 Ok(Some(attr)) => {
                     last = Some(attr);
                     merge = Merge::default();
@@ -233,20 +233,28 @@ impl<M: MetaApi> Committer<M> {
     }
 
     /// None: the commit has not happened, and must be sent again.
-    async fn commit(self: &Arc<Self>, inode: &Arc<Inode>, batch: &Batch, merge: &Merge, kill_priv: bool) -> Committed {
+    async fn commit(
+        self: &Arc<Self>,
+        cx: MutationContext<'_>,
+        inode: &Arc<Inode>,
+        batch: &Batch,
+        merge: &Merge,
+        kill_priv: bool,
+    ) -> Committed {
         let cancellation = Cancellation::default();
+        let cx = MutationContext { cancellation: Some(&cancellation), ..cx };
         let op = self.commit_op(inode, batch, merge, kill_priv, &cancellation)?;
         let size_before = inode.state.lock().size;
         let _choice = TimeChoice(inode);
         crash_point(Point::CommitBegin);
         let is_conditional = op.is_late;
         let again = pb::CommitWriteOp { is_accepted: true, ..op.clone() };
-        let mut answer = cancellation.scope(self.meta.commit(op)).await;
+        let mut answer = self.meta.commit(cx, op).await;
         // The refusal tells this mount to accept no more.
         if answer.as_ref().is_err_and(is_lack_of_room) {
             self.was_short.store(true, Relaxed);
             if self.trusts_writers.load(Relaxed) {
-                answer = Box::pin(cancellation.scope(self.meta.commit(again))).await;
+                answer = Box::pin(self.meta.commit(cx, again)).await;
             }
         }
         match answer {

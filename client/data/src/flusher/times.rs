@@ -7,7 +7,7 @@ use futures::future::join;
 use holdfast_common::error::ClientError;
 use holdfast_meta::cancellation::Cancellation;
 use holdfast_meta::cork::corked;
-use holdfast_meta::{Answer, MetaApi, await_next_session, pinned};
+use holdfast_meta::{Answer, MetaApi, MutationContext, await_next_session};
 use holdfast_proto::pb;
 use std::pin::pin;
 use std::sync::Arc;
@@ -98,8 +98,8 @@ impl<M: MetaApi> Flusher<M> {
             state.times.as_ref().filter(|waiting| *waiting == times)?;
             state.times_in_flight.insert(Cancellation::default()).clone()
         };
-        let set = self.meta.mutate(&times.creds, times.clone().into_op(inode.ino));
-        let answer = cancellation.scope(pinned::to(Some(session), set)).await;
+        let cx = MutationContext { request: None, session: Some(session), cancellation: Some(&cancellation) };
+        let answer = self.meta.mutate_in(cx, &times.creds, times.clone().into_op(inode.ino)).await;
         inode.state.lock().times_in_flight = None;
         (!cancellation.is_cancelled()).then_some(answer)
     }

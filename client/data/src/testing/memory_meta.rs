@@ -3,7 +3,7 @@
 
 use crate::layout::{overlap, range_of};
 use holdfast_common::error::ClientError;
-use holdfast_meta::{Answer, MetaApi};
+use holdfast_meta::{Answer, MetaApi, MutationContext};
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::{Ask, FsErrno, Op, pb, slice_id};
 use parking_lot::Mutex;
@@ -199,7 +199,12 @@ fn decode<R: Message + Default>(bytes: &[u8], log_index: u64) -> Result<Answer<R
 }
 
 impl MetaApi for MemoryMeta {
-    async fn mutate<O: Op>(&self, _creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
+    async fn mutate_in<O: Op>(
+        &self,
+        _cx: MutationContext<'_>,
+        _creds: &pb::Creds,
+        op: O,
+    ) -> Result<Answer<O::Reply>, ClientError> {
         let answer = self.state.lock().apply(op.into_wire()).and_then(|(bytes, log_index)| decode(&bytes, log_index));
         drop(self.answers.lock().await);
         answer

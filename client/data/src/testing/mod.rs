@@ -33,11 +33,11 @@ pub trait FileCalls {
 
 impl<M: MetaApi> FileCalls for Data<M> {
     async fn write(&self, file: &OpenFile, offset: u64, bytes: Bytes) -> Result<(), ClientError> {
-        self.writer.write(file, Some(offset), bytes.into(), BY).await.map(drop)
+        self.writer.write(holdfast_meta::MutationContext::NONE, file, Some(offset), bytes.into(), BY).await.map(drop)
     }
 
     async fn append(&self, file: &OpenFile, bytes: Bytes) -> Result<u64, ClientError> {
-        self.writer.write(file, None, bytes.into(), BY).await
+        self.writer.write(holdfast_meta::MutationContext::NONE, file, None, bytes.into(), BY).await
     }
 
     async fn read(&self, file: &OpenFile, offset: u64, len: u32) -> Result<Vec<Bytes>, ClientError> {

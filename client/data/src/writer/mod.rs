@@ -19,8 +19,8 @@ use crate::slice_ids::SliceIds;
 use crate::uploader::Uploader;
 use crate::writers::WrittenBy;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, cancellation, pinned};
-use holdfast_notes::{Edit, kinds, request};
+use holdfast_meta::{MetaApi, MutationContext};
+use holdfast_notes::{Edit, kinds};
 use holdfast_proto::FsErrno;
 use holdfast_proto::limits::FILE_BYTES_MAX;
 use std::sync::Arc;
@@ -83,6 +83,7 @@ impl<M: MetaApi> Writer<M> {
     /// have moved the end, the commit moves the data.
     pub async fn write(
         &self,
+        cx: MutationContext<'_>,
         file: &OpenFile,
         offset: Option<u64>,
         data: Payload,
@@ -94,25 +95,35 @@ impl<M: MetaApi> Writer<M> {
         self.flusher.start_timer();
         file.wrote.store(true, Relaxed);
         match offset {
-            Some(offset) => self.take(&file.inode, offset, None, &data, by).await.map(|()| offset),
-            None => self.take_at_end(&file.inode, &data, by).await,
+            Some(offset) => self.take(cx, &file.inode, offset, None, &data, by).await.map(|()| offset),
+            None => self.take_at_end(cx, &file.inode, &data, by).await,
         }
     }
 
     /// Takes `data` into memory, behind the end of the file. Returns its offset. Others may append as well: then the
     /// commit finds the place.
-    async fn take_at_end(&self, inode: &Arc<Inode>, data: &Payload, by: WrittenBy) -> Result<u64, ClientError> {
+    async fn take_at_end(
+        &self,
+        cx: MutationContext<'_>,
+        inode: &Arc<Inode>,
+        data: &Payload,
+        by: WrittenBy,
+    ) -> Result<u64, ClientError> {
         let _turn = inode.appends.lock().await;
         let offset = inode.state.lock().size_now();
         // An earlier process of the mount may have taken it, or a part of it.
-        let taken = request::earlier::<kinds::Appended>(0).map_or(0, |earlier| data.len().min(earlier.len as usize));
-        self.take(inode, offset, Some(taken), data, by).await?;
+        let taken = cx
+            .request
+            .and_then(|request| request.earlier::<kinds::Appended>(0))
+            .map_or(0, |earlier| data.len().min(earlier.len as usize));
+        self.take(cx, inode, offset, Some(taken), data, by).await?;
         Ok(offset.saturating_sub(taken as u64))
     }
 
     /// Takes `data` into memory. `appended`: with O_APPEND, its first bytes that were taken before, and are skipped.
     async fn take(
         &self,
+        cx: MutationContext<'_>,
         inode: &Arc<Inode>,
         offset: u64,
         appended: Option<usize>,
@@ -127,13 +138,13 @@ impl<M: MetaApi> Writer<M> {
         self.slice_ids.check_left()?;
         for part in layout::split(offset, len, self.part_max) {
             let memory = self.memory(part.len).await?;
-            cancellation::check()?;
+            cx.check_cancelled()?;
             // Under a lost session, the data shares the fate of what was written before.
-            let session = pinned::session().unwrap_or_else(|| self.meta.session());
+            let session = cx.session.unwrap_or_else(|| self.meta.session());
             let author = Author { session, appends: appended.is_some() };
             let in_data = skipped + part.at..skipped + part.at + part.len as usize;
             let progress = appended.and_then(|_| {
-                let (key, len) = (request::key::<kinds::Appended>(0)?, in_data.end as u64);
+                let (key, len) = (cx.request?.key::<kinds::Appended>(0)?, in_data.end as u64);
                 Some(move |edit: &mut Edit| edit.put(key, &kinds::Appended { len }))
             });
             let jobs = inode.change_with(progress, |state| {

@@ -7,8 +7,20 @@ use holdfast_vfs::{Caller, internal};
 use std::time::Instant;
 use tracing::Span;
 
-/// A request, the name of its operation, and the inode that it is about. A name is about its directory.
-pub(super) type Asked<'a> = (&'a Request, &'static str, u64);
+/// A request, and what it asks for.
+#[derive(Clone, Copy)]
+pub(super) struct Asked<'a> {
+    pub request: &'a Request,
+    pub op: &'static str,
+    /// A name is about its directory.
+    pub ino: u64,
+}
+
+impl<'a> Asked<'a> {
+    pub fn new(request: &'a Request, op: &'static str, ino: u64) -> Asked<'a> {
+        Asked { request, op, ino }
+    }
+}
 
 /// User and group of the caller. An id that the mount's user namespace does not know is -1, as the kernel sends it.
 pub(super) fn ids(request: &Request) -> (u32, u32) {
@@ -27,7 +39,7 @@ pub(super) struct Call {
 }
 
 impl Call {
-    pub fn begin((request, op, ino): Asked<'_>) -> Call {
+    pub fn begin(Asked { request, op, ino }: Asked<'_>) -> Call {
         let span = tracing::debug_span!("request", op, ino, unique = request.request_id().0);
         let (uid, gid) = ids(request);
         Call { op, span, ino, uid, gid, pid: request.pid(), began: Instant::now() }

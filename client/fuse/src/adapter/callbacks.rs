@@ -5,6 +5,7 @@
 //! Long, because it is one trait, and a trait has one impl.
 
 use super::agent::{self, Purpose};
+use super::call::Asked;
 use super::drive::Needs;
 use super::entries::{self, Page};
 use super::failed_lookups::LookupReply;
@@ -29,8 +30,8 @@ use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
 use holdfast_vfs::{
-    Access, AclChange, AskedMode, DirItem, Fh, FsUsage, NameInDir, Opened, Payload, Route, SetattrRequest, Spot,
-    Transfer, Undelivered, Vfs, WriteMode, XattrSetter,
+    Access, AclChange, AskedMode, DirItem, Fh, FsUsage, NameInDir, Opened, Payload, RequestState, Route,
+    SetattrRequest, Spot, Transfer, Undelivered, Vfs, WriteMode, XattrSetter,
 };
 use std::ffi::OsStr;
 use std::io;
@@ -78,8 +79,8 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let job = Job::from(Footprint::of(Kind::Observes)).giving(|(_, found): &(_, Option<pb::Attr>)| {
             found.map_or(Undelivered::Nothing, |attr| Undelivered::Attr(attr.ino))
         });
-        let work = move |vfs: Arc<Vfs<M>>| async move {
-            let attr = failed_lookups.lookup(&vfs, caller, &place).await?;
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            let attr = failed_lookups.lookup(&vfs, state.context(), caller, &place).await?;
             if let Some(dir) = attr.filter(|attr| attr.kind() == pb::FileKind::Directory) {
                 moved_dirs.looked_up(&vfs, caller.pid, &place, dir.ino).await;
             }
@@ -87,7 +88,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         };
         let replier = self.replier(req);
         let done = move |view, reply: LookupReply, (place, attr)| replier.lookup(view, reply.entry, &place, attr);
-        self.run(job, (req, "lookup", parent), self.failed_lookups.reply(reply), work, done);
+        self.run(job, Asked::new(req, "lookup", parent), self.failed_lookups.reply(reply), work, done);
     }
 
     // Inode numbers are stable, so there is no table to drop them from.
@@ -99,8 +100,10 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         }
         let (caller, ino) = (self.passer_by(req), self.ino(ino));
         let job = Job::from(Needs::Names).giving(|attr: &pb::Attr| Undelivered::Attr(attr.ino));
-        let work = move |vfs: Arc<Vfs<M>>| async move { entries::getattr(&vfs, caller, ino, fh).await };
-        self.run(job, (req, "getattr", ino), reply, work, self.replier(req).getattr(ino, View::attr));
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            entries::getattr(&vfs, state.context(), caller, ino, fh).await
+        };
+        self.run(job, Asked::new(req, "getattr", ino), reply, work, self.replier(req).getattr(ino, View::attr));
     }
 
     fn statx(
@@ -114,8 +117,8 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     ) {
         let (caller, ino) = (self.passer_by(req), self.ino(ino));
         let job = Job::from(Needs::Names).giving(|attr: &pb::Attr| Undelivered::Attr(attr.ino));
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.getattr(caller, ino).await };
-        self.run(job, (req, "getattr", ino), reply, work, self.replier(req).getattr(ino, View::statx));
+        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.getattr(caller, ino).await };
+        self.run(job, Asked::new(req, "getattr", ino), reply, work, self.replier(req).getattr(ino, View::statx));
     }
 
     fn setattr(
@@ -144,18 +147,18 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let set = SetattrRequest { mode, uid, gid, size, atime, mtime, by_handle, lacks_fsetid };
         let caller = with_checked_group(caller, ino, &set);
         let footprint = Footprint { handles: [fh.map(|fh| Fh(fh.0)), None], ..Footprint::of(Kind::ChangesInode) };
-        let work = move |vfs: Arc<Vfs<M>>| async move {
-            let change = |caller| vfs.setattr(caller, ino, guests::for_cluster(&set));
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            let change = |caller| vfs.setattr(state.context(), caller, ino, guests::for_cluster(&set));
             as_allowed((&vfs, caller), Judged::Inode(ino), change).await.inspect(|attr| guests::changed(&set, attr))
         };
-        self.run_commit(footprint, (req, "setattr", ino), reply, work, self.with_lifetime(View::attr));
+        self.run_commit(footprint, Asked::new(req, "setattr", ino), reply, work, self.with_lifetime(View::attr));
     }
 
     fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
         let (caller, ino) = (self.caller(req), self.ino(ino));
         let done = |_: View, reply: ReplyData, target: Bytes| reply.data(&target);
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.readlink(caller, ino).await };
-        self.run(Needs::Names, (req, "readlink", ino), reply, work, done);
+        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.readlink(caller, ino).await };
+        self.run(Needs::Names, Asked::new(req, "readlink", ino), reply, work, done);
     }
 
     fn mknod(
@@ -173,11 +176,13 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
         let named = name.clone();
         let maker = self.with_group(caller, owner);
-        let work = move |vfs: Arc<Vfs<M>>| async move {
-            vfs.mknod(maker, parent, name, asked, rdev).await.inspect(|attr| guests::made(&caller, parent, attr))
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            vfs.mknod(state.context(), maker, parent, name, asked, rdev)
+                .await
+                .inspect(|attr| guests::made(&caller, parent, attr))
         };
         let done = move |view: View, reply, attr| view.of_name(&named).entry(reply, attr);
-        self.run(Needs::Names, (req, "mknod", parent), reply, work, done);
+        self.run(Needs::Names, Asked::new(req, "mknod", parent), reply, work, done);
     }
 
     fn mkdir(
@@ -193,40 +198,48 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, parent, name, asked) =
             (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
         let moved_dirs = self.moved_dirs.clone();
-        let work = move |vfs: Arc<Vfs<M>>| async move {
-            let attr = vfs.mkdir(caller, parent, name.clone(), asked).await?;
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            let attr = vfs.mkdir(state.context(), caller, parent, name.clone(), asked).await?;
             guests::made(&caller, parent, &attr);
             moved_dirs.record(&NameInDir { parent, name }, attr.ino);
             Ok(attr)
         };
-        self.run(Needs::Names, (req, "mkdir", parent), reply, work, View::entry);
+        self.run(Needs::Names, Asked::new(req, "mkdir", parent), reply, work, View::entry);
     }
 
     fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
-        let work = move |vfs: Arc<Vfs<M>>| async move {
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             let at = [NameInDir { parent, name }];
-            as_allowed((&vfs, caller), Judged::Names(&at), |caller| vfs.unlink(caller, at[0].clone(), None)).await
+            as_allowed((&vfs, caller), Judged::Names(&at), |caller| {
+                vfs.unlink(state.context(), caller, at[0].clone(), None)
+            })
+            .await
         };
-        self.run(Needs::Names, (req, "unlink", parent), reply, work, View::empty);
+        self.run(Needs::Names, Asked::new(req, "unlink", parent), reply, work, View::empty);
     }
 
     fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
-        let work = move |vfs: Arc<Vfs<M>>| async move {
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             let at = [NameInDir { parent, name }];
-            as_allowed((&vfs, caller), Judged::Names(&at), |caller| vfs.rmdir(caller, parent, at[0].name.clone())).await
+            as_allowed((&vfs, caller), Judged::Names(&at), |caller| {
+                vfs.rmdir(state.context(), caller, parent, at[0].name.clone())
+            })
+            .await
         };
-        self.run(Needs::Names, (req, "rmdir", parent), reply, work, View::empty);
+        self.run(Needs::Names, Asked::new(req, "rmdir", parent), reply, work, View::empty);
     }
 
     fn symlink(&self, req: &Request, parent: INodeNo, name: &OsStr, target: &Path, owner: Owner, reply: ReplyEntry) {
         let (caller, parent, name, target) =
             (self.maker(req, owner), self.ino(parent), bytes(name), bytes(target.as_os_str()));
-        let work = move |vfs: Arc<Vfs<M>>| async move {
-            vfs.symlink(caller, parent, name, target).await.inspect(|attr| guests::made(&caller, parent, attr))
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            vfs.symlink(state.context(), caller, parent, name, target)
+                .await
+                .inspect(|attr| guests::made(&caller, parent, attr))
         };
-        self.run(Needs::Names, (req, "symlink", parent), reply, work, View::entry);
+        self.run(Needs::Names, Asked::new(req, "symlink", parent), reply, work, View::entry);
     }
 
     fn rename(
@@ -246,29 +259,29 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (flags, parent) = (flags.bits(), from.parent);
         let moved_dirs = self.moved_dirs.clone();
         let names = self.names.clone();
-        let work = move |vfs: Arc<Vfs<M>>| async move {
-            let rename = |caller| vfs.rename(caller, from.clone(), to.clone(), flags, None);
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            let rename = |caller| vfs.rename(state.context(), caller, from.clone(), to.clone(), flags, None);
             as_allowed((&vfs, caller), Judged::Names(&[from.clone(), to.clone()]), rename).await?;
             moved_dirs.renamed(&from, &to, flags & libc::RENAME_EXCHANGE != 0);
             names.renamed((&from, &to), |dir| vfs.meta.has_lease(dir)).await;
             Ok(())
         };
-        self.run(Needs::Names, (req, "rename", parent), reply, work, View::empty);
+        self.run(Needs::Names, Asked::new(req, "rename", parent), reply, work, View::empty);
     }
 
     fn link(&self, req: &Request, ino: INodeNo, newparent: INodeNo, newname: &OsStr, reply: ReplyEntry) {
         let (caller, ino, parent, name) = (self.caller(req), self.ino(ino), self.ino(newparent), bytes(newname));
         let (names, named) = (self.names.clone(), name.clone());
         let job = Job::from(Needs::Names).giving(|(attr, _): &(pb::Attr, _)| Undelivered::Attr(attr.ino));
-        let work = move |vfs: Arc<Vfs<M>>| async move {
-            let attr = vfs.link(caller, ino, parent, name).await?;
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            let attr = vfs.link(state.context(), caller, ino, parent, name).await?;
             if covering(&attr) == 0 {
                 names.linked().await;
             }
             Ok((attr, vfs.attributes.validate_kernel_acls(&attr) && vfs.attributes.may_cache_attr(&attr)))
         };
         let done = move |view: View, reply, (attr, is_cached)| view.of_name(&named).entry_with(reply, attr, is_cached);
-        self.run(job, (req, "link", ino), reply, work, done);
+        self.run(job, Asked::new(req, "link", ino), reply, work, done);
     }
 
     // The kernel truncates by setattr, so an open takes no set-ID bits away.
@@ -276,11 +289,13 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, ino, access) = (self.passer_by(req), self.ino(ino), Access::of_flags(flags.0));
         let names = self.names.clone();
         let job = Job::from(Footprint::of(Kind::Opens)).giving(|opened: &Opened| Undelivered::Handle(opened.fh));
-        let work = move |vfs: Arc<Vfs<M>>| async move { entries::open((&vfs, &names), caller, ino, access).await };
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            entries::open(&vfs, state.context(), &names, caller, ino, access).await
+        };
         let done = move |_: View, reply: ReplyOpen, opened: Opened| {
             reply.opened(FileHandle(opened.fh.0), open_flags(opened));
         };
-        self.run(job, (req, "open", ino), reply, work, done);
+        self.run(job, Asked::new(req, "open", ino), reply, work, done);
     }
 
     fn create(
@@ -300,8 +315,8 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let named = name.clone();
         let job = Job::from(Needs::Names).giving(|(_, opened, _): &(_, Opened, _)| Undelivered::Handle(opened.fh));
         let maker = self.with_group(caller, owner);
-        let work = move |vfs: Arc<Vfs<M>>| async move {
-            let (attr, opened) = vfs.create(maker, parent, name, asked, flags).await?;
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            let (attr, opened) = vfs.create(state.context(), maker, parent, name, asked, flags).await?;
             guests::made(&caller, parent, &attr);
             let is_cached = vfs.attributes.may_cache_created(&attr);
             Ok((attr, opened, is_cached))
@@ -309,7 +324,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let done = move |view: View, reply, (attr, opened, is_cached)| {
             view.of_name(&named).created(reply, attr, opened, is_cached)
         };
-        self.run(job, (req, "create", parent), reply, work, done);
+        self.run(job, Asked::new(req, "create", parent), reply, work, done);
     }
 
     fn read(
@@ -329,8 +344,8 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let transfer = Transfer { fh: Fh(fh.0), offset, thread: req.pid(), route };
         let keeps_atime = Access::of_flags(flags.0).keeps_atime;
         let job = Job::new(Needs::Data, Footprint::through(Kind::Unordered, transfer.fh));
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.read(transfer, size, keeps_atime).await };
-        self.run(job, (req, "read", self.ino(ino)), reply, work, View::data);
+        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.read(transfer, size, keeps_atime).await };
+        self.run(job, Asked::new(req, "read", self.ino(ino)), reply, work, View::data);
     }
 
     fn write(
@@ -361,12 +376,12 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let kind = if route == Route::Mapping { Kind::WritesBack } else { Kind::ChangesInode };
         let job = Job::new(Needs::Data, Footprint::through(kind, transfer.fh));
         Payload::lend(data, |data| {
-            let work = move |vfs: Arc<Vfs<M>>| async move {
+            let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
                 let _admitted = admitted;
-                vfs.write(transfer, mode, data, unprivileged).await
+                vfs.write(state.context(), transfer, mode, data, unprivileged).await
             };
             let done = |_: View, reply: ReplyWrite, written: u32| reply.written(written);
-            self.run(job, (req, "write", self.ino(ino)), reply, work, done);
+            self.run(job, Asked::new(req, "write", self.ino(ino)), reply, work, done);
         });
     }
 
@@ -375,15 +390,16 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         self.vfs.begin_close(fh, req.pid());
         let closing = self.vfs.closing(fh, owner, req.pid());
         let footprint = Footprint::through(Kind::Closes(closing), fh);
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.close(closing).await };
-        self.run_commit(footprint, (req, "flush", self.ino(ino)), reply, work, View::empty);
+        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.close(closing).await };
+        self.run_commit(footprint, Asked::new(req, "flush", self.ino(ino)), reply, work, View::empty);
     }
 
     fn fsync(&self, req: &Request, ino: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let fh = Fh(fh.0);
         let footprint = Footprint::through(Kind::Observes, fh);
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.fsync(fh).await };
-        self.run_commit(footprint, (req, "fsync", self.ino(ino)), reply, work, View::empty);
+        let work =
+            move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move { vfs.fsync(state.context(), fh).await };
+        self.run_commit(footprint, Asked::new(req, "fsync", self.ino(ino)), reply, work, View::empty);
     }
 
     fn release(
@@ -398,8 +414,8 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     ) {
         let fh = Fh(fh.0);
         let job = Job::new(Needs::Data, Footprint::through(Kind::Releases, fh));
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.release(fh).await };
-        self.run(job, (req, "release", self.ino(ino)), reply, work, View::empty);
+        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.release(fh).await };
+        self.run(job, Asked::new(req, "release", self.ino(ino)), reply, work, View::empty);
     }
 
     fn getlk(
@@ -417,9 +433,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         match (RawLock { fh, owner, start, end, typ, pid, kind: LockKind::Range }).request() {
             Ok(lock) => self.run(
                 Needs::Names,
-                (req, "get_lock", self.ino(ino)),
+                Asked::new(req, "get_lock", self.ino(ino)),
                 reply,
-                move |vfs| async move { vfs.get_lock(lock).await },
+                move |vfs, _| async move { vfs.get_lock(lock).await },
                 View::lock,
             ),
             Err(errno) => reply.error(errno),
@@ -462,22 +478,24 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     fn opendir(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         let (caller, ino, access) = (self.passer_by(req), self.ino(ino), Access::of_flags(flags.0));
         let job = Job::from(Footprint::of(Kind::Opens)).giving(|fh| Undelivered::Handle(*fh));
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.opendir(caller, ino, access).await };
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            vfs.opendir(state.context(), caller, ino, access).await
+        };
         let done = |_: View, reply: ReplyOpen, fh: Fh| reply.opened(FileHandle(fh.0), FopenFlags::empty());
-        self.run(job, (req, "opendir", ino), reply, work, done);
+        self.run(job, Asked::new(req, "opendir", ino), reply, work, done);
     }
 
     fn readdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: u64, reply: ReplyDirectory) {
         let (caller, fh, map) = (self.passer_by(req), Fh(fh.0), self.view.map);
         let (reply, listing) = Listing::pair(reply);
-        let work = move |vfs: Arc<Vfs<M>>| async move {
+        let work = move |vfs: Arc<Vfs<M>>, _| async move {
             let mut fill = |item: &DirItem| {
                 let kind = reply::file_type(item.kind);
                 listing.add(|reply| reply.add(map.to_kernel(item.ino), item.next, kind, OsStr::from_bytes(&item.name)))
             };
             vfs.readdir(caller, fh, offset, &mut fill).await
         };
-        self.run(Needs::Names, (req, "readdir", self.ino(ino)), reply, work, |_, reply, ()| {
+        self.run(Needs::Names, Asked::new(req, "readdir", self.ino(ino)), reply, work, |_, reply, ()| {
             reply.send(ReplyDirectory::ok)
         });
     }
@@ -487,10 +505,10 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let page = Page::new((self.vfs.clone(), self.names.clone()), self.view, (req.pid(), dir), reply);
         let (reply, listing) = Listing::pair(page);
         let moved_dirs = self.moved_dirs.clone();
-        let work = move |vfs: Arc<Vfs<M>>| async move {
+        let work = move |vfs: Arc<Vfs<M>>, _| async move {
             vfs.readdir(caller, fh, offset, &mut |item| listing.add(|page| page.add(item, &moved_dirs))).await
         };
-        self.run(Needs::Names, (req, "readdirplus", dir), reply, work, |_, reply, ()| reply.send(Page::send));
+        self.run(Needs::Names, Asked::new(req, "readdirplus", dir), reply, work, |_, reply, ()| reply.send(Page::send));
     }
 
     fn releasedir(&self, _req: &Request, _ino: INodeNo, fh: FileHandle, _flags: OpenFlags, reply: ReplyEmpty) {
@@ -502,13 +520,20 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     fn fsyncdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let fh = Fh(fh.0);
         let footprint = Footprint::of(Kind::Observes);
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.fsync_dir(fh).await };
-        self.run(footprint, (req, "fsyncdir", self.ino(ino)), reply, work, View::empty);
+        let work =
+            move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move { vfs.fsync_dir(state.context(), fh).await };
+        self.run(footprint, Asked::new(req, "fsyncdir", self.ino(ino)), reply, work, View::empty);
     }
 
     fn syncfs(&self, req: &Request, ino: INodeNo, reply: ReplyEmpty) {
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.syncfs().await };
-        self.run_commit(Footprint::of(Kind::Observes), (req, "syncfs", self.ino(ino)), reply, work, View::empty);
+        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.syncfs().await };
+        self.run_commit(
+            Footprint::of(Kind::Observes),
+            Asked::new(req, "syncfs", self.ino(ino)),
+            reply,
+            work,
+            View::empty,
+        );
     }
 
     fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
@@ -520,14 +545,16 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             reply.statfs(blocks, blocks_free, blocks_free, inodes, inodes_free, block_bytes, name_max, block_bytes);
         };
         let ino = self.ino(ino);
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.statfs(caller, ino).await };
-        self.run(Needs::Names, (req, "statfs", ino), reply, work, done);
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            vfs.statfs(state.context(), caller, ino).await
+        };
+        self.run(Needs::Names, Asked::new(req, "statfs", ino), reply, work, done);
     }
 
     fn access(&self, req: &Request, ino: INodeNo, mask: fuser::AccessFlags, reply: ReplyEmpty) {
         let (caller, ino, wanted) = (self.caller(req), self.ino(ino), mask.bits() as u32);
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.access(caller, ino, wanted).await };
-        self.run(Needs::Names, (req, "access", ino), reply, work, View::empty);
+        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.access(caller, ino, wanted).await };
+        self.run(Needs::Names, Asked::new(req, "access", ino), reply, work, View::empty);
     }
 
     fn ioctl(
@@ -567,12 +594,20 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             Some(false) => AclChange::KeepsSetGid,
             None => AclChange::Unchecked,
         };
-        let work = move |vfs: Arc<Vfs<M>>| async move {
-            let set =
-                |caller| vfs.set_xattr(XattrSetter { caller, acl }, ino, name.clone(), value.clone(), flags as u32);
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            let set = |caller| {
+                vfs.set_xattr(
+                    state.context(),
+                    XattrSetter { caller, acl },
+                    ino,
+                    name.clone(),
+                    value.clone(),
+                    flags as u32,
+                )
+            };
             as_allowed((&vfs, caller), Judged::Inode(ino), set).await
         };
-        self.run(footprint, (req, "setxattr", ino), reply, work, View::empty);
+        self.run(footprint, Asked::new(req, "setxattr", ino), reply, work, View::empty);
     }
 
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
@@ -583,20 +618,20 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let caller = if name.as_bytes().starts_with(b"trusted.") { self.caller(req) } else { self.passer_by(req) };
         let (ino, name) = (self.ino(ino), bytes(name));
         let asked = name.clone();
-        let work = move |vfs: Arc<Vfs<M>>| async move {
+        let work = move |vfs: Arc<Vfs<M>>, _| async move {
             vfs.get_xattr(caller, ino, name.clone()).await.map_err(|error| xattr::failure(&name, error))
         };
         let done = move |view: View, reply: ReplyXattr, value: Bytes| {
             xattr::reply(reply, size, &xattr::to_local(view.ids, &asked, value));
         };
-        self.run(Needs::Names, (req, "getxattr", ino), reply, work, done);
+        self.run(Needs::Names, Asked::new(req, "getxattr", ino), reply, work, done);
     }
 
     fn listxattr(&self, req: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
         let (caller, ino) = (self.caller(req), self.ino(ino));
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.list_xattr(caller, ino).await };
+        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.list_xattr(caller, ino).await };
         let done = move |_: View, reply: ReplyXattr, names: Vec<u8>| xattr::reply(reply, size, &names);
-        self.run(Needs::Names, (req, "listxattr", ino), reply, work, done);
+        self.run(Needs::Names, Asked::new(req, "listxattr", ino), reply, work, done);
     }
 
     fn removexattr(&self, req: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -605,27 +640,32 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         }
         let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
         let footprint = Footprint::of(Kind::ChangesInode);
-        let work = move |vfs: Arc<Vfs<M>>| async move {
-            as_allowed((&vfs, caller), Judged::Inode(ino), |caller| vfs.remove_xattr(caller, ino, name.clone())).await
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            as_allowed((&vfs, caller), Judged::Inode(ino), |caller| {
+                vfs.remove_xattr(state.context(), caller, ino, name.clone())
+            })
+            .await
         };
-        self.run(footprint, (req, "removexattr", ino), reply, work, View::empty);
+        self.run(footprint, Asked::new(req, "removexattr", ino), reply, work, View::empty);
     }
 
     fn fallocate(&self, req: &Request, ino: INodeNo, fh: FileHandle, at: u64, len: u64, mode: i32, reply: ReplyEmpty) {
         let (caller, fh, mode) = (self.caller(req), Fh(fh.0), mode as u32);
         let job = Job::new(Needs::Data, Footprint::through(Kind::ChangesInode, fh));
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.fallocate(caller, fh, at, len, mode).await };
-        self.run(job, (req, "fallocate", self.ino(ino)), reply, work, View::empty);
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            vfs.fallocate(state.context(), caller, fh, at, len, mode).await
+        };
+        self.run(job, Asked::new(req, "fallocate", self.ino(ino)), reply, work, View::empty);
     }
 
     fn lseek(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
         let (caller, fh, asked) = (self.caller(req), Fh(fh.0), space::seek(offset, whence));
         let job = Job::new(Needs::Data, Footprint::through(Kind::Observes, fh));
-        let work = move |vfs: Arc<Vfs<M>>| async move {
+        let work = move |vfs: Arc<Vfs<M>>, _| async move {
             let (offset, seek) = asked?;
             vfs.lseek(caller, fh, offset, seek).await
         };
-        self.run(job, (req, "lseek", self.ino(ino)), reply, work, space::offset);
+        self.run(job, Asked::new(req, "lseek", self.ino(ino)), reply, work, space::offset);
     }
 
     fn poll(
@@ -659,11 +699,13 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, parent, asked) = (self.maker(req, owner), self.ino(parent), AskedMode { mode, umask });
         let job = Job::from(Needs::Names).giving(|(_, opened): &(_, Opened)| Undelivered::Handle(opened.fh));
         let maker = self.with_group(caller, owner);
-        let work = move |vfs: Arc<Vfs<M>>| async move {
-            vfs.tmpfile(maker, parent, asked, flags).await.inspect(|(attr, _)| guests::made(&caller, parent, attr))
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            vfs.tmpfile(state.context(), maker, parent, asked, flags)
+                .await
+                .inspect(|(attr, _)| guests::made(&caller, parent, attr))
         };
         let done = |view: View, reply, (attr, opened)| view.created(reply, attr, opened, true);
-        self.run(job, (req, "tmpfile", parent), reply, work, done);
+        self.run(job, Asked::new(req, "tmpfile", parent), reply, work, done);
     }
 
     // If this overtakes the callback of its request, fuser calls it again afterwards.
@@ -688,10 +730,10 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let caller = self.caller(req);
         let (from, to) = (Spot { fh: Fh(fh_in.0), offset: offset_in }, Spot { fh: Fh(fh_out.0), offset: offset_out });
         let footprint = Footprint { handles: [Some(from.fh), Some(to.fh)], ..Footprint::of(Kind::ChangesInode) };
-        let work = move |vfs: Arc<Vfs<M>>| async move {
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             let len = space::copy_len(len, flags)?;
-            vfs.copy_file_range(caller, from, to, len).await
+            vfs.copy_file_range(state.context(), caller, from, to, len).await
         };
-        self.run_commit(footprint, (req, "copy_file_range", self.ino(ino_out)), reply, work, space::copied);
+        self.run_commit(footprint, Asked::new(req, "copy_file_range", self.ino(ino_out)), reply, work, space::copied);
     }
 }

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, NameCache};
 use holdfast_proto::pb;
-use holdfast_vfs::{Access, Caller, DirItem, Fh, NameInDir, Opened, Vfs};
+use holdfast_vfs::{Access, Caller, DirItem, Fh, NameInDir, Opened, RequestContext, Vfs};
 use std::fmt;
 use std::sync::{Arc, Weak};
 
@@ -112,12 +112,14 @@ impl<M: MetaApi> Replier<M> {
 
 /// Opens a file. If that moves its access time, the kernel forgets the old one, which may have come with a listing.
 pub async fn open<M: MetaApi>(
-    (vfs, names): (&Vfs<M>, &KernelNames),
+    vfs: &Vfs<M>,
+    cx: RequestContext<'_>,
+    names: &KernelNames,
     caller: Caller,
     ino: u64,
     access: Access,
 ) -> Result<Opened, ClientError> {
-    let opened = vfs.open(caller, ino, access).await?;
+    let opened = vfs.open(cx, caller, ino, access).await?;
     if opened.is_read && names.has_listings() {
         vfs.pages.drop_attr(ino);
     }
@@ -126,11 +128,12 @@ pub async fn open<M: MetaApi>(
 
 pub async fn getattr<M: MetaApi>(
     vfs: &Vfs<M>,
+    cx: RequestContext<'_>,
     caller: Caller,
     ino: u64,
     fh: Option<fuser::FileHandle>,
 ) -> Result<pb::Attr, ClientError> {
-    let mut attr = vfs.getattr_for_kernel(caller, ino, fh.map(|fh| Fh(fh.0))).await?;
+    let mut attr = vfs.getattr_for_kernel(cx, caller, ino, fh.map(|fh| Fh(fh.0))).await?;
     if let Some(fh) = fh {
         vfs.reader.note_size_request(Fh(fh.0), &mut attr);
     }

@@ -11,7 +11,7 @@ use super::call::Asked;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
-use holdfast_vfs::{Caller, NameInDir, Vfs, linux};
+use holdfast_vfs::{Caller, NameInDir, RequestContext, Vfs, linux};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 
@@ -59,10 +59,11 @@ impl FailedLookups {
     pub async fn lookup<M: MetaApi>(
         &self,
         vfs: &Vfs<M>,
+        cx: RequestContext<'_>,
         caller: Caller,
         place: &NameInDir,
     ) -> Result<Option<pb::Attr>, ClientError> {
-        let found = vfs.lookup_for_kernel(caller, place.parent, place.name.clone()).await;
+        let found = vfs.lookup_for_kernel(cx, caller, place.parent, place.name.clone()).await;
         if !self.drops_names {
             return found;
         }
@@ -71,7 +72,7 @@ impl FailedLookups {
                 self.deferred.lock().retain(|refusal| refusal.thread != caller.pid || refusal.ino != attr.ino);
             }
             Err(ClientError::Refused(FsErrno::Access)) if caller.squashed => {
-                return Box::pin(self.defer(vfs, caller, place)).await.map(Some);
+                return Box::pin(self.defer(vfs, cx, caller, place)).await.map(Some);
             }
             Ok(_) | Err(ClientError::Refused(_)) => {}
             // A program that retries after EINTR gets EIO from the permission check of the directory.
@@ -84,11 +85,12 @@ impl FailedLookups {
     async fn defer<M: MetaApi>(
         &self,
         vfs: &Vfs<M>,
+        cx: RequestContext<'_>,
         caller: Caller,
         place: &NameInDir,
     ) -> Result<pb::Attr, ClientError> {
         let unchecked = Caller { squashed: false, ..caller };
-        let attr = match vfs.lookup_for_kernel(unchecked, place.parent, place.name.clone()).await {
+        let attr = match vfs.lookup_for_kernel(cx, unchecked, place.parent, place.name.clone()).await {
             // The kernel would follow a symbolic link without another request.
             Ok(Some(attr)) if attr.kind() != pb::FileKind::Symlink => attr,
             Ok(_) | Err(ClientError::Refused(_)) => return Err(FsErrno::Access.into()),
@@ -110,7 +112,7 @@ impl FailedLookups {
     }
 
     /// Whether this request gets the EACCES of an earlier lookup.
-    pub fn refuses(&self, (request, op, ino): Asked<'_>) -> bool {
+    pub fn refuses(&self, Asked { request, op, ino }: Asked<'_>) -> bool {
         if !self.drops_names || request.uid() != Some(0) || !FIRST_USES.contains(&op) {
             return false;
         }

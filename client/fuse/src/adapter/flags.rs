@@ -2,6 +2,7 @@
 //! mount is writable. Older kernels pass every call on, so this file checks owner and capability there.
 
 use super::Adapter;
+use super::call::Asked;
 use super::drive::Needs;
 use super::view::View;
 use fuser::{Errno, ReplyIoctl, Request};
@@ -10,7 +11,7 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::xattr::mark;
 use holdfast_vfs::process::{self, Status};
-use holdfast_vfs::{Caller, Vfs, linux};
+use holdfast_vfs::{Caller, RequestContext, RequestState, Vfs, linux};
 use std::sync::Arc;
 
 /// Bits of capabilities(7).
@@ -51,7 +52,13 @@ fn capabilities(thread: u32) -> Option<u64> {
 }
 
 /// A caller that /proc does not show has no capability.
-async fn set_checked<M: MetaApi>(vfs: &Vfs<M>, caller: Caller, ino: u64, marks: u32) -> Result<(), ClientError> {
+async fn set_checked<M: MetaApi>(
+    vfs: &Vfs<M>,
+    cx: RequestContext<'_>,
+    caller: Caller,
+    ino: u64,
+    marks: u32,
+) -> Result<(), ClientError> {
     if linux::version() < KERNEL_CHECKS_SINCE {
         let (attr, has) = (vfs.getattr(caller, ino).await?, capabilities(caller.pid).unwrap_or(0));
         if attr.uid != caller.uid && has & FOWNER == 0 {
@@ -66,7 +73,7 @@ async fn set_checked<M: MetaApi>(vfs: &Vfs<M>, caller: Caller, ino: u64, marks: 
             }
         }
     }
-    vfs.set_flags(caller, ino, marks).await
+    vfs.set_flags(cx, caller, ino, marks).await
 }
 
 impl<M: MetaApi> Adapter<M> {
@@ -77,7 +84,7 @@ impl<M: MetaApi> Adapter<M> {
         (question, out_size): (&[u8], u32),
         reply: ReplyIoctl,
     ) {
-        let (caller, asked) = (self.caller(request), (request, "ioctl", ino));
+        let (caller, asked) = (self.caller(request), Asked::new(request, "ioctl", ino));
         if command == get {
             let done = move |_: View, reply: ReplyIoctl, marks| {
                 // The kernel wants exactly so many bytes.
@@ -85,7 +92,7 @@ impl<M: MetaApi> Adapter<M> {
                 answer.resize(out_size as usize, 0);
                 reply.ioctl(0, &answer);
             };
-            let work = move |vfs: Arc<Vfs<M>>| async move { vfs.flags(caller, ino).await };
+            let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.flags(caller, ino).await };
             return self.run(Needs::Names, asked, reply, work, done);
         }
         let Some((flags, rest)) = question.split_first_chunk() else { return reply.error(Errno::EINVAL) };
@@ -94,9 +101,9 @@ impl<M: MetaApi> Adapter<M> {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let marks = translated(flags, bits, MARKS);
-        let work = move |vfs: Arc<Vfs<M>>| async move {
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             let unchanged = vfs.flags(caller, ino).await? & !translated(u32::MAX, bits, MARKS);
-            set_checked(&vfs, caller, ino, marks | unchanged).await
+            set_checked(&vfs, state.context(), caller, ino, marks | unchanged).await
         };
         self.run(Needs::Data, asked, reply, work, |_: View, reply: ReplyIoctl, (): ()| reply.ioctl(0, &[]));
     }

@@ -1,5 +1,6 @@
 //! Ioctl: requests of our own commands, through an open file or directory.
 
+use super::call::Asked;
 use super::drive::Needs;
 use super::job::Job;
 use super::repeats::id_of;
@@ -13,7 +14,7 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::ops::info::Aim;
-use holdfast_vfs::{Fh, Vfs};
+use holdfast_vfs::{Fh, RequestState, Vfs};
 use prost::Message;
 use std::sync::Arc;
 
@@ -55,7 +56,7 @@ impl<M: MetaApi> Adapter<M> {
         let aim = Aim::of(control::second_in(question));
         let name = control::name_in(question).filter(|_| command == control::IOCTL_REMOVE).map(Bytes::copy_from_slice);
         let is_root = ino == self.view.map.root;
-        let work = move |vfs: Arc<Vfs<M>>| async move {
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             // These need the size of a file. EBADF: it is a directory.
             if [control::IOCTL_INFO, control::IOCTL_COMPACT, control::IOCTL_NEAR].contains(&command)
                 && let Some(error) = vfs.known_file(fh).await.err().filter(|error| *error != FsErrno::BadF.into())
@@ -79,13 +80,12 @@ impl<M: MetaApi> Adapter<M> {
                 control::IOCTL_PIECES => Ok(vfs.pieces(fh, offset).await?.encode_length_delimited_to_vec()),
                 control::IOCTL_IN_GROUP => Ok(u64::from(vfs.data.reader.is_near_in_group()).to_le_bytes().to_vec()),
                 control::IOCTL_REMOVE => {
-                    let (count, is_done) = match vfs.remove_tree(caller, ino, name.ok_or(FsErrno::Inval)?).await {
-                        // The last process of the mount has got to the end.
-                        Err(ClientError::Refused(FsErrno::NoEnt)) if holdfast_notes::request::is_repeated() => {
-                            (0, true)
-                        }
-                        removed => removed.map(|removed| (removed.count, removed.is_done))?,
-                    };
+                    let (count, is_done) =
+                        match vfs.remove_tree(state.context(), caller, ino, name.ok_or(FsErrno::Inval)?).await {
+                            // The last process of the mount has got to the end.
+                            Err(ClientError::Refused(FsErrno::NoEnt)) if state.context().is_repeated() => (0, true),
+                            removed => removed.map(|removed| (removed.count, removed.is_done))?,
+                        };
                     Ok([count, u64::from(is_done)].map(u64::to_le_bytes).concat())
                 }
                 _ => Err(FsErrno::NoTty.into()),
@@ -93,7 +93,7 @@ impl<M: MetaApi> Adapter<M> {
         };
         let done = |_: View, reply: ReplyIoctl, answer: Vec<u8>| reply.ioctl(0, &answer);
         let job = Job::new(Needs::Data, Footprint::through(Kind::Unordered, fh));
-        self.run(job, (request, "ioctl", ino), reply, work, done);
+        self.run(job, Asked::new(request, "ioctl", ino), reply, work, done);
     }
 
     fn answer_relink(&self, (request, new_parent): (&Request, u64), question: &[u8], reply: ReplyIoctl) {
@@ -101,9 +101,11 @@ impl<M: MetaApi> Adapter<M> {
             return reply.error(Errno::EINVAL);
         };
         let (caller, op) = (self.caller(request), pb::RelinkOp { new_parent, ..op });
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.relink(caller, op).await };
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            vfs.relink(state.context(), caller, op).await
+        };
         let done = |_: View, reply: ReplyIoctl, (): ()| reply.ioctl(0, &[]);
-        self.run(Needs::Data, (request, "ioctl", new_parent), reply, work, done);
+        self.run(Needs::Data, Asked::new(request, "ioctl", new_parent), reply, work, done);
     }
 
     fn answer_totals(&self, (request, ino): (&Request, u64), question: &[u8], reply: ReplyIoctl) {
@@ -111,11 +113,11 @@ impl<M: MetaApi> Adapter<M> {
             return reply.error(Errno::EINVAL);
         };
         let (caller, ask) = (self.caller(request), pb::TotalsQuery { ino, ..ask });
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.totals(caller, ask).await };
+        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.totals(caller, ask).await };
         let done = |_: View, reply: ReplyIoctl, said: pb::TotalsReply| {
             reply.ioctl(0, &said.encode_length_delimited_to_vec());
         };
-        self.run(Needs::Data, (request, "ioctl", ino), reply, work, done);
+        self.run(Needs::Data, Asked::new(request, "ioctl", ino), reply, work, done);
     }
 
     fn answer_clone(&self, (request, parent): (&Request, u64), question: &[u8], reply: ReplyIoctl) {
@@ -125,10 +127,12 @@ impl<M: MetaApi> Adapter<M> {
         }
         let name = Bytes::copy_from_slice(control::name_in(question).unwrap_or_default());
         let op = pb::BeginCloneOp { ino: order.source, parent, name, read_only: order.read_only };
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.clone_tree(caller, op, order.id).await };
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            vfs.clone_tree(state.context(), caller, op, order.id).await
+        };
         let done = |_: View, reply: ReplyIoctl, said: pb::CloneReply| {
             reply.ioctl(0, [said.id, said.count, said.is_whole.into()].map(u64::to_le_bytes).as_flattened());
         };
-        self.run(Needs::Data, (request, "ioctl", parent), reply, work, done);
+        self.run(Needs::Data, Asked::new(request, "ioctl", parent), reply, work, done);
     }
 }

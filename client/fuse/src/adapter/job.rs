@@ -11,7 +11,7 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::interrupt::Waiter;
-use holdfast_vfs::{Ended, Killable, Undelivered, Vfs};
+use holdfast_vfs::{Ended, Killable, RequestState, Undelivered, Vfs};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tracing::Instrument;
@@ -84,7 +84,7 @@ impl<M: MetaApi> Adapter<M> {
         job: impl Into<Job<T>>,
         asked: Asked<'_>,
         reply: R,
-        work: impl FnOnce(Arc<Vfs<M>>) -> F,
+        work: impl FnOnce(Arc<Vfs<M>>, Arc<RequestState>) -> F,
         done: impl FnOnce(View, R, T) + Send + 'static,
     ) where
         T: Send + 'static,
@@ -97,11 +97,13 @@ impl<M: MetaApi> Adapter<M> {
         }
         let Job { needs, footprint, undelivered } = job.into();
         let kind = footprint.kind;
-        let (request, _, ino) = asked;
+        let Asked { request, ino, .. } = asked;
         let id = repeats::id_of(request);
-        let killable = Killable::begin(self.vfs.clone(), id, Footprint { ino, thread: request.pid(), ..footprint });
+        let state = Arc::new(RequestState::new(self.repeats.identity(request)));
+        let killable =
+            Killable::begin(self.vfs.clone(), id, state.clone(), Footprint { ino, thread: request.pid(), ..footprint });
         // An operation's future has up to several KiB. Each layer around it would copy them.
-        let work = Box::pin(work(self.vfs.clone()).instrument(call.span.clone()));
+        let work = Box::pin(work(self.vfs.clone(), state.clone()).instrument(call.span.clone()));
         let view = self.view;
         let repeats = self.repeats.clone();
         let answer = async move {
@@ -119,7 +121,7 @@ impl<M: MetaApi> Adapter<M> {
                 }
             }
         };
-        self.drive(needs, kind, asked, Box::pin(answer));
+        self.drive(needs, kind, asked, state, Box::pin(answer));
     }
 
     /// The same for work that starts uploads at most, and then waits for the cluster.
@@ -132,18 +134,27 @@ impl<M: MetaApi> Adapter<M> {
         footprint: Footprint,
         asked: Asked<'_>,
         reply: R,
-        work: impl FnOnce(Arc<Vfs<M>>) -> F,
+        work: impl FnOnce(Arc<Vfs<M>>, Arc<RequestState>) -> F,
         done: impl FnOnce(View, R, T) + Send + 'static,
     ) {
-        self.run(footprint, asked, reply, |vfs| self.runtimes.with_data_tasks(work(vfs)), done);
+        self.run(footprint, asked, reply, |vfs, state| self.runtimes.with_data_tasks(work(vfs, state)), done);
     }
 
-    fn drive(&self, needs: Needs, kind: Kind, (request, op, _): Asked<'_>, answer: BoxFuture<'static, ()>) {
+    fn drive(
+        &self,
+        needs: Needs,
+        kind: Kind,
+        asked: Asked<'_>,
+        state: Arc<RequestState>,
+        answer: BoxFuture<'static, ()>,
+    ) {
+        let Asked { request, op, .. } = asked;
         let needs_polling = WITHOUT_INTERRUPT.contains(&op) || repeats::is_passed_on();
         // The kernel may name the thread that has caused these, but they are done for all.
         let thread = if matches!(kind, Kind::Releases | Kind::WritesBack) { 0 } else { request.pid() };
-        let interruptible = self.interrupts.register(repeats::id_of(request), Waiter { thread, needs_polling });
-        self.repeats.drive((&self.runtimes, needs), (request, op), interruptible.run(answer));
+        let waiter = Waiter { thread, needs_polling };
+        let work = |state| self.interrupts.register(repeats::id_of(request), state, waiter).run(answer);
+        self.repeats.drive(&self.runtimes, needs, asked, state, work);
     }
 }
 

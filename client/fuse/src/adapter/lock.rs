@@ -1,6 +1,7 @@
 //! Lock: locks between the kernel and vfs. flock(2) and fcntl(2) lock different things: neither sees the other's locks.
 
 use super::Adapter;
+use super::call::Asked;
 use super::drive::Needs;
 use super::job::Job;
 use super::view::View;
@@ -9,7 +10,7 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::locks::{LockKind, LockRequest};
-use holdfast_vfs::{Fh, Vfs};
+use holdfast_vfs::{Fh, RequestState, Vfs};
 use std::sync::Arc;
 
 /// A lock as fuser decodes it.
@@ -48,11 +49,13 @@ impl<M: MetaApi> Adapter<M> {
         };
         let (request, ino) = asked;
         let caller = self.passer_by(request);
-        let work = move |vfs: Arc<Vfs<M>>| async move { vfs.set_lock(caller, lock, waits).await };
+        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            vfs.set_lock(state.context(), caller, lock, waits).await
+        };
         // A write under the lock must not follow its end.
         let kind = if lock.mode == pb::LockMode::Unlock { Kind::Unlocks(lock) } else { Kind::Unordered };
         let job = Job::new(Needs::Data, Footprint::through(kind, lock.fh));
-        self.run(job, (request, "set_lock", ino), reply, work, View::empty);
+        self.run(job, Asked::new(request, "set_lock", ino), reply, work, View::empty);
     }
 }
 

@@ -152,9 +152,9 @@ impl<M: MetaApi> Adapter<M> {
     }
 
     fn begin(&self, asked: Asked<'_>) -> Call {
-        self.solo.note(asked.0.pid());
+        self.solo.note(asked.request.pid());
         // The kernel's own requests have no thread either, but they are root's.
-        if asked.0.pid() == 0 && asked.0.uid() != Some(0) {
+        if asked.request.pid() == 0 && asked.request.uid() != Some(0) {
             idmap::remember_owners();
         }
         Call::begin(asked)

@@ -1,9 +1,11 @@
 //! Requests that an earlier process of the mount has read and not answered. Since Linux 6.9 the kernel sends them
 //! again. With an older kernel, each process keeps a copy of its requests that wait, and passes those on.
 
+use super::call::Asked;
 use super::drive::{Needs, Runtimes};
 use fuser::Request;
-use holdfast_notes::{Found, Notes, Parcel, kinds, request};
+use holdfast_notes::{Found, Notes, Parcel, kinds};
+use holdfast_vfs::{RequestContext, RequestState};
 use parking_lot::Mutex;
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -117,27 +119,40 @@ impl Repeats {
         }
     }
 
-    /// As `Runtimes::drive`. `work` is the current request for the notes.
-    pub fn drive(
+    /// Has what an earlier process has noted for the request.
+    pub fn identity(&self, request: &Request) -> holdfast_notes::Request {
+        self.notes.request(id_of(request), request.request_id().0 & RESENT != 0 || IS_PASSED_ON.get())
+    }
+
+    /// As `Runtimes::drive`. `work` must keep the state until it ends.
+    pub(super) fn drive<F: Future<Output = ()> + Send + 'static>(
         &self,
-        (runtimes, needs): (&Runtimes, Needs),
-        (asked, op): (&Request, &'static str),
-        work: impl Future<Output = ()> + Send + 'static,
+        runtimes: &Runtimes,
+        needs: Needs,
+        asked: Asked<'_>,
+        state: Arc<RequestState>,
+        work: impl FnOnce(Arc<RequestState>) -> F,
     ) {
-        let (id, is_repeated) = (id_of(asked), asked.request_id().0 & RESENT != 0 || IS_PASSED_ON.get());
+        let is_repeated = state.context().is_repeated();
         if !is_repeated {
             self.forget_inherited_soon(runtimes);
         }
-        let request = self.notes.request(id, is_repeated);
         let copied = self.copies.get().map(|copies| {
+            let id = id_of(asked.request);
             copies.lock().insert(id, Vec::new());
             Copied(copies.clone(), id)
         });
         if !is_repeated && copied.is_none() {
-            return runtimes.drive(needs, request.run(work));
+            return runtimes.drive(needs, work(state));
         }
-        let work = watched((self.notes.clone(), self.follows_death), op, Box::pin(work));
-        runtimes.drive(needs, request.run(holding(copied, work)));
+        let work = Box::pin(work(state.clone()));
+        let (notes, follows_death, op) = (self.notes.clone(), self.follows_death, asked.op);
+        runtimes.drive(needs, async move {
+            watched(state.context(), &notes, follows_death, op, work).await;
+            // The copy goes first: without its notes, the next process would do the request anew.
+            drop(copied);
+            drop(state);
+        });
     }
 
     /// The first new request shows that the kernel has repeated all old ones.
@@ -152,22 +167,20 @@ impl Repeats {
     }
 }
 
-/// Keeps the copy of a request until its work has ended.
-async fn holding(_copied: Option<Copied>, work: impl Future<Output = ()>) {
-    work.await;
-}
-
 /// Notes when a thread works on a repeated request. If the process dies meanwhile, the request has probably killed it,
 /// as it has the one before. The next process drops it, and fuser replies EIO.
 async fn watched(
-    (notes, follows_death): (Notes, bool),
+    cx: RequestContext<'_>,
+    notes: &Notes,
+    follows_death: bool,
     op: &'static str,
     mut work: Pin<Box<dyn Future<Output = ()> + Send>>,
 ) {
-    let Some(key) = request::is_repeated().then(|| request::key::<kinds::Tries>(0)).flatten() else {
+    let repeated = cx.identity().filter(|request| request.is_repeated());
+    let Some((request, key)) = repeated.and_then(|request| Some((request, request.key::<kinds::Tries>(0)?))) else {
         return work.await;
     };
-    let earlier = request::earlier::<kinds::Tries>(0).unwrap_or_default();
+    let earlier = request.earlier::<kinds::Tries>(0).unwrap_or_default();
     let deaths = earlier.deaths + u32::from(follows_death);
     if follows_death && (earlier.is_running || (deaths >= DEATHS_MAX && op != "set_lock")) {
         return tracing::error!(op, deaths, "processes of this mount die with this request: it fails with EIO");

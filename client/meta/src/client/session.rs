@@ -4,7 +4,7 @@ use super::{MetaClient, finish};
 use crate::outcome::Limits;
 use crate::requests::core::{Effects, closed};
 use crate::requests::session::{Opener, State};
-use crate::{MetaApi, own_creds};
+use crate::{MetaApi, MutationContext, own_creds};
 use holdfast_common::error::ClientError;
 use holdfast_proto::{Op, pb};
 use std::time::{Duration, Instant};
@@ -62,7 +62,8 @@ impl MetaClient {
         }
         self.link.core.lock().session.closing = true;
         let (creds, limits) = (own_creds(), Limits { began: Instant::now(), wait: CLOSE_DEADLINE });
-        let closed_now = self.wire.mutate(&creds, pb::CloseSessionOp {}.into_wire(), limits).await;
+        let closed_now =
+            self.wire.mutate(MutationContext::NONE, &creds, pb::CloseSessionOp {}.into_wire(), limits).await;
         let ended = match finish::<pb::Empty>(pb::CloseSessionOp::NAME, limits.began, closed_now) {
             // The session had ended already, or this call ended it and the answer was lost.
             Ok(_) | Err(ClientError::SessionLost) => Ok(()),

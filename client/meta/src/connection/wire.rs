@@ -1,7 +1,7 @@
 //! Queues requests in the link, and waits for their answers.
 
 use super::link::Link;
-use crate::cancellation;
+use crate::MutationContext;
 use crate::leases::{Changing, Leases, Unsent};
 use crate::outcome::{Limits, Outcome, Waiter};
 use crate::requests::answers;
@@ -25,11 +25,17 @@ pub struct Wire {
 
 impl Wire {
     /// Sends a mutation of the session.
-    pub async fn mutate(&self, creds: &pb::Creds, op: pb::mutation::Op, limits: Limits) -> Outcome {
-        let session = crate::pinned::check(self.link.session.load(Ordering::Acquire))?;
-        let (unsent, answer) = (Unsent::new(self.leases.as_deref(), &op), answers::key(&op));
+    pub async fn mutate(
+        &self,
+        cx: MutationContext<'_>,
+        creds: &pb::Creds,
+        op: pb::mutation::Op,
+        limits: Limits,
+    ) -> Outcome {
+        let session = cx.check_session(self.link.session.load(Ordering::Acquire))?;
+        let (unsent, answer) = (Unsent::new(self.leases.as_deref(), &op), answers::key(cx.request, &op));
         answer.inspect(|_| crash_point(Point::RequestSend));
-        let origin = Origin { session, answer, cancellation: cancellation::covering(&op) };
+        let origin = Origin { session, answer, cancellation: cx.cancellation_of(&op).cloned() };
         let outcome = self.send(origin, creds, op, unsent, limits).await;
         answer.inspect(|_| crash_point(Point::RequestAnswered));
         outcome

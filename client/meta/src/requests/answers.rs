@@ -4,9 +4,10 @@
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_notes::kinds::{self, Answer};
-use holdfast_notes::{Edit, Key, request};
+use holdfast_notes::{Edit, Key, Request};
 use holdfast_proto::bugs::{Bug, planted};
-use holdfast_proto::pb::{self, mutation::Op};
+use holdfast_proto::pb;
+use holdfast_proto::pb::mutation::Op;
 
 /// What tells the mutations of one request apart. None: repeating this one does no harm.
 fn tag(op: &Op) -> Option<u64> {
@@ -25,16 +26,15 @@ fn tag(op: &Op) -> Option<u64> {
     Some(bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)))
 }
 
-/// Where the answer to this mutation of the current request is noted.
-pub fn key(op: &Op) -> Option<Key> {
-    request::id()?;
-    request::key::<Answer>(tag(op)?)
+/// Where the answer to this mutation of a request is noted.
+pub fn key(request: Option<&Request>, op: &Op) -> Option<Key> {
+    request.filter(|request| request.id().is_some())?.key::<Answer>(tag(op)?)
 }
 
 /// The answer that an earlier process has got. None: the mutation has not happened.
-pub fn earlier(op: &Op) -> Option<Result<Bytes, ClientError>> {
+pub fn earlier(request: &Request, op: &Op) -> Option<Result<Bytes, ClientError>> {
     let answer: Answer =
-        request::earlier(request::is_repeated().then(|| tag(op))??).filter(|_| !planted(Bug::ForgottenAnswers))?;
+        request.earlier(request.is_repeated().then(|| tag(op))??).filter(|_| !planted(Bug::ForgottenAnswers))?;
     let unknown = || ClientError::Unavailable("nobody knows whether the last process of this mount has done it".into());
     Some(answer.reply.ok_or_else(unknown))
 }

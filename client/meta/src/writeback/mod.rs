@@ -19,7 +19,7 @@ mod writeback_test;
 use crate::connection::wire::Wire;
 use crate::outcome::{Answered, AnsweredBy, Limits, Outcome};
 use crate::requests::core::OwnedDirs;
-use crate::{Answer, cancellation};
+use crate::{Answer, MutationContext};
 use bytes::Bytes;
 use engine::{Asked, Engine, Tried};
 use futures::future::BoxFuture;
@@ -173,17 +173,18 @@ impl Writeback {
     pub(crate) async fn mutate(
         &self,
         wire: &Wire,
+        cx: MutationContext<'_>,
         creds: &pb::Creds,
         op: mutation::Op,
         limits: Limits,
     ) -> Result<AnsweredBy, ClientError> {
         if let mutation::Op::TouchAtimes(op) = op {
-            return Box::pin(self.touch_atimes(wire, creds, op, limits)).await;
+            return Box::pin(self.touch_atimes(wire, cx, creds, op, limits)).await;
         }
         let mut owned = None;
         // What waits is boxed, so that nothing large is moved for each operation that does not.
         loop {
-            match self.attempt(wire, creds, &op) {
+            match self.attempt(wire, cx, creds, &op) {
                 Some(Tried::Done(reply)) => return Ok(AnsweredBy::Writeback(Ok(reply))),
                 Some(Tried::Refused(errno)) => return Ok(AnsweredBy::Writeback(Err(errno))),
                 Some(Tried::Full) => Box::pin(self.until(limits, |state| !state.engine.queue.is_full())).await?,
@@ -192,7 +193,7 @@ impl Writeback {
                     Box::pin(self.own(wire, dir, limits)).await;
                 }
                 Some(Tried::Own(_) | Tried::Unsure) => {
-                    return Box::pin(self.ask_cluster(wire, creds, op, limits)).await.map(AnsweredBy::Cluster);
+                    return Box::pin(self.ask_cluster(wire, cx, creds, op, limits)).await.map(AnsweredBy::Cluster);
                 }
                 None => self.prove(wire, limits).await?,
             }
@@ -200,7 +201,7 @@ impl Writeback {
     }
 
     /// None: first prove that this client is still an owner.
-    fn attempt(&self, wire: &Wire, creds: &pb::Creds, op: &mutation::Op) -> Option<Tried> {
+    fn attempt(&self, wire: &Wire, cx: MutationContext<'_>, creds: &pb::Creds, op: &mutation::Op) -> Option<Tried> {
         let now = Instant::now();
         let time = wire.link.core.lock().clock.at(now);
         let mut state = self.state.lock();
@@ -214,16 +215,16 @@ impl Writeback {
             self.work.notify_one();
             return Some(Tried::Unsure);
         }
-        if state.is_paused || crate::pinned::check(state.engine.session()).is_err() || cancellation::check().is_err() {
+        if state.is_paused || cx.check_session(state.engine.session()).is_err() || cx.check_cancelled().is_err() {
             return Some(Tried::Unsure);
         }
         let (had_work, count) = (state.has_work(), state.engine.queue.count());
         let tried = state.engine.attempt(creds, op, time.into(), now);
         if let Tried::Done(reply) = &tried {
             // A step cannot be taken back. Others wait for it, as for all that an owner has done.
-            cancellation::covering(op).inspect(|cancellation| _ = cancellation.try_send());
+            cx.cancellation_of(op).inspect(|cancellation| _ = cancellation.try_send());
             state.engine.queue.last_names(self.uploads.named_by(op));
-            self.note_step(&state, count, op, reply);
+            self.note_step(&state, count, cx.request, op, reply);
         }
         // Where there are limits, the next operation needs a new word of the cluster.
         state.wants_proof |= matches!(tried, Tried::Unsure) && state.engine.wants_room(now);
@@ -239,6 +240,7 @@ impl Writeback {
     async fn touch_atimes(
         &self,
         wire: &Wire,
+        cx: MutationContext<'_>,
         creds: &pb::Creds,
         op: pb::TouchAtimesOp,
         limits: Limits,
@@ -246,21 +248,28 @@ impl Writeback {
         let (own, others): (Vec<_>, Vec<_>) = op.reads.into_iter().partition(|read| self.knows(read.ino));
         for reads in [own, others].into_iter().filter(|reads| !reads.is_empty()) {
             let op = pb::TouchAtimesOp { reads }.into_wire();
-            if !matches!(self.attempt(wire, creds, &op), Some(Tried::Done(_))) {
-                self.ask_cluster(wire, creds, op, limits).await?;
+            if !matches!(self.attempt(wire, cx, creds, &op), Some(Tried::Done(_))) {
+                self.ask_cluster(wire, cx, creds, op, limits).await?;
             }
         }
         Ok(AnsweredBy::Writeback(Ok(Bytes::new())))
     }
 
     /// Sends an operation to the cluster, after everything that was done before.
-    async fn ask_cluster(&self, wire: &Wire, creds: &pb::Creds, op: mutation::Op, limits: Limits) -> Outcome {
+    async fn ask_cluster(
+        &self,
+        wire: &Wire,
+        cx: MutationContext<'_>,
+        creds: &pb::Creds,
+        op: mutation::Op,
+        limits: Limits,
+    ) -> Outcome {
         let moved = self.directories_behind(wire, &op, limits).await;
         self.until(limits, |state| state.engine.begins(&op, &moved, Instant::now())).await?;
         let mut ending = Ending { writeback: self, op: &op, moved: &moved, attr: None };
         self.flush(limits).await?;
         self.stored(&op, limits).await?;
-        let outcome = wire.mutate(creds, op.clone(), limits).await;
+        let outcome = wire.mutate(cx, creds, op.clone(), limits).await;
         if let Ok(Answered { reply: Ok(reply), .. }) = &outcome {
             // Only replies with attributes begin like this one.
             ending.attr = pb::EntryReply::decode(reply.clone()).ok().and_then(|reply| reply.attr);

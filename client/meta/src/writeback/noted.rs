@@ -6,9 +6,10 @@ use super::{State, Writeback, decode};
 use crate::requests::answers;
 use bytes::Bytes;
 use holdfast_notes::kinds::{self, ONLY, STEPS};
-use holdfast_notes::{Edit, Found, Key};
+use holdfast_notes::{Edit, Found, Key, Request};
 use holdfast_proto::bugs::{Bug, planted};
-use holdfast_proto::pb::{self, mutation::Op};
+use holdfast_proto::pb;
+use holdfast_proto::pb::mutation::Op;
 use holdfast_rules::store::owner_record::Owner;
 use prost::Message;
 use std::ops::Range;
@@ -31,10 +32,10 @@ impl Writeback {
     }
 
     /// Notes the last step, if the queue has got one since it had `count`.
-    pub(super) fn note_step(&self, state: &State, count: u64, op: &Op, reply: &Bytes) {
+    pub(super) fn note_step(&self, state: &State, count: u64, request: Option<&Request>, op: &Op, reply: &Bytes) {
         let last = state.engine.queue.last().filter(|(number, ..)| *number > count && self.notes.are_on());
         let Some((number, step, changed)) = last else { return };
-        let (note, answer) = (kinds::Step { step: step.clone(), changed: changed.to_vec() }, answers::key(op));
+        let (note, answer) = (kinds::Step { step: step.clone(), changed: changed.to_vec() }, answers::key(request, op));
         self.notes.edit(|edit| {
             edit.put((number, 0), &note);
             answers::note(edit, answer, Some(reply));

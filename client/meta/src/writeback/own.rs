@@ -3,7 +3,7 @@
 use super::{Writeback, decode};
 use crate::connection::wire::Wire;
 use crate::outcome::Limits;
-use crate::own_creds;
+use crate::{MutationContext, own_creds};
 use holdfast_common::error::ClientError;
 use holdfast_proto::{Ask, Op, pb};
 use std::sync::atomic::Ordering;
@@ -33,7 +33,8 @@ impl Writeback {
         self.until(limits, |state| !state.engine.is_busy(dir)).await?;
         self.flush(limits).await?;
         let creds = own_creds();
-        let owned = wire.mutate(&creds, pb::OwnOp { ino: dir }.into_wire(), limits).await?.reply?;
+        let owned =
+            wire.mutate(MutationContext::NONE, &creds, pb::OwnOp { ino: dir }.into_wire(), limits).await?.reply?;
         let (owned, level) = (decode::<pb::OwnReply>(owned)?, wire.link.level.load(Ordering::Acquire));
         let is_granted = {
             let mut state = self.state.lock();

@@ -1,13 +1,16 @@
 //! Checks the arguments of a mount, before anything is started.
 
+use super::flags::Args;
+use super::line::Line;
+use super::{sizes, token};
 use crate::cli::flags::{cache_dirs, seconds, truth};
 use holdfast_admin::storage::full_url;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
 use holdfast_fuse::adapter::view::CacheTtl;
-use holdfast_fuse::mount::{MountConfig, checks, fstab};
 use holdfast_fuse::mount::options::{MountOptions, owner_only};
+use holdfast_fuse::mount::{MountConfig, checks, fstab};
 use holdfast_meta::config::{CALL_DEADLINE, MetaConfig, NO_DEADLINE, OP_DEADLINE, TlsConfig};
 use holdfast_meta::token::Token;
 use holdfast_meta::url::MetaUrl;
@@ -19,9 +22,6 @@ use holdfast_volume::layers::{Purpose, Setup};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use super::flags::Args;
-use super::line::Line;
-use super::{sizes, token};
 
 const TAKE_OVER: &str = "HOLDFAST_TAKE_OVER";
 /// How long the kernel may cache names and attributes of a past state.

@@ -3,12 +3,12 @@
 //!
 //! Invariant: the running mount's cache, stage and files are not touched.
 
+use super::plan::Plan;
 use crate::cli::block_on;
 use holdfast_common::error::ClientError;
 use holdfast_vfs::Jobs;
 use holdfast_volume::Volume;
 use std::time::Duration;
-use super::plan::Plan;
 
 /// A mount itself would wait for the cluster without a limit.
 const DEADLINE: Duration = Duration::from_secs(90);

@@ -3,7 +3,7 @@
 //! machine knows that, so this mount decides.
 
 use super::Attributes;
-use crate::{Caller, attr_of};
+use crate::{Caller, RequestContext, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, pb};
@@ -27,14 +27,19 @@ impl<M: MetaApi> Attributes<M> {
     ///
     /// # Errors
     /// ESTALE: the file is gone.
-    pub(crate) async fn drop_set_id(&self, caller: &Caller, attr: &mut pb::Attr) -> Result<(), ClientError> {
+    pub(crate) async fn drop_set_id(
+        &self,
+        cx: RequestContext<'_>,
+        caller: &Caller,
+        attr: &mut pb::Attr,
+    ) -> Result<(), ClientError> {
         loop {
             let mode = mode_after_change(attr.mode, || caller.is_in_group(attr.gid));
             if mode == attr.mode {
                 return Ok(());
             }
             let op = pb::SetattrOp { ino: attr.ino, mode: Some(mode), kill_priv: true, ..pb::SetattrOp::default() };
-            match self.meta.mutate(&stranger(attr.gid), op).await {
+            match self.meta.mutate_in(cx.mutation(None), &stranger(attr.gid), op).await {
                 Ok(answer) => {
                     *attr = attr_of(answer.reply)?;
                     self.changed_here(attr);

@@ -1,13 +1,13 @@
 //! Finds the waiting requests whose callers were killed. It has a thread of its own, because /proc can delay a reader.
 
-use super::{Entry, Interrupts, POLL_INTERVAL};
+use super::{Entry, Interrupts};
 use crate::process::{dying, has_own_proc};
 use holdfast_common::lru::Lru;
-use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Most requests end by themselves within this time, and cost no look at /proc.
 const GRACE: Duration = Duration::from_millis(500);
 const KILLED_MAX: usize = 4096;
@@ -34,9 +34,9 @@ impl Interrupts {
     /// Asks /proc about the callers of the entries that are due. Returns whether any was killed.
     fn check(&self, killed: &mut Killed, is_full_round: bool) -> bool {
         let entries = self.entries.lock();
-        let is_known = |entry: &Entry| entry.signals.has_fatal.load(SeqCst);
+        let is_known = |entry: &Entry| entry.state.is_killed();
         let is_due = |entry: &Entry| {
-            let is_suspect = entry.waiter.needs_polling || entry.signals.has_any.load(SeqCst);
+            let is_suspect = entry.waiter.needs_polling || entry.state.has_signal();
             let was_killed = killed.peek(&entry.waiter.thread).is_some_and(|at| at.elapsed() < GRACE);
             was_killed || (is_full_round && is_suspect && entry.since.elapsed() >= GRACE)
         };

@@ -10,17 +10,16 @@
 use super::Locks;
 use super::table::delegation::{Asking, Decided, Way};
 use super::table::{WaitState, Waiting};
+use crate::context::EndedBy;
 use crate::inodes::file_locks::{Claim, Took};
-use crate::interrupt::{EndedBy, interrupted, unless_ended};
 use crate::lock_request::LockRequest;
 use crate::locks::send_in_order;
 use crate::process::system_call::SystemCall;
-use crate::{Caller, FileHandle};
+use crate::{Caller, FileHandle, RequestContext};
 use holdfast_common::error::ClientError;
 use holdfast_data::Unsaved;
-use holdfast_meta::{MetaApi, await_next_session, own_creds, pinned};
+use holdfast_meta::{MetaApi, MutationContext, await_next_session, own_creds};
 use holdfast_notes::kinds::Holder;
-use holdfast_notes::request;
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::range_lock::{Mode, Range};
 use holdfast_proto::{FsErrno, pb};
@@ -39,6 +38,15 @@ const RECALL_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Between two attempts to get into a full queue. Doubles up to the second value, and has jitter.
 const QUEUE_PAUSE: Duration = Duration::from_millis(250);
 const QUEUE_PAUSE_MAX: Duration = Duration::from_secs(8);
+
+/// Who asks for a lock.
+#[derive(Clone, Copy)]
+struct Taker<'a> {
+    cx: RequestContext<'a>,
+    /// The only one that may get the lock.
+    session: u64,
+    thread: u32,
+}
 
 /// How one attempt ended.
 enum Attempt {
@@ -72,17 +80,19 @@ impl RecallBackoff {
 impl<M: MetaApi> Locks<M> {
     pub(crate) async fn lock(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         handle: &FileHandle,
         request: &LockRequest,
         waits: bool,
     ) -> Result<(), ClientError> {
-        self.lock_inode(caller, handle.ino, Some(handle), request, waits).await
+        self.lock_inode(cx, caller, handle.ino, Some(handle), request, waits).await
     }
 
     /// `handle`: None for a directory. A request whose session is lost asks again under the next one.
     pub(super) async fn lock_inode(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         ino: u64,
         handle: Option<&FileHandle>,
@@ -91,17 +101,18 @@ impl<M: MetaApi> Locks<M> {
     ) -> Result<(), ClientError> {
         loop {
             let session = self.meta.session();
-            match self.lock_in_session(caller, ino, handle, request, waits).await {
+            match self.lock_in_session(cx, caller, ino, handle, request, waits).await {
                 Err(ClientError::SessionLost) => {}
                 locked => return locked,
             }
             let replaced = Box::pin(await_next_session(&*self.meta, session, ino));
-            unless_ended(EndedBy::FatalSignal, replaced).await.ok_or(FsErrno::Intr)??;
+            cx.unless_ended(EndedBy::FatalSignal, replaced).await.ok_or(FsErrno::Intr)??;
         }
     }
 
     async fn lock_in_session(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         ino: u64,
         handle: Option<&FileHandle>,
@@ -119,8 +130,8 @@ impl<M: MetaApi> Locks<M> {
         let may_block =
             waits && !weakens && self.inodes.with_locks(ino, |file| file.has_all_of(owner, claim)) != Some(true);
         let ended_by = if may_block { EndedBy::AnySignal { thread: caller.pid } } else { EndedBy::FatalSignal };
-        let repeated = request::id().filter(|_| request::is_repeated());
-        let prepared = unless_ended(ended_by, self.prepare_lock(ino, handle, request, claim)).await;
+        let repeated = cx.id().filter(|_| cx.is_repeated());
+        let prepared = cx.unless_ended(ended_by, self.prepare_lock(ino, handle, request, claim)).await;
         let holder = prepared.unwrap_or(Err(FsErrno::Intr.into())).inspect_err(|error| {
             // A lock that is reported as lost stays lost.
             if *error != FsErrno::Io.into() {
@@ -129,11 +140,16 @@ impl<M: MetaApi> Locks<M> {
             }
         })?;
 
-        self.table.begin_claim(ino, owner, claim);
+        self.table.begin_claim(cx, ino, owner, claim);
         let mut open_wait = repeated;
-        let taking =
-            pinned::to(Some(holder.session), self.take_and_refresh(caller, ino, request, waits, &mut open_wait));
-        let taken = unless_ended(ended_by, taking).await;
+        let taking = self.take_and_refresh(
+            Taker { cx, session: holder.session, thread: caller.pid },
+            ino,
+            request,
+            waits,
+            &mut open_wait,
+        );
+        let taken = cx.unless_ended(ended_by, taking).await;
         let took = match &taken {
             Some(Ok(())) => Took::Yes(request.mode),
             Some(Err(ClientError::Refused(_))) if open_wait.is_none() => Took::No,
@@ -150,7 +166,7 @@ impl<M: MetaApi> Locks<M> {
             result = Err(ClientError::SessionLost);
             Took::No
         };
-        if let Some(repair) = self.table.end_claim(ino, owner, holder, claim, in_this_session) {
+        if let Some(repair) = self.table.end_claim(cx, ino, owner, holder, claim, in_this_session) {
             self.release_in_background(repair);
         }
         result.inspect_err(|_| self.fence.fence_if_lost(ino, owner))
@@ -181,13 +197,13 @@ impl<M: MetaApi> Locks<M> {
     /// `open_wait` has the number of the request's wait for as long as that may stand in the cluster's queue.
     async fn take_and_refresh(
         &self,
-        caller: Caller,
+        taker: Taker<'_>,
         ino: u64,
         request: &LockRequest,
         waits: bool,
         open_wait: &mut Option<u64>,
     ) -> Result<(), ClientError> {
-        let Attempt::Granted(attr) = self.take_lock(caller, ino, request, waits, open_wait).await? else {
+        let Attempt::Granted(attr) = self.take_lock(taker, ino, request, waits, open_wait).await? else {
             // An earlier process of the mount cannot have got the lock either.
             *open_wait = None;
             return Err(FsErrno::Again.into());
@@ -200,7 +216,7 @@ impl<M: MetaApi> Locks<M> {
 
     async fn take_lock(
         &self,
-        caller: Caller,
+        taker: Taker<'_>,
         ino: u64,
         request: &LockRequest,
         waits: bool,
@@ -213,11 +229,11 @@ impl<M: MetaApi> Locks<M> {
         loop {
             let releases_begun = self.table.wait_for_releases(ino).await;
             let attempt = match self.table.way(ino, self.options.leases).await? {
-                Way::Here(()) => self.lock_here(&op, waits).await,
+                Way::Here(()) => self.lock_here(taker.session, &op, waits).await,
                 Way::Cluster(asking) if waits && !is_queue_full => {
-                    self.wait_for_lock(caller, &op, asking, open_wait).await
+                    self.wait_for_lock(taker, &op, asking, open_wait).await
                 }
-                Way::Cluster(asking) => self.try_lock(op, asking).await,
+                Way::Cluster(asking) => self.try_lock(taker.session, op, asking).await,
             };
             match attempt {
                 Ok(Attempt::Undecided) => {
@@ -226,7 +242,7 @@ impl<M: MetaApi> Locks<M> {
                     }
                     tokio::select! {
                         () = backoff.pause() => {}
-                        () = interrupted(caller.pid), if waits => return Err(FsErrno::Intr.into()),
+                        () = taker.cx.interrupted(taker.thread), if waits => return Err(FsErrno::Intr.into()),
                     }
                 }
                 // An attempt that does not wait tells a full queue from too many locks.
@@ -236,7 +252,7 @@ impl<M: MetaApi> Locks<M> {
                     let percent = 50 + (holdfast_common::random::number() % 50) as u32;
                     tokio::select! {
                         () = tokio::time::sleep(queue_pause * percent / 100) => {}
-                        () = interrupted(caller.pid) => return Err(FsErrno::Intr.into()),
+                        () = taker.cx.interrupted(taker.thread) => return Err(FsErrno::Intr.into()),
                     }
                     queue_pause = (queue_pause * 2).min(QUEUE_PAUSE_MAX);
                 }
@@ -244,7 +260,7 @@ impl<M: MetaApi> Locks<M> {
                 Ok(Attempt::Held) if self.table.overtaken(ino, op.owner, releases_begun).await => {}
                 Err(ClientError::Refused(FsErrno::Deadlk))
                     if !op.no_deadlock
-                        && self.pages.callers().system_call(caller.pid).await == Some(SystemCall::OfdLockWait) =>
+                        && self.pages.callers().system_call(taker.thread).await == Some(SystemCall::OfdLockWait) =>
                 {
                     op.no_deadlock = true;
                 }
@@ -254,12 +270,13 @@ impl<M: MetaApi> Locks<M> {
     }
 
     /// This mount decides about the file's locks.
-    async fn lock_here(&self, op: &pb::SetLockOp, waits: bool) -> Result<Attempt, ClientError> {
-        let session = pinned::check(self.meta.session())?;
+    async fn lock_here(&self, session: u64, op: &pb::SetLockOp, waits: bool) -> Result<Attempt, ClientError> {
+        let check_session = || if self.meta.session() == session { Ok(()) } else { Err(ClientError::SessionLost) };
+        check_session()?;
         // The caller must see what others have written. The answer also proves that the session lives: otherwise
         // another client could have the lock.
         let reply = self.meta.query(&own_creds(), pb::GetattrQuery { ino: op.ino }).await?.reply;
-        pinned::check(self.meta.session())?;
+        check_session()?;
         match self.table.take_here(session, op) {
             Decided::Granted => Ok(Attempt::Granted(reply.attr)),
             Decided::Held if !waits => Ok(Attempt::Held),
@@ -276,12 +293,12 @@ impl<M: MetaApi> Locks<M> {
     /// Sends a request for a lock to the cluster. The answer may bring a delegation.
     pub(crate) async fn ask_for_lock(
         &self,
+        session: u64,
         op: pb::SetLockOp,
         asking: Asking,
     ) -> Result<pb::SetLockReply, ClientError> {
-        let session = self.meta.session();
         let op = pb::SetLockOp { delegate: asking.is_alone, ..op };
-        let reply = send_in_order(&*self.meta, op).await?;
+        let reply = send_in_order(&*self.meta, Some(session), op).await?;
         if reply.recalls {
             self.table.is_now_shared(op.ino);
         }
@@ -292,8 +309,8 @@ impl<M: MetaApi> Locks<M> {
         Ok(reply)
     }
 
-    async fn try_lock(&self, op: pb::SetLockOp, asking: Asking) -> Result<Attempt, ClientError> {
-        match self.ask_for_lock(op, asking).await {
+    async fn try_lock(&self, session: u64, op: pb::SetLockOp, asking: Asking) -> Result<Attempt, ClientError> {
+        match self.ask_for_lock(session, op, asking).await {
             Ok(reply) if reply.recalls => Ok(Attempt::Undecided),
             Ok(reply) if reply.granted => Ok(Attempt::Granted(reply.attr)),
             Ok(_) | Err(ClientError::Refused(FsErrno::Again)) => Ok(Attempt::Held),
@@ -303,16 +320,16 @@ impl<M: MetaApi> Locks<M> {
 
     async fn wait_for_lock(
         &self,
-        caller: Caller,
+        taker: Taker<'_>,
         op: &pb::SetLockOp,
         asking: Asking,
         open_wait: &mut Option<u64>,
     ) -> Result<Attempt, ClientError> {
-        let mut waiting = self.table.wait();
+        let mut waiting = self.table.wait(taker.cx);
         let op = pb::SetLockOp { wait: waiting.number, ..*op };
         *open_wait = Some(waiting.number);
         self.table.note_own_wait(&op, true);
-        let ended = self.queue_for_lock(caller, op, asking, &mut waiting).await;
+        let ended = self.queue_for_lock(taker, op, asking, &mut waiting).await;
         self.table.note_own_wait(&op, false);
         if matches!(ended, Ok(_) | Err(ClientError::Refused(_))) {
             *open_wait = None;
@@ -322,21 +339,21 @@ impl<M: MetaApi> Locks<M> {
 
     async fn queue_for_lock(
         &self,
-        caller: Caller,
+        taker: Taker<'_>,
         op: pb::SetLockOp,
         asking: Asking,
         waiting: &mut Waiting<'_>,
     ) -> Result<Attempt, ClientError> {
-        let session = self.meta.session();
+        let session = taker.session;
         let ino = op.ino;
-        let reply = self.ask_for_lock(op, asking).await?;
+        let reply = self.ask_for_lock(session, op, asking).await?;
         if reply.recalls {
             return Ok(Attempt::Undecided);
         }
         if reply.granted {
             return Ok(Attempt::Granted(reply.attr));
         }
-        let mut interrupted = std::pin::pin!(interrupted(caller.pid));
+        let mut interrupted = std::pin::pin!(taker.cx.interrupted(taker.thread));
         loop {
             let state = *waiting.state.borrow_and_update();
             match state {
@@ -352,7 +369,7 @@ impl<M: MetaApi> Locks<M> {
             tokio::select! {
                 // Fails only if the sender is gone, and this request owns it.
                 _ = waiting.state.changed() => {}
-                () = &mut interrupted => return self.cancel_wait(ino, waiting.number).await,
+                () = &mut interrupted => return self.cancel_wait(session, ino, waiting.number).await,
                 () = tokio::time::sleep(POLL_INTERVAL) => {
                     if !self.is_waiting(session, ino, waiting.number).await? {
                         return Ok(Attempt::Granted(None));
@@ -373,8 +390,9 @@ impl<M: MetaApi> Locks<M> {
     }
 
     /// Cancels a wait after a signal. If the grant was faster, the caller has the lock.
-    async fn cancel_wait(&self, ino: u64, wait: u64) -> Result<Attempt, ClientError> {
-        match self.meta.mutate(&own_creds(), pb::CancelLockOp { ino, wait }).await?.reply.cancelled {
+    async fn cancel_wait(&self, session: u64, ino: u64, wait: u64) -> Result<Attempt, ClientError> {
+        let pinned = MutationContext::NONE.pinned_to(Some(session));
+        match self.meta.mutate_in(pinned, &own_creds(), pb::CancelLockOp { ino, wait }).await?.reply.cancelled {
             true => Err(FsErrno::Intr.into()),
             false => Ok(Attempt::Granted(None)),
         }

@@ -27,7 +27,7 @@ use crate::{VfsOptions, abandoned};
 use fence::Fence;
 use holdfast_common::error::ClientError;
 use holdfast_data::Data;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{MetaApi, MutationContext, own_creds};
 use holdfast_notes::{Found, kinds};
 use holdfast_proto::Op;
 use holdfast_proto::bugs::{Bug, planted};
@@ -113,7 +113,8 @@ pub(crate) struct InheritedLocks {
 }
 
 /// Sends a mutation of locks. An earlier one whose caller has given up must not take effect after it.
-async fn send_in_order<O: Op>(meta: &impl MetaApi, op: O) -> Result<O::Reply, ClientError> {
+/// `session`: the only one in which it may.
+async fn send_in_order<O: Op>(meta: &impl MetaApi, session: Option<u64>, op: O) -> Result<O::Reply, ClientError> {
     meta.outcomes_known().await?;
-    Ok(meta.mutate(&own_creds(), op).await?.reply)
+    Ok(meta.mutate_in(MutationContext::NONE.pinned_to(session), &own_creds(), op).await?.reply)
 }

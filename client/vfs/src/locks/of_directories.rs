@@ -5,7 +5,7 @@
 use super::Locks;
 use crate::inodes::file_locks::{Close, LockKind, Trigger};
 use crate::lock_request::LockRequest;
-use crate::{Caller, Fh};
+use crate::{Caller, Fh, RequestContext};
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
@@ -19,7 +19,13 @@ const CLOSE: Close = Close::Descriptor { owner: OWNER };
 
 impl<M: MetaApi> Locks<M> {
     /// Waits for the flock of a directory, which the kernel has granted to process `pid` by itself.
-    pub(crate) async fn lock_directory(&self, ino: u64, mode: Mode, pid: u32) -> Result<(), ClientError> {
+    pub(crate) async fn lock_directory(
+        &self,
+        cx: RequestContext<'_>,
+        ino: u64,
+        mode: Mode,
+        pid: u32,
+    ) -> Result<(), ClientError> {
         const NO_HANDLE: Fh = Fh(0);
         let request = LockRequest {
             fh: NO_HANDLE,
@@ -30,7 +36,7 @@ impl<M: MetaApi> Locks<M> {
             last: LOCK_LAST_BYTE,
             pid,
         };
-        self.lock_inode(Caller::ROOT, ino, None, &request, true).await
+        self.lock_inode(cx, Caller::ROOT, ino, None, &request, true).await
     }
 
     pub(super) async fn release_directory_lock(&self, ino: u64) {

@@ -13,12 +13,11 @@ use super::table::releases::Release;
 use super::{Locks, RETRY_INTERVAL, repair, send_in_order};
 use crate::inodes::file_locks::{Close, LockKind, Trigger};
 use crate::lock_request::{LockRequest, range_of};
-use crate::{Fh, FileHandle};
+use crate::{Fh, FileHandle, RequestContext};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_data::Unsaved;
-use holdfast_meta::{MetaApi, pinned};
-use holdfast_notes::request;
+use holdfast_meta::MetaApi;
 use holdfast_proto::limits::LOCK_OWNERS_MAX;
 use holdfast_proto::range_lock::{Mode, Range};
 use holdfast_proto::{FsErrno, pb};
@@ -28,6 +27,7 @@ impl<M: MetaApi> Locks<M> {
     /// All four steps for an unlock. The lock ends also if the caller gets an error: then a task retries.
     pub(crate) async fn release_range(
         &self,
+        cx: RequestContext<'_>,
         handle: &FileHandle,
         kind: LockKind,
         op: pb::SetLockOp,
@@ -39,7 +39,7 @@ impl<M: MetaApi> Locks<M> {
         let range = range_of(&op).ok_or(FsErrno::Inval)?;
         let strongest = self.table.strongest_released(ino, Trigger::Unlock { owner, kind, range });
         // Only an earlier process of the mount can have left an unlock half done.
-        if strongest.is_none() && !request::is_repeated() {
+        if strongest.is_none() && !cx.is_repeated() {
             return Ok(());
         }
         self.fence.discard_fenced_pages(ino, |lost| lost == owner).await;
@@ -56,7 +56,7 @@ impl<M: MetaApi> Locks<M> {
         // Lives until the end, so that no delegation begins meanwhile.
         let way = self.table.decide(op.ino, || self.table.unlock_here(&op, range)).await?;
         if let Way::Cluster(_) = &way {
-            match send_in_order(&*self.meta, op).await {
+            match send_in_order(&*self.meta, None, op).await {
                 Ok(_) | Err(ClientError::SessionLost | ClientError::Refused(FsErrno::Stale)) => {}
                 Err(error) => return Err(error),
             }
@@ -89,8 +89,13 @@ impl<M: MetaApi> Locks<M> {
         }
     }
 
-    pub(crate) async fn unlock(&self, handle: &FileHandle, request: &LockRequest) -> Result<(), ClientError> {
-        self.release_range(handle, request.kind, request.op(handle.ino)).await
+    pub(crate) async fn unlock(
+        &self,
+        cx: RequestContext<'_>,
+        handle: &FileHandle,
+        request: &LockRequest,
+    ) -> Result<(), ClientError> {
+        self.release_range(cx, handle, request.kind, request.op(handle.ino)).await
     }
 
     /// Call it before close(2) returns. The descriptor may be the last one of its open file.
@@ -115,7 +120,7 @@ impl<M: MetaApi> Locks<M> {
         let kind = pb::LockKind::Flock.into();
         let range = Some(Range::ALL.to_wire());
         let op = pb::SetLockOp { ino, owner, kind, mode: mode.into(), range, ..Default::default() };
-        match pinned::to(Some(session), self.ask_for_lock(op, asking)).await {
+        match self.ask_for_lock(session, op, asking).await {
             Ok(reply) if reply.delegation.is_some() => {}
             Ok(_) | Err(ClientError::Refused(_)) => self.table.cluster_has_kept(ino),
             Err(error) => tracing::debug!(ino, %error, "a lock may last for a moment longer than its close"),
@@ -156,7 +161,7 @@ impl<M: MetaApi> Locks<M> {
 async fn send_release_once<M: MetaApi>(meta: &M, dropping: &Dropping) -> Result<(), ClientError> {
     let ino = dropping.ino;
     for wait in &dropping.waits {
-        send_in_order(meta, pb::CancelLockOp { ino, wait: *wait }).await?;
+        send_in_order(meta, None, pb::CancelLockOp { ino, wait: *wait }).await?;
     }
     repair::run(meta, &dropping.locks, ino).await?;
     let _asking = match dropping.locks.decide(ino, || dropping.locks.drop_here(ino, &dropping.owners)).await? {
@@ -164,7 +169,7 @@ async fn send_release_once<M: MetaApi>(meta: &M, dropping: &Dropping) -> Result<
         Way::Cluster(asking) => asking,
     };
     for owners in dropping.owners.chunks(LOCK_OWNERS_MAX) {
-        send_in_order(meta, pb::DropLocksOp { ino, owners: owners.to_vec() }).await?;
+        send_in_order(meta, None, pb::DropLocksOp { ino, owners: owners.to_vec() }).await?;
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use crate::inodes::file_locks::{FileLocks, Repair};
 use crate::locks::send_in_order;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
-use holdfast_meta::{MetaApi, pinned};
+use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,12 +53,12 @@ pub(super) async fn run(meta: &impl MetaApi, locks: &Arc<LockTable>, ino: u64) -
         match (next(), &way) {
             (None, _) => {}
             (Some(Repair::Cancel { owner, wait }), _) => {
-                answered(send_in_order(meta, pb::CancelLockOp { ino, wait }).await)?;
+                answered(send_in_order(meta, None, pb::CancelLockOp { ino, wait }).await)?;
                 locks.cancelled(ino, owner, wait);
             }
             (Some(Repair::Weaken { .. }), Way::Here(())) => locks.repair_here(ino),
             (Some(Repair::Weaken { op, range, session }), Way::Cluster(_)) => {
-                answered(pinned::to(session, send_in_order(meta, op)).await)?;
+                answered(send_in_order(meta, session, op).await)?;
                 locks.change_if_known(ino, op.owner, |file| file.forget_leftover(&op, range));
             }
         }

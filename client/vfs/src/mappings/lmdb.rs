@@ -9,9 +9,8 @@
 use super::MappingGuard;
 use super::table::{File, Kind};
 use crate::handles::OF_LMDB;
-use crate::interrupt::interrupted;
 use crate::lock_request::LockRequest;
-use crate::{Caller, Fh, FileHandle, attr_of};
+use crate::{Caller, Fh, FileHandle, RequestContext, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Payload, Scope};
@@ -47,6 +46,7 @@ impl<M: MetaApi> MappingGuard<M> {
     /// As set_lock.
     pub(super) async fn attach_lmdb(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         handle: &FileHandle,
         file: &File,
@@ -55,44 +55,53 @@ impl<M: MetaApi> MappingGuard<M> {
     ) -> Result<(), ClientError> {
         let session = self.meta.session();
         if request.mode == pb::LockMode::Exclusive {
-            return match self.locks.lock(caller, handle, request, waits).await {
+            return match self.locks.lock(cx, caller, handle, request, waits).await {
                 Ok(()) => {
                     self.set_role(request.fh, handle, SETS_UP | session);
                     *file.set_up_since.lock() = Some(Instant::now());
                     Ok(())
                 }
-                Err(ClientError::Refused(FsErrno::Again)) => self.set_up_privately(caller, handle, file, request).await,
+                Err(ClientError::Refused(FsErrno::Again)) => {
+                    self.set_up_privately(cx, caller, handle, file, request).await
+                }
                 failed => failed,
             };
         }
         if !waits {
             if handle.attached_session.load(Relaxed) == OF_LMDB | SETS_UP | session {
-                self.share_memory(request.fh, handle, file, session).await?;
+                self.share_memory(cx, request.fh, handle, file, session).await?;
             } else if role_of(handle, 0) == Some(READER) {
-                self.locks.unlock(handle, &self.own_byte(request, 0, pb::LockMode::Unlock)).await?;
+                self.locks.unlock(cx, handle, &self.own_byte(request, 0, pb::LockMode::Unlock)).await?;
             }
-            return self.locks.lock(caller, handle, request, false).await;
+            return self.locks.lock(cx, caller, handle, request, false).await;
         }
         // LMDB never waits to convert its lock. Another program must not queue behind those that wait for that lock.
         let sets_up = |held: &Arc<FileHandle>| held.attached_session.load(Relaxed) & SETS_UP != 0;
         if self.lockers(handle.ino, |owner| owner == request.owner).iter().any(sets_up) {
-            return self.locks.lock(caller, handle, request, true).await;
+            return self.locks.lock(cx, caller, handle, request, true).await;
         }
         let _turn = tokio::select! {
             biased;
             turn = file.turn.lock() => turn,
-            () = interrupted(caller.pid) => return Err(FsErrno::Intr.into()),
+            () = cx.interrupted(caller.pid) => return Err(FsErrno::Intr.into()),
         };
-        self.locks.lock(caller, handle, request, true).await?;
-        let joined = self.join_memory(caller, handle, file, request).await;
+        self.locks.lock(cx, caller, handle, request, true).await?;
+        let joined = self.join_memory(cx, caller, handle, file, request).await;
         if joined.is_err() {
-            self.locks.unlock(handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
+            self.locks.unlock(cx, handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
         }
         joined
     }
 
     /// The first process has set the memory up. Stores it: by its magic number, other mounts know the database.
-    async fn share_memory(&self, fh: Fh, handle: &FileHandle, file: &File, role: u64) -> Result<(), ClientError> {
+    async fn share_memory(
+        &self,
+        cx: RequestContext<'_>,
+        fh: Fh,
+        handle: &FileHandle,
+        file: &File,
+        role: u64,
+    ) -> Result<(), ClientError> {
         self.begin_role(handle.ino).await;
         if !self.is_set_up(handle).await? {
             return Ok(());
@@ -103,7 +112,7 @@ impl<M: MetaApi> MappingGuard<M> {
         let resized = self.table.resized.lock().remove(&data_ino);
         let set_up_since = *file.set_up_since.lock();
         if resized.zip(set_up_since).is_some_and(|(resized, since)| resized >= since) {
-            self.exclude_lmdb_readers(handle.ino).await?;
+            self.exclude_lmdb_readers(cx, handle.ino).await?;
         }
         // The header of a new database.
         self.data.flusher.flush(Scope::File(data_ino)).await
@@ -116,6 +125,7 @@ impl<M: MetaApi> MappingGuard<M> {
     /// EAGAIN: the process is not the first of this mount, another mount writes, or the file is another program's.
     async fn set_up_privately(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         handle: &FileHandle,
         file: &File,
@@ -128,17 +138,17 @@ impl<M: MetaApi> MappingGuard<M> {
         if self.role_here(handle.ino).is_some() {
             return Err(FsErrno::Again.into());
         }
-        self.locks.lock(caller, handle, &LockRequest { mode: pb::LockMode::Shared, ..*request }, false).await?;
+        self.locks.lock(cx, caller, handle, &LockRequest { mode: pb::LockMode::Shared, ..*request }, false).await?;
         let may_read = match self.is_held_elsewhere(handle.ino, request).await? {
-            true => self.exclude_lmdb_writers(caller, handle, request).await,
+            true => self.exclude_lmdb_writers(cx, caller, handle, request).await,
             false => Err(FsErrno::Again.into()),
         };
         if may_read.is_err() {
-            self.locks.unlock(handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
+            self.locks.unlock(cx, handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
             return may_read;
         }
         // The next processes of this mount wait for this byte.
-        self.locks.lock(caller, handle, &self.own_byte(request, 0, pb::LockMode::Exclusive), false).await?;
+        self.locks.lock(cx, caller, handle, &self.own_byte(request, 0, pb::LockMode::Exclusive), false).await?;
         self.begin_role(handle.ino).await;
         self.take_role(request.fh, handle, file, READER).await.map(drop)
     }
@@ -149,6 +159,7 @@ impl<M: MetaApi> MappingGuard<M> {
     /// EBUSY: another mount writes the database.
     async fn join_memory(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         handle: &FileHandle,
         file: &File,
@@ -157,8 +168,8 @@ impl<M: MetaApi> MappingGuard<M> {
         let session = self.meta.session();
         let role = match self.role_here(handle.ino) {
             Some(READER) => {
-                self.locks.lock(caller, handle, &self.own_byte(request, 0, pb::LockMode::Shared), true).await?;
-                self.locks.unlock(handle, &self.own_byte(request, 0, pb::LockMode::Unlock)).await?;
+                self.locks.lock(cx, caller, handle, &self.own_byte(request, 0, pb::LockMode::Shared), true).await?;
+                self.locks.unlock(cx, handle, &self.own_byte(request, 0, pb::LockMode::Unlock)).await?;
                 READER
             }
             Some(role) => role,
@@ -170,7 +181,7 @@ impl<M: MetaApi> MappingGuard<M> {
             }
         };
         if role == READER {
-            let excluded = self.exclude_lmdb_writers(caller, handle, request).await;
+            let excluded = self.exclude_lmdb_writers(cx, caller, handle, request).await;
             if excluded == Err(FsErrno::Again.into()) {
                 tracing::warn!(ino = handle.ino, "LMDB cannot open a database here: another machine writes it");
                 return Err(FsErrno::Busy.into());
@@ -253,7 +264,7 @@ impl<M: MetaApi> MappingGuard<M> {
     /// # Errors
     /// The handle is of a data file. EBUSY: this mount only reads, or another one does. EIO: its role has ended with
     /// its session.
-    async fn check_lmdb_write(&self, handle: &FileHandle) -> Result<(), ClientError> {
+    async fn check_lmdb_write(&self, cx: RequestContext<'_>, handle: &FileHandle) -> Result<(), ClientError> {
         match role_of(handle, OF_DATA) {
             Some(READER) => {
                 tracing::warn!(ino = handle.ino, "LMDB cannot write a database here: another machine opened it first");
@@ -261,7 +272,7 @@ impl<M: MetaApi> MappingGuard<M> {
             }
             Some(session) if session != self.meta.session() => Err(FsErrno::Io.into()),
             Some(_) => match self.table.get(handle.ino, Kind::LmdbData) {
-                Some(data) => self.exclude_lmdb_readers(data.other).await,
+                Some(data) => self.exclude_lmdb_readers(cx, data.other).await,
                 None => Ok(()),
             },
             None => Ok(()),
@@ -272,14 +283,14 @@ impl<M: MetaApi> MappingGuard<M> {
     ///
     /// # Errors
     /// As `check_lmdb_write`.
-    pub(crate) async fn guard_resize(&self, ino: u64) -> Result<(), ClientError> {
+    pub(crate) async fn guard_resize(&self, cx: RequestContext<'_>, ino: u64) -> Result<(), ClientError> {
         self.table.resized.lock().insert(ino, Instant::now());
         if self.table.get(ino, Kind::LmdbData).is_none() {
             return Ok(());
         }
         // Older handles may be of processes that have outlived their session.
         match self.files.writers(ino).into_iter().max_by_key(|(fh, _)| *fh) {
-            Some((_, newest)) => self.check_lmdb_write(&newest).await,
+            Some((_, newest)) => self.check_lmdb_write(cx, &newest).await,
             None => Ok(()),
         }
     }
@@ -296,8 +307,14 @@ impl<M: MetaApi> MappingGuard<M> {
     ///
     /// # Errors
     /// As `check_lmdb_write`. EFBIG. EIO: the stored file cannot be read.
-    pub(crate) async fn guard_write(&self, handle: &FileHandle, at: u64, data: &Payload) -> Result<bool, ClientError> {
-        self.check_lmdb_write(handle).await?;
+    pub(crate) async fn guard_write(
+        &self,
+        cx: RequestContext<'_>,
+        handle: &FileHandle,
+        at: u64,
+        data: &Payload,
+    ) -> Result<bool, ClientError> {
+        self.check_lmdb_write(cx, handle).await?;
         if role_of(handle, 0) != Some(READER) {
             return Ok(false);
         }

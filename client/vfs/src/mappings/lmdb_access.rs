@@ -6,10 +6,9 @@
 use super::MappingGuard;
 use crate::inodes::file_locks::{Claim, FileLocks, LockKind};
 use crate::lock_request::LockRequest;
-use crate::{Caller, Fh, FileHandle};
+use crate::{Caller, Fh, FileHandle, RequestContext};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_notes::Notes;
 use holdfast_proto::range_lock::{Mode, Range};
 use holdfast_proto::{FsErrno, pb};
 
@@ -52,36 +51,37 @@ impl<M: MetaApi> MappingGuard<M> {
     /// EAGAIN: another mount has written, and is still attached. Others as set_lock.
     pub(super) async fn exclude_lmdb_writers(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         handle: &FileHandle,
         attach: &LockRequest,
     ) -> Result<(), ClientError> {
         let request = LockRequest { mode: pb::LockMode::Shared, first: ACCESS.first, last: ACCESS.last, ..*attach };
-        self.locks.lock(caller, handle, &request, false).await
+        self.locks.lock(cx, caller, handle, &request, false).await
     }
 
     /// Call it before each change of the data file.
     ///
     /// # Errors
     /// EBUSY: another mount is attached. Others as set_lock.
-    pub(super) async fn exclude_lmdb_readers(&self, lock_ino: u64) -> Result<(), ClientError> {
+    pub(super) async fn exclude_lmdb_readers(&self, cx: RequestContext<'_>, lock_ino: u64) -> Result<(), ClientError> {
         for request in self.inodes.with_locks(lock_ino, |file| missing_bytes(file)).unwrap_or_default() {
             // These mutations are no part of the kernel's request.
-            Notes::default().request(0, false).run(Box::pin(self.lock_for_process(&request))).await?;
+            Box::pin(self.lock_for_process(cx.anonymous(), &request)).await?;
         }
         Ok(())
     }
 
-    async fn lock_for_process(&self, request: &LockRequest) -> Result<(), ClientError> {
+    async fn lock_for_process(&self, cx: RequestContext<'_>, request: &LockRequest) -> Result<(), ClientError> {
         let Ok(handle) = self.files.file(request.fh) else { return Ok(()) };
-        let locked = self.locks.lock(Caller::ROOT, &handle, request, false).await;
+        let locked = self.locks.lock(cx, Caller::ROOT, &handle, request, false).await;
         if locked == Err(FsErrno::Again.into()) {
             tracing::warn!(ino = handle.ino, "LMDB cannot write a database here: another machine has it open");
             return Err(FsErrno::Busy.into());
         }
         // The process may have closed the file meanwhile, and then nothing else would end this lock.
         if self.inodes.with_locks(handle.ino, |file| is_attached(file, request.owner)) != Some(true) {
-            self.locks.unlock(&handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
+            self.locks.unlock(cx, &handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
         }
         locked
     }

@@ -22,7 +22,7 @@ use crate::locks::Locks;
 use crate::locks::fence::Fence;
 use crate::open_files::OpenFiles;
 use crate::pages::PageCache;
-use crate::{Caller, FileHandle};
+use crate::{Caller, FileHandle, RequestContext};
 use holdfast_common::error::ClientError;
 use holdfast_data::Data;
 use holdfast_meta::MetaApi;
@@ -77,6 +77,7 @@ impl<M: MetaApi> MappingGuard<M> {
     /// Takes a lock, which may attach its process.
     pub(crate) async fn guarded_lock(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         handle: &FileHandle,
         request: &LockRequest,
@@ -88,9 +89,9 @@ impl<M: MetaApi> MappingGuard<M> {
             handle.check_attached(self.fence.session_after_reclaim().await?)?;
         }
         match attaches {
-            Some((Kind::Sqlite, file)) => Box::pin(self.attach_sqlite(caller, handle, &file, request)).await,
-            Some((_, file)) => Box::pin(self.attach_lmdb(caller, handle, &file, request, waits)).await,
-            None => self.locks.lock(caller, handle, request, waits).await,
+            Some((Kind::Sqlite, file)) => Box::pin(self.attach_sqlite(cx, caller, handle, &file, request)).await,
+            Some((_, file)) => Box::pin(self.attach_lmdb(cx, caller, handle, &file, request, waits)).await,
+            None => self.locks.lock(cx, caller, handle, request, waits).await,
         }
     }
 }

@@ -7,7 +7,7 @@
 use super::MappingGuard;
 use super::table::File;
 use crate::lock_request::LockRequest;
-use crate::{Caller, FileHandle};
+use crate::{Caller, FileHandle, RequestContext};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
@@ -23,6 +23,7 @@ impl<M: MetaApi> MappingGuard<M> {
     /// EAGAIN: processes of another mount are attached. Others as set_lock.
     pub(super) async fn attach_sqlite(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         handle: &FileHandle,
         file: &File,
@@ -33,7 +34,7 @@ impl<M: MetaApi> MappingGuard<M> {
         if self.is_attached_elsewhere(handle.ino, request).await? {
             return Err(FsErrno::Again.into());
         }
-        self.locks.lock(caller, handle, request, false).await?;
+        self.locks.lock(cx, caller, handle, request, false).await?;
         // Of two mounts that attach at the same time, the one that locked last sees the other.
         match self.is_attached_elsewhere(handle.ino, request).await {
             Ok(false) => {
@@ -42,7 +43,7 @@ impl<M: MetaApi> MappingGuard<M> {
                 Ok(())
             }
             refused => {
-                self.locks.unlock(handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
+                self.locks.unlock(cx, handle, &LockRequest { mode: pb::LockMode::Unlock, ..*request }).await?;
                 refused.and(Err(FsErrno::Again.into()))
             }
         }

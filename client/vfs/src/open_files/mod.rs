@@ -7,10 +7,10 @@ mod followed;
 
 use crate::inodes::{Closed, Inodes};
 use crate::orphans::Use;
-use crate::{Access, DirHandle, Fh, FileHandle, Opened};
+use crate::{Access, DirHandle, Fh, FileHandle, Opened, RequestContext};
 use followed::Followed;
 use holdfast_common::error::ClientError;
-use holdfast_notes::{Note, Notes, kinds, request};
+use holdfast_notes::{Note, Notes, kinds};
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{HashMap, HashSet};
@@ -83,14 +83,14 @@ impl OpenFiles {
     }
 
     /// In a mount, that is the number of the request. So an open that comes again in the next process finds its handle.
-    fn fresh_fh(&self) -> Fh {
+    fn fresh_fh(&self, cx: RequestContext<'_>) -> Fh {
         // From 1, so that 0 in a trace always means "none".
-        Fh(request::id().unwrap_or_else(|| self.next_fh.fetch_add(1, Ordering::Relaxed) + 1))
+        Fh(cx.id().unwrap_or_else(|| self.next_fh.fetch_add(1, Ordering::Relaxed) + 1))
     }
 
     /// The open is counted already.
-    pub fn insert_file(&self, handle: FileHandle) -> Fh {
-        let fh = self.fresh_fh();
+    pub fn insert_file(&self, cx: RequestContext<'_>, handle: FileHandle) -> Fh {
+        let fh = self.fresh_fh(cx);
         self.note_handle(fh, &handle);
         self.put_file(fh, handle);
         fh
@@ -205,8 +205,8 @@ impl OpenFiles {
         files
     }
 
-    pub fn insert_dir(&self, ino: u64, access: Access, losses: u64) -> Fh {
-        let fh = self.fresh_fh();
+    pub fn insert_dir(&self, cx: RequestContext<'_>, ino: u64, access: Access, losses: u64) -> Fh {
+        let fh = self.fresh_fh(cx);
         self.put_dir(fh, ino, access.keeps_atime, losses);
         self.notes.put((fh.0, 0), &kinds::Dir { ino, keeps_atime: access.keeps_atime, losses });
         fh
@@ -229,8 +229,8 @@ impl OpenFiles {
     }
 
     /// An fsync has taken the error of a directory. If it comes again in the next process, it must fail again.
-    pub(crate) fn note_reported(&self, fh: Fh, handle: &impl Note, error: &ClientError) {
-        let key = request::key::<kinds::Failed>(0);
+    pub(crate) fn note_reported(&self, cx: RequestContext<'_>, fh: Fh, handle: &impl Note, error: &ClientError) {
+        let key = cx.identity().and_then(|request| request.key::<kinds::Failed>(0));
         self.notes.edit(|edit| {
             edit.put((fh.0, 0), handle);
             key.into_iter().for_each(|key| edit.put(key, &kinds::Failed { errno: error.errno().number() }));
@@ -238,8 +238,8 @@ impl OpenFiles {
     }
 
     /// The handle that an earlier process has made for this open. The open is counted twice then, so one count ends.
-    pub(crate) fn opened_earlier(&self, attr: &pb::Attr) -> Option<Opened> {
-        let fh = Fh(request::is_repeated().then(request::id)??);
+    pub(crate) fn opened_earlier(&self, cx: RequestContext<'_>, attr: &pb::Attr) -> Option<Opened> {
+        let fh = Fh(cx.id().filter(|_| cx.is_repeated())?);
         let handle = self.file(fh).ok().filter(|handle| handle.ino == attr.ino)?;
         self.closed(attr.ino);
         Some(Opened { fh, keep_cache: true, bypasses_pages: handle.bypasses_pages, is_read: false })
@@ -284,7 +284,7 @@ mod tests {
     fn numbers_that_are_not_open_are_ebadf() {
         let (files, _) = files();
         assert_eq!(files.file(Fh(1)).err(), Some(FsErrno::BadF));
-        let fh = files.insert_dir(5, Access::of_flags(libc::O_RDONLY), 0);
+        let fh = files.insert_dir(RequestContext::NONE, 5, Access::of_flags(libc::O_RDONLY), 0);
         assert_eq!(files.dir(fh).map(|dir| dir.ino), Ok(5));
         files.remove_dir(fh);
         assert_eq!(files.dir(fh).err(), Some(FsErrno::BadF));
@@ -295,7 +295,7 @@ mod tests {
         let (files, _) = files();
         let base = base(&FakeMeta::new(|call| unreachable!("{call:?}")), VfsOptions::default());
         let noted_count = || files.notes.read().expect("reads").all::<kinds::Handle>().count();
-        let fh = files.insert_file(handle(&base, &file_attr(7, 0, 1), libc::O_RDWR));
+        let fh = files.insert_file(RequestContext::NONE, handle(&base, &file_attr(7, 0, 1), libc::O_RDWR));
         assert!(files.remove_file(fh).is_some());
         assert_eq!(noted_count(), 1);
         files.released(fh, 7);

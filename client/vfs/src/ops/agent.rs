@@ -1,6 +1,6 @@
 //! The requests of the mount's agent (pages/agent.rs). The kernel must not cache the attributes in these replies.
 
-use crate::{Caller, Vfs};
+use crate::{Caller, RequestContext, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
@@ -26,7 +26,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The work of `AgentFile::lock`. Returns when the lock is no longer needed.
-    pub async fn lock_for_agent(&self, ino: u64) {
-        self.pages.holding_lock(ino, || self.pages.refresh(ino)).await;
+    pub async fn lock_for_agent(&self, cx: RequestContext<'_>, ino: u64) {
+        self.pages.holding_lock(ino, cx.id(), || self.pages.refresh(ino)).await;
     }
 }

@@ -1,9 +1,9 @@
 //! `holdfast clone`: asks the cluster for one step of a clone after the other, in the caller's name.
 
 use crate::permissions::{W_OK, X_OK};
-use crate::{Caller, Jobs, Vfs, wire_name};
+use crate::{Caller, Jobs, RequestContext, Vfs, wire_name};
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
+use holdfast_meta::{MetaApi, MutationContext};
 use holdfast_proto::pb;
 use std::time::{Duration, Instant};
 
@@ -20,12 +20,13 @@ impl<M: MetaApi> Vfs<M> {
     /// Those of proto/clone.proto.
     pub async fn clone_tree(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         op: pb::BeginCloneOp,
         id: u64,
     ) -> Result<pb::CloneReply, ClientError> {
         self.writable()?;
-        let session = self.fence.may_change(caller.pid).await?;
+        let session = self.fence.may_change(cx, caller.pid).await?;
         self.access(caller, op.parent, W_OK | X_OK).await?;
         if id == 0 {
             Box::pin(self.pack_for_clone()).await;
@@ -33,9 +34,8 @@ impl<M: MetaApi> Vfs<M> {
             self.data.uploader.drain_stage(Some(op.ino)).await?;
         }
         let (creds, parent, name) = (caller.creds_with_groups(), op.parent, wire_name(op.name.clone())?);
-        let id = if id == 0 { self.meta.mutate(&creds, op).await?.reply.id } else { id };
-        let done =
-            holdfast_meta::pinned::to(session, self.clone_steps(&creds, pb::FinishCloneOp { id, parent, name })).await;
+        let id = if id == 0 { self.meta.mutate_in(cx.mutation(None), &creds, op).await?.reply.id } else { id };
+        let done = self.clone_steps(cx.mutation(session), &creds, pb::FinishCloneOp { id, parent, name }).await;
         if matches!(done, Err(ClientError::Refused(_)))
             && let Err(error) = self.meta.mutate(&creds, pb::CancelCloneOp { id }).await
         {
@@ -54,12 +54,17 @@ impl<M: MetaApi> Vfs<M> {
         }
     }
 
-    async fn clone_steps(&self, creds: &pb::Creds, last: pb::FinishCloneOp) -> Result<pb::CloneReply, ClientError> {
+    async fn clone_steps(
+        &self,
+        pinned: MutationContext<'_>,
+        creds: &pb::Creds,
+        last: pb::FinishCloneOp,
+    ) -> Result<pb::CloneReply, ClientError> {
         let began = Instant::now();
         loop {
-            let reply = self.meta.mutate(creds, pb::ContinueCloneOp { id: last.id }).await?.reply;
+            let reply = self.meta.mutate_in(pinned, creds, pb::ContinueCloneOp { id: last.id }).await?.reply;
             if reply.is_whole {
-                self.meta.mutate(creds, last.clone()).await?;
+                self.meta.mutate_in(pinned, creds, last.clone()).await?;
                 self.tell_kernel_of(last.parent, &last.name).await;
             }
             if reply.is_whole || began.elapsed() > CALL_MAX {

@@ -1,6 +1,6 @@
 //! copy_file_range(2): a range of a file refers to the stored data of another one. No data moves.
 
-use crate::{Caller, Fh, Vfs};
+use crate::{Caller, Fh, RequestContext, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
@@ -19,7 +19,14 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF (also: the target is not open for writing), EINVAL (overlapping ranges of one file), EFBIG, ENOSPC. EIO:
     /// earlier writes to one of the files could not be made durable.
-    pub async fn copy_file_range(&self, caller: Caller, from: Spot, to: Spot, len: u64) -> Result<u64, ClientError> {
+    pub async fn copy_file_range(
+        &self,
+        cx: RequestContext<'_>,
+        caller: Caller,
+        from: Spot,
+        to: Spot,
+        len: u64,
+    ) -> Result<u64, ClientError> {
         let (source, target) = (self.files.file(from.fh)?, self.files.file(to.fh)?);
         if !target.writable {
             return Err(FsErrno::BadF.into());
@@ -43,7 +50,7 @@ impl<M: MetaApi> Vfs<M> {
                 offset_out: to.offset + done,
                 len: len - done,
             };
-            match self.change_range(&caller, target.ino, op, len - done).await {
+            match self.change_range(cx, &caller, target.ino, op, len - done).await {
                 Ok(0) => break,
                 Ok(more) => done += more,
                 Err(error) if done == 0 => return Err(error),
@@ -54,7 +61,7 @@ impl<M: MetaApi> Vfs<M> {
             }
         }
         if target.syncs {
-            self.sync_change(to.fh, &target).await?;
+            self.sync_change(cx, to.fh, &target).await?;
         }
         self.pages.extended(target.ino, caller.pid, if done > 0 { to.offset + done } else { 0 });
         Ok(done)
@@ -63,18 +70,19 @@ impl<M: MetaApi> Vfs<M> {
     /// One step of an operation on a range of `len` bytes. Returns how many bytes it has done.
     pub(crate) async fn change_range<O: Op<Reply = pb::RangeReply>>(
         &self,
+        cx: RequestContext<'_>,
         caller: &Caller,
         ino: u64,
         op: O,
         len: u64,
     ) -> Result<u64, ClientError> {
-        let reply = self.fence.change_file(caller, &caller.creds(), ino, op).await?.reply;
+        let reply = self.fence.change_file(cx, caller, &caller.creds(), ino, op).await?.reply;
         let (Some(mut attr), true) = (reply.attr, reply.done <= len) else {
             return Err(ClientError::Protocol("a reply about a range contradicts itself".into()));
         };
         self.attributes.changed_here(&mut attr);
         if caller.uid != 0 {
-            self.attributes.drop_set_id(caller, &mut attr).await?;
+            self.attributes.drop_set_id(cx, caller, &mut attr).await?;
         }
         Ok(reply.done)
     }

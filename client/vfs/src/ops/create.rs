@@ -2,11 +2,10 @@
 
 use crate::permissions::{R_OK, W_OK, X_OK, check_flags};
 use crate::writer::Closing;
-use crate::{Access, AskedMode, Caller, Maker, Opened, SetattrRequest, Vfs, attr_of, wire_name};
+use crate::{Access, AskedMode, Caller, Maker, Opened, RequestContext, SetattrRequest, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_notes::request;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, Op};
 use std::time::Instant;
@@ -18,6 +17,7 @@ impl<M: MetaApi> Vfs<M> {
     /// EEXIST (O_EXCL), ENOENT, ENOTDIR, EACCES, ENOSPC, EROFS, ENAMETOOLONG.
     pub async fn create(
         &self,
+        cx: RequestContext<'_>,
         maker: impl Into<Maker>,
         parent: u64,
         name: Bytes,
@@ -32,18 +32,18 @@ impl<M: MetaApi> Vfs<M> {
         let AskedMode { mode, umask } = asked.clean();
         let exclusive = flags & libc::O_EXCL != 0;
         let op = pb::CreateOp { parent, name: wire_name(name.clone())?, mode, exclusive, umask };
-        let reply = self.create_counted(&maker, parent, mode, op).await?;
+        let reply = self.create_counted(cx, &maker, parent, mode, op).await?;
         let created = reply.created;
         let mut attr = attr_of(reply)?;
         self.mappings.note(parent, &name, attr.ino);
         let opening = self.files.counted_opening(attr.ino);
         if !created {
-            attr = self.admit_existing(caller, attr, flags).await?;
+            attr = self.admit_existing(cx, caller, attr, flags).await?;
         } else {
             self.inodes.stamped(attr.ino, Instant::now());
         }
         opening.keep();
-        let opened = self.opened_by_create(caller.pid, &attr, Access::of_flags(flags), created).await;
+        let opened = self.opened_by_create(cx, caller.pid, &attr, Access::of_flags(flags), created).await;
         Ok((attr, opened))
     }
 
@@ -51,6 +51,7 @@ impl<M: MetaApi> Vfs<M> {
     /// it.
     pub(super) async fn create_counted(
         &self,
+        cx: RequestContext<'_>,
         maker: &Maker,
         parent: u64,
         mode: u32,
@@ -58,7 +59,7 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<pb::EntryReply, ClientError> {
         let creds = self.permissions.creds_for_new(maker, parent, mode).await?;
         let _ticket = self.orphans.begin_change();
-        let answer = self.fence.change(&maker.caller, &creds, op).await;
+        let answer = self.fence.change(cx, &maker.caller, &creds, op).await;
         if let Ok(answer) = &answer
             && let Some(attr) = &answer.reply.attr
         {
@@ -69,7 +70,13 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Another client made the name between the kernel's lookup and this create. So this is an open. The kernel has not
     /// checked its permissions, and will not send its O_TRUNC.
-    async fn admit_existing(&self, caller: Caller, attr: pb::Attr, flags: i32) -> Result<pb::Attr, ClientError> {
+    async fn admit_existing(
+        &self,
+        cx: RequestContext<'_>,
+        caller: Caller,
+        attr: pb::Attr,
+        flags: i32,
+    ) -> Result<pb::Attr, ClientError> {
         match attr.kind() {
             FileKind::Regular => {}
             FileKind::Directory => return Err(FsErrno::IsDir.into()),
@@ -77,7 +84,7 @@ impl<M: MetaApi> Vfs<M> {
             _ => return Err(FsErrno::Stale.into()),
         }
         // The reply would set the size without the inode's lock, under the programs that use the file.
-        if self.pages.is_open(attr.ino) && !request::is_repeated() {
+        if self.pages.is_open(attr.ino) && !cx.is_repeated() {
             return Err(FsErrno::Stale.into());
         }
         let wanted = match flags & libc::O_ACCMODE {
@@ -96,6 +103,6 @@ impl<M: MetaApi> Vfs<M> {
         }
         let lacks_fsetid = caller.uid != 0;
         let truncate = SetattrRequest { size: Some(0), by_handle: true, lacks_fsetid, ..SetattrRequest::default() };
-        self.change_attr(caller, attr.ino, truncate).await
+        self.change_attr(cx, caller, attr.ino, truncate).await
     }
 }

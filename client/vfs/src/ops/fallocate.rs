@@ -1,6 +1,6 @@
 //! fallocate(2). The server implements the flags. This file keeps the order of earlier writes.
 
-use crate::{Caller, Fh, Vfs, attr_of};
+use crate::{Caller, Fh, RequestContext, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
@@ -15,7 +15,15 @@ const PUNCH_HOLE: u32 = libc::FALLOC_FL_PUNCH_HOLE as u32 | KEEP_SIZE;
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF (also: not open for writing), EFBIG, ENOSPC, EOPNOTSUPP. EIO: earlier writes could not be made durable.
-    pub async fn fallocate(&self, caller: Caller, fh: Fh, offset: u64, len: u64, mode: u32) -> Result<(), ClientError> {
+    pub async fn fallocate(
+        &self,
+        cx: RequestContext<'_>,
+        caller: Caller,
+        fh: Fh,
+        offset: u64,
+        len: u64,
+        mode: u32,
+    ) -> Result<(), ClientError> {
         let handle = self.files.file(fh)?;
         if !handle.writable {
             return Err(FsErrno::BadF.into());
@@ -32,24 +40,29 @@ impl<M: MetaApi> Vfs<M> {
                 PUNCH_HOLE => self.data.flusher.begin_cut(handle.ino, offset..end).await?,
                 _ => self.data.flusher.flush(Scope::File(handle.ino)).await.map(|()| None)?,
             };
-            self.send_fallocate(&caller, op).await?;
+            self.send_fallocate(cx, &caller, op).await?;
             self.data.flusher.cut(cut).await;
-        } else if !self.leave_to_commit(&caller, op).await? {
+        } else if !self.leave_to_commit(cx, &caller, op).await? {
             if mode == PUNCH_HOLE {
                 self.data.compactor.compact_after_cut(handle.ino, offset..end);
             }
-            self.send_fallocate(&caller, op).await?;
+            self.send_fallocate(cx, &caller, op).await?;
         }
         if handle.syncs {
-            self.sync_change(fh, &handle).await?;
+            self.sync_change(cx, fh, &handle).await?;
         }
         self.pages.extended(handle.ino, caller.pid, if mode & KEEP_SIZE != 0 { 0 } else { end });
         Ok(())
     }
 
-    async fn send_fallocate(&self, caller: &Caller, mut op: pb::FallocateOp) -> Result<(), ClientError> {
+    async fn send_fallocate(
+        &self,
+        cx: RequestContext<'_>,
+        caller: &Caller,
+        mut op: pb::FallocateOp,
+    ) -> Result<(), ClientError> {
         while op.len > 0 {
-            let done = self.change_range(caller, op.ino, op, op.len).await?;
+            let done = self.change_range(cx, caller, op.ino, op, op.len).await?;
             if done == 0 {
                 return Err(ClientError::Protocol("an operation on a range makes no progress".into()));
             }
@@ -60,9 +73,14 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// True: the call changes only the times, and the commit of the file's dirty data will set those.
-    async fn leave_to_commit(&self, caller: &Caller, op: pb::FallocateOp) -> Result<bool, ClientError> {
+    async fn leave_to_commit(
+        &self,
+        cx: RequestContext<'_>,
+        caller: &Caller,
+        op: pb::FallocateOp,
+    ) -> Result<bool, ClientError> {
         let ino = op.ino;
-        self.fence.may_change_file(caller.pid, ino).await?;
+        self.fence.may_change_file(cx, caller.pid, ino).await?;
         if self.inodes.marks(ino) & mark::FLAGS != 0 || self.inodes.set_id(ino).is_some() {
             return Ok(false);
         }

@@ -2,7 +2,7 @@
 //! them, so this mount refuses opens and writes whose commit would be refused.
 
 use crate::permissions::privileges::{FOWNER, LINUX_IMMUTABLE};
-use crate::{Caller, Vfs, attr_of};
+use crate::{Caller, RequestContext, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
@@ -21,7 +21,13 @@ impl<M: MetaApi> Vfs<M> {
 
     /// # Errors
     /// EPERM without CAP_LINUX_IMMUTABLE, but the owner may change no-trash.
-    pub async fn set_flags(&self, caller: Caller, ino: u64, marks: u32) -> Result<(), ClientError> {
+    pub async fn set_flags(
+        &self,
+        cx: RequestContext<'_>,
+        caller: Caller,
+        ino: u64,
+        marks: u32,
+    ) -> Result<(), ClientError> {
         self.writable()?;
         let old = self.flags(caller, ino).await?;
         if marks == old {
@@ -41,11 +47,12 @@ impl<M: MetaApi> Vfs<M> {
         // New flags come first, so that the file is never unprotected in between.
         for name in among(marks & !old) {
             let set = pb::SetXattrOp { ino, name, ..pb::SetXattrOp::default() };
-            self.attributes.changed_here(&mut attr_of(self.fence.change_file(&caller, &creds, ino, set).await?.reply)?);
+            self.attributes
+                .changed_here(&mut attr_of(self.fence.change_file(cx, &caller, &creds, ino, set).await?.reply)?);
         }
         for name in among(old & !marks) {
             self.attributes.changed_here(&mut attr_of(
-                self.fence.change_file(&caller, &creds, ino, pb::RemoveXattrOp { ino, name }).await?.reply,
+                self.fence.change_file(cx, &caller, &creds, ino, pb::RemoveXattrOp { ino, name }).await?.reply,
             )?);
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! stat(2) of an inode, with uncommitted writes of this mount. Afterwards open descriptors read what it tells of.
 
 use crate::pages::AttrRequest;
-use crate::{Caller, Fh, Vfs, internal};
+use crate::{Caller, Fh, RequestContext, Vfs, internal};
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
@@ -15,7 +15,13 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// `fh`: the kernel asks for itself, before a read behind its end of the file or a seek to it.
-    pub async fn getattr_for_kernel(&self, caller: Caller, ino: u64, fh: Option<Fh>) -> Result<pb::Attr, ClientError> {
+    pub async fn getattr_for_kernel(
+        &self,
+        cx: RequestContext<'_>,
+        caller: Caller,
+        ino: u64,
+        fh: Option<Fh>,
+    ) -> Result<pb::Attr, ClientError> {
         let handle = fh.map(|fh| self.files.file(fh));
         let is_writer = matches!(&handle, Some(Ok(handle)) if handle.writable);
         // A follower asks for the size before it reads appended bytes from the kernel's pages.
@@ -24,8 +30,8 @@ impl<M: MetaApi> Vfs<M> {
             let _ = Box::pin(self.data.flusher.flush(Scope::File(ino))).await;
         }
         let request = match handle {
-            Some(Ok(handle)) if handle.bypasses_pages => AttrRequest::Seek,
-            Some(_) => AttrRequest::ReadOrSeek,
+            Some(Ok(handle)) if handle.bypasses_pages => AttrRequest::Seek(cx.id()),
+            Some(_) => AttrRequest::ReadOrSeek(cx.id()),
             None => AttrRequest::Getattr,
         };
         let attr = self.current_attr(caller, ino, request).await?;

@@ -1,7 +1,7 @@
 //! link(2): another name for a file. `holdfast untrash` also gives files the names that they had.
 
 use crate::permissions::{W_OK, X_OK};
-use crate::{Caller, Vfs, attr_of, wire_name};
+use crate::{Caller, RequestContext, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
@@ -13,16 +13,18 @@ impl<M: MetaApi> Vfs<M> {
     /// EEXIST, EPERM (a directory), EMLINK, ENOENT (also: the file has no name left), EROFS, ENAMETOOLONG.
     pub async fn link(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         ino: u64,
         new_parent: u64,
         new_name: Bytes,
     ) -> Result<pb::Attr, ClientError> {
-        self.pages.keeping_size(ino, caller.pid, || self.add_name(caller, ino, new_parent, new_name)).await
+        self.pages.keeping_size(cx, ino, caller.pid, || self.add_name(cx, caller, ino, new_parent, new_name)).await
     }
 
     async fn add_name(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         ino: u64,
         new_parent: u64,
@@ -38,7 +40,7 @@ impl<M: MetaApi> Vfs<M> {
             self.data.flusher.flush(Scope::File(ino)).await?;
         }
         let op = pb::LinkOp { ino, new_parent, new_name: wire_name(new_name)?, from_trash };
-        let attr = attr_of(self.fence.change(&caller, &caller.creds(), op).await?.reply)?;
+        let attr = attr_of(self.fence.change(cx, &caller, &caller.creds(), op).await?.reply)?;
         if is_first {
             self.orphans.named(ino);
         }
@@ -47,10 +49,10 @@ impl<M: MetaApi> Vfs<M> {
 
     /// # Errors
     /// Those of `RelinkOp`.
-    pub async fn relink(&self, caller: Caller, op: pb::RelinkOp) -> Result<(), ClientError> {
+    pub async fn relink(&self, cx: RequestContext<'_>, caller: Caller, op: pb::RelinkOp) -> Result<(), ClientError> {
         self.writable()?;
         let op = pb::RelinkOp { new_name: wire_name(op.new_name)?, ..op };
-        self.fence.change(&caller, &caller.creds(), op.clone()).await?;
+        self.fence.change(cx, &caller, &caller.creds(), op.clone()).await?;
         self.tell_kernel_of(op.new_parent, &op.new_name).await;
         if op.hour != 0 {
             self.tell_kernel_of(op.hour, &op.entry).await;

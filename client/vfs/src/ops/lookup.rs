@@ -3,7 +3,7 @@
 use crate::locks::directories::Intent;
 use crate::pages::AttrRequest;
 use crate::permissions::X_OK;
-use crate::{Caller, Vfs, attr_of, internal, wire_name};
+use crate::{Caller, RequestContext, Vfs, attr_of, internal, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -13,12 +13,13 @@ impl<M: MetaApi> Vfs<M> {
     /// `lookup`, with the internal files of a mount. None: the name does not exist, and the kernel may remember that.
     pub async fn lookup_for_kernel(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         parent: u64,
         name: Bytes,
     ) -> Result<Option<pb::Attr>, ClientError> {
         // The open or the change that follows fails. An error here would make older kernels unmount all below the name.
-        let _ = self.directory_locks.wait_for_directory_locks(caller.pid, Intent::Read).await;
+        let _ = self.directory_locks.wait_for_directory_locks(cx, caller.pid, Intent::Read).await;
         if let Some(dir) = self.attributes.attr_for_path(&caller, parent, Some(&name)) {
             self.attributes.looked_up(&dir);
             return Ok(Some(dir));

@@ -1,7 +1,7 @@
 //! mkdir(2).
 
 use crate::permissions::{W_OK, X_OK};
-use crate::{AskedMode, Caller, Vfs, attr_of, wire_name};
+use crate::{AskedMode, Caller, RequestContext, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -12,6 +12,7 @@ impl<M: MetaApi> Vfs<M> {
     /// EEXIST, ENOENT, ENOTDIR, EMLINK, ENOSPC, EROFS, ENAMETOOLONG.
     pub async fn mkdir(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         parent: u64,
         name: Bytes,
@@ -21,6 +22,6 @@ impl<M: MetaApi> Vfs<M> {
         self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
         let AskedMode { mode, umask } = asked.clean();
         let op = pb::MkdirOp { parent, name: wire_name(name)?, mode, umask };
-        attr_of(self.fence.change(&caller, &caller.creds_for_mode(mode), op).await?.reply)
+        attr_of(self.fence.change(cx, &caller, &caller.creds_for_mode(mode), op).await?.reply)
     }
 }

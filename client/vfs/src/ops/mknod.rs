@@ -1,7 +1,7 @@
 //! mknod(2): fifos, sockets, devices, and regular files.
 
 use crate::permissions::{W_OK, X_OK};
-use crate::{AskedMode, Maker, Vfs, attr_of, wire_name};
+use crate::{AskedMode, Maker, RequestContext, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -15,6 +15,7 @@ impl<M: MetaApi> Vfs<M> {
     /// EINVAL for a type that mknod(2) does not make. Others as `mkdir`.
     pub async fn mknod(
         &self,
+        cx: RequestContext<'_>,
         maker: impl Into<Maker>,
         parent: u64,
         name: Bytes,
@@ -36,6 +37,6 @@ impl<M: MetaApi> Vfs<M> {
         let AskedMode { mode, umask } = asked.clean();
         let op = pb::MknodOp { parent, name: wire_name(name)?, mode, kind: kind as i32, rdev, umask };
         let creds = self.permissions.creds_for_new(&maker, parent, mode).await?;
-        attr_of(self.fence.change(&caller, &creds, op).await?.reply)
+        attr_of(self.fence.change(cx, &caller, &creds, op).await?.reply)
     }
 }

@@ -5,10 +5,9 @@ use crate::atimes::clock;
 use crate::locks::directories::Intent;
 use crate::permissions::{R_OK, W_OK, check_flags};
 use crate::writer::Closing;
-use crate::{Access, Caller, Fh, FileHandle, Opened, Vfs, attr_of, internal};
+use crate::{Access, Caller, Fh, FileHandle, Opened, RequestContext, Vfs, attr_of, internal};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_notes::request;
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::{FsErrno, pb};
 use std::time::Instant;
@@ -18,7 +17,13 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// ENOENT, ESTALE (the inode is gone), EROFS. EIO: the file has lost written data, and is still open.
-    pub async fn open(&self, caller: Caller, ino: u64, access: Access) -> Result<Opened, ClientError> {
+    pub async fn open(
+        &self,
+        cx: RequestContext<'_>,
+        caller: Caller,
+        ino: u64,
+        access: Access,
+    ) -> Result<Opened, ClientError> {
         if let Some(kind) = internal::Kind::of_ino(ino) {
             return Ok(self.internal.open(&caller, kind, access)?);
         }
@@ -26,7 +31,7 @@ impl<M: MetaApi> Vfs<M> {
             self.writable()?;
             self.writer.refuse_if(Closing::RefusesOpens)?;
         }
-        self.directory_locks.wait_for_directory_locks(caller.pid, Intent::Read).await?;
+        self.directory_locks.wait_for_directory_locks(cx, caller.pid, Intent::Read).await?;
         if caller.squashed {
             let wanted = if access.reads { R_OK } else { 0 } | if access.writes { W_OK } else { 0 };
             self.permissions.admit(&caller, ino, wanted).await?;
@@ -35,7 +40,7 @@ impl<M: MetaApi> Vfs<M> {
             self.permissions.admit_owner(&caller, ino).await?;
         }
         // An open that comes again may have its handle already, and only the kernel can release that.
-        if !request::is_repeated() {
+        if !cx.is_repeated() {
             self.writer.check_file(ino).await?;
         }
         let opening = self.files.opening(ino);
@@ -57,7 +62,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         check_flags(&attr, access)?;
         opening.keep();
-        let opened = self.opened(caller.pid, &attr, access, false).await;
+        let opened = self.opened(cx, caller.pid, &attr, access, false).await;
         if planted(Bug::OpenWithoutRefresh) {
             return Ok(opened);
         }
@@ -80,24 +85,39 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// As `opened`, for a create. It has no refresh: its reply gives the kernel the inode and the size.
-    pub(crate) async fn opened_by_create(&self, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
+    pub(crate) async fn opened_by_create(
+        &self,
+        cx: RequestContext<'_>,
+        thread: u32,
+        attr: &pb::Attr,
+        access: Access,
+        is_new: bool,
+    ) -> Opened {
         self.pages.show_created(attr);
-        let opened = self.opened(thread, attr, access, is_new).await;
+        let opened = self.opened(cx, thread, attr, access, is_new).await;
         self.pages.drop_stale(attr.ino).await;
         opened
     }
 
     /// Makes the handle of an open that is counted already. `is_new`: the open has made the file.
-    async fn opened(&self, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
+    async fn opened(
+        &self,
+        cx: RequestContext<'_>,
+        thread: u32,
+        attr: &pb::Attr,
+        access: Access,
+        is_new: bool,
+    ) -> Opened {
         self.data.files.observe(attr);
-        let opened = self.files.opened_earlier(attr).unwrap_or_else(|| self.new_handle(thread, attr, access, is_new));
+        let opened =
+            self.files.opened_earlier(cx, attr).unwrap_or_else(|| self.new_handle(cx, thread, attr, access, is_new));
         if access.reads && access.writes {
             self.fence.fence_mappings(thread, attr.ino).await;
         }
         opened
     }
 
-    fn new_handle(&self, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
+    fn new_handle(&self, cx: RequestContext<'_>, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
         let file = self.data.open(attr);
         if access.reads && access.writes && self.pages.kernel().is_some() {
             self.data.flusher.allow_mappings(&file);
@@ -124,7 +144,7 @@ impl<M: MetaApi> Vfs<M> {
         handle.bypasses_pages |= !access.writes && self.pages.is_better_bypassed(attr.ino);
         self.mappings.guard_open(&handle);
         let bypasses_pages = handle.bypasses_pages;
-        let fh = self.files.insert_file(handle);
+        let fh = self.files.insert_file(cx, handle);
         if let Ok(handle) = self.files.file(fh) {
             self.pages.add_use(fh, &handle, !keep_cache);
         }
@@ -140,13 +160,19 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// EACCES for a squashed root. EBUSY: as `wait_for_directory_locks`.
-    pub async fn opendir(&self, caller: Caller, ino: u64, access: Access) -> Result<Fh, ClientError> {
+    pub async fn opendir(
+        &self,
+        cx: RequestContext<'_>,
+        caller: Caller,
+        ino: u64,
+        access: Access,
+    ) -> Result<Fh, ClientError> {
         self.permissions.admit(&caller, ino, R_OK).await?;
         if access.keeps_atime {
             self.permissions.admit_owner(&caller, ino).await?;
         }
-        self.directory_locks.wait_for_directory_locks(caller.pid, Intent::Read).await?;
-        let fh = self.files.insert_dir(ino, access, self.meta.losses());
+        self.directory_locks.wait_for_directory_locks(cx, caller.pid, Intent::Read).await?;
+        let fh = self.files.insert_dir(cx, ino, access, self.meta.losses());
         self.directory_locks.watch_directory(fh, ino, caller.pid);
         Ok(fh)
     }

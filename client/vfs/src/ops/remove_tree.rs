@@ -2,7 +2,7 @@
 //! name costs a request of the kernel.
 
 use crate::permissions::{R_OK, W_OK, X_OK};
-use crate::{Caller, NameInDir, Vfs};
+use crate::{Caller, NameInDir, RequestContext, Vfs};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_common::error::ClientError;
@@ -71,7 +71,13 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// ENOENT. EACCES, EPERM: something in it is not the caller's. EROFS.
-    pub async fn remove_tree(&self, caller: Caller, parent: u64, name: Bytes) -> Result<Removed, ClientError> {
+    pub async fn remove_tree(
+        &self,
+        cx: RequestContext<'_>,
+        caller: Caller,
+        parent: u64,
+        name: Bytes,
+    ) -> Result<Removed, ClientError> {
         self.writable()?;
         let call = &Call { began: Instant::now(), count: AtomicU64::new(0) };
         // The kernel does not see these operations, so it has checked nothing.
@@ -80,12 +86,12 @@ impl<M: MetaApi> Vfs<M> {
         }
         let top = self.lookup(caller, parent, name.clone()).await?;
         if top.kind() != FileKind::Directory {
-            self.unlink(caller, NameInDir { parent, name }, None).await?;
+            self.unlink(cx, caller, NameInDir { parent, name }, None).await?;
             return Ok(Removed { count: 1, is_done: true });
         }
         let (mut levels, mut found) = (vec![vec![Dir { parent, name: name.clone(), ino: top.ino }]], 0);
         while let Some(level) = levels.last().filter(|level| !level.is_empty()).cloned() {
-            let emptied = stream::iter(level).map(|dir| self.remove_files(caller, dir, call));
+            let emptied = stream::iter(level).map(|dir| self.remove_files(cx, caller, dir, call));
             let below: Vec<Vec<Dir>> = emptied.buffer_unordered(DIRS_MAX).try_collect().await?;
             // Never none: only the deepest directories can go.
             let room = if found < FOUND_MAX { LEVEL_MAX } else { NAMES_MAX };
@@ -95,7 +101,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         let mut is_done = false;
         for dir in levels.into_iter().rev().map(stream::iter) {
-            let removals = dir.map(|dir| self.remove_empty(caller, dir, call));
+            let removals = dir.map(|dir| self.remove_empty(cx, caller, dir, call));
             let removed: Vec<bool> = removals.buffer_unordered(NAMES_MAX).try_collect().await?;
             is_done = removed.iter().all(|is_gone| *is_gone);
         }
@@ -106,18 +112,25 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Removes what is in a directory, without its directories, and returns those. A snapshot goes as a whole.
-    async fn remove_files(&self, caller: Caller, dir: Dir, call: &Call) -> Result<Vec<Dir>, ClientError> {
+    async fn remove_files(
+        &self,
+        cx: RequestContext<'_>,
+        caller: Caller,
+        dir: Dir,
+        call: &Call,
+    ) -> Result<Vec<Dir>, ClientError> {
         let (Dir { parent, name, ino }, mut dirs) = (dir, Vec::new());
         if call.is_over() {
             return Ok(dirs);
         }
         let Some(attr) = unless_gone(self.attributes.fresh_attr(&caller, ino).await)? else { return Ok(dirs) };
         if attr.read_only {
-            return unless_gone(self.remove_name(&caller, pb::RemoveSnapshotOp { parent, name }).await).map(|_| dirs);
+            return unless_gone(self.remove_name(cx, &caller, pb::RemoveSnapshotOp { parent, name }).await)
+                .map(|_| dirs);
         }
         if !self.permissions.allows(&caller, &attr, R_OK | W_OK | X_OK).await? {
             // An empty one goes without these rights.
-            return match unless_gone(self.rmdir(caller, parent, name).await) {
+            return match unless_gone(self.rmdir(cx, caller, parent, name).await) {
                 Err(ClientError::Refused(FsErrno::NotEmpty)) => Err(FsErrno::Access.into()),
                 removed => removed.map(|_| dirs),
             };
@@ -129,7 +142,7 @@ impl<M: MetaApi> Vfs<M> {
                 page.into_iter().partition(|entry| entry.kind() == FileKind::Directory);
             dirs.extend(below.into_iter().map(|entry| Dir { parent: ino, name: entry.name, ino: entry.ino }));
             let removals: Vec<_> =
-                files.chunks(UNLINKS_MAX).map(|some| self.unlink_all(caller, ino, some, call)).collect();
+                files.chunks(UNLINKS_MAX).map(|some| self.unlink_all(cx, caller, ino, some, call)).collect();
             stream::iter(removals).buffer_unordered(BATCHES_MAX).try_collect::<()>().await?;
             if pages.is_over() || dirs.len() >= LEVEL_MAX || call.is_over() {
                 return Ok(dirs);
@@ -140,6 +153,7 @@ impl<M: MetaApi> Vfs<M> {
     /// Others may remove the same names meanwhile.
     async fn unlink_all(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         parent: u64,
         mut files: &[pb::DirEntry],
@@ -147,10 +161,10 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<(), ClientError> {
         while !files.is_empty() {
             let done = if let [file] = files {
-                self.unlink(caller, NameInDir { parent, name: file.name.clone() }, None).await.map(|()| 1)
+                self.unlink(cx, caller, NameInDir { parent, name: file.name.clone() }, None).await.map(|()| 1)
             } else {
                 let op = pb::UnlinkManyOp { parent, names: files.iter().map(|file| file.name.clone()).collect() };
-                self.remove_names(&caller, op, |reply| reply.orphans.clone()).await.map(|reply| reply.done as usize)
+                self.remove_names(cx, &caller, op, |reply| reply.orphans.clone()).await.map(|reply| reply.done as usize)
             };
             let done = unless_gone(done)?.unwrap_or(1).clamp(1, files.len());
             call.removed(done);
@@ -160,8 +174,14 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// False: something is in it. The next call finds it.
-    async fn remove_empty(&self, caller: Caller, dir: Dir, call: &Call) -> Result<bool, ClientError> {
-        match unless_gone(self.rmdir(caller, dir.parent, dir.name).await) {
+    async fn remove_empty(
+        &self,
+        cx: RequestContext<'_>,
+        caller: Caller,
+        dir: Dir,
+        call: &Call,
+    ) -> Result<bool, ClientError> {
+        match unless_gone(self.rmdir(cx, caller, dir.parent, dir.name).await) {
             Ok(_) => {
                 call.removed(1);
                 Ok(true)
@@ -200,7 +220,9 @@ mod tests {
                 Call::Op(WireOp::UnlinkMany(_)) => say(&pb::UnlinkManyReply { done: 1, orphans: vec![] }),
                 other => unreachable!("{other:?}"),
             });
-            let removed = vfs(&meta, VfsOptions::default()).remove_tree(Caller::ROOT, ABOVE, "t".into()).await;
+            let removed = vfs(&meta, VfsOptions::default())
+                .remove_tree(RequestContext::NONE, Caller::ROOT, ABOVE, "t".into())
+                .await;
             assert_eq!(removed.map(|removed| removed.is_done), Ok(true), "request {gone_at}");
         }
     }
@@ -223,7 +245,8 @@ mod tests {
             Call::Op(WireOp::Rmdir(_)) => Err(FsErrno::NotEmpty.into()),
             other => unreachable!("{other:?}"),
         });
-        let removed = vfs(&meta, VfsOptions::default()).remove_tree(Caller::ROOT, ABOVE, "t".into()).await;
+        let removed =
+            vfs(&meta, VfsOptions::default()).remove_tree(RequestContext::NONE, Caller::ROOT, ABOVE, "t".into()).await;
         assert_eq!(removed, Ok(Removed { count: LEVEL_MAX as u64, is_done: false }));
     }
 
@@ -249,7 +272,7 @@ mod tests {
             other => unreachable!("{other:?}"),
         });
         let vfs = vfs(&meta, VfsOptions::default());
-        let removed = vfs.remove_tree(Caller::ROOT, ABOVE, Bytes::from_static(b"t")).await;
+        let removed = vfs.remove_tree(RequestContext::NONE, Caller::ROOT, ABOVE, Bytes::from_static(b"t")).await;
         assert_eq!(removed, Ok(Removed { count: DEPTH, is_done: true }));
     }
 }

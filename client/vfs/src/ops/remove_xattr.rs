@@ -1,7 +1,7 @@
 //! removexattr(2).
 
 use crate::permissions::privileges::FOWNER;
-use crate::{Caller, Vfs, attr_of};
+use crate::{Caller, RequestContext, Vfs, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -13,12 +13,18 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// ENODATA, EOPNOTSUPP, EPERM, EROFS.
-    pub async fn remove_xattr(&self, caller: Caller, ino: u64, name: Bytes) -> Result<(), ClientError> {
+    pub async fn remove_xattr(
+        &self,
+        cx: RequestContext<'_>,
+        caller: Caller,
+        ino: u64,
+        name: Bytes,
+    ) -> Result<(), ClientError> {
         self.writable()?;
         self.admit_xattr_change(&caller, ino, &name).await?;
         let is_acl = is_acl(&name);
         let creds = self.permissions.creds_over(&caller, ino, FOWNER).await;
-        match self.fence.change_file(&caller, &creds, ino, pb::RemoveXattrOp { ino, name }).await {
+        match self.fence.change_file(cx, &caller, &creds, ino, pb::RemoveXattrOp { ino, name }).await {
             Ok(answer) => self.attributes.changed_here(&mut attr_of(answer.reply)?),
             Err(ClientError::Refused(FsErrno::NoData)) if is_acl => self.permissions.admit_owner(&caller, ino).await?,
             Err(error) => return Err(error),

@@ -3,7 +3,7 @@
 use super::two_steps;
 use crate::mappings::is_guarded;
 use crate::permissions::{W_OK, X_OK};
-use crate::{Caller, NameInDir, Vfs, wire_name};
+use crate::{Caller, NameInDir, RequestContext, Vfs, wire_name};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::features::Feature;
@@ -20,6 +20,7 @@ impl<M: MetaApi> Vfs<M> {
     /// hold.
     pub async fn rename(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         from: NameInDir,
         to: NameInDir,
@@ -39,7 +40,7 @@ impl<M: MetaApi> Vfs<M> {
             }
         }
         if two_steps::are_planted() && !exchanges {
-            return self.rename_in_two_steps(caller, from, to).await;
+            return self.rename_in_two_steps(cx, caller, from, to).await;
         }
         self.store_replacement(caller, &from, &to).await?;
         let condition = condition.filter(|it| *it != pb::RenameCondition::default() && self.checks_conditions());
@@ -53,9 +54,9 @@ impl<M: MetaApi> Vfs<M> {
         };
         if flags & libc::RENAME_WHITEOUT != 0 {
             // The whiteout must be the caller's.
-            self.remove_name(&caller, op).await?;
+            self.remove_name(cx, &caller, op).await?;
         } else {
-            self.remove_names_at(&caller, op, &[&from, &to]).await?;
+            self.remove_names_at(cx, &caller, op, &[&from, &to]).await?;
         }
         for place in std::iter::once(&to).chain(exchanges.then_some(&from)) {
             Box::pin(self.guard_rename(caller, place)).await;

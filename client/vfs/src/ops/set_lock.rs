@@ -1,7 +1,7 @@
 //! flock(2), F_SETLK and F_SETLKW.
 
 use crate::lock_request::LockRequest;
-use crate::{Caller, Vfs};
+use crate::{Caller, RequestContext, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
@@ -11,13 +11,19 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// EAGAIN, EDEADLK, ENOLCK, EINTR. EIO: the owner's lock was lost, or the cluster does not answer in time.
-    pub async fn set_lock(&self, caller: Caller, request: LockRequest, waits: bool) -> Result<(), ClientError> {
+    pub async fn set_lock(
+        &self,
+        cx: RequestContext<'_>,
+        caller: Caller,
+        request: LockRequest,
+        waits: bool,
+    ) -> Result<(), ClientError> {
         let handle = self.files.file(request.fh)?;
         self.pages.update(handle.ino, |pages| pages.confirm_replies_to(caller.pid));
         let request = self.mappings.with_own_pids(&handle, request);
         if request.mode == pb::LockMode::Unlock {
-            return self.locks.unlock(&handle, &request).await;
+            return self.locks.unlock(cx, &handle, &request).await;
         }
-        self.mappings.guarded_lock(caller, &handle, &request, waits).await
+        self.mappings.guarded_lock(cx, caller, &handle, &request, waits).await
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::permissions::W_OK;
 use crate::permissions::privileges::FOWNER;
-use crate::{Caller, Vfs, XattrSetter, attr_of};
+use crate::{Caller, RequestContext, Vfs, XattrSetter, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
@@ -18,6 +18,7 @@ impl<M: MetaApi> Vfs<M> {
     /// EEXIST, ENODATA (by `flags`), E2BIG, ENOSPC, ERANGE, EOPNOTSUPP, EPERM, EINVAL, EROFS.
     pub async fn set_xattr(
         &self,
+        cx: RequestContext<'_>,
         setter: impl Into<XattrSetter>,
         ino: u64,
         name: Bytes,
@@ -39,7 +40,8 @@ impl<M: MetaApi> Vfs<M> {
         if name == ACL_ACCESS {
             creds.groups.extend(self.permissions.group_for_acl(&caller, ino, acl).await?);
         }
-        let answer = self.fence.change_file(&caller, &creds, ino, pb::SetXattrOp { ino, name, value, flags }).await?;
+        let answer =
+            self.fence.change_file(cx, &caller, &creds, ino, pb::SetXattrOp { ino, name, value, flags }).await?;
         self.attributes.changed_here(&mut attr_of(answer.reply)?);
         Ok(())
     }

@@ -3,7 +3,7 @@
 
 use crate::permissions::privileges::{CHOWN, DAC_OVERRIDE, FOWNER, FSETID};
 use crate::writer::Closing;
-use crate::{Caller, Vfs, attr_of};
+use crate::{Caller, RequestContext, Vfs, attr_of};
 use futures::future::join;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Scope, Times};
@@ -75,13 +75,19 @@ impl SetattrRequest {
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EPERM, EACCES, EROFS, EFBIG, ENOSPC, EINVAL. EIO: earlier writes could not be made durable.
-    pub async fn setattr(&self, caller: Caller, ino: u64, set: SetattrRequest) -> Result<pb::Attr, ClientError> {
+    pub async fn setattr(
+        &self,
+        cx: RequestContext<'_>,
+        caller: Caller,
+        ino: u64,
+        set: SetattrRequest,
+    ) -> Result<pb::Attr, ClientError> {
         let Some(size) = set.size else {
-            return self.pages.keeping_size(ino, caller.pid, || self.change_attr(caller, ino, set)).await;
+            return self.pages.keeping_size(cx, ino, caller.pid, || self.change_attr(cx, caller, ino, set)).await;
         };
         self.writer.refuse_if(Closing::RefusesOpens)?;
         let _resizing = self.pages.resizing(ino, size..u64::MAX).await;
-        let mut attr = self.change_attr(caller, ino, set).await?;
+        let mut attr = self.change_attr(cx, caller, ino, set).await?;
         self.pages.truncated(caller.pid, &mut attr);
         Ok(attr)
     }
@@ -89,12 +95,13 @@ impl<M: MetaApi> Vfs<M> {
     /// The same as a part of another request.
     pub(crate) async fn change_attr(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         ino: u64,
         set: SetattrRequest,
     ) -> Result<pb::Attr, ClientError> {
         self.writable()?;
-        self.fence.may_change_file(caller.pid, ino).await?;
+        self.fence.may_change_file(cx, caller.pid, ino).await?;
         // The cluster lets anybody clear set-ID bits, as a write does.
         if set.mode.is_some() {
             self.permissions.admit_owner(&caller, ino).await?;
@@ -106,7 +113,7 @@ impl<M: MetaApi> Vfs<M> {
             self.writer.check_file(ino).await?;
         }
         if set.size.is_some() {
-            self.mappings.guard_resize(ino).await?;
+            self.mappings.guard_resize(cx, ino).await?;
         }
         if let Some(attr) = self.idle_setattr(&caller, ino, &set).await {
             return Ok(attr);
@@ -127,7 +134,7 @@ impl<M: MetaApi> Vfs<M> {
         // Earlier times must not arrive after these.
         let keeps_order = !sets_times || !self.data.files.has_times(ino);
         let together = !resizes && !sets_id && keeps_order && self.data.committer.has_one_commit(ino);
-        let done = if together { self.set_with_data(&caller, &creds, op).await? } else { None };
+        let done = if together { self.set_with_data(cx, &caller, &creds, op).await? } else { None };
         let mut attr = match done {
             Some(attr) => attr,
             None => {
@@ -138,7 +145,7 @@ impl<M: MetaApi> Vfs<M> {
                     None => None,
                 };
                 let op = pb::SetattrOp { size: cut.as_ref().map(|cut| cut.size).or(op.size), ..op };
-                let attr = attr_of(self.fence.change_file(&caller, &creds, ino, op).await?.reply)?;
+                let attr = attr_of(self.fence.change_file(cx, &caller, &creds, ino, op).await?.reply)?;
                 self.data.files.observe(&attr);
                 self.data.flusher.cut(cut).await;
                 attr
@@ -153,7 +160,7 @@ impl<M: MetaApi> Vfs<M> {
             self.data.files.losses().clear_unreported_loss(ino);
         }
         if resizes && lacks_fsetid {
-            self.attributes.drop_set_id(&caller, &mut attr).await?;
+            self.attributes.drop_set_id(cx, &caller, &mut attr).await?;
         }
         Ok(attr)
     }
@@ -162,6 +169,7 @@ impl<M: MetaApi> Vfs<M> {
     /// it. None: the data came second, and has overwritten the times.
     async fn set_with_data(
         &self,
+        cx: RequestContext<'_>,
         caller: &Caller,
         creds: &pb::Creds,
         op: pb::SetattrOp,
@@ -169,7 +177,7 @@ impl<M: MetaApi> Vfs<M> {
         let sets_times = op.atime.is_some() || op.mtime.is_some();
         let (flushed, set) = corked(pin!(join(
             self.data.flusher.flush(Scope::File(op.ino)),
-            self.fence.change_file(caller, creds, op.ino, op)
+            self.fence.change_file(cx, caller, creds, op.ino, op)
         )))
         .await;
         // Other changes do not depend on the data. Its own next flush tells what is wrong.

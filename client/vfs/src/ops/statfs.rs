@@ -1,8 +1,7 @@
 //! statfs(2): usage and limits of the volume, or of the quota that leaves the caller less room.
 
-use crate::interrupt::interrupted;
 use crate::process::{self, Status};
-use crate::{Caller, Vfs, narrow};
+use crate::{Caller, RequestContext, Vfs, narrow};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
@@ -30,9 +29,9 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// ESTALE: the inode is gone.
-    pub async fn statfs(&self, caller: Caller, ino: u64) -> Result<FsUsage, ClientError> {
+    pub async fn statfs(&self, cx: RequestContext<'_>, caller: Caller, ino: u64) -> Result<FsUsage, ClientError> {
         if ino == self.root() && Status::read(caller.pid).is_ok_and(|status| status.is_called("umount")) {
-            self.before_umount(caller).await?;
+            self.before_umount(cx, caller).await?;
         }
         let ask = async {
             let reply = self.meta.query(&caller.creds(), pb::StatfsQuery { ino }).await?.reply;
@@ -54,13 +53,13 @@ impl<M: MetaApi> Vfs<M> {
     /// here until all is saved on a machine without our helper. The answer would name the type "fuse", which has
     /// no helper. After a refusal, umount(8) finds the whole type in the mount table. Other programs of that name get
     /// their answer.
-    async fn before_umount(&self, caller: Caller) -> Result<(), FsErrno> {
+    async fn before_umount(&self, cx: RequestContext<'_>, caller: Caller) -> Result<(), FsErrno> {
         // The helper waits too, and can say for what.
         if !Path::new(UMOUNT_HELPER).exists() {
             tokio::select! {
                 // The end of the mount tries again, and reports a failure.
                 _ = self.save_closed_work() => {}
-                () = interrupted(caller.pid) => return Err(FsErrno::Intr),
+                () = cx.interrupted(caller.pid) => return Err(FsErrno::Intr),
             }
         }
         // umount(8) is set-user-ID, so only root may see its program.

@@ -1,7 +1,7 @@
 //! symlink(2).
 
 use crate::permissions::{W_OK, X_OK};
-use crate::{Caller, Vfs, attr_of, wire_name};
+use crate::{Caller, RequestContext, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -13,6 +13,7 @@ impl<M: MetaApi> Vfs<M> {
     /// ENAMETOOLONG for a target over 4095 bytes, ENOENT for an empty one. Others as `mkdir`.
     pub async fn symlink(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         parent: u64,
         name: Bytes,
@@ -27,6 +28,6 @@ impl<M: MetaApi> Vfs<M> {
         }
         self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
         let op = pb::SymlinkOp { parent, name: wire_name(name)?, target };
-        attr_of(self.fence.change(&caller, &caller.creds(), op).await?.reply)
+        attr_of(self.fence.change(cx, &caller, &caller.creds(), op).await?.reply)
     }
 }

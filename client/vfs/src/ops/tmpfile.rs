@@ -2,7 +2,7 @@
 
 use crate::permissions::{W_OK, X_OK};
 use crate::writer::Closing;
-use crate::{Access, AskedMode, Caller, Maker, Opened, Vfs, attr_of};
+use crate::{Access, AskedMode, Caller, Maker, Opened, RequestContext, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
@@ -13,6 +13,7 @@ impl<M: MetaApi> Vfs<M> {
     /// As `create`.
     pub async fn tmpfile(
         &self,
+        cx: RequestContext<'_>,
         maker: impl Into<Maker>,
         parent: u64,
         asked: AskedMode,
@@ -24,10 +25,11 @@ impl<M: MetaApi> Vfs<M> {
         self.writer.refuse_if(Closing::RefusesOpens)?;
         self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
         let (AskedMode { mode, umask }, ticket) = (asked.clean(), self.orphans.begin_change());
-        let attr = attr_of(self.create_counted(&maker, parent, mode, pb::TmpfileOp { parent, mode, umask }).await?)?;
+        let attr =
+            attr_of(self.create_counted(cx, &maker, parent, mode, pb::TmpfileOp { parent, mode, umask }).await?)?;
         self.inodes.removed_here(attr.ino);
         drop(ticket);
-        let opened = self.opened_by_create(caller.pid, &attr, Access::of_flags(flags), true).await;
+        let opened = self.opened_by_create(cx, caller.pid, &attr, Access::of_flags(flags), true).await;
         Ok((attr, opened))
     }
 

@@ -2,7 +2,7 @@
 
 use crate::permissions::privileges::FOWNER;
 use crate::permissions::{W_OK, X_OK};
-use crate::{Caller, NameInDir, Vfs, wire_name};
+use crate::{Caller, NameInDir, RequestContext, Vfs, wire_name};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::UNWRITTEN_MAX;
@@ -15,6 +15,7 @@ impl<M: MetaApi> Vfs<M> {
     /// ENOENT, EISDIR, EPERM or EACCES (sticky directory), EROFS. ESTALE: the name has another file or version.
     pub async fn unlink(
         &self,
+        cx: RequestContext<'_>,
         caller: Caller,
         NameInDir { parent, name }: NameInDir,
         expected: Option<pb::FileVersion>,
@@ -23,7 +24,7 @@ impl<M: MetaApi> Vfs<M> {
         self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
         let (unwritten, expected) = (self.unwritten_files(parent), expected.filter(|_| self.checks_conditions()));
         let op = pb::UnlinkOp { parent, name: wire_name(name.clone())?, unwritten, expected };
-        self.remove_names_at(&caller, op, &[&NameInDir { parent, name }]).await
+        self.remove_names_at(cx, &caller, op, &[&NameInDir { parent, name }]).await
     }
 
     /// The empty files of a directory that are open for writing, newest first. Naming them all saves a lookup.
@@ -35,22 +36,23 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Sends an operation that removes a name, and notes the inode that it orphans.
-    pub(crate) async fn remove_name<O>(&self, caller: &Caller, op: O) -> Result<(), ClientError>
+    pub(crate) async fn remove_name<O>(&self, cx: RequestContext<'_>, caller: &Caller, op: O) -> Result<(), ClientError>
     where
         O: Op<Reply = pb::RemovedReply>,
     {
-        self.remove_names(caller, op, |reply| reply.orphaned.then_some(reply.ino)).await.map(drop)
+        self.remove_names(cx, caller, op, |reply| reply.orphaned.then_some(reply.ino)).await.map(drop)
     }
 
     /// The same for any operation. `orphans` finds them in its reply.
     pub(crate) async fn remove_names<O: Op, Inos: IntoIterator<Item = u64>>(
         &self,
+        cx: RequestContext<'_>,
         caller: &Caller,
         op: O,
         orphans: fn(&O::Reply) -> Inos,
     ) -> Result<O::Reply, ClientError> {
         let _ticket = self.orphans.begin_change();
-        let reply = self.fence.change(caller, &caller.creds(), op).await.map(|answer| answer.reply);
+        let reply = self.fence.change(cx, caller, &caller.creds(), op).await.map(|answer| answer.reply);
         reply.iter().flat_map(orphans).for_each(|ino| self.inodes.removed_here(ino));
         reply
     }
@@ -58,6 +60,7 @@ impl<M: MetaApi> Vfs<M> {
     /// As `remove_name`. Few directories are sticky, so privileges are looked for only after a refusal.
     pub(crate) async fn remove_names_at<O>(
         &self,
+        cx: RequestContext<'_>,
         caller: &Caller,
         op: O,
         places: &[&NameInDir],
@@ -65,7 +68,7 @@ impl<M: MetaApi> Vfs<M> {
     where
         O: Op<Reply = pb::RemovedReply> + Clone,
     {
-        let removed = self.remove_name(caller, op.clone()).await;
+        let removed = self.remove_name(cx, caller, op.clone()).await;
         if removed != Err(FsErrno::Perm.into()) || !caller.has_any(caller.status().as_ref(), FOWNER) {
             return removed;
         }
@@ -76,6 +79,6 @@ impl<M: MetaApi> Vfs<M> {
                 _ => return removed,
             }
         }
-        self.remove_name(&Caller { pid: caller.pid, ..Caller::ROOT }, op).await
+        self.remove_name(cx, &Caller { pid: caller.pid, ..Caller::ROOT }, op).await
     }
 }

@@ -4,7 +4,7 @@
 use crate::pages::Write;
 use crate::process::system_call::SystemCall;
 use crate::writer::{Closing, WriteRequest};
-use crate::{Caller, Route, Transfer, Vfs, WriteMode};
+use crate::{Caller, RequestContext, Route, Transfer, Vfs, WriteMode};
 use holdfast_common::error::ClientError;
 use holdfast_data::{Payload, Scope};
 use holdfast_meta::MetaApi;
@@ -24,6 +24,7 @@ impl<M: MetaApi> Vfs<M> {
     /// EBUSY: another machine may write this database of LMDB.
     pub async fn write(
         &self,
+        cx: RequestContext<'_>,
         transfer: Transfer,
         mode: WriteMode,
         data: Payload,
@@ -33,7 +34,7 @@ impl<M: MetaApi> Vfs<M> {
         if route == Route::Mapping {
             let ino = self.files.file(fh)?.ino;
             // The kernel does not send refused pages again.
-            return Box::pin(self.write_back(transfer, data)).await.inspect_err(|_| self.data.files.lost(ino));
+            return Box::pin(self.write_back(cx, transfer, data)).await.inspect_err(|_| self.data.files.lost(ino));
         }
         self.writer.refuse_if(Closing::RefusesWrites)?;
         let handle = self.known_file(fh).await?;
@@ -42,14 +43,14 @@ impl<M: MetaApi> Vfs<M> {
         let _writing = self.pages.writing(handle.ino, &write);
         self.pages.record_write(handle.ino, offset, &data);
         let request = WriteRequest { fh, handle: &handle, thread: Some(thread), offset, appends, unprivileged };
-        let place = self.check_and_buffer(&request, data).await?;
+        let place = self.check_and_buffer(cx, &request, data).await?;
         let len = place.end - place.start;
         let mut start = place.start;
         // After a write through the pages, the kernel sends an fsync by itself.
         let syncs = mode.syncs && route == Route::Direct;
         let settles = appends && self.pages.is_resized_by_others(handle.ino) && self.has_paged_follower(handle.ino);
         if syncs {
-            self.sync_change(fh, &handle).await?;
+            self.sync_change(cx, fh, &handle).await?;
         } else if settles {
             // The data stays after a failure, and the next fsync or close reports it.
             let _ = Box::pin(self.data.flusher.flush(Scope::File(handle.ino))).await;
@@ -58,7 +59,7 @@ impl<M: MetaApi> Vfs<M> {
             // The commit may have moved the data.
             start = handle.file.size().saturating_sub(len);
         }
-        self.pages.wrote(handle.ino, &Write { range: offset..offset.saturating_add(len), ..write }, start).await;
+        self.pages.wrote(cx, handle.ino, &Write { range: offset..offset.saturating_add(len), ..write }, start).await;
         Ok(len as u32)
     }
 
@@ -85,7 +86,12 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Takes pages that a mapping has changed.
-    async fn write_back(&self, transfer: Transfer, mut data: Payload) -> Result<u32, ClientError> {
+    async fn write_back(
+        &self,
+        cx: RequestContext<'_>,
+        transfer: Transfer,
+        mut data: Payload,
+    ) -> Result<u32, ClientError> {
         let handle = self.known_file(transfer.fh).await?;
         let len = data.len() as u64;
         // A mapping never extends a file, but the kernel may not know that another client has shortened it.
@@ -100,7 +106,7 @@ impl<M: MetaApi> Vfs<M> {
                 appends: false,
                 unprivileged: None,
             };
-            self.check_and_buffer(&request, part).await?;
+            self.check_and_buffer(cx, &request, part).await?;
         }
         // No close may follow, and munmap(2) does not wait for the release.
         if self.files.was_closed(transfer.fh) {
@@ -110,21 +116,26 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Returns where the bytes are that fit.
-    async fn check_and_buffer(&self, request: &WriteRequest<'_>, data: Payload) -> Result<Range<u64>, ClientError> {
+    async fn check_and_buffer(
+        &self,
+        cx: RequestContext<'_>,
+        request: &WriteRequest<'_>,
+        data: Payload,
+    ) -> Result<Range<u64>, ClientError> {
         let WriteRequest { fh, handle, thread, offset, .. } = *request;
         if !handle.writable {
             return Err(FsErrno::BadF.into());
         }
         let session = match thread {
-            Some(thread) => self.fence.may_change_file(thread, handle.ino).await?,
-            None => self.fence.may_write_back(handle.ino).await?,
+            Some(thread) => self.fence.may_change_file(cx, thread, handle.ino).await?,
+            None => self.fence.may_write_back(cx, handle.ino).await?,
         };
         self.writer.hear_losses();
         handle.file.check_death()?;
         self.fence.check_locks_of(handle.ino, fh)?;
-        if self.mappings.guard_write(handle, offset, &data).await? {
+        if self.mappings.guard_write(cx, handle, offset, &data).await? {
             return Ok(offset..offset + data.len() as u64);
         }
-        self.writer.buffer(request, session, data).await
+        self.writer.buffer(cx, request, session, data).await
     }
 }

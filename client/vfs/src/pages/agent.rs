@@ -10,7 +10,7 @@ use crate::process::system_call::SystemCall;
 use futures::future::{BoxFuture, ready};
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
-use holdfast_notes::{kinds, request};
+use holdfast_notes::kinds;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -130,8 +130,14 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Runs the work of a request that holds the inode's lock and writes nothing. Meanwhile the agent needs no lock.
-    pub async fn holding_lock<F: Future>(self: &Arc<Self>, ino: u64, work: impl FnOnce() -> F) -> F::Output {
-        let holder = LockHolder { token: self.lock_holders_count.fetch_add(1, Relaxed), request: request::id() };
+    /// `request`: its number, for `abandon_lock`.
+    pub async fn holding_lock<F: Future>(
+        self: &Arc<Self>,
+        ino: u64,
+        request: Option<u64>,
+        work: impl FnOnce() -> F,
+    ) -> F::Output {
+        let holder = LockHolder { token: self.lock_holders_count.fetch_add(1, Relaxed), request };
         self.update(ino, |pages| pages.hold_lock(holder));
         let forget = |pages: &mut Pages| pages.kept.lock_holder.take_if(|current| *current == holder);
         let _held = DropGuard(|| _ = self.update(ino, forget));

@@ -2,6 +2,7 @@
 
 use super::state::{Delivery, Known, Next, RefreshGoal, Stall, poll};
 use super::{DropGuard, PageCache, Pages};
+use crate::RequestContext;
 use crate::process::system_call::SystemCall;
 use holdfast_meta::MetaApi;
 use holdfast_proto::bugs::{Bug, planted};
@@ -25,9 +26,10 @@ pub enum AttrRequest {
     Lookup,
     Getattr,
     /// A getattr with a handle: a read behind the kernel's end, or SEEK_END, which holds the inode's lock.
-    ReadOrSeek,
+    /// It has the number of the request.
+    ReadOrSeek(Option<u64>),
     /// The same with a handle that bypasses the pages. Its reads do not ask.
-    Seek,
+    Seek(Option<u64>),
 }
 
 fn known_of(attr: &pb::Attr) -> Option<Known> {
@@ -73,33 +75,39 @@ impl<M: MetaApi> PageCache<M> {
         let timeout = match request {
             AttrRequest::Lookup => LOOKUP_TIMEOUT,
             AttrRequest::Getattr => GETATTR_TIMEOUT,
-            AttrRequest::ReadOrSeek | AttrRequest::Seek => SEEK_CHECK_AFTER,
+            AttrRequest::ReadOrSeek(_) | AttrRequest::Seek(_) => SEEK_CHECK_AFTER,
         };
         let is_blocked =
             |pages: &Pages| pages.waits_for_lock() || (request == AttrRequest::Lookup && pages.is_attaching());
         match (self.refresh_unless(ino, goal, is_blocked, timeout).await, request) {
-            (None, AttrRequest::Seek) => Box::pin(self.refresh_with_lock(ino, goal)).await,
-            (None, AttrRequest::ReadOrSeek) => Box::pin(self.refresh_for_read_or_seek(ino, goal, thread)).await,
+            (None, AttrRequest::Seek(id)) => Box::pin(self.refresh_with_lock(ino, id, goal)).await,
+            (None, AttrRequest::ReadOrSeek(id)) => Box::pin(self.refresh_for_read_or_seek(ino, id, goal, thread)).await,
             (limit, _) => limit,
         }
     }
 
-    async fn refresh_for_read_or_seek(self: &Arc<Self>, ino: u64, goal: &mut RefreshGoal, thread: u32) -> Option<u64> {
+    async fn refresh_for_read_or_seek(
+        self: &Arc<Self>,
+        ino: u64,
+        id: Option<u64>,
+        goal: &mut RefreshGoal,
+        thread: u32,
+    ) -> Option<u64> {
         match self.callers().system_call(thread).await {
-            Some(SystemCall::Seek) => return self.refresh_with_lock(ino, goal).await,
+            Some(SystemCall::Seek) => return self.refresh_with_lock(ino, id, goal).await,
             Some(_) => return self.refresh_unless(ino, goal, Pages::waits_for_lock, GETATTR_TIMEOUT).await,
             None => {}
         }
         let is_blocked =
             |pages: &Pages| pages.waits_for_lock() && (pages.holds_fills() || !pages.may_have_active_writer());
         match self.refresh_unless(ino, goal, is_blocked, HIDDEN_SEEK_AFTER).await {
-            None if !self.with(ino, |pages, _, _| pages.holds_fills())? => self.refresh_with_lock(ino, goal).await,
+            None if !self.with(ino, |pages, _, _| pages.holds_fills())? => self.refresh_with_lock(ino, id, goal).await,
             limit => limit,
         }
     }
 
-    async fn refresh_with_lock(self: &Arc<Self>, ino: u64, goal: &mut RefreshGoal) -> Option<u64> {
-        self.holding_lock(ino, || self.run(ino, |pages, known, now| pages.refresh(goal, known, now))).await
+    async fn refresh_with_lock(self: &Arc<Self>, ino: u64, id: Option<u64>, goal: &mut RefreshGoal) -> Option<u64> {
+        self.holding_lock(ino, id, || self.run(ino, |pages, known, now| pages.refresh(goal, known, now))).await
     }
 
     /// A refresh that gives up when `is_blocked` has been true for `timeout`.
@@ -138,6 +146,7 @@ impl<M: MetaApi> PageCache<M> {
     /// Runs a link, or a setattr that does not truncate. The kernel takes the size in its reply in any case.
     pub async fn keeping_size<E, F: Future<Output = Result<pb::Attr, E>>>(
         self: &Arc<Self>,
+        cx: RequestContext<'_>,
         ino: u64,
         thread: u32,
         change: impl FnOnce() -> F,
@@ -151,7 +160,7 @@ impl<M: MetaApi> PageCache<M> {
             }
             Ok(attr)
         };
-        self.holding_lock(ino, work).await
+        self.holding_lock(ino, cx.id(), work).await
     }
 
     /// Counts a truncation, a fallocate or a copy while the result lives. Returns when it may change the file.

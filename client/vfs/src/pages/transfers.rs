@@ -2,6 +2,7 @@
 
 use super::state::{Fill, Hold, Next, ShortRead, Stall};
 use super::{DropGuard, PageCache, Pages, Route, Write, page_bytes};
+use crate::RequestContext;
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_common::error::ClientError;
@@ -9,7 +10,6 @@ use holdfast_daemon::task;
 use holdfast_data::{OpenFile, Scope};
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds::LastAppend;
-use holdfast_notes::request;
 use holdfast_proto::FsErrno;
 use std::ops::Range;
 use std::sync::Arc;
@@ -103,8 +103,8 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// `data` has the bytes of a write at `place`. Returns when the kernel may get the reply.
-    pub async fn wrote(self: &Arc<Self>, ino: u64, write: &Write, place: u64) {
-        let is_repeated = request::is_repeated();
+    pub async fn wrote(self: &Arc<Self>, cx: RequestContext<'_>, ino: u64, write: &Write, place: u64) {
+        let is_repeated = cx.is_repeated();
         let stale = self.run(ino, |pages, _, _| pages.stale_after_write(write, place, is_repeated)).await;
         if let Some(stale) = stale.filter(|stale| !stale.range.is_empty())
             && Box::pin(self.drop_written(ino, write.route, &stale.range)).await == Some(true)

@@ -4,6 +4,7 @@
 //! task of `pushes`, which may be waiting for the cluster.
 
 use super::Writer;
+use crate::RequestContext;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds;
@@ -27,9 +28,9 @@ impl<M: MetaApi> Writer<M> {
     }
 
     /// Fails once after a loss of this file or directory, through whichever descriptor.
-    pub(crate) fn take_unsynced(&self, ino: u64) -> Result<(), ClientError> {
+    pub(crate) fn take_unsynced(&self, cx: RequestContext<'_>, ino: u64) -> Result<(), ClientError> {
         self.hear_losses();
-        self.data.files.losses().take_unreported_loss(ino)
+        self.data.files.losses().take_unreported_loss(cx.identity(), ino)
     }
 
     /// Marks the next one, for the task of `pushes`.

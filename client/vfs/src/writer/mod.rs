@@ -19,11 +19,11 @@ use crate::open_files::OpenFiles;
 use crate::pages::PageCache;
 use crate::permissions::forbids;
 use crate::process::Lives;
-use crate::{Caller, Fh, FileHandle};
+use crate::{Caller, Fh, FileHandle, RequestContext};
 use finishes::Finishes;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Data, Payload, Unsaved, WrittenBy};
-use holdfast_meta::{MetaApi, pinned};
+use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
 use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::range_lock::Mode;
@@ -89,6 +89,7 @@ impl<M: MetaApi> Writer<M> {
     /// EFBIG, EPERM, ENOSPC, EDQUOT. EIO: the file has lost data.
     pub(crate) async fn buffer(
         &self,
+        cx: RequestContext<'_>,
         request: &WriteRequest<'_>,
         session: Option<u64>,
         mut data: Payload,
@@ -104,7 +105,7 @@ impl<M: MetaApi> Writer<M> {
             && let Some((mode, gid)) = self.inodes.set_id(handle.ino)
         {
             self.attributes
-                .drop_set_id(writer, &mut pb::Attr { ino: handle.ino, mode, gid, ..pb::Attr::default() })
+                .drop_set_id(cx, writer, &mut pb::Attr { ino: handle.ino, mode, gid, ..pb::Attr::default() })
                 .await?;
         }
         let (fits, _arriving) = if thread.is_some() { self.room_for(handle, start, len).await? } else { (len, None) };
@@ -113,8 +114,8 @@ impl<M: MetaApi> Writer<M> {
             kill_priv: unprivileged.is_some(),
             process: self.lives().process_of(thread),
         });
-        let taken = self.data.writer.write(&handle.file, (!appends).then_some(start), data, by);
-        let found_place = pinned::to(session, taken).await?;
+        let found_place =
+            self.data.writer.write(cx.mutation(session), &handle.file, (!appends).then_some(start), data, by).await?;
         self.inodes.wrote(handle.ino);
         handle.atime_due.store(true, Relaxed);
         Ok(found_place..found_place + fits)
@@ -183,7 +184,7 @@ mod tests {
             appends: at.is_none(),
             unprivileged: None,
         };
-        writer.buffer(&request, None, Bytes::from_static(b"data").into()).await
+        writer.buffer(RequestContext::NONE, &request, None, Bytes::from_static(b"data").into()).await
     }
 
     #[tokio::test]

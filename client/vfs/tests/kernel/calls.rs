@@ -76,8 +76,8 @@ pub async fn setattr(inode: &Inode, thread: Thread, size: Option<usize>) {
     inode.state.lock().is_size_unstable = size.is_some();
     let set = SetattrRequest { size: size.map(bytes_of), mode: size.is_none().then_some(0o644), ..Default::default() };
     let set = &set;
-    let reply = server.ask(thread, ("setattr", size), |vfs| async move {
-        Ok(cells_of(vfs.setattr(thread.caller(), server.ino, set.clone()).await?.size))
+    let reply = server.ask(thread, ("setattr", size), |vfs, state| async move {
+        Ok(cells_of(vfs.setattr(state.context(), thread.caller(), server.ino, set.clone()).await?.size))
     });
     let size = reply.await;
     inode.state.lock().invalidate_attr();
@@ -89,9 +89,9 @@ pub async fn setattr(inode: &Inode, thread: Thread, size: Option<usize>) {
 /// `fuse_link`: it holds the inode's lock, and nothing makes the kernel ignore its reply.
 pub async fn link(inode: &Inode, thread: Thread) {
     let _lock = inode.lock.lock().await;
-    let reply = inode.server.ask(thread, "link", |vfs| async move {
+    let reply = inode.server.ask(thread, "link", |vfs, state| async move {
         let name = dice::below(usize::MAX).to_string();
-        Ok(cells_of(vfs.link(thread.caller(), inode.server.ino, ROOT_INO, name.into()).await?.size))
+        Ok(cells_of(vfs.link(state.context(), thread.caller(), inode.server.ino, ROOT_INO, name.into()).await?.size))
     });
     let size = reply.await;
     inode.state.lock().invalidate_attr();
@@ -103,17 +103,18 @@ impl File {
         let address = File::allocate(inode);
         stat(inode, thread).await;
         let (access, server) = (Access::of_flags(flags), &inode.server);
-        let opened = server
-            .ask(thread, ("open", flags), |vfs| async move { vfs.open(thread.caller(), server.ino, access).await });
+        let opened = server.ask(thread, ("open", flags), |vfs, state| async move {
+            vfs.open(state.context(), thread.caller(), server.ino, access).await
+        });
         File::finish_open(inode, thread, access, address, opened.await).await
     }
 
     /// `fuse_create_open`, after a lookup that has not found the name. None: ESTALE, so the caller opens the file.
     pub async fn create(inode: &Arc<Inode>, thread: Thread) -> Option<File> {
         let address = File::allocate(inode);
-        let created = inode.server.ask(thread, "create", |vfs| async move {
+        let created = inode.server.ask(thread, "create", |vfs, state| async move {
             let mode = AskedMode { mode: 0o644, umask: 0 };
-            match vfs.create(thread.caller(), ROOT_INO, NAME, mode, libc::O_RDWR).await {
+            match vfs.create(state.context(), thread.caller(), ROOT_INO, NAME, mode, libc::O_RDWR).await {
                 Ok((attr, opened)) => Ok(Some((
                     Attr { has_lifetime: vfs.attributes.may_cache_created(&attr), ..Attr::uncached(&attr) },
                     opened,
@@ -152,7 +153,7 @@ impl File {
         let File { inode, thread, fh, address, in_use, .. } = self;
         inode.write_back().await;
         drop(inode.lock.lock().await);
-        let flush = inode.server.ask(thread, "flush", |vfs| async move {
+        let flush = inode.server.ask(thread, "flush", |vfs, _| async move {
             vfs.begin_close(fh, thread.caller().pid);
             vfs.close(fh.closed_by(thread.number.into())).await
         });
@@ -163,7 +164,7 @@ impl File {
             drop(in_use.write().await);
             dice::sleep(dice::pick(&[0, 0, 40])).await;
             let what = ("release", inode.machine, fh);
-            inode.server.ask(Thread::KERNEL, what, |vfs| async move { vfs.release(fh).await }).await;
+            inode.server.ask(Thread::KERNEL, what, |vfs, _| async move { vfs.release(fh).await }).await;
             inode.state.lock().references -= 1;
         });
     }
@@ -187,16 +188,19 @@ impl File {
     pub async fn fsync(&self) {
         let _lock = self.inode.lock.lock().await;
         self.inode.write_back().await;
-        self.inode.server.ask(self.thread, "fsync", |vfs| async move { vfs.fsync(self.fh).await }).await;
+        self.inode
+            .server
+            .ask(self.thread, "fsync", |vfs, state| async move { vfs.fsync(state.context(), self.fh).await })
+            .await;
     }
 
     pub async fn lock(&self, lock: Lock, mode: LockMode, bytes: &RangeInclusive<u64>) {
         let owner = if lock == Lock::Fcntl { self.thread.number.into() } else { self.address };
         let kind = if lock == Lock::Flock { LockKind::Flock } else { LockKind::Range };
         let request = LockRequest { fh: self.fh, owner, kind, mode, first: *bytes.start(), last: *bytes.end(), pid: 0 };
-        let locked = self.inode.server.ask(self.thread, (lock, mode, owner, bytes), |vfs| async move {
+        let locked = self.inode.server.ask(self.thread, (lock, mode, owner, bytes), |vfs, state| async move {
             loop {
-                match vfs.set_lock(self.thread.caller(), request, true).await {
+                match vfs.set_lock(state.context(), self.thread.caller(), request, true).await {
                     // Only /proc tells that the lock is of an open file, which has no deadlocks.
                     Err(error) if self.thread.is_hidden && lock == Lock::Ofd && error.errno() == FsErrno::Deadlk => {
                         dice::sleep(99).await
@@ -212,8 +216,8 @@ impl File {
     pub async fn fallocate(&self, end: usize) {
         let (inode, _lock) = (&self.inode, self.inode.lock.lock().await);
         inode.state.lock().is_size_unstable = true;
-        let reply = inode.server.ask(self.thread, ("fallocate", end), |vfs| async move {
-            vfs.fallocate(self.thread.caller(), self.fh, 0, bytes_of(end), 0).await
+        let reply = inode.server.ask(self.thread, ("fallocate", end), |vfs, state| async move {
+            vfs.fallocate(state.context(), self.thread.caller(), self.fh, 0, bytes_of(end), 0).await
         });
         reply.await;
         self.clear_gap(end).await;

@@ -4,12 +4,14 @@ use crate::dice;
 use bytes::Bytes;
 use holdfast_blocks::object::{Body, ObjectError, ObjectStore};
 use holdfast_common::error::ClientError;
-use holdfast_meta::{Answer, MetaApi, NameCache};
+use holdfast_meta::{Answer, MetaApi, MutationContext, NameCache};
 use holdfast_notes::Notes;
-use holdfast_proto::pb::{self, push::Event};
-use holdfast_proto::{Ask, Op, session_key};
+use holdfast_proto::pb::push::Event;
+use holdfast_proto::{Ask, Op, pb, session_key};
 use holdfast_rules::apply::{self, Verdict};
-use holdfast_rules::store::{KvCommit, lock_record::FileLocks, mem_store::MemStore, read};
+use holdfast_rules::store::lock_record::FileLocks;
+use holdfast_rules::store::mem_store::MemStore;
+use holdfast_rules::store::{KvCommit, read};
 use parking_lot::Mutex;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -239,7 +241,12 @@ impl Session {
 }
 
 impl MetaApi for Session {
-    async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
+    async fn mutate_in<O: Op>(
+        &self,
+        _cx: MutationContext<'_>,
+        creds: &pb::Creds,
+        op: O,
+    ) -> Result<Answer<O::Reply>, ClientError> {
         self.mutations_count.fetch_add(1, Relaxed);
         self.travel(self.pace).await;
         let answer = self.mutate_now(creds, op.into_wire());

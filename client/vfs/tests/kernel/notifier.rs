@@ -135,7 +135,7 @@ impl Agent for Notifier {
             // A mount without root looks a name up.
             if dice::one_in(2) {
                 let version = inode.state.lock().attr_version;
-                let attr = inode.server.ask(new_agent(&inode), "the agent's lookup", |vfs| async move {
+                let attr = inode.server.ask(new_agent(&inode), "the agent's lookup", |vfs, _| async move {
                     Ok(Attr::uncached(&vfs.lookup_for_agent(ino).await?))
                 });
                 inode.take_attr(Some(version), attr.await).await;
@@ -166,11 +166,11 @@ impl AgentFile for Notifier {
             let parent = &parent;
             let stat = async {
                 let version = inode.state.lock().attr_version;
-                let attr = inode.server.ask(agent, "the agent's getattr", |vfs| async move {
+                let attr = inode.server.ask(agent, "the agent's getattr", |vfs, state| async move {
                     // A later server takes it for any other program.
                     let attr = match parent.inode() {
                         Some(_) => vfs.getattr_for_agent(agent.caller().pid, ino).await,
-                        None => vfs.getattr_for_kernel(agent.caller(), ino, None).await,
+                        None => vfs.getattr_for_kernel(state.context(), agent.caller(), ino, None).await,
                     };
                     Ok(Attr::uncached(&attr?))
                 });
@@ -186,8 +186,8 @@ impl AgentFile for Notifier {
         self.call(|inode| async move {
             let ino = inode.server.ino;
             let _lock = inode.lock.lock().await;
-            let held = inode.server.ask(new_agent(&inode), "the agent's lock", |vfs| async move {
-                vfs.lock_for_agent(ino).await;
+            let held = inode.server.ask(new_agent(&inode), "the agent's lock", |vfs, state| async move {
+                vfs.lock_for_agent(state.context(), ino).await;
                 Ok(())
             });
             held.await;

@@ -12,7 +12,7 @@ use holdfast_data::{DataConfig, testing};
 use holdfast_meta::{MetaApi, NameCache};
 use holdfast_notes::{Found, Note, Notes, kinds};
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
-use holdfast_vfs::{Caller, Fh, Vfs, VfsOptions, WriteMode, pushes};
+use holdfast_vfs::{Caller, Fh, RequestState, Vfs, VfsOptions, WriteMode, pushes};
 pub use holdfast_vfs::{Route, Transfer};
 use std::fmt::{self, Debug};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -142,7 +142,7 @@ impl Server {
         &self,
         thread: Thread,
         what: impl Debug,
-        work: impl Fn(Arc<Vfs<Session>>) -> F,
+        work: impl Fn(Arc<Vfs<Session>>, Arc<RequestState>) -> F,
     ) -> T {
         dice::trace(format_args!("{}   sends {what:?}", thread.number));
         dice::pause().await;
@@ -151,7 +151,8 @@ impl Server {
         let mut is_repeated = false;
         let reply = loop {
             let vfs = servers.wait_for(Option::is_some).await.expect("it lives").clone().expect("it serves");
-            let answer = vfs.notes.request(id, is_repeated).run(Box::pin(work(vfs.clone())));
+            let state = Arc::new(RequestState::new(vfs.notes.request(id, is_repeated)));
+            let answer = Box::pin(work(vfs.clone(), state.clone()));
             tokio::select! {
                 biased;
                 _ = servers.changed() => is_repeated = true,
@@ -164,23 +165,24 @@ impl Server {
     }
 
     pub async fn lookup(&self, thread: Thread) -> Attr {
-        self.ask(thread, "lookup", |vfs| async move {
-            let attr = vfs.lookup_for_kernel(thread.caller(), ROOT_INO, NAME).await?.expect("it exists");
+        self.ask(thread, "lookup", |vfs, state| async move {
+            let attr =
+                vfs.lookup_for_kernel(state.context(), thread.caller(), ROOT_INO, NAME).await?.expect("it exists");
             Ok(Attr { has_lifetime: vfs.attributes.may_cache_attr(&attr), ..Attr::uncached(&attr) })
         })
         .await
     }
 
     pub async fn getattr(&self, thread: Thread, fh: Option<Fh>) -> Attr {
-        self.ask(thread, ("getattr", fh), |vfs| async move {
-            Ok(Attr::uncached(&vfs.getattr_for_kernel(thread.caller(), self.ino, fh).await?))
+        self.ask(thread, ("getattr", fh), |vfs, state| async move {
+            Ok(Attr::uncached(&vfs.getattr_for_kernel(state.context(), thread.caller(), self.ino, fh).await?))
         })
         .await
     }
 
     /// None: EIO.
     pub async fn read(&self, thread: Thread, fh: Fh, route: Route, at: usize, len: usize) -> Option<Vec<Cell>> {
-        self.ask(thread, ("read", route, at, len), |vfs| async move {
+        self.ask(thread, ("read", route, at, len), |vfs, _| async move {
             let bytes = match vfs.read(thread.transfer(fh, route, at), bytes_of(len) as u32, true).await {
                 Err(ClientError::Refused(FsErrno::Io)) => return Ok(None),
                 read => read?.concat(),
@@ -196,8 +198,8 @@ impl Server {
             place[..2].copy_from_slice(&cell.to_le_bytes());
         }
         let bytes = &Bytes::from(bytes);
-        let written = self.ask(thread, ("write", route, at, cells), |vfs| async move {
-            vfs.write(thread.transfer(fh, route, at), mode, bytes.clone().into(), None).await
+        let written = self.ask(thread, ("write", route, at, cells), |vfs, state| async move {
+            vfs.write(state.context(), thread.transfer(fh, route, at), mode, bytes.clone().into(), None).await
         });
         assert_eq!(written.await as usize, bytes.len());
     }

@@ -1,12 +1,12 @@
 //! Locks of whole files. They are those of flock(2), so programs on mounts see them.
 
+use super::File;
 use crate::{Errno, Error, Result};
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::pb::LockMode;
-use holdfast_vfs::Caller;
 use holdfast_vfs::locks::{LockKind, LockRequest};
+use holdfast_vfs::{Caller, RequestContext};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use super::File;
 use tokio::sync::oneshot;
 
 /// Whether the owner of a file has a lock or waits for one. A request goes on when its caller has given up, and then
@@ -71,7 +71,7 @@ impl File {
         };
         // In a task, which a close ends. Others of this client would wait for a request that stands still.
         volume.runtime().clone().spawn(async move {
-            let done = volume.vfs().set_lock(caller, request, waits).await;
+            let done = volume.vfs().set_lock(RequestContext::NONE, caller, request, waits).await;
             let has_failed = done.is_err();
             // The caller may give up before the answer, or with the answer unread.
             let _ = tell.send(done);
@@ -80,7 +80,10 @@ impl File {
             }
             let _turn = wish.turn.lock().await;
             if !wish.is_on.load(SeqCst) {
-                let _ = volume.vfs().set_lock(caller, LockRequest { mode: LockMode::Unlock, ..request }, false).await;
+                let _ = volume
+                    .vfs()
+                    .set_lock(RequestContext::NONE, caller, LockRequest { mode: LockMode::Unlock, ..request }, false)
+                    .await;
             }
         });
         told.await.map_err(|_| Error::Closed)??;

@@ -1,15 +1,15 @@
 //! Files that get their name when they are whole. If the process dies before, nothing is left of them.
 
-use bytes::Bytes;
+use super::{File, Open};
 use crate::{Errno, Error, Result, Volume};
+use bytes::Bytes;
 use holdfast_common::random;
 use holdfast_proto::xattr::{ACL_ACCESS, mark};
-use holdfast_vfs::{Access, AskedMode, NameInDir, SetattrRequest};
 use holdfast_vfs::path::Follow;
 use holdfast_vfs::permissions::W_OK;
+use holdfast_vfs::{Access, AskedMode, NameInDir, RequestContext, SetattrRequest};
 use std::path::Path;
 use std::sync::atomic::Ordering::SeqCst;
-use super::{File, Open};
 
 const TEMPORARY: &str = ".holdfast-";
 
@@ -46,7 +46,7 @@ impl Volume {
 
     async fn unnamed_in(&self, dir: u64) -> Result<File> {
         let ((vfs, caller), mode) = (self.parts()?, AskedMode { mode: 0o666, umask: self.umask() });
-        let (attr, opened) = vfs.tmpfile(caller, dir, mode, libc::O_RDWR).await?;
+        let (attr, opened) = vfs.tmpfile(RequestContext::NONE, caller, dir, mode, libc::O_RDWR).await?;
         let file = File::new(self, attr.ino, opened.fh, Access::of_flags(libc::O_RDWR));
         file.open.is_unnamed.store(true, SeqCst);
         Ok(file)
@@ -72,10 +72,10 @@ impl File {
         let replacing = volume.spawn(async move {
             let (vfs, caller) = (open.volume.vfs(), open.volume.caller());
             open.link(beside.clone()).await?;
-            let renamed = vfs.rename(caller, beside.clone(), at, 0, None).await;
+            let renamed = vfs.rename(RequestContext::NONE, caller, beside.clone(), at, 0, None).await;
             if renamed.is_err() {
                 // The first error says more.
-                let _ = vfs.unlink(caller, beside, None).await;
+                let _ = vfs.unlink(RequestContext::NONE, caller, beside, None).await;
             }
             Ok(renamed?)
         });
@@ -92,16 +92,22 @@ impl File {
         let (old, new) = (self.open.volume.find(path.as_ref(), Follow::All).await?, self.metadata().await?);
         vfs.access(caller, old.ino, W_OK).await?;
         if old.mode & 0o777 != new.mode {
-            vfs.setattr(caller, ino, SetattrRequest { mode: Some(old.mode & 0o777), ..Default::default() }).await?;
+            vfs.setattr(
+                RequestContext::NONE,
+                caller,
+                ino,
+                SetattrRequest { mode: Some(old.mode & 0o777), ..Default::default() },
+            )
+            .await?;
         }
         if old.xattrs & mark::ACL_ACCESS != 0 {
             let acl = vfs.get_xattr(caller, old.ino, ACL_ACCESS.into()).await?;
-            vfs.set_xattr(caller, ino, ACL_ACCESS.into(), acl, 0).await?;
+            vfs.set_xattr(RequestContext::NONE, caller, ino, ACL_ACCESS.into(), acl, 0).await?;
         }
         let group = (old.gid != new.gid).then(|| SetattrRequest { gid: Some(old.gid), ..Default::default() });
         let owner = (old.uid != new.uid).then(|| SetattrRequest { uid: Some(old.uid), ..Default::default() });
         for set in group.into_iter().chain(owner) {
-            match vfs.setattr(caller, ino, set).await.map_err(Error::from) {
+            match vfs.setattr(RequestContext::NONE, caller, ino, set).await.map_err(Error::from) {
                 Ok(_) | Err(Error::Refused(Errno::Perm)) => {}
                 Err(error) => return Err(error),
             }
@@ -118,7 +124,7 @@ impl File {
 
 impl Open {
     async fn link(&self, at: NameInDir) -> Result<()> {
-        self.volume.vfs().link(self.volume.caller(), self.ino, at.parent, at.name).await?;
+        self.volume.vfs().link(RequestContext::NONE, self.volume.caller(), self.ino, at.parent, at.name).await?;
         self.is_unnamed.store(false, SeqCst);
         Ok(())
     }

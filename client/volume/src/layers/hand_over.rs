@@ -1,5 +1,6 @@
 //! The layers of a mount from one process to the next. What may fail is done while the old process still serves.
 
+use super::{Layers, Parts, Setup, Source, connect};
 use crate::error::Error;
 use holdfast_meta::MetaApi;
 use holdfast_meta::requests::session::Opener;
@@ -11,7 +12,6 @@ use std::collections::HashSet;
 use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
-use super::{Layers, Parts, Setup, Source, connect};
 
 /// Programs that change something may wait with it.
 const STEPS_WAIT: Duration = Duration::from_millis(250);

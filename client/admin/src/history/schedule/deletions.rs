@@ -1,6 +1,7 @@
 //! Deletes the objects of removed data, in volumes whose writers have no keys for that. The leader hands this job to a
 //! session, as to a mount. A session keeps `destroy` out, so it is open only while the volume has deleted slices.
 
+use super::{End, POLL, Runner, before};
 use holdfast_common::error::ClientError;
 use holdfast_proto::{pb, role_keys};
 use holdfast_vfs::Jobs;
@@ -8,7 +9,6 @@ use holdfast_volume::Volume;
 use holdfast_volume::layers::{Purpose, Setup};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-use super::{End, POLL, Runner, before};
 use tokio::time::{sleep, timeout};
 
 /// A session stays for so long after its last work, so that a busy volume does not open one for each removal. After a

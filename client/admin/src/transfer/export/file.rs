@@ -10,7 +10,7 @@ use holdfast_blocks::object::permissions::Permissions;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
-use holdfast_vfs::{Access, Caller, Fh, Seek, Transfer};
+use holdfast_vfs::{Access, Caller, Fh, RequestContext, Seek, Transfer};
 use prost::Message;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -91,7 +91,7 @@ impl Job {
         };
         self.run.go_on()?;
         let vfs = &self.moment.volume.layers().vfs;
-        let fh = vfs.open(Caller::ROOT, attr.ino, READS).await?.fh;
+        let fh = vfs.open(RequestContext::NONE, Caller::ROOT, attr.ino, READS).await?.fh;
         let source = Arc::new(Source { job: self.clone(), attr, way: way.to_vec(), fh, failure: OnceLock::new() });
         let written = self.write(key, source.clone(), layout, found.map(|found| found.mark)).await;
         vfs.release(fh).await?;

@@ -12,7 +12,7 @@ use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::xattr::{self, ACL_ACCESS};
 use holdfast_vfs::path::{self, Follow};
-use holdfast_vfs::{AskedMode, Caller};
+use holdfast_vfs::{AskedMode, Caller, RequestContext};
 use holdfast_volume::{Errno, Error, Volume};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -131,7 +131,7 @@ impl Moment {
 
     async fn snapshot(&self, holder: &str) -> Result<(), Error> {
         let (vfs, mode) = (&self.volume.layers().vfs, AskedMode { mode: HOLDER_MODE, umask: 0 });
-        vfs.mkdir(Caller::ROOT, vfs.root(), holder.to_owned().into(), mode).await?;
+        vfs.mkdir(RequestContext::NONE, Caller::ROOT, vfs.root(), holder.to_owned().into(), mode).await?;
         let from = self.names.join(&b'/');
         let take = || self.volume.snapshot(OsStr::from_bytes(&from), format!("{holder}/{SNAPSHOT}"));
         for _ in 1..SNAPSHOT_ATTEMPTS {

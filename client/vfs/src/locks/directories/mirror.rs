@@ -2,10 +2,9 @@
 
 use super::DirectoryLocks;
 use super::table::Step;
-use crate::Fh;
-use crate::interrupt::{Interrupts, Waiter};
 use crate::locks::{Locks, RETRY_INTERVAL};
 use crate::process::tree;
+use crate::{Fh, RequestState};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use holdfast_common::error::ClientError;
@@ -13,7 +12,6 @@ use holdfast_meta::MetaApi;
 use holdfast_notes::{Found, kinds};
 use holdfast_proto::FsErrno;
 use holdfast_proto::range_lock::Mode;
-use std::sync::Arc;
 use std::time::Instant;
 
 impl<M: MetaApi> DirectoryLocks<M> {
@@ -79,18 +77,12 @@ impl<M: MetaApi> DirectoryLocks<M> {
 
     /// Waits in the cluster's queue. The end of the flock interrupts the wait, as a signal would.
     async fn wait_while_wanted(&self, locks: &Locks<M>, ino: u64, mode: Mode, thread: u32) -> Result<(), ClientError> {
-        const REQUEST: u64 = 1;
-        let interrupts = Arc::new(Interrupts::default());
-        let locking = interrupts.register(REQUEST, Waiter::default()).run(locks.lock_directory(
-            ino,
-            mode,
-            tree::process_of(thread),
-        ));
-        let mut locking = Box::pin(locking);
+        let state = RequestState::default();
+        let mut locking = Box::pin(locks.lock_directory(state.context(), ino, mode, tree::process_of(thread)));
         tokio::select! {
             biased;
             result = &mut locking => return result,
-            () = self.until_unwanted(ino, mode) => interrupts.interrupt(REQUEST),
+            () = self.until_unwanted(ino, mode) => state.interrupt(),
         }
         locking.await
     }

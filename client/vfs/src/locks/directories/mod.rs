@@ -11,10 +11,9 @@ pub(crate) use table::Intent;
 
 use super::Locks;
 use crate::base::Base;
-use crate::interrupt::killed;
 use crate::process::open_files::Inspector;
 use crate::process::tree;
-use crate::{Fh, VfsOptions};
+use crate::{Fh, RequestContext, VfsOptions};
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::features::Feature;
@@ -100,14 +99,19 @@ impl<M: MetaApi> DirectoryLocks<M> {
     ///
     /// # Errors
     /// EBUSY: another mount has kept such a lock for too long.
-    pub(crate) async fn wait_for_directory_locks(&self, thread: u32, intent: Intent) -> Result<(), FsErrno> {
+    pub(crate) async fn wait_for_directory_locks(
+        &self,
+        cx: RequestContext<'_>,
+        thread: u32,
+        intent: Intent,
+    ) -> Result<(), FsErrno> {
         if thread == 0 || self.table.lock().is_empty() {
             return Ok(());
         }
-        Box::pin(self.look_and_wait(thread, intent)).await
+        Box::pin(self.look_and_wait(cx, thread, intent)).await
     }
 
-    async fn look_and_wait(&self, thread: u32, intent: Intent) -> Result<(), FsErrno> {
+    async fn look_and_wait(&self, cx: RequestContext<'_>, thread: u32, intent: Intent) -> Result<(), FsErrno> {
         let DirectoryLocks { table, changed, .. } = self;
         self.survey_directories().await;
         let looks = table.lock().looks_for(thread, intent, Instant::now());
@@ -130,7 +134,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
             tokio::select! {
                 biased;
                 () = changed => {}
-                () = killed() => return Err(FsErrno::Busy),
+                () = cx.killed() => return Err(FsErrno::Busy),
                 () = tokio::time::sleep_until(deadline) => match self.meta.longest_wait() < SILENCE_MIN {
                     true => self.refuse(&own),
                     false => deadline += GRANT_TIMEOUT,

@@ -17,12 +17,12 @@ use crate::open_files::OpenFiles;
 use crate::pages::PageCache;
 use crate::process::open_files::Inspector;
 use crate::process::tree;
-use crate::{Caller, Fh, VfsOptions};
+use crate::{Caller, Fh, RequestContext, VfsOptions};
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_common::suspend::{Suspends, since_boot};
 use holdfast_data::Data;
-use holdfast_meta::{Answer, MetaApi, await_next_session, pinned};
+use holdfast_meta::{Answer, MetaApi, await_next_session};
 use holdfast_notes::Found;
 use holdfast_notes::kinds::{HeldLocks, Holder};
 use holdfast_proto::bugs::{Bug, planted};
@@ -184,27 +184,30 @@ impl<M: MetaApi> Fence<M> {
     /// A mutation that a program has asked for.
     pub(crate) async fn change<O: Op>(
         &self,
+        cx: RequestContext<'_>,
         caller: &Caller,
         creds: &pb::Creds,
         op: O,
     ) -> Result<Answer<O::Reply>, ClientError> {
-        self.change_as(Origin::Thread { id: caller.pid, file: None }, creds, op).await
+        self.change_as(cx, Origin::Thread { id: caller.pid, file: None }, creds, op).await
     }
 
     /// The same for a mutation of a file's data or attributes.
     pub(crate) async fn change_file<O: Op>(
         &self,
+        cx: RequestContext<'_>,
         caller: &Caller,
         creds: &pb::Creds,
         ino: u64,
         op: O,
     ) -> Result<Answer<O::Reply>, ClientError> {
-        self.change_as(Origin::Thread { id: caller.pid, file: Some(ino) }, creds, op).await
+        self.change_as(cx, Origin::Thread { id: caller.pid, file: Some(ino) }, creds, op).await
     }
 
     /// A change that a lost session has not done passes the fence again, and is sent under the next one.
     async fn change_as<O: Op>(
         &self,
+        cx: RequestContext<'_>,
         origin: Origin,
         creds: &pb::Creds,
         op: O,
@@ -213,7 +216,7 @@ impl<M: MetaApi> Fence<M> {
         loop {
             let session = self.meta.session();
             let change =
-                async { pinned::to(self.pass_fence(origin).await?, self.meta.mutate(creds, op.clone())).await };
+                async { self.meta.mutate_in(cx.mutation(self.pass_fence(cx, origin).await?), creds, op.clone()).await };
             match change.await {
                 // It may depend on steps of `--writeback` that were lost with the session.
                 Err(ClientError::SessionLost) if self.meta.losses() == losses => {}
@@ -227,23 +230,28 @@ impl<M: MetaApi> Fence<M> {
     ///
     /// # Errors
     /// EIO: the thread is fenced. EBUSY: another mount has the lock of a directory that its program has locked.
-    pub(crate) async fn may_change(&self, thread: u32) -> Result<Option<u64>, ClientError> {
-        self.pass_fence(Origin::Thread { id: thread, file: None }).await
+    pub(crate) async fn may_change(&self, cx: RequestContext<'_>, thread: u32) -> Result<Option<u64>, ClientError> {
+        self.pass_fence(cx, Origin::Thread { id: thread, file: None }).await
     }
 
     /// The same for a change of a file's data or attributes.
-    pub(crate) async fn may_change_file(&self, thread: u32, ino: u64) -> Result<Option<u64>, ClientError> {
-        self.pass_fence(Origin::Thread { id: thread, file: Some(ino) }).await
+    pub(crate) async fn may_change_file(
+        &self,
+        cx: RequestContext<'_>,
+        thread: u32,
+        ino: u64,
+    ) -> Result<Option<u64>, ClientError> {
+        self.pass_fence(cx, Origin::Thread { id: thread, file: Some(ino) }).await
     }
 
     /// The same for pages that were changed through a mapping.
-    pub(crate) async fn may_write_back(&self, ino: u64) -> Result<Option<u64>, ClientError> {
-        self.pass_fence(Origin::Mapping(ino)).await
+    pub(crate) async fn may_write_back(&self, cx: RequestContext<'_>, ino: u64) -> Result<Option<u64>, ClientError> {
+        self.pass_fence(cx, Origin::Mapping(ino)).await
     }
 
-    async fn pass_fence(&self, origin: Origin) -> Result<Option<u64>, ClientError> {
+    async fn pass_fence(&self, cx: RequestContext<'_>, origin: Origin) -> Result<Option<u64>, ClientError> {
         if let Origin::Thread { id, .. } = origin {
-            self.directory_locks.wait_for_directory_locks(id, Intent::Change).await?;
+            self.directory_locks.wait_for_directory_locks(cx, id, Intent::Change).await?;
         }
         self.probe_session_if_idle().await;
         if !self.has_locked.load(SeqCst) {
@@ -372,11 +380,11 @@ mod tests {
         let base = base(&meta, VfsOptions::default());
         let table = Arc::new(LockTable::new(base.inodes.clone(), base.notes.clone()));
         let fence = Fence::new(&base, table, Arc::new(DirectoryLocks::new(&base)));
-        assert_eq!(fence.may_change(0).await, Ok(None));
+        assert_eq!(fence.may_change(RequestContext::NONE, 0).await, Ok(None));
         assert_eq!(fence.holder(Fh(1), 0).await.map(|holder| holder.session), Ok(1));
-        assert_eq!(fence.may_change(0).await, Ok(Some(1)));
+        assert_eq!(fence.may_change(RequestContext::NONE, 0).await, Ok(Some(1)));
         meta.session.store(2, SeqCst);
-        assert_eq!(fence.may_change(0).await, Ok(Some(2)));
+        assert_eq!(fence.may_change(RequestContext::NONE, 0).await, Ok(Some(2)));
         assert_eq!(meta.call_count(), 0, "there was no lock to reclaim");
     }
 }

@@ -11,7 +11,7 @@ use crate::{Fh, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_daemon::task;
-use holdfast_meta::{MetaApi, own_creds, pinned};
+use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::pb;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -97,9 +97,7 @@ impl<M: MetaApi> Fence<M> {
         let session = Some(self.meta.session()).filter(|session| *session != 0).ok_or(ClientError::SessionLost)?;
         if session != self.reclaimed_under.load(SeqCst) {
             for expired in self.table.expire(session) {
-                // These mutations are no part of the kernel's request that has come here first.
-                let own_request = holdfast_notes::Notes::default().request(0, false);
-                own_request.run(pinned::to(Some(session), self.reclaim(expired, session))).await?;
+                self.reclaim(expired, session).await?;
             }
             self.discard_fenced_data(session).await;
             self.reclaimed_under.store(session, SeqCst);
@@ -117,7 +115,7 @@ impl<M: MetaApi> Fence<M> {
                 way => break way,
             }
         };
-        let is_reclaimed = matches!(way, Way::Cluster(_)) && self.send_reclaim(expired).await?;
+        let is_reclaimed = matches!(way, Way::Cluster(_)) && self.send_reclaim(expired, session).await?;
         let owners = self.table.end_reclaim(expired, is_reclaimed.then_some(session));
         drop(way);
         if is_reclaimed {
@@ -138,8 +136,8 @@ impl<M: MetaApi> Fence<M> {
     ///
     /// # Errors
     /// The cluster has not decided, so the request must be repeated.
-    async fn send_reclaim(&self, expired: ExpiredLocks) -> Result<bool, ClientError> {
-        match send_in_order(&*self.meta, self.table.reclaim_op(expired)).await {
+    async fn send_reclaim(&self, expired: ExpiredLocks, session: u64) -> Result<bool, ClientError> {
+        match send_in_order(&*self.meta, Some(session), self.table.reclaim_op(expired)).await {
             Ok(_) => Ok(true),
             Err(error @ (ClientError::Unavailable(_) | ClientError::SessionLost)) => Err(error),
             Err(_) => Ok(false),

@@ -7,11 +7,12 @@ mod last_close;
 mod noted;
 pub(crate) mod releases;
 
+use crate::RequestContext;
 use crate::inodes::Inodes;
 use crate::inodes::file_locks::{Claim, FileLocks, Took};
 use holdfast_common::lru::Lru;
+use holdfast_notes::Notes;
 use holdfast_notes::kinds::Holder;
-use holdfast_notes::{Notes, request};
 use holdfast_proto::pb;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -112,13 +113,14 @@ impl LockTable {
     }
 
     /// Call it before a request for a lock is sent, and `end_claim` after the answer.
-    pub(crate) fn begin_claim(&self, ino: u64, owner: u64, claim: Claim) {
-        self.change(ino, owner, |file| file.begin(owner, claim, request::id()));
+    pub(crate) fn begin_claim(&self, cx: RequestContext<'_>, ino: u64, owner: u64, claim: Claim) {
+        self.change(ino, owner, |file| file.begin(owner, claim, cx.id()));
     }
 
     /// Returns the repair that the owner needs. `took` runs under the table's lock, so that `expire` cannot pass it.
     pub(crate) fn end_claim(
         self: &Arc<Self>,
+        cx: RequestContext<'_>,
         ino: u64,
         owner: u64,
         holder: Holder,
@@ -130,7 +132,7 @@ impl LockTable {
             if let Took::Yes(_) = took {
                 file.owners.entry(owner).or_default().granted(claim, holder);
             }
-            file.end(owner, claim, took, request::id())
+            file.end(owner, claim, took, cx.id())
         };
         self.change(ino, owner, end).map(|owners| self.guard_release(ino, owners))
     }
@@ -153,8 +155,8 @@ impl LockTable {
 
     /// A new number to wait under. In a mount it is that of the request. So the request keeps its place in the
     /// cluster's queue if it comes again in the next process.
-    pub fn wait(&self) -> Waiting<'_> {
-        let number = request::id().unwrap_or_else(|| self.next_wait.fetch_add(1, Ordering::Relaxed) + 1);
+    pub fn wait(&self, cx: RequestContext<'_>) -> Waiting<'_> {
+        let number = cx.id().unwrap_or_else(|| self.next_wait.fetch_add(1, Ordering::Relaxed) + 1);
         let (sender, state) = watch::channel(WaitState::Waits);
         self.waits.lock().insert(number, Arc::new(sender));
         Waiting { locks: self, number, state }
@@ -237,8 +239,8 @@ mod tests {
     }
 
     fn take(locks: &Arc<LockTable>, owner: u64, kind: LockKind, fh: u64, took: Took) {
-        locks.begin_claim(FILE, owner, whole(kind, fh));
-        let leftovers = locks.end_claim(FILE, owner, holder(), whole(kind, fh), || took);
+        locks.begin_claim(RequestContext::NONE, FILE, owner, whole(kind, fh));
+        let leftovers = locks.end_claim(RequestContext::NONE, FILE, owner, holder(), whole(kind, fh), || took);
         assert_eq!(leftovers.is_some(), took == Took::Perhaps);
     }
 
@@ -281,10 +283,11 @@ mod tests {
     #[test]
     fn a_wait_that_nobody_knows_the_end_of_goes_with_the_close() {
         let locks = locks();
-        locks.begin_claim(FILE, OWNER, whole(LockKind::Flock, 1));
+        locks.begin_claim(RequestContext::NONE, FILE, OWNER, whole(LockKind::Flock, 1));
         locks.abandon(FILE, OWNER, 5);
         locks.abandon(FILE, OWNER, 6);
-        let leftovers = locks.end_claim(FILE, OWNER, holder(), whole(LockKind::Flock, 1), || Took::Perhaps);
+        let leftovers =
+            locks.end_claim(RequestContext::NONE, FILE, OWNER, holder(), whole(LockKind::Flock, 1), || Took::Perhaps);
         assert!(leftovers.is_some());
         locks.cancelled(FILE, OWNER, 5);
         assert_eq!(locks.abandoned(FILE, OWNER), BTreeSet::from([6]));
@@ -317,7 +320,7 @@ mod tests {
         let locks = locks();
         take(&locks, OWNER, LockKind::Range, 1, Took::Yes(pb::LockMode::Exclusive));
         take(&locks, 78, LockKind::Range, 2, Took::Perhaps);
-        let wait = locks.wait();
+        let wait = locks.wait(RequestContext::NONE);
         let expired = ExpiredLocks { ino: FILE, session: SESSION };
         assert_eq!(locks.expire(SESSION + 1), BTreeSet::from([expired]));
         assert_eq!(*wait.state.borrow(), WaitState::Lost);
@@ -333,8 +336,8 @@ mod tests {
     #[test]
     fn a_grant_finds_its_wait_and_an_empty_one_makes_all_ask() {
         let locks = locks();
-        let one = locks.wait();
-        let two = locks.wait();
+        let one = locks.wait(RequestContext::NONE);
+        let two = locks.wait(RequestContext::NONE);
         locks.granted(&[one.number]);
         locks.granted(&[]);
         assert_eq!((*one.state.borrow(), *two.state.borrow()), (WaitState::Granted, WaitState::Unsure(1)));
@@ -361,7 +364,7 @@ mod tests {
     async fn a_refusal_waits_for_the_release_of_what_was_just_closed() {
         let locks = locks();
         take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
-        locks.begin_claim(FILE, 78, whole(LockKind::Flock, 2));
+        locks.begin_claim(RequestContext::NONE, FILE, 78, whole(LockKind::Flock, 2));
         let begun = locks.wait_for_releases(FILE).await;
         assert!(!locks.overtaken(FILE, 78, begun).await, "nobody has closed anything");
         locks.closed(FILE, Fh(1));

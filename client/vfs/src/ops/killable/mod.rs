@@ -9,13 +9,11 @@ mod inherited;
 pub use clean_up::Undelivered;
 
 use super::waits::STALL_MAX;
-use crate::Vfs;
 use crate::abandoned::{Earlier, Footprint, Kind};
-use crate::interrupt::{killed, treat_as_killed};
+use crate::{RequestState, Vfs};
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
-use holdfast_meta::cancellation::Cancellation;
 use holdfast_proto::FsErrno;
 use holdfast_proto::bugs::{Bug, planted};
 use std::sync::Arc;
@@ -33,7 +31,7 @@ pub struct Killable<M: MetaApi> {
     id: u64,
     footprint: Footprint,
     earlier: Earlier,
-    cancellation: Cancellation,
+    state: Arc<RequestState>,
 }
 
 pub enum Ended<T> {
@@ -44,9 +42,9 @@ pub enum Ended<T> {
 
 impl<M: MetaApi> Killable<M> {
     /// Call it when the request arrives. It follows only the work that is abandoned by then.
-    pub fn begin(vfs: Arc<Vfs<M>>, id: u64, footprint: Footprint) -> Killable<M> {
+    pub fn begin(vfs: Arc<Vfs<M>>, id: u64, state: Arc<RequestState>, footprint: Footprint) -> Killable<M> {
         let earlier = vfs.abandoned.before(&footprint);
-        Killable { vfs, id, footprint, earlier, cancellation: Cancellation::default() }
+        Killable { vfs, id, footprint, earlier, state }
     }
 
     /// Call it within `Interruptible::run`. `undelivered` says what the reply gives to the kernel.
@@ -69,7 +67,7 @@ impl<M: MetaApi> Killable<M> {
         if !self.earlier.is_empty() {
             self.wait_for_earlier().await?;
         }
-        self.cancellation.scope(work).await
+        work.await
     }
 
     /// # Errors
@@ -79,7 +77,7 @@ impl<M: MetaApi> Killable<M> {
             tokio::select! {
                 biased;
                 () = self.earlier.ended() => Ok(()),
-                () = killed(), if matches!(self.footprint.kind, Kind::ChangesInode) => Err(FsErrno::Io.into()),
+                () = self.state.context().killed(), if matches!(self.footprint.kind, Kind::ChangesInode) => Err(FsErrno::Io.into()),
             }
         })
     }
@@ -88,7 +86,7 @@ impl<M: MetaApi> Killable<M> {
     async fn wait_to_abandon(&self) {
         tokio::select! {
             biased;
-            () = killed() => {}
+            () = self.state.context().killed() => {}
             () = self.soft_limit_passed() => {}
         }
         let Vfs { data, abandoned, .. } = &*self.vfs;
@@ -103,10 +101,10 @@ impl<M: MetaApi> Killable<M> {
         while !abandoned.has_room() {
             sleep(POLL_INTERVAL).await;
         }
-        if !self.cancellation.cancel() && !planted(Bug::LateMutation) {
+        if !self.state.cancel() && !planted(Bug::LateMutation) {
             return std::future::pending().await;
         }
-        treat_as_killed();
+        self.state.kill();
     }
 
     /// Ends when the request and an outage have both lasted for the limit of the option `soft`.

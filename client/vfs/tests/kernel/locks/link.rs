@@ -5,10 +5,10 @@ use crate::cluster::{Cluster, Session};
 use crate::dice;
 use holdfast_common::error::ClientError;
 use holdfast_meta::cancellation::{self, Cancellation};
-use holdfast_meta::{Answer, MetaApi, pinned};
+use holdfast_meta::{Answer, MetaApi, MutationContext};
 use holdfast_notes::Notes;
-use holdfast_proto::pb::{self, push::Event};
-use holdfast_proto::{Ask, FsErrno, Op};
+use holdfast_proto::pb::push::Event;
+use holdfast_proto::{Ask, FsErrno, Op, pb};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -133,12 +133,17 @@ impl Link {
 }
 
 impl Link {
-    async fn send<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
-        let under = pinned::check(self.session())?;
+    async fn send<O: Op>(
+        &self,
+        cx: MutationContext<'_>,
+        creds: &pb::Creds,
+        op: O,
+    ) -> Result<Answer<O::Reply>, ClientError> {
+        let under = cx.check_session(self.session())?;
         let op = op.into_wire();
         let request = self.begin_request();
-        if let Some(cancellation) = cancellation::covering(&op)
-            && !self.may_send(&cancellation).await
+        if let Some(cancellation) = cx.cancellation_of(&op)
+            && !self.may_send(cancellation).await
         {
             return Err(FsErrno::Io.into());
         }
@@ -166,11 +171,16 @@ impl Link {
 
 /// Calls have the deadline of a library, so that the model of locks meets requests without an answer.
 impl MetaApi for Link {
-    async fn mutate<O: Op>(&self, creds: &pb::Creds, op: O) -> Result<Answer<O::Reply>, ClientError> {
+    async fn mutate_in<O: Op>(
+        &self,
+        cx: MutationContext<'_>,
+        creds: &pb::Creds,
+        op: O,
+    ) -> Result<Answer<O::Reply>, ClientError> {
         if cancellation::is_change(&op.clone().into_wire()) {
-            return self.send(creds, op).await;
+            return self.send(cx, creds, op).await;
         }
-        in_time(self.send(creds, op)).await?
+        in_time(self.send(cx, creds, op)).await?
     }
 
     async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {

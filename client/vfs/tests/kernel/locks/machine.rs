@@ -7,7 +7,7 @@ use holdfast_data::{DataConfig, testing};
 use holdfast_notes::kinds;
 use holdfast_vfs::interrupt::{Interrupts, Waiter};
 use holdfast_vfs::process::Lives;
-use holdfast_vfs::{Vfs, VfsOptions, pushes};
+use holdfast_vfs::{RequestState, Vfs, VfsOptions, pushes};
 use parking_lot::Mutex;
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -107,7 +107,11 @@ impl Machine {
     }
 
     /// Sends a request to each new server until one has answered.
-    pub async fn request<T>(&self, signal: Option<Signal>, work: impl AsyncFn(&Arc<Vfs<Link>>) -> T) -> T {
+    pub async fn request<T>(
+        &self,
+        signal: Option<Signal>,
+        work: impl AsyncFn(&Arc<Vfs<Link>>, &Arc<RequestState>) -> T,
+    ) -> T {
         let id = self.requests_count.get() + 1;
         self.requests_count.set(id);
         let mut servers = self.server.subscribe();
@@ -115,10 +119,8 @@ impl Machine {
         loop {
             let vfs = servers.borrow_and_update().clone();
             let interrupts = Arc::new(Interrupts::default());
-            let answer = vfs
-                .notes
-                .request(id, is_repeated)
-                .run(interrupts.register(id, Waiter::default()).run(Box::pin(work(&vfs))));
+            let state = Arc::new(RequestState::new(vfs.notes.request(id, is_repeated)));
+            let answer = interrupts.register(id, state.clone(), Waiter::default()).run(Box::pin(work(&vfs, &state)));
             let send_signal = async {
                 if let Some(signal) = signal {
                     sleep_until(signal.at).await;

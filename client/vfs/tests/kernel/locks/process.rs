@@ -5,14 +5,13 @@ use super::machine::{Machine, Signal};
 use crate::dice;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use holdfast_notes::request;
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::locks::{LockKind, LockRequest};
 use holdfast_vfs::{
-    Access, AskedMode, Caller, Ended, Fh, Killable, NameInDir, Route, SetattrRequest, Transfer, Undelivered, Vfs,
-    WriteMode,
+    Access, AskedMode, Caller, Ended, Fh, Killable, NameInDir, RequestState, Route, SetattrRequest, Transfer,
+    Undelivered, Vfs, WriteMode,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +23,7 @@ const GRACE: Duration = Duration::from_millis(500);
 const DEATH_MAX: Duration = Duration::from_secs(20);
 
 type Server = Arc<Vfs<Link>>;
+type State = Arc<RequestState>;
 pub type Result<T> = std::result::Result<T, ClientError>;
 
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +50,7 @@ impl Process<'_> {
     }
 
     /// A system call, which a killed process does not begin.
-    async fn call<T, F>(&self, footprint: Footprint, work: impl Fn(Server) -> F) -> Result<T>
+    async fn call<T, F>(&self, footprint: Footprint, work: impl Fn(Server, State) -> F) -> Result<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T>> + Send + 'static,
@@ -61,17 +61,17 @@ impl Process<'_> {
         self.request(footprint, work).await
     }
 
-    async fn request<T, F>(&self, footprint: Footprint, work: impl Fn(Server) -> F) -> Result<T>
+    async fn request<T, F>(&self, footprint: Footprint, work: impl Fn(Server, State) -> F) -> Result<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T>> + Send + 'static,
     {
         let footprint = Footprint { thread: self.number, ..footprint };
         let signal = self.killed_at.map(|at| Signal { at: at.max(Instant::now() + GRACE), is_fatal: true });
-        let run = async |vfs: &Server| {
-            let id = request::id().expect("a request");
-            let killable = Killable::begin(vfs.clone(), id, footprint.clone());
-            killable.run(Box::pin(work(vfs.clone())), |_| Undelivered::Nothing).await
+        let run = async |vfs: &Server, state: &State| {
+            let id = state.context().id().expect("a request");
+            let killable = Killable::begin(vfs.clone(), id, state.clone(), footprint.clone());
+            killable.run(Box::pin(work(vfs.clone(), state.clone())), |_| Undelivered::Nothing).await
         };
         let ended = self.machine.request(signal, run).await;
         let is_in_time = signal.is_none_or(|signal| signal.at.elapsed() < DEATH_MAX);
@@ -90,21 +90,23 @@ impl Process<'_> {
     /// open(2) with O_RDWR. `creates`: and with O_CREAT.
     pub async fn open(&self, name: &Bytes, creates: bool) -> Result<File> {
         let place = in_root();
-        let lookup = |vfs: Server| {
+        let lookup = |vfs: Server, _| {
             let name = name.clone();
             async move { vfs.lookup(Caller::ROOT, ROOT_INO, name).await }
         };
         match self.call(Footprint { kind: Kind::Observes, ..place.clone() }, lookup).await {
             Ok(pb::Attr { ino, .. }) => {
                 let access = Access::of_flags(libc::O_RDWR);
-                let open = |vfs: Server| async move { vfs.open(Caller::ROOT, ino, access).await };
+                let open = |vfs: Server, state: State| async move {
+                    vfs.open(state.context(), Caller::ROOT, ino, access).await
+                };
                 Ok(File { ino, fh: self.call(Footprint { ino, ..Footprint::of(Kind::Opens) }, open).await?.fh })
             }
             Err(ClientError::Refused(FsErrno::NoEnt)) if creates => {
-                let create = |vfs: Server| {
+                let create = |vfs: Server, state: State| {
                     let name = name.clone();
                     let asked = AskedMode { mode: 0o644, umask: 0 };
-                    async move { vfs.create(Caller::ROOT, ROOT_INO, name, asked, libc::O_RDWR).await }
+                    async move { vfs.create(state.context(), Caller::ROOT, ROOT_INO, name, asked, libc::O_RDWR).await }
                 };
                 self.call(place, create).await.map(|(attr, opened)| File { ino: attr.ino, fh: opened.fh })
             }
@@ -113,43 +115,48 @@ impl Process<'_> {
     }
 
     pub async fn read(&self, file: File) -> Result<Vec<u8>> {
-        let read = |vfs: Server| async move { vfs.read(Transfer::at(file.fh, 0), 1 << 16, true).await };
+        let read = |vfs: Server, _| async move { vfs.read(Transfer::at(file.fh, 0), 1 << 16, true).await };
         Ok(self.call(on(file, Kind::Unordered), read).await?.concat())
     }
 
     pub async fn truncate(&self, file: File) -> Result<()> {
         let set = || SetattrRequest { size: Some(0), by_handle: true, ..Default::default() };
-        let truncate = |vfs: Server| async move { vfs.setattr(Caller::ROOT, file.ino, set()).await };
+        let truncate = |vfs: Server, state: State| async move {
+            vfs.setattr(state.context(), Caller::ROOT, file.ino, set()).await
+        };
         self.call(on(file, Kind::ChangesInode), truncate).await.map(drop)
     }
 
     /// At the beginning of the file, or with `appends` at its end.
     pub async fn write(&self, file: File, bytes: &Bytes, appends: bool) -> Result<()> {
         let transfer = Transfer { fh: file.fh, offset: 0, thread: self.number, route: Route::Direct };
-        let write = |vfs: Server| {
+        let write = |vfs: Server, state: State| {
             let data = bytes.clone().into();
-            async move { vfs.write(transfer, WriteMode { appends, syncs: false }, data, None).await }
+            async move { vfs.write(state.context(), transfer, WriteMode { appends, syncs: false }, data, None).await }
         };
         self.call(on(file, Kind::ChangesInode), write).await.map(drop)
     }
 
     pub async fn fsync(&self, file: File) -> Result<()> {
-        self.call(on(file, Kind::Observes), |vfs| async move { vfs.fsync(file.fh).await }).await
+        self.call(on(file, Kind::Observes), |vfs: Server, state: State| async move {
+            vfs.fsync(state.context(), file.fh).await
+        })
+        .await
     }
 
     pub async fn rename(&self, from: &Bytes, to: &Bytes) -> Result<()> {
         let names = [from, to].map(|name| NameInDir { parent: ROOT_INO, name: name.clone() });
-        let rename = |vfs: Server| {
+        let rename = |vfs: Server, state: State| {
             let [from, to] = names.clone();
-            async move { vfs.rename(Caller::ROOT, from, to, 0, None).await }
+            async move { vfs.rename(state.context(), Caller::ROOT, from, to, 0, None).await }
         };
         self.call(in_root(), rename).await
     }
 
     pub async fn unlink(&self, name: &Bytes) -> Result<()> {
-        let unlink = |vfs: Server| {
+        let unlink = |vfs: Server, state: State| {
             let name = name.clone();
-            async move { vfs.unlink(Caller::ROOT, NameInDir { parent: ROOT_INO, name }, None).await }
+            async move { vfs.unlink(state.context(), Caller::ROOT, NameInDir { parent: ROOT_INO, name }, None).await }
         };
         self.call(in_root(), unlink).await
     }
@@ -159,20 +166,24 @@ impl Process<'_> {
         let owner = self.number.into();
         let request = LockRequest { fh: file.fh, owner, kind, mode, first: 0, last: LOCK_LAST_BYTE, pid: 0 };
         let kind = if mode == pb::LockMode::Unlock { Kind::Unlocks(request) } else { Kind::Unordered };
-        self.call(on(file, kind), |vfs| async move { vfs.set_lock(Caller::ROOT, request, true).await }).await
+        self.call(on(file, kind), |vfs: Server, state: State| async move {
+            vfs.set_lock(state.context(), Caller::ROOT, request, true).await
+        })
+        .await
     }
 
     /// Closes a descriptor. A killed process does so at its exit.
     pub async fn close(&self, file: File) -> Result<()> {
         let closing = self.machine.vfs().closing(file.fh, self.number.into(), self.number);
-        self.request(on(file, Kind::Closes(closing)), |vfs| async move { vfs.close(closing).await }).await
+        self.request(on(file, Kind::Closes(closing)), |vfs: Server, _| async move { vfs.close(closing).await }).await
     }
 }
 
 /// The kernel's message that an open file has no descriptor left. No process waits for it.
 pub async fn release(machine: &Machine, file: File) {
     let kernel = Process { machine, number: 0, killed_at: None };
-    let released = kernel.request(on(file, Kind::Releases), |vfs| async move { vfs.release(file.fh).await }).await;
+    let released =
+        kernel.request(on(file, Kind::Releases), |vfs: Server, _| async move { vfs.release(file.fh).await }).await;
     dice::trace(format_args!("{file:?} is released: {released:?}"));
 }
 

@@ -60,7 +60,10 @@ impl Program<'_> {
 
     async fn open(&self) {
         let access = Access::of_flags(libc::O_RDWR);
-        let opened = self.machine.request(None, async |vfs| vfs.open(Caller::ROOT, self.ino, access).await).await;
+        let opened = self
+            .machine
+            .request(None, async |vfs, state| vfs.open(state.context(), Caller::ROOT, self.ino, access).await)
+            .await;
         self.fh.set(opened.ok().map(|opened| opened.fh));
     }
 
@@ -78,8 +81,10 @@ impl Program<'_> {
         let session = self.machine.link().current();
         let request = self.request(fh, &range, mode.to_wire());
         dice::trace(format_args!("{} locks {range:?} {mode:?}, waits: {waits}", self.owner));
-        let result =
-            self.machine.request(Some(signal), async |vfs| vfs.set_lock(Caller::ROOT, request, waits).await).await;
+        let result = self
+            .machine
+            .request(Some(signal), async |vfs, state| vfs.set_lock(state.context(), Caller::ROOT, request, waits).await)
+            .await;
         dice::trace(format_args!("{} is told {result:?}", self.owner));
 
         if signal.is_fatal || (waits && old_modes().all(|old| old < Some(mode))) {
@@ -114,7 +119,10 @@ impl Program<'_> {
         dice::trace(format_args!("{} unlocks {range:?}", self.owner));
         let request = self.request(fh, &range, pb::LockMode::Unlock);
         self.bytes.borrow_mut()[range].fill(Byte::default());
-        let result = self.machine.request(None, async |vfs| vfs.set_lock(Caller::ROOT, request, false).await).await;
+        let result = self
+            .machine
+            .request(None, async |vfs, state| vfs.set_lock(state.context(), Caller::ROOT, request, false).await)
+            .await;
         dice::trace(format_args!("{} is told {result:?}", self.owner));
     }
 
@@ -126,11 +134,11 @@ impl Program<'_> {
             self.bytes.take();
         }
         let process = if self.kind == LockKind::Range { self.owner } else { 0 };
-        let _ = self.machine.request(None, async |vfs| vfs.close(fh.closed_by(process)).await).await;
+        let _ = self.machine.request(None, async |vfs, _| vfs.close(fh.closed_by(process)).await).await;
         if is_last {
             self.fh.set(None);
             dice::pause().await;
-            let _ = self.machine.request(None, async |vfs| vfs.release(fh).await).await;
+            let _ = self.machine.request(None, async |vfs, _| vfs.release(fh).await).await;
         }
     }
 
@@ -138,12 +146,14 @@ impl Program<'_> {
     pub async fn change(&self) -> Result<(), ClientError> {
         let is_overtaken = self.bytes.borrow().iter().any(|byte| byte.is_overtaken);
         let touch = SetattrRequest { mtime: Some(pb::SetTime { now: true, time: None }), ..Default::default() };
-        let result =
-            self.machine.request(None, async |vfs| vfs.setattr(Caller::ROOT, ROOT_INO, touch.clone()).await).await;
+        let result = self
+            .machine
+            .request(None, async |vfs, state| vfs.setattr(state.context(), Caller::ROOT, ROOT_INO, touch.clone()).await)
+            .await;
         dice::trace(format_args!("{} changes: {:?}", self.owner, result.as_ref().err()));
         result?;
         assert!(!is_overtaken, "a lost lock does not fence: {}", self.owner);
         let Some(fh) = self.fh.get() else { return Ok(()) };
-        self.machine.request(None, async |vfs| vfs.fsync(fh).await).await
+        self.machine.request(None, async |vfs, state| vfs.fsync(state.context(), fh).await).await
     }
 }
