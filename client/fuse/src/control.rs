@@ -167,7 +167,7 @@ impl CloneOrder {
 ///
 /// # Errors
 /// Those of `Vfs::clone_tree`. EXDEV: the source is on another mount.
-pub fn clone(source: &File, (dir, name): (&File, &[u8]), read_only: bool, id: u64) -> io::Result<CloneReply> {
+pub fn clone(source: &File, dir: &File, name: &[u8], read_only: bool, id: u64) -> io::Result<CloneReply> {
     let proof = random::number();
     let [source, ..] = order(source, IOCTL_SOURCE, [proof, 0])?;
     let rest = [name, [source, proof, read_only.into(), id].map(u64::to_le_bytes).as_flattened()].concat();

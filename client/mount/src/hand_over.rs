@@ -39,7 +39,8 @@ pub struct KeeperLink {
 /// Adds what the next process needs of this one.
 pub fn to_hold(
     mut all: Held,
-    (layers, inputs): (&Layers, &Notes),
+    layers: &Layers,
+    inputs: &Notes,
     mounted: &Mounted,
     verdict: Option<BorrowedFd<'_>>,
 ) -> Result<Held, ClientError> {

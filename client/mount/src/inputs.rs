@@ -83,11 +83,11 @@ impl Inputs {
     pub(crate) fn watch_reads(self: &Arc<Self>, config: &Config) {
         let (inputs, dir, fixed) = (self.clone(), config.mount.dir.clone(), config.paths.fixed.clone());
         text_file::read_through(Box::new(move |path, read| {
-            inputs.read(path, (&dir, fixed.iter().any(|fixed| fixed == path)), read)
+            inputs.read(path, &dir, fixed.iter().any(|fixed| fixed == path), read)
         }));
     }
 
-    fn read(&self, path: &Path, (dir, is_fixed): (&Path, bool), read: text_file::Read) -> io::Result<String> {
+    fn read(&self, path: &Path, dir: &Path, is_fixed: bool, read: text_file::Read) -> io::Result<String> {
         let is_starting = !self.state.lock().is_serving;
         // A pipe is empty by now, and a file in the mount would wait for this process.
         let is_unfit = || config::covers(dir, path) || path.metadata().is_ok_and(|file| !file.is_file());

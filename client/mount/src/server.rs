@@ -135,7 +135,7 @@ impl Server {
         command.serves();
         let _guard = mounted.device().and_then(|device| guard::start(device, &config.mount.dir));
         let inputs = inputs.serves(&config.paths, volume.layers());
-        let held = hand_over::to_hold(held, (volume.layers(), inputs), &mounted, watchers.listener().map(AsFd::as_fd));
+        let held = hand_over::to_hold(held, volume.layers(), inputs, &mounted, watchers.listener().map(AsFd::as_fd));
         let serving = held.and_then(|held| keeper.serving(held, &volume, &mounted, config.takes_over));
         if serving.is_err() && order.kind() == Kind::Mount {
             // No other server will follow.
@@ -175,7 +175,8 @@ impl Server {
     /// If the cluster does not answer, tries again until `timeout`.
     async fn join<T>(
         &self,
-        (notes, timeout): (&Notes, Duration),
+        notes: &Notes,
+        timeout: Duration,
         open: impl AsyncFn(Setup) -> Result<T, Error>,
     ) -> Result<T, ClientError> {
         let began = Instant::now();
@@ -209,7 +210,7 @@ impl Server {
     async fn open(&self) -> Result<Volume, ClientError> {
         let complain = |error: &std::io::Error| tracing::warn!(%error, "no other process can take this mount over");
         let notes = Notes::create().inspect_err(complain).unwrap_or_default();
-        self.join((&notes, self.config.connect_timeout), async |setup: Setup| Volume::open(setup.into()).await).await
+        self.join(&notes, self.config.connect_timeout, async |setup: Setup| Volume::open(setup.into()).await).await
     }
 
     /// Also turns on the internal files, which show these options.
@@ -267,11 +268,11 @@ impl Server {
         // Before a remount, the old process goes on if this one gives up.
         let timeout = if death.is_empty() { self.config.connect_timeout.min(CALL_DEADLINE) } else { Duration::MAX };
         let earlier = self.inputs.earlier_settings();
-        let join = self.join((&notes, timeout), async |setup| Standby::after(setup, earlier).await);
+        let join = self.join(&notes, timeout, async |setup| Standby::after(setup, earlier).await);
         let standby = if death.is_empty() {
             join.await?
         } else {
-            self.unless_given_up(join, (ending, watchers), fuse.as_fd(), &notes).await?
+            self.unless_given_up(join, ending, watchers, fuse.as_fd(), &notes).await?
         };
         crash_point(Point::TakeOverPrepared);
         self.keeper.step(Kind::Prepared, Kind::Check)?;
@@ -285,12 +286,13 @@ impl Server {
         crash_point(Point::TakeOverBegin);
         let stage = self.inherited.take_stage();
         let resume = async { Ok(standby.take_over(left, stage).await?) };
-        let (layers, inherited) = self.unless_given_up(resume, (ending, watchers), fuse.as_fd(), &notes).await?;
+        let (layers, inherited) = self.unless_given_up(resume, ending, watchers, fuse.as_fd(), &notes).await?;
         crash_point(Point::TakeOverResumed);
         let config = self.mount_config(&layers);
-        let mounted = mount::hand_over::resume((&layers.vfs, self.runtimes.clone(), &config), fuse, left, || {
-            layers.go_on(inherited)
-        })?;
+        let mounted =
+            mount::hand_over::resume(&layers.vfs, self.runtimes.clone(), &config, fuse, left.0, left.1, || {
+                layers.go_on(inherited)
+            })?;
         crash_point(Point::TakeOverServed);
         let version = holdfast_proto::version::BUILD;
         tracing::info!(dir = %config.dir.display(), meta = %config.source, version, "taken over");
@@ -307,7 +309,8 @@ impl Server {
     async fn unless_given_up<T>(
         &self,
         step: impl Future<Output = Result<T, ClientError>>,
-        (ending, watchers): (&mut Ending, &mut Watchers),
+        ending: &mut Ending,
+        watchers: &mut Watchers,
         fuse: BorrowedFd<'_>,
         notes: &Notes,
     ) -> Result<T, ClientError> {

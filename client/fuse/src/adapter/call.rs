@@ -3,7 +3,7 @@
 use fuser::{Errno, Request};
 use holdfast_common::metrics;
 use holdfast_vfs::access_log::{self, Entry};
-use holdfast_vfs::{Caller, internal};
+use holdfast_vfs::{Caller, Fh, internal};
 use std::time::Instant;
 use tracing::Span;
 
@@ -59,4 +59,13 @@ impl Call {
             Entry { op, ino, uid, gid, pid, errno: errno.map_or(0, i32::from), took }
         });
     }
+}
+
+pub(super) struct Ioctl<'a> {
+    pub ino: u64,
+    pub fh: Fh,
+    pub command: u32,
+    pub question: &'a [u8],
+    /// What the caller has room for, bytes.
+    pub out_size: u32,
 }

@@ -5,12 +5,11 @@
 //! Long, because it is one trait, and a trait has one impl.
 
 use super::agent::{self, Purpose};
-use super::call::Asked;
+use super::call::{Asked, Ioctl};
 use super::drive::Needs;
 use super::entries::{self, Page};
 use super::failed_lookups::LookupReply;
 use super::idmap::{Judged, as_allowed, with_checked_group};
-use super::ioctl::Ioctl;
 use super::job::{Job, Listing};
 use super::lock::RawLock;
 use super::view::{View, open_flags};
@@ -149,7 +148,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let footprint = Footprint { handles: [fh.map(|fh| Fh(fh.0)), None], ..Footprint::of(Kind::ChangesInode) };
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             let change = |caller| vfs.setattr(state.context(), caller, ino, guests::for_cluster(&set));
-            as_allowed((&vfs, caller), Judged::Inode(ino), change).await.inspect(|attr| guests::changed(&set, attr))
+            as_allowed(&vfs, caller, Judged::Inode(ino), change).await.inspect(|attr| guests::changed(&set, attr))
         };
         self.run_commit(footprint, Asked::new(req, "setattr", ino), reply, work, self.with_lifetime(View::attr));
     }
@@ -211,7 +210,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             let at = [NameInDir { parent, name }];
-            as_allowed((&vfs, caller), Judged::Names(&at), |caller| {
+            as_allowed(&vfs, caller, Judged::Names(&at), |caller| {
                 vfs.unlink(state.context(), caller, at[0].clone(), None)
             })
             .await
@@ -223,7 +222,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             let at = [NameInDir { parent, name }];
-            as_allowed((&vfs, caller), Judged::Names(&at), |caller| {
+            as_allowed(&vfs, caller, Judged::Names(&at), |caller| {
                 vfs.rmdir(state.context(), caller, parent, at[0].name.clone())
             })
             .await
@@ -261,9 +260,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let names = self.names.clone();
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             let rename = |caller| vfs.rename(state.context(), caller, from.clone(), to.clone(), flags, None);
-            as_allowed((&vfs, caller), Judged::Names(&[from.clone(), to.clone()]), rename).await?;
+            as_allowed(&vfs, caller, Judged::Names(&[from.clone(), to.clone()]), rename).await?;
             moved_dirs.renamed(&from, &to, flags & libc::RENAME_EXCHANGE != 0);
-            names.renamed((&from, &to), |dir| vfs.meta.has_lease(dir)).await;
+            names.renamed(&from, &to, |dir| vfs.meta.has_lease(dir)).await;
             Ok(())
         };
         self.run(Needs::Names, Asked::new(req, "rename", parent), reply, work, View::empty);
@@ -502,7 +501,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn readdirplus(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: u64, reply: ReplyDirectoryPlus) {
         let (caller, fh, dir) = (self.passer_by(req), Fh(fh.0), self.ino(ino));
-        let page = Page::new((self.vfs.clone(), self.names.clone()), self.view, (req.pid(), dir), reply);
+        let page = Page::new(self.vfs.clone(), self.names.clone(), self.view, req.pid(), dir, reply);
         let (reply, listing) = Listing::pair(page);
         let moved_dirs = self.moved_dirs.clone();
         let work = move |vfs: Arc<Vfs<M>>, _| async move {
@@ -605,7 +604,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
                     flags as u32,
                 )
             };
-            as_allowed((&vfs, caller), Judged::Inode(ino), set).await
+            as_allowed(&vfs, caller, Judged::Inode(ino), set).await
         };
         self.run(footprint, Asked::new(req, "setxattr", ino), reply, work, View::empty);
     }
@@ -641,7 +640,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
         let footprint = Footprint::of(Kind::ChangesInode);
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
-            as_allowed((&vfs, caller), Judged::Inode(ino), |caller| {
+            as_allowed(&vfs, caller, Judged::Inode(ino), |caller| {
                 vfs.remove_xattr(state.context(), caller, ino, name.clone())
             })
             .await

@@ -155,9 +155,11 @@ pub struct Page<M: MetaApi> {
 
 impl<M: MetaApi> Page<M> {
     pub fn new(
-        (vfs, names): (Arc<Vfs<M>>, Arc<KernelNames>),
+        vfs: Arc<Vfs<M>>,
+        names: Arc<KernelNames>,
         view: View,
-        (thread, dir): (u32, u64),
+        thread: u32,
+        dir: u64,
         reply: ReplyDirectoryPlus,
     ) -> Page<M> {
         Page { vfs, names, view, thread, dir, reply, sending: None, count: 0 }

@@ -2,7 +2,7 @@
 //! mount is writable. Older kernels pass every call on, so this file checks owner and capability there.
 
 use super::Adapter;
-use super::call::Asked;
+use super::call::{Asked, Ioctl};
 use super::drive::Needs;
 use super::view::View;
 use fuser::{Errno, ReplyIoctl, Request};
@@ -79,9 +79,9 @@ async fn set_checked<M: MetaApi>(
 impl<M: MetaApi> Adapter<M> {
     pub(super) fn answer_flags(
         &self,
-        (request, ino): (&Request, u64),
-        (&Interface { get, bits, .. }, command): (&Interface, u32),
-        (question, out_size): (&[u8], u32),
+        request: &Request,
+        &Interface { get, bits, .. }: &Interface,
+        Ioctl { ino, command, question, out_size, .. }: Ioctl<'_>,
         reply: ReplyIoctl,
     ) {
         let (caller, asked) = (self.caller(request), Asked::new(request, "ioctl", ino));

@@ -86,7 +86,8 @@ pub(super) enum Judged<'a> {
 
 /// Does a request that the kernel has checked. It is never for an ioctl.
 pub(super) async fn as_allowed<M: MetaApi, T, F: Future<Output = Result<T, ClientError>>>(
-    (vfs, caller): (&Vfs<M>, Caller),
+    vfs: &Vfs<M>,
+    caller: Caller,
     judged: Judged<'_>,
     work: impl Fn(Caller) -> F,
 ) -> Result<T, ClientError> {

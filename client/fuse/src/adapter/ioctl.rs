@@ -1,6 +1,6 @@
 //! Ioctl: requests of our own commands, through an open file or directory.
 
-use super::call::Asked;
+use super::call::{Asked, Ioctl};
 use super::drive::Needs;
 use super::job::Job;
 use super::repeats::id_of;
@@ -14,28 +14,15 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::ops::info::Aim;
-use holdfast_vfs::{Fh, RequestState, Vfs};
+use holdfast_vfs::{RequestState, Vfs};
 use prost::Message;
 use std::sync::Arc;
 
-pub(super) struct Ioctl<'a> {
-    pub ino: u64,
-    pub fh: Fh,
-    pub command: u32,
-    pub question: &'a [u8],
-    /// What the caller has room for, bytes.
-    pub out_size: u32,
-}
-
 impl<M: MetaApi> Adapter<M> {
-    pub(super) fn answer_ioctl(
-        &self,
-        request: &Request,
-        Ioctl { ino, fh, command, question, out_size }: Ioctl<'_>,
-        reply: ReplyIoctl,
-    ) {
+    pub(super) fn answer_ioctl(&self, request: &Request, ioctl: Ioctl<'_>, reply: ReplyIoctl) {
+        let Ioctl { ino, fh, command, question, .. } = ioctl;
         if let Some(interface) = flags::interface_of(command) {
-            return self.answer_flags((request, ino), (interface, command), (question, out_size), reply);
+            return self.answer_flags(request, interface, ioctl, reply);
         }
         match command {
             control::IOCTL_REMOVE | control::IOCTL_CLONE | control::IOCTL_RELINK
@@ -47,9 +34,9 @@ impl<M: MetaApi> Adapter<M> {
                 self.sources.give(ino, control::offset_of(question));
                 return reply.ioctl(0, &ino.to_le_bytes());
             }
-            control::IOCTL_CLONE => return self.answer_clone((request, ino), question, reply),
-            control::IOCTL_RELINK => return self.answer_relink((request, ino), question, reply),
-            control::IOCTL_TOTALS => return self.answer_totals((request, ino), question, reply),
+            control::IOCTL_CLONE => return self.answer_clone(request, ino, question, reply),
+            control::IOCTL_RELINK => return self.answer_relink(request, ino, question, reply),
+            control::IOCTL_TOTALS => return self.answer_totals(request, ino, question, reply),
             _ => {}
         }
         let (caller, offset) = (self.caller(request), control::offset_of(question));
@@ -96,7 +83,7 @@ impl<M: MetaApi> Adapter<M> {
         self.run(job, Asked::new(request, "ioctl", ino), reply, work, done);
     }
 
-    fn answer_relink(&self, (request, new_parent): (&Request, u64), question: &[u8], reply: ReplyIoctl) {
+    fn answer_relink(&self, request: &Request, new_parent: u64, question: &[u8], reply: ReplyIoctl) {
         let Some(op) = control::name_in(question).and_then(|op| pb::RelinkOp::decode(op).ok()) else {
             return reply.error(Errno::EINVAL);
         };
@@ -108,7 +95,7 @@ impl<M: MetaApi> Adapter<M> {
         self.run(Needs::Data, Asked::new(request, "ioctl", new_parent), reply, work, done);
     }
 
-    fn answer_totals(&self, (request, ino): (&Request, u64), question: &[u8], reply: ReplyIoctl) {
+    fn answer_totals(&self, request: &Request, ino: u64, question: &[u8], reply: ReplyIoctl) {
         let Ok(ask) = pb::TotalsQuery::decode(control::name_in(question).unwrap_or_default()) else {
             return reply.error(Errno::EINVAL);
         };
@@ -120,7 +107,7 @@ impl<M: MetaApi> Adapter<M> {
         self.run(Needs::Data, Asked::new(request, "ioctl", ino), reply, work, done);
     }
 
-    fn answer_clone(&self, (request, parent): (&Request, u64), question: &[u8], reply: ReplyIoctl) {
+    fn answer_clone(&self, request: &Request, parent: u64, question: &[u8], reply: ReplyIoctl) {
         let (caller, order) = (self.caller(request), control::CloneOrder::of(question));
         if !self.sources.take(order.source, order.proof, id_of(request)) {
             return reply.error(Errno::EXDEV);

@@ -289,7 +289,7 @@ impl KernelNames {
 
     /// Call it after a rename, before the reply. The kernel then renames its cache entries, and they keep their time. A
     /// directory without a lease may change unnoticed, so this waits until the kernel has no entry in it.
-    pub async fn renamed(self: &Arc<Self>, (from, to): (&NameInDir, &NameInDir), has_lease: impl Fn(u64) -> bool) {
+    pub async fn renamed(self: &Arc<Self>, from: &NameInDir, to: &NameInDir, has_lease: impl Fn(u64) -> bool) {
         if self.table.lock().rename(from, to) {
             let unleased: Vec<u64> = [from.parent, to.parent].into_iter().filter(|dir| !has_lease(*dir)).collect();
             if !unleased.is_empty() {

@@ -97,11 +97,11 @@ async fn the_kernel_renames_its_entries() {
     let names = KernelNames::new(true);
     assert!(reply(&names, "d"));
     let (other, third) = (place(PARENT + 1, "e"), place(PARENT + 2, "f"));
-    names.renamed((&place(PARENT, "c"), &other), |_| false).await;
+    names.renamed(&place(PARENT, "c"), &other, |_| false).await;
     assert!(names.recalled(&[other.parent]).is_none(), "that name was not cached");
-    names.renamed((&place(PARENT, "d"), &other), |_| true).await;
+    names.renamed(&place(PARENT, "d"), &other, |_| true).await;
     assert!(names.recalled(&[other.parent]).is_some());
-    names.renamed((&other, &third), |_| false).await;
+    names.renamed(&other, &third, |_| false).await;
     assert!(names.recalled(&[third.parent, DIR]).is_none(), "the kernel has no entry in a directory without a lease");
 }
 

@@ -389,7 +389,7 @@ impl Keeper<'_> {
 
     /// The steps of a remount after which the old server can still go on.
     fn stop_for(&mut self, next: &mut Server) -> Result<(), ClientError> {
-        next.ask((self.order(Kind::Prepare), &self.held), Kind::Prepared, Instant::now() + PREPARE_DEADLINE)?;
+        next.ask(self.order(Kind::Prepare), &self.held, Kind::Prepared, Instant::now() + PREPARE_DEADLINE)?;
         let deadline = Instant::now() + STEP_DEADLINE;
         self.server.tell(Kind::Stop, Kind::Stopped, deadline)?;
         next.tell(Kind::Check, Kind::Checked, deadline).map(drop)

@@ -128,7 +128,8 @@ impl Server {
     /// Says a word, and waits for one of this kind.
     pub fn ask(
         &mut self,
-        (word, held): (Word, &Held),
+        word: Word,
+        held: &Held,
         wanted: Kind,
         deadline: Instant,
     ) -> Result<(Word, Held), ClientError> {
@@ -162,6 +163,6 @@ impl Server {
     }
 
     pub fn tell(&mut self, kind: Kind, wanted: Kind, deadline: Instant) -> Result<(Word, Held), ClientError> {
-        self.ask((Word::new(kind), &Held::default()), wanted, deadline)
+        self.ask(Word::new(kind), &Held::default(), wanted, deadline)
     }
 }

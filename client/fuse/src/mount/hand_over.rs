@@ -99,9 +99,12 @@ pub fn check(found: &Found, parcel: Option<&Found>) -> Result<kinds::Connection,
 /// # Errors
 /// As `check`, or no thread can be started.
 pub fn resume<M: MetaApi>(
-    (vfs, runtimes, config): (&Arc<Vfs<M>>, Runtimes, &MountConfig),
+    vfs: &Arc<Vfs<M>>,
+    runtimes: Runtimes,
+    config: &MountConfig,
     fuse: OwnedFd,
-    (found, parcel): (&Found, Option<&Found>),
+    found: &Found,
+    parcel: Option<&Found>,
     first: impl FnOnce(),
 ) -> Result<Mounted, ClientError> {
     let connection = check(found, parcel)?;
@@ -120,5 +123,5 @@ pub fn resume<M: MetaApi>(
         if has_ended(session.as_fd()) { Ok(()) } else { resent }
     };
     let session = Session::resume(adapter, fuse, fuser_config(config), handshake);
-    serve((vfs, config), session, (threads, connection, ended), first).map_err(|error| config.failure(&error))
+    serve(vfs, config, session, threads, connection, ended, first).map_err(|error| config.failure(&error))
 }

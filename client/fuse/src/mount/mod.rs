@@ -101,7 +101,7 @@ pub fn mount<M: MetaApi>(
     let device = table::find(&table::read()?, &config.dir).map(|entry| entry.device);
     let connection = hand_over::connection(handshake, device.unwrap_or_default());
     vfs.notes.put(kinds::ONLY, &connection);
-    serve((vfs, config), session, (threads, connection, ended), |_| Ok(())).map_err(failed)
+    serve(vfs, config, session, threads, connection, ended, |_| Ok(())).map_err(failed)
 }
 
 fn adapter<M: MetaApi>(
@@ -117,9 +117,12 @@ fn adapter<M: MetaApi>(
 
 /// Starts the threads. `first` runs when the kernel's cache is set, before the first request.
 fn serve<M: MetaApi>(
-    (vfs, config): (&Vfs<M>, &MountConfig),
+    vfs: &Vfs<M>,
+    config: &MountConfig,
     session: Session<Adapter<M>>,
-    (threads, connection, ended): (Threads, kinds::Connection, oneshot::Receiver<()>),
+    threads: Threads,
+    connection: kinds::Connection,
+    ended: oneshot::Receiver<()>,
     first: impl FnOnce(&Session<Adapter<M>>) -> io::Result<()>,
 ) -> io::Result<Mounted> {
     if !hand_over::resends(&connection) {

@@ -64,7 +64,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 pub(super) fn copy(source: &File, target: (&File, &[u8]), read_only: bool) -> io::Result<u64> {
     let (mut id, progress) = (0, spinner("cloning"));
     let outcome = loop {
-        match control::clone(source, target, read_only, id) {
+        match control::clone(source, target.0, target.1, read_only, id) {
             Ok(reply) if reply.is_whole => break Ok(reply.count),
             Ok(reply) => {
                 id = reply.id;

@@ -409,7 +409,7 @@ impl<M: MetaApi> Locks<M> {
         }
         let backoff = RecallBackoff::new();
         loop {
-            let _asking = match self.table.decide(ask.ino, || self.table.held_here(&ask, (mode, range))).await? {
+            let _asking = match self.table.decide(ask.ino, || self.table.held_here(&ask, mode, range)).await? {
                 Way::Here(held) => return Ok(held),
                 Way::Cluster(asking) => asking,
             };

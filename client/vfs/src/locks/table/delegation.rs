@@ -245,7 +245,7 @@ impl LockTable {
     }
 
     /// The first lock in the way of this one. None: this mount does not decide.
-    pub fn held_here(&self, ask: &pb::GetLockQuery, (mode, range): (Mode, Range)) -> Option<Option<pb::LockHeld>> {
+    pub fn held_here(&self, ask: &pb::GetLockQuery, mode: Mode, range: Range) -> Option<Option<pb::LockHeld>> {
         self.with_delegated(ask.ino, |delegated| {
             let session = delegated.session;
             let wanted = Held { range, owner: Owner { session, number: ask.owner }, mode, pid: 0 };
