@@ -14,9 +14,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 /// Size of an answer, bytes: a header and a piece of the text. The size field of an ioctl number has 14 bits.
-pub const ANSWER_BYTES: usize = 8192;
+pub(crate) const ANSWER_BYTES: usize = 8192;
 /// total: u64 LE | text...
-pub const HEADER_BYTES: usize = 8;
+pub(crate) const HEADER_BYTES: usize = 8;
 const PIECE_BYTES: usize = ANSWER_BYTES - HEADER_BYTES;
 
 /// The report on an open file or directory. In: offset u64 LE. Out: total length u64 LE, and the text from there on.
@@ -25,24 +25,24 @@ pub const IOCTL_INFO: u32 = ioctl_number(1);
 
 /// Compacts the next place of a file that is open for writing, or some objects of all files if it is the mounted
 /// directory. In: where to begin, u64 LE. Out: where to go on; AT_END if nothing follows.
-pub const IOCTL_COMPACT: u32 = ioctl_number(3);
-pub const AT_END: u64 = u64::MAX;
+pub(crate) const IOCTL_COMPACT: u32 = ioctl_number(3);
+pub(crate) const AT_END: u64 = u64::MAX;
 
 /// How much of an open file is in the caches of this machine. In: where to begin, u64 LE; and an `Aim`, u64 LE.
 /// Out: where to go on, or AT_END; bytes in a cache; bytes that could be.
-pub const IOCTL_NEAR: u32 = ioctl_number(4);
+pub(crate) const IOCTL_NEAR: u32 = ioctl_number(4);
 /// Removes a part of a tree. In, through the directory above it: length of the name, u64 LE; the number of a permit
 /// (PERMIT_XATTR), u64 LE; the name. Out: names that were removed, u64 LE; and 1 if nothing is left, or 0.
-pub const IOCTL_REMOVE: u32 = ioctl_number(5);
+pub(crate) const IOCTL_REMOVE: u32 = ioctl_number(5);
 /// Proves that the caller has the source of a clone open. In: a random number, u64 LE. Out: the inode.
-pub const IOCTL_SOURCE: u32 = ioctl_number(16);
+pub(crate) const IOCTL_SOURCE: u32 = ioctl_number(16);
 /// Does a part of a clone. In: as IOCTL_REMOVE, and then a `CloneOrder`. Out: the fields of `CloneReply`, u64 LE each.
-pub const IOCTL_CLONE: u32 = ioctl_number(17);
+pub(crate) const IOCTL_CLONE: u32 = ioctl_number(17);
 /// Gives a file a name in the directory. In: as IOCTL_REMOVE, with an encoded `RelinkOp` in place of the name.
-pub const IOCTL_RELINK: u32 = ioctl_number(18);
+pub(crate) const IOCTL_RELINK: u32 = ioctl_number(18);
 /// Adds up a part of the tree below a directory. In: as IOCTL_RELINK, with a `TotalsQuery`, and without a permit.
 /// Out: a `TotalsReply`, behind its length.
-pub const IOCTL_TOTALS: u32 = ioctl_number(19);
+pub(crate) const IOCTL_TOTALS: u32 = ioctl_number(19);
 /// Out: 1 if IOCTL_NEAR is about a cache group, or 0; u64 LE.
 pub(crate) const IOCTL_IN_GROUP: u32 = ioctl_number(20);
 /// In: a cookie, u64 LE. Out: the `DigestsReply` of the directory, behind its length.
@@ -63,7 +63,7 @@ pub const KEEPER_XATTR: &CStr = c"system.holdfast.keeper";
 pub const TOTALS_XATTR: &CStr = c"system.holdfast.totals";
 /// Extended attribute of a directory. Setting it permits one ioctl that changes names there (permits.rs). The value
 /// is a random number, u64 LE.
-pub const PERMIT_XATTR: &CStr = c"system.holdfast.permit";
+pub(crate) const PERMIT_XATTR: &CStr = c"system.holdfast.permit";
 /// Largest value of an extended attribute, bytes (XATTR_SIZE_MAX of linux/limits.h).
 const XATTR_BYTES_MAX: usize = 64 << 10;
 
@@ -73,7 +73,7 @@ const fn ioctl_number(number: u32) -> u32 {
 }
 
 /// The offset in a question. 0 if the question is too short.
-pub fn offset_of(question: &[u8]) -> u64 {
+pub(crate) fn offset_of(question: &[u8]) -> u64 {
     question.first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
@@ -226,7 +226,7 @@ fn permit(dir: &File) -> io::Result<u64> {
 }
 
 /// The second number in a question. 0 if the question is too short.
-pub fn second_in(question: &[u8]) -> u64 {
+pub(crate) fn second_in(question: &[u8]) -> u64 {
     question.get(8..).map_or(0, offset_of)
 }
 

@@ -35,7 +35,7 @@ impl Ending {
     }
 
     /// Returns when SIGTERM or SIGINT has come, also if that was before the call.
-    pub async fn signalled(&mut self) {
+    pub(crate) async fn signalled(&mut self) {
         if !self.is_signalled {
             self.next_signal().await;
         }
@@ -52,7 +52,7 @@ impl Ending {
     }
 
     /// Returns when the mount shall stop waiting. Run it beside the work that waits.
-    pub async fn given_up(&mut self, watchers: &mut Watchers, mut look: impl FnMut() -> Status) {
+    pub(crate) async fn given_up(&mut self, watchers: &mut Watchers, mut look: impl FnMut() -> Status) {
         let mut progressed_at = Instant::now();
         loop {
             tokio::select! {

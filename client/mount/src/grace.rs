@@ -11,12 +11,12 @@ fn most(mount: &MountConfig) -> Duration {
     if mount.options.read_only { GRACE_MAX.min(mount.ttl.attr.min(mount.ttl.entry) / 2) } else { Duration::ZERO }
 }
 
-pub fn take_from_opens(mount: &MountConfig, open_cache: &mut Duration) {
+pub(crate) fn take_from_opens(mount: &MountConfig, open_cache: &mut Duration) {
     *open_cache -= most(mount).min(*open_cache / 2);
 }
 
 /// Returns the time for the leases. `open_cache`: what `take_from_opens` has left.
-pub fn take_from_kernel(mount: &mut MountConfig, open_cache: Duration) -> Duration {
+pub(crate) fn take_from_kernel(mount: &mut MountConfig, open_cache: Duration) -> Duration {
     let grace = most(mount).min(open_cache);
     mount.ttl.attr -= grace;
     mount.ttl.entry -= grace;

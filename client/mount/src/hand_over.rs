@@ -37,7 +37,7 @@ pub struct KeeperLink {
 }
 
 /// Adds what the next process needs of this one.
-pub fn to_hold(
+pub(crate) fn to_hold(
     mut all: Held,
     layers: &Layers,
     inputs: &Notes,
@@ -83,7 +83,7 @@ impl KeeperLink {
         let _ = self.channel.say(word);
     }
 
-    pub fn hear(&self) -> Result<(Word, Held), ClientError> {
+    pub(crate) fn hear(&self) -> Result<(Word, Held), ClientError> {
         Ok(self.channel.hear().context(KEEPER_GONE)?)
     }
 
@@ -118,7 +118,7 @@ impl KeeperLink {
     }
 
     /// No other process takes over from here on.
-    pub fn ending(&self) {
+    pub(crate) fn ending(&self) {
         let mut held = self.held.lock();
         *held = None;
         self.say(Word::new(Kind::Ending));

@@ -6,7 +6,7 @@ mod crash;
 mod ending;
 mod grace;
 mod hand_over;
-pub mod inputs;
+mod inputs;
 pub mod metrics_port;
 mod reload;
 pub mod server;

@@ -23,7 +23,7 @@ pub async fn listen(addr: &str) -> Result<TcpListener, ClientError> {
 ///
 /// # Errors
 /// As `listen`.
-pub async fn of_mount(
+pub(crate) async fn of_mount(
     addr: Option<&str>,
     inherited: &mut Held,
     held: &mut Held,

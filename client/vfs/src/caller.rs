@@ -74,23 +74,17 @@ impl Caller {
 
     /// Credentials for giving an inode `mode`. Only a set-group-ID bit needs the caller's groups. Reading them from
     /// /proc takes as long as the rest of a create on the client.
-    pub fn creds_for_mode(&self, mode: u32) -> pb::Creds {
+    pub(crate) fn creds_for_mode(&self, mode: u32) -> pb::Creds {
         self.creds_with_groups_if(mode & S_ISGID != 0)
     }
 
     /// Credentials for rules about write permission or membership.
-    pub fn creds_with_groups(&self) -> pb::Creds {
+    pub(crate) fn creds_with_groups(&self) -> pb::Creds {
         self.creds_with_groups_if(true)
     }
 
     pub fn is_in_group(&self, gid: u32) -> bool {
         self.identified().gid == gid || self.creds_with_groups().groups.contains(&gid)
-    }
-
-    /// Whether the thread waits in F_OFD_SETLKW. The kernel's request does not tell. /proc does, if this process is
-    /// root.
-    pub fn locks_by_description(&self) -> bool {
-        self.pid != 0 && process::locks_by_description(self.pid)
     }
 
     fn creds_with_groups_if(&self, needed: bool) -> pb::Creds {

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use holdfast_proto::pb::{DirEntry, FileKind};
 
 /// Offset after ".".
-pub const OFFSET_DOT: u64 = 1;
+pub(crate) const OFFSET_DOT: u64 = 1;
 /// Offset after "..".
-pub const OFFSET_DOTDOT: u64 = 2;
+pub(crate) const OFFSET_DOTDOT: u64 = 2;
 
 /// One entry of a listing, with the offset of the next one.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,17 +34,17 @@ pub struct DirStream {
 
 impl DirStream {
     /// Whether the entries after `offset` are here. There may be none, at the end.
-    pub fn stands_at(&self, offset: u64) -> bool {
+    pub(crate) fn stands_at(&self, offset: u64) -> bool {
         self.offset == Some(offset) && (self.index < self.page.len() || self.end)
     }
 
     /// The cookie to ask the server with for the entries after `offset`.
-    pub fn cookie_before(offset: u64) -> u64 {
+    pub(crate) fn cookie_before(offset: u64) -> u64 {
         if offset <= OFFSET_DOTDOT { 0 } else { offset }
     }
 
     /// A page that begins after `offset` has arrived.
-    pub fn refill(&mut self, offset: u64, page: Vec<DirEntry>, end: bool) {
+    pub(crate) fn refill(&mut self, offset: u64, page: Vec<DirEntry>, end: bool) {
         *self = DirStream { page, index: 0, offset: Some(offset), end };
     }
 
@@ -68,7 +68,7 @@ impl DirStream {
 
     /// Forgets entries that the kernel has not taken, because their attributes would be old later. Entries in the
     /// middle of a group of equal cookies stay: no offset could fetch them one by one.
-    pub fn drop_rest(&mut self) {
+    pub(crate) fn drop_rest(&mut self) {
         let within_group =
             self.index > 0 && self.index < self.page.len() && self.shares_cookie_with_next(self.index - 1);
         if self.index < self.page.len() && !within_group {

@@ -101,7 +101,7 @@ impl FileHandle {
 
     /// # Errors
     /// EIO: the session ended after the process had attached. Processes of another mount may be attached since.
-    pub fn check_attached(&self, session: u64) -> Result<(), FsErrno> {
+    pub(crate) fn check_attached(&self, session: u64) -> Result<(), FsErrno> {
         let under = self.attached_session.load(Ordering::Relaxed);
         if under == 0 || under == session || under & OF_LMDB != 0 { Ok(()) } else { Err(FsErrno::Io) }
     }

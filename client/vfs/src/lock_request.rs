@@ -49,7 +49,7 @@ impl LockRequest {
 }
 
 /// The bytes that a request is about. None: it is invalid.
-pub fn range_of(op: &pb::SetLockOp) -> Option<Range> {
+pub(crate) fn range_of(op: &pb::SetLockOp) -> Option<Range> {
     let range = op.range.as_ref().and_then(Range::from_wire)?;
     Some(if op.kind() == pb::LockKind::Flock { Range::ALL } else { range })
 }

@@ -8,7 +8,7 @@ const COOKIE_MIN: u64 = 4;
 const COUNT_MAX: u64 = i32::MAX as u64;
 
 /// The cluster's cookie after which a listing goes on from a narrow offset.
-pub fn cookie_before(offset: u64) -> u64 {
+pub(crate) fn cookie_before(offset: u64) -> u64 {
     if offset < COOKIE_MIN { 0 } else { ((offset.min(COUNT_MAX) + 1) << LOST_BITS) - 1 }
 }
 

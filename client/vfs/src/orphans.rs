@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use under_way::{Ticket, UnderWay};
 
 /// How often the kernel is asked about the orphans that it uses.
-pub const ASK_KERNEL_EVERY: Duration = Duration::from_secs(1);
+pub(crate) const ASK_KERNEL_EVERY: Duration = Duration::from_secs(1);
 
 /// How long an orphan that another mount removed is held for the kernel.
 const REMOVED_ELSEWHERE_FOR: Duration = Duration::from_secs(24 * 3600);

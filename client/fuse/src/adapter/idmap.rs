@@ -28,7 +28,7 @@ static TOLD: OnceLock<Mutex<Owners>> = OnceLock::new();
 static ARE_UNNAMED: AtomicBool = AtomicBool::new(false);
 
 /// Whether /proc has every process that may use the mount.
-pub fn sees_all_callers() -> bool {
+pub(crate) fn sees_all_callers() -> bool {
     visibility::is_in_first_pid_namespace() && nix::unistd::geteuid().is_root()
 }
 

@@ -62,7 +62,7 @@ impl MovedDirs {
     }
 
     /// Call it before the reply to a lookup that has found a directory.
-    pub async fn looked_up<M: MetaApi>(&self, vfs: &Vfs<M>, thread: u32, place: &NameInDir, ino: u64) {
+    pub(crate) async fn looked_up<M: MetaApi>(&self, vfs: &Vfs<M>, thread: u32, place: &NameInDir, ino: u64) {
         if let Some(old) = self.record(place, ino).filter(|old| old.parent != place.parent) {
             Box::pin(drop_old_name(vfs, thread, &old)).await;
         }

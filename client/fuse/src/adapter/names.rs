@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 /// How long the kernel may cache a name that leases cover, with its attributes. `ls -l` gets about 800 names at once,
 /// and takes so long to ask for the ACL of each.
-pub const TTL: Duration = Duration::from_millis(20);
+pub(crate) const TTL: Duration = Duration::from_millis(20);
 /// The kernel counts in ticks of its clock, and may take so many more.
 const TICKS_MORE: u32 = 2;
 /// After a recall that had to wait, the kernel caches no names for so long.
@@ -199,7 +199,7 @@ impl Sending {
     }
 
     /// Attributes of this directory come with its name. Call it before you find out whether a lease covers them.
-    pub fn add_dir(&self, dir: u64) {
+    pub(crate) fn add_dir(&self, dir: u64) {
         if let Some(reply) = self.reply(&mut self.names.table.lock()) {
             reply.entry.dirs.push(dir);
         }
@@ -253,7 +253,7 @@ impl KernelNames {
 
     /// Announces a reply to this thread, with a name of this directory, or with many (None). The kernel may cache those
     /// that leases still cover afterwards. None: it may not cache any.
-    pub fn sending(self: &Arc<Self>, thread: u32, parent: u64, name: Option<Bytes>) -> Option<Sending> {
+    pub(crate) fn sending(self: &Arc<Self>, thread: u32, parent: u64, name: Option<Bytes>) -> Option<Sending> {
         // 0: the thread is in another container, so /proc does not show it here.
         if !self.is_on() || thread == 0 {
             return None;
@@ -299,7 +299,7 @@ impl KernelNames {
     }
 
     /// Whether the kernel may have names of a listing, with attributes of files.
-    pub fn has_listings(&self) -> bool {
+    pub(crate) fn has_listings(&self) -> bool {
         let mut table = self.table.lock();
         table.expire(Instant::now());
         table.entries().any(|entry| entry.name.is_none())

@@ -36,12 +36,12 @@ pub fn id_of(request: &Request) -> u64 {
 }
 
 /// The number under which the kernel has sent a request the first time.
-pub fn first_id(id: fuser::RequestId) -> u64 {
+pub(crate) fn first_id(id: fuser::RequestId) -> u64 {
     id.0 & !RESENT
 }
 
 /// Whether this thread's request comes from the parcel. The last process may have read its interrupt.
-pub fn is_passed_on() -> bool {
+pub(crate) fn is_passed_on() -> bool {
     IS_PASSED_ON.get()
 }
 
@@ -81,12 +81,12 @@ impl Repeats {
     }
 
     /// Call it before the first request, if the kernel cannot send any again.
-    pub fn keep_copies(&self) {
+    pub(crate) fn keep_copies(&self) {
         self.copies.get_or_init(Arc::default);
     }
 
     /// The next request of the parcel, for this thread.
-    pub fn next_passed_on(&self) -> Option<Vec<u8>> {
+    pub(crate) fn next_passed_on(&self) -> Option<Vec<u8>> {
         self.copies.get()?;
         let next = self.passed_on.lock().pop();
         IS_PASSED_ON.set(next.is_some());
@@ -94,7 +94,7 @@ impl Repeats {
     }
 
     /// Copies a request if it has no reply yet. Most have one by now.
-    pub fn dispatched(&self, bytes: &[u8]) {
+    pub(crate) fn dispatched(&self, bytes: &[u8]) {
         let Some((copies, unique)) = self.copies.get().zip(bytes.get(UNIQUE_AT..).and_then(<[u8]>::first_chunk)) else {
             return;
         };

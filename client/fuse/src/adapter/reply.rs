@@ -8,10 +8,10 @@ use holdfast_proto::stat;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// st_blksize, bytes. stdio and cp write in pieces of this size, and each piece is a request of its own.
-pub const BLKSIZE_BYTES: u32 = 128 << 10;
+pub(crate) const BLKSIZE_BYTES: u32 = 128 << 10;
 
 /// The kernel's number for the root of a mount, whichever directory is mounted.
-pub const KERNEL_ROOT: u64 = 1;
+pub(crate) const KERNEL_ROOT: u64 = 1;
 
 /// Maps inode numbers between the volume and the kernel. They differ for the root of the mount only.
 #[derive(Clone, Copy, Debug)]
@@ -20,16 +20,16 @@ pub struct InoMap {
 }
 
 impl InoMap {
-    pub fn to_volume(self, ino: INodeNo) -> u64 {
+    pub(crate) fn to_volume(self, ino: INodeNo) -> u64 {
         if ino.0 == KERNEL_ROOT { self.root } else { ino.0 }
     }
 
-    pub fn to_kernel(self, ino: u64) -> INodeNo {
+    pub(crate) fn to_kernel(self, ino: u64) -> INodeNo {
         INodeNo(if ino == self.root { KERNEL_ROOT } else { ino })
     }
 }
 
-pub fn file_attr(map: InoMap, attr: &pb::Attr) -> FileAttr {
+pub(crate) fn file_attr(map: InoMap, attr: &pb::Attr) -> FileAttr {
     FileAttr {
         ino: map.to_kernel(attr.ino),
         size: attr.size,
@@ -73,7 +73,7 @@ fn system_time(time: Option<pb::TimeSpec>) -> SystemTime {
 }
 
 /// A time from utimensat(2). As in `system_time`, nanoseconds count upwards also before 1970.
-pub fn set_time(time: TimeOrNow) -> pb::SetTime {
+pub(crate) fn set_time(time: TimeOrNow) -> pb::SetTime {
     let time = match time {
         TimeOrNow::Now => return pb::SetTime { now: true, time: None },
         TimeOrNow::SpecificTime(time) => time,

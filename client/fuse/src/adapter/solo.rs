@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// Threads that read requests. More than cores, so that a lookup does not wait while others copy large writes.
-pub const READERS_COUNT: usize = 4;
+pub(crate) const READERS_COUNT: usize = 4;
 /// So many requests of one thread in a row begin a solo.
 const ROW_MIN: u64 = 16;
 /// So many requests without a thread in a row end it: their callers are in another pid namespace, and may be many.
@@ -45,7 +45,7 @@ impl Solo {
     }
 
     /// A reader is about to copy so many bytes.
-    pub fn note_copy(&self, len: usize) {
+    pub(crate) fn note_copy(&self, len: usize) {
         if len > SMALL_BYTES_MAX {
             self.end();
         }

@@ -18,7 +18,7 @@ pub fn seek(offset: i64, whence: i32) -> Result<(u64, Seek), ClientError> {
 
 /// Length of one step of a copy, bytes. A reply counts in 32 bits, and the next step should begin at a page.
 /// copy_file_range(2) has no flags yet.
-pub fn copy_len(len: u64, flags: CopyFileRangeFlags) -> Result<u64, ClientError> {
+pub(crate) fn copy_len(len: u64, flags: CopyFileRangeFlags) -> Result<u64, ClientError> {
     const LEN_MAX: u64 = !0xfff_u32 as u64;
     if flags.is_empty() { Ok(len.min(LEN_MAX)) } else { Err(FsErrno::Inval.into()) }
 }

@@ -19,12 +19,12 @@ pub struct Answered {
 }
 
 /// Whether /proc shows all threads, under the numbers that the kernel gives for them.
-pub fn are_visible() -> bool {
+pub(crate) fn are_visible() -> bool {
     process::has_own_proc() && Status::read(1).is_ok() && process::ran_ns(std::process::id()).is_some()
 }
 
 /// One tick of the kernel's clock.
-pub fn tick() -> Duration {
+pub(crate) fn tick() -> Duration {
     let mut tick = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointer is to a timespec of this function.
     let known = unsafe { libc::clock_getres(libc::CLOCK_MONOTONIC_COARSE, &raw mut tick) } == 0;
@@ -40,7 +40,7 @@ impl Answered {
     ///
     /// Call it only on a thread that nobody waits for. If the thread's process ends meanwhile, the kernel may free its
     /// memory here, and writes back what it has changed in mapped files: also in those of this mount.
-    pub fn has_run(&mut self) -> bool {
+    pub(crate) fn has_run(&mut self) -> bool {
         let state = match Status::read(self.thread) {
             Ok(status) => status.state(),
             Err(error) => return error.kind() == ErrorKind::NotFound || error.raw_os_error() == Some(libc::ESRCH),

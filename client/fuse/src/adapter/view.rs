@@ -72,7 +72,7 @@ impl View {
     }
 
     /// Owner and group of a chown(2), as the volume knows them.
-    pub fn owner_to_volume(self, uid: Option<u32>, gid: Option<u32>) -> (Option<u32>, Option<u32>) {
+    pub(crate) fn owner_to_volume(self, uid: Option<u32>, gid: Option<u32>) -> (Option<u32>, Option<u32>) {
         (uid.map(|uid| self.ids.uid_to_volume(uid)), gid.map(|gid| self.ids.gid_to_volume(gid)))
     }
 
@@ -117,7 +117,7 @@ impl View {
     }
 
     /// The kernel may cache that a name does not exist: as an entry without an inode.
-    pub fn entry_or_none(self, reply: ReplyEntry, attr: Option<pb::Attr>) {
+    pub(crate) fn entry_or_none(self, reply: ReplyEntry, attr: Option<pb::Attr>) {
         match attr {
             // The next caller may want to create this name.
             Some(attr) if internal::Kind::of_ino(attr.ino).is_some() => {
@@ -197,7 +197,7 @@ impl View {
 
 /// The kernel keeps its cached pages if they are still current. Each close must reach us, since it may end locks: so no
 /// FOPEN_NOFLUSH.
-pub fn open_flags(opened: Opened) -> FopenFlags {
+pub(crate) fn open_flags(opened: Opened) -> FopenFlags {
     let mut shown = FopenFlags::empty();
     shown.set(FopenFlags::FOPEN_KEEP_CACHE, opened.keep_cache);
     shown.set(FopenFlags::FOPEN_DIRECT_IO, opened.bypasses_pages);

@@ -41,7 +41,7 @@ pub fn failure(name: &[u8], error: ClientError) -> ClientError {
 }
 
 /// A value with the ids of the volume.
-pub fn to_volume(ids: &IdMap, name: &OsStr, value: &[u8]) -> Bytes {
+pub(crate) fn to_volume(ids: &IdMap, name: &OsStr, value: &[u8]) -> Bytes {
     let mapped = rewrite(ids, name.as_bytes(), value, |tag| match tag {
         Tag::User(uid) => Tag::User(ids.uid_to_volume(uid)),
         Tag::Group(gid) => Tag::Group(ids.gid_to_volume(gid)),
@@ -51,7 +51,7 @@ pub fn to_volume(ids: &IdMap, name: &OsStr, value: &[u8]) -> Bytes {
 }
 
 /// A value with the ids of this machine.
-pub fn to_local(ids: &IdMap, name: &[u8], value: Bytes) -> Bytes {
+pub(crate) fn to_local(ids: &IdMap, name: &[u8], value: Bytes) -> Bytes {
     let mapped = rewrite(ids, name, &value, |tag| match tag {
         Tag::User(uid) => Tag::User(ids.uid_to_local(uid)),
         Tag::Group(gid) => Tag::Group(ids.gid_to_local(gid)),

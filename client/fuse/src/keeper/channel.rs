@@ -148,7 +148,7 @@ impl Channel {
     ///
     /// # Errors
     /// The other side is gone, or does not speak these words.
-    pub fn hear_within(&self, time: Duration) -> io::Result<Option<(Word, Held)>> {
+    pub(crate) fn hear_within(&self, time: Duration) -> io::Result<Option<(Word, Held)>> {
         let time = PollTimeout::try_from(time).unwrap_or(PollTimeout::NONE);
         loop {
             match poll(&mut [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)], time) {

@@ -109,7 +109,7 @@ impl State {
         if let Phase::Serving { device, .. } = self.phase { device } else { None }
     }
 
-    pub fn has_left(&self) -> bool {
+    pub(crate) fn has_left(&self) -> bool {
         self.phase == Phase::Left
     }
 

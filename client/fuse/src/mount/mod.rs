@@ -41,7 +41,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// The mount table shows the type "fuse.holdfast".
-pub const SUBTYPE: &str = "holdfast";
+pub(crate) const SUBTYPE: &str = "holdfast";
 /// mount(8) calls the program by this name.
 pub const HELPER: &str = "mount.holdfast";
 

@@ -17,7 +17,7 @@ const VISITED_MAX: usize = 16_384;
 pub(super) struct Visited(Mutex<Lru<u64, Option<pb::TimeSpec>, VISITED_MAX>>);
 
 /// Whether the inode's only name is in an hour directory of the trash. Their numbers follow that of the trash.
-pub fn is_in_trash(attr: &pb::Attr) -> bool {
+pub(crate) fn is_in_trash(attr: &pb::Attr) -> bool {
     (TRASH_INO + 1..=TRASH_INO + (1 << 32)).contains(&attr.parent)
 }
 

@@ -255,7 +255,7 @@ pub struct FileLocks {
 }
 
 impl FileLocks {
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         let is_plain = matches!(self.authority, Authority::Cluster) && self.asking == 0;
         self.owners.is_empty() && self.releases.running == 0 && is_plain
     }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 /// Requests about one inode that are no further apart belong to the same system call. The kernel itself is no more
 /// exact than a tick of its clock, up to 10 ms.
-pub const SAME_CALL: Duration = Duration::from_millis(10);
+pub(crate) const SAME_CALL: Duration = Duration::from_millis(10);
 /// Inodes remembered beside those in use. A record takes about 200 bytes.
 const UNUSED_MAX: usize = 64 * 1024;
 /// The same with `--open-cache`, which is for data sets that many processes open again and again.
@@ -155,7 +155,7 @@ impl Inodes {
     }
 
     /// What the server said to an open that is recent enough for `--open-cache`.
-    pub fn last_opened(&self, ino: u64, now: Instant) -> Option<pb::Attr> {
+    pub(crate) fn last_opened(&self, ino: u64, now: Instant) -> Option<pb::Attr> {
         if self.open_cache.is_zero() {
             return None;
         }
@@ -173,12 +173,12 @@ impl Inodes {
 
     // ---- removal -----------------------------------------------------------------------------------------------
 
-    pub fn removed_here(&self, ino: u64) {
+    pub(crate) fn removed_here(&self, ino: u64) {
         self.table.lock().inodes.get_or_default(ino).removed_here = true;
     }
 
     /// Those of `inos` that were removed through this mount. The server has asked about them, so that is forgotten.
-    pub fn take_removed_here(&self, inos: &[u64]) -> HashSet<u64> {
+    pub(crate) fn take_removed_here(&self, inos: &[u64]) -> HashSet<u64> {
         let mut table = self.table.lock();
         let mut take =
             |ino: &u64| table.inodes.peek_mut(ino).is_some_and(|inode| std::mem::take(&mut inode.removed_here));
@@ -193,7 +193,7 @@ impl Inodes {
     }
 
     /// This mount has changed data, size or attributes of an inode, and these are the new ones.
-    pub fn changed_here(&self, attr: &mut pb::Attr, now: Instant) {
+    pub(crate) fn changed_here(&self, attr: &mut pb::Attr, now: Instant) {
         let mut table = self.table.lock();
         let inode = table.inodes.get_or_default(attr.ino);
         inode.committed = inode.committed.max(attr.data_version);
@@ -202,19 +202,19 @@ impl Inodes {
     }
 
     /// A change by this mount, which ended at `at`, has set the ctime.
-    pub fn stamped(&self, ino: u64, at: Instant) {
+    pub(crate) fn stamped(&self, ino: u64, at: Instant) {
         self.table.lock().inodes.get_or_default(ino).stamped = Some(at);
     }
 
     /// Whether the ctime was set so recently that a local filesystem might give the same again.
-    pub fn is_just_stamped(&self, ino: u64, now: Instant) -> bool {
+    pub(crate) fn is_just_stamped(&self, ino: u64, now: Instant) -> bool {
         let stamped = self.table.lock().inodes.peek(&ino).and_then(|inode| inode.stamped);
         stamped.is_some_and(|at| now.saturating_duration_since(at) < SAME_CALL)
     }
 
     /// Uncommitted writes are committed: the data has the newest of these versions at least. Between them, only this
     /// mount has changed the data.
-    pub fn flushed(&self, ino: u64, own: &RangeInclusive<u64>) {
+    pub(crate) fn flushed(&self, ino: u64, own: &RangeInclusive<u64>) {
         let mut table = self.table.lock();
         let Some(inode) = table.inodes.peek_mut(&ino) else { return };
         if inode.written {
@@ -228,7 +228,7 @@ impl Inodes {
     }
 
     /// The server says that somebody else has changed the inode.
-    pub fn changed_elsewhere(&self, ino: u64) {
+    pub(crate) fn changed_elsewhere(&self, ino: u64) {
         if let Some(inode) = self.table.lock().inodes.peek_mut(&ino) {
             inode.opened = None;
         }
@@ -241,7 +241,7 @@ impl Inodes {
 
     /// Whether an inode certainly lacks an extended attribute that the kernel asks for by itself: an ACL after the
     /// attributes, file capabilities before a write. Mostly there is none, and the attributes have said so.
-    pub fn lacks_xattr(&self, ino: u64, name: &[u8], now: Instant) -> bool {
+    pub(crate) fn lacks_xattr(&self, ino: u64, name: &[u8], now: Instant) -> bool {
         if ![ACL_ACCESS, ACL_DEFAULT, CAPABILITY].contains(&name) {
             return false;
         }
@@ -274,7 +274,7 @@ impl Inodes {
     }
 
     /// Somebody sets the access time. Earlier reads do not count any more.
-    pub fn atime_is_set(&self, ino: u64) {
+    pub(crate) fn atime_is_set(&self, ino: u64) {
         let mut table = self.table.lock();
         table.untold.remove(&ino);
         if let Some(inode) = table.inodes.peek_mut(&ino) {
@@ -283,14 +283,14 @@ impl Inodes {
     }
 
     /// Reads that the server does not know of, at most so many.
-    pub fn untold_reads(&self, count_max: usize) -> Vec<(u64, Instant)> {
+    pub(crate) fn untold_reads(&self, count_max: usize) -> Vec<(u64, Instant)> {
         let table = self.table.lock();
         let read_at = |ino: &u64| Some((*ino, table.inodes.peek(ino)?.read.as_ref()?.at));
         table.untold.iter().filter_map(read_at).take(count_max).collect()
     }
 
     /// The server knows of these reads. A newer one may have come meanwhile.
-    pub fn reads_are_told(&self, reads: &[(u64, Instant)]) {
+    pub(crate) fn reads_are_told(&self, reads: &[(u64, Instant)]) {
         let mut table = self.table.lock();
         for (ino, at) in reads {
             let read = table.inodes.peek_mut(ino).and_then(|inode| inode.read.as_mut());
@@ -311,7 +311,7 @@ impl Inodes {
     // ---- the session -------------------------------------------------------------------------------------------
 
     /// The session has ended, and with it all that the server has promised to this mount. Returns the open inodes.
-    pub fn session_is_lost(&self) -> Vec<u64> {
+    pub(crate) fn session_is_lost(&self) -> Vec<u64> {
         let mut table = self.table.lock();
         let mut open = Vec::new();
         for (ino, inode) in table.inodes.iter_mut() {
@@ -333,11 +333,11 @@ impl Inodes {
     }
 
     /// The same for a file that may have none: then nothing is called.
-    pub fn with_locks<R>(&self, ino: u64, visit: impl FnOnce(&mut FileLocks) -> R) -> Option<R> {
+    pub(crate) fn with_locks<R>(&self, ino: u64, visit: impl FnOnce(&mut FileLocks) -> R) -> Option<R> {
         self.table.lock().inodes.peek_mut(&ino)?.locks.as_deref_mut().map(visit)
     }
 
-    pub fn each_locks(&self, visit: impl FnMut((u64, &mut FileLocks))) {
+    pub(crate) fn each_locks(&self, visit: impl FnMut((u64, &mut FileLocks))) {
         let mut table = self.table.lock();
         table.inodes.iter_mut().filter_map(|(ino, inode)| Some((*ino, inode.locks.as_deref_mut()?))).for_each(visit);
     }

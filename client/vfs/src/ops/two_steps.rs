@@ -6,7 +6,7 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::pb;
 
-pub fn are_planted() -> bool {
+pub(crate) fn are_planted() -> bool {
     bugs::planted(Bug::TwoStepRename)
 }
 

@@ -43,7 +43,7 @@ impl UnderWay {
     }
 
     /// Waits until all operations that are under way now have ended.
-    pub async fn earlier_ended(&self) {
+    pub(crate) async fn earlier_ended(&self) {
         let until = self.tickets.lock().next;
         loop {
             let mut ended = std::pin::pin!(self.ended.notified());

@@ -80,7 +80,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Whether a getattr may be a SEEK_END that finds an old end of the file. A write there would leave a hole.
-    pub async fn may_be_stale_seek(&self, ino: u64, thread: u32) -> bool {
+    pub(crate) async fn may_be_stale_seek(&self, ino: u64, thread: u32) -> bool {
         let stays_long = self.table.lock().open.get(&ino).is_some_and(Pages::stays_long);
         stays_long && self.callers().system_call(thread).await.is_none_or(|call| call == SystemCall::Seek)
     }
@@ -106,7 +106,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// As `Pages::inherit_lowering`.
-    pub fn inherit_lowering(self: &Arc<Self>, ino: u64, process: u32) {
+    pub(crate) fn inherit_lowering(self: &Arc<Self>, ino: u64, process: u32) {
         let Some(agent) = self.kernel.get().and_then(|kernel| kernel.agent()) else { return };
         let Some(id) = self.update(ino, |pages| pages.inherit_lowering(process)) else { return };
         let exit = agent.wait_for_exit(process);
@@ -131,7 +131,7 @@ impl<M: MetaApi> PageCache<M> {
 
     /// Runs the work of a request that holds the inode's lock and writes nothing. Meanwhile the agent needs no lock.
     /// `request`: its number, for `abandon_lock`.
-    pub async fn holding_lock<F: Future>(
+    pub(crate) async fn holding_lock<F: Future>(
         self: &Arc<Self>,
         ino: u64,
         request: Option<u64>,
@@ -147,12 +147,12 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// A request gets its reply before its work has ended, so the kernel releases the lock.
-    pub fn abandon_lock(&self, ino: u64, request: u64) {
+    pub(crate) fn abandon_lock(&self, ino: u64, request: u64) {
         self.update(ino, |pages| pages.kept.lock_holder.take_if(|holder| holder.request == Some(request)));
     }
 
     /// The size in the reply to `AgentFile::stat`. None: the reply must not change the kernel's.
-    pub fn size_for_agent(&self, ino: u64, process: u32) -> Option<u64> {
+    pub(crate) fn size_for_agent(&self, ino: u64, process: u32) -> Option<u64> {
         let reply = |pages: &mut Pages, known, _| {
             let size = pages.reply_to_agent(process, known)?;
             self.notes.put((ino, process.into()), &kinds::Lowering { size });

@@ -130,21 +130,21 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// As `show`, without waiting. False: the file is open, and the reply must leave the attributes out.
-    pub fn show_closed(&self, attr: &pb::Attr) -> bool {
+    pub(crate) fn show_closed(&self, attr: &pb::Attr) -> bool {
         let Some(shown) = known_of(attr) else { return true };
         let show = |pages: &mut Pages, _, _| (pages.handles == 0).then(|| pages.show_closed(shown)).is_some();
         self.with(attr.ino, show).unwrap_or(true)
     }
 
     /// As `Pages::show_created`.
-    pub fn show_created(&self, attr: &pb::Attr) {
+    pub(crate) fn show_created(&self, attr: &pb::Attr) {
         if let Some(shown) = known_of(attr) {
             self.with(attr.ino, |pages, _, _| pages.show_created(shown));
         }
     }
 
     /// Runs a link, or a setattr that does not truncate. The kernel takes the size in its reply in any case.
-    pub async fn keeping_size<E, F: Future<Output = Result<pb::Attr, E>>>(
+    pub(crate) async fn keeping_size<E, F: Future<Output = Result<pb::Attr, E>>>(
         self: &Arc<Self>,
         cx: RequestContext<'_>,
         ino: u64,
@@ -165,7 +165,7 @@ impl<M: MetaApi> PageCache<M> {
 
     /// Counts a truncation, a fallocate or a copy while the result lives. Returns when it may change the file.
     /// `replaced`: the bytes that it clears or overwrites.
-    pub async fn resizing(self: &Arc<Self>, ino: u64, replaced: Range<u64>) -> DropGuard<impl FnMut()> {
+    pub(crate) async fn resizing(self: &Arc<Self>, ino: u64, replaced: Range<u64>) -> DropGuard<impl FnMut()> {
         self.update(ino, Pages::begin_resize);
         self.data.files.begin_own_change(ino);
         let guard = DropGuard(move || {
@@ -178,7 +178,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Prepares the reply to a truncation. It has no refresh: the kernel writes no page back, so it could drop none.
-    pub fn truncated(&self, thread: u32, attr: &mut pb::Attr) {
+    pub(crate) fn truncated(&self, thread: u32, attr: &mut pb::Attr) {
         let Some(shown) = known_of(attr) else { return };
         attr.size = self.with(attr.ino, |pages, known, _| pages.truncated(thread, shown, known)).unwrap_or(shown.size);
     }
@@ -215,7 +215,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// The same for all open files.
-    pub fn drop_open_attrs(&self) {
+    pub(crate) fn drop_open_attrs(&self) {
         let inos: Vec<u64> = self.table.lock().with_attr.iter().copied().collect();
         inos.into_iter().for_each(|ino| self.drop_attr(ino));
     }

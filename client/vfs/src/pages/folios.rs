@@ -65,7 +65,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// The kernel gets these bytes for a fill.
-    pub fn record_pages(&self, ino: u64, range: &Range<u64>, pieces: &[Bytes]) {
+    pub(crate) fn record_pages(&self, ino: u64, range: &Range<u64>, pieces: &[Bytes]) {
         if self.keeps_fingerprints(ino) {
             let mut bytes = pieces.concat();
             bytes.resize((range.end - range.start) as usize, 0);
@@ -74,7 +74,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// A write(2) has changed pages. The mount sees all bytes only of those that it covers.
-    pub fn record_write(&self, ino: u64, offset: u64, data: &Payload) {
+    pub(crate) fn record_write(&self, ino: u64, offset: u64, data: &Payload) {
         if !self.keeps_fingerprints(ino) {
             return;
         }
@@ -88,12 +88,12 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Forgets the fingerprints of a range when the result is dropped. The kernel may then clear parts of its pages.
-    pub fn forgetting_pages(&self, ino: u64, range: Range<u64>) -> DropGuard<impl FnMut()> {
+    pub(crate) fn forgetting_pages(&self, ino: u64, range: Range<u64>) -> DropGuard<impl FnMut()> {
         DropGuard(move || self.fingerprints.lock().forget(ino, range.clone()))
     }
 
     /// The parts of a write-back that a program has changed, each with its offset.
-    pub fn changed_parts(&self, ino: u64, offset: u64, data: Payload) -> Vec<(u64, Payload)> {
+    pub(crate) fn changed_parts(&self, ino: u64, offset: u64, data: Payload) -> Vec<(u64, Payload)> {
         if !self.keeps_fingerprints(ino) {
             return vec![(offset, data)];
         }

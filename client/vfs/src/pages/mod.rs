@@ -68,7 +68,7 @@ fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }
 
-pub fn page_bytes() -> u64 {
+pub(crate) fn page_bytes() -> u64 {
     // SAFETY: a plain query.
     unsafe { libc::sysconf(libc::_SC_PAGESIZE) as u64 }
 }
@@ -219,7 +219,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// As `Pages::add_use`.
-    pub fn add_use(&self, fh: Fh, handle: &FileHandle, drops_pages: bool) {
+    pub(crate) fn add_use(&self, fh: Fh, handle: &FileHandle, drops_pages: bool) {
         self.with(handle.ino, |pages, _, _| {
             let had_paged_writer = pages.has_paged_writer();
             pages.add_use(use_of(fh, handle), drops_pages);
@@ -231,19 +231,19 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// A program can map the file for writing now. So `data` needs the slices of all pages (`page_bases.rs`).
-    pub async fn keep_or_drop_old_pages(&self, file: &OpenFile) {
+    pub(crate) async fn keep_or_drop_old_pages(&self, file: &OpenFile) {
         let Some(cached) = self.with(file.ino, |pages, known, _| pages.current_pages(known)).flatten() else { return };
         if !Box::pin(self.data.fetcher.list_pages(file, cached)).await {
             self.update(file.ino, Pages::invalidate);
         }
     }
 
-    pub fn has_paged_writer(&self, ino: u64) -> bool {
+    pub(crate) fn has_paged_writer(&self, ino: u64) -> bool {
         self.table.lock().open.get(&ino).is_some_and(Pages::has_paged_writer)
     }
 
     /// Whether another client has changed the size in the last seconds.
-    pub fn is_resized_by_others(&self, ino: u64) -> bool {
+    pub(crate) fn is_resized_by_others(&self, ino: u64) -> bool {
         self.with(ino, |pages, _, now| pages.is_resized_by_others(now)) == Some(true)
     }
 
@@ -251,7 +251,7 @@ impl<M: MetaApi> PageCache<M> {
         self.table.lock().open.contains_key(&ino)
     }
 
-    pub fn may_answer_reads(&self, ino: u64) -> bool {
+    pub(crate) fn may_answer_reads(&self, ino: u64) -> bool {
         self.with(ino, |pages, known, _| pages.may_answer_reads(known)) == Some(true)
     }
 
@@ -261,7 +261,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// The pages of a volatile file would not last, and a direct read does not depend on the kernel's size.
-    pub fn is_better_bypassed(&self, ino: u64) -> bool {
+    pub(crate) fn is_better_bypassed(&self, ino: u64) -> bool {
         self.kernel.get().is_some_and(|kernel| kernel.maps_direct_files())
             && (self.with(ino, |pages, _, now| pages.is_volatile(now)) == Some(true) || self.lacks_agent(ino))
     }
@@ -295,7 +295,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// The same for the pages alone. A request that holds the inode's lock can wait for it.
-    pub async fn drop_stale(self: &Arc<Self>, ino: u64) {
+    pub(crate) async fn drop_stale(self: &Arc<Self>, ino: u64) {
         let mut goal = self.refresh_goal(ino, 0).await;
         self.run(ino, |pages, known, now| pages.drop_stale(&mut goal, known, now).unwrap_or(Next::Done(()))).await;
     }
@@ -309,7 +309,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// The kernel has missed the attributes of an inode. `has_changed`: also a change of its bytes or its size.
-    pub fn kernel_has_missed(self: &Arc<Self>, ino: u64, has_changed: bool) {
+    pub(crate) fn kernel_has_missed(self: &Arc<Self>, ino: u64, has_changed: bool) {
         self.update(ino, Pages::miss_reply);
         if has_changed {
             self.invalidate(ino);

@@ -136,7 +136,7 @@ pub struct RefreshGoal {
 }
 
 impl RefreshGoal {
-    pub fn of_version(version: u64) -> RefreshGoal {
+    pub(crate) fn of_version(version: u64) -> RefreshGoal {
         RefreshGoal { version: Some(version), ..RefreshGoal::default() }
     }
 }
@@ -211,12 +211,12 @@ impl Pages {
     }
 
     /// Whether replies from before the first open may still change the kernel's size.
-    pub fn has_stray_replies(&self) -> bool {
+    pub(crate) fn has_stray_replies(&self) -> bool {
         self.handles == 1 && self.kept.bounds.exact().is_none()
     }
 
     /// Call it after `open`. `drops_pages`: the kernel drops all pages when it takes the reply.
-    pub fn add_use(&mut self, handle: HandleUse, drops_pages: bool) {
+    pub(crate) fn add_use(&mut self, handle: HandleUse, drops_pages: bool) {
         if let Some(count) = self.count_of(handle) {
             *count += 1;
         }
@@ -226,7 +226,7 @@ impl Pages {
     }
 
     /// Call it before `release`.
-    pub fn remove_use(&mut self, handle: HandleUse) {
+    pub(crate) fn remove_use(&mut self, handle: HandleUse) {
         if let Some(count) = self.count_of(handle) {
             *count = count.saturating_sub(1);
         }
@@ -244,32 +244,32 @@ impl Pages {
     }
 
     /// Whether a program can have a shared mapping that changes pages.
-    pub fn has_paged_writer(&self) -> bool {
+    pub(crate) fn has_paged_writer(&self) -> bool {
         self.paged_writers > 0
     }
 
-    pub fn has_bypassing_writer(&self) -> bool {
+    pub(crate) fn has_bypassing_writer(&self) -> bool {
         self.direct_writers > 0
     }
 
-    pub fn may_have_pages(&self) -> bool {
+    pub(crate) fn may_have_pages(&self) -> bool {
         !self.kept.cached.is_empty()
     }
 
     /// Whether the kernel may answer a read by itself after the next refresh. It needs no page for an empty file.
-    pub fn may_answer_reads(&self, known: Known) -> bool {
+    pub(crate) fn may_answer_reads(&self, known: Known) -> bool {
         known.size == 0 || self.current_pages(known).is_some()
     }
 
     /// The range in which the kernel may have pages that the next refresh keeps.
-    pub fn current_pages(&self, known: Known) -> Option<Range<u64>> {
+    pub(crate) fn current_pages(&self, known: Known) -> Option<Range<u64>> {
         let are_current =
             self.invalidations_done == self.invalidations && self.kept.version >= known.own_since.min(known.version);
         self.pages_in(&(0..known.size)).filter(|_| are_current)
     }
 
     /// The part of a range in which the kernel may have pages.
-    pub fn pages_in(&self, range: &Range<u64>) -> Option<Range<u64>> {
+    pub(crate) fn pages_in(&self, range: &Range<u64>) -> Option<Range<u64>> {
         transfers::overlap(&self.kept.cached, range)
     }
 
@@ -314,7 +314,7 @@ impl Pages {
     }
 
     /// A request that is neither a read nor a write: the thread's earlier calls have returned.
-    pub fn confirm_replies_to(&mut self, thread: u32) {
+    pub(crate) fn confirm_replies_to(&mut self, thread: u32) {
         if thread != 0 && self.kept.bounds.reply.is_some_and(|reply| reply.thread == thread) {
             self.kept.bounds.confirm();
             self.check_gap();
@@ -335,7 +335,7 @@ impl Pages {
     }
 
     /// The kernel got an error in place of a reply that this state has counted. It may have any earlier size.
-    pub fn miss_reply(&mut self) {
+    pub(crate) fn miss_reply(&mut self) {
         self.kept.bounds.miss_reply();
     }
 
@@ -345,13 +345,13 @@ impl Pages {
     }
 
     /// A truncation, a fallocate or a copy has come. Until its reply, the kernel takes no size from attributes.
-    pub fn begin_resize(&mut self) {
+    pub(crate) fn begin_resize(&mut self) {
         self.confirm_all_replies();
         self.kept.resizes += 1;
     }
 
     /// Done when that request may change the file.
-    pub fn admit_resize(&self, stall: &mut Stall, now: Instant) -> Next<()> {
+    pub(crate) fn admit_resize(&self, stall: &mut Stall, now: Instant) -> Next<()> {
         if self.agent.is_lowering() {
             return Next::Wait(None);
         }
@@ -374,11 +374,11 @@ impl Pages {
     }
 
     /// Whether the size moves without the kernel's pages.
-    pub fn is_volatile(&self, now: Instant) -> bool {
+    pub(crate) fn is_volatile(&self, now: Instant) -> bool {
         self.has_direct_writer || self.is_resized_by_others(now)
     }
 
-    pub fn is_resized_by_others(&self, now: Instant) -> bool {
+    pub(crate) fn is_resized_by_others(&self, now: Instant) -> bool {
         self.kept.volatile_until > Some(now)
     }
 

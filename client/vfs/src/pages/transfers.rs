@@ -64,12 +64,12 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Returns when a read of `Route::Direct` may get its reply.
-    pub async fn end_direct_read(self: &Arc<Self>, ino: u64) {
+    pub(crate) async fn end_direct_read(self: &Arc<Self>, ino: u64) {
         self.run(ino, |pages, _, now| pages.end_direct_read(now)).await;
     }
 
     /// Commits what a mapping has changed, if munmap(2) may be waiting for it.
-    pub async fn commit_mapped(&self, file: &OpenFile, range: &Range<u64>) {
+    pub(crate) async fn commit_mapped(&self, file: &OpenFile, range: &Range<u64>) {
         let is_one_page = range.end - range.start <= page_bytes();
         if self.with(file.ino, |pages, _, now| pages.begin_write_back(range.start, is_one_page, now)) == Some(true) {
             let _ = self.data.flusher.flush(Scope::Batched(file.ino)).await;
@@ -78,18 +78,18 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Whether the kernel may take this offset for the end of a file that another client has shortened.
-    pub fn may_be_old_end(&self, ino: u64, offset: u64) -> bool {
+    pub(crate) fn may_be_old_end(&self, ino: u64, offset: u64) -> bool {
         self.with(ino, |pages, known, _| offset > known.size && pages.may_be_long(known)) == Some(true)
     }
 
     /// As `Pages::admit_append`.
-    pub async fn admit_append(self: &Arc<Self>, ino: u64, offset: u64, route: Route) -> bool {
+    pub(crate) async fn admit_append(self: &Arc<Self>, ino: u64, offset: u64, route: Route) -> bool {
         let mut stall = Stall::default();
         self.run(ino, |pages, _, now| pages.admit_append(offset, route, &mut stall, now)).await != Some(false)
     }
 
     /// Has the kernel write back what mappings have stored in a range. Only a drop of the pages does that.
-    pub async fn write_back_mapped(self: &Arc<Self>, ino: u64, range: &Range<u64>) {
+    pub(crate) async fn write_back_mapped(self: &Arc<Self>, ino: u64, range: &Range<u64>) {
         let mapped = self.with(ino, |pages, _, _| pages.pages_in(range).filter(|_| pages.has_paged_writer()));
         if let Some(mapped) = mapped.flatten() {
             self.drop_written(ino, Route::Direct, &mapped).await;

@@ -10,10 +10,10 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 
 /// Bits of capabilities(7).
-pub const CHOWN: u64 = 1 << 0;
-pub const DAC_OVERRIDE: u64 = 1 << 1;
+pub(crate) const CHOWN: u64 = 1 << 0;
+pub(crate) const DAC_OVERRIDE: u64 = 1 << 1;
 pub const FOWNER: u64 = 1 << 3;
-pub const FSETID: u64 = 1 << 4;
+pub(crate) const FSETID: u64 = 1 << 4;
 pub const LINUX_IMMUTABLE: u64 = 1 << 9;
 
 /// Whether a uid_map or gid_map of /proc has this id of our namespace.

@@ -36,7 +36,7 @@ pub struct DataSet {
 
 impl DataSet {
     /// A file was read whole, and in no order. True: begin to call `next_dir`, until it returns None.
-    pub fn on_whole(&mut self, dir: u64, size: u64, now: Duration) -> bool {
+    pub(crate) fn on_whole(&mut self, dir: u64, size: u64, now: Duration) -> bool {
         if now >= self.read_at + ENDS_AFTER {
             *self = DataSet { is_fetching: self.is_fetching, ..DataSet::default() };
         }
@@ -49,7 +49,7 @@ impl DataSet {
         self.files >= FILES_MIN && !self.due.is_empty() && !std::mem::replace(&mut self.is_fetching, true)
     }
 
-    pub fn next_dir(&mut self) -> Option<u64> {
+    pub(crate) fn next_dir(&mut self) -> Option<u64> {
         let dir = if self.files >= FILES_MIN { self.due.pop_front() } else { None };
         self.is_fetching = dir.is_some();
         dir

@@ -43,12 +43,12 @@ impl Directories {
         self.dirs.peek(&dir)?.listing.clone()
     }
 
-    pub fn was_visited(&self, dir: u64, now: Duration) -> bool {
+    pub(crate) fn was_visited(&self, dir: u64, now: Duration) -> bool {
         self.dirs.peek(&dir).and_then(|dir| dir.visited_at).is_some_and(|at| now < at + VISITED_FOR)
     }
 
     /// Returns how many entries to list now. `is_walking`: a walk may have come from another directory.
-    pub fn on_read(&mut self, ino: u64, file: u64, is_walking: bool, now: Duration) -> Option<usize> {
+    pub(crate) fn on_read(&mut self, ino: u64, file: u64, is_walking: bool, now: Duration) -> Option<usize> {
         self.dir(ino);
         let mut above = ino;
         for _ in 0..LEVELS_MAX {
@@ -80,7 +80,7 @@ impl Directories {
     }
 
     /// Returns the last files that were read in the directory meanwhile, oldest first.
-    pub fn on_listing(&mut self, ino: u64, listing: Listing, now: Duration) -> Vec<u64> {
+    pub(crate) fn on_listing(&mut self, ino: u64, listing: Listing, now: Duration) -> Vec<u64> {
         let Dir { visited_at, waiting, .. } = self.dirs.remove(&ino).unwrap_or_default();
         let entries = DIR_ENTRIES + listing.len();
         let dir = Dir { listing: Some(Arc::new(listing)), listed_at: now, visited_at, ..Dir::default() };

@@ -4,7 +4,7 @@ use holdfast_proto::pb::{DirEntry, FileKind};
 use std::collections::HashMap;
 
 /// By name as in the C locale; by name as people sort, with numbers by their value; as readdir(3) lists.
-pub const ORDERS: usize = 3;
+pub(crate) const ORDERS: usize = 3;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Entry {

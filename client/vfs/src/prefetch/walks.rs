@@ -120,7 +120,7 @@ impl Walks {
     }
 
     /// A program begins to read a file.
-    pub fn on_read(&mut self, dir: u64, ino: u64, now: Duration) -> Steps {
+    pub(crate) fn on_read(&mut self, dir: u64, ino: u64, now: Duration) -> Steps {
         self.tick += 1;
         if self.tick.is_multiple_of(MARKED_READS) {
             let oldest = self.tick - MARKED_READS;
@@ -138,13 +138,13 @@ impl Walks {
     }
 
     /// A program has read so many bytes of a file, or all. Returns whether the file was in no order with others.
-    pub fn on_progress(&mut self, ino: u64, bytes: u64, is_whole: bool) -> bool {
+    pub(crate) fn on_progress(&mut self, ino: u64, bytes: u64, is_whole: bool) -> bool {
         let Some(read) = self.reads.get_mut(&ino) else { return false };
         (read.bytes, read.is_whole) = (bytes, is_whole);
         read.chains.iter().all(|chain| chain.len < 2 + u32::from(chain.passes > 0))
     }
 
-    pub fn on_listing(&mut self, dir: u64, listing: Listing, now: Duration) -> Steps {
+    pub(crate) fn on_listing(&mut self, dir: u64, listing: Listing, now: Duration) -> Steps {
         let mut all = Steps::default();
         for ino in self.dirs.on_listing(dir, listing, now) {
             let steps = self.follow(dir, ino, now);

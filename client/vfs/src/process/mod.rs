@@ -66,7 +66,7 @@ impl Status {
 
     /// Whether a thread that waits for a mount has a signal to take, which is neither blocked nor ignored. One for its
     /// process counts only if the kernel has chosen this thread (docs/internals/kernel.md).
-    pub fn has_signal(&self) -> bool {
+    pub(crate) fn has_signal(&self) -> bool {
         let mask = |name| self.field(name).and_then(|mask| u64::from_str_radix(mask, 16).ok()).unwrap_or(0);
         let shared = if matches!(self.state(), Some('S' | 'R')) { 0 } else { mask("ShdPnd") };
         (mask("SigPnd") | shared) & !mask("SigBlk") & !mask("SigIgn") != 0
@@ -127,12 +127,6 @@ pub fn ran_ns(thread: u32) -> Option<u64> {
     fs::read_to_string(format!("/proc/{thread}/schedstat")).ok()?.split(' ').next()?.parse().ok()
 }
 
-/// Whether a thread waits in fcntl(2) with F_OFD_SETLKW. Only root is told. Call it only for a thread that waits for
-/// this mount: its process cannot be in execve(2), which would hold this file back.
-pub fn locks_by_description(waiting_thread: u32) -> bool {
-    SystemCall::read(waiting_thread, Duration::ZERO) == Some(SystemCall::OfdLockWait)
-}
-
 /// A field of /proc/N/stat by its number in proc(5), from 3 on. It waits for a process in execve(2).
 pub(crate) fn stat_field(thread: u32, number: usize) -> Option<u64> {
     let stat = fs::read(format!("/proc/{thread}/stat")).ok()?;
@@ -158,7 +152,7 @@ pub(crate) fn waits_in_fault(thread: u32) -> bool {
 
 /// The path that a thread opens only to read it. None: it does something else, or /proc does not tell. Call it only for
 /// a thread that waits for this mount, and with a deadline: the memory of its process may be busy.
-pub fn path_opened_to_read(waiting_thread: u32, patience: Duration) -> Option<Vec<u8>> {
+pub(crate) fn path_opened_to_read(waiting_thread: u32, patience: Duration) -> Option<Vec<u8>> {
     let SystemCall::OpenToRead { path_address } = SystemCall::read(waiting_thread, patience)? else { return None };
     let mut path = vec![0; libc::PATH_MAX as usize];
     let memory = with_access_to(waiting_thread, || fs::File::open(format!("/proc/{waiting_thread}/mem"))).ok()?;

@@ -68,7 +68,7 @@ impl ProcessFiles {
         self.0.get(&ino).map(|file| file.fds.clone()).unwrap_or_default().into_iter()
     }
 
-    pub fn mappable(&self) -> Vec<u64> {
+    pub(crate) fn mappable(&self) -> Vec<u64> {
         self.0.iter().filter_map(|(ino, file)| file.is_mappable.then_some(*ino)).collect()
     }
 }
@@ -93,7 +93,7 @@ impl Inspector {
     }
 
     /// May answer from the cache. False also if /proc does not tell.
-    pub async fn recently_had_open(self: &Arc<Self>, pid: u32, ino: u64) -> bool {
+    pub(crate) async fn recently_had_open(self: &Arc<Self>, pid: u32, ino: u64) -> bool {
         if let Some((files, expires)) = self.cached.lock().get(&pid)
             && Instant::now() < *expires
         {
@@ -117,7 +117,7 @@ impl Inspector {
     }
 
     /// Whether these descriptors of a process and its descendants are known to come from at most so many opens.
-    pub async fn has_at_most(&self, pid: u32, descriptors: &[Descriptor], opens_count: usize) -> bool {
+    pub(crate) async fn has_at_most(&self, pid: u32, descriptors: &[Descriptor], opens_count: usize) -> bool {
         let descriptors = descriptors.to_vec();
         descriptors.len() <= opens_count
             || self.read(pid, move || Ok(descriptions::are_at_most(&descriptors, opens_count))).await == Ok(true)

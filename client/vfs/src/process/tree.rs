@@ -29,7 +29,7 @@ pub fn process_of(thread: u32) -> u32 {
     Status::read(thread).ok().and_then(|status| number(&status, "Tgid")).unwrap_or(0)
 }
 
-pub fn is_thread_of(thread: u32, pid: u32) -> bool {
+pub(crate) fn is_thread_of(thread: u32, pid: u32) -> bool {
     fs::exists(format!("/proc/{pid}/task/{thread}")).unwrap_or(false)
 }
 
@@ -62,7 +62,7 @@ impl Table {
         task::spawn_blocking(read).await.unwrap_or_default()
     }
 
-    pub fn pids(&self) -> Vec<u32> {
+    pub(crate) fn pids(&self) -> Vec<u32> {
         self.0.keys().copied().collect()
     }
 

@@ -105,7 +105,7 @@ impl<M: MetaApi> Writer<M> {
     }
 
     /// Call it while the thread waits for its close.
-    pub fn note_closer(&self, fh: Fh, thread: u32) {
+    pub(crate) fn note_closer(&self, fh: Fh, thread: u32) {
         if thread == 0 || !self.may_finish(fh) {
             return;
         }

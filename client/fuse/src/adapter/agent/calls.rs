@@ -8,9 +8,9 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::ptr::null;
 
 /// The kernel sends the removal of this attribute with the inode's lock held, and checks no permission for its prefix.
-pub const LOCK_XATTR: &CStr = c"system.holdfast.lock";
+pub(crate) const LOCK_XATTR: &CStr = c"system.holdfast.lock";
 /// The reply to that removal. After a success, the kernel would tell inotify of a change.
-pub const LOCK_REPLY: Errno = Errno::ENODATA;
+pub(crate) const LOCK_REPLY: Errno = Errno::ENODATA;
 
 /// A descriptor with O_PATH needs no permission, and neither its open nor its close sends a request.
 const OPEN_FLAGS: c_int = libc::O_PATH | libc::O_NOFOLLOW | libc::O_CLOEXEC;
@@ -39,7 +39,7 @@ pub fn stat(descriptor: RawFd, sync: c_int) -> Result<libc::statx, Errno> {
 
 /// Mounts the filesystem of a connection once more, in no directory, and opens its root. Sends no request.
 /// `fuse`: the number of the connection's descriptor. Needs CAP_SYS_ADMIN and Linux 5.15.
-pub fn mount_privately(fuse: &CStr) -> Result<OwnedFd, Errno> {
+pub(crate) fn mount_privately(fuse: &CStr) -> Result<OwnedFd, Errno> {
     // SAFETY: all pointers are C strings or null.
     unsafe {
         let context = opened(libc::syscall(libc::SYS_fsopen, c"fuse".as_ptr(), CLOEXEC))?;
@@ -57,26 +57,26 @@ pub fn mount_privately(fuse: &CStr) -> Result<OwnedFd, Errno> {
 }
 
 /// EXDEV: the path leads to no directory of this device.
-pub fn open_mount_point(path: &CStr, device: (u32, u32)) -> Result<OwnedFd, Errno> {
+pub(crate) fn open_mount_point(path: &CStr, device: (u32, u32)) -> Result<OwnedFd, Errno> {
     let root = open_by_name(libc::AT_FDCWD, path)?;
     let found = stat(root.as_raw_fd(), libc::AT_STATX_DONT_SYNC)?;
     let is_directory = u32::from(found.stx_mode) & libc::S_IFMT == libc::S_IFDIR;
     if is_directory && (found.stx_dev_major, found.stx_dev_minor) == device { Ok(root) } else { Err(Errno::EXDEV) }
 }
 
-pub fn open_by_name(directory: RawFd, path: &CStr) -> Result<OwnedFd, Errno> {
+pub(crate) fn open_by_name(directory: RawFd, path: &CStr) -> Result<OwnedFd, Errno> {
     // SAFETY: the path is a C string.
     unsafe { opened(libc::syscall(libc::SYS_openat, directory, path.as_ptr(), OPEN_FLAGS)) }
 }
 
 /// Changes the working directory, for calls that refuse a descriptor with O_PATH.
-pub fn enter(directory: RawFd) -> Result<(), Errno> {
+pub(crate) fn enter(directory: RawFd) -> Result<(), Errno> {
     // SAFETY: a plain system call.
     Errno::result(unsafe { libc::fchdir(directory) }).map(drop)
 }
 
 /// Opens an inode in the filesystem of the working directory. Needs CAP_DAC_READ_SEARCH.
-pub fn open_by_handle(node: u64, generation: u64) -> Result<OwnedFd, Errno> {
+pub(crate) fn open_by_handle(node: u64, generation: u64) -> Result<OwnedFd, Errno> {
     /// `struct file_handle`, as `fuse_encode_fh` fills it.
     #[repr(C)]
     struct Handle {

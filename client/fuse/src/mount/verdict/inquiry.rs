@@ -27,7 +27,7 @@ impl Inquiry {
     }
 
     /// The same for a mount that was unmounted from `dir`, and still saves its data. `pid` is that of its server.
-    pub fn connect_to_ending(dir: &Path) -> Option<Inquiry> {
+    pub(crate) fn connect_to_ending(dir: &Path) -> Option<Inquiry> {
         connect_to(&ending_address(dir).ok()?, dir.metadata().ok()?.uid()).map(Inquiry::of)
     }
 

@@ -122,7 +122,7 @@ impl LockTable {
     }
 
     /// The same for a close, which needs the delegation also where others use the file.
-    pub async fn way_of_close(self: &Arc<Self>, ino: u64) -> Result<Way, ClientError> {
+    pub(crate) async fn way_of_close(self: &Arc<Self>, ino: u64) -> Result<Way, ClientError> {
         self.find_way(ino, true).await
     }
 
@@ -200,7 +200,7 @@ impl LockTable {
     }
 
     /// Takes a lock, if this mount decides. The session must have been alive after the request came.
-    pub fn take_here(&self, session: u64, op: &pb::SetLockOp) -> Decided {
+    pub(crate) fn take_here(&self, session: u64, op: &pb::SetLockOp) -> Decided {
         let (Some(range), Some(mode)) = (range_of(op), Mode::from_wire(op.mode())) else { return Decided::NotHere };
         let wanted = Held { range, owner: Owner { session, number: op.owner }, mode, pid: op.pid };
         let take = |delegated: &mut Delegated| match delegated.session == session {
@@ -211,7 +211,7 @@ impl LockTable {
     }
 
     /// None: this mount does not decide.
-    pub fn unlock_here(&self, op: &pb::SetLockOp, range: Range) -> Option<()> {
+    pub(crate) fn unlock_here(&self, op: &pb::SetLockOp, range: Range) -> Option<()> {
         self.change_delegated(op.ino, |delegated| {
             let owner = Owner { session: delegated.session, number: op.owner };
             delegated.locks.of_mut(op.kind()).unlock(owner, range);
@@ -236,7 +236,7 @@ impl LockTable {
     }
 
     /// None: this mount does not decide.
-    pub fn drop_here(&self, ino: u64, owners: &[u64]) -> Option<()> {
+    pub(crate) fn drop_here(&self, ino: u64, owners: &[u64]) -> Option<()> {
         let gone = |owner: Owner| owners.contains(&owner.number);
         self.change_delegated(ino, |delegated| {
             delegated.locks.flocks.drop_owners(gone);
@@ -245,7 +245,7 @@ impl LockTable {
     }
 
     /// The first lock in the way of this one. None: this mount does not decide.
-    pub fn held_here(&self, ask: &pb::GetLockQuery, mode: Mode, range: Range) -> Option<Option<pb::LockHeld>> {
+    pub(crate) fn held_here(&self, ask: &pb::GetLockQuery, mode: Mode, range: Range) -> Option<Option<pb::LockHeld>> {
         self.with_delegated(ask.ino, |delegated| {
             let session = delegated.session;
             let wanted = Held { range, owner: Owner { session, number: ask.owner }, mode, pid: 0 };
@@ -258,7 +258,7 @@ impl LockTable {
     }
 
     /// Takes the decision from this mount, for `Returning` to give it back. None: the mount does not have it.
-    pub fn begin_return(self: &Arc<Self>, ino: u64) -> Option<Returning> {
+    pub(crate) fn begin_return(self: &Arc<Self>, ino: u64) -> Option<Returning> {
         let taken =
             self.inodes.with_locks(ino, |file| match std::mem::replace(&mut file.authority, Authority::InTransit) {
                 Authority::Mount(delegated) => Some(delegated),
@@ -272,7 +272,7 @@ impl LockTable {
     }
 
     /// The log index that names the delegation of a file. 0: none. None: one moves.
-    pub fn delegated_since(&self, ino: u64) -> Option<u64> {
+    pub(crate) fn delegated_since(&self, ino: u64) -> Option<u64> {
         let since = self.inodes.with_locks(ino, |file| match &file.authority {
             Authority::Mount(delegated) => Some(delegated.since),
             Authority::Cluster => Some(0),
@@ -282,7 +282,7 @@ impl LockTable {
     }
 
     /// How long a delegation was of no use: no lock is held, and none was asked for. None: the mount does not have it.
-    pub fn unused_for(&self, ino: u64, since: u64) -> Option<Duration> {
+    pub(crate) fn unused_for(&self, ino: u64, since: u64) -> Option<Duration> {
         let unused = self.inodes.with_locks(ino, |file| match &file.authority {
             Authority::Mount(delegated) if delegated.since == since => {
                 let is_used = delegated.locks.count() > 0;
@@ -294,7 +294,7 @@ impl LockTable {
     }
 
     /// Another client, or a process that waits, needs the cluster's decision about this file.
-    pub fn is_now_shared(&self, ino: u64) {
+    pub(crate) fn is_now_shared(&self, ino: u64) {
         self.shared.lock().insert(ino, Instant::now());
     }
 

@@ -40,7 +40,7 @@ impl LockTable {
 
     /// Whether a close has released locks since a request was refused. The request was sent when `begun` closes had
     /// done so. Waits where the release of a descriptor that was just closed may be on its way.
-    pub async fn overtaken(&self, ino: u64, owner: u64, begun: u64) -> bool {
+    pub(crate) async fn overtaken(&self, ino: u64, owner: u64, begun: u64) -> bool {
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
@@ -100,7 +100,7 @@ impl LockTable {
     }
 
     /// The flock(2) lock that an open file holds, if the cluster decides about it and may leave that to this mount.
-    pub fn flock_at_cluster(&self, ino: u64, fh: Fh) -> Option<(u64, pb::LockMode)> {
+    pub(crate) fn flock_at_cluster(&self, ino: u64, fh: Fh) -> Option<(u64, pb::LockMode)> {
         let find = |file: &mut FileLocks| {
             let was_refused = file.delegation_refused.is_some_and(|at| at.elapsed() < DELEGATION_BACKOFF);
             if matches!(file.authority, Authority::Mount(_)) || was_refused {
@@ -113,7 +113,7 @@ impl LockTable {
     }
 
     /// Others hold locks of the file, or wait for one.
-    pub fn cluster_has_kept(&self, ino: u64) {
+    pub(crate) fn cluster_has_kept(&self, ino: u64) {
         self.inodes.with_locks(ino, |file| file.delegation_refused = Some(Instant::now()));
     }
 }

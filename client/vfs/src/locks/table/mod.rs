@@ -149,7 +149,7 @@ impl LockTable {
         waits.flatten().unwrap_or_default()
     }
 
-    pub fn cancelled(&self, ino: u64, owner: u64, wait: u64) {
+    pub(crate) fn cancelled(&self, ino: u64, owner: u64, wait: u64) {
         self.change_if_known(ino, owner, |file| file.forget_wait(owner, wait));
     }
 

@@ -70,7 +70,7 @@ impl OwnerLocks {
 
 impl Dropping {
     /// The close returns before the locks are gone, so no request will make the next process drop them.
-    pub fn note_closed(&self) {
+    pub(crate) fn note_closed(&self) {
         let closed = kinds::HeldLocks { waits: self.waits.clone(), is_closed: true, ..kinds::HeldLocks::default() };
         self.locks.notes.edit(|edit| self.owners.iter().for_each(|owner| edit.put((self.ino, *owner), &closed)));
     }

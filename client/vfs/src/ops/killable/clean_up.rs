@@ -26,7 +26,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Closes a file or directory of which the kernel does not know.
-    pub async fn undo_open(&self, fh: Fh) {
+    pub(crate) async fn undo_open(&self, fh: Fh) {
         if let Ok(handle) = self.files.file(fh) {
             // The reply may have told the kernel to drop its pages.
             self.pages.kernel_has_missed(handle.ino, true);

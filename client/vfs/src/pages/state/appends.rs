@@ -12,14 +12,14 @@ const EARLIER_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Pages {
     /// Call it after each event. An append may have taken its offset at any time since the last write or resize.
-    pub fn note_append_offsets(&mut self) {
+    pub(crate) fn note_append_offsets(&mut self) {
         let Bounds { min, max, .. } = self.kept.bounds.under_lock();
         let earlier = self.append_offsets.take().unwrap_or(min..=max);
         self.append_offsets = Some(min.min(*earlier.start())..=max.max(*earlier.end()));
     }
 
     /// Whether a write with this offset is an append. Waits for the earlier requests of its system call.
-    pub fn admit_append(&self, offset: u64, route: Route, stall: &mut Stall, now: Instant) -> Next<bool> {
+    pub(crate) fn admit_append(&self, offset: u64, route: Route, stall: &mut Stall, now: Instant) -> Next<bool> {
         let offsets = self.append_offsets.clone().unwrap_or(0..=u64::MAX);
         if route == Route::Direct && self.transfers.is_writing_before(offset) {
             return poll(now);

@@ -43,7 +43,7 @@ impl Pages {
     }
 
     /// The last server has answered this append, which may be blocked.
-    pub fn inherit_append(&mut self, range: Range<u64>) {
+    pub(crate) fn inherit_append(&mut self, range: Range<u64>) {
         self.kept.bounds.expect_raise(0, range.end, true);
         // The file may have been truncated since, so the return of that call proves no size.
         self.kept.bounds.miss_reply();
@@ -56,7 +56,7 @@ impl Pages {
         is_quiet && self.is_attached() && self.kept.bounds.pending_raise().is_some_and(|size| size > known.size)
     }
 
-    pub fn has_blocked_write(&self, known: Known) -> bool {
+    pub(crate) fn has_blocked_write(&self, known: Known) -> bool {
         let has_stalled = self.answered_write.as_ref().is_some_and(|write| write.stall.total() > BLOCKED_AFTER);
         has_stalled && self.expects_raise(known)
     }

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 impl Pages {
     /// The next step towards pages with the bytes that were known at the first call. None: the kernel has no others.
-    pub fn drop_stale<T>(&mut self, goal: &mut RefreshGoal, known: Known, now: Instant) -> Option<Next<T>> {
+    pub(crate) fn drop_stale<T>(&mut self, goal: &mut RefreshGoal, known: Known, now: Instant) -> Option<Next<T>> {
         let version = *goal.version.get_or_insert(known.own_since);
         let invalidations = *goal.first_drop.get_or_insert(self.invalidations);
         // A loss of `--writeback` sets the version back, and the last close the count of invalidations.
@@ -59,7 +59,7 @@ impl Pages {
     }
 
     /// The kernel has finished the running notification.
-    pub fn end_step(&mut self, now: Instant) {
+    pub(crate) fn end_step(&mut self, now: Instant) {
         let Some(RunningStep { step, known, invalidations, fills }) = self.running.take() else { return };
         if step != Step::Drop {
             return self.kept.bounds.end_store();

@@ -17,7 +17,7 @@ pub enum Delivery {
 
 impl Pages {
     /// The kernel gets attributes of a file that is not open, so no program can see its pages change.
-    pub fn show_closed(&mut self, attr: Known) {
+    pub(crate) fn show_closed(&mut self, attr: Known) {
         let kept = &mut self.kept;
         if kept.newest == 0 && kept.bounds.reply.is_none() {
             kept.bounds = Bounds::exactly(attr.size);
@@ -28,7 +28,7 @@ impl Pages {
     }
 
     /// The kernel takes the size in the reply to a create, before any program can use the file.
-    pub fn show_created(&mut self, attr: Known) {
+    pub(crate) fn show_created(&mut self, attr: Known) {
         if self.handles == 0 {
             self.kept.bounds = Bounds::exactly(attr.size);
             self.kept.newest = attr.version;
@@ -48,7 +48,7 @@ impl Pages {
     }
 
     /// The size for the reply to a link, or to a setattr that does not truncate: the one that the kernel has.
-    pub fn repeat_size(&mut self, thread: u32, attr: Known, now: Instant) -> Next<u64> {
+    pub(crate) fn repeat_size(&mut self, thread: u32, attr: Known, now: Instant) -> Next<u64> {
         if self.handles == 0 {
             return Next::Done(self.truncated(thread, attr, attr));
         }
@@ -66,7 +66,7 @@ impl Pages {
     }
 
     /// The size for the reply to a truncation.
-    pub fn truncated(&mut self, thread: u32, attr: Known, known: Known) -> u64 {
+    pub(crate) fn truncated(&mut self, thread: u32, attr: Known, known: Known) -> u64 {
         if self.handles == 0 || self.kept.version < attr.version {
             self.size = if self.handles == 0 { attr.size } else { attr.size.min(known.size) };
             self.kept.newest = self.kept.newest.max(attr.version);

@@ -103,26 +103,26 @@ impl AgentCalls {
 impl Pages {
     // ---- the descriptor ----------------------------------------------------------------------------------------
 
-    pub fn end_attach(&mut self, result: Result<(), AgentError>, now: Instant) {
+    pub(crate) fn end_attach(&mut self, result: Result<(), AgentError>, now: Instant) {
         self.agent.attachment = Attachment::Attached;
         self.agent.note_result(result, now);
     }
 
-    pub fn is_attaching(&self) -> bool {
+    pub(crate) fn is_attaching(&self) -> bool {
         self.agent.attachment == Attachment::Attaching
     }
 
-    pub fn is_attached(&self) -> bool {
+    pub(crate) fn is_attached(&self) -> bool {
         self.handles > 0 && self.agent.attachment == Attachment::Attached
     }
 
     /// Whether the agent makes calls on the file, or will soon.
-    pub fn occupies_agent(&self) -> bool {
+    pub(crate) fn occupies_agent(&self) -> bool {
         self.agent.is_busy() || (self.is_attached() && self.kept.bounds.max > self.size)
     }
 
     /// The descriptor would keep the mount busy. Returns whether it is gone.
-    pub fn detach_if_idle(&mut self) -> bool {
+    pub(crate) fn detach_if_idle(&mut self) -> bool {
         if self.is_attached() && !self.agent.is_busy() && !self.transfers.holds_fills() {
             self.agent.attachment = Attachment::Detached;
         }
@@ -130,7 +130,7 @@ impl Pages {
     }
 
     /// The kernel has this size now.
-    pub fn observe(&mut self, size: Result<u64, AgentError>, now: Instant) {
+    pub(crate) fn observe(&mut self, size: Result<u64, AgentError>, now: Instant) {
         let Ok(size) = size else { return self.agent.note_result(size.map(drop), now) };
         // With O_DIRECT, `generic_file_direct_write` raises the size again after it has waited for pages.
         self.kept.bounds.observe(size, self.paged_writers == 0);
@@ -143,13 +143,13 @@ impl Pages {
 
     // ---- the inode's lock --------------------------------------------------------------------------------------
 
-    pub fn hold_lock(&mut self, holder: LockHolder) {
+    pub(crate) fn hold_lock(&mut self, holder: LockHolder) {
         self.confirm_all_replies();
         self.kept.lock_holder = Some(holder);
     }
 
     /// Done when the holder may get its reply.
-    pub fn release_lock(&mut self, holder: LockHolder) -> Next<()> {
+    pub(crate) fn release_lock(&mut self, holder: LockHolder) -> Next<()> {
         if self.agent.is_lowering() {
             return Next::Wait(None);
         }
@@ -158,11 +158,11 @@ impl Pages {
     }
 
     /// Whether the agent waits for the lock. Its holder may be a request that waits for the agent.
-    pub fn waits_for_lock(&self) -> bool {
+    pub(crate) fn waits_for_lock(&self) -> bool {
         self.agent.is_locking && self.kept.lock_holder.is_none()
     }
 
-    pub fn end_lock(&mut self, result: Result<(), AgentError>, now: Instant) {
+    pub(crate) fn end_lock(&mut self, result: Result<(), AgentError>, now: Instant) {
         self.agent.is_locking = false;
         self.agent.note_result(result, now);
     }
@@ -179,12 +179,12 @@ impl Pages {
     // ---- lowering ----------------------------------------------------------------------------------------------
 
     /// Whether the kernel may take the file for longer than it is.
-    pub fn may_be_long(&self, known: Known) -> bool {
+    pub(crate) fn may_be_long(&self, known: Known) -> bool {
         self.kept.bounds.max > known.size
     }
 
     /// Whether the agent has failed to lower a size that may be too large.
-    pub fn stays_long(&self) -> bool {
+    pub(crate) fn stays_long(&self) -> bool {
         self.kept.bounds.max > self.size && matches!(self.agent.attachment, Attachment::Lost { .. })
     }
 
@@ -227,7 +227,7 @@ impl Pages {
     }
 
     /// The size for the reply to the agent's stat(2). None: the kernel must ignore that reply.
-    pub fn reply_to_agent(&mut self, process: u32, known: Known) -> Option<u64> {
+    pub(crate) fn reply_to_agent(&mut self, process: u32, known: Known) -> Option<u64> {
         let is_allowed = self.may_lower(known) || self.has_blocked_write(known);
         let lowers = self.is_attached() && self.may_be_long(known) && is_allowed;
         let lowering = self.agent.lowerings.iter_mut().find(|lowering| lowering.process.is_none())?;
@@ -238,12 +238,12 @@ impl Pages {
     }
 
     /// An agent of the last server may still be clearing pages. Returns the argument for `end_lowering`.
-    pub fn inherit_lowering(&mut self, process: u32) -> u64 {
+    pub(crate) fn inherit_lowering(&mut self, process: u32) -> u64 {
         self.agent.add_lowering(Some(process), true)
     }
 
     /// The agent's stat(2) has returned. Gives its process.
-    pub fn end_lowering(&mut self, id: u64, result: Result<(), AgentError>, now: Instant) -> Option<u32> {
+    pub(crate) fn end_lowering(&mut self, id: u64, result: Result<(), AgentError>, now: Instant) -> Option<u32> {
         let agent = &mut self.agent;
         let lowering = agent.lowerings.extract_if(.., |lowering| lowering.id == id).next()?;
         agent.ignored_count = if lowering.is_observed { 0 } else { agent.ignored_count + 1 };

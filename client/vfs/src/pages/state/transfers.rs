@@ -189,7 +189,7 @@ impl Pages {
 
     // ---- fills -------------------------------------------------------------------------------------------------
 
-    pub fn begin_fill(&mut self, fill: &Fill) {
+    pub(crate) fn begin_fill(&mut self, fill: &Fill) {
         self.is_drop_unconfirmed = false;
         if planted(Bug::VersionSetBack) && self.transfers.fills.is_empty() {
             self.kept.version = 1;
@@ -206,24 +206,24 @@ impl Pages {
         open_fills.push(fill.range.clone());
     }
 
-    pub fn end_fill(&mut self, fill: &Fill) {
+    pub(crate) fn end_fill(&mut self, fill: &Fill) {
         self.answered_write.iter_mut().for_each(|write| write.end_fill(fill));
         remove(&mut self.transfers.held_fills, &fill.range);
         remove(&mut self.transfers.open_fills, &fill.range);
     }
 
-    pub fn is_filling(&self, range: &Range<u64>) -> bool {
+    pub(crate) fn is_filling(&self, range: &Range<u64>) -> bool {
         self.transfers.open_fills.iter().any(|fill| overlap(fill, range).is_some())
     }
 
     /// The fills that have pages in the range, and may be waiting for the store.
-    pub fn running_fills(&self, range: &Range<u64>) -> Vec<Range<u64>> {
+    pub(crate) fn running_fills(&self, range: &Range<u64>) -> Vec<Range<u64>> {
         let Transfers { open_fills, held_fills, .. } = &self.transfers;
         open_fills.iter().filter(|fill| overlap(fill, range).is_some() && !held_fills.contains(fill)).cloned().collect()
     }
 
     /// The bytes for a fill stop at `end`, and the kernel will put zeros behind them. Those must lie behind its size.
-    pub fn hold_short_fill(
+    pub(crate) fn hold_short_fill(
         &mut self,
         fill: &Fill,
         end: u64,
@@ -259,41 +259,41 @@ impl Pages {
         Next::Done(verdict)
     }
 
-    pub fn holds_fills(&self) -> bool {
+    pub(crate) fn holds_fills(&self) -> bool {
         self.transfers.holds_fills()
     }
 
-    pub fn holds_count(&self) -> u64 {
+    pub(crate) fn holds_count(&self) -> u64 {
         self.transfers.holds_count
     }
 
     /// Whether a write or a resize may hold the inode's lock: it has a request, or may wait for a page.
-    pub fn may_have_active_writer(&self) -> bool {
+    pub(crate) fn may_have_active_writer(&self) -> bool {
         self.transfers.is_writing() || self.kept.resizes > 0 || self.is_filling(&WHOLE)
     }
 
     /// The reply to an asynchronous read makes the kernel ignore the agent's. No request says whether a read is one.
-    pub fn end_direct_read(&self, now: Instant) -> Next<()> {
+    pub(crate) fn end_direct_read(&self, now: Instant) -> Next<()> {
         if self.agent.needs_quiet() { poll(now) } else { Next::Done(()) }
     }
 
     // ---- writes of mappings ------------------------------------------------------------------------------------
 
     /// Whether the write-back may come from an munmap(2).
-    pub fn begin_write_back(&mut self, offset: u64, is_one_page: bool, now: Instant) -> bool {
+    pub(crate) fn begin_write_back(&mut self, offset: u64, is_one_page: bool, now: Instant) -> bool {
         let Transfers { written_back, lone_pages, .. } = &mut self.transfers;
         let follows = written_back.take().is_some_and(|(at, end)| now < at + SERIES_PAUSE_MAX && offset >= end);
         *lone_pages = if follows && is_one_page { lone_pages.saturating_add(1) } else { 0 };
         *lone_pages < LONE_PAGES_MAX
     }
 
-    pub fn end_write_back(&mut self, end: u64, now: Instant) {
+    pub(crate) fn end_write_back(&mut self, end: u64, now: Instant) {
         self.transfers.written_back = Some((now, end));
     }
 
     // ---- other writes ------------------------------------------------------------------------------------------
 
-    pub fn begin_write(&mut self, write: &Write) {
+    pub(crate) fn begin_write(&mut self, write: &Write) {
         self.is_drop_unconfirmed = false;
         self.confirm_open(write.fh);
         self.kept.bounds.confirm_set();
@@ -302,13 +302,13 @@ impl Pages {
         self.transfers.open_writes.push(write.range.clone());
     }
 
-    pub fn end_write(&mut self, write: &Write) {
+    pub(crate) fn end_write(&mut self, write: &Write) {
         remove(&mut self.transfers.open_writes, &write.range);
     }
 
     /// `data` has the bytes, at `place`. Gives the pages that must go before the reply.
     /// `is_repeated`: an earlier process of the mount has seen the request, and perhaps fills.
-    pub fn stale_after_write(&mut self, write: &Write, place: u64, is_repeated: bool) -> Next<StalePages> {
+    pub(crate) fn stale_after_write(&mut self, write: &Write, place: u64, is_repeated: bool) -> Next<StalePages> {
         if write.route == Route::Direct && self.agent.is_lowering() {
             return Next::Wait(None);
         }
@@ -340,7 +340,7 @@ impl Pages {
     }
 
     /// The parts of a range to drop. A drop would wait for the pages of held fills, and those may wait for the write.
-    pub fn begin_range_drops(&mut self, range: &Range<u64>) -> Vec<Range<u64>> {
+    pub(crate) fn begin_range_drops(&mut self, range: &Range<u64>) -> Vec<Range<u64>> {
         let mut parts = vec![range.clone()];
         for held in &self.transfers.held_fills {
             let around = |part: Range<u64>| [part.start..part.end.min(held.start), part.start.max(held.end)..part.end];
@@ -350,7 +350,7 @@ impl Pages {
         parts
     }
 
-    pub fn end_range_drops(&mut self) {
+    pub(crate) fn end_range_drops(&mut self) {
         self.transfers.range_drops = self.transfers.range_drops.saturating_sub(1);
     }
 
