@@ -83,7 +83,7 @@ impl<M: MetaApi> Writer<M> {
         }
     }
 
-    /// Takes the bytes that fit, and returns where they are. `session`: the one in which the fence has allowed the write.
+    /// Takes the bytes that fit, and returns where they are. `session`: the one in which the fence has allowed it.
     ///
     /// # Errors
     /// EFBIG, EPERM, ENOSPC, EDQUOT. EIO: the file has lost data.
@@ -104,9 +104,8 @@ impl<M: MetaApi> Writer<M> {
         if let Some(writer) = unprivileged
             && let Some((mode, gid)) = self.inodes.set_id(handle.ino)
         {
-            self.attributes
-                .drop_set_id(cx, writer, &mut pb::Attr { ino: handle.ino, mode, gid, ..pb::Attr::default() })
-                .await?;
+            let mut attr = pb::Attr { ino: handle.ino, mode, gid, ..pb::Attr::default() };
+            self.attributes.drop_set_id(cx, writer, &mut attr).await?;
         }
         let (fits, _arriving) = if thread.is_some() { self.room_for(handle, start, len).await? } else { (len, None) };
         data.truncate(fits as usize);
@@ -141,10 +140,8 @@ impl<M: MetaApi> Writer<M> {
             return Ok(());
         }
         self.hear_losses();
-        self.data
-            .flusher
-            .flush_handle(&handle.file, if lock == Some(Mode::Exclusive) { Unsaved::Goes } else { unsaved })
-            .await?;
+        let unsaved = if lock == Some(Mode::Exclusive) { Unsaved::Goes } else { unsaved };
+        self.data.flusher.flush_handle(&handle.file, unsaved).await?;
         self.note_saved(handle.ino);
         Ok(())
     }

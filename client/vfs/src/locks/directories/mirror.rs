@@ -29,7 +29,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
         }
     }
 
-    /// Takes over the directories of an earlier process of the mount. Call it after `LockTable::resume`.
+    /// Takes over the directories of an earlier process of the mount. Call it after `Locks::resume`.
     pub(crate) fn resume(&self, locks: &Locks<M>, found: &Found) {
         if self.meta.is_frozen() {
             return;

@@ -141,7 +141,7 @@ impl<M: MetaApi> Fence<M> {
         self.needs_scan.notify_one();
     }
 
-    /// Takes over the lost locks of an earlier process of the mount. Call it after `LockTable::resume`.
+    /// Takes over the lost locks of an earlier process of the mount. Call it after `Locks::resume`.
     pub(crate) fn resume(&self, found: &Found) {
         for ((ino, owner), noted) in found.all::<HeldLocks>() {
             self.has_locked.store(true, SeqCst);
@@ -215,8 +215,10 @@ impl<M: MetaApi> Fence<M> {
         let losses = self.meta.losses();
         loop {
             let session = self.meta.session();
-            let change =
-                async { self.meta.mutate_in(cx.mutation(self.pass_fence(cx, origin).await?), creds, op.clone()).await };
+            let change = async {
+                let allowed_in = self.pass_fence(cx, origin).await?;
+                self.meta.mutate_in(cx.mutation(allowed_in), creds, op.clone()).await
+            };
             match change.await {
                 // It may depend on steps of `--writeback` that were lost with the session.
                 Err(ClientError::SessionLost) if self.meta.losses() == losses => {}

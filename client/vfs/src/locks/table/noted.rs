@@ -1,4 +1,4 @@
-//! LockTable in the notes. The cluster has the locks, and they stay with the session. The next process of the mount must
+//! Locks in the notes. The cluster has the locks, and they stay with the session. The next process of the mount must
 //! know whose close ends which of them, and which ones this process has granted by itself.
 //!
 //! Invariant: an owner is noted before its request is sent, and stays noted until the cluster has dropped its locks.

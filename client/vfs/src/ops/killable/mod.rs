@@ -74,10 +74,11 @@ impl<M: MetaApi> Killable<M> {
     /// EIO: the caller was killed, so its change never begins.
     fn wait_for_earlier(&self) -> BoxFuture<'_, Result<(), ClientError>> {
         Box::pin(async {
+            let changes = matches!(self.footprint.kind, Kind::ChangesInode);
             tokio::select! {
                 biased;
                 () = self.earlier.ended() => Ok(()),
-                () = self.state.context().killed(), if matches!(self.footprint.kind, Kind::ChangesInode) => Err(FsErrno::Io.into()),
+                () = self.state.context().killed(), if changes => Err(FsErrno::Io.into()),
             }
         })
     }
