@@ -105,7 +105,7 @@ fn a_spare_lets_a_mount_outlive_its_keeper() {
     write_alone(mount.path("f"), b"old".to_vec());
     let program = Locker::new(&[&mount.path("f")]);
     program.flock(libc::LOCK_EX).expect("locks");
-    let spare = Remote::connect(&mount.dir).expect("a keeper").expect("of this version").spare().expect("lends");
+    let spare = Remote::connect(&mount.dir).expect("a keeper").spare().expect("lends");
     mount.remount(&[]).ok("remount");
     let socket = process::scratch_dir("spare").join("s");
     let listener = UnixListener::bind(&socket).expect("listens");
@@ -135,7 +135,7 @@ fn a_spare_lets_a_mount_outlive_its_keeper() {
 fn a_keeper_that_leaves_has_sent_what_writeback_has_answered() {
     let (_cluster, meta) = volume();
     let (mount, other) = (Mount::start_lasting(&meta, &["--writeback"]), Mount::start(&meta));
-    let keeper = || Remote::connect(&mount.dir).expect("a keeper").expect("of this version");
+    let keeper = || Remote::connect(&mount.dir).expect("a keeper");
     let (spare, socket) = (keeper().spare().expect("lends"), process::scratch_dir("spare").join("s"));
     let listener = UnixListener::bind(&socket).expect("listens");
     fs::create_dir(mount.path("d")).expect("makes");

@@ -20,11 +20,11 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// None: the mount has ended, or cannot be taken over, as before Linux 6.9.
 pub fn spare_of(entry: &Entry) -> Option<Spare> {
-    Remote::connect(&entry.mount_point()).ok()??.spare().ok()
+    Remote::connect(&entry.mount_point()).ok()?.spare().ok()
 }
 
 fn end_keeper(entry: &Entry, spare: &Spare) -> Result<(), ClientError> {
-    Remote::connect(&entry.mount_point())?.map_or(Ok(()), |keeper| keeper.leave(spare))
+    Remote::connect(&entry.mount_point())?.leave(spare)
 }
 
 /// Leaves a mount to the next pod. False: it still runs here. `stopped`: when this pod was told to end.

@@ -36,25 +36,22 @@ fn hear(channel: &Channel, wanted: Kind, deadline: Duration) -> Result<(Word, He
 }
 
 impl Remote {
-    /// None: the mount has a version before 0.3, and so has no keeper.
-    ///
     /// # Errors
     /// The directory is no mount, or its keeper cannot be reached.
-    pub fn connect(dir: &Path) -> Result<Option<Remote>, ClientError> {
+    pub fn connect(dir: &Path) -> Result<Remote, ClientError> {
         let (shown, dir, table) = (dir.display(), table::resolve(dir)?, table::read()?);
         let entry = table::find(&table, &dir).filter(|entry| entry.is_holdfast());
         let entry = entry.ok_or_else(|| ClientError::Failed(format!("{shown} is not a holdfast mount")))?;
         if let Some((stream, _)) = verdict::connect(KIND, entry.device, entry.owner) {
-            return Ok(Some(Remote { channel: Channel(stream), dir }));
+            return Ok(Remote { channel: Channel(stream), dir });
         }
         let errno = ask::within(MOUNT_DEADLINE, move || {
             let asked = control::ask_mount(&dir, control::KEEPER_XATTR);
             Ok(asked.err().and_then(|error| error.raw_os_error()).unwrap_or(0).to_string())
         });
         let why = match errno.and_then(|errno| errno.parse().ok()) {
-            // Root may not use the mount of a user, and a keeper would have answered.
-            Some(libc::EOPNOTSUPP | libc::ENODATA | libc::EACCES) => return Ok(None),
-            Some(0) => "its keeper cannot be reached: run this in the network namespace of the mount",
+            // Root may not use the mount of a user.
+            Some(0 | libc::EACCES) => "its keeper cannot be reached: run this in the network namespace of the mount",
             Some(_) => "it has ended: mount it again",
             None => "it does not answer",
         };

@@ -40,10 +40,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         args.changes.places().split_last().ok_or(ClientError::Usage("the directory is missing".into()))?;
     let meta = meta.first().map(|meta| MetaUrl::from_arg_or_env(Some(&meta.to_string_lossy()))).transpose()?;
     let shown = Path::new(dir).display();
-    let Some(remote) = Remote::connect(dir.as_ref())? else {
-        let advice = "unmount it and mount it again";
-        return Err(ClientError::Failed(format!("{shown} cannot be handed over, because no keeper answers: {advice}")));
-    };
+    let remote = Remote::connect(dir.as_ref())?;
     let failed = |error| match error {
         ClientError::Usage(why) => ClientError::Usage(format!("cannot remount {shown}: {why}")),
         error => ClientError::Failed(format!("cannot remount {shown}: {error}")),
