@@ -49,18 +49,7 @@ fn fill_handles(notes: &Notes, n: u64) {
         let (writes, appends, bypasses_pages) = (yes, yes, yes);
         edit.put(
             key,
-            &kinds::Handle {
-                ino,
-                uid,
-                gid,
-                writes,
-                appends,
-                bypasses_pages,
-                losses,
-                attached_session,
-                parent,
-                syncs: false,
-            },
+            &kinds::Handle { ino, uid, gid, writes, appends, bypasses_pages, attached_session, parent, syncs: false },
         );
         edit.put(key, &kinds::Dir { ino, keeps_atime: yes, losses });
         edit.put(key, &kinds::Internal { text: Some(bytes.clone()) });

@@ -17,7 +17,6 @@ use holdfast_notes::{Edit, Found, Key, Parcel};
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::{FsErrno, pb};
 use prost::Message;
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -34,11 +33,10 @@ fn died() -> ClientError {
     ClientError::Failed("written data has died with a process of the mount".into())
 }
 
-/// `is_unheard`: a handle that writes has not reported the loss. In version 0.3, the others have gone on.
-fn loss_of(note: &kinds::File, is_unheard: bool) -> Option<ClientError> {
+fn loss_of(note: &kinds::File) -> Option<ClientError> {
     let refusal = FsErrno::from_number(note.errno).filter(|errno| *errno != FsErrno::Io).map(ClientError::Refused);
     let failure = || ClientError::Failed("an earlier process of this mount has lost data".into());
-    (note.losses > 0 && (note.is_untold || is_unheard)).then(|| refusal.unwrap_or_else(failure))
+    (note.losses > 0 && note.is_untold).then(|| refusal.unwrap_or_else(failure))
 }
 
 impl<M: MetaApi> Data<M> {
@@ -76,11 +74,6 @@ impl<M: MetaApi> Data<M> {
         self.writer.slice_ids().resume(found);
         losses.resume(found);
         self.uploader.set_recovering(parcel.is_none());
-        let has_not_heard = |handle: &kinds::Handle| {
-            handle.writes && found.get::<kinds::File>((handle.ino, 0)).is_some_and(|file| handle.losses < file.losses)
-        };
-        let handles = found.all().map(|(_, handle)| handle);
-        let unheard: HashSet<u64> = handles.filter(has_not_heard).map(|handle| handle.ino).collect();
         let mut damaged = Vec::new();
         for ((ino, _), noted) in found.all::<kinds::File>() {
             // The notes of what is taken over replace them.
@@ -106,7 +99,7 @@ impl<M: MetaApi> Data<M> {
             let left = self.left(ino, found, parcel).filter(|_| commit != Some(None));
             let has_died = left.is_none() && noted.is_dirty && !(noted.is_in_commit && matches!(commit, Some(Some(_))));
             let has_died = has_died && !planted(Bug::SilentDeath);
-            let loss = loss_of(&noted, unheard.contains(&ino)).or_else(|| has_died.then(died));
+            let loss = loss_of(&noted).or_else(|| has_died.then(died));
             if has_died {
                 tracing::error!(ino, "written data has died with the last process: the file fails until it is closed");
                 losses.record_death(ino);

@@ -267,10 +267,7 @@ pub struct Handle {
     pub appends: bool,
     #[prost(bool, tag = 6)]
     pub bypasses_pages: bool,
-    /// Only of version 0.3: losses of the file that it has reported to an fsync.
-    #[prost(uint64, tag = 7)]
-    pub losses: u64,
-    // Tags 8 and 10 are retired.
+    // Tags 7, 8 and 10 are retired.
     #[prost(uint64, tag = 9)]
     pub attached_session: u64,
     #[prost(uint64, tag = 11)]

@@ -115,7 +115,6 @@ impl FileHandle {
             appends: self.appends,
             syncs: self.syncs,
             bypasses_pages: self.bypasses_pages,
-            losses: 0,
             attached_session: self.attached_session.load(Ordering::Relaxed),
             parent: self.file.dir(),
         }
