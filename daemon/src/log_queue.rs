@@ -43,7 +43,6 @@ thread_local! {
 
 /// How a line is treated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LineKind {
     /// One of very many, such as a line of the access log. Its caller does not wait at all.
     Bulk,
@@ -133,7 +132,6 @@ impl State {
 }
 
 /// The queue of one log. Its thread starts with the first line, and never ends.
-#[non_exhaustive]
 pub struct LogQueue {
     /// Names the log in the report of dropped lines.
     name: String,

@@ -18,7 +18,6 @@ static LOWERED: AtomicU64 = AtomicU64::new(u64::MAX);
 
 /// A limit of memory, and how much of it is taken. The page cache does not count, because the kernel can free it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Usage {
     pub used_bytes: u64,
     pub limit_bytes: u64,

@@ -2,7 +2,6 @@
 
 /// Why a node cannot do its work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Sickness {
     DiskWritesHang,
     DiskReadsHang,

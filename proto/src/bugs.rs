@@ -3,7 +3,6 @@
 
 /// A bug that real filesystems have had. New ones go to the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Bug {
     /// metad: the log is not synced before it is acknowledged.
     NoFsync,

@@ -2,7 +2,6 @@
 
 /// A rule, record or operation that a cluster has only from some level on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Feature {
     /// Sessions own directories, and their mounts work ahead of the cluster.
     Owners,

@@ -112,11 +112,10 @@ pub fn import<'a>(
     config: MetaConfig,
     name: &'a str,
     options: &'a import::Options,
-    extras: &'a import::Extras,
     operator: &'a dyn Operator,
     interruption: Interruption<'a>,
 ) -> Work<'a, import::Report> {
-    Box::pin(import::import(config, name, options, extras, operator, interruption))
+    Box::pin(import::import(config, name, options, operator, interruption))
 }
 
 pub fn copy_imported<'a>(

@@ -3,7 +3,6 @@
 macro_rules! kinds {
     ($($name:ident = $code:literal,)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum Kind {
             $($name,)*
         }

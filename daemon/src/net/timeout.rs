@@ -10,7 +10,6 @@ const EXTENSION_MAX: u32 = 10;
 
 /// Why the wait has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Elapsed {
     /// The other side had its time.
     Silent,

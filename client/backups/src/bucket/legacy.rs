@@ -13,7 +13,6 @@ use url::Url;
 const DOMAINS: [&str; 2] = [".aliyuncs.com", ".myqcloud.com"];
 
 /// How versions up to 0.6 read a typed URL.
-#[non_exhaustive]
 pub struct LegacyUrl {
     /// The URL that they recorded.
     pub recorded: String,

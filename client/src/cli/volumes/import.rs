@@ -8,7 +8,7 @@ use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, block_on, flags, print_line, size};
 use holdfast_admin::boxed;
 use holdfast_admin::import::keys::{Pattern, Patterns};
-use holdfast_admin::import::{Extras, Options, Report, copy, moved, sources};
+use holdfast_admin::import::{Forced, Options, Report, copy, moved, sources};
 use holdfast_admin::storage::names;
 use holdfast_common::error::ClientError;
 use holdfast_flags::mount_point;
@@ -93,13 +93,11 @@ pub struct Args {
 }
 
 impl Args {
-    fn extras(&self) -> Extras {
-        let mut extras = Extras::default();
-        extras.metadata = self.metadata;
-        extras.forces_owner = self.owner.is_some() && !self.metadata;
-        extras.forces_file_mode = self.mode.is_some() && !self.metadata;
-        extras.forces_dir_mode = self.dir_mode.is_some() && !self.metadata;
-        extras
+    fn forced(&self) -> Forced {
+        if self.metadata {
+            return Forced::default();
+        }
+        Forced { owner: self.owner.is_some(), file_mode: self.mode.is_some(), dir_mode: self.dir_mode.is_some() }
     }
 }
 
@@ -119,7 +117,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     if directory.contains("://") {
         return Err(ClientError::Usage("name the directory of the volume behind META, e.g. /datasets".to_owned()));
     }
-    let extras = args.extras();
+    let forced = args.forced();
     let (url, config) = ClusterFlags { meta, tls: args.tls }.load()?;
     mount_point::warn_if_on_mount(directory.as_ref());
     let (name, directory, dry_run) = (url.volume()?, directory.to_owned(), args.dry_run);
@@ -146,8 +144,10 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let Owner { uid, gid } = args.owner.unwrap_or_else(Owner::of_this_process);
     let (file_mode, dir_mode, delete) = (args.mode.unwrap_or(0o644), args.dir_mode.unwrap_or(0o755), args.delete);
     let patterns = Patterns { include: args.include, exclude: args.exclude };
-    let options = Options { directory, bucket, owner: (uid, gid), file_mode, dir_mode, patterns, delete, dry_run };
-    let report = block_on(boxed::import(config, name, &options, &extras, &Terminal, Box::pin(interruption())))?;
+    let (owner, metadata) = ((uid, gid), args.metadata);
+    let options =
+        Options { directory, bucket, owner, file_mode, dir_mode, patterns, delete, dry_run, metadata, forced };
+    let report = block_on(boxed::import(config, name, &options, &Terminal, Box::pin(interruption())))?;
     let Report { new, changed, unchanged, removed, kept, skipped, bytes } = report;
     print_line(&format!(
         "{}{new} new, {changed} changed ({} together), {unchanged} unchanged, {removed} removed, {kept} kept, \

@@ -61,7 +61,7 @@ struct KeyFlags {
     /// For an encrypted volume of JuiceFS: its RSA key (PEM), with the passphrase in $JFS_RSA_PASSPHRASE; needs openssl
     #[arg(long, value_name = "FILE")]
     encrypt_rsa_key: Option<PathBuf>,
-    /// With --encrypt-rsa-key: file with the key that mounts need from then on, made by `holdfast cert sealing-key`
+    /// File with the key of an encrypted volume. With --encrypt-rsa-key: a new one, of `holdfast cert sealing-key`
     #[arg(long, value_name = "FILE", env = KEY_VARIABLE)]
     encrypt_key: Option<PathBuf>,
 }

@@ -54,7 +54,6 @@ use tonic::Streaming;
 use unfinished::Bucket;
 
 /// A backup in a list.
-#[non_exhaustive]
 pub struct Listed {
     pub backup: Backup,
     /// The hosts whose readers hold it.

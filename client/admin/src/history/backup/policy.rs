@@ -14,7 +14,6 @@ pub(crate) const FORGOTTEN: u32 = 0;
 
 /// The settings that `configure` changes. None leaves a number as it is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Change {
     pub hourly: Option<u32>,
     pub daily: Option<u32>,

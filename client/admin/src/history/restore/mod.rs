@@ -43,7 +43,6 @@ use std::sync::Arc;
 
 /// What to restore, and how.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Request {
     /// Where the backups and the objects are. None: the cluster has the volume, and knows it.
     pub bucket: Option<BucketOptions>,

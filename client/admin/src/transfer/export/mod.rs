@@ -35,7 +35,6 @@ const LARGE_FILES_MAX: usize = 4;
 
 /// What to export, and where to.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Request {
     /// In the volume.
     pub directory: String,

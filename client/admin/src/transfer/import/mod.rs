@@ -53,19 +53,18 @@ pub struct Options {
     pub delete: bool,
     /// Change nothing, and tell what would change.
     pub dry_run: bool,
-}
-
-/// Further options of an import.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Extras {
     /// Take modes, owners, times and symbolic links from the user metadata of objects. It costs a request for each.
     /// Without this, it is done if some of the first objects have such metadata.
     pub metadata: bool,
-    /// These options count also if the source has an owner or a mode.
-    pub forces_owner: bool,
-    pub forces_file_mode: bool,
-    pub forces_dir_mode: bool,
+    pub forced: Forced,
+}
+
+/// The options that count also if the source has an owner or a mode.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Forced {
+    pub owner: bool,
+    pub file_mode: bool,
+    pub dir_mode: bool,
 }
 
 /// Numbers of objects, without folder markers.
@@ -109,18 +108,13 @@ pub async fn import(
     config: MetaConfig,
     name: &str,
     options: &Options,
-    extras: &Extras,
     operator: &dyn Operator,
     interruption: impl Future<Output = ClientError>,
 ) -> Result<Report, ClientError> {
-    in_session(config, name, interruption, async |tree| run(tree, (options, extras), operator).await).await
+    in_session(config, name, interruption, async |tree| run(tree, options, operator).await).await
 }
 
-async fn run(
-    tree: &Tree,
-    (options, extras): (&Options, &Extras),
-    operator: &dyn Operator,
-) -> Result<Report, ClientError> {
+async fn run(tree: &Tree, options: &Options, operator: &dyn Operator) -> Result<Report, ClientError> {
     let chosen = sources::choose(tree, &options.bucket, operator).await?;
     let watched = Watched::new(chosen.open()?);
     overlap::refuse_by_name(tree, &chosen.told).await?;
@@ -131,8 +125,8 @@ async fn run(
         found => Some(found.map_err(|error| of_directory(&options.directory, error))?),
     };
     let reads_metadata =
-        watched.source.is_bucket() && (extras.metadata || metadata::is_in_samples(&watched, &first).await);
-    let policy = Policy::new(tree, &watched, top, options, extras).await?;
+        watched.source.is_bucket() && (options.metadata || metadata::is_in_samples(&watched, &first).await);
+    let policy = Policy::new(tree, &watched, top, options).await?;
     let mut run = Run::new(tree, (chosen.id(), &watched), top, (options, reads_metadata), &policy, operator);
     if options.delete {
         gone::refuse_empty_source(&run).await?;

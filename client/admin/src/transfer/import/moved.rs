@@ -10,7 +10,6 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Options {
     /// The source's URL so far.
     pub from: String,

@@ -1,7 +1,7 @@
 //! Decides which owners and modes of a source an import keeps. Nobody can read a file in the volume whom the source's
 //! directories have kept out, unless the operator has chosen the modes.
 
-use super::{Extras, Options, query};
+use super::{Forced, Options, query};
 use crate::transfer::watched::Watched;
 use crate::volume::tree::Tree;
 use holdfast_blocks::object::permissions::Permissions;
@@ -10,7 +10,7 @@ use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 
 pub struct Policy {
-    extras: Extras,
+    forced: Forced,
     /// Of the directory in the volume, if the import makes it.
     pub top: Permissions,
     /// The source's directory and those above it, as far as an existing directory in the volume is more open. The
@@ -25,24 +25,23 @@ impl Policy {
         watched: &Watched,
         top: Option<u64>,
         options: &Options,
-        extras: &Extras,
     ) -> Result<Policy, ClientError> {
         let way = watched.source.way().await?;
         let mut new = Permissions { uid: options.owner.0, gid: options.owner.1, mode: options.dir_mode };
         if let Some(source) = way.first().map(|own| own.behind(&way[1..])) {
-            if !extras.forces_owner {
+            if !options.forced.owner {
                 new = Permissions { mode: new.mode, ..source };
             }
-            if !extras.forces_dir_mode {
+            if !options.forced.dir_mode {
                 new.mode = source.mode & 0o3777;
             }
         }
         let mut gates = Vec::new();
-        if let Some(ino) = top.filter(|_| !way.is_empty() && !extras.forces_dir_mode) {
+        if let Some(ino) = top.filter(|_| !way.is_empty() && !options.forced.dir_mode) {
             let pb::Attr { uid, gid, mode, .. } = query(tree, pb::GetattrQuery { ino }).await?.attr.unwrap_or_default();
             gates = Permissions { uid, gid, mode }.stricter(way);
         }
-        Ok(Policy { extras: extras.clone(), top: new, gates })
+        Ok(Policy { forced: options.forced, top: new, gates })
     }
 
     /// What counts of the permissions of a file or folder in a directory.
@@ -58,10 +57,9 @@ impl Policy {
 
     /// What counts of the metadata of an object.
     pub fn of_object(&self, key: &[u8], mut posix: Posix) -> Posix {
-        let Extras { forces_owner, forces_file_mode, forces_dir_mode, .. } = self.extras;
-        let forces_mode = if key.ends_with(b"/") { forces_dir_mode } else { forces_file_mode };
-        posix.uid = posix.uid.filter(|_| !forces_owner);
-        posix.gid = posix.gid.filter(|_| !forces_owner);
+        let forces_mode = if key.ends_with(b"/") { self.forced.dir_mode } else { self.forced.file_mode };
+        posix.uid = posix.uid.filter(|_| !self.forced.owner);
+        posix.gid = posix.gid.filter(|_| !self.forced.owner);
         posix.mode = posix.mode.filter(|_| !forces_mode);
         posix
     }

@@ -38,7 +38,6 @@ pub(super) const PRIMARY: &str = "primary";
 
 /// How backups and replicas are checked.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct HistoryOptions {
     /// Has the keys of encrypted backups.
     pub key_file: Option<PathBuf>,
