@@ -3,6 +3,17 @@
 
 use std::fmt;
 
+/// The user and the group of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Owners {
+    pub uid: u32,
+    pub gid: u32,
+}
+
+impl Owners {
+    pub const ROOT: Owners = Owners { uid: 0, gid: 0 };
+}
+
 /// Upper halves of the numbers.
 const USERS: u64 = 0x7000_0000;
 const GROUPS: u64 = USERS + 1;

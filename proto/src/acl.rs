@@ -2,6 +2,7 @@
 //! follow the mode. Their encoding is that of Linux's extended attributes (linux/posix_acl_xattr.h).
 
 use crate::FsErrno;
+use crate::account::Owners;
 use crate::pb::{Attr, Creds, FileKind};
 use crate::xattr::mark;
 
@@ -32,7 +33,7 @@ pub fn may_access(attr: &Attr, acl: Option<&Acl>, creds: &Creds, wanted: u32) ->
         // Root may do everything, but execute only a file that somebody may execute.
         return wanted & EXECUTE == 0 || attr.mode & 0o111 != 0 || attr.kind() == FileKind::Directory;
     }
-    let owners = (attr.uid, attr.gid);
+    let owners = Owners { uid: attr.uid, gid: attr.gid };
     match acl {
         Some(acl) => acl.allows(owners, creds, wanted),
         None => Acl::of_mode(attr.mode).allows(owners, creds, wanted),
@@ -181,18 +182,18 @@ impl Acl {
         (acl, mode & !0o777 | bits)
     }
 
-    /// The check of access(2) for anybody but root. `owner` and `group` are the inode's.
-    fn allows(&self, (owner, group): (u32, u32), creds: &Creds, wanted: u32) -> bool {
+    /// The check of access(2) for anybody but root.
+    fn allows(&self, owners: Owners, creds: &Creds, wanted: u32) -> bool {
         let grants = |perm: u32| wanted & !perm & 7 == 0;
         let mask = self.perm(Tag::Mask).unwrap_or(7);
-        if creds.uid == owner {
+        if creds.uid == owners.uid {
             return self.perm(Tag::Owner).is_some_and(grants);
         }
         if let Some(perm) = self.perm(Tag::User(creds.uid)) {
             return grants(perm & mask);
         }
         let of_groups = self.0.iter().filter(|entry| match entry.tag {
-            Tag::OwningGroup => is_member(creds, group),
+            Tag::OwningGroup => is_member(creds, owners.gid),
             Tag::Group(gid) => is_member(creds, gid),
             _ => false,
         });
@@ -261,7 +262,7 @@ mod tests {
     }
 
     fn may(acl: &Acl, uid: u32, gids: &[u32], wanted: u32) -> bool {
-        acl.allows((1, 10), &Creds { uid, gid: gids[0], groups: gids[1..].to_vec() }, wanted)
+        acl.allows(Owners { uid: 1, gid: 10 }, &Creds { uid, gid: gids[0], groups: gids[1..].to_vec() }, wanted)
     }
 
     #[test]

@@ -11,7 +11,7 @@ pub fn blocks_of(offset: u32, len: u32, block_bytes: u32) -> Range<u32> {
 }
 
 /// Index of a block's checksum in a list of `count`, which belongs to a piece that begins at `slice_offset`.
-pub fn index_of(block: u32, (slice_offset, slice_len): (u32, u32), count: usize, block_bytes: u32) -> Option<usize> {
+pub fn index_of(block: u32, slice_offset: u32, slice_len: u32, count: usize, block_bytes: u32) -> Option<usize> {
     let is_whole = count == slice_len.div_ceil(block_bytes) as usize;
     let first = if is_whole { 0 } else { slice_offset / block_bytes };
     block.checked_sub(first).map(|index| index as usize).filter(|index| *index < count)
@@ -21,7 +21,7 @@ impl pb::Piece {
     /// None if the piece does not show the block.
     pub fn checksum(&self, block: u32, block_bytes: u32) -> Option<u32> {
         let list = &self.block_crc32c;
-        let index = index_of(block, (self.slice_offset, self.slice_len), list.len(), block_bytes)?;
+        let index = index_of(block, self.slice_offset, self.slice_len, list.len(), block_bytes)?;
         list.get(index).copied()
     }
 

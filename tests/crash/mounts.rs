@@ -63,11 +63,11 @@ impl World {
 
     /// Makes the mount die at `point` while it does `work`. Then ends its session.
     fn crash(&self, mount: Mount, point: Point, work: impl FnOnce(&Path) + Send + 'static) {
-        self.crash_at(mount, (point, 1), work);
+        self.crash_at(mount, point, 1, work);
     }
 
     /// The same when it gets there for the `nth` time.
-    fn crash_at(&self, mount: Mount, (point, nth): (Point, u64), work: impl FnOnce(&Path) + Send + 'static) {
+    fn crash_at(&self, mount: Mount, point: Point, nth: u64, work: impl FnOnce(&Path) + Send + 'static) {
         let (pid, trap) = (mount.pid().expect("the mount runs"), mount.trap());
         trap::set(&trap, point, nth);
         let dir = mount.dir.clone();
@@ -157,7 +157,7 @@ impl World {
         let staged = || files_below(&cache).iter().filter(|file| file.to_string_lossy().contains(".stage/")).count();
         let mount = start();
         File::create(mount.path("staged")).and_then(|file| file.sync_all()).expect("makes");
-        self.crash_at(mount, (point, BLOCKS as u64), |dir| drop(save(&dir.join("staged"), 0)));
+        self.crash_at(mount, point, BLOCKS as u64, |dir| drop(save(&dir.join("staged"), 0)));
         assert!(staged() > 0);
         let next = start();
         process::wait_for("the stage to be empty", || (staged() == 0).then_some(()));

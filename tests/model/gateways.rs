@@ -85,7 +85,7 @@ impl World {
     }
 
     /// Sends a request about a path of `real`.
-    fn ask(&mut self, by_s3: bool, (method, path): (&str, &str), args: &[&str]) {
+    fn ask(&mut self, by_s3: bool, method: &str, path: &str, args: &[&str]) {
         self.trace.push(format!("{}: {method} {path} {args:?}", if by_s3 { "S3" } else { "WebDAV" }));
         let answer = if by_s3 { &self.s3 } else { &self.dav }.ask(&format!("{method} /real/{path}"), args);
         assert!((200..=204).contains(&answer.status), "{answer:?}");
@@ -125,7 +125,7 @@ impl World {
         self.on("twin", &script);
         match client {
             0 => self.on("real", &script),
-            _ => self.ask(by_s3, (request.0, &request.1), &args.iter().map(String::as_str).collect::<Vec<_>>()),
+            _ => self.ask(by_s3, request.0, &request.1, &args.iter().map(String::as_str).collect::<Vec<_>>()),
         }
         to
     }

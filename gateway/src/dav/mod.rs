@@ -75,7 +75,8 @@ fn set_depth(head: &mut Parts) -> Result<(), Refusal> {
 async fn patch(
     handler: &DavHandler,
     view: &View,
-    (head, xml): (Parts, Bytes),
+    head: Parts,
+    xml: Bytes,
 ) -> Result<Response<dav_server::body::Body>, Refusal> {
     let times = Times::parse(&xml).ok_or((StatusCode::CONFLICT, "write a time as Sun, 06 Nov 1994 08:49:37 GMT"))?;
     let names = names_in(&head.uri)?;
@@ -184,7 +185,7 @@ impl Dav {
                 (StatusCode::BAD_REQUEST, "send up to 64 KiB and 1000 tags, in UTF-8, and declare no entities");
             let xml = xml.filter(|xml| guard::is_plain_xml(xml)).ok_or(refusal)?;
             match head.method == "PROPPATCH" {
-                true => patch(&handler, &view, (head, xml)).await?,
+                true => patch(&handler, &view, head, xml).await?,
                 false => handler.handle(Request::from_parts(head, Full::new(xml))).await,
             }
         };

@@ -115,7 +115,7 @@ impl Gateway<'_> {
             checksum_type: None,
             ..upload
         };
-        let etag = self.publish(file, (bucket_dir, &Key::parse(key)?), info).await?;
+        let etag = self.publish(file, bucket_dir, &Key::parse(key)?, info).await?;
         if let Err(error) = self.drop_upload(id).await {
             tracing::warn!(%error, "cannot remove the parts of an upload: they stay for a week");
         }

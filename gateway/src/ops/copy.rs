@@ -81,7 +81,7 @@ impl Gateway<'_> {
         let shown = checksum::fields(&sums);
         let info = ObjectInfo { etag, tags, sums, upload: None, ..if replaces { info_of!(input)? } else { info } };
         let file = self.copy_of(&source, 0..attr.size).await?;
-        let etag = self.publish(file, (bucket, &key), info).await?;
+        let etag = self.publish(file, bucket, &key, info).await?;
         let last_modified = Some(std::time::SystemTime::now().into());
         let result = CopyObjectResult { e_tag: Some(etag), last_modified, ..with_sums!(CopyObjectResult, shown) };
         Ok(CopyObjectOutput { copy_object_result: Some(result), ..CopyObjectOutput::default() })

@@ -112,7 +112,8 @@ impl Gateway<'_> {
         let etag = digested.etag();
         self.keep_part(
             file,
-            (dir, &name),
+            dir,
+            &name,
             ObjectInfo { etag: etag.clone(), sums: digested.all, ..ObjectInfo::default() },
         )
         .await?;
@@ -144,14 +145,14 @@ impl Gateway<'_> {
         let etag = object_info::tag_of(format!("{} {range:?}", source.about.etag_of(&attr).value()).as_bytes());
         let file = self.copy_of(&source, range).await?;
         let info = ObjectInfo { etag: etag.clone(), mode: Some(file.mode), ..ObjectInfo::default() };
-        self.keep_part(file, (dir, &name), info).await?;
+        self.keep_part(file, dir, &name, info).await?;
         let last_modified = Some(std::time::SystemTime::now().into());
         let result = CopyPartResult { e_tag: Some(ETag::Strong(etag)), last_modified, ..CopyPartResult::default() };
         Ok(UploadPartCopyOutput { copy_part_result: Some(result), ..UploadPartCopyOutput::default() })
     }
 
     /// Gives a part its place in the upload.
-    async fn keep_part(&self, mut file: File, (dir, name): (u64, &Bytes), info: ObjectInfo) -> S3Result<()> {
+    async fn keep_part(&self, mut file: File, dir: u64, name: &Bytes, info: ObjectInfo) -> S3Result<()> {
         file.written().await.map_err(failure)?;
         self.tree.tell(file.ino, &info).await.map_err(failure)?;
         file.rename(place(dir, name), Replaces::Anything).await.map_err(failure)

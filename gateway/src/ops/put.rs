@@ -30,7 +30,7 @@ impl Gateway<'_> {
     }
 
     /// Gives a written file its name and headers.
-    pub(super) async fn publish(&self, mut file: File, (bucket, key): (u64, &Key), info: ObjectInfo) -> S3Result<ETag> {
+    pub(super) async fn publish(&self, mut file: File, bucket: u64, key: &Key, info: ObjectInfo) -> S3Result<ETag> {
         let attr = file.written().await.map_err(failure)?;
         if key.is_dir && attr.size > 0 {
             return Err(s3_error!(InvalidArgument, "a key that ends with a slash is a directory, which has no data"));
@@ -104,7 +104,7 @@ impl Gateway<'_> {
             info.sums = checksum.to_store(&info.etag);
             headers = checksum.headers();
         }
-        let etag = self.publish(file, (bucket, &key), info).await?;
+        let etag = self.publish(file, bucket, &key, info).await?;
         // s3s would leave the ETag out of the response to a form.
         headers.extend(etag.to_http_header().map(|etag| (ETAG, etag)));
         let output = PutObjectOutput { e_tag: Some(etag), ..with_sums!(PutObjectOutput, digested.sums) };

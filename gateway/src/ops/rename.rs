@@ -134,7 +134,7 @@ impl Gateway<'_> {
             (true, _) => Ok(()),
             // rename(2) would leave both names of one file.
             (false, true) => self.tree.remove(bucket, &from, condition.source).await,
-            (false, false) => self.move_file(bucket, (&from, &to), condition).await,
+            (false, false) => self.move_file(bucket, &from, &to, condition).await,
         };
         match moved {
             Err(ClientError::Refused(FsErrno::Exist)) => return Ok(unmet("If-None-Match")),
@@ -201,7 +201,8 @@ impl Gateway<'_> {
     async fn move_file(
         &self,
         bucket: u64,
-        (from, to): (&Key, &Key),
+        from: &Key,
+        to: &Key,
         condition: pb::RenameCondition,
     ) -> Result<(), ClientError> {
         let flags = if self.asked.header("if-none-match") == Some("*") { libc::RENAME_NOREPLACE } else { 0 };

@@ -26,7 +26,7 @@ impl Checker for Manifest {
                 let reads: Vec<_> = operations.iter().filter(|op| op.f == "read-back" && last.is_before(op)).collect();
                 let answered: Vec<_> = reads.iter().filter(|op| op.output().is_some()).collect();
                 never_read += usize::from(answered.is_empty());
-                answered.iter().for_each(|read| check_read(&file, last, (&operations, read), findings));
+                answered.iter().for_each(|read| check_read(&file, last, &operations, read, findings));
             }
             if fsynced == 0 {
                 findings.anomaly("empty", "no fsync succeeded", []);
@@ -39,7 +39,7 @@ impl Checker for Manifest {
     }
 }
 
-fn check_read(file: &str, last: &Operation, (operations, read): (&[&Operation], &Operation), findings: &mut Findings) {
+fn check_read(file: &str, last: &Operation, operations: &[&Operation], read: &Operation, findings: &mut Findings) {
     if let Some(errno) = read.errno() {
         let kind = if errno == "ENOENT" { "lost" } else { "unreadable" };
         let text = format!("file {file}: {last} was acknowledged, and {read}");

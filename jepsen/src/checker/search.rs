@@ -264,7 +264,7 @@ impl<M: Model> Search<'_, M> {
                     self.was_limited = true;
                     break;
                 }
-                if let Some(next) = self.try_op(run, state, (list, at), op) {
+                if let Some(next) = self.try_op(run, state, list, at, op) {
                     return Some((*optional, at, next));
                 }
                 at = self.lists[list].next[at];
@@ -300,12 +300,13 @@ impl<M: Model> Search<'_, M> {
         &mut self,
         run: &[Frame<M::State>],
         state: &M::State,
-        (list, at): (usize, usize),
+        list: usize,
+        at: usize,
         op: usize,
     ) -> Option<M::State> {
         self.steps_left = self.steps_left.saturating_sub(1);
         let next = self.model.step(state, &self.calls[op])?;
-        if self.has_idle(run, (list == 1, at), op, &next) {
+        if self.has_idle(run, list == 1, at, op, &next) {
             return None;
         }
         self.lists[list].take(at);
@@ -322,7 +323,7 @@ impl<M: Model> Search<'_, M> {
 
     /// Whether an optional operation taken just before `op` could as well come after it, or be left out. Another branch
     /// tries that order, so this one is not needed.
-    fn has_idle(&mut self, run: &[Frame<M::State>], (optional, at): (bool, usize), op: usize, next: &M::State) -> bool {
+    fn has_idle(&mut self, run: &[Frame<M::State>], optional: bool, at: usize, op: usize, next: &M::State) -> bool {
         // Of two that could be swapped, the earlier one comes first.
         let judged = if optional {
             let last = run.len().saturating_sub(1);

@@ -83,8 +83,8 @@ impl Plant {
     fn is_caught(&self, name: &str, trap: &traps::Trap) -> Result<String, String> {
         let mut whys = Vec::new();
         for seed in self.seed..self.seed + self.tries {
-            match self.one((name, trap), true, seed).and_then(|(_, history)| caught(trap, &history)) {
-                Ok(caught) => return Ok(row((name, trap), seed, &caught)),
+            match self.one(name, trap, true, seed).and_then(|(_, history)| caught(trap, &history)) {
+                Ok(caught) => return Ok(row(name, trap, seed, &caught)),
                 Err(why) => whys.push(format!("seed {seed}: {why}")),
             }
         }
@@ -92,7 +92,7 @@ impl Plant {
     }
 
     fn stays_silent(&self, name: &str, trap: &traps::Trap) -> Result<String, String> {
-        let (code, _) = self.one((name, trap), false, self.seed)?;
+        let (code, _) = self.one(name, trap, false, self.seed)?;
         let seed = self.seed;
         match code {
             Some(0) => Ok(format!(
@@ -106,7 +106,8 @@ impl Plant {
     /// Runs in a process of its own, with or without the bug. Returns the exit code and the history.
     fn one(
         &self,
-        (name, trap): (&str, &traps::Trap),
+        name: &str,
+        trap: &traps::Trap,
         is_planted: bool,
         seed: u64,
     ) -> Result<(Option<i32>, History), String> {
@@ -138,7 +139,7 @@ impl Plant {
 
 const TABLE_HEAD: &str = "| bug | workload | fault | caught by | operations | seconds |\n|---|---|---|---|---|---|";
 
-fn row((name, trap): (&str, &traps::Trap), seed: u64, Caught { operations, seconds, anomaly }: &Caught) -> String {
+fn row(name: &str, trap: &traps::Trap, seed: u64, Caught { operations, seconds, anomaly }: &Caught) -> String {
     let traps::Trap { workload, nemesis, checker, .. } = trap;
     let kind = &anomaly.kind;
     format!("| {name} | {workload} | {nemesis} | {checker}: {kind}, seed {seed} | {operations} | {seconds:.1} |")

@@ -31,7 +31,7 @@ impl Model for Tree {
         match (&call.seen, done) {
             (Seen::Nothing, Ok(_)) => (after != *state).then_some(after),
             (Seen::Refused(errno), Err(refusal)) => refusal.contains(&errno.as_str()).then(|| state.clone()),
-            (Seen::Done(observed), Ok(id)) => observe(state, after, (call, id), observed),
+            (Seen::Done(observed), Ok(id)) => observe(state, after, call, id, observed),
             (Seen::Done(observed), Err(_)) if is_removed_and_empty(call, observed) => Some(state.clone()),
             (Seen::Nothing | Seen::Done(_), Err(_)) | (Seen::Refused(_), Ok(_)) => None,
         }
@@ -92,7 +92,7 @@ fn apply(state: &mut State, call: &Call) -> Result<Id, Refusal> {
 }
 
 /// The state after a successful call. None if the client cannot have observed what it did.
-fn observe(before: &State, mut after: State, (call, id): (&Call, Id), observed: &Observed) -> Option<State> {
+fn observe(before: &State, mut after: State, call: &Call, id: Id, observed: &Observed) -> Option<State> {
     match &call.act {
         Act::Unlink | Act::Rmdir => {
             let victim = before.get(id);

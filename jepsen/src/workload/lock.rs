@@ -57,7 +57,7 @@ impl Workload for Lock {
             let lock = format!("l{}", dice.random_range(0..LOCKS));
             if let Some(file) = attempt(&mut log, "open", json!({ "lock": lock }), || open(&dir.join(&lock))) {
                 let beside = self.has_lock_file.then(|| dir.join(format!("{lock}.data")));
-                hold(scene, &mut log, &dir.join(&lock), (&file, beside.as_deref()), &mut dice);
+                hold(scene, &mut log, &dir.join(&lock), &file, beside.as_deref(), &mut dice);
             }
         }
     }
@@ -69,7 +69,7 @@ fn open(path: &Path) -> io::Result<File> {
 
 /// Holds the lock once: from acquire to release, to the death of a job, or to the first call that fails. Closing the
 /// file releases the lock as well.
-fn hold(scene: &Scene, log: &mut ClientLog, path: &Path, (file, beside): (&File, Option<&Path>), dice: &mut StdRng) {
+fn hold(scene: &Scene, log: &mut ClientLog, path: &Path, file: &File, beside: Option<&Path>, dice: &mut StdRng) {
     let lock = path.file_name().unwrap_or_default().to_string_lossy();
     let write = |token, number| match beside {
         Some(path) if number % 2 == 1 => replace(path, token),

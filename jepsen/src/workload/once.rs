@@ -71,7 +71,7 @@ async fn direct(scene: &Scene, thread: u64, client: &MetaClient) {
     let mut number = 0;
     while scene.goes_on() {
         number += 1;
-        round(&mut log, client, (home, counter), &format!("{thread}-{number}")).await;
+        round(&mut log, client, home, counter, &format!("{thread}-{number}")).await;
         if dice.random_ratio(1, LOOKS) {
             log.invoke("count", json!({"counter": COUNTER}));
             let links = |reply: pb::EntryReply| {
@@ -86,7 +86,7 @@ async fn direct(scene: &Scene, thread: u64, client: &MetaClient) {
 }
 
 /// Each step runs only if the one before is known to have succeeded.
-async fn round(log: &mut ClientLog, client: &MetaClient, (home, counter): (u64, u64), name: &str) {
+async fn round(log: &mut ClientLog, client: &MetaClient, home: u64, counter: u64, name: &str) {
     let bytes = |text: String| bytes::Bytes::from(text);
     log.invoke("incr", incr());
     let op = pb::MkdirOp { parent: counter, name: bytes(name.to_owned()), mode: 0o755, umask: 0 };

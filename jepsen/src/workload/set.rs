@@ -50,7 +50,7 @@ impl Workload for Set {
             list(&mut log, &mount.dir.join(DIR));
         }
         list(&mut log, &scene.world.cold().dir.join(DIR));
-        super::replayed::record(scene, ("read", json!({"set": DIR})), DIR, |names| json!({"elements": names}));
+        super::replayed::record(scene, "read", json!({"set": DIR}), DIR, |names| json!({"elements": names}));
     }
 }
 

@@ -76,7 +76,7 @@ impl Workload for Token {
     fn finish(&self, scene: &Scene) {
         let mount = scene.world.cold();
         scene.recorder.client_log().record("snapshot", json!({}), || look(&mount.dir.join(DIR)));
-        super::replayed::record(scene, ("snapshot", json!({})), DIR, |paths| {
+        super::replayed::record(scene, "snapshot", json!({}), DIR, |paths| {
             let tokens = paths.iter().filter_map(|path| path.split_once('/'));
             found(&tokens.map(|(place, name)| (place.to_owned(), vec![name.to_owned()])).collect::<Vec<_>>())
         });

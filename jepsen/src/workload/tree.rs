@@ -153,7 +153,7 @@ impl Tree {
                 _ => {}
             }
             log.invoke(name_of(act), input);
-            let (done, log_index) = perform(client, act, places, (name, to)).await;
+            let (done, log_index) = perform(client, act, places, name, to).await;
             if let Done::Ok(value) = &done
                 && value.get("kind") == Some(&json!("dir"))
                 && let Some(ino) = value.get("ino").and_then(Value::as_u64)
@@ -187,7 +187,7 @@ impl Tree {
             let in_use = mount.in_use();
             let root = mount.dir.join(self.root_of(tree));
             let (act, name, to) = (any_act(&mut dice), any_name(&mut dice), any_name(&mut dice));
-            call(&mut log, act, tree, &root, (name, to));
+            call(&mut log, act, tree, &root, name, to);
             drop(in_use);
             scene.pause(about(PAUSE, &mut dice));
         }
@@ -210,7 +210,8 @@ async fn perform(
     client: &MetaClient,
     act: Act,
     (parent, new_parent): (u64, u64),
-    (name, to): (&str, &str),
+    name: &str,
+    to: &str,
 ) -> (Done, Option<u64>) {
     let name = bytes::Bytes::copy_from_slice(name.as_bytes());
     let new_name = bytes::Bytes::copy_from_slice(to.as_bytes());
@@ -246,7 +247,7 @@ async fn perform(
 
 /// One call on a mount, with a name directly below the tree's root. Nobody moves the root, so the call is one atomic
 /// step.
-fn call(log: &mut ClientLog, act: Act, tree: u64, root: &Path, (name, to): (&str, &str)) {
+fn call(log: &mut ClientLog, act: Act, tree: u64, root: &Path, name: &str, to: &str) {
     let path = root.join(name);
     let input = json!({"tree": tree, "path": name});
     let ended = |result: std::io::Result<Value>| result.map_or_else(|error| ending_of_call(&error), Done::Ok);

@@ -95,7 +95,7 @@ impl Workload for Unlinked {
                 }
             } else if held.len() < HELD_MAX {
                 number += 1;
-                held.extend(hold(&mut log, &mut dice, (here, there), format!("f{thread}-{number}")));
+                held.extend(hold(&mut log, &mut dice, here, there, format!("f{thread}-{number}")));
             }
         }
         let _in_use = here.in_use();
@@ -111,7 +111,7 @@ fn any_due(dice: &mut StdRng) -> Instant {
 
 /// Creates and writes a file on `there`, opens it on `here`, and unlinks it on `there`. A file can be opened even if
 /// writing failed.
-fn hold(log: &mut ClientLog, dice: &mut StdRng, (here, there): (&Mounted, &Mounted), name: String) -> Option<Held> {
+fn hold(log: &mut ClientLog, dice: &mut StdRng, here: &Mounted, there: &Mounted, name: String) -> Option<Held> {
     let mut content = vec![0; BYTES];
     dice.fill_bytes(&mut content);
     let path = there.dir.join(DIR).join(&name);

@@ -74,7 +74,7 @@ impl ClockWatch {
         }
         let others = || members.iter().filter(|(id, ..)| *id != self.node.id);
         memory.clients.retain(|addr, _| others().any(|(_, known, _)| known == addr));
-        let asked = others().filter_map(|(id, addr, _)| Some(self.ask((*id, addr), self.client(addr, memory)?)));
+        let asked = others().filter_map(|(id, addr, _)| Some(self.ask(*id, addr, self.client(addr, memory)?)));
         let asked: Vec<_> = asked.collect();
         let answers: Vec<Answer> = futures::future::join_all(asked).await.into_iter().flatten().collect();
 
@@ -104,7 +104,7 @@ impl ClockWatch {
         Some(client)
     }
 
-    async fn ask(&self, (id, addr): (u64, &str), mut client: RaftClient<PeerChannel>) -> Option<Answer> {
+    async fn ask(&self, id: u64, addr: &str, mut client: RaftClient<PeerChannel>) -> Option<Answer> {
         let request = self.node.caller_to(id).request(ProbeRequest {});
         let asked_ns = self.clock.now_ns();
         let Ok(Ok(reply)) = tokio::time::timeout(ASK_DEADLINE, client.probe(request)).await else {

@@ -92,7 +92,7 @@ impl OrphanReclaim {
             let mut answerers = by_volume.remove(&volume).unwrap_or_default();
             self.read_logged_answers(&mut answerers, *index)?;
             if progress.rests_until.is_none_or(|until| until <= Instant::now()) {
-                let rest = self.ask(volume, &mut answerers, (*index, *takes_news))?;
+                let rest = self.ask(volume, &mut answerers, *index, *takes_news)?;
                 progress.rests_until = Some(Instant::now() + rest);
             }
             self.hub.note_answers(&answerers);
@@ -100,7 +100,7 @@ impl OrphanReclaim {
             self.reclaim_oldest(volume, through).await?;
             if *takes_news {
                 progress.cursor = progress.cursor.max(through);
-                self.reclaim_newer((volume, *index), &answerers, &mut progress.cursor).await?;
+                self.reclaim_newer(volume, *index, &answerers, &mut progress.cursor).await?;
             }
         }
         Ok(())
@@ -138,7 +138,7 @@ impl OrphanReclaim {
     }
 
     /// Returns for how long the volume rests.
-    fn ask(&self, volume: u32, all: &mut [Answerer], (index, takes_news): (u64, bool)) -> Result<Duration, StoreError> {
+    fn ask(&self, volume: u32, all: &mut [Answerer], index: u64, takes_news: bool) -> Result<Duration, StoreError> {
         let (mut rest, mut has_more) = (Duration::ZERO, false);
         let inos_end = self.node.store().view(|view| read::usage(view, volume))?.next_ino;
         let scan = |after| {
@@ -179,7 +179,8 @@ impl OrphanReclaim {
     /// Reclaims the orphans up to `index` that no late session can be using. Begins again after the last one.
     async fn reclaim_newer(
         &self,
-        (volume, index): (u32, u64),
+        volume: u32,
+        index: u64,
         all: &[Answerer],
         cursor: &mut u64,
     ) -> Result<(), StoreError> {

@@ -193,7 +193,7 @@ fn in_words(node: &RaftNode, line: &Line, hints: &mut Hints) -> Result<String, S
     node.store().view(|view| {
         let volume = read::session(view, line.asked.session)?.map_or(0, |session| session.volume);
         let path = |(ino, name): &(u64, Option<Bytes>)| match name {
-            Some(name) => path::of_name(view, volume, (*ino, name), hints),
+            Some(name) => path::of_name(view, volume, *ino, name, hints),
             None => path::of_inode(view, volume, *ino, hints),
         };
         let paths = places.iter().map(path).collect::<Result<Vec<_>, _>>()?;

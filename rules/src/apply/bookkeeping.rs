@@ -67,7 +67,7 @@ impl Bookkeeping {
         }
         self.last = has.pending.as_ref().map(|pending| (volume, pending.changes.len()));
         let reply = match has.accounts {
-            true => charged(txn, cx, permit, (volume, has)),
+            true => charged(txn, cx, permit, volume, has),
             false => logged(txn, cx, permit, has),
         };
         reply.inspect_err(|_| self.take_back())
@@ -101,7 +101,7 @@ impl Bookkeeping {
                 notes::take(txn, volume, &copies)?;
             }
             if let Some(PendingChanges { changes, .. }) = pending.filter(|pending| !pending.changes.is_empty()) {
-                log::append(txn, (volume, now, is_tight), changes)?;
+                log::append(txn, volume, now, is_tight, changes)?;
             }
         }
         Ok(())
@@ -120,12 +120,7 @@ fn logged(txn: &mut Txn<'_>, cx: &mut Context<'_>, permit: Permit<'_>, has: &mut
     reply
 }
 
-fn charged(
-    txn: &mut Txn<'_>,
-    cx: &mut Context<'_>,
-    permit: Permit<'_>,
-    (volume, has): (u32, &mut Has),
-) -> Ruling<Bytes> {
+fn charged(txn: &mut Txn<'_>, cx: &mut Context<'_>, permit: Permit<'_>, volume: u32, has: &mut Has) -> Ruling<Bytes> {
     let op = permit.op();
     let mut trial = txn.nested();
     let reply = logged(&mut trial, cx, permit, has)?;

@@ -65,7 +65,8 @@ impl Context<'_> {
     /// For an operation that a mount has done ahead: at its time, and with its caller.
     pub(super) fn of_step<'b>(
         &'b mut self,
-        (creds, now): (&'b pb::Creds, Stamp),
+        creds: &'b pb::Creds,
+        now: Stamp,
         work: &'b mut Work,
         ahead: Ahead,
     ) -> Context<'b> {

@@ -64,7 +64,7 @@ pub fn apply_entry(view: &dyn KvRead, log_index: u64, entry: &pb::LogEntry) -> R
 /// # Errors
 /// As `apply_entry`.
 pub fn apply_by(view: &dyn KvRead, log_index: u64, entry: &pb::LogEntry, rules: Rules) -> Result<Applied, StoreError> {
-    apply_within(view, log_index, entry, (rules, Work::of(rules.entry_pieces_max, usize::MAX)))
+    apply_within(view, log_index, entry, rules, Work::of(rules.entry_pieces_max, usize::MAX))
 }
 
 /// Replaces an entry that no node can apply: all of its operations are refused with EIO, and so are their retries.
@@ -87,7 +87,8 @@ fn apply_within(
     view: &dyn KvRead,
     log_index: u64,
     entry: &pb::LogEntry,
-    (rules, mut work): (Rules, Work),
+    rules: Rules,
+    mut work: Work,
 ) -> Result<Applied, StoreError> {
     let mut txn = Txn::new(view);
     let now = context::advance_clock(&mut txn, entry)?;
@@ -258,7 +259,7 @@ fn run(
         }
     }
     if let Some(holder) = charged.filter(|_| ruling.is_ok())
-        && let Err(stop) = tokens::meter::charge(txn, cx.level, holder, (op, false))
+        && let Err(stop) = tokens::meter::charge(txn, cx.level, holder, op, false)
     {
         txn.rollback();
         books.take_back();

@@ -123,7 +123,7 @@ impl TestFs {
         let entry = pb::LogEntry { time: Some(self.now()), mutations, tight: self.tight, sets_clock: true };
         let work = Work::of(self.work.0, self.work.1);
         let applied =
-            self.store.view(|view| apply_within(view, self.log_index, &entry, (Rules::TODAY, work))).expect("applies");
+            self.store.view(|view| apply_within(view, self.log_index, &entry, Rules::TODAY, work)).expect("applies");
         self.store.commit(self.log_index, applied.batch).expect("commits");
         self.effects = applied.outcomes.last().expect("an outcome").effects.clone();
         applied.outcomes.into_iter().map(|outcome| outcome.verdict).collect()

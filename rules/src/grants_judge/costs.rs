@@ -223,7 +223,7 @@ impl Worst {
 }
 
 /// A request that a token may send must be filled, with each list at its bound.
-fn check(name: &str, (verdict, reads): (&Verdict, usize), is_filled: bool, lists: &[List]) {
+fn check(name: &str, verdict: &Verdict, reads: usize, is_filled: bool, lists: &[List]) {
     assert!(reads <= READS_MAX, "{name} reads {reads} records");
     if *verdict != Verdict::Refused(FsErrno::Access) && name != "close_session" {
         assert!(is_filled && lists.iter().all(|list| list.len == list.len_max), "{name} is not at its worst");
@@ -249,13 +249,13 @@ fn the_most_expensive_request_of_each_kind_reads_few_records() {
             let mut ask = blank.clone();
             worst.fill_ask(&mut ask, chains);
             let (verdict, reads) = worst.answer(&ask);
-            check(ask_name(&ask), (&verdict, reads), ask != blank, &ask_lists(&ask));
+            check(ask_name(&ask), &verdict, reads, ask != blank, &ask_lists(&ask));
         }
         for blank in blank_ops().into_iter().filter(|op| matches!(op_sender(op), Sender::User | Sender::Session)) {
             let mut op = blank.clone();
             worst.fill(&mut op, chains);
             let (verdicts, reads) = worst.apply(&op, 1);
-            check(op_name(&op), (&verdicts[0], reads), op != blank, &op_lists(&op));
+            check(op_name(&op), &verdicts[0], reads, op != blank, &op_lists(&op));
         }
     }
     assert!(matches!(worst.apply(&worst.touch(CHAINS - 1), 1).0[0], Verdict::Reply(_)));

@@ -30,7 +30,7 @@ pub fn answer(view: &View<'_>, query: &pb::ChangesQuery) -> Ruling<pb::ChangesRe
     let (mut is_known, mut read_bytes) = (after == first, 0);
     // The first record has the change before the cursor, unless that is trimmed.
     let from = after.number.saturating_add(u64::from(is_known));
-    change_record::each_from(view.kv, (view.volume, from), |end, record, bytes| {
+    change_record::each_from(view.kv, view.volume, from, |end, record, bytes| {
         is_known |= after.number > first.number && record.time == after.time;
         if !is_known {
             return ControlFlow::Break(());

@@ -134,7 +134,7 @@ pub fn in_the_way(view: &dyn KvRead, query: &pb::Query, verdict: &Verdict) -> Re
     }
     dirs.sort_unstable();
     dirs.dedup();
-    owner::of_others(view, (session.volume, query.session), &dirs)
+    owner::of_others(view, session.volume, query.session, &dirs)
 }
 
 /// The inode that a question is about, where its answer has no attributes that say so.

@@ -28,12 +28,7 @@ impl Hints {
 }
 
 /// The path of a name in a directory.
-pub fn of_name(
-    view: &dyn KvRead,
-    volume: u32,
-    (dir, name): (u64, &[u8]),
-    hints: &mut Hints,
-) -> Result<String, StoreError> {
+pub fn of_name(view: &dyn KvRead, volume: u32, dir: u64, name: &[u8], hints: &mut Hints) -> Result<String, StoreError> {
     let above = of_inode(view, volume, dir, hints)?;
     let name = String::from_utf8_lossy(name);
     Ok(if above == "/" { format!("/{name}") } else { format!("{above}/{name}") })
@@ -104,7 +99,7 @@ mod tests {
         assert_eq!(path(&fs, file), "/b/f");
         fs.unlink_at(dir, "f").expect("removes");
         assert_eq!(path(&fs, file), format!("/#{file}"));
-        let named = fs.store().view(|view| of_name(view, VOLUME, (dir, b"f"), &mut Hints::default()));
+        let named = fs.store().view(|view| of_name(view, VOLUME, dir, b"f", &mut Hints::default()));
         assert_eq!(named.expect("reads"), "/b/f");
     }
 }

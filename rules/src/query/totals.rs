@@ -122,6 +122,6 @@ impl Walk<'_> {
         }
         self.work += SEEK_WORK;
         let list = || acl::load(self.view.kv, self.view.volume, ino, ACL_ACCESS);
-        Ok(acl::may_access((&self.view.inode(ino)?, self.creds), READ | EXECUTE, list)?)
+        Ok(acl::may_access(&self.view.inode(ino)?, self.creds, READ | EXECUTE, list)?)
     }
 }

@@ -49,7 +49,8 @@ pub fn log(view: &dyn KvRead, volume: u32) -> Result<Option<pb::ChangeLog>, Stor
 /// Visits the records that end at `number` or later, each with its end and its stored bytes.
 pub fn each_from(
     view: &dyn KvRead,
-    (volume, number): (u32, u64),
+    volume: u32,
+    number: u64,
     mut visit: impl FnMut(u64, pb::ChangeRecord, usize) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
     let [from, end] = [number, u64::MAX].map(|number| keys::numbered(volume, kind::CHANGES, number));

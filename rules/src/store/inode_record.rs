@@ -320,7 +320,7 @@ impl SlicePiece {
 
     fn checksum(&self, block: u32, block_bytes: u32) -> Option<u32> {
         let list = &self.block_crc32c;
-        list.get(index_of(block, (self.slice_offset, self.slice_len), list.len(), block_bytes)?).copied()
+        list.get(index_of(block, self.slice_offset, self.slice_len, list.len(), block_bytes)?).copied()
     }
 
     /// The part of the piece in `range`, which must lie within it. It has only the checksums of the blocks that it

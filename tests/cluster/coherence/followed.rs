@@ -25,7 +25,7 @@ fn head(file: &File) -> u8 {
 }
 
 /// Odd bytes also make the file longer.
-fn overwrite_and_wait(writer: &Mount, (name, file): (&str, &File), byte: u8) {
+fn overwrite_and_wait(writer: &Mount, name: &str, file: &File, byte: u8) {
     let written = File::options().write(true).open(writer.path(name)).expect("opens");
     written.write_all_at(&[byte], 0).expect("writes");
     written.write_all_at(&[1], 30_000 * u64::from(byte % 2) + u64::from(byte)).expect("writes");
@@ -41,12 +41,12 @@ fn it_sees_each_change_also_after_a_remount_and_under_another_leader() {
     let meta = cluster.format("v");
     let (writer, reader) = (Mount::start(&meta), Mount::start_lasting(&meta, &[]));
     let file = open(&writer, &reader, "f");
-    (1..=4).for_each(|byte| overwrite_and_wait(&writer, ("f", &file), byte));
+    (1..=4).for_each(|byte| overwrite_and_wait(&writer, "f", &file, byte));
     reader.remount(&[]).ok("remount");
-    (5..=6).for_each(|byte| overwrite_and_wait(&writer, ("f", &file), byte));
+    (5..=6).for_each(|byte| overwrite_and_wait(&writer, "f", &file, byte));
     let leader = cluster.leader();
     cluster.kill(leader);
-    (7..=8).for_each(|byte| overwrite_and_wait(&writer, ("f", &file), byte));
+    (7..=8).for_each(|byte| overwrite_and_wait(&writer, "f", &file, byte));
     cluster.bring_back(&[leader]);
 }
 
@@ -55,7 +55,7 @@ fn a_file_that_nobody_changes_costs_nothing_and_keeps_its_pages() {
     let (meta, writer) = shared::own_volume();
     let reader = Mount::start(&meta);
     let (still, busy) = (open(&writer, &reader, "still"), open(&writer, &reader, "busy"));
-    overwrite_and_wait(&writer, ("busy", &busy), 2);
+    overwrite_and_wait(&writer, "busy", &busy, 2);
     drop(busy);
     let costs = || (reader.asked_count(&["follow"]), reader.request_count("read"));
     // A new stream asks again, and a busy machine has some.

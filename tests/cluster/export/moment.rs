@@ -26,7 +26,7 @@ impl Gate {
     }
 
     /// Starts an export, and returns when it waits at a request with `part` in its URL. `heal` lets it go on.
-    fn hold(&self, scene: &Scene, (method, part): (&'static str, &str), dir: &str, args: &[&str]) -> Child {
+    fn hold(&self, scene: &Scene, method: &'static str, part: &str, dir: &str, args: &[&str]) -> Child {
         let (busy, patient) = (Fault::Status(503), ["--option", "retry_deadline_ms=600000"]);
         let before = self.proxy.count(&busy);
         self.proxy.inject(method, part, busy.clone(), u32::MAX);
@@ -49,7 +49,7 @@ fn an_export_shows_one_moment_also_of_a_mount_that_works_ahead() {
     let mut scene = Scene::on(meta.clone(), Mount::start_with(&meta, &["--writeback"]));
     let gate = Gate::new(&mut scene);
     scene.sh("mkdir d; for f in a b c d/e d/f; do echo before >$f; done");
-    let export = gate.hold(&scene, ("PUT", ""), "/tree", &["--transfers", "1"]);
+    let export = gate.hold(&scene, "PUT", "", "/tree", &["--transfers", "1"]);
     assert_eq!(scene.sh("stat -c %a ../.holdfast-export-*"), "700\n");
     scene.sh("for f in a b c new; do echo later >$f; done; rm -r d; sync .");
     gate.proxy.heal();
@@ -63,7 +63,7 @@ fn a_killed_export_goes_on_and_its_snapshot_goes_with_its_session() {
     let mut scene = Scene::new();
     let gate = Gate::new(&mut scene);
     scene.sh("for f in a b held; do echo $f >$f; done");
-    let mut export = gate.hold(&scene, ("PUT", "held"), "/tree", &[]);
+    let mut export = gate.hold(&scene, "PUT", "held", "/tree", &[]);
     // The server has the metadata of an object only after its bytes, so a dry run is asked.
     let rest = || gate.config.export(&scene.meta, "/tree", &["--dry-run"], 0).paths("write") == ["held"];
     process::wait_for("the other files", || rest().then_some(()));
@@ -86,7 +86,7 @@ fn a_signal_aborts_the_multipart_upload_and_removes_the_snapshot() {
     let mut scene = Scene::new();
     let gate = Gate::new(&mut scene);
     scene.sh("truncate -s 9M large");
-    let export = gate.hold(&scene, ("POST", "uploads"), "/tree", &[]);
+    let export = gate.hold(&scene, "POST", "uploads", "/tree", &[]);
     assert!(process::signal(export.id(), libc::SIGINT));
     gate.proxy.heal();
     gate.proxy.inject("PUT", "", Fault::Status(503), u32::MAX);
@@ -102,7 +102,7 @@ fn nothing_is_deleted_when_the_snapshot_is_removed_under_an_export() {
     let gate = Gate::new(&mut scene);
     scene.sh("for f in a b c; do echo $f >$f; done; $HOLDFAST clone --read-only . ../monday");
     gate.config.export(&scene.meta, "/monday", &[], 0);
-    let export = gate.hold(&scene, ("GET", "list-type"), "/monday", &["--delete"]);
+    let export = gate.hold(&scene, "GET", "list-type", "/monday", &["--delete"]);
     assert_eq!(scene.holders(), NONE, "a snapshot needs no other");
     scene.sh("$HOLDFAST rmr ../monday");
     gate.proxy.heal();
@@ -115,7 +115,7 @@ fn without_a_snapshot_a_file_that_changes_meanwhile_is_not_exported() {
     let mut scene = Scene::new();
     let gate = Gate::new(&mut scene);
     scene.sh("truncate -s 9M large");
-    let export = gate.hold(&scene, ("POST", "uploads"), "/tree", &["--live"]);
+    let export = gate.hold(&scene, "POST", "uploads", "/tree", &["--live"]);
     scene.sh("echo later 1<>large");
     gate.proxy.heal();
     assert_ends(export, 1, "failed \"large\": it has changed meanwhile");

@@ -24,7 +24,7 @@ fn destroy(cluster: &Cluster, volume: &str, more: &[&str]) -> String {
 }
 
 /// Makes a volume, dumps a path of it, changes it further, and lets the cluster forget it. Returns dump and bucket.
-fn dumped(cluster: &Cluster, (before, path, after): (&str, &str, &str)) -> (PathBuf, PathBuf) {
+fn dumped(cluster: &Cluster, before: &str, path: &str, after: &str) -> (PathBuf, PathBuf) {
     let (meta, dump) = (cluster.format("old"), process::scratch_dir("part").join("dump"));
     let mount = Mount::start(&meta);
     shell(&mount.dir, &format!("mkdir a b; head -c 1M /dev/urandom >a/f; {before}; sync ."));
@@ -59,7 +59,7 @@ fn empty(cluster: &Cluster, volume: &str) {
 
 fn a_part_deletes_nothing(others: &str, is_released: bool) {
     let cluster = one_node();
-    let (dump, bucket) = dumped(&cluster, (others, "/a", "true"));
+    let (dump, bucket) = dumped(&cluster, others, "/a", "true");
     if is_released {
         as_released(&dump);
     }
@@ -83,7 +83,7 @@ fn the_dump_of_a_directory_leaves_the_objects_of_the_others() {
 #[test]
 fn a_part_adopts_the_objects_of_other_directories_only_with_its_name() {
     let cluster = one_node();
-    let (dump, bucket) = dumped(&cluster, ("head -c 2M /dev/urandom >b/f", "/a", "true"));
+    let (dump, bucket) = dumped(&cluster, "head -c 2M /dev/urandom >b/f", "/a", "true");
     load(&cluster, "part", &dump, &bucket).ok("load");
     let meta = cluster.meta("part");
     for more in [&[][..], &["--confirm", "other"]] {
@@ -107,7 +107,7 @@ fn an_older_dump_of_a_directory_leaves_what_a_copy_needs() {
 #[test]
 fn an_older_dump_that_names_all_objects_owns_them() {
     let cluster = one_node();
-    let (dump, bucket) = dumped(&cluster, ("head -c 9M /dev/urandom >b/g; cp b/g a/g; ln a/f b/f", "/", "true"));
+    let (dump, bucket) = dumped(&cluster, "head -c 9M /dev/urandom >b/g; cp b/g a/g; ln a/f b/f", "/", "true");
     as_released(&dump);
     load(&cluster, "whole", &dump, &bucket).ok("load");
     empty(&cluster, "whole");
@@ -117,7 +117,7 @@ fn an_older_dump_that_names_all_objects_owns_them() {
 #[test]
 fn objects_that_are_newer_than_a_dump_stay_until_they_are_adopted() {
     let cluster = one_node();
-    let (dump, bucket) = dumped(&cluster, ("true", "/", "head -c 2M /dev/urandom >b/later"));
+    let (dump, bucket) = dumped(&cluster, "true", "/", "head -c 2M /dev/urandom >b/later");
     load(&cluster, "whole", &dump, &bucket).ok("load");
     empty(&cluster, "whole");
     assert_eq!(blocks(&bucket).len(), 1);

@@ -12,7 +12,7 @@ use std::time::Duration;
 const CRAWL: f64 = 0.01;
 
 /// `call` must wait for the `silent` nodes after the machine of `sleeper` has slept.
-fn waits_after_suspend(cluster: &Cluster, (shim, sleeper): (&Shim, u64), silent: &[u64], call: impl Fn() + Sync) {
+fn waits_after_suspend(cluster: &Cluster, shim: &Shim, sleeper: u64, silent: &[u64], call: impl Fn() + Sync) {
     (0..20).for_each(|_| call());
     shim.set_clocks(sleeper, 0, CRAWL);
     silent.iter().for_each(|id| cluster.pause(*id));
@@ -44,7 +44,7 @@ fn sleepy_mount(flags: &[&str]) -> (Cluster, Shim, Mount) {
 fn no_lease_outlives_a_suspend() {
     let (cluster, shim, mount) = sleepy_mount(&[]);
     fs::write(mount.path("f"), b"").unwrap();
-    waits_after_suspend(&cluster, (&shim, 1), &[1], || assert!(mount.path("f").is_file()));
+    waits_after_suspend(&cluster, &shim, 1, &[1], || assert!(mount.path("f").is_file()));
 }
 
 #[test]
@@ -53,16 +53,16 @@ fn no_ownership_outlives_a_suspend() {
     fs::create_dir(mount.path("own")).unwrap();
     (0..20).for_each(|number| fs::write(mount.path(&format!("own/{number}")), b"").unwrap());
     let file = locker::open(&mount.path("own/19"));
-    waits_after_suspend(&cluster, (&shim, 1), &[1], || assert!(file.metadata().is_ok()));
+    waits_after_suspend(&cluster, &shim, 1, &[1], || assert!(file.metadata().is_ok()));
 }
 
 #[test]
 fn no_delegation_outlives_a_suspend() {
     let (cluster, shim, mount) = sleepy_mount(&[]);
     let file = fs::File::create(mount.path("f")).unwrap();
-    waits_after_suspend(&cluster, (&shim, 1), &[1], || flock(&file, libc::LOCK_EX).unwrap());
+    waits_after_suspend(&cluster, &shim, 1, &[1], || flock(&file, libc::LOCK_EX).unwrap());
     let is_free = || assert_eq!(locker::get(&file, libc::F_GETLK, libc::F_WRLCK, (0, 0)), None);
-    waits_after_suspend(&cluster, (&shim, 1), &[1], is_free);
+    waits_after_suspend(&cluster, &shim, 1, &[1], is_free);
 }
 
 #[test]
@@ -71,5 +71,5 @@ fn no_leader_lease_outlives_a_suspend() {
     let cluster = Cluster::start_as(Shape { env: shim.env("{id}").to_vec(), ..Shape::without_sync() });
     let (mount, leader) = (Mount::start_with(&cluster.format("sleepy"), &["--no-leases"]), cluster.leader());
     let followers: Vec<_> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
-    waits_after_suspend(&cluster, (&shim, leader), &followers, || assert!(!mount.path("f").exists()));
+    waits_after_suspend(&cluster, &shim, leader, &followers, || assert!(!mount.path("f").exists()));
 }

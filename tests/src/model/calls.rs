@@ -224,7 +224,7 @@ impl Fs for Model {
         let node = tree.edit(ino);
         if name == ACCESS || name == DEFAULT {
             let acl = SmallAcl::decode(value).ok_or(libc::EINVAL)?;
-            node.mode = node.xattrs.set_acl((node.kind, node.mode), name, acl)?;
+            node.mode = node.xattrs.set_acl(node.kind, node.mode, name, acl)?;
             return Ok(());
         }
         node.xattrs.set(node.kind, name, value, flags)

@@ -92,7 +92,7 @@ impl Xattrs {
     }
 
     /// Sets an ACL. Returns the inode's new mode.
-    pub fn set_acl(&mut self, (kind, mode): (Kind, u32), name: &str, acl: SmallAcl) -> Result<u32> {
+    pub fn set_acl(&mut self, kind: Kind, mode: u32, name: &str, acl: SmallAcl) -> Result<u32> {
         match (kind, name) {
             (Kind::Symlink, _) => Err(libc::EOPNOTSUPP),
             (Kind::Dir, DEFAULT) => {

@@ -152,7 +152,7 @@ impl Destruction {
             return Ok(Destroyed { url, prefix, deleted: None, kept: 0 });
         };
         let delete = async {
-            let (deleted, listed) = delete_objects((&settings, &bucket), own, deleting, operator).await?;
+            let (deleted, listed) = delete_objects(&settings, &bucket, own, deleting, operator).await?;
             let is_heir = deleting.first_own_session.is_some();
             if is_heir && deleted > 0 {
                 delete_own_backups(&meta, &settings, deleting).await?;
@@ -291,7 +291,8 @@ pub async fn delete_remains(config: MetaConfig, name: &str, operator: &dyn Opera
 
 /// Returns how many objects were deleted, and how many there were.
 async fn delete_objects(
-    (settings, bucket): (&pb::VolumeSettings, &Bucket),
+    settings: &pb::VolumeSettings,
+    bucket: &Bucket,
     own: Option<Own>,
     permit: &Permit,
     operator: &dyn Operator,

@@ -24,7 +24,8 @@ pub fn is_trashed<T: AsRef<[u8]>>(settings: &pb::VolumeSettings, paths: &[T]) ->
 /// # Errors
 /// The cluster does not answer.
 pub async fn unreadable(
-    (tree, config): (&Tree, MetaConfig),
+    tree: &Tree,
+    config: MetaConfig,
     sources: &[u64],
     mut check: ImportCheck,
     operator: &dyn Operator,
@@ -78,7 +79,7 @@ pub async fn of_new_volume(config: MetaConfig, there: &pb::VolumeStatusReply, op
     let (locked, open): (Vec<u64>, Vec<u64>) = shown.partition(|id| there.sources_without_credentials.contains(id));
     let look = async {
         let tree = Tree::open(config.clone(), name, "fsck").await?;
-        let found = unreadable((&tree, config.clone()), &open, ImportCheck::default(), operator).await;
+        let found = unreadable(&tree, config.clone(), &open, ImportCheck::default(), operator).await;
         tree.close().await;
         found
     };

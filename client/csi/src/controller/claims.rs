@@ -133,7 +133,7 @@ impl Provisioner {
             ..Default::default()
         };
         let made = self.volumes.create(request).await.map_err(|status| status.message().to_owned())?;
-        let volume = volume_for(claim, &class, secret, (&made.volume_id, made.capacity_bytes as u64));
+        let volume = volume_for(claim, &class, secret, &made.volume_id, made.capacity_bytes as u64);
         match self.kube.send(Send::Create, VOLUMES, &volume).await {
             Err(Refusal { status: 409, .. }) => {}
             sent => drop(sent.map_err(words)?),

@@ -143,7 +143,7 @@ pub fn access_modes(object: &Value) -> Value {
 }
 
 /// The PersistentVolume for a claim, whose directory is made.
-pub fn volume_for(claim: &Value, class: &Value, secret: Option<Secret>, (id, capacity_bytes): (&str, u64)) -> Value {
+pub fn volume_for(claim: &Value, class: &Value, secret: Option<Secret>, id: &str, capacity_bytes: u64) -> Value {
     let metadata = &claim["metadata"];
     let policy = class["reclaimPolicy"].as_str().unwrap_or("Delete");
     let mut csi = json!({"driver": DRIVER, "volumeHandle": id});
@@ -208,7 +208,7 @@ mod tests {
     fn made(phase: &str) -> Value {
         let class = json!({"metadata": {"name": "shared"}});
         let secret = Secret { name: "holdfast-c".into(), namespace: "team".into() };
-        let mut volume = volume_for(&claim("", "1Gi", ""), &class, Some(secret), ("data/csi/pvc-1", 1 << 30));
+        let mut volume = volume_for(&claim("", "1Gi", ""), &class, Some(secret), "data/csi/pvc-1", 1 << 30);
         (volume["status"]["phase"], volume["metadata"]["uid"]) = (phase.into(), "2".into());
         volume
     }
@@ -245,7 +245,7 @@ mod tests {
     fn a_volume_that_may_be_written_names_such_a_mode_first() {
         let mut both = claim("", "1Gi", "");
         both["spec"]["accessModes"] = json!(["ReadOnlyMany", "ReadWriteMany"]);
-        let new = volume_for(&both, &json!({}), None, ("data/csi/pvc-1", 1 << 30));
+        let new = volume_for(&both, &json!({}), None, "data/csi/pvc-1", 1 << 30);
         assert_eq!(new["spec"]["accessModes"], json!(["ReadWriteMany", "ReadOnlyMany"]));
         let mut old = made("Bound");
         old["spec"]["accessModes"] = both["spec"]["accessModes"].clone();

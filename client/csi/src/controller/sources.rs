@@ -139,7 +139,7 @@ mod tests {
         assert!(snapshot_id(&blue, &content).is_err());
         content["spec"]["driver"] = "other".into();
         assert!(snapshot_id(&red, &content).is_err());
-        let mut volume = volume_for(&red, &json!({}), None, ("data/csi/pvc-red", 1));
+        let mut volume = volume_for(&red, &json!({}), None, "data/csi/pvc-red", 1);
         assert_eq!(volume_id(&red, &volume).as_deref(), Ok("data/csi/pvc-red"));
         assert!(volume_id(&blue, &volume).is_err());
         volume["metadata"]["annotations"] = Value::Null;

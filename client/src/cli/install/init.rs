@@ -123,14 +123,15 @@ struct ChoiceFlags {
 
 impl ChoiceFlags {
     fn request(&self) -> Result<restore::Request, ClientError> {
-        let mut request = restore::Request::default();
-        request.at = self.at.as_deref().map(time::parse).transpose()?;
-        request.uuid = self.uuid.clone();
-        request.cluster = self.of_cluster.clone();
-        request.without_grants = self.without_grants;
-        request.accepts_plain = self.accept_plain;
-        request.incomplete = self.incomplete;
-        Ok(request)
+        Ok(restore::Request {
+            at: self.at.as_deref().map(time::parse).transpose()?,
+            uuid: self.uuid.clone(),
+            cluster: self.of_cluster.clone(),
+            without_grants: self.without_grants,
+            accepts_plain: self.accept_plain,
+            incomplete: self.incomplete,
+            ..restore::Request::default()
+        })
     }
 }
 

@@ -33,7 +33,7 @@ pub struct Args {
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let mut report = report(&args.path)?;
     if args.recursive {
-        let total = summary::total(&args.path, (0, 0), THREADS, false, &ProgressBar::hidden())?;
+        let total = summary::total(&args.path, 0, 0, THREADS, false, &ProgressBar::hidden())?;
         report["files"] = total.files.into();
         report["dirs"] = total.dirs.into();
         report["bytes"] = total.bytes.into();

@@ -66,7 +66,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         let taken = take(dir, &args);
         let metrics = args.metrics_dir.iter().filter(|metrics| metrics.is_dir());
         let reported =
-            metrics.map(|to| report(to, (dir, &args.label), taken.is_ok()).map_err(|error| failed(to, &error)));
+            metrics.map(|to| report(to, dir, &args.label, taken.is_ok()).map_err(|error| failed(to, &error)));
         reported.chain([taken.clone()]).filter_map(Result::err).for_each(|error| failures.add(error));
     }
     failures.end().map(|()| ExitCode::SUCCESS)
@@ -155,7 +155,7 @@ fn make_snapshots(source: &File, name: &str) -> io::Result<File> {
 }
 
 /// Leaves the result for the textfile collector of node_exporter. A failure keeps the time of the last success.
-fn report(metrics: &Path, (dir, label): (&Path, &Label), is_taken: bool) -> io::Result<()> {
+fn report(metrics: &Path, dir: &Path, label: &Label, is_taken: bool) -> io::Result<()> {
     let dir =
         std::path::absolute(dir)?.to_string_lossy().replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
     let labels = format!("{{directory=\"{dir}\",label=\"{label}\"}}");

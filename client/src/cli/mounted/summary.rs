@@ -126,7 +126,7 @@ struct Search<'a> {
 /// Failed: the path does not exist, or a directory is not readable.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let progress = spinner("looking");
-    let total = total(&args.path, (args.depth, args.entries as usize), args.threads.into(), args.sources, &progress);
+    let total = total(&args.path, args.depth, args.entries as usize, args.threads.into(), args.sources, &progress);
     progress.finish_and_clear();
     let total = total?;
     if args.json {
@@ -145,7 +145,8 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 /// Failed: the path does not exist, or a directory is not readable.
 pub fn total(
     path: &Path,
-    (depth, entries): (u8, usize),
+    depth: u8,
+    entries: usize,
     threads: usize,
     counts_sources: bool,
     progress: &ProgressBar,
@@ -346,7 +347,7 @@ mod tests {
         }
         fs::hard_link(dir.path().join("c"), dir.path().join("a/again")).expect("links");
         for threads in [1, 4] {
-            let total = total(dir.path(), (2, 2), threads, false, &ProgressBar::hidden()).expect("counts");
+            let total = total(dir.path(), 2, 2, threads, false, &ProgressBar::hidden()).expect("counts");
             assert_eq!((total.files, total.dirs, total.bytes), (4, 3, 3_510));
             let names: Vec<_> = total.parts.iter().map(|part| part.path.file_name().expect("a name")).collect();
             assert_eq!(names, ["a", "c"]);

@@ -61,14 +61,14 @@ fn backup_interval(text: &str) -> Result<u64, String> {
 
 impl BackupFlags {
     fn change(&self) -> policy::Change {
-        let mut change = policy::Change::default();
-        change.history_s = self.history;
-        change.interval_s = self.backup_interval;
-        change.hourly = self.keep_hourly;
-        change.daily = self.keep_daily;
-        change.weekly = self.keep_weekly;
-        change.forgets_key = self.forget_backup_key;
-        change
+        policy::Change {
+            history_s: self.history,
+            interval_s: self.backup_interval,
+            hourly: self.keep_hourly,
+            daily: self.keep_daily,
+            weekly: self.keep_weekly,
+            forgets_key: self.forget_backup_key,
+        }
     }
 }
 

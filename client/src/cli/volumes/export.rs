@@ -125,16 +125,20 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let (url, config) = past.cluster(&ClusterFlags { meta, tls: args.tls })?;
     mount_point::warn_if_on_mount(directory.as_ref());
     let Args { dry_run, json, .. } = args;
-    let mut request = Request::new(directory, args.place.options().storage_for(Purpose::Export, &Terminal)?);
-    request.key = KeyFile::or_variable(args.encrypt_key.as_deref());
-    request.delete = args.delete;
-    request.dry_run = dry_run;
-    request.live = args.live;
-    request.transfers = args.transfers.into();
-    request.buffer_bytes = args.buffer_size;
-    request.patterns = Patterns { include: args.include, exclude: args.exclude };
-    request.follow_links = args.follow_links;
-    request.past = past.setup()?;
+    let target = args.place.options().storage_for(Purpose::Export, &Terminal)?;
+    let request = Request {
+        directory: directory.to_owned(),
+        target,
+        key: KeyFile::or_variable(args.encrypt_key.as_deref()),
+        delete: args.delete,
+        dry_run,
+        live: args.live,
+        transfers: args.transfers.into(),
+        buffer_bytes: args.buffer_size,
+        patterns: Patterns { include: args.include, exclude: args.exclude },
+        follow_links: args.follow_links,
+        past: past.setup()?,
+    };
     // With --json, the log gets the time of the state, so that stdout has only JSON.
     if let Some(past) = request.past.as_mut().filter(|_| !json) {
         past.operator = &Terminal;

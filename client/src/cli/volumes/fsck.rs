@@ -66,10 +66,11 @@ pub struct Args {
 /// # Errors
 /// Failed: says what is left, or what to do.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
-    let mut of_history = HistoryOptions::default();
-    of_history.key_file = args.backup_key.clone();
-    of_history.compares = args.compare || (args.deep && args.repair);
-    of_history.trusted = args.trust.clone();
+    let of_history = HistoryOptions {
+        key_file: args.backup_key.clone(),
+        compares: args.compare || (args.deep && args.repair),
+        trusted: args.trust.clone(),
+    };
     let (url, config) = args.cluster.load()?;
     let mut examination = block_on(async {
         let volume = Inspection::open(config, url.volume()?, "fsck", &Terminal).await?;

@@ -135,8 +135,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         return Ok(ExitCode::SUCCESS);
     }
     if let Some(from) = args.moved_from {
-        let mut options = moved::Options::default();
-        (options.from, options.to, options.incomplete) = (from, bucket, args.incomplete);
+        let options = moved::Options { from, to: bucket, incomplete: args.incomplete };
         let url = block_on(boxed::move_source(config, name, &options, &Terminal, Box::pin(interruption())))?;
         print_line(&format!("the files of {} are read from {url} now", options.from));
         return Ok(ExitCode::SUCCESS);

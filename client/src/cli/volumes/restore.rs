@@ -97,19 +97,20 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     if let Some(path) = &args.path {
         mount_point::warn_if_on_mount(path);
     }
-    let mut request = Request::default();
-    request.bucket = args.place.as_ref().map(BucketFlags::options);
-    request.key_file = args.key.backup_key.clone();
-    request.volume_key = KeyFile::or_variable(args.encrypt_key.as_deref());
-    request.at = args.at.as_deref().map(time::parse).transpose()?;
-    request.beside = args.beside.clone();
-    request.incomplete = args.incomplete;
-    request.is_confirmed = args.yes;
-    request.path = args.path.clone();
-    request.without_grants = args.without_grants;
-    request.accepts_plain = args.accept_plain;
-    request.uuid = args.uuid.clone();
-    request.cluster = args.of_cluster.clone();
+    let request = Request {
+        bucket: args.place.as_ref().map(BucketFlags::options),
+        key_file: args.key.backup_key.clone(),
+        volume_key: KeyFile::or_variable(args.encrypt_key.as_deref()),
+        at: args.at.as_deref().map(time::parse).transpose()?,
+        beside: args.beside.clone(),
+        incomplete: args.incomplete,
+        is_confirmed: args.yes,
+        path: args.path.clone(),
+        without_grants: args.without_grants,
+        accepts_plain: args.accept_plain,
+        uuid: args.uuid.clone(),
+        cluster: args.of_cluster.clone(),
+    };
     block_on(boxed::restore(config, name, &request, &Terminal, Box::pin(interruption())))?;
     Ok(ExitCode::SUCCESS)
 }

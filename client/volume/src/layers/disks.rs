@@ -13,7 +13,8 @@ use std::path::PathBuf;
 /// `DiskStage::resume`.
 pub async fn start(
     store: &mut BlockStore,
-    (setup, locked): (&DiskSetup, Vec<(PathBuf, File)>),
+    setup: &DiskSetup,
+    locked: Vec<(PathBuf, File)>,
     settings: &pb::VolumeSettings,
     data: &DataConfig,
     read_only: bool,

@@ -285,7 +285,7 @@ impl Parts {
             stores.blocks.bucket.outlast_outages();
         }
         if let Some(disks) = &setup.disks {
-            disks::start(&mut stores.blocks, (disks, locked.unwrap_or_default()), &settings, &data, read_only).await;
+            disks::start(&mut stores.blocks, disks, locked.unwrap_or_default(), &settings, &data, read_only).await;
         }
         if let Some(uploads) = meta.uploads().filter(|_| setup.stages_in_memory) {
             let bucket = stores.blocks.bucket.clone();

@@ -153,7 +153,7 @@ impl StateMachine {
         (self.witness)(index, &entry, &outcomes);
         let worked = started.elapsed();
         self.commit(log_id, batch)?;
-        self.steps.note(index, &entry, (worked, started.elapsed()));
+        self.steps.note(index, &entry, worked, started.elapsed());
         Ok(Replies { outcomes })
     }
 

@@ -18,7 +18,7 @@ pub struct Steps {
 
 impl Steps {
     /// `worked`: time to compute the changes. `took`: the same, and the time to write them to the store.
-    pub fn note(&self, index: u64, entry: &pb::LogEntry, (worked, took): (Duration, Duration)) {
+    pub fn note(&self, index: u64, entry: &pb::LogEntry, worked: Duration, took: Duration) {
         metrics::histogram!(crate::metrics::APPLY_SECONDS).record(took.as_secs_f64());
         let nanos = took.as_nanos() as u64;
         if self.longest.fetch_max(nanos, Ordering::Relaxed) < nanos {

@@ -75,7 +75,7 @@ impl<T> Barriers<T> {
     }
 
     /// Opens a change of these inodes, unless it has nothing to wait for. `needs` includes their open changes.
-    pub fn open(&mut self, (volume, id): (u32, ChangeId), inos: Vec<u64>, recalls_count: usize, needs: Needs) {
+    pub fn open(&mut self, volume: u32, id: ChangeId, inos: Vec<u64>, recalls_count: usize, needs: Needs) {
         let waits = self.park(needs, Waiter::Change(id)).is_none();
         let reasons = recalls_count + usize::from(waits);
         if reasons > 0 {

@@ -183,9 +183,9 @@ impl Leases {
         }
         let leases_max = table.allowance(outbox).max(1) as u32;
         if let Some(client) = table.clients.get_mut(&outbox.number()).filter(|client| !client.is_full) {
-            client.promise(frame, (now, lasts), crowd, leases_max);
+            client.promise(frame, now, lasts, crowd, leases_max);
         }
-        table.end_recalls(outbox.number(), (now, true), |recall| recall.change.0 <= recalled);
+        table.end_recalls(outbox.number(), now, true, |recall| recall.change.0 <= recalled);
         self.publish(&table);
     }
 
@@ -228,7 +228,7 @@ impl Leases {
                 let needs = table.barriers.needs(volume, change.id, depends);
                 let is_narrow = bugs::planted(Bug::NarrowBarrier);
                 let inos = effects.inos.iter().chain(&effects.dirs).copied().filter(|_| !is_narrow).collect();
-                table.barriers.open((volume, change.id), inos, count, needs);
+                table.barriers.open(volume, change.id, inos, count, needs);
             }
         }
         if recalls.is_empty() {
@@ -316,12 +316,12 @@ impl Leases {
         while let Some(number) = pop_due(&mut table.looks, now) {
             let Some(promised_until) = table.clients.get(&number).map(|client| client.promised_until) else { continue };
             let end = |recall: &Recall| recall.deadline.min(promised_until);
-            table.end_recalls(number, (now, false), |recall| end(recall) <= now);
+            table.end_recalls(number, now, false, |recall| end(recall) <= now);
             let next = table.clients.get(&number).and_then(|client| client.recalls.front()).map(end);
             table.looks.extend(next.map(|at| (at, number)));
         }
         while let Some(number) = pop_due(&mut table.gone, now) {
-            table.end_recalls(number, (now, false), |_| true);
+            table.end_recalls(number, now, false, |_| true);
             table.forget_dirs(number);
             table.set_session(number, 0);
             table.clients.remove(&number);
@@ -340,7 +340,7 @@ fn pop_due(times: &mut BTreeSet<(Instant, u64)>, now: Instant) -> Option<u64> {
 }
 
 impl Client {
-    fn promise(&mut self, frame: &pb::ClientFrame, (now, lasts): (Instant, Duration), crowd: u32, leases_max: u32) {
+    fn promise(&mut self, frame: &pb::ClientFrame, now: Instant, lasts: Duration, crowd: u32, leases_max: u32) {
         self.promised_until = self.promised_until.max(now + lasts);
         let (moment_us, lasts_us) = (frame.moment_us, lasts.as_micros() as u32);
         let promise = pb::Promise { moment_us, lasts_us, generation: self.generation, crowd, leases_max };

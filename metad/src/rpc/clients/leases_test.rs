@@ -91,8 +91,8 @@ fn a_client_that_renews_has_time_for_its_kernel_and_a_silent_one_only_its_promis
         let client = holder(&leases, (1, DIR), HOUR);
         let until = leases.table.lock().clients[&client.number()].promised_until;
         let recalled = until - CONFIRM_WITHIN / 4;
-        let count = leases.table.lock().take_back((1, DIR), ((10, 0), 0), recalled, &mut Recalled::new());
-        leases.table.lock().barriers.open((1, (10, 0)), vec![DIR], count, Needs::These(Vec::new()));
+        let count = leases.table.lock().take_back((1, DIR), (10, 0), 0, recalled, &mut Recalled::new());
+        leases.table.lock().barriers.open(1, (10, 0), vec![DIR], count, Needs::These(Vec::new()));
         renew(&leases, &client, 0, 2 * lasts);
         let asker = asker(&leases, &[(1, 10)]);
         leases.expire(&mut leases.table.lock(), until);
@@ -228,7 +228,7 @@ fn a_client_is_told_its_allowance_and_keeps_its_leases_unless_it_returns_none() 
 fn a_path_lease_outlasts_new_entries_and_delays_other_changes_of_its_directory() {
     let leases = Leases::default();
     let client = holder(&leases, (1, DIR), HOUR);
-    leases.table.lock().take_back((1, DIR), ((9, 0), 0), Instant::now() + 2 * HOUR, &mut Recalled::new());
+    leases.table.lock().take_back((1, DIR), (9, 0), 0, Instant::now() + 2 * HOUR, &mut Recalled::new());
     let grant = |dir| leases.grant_paths(&client, 1, &[Covered::dir(dir)], 9);
     assert_eq!(grant(DIR), None, "a client of version 0.6");
     client.set_path_leases();

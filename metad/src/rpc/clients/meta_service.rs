@@ -108,7 +108,7 @@ impl MetaService {
             if let Some(hello) = frame.hello.as_mut().filter(|_| greeted.is_none()) {
                 if self.relay.is_due(hello) {
                     hello.key_id = key_id;
-                    return self.relay.run(frame, inbound, (&principal, outbox)).await;
+                    return self.relay.run(frame, inbound, &principal, outbox).await;
                 }
                 relayed_key_id = std::mem::take(&mut hello.key_id);
                 roster::wait_for_level(&self.node).await;
@@ -342,7 +342,7 @@ impl MetaService {
             if outbox.session() != session {
                 let Some(known) = self.proved(session, signature.bind(key)) else { continue };
                 if outbox.session() == 0 {
-                    self.hub.attach(session, (known.volume, known.access), outbox);
+                    self.hub.attach(session, known.volume, known.access, outbox);
                     self.owners.remind(session);
                 }
             }

@@ -93,14 +93,14 @@ impl Owners {
 
     /// Waits until no other session owns these directories, or this node does not lead any more. `owned`: each owner
     /// with a directory.
-    pub async fn returned(&self, (volume, session): (u32, u64), owned: &[(u64, u64)]) {
+    pub async fn returned(&self, volume: u32, session: u64, owned: &[(u64, u64)]) {
         let dirs: Vec<u64> = owned.iter().map(|(_, dir)| *dir).collect();
         let mut left = owned.to_vec();
         while !left.is_empty() && self.node.leadership().is_self {
             let mut returned = pin!(self.returned.notified());
             // Registered first, so that no return is missed.
             returned.as_mut().enable();
-            let now_left = self.node.store().view(|view| owner::of_others(view, (volume, session), &dirs));
+            let now_left = self.node.store().view(|view| owner::of_others(view, volume, session, &dirs));
             // A state that cannot be read stops the node elsewhere.
             left = now_left.unwrap_or_default();
             self.ask_for(&left);

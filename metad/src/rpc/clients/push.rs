@@ -149,7 +149,7 @@ impl Hub {
     }
 
     /// Attaches a stream to a session. It replaces an earlier stream of that session.
-    pub fn attach(&self, session: u64, (volume, access): (u32, Access), outbox: &Arc<Outbox>) {
+    pub fn attach(&self, session: u64, volume: u32, access: Access, outbox: &Arc<Outbox>) {
         outbox.set_session(session);
         outbox.set_volume(volume);
         self.notices.subscriptions.lock().forget(session);

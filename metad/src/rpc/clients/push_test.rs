@@ -30,7 +30,7 @@ fn changed(volume: u32, ino: u64) -> Outcome {
 #[test]
 fn sessions_of_the_state_get_a_full_timeout_and_others_are_forgotten() {
     let hub = Hub::new(LEASE);
-    hub.attach(1, (1, ALL), &Arc::new(Outbox::default()));
+    hub.attach(1, 1, ALL, &Arc::new(Outbox::default()));
     assert_eq!(hub.reconcile(&[info(2), info(3)]), Vec::<u64>::new());
     assert_eq!(hub.attached(), Vec::new());
     assert_eq!(hub.reconcile(&[info(1), info(2)]), Vec::<u64>::new());
@@ -55,7 +55,7 @@ fn a_dead_gateway_keeps_its_short_timeout_when_all_timeouts_are_renewed() {
     state[..2].iter_mut().for_each(|known| known.info.mountpoint = gateway_name::of("s3", "host:9000"));
     let [dead, living, mount] = [1, 2, 3].map(|session| {
         let outbox = Arc::new(Outbox::default());
-        hub.attach(session, (1, ALL), &outbox);
+        hub.attach(session, 1, ALL, &outbox);
         outbox
     });
     hub.detach(&dead);
@@ -73,7 +73,7 @@ fn a_dead_gateway_keeps_its_short_timeout_when_all_timeouts_are_renewed() {
 #[test]
 fn a_session_opened_after_the_state_was_listed_keeps_its_stream() {
     let hub = Hub::new(LEASE);
-    hub.attach(7, (1, ALL), &Arc::new(Outbox::default()));
+    hub.attach(7, 1, ALL, &Arc::new(Outbox::default()));
     assert_eq!(hub.reconcile(&[info(1), info(2)]), Vec::<u64>::new());
     assert_eq!(hub.attached().iter().map(|stream| stream.session).collect::<Vec<_>>(), [7]);
 }
@@ -82,9 +82,9 @@ fn a_session_opened_after_the_state_was_listed_keeps_its_stream() {
 fn changes_go_to_streams_of_the_volume_that_want_them() {
     let hub = Hub::new(LEASE);
     let [near, far, quiet] = [(); 3].map(|()| Arc::new(Outbox::default()));
-    hub.attach(1, (1, ALL), &near);
-    hub.attach(2, (2, ALL), &far);
-    hub.attach(3, (1, ALL), &quiet);
+    hub.attach(1, 1, ALL, &near);
+    hub.attach(2, 2, ALL, &far);
+    hub.attach(3, 1, ALL, &quiet);
     quiet.set_quiet();
     hub.publish(&[changed(1, 5), changed(1, 6), changed(1, 7)], |at| if at == 2 { 1 } else { 9 });
     assert_eq!(pushed(&near), vec![push::Event::Invalidate(pb::Invalidate { inos: vec![5, 6], dentries: vec![] })]);
@@ -96,7 +96,7 @@ fn changes_go_to_streams_of_the_volume_that_want_them() {
 fn an_ended_session_is_told_and_forgotten() {
     let hub = Hub::new(LEASE);
     let outbox = Arc::new(Outbox::default());
-    hub.attach(1, (1, ALL), &outbox);
+    hub.attach(1, 1, ALL, &outbox);
     let mut outcome = changed(0, 0);
     outcome.effects.ended = vec![1];
     hub.publish(&[outcome], |_| 0);
@@ -111,8 +111,8 @@ fn a_stream_that_is_welcomed_before_a_rise_of_the_level_and_attaches_after_it_en
     hub.greet(&early);
     hub.close_all("the level has changed");
     hub.greet(&late);
-    hub.attach(1, (1, ALL), &early);
-    hub.attach(2, (1, ALL), &late);
+    hub.attach(1, 1, ALL, &early);
+    hub.attach(2, 1, ALL, &late);
     assert_eq!((early.is_closed(), late.is_closed()), (true, false));
 }
 
@@ -120,10 +120,10 @@ fn a_stream_that_is_welcomed_before_a_rise_of_the_level_and_attaches_after_it_en
 fn a_new_stream_of_a_session_replaces_the_old_one_and_is_asked_afresh() {
     let hub = Hub::new(LEASE);
     let [old, new] = [(); 2].map(|()| Arc::new(Outbox::default()));
-    hub.attach(1, (1, ALL), &old);
+    hub.attach(1, 1, ALL, &old);
     hub.ask(1, pb::OrphanQuestion { through_index: 4, inos: vec![8], ..Default::default() });
     assert_eq!(hub.attached()[0].asked_through, 4);
-    hub.attach(1, (1, ALL), &new);
+    hub.attach(1, 1, ALL, &new);
     hub.detach(&old);
     assert_eq!(hub.attached(), vec![Attached { session: 1, volume: 1, asked_through: 0 }]);
 }
@@ -134,12 +134,12 @@ fn an_answer_about_orphans_counts_only_for_what_its_own_stream_was_asked() {
     let [old, new] = [(); 2].map(|()| Arc::new(Outbox::default()));
     let ask = |through_index| hub.ask(1, pb::OrphanQuestion { through_index, inos: vec![8], ..Default::default() });
     let answered = || hub.members.lock().by_session[&1].answered_through;
-    hub.attach(1, (1, ALL), &old);
+    hub.attach(1, 1, ALL, &old);
     hub.answered(&old, 9);
     assert_eq!(answered(), 0);
     ask(4);
     hub.answered(&old, 9);
-    hub.attach(1, (1, ALL), &new);
+    hub.attach(1, 1, ALL, &new);
     assert_eq!(answered(), 4);
     ask(7);
     hub.answered(&old, 7);
@@ -153,13 +153,13 @@ fn an_interest_counts_only_if_the_last_stream_has_declared_it_to_the_last_leader
     let [old, new] = [(); 2].map(|()| Arc::new(Outbox::default()));
     let is_known = |reign| hub.answerer(1, &hub.members.lock().by_session[&1], reign).interest.is_some();
     let interest = pb::Interest { bounds: vec![5, 5] };
-    hub.attach(1, (1, ALL), &old);
+    hub.attach(1, 1, ALL, &old);
     hub.declare(&old, &interest, (3, 1));
     hub.publish(&[changed(1, 5), changed(1, 6)], |_| 9);
     assert_eq!(pushed(&old), vec![push::Event::Invalidate(pb::Invalidate { inos: vec![5], dentries: vec![] })]);
     hub.detach(&old);
     assert_eq!([(2, 2), (3, 1), (3, 2), (4, 1)].map(is_known), [true, true, false, false]);
-    hub.attach(1, (1, ALL), &new);
+    hub.attach(1, 1, ALL, &new);
     hub.declare(&old, &interest, (3, 1));
     assert!(!is_known((3, 1)));
 }
@@ -170,7 +170,7 @@ fn only_live_sessions_that_want_changes_are_looked_at_for_an_entry() {
     let [ended, quiet, live] = [(); 3].map(|()| Arc::new(Outbox::default()));
     quiet.set_quiet();
     for (session, outbox) in [(1, &ended), (2, &quiet), (3, &live)] {
-        hub.attach(session, (1, ALL), outbox);
+        hub.attach(session, 1, ALL, outbox);
     }
     hub.reconcile(&[info(2), info(3)]);
     assert_eq!(*hub.notices.listeners.lock(), [(1, 3)].into());

@@ -44,7 +44,8 @@ impl Relay {
         &self,
         mut first: ClientFrame,
         inbound: Streaming<ClientFrame>,
-        (principal, outbox): (&Principal, &Outbox),
+        principal: &Principal,
+        outbox: &Outbox,
     ) -> Result<(), Status> {
         let _one = self.free.try_acquire().map_err(|_| {
             Status::resource_exhausted(format!("this node passes on {RELAYS_MAX} streams already: ask another"))

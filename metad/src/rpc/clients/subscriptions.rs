@@ -29,7 +29,7 @@ impl Default for Subscriptions {
 
 impl Subscriptions {
     /// False: there is no room.
-    pub fn add(&mut self, (volume, session): (u32, u64), ino: u64) -> bool {
+    pub fn add(&mut self, volume: u32, session: u64, ino: u64) -> bool {
         let (_, inos) = self.by_session.entry(session).or_insert((volume, BTreeSet::new()));
         let has_room = ino == CHANGE_LOG || (inos.len() < SESSION_FILES_MAX && self.by_file.len() < self.files_max);
         if has_room {
@@ -55,7 +55,7 @@ impl Subscriptions {
         *self = Subscriptions { files_max: self.files_max, ..Subscriptions::default() };
     }
 
-    fn of(&self, (volume, ino): (u32, u64)) -> impl Iterator<Item = u64> {
+    fn of(&self, volume: u32, ino: u64) -> impl Iterator<Item = u64> {
         self.by_file.range((volume, ino, 0)..=(volume, ino, u64::MAX)).map(|(_, _, session)| *session)
     }
 
@@ -66,7 +66,7 @@ impl Subscriptions {
         }
         // A client also hears of its own changes in the log.
         for (ino, origin) in effects.inos.iter().map(|ino| (*ino, origin)).chain([(CHANGE_LOG, 0)]) {
-            if self.of((effects.volume, ino)).any(|session| session != origin) {
+            if self.of(effects.volume, ino).any(|session| session != origin) {
                 let first = self.touched.entry((effects.volume, ino)).or_insert(origin);
                 *first = if *first == origin { origin } else { 0 };
             }
@@ -80,7 +80,7 @@ impl Subscriptions {
         while left > 0
             && let Some(((volume, ino), origin)) = self.touched.pop_first()
         {
-            let sessions: Vec<u64> = self.of((volume, ino)).filter(|session| *session != origin).take(left).collect();
+            let sessions: Vec<u64> = self.of(volume, ino).filter(|session| *session != origin).take(left).collect();
             left -= sessions.len();
             if left == 0 {
                 self.touched.insert((volume, ino), origin);
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn only_the_other_subscribers_of_a_file_hear_of_it_and_only_once() {
         let mut subscriptions = Subscriptions::default();
-        (1..=10_000).for_each(|session| assert!(subscriptions.add((1, session), 7 + session / 9_998)));
+        (1..=10_000).for_each(|session| assert!(subscriptions.add(1, session, 7 + session / 9_998)));
         assert!(!subscriptions.touch(&change_of(9), 1), "nobody follows it");
         assert!(subscriptions.touch(&change_of(8), 10_000));
         assert_eq!(subscriptions.take_changed(100).into_keys().collect::<Vec<_>>(), [9_998, 9_999]);
@@ -120,8 +120,8 @@ mod tests {
     #[test]
     fn files_take_bounded_room_which_the_end_of_a_session_frees() {
         let mut subscriptions = Subscriptions { files_max: 2, ..Subscriptions::default() };
-        assert_eq!([5, 6, 7, CHANGE_LOG].map(|ino| subscriptions.add((1, 1), ino)), [true, true, false, true]);
+        assert_eq!([5, 6, 7, CHANGE_LOG].map(|ino| subscriptions.add(1, 1, ino)), [true, true, false, true]);
         subscriptions.forget(1);
-        assert!(subscriptions.add((1, 2), 7));
+        assert!(subscriptions.add(1, 2, 7));
     }
 }

@@ -26,7 +26,7 @@ impl<'a> Grouped<'a> {
     }
 
     /// For the answer to the mutation at this place of the entry. `is_retry`: an earlier entry has made the change.
-    pub(super) fn add_answer(&mut self, (at, is_retry): (usize, bool), outbox: Arc<Outbox>, response: pb::Response) {
+    pub(super) fn add_answer(&mut self, at: usize, is_retry: bool, outbox: Arc<Outbox>, response: pb::Response) {
         if is_retry {
             self.leases.answer(outbox.volume(), &outbox, vec![response]);
         } else if let Some(response) = self.leases.pass_mutation(at, &outbox, response) {

@@ -278,7 +278,7 @@ impl Proposer {
         let mut to_streams = Grouped::new(&self.leases);
         for (at, (waiter, outcome)) in waiters.drain(..).zip(outcomes).enumerate().chain(retries) {
             match waiter {
-                waiter if !outcome.effects.owned.is_empty() => self.park(waiter, (entry, at), outcome),
+                waiter if !outcome.effects.owned.is_empty() => self.park(waiter, entry, at, outcome),
                 ReplyTo::Stream { outbox, request, opens, asked } => {
                     if let Some(asked) = asked {
                         self.audit.ended(*asked, &outcome.verdict);
@@ -289,7 +289,7 @@ impl Proposer {
                     let tight = *tight && matches!(outcome.verdict, Verdict::Refused(FsErrno::NoSpc));
                     let is_retry = outcome.effects.volume == 0 && !opens;
                     let response = status::response(request, index, status::of_outcome(outcome));
-                    to_streams.add_answer((at, is_retry), outbox, pb::Response { tight, ..response });
+                    to_streams.add_answer(at, is_retry, outbox, pb::Response { tight, ..response });
                 }
                 // The receiver may be gone.
                 ReplyTo::Local(sender) => drop(sender.send(Ok(outcome))),
@@ -299,13 +299,13 @@ impl Proposer {
     }
 
     /// Proposes a mutation again when others have returned the directories that it needs.
-    fn park(self: &Arc<Self>, waiter: ReplyTo, (entry, at): (&Bytes, usize), outcome: Outcome) {
+    fn park(self: &Arc<Self>, waiter: ReplyTo, entry: &Bytes, at: usize, outcome: Outcome) {
         // This node has encoded the entry.
         let mutations = pb::LogEntry::decode(entry.clone()).unwrap_or_default().mutations;
         let Some(mutation) = mutations.into_iter().nth(at) else { return };
         let (this, volume) = (self.clone(), outcome.effects.volume);
         self.runtime.spawn(async move {
-            this.owners.returned((volume, mutation.session), &outcome.effects.owned).await;
+            this.owners.returned(volume, mutation.session, &outcome.effects.owned).await;
             this.submit([(waiter, mutation)]);
         });
     }
@@ -315,7 +315,7 @@ impl Proposer {
             && let Ok(opened) = pb::OpenSessionReply::decode(reply.clone())
         {
             let access = Access { root: opened.root, read_only: opened.read_only };
-            self.hub.attach(opened.session, (opened.volume, access), outbox);
+            self.hub.attach(opened.session, opened.volume, access, outbox);
         }
     }
 

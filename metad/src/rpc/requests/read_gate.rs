@@ -294,7 +294,7 @@ impl ReadGate {
         }
         let this = self.clone();
         task::spawn(async move {
-            this.owners.returned((volume, ask.query.session), &owned).await;
+            this.owners.returned(volume, ask.query.session, &owned).await;
             this.queue(vec![ask]);
         });
     }
@@ -324,11 +324,11 @@ impl ReadGate {
                 let mut reply = pb::FollowReply::decode(reply.clone()).unwrap_or_default();
                 let mut subscriptions = self.hub.notices.subscriptions.lock();
                 ask.closed.iter().for_each(|ino| subscriptions.remove(query.session, *ino));
-                reply.followed.retain(|ino| subscriptions.add((volume, query.session), *ino));
+                reply.followed.retain(|ino| subscriptions.add(volume, query.session, *ino));
                 return Verdict::Reply(reply.encode_to_vec().into());
             }
             (Some(pb::query::Ask::Changes(_)), Verdict::Reply(_)) => {
-                self.hub.notices.subscriptions.lock().add((volume, query.session), subscriptions::CHANGE_LOG);
+                self.hub.notices.subscriptions.lock().add(volume, query.session, subscriptions::CHANGE_LOG);
                 None
             }
             (Some(pb::query::Ask::Volume(ask)), Verdict::Reply(reply)) if !ask.without_sessions => {

@@ -54,12 +54,13 @@ pub(crate) fn load(view: &dyn KvRead, volume: u32, ino: u64, name: &[u8]) -> Res
 
 /// The check of access(2) for writing, with the ACL. For other operations the client's kernel makes this check.
 pub fn may_write(view: &dyn KvRead, cx: &Context<'_>, inode: &Inode) -> Result<bool, StoreError> {
-    may_access((inode, cx.creds), acl::WRITE, || load(view, cx.volume, inode.ino, ACL_ACCESS))
+    may_access(inode, cx.creds, acl::WRITE, || load(view, cx.volume, inode.ino, ACL_ACCESS))
 }
 
 /// The check of access(2). `list` reads the inode's ACL, if that is needed.
 pub fn may_access<E>(
-    (inode, creds): (&Inode, &Creds),
+    inode: &Inode,
+    creds: &Creds,
     wanted: u32,
     list: impl FnOnce() -> Result<Option<Acl>, E>,
 ) -> Result<bool, E> {
@@ -93,7 +94,8 @@ pub fn inherited(
     cx: &Context<'_>,
     dir: &Inode,
     kind: FileKind,
-    (mode, umask): (u32, u32),
+    mode: u32,
+    umask: u32,
 ) -> Result<Inherited, StoreError> {
     if kind == FileKind::Symlink {
         return Ok(Inherited { mode, ..Inherited::default() });

@@ -6,6 +6,7 @@ use crate::store::inode_record::Inode;
 use crate::store::records::Usage;
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
 use holdfast_proto::FsErrno;
+use holdfast_proto::account::Owners;
 use holdfast_proto::pb::FileKind;
 
 pub const S_ISUID: u32 = 0o4000;
@@ -78,18 +79,18 @@ pub fn new_child(cx: &mut Context<'_>, usage: &mut Usage, parent: &Inode, kind: 
     };
     usage.used_inodes += 1;
     let owner = if kind == FileKind::Directory { owner } else { 0 };
-    Inode { quota: parent.quota, owner, ..blank(cx, ino, (kind, mode), (cx.creds.uid, gid), parent.ino) }
+    Inode { quota: parent.quota, owner, ..blank(cx, ino, (kind, mode), Owners { uid: cx.creds.uid, gid }, parent.ino) }
 }
 
 /// An empty inode, created now. Its link count includes the entry in `parent` that the caller adds next.
-pub fn blank(cx: &Context<'_>, ino: u64, (kind, mode): (FileKind, u32), (uid, gid): (u32, u32), parent: u64) -> Inode {
+pub fn blank(cx: &Context<'_>, ino: u64, kind: FileKind, mode: u32, owners: Owners, parent: u64) -> Inode {
     Inode {
         ino,
         kind,
         mode,
         nlink: if kind == FileKind::Directory { 2 } else { 1 },
-        uid,
-        gid,
+        uid: owners.uid,
+        gid: owners.gid,
         rdev: 0,
         size: 0,
         atime: cx.now,

@@ -24,7 +24,7 @@ fn end(fs: &TestFs) -> Option<ChangeCursor> {
     fs.ask(pb::ChangesQuery::default()).expect("has a log").reached
 }
 
-fn seen(fs: &TestFs, after: Option<ChangeCursor>, (root, below): (u64, &str)) -> Result<Vec<String>, FsErrno> {
+fn seen(fs: &TestFs, after: Option<ChangeCursor>, root: u64, below: &str) -> Result<Vec<String>, FsErrno> {
     let reply = fs.ask(pb::ChangesQuery { after, from_oldest: true, root, below: below.to_owned().into() })?;
     let line = |change: &pb::Change| {
         let paths = change.from.iter().chain(&change.at).map(|at| format!(" /{}", String::from_utf8_lossy(&at.path)));
@@ -72,7 +72,7 @@ fn a_change_has_the_paths_of_its_moment_also_within_one_log_entry() {
     fs.chmod(ROOT_INO, 0o700).expect("changes");
     let expected = "Created /a, Created /a/f, Renamed /a /b, Created /b/g, Created /l whole, Written /l, Written /b/f, \
                     Removed /l, Finished /b/f, Attributes /";
-    assert_eq!(seen(&fs, None, (0, "")).expect("reads").join(", "), expected);
+    assert_eq!(seen(&fs, None, 0, "").expect("reads").join(", "), expected);
 }
 
 #[test]
@@ -87,13 +87,13 @@ fn a_reader_learns_no_name_outside_of_its_root_or_path() {
     }
     fs.mutate(rename(ROOT_INO, "secret", ROOT_INO, "moved")).expect("moves");
     assert_eq!(
-        seen(&fs, None, (team, "")).expect("reads"),
+        seen(&fs, None, team, "").expect("reads"),
         ["Created /in whole", "Renamed /in /on", "Removed /on whole"]
     );
-    let below = seen(&fs, None, (0, "secret/team")).expect("reads");
+    let below = seen(&fs, None, 0, "secret/team").expect("reads");
     assert_eq!((&below[0][..], &below[4][..]), ("Created /secret/team", "Removed /secret/team whole"));
-    assert_eq!(seen(&fs, None, (0, "moved/team")).expect("reads"), ["Created /moved/team whole"]);
-    assert_eq!(seen(&fs, None, (0, "secret/tea")).expect("reads"), ["Removed /secret/tea whole"]);
+    assert_eq!(seen(&fs, None, 0, "moved/team").expect("reads"), ["Created /moved/team whole"]);
+    assert_eq!(seen(&fs, None, 0, "secret/tea").expect("reads"), ["Removed /secret/tea whole"]);
 }
 
 #[test]
@@ -105,40 +105,40 @@ fn the_log_is_bounded_by_age_and_size_and_a_lost_cursor_is_refused() {
     fs.pass_hours(27);
     fs.create("new", 0o644).expect("makes");
     while fs.chore() {}
-    assert_eq!(seen(&fs, first, (0, "")), Err(FsErrno::Stale));
-    assert_eq!(seen(&fs, second, (0, "")).expect("reads"), ["Created /new"]);
+    assert_eq!(seen(&fs, first, 0, ""), Err(FsErrno::Stale));
+    assert_eq!(seen(&fs, second, 0, "").expect("reads"), ["Created /new"]);
 
     keep(&mut fs, 86_400, 1000);
     (0..200).for_each(|number| _ = fs.create(&number.to_string(), 0o644).expect("makes"));
     assert!((10..50).contains(&count(&fs, kind::CHANGES)));
-    assert_eq!(seen(&fs, second, (0, "")), Err(FsErrno::Stale));
+    assert_eq!(seen(&fs, second, 0, ""), Err(FsErrno::Stale));
     let last = end(&fs).expect("a cursor");
     for foreign in [ChangeCursor { time: None, ..last }, ChangeCursor { number: u64::MAX, ..last }] {
-        assert_eq!(seen(&fs, Some(foreign), (0, "")), Err(FsErrno::Stale));
+        assert_eq!(seen(&fs, Some(foreign), 0, ""), Err(FsErrno::Stale));
     }
 }
 
 #[test]
 fn a_log_names_older_files_and_leaves_nothing_when_it_is_turned_off() {
     let mut fs = TestFs::new();
-    assert_eq!(seen(&fs, None, (0, "")), Err(FsErrno::NoData));
+    assert_eq!(seen(&fs, None, 0, ""), Err(FsErrno::NoData));
     let inos: Vec<u64> = (0..2100).map(|number| fs.create(&number.to_string(), 0o644).expect("makes").ino).collect();
     keep(&mut fs, 86_400, 0);
-    assert_eq!(seen(&fs, None, (0, "")), Err(FsErrno::Again));
+    assert_eq!(seen(&fs, None, 0, ""), Err(FsErrno::Again));
     fs.mutate(rename(ROOT_INO, "7", ROOT_INO, "seven")).expect("moves");
     while fs.chore() {}
     let cursor = end(&fs);
     for at in [7, 2099] {
         fs.chmod(inos[at], 0o600).expect("changes");
     }
-    assert_eq!(seen(&fs, cursor, (0, "")).expect("reads"), ["Attributes /seven", "Attributes /2099"]);
+    assert_eq!(seen(&fs, cursor, 0, "").expect("reads"), ["Attributes /seven", "Attributes /2099"]);
     assert_eq!(count(&fs, kind::NAMED), 2100);
     keep(&mut fs, 0, 0);
     while fs.chore() {}
     assert_eq!([kind::NAMED, kind::CHANGES].map(|kind| count(&fs, kind)), [0, 0]);
     keep(&mut fs, 60, 0);
     while fs.chore() {}
-    assert_eq!(seen(&fs, cursor, (0, "")), Err(FsErrno::Stale));
+    assert_eq!(seen(&fs, cursor, 0, ""), Err(FsErrno::Stale));
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn the_trash_and_the_parts_of_a_snapshot_are_no_changes_and_leave_no_keys() {
     fs.mutate(pb::RemoveSnapshotOp { parent, name }).expect("removes");
     fs.unlink_at(dir, "f").expect("removes");
     while fs.chore() {}
-    assert_eq!(seen(&fs, cursor, (0, "")).expect("reads"), ["Created /s whole", "Removed /s whole", "Removed /d/f"]);
+    assert_eq!(seen(&fs, cursor, 0, "").expect("reads"), ["Created /s whole", "Removed /s whole", "Removed /d/f"]);
     assert_eq!(count(&fs, kind::NAMED), 1);
 }
 
@@ -162,5 +162,5 @@ fn the_trash_and_the_parts_of_a_snapshot_are_no_changes_and_leave_no_keys() {
 fn a_path_that_is_too_long_is_no_silent_gap() {
     let (mut fs, mut dir) = (keeping(), ROOT_INO);
     (0..17).for_each(|_| dir = fs.mkdir_at(dir, &"n".repeat(255), 0o755).expect("makes").ino);
-    assert_eq!(seen(&fs, None, (0, "elsewhere")).expect("reads"), ["Unknown"]);
+    assert_eq!(seen(&fs, None, 0, "elsewhere").expect("reads"), ["Unknown"]);
 }

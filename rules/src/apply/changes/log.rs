@@ -25,7 +25,9 @@ pub fn is_kept(view: &dyn KvRead, volume: u32) -> Result<bool, StoreError> {
 /// Adds the changes of a log entry.
 pub fn append(
     txn: &mut Txn<'_>,
-    (volume, now, is_tight): (u32, Stamp, bool),
+    volume: u32,
+    now: Stamp,
+    is_tight: bool,
     changes: Vec<pb::Change>,
 ) -> Result<(), StoreError> {
     let Some(mut log) = change_record::log(txn, volume)?.filter(|log| log.phase() == Phase::Recording) else {
@@ -43,7 +45,7 @@ pub fn append(
     let bytes_max = if is_tight { TIGHT_BYTES.min(log.bytes_max) } else { log.bytes_max };
     if log.bytes > bytes_max {
         // The new records may be much larger than the oldest ones.
-        trim(txn, (volume, &mut log), (bytes_max, i64::MIN), count * RECORD_CHANGES_MAX)?;
+        trim(txn, volume, &mut log, (bytes_max, i64::MIN), count * RECORD_CHANGES_MAX)?;
     }
     txn.put(&keys::change_log(volume), &ChangeLog(log));
     Ok(())
@@ -52,12 +54,13 @@ pub fn append(
 /// Deletes at most `count` records, as long as the log is too large or they are from before `oldest_sec`.
 fn trim(
     txn: &mut Txn<'_>,
-    (volume, log): (u32, &mut pb::ChangeLog),
+    volume: u32,
+    log: &mut pb::ChangeLog,
     (bytes_max, oldest_sec): (u64, i64),
     count: usize,
 ) -> Result<(), StoreError> {
     let (mut ends, mut changes_count) = (Vec::new(), 0);
-    change_record::each_from(txn, (volume, log.first.unwrap_or_default().number + 1), |number, record, bytes| {
+    change_record::each_from(txn, volume, log.first.unwrap_or_default().number + 1, |number, record, bytes| {
         let is_due = log.bytes > bytes_max || record.time.unwrap_or_default().sec < oldest_sec;
         if !is_due || ends.len() >= count || changes_count >= 8 * count {
             return ControlFlow::Break(());
@@ -93,7 +96,7 @@ pub fn needs_tending(view: &dyn KvRead, settings: &pb::VolumeSettings, now: Stam
     let keep_s = settings.keep_changes_s;
     let Some(log) = change_record::log(view, settings.id)? else { return Ok(keep_s > 0) };
     let mut is_due = log.phase() != Phase::Recording || log.bytes > log.bytes_max;
-    change_record::each_from(view, (settings.id, log.first.unwrap_or_default().number + 1), |_, record, _| {
+    change_record::each_from(view, settings.id, log.first.unwrap_or_default().number + 1, |_, record, _| {
         is_due |= record.time.unwrap_or_default().sec < oldest_sec(keep_s.saturating_add(keep_s / 10), now);
         ControlFlow::Break(())
     })?;
@@ -123,7 +126,7 @@ pub fn tend(txn: &mut Txn<'_>, settings: &pb::VolumeSettings, now: Stamp) -> Res
     }
     if log.phase() == Phase::Recording {
         let bounds = (log.bytes_max, oldest_sec(settings.keep_changes_s, now));
-        trim(txn, (volume, &mut log), bounds, KEYS_MAX)?;
+        trim(txn, volume, &mut log, bounds, KEYS_MAX)?;
     }
     txn.put(&keys::change_log(volume), &ChangeLog(log));
     Ok(())

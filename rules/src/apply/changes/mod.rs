@@ -62,8 +62,10 @@ pub fn unindex(txn: &mut Txn<'_>, volume: u32, (dir, name): Place<'_>, ino: u64)
 /// An inode has got a name, or lost it. `whole`: with content that no change tells of.
 pub fn of_name(
     txn: &mut Txn<'_>,
-    (volume, place): (u32, Place<'_>),
-    (kind, whole): (ChangeKind, bool),
+    volume: u32,
+    place: Place<'_>,
+    kind: ChangeKind,
+    whole: bool,
     inode: &Inode,
 ) -> Result<(), StoreError> {
     if txn.pending.is_some() {
@@ -97,7 +99,7 @@ pub fn of_inode(txn: &mut Txn<'_>, volume: u32, kind: ChangeKind, inode: &Inode)
     }
     let count = if inode.is_dir() { 1 } else { CHANGE_NAMES_MAX.min(inode.nlink as usize) };
     let names = names_of(txn, volume, inode.ino, count)?;
-    names.iter().try_for_each(|(dir, name)| of_name(txn, (volume, (*dir, name)), (kind, false), inode))
+    names.iter().try_for_each(|(dir, name)| of_name(txn, volume, (*dir, name), kind, false, inode))
 }
 
 fn change(kind: ChangeKind, inode: &Inode) -> pb::Change {

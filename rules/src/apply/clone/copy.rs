@@ -18,6 +18,7 @@ use crate::store::keys::{self, PieceKey, SETTLED, kind};
 use crate::store::records::{Dentry, Usage, Xattr};
 use crate::store::{KvRead, read, txn::Txn};
 use bytes::Bytes;
+use holdfast_proto::account::Owners;
 use holdfast_proto::acl::{self, Acl};
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{CHUNK_BYTES, INLINE_VOLUME_BYTES_MAX};
@@ -173,7 +174,7 @@ impl Copier<'_, '_, '_> {
         let keeps_set_id = (uid, gid) == (source.uid, source.gid) || (source.is_dir() && gid == source.gid);
         let mode = if keeps_set_id { source.mode } else { source.mode & !(S_ISUID | S_ISGID) };
         let Inode { rdev, size, atime, mtime, .. } = *source;
-        let blank = inode::blank(cx, ino, (source.kind, mode), (uid, gid), parent);
+        let blank = inode::blank(cx, ino, source.kind, mode, Owners { uid, gid }, parent);
         let Job { quota, read_only, .. } = *self.job;
         // The owners of the files cannot remove them from root's snapshot. A user's own snapshots count for that user.
         let uncharged = read_only && cx.is_root() && cx.supports(Feature::UnchargedSnapshots);
@@ -212,7 +213,7 @@ impl Copier<'_, '_, '_> {
             };
             Ok(Acl::parse(&Xattr::decode(&stored)?.0)?)
         };
-        let may = may_access((source, self.cx.creds), wanted, list)?;
+        let may = may_access(source, self.cx.creds, wanted, list)?;
         if may { Ok(()) } else { Err(FsErrno::Access.into()) }
     }
 

@@ -50,7 +50,7 @@ pub fn step(txn: &mut Txn<'_>, cx: &mut Context<'_>, job: &mut Job) -> Ruling<()
         }
     }
     // A return in this log entry does not count, because a moment is the state before an entry.
-    cx.effects.owned = owner::of_others(txn.base(), (cx.volume, cx.session), &dirs)?;
+    cx.effects.owned = owner::of_others(txn.base(), cx.volume, cx.session, &dirs)?;
     if !cx.effects.owned.is_empty() {
         return Err(Stop::Failed(FailureCode::Owned));
     }

@@ -10,6 +10,7 @@ use crate::store::inode_record::Inode;
 use crate::store::keys::{self, Key};
 use crate::store::records::{Dentry, Stamp};
 use crate::store::{KvRead, StoreError, read, txn::Txn};
+use holdfast_proto::account::Owners;
 use holdfast_proto::limits::CLONES_MAX;
 use holdfast_proto::pb::{FileKind, mutation::Op};
 use holdfast_proto::places::places;
@@ -26,7 +27,7 @@ pub(crate) fn key_of(volume: u32, ino: u64) -> Key {
 
 /// Gives an inode its only name, in the workshop, and saves it.
 pub(crate) fn put(txn: &mut Txn<'_>, cx: &Context<'_>, top: Inode) -> Result<(), StoreError> {
-    let new = || inode::blank(cx, INO, (FileKind::Directory, trash::MODE), (0, 0), ROOT_INO);
+    let new = || inode::blank(cx, INO, FileKind::Directory, trash::MODE, Owners::ROOT, ROOT_INO);
     let mut workshop = read::inode(txn, cx.volume, INO)?.unwrap_or_else(new);
     workshop.entries += 1;
     workshop.nlink += u32::from(top.is_dir());

@@ -68,14 +68,14 @@ impl Chunk {
     ) -> Result<(), StoreError> {
         cx.work.earn(WORK_MIN);
         if self.oldest_waiting(txn)?.is_none() {
-            return self.settle(txn, cx, usage, (None, piece));
+            return self.settle(txn, cx, usage, None, piece);
         }
         pieces::put(txn, usage, &self.key(cx.orders.take()), &piece);
         while cx.work.left() > 0
             && let Some(oldest) = self.oldest_waiting(txn)?
         {
             pieces::remove(txn, usage, &self.key(oldest.order), &oldest.piece);
-            self.settle(txn, cx, usage, (Some(oldest.order), oldest.piece))?;
+            self.settle(txn, cx, usage, Some(oldest.order), oldest.piece)?;
         }
         Ok(())
     }
@@ -102,7 +102,8 @@ impl Chunk {
         txn: &mut Txn<'_>,
         cx: &mut Context<'_>,
         usage: &mut Usage,
-        (order, piece): (Option<u64>, SlicePiece),
+        order: Option<u64>,
+        piece: SlicePiece,
     ) -> Result<(), StoreError> {
         let range = piece.chunk_offset..piece.chunk_end() as u32;
         let reached = self.clear(txn, cx, usage, range.clone())?;

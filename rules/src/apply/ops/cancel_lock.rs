@@ -11,6 +11,6 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CancelLockOp) -> 
     let mut after = before.clone();
     after.waits.retain(|wait| (wait.wanted.owner.session, wait.number) != (cx.session, op.wait));
     let cancelled = after.waits.len() < before.waits.len();
-    lock::save(txn, &mut cx.effects, (cx.volume, op.ino), &before, after)?;
+    lock::save(txn, &mut cx.effects, cx.volume, op.ino, &before, after)?;
     Ok(pb::CancelLockReply { cancelled })
 }

@@ -35,7 +35,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CopyFileRangeOp) 
     quota::check_size(txn, cx, &usage, &target, op.offset_out + len)?;
     let chunk_of = |ino| Chunk { volume: cx.volume, ino, number: 0, block_bytes: usage.block_bytes };
     let (source, laid_on) = (chunk_of(op.ino_in), chunk_of(op.ino_out));
-    let (parts, done) = plan(txn, source, op, (len.min(COPY_BYTES_MAX), cx.rules.commit_slices_max))?;
+    let (parts, done) = plan(txn, source, op, len.min(COPY_BYTES_MAX), cx.rules.commit_slices_max)?;
     let copies_inline = parts.iter().flat_map(|part| &part.pieces).any(SlicePiece::is_inline);
     if copies_inline && usage.inline_bytes > INLINE_VOLUME_BYTES_MAX && !cx.is_answered() {
         // The client tries again. Meanwhile inline data moves into the object store.
@@ -94,7 +94,8 @@ fn plan(
     view: &dyn KvRead,
     source: Chunk,
     op: &pb::CopyFileRangeOp,
-    (len, pieces_max): (u64, usize),
+    len: u64,
+    pieces_max: usize,
 ) -> Result<(Vec<Part>, u64), StoreError> {
     let mut parts = Vec::new();
     let mut budget = Budget { pieces_max, pieces: 0, bytes: 0 };

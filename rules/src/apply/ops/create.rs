@@ -15,7 +15,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CreateOp) -> Ruli
     }
     trash::check_adds_to(&parent)?;
     let new = NewInode { kind: FileKind::Regular, mode: op.mode, umask: op.umask };
-    dir::add_new(txn, cx, (&mut parent, &name), new, |_, _| {})
+    dir::add_new(txn, cx, &mut parent, &name, new, |_, _| {})
 }
 
 /// The name exists. Without O_EXCL a regular file is opened. The client's kernel itself follows symbolic links and

@@ -16,7 +16,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::DropLocksOp) -> R
         if let Some(session) = read::session(txn, cx.session)?
             && Reach::of((cx.session, &session)).has(txn, op.ino, &mut cx.work.budget)?
         {
-            lock::recall(&mut cx.effects, &before, (cx.session, op.ino), None);
+            lock::recall(&mut cx.effects, &before, cx.session, op.ino, None);
         }
         return Ok(pb::Empty {});
     }
@@ -25,6 +25,6 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::DropLocksOp) -> R
     let gone = |owner: holdfast_proto::range_lock::Owner| owner.session == session && op.owners.contains(&owner.number);
     after.flocks.drop_owners(gone);
     after.ranges.drop_owners(gone);
-    lock::save(txn, &mut cx.effects, (cx.volume, op.ino), &before, after)?;
+    lock::save(txn, &mut cx.effects, cx.volume, op.ino, &before, after)?;
     Ok(pb::Empty {})
 }

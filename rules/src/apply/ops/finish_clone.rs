@@ -23,6 +23,6 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::FinishCloneOp) ->
     (top.parent, top.ctime) = (parent.ino, cx.now);
     inode::save(txn, cx, &top);
     dir::add_entry(txn, cx, &mut parent, &name, &top);
-    changes::of_name(txn, (cx.volume, (parent.ino, name.as_bytes())), (pb::ChangeKind::Created, true), &top)?;
+    changes::of_name(txn, cx.volume, (parent.ino, name.as_bytes()), pb::ChangeKind::Created, true, &top)?;
     Ok(pb::EntryReply { attr: Some(top.to_attr()), created: true, dirs: vec![parent.to_attr()], ..Default::default() })
 }

@@ -89,7 +89,7 @@ impl<'s> Importer<'s, '_, '_> {
             Some(old) if !self.may_replace(&old, object)? => return Err(FsErrno::Exist.into()),
             None if object.is_gone => return Err(FsErrno::NoEnt.into()),
             Some(old) if object.is_gone => return self.remove(dir.ino, &name).map(|()| Some(old.ino)),
-            _ => self.create((dir, &name), old, object)?,
+            _ => self.create(dir, &name, old, object)?,
         };
         self.fill(file, object)
     }
@@ -132,7 +132,7 @@ impl<'s> Importer<'s, '_, '_> {
     }
 
     fn remove(&mut self, parent: u64, name: &Name) -> Ruling<()> {
-        removal::remove(self.txn, self.cx, (parent, &name.clone().into_bytes()), &[], |_| Ok(())).map(drop)
+        removal::remove(self.txn, self.cx, parent, &name.clone().into_bytes(), &[], |_| Ok(())).map(drop)
     }
 
     fn may_replace(&self, old: &Inode, object: &pb::ImportedObject) -> Ruling<bool> {
@@ -152,12 +152,7 @@ impl<'s> Importer<'s, '_, '_> {
     }
 
     /// An empty file for the object. It takes owner, mode and ACL from the file that it replaces.
-    fn create(
-        &mut self,
-        (dir, name): (Inode, &Name),
-        old: Option<Inode>,
-        object: &pb::ImportedObject,
-    ) -> Ruling<Inode> {
+    fn create(&mut self, dir: Inode, name: &Name, old: Option<Inode>, object: &pb::ImportedObject) -> Ruling<Inode> {
         let volume = self.cx.volume;
         // Before the old file goes, which may keep its room in the trash.
         let usage = read::usage(self.txn, volume)?;

@@ -50,7 +50,7 @@ pub fn link(
     target.ctime = cx.now;
     inode::save(txn, cx, &target);
     dir::add_entry(txn, cx, &mut parent, &name, &target);
-    changes::of_name(txn, (cx.volume, (parent.ino, name.as_bytes())), (pb::ChangeKind::Created, true), &target)?;
+    changes::of_name(txn, cx.volume, (parent.ino, name.as_bytes()), pb::ChangeKind::Created, true, &target)?;
     Ok(pb::EntryReply {
         attr: Some(target.to_attr()),
         created: true,

@@ -10,7 +10,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::MkdirOp) -> Rulin
     let mut parent = dir::load(txn, cx, op.parent)?;
     dir::check_free(txn, cx, &parent, &name, FileKind::Directory)?;
     let new = NewInode { kind: FileKind::Directory, mode: op.mode, umask: op.umask };
-    dir::add_new(txn, cx, (&mut parent, &name), new, |_, _| {})
+    dir::add_new(txn, cx, &mut parent, &name, new, |_, _| {})
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::MknodOp) -> Rulin
     dir::check_free(txn, cx, &parent, &name, kind)?;
     let is_device = matches!(kind, FileKind::Char | FileKind::Block);
     let new = NewInode { kind, mode: op.mode, umask: op.umask };
-    dir::add_new(txn, cx, (&mut parent, &name), new, |_, child| {
+    dir::add_new(txn, cx, &mut parent, &name, new, |_, child| {
         child.rdev = if is_device { op.rdev } else { 0 };
     })
 }

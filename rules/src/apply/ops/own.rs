@@ -18,7 +18,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::OwnOp) -> Ruling<
     trash::check_adds_to(&dir)?;
     // `owner::in_the_way` looks after the operation, when the directory would have its new owner. It turns this refusal
     // into a wait for the present one.
-    if cx.supports(Feature::OwnersWait) && !owner::of_others(txn, (cx.volume, cx.session), &[op.ino])?.is_empty() {
+    if cx.supports(Feature::OwnersWait) && !owner::of_others(txn, cx.volume, cx.session, &[op.ino])?.is_empty() {
         return Err(FsErrno::Busy.into());
     }
     let owner = owner::begin(txn, cx)?;

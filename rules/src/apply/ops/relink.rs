@@ -42,7 +42,7 @@ fn take_out(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RelinkOp, file: &I
     // A name that may be cut has its note already.
     if !trash_notes::may_be_cut(&op.entry) {
         let mut hour = read::named_inode(txn, cx.volume, op.hour)?;
-        trash_notes::add(txn, cx, &mut hour, (entry, file.ctime))?;
+        trash_notes::add(txn, cx, &mut hour, entry, file.ctime)?;
     }
     let attr = Some(read::named_inode(txn, cx.volume, file.ino)?.to_attr());
     let dirs = vec![read::named_inode(txn, cx.volume, op.new_parent)?.to_attr()];

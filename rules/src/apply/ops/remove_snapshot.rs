@@ -21,7 +21,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RemoveSnapshotOp)
     }
     flags::check_changes(&parent)?;
     dir::remove_entry(txn, cx, &mut parent, &name, &top);
-    changes::of_name(txn, (cx.volume, (parent.ino, name.as_bytes())), (pb::ChangeKind::Removed, true), &top)?;
+    changes::of_name(txn, cx.volume, (parent.ino, name.as_bytes()), pb::ChangeKind::Removed, true, &top)?;
     workshop::put(txn, cx, top)?;
     removal::skip_trash(txn, cx, parent.ino)?;
     cx.changed_inode(&top);

@@ -43,35 +43,31 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RenameOp) -> Ruli
         dir::check_expected(cx, condition.source, Some(&moved))?;
         dir::check_expected(cx, condition.target, target.as_ref())?;
     }
-    check_trash((&from, &moved), (&to, target.as_ref()), has(EXCHANGE) || has(WHITEOUT))?;
-    check_loops(txn, cx, has(EXCHANGE), (&from, &moved), (&to, target.as_ref()))?;
-    quota::check_move(txn, cx, &moved, (&from.dir, &to.dir))?;
+    check_trash(&from, &moved, &to, target.as_ref(), has(EXCHANGE) || has(WHITEOUT))?;
+    check_loops(txn, cx, has(EXCHANGE), &from, &moved, &to, target.as_ref())?;
+    quota::check_move(txn, cx, &moved, &from.dir, &to.dir)?;
     match target {
         // If both names belong to one inode, rename(2) does nothing and succeeds.
         Some(target) if target.ino == moved.ino => Ok(pb::RemovedReply::default()),
         Some(target) if has(EXCHANGE) => {
-            quota::check_move(txn, cx, &target, (&to.dir, &from.dir))?;
-            check_exchange(cx, (&from, &moved), (&to, &target))?;
-            exchange(txn, cx, (from, moved), (to, target))?;
+            quota::check_move(txn, cx, &target, &to.dir, &from.dir)?;
+            check_exchange(cx, &from, &moved, &to, &target)?;
+            exchange(txn, cx, from, moved, to, target)?;
             Ok(pb::RemovedReply::default())
         }
         target => {
             if has(WHITEOUT) {
                 quota::check_inode(txn, cx, &read::usage(txn, cx.volume)?, &from.dir)?;
             }
-            check_move(cx, (&from, &moved), (&to, target.as_ref()))?;
-            move_entry(txn, cx, (from, moved), (to, target), has(WHITEOUT))
+            check_move(cx, &from, &moved, &to, target.as_ref())?;
+            move_entry(txn, cx, from, moved, to, target, has(WHITEOUT))
         }
     }
 }
 
 /// Only removals put something into the trash, and only a plain rename takes it out. `leaves_something`: the rename
 /// leaves an inode at its old place.
-fn check_trash(
-    (from, moved): (&Place, &Inode),
-    (to, target): (&Place, Option<&Inode>),
-    leaves_something: bool,
-) -> Ruling<()> {
+fn check_trash(from: &Place, moved: &Inode, to: &Place, target: Option<&Inode>, leaves_something: bool) -> Ruling<()> {
     trash::check_changes(moved.ino)?;
     target.map_or(Ok(()), |target| trash::check_changes(target.ino))?;
     trash::check_adds_to(&to.dir)?;
@@ -83,8 +79,10 @@ fn check_loops(
     txn: &Txn<'_>,
     cx: &Context<'_>,
     exchanges: bool,
-    (from, moved): (&Place, &Inode),
-    (to, target): (&Place, Option<&Inode>),
+    from: &Place,
+    moved: &Inode,
+    to: &Place,
+    target: Option<&Inode>,
 ) -> Ruling<()> {
     if from.dir.ino == to.dir.ino {
         return Ok(());
@@ -101,7 +99,7 @@ fn check_loops(
     Ok(())
 }
 
-fn check_move(cx: &Context<'_>, (from, moved): (&Place, &Inode), (to, target): (&Place, Option<&Inode>)) -> Ruling<()> {
+fn check_move(cx: &Context<'_>, from: &Place, moved: &Inode, to: &Place, target: Option<&Inode>) -> Ruling<()> {
     dir::check_sticky(cx, &from.dir, moved)?;
     flags::check_grows(&to.dir)?;
     let Some(target) = target else {
@@ -116,7 +114,7 @@ fn check_move(cx: &Context<'_>, (from, moved): (&Place, &Inode), (to, target): (
     }
 }
 
-fn check_exchange(cx: &Context<'_>, (from, moved): (&Place, &Inode), (to, target): (&Place, &Inode)) -> Ruling<()> {
+fn check_exchange(cx: &Context<'_>, from: &Place, moved: &Inode, to: &Place, target: &Inode) -> Ruling<()> {
     dir::check_sticky(cx, &from.dir, moved)?;
     dir::check_sticky(cx, &to.dir, target)?;
     if moved.is_dir() != target.is_dir() && from.dir.ino != to.dir.ino {
@@ -129,8 +127,10 @@ fn check_exchange(cx: &Context<'_>, (from, moved): (&Place, &Inode), (to, target
 fn move_entry(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,
-    (mut from, moved): (Place, Inode),
-    (mut to, target): (Place, Option<Inode>),
+    mut from: Place,
+    moved: Inode,
+    mut to: Place,
+    target: Option<Inode>,
     leaves_whiteout: bool,
 ) -> Ruling<pb::RemovedReply> {
     let from_ino = from.dir.ino;
@@ -139,43 +139,45 @@ fn move_entry(
         to.dir = from.dir;
     }
     match &target {
-        Some(target) => dir::replace_entry(txn, cx, &mut to.dir, &to.name, (target, &moved)),
+        Some(target) => dir::replace_entry(txn, cx, &mut to.dir, &to.name, target, &moved),
         None => dir::add_entry(txn, cx, &mut to.dir, &to.name, &moved),
     }
-    let moved = arrive(txn, cx, moved, (from_ino, &to.dir))?;
+    let moved = arrive(txn, cx, moved, from_ino, &to.dir)?;
     changes::renamed(txn, cx.volume, [(from_ino, from.name.as_bytes()), (to.dir.ino, to.name.as_bytes())], &moved)?;
     if leaves_whiteout {
         let dir = if to.dir.ino == from.dir.ino { &mut to.dir } else { &mut from.dir };
         // Character device 0:0: "there is nothing of this name", for union filesystems (renameat2(2)).
         let whiteout = NewInode { kind: pb::FileKind::Char, mode: 0, umask: 0 };
-        dir::add_new(txn, cx, (dir, &from.name), whiteout, |_, _| {})?;
+        dir::add_new(txn, cx, dir, &from.name, whiteout, |_, _| {})?;
     }
     let mut attrs = vec![to.dir.to_attr(), moved.to_attr()];
     if to.dir.ino != from_ino {
         attrs.push(from.dir.to_attr());
     }
     let Some(target) = target else { return Ok(pb::RemovedReply { attrs, ..pb::RemovedReply::default() }) };
-    let orphaned = removal::lose_name(txn, cx, (to.dir.ino, &to.name), target)?;
+    let orphaned = removal::lose_name(txn, cx, to.dir.ino, &to.name, target)?;
     Ok(pb::RemovedReply { ino: target.ino, orphaned, attrs })
 }
 
 fn exchange(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,
-    (mut from, moved): (Place, Inode),
-    (mut to, target): (Place, Inode),
+    mut from: Place,
+    moved: Inode,
+    mut to: Place,
+    target: Inode,
 ) -> Result<(), StoreError> {
     let from_ino = from.dir.ino;
-    dir::replace_entry(txn, cx, &mut from.dir, &from.name, (&moved, &target));
+    dir::replace_entry(txn, cx, &mut from.dir, &from.name, &moved, &target);
     if to.dir.ino == from.dir.ino {
         to.dir = from.dir;
     }
-    dir::replace_entry(txn, cx, &mut to.dir, &to.name, (&target, &moved));
-    arrive(txn, cx, moved, (from_ino, &to.dir))?;
-    arrive(txn, cx, target, (to.dir.ino, &from.dir))?;
+    dir::replace_entry(txn, cx, &mut to.dir, &to.name, &target, &moved);
+    arrive(txn, cx, moved, from_ino, &to.dir)?;
+    arrive(txn, cx, target, to.dir.ino, &from.dir)?;
     for (place, inode) in [(&to, &moved), (&from, &target)] {
         let at = (cx.volume, (place.dir.ino, place.name.as_bytes()));
-        changes::of_name(txn, at, (pb::ChangeKind::Created, true), inode)?;
+        changes::of_name(txn, at, pb::ChangeKind::Created, true, inode)?;
     }
     Ok(())
 }
@@ -185,7 +187,8 @@ fn arrive(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,
     mut moved: Inode,
-    (from, to): (u64, &Inode),
+    from: u64,
+    to: &Inode,
 ) -> Result<Inode, StoreError> {
     cx.changed_link_group(&moved);
     home::change(txn, cx.volume, &mut moved, from, to.ino)?;

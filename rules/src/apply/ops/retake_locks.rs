@@ -38,8 +38,8 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RetakeLocksOp) ->
         return Err(FsErrno::Again.into());
     }
     lapsed::forget(&mut record.locks, op.session);
-    lapsed::save(txn, (cx.volume, op.ino), &record);
-    lock::save(txn, &mut cx.effects, (cx.volume, op.ino), &before, after)?;
+    lapsed::save(txn, cx.volume, op.ino, &record);
+    lock::save(txn, &mut cx.effects, cx.volume, op.ino, &before, after)?;
     Ok(pb::Empty {})
 }
 

@@ -21,6 +21,6 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ReturnLocksOp) ->
         // Nobody else could get one meanwhile.
         (after.flocks, after.ranges) = (held.flocks, held.ranges);
     }
-    lock::save(txn, &mut cx.effects, (cx.volume, op.ino), &before, after)?;
+    lock::save(txn, &mut cx.effects, cx.volume, op.ino, &before, after)?;
     Ok(pb::Empty {})
 }

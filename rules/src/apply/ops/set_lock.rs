@@ -40,7 +40,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetLockOp) -> Rul
     let before = read::locks(txn, cx.volume, op.ino)?;
     let mut after = before.clone();
     let granted = match lock::mode(op.mode())? {
-        Some(_) if lock::recall(&mut cx.effects, &before, (cx.session, op.ino), Some(op)) => {
+        Some(_) if lock::recall(&mut cx.effects, &before, cx.session, op.ino, Some(op)) => {
             return Ok(pb::SetLockReply { recalls: true, ..Default::default() });
         }
         Some(mode) => {
@@ -58,7 +58,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetLockOp) -> Rul
     };
     let delegates = op.delegate && granted && lapsed::allows_delegation(txn, cx, op.ino, &after)?;
     let delegation = if delegates { delegate(&mut after, cx) } else { None };
-    lock::save(txn, &mut cx.effects, (cx.volume, op.ino), &before, after)?;
+    lock::save(txn, &mut cx.effects, cx.volume, op.ino, &before, after)?;
     Ok(pb::SetLockReply { granted, attr: Some(inode.to_attr()), delegation, recalls: false })
 }
 

@@ -89,7 +89,7 @@ impl Room {
         let batch = self.fs.store().view(|view| {
             let mut txn = Txn::new(view);
             let none = FileLocks::default();
-            lock::save(&mut txn, &mut Effects::default(), (1, self.file), &none, locks).expect("saves");
+            lock::save(&mut txn, &mut Effects::default(), 1, self.file, &none, locks).expect("saves");
             txn.into_batch()
         });
         self.fs.store().commit(self.fs.log_index(), batch).expect("commits");

@@ -28,7 +28,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetQuotaOp) -> Ru
                 quota::join(txn, cx.volume, &mut dir, 0)?;
                 dir.quota = dir.ino;
             }
-            quota::set_limits(txn, cx.volume, dir.ino, (limits.capacity_bytes, limits.inodes_max))?;
+            quota::set_limits(txn, cx.volume, dir.ino, limits)?;
         }
         None if quota::has_own(&dir) => {
             quota::leave(txn, cx.volume, &mut dir)?;

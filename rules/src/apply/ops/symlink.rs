@@ -22,7 +22,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SymlinkOp) -> Rul
     dir::check_free(txn, cx, &parent, &name, FileKind::Symlink)?;
     let volume = cx.volume;
     let new = NewInode { kind: FileKind::Symlink, mode: 0o777, umask: 0 };
-    dir::add_new(txn, cx, (&mut parent, &name), new, |txn, child| {
+    dir::add_new(txn, cx, &mut parent, &name, new, |txn, child| {
         child.size = op.target.len() as u64;
         txn.put(&keys::symlink(volume, child.ino), &Symlink(op.target.clone()));
     })

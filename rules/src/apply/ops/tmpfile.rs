@@ -17,7 +17,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::TmpfileOp) -> Rul
     trash::check_adds_to(&parent)?;
     flags::check_grows(&parent)?;
     quota::check_inode(txn, cx, &usage, &parent)?;
-    let inherited = acl::inherited(txn, cx, &parent, FileKind::Regular, (op.mode, op.umask))?;
+    let inherited = acl::inherited(txn, cx, &parent, FileKind::Regular, op.mode, op.umask)?;
     let named = inode::new_child(cx, &mut usage, &parent, FileKind::Regular, inherited.mode);
     let mut file = Inode { nlink: 0, orphaned_at: cx.log_index, quota: 0, ..named };
     inherited.put(txn, cx, &mut file);

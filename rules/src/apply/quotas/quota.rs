@@ -24,6 +24,7 @@ use crate::store::quota_record::Quota;
 use crate::store::records::Usage;
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
 use holdfast_proto::FsErrno;
+use holdfast_proto::pb;
 
 /// The trash takes nothing more once only a twentieth of a limit is free.
 const RESERVE_PARTS: u64 = 20;
@@ -110,14 +111,14 @@ pub fn enter(txn: &mut Txn<'_>, volume: u32, inode: &Inode) -> Result<(), StoreE
 /// An inode counts in no quota any more: it has lost its last name, or is in the trash. The caller saves it.
 pub fn leave(txn: &mut Txn<'_>, volume: u32, inode: &mut Inode) -> Result<(), StoreError> {
     if has_own(inode) {
-        set_limits(txn, volume, inode.ino, (0, 0))?;
+        set_limits(txn, volume, inode.ino, pb::QuotaLimits::default())?;
         inode.quota = 0;
     }
     join(txn, volume, inode, 0)
 }
 
 /// EXDEV or ENOSPC if an inode may not move between these directories.
-pub fn check_move(view: &dyn KvRead, cx: &Context<'_>, inode: &Inode, (from, to): (&Inode, &Inode)) -> Ruling<()> {
+pub fn check_move(view: &dyn KvRead, cx: &Context<'_>, inode: &Inode, from: &Inode, to: &Inode) -> Ruling<()> {
     if from.ino == to.ino || inode.quota == to.quota || has_own(inode) || cx.is_answered() {
         return Ok(());
     }
@@ -161,12 +162,8 @@ pub fn has_own(inode: &Inode) -> bool {
 }
 
 /// Sets capacity and the number of inodes. 0: no limit.
-pub fn set_limits(
-    txn: &mut Txn<'_>,
-    volume: u32,
-    ino: u64,
-    (capacity_bytes, inodes_max): (u64, u64),
-) -> Result<(), StoreError> {
+pub fn set_limits(txn: &mut Txn<'_>, volume: u32, ino: u64, limits: pb::QuotaLimits) -> Result<(), StoreError> {
+    let pb::QuotaLimits { capacity_bytes, inodes_max } = limits;
     change(txn, volume, ino, |quota| (quota.capacity_bytes, quota.inodes_max) = (capacity_bytes, inodes_max))
 }
 

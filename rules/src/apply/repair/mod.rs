@@ -77,7 +77,7 @@ pub fn plan(view: &dyn KvRead, volume: u32, index: u64, mut problems: Vec<Proble
         let others = plan.op.fixes.len();
         let (fix, remedy) = match problem.what {
             What::Home { .. } if *before_homes.get_or_insert(others) > 0 => (None, Remedy::Later("is set right")),
-            _ => look(&state, &scope, &problem.what, &mut usage, (others, locks_change))?,
+            _ => look(&state, &scope, &problem.what, &mut usage, others, locks_change)?,
         };
         let (remedy, by) = match (remedy, fix) {
             (Remedy::Fix(done), Some(fix)) => {
@@ -108,7 +108,8 @@ fn look(
     scope: &Scope,
     what: &What,
     usage: &mut pb::UsageFix,
-    (others, locks_change): (usize, bool),
+    others: usize,
+    locks_change: bool,
 ) -> Result<(Option<pb::Fix>, Remedy), StoreError> {
     let seen = Seen { view: state, keys: RefCell::default() };
     let mut txn = Txn::new(&seen);

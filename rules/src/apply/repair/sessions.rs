@@ -52,7 +52,7 @@ pub fn rule(txn: &mut Txn<'_>, scope: &Scope, what: &What) -> Result<Remedy, Sto
         }
         What::LockWait { ino, .. } => {
             let locks = read::locks(txn, scope.volume, *ino)?;
-            lock::save(txn, &mut Effects::default(), (scope.volume, *ino), &locks, locks.clone())?;
+            lock::save(txn, &mut Effects::default(), scope.volume, *ino, &locks, locks.clone())?;
             return Ok(Remedy::Fix("the lock is granted"));
         }
         What::LockKey { key, wanted, .. } => {
@@ -95,5 +95,5 @@ fn drop_locks(txn: &mut Txn<'_>, scope: &Scope, ino: u64, session: u64) -> Resul
     let before = read::locks(txn, scope.volume, ino)?;
     let mut after = before.clone();
     after.drop_session(session);
-    lock::save(txn, &mut Effects::default(), (scope.volume, ino), &before, after)
+    lock::save(txn, &mut Effects::default(), scope.volume, ino, &before, after)
 }

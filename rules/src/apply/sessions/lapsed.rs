@@ -32,20 +32,20 @@ pub fn remember(txn: &mut Txn<'_>, cx: &Context<'_>, volume: u32, session: u64) 
         }
         let earlier_delegation = locks.delegation.filter(|_| cx.supports(Feature::LapsedDelegations));
         locks.delegation = live.delegation.filter(|delegation| delegation.session == session).or(earlier_delegation);
-        save(txn, (volume, ino), &Lapsed { at_sec: cx.now.sec, locks });
+        save(txn, volume, ino, &Lapsed { at_sec: cx.now.sec, locks });
     }
     Ok(())
 }
 
 /// The file has these locks now.
-pub fn follow(txn: &mut Txn<'_>, (volume, ino): (u32, u64), live: &FileLocks) -> Result<(), StoreError> {
+pub fn follow(txn: &mut Txn<'_>, volume: u32, ino: u64, live: &FileLocks) -> Result<(), StoreError> {
     if live.is_empty() {
         return Ok(());
     }
     let Some(before) = read::lapsed(txn, volume, ino)? else { return Ok(()) };
     let locks = surviving(&before.locks, live, read::level(txn)?);
     if locks != before.locks {
-        save(txn, (volume, ino), &Lapsed { at_sec: before.at_sec, locks });
+        save(txn, volume, ino, &Lapsed { at_sec: before.at_sec, locks });
     }
     Ok(())
 }
@@ -136,7 +136,7 @@ pub fn forget(lapsed: &mut FileLocks, session: u64) {
     }
 }
 
-pub fn save(txn: &mut Txn<'_>, (volume, ino): (u32, u64), lapsed: &Lapsed) {
+pub fn save(txn: &mut Txn<'_>, volume: u32, ino: u64, lapsed: &Lapsed) {
     match lapsed.locks.is_empty() {
         true => txn.delete(&keys::lapsed(volume, ino)),
         false => txn.put(&keys::lapsed(volume, ino), lapsed),

@@ -37,7 +37,8 @@ pub fn mode(mode: pb::LockMode) -> Ruling<Option<Mode>> {
 pub fn save(
     txn: &mut Txn<'_>,
     effects: &mut Effects,
-    (volume, ino): (u32, u64),
+    volume: u32,
+    ino: u64,
     before: &FileLocks,
     mut after: FileLocks,
 ) -> Result<(), StoreError> {
@@ -45,8 +46,8 @@ pub fn save(
     if after == *before {
         return Ok(());
     }
-    lapsed::follow(txn, (volume, ino), &after)?;
-    save_counts(txn, (volume, ino), &counts(before), &counts(&after))?;
+    lapsed::follow(txn, volume, ino, &after)?;
+    save_counts(txn, volume, ino, &counts(before), &counts(&after))?;
     let (waited, waiting) = (range_waiters(before), range_waiters(&after));
     for owner in waited.difference(&waiting) {
         txn.delete(&keys::lock_waiter(volume, owner.session, owner.number, ino));
@@ -76,7 +77,8 @@ pub fn counts(locks: &FileLocks) -> BTreeMap<u64, u64> {
 pub fn recall(
     effects: &mut Effects,
     locks: &FileLocks,
-    (session, ino): (u64, u64),
+    session: u64,
+    ino: u64,
     request: Option<&pb::SetLockOp>,
 ) -> bool {
     let Some(Delegation { session, since }) = locks.delegated_from(session) else { return false };
@@ -98,7 +100,8 @@ fn may_deadlock(wait: &Wait) -> bool {
 
 fn save_counts(
     txn: &mut Txn<'_>,
-    (volume, ino): (u32, u64),
+    volume: u32,
+    ino: u64,
     before: &BTreeMap<u64, u64>,
     after: &BTreeMap<u64, u64>,
 ) -> Result<(), StoreError> {
@@ -148,7 +151,7 @@ pub fn end_session(txn: &mut Txn<'_>, effects: &mut Effects, volume: u32, sessio
         let before = read::locks(txn, volume, ino)?;
         let mut after = before.clone();
         after.drop_session(session);
-        save(txn, effects, (volume, ino), &before, after)?;
+        save(txn, effects, volume, ino, &before, after)?;
     }
     Ok(())
 }
@@ -159,7 +162,7 @@ pub fn end_file(txn: &mut Txn<'_>, volume: u32, ino: u64) -> Result<(), StoreErr
         txn.delete(&keys::lapsed(volume, ino));
     }
     let before = read::locks(txn, volume, ino)?;
-    save(txn, &mut Effects::default(), (volume, ino), &before, FileLocks::default())
+    save(txn, &mut Effects::default(), volume, ino, &before, FileLocks::default())
 }
 
 /// Whether one of `blockers` waits for `owner`, directly or through others.

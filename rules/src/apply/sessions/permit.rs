@@ -174,7 +174,7 @@ impl Confinement {
         let is_inside = self.inside.contains(&inode.parent)
             || reach.has_below(view, ino, budget)?
             || self.owns_too_deep(view, &inode)?;
-        if !is_inside || holder::was_removed_before(view, (self.id, &self.session), ino)? {
+        if !is_inside || holder::was_removed_before(view, self.id, &self.session, ino)? {
             return reach.has(view, ino, budget);
         }
         let dir = if inode.is_dir() { ino } else { inode.parent };

@@ -68,7 +68,7 @@ impl Holder {
 }
 
 /// Whether the session is that of a token, and the inode was removed before the token was created.
-pub(crate) fn was_removed_before(view: &dyn KvRead, (id, session): (u64, &Session), ino: u64) -> Ruling<bool> {
+pub(crate) fn was_removed_before(view: &dyn KvRead, id: u64, session: &Session, ino: u64) -> Ruling<bool> {
     let inode = read::inode(view, session.volume, ino)?;
     let Some(inode) = inode.filter(|inode| inode.is_orphan() || trash::holds(inode)) else { return Ok(false) };
     if !Feature::TokenRates.is_at(read::level(view)?) {

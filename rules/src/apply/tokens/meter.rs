@@ -39,7 +39,7 @@ fn is_never_refused(op: &Op) -> bool {
 }
 
 /// Charges the token for all that was written since `Txn::begin`. After ENOSPC the caller rolls back.
-pub fn charge(txn: &mut Txn<'_>, level: u32, holder: &Holder, (op, is_step): (&Op, bool)) -> Ruling<()> {
+pub fn charge(txn: &mut Txn<'_>, level: u32, holder: &Holder, op: &Op, is_step: bool) -> Ruling<()> {
     for slice_id in new_slices(op) {
         txn.put_bytes(&keys::token_slice(&holder.0.id, slice_id), records::marker());
     }

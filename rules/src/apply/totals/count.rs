@@ -58,7 +58,7 @@ fn count(txn: &mut Txn<'_>, cx: &mut Context<'_>, from: u64) -> Result<(), Store
         Ok(Continue(()))
     })?;
     cx.work.spend(inodes.len());
-    end = take_pieces(base, cx, (from, end), &mut inodes)?;
+    end = take_pieces(base, cx, from, end, &mut inodes)?;
     inodes.split_off(&end.0);
 
     let mut gains = Gains::default();
@@ -76,7 +76,7 @@ fn count(txn: &mut Txn<'_>, cx: &mut Context<'_>, from: u64) -> Result<(), Store
         Ok(Continue(()))
     })?;
     for (ino, gain) in gains.0 {
-        update(txn, (volume, end), [read::inode(base, volume, ino)?.as_ref(); 2], gain)?;
+        update(txn, volume, end, [read::inode(base, volume, ino)?.as_ref(); 2], gain)?;
     }
     txn.put(&keys::counted(volume), &end);
     Ok(())
@@ -86,7 +86,8 @@ fn count(txn: &mut Txn<'_>, cx: &mut Context<'_>, from: u64) -> Result<(), Store
 fn take_pieces(
     base: &dyn KvRead,
     cx: &mut Context<'_>,
-    (from, mut end): (u64, Counted),
+    from: u64,
+    mut end: Counted,
     inodes: &mut BTreeMap<u64, (Inode, Holes)>,
 ) -> Result<Counted, StoreError> {
     let (mut current, mut count) = (None, 0);

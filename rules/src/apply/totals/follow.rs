@@ -56,7 +56,7 @@ impl Follower<'_, '_> {
                 None if gain == Sums::default() => continue,
                 None => [read::inode(self.txn, self.volume, ino)?; 2],
             };
-            update(self.txn, (self.volume, self.counted), [before.as_ref(), after.as_ref()], gain)?;
+            update(self.txn, self.volume, self.counted, [before.as_ref(), after.as_ref()], gain)?;
         }
         Ok(())
     }

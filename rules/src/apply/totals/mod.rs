@@ -94,7 +94,8 @@ impl Gains {
 /// only while its sums are not zero.
 fn update(
     txn: &mut Txn<'_>,
-    (volume, counted): (u32, Counted),
+    volume: u32,
+    counted: Counted,
     [before, after]: [Option<&Inode>; 2],
     gain: Sums,
 ) -> Result<(), StoreError> {

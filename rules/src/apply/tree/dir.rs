@@ -103,7 +103,8 @@ pub struct NewInode {
 pub fn add_new(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,
-    (dir, name): (&mut Inode, &Name),
+    dir: &mut Inode,
+    name: &Name,
     new: NewInode,
     shape: impl FnOnce(&mut Txn<'_>, &mut Inode),
 ) -> Ruling<pb::EntryReply> {
@@ -113,7 +114,7 @@ pub fn add_new(
     if cx.ahead.is_some_and(|ahead| !ahead.owner.has_ino()) {
         return Err(Stop::Failed(pb::FailureCode::Unavailable));
     }
-    let inherited = acl::inherited(txn, cx, dir, new.kind, (new.mode, new.umask))?;
+    let inherited = acl::inherited(txn, cx, dir, new.kind, new.mode, new.umask)?;
     let mut child = inode::new_child(cx, &mut usage, dir, new.kind, inherited.mode);
     inherited.put(txn, cx, &mut child);
     xattr::inherit_flag(txn, cx.volume, dir, &mut child);
@@ -122,7 +123,7 @@ pub fn add_new(
     txn.put(&keys::usage(cx.volume), &usage);
     inode::save(txn, cx, &child);
     add_entry(txn, cx, dir, name, &child);
-    changes::of_name(txn, (cx.volume, (dir.ino, name.as_bytes())), (pb::ChangeKind::Created, false), &child)?;
+    changes::of_name(txn, cx.volume, (dir.ino, name.as_bytes()), pb::ChangeKind::Created, false, &child)?;
     Ok(pb::EntryReply { attr: Some(child.to_attr()), created: true, dirs: vec![dir.to_attr()], ..Default::default() })
 }
 
@@ -152,13 +153,7 @@ pub fn remove_entry(txn: &mut Txn<'_>, cx: &mut Context<'_>, dir: &mut Inode, na
 }
 
 /// Points an existing entry to another inode. Updates and saves `dir`.
-pub fn replace_entry(
-    txn: &mut Txn<'_>,
-    cx: &mut Context<'_>,
-    dir: &mut Inode,
-    name: &Name,
-    (old, new): (&Inode, &Inode),
-) {
+pub fn replace_entry(txn: &mut Txn<'_>, cx: &mut Context<'_>, dir: &mut Inode, name: &Name, old: &Inode, new: &Inode) {
     txn.put(&keys::dentry(cx.volume, dir.ino, name.as_bytes()), &Dentry { ino: new.ino, kind: new.kind });
     changes::unindex(txn, cx.volume, (dir.ino, name.as_bytes()), old.ino);
     changes::index(txn, cx.volume, (dir.ino, name.as_bytes()), new.ino);

@@ -12,6 +12,7 @@ use crate::store::records::Usage;
 use crate::store::token_record;
 use crate::store::{StoreError, keys, read, txn::Txn};
 use bytes::Bytes;
+use holdfast_proto::account::Owners;
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, Name, TRASH_INO};
@@ -21,7 +22,8 @@ use holdfast_proto::{FsErrno, Name, TRASH_INO};
 pub fn remove(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,
-    (parent, bytes): (u64, &Bytes),
+    parent: u64,
+    bytes: &Bytes,
     unwritten: &[u64],
     check: impl FnOnce(&Inode) -> Result<(), FsErrno>,
 ) -> Ruling<pb::RemovedReply> {
@@ -32,10 +34,10 @@ pub fn remove(
     trash::check_removes(victim.ino)?;
     check(&victim)?;
     dir::remove_entry(txn, cx, &mut dir, &name, &victim);
-    changes::of_name(txn, (cx.volume, (parent, name.as_bytes())), (pb::ChangeKind::Removed, false), &victim)?;
+    changes::of_name(txn, cx.volume, (parent, name.as_bytes()), pb::ChangeKind::Removed, false, &victim)?;
     let is_scratch = unwritten.contains(&victim.ino) && victim.size == 0 && victim.nlink == 1;
     let orphaned =
-        if is_scratch { orphan::lose_name(txn, cx, victim)? } else { lose_name(txn, cx, (parent, &name), victim)? };
+        if is_scratch { orphan::lose_name(txn, cx, victim)? } else { lose_name(txn, cx, parent, &name, victim)? };
     Ok(pb::RemovedReply { ino: victim.ino, orphaned, attrs: vec![dir.to_attr()] })
 }
 
@@ -43,7 +45,8 @@ pub fn remove(
 pub fn lose_name(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,
-    (parent, name): (u64, &Name),
+    parent: u64,
+    name: &Name,
     mut victim: Inode,
 ) -> Result<bool, StoreError> {
     if trash::is_own(victim.ino) {
@@ -88,7 +91,7 @@ pub fn lose_name(
     let Some(mut hour) = this_hour(txn, cx)? else { return orphan::lose_name(txn, cx, victim) };
     if has_note {
         let now = cx.now;
-        trash_notes::add(txn, cx, &mut hour, (removed, now))?;
+        trash_notes::add(txn, cx, &mut hour, removed, now)?;
     }
     if !is_last {
         return orphan::lose_name(txn, cx, victim);
@@ -135,7 +138,7 @@ fn this_hour(txn: &mut Txn<'_>, cx: &mut Context<'_>) -> Result<Option<Inode>, S
     if let Some(hour) = read::inode(txn, cx.volume, ino)? {
         return Ok(Some(hour));
     }
-    let hour = inode::blank(cx, ino, (FileKind::Directory, trash::MODE), (0, 0), TRASH_INO);
+    let hour = inode::blank(cx, ino, FileKind::Directory, trash::MODE, Owners::ROOT, TRASH_INO);
     let name = trash::stored_name(trash::hour_name(ino).unwrap_or_default().into_bytes())?;
     dir::add_entry(txn, cx, &mut trash, &name, &hour);
     Ok(Some(hour))

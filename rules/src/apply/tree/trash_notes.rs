@@ -14,6 +14,7 @@ use crate::store::inode_record::Inode;
 use crate::store::records::{Stamp, Symlink};
 use crate::store::{StoreError, keys, read, txn::Txn};
 use bytes::Bytes;
+use holdfast_proto::account::Owners;
 use holdfast_proto::limits::NAME_BYTES_MAX;
 use holdfast_proto::pb::FileKind;
 
@@ -69,10 +70,11 @@ pub(in crate::apply) fn add(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,
     hour: &mut Inode,
-    (removed, time): (Entry<'_>, Stamp),
+    removed: Entry<'_>,
+    time: Stamp,
 ) -> Result<(), StoreError> {
     let mut usage = read::usage(txn, cx.volume)?;
-    let blank = inode::blank(cx, usage.next_ino, (FileKind::Symlink, 0o777), (0, 0), hour.ino);
+    let blank = inode::blank(cx, usage.next_ino, FileKind::Symlink, 0o777, Owners::ROOT, hour.ino);
     let note = Inode { size: removed.name.len() as u64, entries: removed.parent, ctime: time, ..blank };
     usage.next_ino += 1;
     usage.used_inodes += 1;

@@ -123,10 +123,10 @@ fn put_name(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, entry: &pb::
     match if cx.supports(Feature::HalfNames) { entry.half() } else { Half::Both } {
         Half::Both => {
             let (name, kind) = (name?, put_link(txn, cx, usage, entry)?);
-            put_entry(txn, cx, entry, (&name, kind))
+            put_entry(txn, cx, entry, &name, kind)
         }
         Half::OfInode => put_link(txn, cx, usage, entry).map(drop),
-        Half::OfDirectory => put_entry(txn, cx, entry, (&name?, entry.kind())),
+        Half::OfDirectory => put_entry(txn, cx, entry, &name?, entry.kind()),
     }
 }
 
@@ -150,7 +150,7 @@ fn put_link(txn: &mut Txn<'_>, cx: &Context<'_>, usage: &mut Usage, entry: &pb::
     Ok(child.kind)
 }
 
-fn put_entry(txn: &mut Txn<'_>, cx: &Context<'_>, entry: &pb::DumpName, (name, kind): (&Name, FileKind)) -> Ruling<()> {
+fn put_entry(txn: &mut Txn<'_>, cx: &Context<'_>, entry: &pb::DumpName, name: &Name, kind: FileKind) -> Ruling<()> {
     let mut dir = inode(txn, cx, entry.parent)?;
     let key = keys::dentry(cx.volume, dir.ino, name.as_bytes());
     sound(dir.is_dir() && kind != FileKind::Unspecified && txn.get(&key)?.is_none())?;
@@ -191,7 +191,7 @@ fn put_limits(txn: &mut Txn<'_>, cx: &Context<'_>, found: &pb::Quota) -> Ruling<
     }
     let (dir, limits) = (inode(txn, cx, found.ino)?, found.limits.unwrap_or_default());
     sound(quota::has_own(&dir) && dir.is_dir() && dir.ino != ROOT_INO)?;
-    Ok(quota::set_limits(txn, cx.volume, dir.ino, (limits.capacity_bytes, limits.inodes_max))?)
+    Ok(quota::set_limits(txn, cx.volume, dir.ino, limits)?)
 }
 
 fn put_target(txn: &mut Txn<'_>, cx: &Context<'_>, link: &pb::DumpSymlink) -> Ruling<()> {

@@ -6,6 +6,7 @@ use crate::apply::tree::trash;
 use crate::store::records::{Settings, Usage, VolumeRef};
 use crate::store::{keys, read, txn::Txn};
 use bytes::Bytes;
+use holdfast_proto::account::Owners;
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, Name, ROOT_INO, TRASH_INO, limits};
@@ -72,7 +73,8 @@ pub fn new_usage(settings: &pb::VolumeSettings) -> Usage {
 /// Writes a new volume with an empty root directory.
 pub fn write_new(txn: &mut Txn<'_>, cx: &Context<'_>, settings: &pb::VolumeSettings, root: pb::RootDirectory) {
     let volume = settings.id;
-    let root = inode::blank(cx, ROOT_INO, (FileKind::Directory, root.mode), (root.uid, root.gid), ROOT_INO);
+    let root =
+        inode::blank(cx, ROOT_INO, FileKind::Directory, root.mode, Owners { uid: root.uid, gid: root.gid }, ROOT_INO);
     txn.put(&keys::volume_name(&settings.name), &VolumeRef(volume));
     txn.put(&keys::settings(volume), &Settings(settings.clone()));
     txn.put(&keys::usage(volume), &new_usage(settings));
@@ -88,7 +90,7 @@ pub fn make_trash(txn: &mut Txn<'_>, cx: &mut Context<'_>) -> Ruling<()> {
         return Err(FsErrno::Exist.into());
     }
     let name = Name::new(Bytes::from_static(trash::NAME))?;
-    let dir = inode::blank(cx, TRASH_INO, (FileKind::Directory, trash::MODE), (0, 0), ROOT_INO);
+    let dir = inode::blank(cx, TRASH_INO, FileKind::Directory, trash::MODE, Owners::ROOT, ROOT_INO);
     inode::save(txn, cx, &dir);
     cx.changed_name(ROOT_INO, &name);
     Ok(())

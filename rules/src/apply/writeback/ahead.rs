@@ -93,7 +93,7 @@ pub(in crate::apply) fn repeat(
     let nobody = pb::Creds::default();
     let creds = mutation.and_then(|mutation| mutation.creds.as_ref()).unwrap_or(&nobody);
     let mut work = Work::of(REPEATED_PIECES, REPEATED_PIECES);
-    let mut inner = cx.of_step((creds, time.into()), &mut work, Ahead { level: done.level, ..*ahead });
+    let mut inner = cx.of_step(creds, time.into(), &mut work, Ahead { level: done.level, ..*ahead });
     let reply = dispatch(txn, &mut inner, permit)?;
     *ahead = inner.ahead.unwrap_or(*ahead);
     let effects = inner.effects;
@@ -103,7 +103,7 @@ pub(in crate::apply) fn repeat(
         return Ok(false);
     }
     if let Some(holder) = holder {
-        meter::charge(txn, cx.level, holder, (op, true))?;
+        meter::charge(txn, cx.level, holder, op, true)?;
     }
     for dir in effects.dirs {
         cx.changed_dir(dir);

@@ -64,15 +64,11 @@ pub(in crate::apply) fn in_the_way(
     }
     dirs.sort_unstable();
     dirs.dedup();
-    of_others(view, (cx.volume, cx.session), &dirs)
+    of_others(view, cx.volume, cx.session, &dirs)
 }
 
 /// Those of the directories that another session owns, each with that session.
-pub fn of_others(
-    view: &dyn KvRead,
-    (volume, session): (u32, u64),
-    dirs: &[u64],
-) -> Result<Vec<(u64, u64)>, StoreError> {
+pub fn of_others(view: &dyn KvRead, volume: u32, session: u64, dirs: &[u64]) -> Result<Vec<(u64, u64)>, StoreError> {
     let mut found = Vec::new();
     for dir in dirs.iter().copied().filter(|dir| *dir != 0 && *dir != EVERY_DIR && !trash::is_own(*dir)) {
         if let Some(owner) = of(view, volume, dir)?.filter(|owner| *owner != session) {

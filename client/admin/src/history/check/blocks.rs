@@ -138,7 +138,9 @@ pub(super) struct Findings {
 impl Findings {
     fn add(
         &mut self,
-        (object, why, remedy): (&str, &str, Option<&'static str>),
+        object: &str,
+        why: &str,
+        remedy: Option<&'static str>,
         ino: u64,
         range: Option<RangeInclusive<u64>>,
     ) {
@@ -303,7 +305,7 @@ impl<'a> ObjectCheck<'a> {
             let place = Place::of(stale.piece, slice);
             if self.is_needed(place, slice.slice_id).await? {
                 let range = place.offset..=place.offset + u64::from(place.len.max(1)) - 1;
-                self.found.add((&stale.object, &stale.why, Some(stale.kind.remedy())), place.ino, Some(range));
+                self.found.add(&stale.object, &stale.why, Some(stale.kind.remedy()), place.ino, Some(range));
                 if stale.kind == Staleness::Outdated && self.found.damages.contains_key(&stale.object) {
                     self.found.outdated_imports.insert(stale.object);
                 }
@@ -348,7 +350,7 @@ impl<'a> ObjectCheck<'a> {
             let why = wrong.why();
             let remedy = (wrong == Wrong::Archived).then_some(ARCHIVE_REMEDY);
             for place in places {
-                self.found.add((&block.key(), &why, remedy), place.ino, place.shown(block, self.volume.block_bytes));
+                self.found.add(&block.key(), &why, remedy, place.ino, place.shown(block, self.volume.block_bytes));
             }
         }
         Ok(())
@@ -482,7 +484,7 @@ mod tests {
     fn damage_beyond_the_bound_is_counted_and_not_kept() {
         let mut found = Findings { named_count: NAMED_MAX - 1, ..Findings::default() };
         for (ino, object) in (1..).zip(["a", "a", "b", "b", "c"]) {
-            found.add((object, "it is missing", None), ino, None);
+            found.add(object, "it is missing", None, ino, None);
         }
         assert_eq!((found.damages.len(), found.damages["a"].shown.len()), (1, 1));
         assert_eq!(found.untold, Untold { objects: 2, ranges: 4 });

@@ -65,8 +65,7 @@ impl<'a> Replicas<'a> {
                 volume.operator.remark(&format!("note: {} is not checked, because it has no state yet", holder.name));
                 continue;
             };
-            let listed =
-                list((&settings_in(&volume.settings, replica), &holder.bucket), volume.operator, |_| ()).await?;
+            let listed = list(&settings_in(&volume.settings, replica), &holder.bucket, volume.operator, |_| ()).await?;
             let mender = Mender::new(holder, &self.holders);
             let scope = Scope { replica: Some(&holder.bucket), mender: repair.then_some(&mender), ..scope };
             let mut check = ObjectCheck::new(volume, Listing::new(listed)?, scope);

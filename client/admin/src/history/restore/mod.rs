@@ -109,13 +109,13 @@ pub async fn run(
         return Ok(());
     }
     if saved.is_none() {
-        sources::share_credentials(&meta, config, (name, new_name)).await?;
+        sources::share_credentials(&meta, config, name, new_name).await?;
     }
     if from.path.is_some() {
         let settings = meta.volume(new_name).await?.settings.unwrap_or_default();
         load::make_trash(&meta, &settings).await?.iter().for_each(|note| operator.remark(note));
     }
-    report(&meta, from.upkeep, new_name, (&state, request.incomplete), operator).await
+    report(&meta, from.upkeep, new_name, &state, request.incomplete, operator).await
 }
 
 /// A volume that has just become visible.
@@ -352,7 +352,8 @@ async fn report(
     meta: &MetaClient,
     mut upkeep: Upkeep,
     name: &str,
-    (state, incomplete): (&str, bool),
+    state: &str,
+    incomplete: bool,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
     let there = meta.volume(name).await?;

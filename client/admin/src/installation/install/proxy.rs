@@ -77,7 +77,8 @@ pub(super) fn obstacle(volume: &pb::VolumeSettings) -> Option<String> {
 async fn start_as(
     layout: &Layout,
     volume: &str,
-    (owner, variables): (&Identity, &str),
+    owner: &Identity,
+    variables: &str,
     services: &mut dyn Services,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
@@ -119,7 +120,7 @@ pub(super) async fn start(
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
     let owner = Identity::of(&authority::read(&layout.certificate_file()?)?).map_err(ClientError::Failed)?;
-    start_as(layout, volume, (&owner, ""), services, operator).await
+    start_as(layout, volume, &owner, "", services, operator).await
 }
 
 /// For the machine of `init`. Its authority issues a certificate for the proxy, or renews that.
@@ -142,5 +143,5 @@ pub(super) async fn start_with_own_authority(
     let [certificate, key] = ["pem", "key"].map(|kind| authority.path(&name, kind));
     let variables =
         format!("HOLDFAST_TLS_CERT=\"{}\"\nHOLDFAST_TLS_KEY=\"{}\"\n", certificate.display(), key.display());
-    start_as(layout, volume, (&owner, &variables), services, operator).await
+    start_as(layout, volume, &owner, &variables, services, operator).await
 }

@@ -59,25 +59,6 @@ pub struct Request {
     pub past: Option<PastSetup>,
 }
 
-impl Request {
-    /// Exports all files below a directory, and deletes nothing.
-    pub fn new(directory: &str, target: pb::Storage) -> Request {
-        Request {
-            directory: directory.to_owned(),
-            target,
-            key: KeyFile::None,
-            delete: false,
-            dry_run: false,
-            live: false,
-            transfers: 64,
-            buffer_bytes: 256 << 20,
-            patterns: Patterns::default(),
-            follow_links: false,
-            past: None,
-        }
-    }
-}
-
 /// What all steps of one export share.
 struct Job {
     request: Request,

@@ -127,7 +127,7 @@ async fn run(tree: &Tree, options: &Options, operator: &dyn Operator) -> Result<
     let reads_metadata =
         watched.source.is_bucket() && (options.metadata || metadata::is_in_samples(&watched, &first).await);
     let policy = Policy::new(tree, &watched, top, options).await?;
-    let mut run = Run::new(tree, (chosen.id(), &watched), top, (options, reads_metadata), &policy, operator);
+    let mut run = Run::new(tree, chosen.id(), &watched, top, (options, reads_metadata), &policy, operator);
     if options.delete {
         gone::refuse_empty_source(&run).await?;
     }

@@ -49,7 +49,7 @@ pub async fn move_source(
         overlap::refuse_by_name(tree, &new.told).await?;
         source.list().page().await.map_err(|error| new.cannot_list(&error))?;
         overlap::refuse_by_probe(tree, &source).await?;
-        match dependence::unreadable((tree, config), &[id], ImportCheck::at(id, &new.told), operator).await? {
+        match dependence::unreadable(tree, config, &[id], ImportCheck::at(id, &new.told), operator).await? {
             Some(found) if options.incomplete => {
                 operator.remark(&format!("warning: {found}; `holdfast import` takes the versions that are there"));
             }

@@ -53,7 +53,8 @@ pub struct Run<'a> {
 impl<'a> Run<'a> {
     pub fn new(
         tree: &'a Tree,
-        (source_id, watched): (u64, &'a Watched),
+        source_id: u64,
+        watched: &'a Watched,
         top: Option<u64>,
         (options, reads_metadata): (&'a Options, bool),
         policy: &'a Policy,

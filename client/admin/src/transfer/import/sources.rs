@@ -234,7 +234,8 @@ pub(super) fn unknown(url: &str) -> ClientError {
 pub(crate) async fn share_credentials(
     meta: &MetaClient,
     config: MetaConfig,
-    (from, to): (&str, &str),
+    from: &str,
+    to: &str,
 ) -> Result<(), ClientError> {
     let (living, restored) = (meta.volume(from).await?.sources, meta.volume(to).await?);
     let has_moved = |old: &&pb::Source| living.iter().any(|now| now.id == old.id && now.url != old.url);

@@ -45,7 +45,7 @@ impl Census {
     }
 
     /// A piece has a line for each of its blocks. Two pieces that look like one count once, which is the safe error.
-    pub fn line(&mut self, (ino, order): (u64, u64), line: &pb::Piece, block_bytes: u32) -> Result<(), ClientError> {
+    pub fn line(&mut self, ino: u64, order: u64, line: &pb::Piece, block_bytes: u32) -> Result<(), ClientError> {
         let goes_on = self.last == (ino, order, line.slice_id, line.slice_offset)
             && line.slice_offset.is_multiple_of(block_bytes.max(1));
         self.last = (ino, order, line.slice_id, line.slice_offset.saturating_add(line.len));

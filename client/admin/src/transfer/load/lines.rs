@@ -235,7 +235,7 @@ pub fn read(mut input: impl BufRead, sink: &mut Sink) -> Result<(), ClientError>
         let damaged = || wrong(number, &"the line is damaged");
         if let Some(order) = line.order {
             let piece = line.piece(head).filter(pieces::is_sound).ok_or_else(damaged)?;
-            census.line((line.ino, order), &piece, head.block_size)?;
+            census.line(line.ino, order, &piece, head.block_size)?;
             sink.records(pieces.add(line.ino, order, piece)?)?;
         } else if let Some(slice) = line.slice {
             if is_whole.is_none() {

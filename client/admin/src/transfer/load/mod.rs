@@ -173,7 +173,7 @@ impl Loading<'_> {
             of_juicefs
                 .extend((slice_id::is_foreign(name.slice_id) && of_juicefs.len() < keys::TRIES_MAX).then_some(name));
         };
-        let blocks = list((settings, &bucket), operator, see).await?;
+        let blocks = list(settings, &bucket, operator, see).await?;
         options.keys.prove(&bucket, &of_juicefs).await?;
         let takeover = Takeover::new(&*store, last).await?;
         let (settings_sent, next_session) = (Some(settings.clone().into()), takeover.first_session);

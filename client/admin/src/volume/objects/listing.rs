@@ -65,7 +65,8 @@ impl Sortable for StoredBlock {
 /// # Errors
 /// The store cannot list them, or the sort fails.
 pub async fn list(
-    (settings, bucket): (&pb::VolumeSettings, &Bucket),
+    settings: &pb::VolumeSettings,
+    bucket: &Bucket,
     operator: &dyn Operator,
     mut see: impl FnMut(&Listed),
 ) -> Result<Spill<StoredBlock>, ClientError> {

@@ -123,11 +123,11 @@ impl Pair {
         match entries {
             [Some(old), Some(new)] if old.kind == new.kind => {
                 let what = self.differences(old, new)?;
-                lines.extend((!what.is_empty()).then(|| line(("changed", 'M'), (&path, new), &what, json)));
+                lines.extend((!what.is_empty()).then(|| line("changed", 'M', &path, new, &what, json)));
             }
             [old, new] => {
-                lines.extend(old.iter().map(|old| line(("removed", '-'), (&path, old), &[], json)));
-                lines.extend(new.iter().map(|new| line(("added", '+'), (&path, new), &[], json)));
+                lines.extend(old.iter().map(|old| line("removed", '-', &path, old, &[], json)));
+                lines.extend(new.iter().map(|new| line("added", '+', &path, new, &[], json)));
             }
         }
         let below = |at: usize| {
@@ -139,7 +139,7 @@ impl Pair {
     }
 }
 
-fn line((change, sign): (&str, char), (path, entry): (&Path, &Digest), what: &[&str], json: bool) -> String {
+fn line(change: &str, sign: char, path: &Path, entry: &Digest, what: &[&str], json: bool) -> String {
     let (path, file_type) = (path.as_os_str().as_bytes(), holdfast_volume::FileType::of(entry.kind()));
     if !json {
         let slash = if entry.kind() == FileKind::Directory { "/" } else { "" };

@@ -166,7 +166,7 @@ impl<'a> Work<'a> {
         }
         for (dir, link) in std::mem::take(&mut self.links) {
             let opened = open(&dir).map_err(|error| failed(&dir.1, &error))?;
-            self.try_back(&link, (&opened, &dir.1));
+            self.try_back(&link, &opened, &dir.1);
         }
         Ok(())
     }
@@ -201,7 +201,7 @@ impl<'a> Work<'a> {
                 Some((known, opened)) if known == at => opened,
                 _ => open(&dir).map_err(|error| failed(&dir.1, &error))?,
             };
-            if self.try_back(&one, (&opened, &dir.1)) && one.kind == Kind::Dir {
+            if self.try_back(&one, &opened, &dir.1) && one.kind == Kind::Dir {
                 dirs.push((one.ino, dir.1.join(&one.name)));
             }
             last = Some((at, opened));
@@ -210,7 +210,7 @@ impl<'a> Work<'a> {
 
     /// False: it is not back. A file whose name is in use is not missed, because every program that saves a file leaves
     /// the old one in the trash.
-    fn try_back(&mut self, removed: &Removed, (dir, path): (&File, &Path)) -> bool {
+    fn try_back(&mut self, removed: &Removed, dir: &File, path: &Path) -> bool {
         let (outcome, place) = (self.put_back(removed, dir, &removed.name), path.join(&removed.name));
         match &outcome {
             _ if removed.length == Length::MayBeCut && outcome.is_ok() => {

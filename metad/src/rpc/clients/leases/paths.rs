@@ -32,7 +32,7 @@ impl Table {
         const NO_SENDER: u64 = 0;
         let volume = change.outcome.effects.volume;
         leased::ended_paths(change.op, change.outcome)
-            .map(|scope| self.take_back((volume, scope), (change.id, NO_SENDER), now, recalls))
+            .map(|scope| self.take_back((volume, scope), change.id, NO_SENDER, now, recalls))
             .sum()
     }
 }

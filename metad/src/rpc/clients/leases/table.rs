@@ -89,7 +89,7 @@ impl Table {
             true => self.holders.keys().filter(|dir| dir.0 == effects.volume).copied().collect(),
             false => change.dirs().collect(),
         };
-        dirs.into_iter().map(|dir| self.take_back(dir, (change.id, change.sender), now, recalls)).sum()
+        dirs.into_iter().map(|dir| self.take_back(dir, change.id, change.sender, now, recalls)).sum()
     }
 
     /// Takes a directory from all who hold it, except from the sender of the change. Returns how many may trust their
@@ -97,7 +97,8 @@ impl Table {
     pub fn take_back(
         &mut self,
         dir: Dir,
-        (change, sender): (ChangeId, u64),
+        change: ChangeId,
+        sender: u64,
         now: Instant,
         recalls: &mut Recalled,
     ) -> usize {
@@ -130,12 +131,7 @@ impl Table {
     }
 
     /// Ends the oldest recalls of a client, and sends the answers that waited only for them.
-    pub fn end_recalls(
-        &mut self,
-        number: u64,
-        (now, is_confirmed): (Instant, bool),
-        is_over: impl Fn(&Recall) -> bool,
-    ) {
+    pub fn end_recalls(&mut self, number: u64, now: Instant, is_confirmed: bool, is_over: impl Fn(&Recall) -> bool) {
         let Some(client) = self.clients.get_mut(&number) else { return };
         if let Some(oldest) = client.recalls.front().filter(|recall| is_over(recall)) {
             client.outbox.recalls.lock().ended(oldest.sent, now, is_confirmed);

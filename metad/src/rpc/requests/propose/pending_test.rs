@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 fn stream(session: u64, volume: u32) -> Arc<Outbox> {
     let outbox = Arc::new(Outbox::default());
-    Hub::new(DEADLINE).attach(session, (volume, ALL), &outbox);
+    Hub::new(DEADLINE).attach(session, volume, ALL, &outbox);
     outbox
 }
 
