@@ -15,7 +15,7 @@ const SECRET_NAMES: [&str; 6] = ["secret", "password", "passphrase", "session_to
 
 /// Removes from a message the secrets that this process has got in its arguments and its variables.
 /// It looks at no file, because an argument may name a mount that hangs.
-pub fn hide_given(message: &str) -> String {
+pub(crate) fn hide_given(message: &str) -> String {
     let text = |value: std::ffi::OsString| value.to_string_lossy().into_owned();
     let variables: Vec<_> = std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
     let mut given: Vec<String> = std::env::args_os().skip(1).map(text).collect();

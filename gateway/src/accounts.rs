@@ -34,7 +34,7 @@ pub struct Account {
 pub type Accounts = BTreeMap<String, Account>;
 
 impl Account {
-    pub fn unlimited(secret: &str) -> Account {
+    pub(crate) fn unlimited(secret: &str) -> Account {
         Account { secret: secret.into(), path: String::new(), read_only: false, uid: 0, gid: None }
     }
 

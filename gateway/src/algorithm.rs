@@ -5,7 +5,7 @@ use holdfast_blocks::codec::base64;
 use s3s::crypto::{Md5, Sha1, Sha256};
 use twox_hash::{XxHash3_64, XxHash3_128, XxHash64};
 
-pub const HEADER_PREFIX: &str = "x-amz-checksum-";
+pub(crate) const HEADER_PREFIX: &str = "x-amz-checksum-";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Algorithm {
@@ -40,7 +40,7 @@ impl Algorithm {
         NAMES.iter().find(|(_, known)| known.eq_ignore_ascii_case(name)).map(|(algorithm, _)| *algorithm)
     }
 
-    pub fn of_header(name: &str) -> Option<Algorithm> {
+    pub(crate) fn of_header(name: &str) -> Option<Algorithm> {
         Algorithm::named(name.strip_prefix(HEADER_PREFIX)?)
     }
 

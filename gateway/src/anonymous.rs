@@ -29,6 +29,6 @@ impl PublicDir {
 }
 
 /// With `response-content-type`, anybody could make a browser run an uploaded file as a page.
-pub fn allows(operation: &str, query: &Query) -> bool {
+pub(crate) fn allows(operation: &str, query: &Query) -> bool {
     matches!(operation, "GetObject" | "HeadObject") && !query.0.iter().any(|(name, _)| name.starts_with("response-"))
 }

@@ -8,13 +8,13 @@ use s3s::{S3Result, s3_error};
 use std::collections::BTreeMap;
 
 /// The parameters of a URL that Signature Version 4 has signed.
-pub const OF_SIGNATURE: &str =
+pub(crate) const OF_SIGNATURE: &str =
     "X-Amz-Algorithm X-Amz-Credential X-Amz-Date X-Amz-Expires X-Amz-SignedHeaders X-Amz-Signature";
 /// Headers of HTTP that SDKs move into the query of a presigned upload.
 const OF_UPLOAD: &str = "cache-control content-disposition content-encoding content-language content-md5 content-type";
 
 /// Whether a list with spaces has this word.
-pub fn is_among(word: &str, list: &str) -> bool {
+pub(crate) fn is_among(word: &str, list: &str) -> bool {
     list.split_ascii_whitespace().any(|one| one == word)
 }
 
@@ -73,7 +73,7 @@ impl Asked {
     }
 
     /// The query of a form is not signed, so it carries no headers.
-    pub fn of_form(query: Query, headers: &HeaderMap, fields: BTreeMap<String, String>) -> S3Result<Asked> {
+    pub(crate) fn of_form(query: Query, headers: &HeaderMap, fields: BTreeMap<String, String>) -> S3Result<Asked> {
         let mut headers = texts(headers)?;
         // This would be the MD5 of the whole form.
         headers.remove("content-md5");

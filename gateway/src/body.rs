@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Sleep;
 
 /// How long a client may send nothing while the gateway waits for it.
-pub const SILENCE_MAX: Duration = Duration::from_secs(120);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(120);
 
 pub struct Watched {
     body: Incoming,

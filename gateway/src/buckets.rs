@@ -20,7 +20,7 @@ pub struct Service {
 
 impl Service {
     /// The names from the directory of an account to that of a bucket. None: there can be no such bucket.
-    pub fn path_of(&self, bucket: &str) -> Option<Vec<Bytes>> {
+    pub(crate) fn path_of(&self, bucket: &str) -> Option<Vec<Bytes>> {
         match self.has_many {
             true => Key::parse(bucket).ok().map(|key| vec![key.name]),
             false => (bucket == self.name).then(Vec::new),

@@ -28,7 +28,7 @@ impl ObjectChecksum {
     }
 
     /// The `ObjectInfo::sums` of an object with this ETag.
-    pub fn to_store(&self, etag: &str) -> BTreeMap<String, String> {
+    pub(crate) fn to_store(&self, etag: &str) -> BTreeMap<String, String> {
         [(self.algorithm.name().to_owned(), self.value.clone()), (ETAG.to_owned(), etag.to_owned())].into()
     }
 
@@ -43,7 +43,7 @@ impl ObjectChecksum {
     }
 
     /// GetObjectAttributes shows a composite checksum without the number of parts.
-    pub fn serialize_attribute<W: std::io::Write>(&self, xml: &mut Serializer<W>) -> SerResult {
+    pub(crate) fn serialize_attribute<W: std::io::Write>(&self, xml: &mut Serializer<W>) -> SerResult {
         self.serialize_value(self.value.split('-').next().unwrap_or_default(), xml)
     }
 

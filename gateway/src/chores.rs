@@ -86,7 +86,7 @@ impl<'a> Chores<'a> {
 
 impl Tree {
     /// Removes incomplete multipart uploads after a week, and the files of gateways whose session is not known.
-    pub async fn tidy(&self) -> Result<(), ClientError> {
+    pub(crate) async fn tidy(&self) -> Result<(), ClientError> {
         for name in ["tmp", "uploads"] {
             let Some(dir) = self.own(name).await?.filter(|_| !self.read_only) else { continue };
             let mut entries = pin!(self.entries(dir, true));
@@ -105,7 +105,7 @@ impl Tree {
 
 /// Returns when the volume or its cluster was replaced. What this process knows of inodes and keys is wrong then, so it
 /// must end, and its supervisor starts a new one. An outage alone ends nothing.
-pub async fn dead_end(tree: &Tree) -> ClientError {
+pub(crate) async fn dead_end(tree: &Tree) -> ClientError {
     let nodes = machine::setting(CLUSTER_ENV).filter(|nodes| std::env::var(CLUSTER_ENV).as_ref() == Ok(nodes));
     let have_moved = || nodes.is_some() && machine::setting(CLUSTER_ENV).is_some_and(|now| Some(now) != nodes);
     let mut was_connected = true;

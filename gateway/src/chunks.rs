@@ -5,7 +5,7 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 
-pub const CHUNK_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const CHUNK_BYTES_MAX: u64 = 16 << 20;
 /// The line before a chunk has its length and its signature.
 const LINE_BYTES_MAX: usize = 256;
 const LINE_END: &str = "\r\n";

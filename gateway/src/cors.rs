@@ -19,7 +19,7 @@ const MAX_AGE_SECONDS: i32 = 3600;
 ///
 /// # Errors
 /// No browser sends such an origin.
-pub fn parse_origin(text: &str) -> Result<String, String> {
+pub(crate) fn parse_origin(text: &str) -> Result<String, String> {
     let origin = text.trim().trim_end_matches('/');
     let is_site = origin.split_once("://").is_some_and(|(_, host)| !host.is_empty() && !host.contains(['/', ' ']));
     match origin == "*" || (is_site && origin.matches('*').count() <= 1) {
@@ -102,7 +102,7 @@ impl Wish {
     }
 
     /// The headers of the response, by the first rule that allows the wish.
-    pub fn granted(&self, rules: &[CORSRule]) -> Option<HeaderMap> {
+    pub(crate) fn granted(&self, rules: &[CORSRule]) -> Option<HeaderMap> {
         let names = || self.headers.split(',').map(str::trim).filter(|name| !name.is_empty());
         let (rule, pattern) = rules.iter().find_map(|rule| {
             let pattern = rule.allowed_origins.iter().find(|pattern| matches(pattern, &self.origin))?;

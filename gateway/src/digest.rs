@@ -27,7 +27,7 @@ pub struct Said {
 }
 
 /// The headers x-amz-checksum-* of a request.
-pub fn claims(asked: &Asked) -> impl Iterator<Item = (Algorithm, String)> {
+pub(crate) fn claims(asked: &Asked) -> impl Iterator<Item = (Algorithm, String)> {
     let said = asked.headers.iter().filter(|(_, value)| !value.is_empty());
     said.filter_map(|(name, value)| Some((Algorithm::of_header(name)?, value.clone())))
 }
@@ -65,7 +65,7 @@ impl Said {
     }
 
     /// None: the body is no XML.
-    pub fn of_xml(method: &Method, asked: &Asked) -> S3Result<Option<Said>> {
+    pub(crate) fn of_xml(method: &Method, asked: &Asked) -> S3Result<Option<Said>> {
         match *method {
             Method::POST if asked.query.has("delete") => Said::of(asked).map(Some),
             Method::PUT if asked.query.has("cors") || asked.query.has("tagging") => Said::of(asked).map(Some),
@@ -112,7 +112,7 @@ impl Digest {
         Digest { md5: Md5::new(), others: parking_lot::Mutex::new(others), said }
     }
 
-    pub fn update(&mut self, bytes: &Bytes) {
+    pub(crate) fn update(&mut self, bytes: &Bytes) {
         self.md5.update(bytes);
         self.others.get_mut().values_mut().for_each(|hasher| hasher.update(bytes));
     }

@@ -3,7 +3,7 @@
 use s3s::xml::Serializer;
 
 /// The message of an error that has only its code.
-pub fn default_message(code: &str) -> &str {
+pub(crate) fn default_message(code: &str) -> &str {
     match code {
         "AccessDenied" => "access denied",
         "BucketNotEmpty" => "the bucket is not empty: delete its objects first",
@@ -40,7 +40,7 @@ pub fn default_message(code: &str) -> &str {
 }
 
 /// Adds the missing elements to an error that s3s has serialised. Returns None for any other body.
-pub fn completed(xml: &[u8], resource: &str, request_id: &str) -> Option<Vec<u8>> {
+pub(crate) fn completed(xml: &[u8], resource: &str, request_id: &str) -> Option<Vec<u8>> {
     let open = std::str::from_utf8(xml).ok()?.strip_suffix("</Error>")?;
     let (code, behind_code) = open.split_once("<Code>")?.1.split_once("</Code>")?;
     let mut whole = Vec::from(open);

@@ -40,7 +40,7 @@ pub enum Replaces {
     Only(pb::FileVersion),
 }
 
-pub fn version_of(attr: &pb::Attr) -> pb::FileVersion {
+pub(crate) fn version_of(attr: &pb::Attr) -> pb::FileVersion {
     pb::FileVersion { ino: attr.ino, data_version: attr.data_version }
 }
 
@@ -74,7 +74,7 @@ impl File {
         File::open(tree, ino, libc::O_RDONLY).await
     }
 
-    pub async fn writer(tree: &Tree, ino: u64) -> Result<File, ClientError> {
+    pub(crate) async fn writer(tree: &Tree, ino: u64) -> Result<File, ClientError> {
         File::open(tree, ino, libc::O_WRONLY).await
     }
 
@@ -91,7 +91,7 @@ impl File {
     }
 
     /// A new file that no client sees before `publish`.
-    pub async fn hidden(tree: &Tree) -> Result<File, ClientError> {
+    pub(crate) async fn hidden(tree: &Tree) -> Result<File, ClientError> {
         let (mut at, owner) = (place(tree.temporary(), &fresh_name().into()), admitted(tree.user));
         if at.parent == 0 {
             at.parent = tree.make_temporary().await?;
@@ -193,7 +193,7 @@ impl File {
     ///
     /// # Errors
     /// EACCES. EEXIST or ESTALE: the name has something that `replaces` excludes. EISDIR: it has a directory.
-    pub async fn publish(&mut self, to: NameInDir, replaces: Replaces) -> Result<(), ClientError> {
+    pub(crate) async fn publish(&mut self, to: NameInDir, replaces: Replaces) -> Result<(), ClientError> {
         if self.hidden.is_none() {
             return Ok(());
         }
@@ -202,7 +202,7 @@ impl File {
     }
 
     /// The same for an object. It also replaces a directory without files, because S3 knows no directories.
-    pub async fn publish_object(&mut self, to: NameInDir, replaces: Replaces) -> Result<(), ClientError> {
+    pub(crate) async fn publish_object(&mut self, to: NameInDir, replaces: Replaces) -> Result<(), ClientError> {
         match self.publish(to.clone(), replaces).await {
             Err(ClientError::Refused(FsErrno::IsDir | FsErrno::Exist)) if self.tree.clear(&to).await? => {
                 self.publish(to, replaces).await
@@ -228,7 +228,7 @@ impl File {
 
     /// # Errors
     /// SessionLost: others may have had this file's locks meanwhile.
-    pub fn check_session(&self) -> Result<(), ClientError> {
+    pub(crate) fn check_session(&self) -> Result<(), ClientError> {
         if self.tree.meta.session() == self.session { Ok(()) } else { Err(ClientError::SessionLost) }
     }
 
@@ -265,7 +265,7 @@ impl Drop for File {
 
 impl Tree {
     /// Waits until no other request, on any gateway, has the turn for this name. The turn ends with the file.
-    pub async fn turn(&self, name: &[u8]) -> Result<File, ClientError> {
+    pub(crate) async fn turn(&self, name: &[u8]) -> Result<File, ClientError> {
         let at = place(self.make_own("locks").await?, &"names".into());
         let tree = self.as_user(CALLER);
         let file = match tree.lookup(at.parent, &at.name).await? {

@@ -13,7 +13,7 @@ const FIELDS_BYTES_MAX: usize = 64 << 10;
 const FILENAME: &str = "${filename}";
 
 /// The boundary between the parts of a form. None: the request is no form.
-pub fn boundary(method: &Method, headers: &HeaderMap) -> Option<String> {
+pub(crate) fn boundary(method: &Method, headers: &HeaderMap) -> Option<String> {
     let mut types = headers.get_all(CONTENT_TYPE).iter();
     let only = types.next().filter(|_| method == Method::POST && types.next().is_none())?;
     let kind: Mime = std::str::from_utf8(only.as_bytes()).ok()?.parse().ok()?;

@@ -14,7 +14,7 @@ use std::task::{Context, Poll, ready};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Most bytes of one read from a connection, and of the head of a request.
-pub const READ_BYTES_MAX: usize = 64 << 10;
+pub(crate) const READ_BYTES_MAX: usize = 64 << 10;
 /// Enough for a put that is written as it arrives, and for the chunks of Amazon's SDKs. So stalled requests never
 /// keep those from working.
 const OWN_BYTES: usize = 256 << 10;

@@ -150,7 +150,7 @@ pub fn check(operation: &str, asked: &Asked) -> S3Result<()> {
 ///
 /// # Errors
 /// NotImplemented: it is not the only version of an object.
-pub fn check_version(version: Option<&str>) -> S3Result<()> {
+pub(crate) fn check_version(version: Option<&str>) -> S3Result<()> {
     match version {
         None | Some("" | "null") => Ok(()),
         Some(other) => Err(s3_error!(NotImplemented, "objects have only the version \"null\" here, and no {other:?}")),

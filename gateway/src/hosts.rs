@@ -11,7 +11,7 @@ use s3s::{S3Result, s3_error};
 ///
 /// # Errors
 /// It is no host name.
-pub fn parse_domain(text: &str) -> Result<String, String> {
+pub(crate) fn parse_domain(text: &str) -> Result<String, String> {
     let is_label =
         |label: &str| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
     let name = name_of(text.trim()).filter(|name| name.split('.').all(is_label));
@@ -65,7 +65,7 @@ pub fn style(domains: &[String], host: &str, method: &Method, uri: &Uri, query: 
 
 /// # Errors
 /// Always InvalidRequest, which names both ways to end the doubt.
-pub fn ambiguous<T>(host: &str, bucket: &str) -> S3Result<T> {
+pub(crate) fn ambiguous<T>(host: &str, bucket: &str) -> S3Result<T> {
     let domain = host.get(bucket.len() + 1..).unwrap_or_default();
     Err(s3_error!(
         InvalidRequest,

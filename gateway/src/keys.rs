@@ -5,11 +5,11 @@ use holdfast_proto::limits::NAME_BYTES_MAX;
 use s3s::{S3Result, s3_error};
 
 /// Directory in the root of the volume that belongs to gateways.
-pub const OWN: &str = ".s3";
+pub(crate) const OWN: &str = ".s3";
 /// Directories of the root that no request shows.
 const HIDDEN: [&str; 2] = [OWN, ".trash"];
 /// As in S3. Files with longer paths are not listed.
-pub const KEY_BYTES_MAX: usize = 1024;
+pub(crate) const KEY_BYTES_MAX: usize = 1024;
 /// As deep as the longest key.
 const DEPTH_MAX: usize = KEY_BYTES_MAX / 2;
 
@@ -46,7 +46,7 @@ fn is_name(name: &[u8]) -> bool {
     !matches!(name, b"" | b"." | b"..") && name.len() <= NAME_BYTES_MAX && !name.contains(&0)
 }
 
-pub fn is_hidden(name: &[u8]) -> bool {
+pub(crate) fn is_hidden(name: &[u8]) -> bool {
     HIDDEN.iter().any(|hidden| hidden.as_bytes() == name)
 }
 
@@ -56,7 +56,7 @@ pub fn names(path: &[u8]) -> Vec<Bytes> {
 }
 
 /// Whether a path stays below its root, and outside the hidden directories.
-pub fn is_served(names: &[Bytes]) -> bool {
+pub(crate) fn is_served(names: &[Bytes]) -> bool {
     names.len() <= DEPTH_MAX
         && names.iter().all(|name| is_name(name))
         && names.first().is_none_or(|top| !is_hidden(top))

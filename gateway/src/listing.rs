@@ -48,7 +48,7 @@ pub async fn list(tree: &Tree, names: &Names, bucket: u64, ask: &Ask) -> Result<
 }
 
 /// Lists the directory of the buckets. A bucket exists also without keys.
-pub async fn list_buckets(tree: &Tree, names: &Names, root: u64, ask: &Ask) -> Result<Page, ClientError> {
+pub(crate) async fn list_buckets(tree: &Tree, names: &Names, root: u64, ask: &Ask) -> Result<Page, ClientError> {
     run(Search { tree, names, ask, page: Page::default(), shows_all: true }, root).await
 }
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 const REQUEST_SECONDS: &str = "holdfast_gateway_request_seconds";
 const RESPONSES: &str = "holdfast_gateway_responses_total";
 const FAILURES: &str = "holdfast_gateway_failures_total";
-pub const RECEIVED_BYTES: &str = "holdfast_gateway_received_bytes_total";
-pub const SENT_BYTES: &str = "holdfast_gateway_sent_bytes_total";
-pub const CONNECTIONS: &str = "holdfast_gateway_connections";
-pub const SORTED_NAMES: &str = "holdfast_gateway_sorted_names_total";
+pub(crate) const RECEIVED_BYTES: &str = "holdfast_gateway_received_bytes_total";
+pub(crate) const SENT_BYTES: &str = "holdfast_gateway_sent_bytes_total";
+pub(crate) const CONNECTIONS: &str = "holdfast_gateway_connections";
+pub(crate) const SORTED_NAMES: &str = "holdfast_gateway_sorted_names_total";
 
 const METHODS: &str = "GET PUT HEAD POST DELETE OPTIONS PATCH PROPFIND PROPPATCH MKCOL COPY MOVE LOCK UNLOCK";
 
@@ -30,7 +30,7 @@ pub fn install(volume: &str, shown: &str) -> Result<(), ClientError> {
     Ok(())
 }
 
-pub fn answered(method: &Method, status: StatusCode, took: Duration) {
+pub(crate) fn answered(method: &Method, status: StatusCode, took: Duration) {
     let method = METHODS.split(' ').find(|known| *known == method.as_str()).unwrap_or("other");
     holdfast_common::metrics::record(REQUEST_SECONDS, method, took);
     counter!(RESPONSES, "status" => status.as_str().to_owned()).increment(1);

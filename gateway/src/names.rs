@@ -13,7 +13,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 /// A directory with more names is large. Others are read for each page.
-pub const SMALL_MAX: usize = 1000;
+pub(crate) const SMALL_MAX: usize = 1000;
 /// A directory with so many names is cut into windows of half as many. Each window reads the directory again.
 const NAMES_MAX: usize = 4_000_000;
 /// Directories with more names are read one at a time.

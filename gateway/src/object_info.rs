@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Name of the attribute.
-pub const XATTR: &[u8] = b"user.s3";
+pub(crate) const XATTR: &[u8] = b"user.s3";
 /// The header x-amz-meta-NAME is the attribute with this prefix and NAME.
-pub const METADATA_PREFIX: &str = "user.s3.";
+pub(crate) const METADATA_PREFIX: &str = "user.s3.";
 /// Names and values of an object's metadata together.
-pub const METADATA_BYTES_MAX: usize = 8 << 10;
+pub(crate) const METADATA_BYTES_MAX: usize = 8 << 10;
 /// Metadata in which rclone and s3cmd describe an object's contents. They trust it more than its ETag and time.
-pub const OF_CONTENTS: [&str; 3] = ["mtime", "md5chksum", "s3cmd-attrs"];
+pub(crate) const OF_CONTENTS: [&str; 3] = ["mtime", "md5chksum", "s3cmd-attrs"];
 const MD5_OF_NOTHING: &str = "d41d8cd98f00b204e9800998ecf8427e";
 /// The end of the year 9999. HTTP has no later dates.
 const SECONDS_MAX: i64 = 253_402_300_799;
@@ -103,7 +103,7 @@ impl ObjectInfo {
     }
 
     /// Ties the ETag to the present bytes of a file.
-    pub fn for_file(self, attr: &pb::Attr) -> ObjectInfo {
+    pub(crate) fn for_file(self, attr: &pb::Attr) -> ObjectInfo {
         ObjectInfo { version: attr.data_version, file: Some((attr.ino, attr.size)), mtime: exact_mtime(attr), ..self }
     }
 
@@ -112,7 +112,7 @@ impl ObjectInfo {
     }
 
     /// Drops the headers that describe earlier contents of a file.
-    pub fn drop_outdated(&mut self, attr: &pb::Attr) {
+    pub(crate) fn drop_outdated(&mut self, attr: &pb::Attr) {
         let is_clone = self.mtime == exact_mtime(attr) && self.file.is_none_or(|(_, size)| size == attr.size);
         if attr.kind() == pb::FileKind::Regular && !self.etag.is_empty() && !self.is_of(attr) && !is_clone {
             self.metadata.retain(|name, _| !OF_CONTENTS.contains(&name.as_str()));
@@ -122,7 +122,7 @@ impl ObjectInfo {
 
     /// The ETag of a file. One that a mount has written gets one that changes with its data. It looks like that of an
     /// upload in parts, so nobody takes it for an MD5.
-    pub fn etag_of(&self, attr: &pb::Attr) -> ETag {
+    pub(crate) fn etag_of(&self, attr: &pb::Attr) -> ETag {
         // Gateways before version 0.9 have not stored the file.
         let is_same_file = self.file.is_some() || self.mtime.is_none_or(|mtime| Some(mtime) == exact_mtime(attr));
         let is_known = !self.etag.is_empty() && self.is_of(attr) && is_same_file;
@@ -138,7 +138,7 @@ impl ObjectInfo {
 
 /// Names one version of a file's bytes. A restore keeps all its inputs. Restored volumes can reach the same inode
 /// numbers and versions with other bytes, so the times count too.
-pub fn version_tag(attr: &pb::Attr) -> String {
+pub(crate) fn version_tag(attr: &pb::Attr) -> String {
     let [born, modified] = [attr.btime, attr.mtime].map(Option::unwrap_or_default);
     let times = [born, modified].map(|time| [time.sec.cast_unsigned(), time.nsec.into()]).concat();
     let numbers = [attr.ino, attr.data_version, attr.size].into_iter().chain(times);
@@ -146,7 +146,7 @@ pub fn version_tag(attr: &pb::Attr) -> String {
 }
 
 /// 32 hexadecimal digits that stand for these bytes.
-pub fn tag_of(bytes: &[u8]) -> String {
+pub(crate) fn tag_of(bytes: &[u8]) -> String {
     format!("{:032x}", u128::from_be_bytes(Md5::checksum(bytes)))
 }
 
@@ -155,7 +155,7 @@ pub fn time(time: Option<pb::TimeSpec>) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(time.unwrap_or_default().sec.clamp(0, SECONDS_MAX).unsigned_abs())
 }
 
-pub fn exact_mtime(attr: &pb::Attr) -> Option<(i64, u32)> {
+pub(crate) fn exact_mtime(attr: &pb::Attr) -> Option<(i64, u32)> {
     attr.mtime.map(|time| (time.sec, time.nsec))
 }
 

@@ -5,7 +5,7 @@ use s3s::dto::ETag;
 use s3s::xml::{DeError, DeResult, Deserializer};
 use std::collections::BTreeMap;
 
-pub const PARTS_MAX: i32 = 10_000;
+pub(crate) const PARTS_MAX: i32 = 10_000;
 /// Levels within an unknown element.
 const NESTING_MAX: u32 = 16;
 

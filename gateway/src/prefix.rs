@@ -30,7 +30,7 @@ fn is_prepared(dir: &pb::Attr) -> bool {
 
 impl Tree {
     /// Whether a listing shows a directory as a key of its own. An empty one is, so that clients can remove it.
-    pub async fn is_key(&self, dir: &pb::Attr, has_entries: bool) -> Result<bool, ClientError> {
+    pub(crate) async fn is_key(&self, dir: &pb::Attr, has_entries: bool) -> Result<bool, ClientError> {
         let info = self.info(dir).await?;
         Ok(info.is_object || (!info.is_deleted && (!has_entries || is_prepared(dir))))
     }
@@ -55,7 +55,7 @@ impl Tree {
     ///
     /// # Errors
     /// ENOTDIR: one of them is a file.
-    pub async fn make_dirs(&self, mut parent: u64, names: &[Bytes]) -> Result<u64, ClientError> {
+    pub(crate) async fn make_dirs(&self, mut parent: u64, names: &[Bytes]) -> Result<u64, ClientError> {
         for name in names {
             let (dir, is_new) = self.make_dir(place(parent, name), DIR_MODE).await?;
             if is_new {
@@ -77,7 +77,7 @@ impl Tree {
     }
 
     /// Replaces what S3 knows of a directory, but not who has made it.
-    pub async fn tell_dir(&self, dir: &pb::Attr, info: ObjectInfo) -> Result<(), ClientError> {
+    pub(crate) async fn tell_dir(&self, dir: &pb::Attr, info: ObjectInfo) -> Result<(), ClientError> {
         let ObjectInfo { is_implied, rights, .. } = self.info(dir).await?;
         self.tell(dir.ino, &ObjectInfo { is_implied, rights, ..info }).await
     }
@@ -92,7 +92,7 @@ impl Tree {
     }
 
     /// Makes the directory at a path an object, so that it stays without its last file. False: there is none.
-    pub async fn keep(&self, names: &[Bytes]) -> Result<bool, ClientError> {
+    pub(crate) async fn keep(&self, names: &[Bytes]) -> Result<bool, ClientError> {
         let path = self.path(self.root(), names).await?;
         let Some(&(_, dir)) = path.last().filter(|_| path.len() == names.len()) else { return Ok(names.is_empty()) };
         if !self.info(&dir).await?.is_object {
@@ -103,7 +103,7 @@ impl Tree {
 
     /// Whether a listing shows a key at or below a directory. It shows none for links, devices and names that are not
     /// UTF-8. `room`: the bytes that a key may have behind the directory's. A closed directory counts as one with keys.
-    pub async fn has_keys(&self, dir: u64, room: usize) -> Result<bool, ClientError> {
+    pub(crate) async fn has_keys(&self, dir: u64, room: usize) -> Result<bool, ClientError> {
         self.look_for_key(dir, room, &mut 0).await
     }
 
@@ -191,12 +191,12 @@ impl Tree {
     }
 
     /// Removes the directories of a path that puts have made, as far as they are empty.
-    pub async fn prune(&self, bucket: u64, names: &[Bytes]) -> Result<(), ClientError> {
+    pub(crate) async fn prune(&self, bucket: u64, names: &[Bytes]) -> Result<(), ClientError> {
         self.remove_empty(self.path(bucket, names).await?, false).await
     }
 
     /// Ends the prefixes of a path that are empty since the caller has moved an object out of the last one.
-    pub async fn prune_emptied(&self, bucket: u64, names: &[Bytes]) -> Result<(), ClientError> {
+    pub(crate) async fn prune_emptied(&self, bucket: u64, names: &[Bytes]) -> Result<(), ClientError> {
         self.remove_empty(self.path(bucket, names).await?, true).await
     }
 

@@ -11,7 +11,7 @@ use holdfast_vfs::permissions::{W_OK, X_OK};
 use holdfast_vfs::{NameInDir, RequestContext, SetattrRequest};
 
 /// The mode of a new file, before the umask or a default ACL narrows it.
-pub const FILE_MODE: u32 = 0o666;
+pub(crate) const FILE_MODE: u32 = 0o666;
 
 pub struct Rights {
     uid: u32,
@@ -22,7 +22,7 @@ pub struct Rights {
 }
 
 /// The mode to ask for a new copy. As with cp(1), it is closed to the group and to others if its source is.
-pub fn mode_of_copy(source: &pb::Attr) -> u32 {
+pub(crate) fn mode_of_copy(source: &pb::Attr) -> u32 {
     let all = if source.kind() == FileKind::Directory { 0o777 } else { FILE_MODE };
     all & (source.mode | 0o700)
 }
@@ -32,7 +32,7 @@ impl Tree {
     ///
     /// # Errors
     /// EACCES: the user may not write to the directory, or to the file that is there.
-    pub async fn rights_at(&self, at: &NameInDir, mode: u32) -> Result<Rights, ClientError> {
+    pub(crate) async fn rights_at(&self, at: &NameInDir, mode: u32) -> Result<Rights, ClientError> {
         let dir = self.vfs.getattr(CALLER, at.parent).await?;
         self.require(&dir, W_OK | X_OK).await?;
         loop {
@@ -63,7 +63,7 @@ impl Tree {
     }
 
     /// Gives a file that no client sees yet these rights, and no others.
-    pub async fn give(&self, ino: u64, rights: Rights) -> Result<(), ClientError> {
+    pub(crate) async fn give(&self, ino: u64, rights: Rights) -> Result<(), ClientError> {
         let Rights { uid, gid, mode, acl, bypasses_trash } = rights;
         let file = self.vfs.getattr(CALLER, ino).await?;
         if (file.uid, file.gid, file.mode) != (uid, gid, mode) {
@@ -79,7 +79,7 @@ impl Tree {
     }
 
     /// A checksum of the owner, mode, ACLs and flags of a directory.
-    pub async fn rights_sum(&self, dir: &pb::Attr) -> Result<u32, ClientError> {
+    pub(crate) async fn rights_sum(&self, dir: &pb::Attr) -> Result<u32, ClientError> {
         let mut all = [dir.uid, dir.gid, dir.mode, dir.xattrs | mark::ANY].map(u32::to_le_bytes).concat();
         for name in [ACL_ACCESS, ACL_DEFAULT] {
             all.extend(self.acl(dir, name).await?.unwrap_or_default());

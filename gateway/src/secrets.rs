@@ -66,7 +66,7 @@ impl Secrets {
     }
 
     /// The directory of an account, as a path. Without a known name, those of all accounts.
-    pub fn roots(&self, name: Option<&str>) -> Vec<Vec<bytes::Bytes>> {
+    pub(crate) fn roots(&self, name: Option<&str>) -> Vec<Vec<bytes::Bytes>> {
         let accounts = self.accounts.read();
         if let Some(account) = name.and_then(|name| accounts.get(name)) {
             return vec![account.dirs()];

@@ -53,7 +53,7 @@ impl SignatureV2 {
         Some(SignatureV2 { string_to_sign: lines.join("\n"), claimed })
     }
 
-    pub fn is_made_with(&self, secret: &str) -> bool {
+    pub(crate) fn is_made_with(&self, secret: &str) -> bool {
         let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
         let correct = base64::encode(hmac::sign(&key, self.string_to_sign.as_bytes()).as_ref());
         correct.as_bytes().ct_eq(&self.claimed).into()

@@ -16,7 +16,7 @@ pub struct Token {
 
 impl Token {
     /// The beginning of a listing, behind a key.
-    pub fn behind(key: Option<String>) -> Token {
+    pub(crate) fn behind(key: Option<String>) -> Token {
         Token { after: key.unwrap_or_default(), seen: Vec::new() }
     }
 

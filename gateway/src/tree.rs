@@ -21,17 +21,17 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// The gateway itself: for its own files and records, and after it has checked a user.
-pub const CALLER: Caller = Caller::ROOT;
-pub const UMASK: u32 = 0o022;
-pub const DIR_MODE: AskedMode = AskedMode { mode: 0o777, umask: UMASK };
+pub(crate) const CALLER: Caller = Caller::ROOT;
+pub(crate) const UMASK: u32 = 0o022;
+pub(crate) const DIR_MODE: AskedMode = AskedMode { mode: 0o777, umask: UMASK };
 /// Users of mounts must not see the uploads of others.
-pub const OWN_MODE: AskedMode = AskedMode { mode: 0o700, umask: 0 };
+pub(crate) const OWN_MODE: AskedMode = AskedMode { mode: 0o700, umask: 0 };
 /// Bytes of a page of entries. The first page of a search is small, because its first entry mostly ends it.
 const PAGE_BYTES: u32 = 256 << 10;
 const FIRST_PAGE_BYTES: u32 = 512;
 
 /// The permissions that a listing of a directory needs.
-pub const LIST_OK: u32 = R_OK | X_OK;
+pub(crate) const LIST_OK: u32 = R_OK | X_OK;
 
 #[derive(Clone)]
 pub struct Tree {
@@ -54,7 +54,7 @@ struct Process {
 }
 
 /// Takes "there is no such thing" for an answer.
-pub fn or_none<T>(found: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+pub(crate) fn or_none<T>(found: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match found {
         Err(ClientError::Refused(FsErrno::NoEnt | FsErrno::Stale)) => Ok(None),
         found => found.map(Some),
@@ -71,7 +71,7 @@ pub fn fresh_name() -> String {
 }
 
 /// The session whose files are in this directory of `tmp`. None: a gateway of version 0.2 has made it.
-pub fn session_of_temporary(name: &[u8]) -> Option<u64> {
+pub(crate) fn session_of_temporary(name: &[u8]) -> Option<u64> {
     std::str::from_utf8(name).ok()?.split_once('-')?.0.parse().ok()
 }
 
@@ -99,23 +99,23 @@ impl Tree {
         Ok(tree)
     }
 
-    pub fn as_user(&self, user: Caller) -> Tree {
+    pub(crate) fn as_user(&self, user: Caller) -> Tree {
         Tree { user, ..self.clone() }
     }
 
     /// Whether the user has these permissions, by mode and ACL.
-    pub async fn may(&self, attr: &pb::Attr, wanted: u32) -> Result<bool, ClientError> {
+    pub(crate) async fn may(&self, attr: &pb::Attr, wanted: u32) -> Result<bool, ClientError> {
         Ok(self.user.uid == 0 || self.vfs.permissions.allows(&self.user, attr, wanted).await?)
     }
 
     /// # Errors
     /// EACCES: the user lacks one of these permissions.
-    pub async fn require(&self, attr: &pb::Attr, wanted: u32) -> Result<(), ClientError> {
+    pub(crate) async fn require(&self, attr: &pb::Attr, wanted: u32) -> Result<(), ClientError> {
         if self.may(attr, wanted).await? { Ok(()) } else { Err(FsErrno::Access.into()) }
     }
 
     /// Sets or clears the flag no-trash of an inode without other flags.
-    pub async fn bypass_trash(&self, ino: u64, bypasses: bool) -> Result<(), ClientError> {
+    pub(crate) async fn bypass_trash(&self, ino: u64, bypasses: bool) -> Result<(), ClientError> {
         self.vfs.set_flags(RequestContext::NONE, CALLER, ino, if bypasses { mark::NO_TRASH } else { 0 }).await
     }
 
@@ -125,7 +125,7 @@ impl Tree {
     }
 
     /// The same, which is made if it is missing. Its entries were never objects, so they bypass the trash.
-    pub async fn make_own(&self, name: &'static str) -> Result<u64, ClientError> {
+    pub(crate) async fn make_own(&self, name: &'static str) -> Result<u64, ClientError> {
         let tree = self.as_user(CALLER);
         let (own, _) = tree.make_dir(place(self.root(), &OWN.into()), OWN_MODE).await?;
         let (dir, _) = tree.make_dir(place(own.ino, &name.into()), OWN_MODE).await?;
@@ -145,18 +145,18 @@ impl Tree {
         format!("{session}-{}", self.process.name).into()
     }
 
-    pub fn is_own_temporary(&self, name: &[u8]) -> bool {
+    pub(crate) fn is_own_temporary(&self, name: &[u8]) -> bool {
         self.temporary_name(self.meta.session()) == name
     }
 
-    pub async fn make_temporary(&self) -> Result<u64, ClientError> {
+    pub(crate) async fn make_temporary(&self) -> Result<u64, ClientError> {
         let (all, session) = (self.make_own("tmp").await?, self.meta.session());
         let (made, _) = self.as_user(CALLER).make_dir(place(all, &self.temporary_name(session)), OWN_MODE).await?;
         *self.process.temporary.lock() = (session, made.ino);
         Ok(made.ino)
     }
 
-    pub async fn remove_all(&self, dir: u64, name: &Bytes) -> Result<(), ClientError> {
+    pub(crate) async fn remove_all(&self, dir: u64, name: &Bytes) -> Result<(), ClientError> {
         while or_none(self.vfs.remove_tree(RequestContext::NONE, CALLER, dir, name.clone()).await)?
             .is_some_and(|removed| !removed.is_done)
         {}
@@ -212,7 +212,7 @@ impl Tree {
     }
 
     /// Returns the directory, and whether this call has made it.
-    pub async fn make_dir(&self, at: NameInDir, mode: AskedMode) -> Result<(pb::Attr, bool), ClientError> {
+    pub(crate) async fn make_dir(&self, at: NameInDir, mode: AskedMode) -> Result<(pb::Attr, bool), ClientError> {
         loop {
             match self.lookup(at.parent, &at.name).await? {
                 Some(found) if found.kind() == FileKind::Directory => return Ok((found, false)),
@@ -226,7 +226,7 @@ impl Tree {
         }
     }
 
-    pub async fn xattr(&self, attr: &pb::Attr, name: Bytes) -> Result<Option<Bytes>, ClientError> {
+    pub(crate) async fn xattr(&self, attr: &pb::Attr, name: Bytes) -> Result<Option<Bytes>, ClientError> {
         if attr.xattrs == 0 {
             return Ok(None);
         }
@@ -259,7 +259,7 @@ impl Tree {
     ///
     /// # Errors
     /// ESTALE: the file is gone.
-    pub async fn all_info(&self, attr: &pb::Attr) -> Result<ObjectInfo, ClientError> {
+    pub(crate) async fn all_info(&self, attr: &pb::Attr) -> Result<ObjectInfo, ClientError> {
         let (value, xattrs) =
             futures::try_join!(self.xattr(attr, XATTR.into()), self.xattrs(attr, METADATA_PREFIX.as_bytes()))?;
         let mut info = ObjectInfo::parse(&value.unwrap_or_default());
@@ -268,7 +268,7 @@ impl Tree {
         Ok(info)
     }
 
-    pub async fn tell(&self, ino: u64, info: &ObjectInfo) -> Result<(), ClientError> {
+    pub(crate) async fn tell(&self, ino: u64, info: &ObjectInfo) -> Result<(), ClientError> {
         for (name, value) in &info.metadata {
             self.vfs
                 .set_xattr(
@@ -290,7 +290,7 @@ impl Tree {
     }
 
     /// The same, for a caller that needs only the first few.
-    pub fn first_entries(&self, ino: u64) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
+    pub(crate) fn first_entries(&self, ino: u64) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
         self.pages(ino, false, FIRST_PAGE_BYTES)
     }
 

@@ -6,7 +6,7 @@ fn is_changed(byte: &u8) -> bool {
 }
 
 /// Writes control characters as references, as Amazon does. None: there are none.
-pub fn with_references(xml: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn with_references(xml: &[u8]) -> Option<Vec<u8>> {
     if !xml.iter().any(is_changed) {
         return None;
     }

@@ -6,8 +6,8 @@
 pub mod checker;
 pub mod cli;
 pub mod history;
-pub mod model;
-pub mod nemesis;
+mod model;
+mod nemesis;
 pub mod report;
 pub mod run;
 pub mod workload;

@@ -35,7 +35,7 @@ pub fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Jo
 ///
 /// # Errors
 /// No thread could be started.
-pub fn spawn_unhurried<T: Send + 'static>(
+pub(crate) fn spawn_unhurried<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<oneshot::Receiver<T>> {

@@ -114,11 +114,11 @@ impl Certificates {
         Ok(Arc::new(Certificates { paths: paths.clone(), loaded, callers }))
     }
 
-    pub fn acceptor(&self) -> TlsAcceptor {
+    pub(crate) fn acceptor(&self) -> TlsAcceptor {
         self.loaded.read().acceptor.clone()
     }
 
-    pub fn connector(&self) -> TlsConnector {
+    pub(crate) fn connector(&self) -> TlsConnector {
         self.loaded.read().connector.clone()
     }
 

@@ -28,7 +28,7 @@ pub struct ManualClock {
 }
 
 impl ManualClock {
-    pub fn advance_ms(&self, ms: u64) {
+    pub(crate) fn advance_ms(&self, ms: u64) {
         self.nanos.fetch_add(ms * 1_000_000, Ordering::Relaxed);
     }
 }

@@ -56,7 +56,7 @@ impl ClusterClock {
         NodeProcess { id: self.process_id, uptime_ms: self.started.elapsed().as_millis() as u64 }
     }
 
-    pub fn now_ns(&self) -> i64 {
+    pub(crate) fn now_ns(&self) -> i64 {
         let elapsed_ns = i64::try_from(self.started.elapsed().as_nanos()).unwrap_or(i64::MAX);
         self.origin_ns.load(Ordering::Relaxed).saturating_add(elapsed_ns)
     }
@@ -66,12 +66,12 @@ impl ClusterClock {
     }
 
     /// The wall clock of this machine, which peers compare with theirs.
-    pub fn wall(&self) -> TimeSpec {
+    pub(crate) fn wall(&self) -> TimeSpec {
         self.wall.now()
     }
 
     /// How far the wall clock of this machine is ahead of the cluster's clock.
-    pub fn wall_ahead_ns(&self) -> i64 {
+    pub(crate) fn wall_ahead_ns(&self) -> i64 {
         to_ns(self.wall()).saturating_sub(self.now_ns())
     }
 
@@ -81,12 +81,12 @@ impl ClusterClock {
         self.origin_ns.fetch_add(majority_ahead_ns(ahead_ns, voter_count), Ordering::Relaxed);
     }
 
-    pub fn set_may_set_state(&self, may: bool) {
+    pub(crate) fn set_may_set_state(&self, may: bool) {
         self.may_set_state.store(may, Ordering::Relaxed);
     }
 
     /// The time of the next log entry. `state`: the time that the state's clock shows.
-    pub fn entry_time(&self, state: TimeSpec) -> EntryTime {
+    pub(crate) fn entry_time(&self, state: TimeSpec) -> EntryTime {
         if bugs::planted(Bug::OwnClock) {
             return entry_time(to_ns(self.wall()), to_ns(state), false);
         }

@@ -55,13 +55,13 @@ impl DiskRoom {
         Ok(Arc::new(room))
     }
 
-    pub fn is_tight(&self) -> bool {
+    pub(crate) fn is_tight(&self) -> bool {
         self.tight.load(Ordering::Relaxed)
     }
 
     /// Whether the leader `own_id` must refuse operations that need more space. `view` is called only if some disk is
     /// tight.
-    pub fn refuses_growth(&self, own_id: u64, now: Instant, view: impl FnOnce() -> Option<MemberView>) -> bool {
+    pub(crate) fn refuses_growth(&self, own_id: u64, now: Instant, view: impl FnOnce() -> Option<MemberView>) -> bool {
         let mut tight = self.tight_peers.lock().clone();
         tight.extend(self.is_tight().then_some(own_id));
         let mut short_since = self.short_since.lock();
@@ -83,7 +83,7 @@ impl DiskRoom {
     }
 
     /// Records which other members have a nearly full disk.
-    pub fn set_tight_peers(&self, peers: BTreeSet<u64>) {
+    pub(crate) fn set_tight_peers(&self, peers: BTreeSet<u64>) {
         *self.tight_peers.lock() = peers;
     }
 

@@ -52,7 +52,7 @@ pub enum MetadError {
 
 impl MetadError {
     /// 2: the settings are wrong. 1: any other failure.
-    pub fn exit_code(&self) -> u8 {
+    pub(crate) fn exit_code(&self) -> u8 {
         match self {
             MetadError::Config(_) => 2,
             _ => 1,
@@ -60,7 +60,7 @@ impl MetadError {
     }
 
     /// Whether votes or acknowledged entries may be lost. Then the node must not take part with its old data.
-    pub fn is_loss(&self) -> bool {
+    pub(crate) fn is_loss(&self) -> bool {
         match self {
             MetadError::LogStore(error) => error.is_loss(),
             MetadError::StateLost { .. } => true,
@@ -74,7 +74,7 @@ impl MetadError {
     }
 
     /// The last line of a process: `one_line`, and what to do if the disk is the cause.
-    pub fn with_advice(&self) -> String {
+    pub(crate) fn with_advice(&self) -> String {
         let line = self.one_line();
         let is_of_disk = !matches!(self, MetadError::Config(_) | MetadError::Listen { .. } | MetadError::Tls(_));
         match advice(&line).filter(|_| is_of_disk) {
@@ -108,7 +108,7 @@ pub enum LogStoreError {
 
 impl LogStoreError {
     /// Whether votes or acknowledged entries may be lost.
-    pub fn is_loss(&self) -> bool {
+    pub(crate) fn is_loss(&self) -> bool {
         !matches!(self, LogStoreError::Open { .. })
     }
 
@@ -133,7 +133,7 @@ impl Default for Fatal {
 }
 
 impl Fatal {
-    pub fn raise(&self, why: impl Into<String>) {
+    pub(crate) fn raise(&self, why: impl Into<String>) {
         let why = why.into();
         self.0.send_if_modified(|current| {
             let first = current.is_none();
@@ -152,7 +152,7 @@ impl Fatal {
         }
     }
 
-    pub fn raised(&self) -> bool {
+    pub(crate) fn raised(&self) -> bool {
         self.0.borrow().is_some()
     }
 

@@ -58,13 +58,13 @@ impl Fitness {
     }
 
     /// Why this node should not lead.
-    pub fn unfit(&self) -> Option<String> {
+    pub(crate) fn unfit(&self) -> Option<String> {
         let reasons = self.reasons.lock();
         let all: Vec<&str> = reasons.values().map(String::as_str).collect();
         (!all.is_empty()).then(|| all.join("; "))
     }
 
-    pub fn unfit_for(&self, concern: Concern) -> bool {
+    pub(crate) fn unfit_for(&self, concern: Concern) -> bool {
         self.reasons.lock().contains_key(&Cause::Machine(concern))
     }
 
@@ -73,22 +73,22 @@ impl Fitness {
     }
 
     /// Returns when a reason was reported that was not known before.
-    pub async fn became_unfit(&self) {
+    pub(crate) async fn became_unfit(&self) {
         self.became_unfit.notified().await;
     }
 
     /// Records which peers have answered that they could lead.
-    pub fn set_fit_peers(&self, peers: BTreeSet<u64>) {
+    pub(crate) fn set_fit_peers(&self, peers: BTreeSet<u64>) {
         *self.fit_peers.lock() = peers;
     }
 
     /// Records which peers others cannot connect to. They must not be chosen as leader, because they would have to hand
     /// over again.
-    pub fn set_unreached_peers(&self, peers: BTreeSet<u64>) {
+    pub(crate) fn set_unreached_peers(&self, peers: BTreeSet<u64>) {
         *self.unreached_peers.lock() = peers;
     }
 
-    pub fn fit_peers(&self) -> BTreeSet<u64> {
+    pub(crate) fn fit_peers(&self) -> BTreeSet<u64> {
         &*self.fit_peers.lock() - &*self.unreached_peers.lock()
     }
 }

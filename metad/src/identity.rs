@@ -133,7 +133,7 @@ impl Identity {
     }
 
     /// There was no IDENTITY file. Other files in the directory have no known owner then.
-    pub fn is_new(&self) -> bool {
+    pub(crate) fn is_new(&self) -> bool {
         self.is_new
     }
 
@@ -148,7 +148,7 @@ impl Identity {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn raise_level(&mut self, level: u32) -> Result<(), IdentityError> {
+    pub(crate) fn raise_level(&mut self, level: u32) -> Result<(), IdentityError> {
         if level <= self.level {
             return Ok(());
         }
@@ -161,7 +161,7 @@ impl Identity {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn complete_admission(&mut self) -> Result<(), IdentityError> {
+    pub(crate) fn complete_admission(&mut self) -> Result<(), IdentityError> {
         self.admission_pending = false;
         self.write()
     }
@@ -171,7 +171,7 @@ impl Identity {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn renew_store(&mut self) -> Result<(), IdentityError> {
+    pub(crate) fn renew_store(&mut self) -> Result<(), IdentityError> {
         self.store = new_store_id();
         self.admission_pending = false;
         self.write()
@@ -181,7 +181,7 @@ impl Identity {
     ///
     /// # Errors
     /// A file cannot be moved or written.
-    pub fn set_aside(&mut self) -> Result<PathBuf, IdentityError> {
+    pub(crate) fn set_aside(&mut self) -> Result<PathBuf, IdentityError> {
         let (dir, fail) = (self.dir.clone(), io_error("set aside what is in", &self.dir));
         let moved = move_aside(&dir).map_err(fail)?;
         crash_point(Point::StateAside);

@@ -1,16 +1,16 @@
 //! metad: one node of the metadata cluster. Calls go one way: rpc -> raft -> rules -> store.
 
 mod amount;
-pub mod background;
+mod background;
 pub mod blocking;
 pub mod boot;
 pub mod certificates;
 pub mod clock;
-pub mod cluster_clock;
+mod cluster_clock;
 pub mod config;
-pub mod disk_room;
+mod disk_room;
 pub mod error;
-pub mod fitness;
+mod fitness;
 pub mod identity;
 pub mod memory;
 mod memory_watch;
@@ -20,7 +20,7 @@ pub mod parts;
 pub mod priority;
 pub mod program;
 pub mod raft;
-pub mod recovery;
+mod recovery;
 pub mod rpc;
 pub mod sealing;
 pub mod server;

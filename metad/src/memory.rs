@@ -3,8 +3,8 @@
 use crate::store::durable::DurableOptions;
 use std::ops::RangeInclusive;
 
-pub const MEMORY_MIB: u64 = 2048;
-pub const MEMORY_MIB_RANGE: RangeInclusive<u64> = 256..=1 << 24;
+pub(crate) const MEMORY_MIB: u64 = 2048;
+pub(crate) const MEMORY_MIB_RANGE: RangeInclusive<u64> = 256..=1 << 24;
 /// What the node needs at any setting: the program, the newest log entries, buffers of connections and files.
 const FIXED_BYTES: u64 = 128 << 20;
 /// A restart applies a whole memtable's log entries again, so more memory does not make it larger.
@@ -25,7 +25,7 @@ pub(crate) fn default_mib(limit_bytes: u64) -> u64 {
 
 /// glibc gives each thread an arena, and what is freed in one serves no other. The image's cache is filled by one
 /// thread after the other, so it would be held many times. jemalloc, which packages have, gives such memory back.
-pub fn share_one_arena() {
+pub(crate) fn share_one_arena() {
     #[cfg(all(target_env = "gnu", not(feature = "jemalloc")))]
     // SAFETY: takes no pointers, and is allowed at any time.
     unsafe {
@@ -60,7 +60,7 @@ impl Memory {
     }
 
     /// For one run of the sort in a check.
-    pub fn sort_bytes(self) -> usize {
+    pub(crate) fn sort_bytes(self) -> usize {
         self.share(32)
     }
 
@@ -85,7 +85,7 @@ impl Memory {
 
     /// The largest default of `checkpoint-log-mib`. The newest file of the log is in memory, and so is an index of all
     /// its entries.
-    pub fn log_mib(self) -> u64 {
+    pub(crate) fn log_mib(self) -> u64 {
         (self.0 / 32) >> 20
     }
 }

@@ -3,55 +3,55 @@
 use holdfast_daemon::{log_queue, metrics as recorder};
 use metrics_exporter_prometheus::{BuildError, PrometheusHandle};
 
-pub const WAL_FLUSH_SECONDS: &str = "holdfast_metad_wal_flush_seconds";
-pub const PROPOSALS: &str = "holdfast_metad_proposals_total";
-pub const BATCH_MUTATIONS: &str = "holdfast_metad_batch_mutations";
+pub(crate) const WAL_FLUSH_SECONDS: &str = "holdfast_metad_wal_flush_seconds";
+pub(crate) const PROPOSALS: &str = "holdfast_metad_proposals_total";
+pub(crate) const BATCH_MUTATIONS: &str = "holdfast_metad_batch_mutations";
 pub(crate) const TRASH_EVICTED: &str = "holdfast_metad_trash_evicted_total";
-pub const APPLY_SECONDS: &str = "holdfast_metad_apply_seconds";
-pub const APPLY_LONGEST: &str = "holdfast_metad_apply_longest_seconds";
-pub const COMMIT_SECONDS: &str = "holdfast_metad_commit_seconds";
-pub const OPERATION_SECONDS: &str = "holdfast_metad_operation_seconds";
-pub const QUERY_SECONDS: &str = "holdfast_metad_query_seconds";
-pub const READS: &str = "holdfast_metad_reads_total";
-pub const READ_INDEX_ROUNDS: &str = "holdfast_metad_read_index_rounds_total";
-pub const STREAMS: &str = "holdfast_metad_streams";
-pub const RELAYS: &str = "holdfast_metad_relayed_streams";
-pub const SESSIONS: &str = "holdfast_metad_sessions_attached";
-pub const BUILD_INFO: &str = "holdfast_metad_build_info";
-pub const READY: &str = "holdfast_metad_ready";
-pub const LEADER: &str = "holdfast_metad_is_leader";
-pub const TERM: &str = "holdfast_metad_term";
-pub const LEADER_CHANGES: &str = "holdfast_metad_leader_changes_total";
-pub const APPLIED_INDEX: &str = "holdfast_metad_applied_index";
-pub const IMAGE_INDEX: &str = "holdfast_metad_image_index";
-pub const FOLLOWER_LAG: &str = "holdfast_metad_follower_lag_entries";
-pub const FOLLOWER_ANSWERS: &str = "holdfast_metad_follower_answers";
-pub const BACKUP_TIME: &str = "holdfast_metad_backup_timestamp_seconds";
-pub const DISK_FREE_BYTES: &str = "holdfast_metad_disk_free_bytes";
-pub const DISK_FULL: &str = "holdfast_metad_disk_nearly_full";
-pub const LOG_BYTES: &str = "holdfast_metad_log_bytes";
-pub const CLOCK_AHEAD_SECONDS: &str = "holdfast_metad_clock_ahead_seconds";
-pub const UNFIT: &str = "holdfast_metad_unfit_to_lead";
-pub const CERTIFICATE_ENDS: &str = "holdfast_metad_certificate_ends_timestamp_seconds";
+pub(crate) const APPLY_SECONDS: &str = "holdfast_metad_apply_seconds";
+pub(crate) const APPLY_LONGEST: &str = "holdfast_metad_apply_longest_seconds";
+pub(crate) const COMMIT_SECONDS: &str = "holdfast_metad_commit_seconds";
+pub(crate) const OPERATION_SECONDS: &str = "holdfast_metad_operation_seconds";
+pub(crate) const QUERY_SECONDS: &str = "holdfast_metad_query_seconds";
+pub(crate) const READS: &str = "holdfast_metad_reads_total";
+pub(crate) const READ_INDEX_ROUNDS: &str = "holdfast_metad_read_index_rounds_total";
+pub(crate) const STREAMS: &str = "holdfast_metad_streams";
+pub(crate) const RELAYS: &str = "holdfast_metad_relayed_streams";
+pub(crate) const SESSIONS: &str = "holdfast_metad_sessions_attached";
+pub(crate) const BUILD_INFO: &str = "holdfast_metad_build_info";
+pub(crate) const READY: &str = "holdfast_metad_ready";
+pub(crate) const LEADER: &str = "holdfast_metad_is_leader";
+pub(crate) const TERM: &str = "holdfast_metad_term";
+pub(crate) const LEADER_CHANGES: &str = "holdfast_metad_leader_changes_total";
+pub(crate) const APPLIED_INDEX: &str = "holdfast_metad_applied_index";
+pub(crate) const IMAGE_INDEX: &str = "holdfast_metad_image_index";
+pub(crate) const FOLLOWER_LAG: &str = "holdfast_metad_follower_lag_entries";
+pub(crate) const FOLLOWER_ANSWERS: &str = "holdfast_metad_follower_answers";
+pub(crate) const BACKUP_TIME: &str = "holdfast_metad_backup_timestamp_seconds";
+pub(crate) const DISK_FREE_BYTES: &str = "holdfast_metad_disk_free_bytes";
+pub(crate) const DISK_FULL: &str = "holdfast_metad_disk_nearly_full";
+pub(crate) const LOG_BYTES: &str = "holdfast_metad_log_bytes";
+pub(crate) const CLOCK_AHEAD_SECONDS: &str = "holdfast_metad_clock_ahead_seconds";
+pub(crate) const UNFIT: &str = "holdfast_metad_unfit_to_lead";
+pub(crate) const CERTIFICATE_ENDS: &str = "holdfast_metad_certificate_ends_timestamp_seconds";
 pub(crate) const CLIENT_CERTIFICATE_ENDS: &str = "holdfast_metad_client_certificate_ends_timestamp_seconds";
 pub(crate) const SECRETS_UNREADABLE: &str = "holdfast_metad_secrets_unreadable";
 pub(crate) const MEMBER_SICK: &str = "holdfast_metad_member_sick";
 pub(crate) const DISK_WAIT_SECONDS: &str = "holdfast_metad_disk_wait_seconds";
 pub(crate) const DISK_SYNC_SECONDS: &str = "holdfast_metad_disk_sync_seconds";
 pub(crate) const DNS_FAILING: &str = "holdfast_metad_dns_failing_names";
-pub const FAILURES: &str = "holdfast_metad_failures_total";
-pub const SESSIONS_EXPIRED: &str = "holdfast_metad_sessions_expired_total";
-pub const ORPHANS_RECLAIMED: &str = "holdfast_metad_orphans_reclaimed_total";
+pub(crate) const FAILURES: &str = "holdfast_metad_failures_total";
+pub(crate) const SESSIONS_EXPIRED: &str = "holdfast_metad_sessions_expired_total";
+pub(crate) const ORPHANS_RECLAIMED: &str = "holdfast_metad_orphans_reclaimed_total";
 const LINES_DROPPED: &str = "holdfast_metad_log_lines_dropped_total";
 pub(crate) const AUDIT_LINES_DROPPED: &str = "holdfast_metad_audit_lines_dropped_total";
 pub(crate) const MEMORY_USED_BYTES: &str = "holdfast_metad_memory_used_bytes";
 pub(crate) const MEMORY_LIMIT_BYTES: &str = "holdfast_metad_memory_limit_bytes";
 /// Name and description. Only the leader has these series, and only while a machine has such data.
-pub const UNSAVED_SINCE: (&str, &str) = (
+pub(crate) const UNSAVED_SINCE: (&str, &str) = (
     "holdfast_metad_unsaved_since_timestamp_seconds",
     "Since when a machine has data of a volume that nobody else has, since 1970",
 );
-pub const UNSAVED_BYTES: (&str, &str) =
+pub(crate) const UNSAVED_BYTES: (&str, &str) =
     ("holdfast_metad_unsaved_bytes", "Data of a volume that is on a machine's disks, and not in the object store");
 /// Name and description. Only the leader has these series, and only while jobs wait.
 pub(crate) const JOBS_WAITING_SINCE: (&str, &str) = (

@@ -116,7 +116,7 @@ impl Parts {
     }
 
     /// Starts the background tasks. They run until the node stops.
-    pub fn start_background(&self, tasks: &mut JoinSet<()>) {
+    pub(crate) fn start_background(&self, tasks: &mut JoinSet<()>) {
         let Parts { node, hub, proposer, clock, fitness, room, sealing, audit, .. } = self.clone();
         let gauges = Gauges::new(node.clone(), hub.clone(), room);
         tasks.spawn(audit.run(node.clone()).boxed());
@@ -136,7 +136,7 @@ impl Parts {
 
     /// Starts the tasks that deal with other members: joining, clocks, reachability, and the leader's changes of the
     /// membership.
-    pub fn start_membership(
+    pub(crate) fn start_membership(
         &self,
         config: &Config,
         standing: Arc<Standing>,

@@ -8,7 +8,7 @@ const NODE: libc::c_int = -10;
 const UNHURRIED: libc::c_int = 0;
 
 /// Raises the priority of the calling thread and of all threads that it starts. This needs CAP_SYS_NICE.
-pub fn raise() {
+pub(crate) fn raise() {
     // SAFETY: reads the priority of the calling thread, which 0 stands for.
     let now = unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
     if now >= 0 && !set(NODE) {
@@ -19,7 +19,7 @@ pub fn raise() {
 }
 
 /// Lowers the priority of the calling thread.
-pub fn lower() {
+pub(crate) fn lower() {
     set(UNHURRIED);
 }
 

@@ -36,13 +36,13 @@ impl Sealing {
     }
 
     /// Whether `seal` would change `storage`.
-    pub fn is_due(&self, storage: &Storage) -> bool {
+    pub(crate) fn is_due(&self, storage: &Storage) -> bool {
         let is_old = || storage.sealed.values().any(|sealed| !self.keys.is_newest(sealed));
         !self.keys.is_empty() && (!storage.secrets.is_empty() || is_old())
     }
 
     /// Encrypts all credentials, if there is a key.
-    pub fn seal(&self, storage: &mut Storage) {
+    pub(crate) fn seal(&self, storage: &mut Storage) {
         if self.keys.is_empty() {
             return;
         }

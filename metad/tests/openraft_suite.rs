@@ -1,9 +1,9 @@
 //! openraft's own storage suite, on the log store and state machine of this crate.
 
 use metad::error::Fatal;
-use metad::raft::log_store::{LogStore, LogStoreOptions};
-use metad::raft::state_machine::{FreshCheckpoint, NodeStore, StateMachine};
+use metad::raft::state::state_machine::{FreshCheckpoint, NodeStore, StateMachine};
 use metad::raft::types::TypeConfig;
+use metad::raft::wal::log_store::{LogStore, LogStoreOptions};
 use metad::store::durable::DurableOptions;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};

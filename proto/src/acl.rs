@@ -70,7 +70,7 @@ pub struct Acl(Vec<Entry>);
 
 impl Acl {
     /// The ACL that says the same as a mode.
-    pub fn of_mode(mode: u32) -> Acl {
+    pub(crate) fn of_mode(mode: u32) -> Acl {
         let classes = [(Tag::Owner, mode >> 6), (Tag::OwningGroup, mode >> 3), (Tag::Other, mode)];
         Acl(classes.map(|(tag, bits)| Entry { tag, perm: bits & 7 }).to_vec())
     }

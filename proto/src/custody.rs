@@ -11,7 +11,7 @@ pub const WEEK_S: i64 = 7 * DAY_S;
 /// A new owner deletes no inherited object for this long, so that the previous owner has time to object.
 pub const INHERITANCE_S: i64 = WEEK_S;
 /// A following backup that is further behind has stopped. As the alert in deploy/monitoring.
-pub const FOLLOW_LAG_MAX_S: i64 = 300;
+pub(crate) const FOLLOW_LAG_MAX_S: i64 = 300;
 /// With a longer interval between writes, a following backup would count as stopped.
 pub const BACKUP_INTERVAL_MAX_S: u64 = 240;
 /// Pinned backups of one volume that the cluster records.

@@ -53,7 +53,7 @@ pub const INLINE_KEPT_BYTES: u64 = 8 << 20;
 /// Most inline pieces that one operation moves.
 pub const PACK_PIECES_MAX: usize = 1024;
 /// Largest hole that compaction may fill with zeros, bytes. Local filesystems have no smaller ones either.
-pub const PACKED_HOLE_BYTES_MAX: u32 = 4095;
+pub(crate) const PACKED_HOLE_BYTES_MAX: u32 = 4095;
 /// Most bytes that one copy_file_range copies. A longer copy takes several.
 pub const COPY_BYTES_MAX: u64 = 4 << 30;
 /// Largest reply of one readdir, bytes. No request may ask for more.
@@ -78,9 +78,9 @@ pub const REQUEST_WALK_MAX: usize = 32_768;
 /// Most objects that one operation imports.
 pub const IMPORTS_MAX: usize = 256;
 /// Longest key of an imported object below the URL of its source, bytes: as in S3.
-pub const IMPORT_KEY_BYTES_MAX: usize = 1024;
+pub(crate) const IMPORT_KEY_BYTES_MAX: usize = 1024;
 /// Longest ETag of an imported object, bytes.
-pub const IMPORT_VERSION_BYTES_MAX: usize = 255;
+pub(crate) const IMPORT_VERSION_BYTES_MAX: usize = 255;
 /// Most buckets and prefixes from which one volume has imported files.
 pub const SOURCES_MAX: usize = 1024;
 /// Most clones that are under way in one volume. Each of them notes what others change.

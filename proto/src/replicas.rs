@@ -9,7 +9,7 @@ pub const PROBLEM_BYTES_MAX: usize = 1024;
 /// Another copier may begin after this much silence.
 pub const LEASE_S: i64 = 15;
 /// Objects are kept for a silent copier this long. One that comes back later begins a new backup, and needs none.
-pub const ABSENCE_MAX_S: i64 = 600;
+pub(crate) const ABSENCE_MAX_S: i64 = 600;
 /// As the alert in deploy/monitoring.
 const AGE_MAX_S: i64 = 900;
 /// A copier that fails has had several attempts after this time.

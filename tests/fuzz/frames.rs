@@ -1,9 +1,9 @@
-//! Frames between clients and nodes, and log entries: protobuf, and the checks of `metad::rpc::shape`.
+//! Frames between clients and nodes, and log entries: protobuf, and the checks of `metad::rpc::requests::shape`.
 
 use crate::hostile;
 use holdfast_proto::pb;
 use holdfast_tests::fuzz::{Decoder, Law};
-use metad::rpc::shape;
+use metad::rpc::requests::shape;
 use prost::Message;
 use rand::Rng;
 use rand::rngs::StdRng;

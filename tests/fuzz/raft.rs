@@ -5,7 +5,7 @@ use crate::records::{number, some_bytes};
 use bytes::{BufMut, Bytes};
 use holdfast_tests::fuzz::{Decoder, Law};
 use metad::raft::convert;
-use metad::raft::snapshot;
+use metad::raft::state::snapshot;
 use metad::store::checkpoint::Head;
 use rand::Rng;
 use rand::rngs::StdRng;

@@ -7,7 +7,7 @@ use crate::planted::Planted;
 use crate::tally::{self, Tally};
 use crate::world::{Outcome, run};
 use metad::error::Fatal;
-use metad::raft::log_store::{LogStore, LogStoreOptions};
+use metad::raft::wal::log_store::{LogStore, LogStoreOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Once;

@@ -2,7 +2,7 @@
 //! the other.
 
 use crate::net::{Incoming, Net, Packet, Toward, id_of};
-use metad::raft::dial::Carrier;
+use metad::raft::peers::dial::Carrier;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -234,7 +234,7 @@ fn hash_pairs(view: &dyn KvRead, counts: impl Fn(&[u8]) -> bool) -> Result<u64, 
 
 /// The state's log index, and a digest of the whole state.
 fn digest(view: &dyn KvRead) -> Result<(u64, u64), StoreError> {
-    Ok((metad::raft::state_machine::applied_index(view)?, hash_pairs(view, |_| true)?))
+    Ok((metad::raft::state::state_machine::applied_index(view)?, hash_pairs(view, |_| true)?))
 }
 
 /// A digest of the state without Raft's own records. It is comparable with a replay of the commands.

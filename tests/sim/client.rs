@@ -17,9 +17,9 @@ use holdfast_proto::pb::{self, ClientFrame, FailureCode, mutation, query, reques
 use holdfast_proto::places::places;
 use holdfast_proto::session_key;
 use holdfast_rules::store::KvCommit;
-use metad::raft::dial::PeerChannel;
 use metad::raft::node::RaftNode;
-use metad::raft::state_machine::applied_index;
+use metad::raft::peers::dial::PeerChannel;
+use metad::raft::state::state_machine::applied_index;
 use parking_lot::Mutex;
 use prost::Message;
 use rand::Rng;

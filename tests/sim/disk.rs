@@ -4,7 +4,7 @@
 //! The image and checkpoints do not use it: they are written and synced as a whole, at moments that the run chooses.
 
 use crate::planted::Planted;
-use metad::raft::log_flush::{FlushEnd, FlushWatch};
+use metad::raft::wal::log_flush::{FlushEnd, FlushWatch};
 use parking_lot::{Condvar, Mutex};
 use rand::Rng;
 use rand::rngs::StdRng;

@@ -4,7 +4,7 @@ use crate::carry::Port;
 use crate::net::address;
 use holdfast_proto::pb::admin_client::AdminClient;
 use holdfast_proto::pb::{AddNodeRequest, RemoveNodeRequest};
-use metad::raft::dial::PeerChannel;
+use metad::raft::peers::dial::PeerChannel;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -32,7 +32,7 @@ pub async fn change(config: &MetaConfig, op: pb::ChangeMachineOp) -> Result<(), 
 }
 
 /// Some of the machines that wait for a renewal.
-pub async fn renewals(config: &MetaConfig) -> Result<Vec<pb::Machine>, ClientError> {
+pub(crate) async fn renewals(config: &MetaConfig) -> Result<Vec<pb::Machine>, ClientError> {
     let request = pb::ListRenewalsRequest {};
     Ok(call_leader(config, async |channel| MachinesClient::new(channel).list_renewals(request).await).await?.machines)
 }

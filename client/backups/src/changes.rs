@@ -33,7 +33,7 @@ impl Changes {
         }
     }
 
-    pub fn to_frame(&self) -> pb::DumpFrame {
+    pub(crate) fn to_frame(&self) -> pb::DumpFrame {
         let mut frame = pb::DumpFrame::default();
         for (key, value) in &self.pairs {
             match value {

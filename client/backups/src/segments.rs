@@ -26,7 +26,7 @@ fn segment_key(key: &str, number: usize, count: usize) -> String {
 }
 
 /// The key of the object that a segment belongs to, and the count of its segments.
-pub fn parse_segment_key(key: &str) -> Option<(String, usize)> {
+pub(crate) fn parse_segment_key(key: &str) -> Option<(String, usize)> {
     let (dir, name) = key.split_once('/')?;
     let (_number, rest) = name.strip_prefix(SEGMENT)?.split_once('-')?;
     let (count, name) = rest.split_once('-')?;
@@ -71,7 +71,7 @@ pub async fn get(store: &dyn ObjectStore, key: &str) -> Result<Bytes, ObjectErro
 }
 
 /// Removes the objects from a listing that lack some of their segments, so that they count as missing.
-pub fn drop_incomplete(listed: &mut Vec<(String, u64)>) {
+pub(crate) fn drop_incomplete(listed: &mut Vec<(String, u64)>) {
     let mut found_counts: BTreeMap<(String, usize), usize> = BTreeMap::new();
     for object in listed.iter().filter_map(|(key, _)| parse_segment_key(key)) {
         *found_counts.entry(object).or_default() += 1;

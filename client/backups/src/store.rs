@@ -48,7 +48,7 @@ pub(crate) const INDEX: &str = "index-";
 pub(crate) const PART: &str = "part-";
 pub(crate) const BEGUN: &str = "begun-";
 pub const HELD: &str = "held-";
-pub const OLD_CLIENTS: &str = "-old-clients";
+pub(crate) const OLD_CLIENTS: &str = "-old-clients";
 pub const FOLLOWED: &str = "followed";
 pub(crate) const DEFERRED: &str = "deferred";
 pub const LACKING: &str = "lacking";
@@ -62,7 +62,7 @@ const FRAME_BYTES_MAX: u64 = 2 << 30;
 pub(crate) const REQUESTS_MAX: usize = 16;
 
 /// The storage whose folder is spelled like the one that has the backups of a volume.
-pub async fn find_folder(typed: pb::Storage, volume: &str) -> Result<pb::Storage, ClientError> {
+pub(crate) async fn find_folder(typed: pb::Storage, volume: &str) -> Result<pb::Storage, ClientError> {
     crate::bucket::find_folder(typed, &format!("{BACKUPS_PREFIX}{volume}/")).await
 }
 

@@ -12,7 +12,7 @@ use holdfast_common::error::ClientError;
 use holdfast_proto::date::rfc3339;
 use std::collections::BTreeMap;
 
-pub const PRUNING: &str = "pruning-";
+pub(crate) const PRUNING: &str = "pruning-";
 /// A state that is so little older than the wanted time needs no warning: changes take as long to reach the bucket.
 const LAG_S: i64 = 3;
 

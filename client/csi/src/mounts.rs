@@ -24,7 +24,7 @@ const WANTED: &str = "wanted.json";
 const STAGING: &str = "staging.json";
 const ERROR: &str = "error";
 /// Keys of a Secret of type kubernetes.io/tls, and its authority.
-pub const TLS_FILES: [&str; 3] = ["ca.crt", "tls.crt", "tls.key"];
+pub(crate) const TLS_FILES: [&str; 3] = ["ca.crt", "tls.crt", "tls.key"];
 
 /// What to mount.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +67,7 @@ impl Wanted {
 }
 
 /// Of the TLS_FILES in a Secret. Empty: it lacks some.
-pub fn digest_of(secrets: &BTreeMap<String, String>) -> String {
+pub(crate) fn digest_of(secrets: &BTreeMap<String, String>) -> String {
     let files: Option<Vec<_>> = TLS_FILES.iter().map(|name| secrets.get(*name).map(String::as_str)).collect();
     files.map(|files| digest(&files.join("\0"))).unwrap_or_default()
 }
@@ -92,7 +92,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// The device that is mounted at a place. Only the directory above it is looked at: a mount may hang.
-pub fn device_at(table: &[MountEntry], place: &Path) -> Option<(u32, u32)> {
+pub(crate) fn device_at(table: &[MountEntry], place: &Path) -> Option<(u32, u32)> {
     // The table has paths without symbolic links, and the kubelet's directory may be one.
     let real = place.parent()?.canonicalize().ok()?.join(place.file_name()?);
     table::find(table, &real).map(|entry| entry.device)
@@ -127,7 +127,7 @@ impl Entry {
     }
 
     /// A running mount loads them by itself. They are synced, because a stage needs them after a power loss.
-    pub fn set_secrets(&self, secrets: &BTreeMap<String, String>) -> io::Result<()> {
+    pub(crate) fn set_secrets(&self, secrets: &BTreeMap<String, String>) -> io::Result<()> {
         let mut files = TLS_FILES.iter().filter_map(|name| Some((self.dir.join(name), secrets.get(*name)?)));
         files.try_for_each(|(path, text)| atomic_file::write(&path, text, PRIVATE))
     }
@@ -138,12 +138,12 @@ impl Entry {
     }
 
     /// What was mounted here, if that may have left staged data.
-    pub fn staging(&self) -> Option<Wanted> {
+    pub(crate) fn staging(&self) -> Option<Wanted> {
         serde_json::from_slice(&fs::read(self.dir.join(STAGING)).ok()?).ok()
     }
 
     /// Notes what is mounted, so that its stage is uploaded even after the last pod, and after a power loss.
-    pub fn note_staging(&self, wanted: &Wanted) -> io::Result<()> {
+    pub(crate) fn note_staging(&self, wanted: &Wanted) -> io::Result<()> {
         if !wanted.has_disk() || self.staging().is_some() {
             return Ok(());
         }
@@ -167,7 +167,7 @@ impl Entry {
         fs::read_to_string(self.dir.join(ERROR)).ok()
     }
 
-    pub fn set_error(&self, error: Option<&str>) -> io::Result<()> {
+    pub(crate) fn set_error(&self, error: Option<&str>) -> io::Result<()> {
         match error {
             Some(error) => write(&self.dir.join(ERROR), error),
             None => remove(&self.dir.join(ERROR)),
@@ -175,12 +175,12 @@ impl Entry {
     }
 
     /// The keeper unmounts it when its data is saved, and removes its directory.
-    pub fn give_up(&self) -> io::Result<()> {
+    pub(crate) fn give_up(&self) -> io::Result<()> {
         remove(&self.dir.join(WANTED))
     }
 
     /// Removes the directory, unless it is wanted again or still mounted.
-    pub fn discard(&self) -> io::Result<()> {
+    pub(crate) fn discard(&self) -> io::Result<()> {
         let _turn = self.turn()?;
         if self.wanted().is_ok() {
             return Ok(());

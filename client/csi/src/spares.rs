@@ -44,12 +44,12 @@ impl Holder {
     }
 
     /// After this, the driver stays until the next keeper has the mount.
-    pub fn promise(&self, key: &str, spare: &Spare) -> io::Result<()> {
+    pub(crate) fn promise(&self, key: &str, spare: &Spare) -> io::Result<()> {
         self.send("promise", key, spare)
     }
 
     /// The spare of a mount that waits for a keeper.
-    pub fn orphan(&self, key: &str) -> Option<Spare> {
+    pub(crate) fn orphan(&self, key: &str) -> Option<Spare> {
         Spare::receive(self.ask("give", key).ok()?).ok()
     }
 

@@ -13,6 +13,6 @@ pub fn own_options(command: &Command) -> impl Iterator<Item = (&str, &Arg)> {
 }
 
 /// The argument that turns off a switch which `-o` may have turned on. None: the switch is no option.
-pub fn turning_off(command: &Command, switch: &str) -> Option<OsString> {
+pub(crate) fn turning_off(command: &Command, switch: &str) -> Option<OsString> {
     own_options(command).any(|(name, _)| name == switch).then(|| format!("--options={switch}=false").into())
 }

@@ -5,7 +5,7 @@
 //! answers from its shelf. Between them are `wire` and `tls`.
 
 pub mod member;
-pub mod placement;
+mod placement;
 mod pool;
 mod reader;
 mod roster;

@@ -23,7 +23,7 @@ const REST_DOUBLINGS_MAX: u32 = 6;
 /// Requests to one member at a time. Small ones do not wait behind large ones.
 const LARGE_MAX: usize = 12;
 const SMALL_MAX: usize = 48;
-pub const LARGE_BYTES: u64 = 1 << 20;
+pub(crate) const LARGE_BYTES: u64 = 1 << 20;
 
 pub struct Peer {
     pub member: pb::GroupMember,

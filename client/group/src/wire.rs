@@ -13,7 +13,7 @@ use holdfast_blocks::keys::BlockName;
 use std::ops::Range;
 
 const MAGIC: [u8; 4] = *b"HFG1";
-pub const HEAD_BYTES: usize = 56;
+pub(crate) const HEAD_BYTES: usize = 56;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
@@ -51,7 +51,7 @@ fn is_part(name: BlockName, range: &Range<u64>) -> bool {
 
 impl Head {
     /// Whether a member takes it. That bounds all lengths.
-    pub fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let Request { verb, name, .. } = &self.request;
         Layout::of(*name).is_some()
             && match verb {

@@ -67,7 +67,7 @@ pub fn warnings(views: &[NodeView], now: u64) -> Vec<Finding> {
     found
 }
 
-pub fn few_voters(leader: &pb::NodeStatus) -> Option<Finding> {
+pub(crate) fn few_voters(leader: &pb::NodeStatus) -> Option<Finding> {
     let (severity, problem) = match leader.members.iter().filter(|member| member.voter).count() {
         1 => (Advice, "only one node votes, so work stops while it is down"),
         2 => (AvailabilityAtRisk, "two nodes vote, so work stops while either one is down"),

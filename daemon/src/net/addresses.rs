@@ -48,7 +48,7 @@ impl Addresses {
     }
 
     /// The address has failed or was slow, so the next connection tries it last.
-    pub fn demote(&mut self, address: SocketAddr) {
+    pub(crate) fn demote(&mut self, address: SocketAddr) {
         if let Some(at) = self.position(address) {
             self.order[at..].rotate_left(1);
         }

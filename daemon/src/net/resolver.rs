@@ -120,7 +120,7 @@ impl Name {
     }
 
     /// Also looks the name up again.
-    pub fn demote(self: &Arc<Self>, address: SocketAddr) {
+    pub(crate) fn demote(self: &Arc<Self>, address: SocketAddr) {
         self.record.send_modify(|record| record.addresses.demote(address));
         self.refresh(RETRY_AFTER);
     }

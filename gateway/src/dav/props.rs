@@ -33,7 +33,7 @@ impl View {
     }
 
     /// As extended attributes, they are only for those who may read the file.
-    pub async fn shown_props(&self, path: &DavPath) -> Result<Vec<DavProp>, ClientError> {
+    pub(crate) async fn shown_props(&self, path: &DavPath) -> Result<Vec<DavProp>, ClientError> {
         let attr = self.find(names(path)).await?;
         if self.tree.may(&attr, R_OK).await? { self.props(&attr).await } else { Ok(Vec::new()) }
     }
@@ -44,7 +44,7 @@ impl View {
     }
 
     /// Sets the properties that come with `true`, and removes the others.
-    pub async fn patch(
+    pub(crate) async fn patch(
         &self,
         path: &DavPath,
         patch: Vec<(bool, DavProp)>,
@@ -75,7 +75,7 @@ impl View {
     }
 
     /// Copies the extended attributes of users, without what S3 knows of the contents.
-    pub async fn copy_xattrs(&self, from: &pb::Attr, to: u64) -> Result<(), ClientError> {
+    pub(crate) async fn copy_xattrs(&self, from: &pb::Attr, to: u64) -> Result<(), ClientError> {
         for (name, value) in self.tree.xattrs(from, b"user.").await? {
             let metadata = name.strip_prefix(object_info::METADATA_PREFIX.as_bytes());
             if name != object_info::XATTR

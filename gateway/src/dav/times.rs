@@ -57,7 +57,7 @@ fn spec(sec: i64) -> pb::TimeSpec {
 }
 
 impl View {
-    pub async fn set_times(&self, names: Vec<Bytes>, times: Times) -> Result<(), ClientError> {
+    pub(crate) async fn set_times(&self, names: Vec<Bytes>, times: Times) -> Result<(), ClientError> {
         let (ino, vfs) = (self.find(names).await?.ino, &self.tree.vfs);
         if let Some(created) = times.created {
             vfs.set_xattr(RequestContext::NONE, self.tree.user, ino, CREATED.into(), created.to_string().into(), 0)
@@ -76,7 +76,7 @@ impl View {
     }
 
     /// The attributes with the time of creation that Windows has set.
-    pub async fn with_created(&self, attr: pb::Attr) -> Result<pb::Attr, ClientError> {
+    pub(crate) async fn with_created(&self, attr: pb::Attr) -> Result<pb::Attr, ClientError> {
         let value = self.tree.xattr(&attr, CREATED.into()).await?;
         let created = value.and_then(|value| std::str::from_utf8(&value).ok()?.parse().ok());
         Ok(pb::Attr { btime: created.map(spec).or(attr.btime), ..attr })

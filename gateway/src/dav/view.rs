@@ -46,7 +46,7 @@ pub fn is_dir(attr: &pb::Attr) -> bool {
     attr.kind() == FileKind::Directory
 }
 
-pub fn is_shown(kind: FileKind) -> bool {
+pub(crate) fn is_shown(kind: FileKind) -> bool {
     matches!(kind, FileKind::Directory | FileKind::Regular)
 }
 
@@ -98,7 +98,7 @@ impl View {
 
     /// The permissions that dav-server would miss, or find lacking too late. It lists a closed directory as an empty
     /// one, removes the destination of a copy or a move first, and locks any file.
-    pub async fn check_rights(&self, method: &str, names: Vec<Bytes>) -> Result<(), ClientError> {
+    pub(crate) async fn check_rights(&self, method: &str, names: Vec<Bytes>) -> Result<(), ClientError> {
         let Ok(attr) = self.find(names.clone()).await else { return Ok(()) };
         match method {
             "PROPFIND" | "COPY" if is_dir(&attr) => self.tree.require(&attr, LIST_OK).await,
@@ -113,7 +113,7 @@ impl View {
     }
 
     /// Whether a move of this directory would remove its destination, and then fail with EXDEV.
-    pub async fn fails_half_way(&self, dir: &pb::Attr, to: Vec<Bytes>) -> Result<bool, ClientError> {
+    pub(crate) async fn fails_half_way(&self, dir: &pb::Attr, to: Vec<Bytes>) -> Result<bool, ClientError> {
         let to = self.place(to).await?;
         let quota = self.tree.vfs.getattr(CALLER, to.parent).await?.quota;
         let crosses = is_dir(dir) && ![dir.ino, quota].contains(&dir.quota);

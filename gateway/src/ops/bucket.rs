@@ -28,7 +28,7 @@ fn shown(name: &str, attr: &pb::Attr) -> Bucket {
 }
 
 impl Gateway<'_> {
-    pub async fn buckets(&self, input: ListBucketsInput) -> S3Result<ListBucketsOutput> {
+    pub(crate) async fn buckets(&self, input: ListBucketsInput) -> S3Result<ListBucketsOutput> {
         let empty = ListBucketsOutput { owner: Some(acl::owner()), prefix: input.prefix.clone(), ..Default::default() };
         if !self.service.has_many {
             let root = self.tree.vfs.getattr(CALLER, self.root).await.map_err(failure)?;
@@ -53,7 +53,7 @@ impl Gateway<'_> {
         Ok(ListBucketsOutput { buckets: Some(buckets), continuation_token, ..empty })
     }
 
-    pub async fn head_bucket(&self, input: HeadBucketInput) -> S3Result<HeadBucketOutput> {
+    pub(crate) async fn head_bucket(&self, input: HeadBucketInput) -> S3Result<HeadBucketOutput> {
         self.bucket(&input.bucket).await?;
         Ok(HeadBucketOutput { bucket_region: Some(REGION.to_owned()), ..Default::default() })
     }
@@ -62,11 +62,11 @@ impl Gateway<'_> {
         self.bucket(&input.bucket).await.map(|_| Default::default())
     }
 
-    pub async fn versioning(&self, input: GetBucketVersioningInput) -> S3Result<GetBucketVersioningOutput> {
+    pub(crate) async fn versioning(&self, input: GetBucketVersioningInput) -> S3Result<GetBucketVersioningOutput> {
         self.bucket(&input.bucket).await.map(|_| Default::default())
     }
 
-    pub async fn make_bucket(&self, input: CreateBucketInput) -> S3Result<CreateBucketOutput> {
+    pub(crate) async fn make_bucket(&self, input: CreateBucketInput) -> S3Result<CreateBucketOutput> {
         if input.object_lock_enabled_for_bucket == Some(true) {
             return Err(s3_error!(NotImplemented, "this gateway does not support object locks"));
         }
@@ -83,7 +83,7 @@ impl Gateway<'_> {
         self.tree.make_dir(at, DIR_MODE).await.map(|_| made).map_err(failure)
     }
 
-    pub async fn remove_bucket(&self, input: DeleteBucketInput) -> S3Result<DeleteBucketOutput> {
+    pub(crate) async fn remove_bucket(&self, input: DeleteBucketInput) -> S3Result<DeleteBucketOutput> {
         let bucket = self.bucket(&input.bucket).await?;
         if !self.service.has_many {
             return Err(s3_error!(AccessDenied, "the bucket is the volume"));

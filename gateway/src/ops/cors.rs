@@ -13,7 +13,7 @@ use s3s::{S3Result, s3_error};
 const XATTR: &[u8] = b"user.s3-cors";
 
 /// None: the bucket has no rules.
-pub async fn rules_of(tree: &Tree, bucket: u64) -> S3Result<Option<Vec<CORSRule>>> {
+pub(crate) async fn rules_of(tree: &Tree, bucket: u64) -> S3Result<Option<Vec<CORSRule>>> {
     let Some(attr) = tree.attr(bucket).await.map_err(failure)? else { return Ok(None) };
     let xml = tree.xattr(&attr, XATTR.into()).await.map_err(failure)?;
     Ok(xml.and_then(|xml| cors::decode(&xml)).map(|all| all.cors_rules))
@@ -25,7 +25,7 @@ impl Gateway<'_> {
         Ok(GetBucketCorsOutput { cors_rules: Some(rules.ok_or_else(|| s3_error!(NoSuchCORSConfiguration))?) })
     }
 
-    pub async fn put_cors(&self, input: PutBucketCorsInput) -> S3Result<PutBucketCorsOutput> {
+    pub(crate) async fn put_cors(&self, input: PutBucketCorsInput) -> S3Result<PutBucketCorsOutput> {
         let (bucket, xml) = (self.bucket(&input.bucket).await?, cors::encode(&input.cors_configuration)?);
         self.tree
             .vfs
@@ -35,7 +35,7 @@ impl Gateway<'_> {
         Ok(PutBucketCorsOutput::default())
     }
 
-    pub async fn delete_cors(&self, input: DeleteBucketCorsInput) -> S3Result<DeleteBucketCorsOutput> {
+    pub(crate) async fn delete_cors(&self, input: DeleteBucketCorsInput) -> S3Result<DeleteBucketCorsOutput> {
         match self
             .tree
             .vfs

@@ -57,7 +57,7 @@ impl Gateway<'_> {
         self.remove(bucket, &input.key, only).await.map(|()| DeleteObjectOutput::default())
     }
 
-    pub async fn delete_all(&self, input: DeleteObjectsInput) -> S3Result<DeleteObjectsOutput> {
+    pub(crate) async fn delete_all(&self, input: DeleteObjectsInput) -> S3Result<DeleteObjectsOutput> {
         let bucket = self.bucket(&input.bucket).await?;
         if input.delete.objects.len() > OBJECTS_MAX {
             return Err(s3_error!(MalformedXML, "at most {OBJECTS_MAX} objects at once"));

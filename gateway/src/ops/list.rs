@@ -73,7 +73,7 @@ impl Gateway<'_> {
         })
     }
 
-    pub async fn list_v2(&self, input: ListObjectsV2Input) -> S3Result<ListObjectsV2Output> {
+    pub(crate) async fn list_v2(&self, input: ListObjectsV2Input) -> S3Result<ListObjectsV2Output> {
         let (max, delimiter) = (max_keys(input.max_keys)?, input.delimiter.filter(|text| !text.is_empty()));
         let from = match input.continuation_token.as_deref() {
             None | Some("") => Token::behind(input.start_after.clone()),
@@ -104,7 +104,7 @@ impl Gateway<'_> {
         })
     }
 
-    pub async fn list_v1(&self, input: ListObjectsInput) -> S3Result<ListObjectsOutput> {
+    pub(crate) async fn list_v1(&self, input: ListObjectsInput) -> S3Result<ListObjectsOutput> {
         let (max, delimiter) = (max_keys(input.max_keys)?, input.delimiter.filter(|text| !text.is_empty()));
         let (prefix, from) = (input.prefix.clone().unwrap_or_default(), Token::behind(input.marker.clone()));
         let ask = Ask { prefix, delimiter: delimiter.clone(), from, max: max as usize };
@@ -125,7 +125,7 @@ impl Gateway<'_> {
     }
 
     /// Objects have one version.
-    pub async fn list_versions(&self, input: ListObjectVersionsInput) -> S3Result<ListObjectVersionsOutput> {
+    pub(crate) async fn list_versions(&self, input: ListObjectVersionsInput) -> S3Result<ListObjectVersionsOutput> {
         let (max, delimiter) = (max_keys(input.max_keys)?, input.delimiter.filter(|text| !text.is_empty()));
         let (prefix, from) = (input.prefix.clone().unwrap_or_default(), Token::behind(input.key_marker.clone()));
         let ask = Ask { prefix, delimiter: delimiter.clone(), from, max: max as usize };

@@ -10,7 +10,7 @@ pub mod delete;
 pub(crate) mod gateway;
 pub mod get;
 pub mod list;
-pub mod multipart;
+pub(crate) mod multipart;
 pub mod put;
 pub mod rename;
 pub mod sums;
@@ -26,7 +26,7 @@ use s3s::xml::{SerResult, Serializer};
 use s3s::{Body, S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
 
 /// How often a request begins again because others have removed a file or directory under it.
-pub const ATTEMPTS_MAX: usize = 32;
+pub(crate) const ATTEMPTS_MAX: usize = 32;
 
 /// The headers of a request that are stored with its object. s3s has several types with these fields.
 macro_rules! info_of {
@@ -130,7 +130,7 @@ pub fn failure(error: ClientError) -> S3Error {
 }
 
 /// Whether a condition names an ETag. s3s reads the list `"a", "b"` as the one ETag `a", "b`.
-pub fn is_named(condition: &ETagCondition, etag: &ETag) -> bool {
+pub(crate) fn is_named(condition: &ETagCondition, etag: &ETag) -> bool {
     condition.as_etag().is_none_or(|list| list.value().split('"').step_by(2).any(|one| one == etag.value()))
 }
 
@@ -166,7 +166,7 @@ impl Conditions {
     ///
     /// # Errors
     /// PreconditionFailed, NoSuchKey.
-    pub fn check_write(&self, found: Option<(&pb::Attr, &ObjectInfo)>) -> S3Result<bool> {
+    pub(crate) fn check_write(&self, found: Option<(&pb::Attr, &ObjectInfo)>) -> S3Result<bool> {
         let etag = found.map(|(attr, info)| info.etag_of(attr));
         let is_same = |condition: &ETagCondition| etag.as_ref().is_some_and(|etag| is_named(condition, etag));
         if self.if_match.is_some() && found.is_none() {

@@ -64,7 +64,10 @@ impl Gateway<'_> {
         upload.root == self.scope() && (uid == 0 || upload.uid.is_none_or(|begun_by| begun_by == uid))
     }
 
-    pub async fn begin_upload(&self, input: CreateMultipartUploadInput) -> S3Result<CreateMultipartUploadOutput> {
+    pub(crate) async fn begin_upload(
+        &self,
+        input: CreateMultipartUploadInput,
+    ) -> S3Result<CreateMultipartUploadOutput> {
         self.bucket(&input.bucket).await?;
         Key::parse(&input.key)?;
         let info =
@@ -123,7 +126,7 @@ impl Gateway<'_> {
     }
 
     /// A part that shares the data of an object.
-    pub async fn copy_part(&self, input: UploadPartCopyInput) -> S3Result<UploadPartCopyOutput> {
+    pub(crate) async fn copy_part(&self, input: UploadPartCopyInput) -> S3Result<UploadPartCopyOutput> {
         let (dir, _) = self.upload(&input.upload_id, &input.bucket, &input.key).await?;
         let name = part_name(input.part_number)?;
         let conditions = Conditions {
@@ -169,7 +172,7 @@ impl Gateway<'_> {
         Ok(parts)
     }
 
-    pub async fn list_parts(&self, input: ListPartsInput) -> S3Result<ListPartsOutput> {
+    pub(crate) async fn list_parts(&self, input: ListPartsInput) -> S3Result<ListPartsOutput> {
         let (dir, upload) = self.upload(&input.upload_id, &input.bucket, &input.key).await?;
         let (after, max) = (input.part_number_marker.unwrap_or(0), input.max_parts.unwrap_or(LISTED_MAX));
         let max = max.clamp(0, LISTED_MAX) as usize;
@@ -200,12 +203,12 @@ impl Gateway<'_> {
         self.tree.remove_all(all, &id.to_owned().into()).await.map_err(failure)
     }
 
-    pub async fn abort_upload(&self, input: AbortMultipartUploadInput) -> S3Result<AbortMultipartUploadOutput> {
+    pub(crate) async fn abort_upload(&self, input: AbortMultipartUploadInput) -> S3Result<AbortMultipartUploadOutput> {
         self.upload(&input.upload_id, &input.bucket, &input.key).await?;
         self.drop_upload(&input.upload_id).await.map(|()| AbortMultipartUploadOutput::default())
     }
 
-    pub async fn list_uploads(&self, input: ListMultipartUploadsInput) -> S3Result<ListMultipartUploadsOutput> {
+    pub(crate) async fn list_uploads(&self, input: ListMultipartUploadsInput) -> S3Result<ListMultipartUploadsOutput> {
         self.bucket(&input.bucket).await?;
         let max = input.max_uploads.unwrap_or(LISTED_MAX).clamp(1, LISTED_MAX);
         // Without an id, all uploads of the key were listed. Each id comes before a tilde.

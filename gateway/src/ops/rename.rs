@@ -72,7 +72,7 @@ fn unmet(condition: Unmet) -> S3Response<Body> {
 }
 
 /// Removes the records of old tokens, until the process ends.
-pub async fn forget_tokens(tree: Arc<Tree>) {
+pub(crate) async fn forget_tokens(tree: Arc<Tree>) {
     if tree.read_only {
         return;
     }

@@ -5,9 +5,9 @@ use super::{Checker, Findings, Verdict};
 use crate::history::History;
 
 /// The noted value if nothing was wrong.
-pub const SOUND: &str = "sound";
+pub(crate) const SOUND: &str = "sound";
 /// Keys in the metadata.
-pub const ALL: [&str; 2] = ["states", "fsck"];
+pub(crate) const ALL: [&str; 2] = ["states", "fsck"];
 
 pub struct AfterRun(pub &'static str);
 

@@ -27,7 +27,7 @@ pub struct Samples {
 }
 
 /// Stands for the name of a fault: calls that overlapped with none.
-pub const CALM: &str = "no fault";
+pub(crate) const CALM: &str = "no fault";
 
 impl Checker for Availability {
     fn name(&self) -> &str {
@@ -48,7 +48,7 @@ impl Checker for Availability {
 }
 
 impl Samples {
-    pub fn extend(&mut self, other: Samples) {
+    pub(crate) fn extend(&mut self, other: Samples) {
         self.pauses_ms.extend(other.pauses_ms);
         self.recoveries_ms.extend(other.recoveries_ms);
         self.calls_ms.extend(other.calls_ms);
@@ -86,7 +86,7 @@ fn end_ns(history: &History) -> u64 {
 
 impl Availability {
     /// The measurements by kind of fault. Empty if the history is malformed.
-    pub fn measure(&self, history: &History) -> BTreeMap<String, Samples> {
+    pub(crate) fn measure(&self, history: &History) -> BTreeMap<String, Samples> {
         let Ok(operations) = history.operations() else { return BTreeMap::new() };
         self.samples(history, &operations, &served(&operations), &mut Findings::default())
     }
@@ -164,7 +164,7 @@ fn spread(samples: Vec<u64>) -> Value {
 }
 
 /// p50, p99 and the maximum, by nearest rank. None without samples.
-pub fn ranks(mut samples: Vec<u64>) -> [Option<u64>; 3] {
+pub(crate) fn ranks(mut samples: Vec<u64>) -> [Option<u64>; 3] {
     samples.sort_unstable();
     let rank = |percent: usize| samples.get((samples.len() * percent).div_ceil(100).saturating_sub(1)).copied();
     [50, 99, 100].map(rank)

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// The longest that a call may take while the cluster can serve. The promise is about one second. Here one machine runs
 /// all nodes and clients, and some operations are many system calls, such as listing thousands of names.
-pub const CALL_MS_MAX: u64 = 4_000;
+pub(crate) const CALL_MS_MAX: u64 = 4_000;
 /// The same while a node lives but cannot do its work. The cluster needs some seconds to tell that from overload.
 const SICK_CALL_MS_MAX: u64 = 10_000;
 /// The same plus ten syncs of a throttled majority.
@@ -33,7 +33,7 @@ pub(crate) const SICK: &[(&str, u64)] = &[
 const HEARD_WITHIN_NS: u64 = 5_000_000_000;
 /// Key in the metadata: for each second of the run, the milliseconds in which the machine did not run threads that were
 /// ready.
-pub const LATE: &str = "late_ms";
+pub(crate) const LATE: &str = "late_ms";
 
 /// Errnos that answer a question of the application. ESTALE says that the inode was removed. All others are errors.
 const REFUSALS: &str = "EACCES EAGAIN EEXIST EINVAL EISDIR ELOOP ENODATA ENOENT ENOTDIR ENOTEMPTY EPERM ESTALE EXDEV";
@@ -53,7 +53,7 @@ pub enum Cost {
 }
 
 /// Faults that may cause more than a pause. All others hit at most one node of three.
-pub const COSTS: &[(&str, Cost)] = &[
+pub(crate) const COSTS: &[(&str, Cost)] = &[
     ("kill-majority", Cost::Outage),
     ("kill-all", Cost::Outage),
     ("power-all", Cost::Outage),
@@ -71,9 +71,9 @@ pub const COSTS: &[(&str, Cost)] = &[
 ];
 
 /// The fault that kills the processes of mounts, which others take over. It is a pause, and written data may be lost.
-pub const TAKE_OVER: &str = "client-take-over";
+pub(crate) const TAKE_OVER: &str = "client-take-over";
 /// Workloads that write no data, and so lose nothing at a take-over.
-pub const WITHOUT_DATA: [&str; 7] = ["tree", "log", "register", "append", "set", "token", "once"];
+pub(crate) const WITHOUT_DATA: [&str; 7] = ["tree", "log", "register", "append", "set", "token", "once"];
 
 /// Key in the evidence of a client's wrong clock, if the store is S3. S3 refuses signatures that are 15 minutes off.
 pub(crate) const SIGNS: &str = "signs_for_s3";
@@ -88,7 +88,7 @@ fn fails_data(fault: &Occurrence) -> bool {
 const LONG: [&str; 3] = ["port-blocked", "partition-followers", "partition-client-leader"];
 
 /// `a+b` are faults at the same time. Each may stop one node, so together they may stop a majority.
-pub fn cost(fault: &str) -> Cost {
+pub(crate) fn cost(fault: &str) -> Cost {
     let of = |name: &str| COSTS.iter().find(|(fault, _)| *fault == name).map_or(Cost::Pause, |(_, cost)| *cost);
     let most = fault.split('+').map(of).max().unwrap_or(Cost::Pause);
     match fault.contains('+') {

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct CloseToOpen;
 
 /// Key in the metadata: for how many milliseconds mounts may use cached data.
-pub const STALE: &str = "stale_ms";
+pub(crate) const STALE: &str = "stale_ms";
 
 /// A write, and when it became certain that later readers must see it: it was acknowledged, or somebody saw it.
 struct Write<'a> {

@@ -9,7 +9,7 @@ use crate::model::Model;
 use std::collections::BTreeMap;
 
 /// The search gives up on a partition after so many steps. The result is then unknown.
-pub const STEPS_MAX: u64 = 20_000_000;
+pub(crate) const STEPS_MAX: u64 = 20_000_000;
 
 pub struct Linearizable<M> {
     pub name: &'static str,

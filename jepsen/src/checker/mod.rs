@@ -6,35 +6,35 @@ use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-pub mod after_run;
-pub mod ahead;
+pub(crate) mod after_run;
+pub(crate) mod ahead;
 pub mod append;
-pub mod availability;
+pub(crate) mod availability;
 pub mod bytes;
 pub mod calls;
-pub mod close_to_open;
-pub mod conservation;
-pub mod exactly_once;
-pub mod faults;
-pub mod journal;
+pub(crate) mod close_to_open;
+pub(crate) mod conservation;
+pub(crate) mod exactly_once;
+pub(crate) mod faults;
+pub(crate) mod journal;
 pub(crate) mod levels;
 pub mod linearizable;
 pub mod lock;
-pub mod locked_file;
-pub mod manifest;
-pub mod occurrence;
-pub mod replay;
+pub(crate) mod locked_file;
+pub(crate) mod manifest;
+pub(crate) mod occurrence;
+pub(crate) mod replay;
 mod search;
-pub mod set_full;
-pub mod shell;
-pub mod suite;
+pub(crate) mod set_full;
+pub(crate) mod shell;
+pub(crate) mod suite;
 #[cfg(test)]
 mod test_random;
-pub mod times;
-pub mod unlinked;
+pub(crate) mod times;
+pub(crate) mod unlinked;
 
 /// Anomalies that are described. Further ones are only counted.
-pub const ANOMALIES_TOLD_MAX: usize = 50;
+pub(crate) const ANOMALIES_TOLD_MAX: usize = 50;
 
 /// Checks one promise.
 pub trait Checker: Send + Sync {
@@ -90,7 +90,7 @@ impl Verdict {
     }
 
     /// How many operations were checked.
-    pub fn looked_at(&self) -> u64 {
+    pub(crate) fn looked_at(&self) -> u64 {
         self.counts.values().flat_map(BTreeMap::values).sum()
     }
 }
@@ -107,11 +107,11 @@ pub struct Findings {
 }
 
 impl Findings {
-    pub fn look_at(&mut self, operation: &Operation) {
+    pub(crate) fn look_at(&mut self, operation: &Operation) {
         self.count(&operation.f, operation.result());
     }
 
-    pub fn count(&mut self, f: &str, result: &str) {
+    pub(crate) fn count(&mut self, f: &str, result: &str) {
         *self.counts.entry(f.into()).or_default().entry(result.into()).or_default() += 1;
     }
 
@@ -123,11 +123,11 @@ impl Findings {
     }
 
     /// Keeps the run from passing. Only the first reason is reported, and any anomaly outweighs it.
-    pub fn unknown(&mut self, reason: impl Into<String>) {
+    pub(crate) fn unknown(&mut self, reason: impl Into<String>) {
         self.unknown.get_or_insert_with(|| reason.into());
     }
 
-    pub fn note(&mut self, note: impl Into<String>) {
+    pub(crate) fn note(&mut self, note: impl Into<String>) {
         self.notes.push(note.into());
     }
 
@@ -149,7 +149,7 @@ impl Findings {
 }
 
 /// Runs a checker on the operations of a history. A malformed history is invalid.
-pub fn judge(checker: &str, history: &History, check: impl FnOnce(&[Operation], &mut Findings)) -> Verdict {
+pub(crate) fn judge(checker: &str, history: &History, check: impl FnOnce(&[Operation], &mut Findings)) -> Verdict {
     let mut findings = Findings::default();
     match history.operations() {
         Ok(operations) => check(&operations, &mut findings),

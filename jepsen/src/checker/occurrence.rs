@@ -5,7 +5,7 @@ use crate::history::{Event, History, Kind};
 use serde_json::Value;
 
 /// The name of the operation that ends a fault.
-pub const HEAL: &str = "heal";
+pub(crate) const HEAL: &str = "heal";
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Occurrence {
@@ -25,7 +25,7 @@ pub struct Occurrence {
     pub error: Option<String>,
 }
 
-pub fn occurrences(history: &History) -> Vec<Occurrence> {
+pub(crate) fn occurrences(history: &History) -> Vec<Occurrence> {
     let mut found: Vec<Occurrence> = Vec::new();
     for event in history.nemesis() {
         let id = event.value.get("id").and_then(Value::as_u64);

@@ -150,7 +150,12 @@ struct Search<'a, M: Model> {
 }
 
 /// Looks for an order of `calls` that respects the intervals and explains all results.
-pub fn search<M: Model>(model: &M, calls: &[M::Call], intervals: &[Interval], steps_left: &mut u64) -> Found<M::State> {
+pub(crate) fn search<M: Model>(
+    model: &M,
+    calls: &[M::Call],
+    intervals: &[Interval],
+    steps_left: &mut u64,
+) -> Found<M::State> {
     let mut by_start: Vec<usize> = (0..calls.len()).collect();
     by_start.sort_by_key(|&op| intervals[op].start);
     let (may, must): (Vec<_>, Vec<_>) = by_start.into_iter().partition(|&op| intervals[op].optional);

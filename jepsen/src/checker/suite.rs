@@ -25,7 +25,7 @@ use crate::model::register::Register;
 use crate::model::tree::Tree;
 
 /// The cluster must serve again within this time after a fault was healed.
-pub const RECOVERY_MS_MAX: u64 = 60_000;
+pub(crate) const RECOVERY_MS_MAX: u64 = 60_000;
 
 /// A workload, and the promise that it tests.
 pub struct Promise {
@@ -34,7 +34,7 @@ pub struct Promise {
     checkers: fn() -> Vec<Box<dyn Checker>>,
 }
 
-pub const PROMISES: &[Promise] = &[
+pub(crate) const PROMISES: &[Promise] = &[
     Promise { workload: "tree", shows: "metadata is linearizable", checkers: || vec![tree()] },
     Promise {
         workload: "log",
@@ -129,7 +129,7 @@ fn register() -> Box<dyn Checker> {
 ///
 /// # Errors
 /// An unknown workload.
-pub fn judge(workloads: &str, history: &History) -> Result<Vec<Verdict>, String> {
+pub(crate) fn judge(workloads: &str, history: &History) -> Result<Vec<Verdict>, String> {
     Ok(checkers(workloads, history)?.iter().map(|checker| checker.check(history)).collect())
 }
 
@@ -137,7 +137,7 @@ pub fn judge(workloads: &str, history: &History) -> Result<Vec<Verdict>, String>
 ///
 /// # Errors
 /// An unknown workload.
-pub fn checkers(workloads: &str, history: &History) -> Result<Vec<Box<dyn Checker>>, String> {
+pub(crate) fn checkers(workloads: &str, history: &History) -> Result<Vec<Box<dyn Checker>>, String> {
     let mut checkers = Vec::new();
     for workload in workloads.split(',') {
         let Some(promise) = PROMISES.iter().find(|promise| promise.workload == workload) else {

@@ -42,7 +42,12 @@ type Open = (Asked, Option<(Value, u64)>);
 
 pub type Asked = (String, Value, Vec<Value>);
 
-pub fn random_history<M: Model>(model: &M, seed: u64, ops_count: usize, ask: impl Fn(&mut StdRng) -> Asked) -> History {
+pub(crate) fn random_history<M: Model>(
+    model: &M,
+    seed: u64,
+    ops_count: usize,
+    ask: impl Fn(&mut StdRng) -> Asked,
+) -> History {
     let random = StdRng::seed_from_u64(seed);
     let mut run = Run { model, state: model.init(), build: Build::default(), random, answers_count: 0 };
     let clients_count = 4;
@@ -82,7 +87,7 @@ pub fn random_history<M: Model>(model: &M, seed: u64, ops_count: usize, ask: imp
 }
 
 /// Changes the result of one completion.
-pub fn mutated(
+pub(crate) fn mutated(
     history: &History,
     random: &mut StdRng,
     change: impl Fn(&Event, &mut StdRng) -> Option<Value>,
@@ -97,7 +102,7 @@ pub fn mutated(
     other
 }
 
-pub fn ask_register(random: &mut StdRng) -> Asked {
+pub(crate) fn ask_register(random: &mut StdRng) -> Asked {
     let value = random.random_range(0..3);
     let old = random.random_range(0..3);
     let done = json!({});
@@ -114,7 +119,7 @@ pub fn ask_register(random: &mut StdRng) -> Asked {
     (f.into(), input, answers)
 }
 
-pub fn ask_tree(random: &mut StdRng) -> Asked {
+pub(crate) fn ask_tree(random: &mut StdRng) -> Asked {
     let mut path = || ["a", "b", "d", "d/a", "d/b"].choose(random).expect("a path").to_string();
     let (path, to) = (path(), path());
     let f = *["create", "mkdir", "unlink", "rmdir", "rename", "exchange", "link", "has", "stat"]

@@ -28,14 +28,14 @@ const UNKNOWN: u8 = 2;
 
 /// # Errors
 /// The file cannot be read, or is not a history.
-pub fn load(path: &Path) -> Result<History, String> {
+pub(crate) fn load(path: &Path) -> Result<History, String> {
     let bytes = std::fs::read(path).map_err(|error| format!("read {}: {error}", path.display()))?;
     let text = String::from_utf8(bytes).map_err(|error| format!("{}: {error}", path.display()))?;
     History::parse(&text).map_err(|damaged| format!("{}: {damaged}", path.display()))
 }
 
 /// The worst verdict counts: invalid, then unknown.
-pub fn exit_code(verdicts: &[Verdict]) -> u8 {
+pub(crate) fn exit_code(verdicts: &[Verdict]) -> u8 {
     let any = |wanted: fn(&Outcome) -> bool| verdicts.iter().any(|verdict| wanted(&verdict.outcome));
     match () {
         () if any(|outcome| matches!(outcome, Outcome::Invalid(_))) => INVALID,
@@ -45,7 +45,7 @@ pub fn exit_code(verdicts: &[Verdict]) -> u8 {
 }
 
 /// A verdict as text for the terminal.
-pub fn tell(verdict: &Verdict) -> String {
+pub(crate) fn tell(verdict: &Verdict) -> String {
     let mut text = match &verdict.outcome {
         Outcome::Valid => format!("valid    {} ({} operations)\n", verdict.checker, verdict.looked_at()),
         Outcome::Unknown(reason) => format!("UNKNOWN  {}: {reason}\n", verdict.checker),

@@ -45,7 +45,7 @@ impl Convert {
 
 /// Elle expects a transaction in every event. So events without a result repeat the invocation, and refused ones become
 /// failed.
-pub fn transactions(mut history: History) -> History {
+pub(crate) fn transactions(mut history: History) -> History {
     let mut asked: BTreeMap<Process, Value> = BTreeMap::new();
     for event in history.events.iter_mut().filter(|event| event.f == edn::TXN) {
         if event.kind == Kind::Invoke {

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 pub mod check;
 pub mod convert;
-pub mod matrix;
-pub mod plant;
-pub mod results;
+pub(crate) mod matrix;
+pub(crate) mod plant;
+pub(crate) mod results;
 pub mod run;
 mod soak;
 
@@ -39,7 +39,7 @@ enum Command {
 }
 
 /// Not a history, or wrong arguments (sysexits.h).
-pub const BAD_INPUT: u8 = 64;
+pub(crate) const BAD_INPUT: u8 = 64;
 
 pub fn main() -> ExitCode {
     let args = match Args::try_parse() {

@@ -127,7 +127,7 @@ fn without_none(names: &[String]) -> Vec<String> {
 }
 
 /// Prints all names that the options accept.
-pub fn list() -> u8 {
+pub(crate) fn list() -> u8 {
     println!("workloads (--workload)");
     workload::NAMES.iter().for_each(|(name, what)| println!("  {name:18} {what}"));
     println!("faults (--nemesis)");

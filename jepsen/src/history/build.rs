@@ -14,7 +14,7 @@ pub struct Build {
 }
 
 impl Build {
-    pub fn add(&mut self, process: Process, kind: Kind, f: &str, value: Value) -> &mut Event {
+    pub(crate) fn add(&mut self, process: Process, kind: Kind, f: &str, value: Value) -> &mut Event {
         let index = self.events.len() as u64;
         let time = self.now_ns;
         self.now_ns += STEP_NS;
@@ -24,7 +24,7 @@ impl Build {
     }
 
     /// Lets time pass without events.
-    pub fn pause_ms(&mut self, pause_ms: u64) {
+    pub(crate) fn pause_ms(&mut self, pause_ms: u64) {
         self.now_ns += pause_ms * 1_000_000;
     }
 
@@ -32,7 +32,7 @@ impl Build {
         self.add(Process::Client(client), Kind::Invoke, f, value);
     }
 
-    pub fn complete(&mut self, client: u32, kind: Kind, f: &str, value: Value) -> &mut Event {
+    pub(crate) fn complete(&mut self, client: u32, kind: Kind, f: &str, value: Value) -> &mut Event {
         self.add(Process::Client(client), kind, f, value)
     }
 

@@ -8,17 +8,17 @@ use serde_json::{Map, Value};
 const META: &str = "; meta ";
 /// The operation whose value is a list of micro-operations, `[:append k v]` and `[:r k v]`. Elle wants their names as
 /// keywords.
-pub const TXN: &str = "txn";
+pub(crate) const TXN: &str = "txn";
 
 /// The first line, without its newline.
-pub fn write_meta(meta: &Map<String, Value>) -> String {
+pub(crate) fn write_meta(meta: &Map<String, Value>) -> String {
     let mut line = META.to_string();
     write_value(&Value::from(meta.clone()), &mut line);
     line
 }
 
 /// One event as one line, without its newline.
-pub fn write_event(event: &Event) -> String {
+pub(crate) fn write_event(event: &Event) -> String {
     let mut line = "{".to_string();
     separated(to_map(event), &mut line, |(key, value), line| {
         write_keyword(&key.replace('_', "-"), line);

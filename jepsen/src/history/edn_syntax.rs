@@ -23,7 +23,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The next value. None at the end of the text.
-    pub fn form(&mut self) -> Result<Option<Value>, Damaged> {
+    pub(crate) fn form(&mut self) -> Result<Option<Value>, Damaged> {
         self.skip(0)?;
         if self.peek().is_none() { Ok(None) } else { self.value(0).map(Some) }
     }
@@ -202,7 +202,7 @@ fn is_keyword(word: &str) -> bool {
 }
 
 /// Writes a keyword if the word can be one, and a string otherwise.
-pub fn write_keyword(word: &str, to: &mut String) {
+pub(crate) fn write_keyword(word: &str, to: &mut String) {
     if is_keyword(word) {
         to.push(':');
         to.push_str(word);
@@ -211,7 +211,7 @@ pub fn write_keyword(word: &str, to: &mut String) {
     }
 }
 
-pub fn write_value(value: &Value, to: &mut String) {
+pub(crate) fn write_value(value: &Value, to: &mut String) {
     match value {
         Value::Null => to.push_str("nil"),
         Value::Array(values) => {
@@ -233,7 +233,7 @@ pub fn write_value(value: &Value, to: &mut String) {
     }
 }
 
-pub fn separated<T>(items: impl IntoIterator<Item = T>, to: &mut String, mut write: impl FnMut(T, &mut String)) {
+pub(crate) fn separated<T>(items: impl IntoIterator<Item = T>, to: &mut String, mut write: impl FnMut(T, &mut String)) {
     for (count, item) in items.into_iter().enumerate() {
         if count > 0 {
             to.push_str(if to.ends_with(' ') { "" } else { " " });

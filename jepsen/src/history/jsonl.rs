@@ -4,12 +4,12 @@ use super::{Damaged, Event, History, from_map, to_map};
 use serde_json::{Map, Value};
 
 /// The first line, without its newline.
-pub fn write_meta(meta: &Map<String, Value>) -> String {
+pub(crate) fn write_meta(meta: &Map<String, Value>) -> String {
     Value::from_iter([("meta", Value::from(meta.clone()))]).to_string()
 }
 
 /// One event as one line, without its newline.
-pub fn write_event(event: &Event) -> String {
+pub(crate) fn write_event(event: &Event) -> String {
     Value::from_iter(to_map(event)).to_string()
 }
 

@@ -8,9 +8,10 @@ pub mod build;
 pub mod edn;
 mod edn_syntax;
 pub mod jsonl;
-pub mod pairing;
+pub(crate) mod pairing;
 
-pub use pairing::{Ending, Malformed, Operation, label};
+pub(crate) use pairing::label;
+pub use pairing::{Ending, Malformed, Operation};
 
 /// Who caused an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -32,7 +33,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 4] = [Kind::Invoke, Kind::Ok, Kind::Fail, Kind::Info];
+    pub(crate) const ALL: [Kind; 4] = [Kind::Invoke, Kind::Ok, Kind::Fail, Kind::Info];
 
     pub const fn name(self) -> &'static str {
         match self {
@@ -43,7 +44,7 @@ impl Kind {
         }
     }
 
-    pub fn from_name(name: &str) -> Option<Kind> {
+    pub(crate) fn from_name(name: &str) -> Option<Kind> {
         Kind::ALL.into_iter().find(|kind| kind.name() == name)
     }
 }
@@ -131,12 +132,12 @@ impl History {
         pairing::operations(self)
     }
 
-    pub fn nemesis(&self) -> impl Iterator<Item = &Event> {
+    pub(crate) fn nemesis(&self) -> impl Iterator<Item = &Event> {
         self.events.iter().filter(|event| event.process == Process::Nemesis)
     }
 
     /// A string from the run's metadata.
-    pub fn about(&self, key: &str) -> Option<&str> {
+    pub(crate) fn about(&self, key: &str) -> Option<&str> {
         self.meta.get(key).and_then(Value::as_str)
     }
 }

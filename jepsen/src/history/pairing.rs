@@ -57,12 +57,12 @@ impl Operation {
         self.output().is_some() && self.errno().is_none()
     }
 
-    pub fn is_before(&self, other: &Operation) -> bool {
+    pub(crate) fn is_before(&self, other: &Operation) -> bool {
         self.end < other.start
     }
 
     /// A field of the input, or of the output if the input does not have it.
-    pub fn field(&self, name: &str) -> Option<&Value> {
+    pub(crate) fn field(&self, name: &str) -> Option<&Value> {
         self.input.get(name).or_else(|| self.output()?.get(name))
     }
 
@@ -72,7 +72,7 @@ impl Operation {
     }
 
     /// `ok`, the errno, `fail` or `info`.
-    pub fn result(&self) -> &str {
+    pub(crate) fn result(&self) -> &str {
         match &self.ending {
             Ending::Ok(_) => self.errno().unwrap_or("ok"),
             Ending::Fail => "fail",
@@ -82,7 +82,7 @@ impl Operation {
 }
 
 /// Strings without quotes, other values as JSON.
-pub fn label(value: &Value) -> String {
+pub(crate) fn label(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 

@@ -5,9 +5,9 @@ use std::fmt::Debug;
 use std::hash::Hash;
 
 mod dead;
-pub mod file;
+pub(crate) mod file;
 pub mod register;
-pub mod tree;
+pub(crate) mod tree;
 mod tree_call;
 mod tree_state;
 

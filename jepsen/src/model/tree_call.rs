@@ -40,7 +40,7 @@ pub enum Act {
 }
 
 impl Act {
-    pub fn is_read(&self) -> bool {
+    pub(crate) fn is_read(&self) -> bool {
         matches!(self, Act::Stat | Act::Has | Act::Readdir)
     }
 }

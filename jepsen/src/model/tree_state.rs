@@ -10,7 +10,7 @@ use std::sync::Arc;
 pub type Refusal = &'static [&'static str];
 pub type Id = u64;
 
-pub const ROOT: Id = 0;
+pub(crate) const ROOT: Id = 0;
 const GONE: Refusal = &["ENOENT", "ESTALE"];
 const MISSING: Refusal = &["ENOENT"];
 const TAKEN: Refusal = &["EEXIST"];
@@ -64,11 +64,11 @@ impl Node {
 }
 
 impl State {
-    pub fn get(&self, id: Id) -> &Node {
+    pub(crate) fn get(&self, id: Id) -> &Node {
         &self.nodes[&id]
     }
 
-    pub fn edit(&mut self, id: Id) -> &mut Node {
+    pub(crate) fn edit(&mut self, id: Id) -> &mut Node {
         Arc::make_mut(self.nodes.entry(id).or_insert_with(|| Arc::new(Node::new(Kind::File, None))))
     }
 
@@ -91,22 +91,22 @@ impl State {
         known.map(|(id, _)| *id).ok_or(GONE)
     }
 
-    pub fn walk(&self, place: &Place) -> Result<Id, Refusal> {
+    pub(crate) fn walk(&self, place: &Place) -> Result<Id, Refusal> {
         place.names.iter().try_fold(self.start(place.at)?, |id, name| self.child(id, name))
     }
 
     /// The directory of the last name in a path, and that name.
-    pub fn parent<'a>(&self, place: &'a Place) -> Result<(Id, &'a str), Refusal> {
+    pub(crate) fn parent<'a>(&self, place: &'a Place) -> Result<(Id, &'a str), Refusal> {
         let (name, above) = place.names.split_last().ok_or(MISSING)?;
         let walked = above.iter().try_fold(self.start(place.at)?, |id, name| self.child(id, name))?;
         Ok((self.directory(walked)?, name))
     }
 
-    pub fn named(&self, (parent, name): (Id, &str)) -> Option<Id> {
+    pub(crate) fn named(&self, (parent, name): (Id, &str)) -> Option<Id> {
         self.get(parent).names.get(name).copied()
     }
 
-    pub fn make(&mut self, place: &Place, id: Id, node: Node) -> Result<Id, Refusal> {
+    pub(crate) fn make(&mut self, place: &Place, id: Id, node: Node) -> Result<Id, Refusal> {
         let spot = self.parent(place)?;
         if self.named(spot).is_some() {
             return Err(TAKEN);
@@ -116,7 +116,7 @@ impl State {
         Ok(id)
     }
 
-    pub fn link(&mut self, from: &Place, to: &Place) -> Result<Id, Refusal> {
+    pub(crate) fn link(&mut self, from: &Place, to: &Place) -> Result<Id, Refusal> {
         let source = self.walk(from).and_then(|id| if self.get(id).kind == Kind::Dir { Err(NO_DIR) } else { Ok(id) });
         let target = self.parent(to).and_then(|spot| self.named(spot).map_or(Ok(spot), |_| Err(TAKEN)));
         let (id, spot) = both(source, target)?;
@@ -126,7 +126,7 @@ impl State {
     }
 
     /// The inode that unlink (or rmdir, if `of_dir`) would remove.
-    pub fn victim(&self, place: &Place, of_dir: bool) -> Result<Id, Refusal> {
+    pub(crate) fn victim(&self, place: &Place, of_dir: bool) -> Result<Id, Refusal> {
         let id = self.named(self.parent(place)?).ok_or(MISSING)?;
         let node = self.get(id);
         match (of_dir, node.kind == Kind::Dir) {
@@ -138,14 +138,14 @@ impl State {
     }
 
     /// Removes an existing name, and its inode if that was the last name.
-    pub fn remove(&mut self, place: &Place) -> Result<(), Refusal> {
+    pub(crate) fn remove(&mut self, place: &Place) -> Result<(), Refusal> {
         let (parent, name) = self.parent(place)?;
         let id = self.detach(parent, name)?;
         self.drop_name(id);
         Ok(())
     }
 
-    pub fn rename(&mut self, old: &Place, new: &Place, noreplace: bool, exchange: bool) -> Result<(), Refusal> {
+    pub(crate) fn rename(&mut self, old: &Place, new: &Place, noreplace: bool, exchange: bool) -> Result<(), Refusal> {
         let (from, to) = both(self.parent(old), self.parent(new))?;
         let source = self.named(from).ok_or(MISSING)?;
         let target = self.named(to);
@@ -229,7 +229,7 @@ impl State {
     }
 
     /// Records an observed inode number. False if the inode has another number, or another inode has or had this one.
-    pub fn bind(&mut self, id: Id, ino: u64) -> bool {
+    pub(crate) fn bind(&mut self, id: Id, ino: u64) -> bool {
         match self.get(id).ino {
             Some(known) => known == ino,
             None if self.dead.contains(ino) || self.nodes.values().any(|node| node.ino == Some(ino)) => false,
@@ -241,7 +241,7 @@ impl State {
     }
 
     /// For example `a/ a/f=17`: names, kinds, inode numbers.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let mut lines = Vec::new();
         self.describe_below(ROOT, "", &mut lines);
         if lines.is_empty() { "an empty tree".into() } else { lines.join(" ") }

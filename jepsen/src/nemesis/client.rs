@@ -89,7 +89,7 @@ pub struct HandOver {
 }
 
 impl HandOver {
-    pub fn by(how: How) -> HandOver {
+    pub(crate) fn by(how: How) -> HandOver {
         HandOver { how, last: None, served: None, gone: Vec::new() }
     }
 

@@ -36,7 +36,7 @@ pub struct Wrong {
 }
 
 impl Wrong {
-    pub fn of(how: How) -> Wrong {
+    pub(crate) fn of(how: How) -> Wrong {
         Wrong { how, member: None, asked: 0 }
     }
 }

@@ -126,7 +126,7 @@ pub struct Damage {
 }
 
 impl Damage {
-    pub fn of(how: How) -> Damage {
+    pub(crate) fn of(how: How) -> Damage {
         Damage { how, node: None, damaged: Vec::new() }
     }
 

@@ -20,7 +20,7 @@ pub struct Spoil {
 }
 
 impl Spoil {
-    pub fn of(how: How) -> Spoil {
+    pub(crate) fn of(how: How) -> Spoil {
         Spoil { how, met_before: 0, damaged: 0 }
     }
 }

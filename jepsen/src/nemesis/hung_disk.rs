@@ -23,7 +23,7 @@ pub struct HungDisk {
 }
 
 impl HungDisk {
-    pub fn of(hang: Hang) -> HungDisk {
+    pub(crate) fn of(hang: Hang) -> HungDisk {
         HungDisk { hang, node: None }
     }
 }

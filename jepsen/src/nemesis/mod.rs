@@ -19,7 +19,7 @@ mod network;
 mod process;
 mod relay;
 mod slow_link;
-pub mod store;
+pub(crate) mod store;
 mod throttled;
 
 /// Some faults need a leader. If there is none for so long, the fault cannot be injected.
@@ -79,7 +79,7 @@ pub enum Family {
 
 impl Family {
     /// Whether faults of both families are possible at the same time.
-    pub fn goes_with(self, other: Family) -> bool {
+    pub(crate) fn goes_with(self, other: Family) -> bool {
         self.place() != other.place()
     }
 
@@ -103,7 +103,7 @@ pub struct Kind {
 
 macro_rules! kinds {
     ($($name:literal, $what:literal, $family:ident, $make:expr;)*) => {
-        pub const ALL: &[Kind] = &[$(
+        pub(crate) const ALL: &[Kind] = &[$(
             Kind { name: $name, what: $what, family: Family::$family, make: || Box::new($make) },
         )*];
     };
@@ -192,7 +192,7 @@ kinds! {
 
 /// # Errors
 /// An unknown name.
-pub fn by_name(name: &str) -> Result<&'static Kind, String> {
+pub(crate) fn by_name(name: &str) -> Result<&'static Kind, String> {
     ALL.iter().find(|kind| kind.name == name).ok_or_else(|| {
         let known: Vec<_> = ALL.iter().map(|kind| kind.name).collect();
         format!("unknown fault {name:?}; use none, or some of {}", known.join(", "))

@@ -30,7 +30,7 @@ pub struct Spoil {
 }
 
 impl Spoil {
-    pub fn of(how: How) -> Spoil {
+    pub(crate) fn of(how: How) -> Spoil {
         Spoil { how, began: Instant::now(), killed: None }
     }
 }

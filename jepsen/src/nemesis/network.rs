@@ -32,7 +32,7 @@ pub struct Cut {
 }
 
 impl Cut {
-    pub fn of(shape: Shape) -> Cut {
+    pub(crate) fn of(shape: Shape) -> Cut {
         Cut { shape, members: Vec::new() }
     }
 

@@ -52,7 +52,7 @@ pub struct Kill {
 }
 
 impl Kill {
-    pub fn of(whom: Whom) -> Kill {
+    pub(crate) fn of(whom: Whom) -> Kill {
         Kill { whom, killed: Vec::new() }
     }
 }

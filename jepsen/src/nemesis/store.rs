@@ -39,7 +39,7 @@ impl Store {
     }
 
     /// For `holdfast format --storage s3 --bucket`.
-    pub fn bucket_url(&self) -> String {
+    pub(crate) fn bucket_url(&self) -> String {
         format!("http://{}:{}/{BUCKET}", self.host, self.proxy.port)
     }
 
@@ -89,7 +89,7 @@ pub struct Spoil {
 }
 
 impl Spoil {
-    pub fn of(how: How) -> Spoil {
+    pub(crate) fn of(how: How) -> Spoil {
         Spoil { how, met: 0 }
     }
 

@@ -18,7 +18,7 @@ pub struct Throttled {
 }
 
 impl Throttled {
-    pub fn of(nodes_max: usize) -> Throttled {
+    pub(crate) fn of(nodes_max: usize) -> Throttled {
         Throttled { nodes_max, nodes: Vec::new(), stalled_before: 0, term: 0 }
     }
 

@@ -7,8 +7,8 @@ use crate::history::{Ending, Operation};
 
 /// A page with more elements is too slow in browsers.
 const DRAWN_MAX: usize = 20_000;
-pub const WIDTH: f64 = 1_000.0;
-pub const LEFT: f64 = 70.0;
+pub(crate) const WIDTH: f64 = 1_000.0;
+pub(crate) const LEFT: f64 = 70.0;
 const PLOT: f64 = WIDTH - LEFT - 10.0;
 
 pub struct Frame {
@@ -26,7 +26,7 @@ impl Frame {
     }
 
     /// A chart with faults in the background and seconds below.
-    pub fn chart(&self, height: f64, name: &str, inside: &str) -> String {
+    pub(crate) fn chart(&self, height: f64, name: &str, inside: &str) -> String {
         let full = height + 24.0;
         let bands: String = self.faults.iter().map(|one| self.band(one, height)).collect();
         format!(
@@ -70,14 +70,14 @@ pub fn plain(value: f64) -> String {
 }
 
 /// 1, 2 or 5 times a power of ten, at least `least`.
-pub fn nice_step(least: f64) -> f64 {
+pub(crate) fn nice_step(least: f64) -> f64 {
     let power = 10f64.powf(least.max(1e-3).log10().floor());
     let step = [1.0, 2.0, 5.0, 10.0].into_iter().map(|factor| factor * power).find(|step| *step >= least * 0.999);
     step.unwrap_or(10.0 * power)
 }
 
 /// The CSS class of an operation's result.
-pub fn colour(operation: &Operation) -> &'static str {
+pub(crate) fn colour(operation: &Operation) -> &'static str {
     match &operation.ending {
         Ending::Ok(_) if operation.errno().is_some() => "refused",
         Ending::Ok(_) => "ok",
@@ -88,7 +88,7 @@ pub fn colour(operation: &Operation) -> &'static str {
 
 /// The operations to draw, and a note if some are left out. Half of the sample is for failures and unknown outcomes,
 /// which are rare.
-pub fn sample(operations: &[Operation]) -> (Vec<&Operation>, String) {
+pub(crate) fn sample(operations: &[Operation]) -> (Vec<&Operation>, String) {
     let (rare, common): (Vec<_>, Vec<_>) = operations.iter().partition(|op| matches!(colour(op), "info" | "fail"));
     let rare_step = rare.len().div_ceil(DRAWN_MAX / 2).max(1);
     let common_step = common.len().div_ceil(DRAWN_MAX / 2).max(1);
@@ -102,7 +102,7 @@ pub fn sample(operations: &[Operation]) -> (Vec<&Operation>, String) {
     (drawn, told)
 }
 
-pub fn legend() -> String {
+pub(crate) fn legend() -> String {
     let names =
         [("ok", "done"), ("refused", "refused"), ("fail", "failed"), ("info", "unknown outcome"), ("fault", "fault")];
     let items = names.map(|(class, name)| format!("<span><i class=\"{class}\"></i>{name}</span>"));

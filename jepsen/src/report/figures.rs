@@ -5,7 +5,7 @@ use crate::checker::Verdict;
 use crate::history::label;
 use serde_json::{Map, Value};
 
-pub fn tables(verdicts: &[Verdict]) -> String {
+pub(crate) fn tables(verdicts: &[Verdict]) -> String {
     let measured = verdicts.iter().filter_map(|verdict| Some((verdict, verdict.figures.as_object()?)));
     let tables = measured.filter(|(_, figures)| !figures.is_empty());
     let text: String = tables

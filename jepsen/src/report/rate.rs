@@ -6,7 +6,7 @@ use crate::history::{Ending, Operation};
 const HEIGHT: f64 = 180.0;
 const BUCKETS: usize = 240;
 
-pub fn draw(frame: &Frame, operations: &[Operation]) -> String {
+pub(crate) fn draw(frame: &Frame, operations: &[Operation]) -> String {
     let mut counts = [[0u32; BUCKETS]; 2];
     for operation in operations {
         let is_unknown = operation.ending == Ending::Info;

@@ -7,7 +7,7 @@ const HEIGHT: f64 = 260.0;
 /// From 100 microseconds to 100 seconds.
 const DECADES: std::ops::RangeInclusive<i32> = -1..=5;
 
-pub fn draw(frame: &Frame, operations: &[Operation]) -> String {
+pub(crate) fn draw(frame: &Frame, operations: &[Operation]) -> String {
     let (drawn, told) = sample(operations);
     let points = drawn.into_iter().filter(|op| op.left_ns != u64::MAX).map(|operation| {
         let x = frame.x(operation.start_ns);

@@ -9,7 +9,7 @@ const LANE: f64 = 14.0;
 /// Length of the text that appears when the pointer is on a bar.
 const TEXT_MAX: usize = 200;
 
-pub fn draw(frame: &Frame, operations: &[Operation]) -> String {
+pub(crate) fn draw(frame: &Frame, operations: &[Operation]) -> String {
     let (drawn, told) = sample(operations);
     let lanes = lanes(&drawn);
     let count = lanes.values().max().map_or(1, |lane| lane + 1);

@@ -19,7 +19,7 @@ pub struct Lateness {
 
 impl Lateness {
     /// `start`: the beginning of the run's clock.
-    pub fn watch(start: Instant) -> Lateness {
+    pub(crate) fn watch(start: Instant) -> Lateness {
         let is_over = Arc::new(AtomicBool::new(false));
         let asked = is_over.clone();
         let watch = move || {
@@ -37,7 +37,7 @@ impl Lateness {
     }
 
     /// Milliseconds for each second of the run.
-    pub fn by_second(self) -> Vec<u64> {
+    pub(crate) fn by_second(self) -> Vec<u64> {
         self.is_over.store(true, Ordering::Relaxed);
         self.thread.join().unwrap_or_default()
     }

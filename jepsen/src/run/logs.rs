@@ -17,12 +17,12 @@ pub(crate) struct Logs {
 
 impl Logs {
     /// With the audit of files, the leader logs all the time.
-    pub fn env_of_nodes(plan: &Plan) -> Option<(String, String)> {
+    pub(crate) fn env_of_nodes(plan: &Plan) -> Option<(String, String)> {
         plan.has_fault(FAULTS).then(|| ("HOLDFAST_METAD_AUDIT_FILES".to_owned(), "true".to_owned()))
     }
 
     /// Call it before the nodes start.
-    pub fn before_nodes(plan: &Plan, cluster: &Cluster) -> Logs {
+    pub(crate) fn before_nodes(plan: &Plan, cluster: &Cluster) -> Logs {
         let are_piped = plan.has_fault(FAULTS);
         let piped = cluster.nodes.iter().filter(|_| are_piped);
         let nodes = piped.map(|node| (node.id, LogPipe::before(&node.log_path()))).collect();

@@ -6,10 +6,10 @@ mod lateness;
 pub(crate) mod levels;
 mod logs;
 mod provision;
-pub mod recorder;
+pub(crate) mod recorder;
 mod sandbox;
-pub mod setup;
-pub mod world;
+pub(crate) mod setup;
+pub(crate) mod world;
 
 use crate::checker::after_run::SOUND;
 use crate::checker::suite;
@@ -66,7 +66,7 @@ pub struct Plan {
 
 impl Plan {
     /// The command that repeats this run.
-    pub fn command(&self) -> String {
+    pub(crate) fn command(&self) -> String {
         let nemeses = self.nemeses();
         let planted = self.planted.map(|bug| format!(" --planted {}", bug.name())).unwrap_or_default();
         let unusual = Some(self.setup).filter(|setup| !setup.is_usual());

@@ -21,7 +21,7 @@ pub fn format(cluster: &Cluster, store: &Store, verifies_puts: bool, retry_deadl
 }
 
 /// Makes certificates for the addresses and the names of all nodes, and uses them in this process.
-pub fn certify(dir: &Path, cluster: &Cluster) {
+pub(crate) fn certify(dir: &Path, cluster: &Cluster) {
     let mut hosts: Vec<_> =
         cluster.nodes.iter().flat_map(|node| [cluster.net().host(node.id), node.name.clone()]).collect();
     hosts.dedup();
@@ -30,7 +30,7 @@ pub fn certify(dir: &Path, cluster: &Cluster) {
 }
 
 /// It runs outside the namespaces, where all clients reach it.
-pub fn member(cluster: &Cluster, meta: &str, certificates: Option<&Path>) -> Member {
+pub(crate) fn member(cluster: &Cluster, meta: &str, certificates: Option<&Path>) -> Member {
     let mut flags = vec![format!("--listen={}:{}", cluster.net().outside(), holdfast_tests::ports::free_port())];
     if let Some(dir) = certificates.map(Path::to_string_lossy) {
         cluster.holdfast(&["cert", "cache", "all", "--dir", &dir]).ok("a certificate");

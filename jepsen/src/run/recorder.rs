@@ -33,22 +33,22 @@ impl Recorder {
     }
 
     /// For one thread of a client.
-    pub fn client_log(self: &Arc<Self>) -> ClientLog {
+    pub(crate) fn client_log(self: &Arc<Self>) -> ClientLog {
         ClientLog { process: self.next_process(), recorder: self.clone(), f: String::new() }
     }
 
-    pub fn nemesis(&self, kind: Kind, f: &str, value: Value) {
+    pub(crate) fn nemesis(&self, kind: Kind, f: &str, value: Value) {
         self.add(Process::Nemesis, kind, f, value, None, None);
     }
 
     /// How many operations were acknowledged so far.
-    pub fn acknowledged_count(&self) -> usize {
+    pub(crate) fn acknowledged_count(&self) -> usize {
         let is_acknowledged = |event: &&Event| event.kind == Kind::Ok && event.process != Process::Nemesis;
         self.events().iter().filter(is_acknowledged).count()
     }
 
     /// Whether an operation was acknowledged that began at least `since` after the start.
-    pub fn has_served_since(&self, since: Duration) -> bool {
+    pub(crate) fn has_served_since(&self, since: Duration) -> bool {
         let events = self.events();
         let recent = &events[events.partition_point(|event| event.time < since.as_nanos() as u64)..];
         let is_begun = |event: &Event| event.kind == Kind::Invoke && event.process != Process::Nemesis;
@@ -58,7 +58,7 @@ impl Recorder {
     }
 
     /// The calls that have not returned, as text.
-    pub fn open_calls(&self) -> Vec<String> {
+    pub(crate) fn open_calls(&self) -> Vec<String> {
         let operations = self.history(Map::new()).operations().unwrap_or_default();
         let open = operations.iter().filter(|call| call.left == u64::MAX);
         open.map(|call| format!("{} {} since {} s", call.f, call.input, call.start_ns / 1_000_000_000)).collect()
@@ -101,7 +101,7 @@ impl ClientLog {
     }
 
     /// Completes the last invocation. After an unknown outcome the thread continues under a new process number.
-    pub fn end(&mut self, done: Done, log_index: Option<u64>) {
+    pub(crate) fn end(&mut self, done: Done, log_index: Option<u64>) {
         let (kind, value, error) = match done {
             Done::Ok(value) => (Kind::Ok, value, None),
             Done::Refused(errno) => (Kind::Ok, json!({ "errno": errno }), None),
@@ -115,7 +115,7 @@ impl ClientLog {
     }
 
     /// Invokes, runs `act`, and completes.
-    pub fn record(&mut self, f: &str, value: Value, act: impl FnOnce() -> Done) {
+    pub(crate) fn record(&mut self, f: &str, value: Value, act: impl FnOnce() -> Done) {
         self.invoke(f, value);
         self.end(act(), None);
     }

@@ -44,13 +44,13 @@ impl Sandbox {
     }
 
     /// They are killed in turn, because mounts stay with the one that works.
-    pub fn kill_proxy(&self) {
+    pub(crate) fn kill_proxy(&self) {
         let mut proxies = self.proxies.lock();
         proxies.rotate_left(1);
         proxies[0].server.end(libc::SIGKILL);
     }
 
-    pub fn restart_proxy(&self) {
+    pub(crate) fn restart_proxy(&self) {
         self.proxies.lock()[0].server.restart();
     }
 }

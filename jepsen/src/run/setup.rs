@@ -26,7 +26,7 @@ pub struct Setup {
 }
 
 /// The directory that `--subdir` mounts. Everybody may write to it.
-pub const HOME: &str = "home";
+pub(crate) const HOME: &str = "home";
 pub(super) const WRITEBACK: &str = "--writeback";
 
 const USUAL: Setup = Setup {
@@ -65,7 +65,7 @@ const WITH_CACHES: &[&str] =
 /// Workloads that sync what must survive the death of a mount.
 const SYNCED: &[&str] = &["ahead", "manifest", "unlinked", "lock", "times", "journal", "bytes", "lock-file"];
 
-pub const ALL: &[Setup] = &[
+pub(crate) const ALL: &[Setup] = &[
     USUAL,
     Setup {
         name: "cached",
@@ -129,7 +129,7 @@ pub const ALL: &[Setup] = &[
 impl Setup {
     /// # Errors
     /// An unknown name.
-    pub fn by_name(name: &str) -> Result<&'static Setup, String> {
+    pub(crate) fn by_name(name: &str) -> Result<&'static Setup, String> {
         ALL.iter().find(|setup| setup.name == name).ok_or_else(|| {
             let known: Vec<_> = ALL.iter().map(|setup| setup.name).collect();
             format!("unknown setup {name:?}; use one of {}", known.join(", "))
@@ -137,7 +137,7 @@ impl Setup {
     }
 
     /// Whether the promise of a workload holds in this setup.
-    pub fn suits(&self, workload: &str) -> bool {
+    pub(crate) fn suits(&self, workload: &str) -> bool {
         self.workloads.is_empty() || self.workloads.contains(&workload)
     }
 
@@ -166,7 +166,7 @@ impl Setup {
         if self.is_mixed { mounts.div_ceil(2) } else { mounts }
     }
 
-    pub fn is_usual(&self) -> bool {
+    pub(crate) fn is_usual(&self) -> bool {
         *self == USUAL
     }
 }

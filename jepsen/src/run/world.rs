@@ -35,15 +35,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-pub const VOLUME: &str = "jepsen";
+pub(crate) const VOLUME: &str = "jepsen";
 const SECOND: &str = "second";
 /// A sparse file. Each node keeps 256 MiB of its disk in reserve.
 const DISK_MIB: u64 = 1024;
 /// Short, so that stopped or disconnected clients lose their sessions. Long enough that others keep theirs on a busy
 /// machine.
-pub const SESSION_LEASE_S: u64 = 8;
+pub(crate) const SESSION_LEASE_S: u64 = 8;
 /// Inode number of each volume's root.
-pub const ROOT: u64 = 1;
+pub(crate) const ROOT: u64 = 1;
 const KEEP_CHANGES: &str = "1d";
 const DELETES_WITHIN: Duration = Duration::from_secs(5);
 const CONNECT_PAUSE: Duration = Duration::from_millis(200);
@@ -71,12 +71,12 @@ impl Mounted {
     }
 
     /// The process that stays through hand-overs. It changes only when the directory is mounted again.
-    pub fn keeper(&self) -> u32 {
+    pub(crate) fn keeper(&self) -> u32 {
         self.keeper.load(Ordering::Relaxed)
     }
 
     /// Hold the result during every call on the mount: the directory is not mounted again meanwhile.
-    pub fn in_use(&self) -> RwLockReadGuard<'_, ()> {
+    pub(crate) fn in_use(&self) -> RwLockReadGuard<'_, ()> {
         self.gate.read()
     }
 }
@@ -215,7 +215,7 @@ impl World {
     }
 
     /// Only if the plan has faults of the store.
-    pub fn store(&self) -> &Store {
+    pub(crate) fn store(&self) -> &Store {
         self.store.as_ref().expect("a world with a store that can be spoilt")
     }
 
@@ -225,22 +225,22 @@ impl World {
     }
 
     /// Only if the plan has faults of clocks, or slow disks.
-    pub fn shim(&self) -> &Shim {
+    pub(crate) fn shim(&self) -> &Shim {
         self.shim.as_ref().expect("a world with clocks that can be spoilt")
     }
 
     /// The node that is not a member. Only if the plan has changes of membership.
-    pub fn spare(&self) -> u64 {
+    pub(crate) fn spare(&self) -> u64 {
         self.cluster.nodes.len() as u64
     }
 
     /// Nodes that run now.
-    pub fn members(&self) -> Vec<u64> {
+    pub(crate) fn members(&self) -> Vec<u64> {
         self.cluster.running()
     }
 
     /// The META argument, with the addresses of the nodes that run now.
-    pub fn meta_of_members(&self) -> String {
+    pub(crate) fn meta_of_members(&self) -> String {
         let addrs: Vec<_> = self.members().into_iter().map(|id| self.cluster.node(id).addr()).collect();
         format!("holdfast://{}/{VOLUME}", addrs.join(","))
     }
@@ -249,7 +249,7 @@ impl World {
     ///
     /// # Errors
     /// Its output, if a volume is damaged.
-    pub fn fsck(&self) -> Result<(), String> {
+    pub(crate) fn fsck(&self) -> Result<(), String> {
         let second = self.second.as_ref().map(|_| self.cluster.meta(SECOND));
         for meta in std::iter::once(self.meta.clone()).chain(second) {
             let ended = self.cluster.holdfast(&["fsck", &meta, "--deep"]);
@@ -297,12 +297,12 @@ impl World {
     }
 
     /// A new read-only mount for the final reads. It has nothing cached.
-    pub fn cold(&self) -> Mount {
+    pub(crate) fn cold(&self) -> Mount {
         self.mount(0, self.meta_of_mounts(), &["--read-only"])
     }
 
     /// The same for the second volume.
-    pub fn cold_second(&self) -> Mount {
+    pub(crate) fn cold_second(&self) -> Mount {
         self.mount(0, &self.cluster.meta(SECOND), &["--read-only"])
     }
 
@@ -338,7 +338,7 @@ impl World {
     ///
     /// # Errors
     /// The old one goes on, as when there is no leader.
-    pub fn hand_over(&self, number: usize) -> Result<(), String> {
+    pub(crate) fn hand_over(&self, number: usize) -> Result<(), String> {
         let mut command = process::command("holdfast");
         command.arg("remount").arg(&self.mounts[number].dir);
         let ended = process::run(self.at_client(number as u64, command));
@@ -346,7 +346,7 @@ impl World {
     }
 
     /// Mounts again after the process of a mount was killed. No workload may see the empty directory meanwhile.
-    pub fn remount(&self, number: usize) {
+    pub(crate) fn remount(&self, number: usize) {
         let mounted = &self.mounts[number];
         let _alone = mounted.gate.write();
         // `holdfast mount` gives up after a while, and soon after other faults there may be no leader yet.
@@ -363,14 +363,14 @@ impl World {
     ///
     /// # Errors
     /// The states differ, or one is damaged.
-    pub fn settle(&self) -> Result<(), String> {
+    pub(crate) fn settle(&self) -> Result<(), String> {
         self.cluster.wait_ready();
         self.cluster.wait_caught_up();
         self.cluster.try_verify().map(drop)
     }
 
     /// Runs `work` on this thread, with a metadata client whose sockets are in the namespace of client `number`.
-    pub fn with_client<F: Future<Output = ()>>(&self, number: u64, work: impl FnOnce(Arc<MetaClient>) -> F) {
+    pub(crate) fn with_client<F: Future<Output = ()>>(&self, number: u64, work: impl FnOnce(Arc<MetaClient>) -> F) {
         // The namespaces of a sandbox reach no node.
         if self.sandbox.is_none() {
             self.cluster.net().enter(Net::client(number % self.client_count.max(1)));
@@ -413,7 +413,7 @@ fn is_shortage(errno: FsErrno) -> bool {
 }
 
 /// How an operation ended, by the error of a metadata client.
-pub fn ending(error: ClientError) -> Done {
+pub(crate) fn ending(error: ClientError) -> Done {
     match error {
         ClientError::Refused(errno) if is_shortage(errno) => Done::Fail(errno.name().to_owned()),
         ClientError::Refused(errno) => Done::Refused(errno.name().to_owned()),
@@ -423,12 +423,12 @@ pub fn ending(error: ClientError) -> Done {
 }
 
 /// The name of the errno of a failed system call.
-pub fn errno_name(error: &std::io::Error) -> String {
+pub(crate) fn errno_name(error: &std::io::Error) -> String {
     error.raw_os_error().map_or_else(|| error.to_string(), |number| format!("{:?}", Errno::from_raw(number)))
 }
 
 /// How an operation ended, by the error of a system call on a mount.
-pub fn ending_of_call(error: &std::io::Error) -> Done {
+pub(crate) fn ending_of_call(error: &std::io::Error) -> Done {
     let name = errno_name(error);
     if error.raw_os_error().is_none() {
         return Done::Info(name);
@@ -445,7 +445,7 @@ pub fn ending_of_call(error: &std::io::Error) -> Done {
 /// The kernel looks up both names, one after the other, before it asks the filesystem. So a refusal may describe a
 /// state that never existed. And if a concurrent rename makes both names look like the same file, the kernel reports
 /// success without doing anything.
-pub fn rename_apart(from: &Path, to: &Path) -> Done {
+pub(crate) fn rename_apart(from: &Path, to: &Path) -> Done {
     match renameat2(AT_FDCWD, from, AT_FDCWD, to, RenameFlags::RENAME_NOREPLACE) {
         Ok(()) => Done::Ok(json!({})),
         Err(errno @ (Errno::EISDIR | Errno::ENOTDIR | Errno::EEXIST)) => Done::Fail(format!("{errno:?}")),
@@ -454,12 +454,12 @@ pub fn rename_apart(from: &Path, to: &Path) -> Done {
 }
 
 /// A directory in the root, created if missing. None if no node answers.
-pub async fn dir(client: &MetaClient, name: &str) -> Option<u64> {
+pub(crate) async fn dir(client: &MetaClient, name: &str) -> Option<u64> {
     dir_in(client, ROOT, name).await
 }
 
 /// The same in another directory.
-pub async fn dir_in(client: &MetaClient, parent: u64, name: &str) -> Option<u64> {
+pub(crate) async fn dir_in(client: &MetaClient, parent: u64, name: &str) -> Option<u64> {
     let (creds, name) = (pb::Creds::default(), bytes::Bytes::copy_from_slice(name.as_bytes()));
     // If it exists, this is refused, and the lookup finds it.
     let _ = client.mutate(&creds, pb::MkdirOp { parent, name: name.clone(), mode: 0o777, umask: 0 }).await;
@@ -468,12 +468,20 @@ pub async fn dir_in(client: &MetaClient, parent: u64, name: &str) -> Option<u64>
 }
 
 /// Sends a mutation. Returns how it ended, and the log index of the reply.
-pub async fn mutate<O: Op>(client: &MetaClient, op: O, see: impl FnOnce(O::Reply) -> Value) -> (Done, Option<u64>) {
+pub(crate) async fn mutate<O: Op>(
+    client: &MetaClient,
+    op: O,
+    see: impl FnOnce(O::Reply) -> Value,
+) -> (Done, Option<u64>) {
     judged(client.mutate(&pb::Creds::default(), op).await, see)
 }
 
 /// The same for a query.
-pub async fn query<Q: Ask>(client: &MetaClient, ask: Q, see: impl FnOnce(Q::Reply) -> Value) -> (Done, Option<u64>) {
+pub(crate) async fn query<Q: Ask>(
+    client: &MetaClient,
+    ask: Q,
+    see: impl FnOnce(Q::Reply) -> Value,
+) -> (Done, Option<u64>) {
     judged(client.query(&pb::Creds::default(), ask).await, see)
 }
 

@@ -43,13 +43,13 @@ pub struct Scene {
 }
 
 /// One thread for each client without a mount, and one for each mount.
-pub fn places_count(world: &World) -> u64 {
+pub(crate) fn places_count(world: &World) -> u64 {
     world.client_count + world.plain_mounts().len() as u64
 }
 
 impl Scene {
     /// Runs one of the threads that `places_count` counts: with a metadata client, or on a mount.
-    pub fn at_place(&self, thread: u64, direct: impl AsyncFnOnce(&MetaClient), mounted: impl FnOnce(&Mounted)) {
+    pub(crate) fn at_place(&self, thread: u64, direct: impl AsyncFnOnce(&MetaClient), mounted: impl FnOnce(&Mounted)) {
         match thread.checked_sub(self.world.client_count) {
             None => self.world.with_client(thread, async |client| direct(&client).await),
             Some(mount) => mounted(&self.world.plain_mounts()[mount as usize]),
@@ -57,7 +57,7 @@ impl Scene {
     }
 
     /// Creates a directory in the root of a mount, unless it exists.
-    pub fn home(&self, mount: &Mounted, name: &str) -> PathBuf {
+    pub(crate) fn home(&self, mount: &Mounted, name: &str) -> PathBuf {
         let dir = mount.dir.join(name);
         while self.goes_on() {
             let _in_use = mount.in_use();
@@ -69,17 +69,17 @@ impl Scene {
         dir
     }
 
-    pub fn goes_on(&self) -> bool {
+    pub(crate) fn goes_on(&self) -> bool {
         !self.stop.load(Ordering::Relaxed)
     }
 
     /// The random numbers of one thread. The same seed gives the same numbers.
-    pub fn dice(&self, thread: u64) -> StdRng {
+    pub(crate) fn dice(&self, thread: u64) -> StdRng {
         StdRng::seed_from_u64(self.seed.wrapping_mul(1_000_003).wrapping_add(thread))
     }
 
     /// Sleeps, but returns early when the run ends.
-    pub fn pause(&self, pause: Duration) {
+    pub(crate) fn pause(&self, pause: Duration) {
         let start = Instant::now();
         while self.goes_on() && start.elapsed() < pause {
             std::thread::sleep(Duration::from_millis(5).min(pause));
@@ -88,12 +88,17 @@ impl Scene {
 }
 
 /// A random time with this average, at most twice as long.
-pub fn about(pause: Duration, dice: &mut StdRng) -> Duration {
+pub(crate) fn about(pause: Duration, dice: &mut StdRng) -> Duration {
     pause.mul_f64(dice.random_range(0.0..2.0))
 }
 
 /// Records a call on a mount. Returns its result if it succeeded.
-pub fn attempt<T>(log: &mut ClientLog, f: &str, input: Value, call: impl FnOnce() -> io::Result<T>) -> Option<T> {
+pub(crate) fn attempt<T>(
+    log: &mut ClientLog,
+    f: &str,
+    input: Value,
+    call: impl FnOnce() -> io::Result<T>,
+) -> Option<T> {
     attempt_with(ending_of_call, log, f, input, call)
 }
 
@@ -126,7 +131,7 @@ pub trait Workload: Send + Sync {
     fn finish(&self, _scene: &Scene) {}
 }
 
-pub const NAMES: &[(&str, &str)] = &[
+pub(crate) const NAMES: &[(&str, &str)] = &[
     ("tree", "small directory trees that all clients change at once"),
     ("register", "extended attributes that all clients read, write, create and remove"),
     ("walk", "new trees that mounts read ahead, while one mount changes their files"),
@@ -150,13 +155,13 @@ pub const NAMES: &[(&str, &str)] = &[
 ];
 
 /// The workloads that `all` means. `shell` allows no error and no loss, so it cannot run under every fault.
-pub fn for_all_faults() -> impl Iterator<Item = &'static str> {
+pub(crate) fn for_all_faults() -> impl Iterator<Item = &'static str> {
     NAMES.iter().map(|(name, _)| *name).filter(|name| *name != shell::NAME)
 }
 
 /// # Errors
 /// An unknown name.
-pub fn by_name(name: &str) -> Result<Arc<dyn Workload>, String> {
+pub(crate) fn by_name(name: &str) -> Result<Arc<dyn Workload>, String> {
     Ok(match name {
         "tree" => Arc::new(tree::Tree::small()),
         "log" => Arc::new(tree::Tree::long()),

@@ -12,7 +12,13 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Records the listing of all paths below a directory of the mounts. A volume without a log gets none.
-pub fn record(scene: &Scene, f: &str, input: Value, dir: &str, output: impl FnOnce(Vec<String>) -> Value + Send) {
+pub(crate) fn record(
+    scene: &Scene,
+    f: &str,
+    input: Value,
+    dir: &str,
+    output: impl FnOnce(Vec<String>) -> Value + Send,
+) {
     let dir = &scene.world.setup.path_in_volume(dir);
     let work = || {
         scene.world.with_client(0, async |client| {

@@ -12,7 +12,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
-pub const NAME: &str = "shell";
+pub(crate) const NAME: &str = "shell";
 /// How long a program runs after it has written.
 const RUNS_FOR: Duration = Duration::from_millis(250);
 

@@ -96,7 +96,7 @@ impl Workload for Tree {
 }
 
 impl Tree {
-    pub fn small() -> Tree {
+    pub(crate) fn small() -> Tree {
         Tree::of("tree", OPERATIONS, true)
     }
 

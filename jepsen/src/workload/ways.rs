@@ -9,7 +9,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 
 /// Bytes with one value.
-pub const CELL: usize = 1024;
+pub(crate) const CELL: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
@@ -25,7 +25,7 @@ pub enum Way {
     Mapped,
 }
 
-pub const ALL: &[Way] =
+pub(crate) const ALL: &[Way] =
     &[Way::Plain, Way::Plain, Way::Plain, Way::Direct, Way::Ring, Way::DirectRing, Way::Pipe, Way::Mapped];
 
 fn count(result: isize) -> io::Result<usize> {

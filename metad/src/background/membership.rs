@@ -3,8 +3,6 @@
 mod reconciler;
 
 pub(crate) use reconciler::Reconciler;
-/// Its name in version 0.4.
-pub use reconciler::Reconciler as Keeper;
 
 use crate::raft::node::members::MemberView;
 use holdfast_rules::store::node_record::{NodeRecord, StoreId};
@@ -50,7 +48,7 @@ pub enum Step {
 }
 
 /// Chooses the next step. Pure.
-pub fn next_step(look: &Look) -> Step {
+pub(crate) fn next_step(look: &Look) -> Step {
     let Look { raft, nodes, .. } = look;
     if nodes.is_empty() {
         return Step::Record;

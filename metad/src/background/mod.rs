@@ -1,21 +1,21 @@
 //! Background work. Most tasks run on the leader: they read the state and propose changes through rpc::propose, and
 //! apply checks each change again. Joining the cluster, checkpoints and the watch of clocks run on every node.
 
-pub mod checkpointer;
-pub mod chores;
-pub mod clock_watch;
-pub mod gauges;
-pub mod hand_over;
+pub(crate) mod checkpointer;
+pub(crate) mod chores;
+pub(crate) mod clock_watch;
+pub(crate) mod gauges;
+pub(crate) mod hand_over;
 pub(crate) mod health;
 pub(crate) mod jobs;
 pub mod join;
-pub mod leader_watch;
+pub(crate) mod leader_watch;
 pub mod membership;
-pub mod orphan_reclaim;
+pub(crate) mod orphan_reclaim;
 pub mod reach;
-pub mod reseal;
+pub(crate) mod reseal;
 mod reseal_sources;
 pub(crate) mod secrets_watch;
-pub mod session_reaper;
-pub mod trash;
-pub mod unsaved_copy;
+pub(crate) mod session_reaper;
+pub(crate) mod trash;
+pub(crate) mod unsaved_copy;

@@ -16,7 +16,7 @@ const COPIES_EVERY: Duration = Duration::from_secs(1);
 const DEADLINE: Duration = Duration::from_secs(2);
 
 /// The route for other nodes.
-pub fn route(parts: &Parts) -> Router {
+pub(crate) fn route(parts: &Parts) -> Router {
     let hub = parts.hub.clone();
     Router::new().route(PATH, get(move || async move { serde_json::json!(hub.unsaved.all()).to_string() }))
 }

@@ -37,7 +37,7 @@ impl Caller {
     }
 
     /// The connection has a client's stream. Only those move to a renewed certificate at once, so only they are listed.
-    pub fn mark_as_client(&self) {
+    pub(crate) fn mark_as_client(&self) {
         self.is_client.store(true, Ordering::Relaxed);
     }
 }
@@ -114,7 +114,7 @@ impl Callers {
     }
 
     /// When the first certificate of a client ends. 0: there is none.
-    pub fn first_end(&self) -> u64 {
+    pub(crate) fn first_end(&self) -> u64 {
         self.0.lock().clients(u64::MAX).next().map_or(0, |caller| caller.ends)
     }
 

@@ -32,7 +32,7 @@ use tonic::codegen::StdError;
 
 const PEER_DEADLINE: Duration = Duration::from_secs(2);
 
-pub async fn gather(parts: &Parts) -> Result<Value, StdError> {
+pub(crate) async fn gather(parts: &Parts) -> Result<Value, StdError> {
     let own = parts.admin.0.status();
     let mut answers =
         join_all(own.members.iter().filter(|peer| peer.id != own.id).map(|peer| ask(parts, &peer.addr))).await;

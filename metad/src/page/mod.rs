@@ -27,12 +27,12 @@ const LAST_HOUR_PATH: &str = "/last-hour.json";
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'";
 
 /// The routes of the local port. One page is made at a time.
-pub fn routes(parts: Parts) -> Router {
+pub(crate) fn routes(parts: Parts) -> Router {
     Router::new().route("/", get(answer)).route("/status.json", get(answer)).with_state(Arc::new(Mutex::new(parts)))
 }
 
 /// The route for the pages of other nodes.
-pub fn for_peers(parts: &Parts) -> Router {
+pub(crate) fn for_peers(parts: &Parts) -> Router {
     let (activity, hub, again) = (parts.meta.0.activity.clone(), parts.hub.clone(), parts.hub.clone());
     let answered = activity.clone();
     Router::new()

@@ -33,7 +33,7 @@ fn chart(title: &str, values: Vec<u64>, show: fn(u64) -> String) -> String {
     )
 }
 
-pub fn last_hour(facts: &Value) -> String {
+pub(crate) fn last_hour(facts: &Value) -> String {
     let minutes = Vec::<Answers>::deserialize(&facts["last_hour"]).unwrap_or_default();
     let values = |of: fn(&Answers) -> u64| minutes.iter().map(of).collect();
     let as_time = |us| format!("{} ms", us as f64 / 1000.0);

@@ -67,42 +67,42 @@ fn end<T>(buf: &Bytes, value: T) -> Decoded<T> {
     if buf.is_empty() { Ok(value) } else { Err(DecodeError::LeftOver(buf.len())) }
 }
 
-pub fn put_log_id(buf: &mut impl BufMut, id: &LogId) {
+pub(crate) fn put_log_id(buf: &mut impl BufMut, id: &LogId) {
     buf.put_u64_le(id.leader_id.term);
     buf.put_u64_le(id.leader_id.node_id);
     buf.put_u64_le(id.index);
 }
 
-pub fn get_log_id(buf: &mut Bytes) -> Decoded<LogId> {
+pub(crate) fn get_log_id(buf: &mut Bytes) -> Decoded<LogId> {
     let leader_id = LeaderId { term: get_u64(buf)?, node_id: get_u64(buf)? };
     Ok(LogId { leader_id, index: get_u64(buf)? })
 }
 
-pub fn put_option(buf: &mut impl BufMut, id: &Option<LogId>) {
+pub(crate) fn put_option(buf: &mut impl BufMut, id: &Option<LogId>) {
     buf.put_u8(id.is_some() as u8);
     if let Some(id) = id {
         put_log_id(buf, id);
     }
 }
 
-pub fn get_option(buf: &mut Bytes) -> Decoded<Option<LogId>> {
+pub(crate) fn get_option(buf: &mut Bytes) -> Decoded<Option<LogId>> {
     Ok(if get_bool(buf, "option")? { Some(get_log_id(buf)?) } else { None })
 }
 
-pub fn put_vote(buf: &mut impl BufMut, vote: &Vote) {
+pub(crate) fn put_vote(buf: &mut impl BufMut, vote: &Vote) {
     buf.put_u64_le(vote.leader_id.term);
     buf.put_u64_le(vote.leader_id.node_id);
     buf.put_u8(vote.committed as u8);
 }
 
-pub fn get_vote(buf: &mut Bytes) -> Decoded<Vote> {
+pub(crate) fn get_vote(buf: &mut Bytes) -> Decoded<Vote> {
     let leader_id = LeaderId { term: get_u64(buf)?, node_id: get_u64(buf)? };
     Ok(Vote { leader_id, committed: get_bool(buf, "vote")? })
 }
 
 /// Splits a log payload into tag and bytes. Memberships are rare and small, so they are JSON, which openraft keeps
 /// readable across versions.
-pub fn payload_parts(payload: &Payload) -> (u8, Bytes) {
+pub(crate) fn payload_parts(payload: &Payload) -> (u8, Bytes) {
     match payload {
         Payload::Blank => (0, Bytes::new()),
         Payload::Normal(command) => (1, command.0.clone()),
@@ -112,7 +112,7 @@ pub fn payload_parts(payload: &Payload) -> (u8, Bytes) {
     }
 }
 
-pub fn payload_from_parts(tag: u8, data: Bytes) -> Decoded<Payload> {
+pub(crate) fn payload_from_parts(tag: u8, data: Bytes) -> Decoded<Payload> {
     match tag {
         0 if data.is_empty() => Ok(Payload::Blank),
         0 => Err(DecodeError::LeftOver(data.len())),
@@ -124,11 +124,11 @@ pub fn payload_from_parts(tag: u8, data: Bytes) -> Decoded<Payload> {
     }
 }
 
-pub fn encode_stored_membership(membership: &StoredMembership) -> Bytes {
+pub(crate) fn encode_stored_membership(membership: &StoredMembership) -> Bytes {
     Bytes::from(serde_json::to_vec(membership).expect("a membership has only string keys and integers"))
 }
 
-pub fn decode_stored_membership(data: &[u8]) -> Decoded<StoredMembership> {
+pub(crate) fn decode_stored_membership(data: &[u8]) -> Decoded<StoredMembership> {
     serde_json::from_slice(data).map_err(|error| DecodeError::Membership(error.to_string()))
 }
 

@@ -11,7 +11,7 @@ use crc_fast::{CrcAlgorithm, Digest};
 use std::io::{self, Read, Write};
 
 /// Largest block. A damaged length must not become an allocation.
-pub const BLOCK_BYTES_MAX: usize = 160 << 20;
+pub(crate) const BLOCK_BYTES_MAX: usize = 160 << 20;
 const HEAD_BYTES: usize = 8;
 
 /// # Errors
@@ -56,7 +56,7 @@ impl<W: Write> BlockWriter<W> {
         Ok(())
     }
 
-    pub fn get_ref(&self) -> &W {
+    pub(crate) fn get_ref(&self) -> &W {
         &self.out
     }
 }

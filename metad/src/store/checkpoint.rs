@@ -4,8 +4,6 @@
 //!   head   "HFCKPT01" if plain, "HFCKPT02" if compressed | index u64 LE | meta: opaque, raft's
 //! ```
 
-pub use super::run::write_back;
-
 use super::blocks::damaged;
 use super::run::{self, Format};
 use bytes::{Buf, Bytes};

@@ -67,7 +67,7 @@ impl CheckpointDir {
         &self.dir
     }
 
-    pub fn path_of(&self, index: u64) -> PathBuf {
+    pub(crate) fn path_of(&self, index: u64) -> PathBuf {
         self.dir.join(format!("{index:020}.ckpt"))
     }
 
@@ -95,7 +95,7 @@ impl CheckpointDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn set_aside(&self, stored: &Stored, why: &io::Error) -> Result<(), StoreError> {
+    pub(crate) fn set_aside(&self, stored: &Stored, why: &io::Error) -> Result<(), StoreError> {
         let aside = stored.path.with_extension("damaged");
         tracing::error!(%why, moved_to = %aside.display(), "a checkpoint is damaged: it is set aside");
         fs::rename(&stored.path, &aside).and_then(|()| sync_dir(&self.dir)).map_err(|e| io_error("move", &aside, e))
@@ -122,7 +122,7 @@ impl CheckpointDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn remove_journals_after(&self, image_index: u64) -> Result<(), StoreError> {
+    pub(crate) fn remove_journals_after(&self, image_index: u64) -> Result<(), StoreError> {
         self.journals()?
             .iter()
             .filter(|kept| kept.span.to_index > image_index)
@@ -134,7 +134,7 @@ impl CheckpointDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn merge(&self, head: &Head, format: Format) -> Result<bool, StoreError> {
+    pub(crate) fn merge(&self, head: &Head, format: Format) -> Result<bool, StoreError> {
         let base = self.stored()?.pop();
         if base.as_ref().is_some_and(|stored| stored.index >= head.index) {
             return Ok(true);
@@ -232,7 +232,7 @@ impl CheckpointDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn adopt(&self, part: &Path, index: u64) -> io::Result<()> {
+    pub(crate) fn adopt(&self, part: &Path, index: u64) -> io::Result<()> {
         fs::rename(part, self.path_of(index))?;
         crash_point(Point::CheckpointNamed);
         sync_dir(&self.dir)?;
@@ -264,7 +264,7 @@ impl CheckpointDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn retire_before(&self, purged_index: u64) -> Result<(), StoreError> {
+    pub(crate) fn retire_before(&self, purged_index: u64) -> Result<(), StoreError> {
         let stored = self.stored()?;
         stored
             .iter()
@@ -283,7 +283,7 @@ fn span_of(path: &Path) -> Option<Span> {
 ///
 /// # Errors
 /// `InvalidData`: a journal or the checkpoint's head is damaged.
-pub fn merged(base: Option<&Stored>, chain: &Chain) -> io::Result<Merge<'static>> {
+pub(crate) fn merged(base: Option<&Stored>, chain: &Chain) -> io::Result<Merge<'static>> {
     let mut sources: Vec<Source<'static>> = Vec::new();
     if let Some(base) = base {
         let mut reader = Reader::open(&File::open(&base.path)?)?;

@@ -78,7 +78,7 @@ fn transpose_tile(mut rows: [u64; TILE]) -> [u64; TILE] {
 }
 
 /// `lengths` add up to the length of `values`.
-pub fn of_values(mut values: &[u8], lengths: &[usize]) -> Vec<u8> {
+pub(crate) fn of_values(mut values: &[u8], lengths: &[usize]) -> Vec<u8> {
     let (starts, mut grouped) = (starts(lengths), vec![0; values.len()]);
     for place in places(lengths, starts) {
         let (value, rest) = values.split_at(place.len());
@@ -89,7 +89,7 @@ pub fn of_values(mut values: &[u8], lengths: &[usize]) -> Vec<u8> {
 }
 
 /// None if `lengths` do not add up to the length of `columns`.
-pub fn to_values(columns: &[u8], lengths: &[usize]) -> Option<Vec<u8>> {
+pub(crate) fn to_values(columns: &[u8], lengths: &[usize]) -> Option<Vec<u8>> {
     lengths.iter().try_fold(columns.len(), |left, len| left.checked_sub(*len)).filter(|left| *left == 0)?;
     let (starts, mut values) = (starts(lengths), Vec::with_capacity(columns.len()));
     let grouped = transpose_groups(columns, &starts, |_, count| count);

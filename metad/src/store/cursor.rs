@@ -41,7 +41,7 @@ impl Cursor<'_> {
     ///
     /// # Errors
     /// sled failed.
-    pub fn scan_leaves(
+    pub(crate) fn scan_leaves(
         &self,
         start: &[u8],
         end: &[u8],

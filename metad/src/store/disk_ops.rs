@@ -75,12 +75,12 @@ pub struct Observer {
 }
 
 impl Observer {
-    pub fn of_process() -> Observer {
+    pub(crate) fn of_process() -> Observer {
         Observer { ops: &OF_PROCESS, seen: Default::default() }
     }
 
     /// `interval`: the planned time since the last call.
-    pub fn observe(&mut self, interval: Duration) -> Option<Oldest> {
+    pub(crate) fn observe(&mut self, interval: Duration) -> Option<Oldest> {
         for (seen, slot) in self.seen.iter_mut().zip(&self.ops.slots) {
             let mark = slot.load(Ordering::Relaxed);
             let age = if mark == seen.mark { seen.age + interval } else { Duration::ZERO };

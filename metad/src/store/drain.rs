@@ -20,7 +20,7 @@ use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Batches between two flushes of sled, so that a large generation does not end in one long flush.
-pub const FLUSH_BATCHES: usize = 64;
+pub(crate) const FLUSH_BATCHES: usize = 64;
 /// Pairs of a checkpoint that are in memory at a time. Each may have 64 KiB.
 const LOADED_PAIRS_MAX: usize = 128;
 
@@ -69,7 +69,7 @@ pub fn run(
 ///
 /// # Errors
 /// As `run`.
-pub fn redo(dir: &ImageDir, span: Span, generation: &Memtable, written: &AtomicUsize) -> Result<(), StoreError> {
+pub(crate) fn redo(dir: &ImageDir, span: Span, generation: &Memtable, written: &AtomicUsize) -> Result<(), StoreError> {
     crash_point(Point::RedoBegin);
     let done = fill(dir, span.to_index, generation, written, &Failpoint::after(None)).and_then(|()| {
         crash_point(Point::RedoDone);
@@ -111,7 +111,7 @@ fn fill(
 ///
 /// # Errors
 /// The disk failed, or `pairs` did.
-pub fn fill_new(image: &SledImage, pairs: &mut dyn Iterator<Item = io::Result<Pair>>) -> Result<(), StoreError> {
+pub(crate) fn fill_new(image: &SledImage, pairs: &mut dyn Iterator<Item = io::Result<Pair>>) -> Result<(), StoreError> {
     std::thread::scope(|scope| {
         let (flush, flushes) = std::sync::mpsc::sync_channel(0);
         let flusher = scope.spawn(move || flushes.iter().try_for_each(|()| image.flush()));

@@ -212,7 +212,7 @@ impl DurableStore {
     }
 
     /// Log index up to which the journals of drains have been kept for the next checkpoint.
-    pub fn kept_index(&self) -> u64 {
+    pub(crate) fn kept_index(&self) -> u64 {
         self.shared.interrupted().map_or_else(|| self.image_index(), |(span, _)| span.from_index)
     }
 
@@ -226,7 +226,7 @@ impl DurableStore {
 
     /// Whether the next commit may come. If changes arrive faster than they are drained, they get memory for one
     /// generation, and for a second one as the drain goes on. So writers are slowed evenly, and never stopped for long.
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         let layers = self.shared.layers.read();
         let Some(frozen) = layers.frozen.as_ref().filter(|_| self.shared.poison.get().is_none()) else { return true };
         let done = frozen.written.load(Ordering::Relaxed) as f64 / frozen.table.changes().len().max(1) as f64;

@@ -54,7 +54,7 @@ impl DurableStore {
     ///
     /// # Errors
     /// The disk failed or is full. The existing journals stay.
-    pub fn join_journals(&self) -> Result<bool, StoreError> {
+    pub(crate) fn join_journals(&self) -> Result<bool, StoreError> {
         let (_writing, dir) = (self.shared.writing.lock(), self.checkpoints().path());
         match self.chain()?.1.join_smallest(dir) {
             Ok(()) => Ok(true),
@@ -68,7 +68,7 @@ impl DurableStore {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn recover(&self, needed: u64) -> Result<bool, StoreError> {
+    pub(crate) fn recover(&self, needed: u64) -> Result<bool, StoreError> {
         let checkpoints = self.checkpoints();
         for stored in checkpoints.stored()?.into_iter().rev() {
             if stored.index <= self.image_index() && self.image_index() >= needed {

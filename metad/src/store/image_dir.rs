@@ -27,7 +27,7 @@ use std::sync::Arc;
 /// a kill at a bad moment.
 const OPENINGS_MAX: u64 = 2;
 /// Pairs in one write to sled. Readers go on between two writes.
-pub const BATCH_PAIRS: usize = 1024;
+pub(crate) const BATCH_PAIRS: usize = 1024;
 
 pub struct ImageDir {
     dir: PathBuf,
@@ -116,7 +116,7 @@ impl ImageDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn end_opening(&self) -> Result<(), StoreError> {
+    pub(crate) fn end_opening(&self) -> Result<(), StoreError> {
         end_opening(&self.dir)
     }
 
@@ -124,7 +124,7 @@ impl ImageDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn keep_journal(&self, span: Span) -> Result<(), StoreError> {
+    pub(crate) fn keep_journal(&self, span: Span) -> Result<(), StoreError> {
         journal::keep(&self.path(), &checkpoint_dir_of(&self.dir), span)
     }
 
@@ -139,7 +139,7 @@ impl ImageDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn create_next(&self) -> Result<ImageDir, StoreError> {
+    pub(crate) fn create_next(&self) -> Result<ImageDir, StoreError> {
         Self::create_numbered(&self.dir, self.cache_bytes, self.number + 1)
     }
 
@@ -158,7 +158,7 @@ impl ImageDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn make_current(&self) -> Result<(), StoreError> {
+    pub(crate) fn make_current(&self) -> Result<(), StoreError> {
         write_durably(&self.dir, "CURRENT", &self.number.to_string())
     }
 
@@ -166,7 +166,7 @@ impl ImageDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn remove_others(&self) -> Result<(), StoreError> {
+    pub(crate) fn remove_others(&self) -> Result<(), StoreError> {
         let entries = fs::read_dir(&self.dir).map_err(|e| io_error("list", &self.dir, e))?;
         for entry in entries {
             let path = entry.map_err(|e| io_error("list", &self.dir, e))?.path();
@@ -185,18 +185,18 @@ impl ImageDir {
 }
 
 /// The directory for checkpoints of the image in `dir`.
-pub fn checkpoint_dir_of(dir: &Path) -> PathBuf {
+pub(crate) fn checkpoint_dir_of(dir: &Path) -> PathBuf {
     dir.with_file_name("checkpoint")
 }
 
 /// The directory for temporary files of the image in `dir`.
-pub fn scratch_dir_of(dir: &Path) -> PathBuf {
+pub(crate) fn scratch_dir_of(dir: &Path) -> PathBuf {
     dir.join("scratch")
 }
 
 /// Marks an image that failed in use, so that the next start sets it aside. A failure here is only logged, as the store
 /// is poisoned anyway.
-pub fn mark_suspect(dir: &Path, error: &StoreError) {
+pub(crate) fn mark_suspect(dir: &Path, error: &StoreError) {
     if let Err(failure) = write_durably(dir, "SUSPECT", &describe(error)) {
         tracing::error!(%failure, "cannot mark the image as suspect");
     }
@@ -240,7 +240,7 @@ fn set_aside(dir: &Path, reason: &str) -> Result<(), StoreError> {
 }
 
 /// Whether an error means that stored data is damaged.
-pub fn is_damage(error: &StoreError) -> bool {
+pub(crate) fn is_damage(error: &StoreError) -> bool {
     use io::ErrorKind::{InvalidData, InvalidInput, NotFound, UnexpectedEof, Unsupported};
     match error {
         StoreError::Damaged { .. } => true,
@@ -288,6 +288,6 @@ pub(super) fn remove_if_there(path: &Path) -> Result<(), StoreError> {
     freeing::remove(path).map_err(|e| io_error("remove", path, e))
 }
 
-pub fn io_error(action: &str, path: &Path, source: io::Error) -> StoreError {
+pub(crate) fn io_error(action: &str, path: &Path, source: io::Error) -> StoreError {
     StoreError::Io { context: format!("{action} {}", path.display()), source }
 }

@@ -41,7 +41,7 @@ impl Span {
         format!("{:020}-{:020}.redo", self.from_index, self.to_index)
     }
 
-    pub fn of_file_name(name: &str) -> Option<Span> {
+    pub(crate) fn of_file_name(name: &str) -> Option<Span> {
         let (from, to) = name.strip_suffix(".redo")?.split_once('-')?;
         Some(Span { from_index: from.parse().ok()?, to_index: to.parse().ok()? })
     }
@@ -76,7 +76,7 @@ pub fn write(dir: &Path, span: Span, format: Format, changes: &Changes) -> Resul
 ///
 /// # Errors
 /// The disk failed, or `changes` did.
-pub fn write_compressed<B: AsRef<[u8]>>(
+pub(crate) fn write_compressed<B: AsRef<[u8]>>(
     path: &Path,
     span: Span,
     changes: impl Iterator<Item = io::Result<(B, Option<B>)>>,
@@ -112,7 +112,7 @@ fn write_plain(path: &Path, span: Span, changes: &Changes) -> io::Result<()> {
 ///
 /// # Errors
 /// The disk failed.
-pub fn keep(dir: &Path, redo_dir: &Path, span: Span) -> Result<(), StoreError> {
+pub(crate) fn keep(dir: &Path, redo_dir: &Path, span: Span) -> Result<(), StoreError> {
     let (path, kept) = (path_of(dir), redo_dir.join(span.file_name()));
     let moved = fs::rename(&path, &kept)
         .inspect(|()| crash_point(Point::JournalMoved))
@@ -296,7 +296,7 @@ impl<R: Read> Read for Summed<R> {
 ///
 /// # Errors
 /// The disk failed.
-pub fn sync_dir(dir: &Path) -> io::Result<()> {
+pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 

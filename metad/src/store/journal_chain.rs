@@ -32,7 +32,7 @@ pub struct Chain {
 
 impl Chain {
     /// The chain from one log index to another, or as far as it is unbroken.
-    pub fn between(mut kept: Vec<Kept>, from: u64, to: u64) -> Chain {
+    pub(crate) fn between(mut kept: Vec<Kept>, from: u64, to: u64) -> Chain {
         // A crash may have left a joined journal beside some of its parts, so the longest one is taken. But the first
         // log entry has a journal from 0 to 0.
         kept.sort_by_key(|Kept { span, .. }| {
@@ -64,7 +64,7 @@ impl Chain {
     ///
     /// # Errors
     /// `InvalidData`: one is damaged or gone.
-    pub fn sources(&self) -> io::Result<Vec<Source<'static>>> {
+    pub(crate) fn sources(&self) -> io::Result<Vec<Source<'static>>> {
         sources_of(&self.journals)
     }
 
@@ -73,7 +73,7 @@ impl Chain {
     ///
     /// # Errors
     /// The disk failed, or a journal is damaged (`InvalidData`). The chain is as whole as before.
-    pub fn join_smallest(&self, dir: &Path) -> io::Result<()> {
+    pub(crate) fn join_smallest(&self, dir: &Path) -> io::Result<()> {
         let Some(parts) = self.journals.windows(JOINED).min_by_key(|parts| bytes_of(parts)) else { return Ok(()) };
         let span = Span { from_index: parts[0].span.from_index, to_index: parts[JOINED - 1].span.to_index };
         let (part, joined) = (dir.join("joined.part"), dir.join(span.file_name()));

@@ -2,20 +2,20 @@
 
 pub mod blocks;
 pub mod checkpoint;
-pub mod checkpoint_dir;
+pub(crate) mod checkpoint_dir;
 mod columns;
 mod cursor;
 pub(crate) mod disk_ops;
 pub mod drain;
 pub mod durable;
 pub(crate) mod failure;
-pub mod freeing;
+pub(crate) mod freeing;
 pub mod image_dir;
 pub mod journal;
-pub mod journal_chain;
-pub mod merge;
+pub(crate) mod journal_chain;
+pub(crate) mod merge;
 pub mod packed;
 pub mod run;
 pub mod scratch;
-pub mod sled_image;
-pub mod undo;
+pub(crate) mod sled_image;
+pub(crate) mod undo;

@@ -128,7 +128,7 @@ fn decompress(mut block: &[u8]) -> io::Result<Bytes> {
 ///
 /// # Errors
 /// `InvalidData`: the block is damaged. Or `visit` failed.
-pub fn skim(block: &[u8], mut visit: impl FnMut(&[u8], bool) -> io::Result<()>) -> io::Result<()> {
+pub(crate) fn skim(block: &[u8], mut visit: impl FnMut(&[u8], bool) -> io::Result<()>) -> io::Result<()> {
     let parts = Unpacker::without_columns(block)?;
     let (mut sizes, mut keys, mut values, mut key) = (&parts.sizes[..], &parts.keys[..], &parts.values[..], Vec::new());
     while !sizes.is_empty() {
@@ -158,7 +158,7 @@ impl Unpacker {
     ///
     /// # Errors
     /// `InvalidData`: the block is damaged.
-    pub fn without_columns(block: &[u8]) -> io::Result<Unpacker> {
+    pub(crate) fn without_columns(block: &[u8]) -> io::Result<Unpacker> {
         Unpacker::split(decompress(block)?)
     }
 

@@ -28,7 +28,7 @@ const PAIRS_BYTES: usize = 1 << 20;
 const PACKED_BYTES: usize = 128 << 10;
 /// Bytes between two write-backs. The log shares the disk and the filesystem's journal, so its sync must never wait for
 /// more than this.
-pub const WRITE_BACK_BYTES: u64 = 1 << 20;
+pub(crate) const WRITE_BACK_BYTES: u64 = 1 << 20;
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// How checkpoints and journals are written.
@@ -116,7 +116,7 @@ impl Writer {
 
 /// Writes these bytes back to the disk and waits for it: sync_file_range(2). This makes nothing durable. But it does
 /// not commit the filesystem's journal, for which every writer of the disk would have to wait.
-pub fn write_back(file: &File, from: u64, to: u64) -> io::Result<()> {
+pub(crate) fn write_back(file: &File, from: u64, to: u64) -> io::Result<()> {
     let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
     // SAFETY: takes no pointers.
     let done = unsafe { libc::sync_file_range(file.as_raw_fd(), from as i64, (to - from) as i64, flags) };
@@ -127,7 +127,7 @@ pub fn write_back(file: &File, from: u64, to: u64) -> io::Result<()> {
 ///
 /// # Errors
 /// The disk failed.
-pub fn blocks_of(file: &File) -> io::Result<BlockReader<BufReader<File>>> {
+pub(crate) fn blocks_of(file: &File) -> io::Result<BlockReader<BufReader<File>>> {
     let mut file = file.try_clone()?;
     file.seek(SeekFrom::Start(0))?;
     Ok(BlockReader::new(BufReader::with_capacity(READ_BUFFER_BYTES, file)))

@@ -49,7 +49,7 @@ pub struct SledImage {
 pub struct Leaf(sled::LeafSnapshot);
 
 impl Leaf {
-    pub fn covers(&self, key: &[u8]) -> bool {
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
         *self.0.lo <= *key && self.end().is_none_or(|end| key < end)
     }
 
@@ -155,7 +155,7 @@ impl SledImage {
     ///
     /// # Errors
     /// sled failed.
-    pub fn leaf(&self, key: &[u8]) -> Result<Leaf, StoreError> {
+    pub(crate) fn leaf(&self, key: &[u8]) -> Result<Leaf, StoreError> {
         let _running = disk_ops::begin(Direction::Read);
         self.run("read from the image", |db| db.snapshot_leaf(key)).map(Leaf)
     }
@@ -164,7 +164,7 @@ impl SledImage {
     ///
     /// # Errors
     /// sled failed.
-    pub fn page_out(&self) -> Result<(), StoreError> {
+    pub(crate) fn page_out(&self) -> Result<(), StoreError> {
         self.run("empty the image's cache", |db| {
             db.page_out_all();
             Ok(())

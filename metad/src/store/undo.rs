@@ -43,7 +43,7 @@ impl Undo {
     }
 
     /// Must be called before the image gets these changes. A failure ends the reader, and not the drain.
-    pub fn save(&self, image: &SledImage, changes: &Changes) {
+    pub(crate) fn save(&self, image: &SledImage, changes: &Changes) {
         if self.lost.get().is_none()
             && let Err(error) = self.try_save(image, changes)
         {

@@ -35,7 +35,7 @@ pub struct Bookkeeping {
 
 impl Bookkeeping {
     /// Does an operation.
-    pub fn dispatch(&mut self, txn: &mut Txn<'_>, cx: &mut Context<'_>, permit: Permit<'_>) -> Ruling<Bytes> {
+    pub(crate) fn dispatch(&mut self, txn: &mut Txn<'_>, cx: &mut Context<'_>, permit: Permit<'_>) -> Ruling<Bytes> {
         let op = permit.op();
         // A repair keeps no books. It ends all clones, and its next round counts the quotas anew.
         let volume = match op {

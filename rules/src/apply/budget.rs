@@ -23,12 +23,12 @@ pub struct Budget {
 }
 
 impl Budget {
-    pub const UNLIMITED: Budget = Budget { entry_left: None, request_left: usize::MAX, has_got_all: true };
+    pub(crate) const UNLIMITED: Budget = Budget { entry_left: None, request_left: usize::MAX, has_got_all: true };
     /// For a request that comes alone, such as a query.
-    pub const OF_REQUEST: Budget =
+    pub(crate) const OF_REQUEST: Budget =
         Budget { entry_left: Some(ENTRY_MAX), request_left: REQUEST_WALK_MAX, has_got_all: true };
 
-    pub fn of_entry(level: u32) -> Budget {
+    pub(crate) fn of_entry(level: u32) -> Budget {
         if Feature::RequestBudgets.is_at(level) { Budget::OF_REQUEST } else { Budget::UNLIMITED }
     }
 
@@ -46,7 +46,7 @@ impl Budget {
         }
     }
 
-    pub fn is_spent(&self) -> bool {
+    pub(crate) fn is_spent(&self) -> bool {
         self.request_left == 0
     }
 

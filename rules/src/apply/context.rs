@@ -110,18 +110,18 @@ impl Context<'_> {
     }
 
     /// Where versions and generations begin. A mount does not know the log index of what it does ahead.
-    pub fn first_version(&self) -> u64 {
+    pub(crate) fn first_version(&self) -> u64 {
         self.ahead.map_or(self.log_index, |ahead| ahead.owner.since)
     }
 
     /// The data version that follows `old`: the log index, unless this entry has changed the data before. Two clients
     /// that had the same version for different data would each keep its own.
-    pub fn version_after(&self, old: u64) -> u64 {
+    pub(crate) fn version_after(&self, old: u64) -> u64 {
         if self.supports(Feature::DistinctVersions) { self.first_version().max(old + 1) } else { self.log_index }
     }
 
     /// Whether a mount does this ahead, with the records that it has.
-    pub fn rehearses(&self) -> bool {
+    pub(crate) fn rehearses(&self) -> bool {
         self.ahead.is_some_and(|ahead| ahead.rehearses)
     }
 
@@ -130,7 +130,7 @@ impl Context<'_> {
         self.ahead.is_some_and(|ahead| !ahead.rehearses)
     }
 
-    pub fn changed_inode(&mut self, inode: &Inode) {
+    pub(crate) fn changed_inode(&mut self, inode: &Inode) {
         if !self.effects.inos.contains(&inode.ino) {
             self.effects.inos.push(inode.ino);
         }
@@ -152,7 +152,7 @@ impl Context<'_> {
         }
     }
 
-    pub fn changed_name(&mut self, parent: u64, name: &Name) {
+    pub(crate) fn changed_name(&mut self, parent: u64, name: &Name) {
         self.changed_dir(parent);
         self.effects.dentries.push(pb::DentryRef { parent, name: name.clone().into_bytes() });
     }
@@ -206,7 +206,7 @@ impl Work {
     }
 
     /// Grants an operation its minimum, even if the budget is used up.
-    pub fn earn(&mut self, pieces: usize) {
+    pub(crate) fn earn(&mut self, pieces: usize) {
         self.left += pieces.min(self.operation_max);
     }
 
@@ -225,7 +225,7 @@ impl Work {
 }
 
 /// Moves the state's clock to the time of an entry. The clock steps back only if the leader says so (`sets_clock`).
-pub fn advance_clock(txn: &mut Txn<'_>, entry: &pb::LogEntry) -> Result<Stamp, StoreError> {
+pub(crate) fn advance_clock(txn: &mut Txn<'_>, entry: &pb::LogEntry) -> Result<Stamp, StoreError> {
     let last = read::clock(txn)?;
     let time = entry.time.map(Stamp::from).filter(|time| time.nsec < 1_000_000_000);
     let now = time.filter(|time| entry.sets_clock || *time > last).unwrap_or(last);

@@ -29,7 +29,7 @@ impl Rules {
     };
     /// For entries from before sessions had keys. No operation left work to later entries then. So no piece keeps its
     /// number, and the numbers may reach into those of later entries.
-    pub const KEYLESS: Rules = Rules {
+    pub(crate) const KEYLESS: Rules = Rules {
         commit_slices_max: 1024,
         move_depth_max: 1 << 20,
         emptied_chunks_max: 4096,

@@ -158,13 +158,13 @@ impl TestFs {
     }
 
     /// Unlinks with a given seq.
-    pub fn unlink_unsequenced(&mut self, name: &str, seq: u64) {
+    pub(crate) fn unlink_unsequenced(&mut self, name: &str, seq: u64) {
         let op = pb::UnlinkOp { parent: ROOT_INO, name: Bytes::copy_from_slice(name.as_bytes()), ..Default::default() };
         assert!(matches!(self.send(self.session, seq, op.into_wire()), Verdict::Reply(_)));
     }
 
     /// Edits an inode's record directly, for states that operations reach too slowly.
-    pub fn edit_inode(&mut self, ino: u64, edit: impl FnOnce(&mut Inode)) {
+    pub(crate) fn edit_inode(&mut self, ino: u64, edit: impl FnOnce(&mut Inode)) {
         let batch = self.store.view(|view| {
             let mut inode = read::inode(view, VOLUME, ino).expect("reads").expect("is there");
             edit(&mut inode);
@@ -190,21 +190,21 @@ impl TestFs {
     pub fn log_index(&self) -> u64 {
         self.log_index
     }
-    pub fn last_effects(&self) -> &Effects {
+    pub(crate) fn last_effects(&self) -> &Effects {
         &self.effects
     }
     /// Sets the identity that opens the next sessions.
-    pub fn become_identity(&mut self, identity: &str) {
+    pub(crate) fn become_identity(&mut self, identity: &str) {
         self.identity = identity.to_owned();
     }
     /// From now on requests have no session key.
-    pub fn forget_key(&mut self) {
+    pub(crate) fn forget_key(&mut self) {
         self.key ^= 1;
     }
     pub fn become_user(&mut self, uid: u32, gid: u32) {
         self.creds = pb::Creds { uid, gid, groups: vec![] };
     }
-    pub fn join_group(&mut self, gid: u32) {
+    pub(crate) fn join_group(&mut self, gid: u32) {
         self.creds.groups.push(gid);
     }
 
@@ -252,7 +252,7 @@ impl TestFs {
     pub fn create(&mut self, name: &str, mode: u32) -> Answer<Stat> {
         entry(self.create_at(ROOT_INO, name, mode, true))
     }
-    pub fn mkdir_at(&mut self, parent: u64, name: &str, mode: u32) -> Answer<Stat> {
+    pub(crate) fn mkdir_at(&mut self, parent: u64, name: &str, mode: u32) -> Answer<Stat> {
         entry(self.mutate(pb::MkdirOp { parent, name: Bytes::copy_from_slice(name.as_bytes()), mode, umask: 0 }))
     }
     pub fn mkdir(&mut self, name: &str, mode: u32) -> Answer<Stat> {
@@ -274,7 +274,7 @@ impl TestFs {
             from_trash: false,
         }))
     }
-    pub fn unlink_at(&mut self, parent: u64, name: &str) -> Answer<pb::RemovedReply> {
+    pub(crate) fn unlink_at(&mut self, parent: u64, name: &str) -> Answer<pb::RemovedReply> {
         self.mutate(pb::UnlinkOp { parent, name: Bytes::copy_from_slice(name.as_bytes()), ..Default::default() })
     }
     pub fn unlink(&mut self, name: &str) -> Answer<pb::RemovedReply> {
@@ -344,7 +344,7 @@ impl TestFs {
         entry(self.mutate(pb::CommitWriteOp { ino, slices, kill_priv: self.creds.uid != 0, ..Default::default() }))
     }
     /// Like `commit`, for any number of slices.
-    pub fn commit_all(&mut self, ino: u64, slices: &[pb::Piece]) {
+    pub(crate) fn commit_all(&mut self, ino: u64, slices: &[pb::Piece]) {
         for part in slices.chunks(COMMIT_SLICES_MAX) {
             self.commit(ino, part.to_vec()).expect("commits");
         }
@@ -376,7 +376,7 @@ impl TestFs {
         let op = pb::ReclaimOp { volume: VOLUME, inos: inos.to_vec(), answered_through: None };
         assert!(matches!(self.send(0, 0, op.into_wire()), Verdict::Reply(_)));
     }
-    pub fn expire_session(&mut self) {
+    pub(crate) fn expire_session(&mut self) {
         self.expire(self.session);
     }
     pub fn expire(&mut self, session: u64) {
@@ -384,7 +384,7 @@ impl TestFs {
         assert!(matches!(self.send(0, 0, op.into_wire()), Verdict::Reply(_)));
         assert_eq!(self.effects.ended, [session]);
     }
-    pub fn keep_removed(&mut self, days: u32) {
+    pub(crate) fn keep_removed(&mut self, days: u32) {
         let op = pb::ConfigVolumeOp { name: "vol".into(), trash_days: Some(days), ..Default::default() };
         assert!(matches!(self.send(0, 0, op.into_wire()), Verdict::Reply(_)));
     }
@@ -393,18 +393,18 @@ impl TestFs {
         assert!(matches!(self.send(0, 0, op.into_wire()), Verdict::Reply(_)));
     }
     /// Moves the time of all later entries forward.
-    pub fn pass_hours(&mut self, hours: i64) {
+    pub(crate) fn pass_hours(&mut self, hours: i64) {
         self.later_sec += hours * 3600;
     }
     /// The same while the cluster runs, so that backups age.
-    pub fn run_hours(&mut self, hours: i64) {
+    pub(crate) fn run_hours(&mut self, hours: i64) {
         for _ in 0..hours {
             self.pass_hours(1);
             self.unsessioned(pb::AgeBackupsOp { volume: VOLUME }).expect("has backups");
         }
     }
     /// Sets the work budget of a log entry, and the minimum of each operation.
-    pub fn work_little(&mut self, entry: usize, operation: usize) {
+    pub(crate) fn work_little(&mut self, entry: usize, operation: usize) {
         self.work = (entry, operation);
     }
     /// Sets the feature level, also to a lower one.
@@ -412,14 +412,14 @@ impl TestFs {
         self.store.commit(self.log_index, at_level(level)).expect("commits");
     }
     /// Sets whether the leader's disk is nearly full.
-    pub fn be_tight(&mut self, tight: bool) {
+    pub(crate) fn be_tight(&mut self, tight: bool) {
         self.tight = tight;
     }
     pub fn config(&mut self, capacity_bytes: Option<u64>, inodes_max: Option<u64>) {
         let op = pb::ConfigVolumeOp { name: "vol".into(), capacity_bytes, inodes_max, ..Default::default() };
         assert!(matches!(self.send(0, 0, op.into_wire()), Verdict::Reply(_)));
     }
-    pub fn config_inline(&mut self, inline_max: u32) {
+    pub(crate) fn config_inline(&mut self, inline_max: u32) {
         let op = pb::ConfigVolumeOp { name: "vol".into(), inline_max: Some(inline_max), ..Default::default() };
         assert!(matches!(self.send(0, 0, op.into_wire()), Verdict::Reply(_)));
     }

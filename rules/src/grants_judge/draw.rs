@@ -110,7 +110,7 @@ impl<'a> Draw<'a> {
     }
 
     /// The next operation of a clone that the session has begun.
-    pub fn clone_step(&mut self) -> Option<Op> {
+    pub(crate) fn clone_step(&mut self) -> Option<Op> {
         let jobs = read::clones(&self.world.state, VOLUME).expect("reads");
         let job = jobs.iter().find(|job| job.session == self.scope.id)?;
         Some(match job.count > 0 && job.tasks.is_empty() {
@@ -212,7 +212,7 @@ impl<'a> Draw<'a> {
     }
 
     /// The id of a clone, mostly of the session's own, and the directory for which it was begun.
-    pub fn clone_job(&mut self) -> (u64, u64) {
+    pub(crate) fn clone_job(&mut self) -> (u64, u64) {
         let mut jobs = read::clones(&*self.state, VOLUME).expect("reads");
         let stays_near = self.stays_near();
         jobs.retain(|job| !stays_near || job.session == self.scope.id);

@@ -36,7 +36,7 @@ fn answer(state: &State, query: &pb::Query) -> (Verdict, Vec<(u64, u64)>) {
     (verdict, recalled)
 }
 
-pub fn judge_ask(world: &World, scope: &Scope, ask: &Ask) -> Result<Verdict, String> {
+pub(crate) fn judge_ask(world: &World, scope: &Scope, ask: &Ask) -> Result<Verdict, String> {
     let query = pb::Query {
         session: scope.id,
         key: scope.session.key,
@@ -51,7 +51,7 @@ pub fn judge_ask(world: &World, scope: &Scope, ask: &Ask) -> Result<Verdict, Str
 }
 
 /// For steps that stay inside the grant: as many are done as without any check of steps.
-pub fn judge_honest(world: &World, scope: &Scope, op: &Op) -> Result<(), String> {
+pub(crate) fn judge_honest(world: &World, scope: &Scope, op: &Op) -> Result<(), String> {
     let done = |world: &World| match world.try_op(scope.id, op.clone()).outcomes.remove(0).verdict {
         Verdict::Reply(reply) => Some(pb::AheadReply::decode(reply).expect("decodes").done),
         _ => None,
@@ -60,7 +60,7 @@ pub fn judge_honest(world: &World, scope: &Scope, op: &Op) -> Result<(), String>
 }
 
 /// Applies the operation.
-pub fn judge_op(world: &mut World, scope: &Scope, op: &Op) -> Result<Outcome, String> {
+pub(crate) fn judge_op(world: &mut World, scope: &Scope, op: &Op) -> Result<Outcome, String> {
     let before = world.state.clone();
     let mut twin = World { state: scope.twin(&before, false), index: world.index, guard: world.guard };
     let blind =

@@ -19,7 +19,7 @@ use holdfast_proto::{ROOT_INO, pb, slice_id};
 use std::collections::BTreeSet;
 
 /// Kinds of keys that begin with an inode, and have its content.
-pub const CONTENT: [u8; 5] = [kind::INODE, kind::DENTRY, kind::SLICE, kind::SYMLINK, kind::XATTR];
+pub(crate) const CONTENT: [u8; 5] = [kind::INODE, kind::DENTRY, kind::SLICE, kind::SYMLINK, kind::XATTR];
 
 /// Counts all inodes outside, in a twin.
 const FOREIGN_QUOTA: u64 = 1 << 50;
@@ -55,7 +55,7 @@ pub fn entries(state: &State) -> Vec<Entry> {
     pairs(state, kind::DENTRY).map(entry).collect()
 }
 
-pub fn token_ids(state: &State) -> Vec<String> {
+pub(crate) fn token_ids(state: &State) -> Vec<String> {
     let prefix = keys::token("");
     let stored = state.range(prefix.to_bytes()..prefix.end().to_bytes());
     stored.map(|(key, _)| String::from_utf8_lossy(&key[prefix.len()..]).into_owned()).collect()
@@ -115,7 +115,7 @@ impl Scope {
     }
 
     /// The state with other values for what a token may not learn, not even about its own files.
-    pub fn without_secrets(&self, state: &State) -> State {
+    pub(crate) fn without_secrets(&self, state: &State) -> State {
         let mut twin = state.clone();
         if self.token().is_none() {
             return twin;

@@ -38,7 +38,7 @@ pub struct World {
     pub guard: Guard,
 }
 
-pub fn token_id(number: u64) -> String {
+pub(crate) fn token_id(number: u64) -> String {
     token::id_of(&number.to_le_bytes())
 }
 
@@ -81,7 +81,7 @@ impl World {
     }
 
     /// Fills /a and /b with something of each kind. Returns the session of the administrator who did.
-    pub fn furnish(&mut self) -> u64 {
+    pub(crate) fn furnish(&mut self) -> u64 {
         let admin = self.open("admin/root").expect("opens");
         let source = Some(pb::Source { id: SOURCE, url: "s3://source".into(), ..Default::default() });
         let credentials = Some(pb::Storage { secrets: [("key".into(), "secret".into())].into(), ..Default::default() });
@@ -152,7 +152,7 @@ impl World {
     }
 
     /// Sends a mutation again after the owners in its way have returned their directories.
-    pub fn insist(&mut self, session: u64, op: Op) -> Verdict {
+    pub(crate) fn insist(&mut self, session: u64, op: Op) -> Verdict {
         loop {
             let outcome = self.send(session, op.clone());
             if outcome.effects.owned.is_empty() {
@@ -182,7 +182,7 @@ impl World {
         self.send(0, op.into_wire());
     }
 
-    pub fn do_chores(&mut self) {
+    pub(crate) fn do_chores(&mut self) {
         for _ in 0..4 {
             for op in background::chores(&self.state, self.now().into()).expect("reads") {
                 self.send(0, op);
@@ -246,7 +246,7 @@ impl World {
     }
 
     /// One of 256 unused ids for the next entry.
-    pub fn new_slice_id(&self, session: u64, number: u8) -> u64 {
+    pub(crate) fn new_slice_id(&self, session: u64, number: u8) -> u64 {
         slice_id::new(session, (self.index + 1) << 8 | u64::from(number))
     }
 }

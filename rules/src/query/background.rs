@@ -29,14 +29,6 @@ pub struct SessionState {
     pub access: Access,
 }
 
-/// The question to push to one session: OrphanQuestion{through_index, inos}.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OrphanAsk {
-    pub session: u64,
-    pub through_index: u64,
-    pub inos: Vec<u64>,
-}
-
 /// All live sessions of the cluster, by id.
 ///
 /// # Errors
@@ -49,7 +41,7 @@ pub fn sessions(view: &dyn KvRead) -> Result<Vec<SessionState>, StoreError> {
 ///
 /// # Errors
 /// Storage or stored data is damaged: the node must stop.
-pub fn sessions_of(view: &dyn KvRead, volume: u32) -> Result<Vec<SessionState>, StoreError> {
+pub(crate) fn sessions_of(view: &dyn KvRead, volume: u32) -> Result<Vec<SessionState>, StoreError> {
     let mut found = read::sessions(view)?;
     found.retain(|(_, session)| session.volume == volume);
     with_info(view, found)
@@ -144,26 +136,6 @@ pub fn volumes(view: &dyn KvRead) -> Result<Vec<pb::VolumeSettings>, StoreError>
         Ok(settings)
     };
     ids.into_iter().map(settings).collect()
-}
-
-/// The questions for each session of a volume: the oldest orphans that it has not answered for, at most
-/// BACKGROUND_BATCH_MAX or all of one log index. Sessions without such orphans are left out. Asking twice does no harm,
-/// as an answer only raises the watermark.
-///
-/// # Errors
-/// Storage or stored data is damaged: the node must stop.
-pub fn orphans_to_ask(view: &dyn KvRead, volume: u32) -> Result<Vec<OrphanAsk>, StoreError> {
-    let mut asks = Vec::new();
-    for (session, record) in read::sessions(view)? {
-        if record.volume != volume {
-            continue;
-        }
-        let found = orphans_after(view, volume, record.watermark)?;
-        if let Some(&(through_index, _)) = found.last() {
-            asks.push(OrphanAsk { session, through_index, inos: found.into_iter().map(|(_, ino)| ino).collect() });
-        }
-    }
-    Ok(asks)
 }
 
 /// The oldest orphans after a log index, each with the index at which it lost its name: at most BACKGROUND_BATCH_MAX,
@@ -328,12 +300,18 @@ mod tests {
         let mut fs = TestFs::new();
         let ino = fs.create("f", 0o600).expect("creates").ino;
         fs.unlink("f").expect("removes");
-        let ask = OrphanAsk { session: fs.session(), through_index: fs.log_index(), inos: vec![ino] };
-        let asks = |fs: &TestFs| fs.store().view(|view| orphans_to_ask(view, VOLUME)).expect("reads");
+        let orphaned_at = fs.log_index();
+        let unanswered = |fs: &TestFs| {
+            let found = fs.store().view(|view| {
+                let watermark = read::session(view, fs.session())?.expect("lives").watermark;
+                orphans_after(view, VOLUME, watermark)
+            });
+            found.expect("reads")
+        };
         let free = |fs: &TestFs| fs.store().view(|view| reclaimable(view, VOLUME, 9)).expect("reads");
-        assert_eq!((asks(&fs), free(&fs)), (vec![ask.clone()], vec![]));
-        fs.hold(ask.through_index, &[ino]);
-        assert_eq!((asks(&fs), free(&fs)), (vec![], vec![]));
+        assert_eq!((unanswered(&fs), free(&fs)), (vec![(orphaned_at, ino)], vec![]));
+        fs.hold(orphaned_at, &[ino]);
+        assert_eq!((unanswered(&fs), free(&fs)), (vec![], vec![]));
         fs.release(&[ino]);
         assert_eq!(free(&fs), [ino]);
         fs.reclaim(&[ino]);

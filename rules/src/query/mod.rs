@@ -55,10 +55,7 @@ pub mod upkeep;
 pub mod verify;
 mod volume;
 
-pub use background::{
-    OrphanAsk, SessionState, foreign_sessions, orphans_to_ask, pending_work, reclaimable, sessions, sessions_of,
-    volumes,
-};
+pub use background::{SessionState, foreign_sessions, pending_work, reclaimable, sessions, volumes};
 
 /// Decrypts the credentials of an object store, which the state has only encrypted.
 pub type Unseal<'a> = &'a dyn Fn(&mut pb::Storage);

@@ -71,7 +71,7 @@ pub fn answer(view: &View<'_>, identity: &str, query: &pb::VolumeQuery) -> Rulin
 }
 
 /// Only the named settings, so that a new one does not reach tokens unnoticed.
-pub fn for_token(view: &View<'_>, token: pb::Token, query: &pb::VolumeQuery) -> Ruling<pb::VolumeStatusReply> {
+pub(crate) fn for_token(view: &View<'_>, token: pb::Token, query: &pb::VolumeQuery) -> Ruling<pb::VolumeStatusReply> {
     if read::volume_named(view.kv, &query.name)? != Some(token.volume) {
         return Err(FsErrno::Access.into());
     }

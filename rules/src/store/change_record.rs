@@ -47,7 +47,7 @@ pub fn log(view: &dyn KvRead, volume: u32) -> Result<Option<pb::ChangeLog>, Stor
 }
 
 /// Visits the records that end at `number` or later, each with its end and its stored bytes.
-pub fn each_from(
+pub(crate) fn each_from(
     view: &dyn KvRead,
     volume: u32,
     number: u64,

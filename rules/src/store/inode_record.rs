@@ -87,7 +87,7 @@ impl Inode {
     }
 
     /// Bytes that count in the volume's usage while the inode has a name.
-    pub fn charge_bytes(&self) -> u64 {
+    pub(crate) fn charge_bytes(&self) -> u64 {
         if self.is_regular() { self.size } else { 0 }
     }
 
@@ -281,7 +281,7 @@ impl SlicePiece {
     }
 
     /// Bytes that it has with it: inline data, or the name of its object.
-    pub fn carried_bytes(&self) -> usize {
+    pub(crate) fn carried_bytes(&self) -> usize {
         self.data.len() + self.origin.as_ref().map_or(0, |origin| origin.text_bytes())
     }
 
@@ -352,14 +352,14 @@ impl SlicePiece {
     }
 
     /// Whether `next` follows directly, both in the slice and in the chunk.
-    pub fn goes_on_as(&self, next: &SlicePiece) -> bool {
+    pub(crate) fn goes_on_as(&self, next: &SlicePiece) -> bool {
         (self.slice_id, self.slice_len) == (next.slice_id, next.slice_len)
             && self.chunk_end() == u64::from(next.chunk_offset)
             && u64::from(self.slice_offset) + u64::from(self.len) == u64::from(next.slice_offset)
     }
 
     /// First byte of the chunk after the piece. u64, so that damaged records cannot overflow it.
-    pub fn chunk_end(&self) -> u64 {
+    pub(crate) fn chunk_end(&self) -> u64 {
         u64::from(self.chunk_offset) + u64::from(self.len)
     }
 }

@@ -104,7 +104,7 @@ pub fn volume_names() -> Key {
     Key::new(CLUSTER, kind::VOLUME_NAME)
 }
 /// A volume that is being restored or removed.
-pub fn part_volume(name: &str) -> Key {
+pub(crate) fn part_volume(name: &str) -> Key {
     Key::new(CLUSTER, kind::PART_VOLUME).with(name.as_bytes())
 }
 pub fn session(session: u64) -> Key {
@@ -114,10 +114,10 @@ pub fn session(session: u64) -> Key {
 pub fn sessions() -> Key {
     Key::new(CLUSTER, kind::SESSION)
 }
-pub fn session_info(session: u64) -> Key {
+pub(crate) fn session_info(session: u64) -> Key {
     Key::new(CLUSTER, kind::SESSION_INFO).with_u64(session)
 }
-pub fn session_uuid(uuid: &[u8]) -> Key {
+pub(crate) fn session_uuid(uuid: &[u8]) -> Key {
     Key::new(CLUSTER, kind::SESSION_UUID).with(uuid)
 }
 pub fn slot(session: u64, slot: u32) -> Key {
@@ -149,7 +149,7 @@ pub fn level() -> Key {
 pub fn owner(session: u64) -> Key {
     all_owners().with_u64(session)
 }
-pub fn all_owners() -> Key {
+pub(crate) fn all_owners() -> Key {
     Key::new(CLUSTER, kind::OWNER)
 }
 /// How many sessions may own directories. Absent: none.
@@ -251,7 +251,7 @@ pub fn dentries(volume: u32, parent: u64) -> Key {
 pub fn dentries_from(volume: u32, parent: u64, hash: u64) -> Key {
     dentries(volume, parent).with_u64(hash)
 }
-pub fn all_dentries(volume: u32) -> Key {
+pub(crate) fn all_dentries(volume: u32) -> Key {
     Key::new(volume, kind::DENTRY)
 }
 pub fn slice(volume: u32, ino: u64, chunk: u32, order: u64) -> Key {
@@ -269,18 +269,18 @@ pub fn chunk_slices(volume: u32, ino: u64, chunk: u32) -> Key {
 pub fn slices(volume: u32, ino: u64) -> Key {
     Key::new(volume, kind::SLICE).with_u64(ino)
 }
-pub fn all_slices(volume: u32) -> Key {
+pub(crate) fn all_slices(volume: u32) -> Key {
     Key::new(volume, kind::SLICE)
 }
 /// The INLINE key of a piece, whose SLICE key is given.
-pub fn inline_of(slice: &Key) -> Key {
+pub(crate) fn inline_of(slice: &Key) -> Key {
     Key::from_stored(&slice[..HEAD_BYTES - 1]).with(&[kind::INLINE]).with(&slice[HEAD_BYTES..])
 }
 pub fn inline(volume: u32, ino: u64, chunk: u32, order: u64) -> Key {
     inline_of(&slice(volume, ino, chunk, order))
 }
 /// All inline pieces, by file.
-pub fn all_inline(volume: u32) -> Key {
+pub(crate) fn all_inline(volume: u32) -> Key {
     Key::new(volume, kind::INLINE)
 }
 pub fn quota(volume: u32, ino: u64) -> Key {
@@ -294,7 +294,7 @@ pub fn clones(volume: u32) -> Key {
     Key::new(volume, kind::CLONES)
 }
 
-pub fn clone_note(volume: u32, job: &Job, note: Note<'_>) -> Key {
+pub(crate) fn clone_note(volume: u32, job: &Job, note: Note<'_>) -> Key {
     match note {
         Note::Earlier(key) => clone_notes(volume, job).with(&[0]).with(key),
         Note::Task(number) => clone_notes(volume, job).with(&[1]).with_u64(number),
@@ -302,11 +302,11 @@ pub fn clone_note(volume: u32, job: &Job, note: Note<'_>) -> Key {
     }
 }
 
-pub fn clone_notes(volume: u32, job: &Job) -> Key {
+pub(crate) fn clone_notes(volume: u32, job: &Job) -> Key {
     all_clone_notes(volume).with_u64(job.id).with_u64(job.since)
 }
 
-pub fn all_clone_notes(volume: u32) -> Key {
+pub(crate) fn all_clone_notes(volume: u32) -> Key {
     Key::new(volume, kind::CLONE_NOTE)
 }
 
@@ -315,27 +315,27 @@ pub fn numbered(volume: u32, kind: u8, number: u64) -> Key {
     Key::new(volume, kind).with_u64(number)
 }
 
-pub fn overhang(volume: u32, ino: u64) -> Key {
+pub(crate) fn overhang(volume: u32, ino: u64) -> Key {
     overhangs(volume).with_u64(ino)
 }
 /// All files with data beyond their size.
-pub fn overhangs(volume: u32) -> Key {
+pub(crate) fn overhangs(volume: u32) -> Key {
     Key::new(volume, kind::OVERHANG)
 }
 pub fn home(volume: u32, ino: u64, dir: u64) -> Key {
     homes(volume, ino).with_u64(dir)
 }
 /// The directories in which a file has names. Empty if they are all in one.
-pub fn homes(volume: u32, ino: u64) -> Key {
+pub(crate) fn homes(volume: u32, ino: u64) -> Key {
     all_homes(volume).with_u64(ino)
 }
-pub fn all_homes(volume: u32) -> Key {
+pub(crate) fn all_homes(volume: u32) -> Key {
     Key::new(volume, kind::HOME)
 }
 pub fn symlink(volume: u32, ino: u64) -> Key {
     Key::new(volume, kind::SYMLINK).with_u64(ino)
 }
-pub fn symlinks(volume: u32) -> Key {
+pub(crate) fn symlinks(volume: u32) -> Key {
     Key::new(volume, kind::SYMLINK)
 }
 pub fn orphan(volume: u32, log_index: u64, ino: u64) -> Key {
@@ -346,7 +346,7 @@ pub fn orphans(volume: u32) -> Key {
     Key::new(volume, kind::ORPHAN)
 }
 /// Start of the orphans of this log index.
-pub fn orphans_from(volume: u32, log_index: u64) -> Key {
+pub(crate) fn orphans_from(volume: u32, log_index: u64) -> Key {
     orphans(volume).with_u64(log_index)
 }
 pub fn hold(volume: u32, ino: u64, session: u64) -> Key {
@@ -356,23 +356,23 @@ pub fn hold(volume: u32, ino: u64, session: u64) -> Key {
 pub fn holds(volume: u32, ino: u64) -> Key {
     Key::new(volume, kind::HOLD).with_u64(ino)
 }
-pub fn all_holds(volume: u32) -> Key {
+pub(crate) fn all_holds(volume: u32) -> Key {
     Key::new(volume, kind::HOLD)
 }
-pub fn session_hold(volume: u32, session: u64, ino: u64) -> Key {
+pub(crate) fn session_hold(volume: u32, session: u64, ino: u64) -> Key {
     session_holds(volume, session).with_u64(ino)
 }
 /// All holds of one session.
-pub fn session_holds(volume: u32, session: u64) -> Key {
+pub(crate) fn session_holds(volume: u32, session: u64) -> Key {
     Key::new(volume, kind::SESSION_HOLD).with_u64(session)
 }
-pub fn all_session_holds(volume: u32) -> Key {
+pub(crate) fn all_session_holds(volume: u32) -> Key {
     Key::new(volume, kind::SESSION_HOLD)
 }
 pub fn deleted(volume: u32, slice_id: u64) -> Key {
     Key::new(volume, kind::DELETED).with_u64(slice_id)
 }
-pub fn all_deleted(volume: u32) -> Key {
+pub(crate) fn all_deleted(volume: u32) -> Key {
     Key::new(volume, kind::DELETED)
 }
 pub fn slice_refs(volume: u32, slice_id: u64) -> Key {
@@ -386,16 +386,16 @@ pub fn totals(volume: u32, parent: u64, ino: u64) -> Key {
     subdirectories(volume, parent).with_u64(ino)
 }
 /// The totals of the directories in `parent`.
-pub fn subdirectories(volume: u32, parent: u64) -> Key {
+pub(crate) fn subdirectories(volume: u32, parent: u64) -> Key {
     all_totals(volume).with_u64(parent)
 }
-pub fn all_totals(volume: u32) -> Key {
+pub(crate) fn all_totals(volume: u32) -> Key {
     Key::new(volume, kind::TOTALS)
 }
 pub fn holes(volume: u32, ino: u64) -> Key {
     all_holes(volume).with_u64(ino)
 }
-pub fn all_holes(volume: u32) -> Key {
+pub(crate) fn all_holes(volume: u32) -> Key {
     Key::new(volume, kind::HOLES)
 }
 pub fn counted(volume: u32) -> Key {
@@ -457,7 +457,7 @@ pub fn xattr(volume: u32, ino: u64, name: &[u8]) -> Key {
 pub fn xattrs(volume: u32, ino: u64) -> Key {
     Key::new(volume, kind::XATTR).with_u64(ino)
 }
-pub fn all_xattrs(volume: u32) -> Key {
+pub(crate) fn all_xattrs(volume: u32) -> Key {
     Key::new(volume, kind::XATTR)
 }
 
@@ -465,31 +465,31 @@ pub fn lock(volume: u32, ino: u64) -> Key {
     all_locks(volume).with_u64(ino)
 }
 /// All files' locks.
-pub fn all_locks(volume: u32) -> Key {
+pub(crate) fn all_locks(volume: u32) -> Key {
     Key::new(volume, kind::LOCK)
 }
-pub fn lock_count(volume: u32, session: u64) -> Key {
+pub(crate) fn lock_count(volume: u32, session: u64) -> Key {
     session_locks(volume, session).with(&[LOCK_COUNT])
 }
 /// All of a session's keys about locks.
-pub fn session_locks(volume: u32, session: u64) -> Key {
+pub(crate) fn session_locks(volume: u32, session: u64) -> Key {
     all_session_locks(volume).with_u64(session)
 }
-pub fn all_session_locks(volume: u32) -> Key {
+pub(crate) fn all_session_locks(volume: u32) -> Key {
     Key::new(volume, kind::SESSION_LOCK)
 }
 pub fn locked_file(volume: u32, session: u64, ino: u64) -> Key {
     locked_files(volume, session).with_u64(ino)
 }
 /// All files in which a session holds locks or waits for one.
-pub fn locked_files(volume: u32, session: u64) -> Key {
+pub(crate) fn locked_files(volume: u32, session: u64) -> Key {
     session_locks(volume, session).with(&[LOCKED_FILE])
 }
-pub fn lock_waiter(volume: u32, session: u64, owner: u64, ino: u64) -> Key {
+pub(crate) fn lock_waiter(volume: u32, session: u64, owner: u64, ino: u64) -> Key {
     lock_waiters(volume, session, owner).with_u64(ino)
 }
 /// All files in which an owner waits for a range.
-pub fn lock_waiters(volume: u32, session: u64, owner: u64) -> Key {
+pub(crate) fn lock_waiters(volume: u32, session: u64, owner: u64) -> Key {
     session_locks(volume, session).with(&[LOCK_WAITER]).with_u64(owner)
 }
 
@@ -523,7 +523,7 @@ pub fn parse_number(key: &[u8]) -> Result<u64, StoreError> {
 }
 
 /// The number with which a key ends that starts with `prefix`.
-pub fn parse_last_number(key: &[u8], prefix: &Key) -> Result<u64, StoreError> {
+pub(crate) fn parse_last_number(key: &[u8], prefix: &Key) -> Result<u64, StoreError> {
     Fields { key, at: prefix.len() }.u64()
 }
 
@@ -560,7 +560,7 @@ pub fn parse_slice(key: &[u8]) -> Result<PieceKey, StoreError> {
 }
 
 /// Inode and name of an XATTR key.
-pub fn parse_xattr(key: &[u8]) -> Result<(u64, &[u8]), StoreError> {
+pub(crate) fn parse_xattr(key: &[u8]) -> Result<(u64, &[u8]), StoreError> {
     let mut fields = Fields::of(key);
     Ok((fields.u64()?, fields.rest()))
 }
@@ -579,27 +579,27 @@ pub(crate) fn parse_named(key: &[u8]) -> Result<(u64, &[u8]), StoreError> {
 }
 
 /// Log index and inode of an ORPHAN key.
-pub fn parse_orphan(key: &[u8]) -> Result<(u64, u64), StoreError> {
+pub(crate) fn parse_orphan(key: &[u8]) -> Result<(u64, u64), StoreError> {
     Fields::of(key).pair()
 }
 
 /// Inode and session of a HOLD key.
-pub fn parse_hold(key: &[u8]) -> Result<(u64, u64), StoreError> {
+pub(crate) fn parse_hold(key: &[u8]) -> Result<(u64, u64), StoreError> {
     Fields::of(key).pair()
 }
 
 /// Session and inode of a SESSION_HOLD key.
-pub fn parse_session_hold(key: &[u8]) -> Result<(u64, u64), StoreError> {
+pub(crate) fn parse_session_hold(key: &[u8]) -> Result<(u64, u64), StoreError> {
     Fields::of(key).pair()
 }
 
 /// Inode and directory of a HOME key.
-pub fn parse_home(key: &[u8]) -> Result<(u64, u64), StoreError> {
+pub(crate) fn parse_home(key: &[u8]) -> Result<(u64, u64), StoreError> {
     Fields::of(key).pair()
 }
 
 /// Parent and inode of a TOTALS key.
-pub fn parse_totals(key: &[u8]) -> Result<(u64, u64), StoreError> {
+pub(crate) fn parse_totals(key: &[u8]) -> Result<(u64, u64), StoreError> {
     Fields::of(key).pair()
 }
 

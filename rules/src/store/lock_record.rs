@@ -68,12 +68,12 @@ impl FileLocks {
     }
 
     /// The delegation, if another session has it.
-    pub fn delegated_from(&self, session: u64) -> Option<Delegation> {
+    pub(crate) fn delegated_from(&self, session: u64) -> Option<Delegation> {
         self.delegation.filter(|delegation| delegation.session != session)
     }
 
     /// Removes all that a session has here.
-    pub fn drop_session(&mut self, session: u64) {
+    pub(crate) fn drop_session(&mut self, session: u64) {
         self.flocks.drop_owners(|owner| owner.session == session);
         self.ranges.drop_owners(|owner| owner.session == session);
         self.waits.retain(|wait| wait.wanted.owner.session != session);

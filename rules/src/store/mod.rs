@@ -32,7 +32,7 @@ pub mod replica_record;
 pub mod revocation_record;
 pub mod slot_record;
 pub mod source_record;
-pub mod token_record;
+pub(crate) mod token_record;
 pub mod totals_record;
 pub mod txn;
 pub mod upkeep_record;

@@ -45,12 +45,12 @@ impl Owner {
         id >> 32
     }
 
-    pub fn has_ino(&self) -> bool {
+    pub(crate) fn has_ino(&self) -> bool {
         self.inos.iter().any(|range| !range.is_empty())
     }
 
     /// The number for the next inode. 0 if there is none left.
-    pub fn take_ino(&mut self) -> u64 {
+    pub(crate) fn take_ino(&mut self) -> u64 {
         let Some(now) = self.inos.iter_mut().find(|range| !range.is_empty()) else { return 0 };
         now.first += 1;
         now.first - 1

@@ -23,7 +23,7 @@ pub struct Quota {
 }
 
 impl Quota {
-    pub fn has_reached(&self, ino: u64) -> bool {
+    pub(crate) fn has_reached(&self, ino: u64) -> bool {
         self.uncounted == 0 || ino < self.uncounted
     }
 

@@ -39,7 +39,7 @@ pub fn volume_named(view: &dyn KvRead, name: &str) -> Result<Option<u32>, StoreE
     Ok(record::<VolumeRef>(view, &keys::volume_name(name))?.map(|found| found.0))
 }
 
-pub fn part_volume(view: &dyn KvRead, name: &str) -> Result<Option<PartVolume>, StoreError> {
+pub(crate) fn part_volume(view: &dyn KvRead, name: &str) -> Result<Option<PartVolume>, StoreError> {
     record(view, &keys::part_volume(name))
 }
 
@@ -65,7 +65,7 @@ pub fn session_details(view: &dyn KvRead, session: u64) -> Result<Option<Session
     record(view, &keys::session_info(session))
 }
 
-pub fn session_of_uuid(view: &dyn KvRead, uuid: &[u8]) -> Result<Option<u64>, StoreError> {
+pub(crate) fn session_of_uuid(view: &dyn KvRead, uuid: &[u8]) -> Result<Option<u64>, StoreError> {
     Ok(record::<SessionRef>(view, &keys::session_uuid(uuid))?.map(|found| found.0))
 }
 
@@ -75,7 +75,7 @@ pub fn owner(view: &dyn KvRead, session: u64) -> Result<Option<Owner>, StoreErro
 }
 
 /// How many sessions may own directories.
-pub fn owners_count(view: &dyn KvRead) -> Result<u32, StoreError> {
+pub(crate) fn owners_count(view: &dyn KvRead) -> Result<u32, StoreError> {
     Ok(record::<Owners>(view, &keys::owners())?.unwrap_or_default().0)
 }
 
@@ -107,13 +107,13 @@ pub fn inode(view: &dyn KvRead, volume: u32, ino: u64) -> Result<Option<Inode>, 
 }
 
 /// The number of names in a HOME key.
-pub fn home_names(view: &dyn KvRead, key: &Key) -> Result<u32, StoreError> {
+pub(crate) fn home_names(view: &dyn KvRead, key: &Key) -> Result<u32, StoreError> {
     Ok(record::<HomeNames>(view, key)?.unwrap_or_default().0)
 }
 
 /// The first `max` directories in which a file has names, with the number of names in each. Empty if all names are in
 /// one directory.
-pub fn homes(view: &dyn KvRead, volume: u32, ino: u64, max: usize) -> Result<Vec<(u64, u32)>, StoreError> {
+pub(crate) fn homes(view: &dyn KvRead, volume: u32, ino: u64, max: usize) -> Result<Vec<(u64, u32)>, StoreError> {
     let prefix = keys::homes(volume, ino);
     let mut found = Vec::new();
     scan(view, &prefix, &prefix.end(), |key, value| {
@@ -177,12 +177,12 @@ pub(crate) fn lapsed(view: &dyn KvRead, volume: u32, ino: u64) -> Result<Option<
 }
 
 /// How many ranges a session holds or waits for.
-pub fn lock_count(view: &dyn KvRead, volume: u32, session: u64) -> Result<u64, StoreError> {
+pub(crate) fn lock_count(view: &dyn KvRead, volume: u32, session: u64) -> Result<u64, StoreError> {
     Ok(record::<LockCount>(view, &keys::lock_count(volume, session))?.unwrap_or_default().0)
 }
 
 /// The last numbers of all keys with this prefix.
-pub fn last_numbers(view: &dyn KvRead, prefix: &Key) -> Result<Vec<u64>, StoreError> {
+pub(crate) fn last_numbers(view: &dyn KvRead, prefix: &Key) -> Result<Vec<u64>, StoreError> {
     let mut found = Vec::new();
     scan(view, prefix, &prefix.end(), |key, _| {
         found.push(keys::parse_last_number(key, prefix)?);

@@ -26,7 +26,7 @@ pub struct Sums {
 }
 
 impl Sums {
-    pub fn to_array(self) -> [u64; 5] {
+    pub(crate) fn to_array(self) -> [u64; 5] {
         [self.files, self.subdirs, self.bytes, self.blocks, self.unsure]
     }
 

@@ -83,7 +83,7 @@ impl<'a> Txn<'a> {
     }
 
     /// The first key from `start` on that was written.
-    pub fn first_changed(&self, start: &[u8]) -> Option<&Bytes> {
+    pub(crate) fn first_changed(&self, start: &[u8]) -> Option<&Bytes> {
         self.changes.range::<[u8], _>((Bound::Included(start), Bound::Unbounded)).next().map(|(key, _)| key)
     }
 
@@ -123,7 +123,7 @@ impl<'a> Txn<'a> {
     }
 
     /// Takes back everything that was written since `begin`.
-    pub fn rollback(&mut self) {
+    pub(crate) fn rollback(&mut self) {
         let Some(Undo { earlier, writes_count, pending_count }) = self.undo.take() else { return };
         if let Some(pending) = &mut self.pending {
             pending.changes.truncate(pending_count);

@@ -6,7 +6,7 @@ use crate::volume::objects::listing::bucket_of;
 use crate::volume::objects::pages;
 use crate::volume::owner;
 use crate::volume::refusals::exists;
-pub use crate::volume::refusals::refuse_existing;
+pub(crate) use crate::volume::refusals::refuse_existing;
 use crate::volume::storage::credentials::usual_region;
 use crate::volume::storage::{BucketOptions, HarmfulRules, PROOF_DEADLINE_MS, compressed, place, try_store};
 use bytes::Bytes;

@@ -15,7 +15,7 @@ const PAGE_SLICES: u32 = 4096;
 const FILES_MAX: usize = 100_000;
 
 /// Whether a file with these paths is only in the trash. An import puts each file there whose object has changed.
-pub fn is_trashed<T: AsRef<[u8]>>(settings: &pb::VolumeSettings, paths: &[T]) -> bool {
+pub(crate) fn is_trashed<T: AsRef<[u8]>>(settings: &pb::VolumeSettings, paths: &[T]) -> bool {
     settings.trash_days > 0 && !paths.is_empty() && paths.iter().all(|path| path.as_ref().starts_with(b"/.trash/"))
 }
 
@@ -73,7 +73,11 @@ pub struct Dependence {
 }
 
 /// The volume must exist for this look, and so must it for each remedy.
-pub async fn of_new_volume(config: MetaConfig, there: &pb::VolumeStatusReply, operator: &dyn Operator) -> Dependence {
+pub(crate) async fn of_new_volume(
+    config: MetaConfig,
+    there: &pb::VolumeStatusReply,
+    operator: &dyn Operator,
+) -> Dependence {
     let name = there.settings.as_ref().map_or("", |settings| &settings.name);
     let shown = there.sources.iter().filter(|source| source.shown_bytes > 0).map(|source| source.id);
     let (locked, open): (Vec<u64>, Vec<u64>) = shown.partition(|id| there.sources_without_credentials.contains(id));

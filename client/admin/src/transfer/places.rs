@@ -22,13 +22,13 @@ pub struct Taken {
 }
 
 /// Where the objects of a volume are.
-pub fn objects_of(volume: &pb::VolumeSettings) -> Result<Taken, ClientError> {
+pub(crate) fn objects_of(volume: &pb::VolumeSettings) -> Result<Taken, ClientError> {
     let place = Place::of(&volume.storage.clone().unwrap_or_default(), &volume_prefix(volume))?;
     Ok(Taken { what: format!("the objects of the volume \"{}\"", volume.name), place })
 }
 
 /// Compares a storage by its URL with the places of all volumes that this client may know.
-pub async fn overlap(meta: &MetaClient, storage: &pb::Storage, used: Use) -> Result<Option<Taken>, ClientError> {
+pub(crate) async fn overlap(meta: &MetaClient, storage: &pb::Storage, used: Use) -> Result<Option<Taken>, ClientError> {
     let place = Place::of(storage, "")?;
     let pb::ListVolumesReply { volumes, replicas } = meta.query_unbound(pb::ListVolumesQuery {}).await?.reply;
     for volume in volumes {
@@ -63,6 +63,6 @@ pub async fn overlap(meta: &MetaClient, storage: &pb::Storage, used: Use) -> Res
 
 /// A bucket has many URLs. These are the folders in which a place would be, in a storage that begins at it or anywhere
 /// above it. Each is empty or ends with a slash.
-pub fn folders_to(place: &Place) -> impl Iterator<Item = String> {
+pub(crate) fn folders_to(place: &Place) -> impl Iterator<Item = String> {
     (0..=place.names.len()).map(|above| place.names[above..].iter().map(|name| format!("{name}/")).collect())
 }

@@ -43,7 +43,7 @@ impl<'a> Walk<'a> {
     }
 
     /// The entries of this directory come next. `path` ends with a slash.
-    pub fn enter(&mut self, ino: u64, path: Vec<u8>) {
+    pub(crate) fn enter(&mut self, ino: u64, path: Vec<u8>) {
         self.open.push(Directory {
             pages: Pages::new(ino, PAGE_BYTES, self.with_attrs),
             path,

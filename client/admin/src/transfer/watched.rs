@@ -48,7 +48,7 @@ impl Watched {
     }
 
     /// Reads a few bytes of an object that is not empty. A server that ignores ranges gets the first byte wrong.
-    pub async fn sample(&self, origin: &pb::Origin) -> Asked<()> {
+    pub(crate) async fn sample(&self, origin: &pb::Origin) -> Asked<()> {
         let start = u64::from(origin.size > 1);
         let read = self.source.read(origin, start..origin.size.min(start + SAMPLE_BYTES), Priority::Demand);
         Ok(self.ask(read).await?.map(drop))

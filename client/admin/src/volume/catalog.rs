@@ -35,7 +35,7 @@ fn contended() -> ClientError {
 }
 
 /// The backups in the bucket that these settings name, without their key.
-pub fn backups_of(settings: &pb::VolumeSettings) -> Result<Backups, ClientError> {
+pub(crate) fn backups_of(settings: &pb::VolumeSettings) -> Result<Backups, ClientError> {
     Backups::open(&settings.storage.clone().unwrap_or_default(), &settings.name, KeyRing::default())
 }
 
@@ -45,7 +45,7 @@ impl Catalog<'_> {
     }
 
     /// None: this client is no administrator. The cluster refuses its deletions later, and says why.
-    pub async fn fetch(self) -> Result<Option<pb::CatalogReply>, ClientError> {
+    pub(crate) async fn fetch(self) -> Result<Option<pb::CatalogReply>, ClientError> {
         match self.send(pb::CatalogOp::default()).await {
             Err(ClientError::Refused(FsErrno::Access)) => Ok(None),
             known => known.map(Some),
@@ -93,7 +93,7 @@ impl Catalog<'_> {
 
     /// Writes the object of a pin into a bucket, if the catalog has that pin. An `--unpin` may run at any moment, so
     /// the catalog is asked again afterwards. In a replica, the object would stay for ever.
-    pub async fn mirror_pin(self, backups: &Backups, backup: &Backup) -> Result<(), ClientError> {
+    pub(crate) async fn mirror_pin(self, backups: &Backups, backup: &Backup) -> Result<(), ClientError> {
         if !self.has_pin(backup.made).await? {
             return Ok(());
         }
@@ -111,12 +111,12 @@ impl Catalog<'_> {
         Contents { records: expected.merge(&survey), survey }
     }
 
-    pub async fn read_replica(self, backups: &Backups) -> Result<Contents, ClientError> {
+    pub(crate) async fn read_replica(self, backups: &Backups) -> Result<Contents, ClientError> {
         Ok(self.merge(backups.survey().await?, None, None))
     }
 
     /// Changes nothing.
-    pub async fn read_primary(self, backups: &Backups) -> Result<Contents, ClientError> {
+    pub(crate) async fn read_primary(self, backups: &Backups) -> Result<Contents, ClientError> {
         let (survey, known) = self.survey(backups).await?;
         Ok(self.merge(survey, known.as_ref(), None))
     }
@@ -138,7 +138,7 @@ impl Catalog<'_> {
 
     /// Enters the backups and pins of the primary bucket. A backup by a copy of the cluster starts a dispute.
     /// `new`: the backup that this process has just made.
-    pub async fn reconcile(
+    pub(crate) async fn reconcile(
         self,
         backups: &Backups,
         guard: &Guard,
@@ -161,7 +161,7 @@ impl Catalog<'_> {
     }
 
     /// The same for a command that only needs to know whether a copy of the cluster uses the bucket.
-    pub async fn look_for_copies(self, guard: &Guard) -> Result<(), ClientError> {
+    pub(crate) async fn look_for_copies(self, guard: &Guard) -> Result<(), ClientError> {
         if self.fetch().await?.is_none() {
             return Ok(());
         }
@@ -175,7 +175,7 @@ impl Catalog<'_> {
 }
 
 /// Whether a listing has failed because nobody has created the place of the backups.
-pub fn is_absent(error: &ClientError) -> bool {
+pub(crate) fn is_absent(error: &ClientError) -> bool {
     error.store_cause() == Some(Cause::NoDirectory)
 }
 

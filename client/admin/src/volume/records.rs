@@ -27,12 +27,12 @@ impl Record {
     }
 
     /// Whether it has a pin or a hold.
-    pub fn is_held(&self, now: i64) -> bool {
+    pub(crate) fn is_held(&self, now: i64) -> bool {
         self.is_pinned() || self.stored.backup.held_until.is_some_and(|until| until > now)
     }
 
     /// Whether the bucket has lost its manifest.
-    pub fn is_lost(&self) -> bool {
+    pub(crate) fn is_lost(&self) -> bool {
         self.stored.missing_part.as_deref() == Some(MANIFEST)
     }
 
@@ -132,7 +132,7 @@ fn decided_pins(catalog: &pb::Catalog, records: &[Record], survey: &Survey) -> B
 }
 
 /// Whether the cluster can have had the backup's session counter at the backup's log index.
-pub fn has_passed_through(known: &pb::CatalogReply, backup: &Backup) -> bool {
+pub(crate) fn has_passed_through(known: &pb::CatalogReply, backup: &Backup) -> bool {
     let fits = |gap: &pb::SessionGap| {
         if backup.log_index < gap.log_index { backup.next_session <= gap.start } else { backup.next_session >= gap.end }
     };

@@ -6,7 +6,7 @@ use holdfast_proto::{FsErrno, pb};
 
 /// # Errors
 /// There is a volume with this name, or the cluster does not answer.
-pub async fn refuse_existing(meta: &MetaClient, name: &str) -> Result<(), ClientError> {
+pub(crate) async fn refuse_existing(meta: &MetaClient, name: &str) -> Result<(), ClientError> {
     match meta.query_unbound(pb::VolumeQuery { name: name.to_owned(), without_sessions: true }).await {
         Ok(_) => Err(exists(name)),
         Err(ClientError::Refused(FsErrno::NoEnt)) => Ok(()),

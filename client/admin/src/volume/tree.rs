@@ -263,7 +263,7 @@ impl Tree {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn remove_with_quota(&self, ino: u64) -> Result<(), ClientError> {
+    pub(crate) async fn remove_with_quota(&self, ino: u64) -> Result<(), ClientError> {
         let parent = match self.meta.query(&own_creds(), pb::GetattrQuery { ino }).await {
             Err(error) if is(&error, FsErrno::Stale) => return Ok(()),
             found => found?.reply.attr.unwrap_or_default().parent,

@@ -155,7 +155,7 @@ pub fn full_url(storage: &pb::Storage) -> Result<String, ClientError> {
 ///
 /// # Errors
 /// As `Folders::with_objects`.
-pub async fn find_folder(storage: pb::Storage, prefix: &str) -> Result<pb::Storage, ClientError> {
+pub(crate) async fn find_folder(storage: pb::Storage, prefix: &str) -> Result<pb::Storage, ClientError> {
     let Some(folders) = Folders::of(&storage) else { return Ok(storage) };
     let found = match folders.with_objects(prefix).await? {
         // The command will fail, and may name the volumes of this folder.

@@ -11,7 +11,7 @@ use holdfast_rules::apply::lasting;
 use std::collections::HashMap;
 
 /// Of one object, stored and decompressed. A part has 8 MiB, and a node sends at most 64 MiB of changes at once.
-pub const OBJECT_BYTES_MAX: u64 = 96 << 20;
+pub(crate) const OBJECT_BYTES_MAX: u64 = 96 << 20;
 /// The longest key has a name of 255 bytes, and the largest value is an extended attribute or an inline piece.
 pub const KEY_BYTES_MAX: usize = 512;
 const VALUE_BYTES_MAX: usize = 1 << 20;
@@ -29,7 +29,7 @@ pub fn damaged(key: &str, why: impl std::fmt::Display) -> ClientError {
 }
 
 /// Call it before the manifests in a listing are read, because all of them stay in memory.
-pub fn check_manifests(listed: &[(String, u64)]) -> Result<(), ClientError> {
+pub(crate) fn check_manifests(listed: &[(String, u64)]) -> Result<(), ClientError> {
     let manifests = listed.iter().filter(|(key, size)| key.ends_with(MANIFEST) && *size <= MANIFEST_BYTES_MAX);
     let total: u64 = manifests.clone().map(|(_, size)| size).sum();
     match manifests.max_by_key(|(_, size)| size) {

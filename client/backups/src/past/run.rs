@@ -108,7 +108,7 @@ impl<'a> Writer<'a> {
 }
 
 impl Run {
-    pub fn first_key(&self) -> Option<&[u8]> {
+    pub(crate) fn first_key(&self) -> Option<&[u8]> {
         self.blocks.first().map(|block| &*block.first_key)
     }
 

@@ -23,8 +23,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::task::JoinSet;
 
-pub const CLAIMS: &str = "/api/v1/persistentvolumeclaims";
-pub const VOLUMES: &str = "/api/v1/persistentvolumes";
+pub(crate) const CLAIMS: &str = "/api/v1/persistentvolumeclaims";
+pub(crate) const VOLUMES: &str = "/api/v1/persistentvolumes";
 const CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
 /// Jobs at the same time. Deletions and clones may take long, so they get only a part.
 const JOBS_MAX: usize = 32;

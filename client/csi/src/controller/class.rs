@@ -14,7 +14,7 @@ const MODE: u32 = 0o777;
 const PARAMETERS: &str = "volume, directory, mode, uid and gid";
 
 /// Parameters with this prefix have the same meaning for all drivers.
-pub const COMMON: &str = "csi.storage.k8s.io/";
+pub(crate) const COMMON: &str = "csi.storage.k8s.io/";
 /// Those that name the object for which a volume is made. Kubernetes' own provisioner adds them to those of the class,
 /// with --extra-create-metadata. A pattern may use them, as ${pvc.name}.
 const CLAIM: [(&str, &str); 3] =
@@ -43,7 +43,7 @@ pub struct Secret {
 }
 
 /// Adds the names of a claim to the parameters of its class.
-pub fn add_claim(parameters: &mut Parameters, namespace: String, name: String, volume: String) {
+pub(crate) fn add_claim(parameters: &mut Parameters, namespace: String, name: String, volume: String) {
     let names = CLAIM.iter().zip([namespace, name, volume]);
     parameters.extend(names.map(|((_, parameter), name)| (format!("{COMMON}{parameter}"), name)));
 }
@@ -164,7 +164,7 @@ impl Class {
 ///
 /// # Errors
 /// The directory's path is too long or invalid.
-pub fn id_in(volume: &str, directory: &str, name: &str) -> Result<VolumeId, String> {
+pub(crate) fn id_in(volume: &str, directory: &str, name: &str) -> Result<VolumeId, String> {
     let above = if directory.is_empty() { String::new() } else { format!("{directory}/") };
     let room = ID_BYTES_MAX.saturating_sub(volume.len() + 1 + above.len());
     let whole = file_name(name);

@@ -10,7 +10,7 @@ use holdfast_vfs::{Caller, RequestContext};
 use std::time::Duration;
 
 /// The driver's own directory in a Holdfast volume. Only root may enter it, and no claim is in it.
-pub const OWN: &str = ".csi";
+pub(crate) const OWN: &str = ".csi";
 const OWN_MODE: u32 = 0o700;
 /// What the driver notes about a directory. Pods without CAP_SYS_ADMIN can neither read nor change it.
 const NOTE: &[u8] = b"trusted.holdfast.csi";
@@ -40,7 +40,7 @@ async fn change<O: Op>(tree: &Tree, op: O) -> Result<(), ClientError> {
 }
 
 /// Makes a directory below `OWN` if it is missing. `path` begins with `OWN`.
-pub async fn make_own(tree: &Tree, path: &str) -> Result<u64, ClientError> {
+pub(crate) async fn make_own(tree: &Tree, path: &str) -> Result<u64, ClientError> {
     tree.make_dirs(OWN, OWN_MODE).await?;
     Ok(tree.make_dirs(path, OWN_MODE).await?.0)
 }
@@ -92,12 +92,12 @@ pub async fn rename(tree: &Tree, (parent, name): Place<'_>, (new_parent, to): Pl
 }
 
 /// It is no error if the snapshot is gone. EINVAL: this is no snapshot.
-pub async fn remove_snapshot(tree: &Tree, (parent, name): Place<'_>) -> Result<(), ClientError> {
+pub(crate) async fn remove_snapshot(tree: &Tree, (parent, name): Place<'_>) -> Result<(), ClientError> {
     unless(FsErrno::NoEnt, change(tree, pb::RemoveSnapshotOp { parent, name: wire(name) }).await).map(drop)
 }
 
 /// ENOTEMPTY.
-pub async fn remove_empty(tree: &Tree, (parent, name): Place<'_>) -> Result<(), ClientError> {
+pub(crate) async fn remove_empty(tree: &Tree, (parent, name): Place<'_>) -> Result<(), ClientError> {
     change(tree, pb::RmdirOp { parent, name: wire(name) }).await
 }
 
@@ -106,7 +106,7 @@ pub async fn note(tree: &Tree, ino: u64) -> Result<Option<String>, ClientError> 
     Ok(unless(FsErrno::NoData, found)?.map(|found| String::from_utf8_lossy(&found.reply.value).into_owned()))
 }
 
-pub async fn set_note(tree: &Tree, ino: u64, text: &str) -> Result<(), ClientError> {
+pub(crate) async fn set_note(tree: &Tree, ino: u64, text: &str) -> Result<(), ClientError> {
     change(tree, pb::SetXattrOp { ino, name: NOTE.into(), value: wire(text), flags: 0 }).await
 }
 

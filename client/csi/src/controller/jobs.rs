@@ -12,7 +12,7 @@ const PROVISIONER: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 /// Attribute of a volume that is mounted with the certificate of a Secret: which one that is.
-pub const SECRET_ATTRIBUTE: &str = "secret";
+pub(crate) const SECRET_ATTRIBUTE: &str = "secret";
 /// Keeps a PersistentVolume until its files are deleted, also if somebody deletes the object first.
 const FINALIZER: &str = "csi.holdfast.io/files";
 
@@ -40,7 +40,7 @@ impl Job {
     }
 
     /// Whether its time grows with the number of files.
-    pub fn is_long(&self) -> bool {
+    pub(crate) fn is_long(&self) -> bool {
         match self {
             Job::Make(claim) => !claim["spec"]["dataSourceRef"].is_null() || !claim["spec"]["dataSource"].is_null(),
             job => matches!(job, Job::Delete(_)),
@@ -48,21 +48,21 @@ impl Job {
     }
 }
 
-pub fn is_our_claim(claim: &Value) -> bool {
+pub(crate) fn is_our_claim(claim: &Value) -> bool {
     PROVISIONER.iter().any(|name| claim["metadata"]["annotations"][name] == DRIVER)
 }
 
-pub fn is_our_volume(volume: &Value) -> bool {
+pub(crate) fn is_our_volume(volume: &Value) -> bool {
     volume["spec"]["csi"]["driver"] == DRIVER && volume["metadata"]["annotations"][PROVISIONED_BY] == DRIVER
 }
 
 /// Name of the PersistentVolume for a claim.
-pub fn name_of(claim: &Value) -> String {
+pub(crate) fn name_of(claim: &Value) -> String {
     format!("pvc-{}", uid(claim))
 }
 
 /// Bytes that a claim asks for.
-pub fn requested(claim: &Value) -> Option<u64> {
+pub(crate) fn requested(claim: &Value) -> Option<u64> {
     quantity::parse(claim["spec"]["resources"]["requests"]["storage"].as_str()?)
 }
 
@@ -136,14 +136,14 @@ pub fn jobs(claims: &HashMap<String, Value>, volumes: &HashMap<String, Value>) -
 }
 
 /// Those of a claim or a volume, with the modes that write first. The kubelet tells the driver only the first one.
-pub fn access_modes(object: &Value) -> Value {
+pub(crate) fn access_modes(object: &Value) -> Value {
     let mut modes = object["spec"]["accessModes"].as_array().cloned().unwrap_or_default();
     modes.sort_by_key(|mode| *mode == "ReadOnlyMany");
     modes.into()
 }
 
 /// The PersistentVolume for a claim, whose directory is made.
-pub fn volume_for(claim: &Value, class: &Value, secret: Option<Secret>, id: &str, capacity_bytes: u64) -> Value {
+pub(crate) fn volume_for(claim: &Value, class: &Value, secret: Option<Secret>, id: &str, capacity_bytes: u64) -> Value {
     let metadata = &claim["metadata"];
     let policy = class["reclaimPolicy"].as_str().unwrap_or("Delete");
     let mut csi = json!({"driver": DRIVER, "volumeHandle": id});
@@ -183,7 +183,7 @@ pub fn capacity(claim: &Value, bytes: u64) -> Value {
 }
 
 /// Takes our finalizer from a volume whose files are gone.
-pub fn without_finalizer(volume: &Value) -> Value {
+pub(crate) fn without_finalizer(volume: &Value) -> Value {
     let all = volume["metadata"]["finalizers"].as_array().into_iter().flatten();
     let others: Vec<&Value> = all.filter(|finalizer| **finalizer != FINALIZER).collect();
     json!({"metadata": {"finalizers": others, "resourceVersion": volume["metadata"]["resourceVersion"]}})

@@ -133,7 +133,7 @@ impl Volumes {
     ///
     /// # Errors
     /// What the specification says for `ListSnapshots`.
-    pub async fn list_snapshots(&self, request: ListSnapshotsRequest) -> Result<ListSnapshotsResponse, Status> {
+    pub(crate) async fn list_snapshots(&self, request: ListSnapshotsRequest) -> Result<ListSnapshotsResponse, Status> {
         let ListSnapshotsRequest { starting_token: after, source_volume_id: source, .. } = &request;
         let most = match usize::try_from(request.max_entries) {
             Ok(0) => usize::MAX,

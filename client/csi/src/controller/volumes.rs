@@ -48,7 +48,7 @@ pub(super) fn status(error: ClientError) -> Status {
 }
 
 /// Any access by many pods on many machines is possible. Block devices are not.
-pub fn check_abilities(wanted: &[VolumeCapability]) -> Result<(), Status> {
+pub(crate) fn check_abilities(wanted: &[VolumeCapability]) -> Result<(), Status> {
     if wanted.is_empty() {
         return Err(Status::invalid_argument("no capability is given"));
     }
@@ -218,7 +218,7 @@ impl Volumes {
     ///
     /// # Errors
     /// There is no such volume.
-    pub async fn expand(&self, id: &str, range: Option<CapacityRange>) -> Result<u64, Status> {
+    pub(crate) async fn expand(&self, id: &str, range: Option<CapacityRange>) -> Result<u64, Status> {
         let (wanted, _) = sizes(range)?;
         let Some((tree, id, ino)) = self.find(id).await? else { return Err(no_volume(id)) };
         check_is_part(&id)?;

@@ -19,7 +19,7 @@ const DRIVER_DEADLINE: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// None: the mount has ended, or cannot be taken over, as before Linux 6.9.
-pub fn spare_of(entry: &Entry) -> Option<Spare> {
+pub(crate) fn spare_of(entry: &Entry) -> Option<Spare> {
     Remote::connect(&entry.mount_point()).ok()?.spare().ok()
 }
 

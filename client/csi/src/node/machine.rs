@@ -84,7 +84,7 @@ impl Machine {
 
     /// # Errors
     /// The directories cannot be made.
-    pub fn make_dirs(&self) -> Result<(), ClientError> {
+    pub(crate) fn make_dirs(&self) -> Result<(), ClientError> {
         for dir in [&self.mounts.0, &self.targets.0] {
             let made = std::fs::create_dir_all(dir);
             made.context(dir.display())?;
@@ -93,7 +93,7 @@ impl Machine {
     }
 
     /// Keeps targets alive, and ends mounts that nobody uses.
-    pub async fn keep_targets(&self, spares: &Spares) {
+    pub(crate) async fn keep_targets(&self, spares: &Spares) {
         loop {
             if let Err(error) = self.look_after(spares).await {
                 tracing::error!(%error, "cannot look after the volumes of pods");

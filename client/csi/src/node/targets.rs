@@ -96,7 +96,7 @@ impl Targets {
     ///
     /// # Errors
     /// The directory or /proc cannot be read.
-    pub fn look_after(&self, mounts: &Mounts) -> io::Result<Vec<Target>> {
+    pub(crate) fn look_after(&self, mounts: &Mounts) -> io::Result<Vec<Target>> {
         let table = table::read().map_err(io::Error::other)?;
         let device = |path: &Path| device_at(&table, path);
         let mut left = Vec::new();
@@ -123,7 +123,7 @@ impl Targets {
 ///
 /// # Errors
 /// ENOENT: the volume has no such directory.
-pub fn give_to(group: u32, target: &Target, mounts: &Mounts) -> io::Result<()> {
+pub(crate) fn give_to(group: u32, target: &Target, mounts: &Mounts) -> io::Result<()> {
     // The root of a volume belongs to all who mount it.
     if target.read_only || target.directory.is_empty() {
         return Ok(());

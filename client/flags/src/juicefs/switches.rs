@@ -7,7 +7,7 @@ use std::ffi::OsString;
 
 /// The arguments as clap takes them: a switch that is on has no value, and one that is off is left out. The last word
 /// about a switch counts.
-pub fn without_values(mut args: Vec<OsString>, program: impl FnOnce() -> Command) -> Vec<OsString> {
+pub(crate) fn without_values(mut args: Vec<OsString>, program: impl FnOnce() -> Command) -> Vec<OsString> {
     // Building the description of all commands takes time.
     if args.iter().all(|arg| valued(arg).is_none()) {
         return args;

@@ -31,7 +31,7 @@ impl Rights {
     }
 
     /// `version`: as in `pb::GroupReply`.
-    pub fn note_revocations(&self, version: u64) {
+    pub(crate) fn note_revocations(&self, version: u64) {
         if self.revocations.swap(version, Ordering::Relaxed) != version {
             self.known.lock().clear();
         }

@@ -87,7 +87,7 @@ impl Shelf {
     }
 
     /// Whether it is the store that makes readers wait, so that they would do no better by themselves.
-    pub fn waits_for_store(&self) -> bool {
+    pub(crate) fn waits_for_store(&self) -> bool {
         let (mut fetching, moves) = (self.fetching.lock(), object::moves());
         if std::mem::replace(&mut fetching.moves, moves) != moves {
             fetching.alive_at = Instant::now();
@@ -116,7 +116,7 @@ impl Shelf {
     }
 
     /// False: the disk has not kept it.
-    pub async fn warm(self: &Arc<Self>, name: BlockName) -> Result<bool, Status> {
+    pub(crate) async fn warm(self: &Arc<Self>, name: BlockName) -> Result<bool, Status> {
         let whole = 0..u64::from(name.len);
         if self.has(name, whole.clone()).await {
             self.disk.note_use(name);

@@ -102,7 +102,7 @@ pub async fn checksum(proxy: &Proxy, holder: &Holder, name: BlockName) -> Result
 }
 
 /// Whether the store refuses a conditional put of an object that exists. It is tried until it has answered once.
-pub async fn takes_writers(proxy: Arc<Proxy>) -> Result<bool, ObjectError> {
+pub(crate) async fn takes_writers(proxy: Arc<Proxy>) -> Result<bool, ObjectError> {
     let try_store = || async {
         let keeps = proxy.bucket.keeps_conditions(proxy.meta.session()).await?;
         if !keeps {

@@ -29,7 +29,7 @@ fn commits_in(mutation: &pb::Mutation) -> Vec<(Option<u32>, &pb::CommitWriteOp)>
 }
 
 /// Whether the bucket has all blocks that a mutation commits, with their checksums.
-pub async fn are_stored(proxy: &Proxy, holder: &Holder, mutation: &pb::Mutation) -> Result<bool, Status> {
+pub(crate) async fn are_stored(proxy: &Proxy, holder: &Holder, mutation: &pb::Mutation) -> Result<bool, Status> {
     let mut named = Vec::new();
     for piece in commits_in(mutation).into_iter().flat_map(|(_, commit)| &commit.slices) {
         if piece.slice_len == 0 {

@@ -7,7 +7,7 @@ use holdfast_proto::pb;
 use prost::Message;
 
 /// A client fills half of a node's limit with requests.
-pub const BYTES_MAX: usize = FRAME_BYTES_MAX / 2 + REQUEST_BYTES_MAX;
+pub(crate) const BYTES_MAX: usize = FRAME_BYTES_MAX / 2 + REQUEST_BYTES_MAX;
 /// Reads of keys, lengths and numbers in one message. The largest request of a mount needs about 660 000.
 const READS_MAX: u32 = 700_000;
 /// prost reads so few bytes without another look at the length of the input.

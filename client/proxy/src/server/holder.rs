@@ -25,7 +25,7 @@ use tonic::Status;
 const CONFIRM_EVERY: Duration = Duration::from_secs(2);
 const CONFIRM_WITHIN: Duration = Duration::from_secs(6);
 /// For so long, the cluster's answer about a session or a file counts.
-pub const ANSWER_LASTS: Duration = Duration::from_secs(5);
+pub(crate) const ANSWER_LASTS: Duration = Duration::from_secs(5);
 /// A session has one for metadata and one for blocks, and more while it looks for another proxy.
 const CONNECTIONS_MAX: usize = 2 * TOKEN_SESSIONS_MAX + 8;
 const STREAMS_MAX: usize = TOKEN_SESSIONS_MAX + 8;
@@ -89,7 +89,7 @@ impl Holders {
     }
 
     /// Asks the cluster, so a token that has just ended gets no new connection.
-    pub async fn admit(&self, id: String) -> Result<Arc<Holder>, Admission> {
+    pub(crate) async fn admit(&self, id: String) -> Result<Arc<Holder>, Admission> {
         let token = look_up(&self.meta, &id).await?;
         let mut connected = self.connected.lock();
         if let Some(known) = connected.get(&id).and_then(Weak::upgrade).filter(|known| !known.cut_off.is_cancelled()) {
@@ -164,7 +164,7 @@ impl Holder {
     }
 
     /// Whether this is a live session of the token.
-    pub async fn has_session(&self, session: u64) -> Result<bool, Status> {
+    pub(crate) async fn has_session(&self, session: u64) -> Result<bool, Status> {
         if self.sessions.lock().get(&session).is_some_and(|known| known.elapsed() < ANSWER_LASTS) {
             return Ok(true);
         }
@@ -177,7 +177,7 @@ impl Holder {
     }
 
     /// Tells the cluster, for `token list`, that an upload was over the token's rate.
-    pub async fn report_refused_upload(&self) {
+    pub(crate) async fn report_refused_upload(&self) {
         {
             let mut budget = self.budget.lock();
             let is_recent = budget.reported.is_some_and(|at| at.elapsed() < REPORT_EVERY);
@@ -193,7 +193,7 @@ impl Holder {
     }
 
     /// Waits until the token's rates allow so many more fields of requests, and new sessions.
-    pub async fn pace(&self, fields: u32, sessions: u32) {
+    pub(crate) async fn pace(&self, fields: u32, sessions: u32) {
         let now = Instant::now();
         let mut wait = self.budget.lock().fields.take(fields, now);
         if sessions > 0 {

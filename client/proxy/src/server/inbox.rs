@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
 /// For the large messages of all streams of one token.
-pub const ROOM_BYTES: usize = 3 * frames::BYTES_MAX;
+pub(crate) const ROOM_BYTES: usize = 3 * frames::BYTES_MAX;
 /// A smaller message needs no room, so that no keep-alive waits for another stream.
 const SMALL_BYTES_MAX: u32 = 64 << 10;
 /// A message gets this time, and a second for each `SMALL_BYTES_MAX`.

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 /// One token may take a part of the memory.
-pub const SHARES: usize = 4;
+pub(crate) const SHARES: usize = 4;
 /// A token that has got nothing for so long takes memory back.
 const PATIENCE: Duration = Duration::from_millis(250);
 /// A loan that has waited for its client for so long may be taken back.
@@ -140,7 +140,7 @@ impl Memory {
     }
 
     /// Ends the transfers whose clients are too slow. Runs until the process ends.
-    pub async fn sweep(self) {
+    pub(crate) async fn sweep(self) {
         loop {
             tokio::time::sleep(SWEEP_EVERY).await;
             self.0.lock().stalled(CLIENT_DEADLINE, Instant::now()).for_each(|(_, end)| end.cancel());
@@ -150,12 +150,12 @@ impl Memory {
 
 impl Loan {
     /// From now on the transfer waits for its client. Cancelling `end` must lead to the drop of this loan.
-    pub fn await_client(&self, end: CancellationToken) {
+    pub(crate) fn await_client(&self, end: CancellationToken) {
         self.set(Some((Instant::now(), end)));
     }
 
     /// The client has done its part.
-    pub fn await_store(&self) {
+    pub(crate) fn await_store(&self) {
         self.set(None);
     }
 

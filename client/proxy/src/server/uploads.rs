@@ -29,7 +29,7 @@ impl Uploads {
     }
 
     /// For a put that has certainly stored nothing.
-    pub fn refund(&mut self, bytes: u64) {
+    pub(crate) fn refund(&mut self, bytes: u64) {
         self.bytes = self.bytes.saturating_sub(bytes);
     }
 

@@ -126,7 +126,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     mount_point::warn_if_on_mount(directory.as_ref());
     let Args { dry_run, json, .. } = args;
     let target = args.place.options().storage_for(Purpose::Export, &Terminal)?;
-    let request = Request {
+    let mut request = Request {
         directory: directory.to_owned(),
         target,
         key: KeyFile::or_variable(args.encrypt_key.as_deref()),

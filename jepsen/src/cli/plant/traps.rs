@@ -37,7 +37,7 @@ const STALE_CACHE: Trap = Trap {
     kinds: &["not-linearizable"],
 };
 
-pub const TRAPS: &[Trap] = &[
+pub(crate) const TRAPS: &[Trap] = &[
     Trap {
         bug: Bug::NoFsync,
         what: "metad acknowledges log entries before they are synced to disk",

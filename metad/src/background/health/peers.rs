@@ -44,7 +44,7 @@ impl Peers {
     }
 
     /// Asks all other members once, and records their answers in the node. Returns those of the voters.
-    pub async fn ask_all(&mut self, own: Option<Sickness>) -> Vec<PeerAnswer> {
+    pub(crate) async fn ask_all(&mut self, own: Option<Sickness>) -> Vec<PeerAnswer> {
         let mut before = std::mem::take(&mut self.links);
         let mut links = BTreeMap::new();
         for (id, addr, _) in self.node.members().into_iter().filter(|(id, ..)| *id != self.node.id) {

@@ -17,7 +17,7 @@ pub struct SyncTime {
 
 impl SyncTime {
     /// Takes the age of the oldest unfinished operation, once a tick. Returns the longest recent one that has ended.
-    pub fn observe(&mut self, age: Duration) -> Duration {
+    pub(crate) fn observe(&mut self, age: Duration) -> Duration {
         if age <= self.age {
             self.samples.push_front(self.age);
             self.samples.truncate(SAMPLES_MAX);

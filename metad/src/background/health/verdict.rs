@@ -42,7 +42,7 @@ impl Findings {
     }
 
     /// `before`: the last result. Threads that have waited for a sick disk need a moment after its recovery.
-    pub fn sickness(&self, before: Option<Sickness>) -> Option<Sickness> {
+    pub(crate) fn sickness(&self, before: Option<Sickness>) -> Option<Sickness> {
         let hung = self.oldest_disk_op.filter(|oldest| oldest.age >= self.wait_max(oldest.direction));
         match hung.map(|oldest| oldest.direction) {
             Some(Direction::Write) => Some(Sickness::DiskWritesHang),

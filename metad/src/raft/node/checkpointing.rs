@@ -33,18 +33,18 @@ impl RaftNode {
         &self.log
     }
 
-    pub fn log_disk_bytes(&self) -> u64 {
+    pub(crate) fn log_disk_bytes(&self) -> u64 {
         self.log.disk_bytes()
     }
 
     /// The newest checkpoint. None: there is none, or the disk cannot be read.
-    pub fn newest_checkpoint(&self) -> Option<Stored> {
+    pub(crate) fn newest_checkpoint(&self) -> Option<Stored> {
         self.store.checkpoints().stored().ok()?.pop()
     }
 
     /// # Errors
     /// The disk cannot be read.
-    pub fn is_checkpoint_due(&self, log_bytes_min: u64) -> Result<bool, StoreError> {
+    pub(crate) fn is_checkpoint_due(&self, log_bytes_min: u64) -> Result<bool, StoreError> {
         Ok(self.look_at_disk(log_bytes_min)?.due() == Some(Due::Checkpoint))
     }
 
@@ -100,7 +100,7 @@ impl RaftNode {
     ///
     /// # Errors
     /// As `checkpoint`.
-    pub async fn join_journals(&self) -> Result<(), MetadError> {
+    pub(crate) async fn join_journals(&self) -> Result<(), MetadError> {
         match self.in_background("join journals", NodeStore::join_journals).await? {
             true => Ok(()),
             false => self.checkpoint().await.map(drop),
@@ -109,7 +109,7 @@ impl RaftNode {
 
     /// # Errors
     /// As `checkpoint`.
-    pub async fn remove_older_checkpoint(&self) -> Result<(), MetadError> {
+    pub(crate) async fn remove_older_checkpoint(&self) -> Result<(), MetadError> {
         let _turn = self.checkpoints.turn.lock().await;
         self.retire_before(u64::MAX).await
     }
@@ -118,7 +118,7 @@ impl RaftNode {
     ///
     /// # Errors
     /// As `checkpoint`.
-    pub async fn cut_log_if_due(&self, log_bytes_min: u64) -> Result<(), MetadError> {
+    pub(crate) async fn cut_log_if_due(&self, log_bytes_min: u64) -> Result<(), MetadError> {
         let disk = self.on_disk(log_bytes_min)?;
         let Some(index) = self.log.last_index_before(disk.log_bytes_kept()) else { return Ok(()) };
         let is_needed = self.member_view().is_some_and(|view| {

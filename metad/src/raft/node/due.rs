@@ -42,7 +42,7 @@ pub enum Due {
 
 impl OnDisk {
     /// The log that a cut leaves.
-    pub fn log_bytes_kept(&self) -> u64 {
+    pub(crate) fn log_bytes_kept(&self) -> u64 {
         self.log_bytes_min * LOG_FACTOR
     }
 

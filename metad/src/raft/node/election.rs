@@ -36,7 +36,7 @@ fn random(range: &Range<Duration>) -> Duration {
 
 impl RaftNode {
     /// Allows this node to become the leader.
-    pub async fn stand_for_election(&self) {
+    pub(crate) async fn stand_for_election(&self) {
         tokio::time::sleep_until(self.voting.from).await;
         self.voting.stands.store(true, Ordering::SeqCst);
         if self.voters() == [self.id] {
@@ -184,7 +184,7 @@ impl RaftNode {
     /// Says how this node would vote, without a promise and without a write. The candidate's term does not matter here:
     /// if it is too low, the answer to the real vote tells the candidate the newer term. If it were refused here, a
     /// node with the longest log might never learn that term.
-    pub fn would_vote(&self, question: &VoteQuestion) -> VoteAnswer {
+    pub(crate) fn would_vote(&self, question: &VoteQuestion) -> VoteAnswer {
         let (vote, last) = (self.own_vote(), self.log.last_log_id());
         let is_free = !self.has_leader() && !self.is_voting();
         let is_ahead = question.last_log_id < last;

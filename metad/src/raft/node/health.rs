@@ -30,7 +30,7 @@ pub(crate) struct Vitals {
 }
 
 impl Vitals {
-    pub fn is_slow(&self) -> bool {
+    pub(crate) fn is_slow(&self) -> bool {
         self.sync_time >= SLOW_AFTER || self.is_rpc_slow()
     }
 
@@ -38,11 +38,11 @@ impl Vitals {
         self.sync_time.as_millis().try_into().unwrap_or(u32::MAX)
     }
 
-    pub fn is_rpc_slow(&self) -> bool {
+    pub(crate) fn is_rpc_slow(&self) -> bool {
         self.rpc_wait >= SLOW_AFTER
     }
 
-    pub fn has_sick_disk(&self) -> bool {
+    pub(crate) fn has_sick_disk(&self) -> bool {
         self.sickness.is_some_and(Sickness::is_of_disk)
     }
 }

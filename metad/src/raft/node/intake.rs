@@ -12,7 +12,7 @@ const VOTER_APPENDS_MAX: usize = 1024;
 /// Few, because the leader concludes from a learner's log that it has caught up.
 const LEARNER_APPENDS_MAX: usize = 4;
 /// Length of openraft's queue. Heartbeats add to it too, when they commit entries.
-pub const APPLY_QUEUE_MAX: u64 = 4 * VOTER_APPENDS_MAX as u64;
+pub(crate) const APPLY_QUEUE_MAX: u64 = 4 * VOTER_APPENDS_MAX as u64;
 
 /// One for all append streams of a node, since a leader opens a new stream when it has waited too long.
 #[derive(Default)]
@@ -23,7 +23,7 @@ pub struct Intake {
 
 impl Intake {
     /// Returns when the node has room for one more append, or Raft has stopped.
-    pub async fn wait_for_room(&self, node: &RaftNode) {
+    pub(crate) async fn wait_for_room(&self, node: &RaftNode) {
         let mut metrics = node.metrics.clone();
         while !self.take_room(node) && metrics.changed().await.is_ok() {}
     }

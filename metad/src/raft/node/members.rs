@@ -37,11 +37,11 @@ impl MemberView {
     }
 
     /// Whether the voters that answer are a quorum of `voters`.
-    pub fn is_quorum(&self, voters: &BTreeSet<u64>) -> bool {
+    pub(crate) fn is_quorum(&self, voters: &BTreeSet<u64>) -> bool {
         Self::is_quorum_of(&self.answering, voters)
     }
 
-    pub fn is_quorum_of(some: &BTreeSet<u64>, voters: &BTreeSet<u64>) -> bool {
+    pub(crate) fn is_quorum_of(some: &BTreeSet<u64>, voters: &BTreeSet<u64>) -> bool {
         voters.intersection(some).count() * 2 > voters.len()
     }
 }
@@ -104,12 +104,12 @@ impl RaftNode {
     }
 
     /// The same by the committed membership only. A change that is not committed yet may still be lost.
-    pub fn surely_votes(&self, id: u64) -> bool {
+    pub(crate) fn surely_votes(&self, id: u64) -> bool {
         self.metrics(|metrics| metrics.committed_membership_config.membership().voter_ids().any(|voter| voter == id))
     }
 
     /// Recorded nodes that do not vote yet.
-    pub fn awaited(&self) -> Vec<u64> {
+    pub(crate) fn awaited(&self) -> Vec<u64> {
         let recorded = self.store().view(read::nodes).unwrap_or_default();
         recorded.into_keys().filter(|id| !self.votes(*id)).collect()
     }
@@ -118,7 +118,7 @@ impl RaftNode {
     ///
     /// # Errors
     /// Raft is stopping.
-    pub async fn found_alone(&self, addr: &str) -> Result<(), MetadError> {
+    pub(crate) async fn found_alone(&self, addr: &str) -> Result<(), MetadError> {
         match self.raft.initialize(BTreeMap::from([(self.id, BasicNode::new(addr))])).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => Err(MetadError::Raft(format!("found the cluster: {error}"))),
@@ -130,7 +130,7 @@ impl RaftNode {
     ///
     /// # Errors
     /// Raft is stopping.
-    pub async fn hear_leader(&self, term: u64, leader: u64) -> Result<(), MetadError> {
+    pub(crate) async fn hear_leader(&self, term: u64, leader: u64) -> Result<(), MetadError> {
         let vote = Vote::new_committed(term, leader);
         let heartbeat = AppendRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
         let answered = self.raft.append_entries(heartbeat).await;
@@ -139,7 +139,7 @@ impl RaftNode {
 
     /// # Errors
     /// Raft refused the change, or no quorum confirmed it in time.
-    pub async fn add_learner(&self, id: u64, addr: &str) -> Result<(), MetadError> {
+    pub(crate) async fn add_learner(&self, id: u64, addr: &str) -> Result<(), MetadError> {
         self.change(ChangeMembers::AddNodes([(id, BasicNode::new(addr))].into()), true).await
     }
 
@@ -147,7 +147,7 @@ impl RaftNode {
     ///
     /// # Errors
     /// As `add_learner`.
-    pub async fn promote(&self, id: u64) -> Result<(), MetadError> {
+    pub(crate) async fn promote(&self, id: u64) -> Result<(), MetadError> {
         self.promote_together(&[id]).await
     }
 
@@ -159,7 +159,7 @@ impl RaftNode {
     ///
     /// # Errors
     /// As `add_learner`.
-    pub async fn drop_member(&self, id: u64) -> Result<(), MetadError> {
+    pub(crate) async fn drop_member(&self, id: u64) -> Result<(), MetadError> {
         let change = match self.votes(id) {
             true => ChangeMembers::RemoveVoters([id].into()),
             false => ChangeMembers::RemoveNodes([id].into()),
@@ -171,7 +171,7 @@ impl RaftNode {
     ///
     /// # Errors
     /// As `add_learner`.
-    pub async fn leave_joint(&self) -> Result<(), MetadError> {
+    pub(crate) async fn leave_joint(&self) -> Result<(), MetadError> {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), false).await
     }
 

@@ -2,15 +2,15 @@
 //! start, elections, changes of members, checkpoints, and answers to peers.
 
 pub mod changes;
-pub mod checkpointing;
+pub(crate) mod checkpointing;
 pub mod due;
 pub mod election;
 pub(crate) mod health;
 mod intake;
 pub mod members;
-pub mod peer_calls;
+pub(crate) mod peer_calls;
 mod readiness;
-pub mod recovery;
+pub(crate) mod recovery;
 pub mod start;
 pub mod timing;
 pub mod transfer;
@@ -170,12 +170,12 @@ impl RaftNode {
     }
 
     /// The feature levels of the other nodes.
-    pub fn peer_levels(&self) -> &PeerLevels {
+    pub(crate) fn peer_levels(&self) -> &PeerLevels {
         &self.network.levels
     }
 
     /// Peers that refuse this node, or that it refuses.
-    pub fn strangers(&self) -> &Strangers {
+    pub(crate) fn strangers(&self) -> &Strangers {
         &self.network.strangers
     }
 
@@ -198,7 +198,7 @@ impl RaftNode {
     }
 
     /// Follows who leads.
-    pub fn watch_leader_changes(&self) -> LeaderChanges {
+    pub(crate) fn watch_leader_changes(&self) -> LeaderChanges {
         LeaderChanges(self.leader.subscribe())
     }
 
@@ -226,7 +226,7 @@ impl RaftNode {
         look(&self.metrics.borrow_watched())
     }
 
-    pub fn may_vote(&self) -> bool {
+    pub(crate) fn may_vote(&self) -> bool {
         Instant::now() >= self.voting.from
     }
 
@@ -239,7 +239,7 @@ impl RaftNode {
     }
 
     /// Advertised address of the leader. Empty if unknown.
-    pub fn leader_addr(&self) -> String {
+    pub(crate) fn leader_addr(&self) -> String {
         self.metrics(|metrics| self.leader_in(metrics).map(|leader| self.addr_in(metrics, leader)).unwrap_or_default())
     }
 
@@ -249,7 +249,7 @@ impl RaftNode {
     }
 
     /// Says who calls a member, and which of its stores is meant.
-    pub fn caller_to(&self, id: u64) -> Caller {
+    pub(crate) fn caller_to(&self, id: u64) -> Caller {
         self.network.caller_to(id)
     }
 
@@ -259,18 +259,18 @@ impl RaftNode {
     }
 
     /// Marks the start of a transfer.
-    pub fn rebuilding(&self) -> Rebuilding {
+    pub(crate) fn rebuilding(&self) -> Rebuilding {
         self.rebuilds.fetch_add(1, Ordering::SeqCst);
         Rebuilding(self.rebuilds.clone())
     }
 
     /// Notes that an admitted peer has sent an append or a heartbeat.
-    pub fn hear_peer(&self) {
+    pub(crate) fn hear_peer(&self) {
         *self.voting.heard.lock() = Some(Instant::now());
     }
 
     /// Whether a leader has sent entries or a heartbeat lately.
-    pub fn hears_leader(&self) -> bool {
+    pub(crate) fn hears_leader(&self) -> bool {
         self.voting.heard.lock().is_some_and(|at| at.elapsed() < READY_SILENCE_MAX)
     }
 
@@ -304,7 +304,7 @@ impl RaftNode {
 
     /// Whether this node certainly leads now and has applied all that earlier leaders acknowledged. Then its own state
     /// can answer linearizable reads: while the tenure holds, no other node acknowledges writes.
-    pub fn tenure_is_sure(&self) -> bool {
+    pub(crate) fn tenure_is_sure(&self) -> bool {
         self.metrics(|metrics| {
             let leads = self.leads(metrics);
             let term = metrics.current_term;
@@ -317,7 +317,7 @@ impl RaftNode {
     }
 
     /// For how long this node is sure to lead. A promise to clients may last as long.
-    pub fn promise_tenure(&self) -> Duration {
+    pub(crate) fn promise_tenure(&self) -> Duration {
         // Locked first, so that a transfer of leadership sees the promise, or the promise sees the transfer.
         let mut promised_until = self.tenure.promised_until.lock();
         if !self.tenure_is_sure() {
@@ -333,7 +333,7 @@ impl RaftNode {
     ///
     /// # Errors
     /// This node does not lead, or no quorum answered in time.
-    pub async fn read_index(&self) -> Result<(), ReadError> {
+    pub(crate) async fn read_index(&self) -> Result<(), ReadError> {
         let round = async {
             let linearizer =
                 self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(|error| match error {
@@ -357,13 +357,13 @@ impl RaftNode {
     ///
     /// # Errors
     /// It has not within that time.
-    pub async fn catch_up(&self, index: u64, within: Duration) -> Result<(), ReadError> {
+    pub(crate) async fn catch_up(&self, index: u64, within: Duration) -> Result<(), ReadError> {
         let applied = self.raft.wait(Some(within)).applied_index_at_least(Some(index), "answer queries").await;
         applied.map(drop).map_err(|_| ReadError::NoQuorum)
     }
 
     /// Whether Raft's core still answers.
-    pub async fn core_answers(&self, within: Duration) -> bool {
+    pub(crate) async fn core_answers(&self, within: Duration) -> bool {
         matches!(tokio::time::timeout(within, self.raft.with_raft_state(|_| ())).await, Ok(Ok(())))
     }
 
@@ -382,7 +382,7 @@ impl RaftNode {
     }
 
     /// Whether this leader has applied all entries of earlier leaders.
-    pub fn has_applied_own_term(&self) -> bool {
+    pub(crate) fn has_applied_own_term(&self) -> bool {
         self.metrics(|metrics| self.has_applied_own(metrics))
     }
 

@@ -149,7 +149,7 @@ impl PeerCalls {
     ///
     /// # Errors
     /// The request is malformed.
-    pub fn pre_vote(&self, request: RaftFrame) -> Result<RaftFrame, Status> {
+    pub(crate) fn pre_vote(&self, request: RaftFrame) -> Result<RaftFrame, Status> {
         let vote = convert::decode_vote_request(request.data).map_err(malformed)?;
         Ok(frame(convert::encode_vote_response(&self.node.would_vote(&vote))))
     }
@@ -158,7 +158,7 @@ impl PeerCalls {
     ///
     /// # Errors
     /// The request is malformed, another snapshot is arriving, or the disk failed.
-    pub async fn offer_snapshot(&self, request: RaftFrame) -> Result<RaftFrame, Status> {
+    pub(crate) async fn offer_snapshot(&self, request: RaftFrame) -> Result<RaftFrame, Status> {
         let (_, meta, body_bytes) = convert::decode_snapshot_head(request.data).map_err(malformed)?;
         let offset = self.inbox()?.offered(&meta, body_bytes).await?;
         Ok(frame(convert::encode_offset(offset)))

@@ -129,7 +129,7 @@ impl RaftNode {
 
     /// Why this node cannot serve now. A leader can serve if a quorum answered it lately, a follower if it heard its
     /// leader lately and has caught up. A leader that is only remembered from before a restart does not count.
-    pub fn unready(&self) -> Option<String> {
+    pub(crate) fn unready(&self) -> Option<String> {
         if let Some(sickness) = self.vitals().sickness {
             return Some(sickness.explanation().to_owned());
         }
@@ -170,7 +170,7 @@ impl RaftNode {
         })
     }
 
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         self.unready().is_none()
     }
 }

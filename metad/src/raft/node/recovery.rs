@@ -107,7 +107,7 @@ impl Remains {
     ///
     /// # Errors
     /// The log cannot be read.
-    pub fn last_change(&self) -> Result<Option<i64>, MetadError> {
+    pub(crate) fn last_change(&self) -> Result<Option<i64>, MetadError> {
         let Some(last) = self.log.last_log_id() else { return Ok(None) };
         let first = last.index.saturating_sub(LOOK_BACK).max(self.log.purged_index() + 1);
         let entries = self.log.entries(first..last.index + 1).map_err(|error| self.failed(error))?;
@@ -123,7 +123,7 @@ impl Remains {
     ///
     /// # Errors
     /// The log cannot be written.
-    pub async fn make_alone(&mut self, id: u64, addr: &str) -> Result<(), MetadError> {
+    pub(crate) async fn make_alone(&mut self, id: u64, addr: &str) -> Result<(), MetadError> {
         self.make_alone_after(&pb::LogEntry::default(), id, addr).await
     }
 

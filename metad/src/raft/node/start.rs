@@ -215,7 +215,7 @@ pub async fn start(options: RaftOptions, store: Arc<NodeStore>) -> Result<Runnin
 ///
 /// # Errors
 /// As `start`.
-pub async fn start_opening(
+pub(crate) async fn start_opening(
     options: RaftOptions,
     open: impl FnOnce() -> Result<Arc<NodeStore>, MetadError>,
 ) -> Result<RunningRaft, MetadError> {
@@ -288,7 +288,7 @@ impl RunningRaft {
 
 impl RaftNode {
     /// Runs until Raft has stopped. A node with `admission_pending` does not stand for election yet.
-    pub async fn take_part(&self, admission_pending: bool) {
+    pub(crate) async fn take_part(&self, admission_pending: bool) {
         let stand = async {
             if !self.blank && !admission_pending {
                 self.stand_for_election().await;

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// Deadline of a pre-vote and of a request to take over, and the length of openraft's own leader lease.
-pub const VOTE_DEADLINE: Duration = Duration::from_millis(2_000);
+pub(crate) const VOTE_DEADLINE: Duration = Duration::from_millis(2_000);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {

@@ -15,11 +15,11 @@ pub(super) struct AnswerTimeout {
 }
 
 impl AnswerTimeout {
-    pub fn current(&self) -> Duration {
+    pub(crate) fn current(&self) -> Duration {
         self.grown.map_or(SHORTEST, |(timeout, _)| timeout)
     }
 
-    pub fn expired(&mut self, now: Instant) {
+    pub(crate) fn expired(&mut self, now: Instant) {
         self.grown = Some((LONGEST.min(2 * self.current()), now));
     }
 

@@ -26,17 +26,17 @@ use tonic::codegen::{Service, http::Uri};
 use tonic::transport::{Channel, Endpoint};
 
 /// First bytes of a connection between nodes. Neither TLS nor HTTP/2 starts with the same byte.
-pub const PREAMBLE: &[u8; 8] = b"HFPEER1\n";
+pub(crate) const PREAMBLE: &[u8; 8] = b"HFPEER1\n";
 /// Largest message between nodes, bytes.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 128 << 20;
-pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
-pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 8 << 20;
+pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
-pub const CLUSTER_HEADER: &str = "holdfast-cluster";
-pub const NODE_HEADER: &str = "holdfast-node";
-pub const STORE_HEADER: &str = "holdfast-store";
-pub const TARGET_HEADER: &str = "holdfast-target-store";
-pub const LEVELS_HEADER: &str = "holdfast-levels";
+pub(crate) const CLUSTER_HEADER: &str = "holdfast-cluster";
+pub(crate) const NODE_HEADER: &str = "holdfast-node";
+pub(crate) const STORE_HEADER: &str = "holdfast-store";
+pub(crate) const TARGET_HEADER: &str = "holdfast-target-store";
+pub(crate) const LEVELS_HEADER: &str = "holdfast-levels";
 pub(crate) const SICKNESS_HEADER: &str = "holdfast-sickness";
 
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);

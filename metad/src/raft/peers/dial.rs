@@ -52,7 +52,7 @@ impl Dial {
     ///
     /// # Errors
     /// As `connect`.
-    pub fn connect_as_client(&self, addr: &str) -> Result<MetaClient<PeerChannel>, tonic::transport::Error> {
+    pub(crate) fn connect_as_client(&self, addr: &str) -> Result<MetaClient<PeerChannel>, tonic::transport::Error> {
         let channel = match &self.carrier {
             Some(carrier) => PeerChannel::Carried { carrier: carrier.clone(), addr: addr.into() },
             None => PeerChannel::Tcp(connect_lazy(addr, self.certificates.clone(), false)?),
@@ -66,7 +66,7 @@ impl Dial {
     ///
     /// # Errors
     /// Says why the name has no address.
-    pub async fn resolve(&self, addr: &str) -> Result<(), String> {
+    pub(crate) async fn resolve(&self, addr: &str) -> Result<(), String> {
         if self.carrier.is_some() {
             return Ok(());
         }

@@ -17,7 +17,7 @@ use tokio::sync::{mpsc as inbox, oneshot};
 use tonic::Status;
 
 /// Marks a call of `Append` that carries only heartbeats. An older peer ignores it, and may answer later.
-pub const HEARTBEAT_HEADER: &str = "holdfast-heartbeat";
+pub(crate) const HEARTBEAT_HEADER: &str = "holdfast-heartbeat";
 
 /// With this many unanswered heartbeats, about 1.5 seconds' worth, the call is opened again.
 const UNANSWERED_MAX: usize = 20;

@@ -21,7 +21,7 @@ impl Line {
         Line { peer, recorded: recorded.to_owned(), addresses, dial, open: Mutex::default() }
     }
 
-    pub fn unopened_copy(&self) -> Line {
+    pub(crate) fn unopened_copy(&self) -> Line {
         Line::new(self.peer, &self.recorded, self.addresses.clone(), self.dial.clone())
     }
 

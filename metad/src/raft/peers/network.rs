@@ -70,7 +70,7 @@ pub struct PeerNetwork {
 }
 
 impl PeerNetwork {
-    pub fn caller_to(&self, target: u64) -> Caller {
+    pub(crate) fn caller_to(&self, target: u64) -> Caller {
         Caller { target: Some((target, self.state.clone())), ..self.caller.clone() }
     }
 }

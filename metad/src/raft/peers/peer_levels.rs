@@ -30,7 +30,7 @@ impl Default for PeerLevels {
 }
 
 /// The levels that an answer names.
-pub fn levels_in(reply: &ProbeReply) -> Levels {
+pub(crate) fn levels_in(reply: &ProbeReply) -> Levels {
     Levels { oldest: reply.oldest_level, newest: reply.newest_level }
 }
 
@@ -49,7 +49,7 @@ impl PeerLevels {
 
     /// The level to which the cluster may rise. `hold` is the time to go back to the release before. So it delays only
     /// the levels above the floor, below which no client works.
-    pub fn usable(&self, others: impl Iterator<Item = u64> + Clone, hold: Duration) -> u32 {
+    pub(crate) fn usable(&self, others: impl Iterator<Item = u64> + Clone, hold: Duration) -> u32 {
         let at_once = self.held_by_all(others.clone(), Duration::ZERO).min(FLOOR);
         self.held_by_all(others, hold).max(at_once)
     }

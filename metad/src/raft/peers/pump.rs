@@ -33,7 +33,7 @@ pub fn unreachable(message: impl ToString) -> RpcError {
     RPCError::Unreachable(Unreachable::from_string(message))
 }
 
-pub fn network_error(message: impl ToString) -> RpcError {
+pub(crate) fn network_error(message: impl ToString) -> RpcError {
     RPCError::Network(NetworkError::new(&AnyError::error(message.to_string())))
 }
 

@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 /// Much more than a round trip between members, and less than TCP's first retransmission (1 s).
-pub const CONNECT_DEADLINE: Duration = Duration::from_millis(150);
+pub(crate) const CONNECT_DEADLINE: Duration = Duration::from_millis(150);
 
 pub struct Reach {
     dial: Dial,
@@ -19,7 +19,7 @@ impl Reach {
     }
 
     /// Returns the ids of those `members` (id and address) that do not accept a connection in time.
-    pub async fn unreached(&self, members: Vec<(u64, String)>) -> Vec<u64> {
+    pub(crate) async fn unreached(&self, members: Vec<(u64, String)>) -> Vec<u64> {
         let tried = members.into_iter().map(async |(id, addr)| (!self.takes_connection(&addr).await).then_some(id));
         futures::future::join_all(tried).await.into_iter().flatten().collect()
     }

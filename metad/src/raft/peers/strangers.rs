@@ -21,7 +21,7 @@ impl Strangers {
     }
 
     /// One reason, with the peers that have it. None: nobody was refused lately.
-    pub fn lately(&self, now: Instant) -> Option<String> {
+    pub(crate) fn lately(&self, now: Instant) -> Option<String> {
         let told = self.told.lock();
         let mut fresh = told.iter().filter(|(_, (at, _))| now.saturating_duration_since(*at) < MEMORY);
         let (first, (_, why)) = fresh.next()?;

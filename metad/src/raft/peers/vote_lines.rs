@@ -26,7 +26,7 @@ impl VoteLines {
         self.0.lock().remove(&id);
     }
 
-    pub fn keep_only(&self, is_kept: impl Fn(u64) -> bool) {
+    pub(crate) fn keep_only(&self, is_kept: impl Fn(u64) -> bool) {
         self.0.lock().retain(|id, _| is_kept(*id));
     }
 }

@@ -72,7 +72,7 @@ impl History {
     }
 
     /// The part of a batch to record once it is applied. None: nobody follows.
-    pub fn pick(&self, batch: &Batch) -> Option<Pairs> {
+    pub(crate) fn pick(&self, batch: &Batch) -> Option<Pairs> {
         let lasts = |key: &Bytes| {
             keys::volume_and_kind(key).is_some_and(|(volume, kind)| {
                 (volume != keys::CLUSTER && lasting::lasts(kind)) || backup_settings::depend_on(kind)
@@ -98,7 +98,7 @@ impl History {
     }
 
     /// A checkpoint has replaced the state, so the changes up to `index` are not known.
-    pub fn skip_to(&self, index: u64) {
+    pub(crate) fn skip_to(&self, index: u64) {
         let mut state = self.state.lock();
         state.last = index;
         state.restart(index);

@@ -17,7 +17,7 @@ const READ_ENTRIES: u64 = 1024;
 ///
 /// # Errors
 /// The log cannot be read.
-pub fn narrowed_before(log: &LogStore, applied: u64) -> io::Result<bool> {
+pub(crate) fn narrowed_before(log: &LogStore, applied: u64) -> io::Result<bool> {
     let end = log.last_log_id().map_or(0, |last| last.index + 1);
     let (mut from, mut keyless) = (applied.max(log.purged_index()) + 1, false);
     while from < end {

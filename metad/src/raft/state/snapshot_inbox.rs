@@ -61,7 +61,7 @@ impl SnapshotInbox {
     ///
     /// # Errors
     /// Unavailable: another one is arriving. Internal: the disk failed.
-    pub async fn offered(&self, meta: &SnapshotMeta, body_bytes: u64) -> Result<u64, Status> {
+    pub(crate) async fn offered(&self, meta: &SnapshotMeta, body_bytes: u64) -> Result<u64, Status> {
         let _turn = self.turn()?;
         let (dir, path) = (self.dir.clone(), self.path(meta, body_bytes));
         self.blocking(move || {

@@ -71,7 +71,7 @@ impl FreshCheckpoint {
         self.offer(Fresh::Checkpoint(index));
     }
 
-    pub fn offer(&self, fresh: Fresh) {
+    pub(crate) fn offer(&self, fresh: Fresh) {
         *self.0.lock() = Some(fresh);
     }
 }
@@ -89,17 +89,17 @@ impl StateMachine {
     }
 
     /// Refuses all operations of this log entry instead of applying them. All nodes must skip the same entry.
-    pub fn skipping(self, index: Option<u64>) -> StateMachine {
+    pub(crate) fn skipping(self, index: Option<u64>) -> StateMachine {
         StateMachine { skips: index, ..self }
     }
 
     /// `narrowed`: apply keyless entries by today's rules, because an earlier version has done so.
-    pub fn narrowing(self, narrowed: bool) -> StateMachine {
+    pub(crate) fn narrowing(self, narrowed: bool) -> StateMachine {
         StateMachine { narrowed, ..self }
     }
 
     /// Reports all changes to `history` and `witness`.
-    pub fn telling(self, history: Arc<History>, witness: Witness) -> StateMachine {
+    pub(crate) fn telling(self, history: Arc<History>, witness: Witness) -> StateMachine {
         StateMachine { history, witness, ..self }
     }
 
@@ -320,7 +320,7 @@ impl StateMachine {
 ///
 /// # Errors
 /// Storage failed.
-pub fn checkpoint_head(view: &dyn KvRead) -> Result<Head, StoreError> {
+pub(crate) fn checkpoint_head(view: &dyn KvRead) -> Result<Head, StoreError> {
     let meta = SnapshotMeta { last_log_id: read_applied(view)?, last_membership: read_membership(view)? };
     Ok(Head { index: meta.last_log_id.map_or(0, |id| id.index), meta: snapshot::encode_meta(&meta) })
 }

@@ -18,14 +18,14 @@ pub(super) struct CoreWait(Mutex<State>);
 
 impl CoreWait {
     /// The core drops `work` only when it stops.
-    pub async fn during<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(crate) async fn during<T>(&self, work: impl Future<Output = T>) -> T {
         *self.0.lock() = State::Waits;
         let result = work.await;
         *self.0.lock() = State::Ended(Instant::now());
         result
     }
 
-    pub fn is_within(&self, last: Duration) -> bool {
+    pub(crate) fn is_within(&self, last: Duration) -> bool {
         match *self.0.lock() {
             State::Never => false,
             State::Waits => true,

@@ -46,7 +46,7 @@ impl fmt::Display for Reach {
 impl Reach {
     /// Whether a log that goes as far as `log` contains all of this. A shorter log with a later term does, because a
     /// newer leader has replaced its end.
-    pub fn is_within(&self, log: &Reach) -> bool {
+    pub(crate) fn is_within(&self, log: &Reach) -> bool {
         let order = |id: Option<WalLogId>| id.map(|id| (id.term, id.index));
         order(self.last) <= order(log.last) && self.vote_term <= log.vote_term
     }
@@ -106,7 +106,7 @@ impl LogMark {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn write_if_new(&mut self, reach: Reach) -> io::Result<()> {
+    pub(crate) fn write_if_new(&mut self, reach: Reach) -> io::Result<()> {
         if self.written == Some(reach) {
             return Ok(());
         }

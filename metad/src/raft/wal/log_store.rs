@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 /// The WAL starts a new file after this many bytes or records. Small, because closing a file evicts its part of the
 /// WAL's cache at once.
-pub const CHUNK_BYTES_MAX: u64 = 64 << 20;
+pub(crate) const CHUNK_BYTES_MAX: u64 = 64 << 20;
 const CHUNK_RECORDS_MAX: usize = 64 * 1024;
 /// Zeros behind the last record. A sync of records in their place need not write the file's size and blocks.
 const ZEROS_BYTES: usize = 1 << 20;
@@ -154,14 +154,14 @@ impl LogStore {
     ///
     /// # Errors
     /// The disk failed, and the log is poisoned.
-    pub fn write_mark(&self) -> io::Result<()> {
+    pub(crate) fn write_mark(&self) -> io::Result<()> {
         let mut mark = self.0.mark.lock();
         let durable = self.state().durable;
         mark.write_if_new(durable).inspect_err(|error| self.state().poison("write the mark of raft log", error))
     }
 
     /// Updates the mark again and again, until that fails.
-    pub async fn keep_mark(&self) {
+    pub(crate) async fn keep_mark(&self) {
         let noted = async || {
             tokio::time::sleep(MARK_INTERVAL).await;
             let log = self.clone();
@@ -171,7 +171,7 @@ impl LogStore {
     }
 
     /// Whether this node has ever voted. Then a leader may still rely on a tenure that it granted.
-    pub fn has_vote(&self) -> bool {
+    pub(crate) fn has_vote(&self) -> bool {
         self.vote().is_some()
     }
 
@@ -179,7 +179,7 @@ impl LogStore {
         self.state().log.log_state().vote().map(Vote::from)
     }
 
-    pub fn flush_took(&self) -> Duration {
+    pub(crate) fn flush_took(&self) -> Duration {
         self.state().flush_took
     }
 
@@ -214,17 +214,17 @@ impl LogStore {
     }
 
     /// Total size of all entries ever written to this log. Never shrinks.
-    pub fn grown_bytes(&self) -> u64 {
+    pub(crate) fn grown_bytes(&self) -> u64 {
         self.0.grown_bytes.load(Ordering::Relaxed)
     }
 
     /// Size of the log's files.
-    pub fn disk_bytes(&self) -> u64 {
+    pub(crate) fn disk_bytes(&self) -> u64 {
         self.state().log.on_disk_size()
     }
 
     /// The last entry of the newest file that can be purged, if `kept_bytes` of the log are to stay.
-    pub fn last_index_before(&self, kept_bytes: u64) -> Option<u64> {
+    pub(crate) fn last_index_before(&self, kept_bytes: u64) -> Option<u64> {
         let stat = self.state().log.stat();
         let file =
             stat.closed_chunks.iter().rfind(|file| file.global_end + kept_bytes <= stat.open_chunk.global_end)?;

@@ -3,8 +3,8 @@
 
 mod core_wait;
 pub mod log_flush;
-pub mod log_mark;
+pub(crate) mod log_mark;
 pub mod log_store;
-pub mod tail_ring;
+pub(crate) mod tail_ring;
 mod torn_tail;
-pub mod wal_types;
+pub(crate) mod wal_types;

@@ -64,7 +64,7 @@ impl TailRing {
     }
 
     /// Drops the entries up to and including `index`.
-    pub fn purge(&mut self, index: u64) {
+    pub(crate) fn purge(&mut self, index: u64) {
         while self.first_index().is_some_and(|first| first <= index) {
             self.pop_front();
         }

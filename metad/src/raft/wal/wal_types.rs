@@ -61,12 +61,12 @@ impl From<&WalVote> for Vote {
     }
 }
 
-pub fn entry_to_wal(entry: &Entry) -> (WalLogId, WalPayload) {
+pub(crate) fn entry_to_wal(entry: &Entry) -> (WalLogId, WalPayload) {
     let (tag, data) = payload_parts(&entry.payload);
     ((&entry.log_id).into(), WalPayload { tag, data })
 }
 
-pub fn entry_from_wal(id: &WalLogId, payload: WalPayload) -> io::Result<Entry> {
+pub(crate) fn entry_from_wal(id: &WalLogId, payload: WalPayload) -> io::Result<Entry> {
     let payload = payload_from_parts(payload.tag, payload.data)
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("log entry {}: {error}", id.index)))?;
     Ok(Entry { log_id: id.into(), payload })

@@ -46,7 +46,7 @@ pub(crate) async fn why_unhealthy(node: &RaftNode) -> Option<String> {
     })
 }
 
-pub fn routes(node: Arc<RaftNode>, hub: Arc<Hub>, prometheus: PrometheusHandle) -> Router {
+pub(crate) fn routes(node: Arc<RaftNode>, hub: Arc<Hub>, prometheus: PrometheusHandle) -> Router {
     let measured = node.clone();
     let metrics = move || async move {
         let mut text = prometheus.render();
@@ -72,7 +72,7 @@ pub fn routes(node: Arc<RaftNode>, hub: Arc<Hub>, prometheus: PrometheusHandle) 
 }
 
 /// The same routes for callers that must show a certificate.
-pub fn for_monitors(node: Arc<RaftNode>, routes: Router) -> Router {
+pub(crate) fn for_monitors(node: Arc<RaftNode>, routes: Router) -> Router {
     routes.layer(middleware::from_fn(move |request: Request, next: Next| {
         let principal = Principal::among(request.extensions());
         let checked = node.store().view(|view| principal.check_monitor(view));
@@ -86,7 +86,7 @@ pub fn for_monitors(node: Arc<RaftNode>, routes: Router) -> Router {
 }
 
 /// Gets JSON from one of those routes of another node.
-pub async fn fetch<T: DeserializeOwned>(mut channel: Channel, path: &str) -> Result<T, StdError> {
+pub(crate) async fn fetch<T: DeserializeOwned>(mut channel: Channel, path: &str) -> Result<T, StdError> {
     poll_fn(|cx| channel.poll_ready(cx)).await?;
     let request = http::Request::get(path).body(tonic::body::Body::empty())?;
     let body = axum::body::Body::new(channel.call(request).await?.into_body());

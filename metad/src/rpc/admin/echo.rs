@@ -14,7 +14,7 @@ const PATH: &str = "/echo";
 /// More than a jumbo frame.
 const BODY_BYTES: usize = 10_000;
 
-pub fn route() -> Router {
+pub(crate) fn route() -> Router {
     Router::new().route(PATH, post(async |body: Bytes| body)).layer(DefaultBodyLimit::max(BODY_BYTES))
 }
 

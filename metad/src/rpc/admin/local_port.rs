@@ -22,7 +22,7 @@ pub struct LocalPort {
 }
 
 impl LocalPort {
-    pub fn in_front_of(self, routes: Router) -> Router {
+    pub(crate) fn in_front_of(self, routes: Router) -> Router {
         routes.layer(middleware::from_fn_with_state(self, pass_on))
     }
 

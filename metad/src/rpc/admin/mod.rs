@@ -1,7 +1,7 @@
 //! The services for operators: monitoring, status and members, verification, repair, backup and restore.
 
-pub mod admin_http;
-pub mod admin_service;
+pub(crate) mod admin_http;
+pub(crate) mod admin_service;
 pub(crate) mod checks_service;
 mod dump;
 mod dump_state;

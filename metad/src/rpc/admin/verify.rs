@@ -64,7 +64,7 @@ impl Verifier {
     ///
     /// # Errors
     /// ResourceExhausted: another verification is running.
-    pub fn verify_in_turn(self: Arc<Self>, steps: Streaming<pb::VerifyStep>) -> Result<Progress, Status> {
+    pub(crate) fn verify_in_turn(self: Arc<Self>, steps: Streaming<pb::VerifyStep>) -> Result<Progress, Status> {
         let (turn, (tell, progress)) = (self.turn()?, mpsc::channel(1));
         task::spawn(async move {
             let end = tokio::select! {
@@ -112,7 +112,7 @@ impl Verifier {
     }
 
     /// Records that the running reader has visited. 0: none runs.
-    pub fn read_count(&self) -> u64 {
+    pub(crate) fn read_count(&self) -> u64 {
         self.running.lock().upgrade().map_or(0, |reading| reading.read.load(Ordering::Relaxed))
     }
 
@@ -143,7 +143,7 @@ impl Verifier {
     ///
     /// # Errors
     /// Internal: the store failed.
-    pub async fn still_sorting<R: Send + 'static>(
+    pub(crate) async fn still_sorting<R: Send + 'static>(
         &self,
         at: u64,
         turn: Turn,

@@ -13,8 +13,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A request is slow from this time on, counted from its arrival to its answer.
-pub const SLOW: Duration = Duration::from_millis(250);
-pub const SLOW_MAX: usize = 20;
+pub(crate) const SLOW: Duration = Duration::from_millis(250);
+pub(crate) const SLOW_MAX: usize = 20;
 /// Requests are counted for the current period and the one before.
 const PERIOD_S: u64 = 30;
 const ENDED_MAX: usize = 256;
@@ -38,7 +38,7 @@ pub struct Report {
 
 impl Report {
     /// Adds another report. Of slow requests, those that wait and the newest ones stay.
-    pub fn merge(&mut self, other: Report) {
+    pub(crate) fn merge(&mut self, other: Report) {
         for (session, counts) in other.requests {
             let own = self.requests.entry(session).or_default();
             counts.into_iter().for_each(|(op, count)| *own.entry(op).or_default() += count);

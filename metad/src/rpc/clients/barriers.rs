@@ -7,7 +7,7 @@ use holdfast_rules::query::depends::Depends;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Stands for all volumes: an answer that names no volume waits for the changes of each.
-pub const ANY_VOLUME: u32 = 0;
+pub(crate) const ANY_VOLUME: u32 = 0;
 
 /// The log index of a mutation, and its place in the entry.
 pub type ChangeId = (u64, usize);
@@ -54,12 +54,12 @@ impl<T> Barriers<T> {
         self.open.keys().next().map_or(u64::MAX, |(index, _)| *index)
     }
 
-    pub fn has_open(&self, volume: u32) -> bool {
+    pub(crate) fn has_open(&self, volume: u32) -> bool {
         self.newest_before(volume, (u64::MAX, 0)).is_some()
     }
 
     /// Whether this inode of this volume has an open change.
-    pub fn is_open(&self, inode: (u32, u64)) -> bool {
+    pub(crate) fn is_open(&self, inode: (u32, u64)) -> bool {
         self.newest.contains_key(&inode)
     }
 
@@ -68,7 +68,7 @@ impl<T> Barriers<T> {
     }
 
     /// For something that sees the changes before `end`.
-    pub fn needs(&self, volume: u32, end: ChangeId, depends: Depends) -> Needs {
+    pub(crate) fn needs(&self, volume: u32, end: ChangeId, depends: Depends) -> Needs {
         let Depends::On(inos) = depends else { return Needs::AllBefore(volume, end) };
         let changes = inos.into_iter().chain([EVERY_DIR]).filter_map(|ino| self.newest.get(&(volume, ino)).copied());
         Needs::These(changes.collect())
@@ -120,7 +120,7 @@ impl<T> Barriers<T> {
     }
 
     /// Keeps an answer that must wait. Returns any other.
-    pub fn pass(&mut self, needs: Needs, index: u64, answer: T) -> Option<T> {
+    pub(crate) fn pass(&mut self, needs: Needs, index: u64, answer: T) -> Option<T> {
         let Some(Waiter::Answer(_, answer)) = self.park(needs, Waiter::Answer(index, answer)) else { return None };
         self.newest_passed = self.newest_passed.max(index);
         Some(answer)

@@ -49,7 +49,7 @@ impl Offer {
         }
     }
 
-    pub fn takes(&self, job: Job) -> bool {
+    pub(crate) fn takes(&self, job: Job) -> bool {
         match self.said {
             _ if job == Job::Deleting && self.is_kept_from_deleting => false,
             TakenJobs::Unsaid | TakenJobs::None => false,
@@ -58,7 +58,7 @@ impl Offer {
         }
     }
 
-    pub fn progressed(&self, job: Job) -> Option<Instant> {
+    pub(crate) fn progressed(&self, job: Job) -> Option<Instant> {
         match job {
             Job::Deleting => self.purged,
             Job::Packing => self.packed,

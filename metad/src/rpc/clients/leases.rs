@@ -283,7 +283,7 @@ impl Leases {
     }
 
     /// Up to this log index, no client contradicts the state any more.
-    pub fn undisputed(&self, applied: u64) -> u64 {
+    pub(crate) fn undisputed(&self, applied: u64) -> u64 {
         applied.min(self.contradicted_from.load(Ordering::SeqCst) - 1)
     }
 

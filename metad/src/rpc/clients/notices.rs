@@ -36,13 +36,13 @@ pub(crate) struct Notices {
 }
 
 impl Notices {
-    pub fn forget_all(&self) {
+    pub(crate) fn forget_all(&self) {
         self.listeners.lock().clear();
         self.subscriptions.lock().clear();
     }
 
     /// Notes what one log entry has changed. `origin`: the session that sent a mutation.
-    pub fn gather(&self, outcomes: &[Outcome], origin: impl Fn(usize) -> u64) {
+    pub(crate) fn gather(&self, outcomes: &[Outcome], origin: impl Fn(usize) -> u64) {
         let mut subscriptions = self.subscriptions.lock();
         if outcomes.iter().enumerate().filter(|(at, outcome)| subscriptions.touch(outcome, origin(*at))).count() > 0 {
             self.gathered.notify_one();

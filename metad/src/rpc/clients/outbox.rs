@@ -40,7 +40,7 @@ pub(crate) struct Pool {
 }
 
 impl Pool {
-    pub fn set_max(&self, bytes: usize) {
+    pub(crate) fn set_max(&self, bytes: usize) {
         self.max.store(bytes, Ordering::Relaxed);
     }
 }
@@ -101,7 +101,7 @@ pub struct Outbox {
     pub(super) closings_before: AtomicU64,
 }
 
-pub fn response_bytes(response: &Response) -> usize {
+pub(crate) fn response_bytes(response: &Response) -> usize {
     32 + match &response.result {
         Some(response::Result::Reply(reply)) => reply.len(),
         Some(response::Result::Failure(failure)) => failure.message.len() + failure.leader.len(),
@@ -112,7 +112,7 @@ pub fn response_bytes(response: &Response) -> usize {
 static STREAMS: AtomicU64 = AtomicU64::new(1);
 
 impl Outbox {
-    pub fn watched_by(activity: Arc<Activity>) -> Outbox {
+    pub(crate) fn watched_by(activity: Arc<Activity>) -> Outbox {
         Outbox { meter: Some(activity.watch()), ..Outbox::default() }
     }
 
@@ -141,7 +141,7 @@ impl Outbox {
         self.session.load(Ordering::Relaxed)
     }
 
-    pub fn set_session(&self, session: u64) {
+    pub(crate) fn set_session(&self, session: u64) {
         self.session.store(session, Ordering::Relaxed);
     }
 
@@ -155,20 +155,20 @@ impl Outbox {
     }
 
     /// Turns off invalidations, because the client keeps no caches.
-    pub fn set_quiet(&self) {
+    pub(crate) fn set_quiet(&self) {
         self.quiet.store(true, Ordering::Relaxed);
     }
 
-    pub fn wants_changes(&self) -> bool {
+    pub(crate) fn wants_changes(&self) -> bool {
         !self.quiet.load(Ordering::Relaxed)
     }
 
     /// The client can hold leases.
-    pub fn set_leases(&self) {
+    pub(crate) fn set_leases(&self) {
         self.leases.store(true, Ordering::Relaxed);
     }
 
-    pub fn can_lease(&self) -> bool {
+    pub(crate) fn can_lease(&self) -> bool {
         self.leases.load(Ordering::Relaxed)
     }
 
@@ -182,16 +182,16 @@ impl Outbox {
     }
 
     /// The client asks questions that a follower may answer.
-    pub fn set_reads(&self) {
+    pub(crate) fn set_reads(&self) {
         self.reads.store(true, Ordering::Relaxed);
     }
 
-    pub fn only_reads(&self) -> bool {
+    pub(crate) fn only_reads(&self) -> bool {
         self.reads.load(Ordering::Relaxed)
     }
 
     /// Counts requests that came in and need an answer.
-    pub fn take_in(&self, requests: usize, bytes: usize) {
+    pub(crate) fn take_in(&self, requests: usize, bytes: usize) {
         let mut state = self.state.lock();
         state.in_flight += requests;
         state.in_flight_bytes += bytes;
@@ -215,7 +215,7 @@ impl Outbox {
     }
 
     /// Waits until there is room for more requests, or the stream has ended.
-    pub async fn wait_for_room(&self) {
+    pub(crate) async fn wait_for_room(&self) {
         loop {
             let room = self.room.notified();
             if !Self::is_full(&self.state.lock()) {
@@ -231,7 +231,7 @@ impl Outbox {
     }
 
     /// Waits until the unsent answers are below their limit, or the stream has ended.
-    pub async fn wait_for_sending(&self) {
+    pub(crate) async fn wait_for_sending(&self) {
         loop {
             let room = self.room.notified();
             if self.has_room_to_send() {
@@ -241,12 +241,12 @@ impl Outbox {
         }
     }
 
-    pub fn welcome(&self, welcome: Welcome) {
+    pub(crate) fn welcome(&self, welcome: Welcome) {
         self.state.lock().welcome = Some(welcome);
         self.waker.wake();
     }
 
-    pub fn respond(&self, responses: impl IntoIterator<Item = Response>) {
+    pub(crate) fn respond(&self, responses: impl IntoIterator<Item = Response>) {
         let mut state = self.state.lock();
         if state.ended {
             return;
@@ -297,7 +297,7 @@ impl Outbox {
         self.waker.wake();
     }
 
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         let state = self.state.lock();
         state.ended || state.closed.is_some()
     }

@@ -75,13 +75,13 @@ impl Owners {
     }
 
     /// Steps of an owner have arrived, or are done. It may have more to send before it can return a directory.
-    pub fn heard(&self, session: u64) {
+    pub(crate) fn heard(&self, session: u64) {
         let now = Instant::now();
         self.wanted.lock().range_mut((session, 0)..=(session, u64::MAX)).for_each(|(_, wanted)| wanted.heard = now);
     }
 
     /// Whether a client may not become an owner now.
-    pub fn is_barred(&self, identity: &str) -> bool {
+    pub(crate) fn is_barred(&self, identity: &str) -> bool {
         self.barred.lock().get(identity).is_some_and(|since| since.elapsed() < BARRED_FOR)
     }
 
@@ -114,7 +114,7 @@ impl Owners {
     /// Asks the mounts of a volume for all their directories, and waits until none has sent anything for so long that
     /// it has returned them, or is cut off and has stopped. For some seconds they take no new ones. False: one of
     /// them is still sending, or this node does not lead any more.
-    pub async fn recall_all(&self, volume: u32) -> bool {
+    pub(crate) async fn recall_all(&self, volume: u32) -> bool {
         let recall = || {
             let owners = self.node.store().view(|view| owner::in_volume(view, volume)).unwrap_or_default();
             // The others may be about to become owners.
@@ -183,7 +183,7 @@ impl Owners {
 
     /// A session has a new stream. It hears of what others wait for before it gets any answer. So an answer to an owner
     /// that was not asked for anything shows that its time is not running out.
-    pub fn remind(&self, session: u64) {
+    pub(crate) fn remind(&self, session: u64) {
         let dirs: Vec<u64> =
             self.wanted.lock().range((session, 0)..=(session, u64::MAX)).map(|(key, _)| key.1).collect();
         if !dirs.is_empty() {

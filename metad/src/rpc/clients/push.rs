@@ -144,7 +144,7 @@ impl Hub {
     }
 
     /// Call it before the welcome of a stream is made. After a later `close_all`, it ends when it attaches.
-    pub fn greet(&self, outbox: &Outbox) {
+    pub(crate) fn greet(&self, outbox: &Outbox) {
         outbox.closings_before.store(self.members.lock().closings, Ordering::SeqCst);
     }
 
@@ -189,7 +189,7 @@ impl Hub {
     }
 
     /// Updates the known sessions from the state. New ones get a full timeout. Returns those whose timeout has expired.
-    pub fn reconcile(&self, state: &[SessionState]) -> Vec<u64> {
+    pub(crate) fn reconcile(&self, state: &[SessionState]) -> Vec<u64> {
         let known: BTreeSet<u64> = state.iter().map(|known| known.info.session).collect();
         // Session ids ascend, so a higher id belongs to a session that was opened after the list was read.
         let may_live = |session: u64| known.contains(&session) || known.last().is_none_or(|newest| session > *newest);
@@ -231,7 +231,7 @@ impl Hub {
     }
 
     /// Gives every session a full timeout, after a change of leader or a pause of this process.
-    pub fn renew_all(&self) {
+    pub(crate) fn renew_all(&self) {
         let now = Instant::now();
         for member in self.members.lock().by_session.values_mut() {
             // A gateway whose stream has ended gets its own short timeout again.
@@ -240,7 +240,7 @@ impl Hub {
     }
 
     /// Ends all streams with a session, because their welcome is outdated: it has the leader and the feature level.
-    pub fn close_all(&self, why: &str) {
+    pub(crate) fn close_all(&self, why: &str) {
         let mut members = self.members.lock();
         (members.closings, members.learned_through) = (members.closings + 1, 0);
         self.notices.forget_all();
@@ -251,11 +251,11 @@ impl Hub {
         }
     }
 
-    pub fn is_attached(&self, session: u64) -> bool {
+    pub(crate) fn is_attached(&self, session: u64) -> bool {
         self.members.lock().by_session.get(&session).is_some_and(|member| member.outbox.is_some())
     }
 
-    pub fn attached(&self) -> Vec<Attached> {
+    pub(crate) fn attached(&self) -> Vec<Attached> {
         let members = self.members.lock();
         let streams = members.by_session.iter().filter(|(_, member)| member.outbox.is_some());
         streams
@@ -303,18 +303,18 @@ impl Hub {
             .collect()
     }
 
-    pub fn tell_lost(&self, session: u64) {
+    pub(crate) fn tell_lost(&self, session: u64) {
         self.push_to(session, push::Event::SessionLost(pb::SessionLost { session }));
     }
 
-    pub fn push_to(&self, session: u64, event: push::Event) {
+    pub(crate) fn push_to(&self, session: u64, event: push::Event) {
         if let Some(outbox) = self.members.lock().by_session.get(&session).and_then(|member| member.outbox.as_ref()) {
             outbox.push(push(event));
         }
     }
 
     /// Tells clients what one applied log entry changed. `origin`: the session that sent a mutation.
-    pub fn publish(&self, outcomes: &[Outcome], origin: impl Fn(usize) -> u64) {
+    pub(crate) fn publish(&self, outcomes: &[Outcome], origin: impl Fn(usize) -> u64) {
         self.applied(outcomes, origin);
         self.send_notices();
     }

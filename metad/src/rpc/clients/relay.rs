@@ -32,7 +32,7 @@ impl Relay {
     }
 
     /// Whether a stream that begins with `hello` must be passed on.
-    pub fn is_due(&self, hello: &Hello) -> bool {
+    pub(crate) fn is_due(&self, hello: &Hello) -> bool {
         hello.relay && !self.node.leadership().is_self
     }
 

@@ -42,7 +42,7 @@ impl State {
 
 impl SessionRate {
     /// Whether one more session may be opened now.
-    pub fn passes(&self, now: Instant) -> bool {
+    pub(crate) fn passes(&self, now: Instant) -> bool {
         self.of_clients.lock().take(now)
     }
 

@@ -7,7 +7,7 @@ use holdfast_rules::apply::{Outcome, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Stands for the change log. No inode has this number.
-pub const CHANGE_LOG: u64 = 0;
+pub(crate) const CHANGE_LOG: u64 = 0;
 /// Most files that one session follows, so that it cannot take all the room.
 const SESSION_FILES_MAX: usize = 16_384;
 
@@ -60,7 +60,7 @@ impl Subscriptions {
     }
 
     /// Notes what a mutation of `origin` has changed. True: somebody may have to hear of it.
-    pub fn touch(&mut self, Outcome { verdict, effects }: &Outcome, origin: u64) -> bool {
+    pub(crate) fn touch(&mut self, Outcome { verdict, effects }: &Outcome, origin: u64) -> bool {
         if self.by_file.is_empty() || !matches!(verdict, Verdict::Reply(_)) {
             return false;
         }
@@ -75,7 +75,7 @@ impl Subscriptions {
     }
 
     /// The next messages, for about `count` sessions. They do not follow those things any more.
-    pub fn take_changed(&mut self, count: usize) -> BTreeMap<u64, pb::Changed> {
+    pub(crate) fn take_changed(&mut self, count: usize) -> BTreeMap<u64, pb::Changed> {
         let (mut messages, mut left) = (BTreeMap::<u64, pb::Changed>::new(), count);
         while left > 0
             && let Some(((volume, ino), origin)) = self.touched.pop_first()

@@ -22,13 +22,13 @@ pub struct Delays {
 }
 
 impl Delays {
-    pub fn is_notable(&self) -> bool {
+    pub(crate) fn is_notable(&self) -> bool {
         let is_late = self.unanswered_ms >= NOTABLE_UNANSWERED_MS || self.silent_ms > 2 * KEEP_ALIVE_MS;
         is_late || self.missed_recalls > 0 || self.recall_ms >= NOTABLE_RECALL_MS
     }
 
     /// Silence alone delays nobody, so it counts last.
-    pub fn rank(&self) -> (u64, u64) {
+    pub(crate) fn rank(&self) -> (u64, u64) {
         (self.recall_ms + self.unanswered_ms, self.silent_ms)
     }
 }
@@ -55,7 +55,7 @@ impl Recalls {
         *missed += u64::from(!is_confirmed);
     }
 
-    pub fn lately(&mut self, now: Instant) -> Delays {
+    pub(crate) fn lately(&mut self, now: Instant) -> Delays {
         self.age(now);
         let [new, old] = self.periods;
         Delays { recall_ms: (new.0 + old.0).as_millis() as u64, missed_recalls: new.1 + old.1, ..Delays::default() }

@@ -53,7 +53,7 @@ impl Entry {
 }
 
 /// The entries of one volume, oldest first.
-pub fn of_volume(all: &[Entry], volume: u32) -> Vec<pb::UnsavedData> {
+pub(crate) fn of_volume(all: &[Entry], volume: u32) -> Vec<pb::UnsavedData> {
     let mut found: Vec<_> = all.iter().filter(|entry| entry.volume == volume).collect();
     found.sort_by_key(|entry| entry.since);
     let shown = |Entry { session, host, mountpoint, staged_bytes, operations, since, stage, ended, .. }| {
@@ -103,7 +103,7 @@ impl Unsaved {
         *self.0.lock() = all.into_iter().map(|entry| (entry.session, entry)).collect();
     }
 
-    pub fn live_sessions(&self) -> Vec<u64> {
+    pub(crate) fn live_sessions(&self) -> Vec<u64> {
         self.0.lock().values().filter(|entry| !entry.ended).map(|entry| entry.session).collect()
     }
 

@@ -1,7 +1,7 @@
 //! Incoming connections, before any request: the listening port, limits, the TLS handshake, and who the caller is.
 
 pub(crate) mod connection_limit;
-pub mod handshake;
+pub(crate) mod handshake;
 pub mod listener;
-pub mod principal;
+pub(crate) mod principal;
 pub(crate) mod revocable;

@@ -26,7 +26,7 @@ pub enum Principal {
 }
 
 impl Principal {
-    pub fn of_certificate(certificate: &CertificateDer<'_>) -> Principal {
+    pub(crate) fn of_certificate(certificate: &CertificateDer<'_>) -> Principal {
         match Identity::of(certificate) {
             Ok(identity) => Principal::Known(identity.into()),
             Err(why) => Principal::Nameless(why.into()),
@@ -44,7 +44,7 @@ impl Principal {
     }
 
     /// The principal of a stream that another node relays. Only nodes may name somebody else.
-    pub fn passed_on(self, identity: &str) -> Principal {
+    pub(crate) fn passed_on(self, identity: &str) -> Principal {
         match Identity::parse(identity) {
             Some(client) if self.role() == Some(Role::Node) => Principal::Known(client.into()),
             // The rights of the node itself are far more than those of whom it means.
@@ -91,7 +91,7 @@ impl Principal {
 
     /// # Errors
     /// The certificate names no identity.
-    pub fn check_named(&self) -> Result<(), Status> {
+    pub(crate) fn check_named(&self) -> Result<(), Status> {
         match self {
             Principal::Nameless(why) => Err(Status::permission_denied(format!("your certificate {why}"))),
             Principal::Unproved | Principal::Known(_) => Ok(()),
@@ -102,7 +102,7 @@ impl Principal {
     ///
     /// # Errors
     /// It is not.
-    pub fn check_node(&self) -> Result<(), Status> {
+    pub(crate) fn check_node(&self) -> Result<(), Status> {
         self.check_named()?;
         match self.role() {
             None | Some(Role::Node) => Ok(()),
@@ -121,7 +121,7 @@ impl Principal {
     ///
     /// # Errors
     /// It is not.
-    pub fn check_admin(&self, view: &dyn KvRead) -> Result<String, Status> {
+    pub(crate) fn check_admin(&self, view: &dyn KvRead) -> Result<String, Status> {
         self.check_named()?;
         let who = self.identity();
         match access::may_administer(view, &who) {
@@ -140,7 +140,7 @@ impl Principal {
     ///
     /// # Errors
     /// It is neither.
-    pub fn check_monitor(&self, view: &dyn KvRead) -> Result<(), Status> {
+    pub(crate) fn check_monitor(&self, view: &dyn KvRead) -> Result<(), Status> {
         self.check_named()?;
         match access::may_monitor(view, &self.identity()) {
             Ok(true) => Ok(()),

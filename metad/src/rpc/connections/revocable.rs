@@ -28,7 +28,7 @@ pub struct Certified {
 }
 
 /// None without TLS.
-pub fn caller_of<T>(request: &Request<T>) -> Option<&Caller> {
+pub(crate) fn caller_of<T>(request: &Request<T>) -> Option<&Caller> {
     request.extensions().get::<Certified>().map(|certified| &*certified.caller)
 }
 

@@ -65,7 +65,7 @@ impl Standing {
         Caller { node: self.id, cluster: self.cluster.clone(), store: self.store, target: None }
     }
 
-    pub fn serves(&self) -> bool {
+    pub(crate) fn serves(&self) -> bool {
         self.serves.load(Ordering::SeqCst)
     }
 
@@ -77,7 +77,7 @@ impl Standing {
     ///
     /// # Errors
     /// The identity cannot be written.
-    pub fn complete_admission(&self) -> Result<(), IdentityError> {
+    pub(crate) fn complete_admission(&self) -> Result<(), IdentityError> {
         self.identity.lock().complete_admission()?;
         self.admission_pending.store(false, Ordering::SeqCst);
         Ok(())
@@ -99,7 +99,7 @@ impl Standing {
     ///
     /// # Errors
     /// The identity cannot be written.
-    pub fn raise_level(&self, level: u32) -> Result<(), IdentityError> {
+    pub(crate) fn raise_level(&self, level: u32) -> Result<(), IdentityError> {
         self.identity.lock().raise_level(level)
     }
 
@@ -141,7 +141,7 @@ impl Standing {
     }
 
     /// Begins to found a cluster. False: this node has meanwhile promised itself to another founder.
-    pub fn claim(&self) -> bool {
+    pub(crate) fn claim(&self) -> bool {
         let mut known = self.founder.lock();
         let own = *known == Founder::Promised(self.id);
         if own {

@@ -80,7 +80,7 @@ impl<T> FairQueue<T> {
     }
 
     /// Takes the item whose turn it is. If that one does not fit, it keeps its turn.
-    pub fn pop_if(&mut self, fits: impl FnOnce(&T) -> bool) -> Option<T> {
+    pub(crate) fn pop_if(&mut self, fits: impl FnOnce(&T) -> bool) -> Option<T> {
         let streams = self.volumes.first()?;
         let items = streams.first()?;
         let item = items.pop_front_if(|item| fits(item))?;
@@ -93,7 +93,7 @@ impl<T> FairQueue<T> {
     }
 
     /// Takes items from the front of each lane, as long as they are old.
-    pub fn take_old(&mut self, is_old: impl Fn(&T) -> bool) -> Vec<T> {
+    pub(crate) fn take_old(&mut self, is_old: impl Fn(&T) -> bool) -> Vec<T> {
         let mut taken = Vec::new();
         self.volumes.retain(|streams| {
             streams.retain(|items| {

@@ -127,7 +127,7 @@ impl Proposer {
     }
 
     /// Queues mutations whose shape was checked. Each request id is answered exactly once.
-    pub fn submit(self: &Arc<Self>, mutations: impl IntoIterator<Item = (ReplyTo, pb::Mutation)>) {
+    pub(crate) fn submit(self: &Arc<Self>, mutations: impl IntoIterator<Item = (ReplyTo, pb::Mutation)>) {
         let since = Instant::now();
         let mut turned_away = Vec::new();
         let mutations =
@@ -331,7 +331,7 @@ impl Proposer {
     }
 
     /// Answers requests that have waited too long. Runs until the process ends.
-    pub async fn sweep(self: Arc<Self>) {
+    pub(crate) async fn sweep(self: Arc<Self>) {
         loop {
             let is_idle = self.state.lock().is_idle();
             tokio::time::sleep(if is_idle { IDLE_SWEEP_INTERVAL } else { SWEEP_INTERVAL }).await;

@@ -123,7 +123,7 @@ impl ReadGate {
     ///
     /// # Errors
     /// This node does not lead, or no quorum answered in time.
-    pub async fn undisputed(&self) -> Result<u64, ReadError> {
+    pub(crate) async fn undisputed(&self) -> Result<u64, ReadError> {
         if !self.node.tenure_is_sure() {
             self.node.read_index().await?;
         }

@@ -71,7 +71,7 @@ fn check_op(op: &mutation::Op) -> Result<(), Misshapen> {
 }
 
 /// How many pieces a mutation may write. An inode that a batch names takes as long.
-pub fn slices_max(mutation: &Mutation) -> usize {
+pub(crate) fn slices_max(mutation: &Mutation) -> usize {
     match &mutation.op {
         Some(mutation::Op::CommitWrite(op)) => op.slices.len(),
         // Everything in the range, at most what one commit may have.

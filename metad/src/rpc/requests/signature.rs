@@ -30,7 +30,7 @@ impl Signature {
         session_key::bound(key, &self.identity)
     }
 
-    pub fn sign(&self, body: &mut request::Body) {
+    pub(crate) fn sign(&self, body: &mut request::Body) {
         match body {
             request::Body::Mutation(mutation) => {
                 // First, because credentials are encrypted differently each time.

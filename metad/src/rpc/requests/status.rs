@@ -14,7 +14,7 @@ pub fn failure(code: FailureCode, leader: String, message: impl Into<String>) ->
 }
 
 /// Not done: another node leads, or none does.
-pub fn not_leader(node: &RaftNode) -> pb::Failure {
+pub(crate) fn not_leader(node: &RaftNode) -> pb::Failure {
     // The client must not be sent back to this node.
     let leadership = node.leadership();
     match leadership.leader.is_some() && !leadership.is_self {
@@ -24,19 +24,19 @@ pub fn not_leader(node: &RaftNode) -> pb::Failure {
 }
 
 /// Not done: too few of the cluster's founders vote yet.
-pub fn founding(node: &RaftNode) -> pb::Failure {
+pub(crate) fn founding(node: &RaftNode) -> pb::Failure {
     let missing = node.awaited().iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
     failure(FailureCode::Unavailable, String::new(), format!("the cluster is being founded, waits for nodes {missing}"))
 }
 
-pub fn of_read_error(node: &RaftNode, error: &ReadError) -> pb::Failure {
+pub(crate) fn of_read_error(node: &RaftNode, error: &ReadError) -> pb::Failure {
     match error {
         ReadError::NotLeader => not_leader(node),
         ReadError::NoQuorum => failure(FailureCode::Unavailable, String::new(), error.to_string()),
     }
 }
 
-pub fn of_verdict(verdict: Verdict) -> response::Result {
+pub(crate) fn of_verdict(verdict: Verdict) -> response::Result {
     match verdict {
         Verdict::Reply(reply) => response::Result::Reply(reply),
         Verdict::Refused(errno) => response::Result::Errno(errno.number()),

@@ -19,7 +19,7 @@ pub struct StepOrder {
 
 impl StepOrder {
     /// Calls `queue` when the step before has been queued.
-    pub async fn in_turn(&self, volume: &str, step: u64, queue: impl FnOnce()) {
+    pub(crate) async fn in_turn(&self, volume: &str, step: u64, queue: impl FnOnce()) {
         let (volume, mut last) = (self.hasher.hash_one(volume), self.last.subscribe());
         let turn = last.wait_for(|last| step == 0 || last.iter().any(|last| last.0 == volume && last.1 >= step - 1));
         drop(tokio::time::timeout(PATIENCE, turn).await);

@@ -23,7 +23,7 @@ pub struct Change {
 /// # Errors
 /// EPERM for anybody but the owner, EOPNOTSUPP for symbolic links, EACCES for a default ACL on anything but a
 /// directory, and the errors of `Acl::parse`. See setfacl(1) and Linux's set_posix_acl.
-pub fn check_set(cx: &Context<'_>, inode: &Inode, name: &[u8], value: &[u8]) -> Ruling<Change> {
+pub(crate) fn check_set(cx: &Context<'_>, inode: &Inode, name: &[u8], value: &[u8]) -> Ruling<Change> {
     if inode.kind == FileKind::Symlink {
         return Err(FsErrno::OpNotSupp.into());
     }
@@ -69,7 +69,12 @@ pub fn may_access<E>(
 }
 
 /// The ACL after chmod(2). None if the inode has none.
-pub fn after_chmod(view: &dyn KvRead, cx: &Context<'_>, inode: &Inode, mode: u32) -> Result<Option<Bytes>, StoreError> {
+pub(crate) fn after_chmod(
+    view: &dyn KvRead,
+    cx: &Context<'_>,
+    inode: &Inode,
+    mode: u32,
+) -> Result<Option<Bytes>, StoreError> {
     if inode.xattrs & mark::ACL_ACCESS == 0 {
         return Ok(None);
     }

@@ -27,7 +27,7 @@ pub(in crate::apply) fn bypasses_trash(inode: &Inode) -> bool {
 }
 
 /// For a new entry of a directory, and for more data behind the end of a file.
-pub fn check_grows(inode: &Inode) -> Ruling<()> {
+pub(crate) fn check_grows(inode: &Inode) -> Ruling<()> {
     refuse(inode, mark::IMMUTABLE)
 }
 
@@ -37,7 +37,7 @@ pub fn is_frozen(file: &Inode) -> bool {
 }
 
 /// For every other change, also of the inode's names.
-pub fn check_changes(inode: &Inode) -> Ruling<()> {
+pub(crate) fn check_changes(inode: &Inode) -> Ruling<()> {
     refuse(inode, mark::FLAGS)
 }
 

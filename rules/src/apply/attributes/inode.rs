@@ -14,10 +14,10 @@ pub const S_ISGID: u32 = 0o2000;
 pub const S_ISVTX: u32 = 0o1000;
 pub const S_IXGRP: u32 = 0o0010;
 /// Permission bits that are stored.
-pub const MODE_BITS: u32 = 0o7777;
+pub(crate) const MODE_BITS: u32 = 0o7777;
 
 /// Loads the inode that a client names by number. ESTALE if it is gone.
-pub fn load_to_read(view: &dyn KvRead, cx: &Context<'_>, ino: u64) -> Ruling<Inode> {
+pub(crate) fn load_to_read(view: &dyn KvRead, cx: &Context<'_>, ino: u64) -> Ruling<Inode> {
     Ok(read::inode(view, cx.volume, ino)?.ok_or(FsErrno::Stale)?)
 }
 
@@ -28,7 +28,7 @@ pub fn load(view: &dyn KvRead, cx: &Context<'_>, ino: u64) -> Ruling<Inode> {
 }
 
 /// Loads a regular file that is to change.
-pub fn load_file(view: &dyn KvRead, cx: &Context<'_>, ino: u64) -> Ruling<Inode> {
+pub(crate) fn load_file(view: &dyn KvRead, cx: &Context<'_>, ino: u64) -> Ruling<Inode> {
     regular(load(view, cx, ino)?)
 }
 
@@ -42,7 +42,12 @@ pub fn regular(inode: Inode) -> Ruling<Inode> {
 
 /// What each change of a file's data does to its inode: new times, no file capabilities, and with `kill_priv` (the
 /// writer lacks CAP_FSETID) no set-id bits. The caller saves the inode.
-pub fn note_write(txn: &mut Txn<'_>, cx: &Context<'_>, inode: &mut Inode, kill_priv: bool) -> Result<(), StoreError> {
+pub(crate) fn note_write(
+    txn: &mut Txn<'_>,
+    cx: &Context<'_>,
+    inode: &mut Inode,
+    kill_priv: bool,
+) -> Result<(), StoreError> {
     inode.mtime = cx.now;
     inode.ctime = cx.now;
     if kill_priv {
@@ -58,7 +63,7 @@ pub fn save(txn: &mut Txn<'_>, cx: &mut Context<'_>, inode: &Inode) {
 
 /// A new inode for an entry in `parent`, numbered and counted. Group and S_ISGID come from a set-group-id
 /// parent (mkdir(2), inode(7)). Writes nothing.
-pub fn new_child(cx: &mut Context<'_>, usage: &mut Usage, parent: &Inode, kind: FileKind, mode: u32) -> Inode {
+pub(crate) fn new_child(cx: &mut Context<'_>, usage: &mut Usage, parent: &Inode, kind: FileKind, mode: u32) -> Inode {
     let inherits = parent.mode & S_ISGID != 0;
     let gid = if inherits { parent.gid } else { cx.creds.gid };
     let mut mode = mode & MODE_BITS;
@@ -79,7 +84,7 @@ pub fn new_child(cx: &mut Context<'_>, usage: &mut Usage, parent: &Inode, kind: 
     };
     usage.used_inodes += 1;
     let owner = if kind == FileKind::Directory { owner } else { 0 };
-    Inode { quota: parent.quota, owner, ..blank(cx, ino, (kind, mode), Owners { uid: cx.creds.uid, gid }, parent.ino) }
+    Inode { quota: parent.quota, owner, ..blank(cx, ino, kind, mode, Owners { uid: cx.creds.uid, gid }, parent.ino) }
 }
 
 /// An empty inode, created now. Its link count includes the entry in `parent` that the caller adds next.
@@ -113,7 +118,7 @@ pub fn blank(cx: &Context<'_>, ino: u64, kind: FileKind, mode: u32, owners: Owne
 
 /// The mode after a change of data or owner. Set-user-id is cleared. Set-group-id is cleared too, unless it means
 /// mandatory locking.
-pub fn without_set_id_bits(mode: u32) -> u32 {
+pub(crate) fn without_set_id_bits(mode: u32) -> u32 {
     let mode = mode & !S_ISUID;
     if mode & S_IXGRP != 0 { mode & !S_ISGID } else { mode }
 }

@@ -30,7 +30,7 @@ pub fn check_name(name: &[u8]) -> Ruling<()> {
 }
 
 /// As `check_name`, for an attribute that is set, removed or loaded. That may also be a flag.
-pub fn check_stored_name(cx: &Context<'_>, name: &[u8]) -> Ruling<()> {
+pub(crate) fn check_stored_name(cx: &Context<'_>, name: &[u8]) -> Ruling<()> {
     if flags::is_one(cx, name) { Ok(()) } else { check_name(name) }
 }
 
@@ -46,7 +46,7 @@ pub fn is_visible(creds: &pb::Creds, name: &[u8]) -> bool {
 
 /// EPERM unless the caller may change this attribute. Trusted attributes are for root, user attributes for files and
 /// directories, and in a sticky directory for its owner.
-pub fn check_change(cx: &Context<'_>, inode: &Inode, name: &[u8]) -> Ruling<()> {
+pub(crate) fn check_change(cx: &Context<'_>, inode: &Inode, name: &[u8]) -> Ruling<()> {
     trash::check_changes(inode.ino)?;
     if flags::is_one(cx, name) {
         return flags::check_sets(cx, inode, name);

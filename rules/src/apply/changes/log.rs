@@ -92,7 +92,7 @@ fn oldest_sec(keep_s: u64, now: Stamp) -> i64 {
 }
 
 /// Whether `tend` has something to do. Old changes go in batches, so they may stay a tenth longer.
-pub fn needs_tending(view: &dyn KvRead, settings: &pb::VolumeSettings, now: Stamp) -> Result<bool, StoreError> {
+pub(crate) fn needs_tending(view: &dyn KvRead, settings: &pb::VolumeSettings, now: Stamp) -> Result<bool, StoreError> {
     let keep_s = settings.keep_changes_s;
     let Some(log) = change_record::log(view, settings.id)? else { return Ok(keep_s > 0) };
     let mut is_due = log.phase() != Phase::Recording || log.bytes > log.bytes_max;
@@ -104,7 +104,7 @@ pub fn needs_tending(view: &dyn KvRead, settings: &pb::VolumeSettings, now: Stam
 }
 
 /// Brings the log one step nearer to what the settings ask for.
-pub fn tend(txn: &mut Txn<'_>, settings: &pb::VolumeSettings, now: Stamp) -> Result<(), StoreError> {
+pub(crate) fn tend(txn: &mut Txn<'_>, settings: &pb::VolumeSettings, now: Stamp) -> Result<(), StoreError> {
     let (volume, is_wanted) = (settings.id, settings.keep_changes_s > 0);
     let mut log = match change_record::log(txn, volume)? {
         None if !is_wanted => return Ok(()),

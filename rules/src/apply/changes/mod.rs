@@ -51,7 +51,7 @@ pub fn index(txn: &mut Txn<'_>, volume: u32, (dir, name): Place<'_>, ino: u64) {
 }
 
 /// An entry was removed.
-pub fn unindex(txn: &mut Txn<'_>, volume: u32, (dir, name): Place<'_>, ino: u64) {
+pub(crate) fn unindex(txn: &mut Txn<'_>, volume: u32, (dir, name): Place<'_>, ino: u64) {
     let Some(pending) = txn.pending.as_mut().filter(|_| !trash::is_own(dir)) else { return };
     if pending.paths.contains_key(&ino) {
         pending.paths.clear();

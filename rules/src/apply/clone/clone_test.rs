@@ -38,14 +38,14 @@ pub fn picture(fs: &TestFs, top: u64) -> BTreeMap<String, (String, Vec<pb::Piece
     seen
 }
 
-pub fn do_chores(fs: &mut TestFs) {
+pub(crate) fn do_chores(fs: &mut TestFs) {
     while fs.chore() {
         fs.check();
     }
 }
 
 /// Whether the state has no trace of a clone under way.
-pub fn is_tidy(fs: &TestFs) -> bool {
+pub(crate) fn is_tidy(fs: &TestFs) -> bool {
     let traces = [keys::clones(VOLUME), keys::all_clone_notes(VOLUME), keys::inode(VOLUME, workshop::INO)];
     traces.iter().all(|prefix| !fs.store().view(|view| read::any(view, prefix)).expect("reads"))
 }

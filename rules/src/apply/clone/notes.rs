@@ -86,7 +86,7 @@ pub fn sweep(txn: &mut Txn<'_>, cx: &Context<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-pub fn need_sweeping(view: &dyn KvRead, volume: u32) -> Result<bool, StoreError> {
+pub(crate) fn need_sweeping(view: &dyn KvRead, volume: u32) -> Result<bool, StoreError> {
     Ok(!unused(view, volume, &[], 1)?.is_empty())
 }
 

@@ -83,7 +83,7 @@ pub(crate) fn litter(view: &dyn KvRead, volume: u32, max: usize) -> Result<Vec<(
 ///
 /// # Errors
 /// Storage or stored data is damaged: the node must stop.
-pub fn needs_sweeping(view: &dyn KvRead, volume: u32, now: Stamp) -> Result<bool, StoreError> {
+pub(crate) fn needs_sweeping(view: &dyn KvRead, volume: u32, now: Stamp) -> Result<bool, StoreError> {
     Ok(!super::abandoned(view, volume, now)?.is_empty()
         || !litter(view, volume, 1)?.is_empty()
         || super::notes::need_sweeping(view, volume)?)

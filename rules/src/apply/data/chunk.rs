@@ -59,7 +59,7 @@ impl Chunk {
 
     /// Writes a piece or a hole over what is there. Takes at most one number from `cx.orders`. The caller saves the
     /// usage.
-    pub fn lay(
+    pub(crate) fn lay(
         &self,
         txn: &mut Txn<'_>,
         cx: &mut Context<'_>,

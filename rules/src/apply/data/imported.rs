@@ -16,7 +16,7 @@ use std::ops::ControlFlow;
 
 /// Counts the imported pieces that a log entry has added and removed. Call it after the last operation, so that none
 /// can forget it.
-pub fn count_changes(txn: &mut Txn<'_>, volume: u32) -> Result<(), StoreError> {
+pub(crate) fn count_changes(txn: &mut Txn<'_>, volume: u32) -> Result<(), StoreError> {
     growth(txn, volume)?.into_iter().try_for_each(|(id, bytes)| count(txn, volume, id, bytes))
 }
 
@@ -49,7 +49,7 @@ pub fn count(txn: &mut Txn<'_>, volume: u32, id: u64, bytes: i64) -> Result<(), 
 }
 
 /// Stores how a source is reached. Its count stays.
-pub fn put_source(txn: &mut Txn<'_>, volume: u32, source: &pb::Source) -> Result<(), StoreError> {
+pub(crate) fn put_source(txn: &mut Txn<'_>, volume: u32, source: &pb::Source) -> Result<(), StoreError> {
     let shown_bytes = source_record::source(txn, volume, source.id)?.map_or(0, |known| known.shown_bytes);
     txn.put(&keys::numbered(volume, kind::SOURCE, source.id), &Source(pb::Source { shown_bytes, ..source.clone() }));
     Ok(())
@@ -57,7 +57,11 @@ pub fn put_source(txn: &mut Txn<'_>, volume: u32, source: &pb::Source) -> Result
 
 /// The object that a file shows from its beginning on, if the file shows nothing else. Also returns how many pieces
 /// were looked at.
-pub fn origin_of(view: &dyn KvRead, volume: u32, file: &Inode) -> Result<(Option<pb::Origin>, usize), StoreError> {
+pub(crate) fn origin_of(
+    view: &dyn KvRead,
+    volume: u32,
+    file: &Inode,
+) -> Result<(Option<pb::Origin>, usize), StoreError> {
     if !file.is_regular() {
         return Ok((None, 0));
     }

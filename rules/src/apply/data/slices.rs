@@ -24,7 +24,7 @@ pub fn end_of(slice: &pb::Piece) -> u64 {
 }
 
 /// Whether a piece lies within its chunk and within its slice. A hole has no slice, and an inline piece has its bytes.
-pub fn is_within_bounds(slice: &pb::Piece) -> bool {
+pub(crate) fn is_within_bounds(slice: &pb::Piece) -> bool {
     let within = |offset: u32, end: u32| u64::from(offset) + u64::from(slice.len) <= u64::from(end);
     let within_slice = match (slice.slice_id == 0, slice.is_inline()) {
         (true, _) => slice.data.is_empty(),
@@ -70,7 +70,13 @@ pub fn drop_name(
 }
 
 /// The first chunk from `from` to `last` in which the file has pieces.
-pub fn next_chunk(view: &dyn KvRead, volume: u32, ino: u64, from: u32, last: u32) -> Result<Option<u32>, StoreError> {
+pub(crate) fn next_chunk(
+    view: &dyn KvRead,
+    volume: u32,
+    ino: u64,
+    from: u32,
+    last: u32,
+) -> Result<Option<u32>, StoreError> {
     let mut found = None;
     let start = keys::chunk_slices(volume, ino, from);
     read::slices(view, &start, &keys::chunk_slices(volume, ino, last).end(), |slice| {

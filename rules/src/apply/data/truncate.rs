@@ -65,7 +65,7 @@ pub fn cut(txn: &mut Txn<'_>, cx: &mut Context<'_>, usage: &mut Usage, inode: &I
 }
 
 /// Fails with "unavailable" if the file would grow during an unfinished truncation. The client retries a moment later.
-pub fn check_grows(view: &dyn KvRead, cx: &Context<'_>, inode: &Inode, new_size: u64) -> Ruling<()> {
+pub(crate) fn check_grows(view: &dyn KvRead, cx: &Context<'_>, inode: &Inode, new_size: u64) -> Ruling<()> {
     if new_size > inode.size && view.get(&keys::overhang(cx.volume, inode.ino))?.is_some() {
         return Err(Stop::Failed(FailureCode::Unavailable));
     }

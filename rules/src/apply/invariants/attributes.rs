@@ -26,7 +26,7 @@ pub fn check_target(
 }
 
 /// Every attribute has an inode, whose marks say so. An ACL agrees with the mode.
-pub fn check_xattrs(
+pub(crate) fn check_xattrs(
     xattrs: &mut Cursor<'_>,
     ino: u64,
     inode: Option<&Inode>,

@@ -33,7 +33,7 @@ pub fn check(volume: &Volume<'_>, inode: &Inode, named: &Named, found: &mut Tall
 }
 
 /// The root and the trash have no directory entry that could be compared with their "..".
-pub fn check_roots(volume: &Volume<'_>, found: &mut Tally) -> Result<(), StoreError> {
+pub(crate) fn check_roots(volume: &Volume<'_>, found: &mut Tally) -> Result<(), StoreError> {
     let has_root = volume.inode(ROOT_INO)?.is_some_and(|root| root.is_dir() && root.parent == ROOT_INO);
     found.expect(has_root, || What::Root);
     let trash_is_below_root = volume.inode(TRASH_INO)?.is_none_or(|trash| trash.parent == ROOT_INO);

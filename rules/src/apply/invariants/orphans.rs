@@ -7,7 +7,7 @@ use super::{Volume, each};
 use crate::store::inode_record::Inode;
 use crate::store::{StoreError, keys};
 
-pub fn check_listed(volume: &Volume<'_>, inode: &Inode, found: &mut Tally) -> Result<(), StoreError> {
+pub(crate) fn check_listed(volume: &Volume<'_>, inode: &Inode, found: &mut Tally) -> Result<(), StoreError> {
     let (ino, orphaned_at) = (inode.ino, inode.orphaned_at);
     if inode.is_orphan() && orphaned_at != 0 && !volume.has(&keys::orphan(volume.id, orphaned_at, ino))? {
         found.push(What::OrphanUnlisted { ino, orphaned_at });

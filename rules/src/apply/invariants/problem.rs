@@ -124,7 +124,7 @@ impl fmt::Display for What {
 
 impl What {
     /// Whether it is about locks.
-    pub fn is_lock(&self) -> bool {
+    pub(crate) fn is_lock(&self) -> bool {
         matches!(
             self,
             What::LockRecord { .. }

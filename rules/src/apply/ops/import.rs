@@ -113,7 +113,7 @@ impl<'s> Importer<'s, '_, '_> {
                 None => {
                     dir::check_subdir_room(&dir, FileKind::Directory)?;
                     self.cx.work.spend(1);
-                    self.add((&mut dir, &name), FileKind::Directory, self.op.dir_mode)?.ino
+                    self.add(&mut dir, &name, FileKind::Directory, self.op.dir_mode)?.ino
                 }
             };
         }
@@ -123,9 +123,9 @@ impl<'s> Importer<'s, '_, '_> {
         Ok(Some(dir))
     }
 
-    fn add(&mut self, place: (&mut Inode, &Name), kind: FileKind, mode: u32) -> Ruling<Inode> {
+    fn add(&mut self, dir: &mut Inode, name: &Name, kind: FileKind, mode: u32) -> Ruling<Inode> {
         let owner = (self.op.uid, self.op.gid);
-        let made = dir::add_new(self.txn, self.cx, place, NewInode { kind, mode, umask: 0 }, |_, inode| {
+        let made = dir::add_new(self.txn, self.cx, dir, name, NewInode { kind, mode, umask: 0 }, |_, inode| {
             (inode.uid, inode.gid) = owner;
         })?;
         Ok(read::named_inode(self.txn, self.cx.volume, made.attr.unwrap_or_default().ino)?)
@@ -162,7 +162,7 @@ impl<'s> Importer<'s, '_, '_> {
             self.remove(dir.ino, name)?;
         }
         let mut dir = read::named_inode(self.txn, volume, dir.ino)?;
-        let mut file = self.add((&mut dir, name), FileKind::Regular, self.op.file_mode)?;
+        let mut file = self.add(&mut dir, name, FileKind::Regular, self.op.file_mode)?;
         if let Some(old) = old {
             (file.uid, file.gid, file.mode) = (old.uid, old.gid, inode::without_set_id_bits(old.mode));
             match read::xattr(self.txn, volume, old.ino, ACL_ACCESS)? {

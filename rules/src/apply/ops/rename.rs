@@ -176,8 +176,8 @@ fn exchange(
     arrive(txn, cx, moved, from_ino, &to.dir)?;
     arrive(txn, cx, target, to.dir.ino, &from.dir)?;
     for (place, inode) in [(&to, &moved), (&from, &target)] {
-        let at = (cx.volume, (place.dir.ino, place.name.as_bytes()));
-        changes::of_name(txn, at, pb::ChangeKind::Created, true, inode)?;
+        let at = (place.dir.ino, place.name.as_bytes());
+        changes::of_name(txn, cx.volume, at, pb::ChangeKind::Created, true, inode)?;
     }
     Ok(())
 }

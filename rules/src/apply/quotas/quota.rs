@@ -56,7 +56,7 @@ fn has_bytes(used: u64, capacity: u64, growth: u64) -> bool {
 }
 
 /// ENOSPC if one more inode in `dir` would exceed a limit.
-pub fn check_inode(view: &dyn KvRead, cx: &Context<'_>, usage: &Usage, dir: &Inode) -> Ruling<()> {
+pub(crate) fn check_inode(view: &dyn KvRead, cx: &Context<'_>, usage: &Usage, dir: &Inode) -> Ruling<()> {
     if cx.is_answered() {
         return Ok(());
     }
@@ -81,7 +81,7 @@ pub fn check_size(view: &dyn KvRead, cx: &Context<'_>, usage: &Usage, file: &Ino
 
 /// Adds the difference of a file's new and old size. So a wrong count stays wrong by the same amount, which a repair
 /// corrects.
-pub fn count_size(
+pub(crate) fn count_size(
     txn: &mut Txn<'_>,
     cx: &Context<'_>,
     usage: &mut Usage,
@@ -118,7 +118,7 @@ pub fn leave(txn: &mut Txn<'_>, volume: u32, inode: &mut Inode) -> Result<(), St
 }
 
 /// EXDEV or ENOSPC if an inode may not move between these directories.
-pub fn check_move(view: &dyn KvRead, cx: &Context<'_>, inode: &Inode, from: &Inode, to: &Inode) -> Ruling<()> {
+pub(crate) fn check_move(view: &dyn KvRead, cx: &Context<'_>, inode: &Inode, from: &Inode, to: &Inode) -> Ruling<()> {
     if from.ino == to.ino || inode.quota == to.quota || has_own(inode) || cx.is_answered() {
         return Ok(());
     }

@@ -136,7 +136,7 @@ fn entry_names(txn: &mut Txn<'_>, scope: &Scope, parent: u64, name: &Bytes) -> R
 }
 
 /// Removes an entry, and updates the counts of directory and inode.
-pub fn drop_entry(txn: &mut Txn<'_>, scope: &Scope, parent: u64, name: &[u8]) -> Result<(), StoreError> {
+pub(crate) fn drop_entry(txn: &mut Txn<'_>, scope: &Scope, parent: u64, name: &[u8]) -> Result<(), StoreError> {
     let Some(dentry) = read::dentry(txn, scope.volume, parent, name)? else { return Ok(()) };
     unname(txn, scope, parent, &keys::dentry(scope.volume, parent, name), dentry)
 }
@@ -167,7 +167,7 @@ pub fn remains(txn: &Txn<'_>, scope: &Scope, ino: u64) -> Result<Option<FileKind
 }
 
 /// Makes a lost inode anew from what is left of it. The next round counts its names.
-pub fn remake(txn: &mut Txn<'_>, scope: &Scope, ino: u64, kind: FileKind) -> Result<Remedy, StoreError> {
+pub(crate) fn remake(txn: &mut Txn<'_>, scope: &Scope, ino: u64, kind: FileKind) -> Result<Remedy, StoreError> {
     let inode = fresh(txn, scope, ino, kind)?;
     txn.put(&keys::inode(scope.volume, ino), &inode);
     Ok(Remedy::Fix("it is made anew from what is left of it, and is root's"))

@@ -8,7 +8,7 @@ use holdfast_proto::ROOT_INO;
 const LOST_FOUND: &[u8] = b"lost+found";
 
 pub const GONE: &str = "is gone with another repair";
-pub const NO_RULE: &str = "nothing is known to do about it: please report it";
+pub(crate) const NO_RULE: &str = "nothing is known to do about it: please report it";
 
 /// The answer of a rule. The texts are for people.
 pub enum Remedy {
@@ -33,7 +33,7 @@ pub struct Scope {
 }
 
 /// Inode of /lost+found. None if there is no such directory.
-pub fn lost_found(txn: &Txn<'_>, scope: &Scope) -> Result<Option<u64>, StoreError> {
+pub(crate) fn lost_found(txn: &Txn<'_>, scope: &Scope) -> Result<Option<u64>, StoreError> {
     let named = read::dentry(txn, scope.volume, ROOT_INO, LOST_FOUND)?;
     let Some(ino) = named.map(|dentry| dentry.ino) else { return Ok(None) };
     Ok(read::inode(txn, scope.volume, ino)?.filter(|inode| inode.is_dir() && !inode.is_orphan()).map(|_| ino))

@@ -252,7 +252,7 @@ fn denied() -> Ruling<()> {
 }
 
 /// Refuses a question with EACCES where the session may not see the answer.
-pub fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) -> Ruling<()> {
+pub(crate) fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) -> Ruling<()> {
     if session.1.access.root == ROOT_INO {
         return Ok(());
     }

@@ -95,7 +95,12 @@ fn of_session(locks: &RangeLocks, session: u64) -> impl Iterator<Item = &Held> {
     locks.as_slice().iter().filter(move |held| held.owner.session == session)
 }
 
-pub fn allows_delegation(txn: &Txn<'_>, cx: &Context<'_>, ino: u64, live: &FileLocks) -> Result<bool, StoreError> {
+pub(crate) fn allows_delegation(
+    txn: &Txn<'_>,
+    cx: &Context<'_>,
+    ino: u64,
+    live: &FileLocks,
+) -> Result<bool, StoreError> {
     let Some(Lapsed { at_sec, locks }) = read::lapsed(txn, cx.volume, ino)? else { return Ok(true) };
     if cx.now.sec.saturating_sub(at_sec) >= UNDELEGATED_SEC {
         return Ok(true);

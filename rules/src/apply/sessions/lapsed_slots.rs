@@ -59,7 +59,7 @@ pub fn sweep(txn: &mut Txn<'_>, now_sec: i64) -> Result<(), StoreError> {
     due(txn, now_sec)?.into_iter().try_for_each(|id| forget(txn, id))
 }
 
-pub fn forget_volume(txn: &mut Txn<'_>, volume: u32) -> Result<(), StoreError> {
+pub(crate) fn forget_volume(txn: &mut Txn<'_>, volume: u32) -> Result<(), StoreError> {
     let mut own = LapsedSession::all(txn)?.into_iter().filter(|(_, lapsed)| lapsed.volume == volume);
     own.try_for_each(|(id, _)| forget(txn, id))
 }

@@ -90,7 +90,7 @@ pub fn recall(
 }
 
 /// Owners that wait for a range and whose waits can be part of a deadlock.
-pub fn range_waiters(locks: &FileLocks) -> BTreeSet<Owner> {
+pub(crate) fn range_waiters(locks: &FileLocks) -> BTreeSet<Owner> {
     locks.waits.iter().filter(|wait| may_deadlock(wait)).map(|wait| wait.wanted.owner).collect()
 }
 
@@ -157,7 +157,7 @@ pub fn end_session(txn: &mut Txn<'_>, effects: &mut Effects, volume: u32, sessio
 }
 
 /// Removes all locks and waits of a file that is deleted.
-pub fn end_file(txn: &mut Txn<'_>, volume: u32, ino: u64) -> Result<(), StoreError> {
+pub(crate) fn end_file(txn: &mut Txn<'_>, volume: u32, ino: u64) -> Result<(), StoreError> {
     if read::lapsed(txn, volume, ino)?.is_some() {
         txn.delete(&keys::lapsed(volume, ino));
     }
@@ -166,7 +166,12 @@ pub fn end_file(txn: &mut Txn<'_>, volume: u32, ino: u64) -> Result<(), StoreErr
 }
 
 /// Whether one of `blockers` waits for `owner`, directly or through others.
-pub fn is_deadlock(view: &dyn KvRead, volume: u32, owner: Owner, blockers: Vec<Owner>) -> Result<bool, StoreError> {
+pub(crate) fn is_deadlock(
+    view: &dyn KvRead,
+    volume: u32,
+    owner: Owner,
+    blockers: Vec<Owner>,
+) -> Result<bool, StoreError> {
     let (mut seen, mut ahead) = (BTreeSet::new(), blockers);
     while let Some(next) = ahead.pop() {
         if next == owner {

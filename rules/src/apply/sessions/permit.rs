@@ -31,7 +31,12 @@ pub(in crate::apply) struct Permit<'a> {
 
 impl<'a> Permit<'a> {
     /// For an operation of a session. EROFS or EACCES if its grant does not allow the operation.
-    pub fn of_session(view: &dyn KvRead, cx: &mut Context<'_>, session: &Session, op: &'a Op) -> Ruling<Permit<'a>> {
+    pub(crate) fn of_session(
+        view: &dyn KvRead,
+        cx: &mut Context<'_>,
+        session: &Session,
+        op: &'a Op,
+    ) -> Ruling<Permit<'a>> {
         access::check_op(view, (cx.session, session), op, &mut cx.work.budget)?;
         let confinement = Confinement::at(cx.level, cx.session, session);
         if let Some(confinement) = &confinement {
@@ -53,7 +58,7 @@ impl<'a> Permit<'a> {
     }
 
     /// For an operation whose sender the leader has checked before the log. None: the operation needs a session.
-    pub fn without_session(op: &'a Op) -> Option<Permit<'a>> {
+    pub(crate) fn without_session(op: &'a Op) -> Option<Permit<'a>> {
         match op_sender(op) {
             Sender::Anyone | Sender::Admin | Sender::Leader => Some(Permit { op, is_confined: false }),
             Sender::User | Sender::Session => None,
@@ -61,7 +66,7 @@ impl<'a> Permit<'a> {
     }
 
     /// For a mount that tries an operation on its own copy of the records. The nodes check the step later.
-    pub fn of_rehearsal(op: &'a Op) -> Permit<'a> {
+    pub(crate) fn of_rehearsal(op: &'a Op) -> Permit<'a> {
         Permit { op, is_confined: false }
     }
 
@@ -70,7 +75,7 @@ impl<'a> Permit<'a> {
     }
 
     /// Records the slice ids that the operation has used, so that its session cannot use them again.
-    pub fn note_slices(self, txn: &mut Txn<'_>, volume: u32) {
+    pub(crate) fn note_slices(self, txn: &mut Txn<'_>, volume: u32) {
         if self.is_confined {
             for slice_id in new_slices(self.op) {
                 txn.put_bytes(&keys::used_slice(volume, slice_id), records::marker());
@@ -108,7 +113,7 @@ impl Confinement {
     }
 
     /// For the leader, which checks all steps on the state before the first one.
-    pub fn before_log(view: &dyn KvRead, id: u64, session: &Session) -> Result<Confinement, StoreError> {
+    pub(crate) fn before_log(view: &dyn KvRead, id: u64, session: &Session) -> Result<Confinement, StoreError> {
         let reserved = read::owner(view, id)?.map(|owner| owner.inos).unwrap_or_default();
         Ok(Confinement { id, session: *session, inside: BTreeSet::new(), reserved: Some(reserved) })
     }
@@ -152,7 +157,7 @@ impl Confinement {
     }
 
     /// A step passes the same checks as an operation that comes alone.
-    pub fn check_step(&mut self, view: &dyn KvRead, op: &Op, budget: &mut Budget) -> Ruling<()> {
+    pub(crate) fn check_step(&mut self, view: &dyn KvRead, op: &Op, budget: &mut Budget) -> Ruling<()> {
         let mut reach = self.reach();
         access::check_op_by(self.session.access, op, |ino| self.step_reaches(view, &mut reach, ino, budget))?;
         self.check_op(view, op, budget)
@@ -193,7 +198,7 @@ impl Confinement {
 
     /// Those of the quotas that the session may see: of users and groups, of its directories, and the one that counts
     /// its root.
-    pub fn visible_quotas(
+    pub(crate) fn visible_quotas(
         &self,
         view: &dyn KvRead,
         wanted: &[u64],

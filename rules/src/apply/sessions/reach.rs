@@ -28,7 +28,7 @@ impl Reach {
     }
 
     /// The same without holds.
-    pub fn has_below(&mut self, view: &dyn KvRead, ino: u64, budget: &mut Budget) -> Ruling<bool> {
+    pub(crate) fn has_below(&mut self, view: &dyn KvRead, ino: u64, budget: &mut Budget) -> Ruling<bool> {
         let is_below = self.subtree.has(view, ino, budget)?.ok_or_else(|| budget.refusal())?;
         Ok(is_below && !holder::was_removed_before(view, self.id, &self.session, ino)?)
     }

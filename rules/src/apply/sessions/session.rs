@@ -15,7 +15,7 @@ pub fn end(txn: &mut Txn<'_>, cx: &mut Context<'_>, id: u64, session: &Session) 
 }
 
 /// As `end`, but the slots stay (lapsed_slots.rs).
-pub fn end_keeping_slots(
+pub(crate) fn end_keeping_slots(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,
     id: u64,
@@ -44,19 +44,19 @@ pub fn slots(view: &dyn KvRead, id: u64) -> Result<Vec<u32>, StoreError> {
     Ok(slots)
 }
 
-pub fn delete_slots(txn: &mut Txn<'_>, id: u64) -> Result<(), StoreError> {
+pub(crate) fn delete_slots(txn: &mut Txn<'_>, id: u64) -> Result<(), StoreError> {
     for slot in slots(txn, id)? {
         txn.delete(&keys::slot(id, slot));
     }
     Ok(())
 }
 
-pub fn add_hold(txn: &mut Txn<'_>, volume: u32, session: u64, ino: u64) {
+pub(crate) fn add_hold(txn: &mut Txn<'_>, volume: u32, session: u64, ino: u64) {
     txn.put_bytes(&keys::hold(volume, ino, session), Bytes::from_static(&[1]));
     txn.put_bytes(&keys::session_hold(volume, session, ino), Bytes::from_static(&[1]));
 }
 
-pub fn drop_hold(txn: &mut Txn<'_>, volume: u32, session: u64, ino: u64) {
+pub(crate) fn drop_hold(txn: &mut Txn<'_>, volume: u32, session: u64, ino: u64) {
     txn.delete(&keys::hold(volume, ino, session));
     txn.delete(&keys::session_hold(volume, session, ino));
 }

@@ -25,7 +25,7 @@ impl Holder {
     }
 
     /// As `named`, for the identity that has opened a session.
-    pub fn of_session(view: &dyn KvRead, id: u64, session: &Session) -> Ruling<Option<Holder>> {
+    pub(crate) fn of_session(view: &dyn KvRead, id: u64, session: &Session) -> Ruling<Option<Holder>> {
         // No token writes to a whole volume. So most sessions need no second lookup.
         if session.access == access::ALL {
             return Ok(None);

@@ -23,7 +23,7 @@ fn is_below_quota(view: &dyn KvRead, token: &pb::Token) -> Result<bool, StoreErr
 }
 
 /// A mount with `--writeback` keeps to quotas by itself, but knows no other limit of its token.
-pub fn may_work_ahead(view: &dyn KvRead, level: u32, holder: &Holder) -> Result<bool, StoreError> {
+pub(crate) fn may_work_ahead(view: &dyn KvRead, level: u32, holder: &Holder) -> Result<bool, StoreError> {
     if !Feature::TokenRates.is_at(level) {
         return Ok(true);
     }

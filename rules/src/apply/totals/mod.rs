@@ -18,16 +18,16 @@ use holdfast_proto::{ROOT_INO, TRASH_INO, stat};
 use std::collections::BTreeMap;
 
 /// Each HOME key adds this to its directory: a tree has the file once, however many of its names are in it.
-pub const OF_A_HOME: Sums = Sums { files: 0, subdirs: 0, bytes: 0, blocks: 0, unsure: 1 };
+pub(crate) const OF_A_HOME: Sums = Sums { files: 0, subdirs: 0, bytes: 0, blocks: 0, unsure: 1 };
 
 /// The directory that lists an inode. 0: none does, or several do.
-pub fn listed_in(inode: &Inode) -> u64 {
+pub(crate) fn listed_in(inode: &Inode) -> u64 {
     let is_unlisted = inode.is_orphan() || [ROOT_INO, TRASH_INO, workshop::INO].contains(&inode.ino);
     if is_unlisted { 0 } else { inode.parent }
 }
 
 /// What an inode adds to the directory that lists it.
-pub fn share_of(inode: &Inode, holes: Holes) -> Sums {
+pub(crate) fn share_of(inode: &Inode, holes: Holes) -> Sums {
     if inode.is_dir() {
         return Sums { subdirs: 1, ..Sums::default() };
     }
@@ -45,7 +45,7 @@ pub fn share_of(inode: &Inode, holes: Holes) -> Sums {
 }
 
 /// The holes of a file after a piece has come (`sign` 1) or gone (-1).
-pub fn with_piece(holes: Holes, order: u64, piece: &SlicePiece, sign: i64) -> Holes {
+pub(crate) fn with_piece(holes: Holes, order: u64, piece: &SlicePiece, sign: i64) -> Holes {
     match holes {
         Holes::Bytes(_) if order & SETTLED == 0 => Holes::Unknown,
         Holes::Bytes(bytes) if piece.slice_id != 0 => {

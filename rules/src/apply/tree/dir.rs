@@ -37,13 +37,13 @@ pub fn find(view: &dyn KvRead, cx: &Context<'_>, dir: &Inode, name: &Name) -> Re
 }
 
 /// The inode of an entry. ENOENT where there is no such name.
-pub fn find_inode(view: &dyn KvRead, cx: &Context<'_>, dir: &Inode, name: &Name) -> Ruling<Inode> {
+pub(crate) fn find_inode(view: &dyn KvRead, cx: &Context<'_>, dir: &Inode, name: &Name) -> Ruling<Inode> {
     let dentry = find(view, cx, dir, name)?.ok_or(FsErrno::NoEnt)?;
     Ok(read::named_inode(view, cx.volume, dentry.ino)?)
 }
 
 /// ESTALE if a client expects a version of a file at a name, and `found` is something else.
-pub fn check_expected(cx: &Context<'_>, expected: Option<pb::FileVersion>, found: Option<&Inode>) -> Ruling<()> {
+pub(crate) fn check_expected(cx: &Context<'_>, expected: Option<pb::FileVersion>, found: Option<&Inode>) -> Ruling<()> {
     let found = found.map(|file| pb::FileVersion { ino: file.ino, data_version: file.data_version });
     let differs = expected.is_some() && expected != found;
     if differs && cx.supports_requested(Feature::ConditionalNames) { Err(FsErrno::Stale.into()) } else { Ok(()) }
@@ -59,7 +59,7 @@ pub fn check_free(view: &dyn KvRead, cx: &Context<'_>, dir: &Inode, name: &Name,
     check_subdir_room(dir, kind)
 }
 
-pub fn check_subdir_room(dir: &Inode, kind: FileKind) -> Ruling<()> {
+pub(crate) fn check_subdir_room(dir: &Inode, kind: FileKind) -> Ruling<()> {
     if kind == FileKind::Directory && dir.nlink >= limits::NLINK_MAX {
         return Err(FsErrno::MLink.into());
     }
@@ -68,7 +68,7 @@ pub fn check_subdir_room(dir: &Inode, kind: FileKind) -> Ruling<()> {
 
 /// In a sticky directory only root and the owners of the file and of the directory may remove a name (unlink(2),
 /// EPERM). Nobody may if one of the two has a flag.
-pub fn check_sticky(cx: &Context<'_>, dir: &Inode, victim: &Inode) -> Ruling<()> {
+pub(crate) fn check_sticky(cx: &Context<'_>, dir: &Inode, victim: &Inode) -> Ruling<()> {
     flags::check_changes(dir).and(flags::check_changes(victim))?;
     let free = dir.mode & S_ISVTX == 0 || cx.is_root() || cx.creds.uid == victim.uid || cx.creds.uid == dir.uid;
     if free { Ok(()) } else { Err(FsErrno::Perm.into()) }
@@ -100,7 +100,7 @@ pub struct NewInode {
 
 /// Creates an inode under a name that the caller has found to be free. `shape` sets the fields of its kind. ENOSPC if
 /// there may be no more inodes; then nothing is written.
-pub fn add_new(
+pub(crate) fn add_new(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,
     dir: &mut Inode,
@@ -128,7 +128,7 @@ pub fn add_new(
 }
 
 /// Adds an entry. Updates and saves `dir`.
-pub fn add_entry(txn: &mut Txn<'_>, cx: &mut Context<'_>, dir: &mut Inode, name: &Name, child: &Inode) {
+pub(crate) fn add_entry(txn: &mut Txn<'_>, cx: &mut Context<'_>, dir: &mut Inode, name: &Name, child: &Inode) {
     let dentry = Dentry { ino: child.ino, kind: child.kind };
     txn.put(&keys::dentry(cx.volume, dir.ino, name.as_bytes()), &dentry);
     changes::index(txn, cx.volume, (dir.ino, name.as_bytes()), child.ino);
@@ -153,7 +153,14 @@ pub fn remove_entry(txn: &mut Txn<'_>, cx: &mut Context<'_>, dir: &mut Inode, na
 }
 
 /// Points an existing entry to another inode. Updates and saves `dir`.
-pub fn replace_entry(txn: &mut Txn<'_>, cx: &mut Context<'_>, dir: &mut Inode, name: &Name, old: &Inode, new: &Inode) {
+pub(crate) fn replace_entry(
+    txn: &mut Txn<'_>,
+    cx: &mut Context<'_>,
+    dir: &mut Inode,
+    name: &Name,
+    old: &Inode,
+    new: &Inode,
+) {
     txn.put(&keys::dentry(cx.volume, dir.ino, name.as_bytes()), &Dentry { ino: new.ino, kind: new.kind });
     changes::unindex(txn, cx.volume, (dir.ino, name.as_bytes()), old.ino);
     changes::index(txn, cx.volume, (dir.ino, name.as_bytes()), new.ino);

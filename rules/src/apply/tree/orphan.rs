@@ -11,7 +11,7 @@ use holdfast_proto::pb::FileKind;
 use std::ops::ControlFlow;
 
 /// Counts one name less (a directory has only one) and saves the inode. True if it became an orphan.
-pub fn lose_name(txn: &mut Txn<'_>, cx: &mut Context<'_>, mut victim: Inode) -> Result<bool, StoreError> {
+pub(crate) fn lose_name(txn: &mut Txn<'_>, cx: &mut Context<'_>, mut victim: Inode) -> Result<bool, StoreError> {
     victim.nlink = if victim.is_dir() { 0 } else { victim.nlink.saturating_sub(1) };
     victim.ctime = cx.now;
     if victim.nlink > 0 {
@@ -48,7 +48,7 @@ pub fn watermark(view: &dyn KvRead, volume: u32) -> Result<u64, StoreError> {
 }
 
 /// Whether no client can still have this orphan open.
-pub fn is_reclaimable(
+pub(crate) fn is_reclaimable(
     view: &dyn KvRead,
     volume: u32,
     orphaned_at: u64,

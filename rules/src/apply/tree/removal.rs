@@ -42,7 +42,7 @@ pub fn remove(
 }
 
 /// Decides what an inode becomes whose entry `name` in `parent` is gone already. True where it became an orphan.
-pub fn lose_name(
+pub(crate) fn lose_name(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,
     parent: u64,
@@ -124,7 +124,7 @@ fn has_trash(cx: &Context<'_>, usage: &Usage) -> bool {
 }
 
 /// Something is removed from `parent` for good. If the volume has a trash, records that it cannot come back.
-pub fn skip_trash(txn: &mut Txn<'_>, cx: &mut Context<'_>, parent: u64) -> Result<(), StoreError> {
+pub(crate) fn skip_trash(txn: &mut Txn<'_>, cx: &mut Context<'_>, parent: u64) -> Result<(), StoreError> {
     if !cx.supports(Feature::TrashNotes) || cx.rehearses() || read::usage(txn, cx.volume)?.trash_days == 0 {
         return Ok(());
     }

@@ -42,7 +42,7 @@ pub fn is_own(ino: u64) -> bool {
     (TRASH_INO..=INO_END).contains(&ino)
 }
 
-pub fn is_hour(ino: u64) -> bool {
+pub(crate) fn is_hour(ino: u64) -> bool {
     (HOUR_0_INO..INO_END).contains(&ino)
 }
 
@@ -57,17 +57,17 @@ pub(crate) fn is_removed(view: &dyn KvRead, volume: u32, ino: u64) -> Result<boo
 }
 
 /// EPERM if `dir` belongs to the trash: only removals add names there.
-pub fn check_adds_to(dir: &Inode) -> Ruling<()> {
+pub(crate) fn check_adds_to(dir: &Inode) -> Ruling<()> {
     if is_own(dir.ino) { Err(FsErrno::Perm.into()) } else { Ok(()) }
 }
 
 /// EPERM if the inode belongs to the trash: its directories cannot be renamed or changed.
-pub fn check_changes(ino: u64) -> Ruling<()> {
+pub(crate) fn check_changes(ino: u64) -> Ruling<()> {
     if is_own(ino) { Err(FsErrno::Perm.into()) } else { Ok(()) }
 }
 
 /// EPERM for the trash itself. An hour directory can be removed when it is empty.
-pub fn check_removes(ino: u64) -> Ruling<()> {
+pub(crate) fn check_removes(ino: u64) -> Ruling<()> {
     if ino == TRASH_INO { Err(FsErrno::Perm.into()) } else { Ok(()) }
 }
 
@@ -88,7 +88,7 @@ pub fn hour_ino(sec: i64) -> u64 {
 }
 
 /// Name of an hour directory. None for any other inode.
-pub fn hour_name(ino: u64) -> Option<String> {
+pub(crate) fn hour_name(ino: u64) -> Option<String> {
     let hour = ino.checked_sub(HOUR_0_INO).filter(|_| is_hour(ino))?;
     let (year, month, day) = date::civil((hour / 24) as i64);
     Some(format!("{year:04}-{month:02}-{day:02}-{:02}", hour % 24))
@@ -113,7 +113,7 @@ fn first_kept_ino(days: u32, now: Stamp) -> u64 {
 }
 
 /// A name for an entry in the trash.
-pub fn stored_name(bytes: Vec<u8>) -> Result<Name, StoreError> {
+pub(crate) fn stored_name(bytes: Vec<u8>) -> Result<Name, StoreError> {
     let damaged = |_| StoreError::Damaged { what: "name", detail: "cannot be kept in the trash".to_owned() };
     Name::new(bytes.into()).map_err(damaged)
 }

@@ -26,7 +26,7 @@ impl Space {
     pub const NONE: Space = Space { bytes: 0, inodes: 0 };
 
     /// By how much a volume exceeds its limits.
-    pub fn over_limits(usage: &Usage) -> Space {
+    pub(crate) fn over_limits(usage: &Usage) -> Space {
         let excess = |used: u64, limit: u64| if limit == 0 { 0 } else { used.saturating_sub(limit) };
         Space {
             bytes: excess(usage.used_bytes, usage.capacity_bytes),

@@ -127,7 +127,7 @@ fn values_of(pairs: &[pb::StatePair], wanted: u8) -> impl Iterator<Item = &[u8]>
 }
 
 /// Whether the pairs of a backup have a part of a snapshot that counts in no quota of a user or group.
-pub fn has_uncharged(pairs: &[pb::StatePair]) -> bool {
+pub(crate) fn has_uncharged(pairs: &[pb::StatePair]) -> bool {
     values_of(pairs, kind::INODE).any(|value| Inode::decode(value).is_ok_and(|inode| inode.uncharged))
 }
 

@@ -23,7 +23,7 @@ use holdfast_proto::{FsErrno, Name, ROOT_INO, TRASH_INO, slice_id};
 ///
 /// # Errors
 /// EINVAL: no sound volume has such a record, or its inode has not come yet.
-pub fn take_in_all(
+pub(crate) fn take_in_all(
     txn: &mut Txn<'_>,
     cx: &Context<'_>,
     settings: &pb::VolumeSettings,

@@ -52,13 +52,13 @@ pub fn check_settings(settings: &pb::VolumeSettings) -> Ruling<()> {
 }
 
 /// Owner and mode of a new root directory. EINVAL for a mode with more than permission bits.
-pub fn root_directory(cx: &Context<'_>, wanted: Option<pb::RootDirectory>) -> Ruling<pb::RootDirectory> {
+pub(crate) fn root_directory(cx: &Context<'_>, wanted: Option<pb::RootDirectory>) -> Ruling<pb::RootDirectory> {
     let root = wanted.unwrap_or(pb::RootDirectory { uid: cx.creds.uid, gid: cx.creds.gid, mode: 0o755 });
     if root.mode > 0o7777 { Err(FsErrno::Inval.into()) } else { Ok(root) }
 }
 
 /// The usage of a volume without files.
-pub fn new_usage(settings: &pb::VolumeSettings) -> Usage {
+pub(crate) fn new_usage(settings: &pb::VolumeSettings) -> Usage {
     Usage {
         next_ino: ROOT_INO + 1,
         capacity_bytes: settings.capacity_bytes,

@@ -23,7 +23,7 @@ pub enum Seconds {
 }
 
 impl Seconds {
-    pub fn first_from(self, second: i64) -> i64 {
+    pub(crate) fn first_from(self, second: i64) -> i64 {
         second + (second + self as i64).rem_euclid(2)
     }
 }
@@ -54,7 +54,7 @@ impl Clock {
     }
 
     /// Returns when the cluster's clock is past this second.
-    pub async fn wait_until_after(&self, second: i64) {
+    pub(crate) async fn wait_until_after(&self, second: i64) {
         let left_ms = (second + 1) * 1000 - self.bounds(time::now_ms()).start();
         tokio::time::sleep(Duration::from_millis(left_ms.clamp(0, 5000).unsigned_abs())).await;
     }

@@ -11,7 +11,7 @@ use holdfast_rules::store::keys::kind;
 use std::time::Duration;
 
 /// Each renewal adds an object that a restore must read. So a new backup is made after 30 days in any case.
-pub const RENEWALS_MAX: u32 = 720;
+pub(crate) const RENEWALS_MAX: u32 = 720;
 
 /// The time between two backups or renewals. Tests shorten it.
 pub fn hour() -> Duration {
@@ -20,7 +20,7 @@ pub fn hour() -> Duration {
 }
 
 /// False if the frame only records that the objects of long-removed files were deleted.
-pub fn changes_files(frame: &pb::DumpFrame) -> bool {
+pub(crate) fn changes_files(frame: &pb::DumpFrame) -> bool {
     let mut keys = frame.pairs.iter().map(|pair| &pair.key).chain(&frame.removed);
     keys.any(|key| !matches!(key.first(), Some(&(kind::DELETED | kind::USAGE))))
 }

@@ -40,12 +40,12 @@ impl JobKeys {
         self.ring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn current(&self) -> Arc<KeyRing> {
+    pub(crate) fn current(&self) -> Arc<KeyRing> {
         self.ring().clone()
     }
 
     /// The keys for a new backup of a volume with these settings.
-    pub fn for_backup(&self, volume: &pb::VolumeSettings) -> Result<Arc<KeyRing>, ClientError> {
+    pub(crate) fn for_backup(&self, volume: &pb::VolumeSettings) -> Result<Arc<KeyRing>, ClientError> {
         let mut ring = self.ring();
         if ring.is_empty() && volume.derived_key.is_some() {
             *ring = Arc::new(derived::ring(volume.derived_key.as_deref()));

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 ///
 /// # Errors
 /// A store fails during the copy.
-pub async fn bring_along(
+pub(crate) async fn bring_along(
     meta: &MetaClient,
     status: &pb::VolumeStatusReply,
     new: &pb::VolumeSettings,

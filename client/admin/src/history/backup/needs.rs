@@ -71,6 +71,6 @@ pub fn deleted(pair: &pb::StatePair) -> Option<u64> {
 }
 
 /// Whether a pair says that a clone may be under way. Only a clone brings deleted slices back.
-pub fn is_cloning(pair: &pb::StatePair) -> bool {
+pub(crate) fn is_cloning(pair: &pb::StatePair) -> bool {
     number_in(pair, kind::INODE) == Some(workshop::INO)
 }

@@ -33,7 +33,7 @@ pub async fn warn(status: &pb::VolumeStatusReply, operator: &dyn Operator) -> Re
 }
 
 /// The same for the replicas alone.
-pub async fn warn_of_replicas(status: &pb::VolumeStatusReply, operator: &dyn Operator) {
+pub(crate) async fn warn_of_replicas(status: &pb::VolumeStatusReply, operator: &dyn Operator) {
     let Some((recovery, settings)) = status.recovery.zip(status.settings.as_ref()) else { return };
     for replica in &status.replicas {
         let storage = replica.storage.clone().unwrap_or_default();

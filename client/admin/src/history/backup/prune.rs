@@ -53,7 +53,7 @@ pub(super) struct LastPruning {
 }
 
 impl LastPruning {
-    pub fn is_current(&self, status: &pb::VolumeStatusReply, now: i64) -> bool {
+    pub(crate) fn is_current(&self, status: &pb::VolumeStatusReply, now: i64) -> bool {
         now < self.valid_until && self.conditions == Conditions::of(status)
     }
 }
@@ -79,7 +79,7 @@ impl Plan {
         self.with_fate(|fate| fate != Fate::Expired)
     }
 
-    pub fn continuous(&self) -> impl Iterator<Item = &Record> {
+    pub(crate) fn continuous(&self) -> impl Iterator<Item = &Record> {
         self.with_fate(|fate| fate == Fate::Continuous)
     }
 
@@ -87,12 +87,12 @@ impl Plan {
         self.with_fate(|fate| fate == Fate::Expired)
     }
 
-    pub fn kept_backups(&self) -> Vec<Backup> {
+    pub(crate) fn kept_backups(&self) -> Vec<Backup> {
         self.kept().filter(|record| !record.is_lost()).map(|record| record.stored.backup.clone()).collect()
     }
 
     /// Whether an unfinished backup may have an older state than all others. Then it may need any deleted slice.
-    pub fn needs_all_slices(&self) -> bool {
+    pub(crate) fn needs_all_slices(&self) -> bool {
         self.rules.unfinished.is_some_and(|made| !self.kept().any(|record| has_earlier_state(record, made)))
     }
 
@@ -106,12 +106,12 @@ impl Plan {
     }
 
     /// Takes the log index of a new backup. A slow one ends after those with later states.
-    pub fn set_newest_index(&mut self, made: &Backup) {
+    pub(crate) fn set_newest_index(&mut self, made: &Backup) {
         let own = self.kept().filter(|record| record.is_own && !record.is_lost());
         self.conditions.newest_index = own.map(|record| record.entry.log_index).fold(made.log_index, u64::max);
     }
 
-    pub fn is_continuous(&self, backup: &Backup) -> bool {
+    pub(crate) fn is_continuous(&self, backup: &Backup) -> bool {
         self.continuous().any(|record| record.made() == backup.made)
     }
 
@@ -125,7 +125,7 @@ impl Plan {
     }
 
     /// Puts lost pins back, for the readers that have no catalog.
-    pub async fn mirror_pins(&self, backups: &Backups, catalog: Catalog<'_>) -> Result<(), ClientError> {
+    pub(crate) async fn mirror_pins(&self, backups: &Backups, catalog: Catalog<'_>) -> Result<(), ClientError> {
         for (record, _) in &self.backups {
             if record.is_pinned() && !record.is_lost() && !is_pinned(&record.stored.backup) {
                 catalog.mirror_pin(backups, &record.stored.backup).await?;
@@ -136,7 +136,7 @@ impl Plan {
 
     /// Deletes the expired backups, and the remains of killed ones. One that has got a hold or a pin meanwhile is kept.
     /// `catalog`: None for a replica.
-    pub async fn execute(&mut self, backups: &Backups, catalog: Option<Catalog<'_>>) -> Result<(), ClientError> {
+    pub(crate) async fn execute(&mut self, backups: &Backups, catalog: Option<Catalog<'_>>) -> Result<(), ClientError> {
         let kept = self.kept_backups();
         let (Some(_), Some(oldest), Some(newest)) = (&self.permit, kept.first(), kept.last()) else { return Ok(()) };
         for (record, fate) in &mut self.backups {

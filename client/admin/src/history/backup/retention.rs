@@ -44,7 +44,7 @@ struct Chosen {
 
 impl Rules {
     /// The fate of each backup. `all` begins with the oldest.
-    pub fn fates(&self, all: &[Record]) -> Vec<Fate> {
+    pub(crate) fn fates(&self, all: &[Record]) -> Vec<Fate> {
         let own: Vec<&Record> = all.iter().filter(|record| record.is_own).collect();
         // Backups of another cluster age like all others, but never push out those of this one.
         let among_own = self.choose(&own);
@@ -72,7 +72,7 @@ impl Rules {
 
     /// The first of the next 24 hours at which a fate changes, or the last one. The volume stays idle meanwhile, so
     /// the backup of the time `followed` is renewed each hour.
-    pub fn next_change(mut self, mut all: Vec<Record>, followed: i64) -> i64 {
+    pub(crate) fn next_change(mut self, mut all: Vec<Record>, followed: i64) -> i64 {
         let present = self.fates(&all);
         for _ in 0..DAY_S / HOUR_S {
             self.now += HOUR_S;
@@ -172,7 +172,7 @@ impl Rules {
 
 /// Whether a backup surely has an earlier state than the one that began at `made`. One that began shortly before may
 /// have waited for its state, and have the later one.
-pub fn has_earlier_state(record: &Record, made: i64) -> bool {
+pub(crate) fn has_earlier_state(record: &Record, made: i64) -> bool {
     record.made() < made - HOUR_S
 }
 

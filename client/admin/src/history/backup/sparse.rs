@@ -16,7 +16,7 @@ const PAUSE_FACTOR: u32 = 9;
 
 /// Visits each piece that any moment of a backup has, and verifies the checksums of the backup's objects.
 /// False: the backup is encrypted with a key that this process lacks.
-pub async fn each_piece(
+pub(crate) async fn each_piece(
     backups: &Backups,
     stored: &Stored,
     visit: &mut (dyn FnMut(StoredPiece) -> Result<(), ClientError> + Send),
@@ -41,7 +41,7 @@ pub async fn each_piece(
     Ok(has_key)
 }
 
-pub fn missing_key(stored: &Stored) -> ClientError {
+pub(crate) fn missing_key(stored: &Stored) -> ClientError {
     ClientError::Failed(format!(
         "the backup of {} has another key: add that to the file of --key",
         stored.backup.made()
@@ -62,7 +62,7 @@ pub struct Sieve(Mutex<Option<LastSearch>>);
 
 impl Sieve {
     /// The candidates that none of `sparse` names. Empty if no search is due. Their order must be that of their slices.
-    pub async fn unnamed<T: Sortable>(
+    pub(crate) async fn unnamed<T: Sortable>(
         &self,
         backups: &Backups,
         sparse: &[Stored],

@@ -31,7 +31,7 @@ struct Writer<'a> {
 }
 
 /// Writes a backup without its manifest. `on_frame` gets each frame first. A failure leaves no objects behind.
-pub async fn write_state(
+pub(crate) async fn write_state(
     job: &Job,
     backups: &Backups,
     settings: &pb::VolumeSettings,

@@ -27,7 +27,7 @@ pub(super) struct Unfinished {
 
 impl Unfinished {
     /// Gives up the backups that have had their time, if the job may delete.
-    pub async fn sort_out(
+    pub(crate) async fn sort_out(
         contents: &Contents,
         settings: &pb::VolumeSettings,
         bucket: Bucket<'_>,

@@ -58,7 +58,7 @@ pub(crate) struct Scope<'a> {
 }
 
 impl Scope<'_> {
-    pub fn is_scrub(&self) -> bool {
+    pub(crate) fn is_scrub(&self) -> bool {
         self.scrub_rate.is_some()
     }
 

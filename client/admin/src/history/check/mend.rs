@@ -55,7 +55,7 @@ impl Mender {
         Ok(false)
     }
 
-    pub fn repairs(self) -> Vec<pb::Finding> {
+    pub(crate) fn repairs(self) -> Vec<pb::Finding> {
         let (mut named, others) = self.done.into_inner();
         let rest = format!("{others} more objects in {} are missing or damaged", self.target.name);
         named.extend((others > 0).then(|| repaired(rest, "the other buckets")));

@@ -54,7 +54,7 @@ impl<'a> Replicas<'a> {
         this
     }
 
-    pub fn mender_of_home(&self) -> Mender {
+    pub(crate) fn mender_of_home(&self) -> Mender {
         Mender::new(&self.holders[0], &self.holders)
     }
 

@@ -78,7 +78,7 @@ impl Probe<'_> {
     }
 
     /// Whether one of the last backups has lost its manifest.
-    pub async fn has_lost_backup(&self) -> bool {
+    pub(crate) async fn has_lost_backup(&self) -> bool {
         let Ok(backups) = backups_of(&self.settings) else { return false };
         for entry in self.catalog().await.backups.iter().rev().take(RECENT_COUNT) {
             let manifest = format!("{}/{MANIFEST}", Backup::of(&self.settings, entry.made).name());

@@ -78,7 +78,7 @@ impl Target {
 
     /// For a volume of this cluster, whose grants are still there. Under another name, it gets only those that limit a
     /// client's grant for all volumes.
-    pub fn plan_at_home(&self, old: &str, new: &str) -> Plan {
+    pub(crate) fn plan_at_home(&self, old: &str, new: &str) -> Plan {
         let own = self.grants.iter().filter(|grant| grant.volume == old && old != new);
         let (limits, others): (Vec<_>, Vec<_>) =
             own.partition(|grant| grant_of(&self.grants, &grant.client, "").is_some());

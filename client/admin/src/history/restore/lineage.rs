@@ -32,7 +32,7 @@ pub struct Preference {
 
 impl Lineage<'_> {
     /// Leaves the backups of one volume. `all` begins with the oldest.
-    pub async fn keep_one_volume(&self, all: &mut Vec<Stored>) -> Result<(), ClientError> {
+    pub(crate) async fn keep_one_volume(&self, all: &mut Vec<Stored>) -> Result<(), ClientError> {
         if let Some(uuid) = &self.request.uuid {
             let uuid = uuid.replace('-', "").to_ascii_lowercase();
             all.retain(|stored| stored.backup.uuid.starts_with(&uuid));
@@ -78,7 +78,7 @@ impl Lineage<'_> {
     }
 
     /// `all`: the backups of one volume.
-    pub async fn preference(&self, all: &[Stored]) -> Result<Preference, ClientError> {
+    pub(crate) async fn preference(&self, all: &[Stored]) -> Result<Preference, ClientError> {
         if let Some(wanted) = &self.request.cluster {
             let clusters = all.iter().map(|stored| &stored.history.cluster);
             let Some(cluster) = clusters.rev().find(|cluster| cluster.starts_with(wanted)) else {
@@ -107,7 +107,7 @@ impl Lineage<'_> {
 
     /// Says if another cluster has saved a later state than the chosen one. Only a second volume, which harms nothing,
     /// is then restored without the operator's decision.
-    pub fn name_rival(
+    pub(crate) fn name_rival(
         &self,
         all: &[Stored],
         preference: &Preference,
@@ -139,7 +139,7 @@ impl Lineage<'_> {
     }
 
     /// Says if a volume of this cluster is restored from the backup of `cluster`, which the operator has not asked for.
-    pub fn name_foreign_backup(&self, cluster: &str) {
+    pub(crate) fn name_foreign_backup(&self, cluster: &str) {
         let is_foreign = !cluster.is_empty() && cluster != self.meta.cluster_id();
         if is_foreign && self.custody.is_some() && self.request.cluster.is_none() {
             self.operator.remark(&format!(
@@ -151,7 +151,7 @@ impl Lineage<'_> {
 
 /// Records whose backup the volume `name` was restored from. Until the volume has a backup of its own, later restores
 /// prefer that cluster's.
-pub async fn record_source(meta: &MetaClient, name: &str, cluster: String) -> Result<(), ClientError> {
+pub(crate) async fn record_source(meta: &MetaClient, name: &str, cluster: String) -> Result<(), ClientError> {
     let volume = meta.settings(name).await?.id;
     meta.mutate_unbound(pb::NoteCustodyOp { volume, backup_cluster: Some(cluster), ..Default::default() }).await?;
     Ok(())
@@ -159,7 +159,7 @@ pub async fn record_source(meta: &MetaClient, name: &str, cluster: String) -> Re
 
 impl Preference {
     /// The backups of the best cluster that has one until `at`, or else all. Those of an unknown cluster always stay.
-    pub fn narrow(&self, all: &[Stored], at: i64) -> Vec<Stored> {
+    pub(crate) fn narrow(&self, all: &[Stored], at: i64) -> Vec<Stored> {
         let has_one = |cluster: &&String| all.iter().any(|it| it.history.cluster == **cluster && it.backup.made <= at);
         let Some(best) = self.clusters.iter().find(has_one) else { return all.to_vec() };
         all.iter()
@@ -170,7 +170,7 @@ impl Preference {
 }
 
 /// Version 0.5 names the cluster of a backup only in its settings.
-pub async fn read_clusters(backups: &Backups, all: &mut [Stored]) {
+pub(crate) async fn read_clusters(backups: &Backups, all: &mut [Stored]) {
     for stored in all.iter_mut().filter(|stored| stored.history.cluster.is_empty()) {
         if let Some(object) = &stored.settings
             && let Ok(settings) = backups.settings(object).await
@@ -181,7 +181,7 @@ pub async fn read_clusters(backups: &Backups, all: &mut [Stored]) {
 }
 
 /// Leaves out the backups of a replica that lack blocks, if a complete one is old enough.
-pub fn prefer_complete(all: &mut Vec<Stored>, at: i64, operator: &dyn Operator) {
+pub(crate) fn prefer_complete(all: &mut Vec<Stored>, at: i64, operator: &dyn Operator) {
     let old_enough = || all.iter().filter(|stored| stored.backup.made <= at);
     if let Some(newest) = old_enough().next_back().filter(|newest| newest.lacks_blocks)
         && old_enough().any(|stored| !stored.lacks_blocks)

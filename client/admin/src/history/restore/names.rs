@@ -14,7 +14,7 @@ use std::time::Duration;
 const LIST_MAX: Duration = Duration::from_secs(10);
 
 /// The error for a volume without backups. `error`: what the search for them said, if it failed.
-pub async fn none_of(name: &str, storage: &pb::Storage, error: Option<ClientError>) -> ClientError {
+pub(crate) async fn none_of(name: &str, storage: &pb::Storage, error: Option<ClientError>) -> ClientError {
     let found = tokio::time::timeout(LIST_MAX, all(storage)).await.ok().and_then(Result::ok);
     let others = match (found, error) {
         (None, Some(error)) => return error,

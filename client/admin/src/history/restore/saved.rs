@@ -55,7 +55,7 @@ pub async fn newest(
 }
 
 /// The grants for the volume `old` under the name `new`. `saved` is None if the cluster has that volume.
-pub async fn plan_access(
+pub(crate) async fn plan_access(
     meta: &MetaClient,
     config: &MetaConfig,
     saved: Option<&pb::BackupSettings>,

@@ -23,7 +23,7 @@ pub struct Earlier {
 }
 
 /// `given`: the store as the command names it. Its options win. `last`: the newest settings that are known.
-pub fn merged(backup: &Backup, given: pb::Storage, last: pb::VolumeSettings) -> (pb::VolumeSettings, Earlier) {
+pub(crate) fn merged(backup: &Backup, given: pb::Storage, last: pb::VolumeSettings) -> (pb::VolumeSettings, Earlier) {
     let old = last.storage.clone().unwrap_or_default();
     let verifies = [&given, &old].into_iter().find_map(|of| of.options.get(formats::verify_name(of)).cloned());
     let mut then = backup.settings(given);

@@ -120,7 +120,7 @@ impl Source<'_> {
     }
 
     /// The new volume gets copies of the objects.
-    pub async fn restore_beside(
+    pub(crate) async fn restore_beside(
         &self,
         name: &str,
         interruption: impl Future<Output = ClientError>,

@@ -85,7 +85,7 @@ impl Steps<'_> {
     ///
     /// # Errors
     /// The backup cannot be read, or the cluster refuses it.
-    pub async fn send_all(
+    pub(crate) async fn send_all(
         &mut self,
         mut state: State<'_>,
         mut part: Option<Part<'_>>,
@@ -144,18 +144,18 @@ impl Steps<'_> {
     }
 
     /// Leaves a gap after this session, and after all that the state knows: later ones may have objects on their way.
-    pub fn skip_sessions(&mut self, last: u64) {
+    pub(crate) fn skip_sessions(&mut self, last: u64) {
         let gap = reservations::gap();
         self.last_session = self.last_session.max(last).saturating_add(gap).min(u64::from(u32::MAX) - 1);
     }
 
     /// The lowest session number that the volume may use.
-    pub fn first_session(&self) -> u64 {
+    pub(crate) fn first_session(&self) -> u64 {
         self.last_session + 1
     }
 
     /// Whether the volume spares the objects that are there, for a week.
-    pub fn set_inherits(&mut self, inherits: bool) {
+    pub(crate) fn set_inherits(&mut self, inherits: bool) {
         self.op.inherits = inherits;
     }
 

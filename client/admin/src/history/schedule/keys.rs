@@ -17,7 +17,7 @@ pub(super) struct MissingKeys {
 }
 
 impl MissingKeys {
-    pub fn set_refused(&self, volume: u32, is_refused: bool) {
+    pub(crate) fn set_refused(&self, volume: u32, is_refused: bool) {
         let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         if is_refused {
             refused.insert(volume);

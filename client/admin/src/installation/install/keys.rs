@@ -20,7 +20,7 @@ pub(super) enum Kind {
 
 impl Kind {
     /// None: the volume has no such key.
-    pub fn fingerprint(self, volume: &pb::VolumeSettings) -> Option<u32> {
+    pub(crate) fn fingerprint(self, volume: &pb::VolumeSettings) -> Option<u32> {
         match self {
             Kind::Data => key::fingerprint(volume.storage.as_ref()?),
             Kind::Backup => volume.backup_key.filter(|key| *key != FORGOTTEN),
@@ -68,7 +68,7 @@ impl Keys {
     }
 
     /// The same for the backup key, which the upkeep service must be able to read.
-    pub fn find_for_upkeep(
+    pub(crate) fn find_for_upkeep(
         &self,
         layout: &Layout,
         volume: &pb::VolumeSettings,

@@ -25,7 +25,7 @@ fn path_in(settings: &[Setting], name: &str) -> Option<PathBuf> {
 
 impl Pair {
     /// None: the settings name no certificate.
-    pub fn in_settings(settings: &[Setting]) -> Option<Pair> {
+    pub(crate) fn in_settings(settings: &[Setting]) -> Option<Pair> {
         Some(Pair { certificate: path_in(settings, CERTIFICATE)?, key: path_in(settings, KEY)? })
     }
 }

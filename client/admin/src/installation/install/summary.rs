@@ -5,9 +5,9 @@ use super::{Layout, bucket};
 use crate::volume::storage::reach::directory;
 use holdfast_proto::pb;
 
-pub const NEW_ADDRESS: &str = "to change that, restore the volume on a new installation with `holdfast init --restore \
+pub(crate) const NEW_ADDRESS: &str = "to change that, restore the volume on a new installation with `holdfast init --restore \
                                --advertise HOST` (\"Another address\" in docs/operate/install.md)";
-pub const WAITS_FOR_PEERS: &str = "the node has no metadata, and waits for the other nodes; if they are lost too, follow \
+pub(crate) const WAITS_FOR_PEERS: &str = "the node has no metadata, and waits for the other nodes; if they are lost too, follow \
                                    \"When all machines are lost\" in docs/operate/install.md";
 
 pub fn mounted(layout: &Layout, volume: &str) -> String {
@@ -15,7 +15,7 @@ pub fn mounted(layout: &Layout, volume: &str) -> String {
     format!("Volume {volume} is mounted on {}, {when}.", layout.mount_point(volume).display())
 }
 
-pub fn voters_count(node: &pb::NodeStatus) -> usize {
+pub(crate) fn voters_count(node: &pb::NodeStatus) -> usize {
     node.members.iter().filter(|member| member.voter).count()
 }
 
@@ -32,7 +32,12 @@ pub fn availability(node: &pb::NodeStatus) -> String {
     }
 }
 
-pub fn of_volume(layout: &Layout, node: &pb::NodeStatus, volume: &pb::VolumeSettings, keys: &Keys) -> Vec<String> {
+pub(crate) fn of_volume(
+    layout: &Layout,
+    node: &pb::NodeStatus,
+    volume: &pb::VolumeSettings,
+    keys: &Keys,
+) -> Vec<String> {
     let storage = volume.storage.clone().unwrap_or_default();
     let mut lines = vec![mounted(layout, &volume.name)];
     lines.push(format!(
@@ -89,7 +94,7 @@ pub fn keys(volume: &pb::VolumeSettings, keys: &Keys) -> Vec<String> {
     [Kind::Data, Kind::Backup].into_iter().filter_map(describe).collect()
 }
 
-pub fn of_machine(layout: &Layout, node: &pb::NodeStatus) -> Vec<String> {
+pub(crate) fn of_machine(layout: &Layout, node: &pb::NodeStatus) -> Vec<String> {
     if !layout.is_system() {
         return vec![format!("For other commands: export HOLDFAST_ENV_FILE=\"{}\"", layout.client_config().display())];
     }

@@ -65,7 +65,7 @@ impl NodeConfig {
         self.0.get("init").and_then(Item::as_bool).unwrap_or(false)
     }
 
-    pub fn set_founds(&mut self, founds: bool) {
+    pub(crate) fn set_founds(&mut self, founds: bool) {
         if founds != self.founds() {
             self.set("init", founds);
         }
@@ -82,7 +82,7 @@ impl NodeConfig {
 
     /// Makes `nodes` the peers. A node that stays keeps an address that the operator has chosen.
     /// `hosts`: all that ever got the certificate of a node.
-    pub fn update_peers(&mut self, own: &Node, nodes: &[Node], hosts: &[String]) {
+    pub(crate) fn update_peers(&mut self, own: &Node, nodes: &[Node], hosts: &[String]) {
         if own.is_new {
             self.set_id(own.id);
         }
@@ -112,7 +112,7 @@ impl NodeConfig {
 
 /// Gives the nodes the ids and addresses of their `configurations`, in whatever order they were named. Of two with the
 /// same id, the one at that place keeps it. Other nodes get their place, or else the lowest free id.
-pub fn recognise(nodes: &mut [Node], configurations: &[Option<NodeConfig>]) {
+pub(crate) fn recognise(nodes: &mut [Node], configurations: &[Option<NodeConfig>]) {
     let mut taken = BTreeSet::new();
     for in_place in [true, false] {
         for (node, config) in nodes.iter_mut().zip(configurations) {

@@ -7,7 +7,7 @@ use holdfast_daemon::certificate::{Identity, Role};
 use std::collections::BTreeSet;
 
 pub const PORT: u16 = 9460;
-pub const CLUSTER: &str = "HOLDFAST_CLUSTER";
+pub(crate) const CLUSTER: &str = "HOLDFAST_CLUSTER";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
@@ -74,7 +74,7 @@ pub fn is_loopback(host: &str) -> bool {
 }
 
 /// Whether `setup` may have written this address. `hosts`: all that ever got the certificate of a node.
-pub fn is_generated(addr: &str, hosts: &[String]) -> bool {
+pub(crate) fn is_generated(addr: &str, hosts: &[String]) -> bool {
     Node::parse(addr.trim(), 0).is_ok_and(|node| hosts.contains(&node.host))
 }
 

@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 use std::ops::Not;
 
 /// Format 1 had no inline data, and format 2 no quotas.
-pub const FORMAT: u32 = 5;
+pub(crate) const FORMAT: u32 = 5;
 /// The format without imported files.
 const UNIMPORTED_FORMAT: u32 = 4;
 /// The format without `formats`, which older programs know.
 const PLAIN_FORMAT: u32 = 3;
 
-pub const KINDS: [(FileKind, &str); 7] = [
+pub(crate) const KINDS: [(FileKind, &str); 7] = [
     (FileKind::Regular, "file"),
     (FileKind::Directory, "directory"),
     (FileKind::Symlink, "symlink"),
@@ -27,7 +27,7 @@ pub const KINDS: [(FileKind, &str); 7] = [
 ];
 
 /// The first line.
-pub fn head(settings: &pb::VolumeSettings, frame: &pb::DumpFrame) -> Value {
+pub(crate) fn head(settings: &pb::VolumeSettings, frame: &pb::DumpFrame) -> Value {
     let formats = settings.storage.as_ref().map(formats::options_of).unwrap_or_default();
     let format = if formats.is_empty() { PLAIN_FORMAT } else { UNIMPORTED_FORMAT };
     let mut head = json!({

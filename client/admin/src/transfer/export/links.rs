@@ -11,7 +11,7 @@ use holdfast_vfs::{Caller, path};
 const LINKS_MAX: u32 = 40;
 const NOWHERE: &str = "it is a symbolic link that leads nowhere";
 const OUTSIDE: &str = "it is a symbolic link that is absolute, or leads out of the volume";
-pub const CIRCLE: &str = "it is a symbolic link that leads in a circle";
+pub(crate) const CIRCLE: &str = "it is a symbolic link that leads in a circle";
 
 /// What a link in the directory `parent` leads to, or why it leads to nothing. `passed` gets the directories
 /// on the way.

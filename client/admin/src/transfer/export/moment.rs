@@ -43,7 +43,7 @@ fn session_of(name: &[u8]) -> Option<u64> {
 }
 
 /// Whether an entry has the snapshot of an export.
-pub fn is_holder(name: &[u8], attr: &pb::Attr) -> bool {
+pub(crate) fn is_holder(name: &[u8], attr: &pb::Attr) -> bool {
     session_of(name).is_some() && attr.kind() == FileKind::Directory && attr.mode & 0o777 == HOLDER_MODE
 }
 
@@ -94,7 +94,7 @@ impl Moment {
     }
 
     /// The permissions of the exported directory, and of each one above it that this client sees.
-    pub async fn gates(&self) -> Result<Vec<Permissions>, ClientError> {
+    pub(crate) async fn gates(&self) -> Result<Vec<Permissions>, ClientError> {
         let mut dir = self.original;
         let mut gates = vec![self.permissions(&dir).await?];
         while dir.ino != self.volume.layers().vfs.root() && dir.parent != dir.ino {
@@ -110,7 +110,7 @@ impl Moment {
     }
 
     /// Takes a snapshot, unless this is one. `remove_leftovers` removes it.
-    pub async fn freeze(&self) -> Result<Moment, ClientError> {
+    pub(crate) async fn freeze(&self) -> Result<Moment, ClientError> {
         if self.is_frozen {
             return Ok(self.clone());
         }
@@ -157,12 +157,12 @@ impl Moment {
     }
 
     /// Whether a file cannot change. A link may lead out of the snapshot.
-    pub fn holds_still(&self, attr: &pb::Attr) -> bool {
+    pub(crate) fn holds_still(&self, attr: &pb::Attr) -> bool {
         self.is_frozen && attr.read_only
     }
 
     /// Whether an entry is a snapshot that a snapshot of this tree would leave out.
-    pub fn leaves_out(&self, attr: &pb::Attr) -> bool {
+    pub(crate) fn leaves_out(&self, attr: &pb::Attr) -> bool {
         attr.read_only && attr.kind() == FileKind::Directory && !self.is_frozen
     }
 
@@ -178,7 +178,7 @@ impl Moment {
 }
 
 /// Removes the snapshots of this session, and of sessions that have ended. A failure is only told.
-pub async fn remove_leftovers(volume: &Volume, operator: &dyn Operator) {
+pub(crate) async fn remove_leftovers(volume: &Volume, operator: &dyn Operator) {
     let holders = match leftovers(volume).await {
         Ok(holders) => holders,
         Err(error) => {

@@ -11,7 +11,7 @@ use holdfast_proto::pb;
 use holdfast_volume::layers::Layers;
 
 /// Refuses a target that overlaps a place which no export may write. Every target passes here before its first change.
-pub async fn refuse_protected_places(
+pub(crate) async fn refuse_protected_places(
     storage: &pb::Storage,
     target: &dyn Target,
     layers: &Layers,

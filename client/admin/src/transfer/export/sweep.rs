@@ -32,7 +32,7 @@ pub struct Survey {
 }
 
 impl Survey {
-    pub fn obstacle(&self, key: &str) -> Option<String> {
+    pub(crate) fn obstacle(&self, key: &str) -> Option<String> {
         self.obstacles.get(key.trim_end_matches('/')).cloned()
     }
 }
@@ -66,7 +66,7 @@ fn unlisted(error: ObjectError) -> ClientError {
 }
 
 /// Lists the target, and makes way where a name has changed between file and directory.
-pub async fn survey(job: &Job) -> Result<Survey, ClientError> {
+pub(crate) async fn survey(job: &Job) -> Result<Survey, ClientError> {
     let (sweep, mut survey) = (Sweep::new(job), Survey { is_empty: true, ..Survey::default() });
     let judge = |key: String| async {
         let standing = sweep.standing(&key).await?;
@@ -101,7 +101,7 @@ pub async fn survey(job: &Job) -> Result<Survey, ClientError> {
 }
 
 /// Deletes the objects and folders of earlier exports whose files are gone.
-pub async fn delete_gone(job: &Job, operator: &dyn Operator) -> Result<(), ClientError> {
+pub(crate) async fn delete_gone(job: &Job, operator: &dyn Operator) -> Result<(), ClientError> {
     let sweep = Sweep::new(job);
     let judge = |key: String| async {
         let is_gone = sweep.standing(&key).await? == Standing::Gone;

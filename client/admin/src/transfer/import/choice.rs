@@ -21,7 +21,7 @@ pub struct Closed(HashSet<Bytes>);
 
 impl Closed {
     /// Whether a key may be in one of them. With too many to remember, any key may.
-    pub fn may_hide(&self, key: &[u8]) -> bool {
+    pub(crate) fn may_hide(&self, key: &[u8]) -> bool {
         let mut ends = (0..key.len()).filter(|at| key[*at] == b'/');
         self.0.len() >= CLOSED_MAX || ends.any(|end| self.0.contains(&key[..=end]))
     }
@@ -47,7 +47,7 @@ impl<'a> Choice<'a> {
     }
 
     /// The first entries, which have shown that the source can be listed and read.
-    pub async fn first_entries(&mut self, watched: &Watched) -> Result<Vec<Entry>, ClientError> {
+    pub(crate) async fn first_entries(&mut self, watched: &Watched) -> Result<Vec<Entry>, ClientError> {
         let (mut probe, mut held) = (Probe::default(), Vec::new());
         while !probe.is_over()
             && held.len() < HELD_MAX

@@ -6,11 +6,11 @@ use holdfast_proto::import::{check_key, is_version};
 use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::{FsErrno, pb};
 
-pub const CHANGED_HERE: &str = "the file was made, changed or copied here; remove it to get the object";
+pub(crate) const CHANGED_HERE: &str = "the file was made, changed or copied here; remove it to get the object";
 const NO_VERSION: &str = "the store names no ETag for it, so a change would go unnoticed";
-pub const HAS_MORE: &str = "the file has further names or extended attributes, or is in a snapshot";
-pub const IS_DIRECTORY: Fate = Fate::Skipped("a directory has its name");
-pub const BLOCKED: Fate = Fate::Skipped("a file has the name of one of its directories");
+pub(crate) const HAS_MORE: &str = "the file has further names or extended attributes, or is in a snapshot";
+pub(crate) const IS_DIRECTORY: Fate = Fate::Skipped("a directory has its name");
+pub(crate) const BLOCKED: Fate = Fate::Skipped("a file has the name of one of its directories");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
@@ -23,7 +23,7 @@ pub enum Fate {
 }
 
 /// Why no file can show an object, wherever it would be.
-pub fn obstacle(entry: &Entry) -> Option<&'static str> {
+pub(crate) fn obstacle(entry: &Entry) -> Option<&'static str> {
     let own = match entry.key.ends_with(b"/") {
         true => (entry.size > 0).then_some("its key ends with a slash, but it has bytes"),
         false if entry.size > FILE_BYTES_MAX => Some("it is larger than any file"),
@@ -45,7 +45,7 @@ pub fn refused(errno: u32) -> Fate {
 }
 
 /// The file at a key's path, if an import has made it and nobody has changed its bytes. It may be unfinished.
-pub fn untouched(occupant: &pb::Occupant, source: u64, key: &[u8]) -> Option<pb::FileVersion> {
+pub(crate) fn untouched(occupant: &pb::Occupant, source: u64, key: &[u8]) -> Option<pb::FileVersion> {
     let (attr, origin) = (occupant.attr.as_ref()?, occupant.origin.as_ref()?);
     // A truncation leaves a part of the object too, but changes the time.
     let is_uncut = attr.size == origin.size || attr.mtime == attr.btime;

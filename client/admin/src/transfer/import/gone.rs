@@ -22,7 +22,7 @@ fn seems_empty(run: &Run<'_>) -> ClientError {
 
 /// Refuses a source that looks like a mount point without its disk. That may have folders, links, and an empty file
 /// such as `.keep`. This comes before the import, so that a second run does not take such a file for a known one.
-pub async fn refuse_empty_source(run: &Run<'_>) -> Result<(), ClientError> {
+pub(crate) async fn refuse_empty_source(run: &Run<'_>) -> Result<(), ClientError> {
     let Some(top) = run.top else { return Ok(()) };
     let mut listing = run.watched.source.list();
     while let Some(mut page) = listing.page().await? {

@@ -47,7 +47,7 @@ impl Item {
 }
 
 /// Whether some of these objects have modes, owners or links.
-pub async fn is_in_samples(watched: &Watched, entries: &[Entry]) -> bool {
+pub(crate) async fn is_in_samples(watched: &Watched, entries: &[Entry]) -> bool {
     let is_file = |at: &usize| !entries[*at].key.ends_with(b"/") && decide::obstacle(&entries[*at]).is_none();
     let samples = probe::spread(&(0..entries.len()).filter(is_file).collect::<Vec<_>>(), SAMPLES);
     let found = join_all(samples.into_iter().map(|at| watched.source.describe(&entries[at].key))).await;
@@ -127,7 +127,7 @@ async fn of_unlisted_folder(run: &Run<'_>, key: &Bytes) -> Result<Posix, ClientE
 
 /// Makes the directories above the items, each with its own owner and mode. The marker of one may be in another batch,
 /// or the patterns may leave it out.
-pub async fn make_directories(run: &Run<'_>, items: &[Item]) -> Result<(), ClientError> {
+pub(crate) async fn make_directories(run: &Run<'_>, items: &[Item]) -> Result<(), ClientError> {
     if !(run.reads_metadata || run.watched.source.kind() == "file") || run.options.dry_run {
         return Ok(());
     }
@@ -164,7 +164,7 @@ pub async fn make_directories(run: &Run<'_>, items: &[Item]) -> Result<(), Clien
 
 /// For a file whose object has changed. An owner or a mode that somebody has chosen here stays, but the group and the
 /// others get no more than in the source.
-pub async fn follow_access(run: &Run<'_>, item: &Item, occupant: &pb::Occupant) -> Result<(), ClientError> {
+pub(crate) async fn follow_access(run: &Run<'_>, item: &Item, occupant: &pb::Occupant) -> Result<(), ClientError> {
     let Some(attr) = occupant.attr.filter(|_| item.has_access()) else { return Ok(()) };
     if !adopt_access(run, item, occupant).await? {
         let mode = attr.mode & (item.posix.mode.unwrap_or(attr.mode) | !0o077);
@@ -183,7 +183,7 @@ async fn set_access(run: &Run<'_>, (uid, gid, mode): Access, occupant: &pb::Occu
 
 /// Gives what is at an item's path the item's owner and mode, unless somebody has chosen others here, or the file is
 /// not the imported one. False: nothing has changed.
-pub async fn adopt_access(run: &Run<'_>, item: &Item, occupant: &pb::Occupant) -> Result<bool, ClientError> {
+pub(crate) async fn adopt_access(run: &Run<'_>, item: &Item, occupant: &pb::Occupant) -> Result<bool, ClientError> {
     let (key, (uid, gid, mode)) = (&item.entry.key, run.usual_access(&item.entry.key));
     let is_usual = |attr: pb::Attr| (attr.uid, attr.gid, attr.mode & 0o777) == (uid, gid, mode & 0o777);
     let is_imported = key.ends_with(b"/") || decide::untouched(occupant, run.source_id, key).is_some();

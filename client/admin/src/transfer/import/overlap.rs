@@ -16,14 +16,14 @@ fn refusal(source: &str, Taken { what, .. }: &Taken) -> ClientError {
 }
 
 /// Compares the URLs, for all volumes of the cluster.
-pub async fn refuse_by_name(tree: &Tree, told: &pb::SourceReply) -> Result<(), ClientError> {
+pub(crate) async fn refuse_by_name(tree: &Tree, told: &pb::SourceReply) -> Result<(), ClientError> {
     let source = told.source.clone().unwrap_or_default();
     let taken = places::overlap(&tree.meta, &source.storage(None), Use::Read).await?;
     taken.map_or(Ok(()), |taken| Err(refusal(&source.url, &taken)))
 }
 
 /// Puts an object below the volume's own prefix, and looks for it in the source.
-pub async fn refuse_by_probe(tree: &Tree, source: &Source) -> Result<(), ClientError> {
+pub(crate) async fn refuse_by_probe(tree: &Tree, source: &Source) -> Result<(), ClientError> {
     let (stores, objects) = (&tree.volume.layers().stores, places::objects_of(&tree.settings)?);
     let own = stores.unusable.clone().map_or(Ok(stores.blocks.bucket.objects()), Err)?;
     let key = format!("proof/{:016x}", random::number());

@@ -45,7 +45,7 @@ impl Policy {
     }
 
     /// What counts of the permissions of a file or folder in a directory.
-    pub fn of_file(&self, key: &[u8], found: Permissions) -> Posix {
+    pub(crate) fn of_file(&self, key: &[u8], found: Permissions) -> Posix {
         let is_at_top = !key.strip_suffix(b"/").unwrap_or(key).contains(&b'/');
         let kept = if is_at_top { found.behind(&self.gates) } else { found };
         let mut posix = Posix::default();
@@ -56,7 +56,7 @@ impl Policy {
     }
 
     /// What counts of the metadata of an object.
-    pub fn of_object(&self, key: &[u8], mut posix: Posix) -> Posix {
+    pub(crate) fn of_object(&self, key: &[u8], mut posix: Posix) -> Posix {
         let forces_mode = if key.ends_with(b"/") { self.forced.dir_mode } else { self.forced.file_mode };
         posix.uid = posix.uid.filter(|_| !self.forced.owner);
         posix.gid = posix.gid.filter(|_| !self.forced.owner);

@@ -14,7 +14,7 @@ use holdfast_proto::pb;
 const ROUNDS: [usize; 2] = [4, 32];
 
 /// Reads a few bytes of an object that is not empty. False: it has no version, so nothing was read.
-pub async fn sample(watched: &Watched, entry: &Entry) -> Asked<bool> {
+pub(crate) async fn sample(watched: &Watched, entry: &Entry) -> Asked<bool> {
     let looked = match entry.version.is_empty() {
         true => watched.ask(watched.source.look(&entry.key)).await?,
         false => Ok(Some(entry.clone())),
@@ -30,7 +30,7 @@ pub async fn sample(watched: &Watched, entry: &Entry) -> Asked<bool> {
 }
 
 /// Up to `count` items, evenly spread, with the first and the last one.
-pub fn spread(all: &[usize], count: usize) -> Vec<usize> {
+pub(crate) fn spread(all: &[usize], count: usize) -> Vec<usize> {
     let count = count.min(all.len());
     (0..count).map(|number| all[number * (all.len() - 1) / (count - 1).max(1)]).collect()
 }

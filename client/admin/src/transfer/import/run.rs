@@ -19,7 +19,7 @@ use std::cell::{Cell, RefCell};
 use tokio::sync::RwLock;
 
 /// Objects of one batch that the source is asked about at once.
-pub const LOOKS_MAX: usize = 32;
+pub(crate) const LOOKS_MAX: usize = 32;
 
 /// User, group and mode.
 pub type Access = (u32, u32, u32);
@@ -81,13 +81,13 @@ impl<'a> Run<'a> {
     }
 
     /// That of a new file or directory without metadata.
-    pub fn usual_access(&self, key: &[u8]) -> Access {
+    pub(crate) fn usual_access(&self, key: &[u8]) -> Access {
         let Options { owner: (uid, gid), file_mode, dir_mode, .. } = *self.options;
         (uid, gid, if key.ends_with(b"/") { dir_mode } else { file_mode })
     }
 
     /// One for each key.
-    pub async fn occupants(&self, keys: Vec<Bytes>) -> Result<Vec<pb::Occupant>, ClientError> {
+    pub(crate) async fn occupants(&self, keys: Vec<Bytes>) -> Result<Vec<pb::Occupant>, ClientError> {
         let Some(top) = self.top else { return Ok(vec![pb::Occupant::default(); keys.len()]) };
         let mut occupants = Vec::with_capacity(keys.len());
         while occupants.len() < keys.len() {
@@ -101,7 +101,7 @@ impl<'a> Run<'a> {
     }
 
     /// The first of the slice ids for an object. They are never used again, so no cache has other bytes under them.
-    pub fn slice_ids(&self, size: u64) -> Result<u64, ClientError> {
+    pub(crate) fn slice_ids(&self, size: u64) -> Result<u64, ClientError> {
         let first = self.slices.replace(self.slices.get() + slices_count(size)) + 1;
         match self.slices.get() < slice_id::STAGED {
             true => Ok(slice_id::new(self.tree.meta.session(), first)),
@@ -166,7 +166,7 @@ impl<'a> Run<'a> {
         Ok(blocked)
     }
 
-    pub fn note_listed(&self, ino: u64) {
+    pub(crate) fn note_listed(&self, ino: u64) {
         if self.options.delete {
             self.listed.borrow_mut().insert(ino);
         }

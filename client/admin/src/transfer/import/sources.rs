@@ -41,7 +41,7 @@ impl Chosen {
         open_source(&self.told, Arc::default())
     }
 
-    pub fn cannot_list(&self, error: &ObjectError) -> ClientError {
+    pub(crate) fn cannot_list(&self, error: &ObjectError) -> ClientError {
         let source = self.told.source.clone().unwrap_or_default();
         let advice = match self.is_stored && source.kind != "file" {
             true => " (with the settings and credentials that the cluster has; --update-credentials replaces them)",

@@ -52,7 +52,7 @@ impl Census {
         if goes_on || self.claimed == 0 { Ok(()) } else { self.slices.push([line.slice_id, PIECE]) }
     }
 
-    pub fn extent(self) -> Result<Extent, ClientError> {
+    pub(crate) fn extent(self) -> Result<Extent, ClientError> {
         let (mut slices, mut pieces_left, mut shared) = (self.slices.sorted()?, self.claimed, None);
         while let Some([slice_id, note]) = slices.pop()? {
             match note {

@@ -19,7 +19,7 @@ const LOADS: &str = "loads";
 const SESSION_SEEN_MAX: u64 = 1 << 31;
 
 /// The object that records the load of a part.
-pub fn record_key(first_session: u64) -> String {
+pub(crate) fn record_key(first_session: u64) -> String {
     format!("{LOADS}/{first_session}")
 }
 
@@ -119,7 +119,7 @@ impl Authors {
         Ok(Authors { owns, next_part, gaps })
     }
 
-    pub fn has_written(&self, id: u64) -> bool {
+    pub(crate) fn has_written(&self, id: u64) -> bool {
         let session = slice_id::session(id);
         self.owns.has_written(id) && session < self.next_part && !is_skipped(&self.gaps, session)
     }

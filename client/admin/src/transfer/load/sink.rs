@@ -61,7 +61,7 @@ impl Sink {
 
     /// # Errors
     /// The command is ending.
-    pub fn head(&mut self, head: Head) -> Result<(), ClientError> {
+    pub(crate) fn head(&mut self, head: Head) -> Result<(), ClientError> {
         self.send(Item::Head(head))
     }
 
@@ -79,7 +79,7 @@ impl Sink {
 
     /// # Errors
     /// The command is ending.
-    pub fn extent(&mut self, extent: Extent) -> Result<(), ClientError> {
+    pub(crate) fn extent(&mut self, extent: Extent) -> Result<(), ClientError> {
         self.send(Item::Extent(extent))
     }
 

@@ -21,7 +21,7 @@ impl<'a> Deletion<'a> {
     }
 
     /// For a prefix that this process has made up, and that no volume has yet.
-    pub fn of_own_copies(store: &'a dyn ObjectStore, operator: &dyn Operator) -> Deletion<'a> {
+    pub(crate) fn of_own_copies(store: &'a dyn ObjectStore, operator: &dyn Operator) -> Deletion<'a> {
         Deletion { store, due: Vec::new(), count: 0, progress: operator.stage("deleting objects", None) }
     }
 

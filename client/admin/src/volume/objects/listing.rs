@@ -13,13 +13,13 @@ use holdfast_proto::pb;
 use std::sync::Arc;
 
 /// Parallel requests to the store. Few, so that mounts are not slowed down.
-pub const REQUESTS_MAX: usize = 16;
+pub(crate) const REQUESTS_MAX: usize = 16;
 
 /// The bucket of a volume that is not open, with the key that the environment names.
 ///
 /// # Errors
 /// A setting of its storage is wrong.
-pub fn bucket_of(settings: &pb::VolumeSettings) -> Result<Bucket, ClientError> {
+pub(crate) fn bucket_of(settings: &pb::VolumeSettings) -> Result<Bucket, ClientError> {
     Bucket::open(settings, &KeyFile::or_variable(None), Arc::default())
 }
 
@@ -128,7 +128,7 @@ impl Listing {
     }
 
     /// Whether there was a question about each slice that has objects.
-    pub fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         !self.has_skipped && self.rest.peek().is_none()
     }
 }

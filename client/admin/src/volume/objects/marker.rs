@@ -23,12 +23,12 @@ const TEXT: &[u8] = b"This is a replica of a Holdfast volume. Its copier stops w
 /// A write may begin for this long after a look at the marker. Whoever deletes the marker waits as long.
 const LEASE: Duration = Duration::from_secs(2);
 /// An idle copier looks at its marker less and less often, but at least once in this time.
-pub const IDLE_PAUSE_MAX: Duration = Duration::from_secs(40);
-pub const GONE: &str = "its bucket is no longer this volume's replica: it was restored, taken over or emptied; \
+pub(crate) const IDLE_PAUSE_MAX: Duration = Duration::from_secs(40);
+pub(crate) const GONE: &str = "its bucket is no longer this volume's replica: it was restored, taken over or emptied; \
                         run `holdfast replica remove`, and add a replica in a new place";
 
 /// What the keys of all markers of a volume begin with.
-pub fn of_volume(volume: &pb::VolumeSettings) -> String {
+pub(crate) fn of_volume(volume: &pb::VolumeSettings) -> String {
     format!("{DIRECTORY}/{}-", hex::encode(&volume.uuid))
 }
 
@@ -76,7 +76,7 @@ impl Markers {
         Markers::in_store(open_store(settings)?).await
     }
 
-    pub async fn in_store(store: Arc<dyn ObjectStore>) -> Result<Markers, ClientError> {
+    pub(crate) async fn in_store(store: Arc<dyn ObjectStore>) -> Result<Markers, ClientError> {
         Ok(Markers { keys: store.list(DIRECTORY).await?.into_iter().map(|(key, _)| key).collect(), store })
     }
 

@@ -1,8 +1,8 @@
 //! The objects in the bucket of a volume: which there are, which are missing, and who else has them.
 
-pub mod deletion;
+pub(crate) mod deletion;
 pub mod listing;
-pub mod marker;
+pub(crate) mod marker;
 pub mod pages;
 pub mod search;
-pub mod sharing;
+pub(crate) mod sharing;

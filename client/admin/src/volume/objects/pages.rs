@@ -40,7 +40,7 @@ async fn all_at_once(store: &dyn ObjectStore, below: &str) -> Result<Vec<Object>
 }
 
 /// As `each`, with all that a listing says.
-pub async fn each_object(
+pub(crate) async fn each_object(
     (settings, store): (&pb::VolumeSettings, &dyn ObjectStore),
     below: &str,
     mut visit: impl AsyncFnMut(Vec<Object>) -> Result<(), ClientError>,

@@ -17,7 +17,7 @@ const DEADLINE_MS: &str = "10000";
 ///
 /// # Errors
 /// The cluster or a store does not answer.
-pub async fn sharer(meta: &MetaClient, settings: &pb::VolumeSettings) -> Result<Option<String>, ClientError> {
+pub(crate) async fn sharer(meta: &MetaClient, settings: &pb::VolumeSettings) -> Result<Option<String>, ClientError> {
     let prefix = volume_prefix(settings);
     let listed = meta.query_unbound(pb::ListVolumesQuery {}).await?.reply.volumes;
     for other in listed.iter().filter(|other| other.uuid != settings.uuid && volume_prefix(other) == prefix) {
@@ -37,7 +37,11 @@ pub async fn sharer(meta: &MetaClient, settings: &pb::VolumeSettings) -> Result<
 }
 
 /// A bucket has many URLs, so this looks in one for an object that is put into the other.
-pub async fn is_same_bucket(mut ours: pb::Storage, mut theirs: pb::Storage, prefix: &str) -> Result<bool, ClientError> {
+pub(crate) async fn is_same_bucket(
+    mut ours: pb::Storage,
+    mut theirs: pb::Storage,
+    prefix: &str,
+) -> Result<bool, ClientError> {
     if (&ours.kind, &ours.url) == (&theirs.kind, &theirs.url) {
         return Ok(true);
     }

@@ -41,12 +41,12 @@ impl Folders {
         std::iter::once(&self.objects).chain(&self.backups)
     }
 
-    pub fn are_open(&self) -> bool {
+    pub(crate) fn are_open(&self) -> bool {
         self.each().any(|folder| folder.open_bits() != 0)
     }
 
     /// Root's backup job makes the folder of the backups. The owner of the objects needs it too, for `mount --at`.
-    pub fn share_backups(&self) -> Result<(), ClientError> {
+    pub(crate) fn share_backups(&self) -> Result<(), ClientError> {
         let owner = self.objects.owner();
         let is_of_root = |backups: &&Folder| backups.owner() == 0 && owner != 0 && nix::unistd::geteuid().is_root();
         let Some(backups) = self.backups.as_ref().filter(is_of_root) else { return Ok(()) };
@@ -54,7 +54,7 @@ impl Folders {
     }
 
     /// A session that `close` may lock out. The cluster does not know the users of other machines.
-    pub fn dependent<'a>(&self, sessions: &'a [pb::SessionInfo]) -> Option<&'a pb::SessionInfo> {
+    pub(crate) fn dependent<'a>(&self, sessions: &'a [pb::SessionInfo]) -> Option<&'a pb::SessionInfo> {
         let is_admitted = |session: &pb::SessionInfo| {
             let user = Some(session).filter(|session| session.host == host()).and_then(User::of);
             user.is_some_and(|user| self.objects.admits(user.id, &user.groups))

@@ -16,7 +16,10 @@ use std::sync::Arc;
 ///
 /// # Errors
 /// As `Folders::with_objects`.
-pub async fn choose_folder(settings: &mut pb::VolumeSettings, operator: &dyn Operator) -> Result<(), ClientError> {
+pub(crate) async fn choose_folder(
+    settings: &mut pb::VolumeSettings,
+    operator: &dyn Operator,
+) -> Result<(), ClientError> {
     let prefix = volume_prefix(settings);
     let Some(storage) = &mut settings.storage else { return Ok(()) };
     let mut hasty = storage.clone();
@@ -39,7 +42,7 @@ pub async fn choose_folder(settings: &mut pb::VolumeSettings, operator: &dyn Ope
 
 /// `choose_folder` for a volume that exists already, and may be where versions up to 0.6 put it. `typed`: the value of
 /// `--bucket`.
-pub async fn locate(
+pub(crate) async fn locate(
     settings: &mut pb::VolumeSettings,
     typed: &str,
     operator: &dyn Operator,
@@ -61,7 +64,7 @@ async fn refuses_puts(storage: &pb::Storage, prefix: &str) -> Result<bool, Clien
 }
 
 /// Records the options for fast uploads that the store supports, and returns them.
-pub async fn tune(settings: &mut pb::VolumeSettings) -> tuning::Options {
+pub(crate) async fn tune(settings: &mut pb::VolumeSettings) -> tuning::Options {
     let prefix = volume_prefix(settings);
     let storage = settings.storage.get_or_insert_default();
     let found = Box::pin(tuning::probe(storage, &prefix)).await;
@@ -70,6 +73,6 @@ pub async fn tune(settings: &mut pb::VolumeSettings) -> tuning::Options {
 }
 
 /// Whether a storage has options that `tune` records.
-pub fn is_tuned(storage: Option<&pb::Storage>) -> bool {
+pub(crate) fn is_tuned(storage: Option<&pb::Storage>) -> bool {
     storage.is_some_and(|storage| !tuning::recorded(storage).is_empty())
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// A person waits for these requests.
-pub fn hasty(mut storage: pb::Storage) -> pb::Storage {
+pub(crate) fn hasty(mut storage: pb::Storage) -> pb::Storage {
     storage.options.insert("retry_deadline_ms".to_owned(), PROOF_DEADLINE_MS.to_string());
     storage
 }

@@ -16,7 +16,7 @@ use holdfast_proto::pb;
 use holdfast_volume::layers::limits;
 
 /// The storage of a volume at another place. Its kind may be another one, with other credentials and options.
-pub fn storage_at(mut old: pb::Storage, url: &str, kind: Option<&str>) -> pb::Storage {
+pub(crate) fn storage_at(mut old: pb::Storage, url: &str, kind: Option<&str>) -> pb::Storage {
     let url = url.to_owned();
     old.options.remove(holdfast_blocks::object::ENDPOINT);
     for (name, _) in holdfast_blocks::object::tuning::recorded(&old) {
@@ -83,7 +83,7 @@ pub async fn claim(settings: &pb::VolumeSettings, replicas: &[pb::Replica]) -> R
     }
 }
 
-pub fn in_use(sessions: &[pb::SessionInfo]) -> ClientError {
+pub(crate) fn in_use(sessions: &[pb::SessionInfo]) -> ClientError {
     let example = sessions.first().map(|session| format!(" ({} on {})", session.mountpoint, session.host));
     ClientError::Failed(format!(
         "nothing was changed: the volume is in use{}: unmount it everywhere first; `holdfast status` shows where",

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
 
-pub const MINUTES: usize = 60;
+pub(crate) const MINUTES: usize = 60;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -16,7 +16,7 @@ pub struct Answers {
 }
 
 impl Answers {
-    pub fn of_one(took: Duration) -> Answers {
+    pub(crate) fn of_one(took: Duration) -> Answers {
         let us = took.as_micros() as u64;
         Answers { requests: 1, total_us: us, longest_us: us }
     }
@@ -52,7 +52,7 @@ impl Timeline {
     }
 
     /// The current minute is first.
-    pub fn last_hour(&mut self, now: Instant) -> Vec<Answers> {
+    pub(crate) fn last_hour(&mut self, now: Instant) -> Vec<Answers> {
         let current = self.minute(now);
         let mut hour = vec![Answers::default(); MINUTES];
         for (minute, answers) in &self.minutes {

@@ -21,16 +21,16 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    pub fn has_room(&self, now: Instant) -> bool {
+    pub(crate) fn has_room(&self, now: Instant) -> bool {
         self.used_until.is_none_or(|until| until < now + BURST)
     }
 
-    pub fn spend(&mut self, cost: Duration, now: Instant) {
+    pub(crate) fn spend(&mut self, cost: Duration, now: Instant) {
         let from = self.used_until.map_or(now, |until| until.max(now));
         self.used_until = Some((from + cost * SHARE).min(now + PAUSE_MAX));
     }
 
-    pub fn spend_wait(&mut self, since: Instant, now: Instant) {
+    pub(crate) fn spend_wait(&mut self, since: Instant, now: Instant) {
         let since = self.waited_until.map_or(since, |until| until.max(since));
         self.waited_until = Some(now);
         self.spend(now.saturating_duration_since(since), now);
@@ -53,7 +53,7 @@ impl Pause {
     }
 
     /// Clients that read four times as long as the pause has lasted are worth the recall.
-    pub fn is_contended(&self, now: Instant) -> bool {
+    pub(crate) fn is_contended(&self, now: Instant) -> bool {
         now < self.until + 4 * self.length
     }
 }

@@ -44,15 +44,15 @@ pub(super) struct Inodes {
 }
 
 impl Inodes {
-    pub fn is_paused(&self, inode: Inode, now: Instant) -> bool {
+    pub(crate) fn is_paused(&self, inode: Inode, now: Instant) -> bool {
         self.tracked.get(&inode).and_then(|tracked| tracked.pause).is_some_and(|pause| now < pause.until)
     }
 
-    pub fn was_recalled(&self, inode: Inode) -> bool {
+    pub(crate) fn was_recalled(&self, inode: Inode) -> bool {
         self.tracked.get(&inode).is_some_and(|tracked| tracked.was_recalled)
     }
 
-    pub fn add_cacher(&mut self, inode: Inode, stream: u64) {
+    pub(crate) fn add_cacher(&mut self, inode: Inode, stream: u64) {
         let Some(tracked) = self.tracked.get_mut(&inode) else { return };
         match &mut tracked.cachers {
             Some(cachers) if cachers.contains(&stream) || bugs::planted(Bug::UnrecordedInode) => {}
@@ -68,7 +68,7 @@ impl Inodes {
         self.tracked.entry(inode).or_default()
     }
 
-    pub fn budget_of(&mut self, session: u64) -> &mut Budget {
+    pub(crate) fn budget_of(&mut self, session: u64) -> &mut Budget {
         if self.writers.len() >= TRACKED_MAX {
             self.writers.clear();
         }

@@ -19,7 +19,7 @@ pub(super) fn dirs_max(outbox: &Outbox) -> usize {
 impl Table {
     /// The leases that a client may hold now: the part of half the table that others do not use, or an equal share of
     /// the other half.
-    pub fn allowance(&self, outbox: &Outbox) -> usize {
+    pub(crate) fn allowance(&self, outbox: &Outbox) -> usize {
         let Some(max) = self.leased_max else { return dirs_max(outbox) };
         let held = self.clients.get(&outbox.number()).map_or(0, |client| client.dirs.len());
         let of_others = self.leased_count - held;
@@ -50,27 +50,27 @@ impl Table {
         Some(generation)
     }
 
-    pub fn add_holder(&mut self, dir: Dir, outbox: &Outbox) {
+    pub(crate) fn add_holder(&mut self, dir: Dir, outbox: &Outbox) {
         if self.clients.get_mut(&outbox.number()).is_some_and(|client| client.dirs.insert(dir)) {
             self.holders.entry(dir).or_default().insert(outbox.number());
             self.leased_count += 1;
         }
     }
 
-    pub fn holders_of(&self, dir: Dir) -> impl Iterator<Item = u64> {
+    pub(crate) fn holders_of(&self, dir: Dir) -> impl Iterator<Item = u64> {
         self.holders.get(&dir).into_iter().flatten().copied()
     }
 
-    pub fn is_paused(&self, dir: Dir, now: Instant) -> bool {
+    pub(crate) fn is_paused(&self, dir: Dir, now: Instant) -> bool {
         self.pauses.get(&dir).is_some_and(|pause| now < pause.until)
     }
 
-    pub fn is_sender(&self, stream: u64, sender: u64) -> bool {
+    pub(crate) fn is_sender(&self, stream: u64, sender: u64) -> bool {
         sender != 0 && self.clients.get(&stream).is_some_and(|client| client.outbox.session() == sender)
     }
 
     /// Records the session of a stream. 0: it has none.
-    pub fn set_session(&mut self, stream: u64, session: u64) {
+    pub(crate) fn set_session(&mut self, stream: u64, session: u64) {
         let Some(client) = self.clients.get_mut(&stream).filter(|client| client.session != session) else { return };
         let before = std::mem::replace(&mut client.session, session);
         if self.streams.get(&before) == Some(&stream) {
@@ -83,7 +83,7 @@ impl Table {
     }
 
     /// Ends the leases that cover a change. Returns how many confirmations are due.
-    pub fn recall_dirs(&mut self, change: &Change<'_>, now: Instant, recalls: &mut Recalled) -> usize {
+    pub(crate) fn recall_dirs(&mut self, change: &Change<'_>, now: Instant, recalls: &mut Recalled) -> usize {
         let effects = &change.outcome.effects;
         let dirs: Vec<Dir> = match effects.dirs.contains(&EVERY_DIR) {
             true => self.holders.keys().filter(|dir| dir.0 == effects.volume).copied().collect(),
@@ -94,7 +94,7 @@ impl Table {
 
     /// Takes a directory from all who hold it, except from the sender of the change. Returns how many may trust their
     /// leases without having heard of that.
-    pub fn take_back(
+    pub(crate) fn take_back(
         &mut self,
         dir: Dir,
         change: ChangeId,
@@ -120,7 +120,13 @@ impl Table {
     }
 
     /// Records a recall that a client must confirm. False: its promise has run out, so nobody waits for it.
-    pub fn await_confirmation(&mut self, stream: u64, change: ChangeId, payer: Option<u64>, now: Instant) -> bool {
+    pub(crate) fn await_confirmation(
+        &mut self,
+        stream: u64,
+        change: ChangeId,
+        payer: Option<u64>,
+        now: Instant,
+    ) -> bool {
         let Some(client) = self.clients.get_mut(&stream).filter(|client| client.promised_until > now) else {
             return false;
         };
@@ -131,7 +137,13 @@ impl Table {
     }
 
     /// Ends the oldest recalls of a client, and sends the answers that waited only for them.
-    pub fn end_recalls(&mut self, number: u64, now: Instant, is_confirmed: bool, is_over: impl Fn(&Recall) -> bool) {
+    pub(crate) fn end_recalls(
+        &mut self,
+        number: u64,
+        now: Instant,
+        is_confirmed: bool,
+        is_over: impl Fn(&Recall) -> bool,
+    ) {
         let Some(client) = self.clients.get_mut(&number) else { return };
         if let Some(oldest) = client.recalls.front().filter(|recall| is_over(recall)) {
             client.outbox.recalls.lock().ended(oldest.sent, now, is_confirmed);
@@ -152,14 +164,14 @@ impl Table {
         self.pauses.insert(dir, pause);
     }
 
-    pub fn forget_dirs(&mut self, number: u64) {
+    pub(crate) fn forget_dirs(&mut self, number: u64) {
         let Some(client) = self.clients.get_mut(&number) else { return };
         (client.generation, client.is_full) = (client.generation + 1, false);
         client.refused_since = None;
         std::mem::take(&mut client.dirs).into_iter().for_each(|dir| self.remove_holder(dir, number));
     }
 
-    pub fn remove_holder(&mut self, dir: Dir, number: u64) {
+    pub(crate) fn remove_holder(&mut self, dir: Dir, number: u64) {
         self.leased_count -= 1;
         if let Some(client) = self.clients.get_mut(&number)
             && client.dirs.len() < client.dirs.capacity() / 4

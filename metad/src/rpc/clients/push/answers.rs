@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 /// Sessions that one step looks at.
-pub const BATCH: usize = 256;
+pub(crate) const BATCH: usize = 256;
 
 /// A term, and the node that leads in it.
 pub type Reign = (u64, u64);

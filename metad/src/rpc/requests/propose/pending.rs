@@ -59,7 +59,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    pub fn into_all_waiters(self) -> Vec<ReplyTo> {
+    pub(crate) fn into_all_waiters(self) -> Vec<ReplyTo> {
         self.waiters.into_iter().chain(self.retries.into_iter().map(|(_, retry)| retry)).collect()
     }
 }
@@ -99,19 +99,19 @@ impl Pending {
         None
     }
 
-    pub fn sessions_with_steps(&self) -> BTreeSet<u64> {
+    pub(crate) fn sessions_with_steps(&self) -> BTreeSet<u64> {
         let queued = self.queue.iter().map(|queued| (&queued.reply_to, queued.name()));
         let batches = self.outstanding.values();
         let proposed = batches.flat_map(|batch| batch.waiters.iter().zip(batch.asked.iter().map(|(op, _)| *op)));
         queued.chain(proposed).filter(|(_, op)| *op == pb::AheadOp::NAME).map(|(waiter, _)| waiter.session()).collect()
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.queue.is_empty() && self.outstanding.is_empty()
     }
 
     /// Whether queued mutations may be proposed now.
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         let is_step = |queued: &Queued| matches!(queued.mutation.op, Some(pb::mutation::Op::RestoreVolume(_)));
         match self.outstanding.len() {
             0 => !self.queue.is_empty(),
@@ -121,7 +121,12 @@ impl Pending {
         }
     }
 
-    pub fn take_batch(&mut self, EntryTime { time, sets_clock }: EntryTime, tight: bool, term: u64) -> (u64, Bytes) {
+    pub(crate) fn take_batch(
+        &mut self,
+        EntryTime { time, sets_clock }: EntryTime,
+        tight: bool,
+        term: u64,
+    ) -> (u64, Bytes) {
         let mut log_entry = pb::LogEntry { time: Some(time), mutations: Vec::new(), tight, sets_clock };
         let since = Instant::now();
         let (waiters, identities, retries, asked, entry) = Default::default();
@@ -157,7 +162,7 @@ impl Pending {
         self.outstanding.get(&id)
     }
 
-    pub fn end_batch(&mut self, id: u64) -> Option<Batch> {
+    pub(crate) fn end_batch(&mut self, id: u64) -> Option<Batch> {
         let mut batch = self.outstanding.remove(&id)?;
         for (at, identity) in batch.identities.iter().enumerate() {
             batch.retries.extend(self.retries.end(identity.as_ref()).into_iter().map(|retry| (at, retry)));
@@ -167,7 +172,7 @@ impl Pending {
 
     /// Returns who waits for proposals without an answer, and who for mutations that were never proposed.
     /// `confirmed_term`: the term in which this node leads a quorum.
-    pub fn take_expired(&mut self, confirmed_term: Option<u64>, now: Instant) -> (Vec<ReplyTo>, Vec<ReplyTo>) {
+    pub(crate) fn take_expired(&mut self, confirmed_term: Option<u64>, now: Instant) -> (Vec<ReplyTo>, Vec<ReplyTo>) {
         let is_expired = |batch: &Batch| confirmed_term != Some(batch.term) && now >= batch.since + DEADLINE;
         let expired: Vec<u64> =
             self.outstanding.iter().filter(|(_, batch)| is_expired(batch)).map(|(id, _)| *id).collect();

@@ -76,7 +76,7 @@ impl Heartbeats {
 
     /// Waits for the lease, and registers a pass. The primary bucket retains objects for it until the result is
     /// dropped.
-    pub async fn begin_pass(&self, operator: &dyn Operator) -> Result<Rc<Cell<PassProgress>>, ClientError> {
+    pub(crate) async fn begin_pass(&self, operator: &dyn Operator) -> Result<Rc<Cell<PassProgress>>, ClientError> {
         let mut has_logged = false;
         let position = loop {
             match self.request(true).await {
@@ -94,7 +94,7 @@ impl Heartbeats {
         Ok(progress)
     }
 
-    pub fn passes(&self) -> Vec<PassProgress> {
+    pub(crate) fn passes(&self) -> Vec<PassProgress> {
         self.passes.borrow().iter().filter_map(|pass| Some(pass.upgrade()?.get())).collect()
     }
 
@@ -104,7 +104,7 @@ impl Heartbeats {
     }
 
     /// Reports the end of a pass, with its error.
-    pub async fn end_pass(&self, error: Option<&ClientError>) {
+    pub(crate) async fn end_pass(&self, error: Option<&ClientError>) {
         if let Some(mut problem) = error.map(ClientError::to_string) {
             while problem.len() > PROBLEM_BYTES_MAX {
                 problem.pop();
@@ -119,7 +119,7 @@ impl Heartbeats {
     }
 
     /// An error that ends the copier.
-    pub fn fatal(&self, why: &str) -> ClientError {
+    pub(crate) fn fatal(&self, why: &str) -> ClientError {
         let error = ClientError::Failed(format!("the copier of replica {} has stopped: {why}", self.replica.name));
         self.fatal_error.replace(Some(error.clone()));
         error
@@ -129,7 +129,7 @@ impl Heartbeats {
         self.end.initialized()
     }
 
-    pub async fn until_end(&self) -> ClientError {
+    pub(crate) async fn until_end(&self) -> ClientError {
         self.end.wait().await.clone()
     }
 

@@ -194,7 +194,7 @@ impl<'a> Inventory<'a> {
 }
 
 /// Gives each block that `backup` does not need the time of the first backup that did not, and stores that list.
-pub async fn record_unneeded(
+pub(crate) async fn record_unneeded(
     surplus: Spill<Entry>,
     backups: &Backups,
     before: Option<&Stored>,

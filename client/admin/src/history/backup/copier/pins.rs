@@ -27,13 +27,13 @@ pub struct Pins {
 }
 
 impl Pins {
-    pub async fn fetch(job: &Job) -> Result<Pins, ClientError> {
+    pub(crate) async fn fetch(job: &Job) -> Result<Pins, ClientError> {
         let known = job.catalog(&job.settings).fetch().await?.unwrap_or_default();
         let pinned = known.catalog.unwrap_or_default().backups.into_iter().filter(|entry| entry.pinned != 0);
         Ok(Pins { since: pinned.map(|entry| (entry.made, entry.pinned)).collect(), log_index: known.log_index })
     }
 
-    pub fn are_among(&self, others: &Pins) -> bool {
+    pub(crate) fn are_among(&self, others: &Pins) -> bool {
         self.since.iter().all(|(made, since)| others.since.get(made) == Some(since))
     }
 }

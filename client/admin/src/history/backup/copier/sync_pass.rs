@@ -146,7 +146,7 @@ impl<'a> SyncPass<'a> {
     }
 
     /// Runs work for as long as the cluster accepts heartbeats, and the replica has its marker.
-    pub async fn run_with_heartbeats<T>(
+    pub(crate) async fn run_with_heartbeats<T>(
         &self,
         work: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
@@ -181,7 +181,7 @@ impl<'a> SyncPass<'a> {
     }
 
     /// Confirms the copied pins to `replica wait`. Returns when a new pin needs another pass.
-    pub async fn until_new_pin(&self) {
+    pub(crate) async fn until_new_pin(&self) {
         loop {
             tokio::time::sleep(PINS_INTERVAL).await;
             let custody = self.job.status_now().await.ok().and_then(|status| status.custody).unwrap_or_default();
@@ -230,13 +230,13 @@ impl<'a> SyncPass<'a> {
     }
 
     /// Whether the frame gives the volume another key or format. A backup has those of its beginning.
-    pub fn is_outdated_by(&self, frame: &pb::DumpFrame) -> bool {
+    pub(crate) fn is_outdated_by(&self, frame: &pb::DumpFrame) -> bool {
         let new = frame.settings.as_ref().and_then(|settings| settings.volume.as_ref()?.storage.as_ref());
         new.is_some_and(|new| Some(options_of(new)) != self.settings.storage.as_ref().map(options_of))
     }
 
     /// Marks a backup as one that lacks blocks, or removes the mark.
-    pub async fn mark_lacking(&self, backup: &Backup, lacks_blocks: bool) -> Result<(), ClientError> {
+    pub(crate) async fn mark_lacking(&self, backup: &Backup, lacks_blocks: bool) -> Result<(), ClientError> {
         let key = format!("{}/{LACKING}", backup.name());
         if !lacks_blocks {
             return self.backups.release(&key).await;
@@ -245,7 +245,7 @@ impl<'a> SyncPass<'a> {
     }
 
     /// A restore from the replica needs the options of that store, and not those of the primary bucket.
-    pub fn adapt_settings(&self, frame: &mut pb::DumpFrame) {
+    pub(crate) fn adapt_settings(&self, frame: &mut pb::DumpFrame) {
         let Some(pb::BackupSettings { volume: Some(volume), replicas, .. }) = &mut frame.settings else { return };
         let Some(own) = replicas.extract_if(.., |replica| replica.id == self.replica.id).next() else { return };
         let primary = std::mem::replace(volume, settings_in(volume, &own)).storage.unwrap_or_default();

@@ -21,7 +21,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep};
 
 /// Blocks in flight. With three requests of 80 ms for each, these are 1000 a second.
-pub const BLOCKS_MAX: usize = 256;
+pub(crate) const BLOCKS_MAX: usize = 256;
 /// Bytes in flight.
 const BYTES_MAX: u32 = 64 << 20;
 /// A staged block is awaited for this long in any case.
@@ -94,12 +94,12 @@ impl<'a> Transfer<'a> {
     }
 
     /// A transfer between the same buckets, with counts of its own.
-    pub fn sibling(&self) -> Transfer<'a> {
+    pub(crate) fn sibling(&self) -> Transfer<'a> {
         Transfer::new(self.job, self.in_flight, self.primary.clone(), self.replica.clone())
     }
 
     /// Copies all that can be copied, also if it fails. `check_replica` skips blocks that the replica has.
-    pub async fn copy_all(
+    pub(crate) async fn copy_all(
         &self,
         needs: impl Stream<Item = Result<NeededBlock, ClientError>>,
         check_replica: bool,
@@ -133,7 +133,7 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    pub fn lacking_count(&self) -> u64 {
+    pub(crate) fn lacking_count(&self) -> u64 {
         self.lacking.borrow().values().map(|needs| needs.len() as u64).sum::<u64>() + self.further_lacking.get()
     }
 
@@ -143,7 +143,7 @@ impl<'a> Transfer<'a> {
     }
 
     /// Copies lacking blocks when their machine has come back. Never returns.
-    pub async fn retry_lacking(&self) {
+    pub(crate) async fn retry_lacking(&self) {
         loop {
             let all: Vec<NeededBlock> = self.lacking.borrow().values().flatten().copied().collect();
             let pause = BACKOFF_MAX + BACKOFF_MIN * all.len() as u32;

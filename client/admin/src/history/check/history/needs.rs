@@ -42,7 +42,7 @@ impl Needs {
         piece.needs(backup.block_size.max(1)).try_for_each(|needed| self.all.push(need(needed)))
     }
 
-    pub async fn compact_if_large(&mut self) -> Result<(), ClientError> {
+    pub(crate) async fn compact_if_large(&mut self) -> Result<(), ClientError> {
         if self.all.count() > COMPACT_MIN.max(2 * self.distinct_count) {
             self.all = std::mem::take(self).distinct().await?;
             self.distinct_count = self.all.count();
@@ -50,7 +50,7 @@ impl Needs {
         Ok(())
     }
 
-    pub async fn distinct(self) -> Result<Spill<Need>, ClientError> {
+    pub(crate) async fn distinct(self) -> Result<Spill<Need>, ClientError> {
         let mut sorted = self.all.sorted()?;
         let mut distinct = Spill::default();
         while let Some(mut need) = sorted.next().await? {

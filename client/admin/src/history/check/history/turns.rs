@@ -49,7 +49,7 @@ pub struct Results<'a> {
 
 impl Results<'_> {
     /// Also forgets the backups and replicas that are gone.
-    pub fn enter(&self, checks: &mut Vec<BackupCheck>, now: i64) {
+    pub(crate) fn enter(&self, checks: &mut Vec<BackupCheck>, now: i64) {
         let read: BTreeSet<i64> = self.read.iter().map(|record| record.made()).collect();
         let unread: BTreeSet<i64> = self.all.iter().map(Record::made).filter(|made| !read.contains(made)).collect();
         checks.retain(|check| check.replica == 0 || self.replicas.contains(&check.replica));

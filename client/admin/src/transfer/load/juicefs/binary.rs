@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, HashMap, HashSet, btree_map};
 use std::io::{self, BufRead, Read};
 
 /// The first segment has the settings.
-pub const MAGIC: [u8; 4] = [0, 0, 0, 1];
+pub(crate) const MAGIC: [u8; 4] = [0, 0, 0, 1];
 /// Stands in place of a segment's type after the last one, and in the footer.
 const END: u32 = 0x74_7083;
 const VERSION: u32 = 1;

@@ -63,7 +63,7 @@ impl Setting {
 
     /// # Errors
     /// The objects cannot be read in place.
-    pub fn head(&self) -> Result<Head, String> {
+    pub(crate) fn head(&self) -> Result<Head, String> {
         if self.name.is_empty() {
             return Err("the dump does not name its volume (Setting.Name)".to_owned());
         }
@@ -120,7 +120,7 @@ impl Setting {
     }
 }
 
-pub const REMOVED: &str = "removed files that JuiceFS had not deleted yet are not taken over; `holdfast gc --adopt \
+pub(crate) const REMOVED: &str = "removed files that JuiceFS had not deleted yet are not taken over; `holdfast gc --adopt \
                            --delete` deletes their objects";
 
 /// Removed files that a session had open.
