@@ -2,6 +2,7 @@
 //! compute the same state.
 
 use holdfast_proto::pb::TimeSpec;
+#[cfg(test)]
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -22,17 +23,20 @@ impl Clock for SystemClock {
 }
 
 /// A clock that stands still until it is moved, for tests.
+#[cfg(test)]
 #[derive(Debug, Default)]
 pub struct ManualClock {
     nanos: AtomicU64,
 }
 
+#[cfg(test)]
 impl ManualClock {
     pub(crate) fn advance_ms(&self, ms: u64) {
         self.nanos.fetch_add(ms * 1_000_000, Ordering::Relaxed);
     }
 }
 
+#[cfg(test)]
 impl Clock for ManualClock {
     fn now(&self) -> TimeSpec {
         let nanos = self.nanos.load(Ordering::Relaxed);

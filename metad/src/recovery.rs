@@ -48,7 +48,7 @@ pub async fn run(config: &Config, confirmed: bool) -> Result<(), MetadError> {
     let cluster = ClusterId::random();
     identity.set_cluster(cluster, false)?;
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64;
-    remains.make_alone_after(&first_entry(&known, now, random::number()), config.id, &config.advertise).await?;
+    remains.make_alone(&first_entry(&known, now, random::number()), config.id, &config.advertise).await?;
     println!("Node {} is the only member of the new cluster {cluster}. Next:", config.id);
     println!("  1. Start it, and wait until `holdfast cluster status` shows that it leads.");
     println!("  2. Start the other nodes with empty data directories, each when the one before has joined.");

@@ -30,15 +30,15 @@ pub(crate) const RECOVERY_MS_MAX: u64 = 60_000;
 /// A workload, and the promise that it tests.
 pub struct Promise {
     pub workload: &'static str,
-    pub shows: &'static str,
     checkers: fn() -> Vec<Box<dyn Checker>>,
 }
 
 pub(crate) const PROMISES: &[Promise] = &[
-    Promise { workload: "tree", shows: "metadata is linearizable", checkers: || vec![tree()] },
+    // Metadata is linearizable.
+    Promise { workload: "tree", checkers: || vec![tree()] },
+    // Metadata is linearizable, also in long runs.
     Promise {
         workload: "log",
-        shows: "metadata is linearizable, also in long runs",
         checkers: || {
             vec![Box::new(Replay {
                 name: "replay",
@@ -49,72 +49,42 @@ pub(crate) const PROMISES: &[Promise] = &[
             })]
         },
     },
-    Promise { workload: "register", shows: "each key is linearizable", checkers: || vec![register()] },
-    Promise { workload: "walk", shows: "what was read ahead is linearizable", checkers: || vec![register()] },
-    Promise { workload: "cached", shows: "what leases answer is linearizable", checkers: || vec![register()] },
-    Promise {
-        workload: "append",
-        shows: "appends to lists are strictly serializable",
-        checkers: || vec![Box::new(Append)],
-    },
-    Promise { workload: "set", shows: "nothing acknowledged is lost", checkers: || vec![Box::new(SetFull)] },
-    Promise { workload: "token", shows: "a rename is atomic", checkers: || vec![Box::new(Conservation)] },
-    Promise {
-        workload: "once",
-        shows: "a request that is sent again takes effect once",
-        checkers: || vec![Box::new(ExactlyOnce)],
-    },
-    Promise {
-        workload: "lock",
-        shows: "an expired lock holder cannot write any more",
-        checkers: || vec![Box::new(Lock)],
-    },
-    Promise {
-        workload: "lock-file",
-        shows: "who has lost a lock changes no other file",
-        checkers: || vec![Box::new(Lock)],
-    },
-    Promise {
-        workload: "close-to-open",
-        shows: "open sees what was written before the last close",
-        checkers: || vec![Box::new(CloseToOpen)],
-    },
-    Promise {
-        workload: "file",
-        shows: "a new lock holder sees the changes of the last one",
-        checkers: || vec![Box::new(LockedFile)],
-    },
-    Promise {
-        workload: "bytes",
-        shows: "every read gives the right bytes, whatever other processes do",
-        checkers: || vec![Box::new(Bytes)],
-    },
-    Promise {
-        workload: "times",
-        shows: "file times are correct, even if clocks are wrong",
-        checkers: || vec![Box::new(Times)],
-    },
-    Promise { workload: "manifest", shows: "data survives once fsync returned", checkers: || vec![Box::new(Manifest)] },
-    Promise {
-        workload: "ahead",
-        shows: "what one client made in a directory survives in order, and all of it once fsync returned",
-        checkers: || vec![Box::new(Ahead)],
-    },
-    Promise {
-        workload: "unlinked",
-        shows: "an open file stays readable after its last name is removed",
-        checkers: || vec![Box::new(Unlinked)],
-    },
-    Promise {
-        workload: "journal",
-        shows: "an append happens once, and the next fsync saves it or fails",
-        checkers: || vec![Box::new(Journal)],
-    },
-    Promise {
-        workload: "shell",
-        shows: "an outage fails no call and costs no data",
-        checkers: || vec![Box::new(Shell)],
-    },
+    // Each key is linearizable.
+    Promise { workload: "register", checkers: || vec![register()] },
+    // What was read ahead is linearizable.
+    Promise { workload: "walk", checkers: || vec![register()] },
+    // What leases answer is linearizable.
+    Promise { workload: "cached", checkers: || vec![register()] },
+    // Appends to lists are strictly serializable.
+    Promise { workload: "append", checkers: || vec![Box::new(Append)] },
+    // Nothing acknowledged is lost.
+    Promise { workload: "set", checkers: || vec![Box::new(SetFull)] },
+    // A rename is atomic.
+    Promise { workload: "token", checkers: || vec![Box::new(Conservation)] },
+    // A request that is sent again takes effect once.
+    Promise { workload: "once", checkers: || vec![Box::new(ExactlyOnce)] },
+    // An expired lock holder cannot write any more.
+    Promise { workload: "lock", checkers: || vec![Box::new(Lock)] },
+    // Who has lost a lock changes no other file.
+    Promise { workload: "lock-file", checkers: || vec![Box::new(Lock)] },
+    // Open sees what was written before the last close.
+    Promise { workload: "close-to-open", checkers: || vec![Box::new(CloseToOpen)] },
+    // A new lock holder sees the changes of the last one.
+    Promise { workload: "file", checkers: || vec![Box::new(LockedFile)] },
+    // Every read gives the right bytes, whatever other processes do.
+    Promise { workload: "bytes", checkers: || vec![Box::new(Bytes)] },
+    // File times are correct, even if clocks are wrong.
+    Promise { workload: "times", checkers: || vec![Box::new(Times)] },
+    // Data survives once fsync returned.
+    Promise { workload: "manifest", checkers: || vec![Box::new(Manifest)] },
+    // What one client made in a directory survives in order, and all of it once fsync returned.
+    Promise { workload: "ahead", checkers: || vec![Box::new(Ahead)] },
+    // An open file stays readable after its last name is removed.
+    Promise { workload: "unlinked", checkers: || vec![Box::new(Unlinked)] },
+    // An append happens once, and the next fsync saves it or fails.
+    Promise { workload: "journal", checkers: || vec![Box::new(Journal)] },
+    // An outage fails no call and costs no data.
+    Promise { workload: "shell", checkers: || vec![Box::new(Shell)] },
 ];
 
 fn tree() -> Box<dyn Checker> {

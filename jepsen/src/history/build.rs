@@ -24,6 +24,7 @@ impl Build {
     }
 
     /// Lets time pass without events.
+    #[cfg(test)]
     pub(crate) fn pause_ms(&mut self, pause_ms: u64) {
         self.now_ns += pause_ms * 1_000_000;
     }

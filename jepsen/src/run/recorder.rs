@@ -42,7 +42,8 @@ impl Recorder {
     }
 
     /// How many operations were acknowledged so far.
-    pub(crate) fn acknowledged_count(&self) -> usize {
+    #[cfg(test)]
+    fn acknowledged_count(&self) -> usize {
         let is_acknowledged = |event: &&Event| event.kind == Kind::Ok && event.process != Process::Nemesis;
         self.events().iter().filter(is_acknowledged).count()
     }

@@ -161,7 +161,7 @@ impl Reconciler {
                 for id in &ids {
                     self.check_admission(&look.nodes[id].addr).await?;
                 }
-                self.node.promote_together(&ids).await.map_err(failed)?;
+                self.node.promote(&ids).await.map_err(failed)?;
                 ids.iter().for_each(|id| tracing::info!(node = id, "made the node a voter"));
             }
         }

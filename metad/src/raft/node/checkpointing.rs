@@ -4,7 +4,7 @@
 //! After a checkpoint, the log before the one before it is purged, because the new one may turn out to be damaged.
 
 use super::RaftNode;
-use super::due::{Due, OnDisk};
+use super::due::OnDisk;
 use crate::error::MetadError;
 use crate::raft::state::state_machine::{Fresh, NodeStore, checkpoint_head};
 use crate::raft::wal::log_store::LogStore;
@@ -40,12 +40,6 @@ impl RaftNode {
     /// The newest checkpoint. None: there is none, or the disk cannot be read.
     pub(crate) fn newest_checkpoint(&self) -> Option<Stored> {
         self.store.checkpoints().stored().ok()?.pop()
-    }
-
-    /// # Errors
-    /// The disk cannot be read.
-    pub(crate) fn is_checkpoint_due(&self, log_bytes_min: u64) -> Result<bool, StoreError> {
-        Ok(self.look_at_disk(log_bytes_min)?.due() == Some(Due::Checkpoint))
     }
 
     /// # Errors

@@ -143,15 +143,11 @@ impl RaftNode {
         self.change(ChangeMembers::AddNodes([(id, BasicNode::new(addr))].into()), true).await
     }
 
-    /// Makes a learner a voter.
+    /// Makes learners voters, in one change.
     ///
     /// # Errors
     /// As `add_learner`.
-    pub(crate) async fn promote(&self, id: u64) -> Result<(), MetadError> {
-        self.promote_together(&[id]).await
-    }
-
-    pub(crate) async fn promote_together(&self, ids: &[u64]) -> Result<(), MetadError> {
+    pub(crate) async fn promote(&self, ids: &[u64]) -> Result<(), MetadError> {
         self.change(ChangeMembers::AddVoterIds(ids.iter().copied().collect()), true).await
     }
 

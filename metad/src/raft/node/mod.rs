@@ -382,7 +382,7 @@ impl RaftNode {
     }
 
     /// Whether this leader has applied all entries of earlier leaders.
-    pub(crate) fn has_applied_own_term(&self) -> bool {
+    pub fn has_applied_own_term(&self) -> bool {
         self.metrics(|metrics| self.has_applied_own(metrics))
     }
 

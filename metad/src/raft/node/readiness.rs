@@ -170,7 +170,7 @@ impl RaftNode {
         })
     }
 
-    pub(crate) fn is_ready(&self) -> bool {
+    pub fn is_ready(&self) -> bool {
         self.unready().is_none()
     }
 }

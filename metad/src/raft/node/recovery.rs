@@ -119,21 +119,11 @@ impl Remains {
     }
 
     /// Makes this node the only member, durably. All entries of its log become committed, also those that no majority
-    /// had.
+    /// had. `first` comes before the new membership, so no crash leaves a node that leads without it.
     ///
     /// # Errors
     /// The log cannot be written.
-    pub(crate) async fn make_alone(&mut self, id: u64, addr: &str) -> Result<(), MetadError> {
-        self.make_alone_after(&pb::LogEntry::default(), id, addr).await
-    }
-
-    /// The same. `first` comes before the new membership, so no crash leaves a node that leads without it.
-    pub(crate) async fn make_alone_after(
-        &mut self,
-        first: &pb::LogEntry,
-        id: u64,
-        addr: &str,
-    ) -> Result<(), MetadError> {
+    pub(crate) async fn make_alone(&mut self, first: &pb::LogEntry, id: u64, addr: &str) -> Result<(), MetadError> {
         let (last, vote) = (self.log.last_log_id(), self.log.vote());
         let known = last.map_or(0, |last| last.leader_id.term).max(vote.map_or(0, |vote| vote.leader_id.term));
         let (term, index) = (known + 1, last.map_or(0, |last| last.index + 1));

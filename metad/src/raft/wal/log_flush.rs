@@ -61,7 +61,6 @@ pub(super) struct State {
     pub(super) flushed_index: u64,
     /// The last vote that was synced.
     pub(super) synced_vote: Option<Vote>,
-    pub(super) flush_took: Duration,
     /// How often the end of the log was cut off. A flush that began before a cut says nothing about the log after it.
     pub(super) cuts_count: u64,
     /// The mark is being lowered for a cut, so `durable` must not rise.
@@ -243,7 +242,6 @@ impl FlushCallback {
         crash_point(Point::LogFlushed);
         {
             let mut state = inner.state.lock();
-            state.flush_took = took;
             match &result {
                 Ok(()) => self.note_durable(&mut state, inner.sync),
                 Err(error) => state.poison("flush raft log", error),

@@ -140,7 +140,6 @@ impl LogStore {
             durable: marked,
             flushed_index: found.last.map_or(0, |id| id.index),
             synced_vote: None,
-            flush_took: Duration::ZERO,
             cuts_count: 0,
             is_cutting: false,
         };
@@ -177,10 +176,6 @@ impl LogStore {
 
     pub fn vote(&self) -> Option<Vote> {
         self.state().log.log_state().vote().map(Vote::from)
-    }
-
-    pub(crate) fn flush_took(&self) -> Duration {
-        self.state().flush_took
     }
 
     /// Whether Raft's core waits for the disk, or has done so within the `last` time.

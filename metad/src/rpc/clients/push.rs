@@ -313,13 +313,14 @@ impl Hub {
         }
     }
 
-    /// Tells clients what one applied log entry changed. `origin`: the session that sent a mutation.
+    #[cfg(test)]
     pub(crate) fn publish(&self, outcomes: &[Outcome], origin: impl Fn(usize) -> u64) {
         self.applied(outcomes, origin);
         self.send_notices();
     }
 
-    /// The same for Raft's thread. It only gathers the notices of changes, which may concern thousands of clients.
+    /// Tells clients what one applied log entry changed. `origin`: the session that sent a mutation. It runs on Raft's
+    /// thread, so it only gathers the notices of changes, which may concern thousands of clients.
     pub(crate) fn applied(&self, outcomes: &[Outcome], origin: impl Fn(usize) -> u64) {
         for session in outcomes.iter().flat_map(|outcome| &outcome.effects.ended) {
             self.tell_lost(*session);

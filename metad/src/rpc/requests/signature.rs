@@ -1,7 +1,6 @@
 //! Writes the caller's identity into each request, whatever the client put there, and encrypts credentials.
 //! Gives each mutation of a session its fingerprint.
 
-use crate::rpc::connections::principal::Principal;
 use crate::sealing::Sealing;
 use crc_fast::CrcAlgorithm;
 use holdfast_proto::pb::{self, mutation::Op, request};
@@ -17,10 +16,6 @@ pub struct Signature {
 }
 
 impl Signature {
-    pub fn new(principal: &Principal, sealing: Arc<Sealing>) -> Signature {
-        Signature::of(principal.identity(), sealing)
-    }
-
     pub(crate) fn of(identity: String, sealing: Arc<Sealing>) -> Signature {
         Signature { identity, sealing }
     }
