@@ -143,7 +143,7 @@ impl Imports {
         }
         // The import has worked with these settings.
         let opened = open_source(&told, self.rates.clone()).inspect(Source::trust_settings);
-        let source = opened.map(Arc::new).map_err(|error| ObjectError::refused(error));
+        let source = opened.map(Arc::new).map_err(ObjectError::refused);
         let mut state = self.state.lock();
         state.sources.insert(id, Reached { told, source, is_doubtful: false });
         state.renewals += 1;

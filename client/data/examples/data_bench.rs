@@ -22,7 +22,7 @@ async fn main() -> Result<(), ClientError> {
     let sync = args.next().is_none_or(|text| text == "sync");
     let dir = parent.join(format!("holdfast-data-bench-{}", std::process::id()));
     let store = LocalStore::new(dir.clone(), sync);
-    store.prepare().await.map_err(|error| ClientError::store(error))?;
+    store.prepare().await.map_err(ClientError::store)?;
     println!("{mebibytes} MiB in {}, requests of 1 MiB, sync {sync}", dir.display());
     let result = run(Arc::new(store), mebibytes).await;
     let _ = std::fs::remove_dir_all(&dir);

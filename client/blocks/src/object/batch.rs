@@ -17,19 +17,11 @@ pub enum Item {
 /// The objects of a batch that are left.
 #[derive(Debug, thiserror::Error)]
 #[error("{error}")]
-#[non_exhaustive]
 pub struct Undeleted {
     pub items: Vec<Item>,
     /// That of the first one, unless another one was throttled.
-    pub error: ObjectError,
     #[source]
-    failure: ObjectError,
-}
-
-impl Undeleted {
-    fn new(items: Vec<Item>, failure: ObjectError) -> Undeleted {
-        Undeleted { items, error: failure.clone().into(), failure }
-    }
+    pub error: ObjectError,
 }
 
 fn undeleted(failures: impl Iterator<Item = (Item, Reply)>) -> Option<Undeleted> {
@@ -41,7 +33,7 @@ fn undeleted(failures: impl Iterator<Item = (Item, Reply)>) -> Option<Undeleted>
             failure = Some(reply.error());
         }
     }
-    Some(Undeleted::new(items, failure?))
+    Some(Undeleted { items, error: failure? })
 }
 
 /// Reads S3's `DeleteResult`. None: all objects are gone.
@@ -50,7 +42,7 @@ pub fn of_s3(body: &str) -> Option<Undeleted> {
     let is_empty = last_tag.starts_with("DeleteResult") && last_tag.ends_with("/>");
     if last_tag != "/DeleteResult>" && !is_empty {
         let reply = Reply { intent: Intent::Bucket, body: body.to_owned(), ..Reply::default() };
-        return Some(Undeleted::new(vec![Item::Unknown], reply.error()));
+        return Some(Undeleted { items: vec![Item::Unknown], error: reply.error() });
     }
     undeleted(body.split("<Error").skip(1).map(|rest| {
         let entry = rest.split("</Error>").next().unwrap_or_default().trim_start_matches('>');
@@ -91,7 +83,7 @@ mod tests {
         let body: String = [202, 403, 404, 503].into_iter().enumerate().map(part).collect();
         let left = of_azure(&body).expect("some have failed");
         assert_eq!(left.items, [Item::Position(1), Item::Position(3)]);
-        assert_eq!(left.failure.cause(), Some(Cause::Throttled));
+        assert_eq!(left.error.cause(), Some(Cause::Throttled));
     }
 
     #[test]

@@ -91,7 +91,7 @@ impl Probe<'_> {
         let (mut settings, _) = settings_of(storage).map_err(ObjectError::refused)?;
         settings.connector.damages_puts = transit == Transit::Damaged;
         let store = settings.remote(self.prefix, kinds::open(&settings).map_err(ObjectError::refused)?);
-        let answer = tokio::time::timeout(REQUEST_MAX, store.put(&self.key, Bytes::from_static(BODY).into())).await;
+        let answer = tokio::time::timeout(REQUEST_MAX, store.put(&self.key, Bytes::from_static(BODY))).await;
         answer.map_err(|_| ObjectError::unavailable("no answer in time"))?
     }
 }
