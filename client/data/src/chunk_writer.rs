@@ -5,7 +5,7 @@
 //! touches the written range, and slices are committed in order.
 
 use super::buffer_pool::Memory;
-use super::layout::{ChunkPart, chunk_start};
+use super::layout::{ChunkPart, chunk_start, overlap};
 use super::read_plan::{Source, Span};
 use bytes::Bytes;
 use holdfast_blocks::buffer::AlignedBuf;
@@ -265,12 +265,12 @@ impl DirtySlice {
     /// Adds the pieces of this slice that are in `range` of the file.
     fn pieces(&self, range: &Range<u64>, block_bytes: u32, out: &mut Vec<Span>) {
         let base = self.start();
-        let Some(seen) = super::layout::overlap(range, &(base..base + u64::from(self.len))) else { return };
+        let Some(seen) = overlap(range, &(base..base + u64::from(self.len))) else { return };
         let first = ((seen.start - base) / u64::from(block_bytes)) as usize;
         for (index, block) in self.blocks.iter().enumerate().skip(first) {
             let start = base + index as u64 * u64::from(block_bytes);
             let end = (start + u64::from(block_bytes)).min(base + u64::from(self.len));
-            let Some(part) = super::layout::overlap(&seen, &(start..end)) else { break };
+            let Some(part) = overlap(&seen, &(start..end)) else { break };
             let from = (part.start - start) as usize;
             let to = (part.end - start) as usize;
             let source = match block {
@@ -334,6 +334,12 @@ impl Dirty {
 
     pub fn overlaps(&self, range: &Range<u64>) -> bool {
         self.slices.iter().any(|slice| slice.start() < range.end && range.start < slice.start() + u64::from(slice.len))
+    }
+
+    /// The part of each slice that lies in a range.
+    pub fn within(&self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+        let whole = self.slices.iter().map(|slice| slice.start()..slice.start() + u64::from(slice.len));
+        whole.filter_map(move |slice| overlap(&slice, &range))
     }
 
     /// Where the first appended data is, and the end of what was written before it.

@@ -190,7 +190,7 @@ impl State {
                 }
             }
             WrittenBy::Mapping => {
-                self.bases.wrote_back(range);
+                self.bases.wrote_back(range.clone(), self.dirty.within(range));
                 self.dirty.leave_room_for_patches();
             }
         }
@@ -284,6 +284,7 @@ impl State {
 
     /// These slices are no longer dirty.
     pub fn rebase_pages(&mut self, slices: &[pb::Piece]) {
+        slices.iter().for_each(|slice| self.bases.saved(&range_of(slice)));
         self.bases.retain_written_back(|range| self.dirty.overlaps(range));
         if !self.bases.has_stale_pages() {
             return;

@@ -36,6 +36,9 @@ pub struct PageBases {
     stale: BTreeMap<u64, Base>,
     /// Uncommitted data that came from a mapping.
     written_back: Ranges,
+    /// The parts of it that lie over uncommitted data of write(2). That replaces other clients' bytes anyway. They need
+    /// no base, and may have none, because the kernel does not read a page that is written whole.
+    over_writes: Ranges,
     /// A program has stored into a mapping of the file.
     pub is_mapped: bool,
     /// Running truncations, fallocates and copies of this mount. The kernel changes its pages to match those.
@@ -110,9 +113,18 @@ impl PageBases {
         self.remove(range);
     }
 
-    pub fn wrote_back(&mut self, range: Range<u64>) {
+    /// `dirty`: the parts of the range that had uncommitted data before.
+    pub fn wrote_back(&mut self, range: Range<u64>, dirty: impl Iterator<Item = Range<u64>>) {
         self.is_mapped = true;
+        for written in dirty.flat_map(|part| self.written_back.gaps(part)) {
+            self.over_writes.insert(written);
+        }
         self.written_back.insert(range);
+    }
+
+    /// Data of this range is committed. It is the base of the write-backs that are left there.
+    pub fn saved(&mut self, range: &Range<u64>) {
+        self.over_writes.remove(range);
     }
 
     /// This mount has committed these spans. Stale pages have them too.
@@ -130,6 +142,8 @@ impl PageBases {
     pub fn retain_written_back(&mut self, is_dirty: impl Fn(&Range<u64>) -> bool) {
         let clean: Vec<_> = self.written_back.within(WHOLE).filter(|range| !is_dirty(range)).collect();
         clean.iter().for_each(|range| self.written_back.remove(range));
+        let clean: Vec<_> = self.over_writes.within(WHOLE).filter(|range| !is_dirty(range)).collect();
+        clean.iter().for_each(|range| self.over_writes.remove(range));
     }
 
     /// The kernel has dropped all pages. It began when this data version was known.
@@ -160,7 +174,8 @@ impl PageBases {
 
     /// The bases of the uncommitted write-backs in a range that came from stale pages.
     pub fn conflicts(&self, range: Range<u64>) -> Vec<Base> {
-        let mut bases: Vec<Base> = self.written_back.within(range).flat_map(|part| self.within(part)).collect();
+        let stored = self.written_back.within(range).flat_map(|part| self.over_writes.gaps(part));
+        let mut bases: Vec<Base> = stored.flat_map(|part| self.within(part)).collect();
         bases.sort_unstable_by_key(|base| base.range.start);
         bases
     }
@@ -178,6 +193,7 @@ pub fn merge(ours: &mut [u8], base: &[u8], theirs: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::iter::{empty, once};
 
     fn memory(bytes: &'static [u8]) -> Source {
         Source::Memory(bytes.into())
@@ -197,16 +213,30 @@ mod tests {
     fn only_write_backs_of_stale_pages_are_conflicts() {
         let mut bases = stale_file();
         bases.filled(0..2);
-        bases.wrote_back(0..12);
+        bases.wrote_back(0..12, empty());
         bases.wrote(&(4..6));
         assert_eq!(conflicts(&bases), [(2..4, Some(memory(b"cd"))), (6..8, Some(memory(b"gh")))]);
         assert_eq!(bases.current_parts(WHOLE), [0..2, 4..6, 8..u64::MAX]);
     }
 
     #[test]
+    fn a_write_back_over_an_uncommitted_write_needs_no_base_until_that_is_committed() {
+        let mut bases = PageBases::default();
+        bases.wrote_back(0..4, once(0..4));
+        bases.wrote_back(4..8, empty());
+        bases.wrote_back(4..8, once(4..8));
+        bases.insert(0..8, None, 5);
+        assert_eq!(conflicts(&bases), [(4..8, None)]);
+
+        bases.saved(&(0..4));
+        bases.committed(&[Span { range: 0..4, source: memory(b"abcd") }], 6);
+        assert_eq!(conflicts(&bases), [(0..4, Some(memory(b"abcd"))), (4..8, None)]);
+    }
+
+    #[test]
     fn an_uncommitted_write_back_keeps_its_base_when_its_page_is_read_again() {
         let mut bases = stale_file();
-        bases.wrote_back(2..4);
+        bases.wrote_back(2..4, empty());
         bases.dropped(5);
         bases.filled(0..8);
         assert_eq!(conflicts(&bases), [(2..4, Some(memory(b"cd")))]);
@@ -217,7 +247,7 @@ mod tests {
         let mut bases = stale_file();
         bases.committed(&[Span { range: 6..10, source: memory(b"WXYZ") }], 6);
         bases.dropped(5);
-        bases.wrote_back(0..12);
+        bases.wrote_back(0..12, empty());
         assert_eq!(conflicts(&bases), [(6..8, Some(memory(b"WX")))]);
     }
 }

@@ -94,3 +94,22 @@ fn a_mapping_keeps_what_another_mount_has_written_into_its_page() {
     mapping.sync();
     assert_rows(&paths, 0);
 }
+
+/// The kernel does not read a page that is written whole, so the mount never learns what it had.
+#[test]
+fn a_store_into_a_page_that_was_just_written_survives_a_commit_of_another_mount() {
+    const PAGE: usize = 4096;
+    let (here, there) = shared::fresh_dir_on_both();
+    fs::write(there.join("f"), vec![b'.'; 256 * PAGE]).unwrap();
+    let (file, other) = (open(&here.join("f")), open(&there.join("f")));
+    file.write_all_at(&[b'w'; PAGE], 16 * PAGE as u64).unwrap();
+    let mut mapping = Mapping::of(&file);
+    mapping.bytes()[16 * PAGE] = b'm';
+    other.write_all_at(b"x", 0).unwrap();
+    other.sync_all().unwrap();
+
+    file.sync_all().unwrap();
+
+    let bytes = fs::read(there.join("f")).unwrap();
+    assert_eq!((bytes[0], &bytes[16 * PAGE - 1..][..3]), (b'x', &b".mw"[..]));
+}
