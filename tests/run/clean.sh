@@ -2,7 +2,7 @@
 # Removes what killed tests have left: machines, and mounts, processes and directories below target/tests-run and
 # /tmp/holdfast-tests. Touches nothing else. `make clean-test` calls it, and so does each gate and soak at its end.
 set -euo pipefail
-for set in '' judge; do MACHINES_SET=$set "$(dirname "${BASH_SOURCE[0]}")/../suites/machines/lib.sh" remove_all; done
+for set in '' init judge; do MACHINES_SET=$set "$(dirname "${BASH_SOURCE[0]}")/../suites/machines/lib.sh" remove_all; done
 
 for run in "$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)/target/tests-run" /tmp/holdfast-tests; do
   [ -d "$run" ] || continue

@@ -82,9 +82,12 @@ fn stored_data_of_earlier_releases() {
 
 #[test]
 fn machines() {
-    // One after the other, because both use the same machines.
     run("tests/suites/machines.sh short");
-    run("tests/suites/machines.sh init");
+}
+
+#[test]
+fn machines_by_init() {
+    run("MACHINES_SET=init tests/suites/machines.sh init");
 }
 
 /// A few of the judge's steps. The soak draws all of them.
