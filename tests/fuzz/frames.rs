@@ -66,6 +66,8 @@ fn what_clients_send() {
             follows_members: random.random(),
             jobs: random.random_range(0..5),
             no_orphans_through: random.random(),
+            has_page_bases: random.random(),
+            unneeded: random.random::<bool>().then(|| pb::SliceIds { ids: vec![random.random()] }),
             returned: (0..random.random_range(0..3)).map(|_| random.random()).collect(),
             interest: Some(pb::Interest { bounds: (0..random.random_range(0..5)).map(|_| random.random()).collect() }),
         }),

@@ -47,7 +47,9 @@ impl Mapping {
         self.try_sync()
     }
 
-    fn try_sync(&self) -> io::Result<()> {
+    /// # Errors
+    /// Those of msync(2).
+    pub fn try_sync(&self) -> io::Result<()> {
         // SAFETY: our own mapping.
         let synced = unsafe { libc::msync(self.start.cast(), self.len, libc::MS_SYNC) };
         if synced == 0 { Ok(()) } else { Err(Error::last_os_error()) }

@@ -254,6 +254,7 @@ impl State {
     pub fn commit_ended(&mut self) {
         self.write_time.commit_ended();
         self.in_commit.clear();
+        self.bases.committing.clear();
         self.commit_in_flight = None;
         self.overtaken = None;
     }

@@ -112,7 +112,7 @@ impl<M: MetaApi> Data<M> {
         let committer = Arc::new(Committer::new(&files, &config, &slice_ids, &uploader, &fetcher, &compactor));
         let flusher = Arc::new(Flusher::new(&files, &config, &committer, &fetcher, &uploader, &compactor));
         let writer = Writer::new(&files, &config, &slice_ids, &uploader, &committer, &flusher);
-        let reclaimer = Reclaimer::new(files.clone(), config.block_bytes, blocks);
+        let reclaimer = Reclaimer::new(meta, config.block_bytes, blocks);
         let reader = Reader::new(config, fetcher.clone(), read_ahead.clone(), flusher.clone(), uploader.clone());
         Arc::new(Data {
             files,

@@ -39,6 +39,8 @@ pub struct PageBases {
     /// The parts of it that lie over uncommitted data of write(2). That replaces other clients' bytes anyway. They need
     /// no base, and may have none, because the kernel does not read a page that is written whole.
     over_writes: Ranges,
+    /// The slices of the commit that is under way. They are about to become bases.
+    pub committing: Vec<u64>,
     /// A program has stored into a mapping of the file.
     pub is_mapped: bool,
     /// Running truncations, fallocates and copies of this mount. The kernel changes its pages to match those.
@@ -140,10 +142,10 @@ impl PageBases {
 
     /// Forgets the write-backs that are no longer dirty.
     pub fn retain_written_back(&mut self, is_dirty: impl Fn(&Range<u64>) -> bool) {
-        let clean: Vec<_> = self.written_back.within(WHOLE).filter(|range| !is_dirty(range)).collect();
-        clean.iter().for_each(|range| self.written_back.remove(range));
-        let clean: Vec<_> = self.over_writes.within(WHOLE).filter(|range| !is_dirty(range)).collect();
-        clean.iter().for_each(|range| self.over_writes.remove(range));
+        for ranges in [&mut self.written_back, &mut self.over_writes] {
+            let clean: Vec<_> = ranges.within(WHOLE).filter(|range| !is_dirty(range)).collect();
+            clean.iter().for_each(|range| ranges.remove(range));
+        }
     }
 
     /// The kernel has dropped all pages. It began when this data version was known.
@@ -158,6 +160,15 @@ impl PageBases {
     /// The commit of this data version was this mount's own, so it has made no page stale.
     pub fn unmark(&mut self, version: u64) {
         self.stale.retain(|_, base| base.version != version);
+    }
+
+    /// The slices whose objects a merge may read, beside those in the lists of the file.
+    pub fn slice_ids(&self) -> impl Iterator<Item = u64> {
+        let of_stale_pages = self.stale.values().filter_map(|base| match base.source {
+            Some(Source::Block(block, _) | Source::Part(block, _)) => Some(block.id.slice_id),
+            Some(Source::Hole | Source::Memory(_)) | None => None,
+        });
+        of_stale_pages.chain(self.committing.iter().copied())
     }
 
     pub fn has_stale_pages(&self) -> bool {

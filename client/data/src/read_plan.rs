@@ -158,6 +158,10 @@ impl SliceMap {
         visible.map(|extent| &self.slices[extent.slice])
     }
 
+    pub fn slice_ids(&self) -> impl Iterator<Item = u64> {
+        self.slices_in(self.range.clone()).map(|slice| slice.slice_id)
+    }
+
     /// Appends the pieces of a part of the known range, without gaps.
     pub fn pieces(&self, range: Range<u64>, block_bytes: u32, out: &mut Vec<Span>) {
         let mut at = range.start;

@@ -3,7 +3,6 @@
 //!
 //! Invariant: a slice leaves the list only after all its objects are gone.
 
-use crate::files::Files;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use holdfast_blocks::keys::{BlockName, slice_blocks};
@@ -24,7 +23,6 @@ pub(crate) type DeletionGuard = Box<dyn Fn() -> BoxFuture<'static, bool> + Send 
 
 pub struct Reclaimer<M> {
     meta: Arc<M>,
-    files: Arc<Files<M>>,
     block_bytes: u32,
     blocks: Arc<Blocks>,
     reclaiming: tokio::sync::Mutex<()>,
@@ -32,10 +30,9 @@ pub struct Reclaimer<M> {
 }
 
 impl<M: MetaApi> Reclaimer<M> {
-    pub(crate) fn new(files: Arc<Files<M>>, block_bytes: u32, blocks: Arc<Blocks>) -> Self {
+    pub(crate) fn new(meta: Arc<M>, block_bytes: u32, blocks: Arc<Blocks>) -> Self {
         Reclaimer {
-            meta: files.meta().clone(),
-            files,
+            meta,
             block_bytes,
             blocks,
             reclaiming: tokio::sync::Mutex::default(),
@@ -100,13 +97,9 @@ impl<M: MetaApi> Reclaimer<M> {
     /// Slices whose objects are deleted together, with the names of those.
     fn group(&self, slices: &[pb::DeletedSlice]) -> Vec<(Vec<u64>, Vec<BlockName>)> {
         let mut groups: Vec<(Vec<u64>, Vec<BlockName>)> = Vec::new();
-        // A deleted block may be the base of a mapped page, and the cache then has its last copy.
-        let keeps_cache = self.files.all().iter().any(|inode| inode.state.lock().bases.is_mapped);
         for slice in slices {
             let names: Vec<_> = slice_blocks(slice.slice_id, slice.slice_len, self.block_bytes).collect();
-            if !keeps_cache {
-                names.iter().for_each(|name| self.blocks.cache.remove((*name).into()));
-            }
+            names.iter().for_each(|name| self.blocks.cache.remove((*name).into()));
             match groups.last_mut().filter(|(_, group)| group.len() + names.len() <= DELETE_ALL_MAX) {
                 Some((ids, group)) => {
                     ids.push(slice.slice_id);

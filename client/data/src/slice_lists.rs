@@ -30,7 +30,7 @@ pub struct SliceLists {
     added_bytes: usize,
     /// A program can map the file for writing.
     pub is_mappable: bool,
-    /// Forgotten lists, the newest last. They have the right bytes, but their objects may be gone.
+    /// Forgotten lists, the newest last. They have the right bytes, but other slices may have replaced theirs.
     retired: Vec<Arc<SliceMap>>,
     /// So many of them are being fetched again.
     relisted_count: usize,
@@ -101,9 +101,13 @@ impl SliceLists {
     }
 
     pub fn forget_outside(&mut self, kept: &Range<u64>) {
-        let forgotten: Vec<_> = self.known.extract_if(.., |_, map| overlap(map.range(), kept).is_none()).collect();
-        forgotten.into_iter().for_each(|(_, map)| self.retire(map));
+        self.forget_if(|map| overlap(map.range(), kept).is_none());
         self.added_bytes = 0;
+    }
+
+    pub fn forget_if(&mut self, is_due: impl Fn(&SliceMap) -> bool) {
+        let forgotten: Vec<_> = self.known.extract_if(.., |_, map| is_due(map)).collect();
+        forgotten.into_iter().for_each(|(_, map)| self.retire(map));
     }
 
     fn retire(&mut self, map: Arc<SliceMap>) {

@@ -420,6 +420,14 @@ impl MetaApi for MetaClient {
         self.link.offer_jobs(jobs);
     }
 
+    fn tell_page_bases(&self, has_any: bool) {
+        self.link.tell_page_bases(has_any);
+    }
+
+    fn tell_unneeded(&self, slices: pb::SliceIds) {
+        self.link.tell_unneeded(slices);
+    }
+
     fn tell_no_orphans(&self, through_index: u64) -> bool {
         self.link.tell_no_orphans(through_index);
         true

@@ -194,6 +194,12 @@ pub trait MetaApi: Send + Sync + 'static {
     /// Tells the leader which background jobs this client does.
     fn offer_jobs(&self, _jobs: pb::TakenJobs) {}
 
+    /// While this client has bases of mapped pages, the leader asks it before any slice is deleted.
+    fn tell_page_bases(&self, _has_any: bool) {}
+
+    /// Answers that question.
+    fn tell_unneeded(&self, _slices: pb::SliceIds) {}
+
     /// Answers a question with `takes_news`: this client uses none of its orphans. False: send a `HoldOp` instead.
     fn tell_no_orphans(&self, _through_index: u64) -> bool {
         false

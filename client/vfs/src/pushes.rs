@@ -94,6 +94,7 @@ fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
         Event::Reclaim(_) if vfs.options.jobs == Jobs::None => {}
         Event::Pack(_) | Event::Repack(_) if vfs.options.jobs != Jobs::All => {}
         Event::Reclaim(_) | Event::Pack(_) | Event::Repack(_) => work(&vfs.data, event),
+        Event::Deleting(slices) => vfs.meta.tell_unneeded(vfs.data.files.unneeded(slices)),
         Event::NewStream(_) => {
             vfs.files.followed().stream_is_new();
             vfs.subscribers.changes.send_replace(());

@@ -1,11 +1,14 @@
 //! Two mounts change different bytes of the same pages, and at least one of them uses a mapping. No change is lost.
 
+use holdfast_tests::files::files_below;
 use holdfast_tests::mapping::Mapping;
-use holdfast_tests::shared;
+use holdfast_tests::mount::Mount;
+use holdfast_tests::{process, shared};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Barrier;
+use std::time::Duration;
 
 const ROWS: usize = 200;
 
@@ -70,15 +73,45 @@ fn two_mounts_fill_their_own_rows_again_and_again_and_sync_at_the_same_moment() 
             scope.spawn(move || {
                 let file = open(path);
                 let mut mapping = Mapping::of(&file);
+                // A panic would leave the other thread at the barrier.
+                let mut failures = Vec::new();
                 for round in 0..ROUNDS {
                     fill_rows(&mut mapping, mount, round);
                     barrier.wait();
-                    mapping.sync();
+                    failures.extend(mapping.try_sync().err());
                 }
+                assert!(failures.is_empty(), "{failures:?}");
             });
         }
     });
     assert_rows(&paths, ROUNDS - 1);
+}
+
+#[test]
+fn the_old_objects_of_mapped_pages_stay_until_their_mount_has_merged_them() {
+    /// Several times what a deletion takes.
+    const STOPPED_FOR: Duration = Duration::from_secs(4);
+    let (meta, other) = shared::own_volume();
+    let slow = Mount::start_with(&meta, &["--cache-size", "0"]);
+    let paths = [slow.path("table"), other.path("table")];
+    fs::write(&paths[1], vec![0xee; ROWS * 3072]).unwrap();
+    let mut old_objects = files_below(&shared::bucket_of(&meta));
+    old_objects.retain(|object| object.iter().any(|part| part == "chunks"));
+    assert!(!old_objects.is_empty());
+    let mut mappings = paths.each_ref().map(|path| Mapping::of(&open(path)));
+    for (mount, mapping) in mappings.iter_mut().enumerate() {
+        fill_rows(mapping, mount, 0);
+    }
+
+    let pid = slow.serving_pid();
+    process::signal(pid, libc::SIGSTOP);
+    mappings[1].sync();
+    std::thread::sleep(STOPPED_FOR);
+    process::signal(pid, libc::SIGCONT);
+    mappings[0].sync();
+
+    assert_rows(&paths, 0);
+    process::wait_for("the old objects to go", || old_objects.iter().all(|object| !object.exists()).then_some(()));
 }
 
 #[test]

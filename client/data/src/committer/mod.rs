@@ -308,6 +308,9 @@ impl<M: MetaApi> Committer<M> {
                 return Err(FsErrno::Io.into());
             }
             state.in_commit.clone_from(&batch.seqs);
+            if state.bases.is_mapped {
+                state.bases.committing = batch.slices.iter().map(|slice| slice.slice_id).collect();
+            }
             state.commit_in_flight = Some(cancellation.clone());
             let is_last = batch.seqs.len() == state.dirty.count();
             let time = state.write_time.commit_begins(is_last, |moment| self.meta.time_at(moment));

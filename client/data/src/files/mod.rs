@@ -4,6 +4,7 @@
 
 mod late;
 mod lost;
+mod mappable;
 mod shown;
 
 pub use shown::Shown;
@@ -37,6 +38,8 @@ pub struct Files<M> {
     inodes: Mutex<HashMap<u64, Arc<Inode>>>,
     dirty_files: DirtyFiles,
     losses: Arc<Losses>,
+    /// Held while the leader is told whether any file is mappable.
+    telling: Mutex<()>,
 }
 
 impl State {
@@ -53,7 +56,15 @@ impl<M: MetaApi> Files<M> {
     pub(crate) fn new(meta: Arc<M>, block_bytes: u32) -> Self {
         let notes = meta.notes();
         let losses = Arc::new(Losses::new(notes.clone()));
-        Files { meta, notes, block_bytes, inodes: Mutex::default(), dirty_files: Arc::default(), losses }
+        Files {
+            meta,
+            notes,
+            block_bytes,
+            inodes: Mutex::default(),
+            dirty_files: Arc::default(),
+            losses,
+            telling: Mutex::default(),
+        }
     }
 
     pub fn losses(&self) -> &Losses {

@@ -230,7 +230,7 @@ impl<M: MetaApi> Flusher<M> {
     pub fn pages_dropped(self: &Arc<Self>, ino: u64, version: u64) {
         let Some(inode) = self.files.get(ino) else { return };
         inode.state.lock().bases.dropped(version);
-        // The merge needs the old objects, which are deleted soon.
+        // No old object of these pages is deleted before their merge.
         if inode.state.lock().bases.has_conflicts() {
             self.flush_in_background(&inode);
         }

@@ -24,6 +24,7 @@ impl<M: MetaApi> Flusher<M> {
             loop {
                 tokio::time::sleep(dirty_max / 4).await;
                 let Some(this) = me.upgrade() else { return };
+                this.files.tell_page_bases();
                 for inode in this.files.all() {
                     this.announce_writes(&inode);
                     this.fetcher.list_pages_again(&inode);
@@ -39,7 +40,7 @@ impl<M: MetaApi> Flusher<M> {
 
     /// A program can map the file for writing from now on.
     pub fn allow_mappings(self: &Arc<Self>, file: &OpenFile) {
-        file.inode.state.lock().lists.is_mappable = true;
+        self.files.allow_mappings(&file.inode);
         self.start_timer();
     }
 

@@ -17,7 +17,7 @@ use holdfast_notes::kinds;
 use holdfast_proto::limits::{FRAME_BYTES_MAX, FRAME_REQUESTS_MAX};
 use holdfast_proto::{pb, version};
 use parking_lot::{Mutex, RwLock};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -57,10 +57,25 @@ pub struct Link {
     pub name_cache: OnceLock<Box<dyn NameCache>>,
     pub pushes: mpsc::UnboundedSender<pb::Push>,
     streams: AtomicU64,
-    /// The background jobs that this client does.
-    jobs: Mutex<pb::TakenJobs>,
+    standing: Mutex<Standing>,
+    /// Answers about deleted slices that are not sent yet.
+    unneeded: Mutex<VecDeque<pb::SliceIds>>,
     /// An answer about orphans that is not sent yet. 0: none.
     no_orphans_through: AtomicU64,
+}
+
+/// What each hello of a stream says.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Standing {
+    /// The background jobs that this client does.
+    jobs: pb::TakenJobs,
+    has_page_bases: bool,
+}
+
+impl Standing {
+    fn news(self) -> pb::Hello {
+        pb::Hello { jobs: self.jobs.into(), has_page_bases: self.has_page_bases, ..Default::default() }
+    }
 }
 
 impl Link {
@@ -127,7 +142,8 @@ impl Link {
             name_cache: OnceLock::new(),
             pushes,
             streams: AtomicU64::new(0),
-            jobs: Mutex::default(),
+            standing: Mutex::default(),
+            unneeded: Mutex::default(),
             no_orphans_through: AtomicU64::new(0),
         })
     }
@@ -220,7 +236,20 @@ impl Link {
 
     /// Tells this leader, and each later one, which background jobs this client does.
     pub(crate) fn offer_jobs(&self, jobs: pb::TakenJobs) {
-        *self.jobs.lock() = jobs;
+        self.standing.lock().jobs = jobs;
+        self.send_news();
+    }
+
+    /// Tells this leader, and each later one.
+    pub(crate) fn tell_page_bases(&self, has_any: bool) {
+        let had_any = std::mem::replace(&mut self.standing.lock().has_page_bases, has_any);
+        if had_any != has_any {
+            self.send_news();
+        }
+    }
+
+    pub(crate) fn tell_unneeded(&self, slices: pb::SliceIds) {
+        self.unneeded.lock().push_back(slices);
         self.send_news();
     }
 
@@ -288,7 +317,7 @@ pub struct Outbound {
     hello: Option<pb::Hello>,
     gate: Option<oneshot::Receiver<()>>,
     /// What this stream has said last.
-    jobs: pb::TakenJobs,
+    told: Standing,
 }
 
 impl Outbound {
@@ -297,28 +326,25 @@ impl Outbound {
         let (quiet, relay) = (link.config.quiet, way == Way::Relayed);
         // `begin_stream` names the session later. Here it would take the pushes away from the current stream.
         let leases = link.config.leases;
-        let jobs = *link.jobs.lock();
+        let told = *link.standing.lock();
         let hello = pb::Hello {
             quiet,
             relay,
             leases,
             reads: link.config.only_reads,
-            jobs: jobs.into(),
+            jobs: told.jobs.into(),
+            has_page_bases: told.has_page_bases,
             inode_recalls: leases,
             path_leases: leases,
             follows_members: true,
             ..version::hello()
         };
-        Outbound { link, id, hello: Some(hello), gate: Some(gate), jobs }
+        Outbound { link, id, hello: Some(hello), gate: Some(gate), told }
     }
 
     pub fn id(&self) -> u64 {
         self.id
     }
-}
-
-fn news(jobs: pb::TakenJobs) -> pb::Hello {
-    pb::Hello { jobs: jobs.into(), ..Default::default() }
 }
 
 impl Stream for Outbound {
@@ -335,15 +361,17 @@ impl Stream for Outbound {
                 Poll::Ready(Ok(())) => self.gate = None,
             }
         }
-        let Outbound { link, id, jobs: told, .. } = &mut *self;
+        let Outbound { link, id, told, .. } = &mut *self;
         let mut core = link.core.lock();
         if core.active_stream != Some(*id) {
             return Poll::Ready(None);
         }
         // Read under the lock of the core, so that later news find the waker.
-        let (jobs, no_orphans_through) = (*link.jobs.lock(), link.no_orphans_through.swap(0, Ordering::SeqCst));
-        if std::mem::replace(told, jobs) != jobs || no_orphans_through != 0 {
-            let hello = Some(pb::Hello { no_orphans_through, ..news(jobs) });
+        let standing = *link.standing.lock();
+        let no_orphans_through = link.no_orphans_through.swap(0, Ordering::SeqCst);
+        let unneeded = link.unneeded.lock().pop_front();
+        if std::mem::replace(told, standing) != standing || no_orphans_through != 0 || unneeded.is_some() {
+            let hello = Some(pb::Hello { no_orphans_through, unneeded, ..standing.news() });
             return Poll::Ready(Some(OutFrame { hello, ..Default::default() }));
         }
         let returned = core.leases.as_ref().map(|leases| leases.take_returned()).unwrap_or_default();
@@ -351,7 +379,7 @@ impl Stream for Outbound {
         if interest.is_some() || !returned.is_empty() {
             // The frame names the session first.
             core.keep_alive = core.session.id();
-            let hello = Some(pb::Hello { interest, returned, ..news(jobs) });
+            let hello = Some(pb::Hello { interest, returned, ..standing.news() });
             return Poll::Ready(Some(OutFrame { hello, ..next_frame(&mut core) }));
         }
         if core.outbox.is_empty() && core.keep_alive == 0 && !core.owes_frame {

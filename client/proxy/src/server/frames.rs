@@ -82,6 +82,8 @@ pub fn frame(bytes: Bytes) -> Option<Counted<Frame>> {
         hello.identity.clear();
         hello.key_id.clear();
         hello.set_jobs(pb::TakenJobs::None);
+        // A holder could stop all deletions of the volume.
+        hello.has_page_bases = false;
     }
     frame.message.unsaved.take_if(|unsaved| unsaved.encoded_len() > UNSAVED_BYTES_MAX);
     if let Some(unsaved) = &mut frame.message.unsaved {
@@ -135,6 +137,7 @@ mod tests {
     #[test]
     fn a_frame_is_read_as_a_node_reads_it_without_what_a_token_may_not_say() {
         let hello = pb::Hello { relay: true, identity: "admin/a".into(), leases: true, ..Default::default() };
+        let hello = pb::Hello { has_page_bases: true, ..hello };
         let unsaved = pb::Unsaved { staged_bytes: 1, operations: 2, stage: vec!["/".into()], ..Default::default() };
         let mut sent = pb::ClientFrame {
             hello: Some(hello),

@@ -213,6 +213,8 @@ impl MetaService {
         if frame.requests.len() > FRAME_REQUESTS_MAX {
             return Err(Status::resource_exhausted(format!("a frame carries at most {FRAME_REQUESTS_MAX} requests")));
         }
+        // Before the stream is attached to its session, which would count as having none.
+        frame.hello.iter().for_each(|news| outbox.page_bases.take_news(news));
         match outbox.only_reads() {
             true if self.node.leadership().is_self => return Err(Status::unavailable("this node leads now")),
             // The session belongs to another stream.

@@ -12,6 +12,7 @@ pub(crate) mod meta_service;
 pub(crate) mod notices;
 pub(crate) mod outbox;
 pub mod owners;
+pub(crate) mod page_bases;
 pub mod push;
 pub mod relay;
 mod roster;

@@ -4,6 +4,7 @@
 
 use super::activity::{Activity, Meter};
 use super::jobs::Offer;
+use super::page_bases::PageBases;
 use super::top::Recalls;
 use crate::cluster_clock::ClusterClock;
 use futures::Stream;
@@ -96,6 +97,7 @@ pub struct Outbox {
     path_leases: AtomicBool,
     reads: AtomicBool,
     pub(crate) offer: Mutex<Offer>,
+    pub(super) page_bases: PageBases,
     pub(super) recalls: Mutex<Recalls>,
     /// How often the hub had closed all streams before this one was welcomed.
     pub(super) closings_before: AtomicU64,

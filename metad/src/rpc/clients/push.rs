@@ -48,6 +48,9 @@ struct Member {
     is_gateway: bool,
     /// A session that may not write everywhere may not delete objects either.
     may_clean: bool,
+    is_read_only: bool,
+    /// What its last stream said at its end. True if this node has not had one.
+    may_have_page_bases: bool,
 }
 
 impl Member {
@@ -66,6 +69,8 @@ impl Member {
             declared_in,
             is_gateway,
             may_clean,
+            is_read_only: false,
+            may_have_page_bases: true,
         }
     }
 
@@ -159,7 +164,8 @@ impl Hub {
         }
         let fresh = Member::new(volume, Instant::now() + self.timeout);
         let root = Some(access.root).filter(|root| *root != ROOT_INO);
-        let member = Member { outbox: Some(outbox.clone()), root, may_clean: access == access::ALL, ..fresh };
+        let (may_clean, is_read_only) = (access == access::ALL, access.read_only);
+        let member = Member { outbox: Some(outbox.clone()), root, may_clean, is_read_only, ..fresh };
         let mut members = self.members.lock();
         let earlier = members.by_session.get(&session).map(|earlier| (earlier.answered_through, earlier.is_gateway));
         let (answered_through, is_gateway) = earlier.unwrap_or_default();
@@ -178,6 +184,7 @@ impl Hub {
             self.members.lock().by_session.get_mut(&outbox.session()).filter(|member| member.has(outbox))
         {
             (member.outbox, member.left) = (None, Some(Instant::now()));
+            member.may_have_page_bases = outbox.page_bases.has_any();
         }
     }
 
@@ -207,6 +214,7 @@ impl Hub {
         let member = members.by_session.entry(info.session).or_insert_with(new);
         member.root = Some(info.root).filter(|root| *root > ROOT_INO);
         member.is_gateway = gateway_name::is_one(&info.mountpoint);
+        member.is_read_only = info.read_only;
         member.answered_through = member.answered_through.max(*watermark);
     }
 
@@ -276,6 +284,25 @@ impl Hub {
             }
         }
         offers
+    }
+
+    /// None: a session that may have some has no stream, or the sessions are not known yet.
+    pub(super) fn streams_with_page_bases(&self, volume: u32) -> Option<Vec<Arc<Outbox>>> {
+        let members = self.members.lock();
+        if members.learned_through == 0 {
+            return None;
+        }
+        let may_have_bases = |member: &&Member| match &member.outbox {
+            Some(outbox) => outbox.page_bases.has_any(),
+            None => member.may_have_page_bases,
+        };
+        let writers = members.by_session.values().filter(|member| member.volume == volume && !member.is_read_only);
+        writers.filter(may_have_bases).map(|member| member.outbox.clone()).collect()
+    }
+
+    #[cfg(test)]
+    pub(super) fn pretend_to_know_all_sessions(&self) {
+        self.members.lock().learned_through = u64::MAX;
     }
 
     /// The volume of each session.

@@ -15,7 +15,7 @@ use crate::rpc::clients::leases::Leases;
 use crate::rpc::clients::outbox::{Outbox, response_bytes};
 use crate::rpc::clients::owners::Owners;
 use crate::rpc::clients::push::Hub;
-use crate::rpc::clients::{subscriptions, unsaved};
+use crate::rpc::clients::{page_bases, subscriptions, unsaved};
 use crate::sealing::Sealing;
 use crate::store::failure::with_causes;
 use crate::store::image_dir::is_damage;
@@ -57,6 +57,10 @@ pub struct Ask {
 impl Ask {
     fn is_guess(&self) -> bool {
         matches!(self.query.ask, Some(pb::query::Ask::Guess(_))) && self.outbox.can_lease()
+    }
+
+    fn precedes_deletions(&self) -> bool {
+        matches!(self.query.ask, Some(pb::query::Ask::DeletedSlices(ask)) if ask.unneeded_only)
     }
 }
 
@@ -226,6 +230,10 @@ impl ReadGate {
                     task::spawn(self.clone().guess(ask, answered));
                     continue;
                 }
+                Ok(answered) if ask.precedes_deletions() && undisputed == ALL => {
+                    task::spawn(self.clone().respond_with_unneeded(ask, answered));
+                    continue;
+                }
                 Ok(answered) => self.respond(&ask, answered, undisputed),
                 Err(error) => Some(self.store_failed(&ask, &error)),
             };
@@ -271,6 +279,18 @@ impl ReadGate {
         let depends = depends::of_query(wire, &verdict);
         let response = pb::Response { lease, ..status::response(*request, index, status::of_verdict(verdict)) };
         outbox.respond(self.leases.pass_query(volume, outbox, response, || depends));
+    }
+
+    /// Sends a list of deleted slices, without those that a mount still needs.
+    async fn respond_with_unneeded(self: Arc<Self>, ask: Ask, mut answered: Answered) {
+        if let Verdict::Reply(reply) = &mut answered.verdict {
+            let deleted = pb::DeletedSlicesReply::decode(reply.clone()).unwrap_or_default();
+            match page_bases::withhold_needed(&self.hub, self.node.store(), answered.volume, deleted).await {
+                Ok(unneeded) => *reply = unneeded.encode_to_vec().into(),
+                Err(error) => return ask.outbox.respond([self.store_failed(&ask, &error)]),
+            }
+        }
+        ask.outbox.respond(self.respond(&ask, answered, ALL));
     }
 
     /// None: the leader holds the answer back, and sends it when no client can contradict it.
