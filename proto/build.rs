@@ -60,14 +60,6 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed("holdfast.v1.VolumeStatusReply.token")
         // Few pieces have one.
         .boxed("holdfast.v1.Piece.origin")
-        // prost derives neither for a message with a list of messages, and programs of earlier releases rely on both.
-        .message_attribute(".holdfast.v1.FollowQuery", "#[derive(Eq, Hash)]")
-        .message_attribute(".holdfast.v1.GuessQuery", "#[derive(Eq, Hash)]")
-        .message_attribute(".holdfast.v1.NoteCheckOp", "#[derive(Eq, Hash)]")
-        .message_attribute(".holdfast.v1.Probe", "#[derive(Eq, Hash)]")
-        .message_attribute(".holdfast.v1.Query", "#[derive(Eq, Hash)]")
-        .message_attribute(".holdfast.v1.Unsaved", "#[derive(Eq, Hash)]")
-        .enum_attribute(".holdfast.v1.Query.ask", "#[derive(Eq, Hash)]")
         .compile_fds(descriptors)?;
     Ok(())
 }

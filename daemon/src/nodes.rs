@@ -48,9 +48,9 @@ pub fn lag(node: &pb::NodeStatus, leader: Option<&pb::NodeStatus>) -> Option<u64
     leader.map(|leader| leader.last_log.saturating_sub(position(node)))
 }
 
-/// The last log entry that a node has applied and synced. Nodes before version 0.6 do not tell the latter.
+/// The last log entry that a node has applied and synced.
 pub fn position(node: &pb::NodeStatus) -> u64 {
-    node.applied.min(node.synced.unwrap_or(u64::MAX))
+    node.applied.min(node.synced.unwrap_or_default())
 }
 
 /// Whether a node says that it cannot do its work.

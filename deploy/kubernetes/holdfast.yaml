@@ -135,7 +135,7 @@ spec:
           hostPath: {path: /var/lib/kubelet, type: Directory}
 ---
 # Source: holdfast/templates/node.yaml
-# Keeps the mounts. Such a pod leaves them to the next one, unless it has version 0.2 or Linux is older than 6.9.
+# Keeps the mounts. Such a pod leaves them to the next one, unless Linux is older than 6.9.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: holdfast-mounts}

@@ -7,8 +7,6 @@ use crate::pb::{self, FileKind};
 const LINK_GROUP: u64 = 1 << 63;
 /// Both bits are set in the scope of a path lease.
 const PATH: u64 = LINK_GROUP | TRASH_INO;
-/// The leases of one client, if it or the leader does not know `Promise::leases_max`.
-pub const FIXED_LEASES_MAX: usize = 16_384;
 /// Inode numbers in one link group.
 const LINK_GROUP_INOS: u64 = 4_096;
 /// Clients cache no longer value of an extended attribute.

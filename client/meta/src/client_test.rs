@@ -153,7 +153,6 @@ async fn a_silent_leader_is_left_when_another_node_leads() {
 #[tokio::test]
 async fn during_an_election_a_client_waits_for_news_and_does_not_poll() {
     let (world, _nodes) = start(3).await;
-    world.lock().announces = true;
     let meta = connected(config(&world)).await;
     world.lock().leader = usize::MAX;
     let (began, before) = (Instant::now(), world.lock().hellos);
@@ -170,7 +169,6 @@ async fn during_an_election_a_client_waits_for_news_and_does_not_poll() {
 #[tokio::test]
 async fn a_slow_leader_is_kept_and_seldom_asked_whether_it_leads() {
     let (world, _nodes) = start(3).await;
-    world.lock().announces = true;
     let meta = connected(MetaConfig { resend_after: Duration::from_secs(1), ..config(&world) }).await;
     world.lock().faults.push_back(Fault::LoseReply);
     let (began, before) = (Instant::now(), world.lock().hellos);

@@ -48,8 +48,7 @@ pub struct World {
     pub queries: usize,
     /// Streams that were opened.
     pub hellos: usize,
-    /// Nodes that do not lead end their streams at `elect`, as those since version 0.4 do.
-    pub announces: bool,
+    /// The streams of nodes that do not lead. `elect` ends them.
     held: Vec<Frames>,
     pub keep_alives: Vec<u64>,
     sessions: BTreeMap<u64, BTreeMap<u32, (u64, Wire)>>,
@@ -144,10 +143,10 @@ impl World {
                 level: holdfast_proto::version::FLOOR,
                 quorum_sync_ms: 0,
                 identity: String::new(),
-                announces_leader: self.announces && !leads,
+                announces_leader: !leads,
             });
             self.hellos += 1;
-            self.held.extend((self.announces && !leads).then(|| frames.clone()));
+            self.held.extend((!leads).then(|| frames.clone()));
         }
         if frame.keep_alive != 0 {
             self.keep_alives.push(frame.keep_alive);

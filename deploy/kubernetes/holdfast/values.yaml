@@ -91,7 +91,7 @@ driver:
   resources:
     requests: {cpu: 100m, memory: 512Mi}
   # Of the pods holdfast-mounts: RollingUpdate or OnDelete. auto: RollingUpdate if Helm finds that all machines have
-  # Linux 6.9 or newer, and that no such pod has version 0.2. `helm template` cannot look, and says OnDelete.
+  # Linux 6.9 or newer. `helm template` cannot look, and says OnDelete.
   updateStrategy: auto
   # The pods holdfast-node serve the metrics of their machine's mounts, without TLS, to anybody who reaches that port.
   openMetrics: false

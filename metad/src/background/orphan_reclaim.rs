@@ -121,7 +121,7 @@ impl OrphanReclaim {
         Ok(Some(Sessions { index, takes_news, by_volume }))
     }
 
-    /// Sessions that hold an orphan answer with a mutation, and so do clients of 0.3.
+    /// Sessions that hold an orphan answer with a mutation.
     fn read_logged_answers(&self, answerers: &mut [Answerer], index: u64) -> Result<(), StoreError> {
         let is_awaited = |answerer: &&mut Answerer| answerer.answered < answerer.asked || !answerer.is_attached;
         let mut awaited: Vec<_> = answerers.iter_mut().filter(is_awaited).collect();

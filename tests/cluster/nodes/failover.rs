@@ -226,7 +226,7 @@ fn a_follower_tells_a_searching_client_of_a_new_leader() {
     let cluster = Cluster::start();
     // A busy machine has elections of its own, which the chosen follower may win.
     let said = wait_for("a follower that outlives its leader", || {
-        let hello = holdfast_proto::pb::Hello { follows_members: true, ..holdfast_proto::version::hello() };
+        let hello = holdfast_proto::version::hello();
         let follower = cluster.follower();
         let said = end_of_stream(&cluster.node(follower).addr(), hello, || cluster.kill(cluster.leader()));
         if cluster.is_running(follower) {

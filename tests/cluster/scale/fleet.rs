@@ -116,28 +116,28 @@ fn a_removal_costs_mutations_only_for_the_client_that_has_the_file_open() {
 }
 
 #[test]
-fn a_new_leader_frees_nothing_before_old_and_new_clients_have_answered() {
+fn a_new_leader_frees_nothing_before_clients_with_and_without_an_interest_have_answered() {
     let cluster = Cluster::start();
     let meta = cluster.format("fleet");
     let [writer, holder] = [(); 2].map(|()| open(&meta, |options| options));
-    // Like a client of 0.3, it declares no interest and answers with a mutation. But not yet.
+    // It may read from followers, so it declares no interest. It answers with a mutation, but not yet.
     let url = MetaUrl::from_arg_or_env(Some(&meta)).expect("a URL");
     let config = MetaConfig { read_from: ReadFrom::Any, ..MetaConfig::new(&url, None) };
-    let old = runtime().block_on(MetaClient::connect(config)).expect("connects");
-    runtime().block_on(old.open_session("fleet", "test", "none")).expect("opens");
-    for (seed, name) in [(1, "held"), (2, "held-by-old"), (3, "free")] {
+    let reader = runtime().block_on(MetaClient::connect(config)).expect("connects");
+    runtime().block_on(reader.open_session("fleet", "test", "none")).expect("opens");
+    for (seed, name) in [(1, "held"), (2, "held-by-reader"), (3, "free")] {
         runtime().block_on(writer.write(name, bytes(BYTES, seed))).expect("writes");
     }
     let file = runtime().block_on(holder.open_file("held")).expect("opens");
-    let ino = runtime().block_on(writer.metadata("held-by-old")).expect("is there").ino;
-    for name in ["held", "held-by-old", "free"] {
+    let ino = runtime().block_on(writer.metadata("held-by-reader")).expect("is there").ino;
+    for name in ["held", "held-by-reader", "free"] {
         runtime().block_on(writer.remove_file(name)).expect("removes");
     }
     wait_for("the hold", || (count_of(&cluster, "hold") > 0).then_some(()));
 
     let leader = cluster.leader();
     cluster.kill(leader);
-    let mut pushes = old.take_pushes().expect("pushes");
+    let mut pushes = reader.take_pushes().expect("pushes");
     let is_whole = |push: pb::Push| match push.event {
         Some(pb::push::Event::Orphaned(question)) if question.inos.len() == 3 => Some(question.through_index),
         _ => None,
@@ -145,13 +145,13 @@ fn a_new_leader_frees_nothing_before_old_and_new_clients_have_answered() {
     let through_index = wait_for("a question about all files", || is_whole(pushes.try_recv().ok()?));
     assert_eq!(status(&cluster, &meta)["orphans"], 3);
     let creds = pb::Creds::default();
-    runtime().block_on(old.mutate(&creds, pb::HoldOp { through_index, inos: vec![ino] })).expect("holds");
+    runtime().block_on(reader.mutate(&creds, pb::HoldOp { through_index, inos: vec![ino] })).expect("holds");
     wait_for_objects(&cluster, "fleet", 2);
     assert!(runtime().block_on(file.read_at(0, BYTES)).expect("reads") == bytes(BYTES, 1));
-    runtime().block_on(old.query(&creds, pb::GetattrQuery { ino })).expect("is still there");
+    runtime().block_on(reader.query(&creds, pb::GetattrQuery { ino })).expect("is still there");
 
     runtime().block_on(file.close()).expect("closes");
-    runtime().block_on(old.close_session()).expect("closes");
+    runtime().block_on(reader.close_session()).expect("closes");
     wait_for_objects(&cluster, "fleet", 0);
     cluster.start_node(leader);
 }

@@ -57,11 +57,6 @@ driver_holds_it() {
 strategy_is() {
   [ "$(kubectl -n holdfast get daemonset/holdfast-mounts -o jsonpath='{.spec.updateStrategy.type}')" = "$1" ]
 }
-# Such a pod lacks the annotation.
-spares_a_pod_of_0_2() {
-  kubectl -n holdfast annotate pod -l app=holdfast-mounts holdfast.io/hands-over- && upgrade_chart &&
-    strategy_is OnDelete && new_mounts_pod && upgrade_chart && strategy_is RollingUpdate
-}
 
 run_hand_over() {
   check "a pod with a subPath writes through one descriptor" steadfast_pod
@@ -75,7 +70,8 @@ run_hand_over() {
   check "the driver holds its mount" within 60 driver_holds_it
   check "the pod of the mounts is killed" kill_mounts_pod
   check "the pod has no error after the kill" still_writes
-  check "an upgrade does not replace a pod of version 0.2" spares_a_pod_of_0_2
+  check "Helm has chosen a rolling update" strategy_is RollingUpdate
+  check "the pod of the mounts is deleted" new_mounts_pod
   check "the pod has no error after a deletion" still_writes
   check "its file has each line once" has_each_line_once
   check "the pod and its claim go" kubectl delete pod/steadfast pvc/steadfast --timeout=120s

@@ -9,7 +9,7 @@ mod readiness;
 
 pub use readiness::Readiness;
 
-use crate::certificate::{Certificate, TlsFiles};
+use crate::certificate::TlsFiles;
 use crate::mounts::{Entry, Mounts, TLS_FILES, Wanted};
 use crate::node::targets::Targets;
 use crate::spares::Holder;
@@ -56,8 +56,6 @@ struct Known {
     asked: Option<Instant>,
     pause: Duration,
     tries_at: Option<Instant>,
-    /// Digest of the driver's certificate that the mount uses, if it uses that.
-    certificate: Option<String>,
     /// The log says that it stays for its data.
     is_kept_for_data: bool,
     /// When it was last taken over.
@@ -105,7 +103,6 @@ async fn keep_all(
         _ = &mut stop => return Ok(()),
     };
     has_turn.set(true);
-    let mut certificate = Certificate::new(tls);
     // None while a thread looks after the entry: one that hangs delays no other.
     let mut known: HashMap<String, Option<Known>> = HashMap::new();
     let mut threads = JoinSet::new();
@@ -113,7 +110,6 @@ async fn keep_all(
         while let Some(Ok((key, state))) = threads.try_join_next() {
             known.insert(key, Some(state));
         }
-        certificate.renewed();
         reap_orphans();
         let entries = mounts.entries().context(mounts.0.display())?;
         known.retain(|key, state| state.is_none() || entries.iter().any(|entry| entry.key == *key));
@@ -122,9 +118,10 @@ async fn keep_all(
             else {
                 continue;
             };
-            let (certificate, holder) = (certificate.clone(), holder.clone());
+            let tls = tls.clone();
+            let holder = holder.clone();
             threads.spawn_blocking(move || {
-                if let Err(error) = look_after(&entry, &mut state, &certificate, &holder) {
+                if let Err(error) = look_after(&entry, &mut state, &tls, &holder) {
                     tracing::error!(mount = entry.key, %error, "cannot mount or unmount");
                 }
                 (entry.key, state)
@@ -225,31 +222,25 @@ fn adopt_mounts() {
 }
 
 /// Does what an entry needs now. After a failure it gets a pause.
-fn look_after(entry: &Entry, known: &mut Known, certificate: &Certificate, holder: &Holder) -> Result<(), ClientError> {
+fn look_after(entry: &Entry, known: &mut Known, tls: &TlsFiles, holder: &Holder) -> Result<(), ClientError> {
     if known.tries_at.is_some_and(|at| at > Instant::now()) {
         return Ok(());
     }
     let done = match entry.wanted() {
-        Ok(wanted) => keep(entry, &wanted, known, certificate, holder),
-        Err(_) => leave(entry, known, certificate, holder),
+        Ok(wanted) => keep(entry, &wanted, known, tls, holder),
+        Err(_) => leave(entry, known, tls, holder),
     };
     known.pause = if done.is_ok() { Duration::ZERO } else { (known.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX) };
     known.tries_at = done.is_err().then(|| Instant::now() + known.pause);
     done
 }
 
-fn keep(
-    entry: &Entry,
-    wanted: &Wanted,
-    known: &mut Known,
-    certificate: &Certificate,
-    holder: &Holder,
-) -> Result<(), ClientError> {
+fn keep(entry: &Entry, wanted: &Wanted, known: &mut Known, tls: &TlsFiles, holder: &Holder) -> Result<(), ClientError> {
     if known.asked.is_some_and(|at| at.elapsed() < ASKS_EVERY) {
         return Ok(());
     }
     known.asked = None;
-    let mount = |flags: &[&str]| mount(entry, wanted, &certificate.files, flags);
+    let mount = |flags: &[&str]| mount(entry, wanted, tls, flags);
     let is_mounted = entry.device()?.is_some();
     let done = match is_mounted.then(|| holder.orphan(&entry.key)).flatten() {
         Some(spare) if may_adopt(known) => {
@@ -258,9 +249,6 @@ fn keep(
         }
         None if is_mounted && lives(entry, known, holder) => {
             known.asked = Some(Instant::now());
-            if wanted.certificate.is_empty() {
-                renew(entry, known, certificate);
-            }
             return Ok(note_staging(entry, wanted)?);
         }
         orphan => {
@@ -273,7 +261,6 @@ fn keep(
             mount(&[])
         }
     };
-    known.certificate = Some(certificate.digest.clone());
     let error = done.as_ref().err().map(ToString::to_string);
     entry.set_error(error.as_deref()).context(entry.dir.display())?;
     done?;
@@ -300,13 +287,13 @@ fn note_staging(entry: &Entry, wanted: &Wanted) -> Result<(), Failed> {
 }
 
 /// Removes an entry that no pod wants, when its data is saved. If its mount has ended before that, it is made again.
-fn leave(entry: &Entry, known: &mut Known, certificate: &Certificate, holder: &Holder) -> Result<(), ClientError> {
+fn leave(entry: &Entry, known: &mut Known, tls: &TlsFiles, holder: &Holder) -> Result<(), ClientError> {
     if known.asked.is_some_and(|at| at.elapsed() < ASKS_EVERY) {
         return Ok(());
     }
     let staging = entry.staging();
     match &staging {
-        Some(wanted) => keep(entry, wanted, known, certificate, holder)?,
+        Some(wanted) => keep(entry, wanted, known, tls, holder)?,
         None => holder.release(&entry.key),
     }
     let has_mount = staging.is_some() || (entry.device()?.is_some() && !has_ended(entry, known));
@@ -332,19 +319,6 @@ fn is_saved(entry: &Entry) -> bool {
         let mut values = totals.lines().filter_map(|line| line.split_once(' '));
         values.all(|(name, value)| ![metrics::STAGED_BLOCKS, metrics::UNSENT_COUNT].contains(&name) || value == "0")
     })
-}
-
-/// Lets a mount read its certificate again if that is a new one.
-fn renew(entry: &Entry, known: &mut Known, certificate: &Certificate) {
-    let Some(pid) = known.pid else { return };
-    if certificate.digest.is_empty() || known.certificate.as_ref() == Some(&certificate.digest) {
-        return;
-    }
-    match kill(Pid::from_raw(pid), Signal::SIGHUP) {
-        Ok(()) => tracing::info!(mount = entry.key, "the driver has a new certificate: the mount reads it"),
-        Err(error) => tracing::error!(mount = entry.key, %error, "cannot tell a mount of its new certificate"),
-    }
-    known.certificate = Some(certificate.digest.clone());
 }
 
 /// Reaps the processes of mounts that have become children of this one. Its commands are in its own process group, and

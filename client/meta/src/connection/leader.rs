@@ -236,11 +236,8 @@ impl Search<'_> {
             Ok((welcome, attached)) => {
                 debug!(addr, leader = welcome.leader, "does not lead, or is the silent leader");
                 self.learn_from(&addr, &welcome);
-                match (welcome.is_leader, welcome.announces_leader) {
-                    (true, _) => (Said::Slow, None),
-                    (false, true) => (Said::WillAnnounce, Some(attached)),
-                    (false, false) => (Said::NotLeader, None),
-                }
+                // Only a leader announces nothing, and a follower on a link for reads.
+                if welcome.announces_leader { (Said::WillAnnounce, Some(attached)) } else { (Said::Slow, None) }
             }
             Err(error) => {
                 debug!(addr, ?way, %error, "cannot be asked");

@@ -26,8 +26,6 @@ const IDLE_PAUSES_A_TIMEOUT: u32 = 2;
 pub enum Said {
     /// The node does not lead, and will end the stream when it knows another leader.
     WillAnnounce,
-    /// A node of version 0.3 does not lead. Only asking again shows a change.
-    NotLeader,
     /// The node is down, or refuses this client.
     Refused,
     /// The same, while another node will announce the next leader.
@@ -41,7 +39,6 @@ pub fn pause(said: Said, searched: Duration, count: u32, jitter: f32) -> (Durati
     let least = probe_pause(searched, jitter);
     let most = match said {
         Said::WillAnnounce => doubled(WILL_ANNOUNCE, count),
-        Said::NotLeader => Duration::ZERO,
         Said::Refused => (searched / REFUSED_DIVISOR).min(REFUSED_MAX),
         Said::Dispensable => REFUSED_MAX,
         Said::Slow => doubled(SLOW, count),
@@ -94,8 +91,8 @@ mod tests {
     }
 
     #[test]
-    fn only_a_node_that_cannot_announce_a_leader_is_asked_a_hundred_times_a_second() {
-        assert!(rounds(Said::NotLeader) >= 200 && rounds(Said::Dispensable) < 12);
+    fn a_node_is_seldom_asked_again_without_news() {
+        assert!(rounds(Said::Dispensable) < 12);
         assert!(rounds(Said::Refused) < 50 && rounds(Said::Slow) <= 4 && rounds(Said::WillAnnounce) <= 2);
     }
 

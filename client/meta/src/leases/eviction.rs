@@ -9,7 +9,6 @@ use super::names::NAME_BYTES;
 use super::{Dir, Leases, State};
 use holdfast_common::lru::Lru;
 use holdfast_common::memory;
-use holdfast_proto::lease::FIXED_LEASES_MAX;
 use std::time::Instant;
 
 /// Overrides the size of the cache, so that tests reach the budget with few files.
@@ -21,6 +20,8 @@ const PROTECTED_PERCENT: usize = 75;
 const KEPT_PERCENT: usize = 94;
 /// Share of the allowed leases for cached directories. The others are for those that wait for their return.
 const LEASES_PERCENT: usize = 75;
+/// The allowed leases, until the leader names their number.
+const INITIAL_LEASES_MAX: usize = 16_384;
 /// Evicted directories that are remembered.
 const GHOSTS_MAX: usize = 65_536;
 
@@ -58,7 +59,7 @@ impl Budget {
         let of_test = std::env::var(BYTES_VARIABLE).ok().and_then(|text| text.parse().ok());
         Budget {
             bytes_max: of_test.unwrap_or(memory::metadata_cache_bytes()),
-            leases_max: FIXED_LEASES_MAX,
+            leases_max: INITIAL_LEASES_MAX,
             ghosts: Lru::new(memory::fitted(GHOSTS_MAX)),
             cold_before: now,
         }

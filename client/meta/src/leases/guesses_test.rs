@@ -38,7 +38,13 @@ impl Scene {
         scene.apply(pb::FormatVolumeOp { settings, root: None });
         let open = pb::OpenSessionOp { uuid: UUID.to_vec().into(), volume: "v".into(), ..Default::default() };
         (scene.session, scene.seq) = (scene.apply(open).session, 0);
-        scene.leases.promised(&pb::Promise { moment_us: 1, lasts_us: u32::MAX, generation: 1, ..Default::default() });
+        scene.leases.promised(&pb::Promise {
+            moment_us: 1,
+            lasts_us: u32::MAX,
+            generation: 1,
+            leases_max: 16_384,
+            ..Default::default()
+        });
         scene.leases.lock().validity.round_trip = Duration::from_micros(round_trip_us);
         scene
     }

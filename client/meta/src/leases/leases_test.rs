@@ -26,6 +26,7 @@ fn promise(leases: &Leases, generation: u32) {
         moment_us: leases.moment_us(),
         lasts_us: 60_000_000,
         generation,
+        leases_max: 16_384,
         ..Default::default()
     });
 }
@@ -64,7 +65,13 @@ fn what_was_learnt_is_known_until_it_is_recalled() {
 #[test]
 fn nothing_is_known_without_a_promise() {
     let leases = holder();
-    leases.promised(&pb::Promise { moment_us: 1, lasts_us: 0, generation: 1, ..Default::default() });
+    leases.promised(&pb::Promise {
+        moment_us: 1,
+        lasts_us: 0,
+        generation: 1,
+        leases_max: 16_384,
+        ..Default::default()
+    });
     assert_eq!(knows(&leases, "f"), None);
     promise(&leases, 1);
     assert!(knows(&leases, "f").is_some(), "nobody recalled it meanwhile");

@@ -29,7 +29,6 @@ use holdfast_common::lru::Lru;
 use holdfast_common::memory;
 use holdfast_common::suspend::Suspends;
 use holdfast_proto::bugs::{self, Bug};
-use holdfast_proto::lease::FIXED_LEASES_MAX;
 use holdfast_proto::name::cookie;
 use holdfast_proto::pb::{self, query};
 use holdfast_proto::xattr::{self, is_acl};
@@ -262,7 +261,7 @@ impl Leases {
             state.generation = generation;
             state.clear();
         }
-        state.budget.leases_max = if promise.leases_max == 0 { FIXED_LEASES_MAX } else { promise.leases_max as usize };
+        state.budget.leases_max = promise.leases_max as usize;
         let lasts = Duration::from_micros(promise.lasts_us.into());
         let now = state.now;
         let had_gap = state.last_query_at.is_some() && !state.validity.serves(now);

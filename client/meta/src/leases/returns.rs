@@ -3,7 +3,6 @@
 
 use super::{Dir, Leases, State};
 use holdfast_proto::guess::{ENTRY_BYTES, LIST_MAX};
-use holdfast_proto::lease::FIXED_LEASES_MAX;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -12,6 +11,8 @@ const PREFETCH_DIVISOR: usize = 16;
 /// A prefetched directory that nobody has used is returned after this time.
 const UNUSED_FOR: Duration = Duration::from_secs(20);
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// Leases that one frame returns. The bound keeps frames small.
+const RETURNS_MAX: usize = 16_384;
 /// Prefetch backs off after it has made a writer wait. The backoff doubles, unless the last one ended `BACKOFF_MAX`
 /// ago.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
@@ -93,9 +94,8 @@ impl Leases {
         }
         let Returns { due, in_kernel, .. } = &mut state.returns;
         let is_forgotten = |dir: &u64| !state.dirs.contains_key(dir) && !in_kernel.contains_key(dir);
-        // A leader of version 0.6 takes no more from one frame.
         let returned: Vec<u64> =
-            std::iter::from_fn(|| due.pop_first()).filter(is_forgotten).take(FIXED_LEASES_MAX).collect();
+            std::iter::from_fn(|| due.pop_first()).filter(is_forgotten).take(RETURNS_MAX).collect();
         state.returns.era.0 += u64::from(!returned.is_empty());
         returned
     }

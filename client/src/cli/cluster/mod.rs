@@ -201,6 +201,7 @@ mod tests {
             role: role.into(),
             last_log: 50,
             applied,
+            synced: Some(applied),
             ready: true,
             members: members.clone(),
             ..Default::default()

@@ -24,8 +24,8 @@ impl Pins {
     pub async fn are_at_risk(&self, status: &pb::VolumeStatusReply) -> bool {
         let now = time::now();
         let mut last = self.0.lock().await;
-        // Nodes up to version 0.6 do not say it.
         let has_expired = status.custody.as_ref().is_some_and(|custody| custody.has_expired);
+        // Until the cluster counts the age of the backups, this machine's clock may show their expiry first.
         if !has_expired && !custody::have_backups_expired(status, now) {
             *last = None;
             return false;

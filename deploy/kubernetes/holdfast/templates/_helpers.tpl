@@ -170,12 +170,6 @@ exec 3<>/dev/tcp/127.0.0.1/9470 && printf 'GET /{{ . }} HTTP/1.0\r\n\r\n' >&3 &&
     {{- $kernel := regexFind "^[0-9]+[.][0-9]+" .status.nodeInfo.kernelVersion | default "0.0" -}}
     {{- if semverCompare "<6.9" $kernel }}{{ $strategy = "OnDelete" }}{{ end -}}
   {{- end -}}
-  {{- range (lookup "v1" "Pod" .Release.Namespace "").items -}}
-    {{- $isOurs := eq (dig "metadata" "labels" "app" "" .) "holdfast-mounts" -}}
-    {{- if and $isOurs (not (dig "metadata" "annotations" "holdfast.io/hands-over" "" .)) -}}
-      {{- $strategy = "OnDelete" -}}
-    {{- end -}}
-  {{- end -}}
 {{- end -}}
 {{- $strategy -}}
 {{- end -}}
@@ -202,6 +196,7 @@ spec:
     metadata:
       labels: {app: holdfast-{{ .name }}{{ include "holdfast.storeLabels" $access }}}
       {{- if eq .name "mounts" }}
+      {{- /* The chart of 0.8 replaces only pods that have it. */}}
       annotations: {holdfast.io/hands-over: "yes"}
       {{- else if $metricsPort }}
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "{{ $metricsPort }}"}

@@ -27,5 +27,5 @@ spec:
 # Puts volumes into pods, and holds the mounts while their pod is replaced. Only then does it need time to end.
 {{ include "holdfast.daemonSet" (dict "root" . "name" "node" "strategy" "RollingUpdate" "grace" 340) }}
 ---
-# Keeps the mounts. Such a pod leaves them to the next one, unless it has version 0.2 or Linux is older than 6.9.
+# Keeps the mounts. Such a pod leaves them to the next one, unless Linux is older than 6.9.
 {{ include "holdfast.daemonSet" (dict "root" . "name" "mounts" "strategy" (include "holdfast.mountsUpdate" .) "grace" 300) }}

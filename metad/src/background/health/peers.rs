@@ -11,7 +11,6 @@ use futures::future::join_all;
 use holdfast_daemon::net::resolver;
 use holdfast_daemon::sickness::Sickness;
 use holdfast_proto::pb::ProbeRequest;
-use holdfast_proto::pb::probe_reply::Condition;
 use holdfast_proto::pb::raft_client::RaftClient;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -99,9 +98,7 @@ impl Peers {
             return None;
         };
         let reply = reply.into_inner();
-        // An older node says neither why it is slow nor who leads.
-        let leader = if reply.ready { id } else { 0 };
-        let condition = reply.condition.unwrap_or(Condition { overloaded: reply.slow, leader, ..Default::default() });
+        let condition = reply.condition.unwrap_or_default();
         Some(PeerHealth {
             sickness: Sickness::of_code(&reply.sickness),
             sync_time: Duration::from_millis(condition.sync_ms.into()),

@@ -66,7 +66,7 @@ pub struct Own {
     pub disk_wait: Duration,
 }
 
-/// What another node says about itself. A node of version 0.5 says nothing, and has the default.
+/// What another node says about itself.
 #[derive(Clone, Debug, Default)]
 pub struct PeerHealth {
     pub sickness: Option<Sickness>,

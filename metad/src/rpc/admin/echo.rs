@@ -18,7 +18,7 @@ pub(crate) fn route() -> Router {
     Router::new().route(PATH, post(async |body: Bytes| body)).layer(DefaultBodyLimit::max(BODY_BYTES))
 }
 
-/// Returns when the whole answer has arrived. Any answer counts, because a node of version 0.5 lacks the route.
+/// Returns when the whole answer has arrived. Any answer counts.
 ///
 /// # Errors
 /// The connection failed.

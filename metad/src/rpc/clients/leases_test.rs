@@ -213,7 +213,6 @@ fn a_client_is_told_its_allowance_and_keeps_its_leases_unless_it_returns_none() 
     let leases = Leases::default();
     leases.set_max(100);
     let client = holder(&leases, (1, 1), HOUR);
-    client.set_path_leases();
     client.set_volume(1);
     assert_eq!(frame(&client).promise.map(|promise| promise.leases_max), Some(50));
     let grant = |dir, later| leases.table.lock().grant(&client, &[(1, dir)], 0, Instant::now() + later);
@@ -230,8 +229,6 @@ fn a_path_lease_outlasts_new_entries_and_delays_other_changes_of_its_directory()
     let client = holder(&leases, (1, DIR), HOUR);
     leases.table.lock().take_back((1, DIR), (9, 0), 0, Instant::now() + 2 * HOUR, &mut Recalled::new());
     let grant = |dir| leases.grant_paths(&client, 1, &[Covered::dir(dir)], 9);
-    assert_eq!(grant(DIR), None, "a client of version 0.6");
-    client.set_path_leases();
     assert_eq!([DIR, DIR + 1].map(grant), [Some(1), None]);
     assert_eq!(sent(&mutate(&leases, 10, &[DIR])), [10]);
     change(&leases, (1, DIR), 11);

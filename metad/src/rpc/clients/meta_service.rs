@@ -161,9 +161,6 @@ impl MetaService {
         if hello.reads {
             outbox.set_reads();
         }
-        if hello.path_leases {
-            outbox.set_path_leases();
-        }
         if hello.leases {
             outbox.set_leases();
             self.leases.join(outbox);
@@ -180,7 +177,7 @@ impl MetaService {
             members: Vec::new(),
             relayed: false,
             reads: !leadership.is_self,
-            announces_leader: !leadership.is_self && hello.follows_members && !hello.reads,
+            announces_leader: !leadership.is_self && !hello.reads,
             level: level_for_client(self.node.level(), hello.newest_level),
             quorum_sync_ms: self.node.quorum_sync_ms(),
             identity: identity.to_owned(),

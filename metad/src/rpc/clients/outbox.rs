@@ -93,7 +93,6 @@ pub struct Outbox {
     volume: AtomicU32,
     quiet: AtomicBool,
     leases: AtomicBool,
-    path_leases: AtomicBool,
     reads: AtomicBool,
     pub(crate) offer: Mutex<Offer>,
     pub(super) recalls: Mutex<Recalls>,
@@ -170,15 +169,6 @@ impl Outbox {
 
     pub(crate) fn can_lease(&self) -> bool {
         self.leases.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set_path_leases(&self) {
-        self.path_leases.store(true, Ordering::Relaxed);
-    }
-
-    /// As `Hello::path_leases`.
-    pub(crate) fn takes_path_leases(&self) -> bool {
-        self.path_leases.load(Ordering::Relaxed)
     }
 
     /// The client asks questions that a follower may answer.

@@ -37,7 +37,7 @@ pub(super) fn welcome(node: &Arc<RaftNode>, outbox: &Arc<Outbox>, hello: &Hello,
     if welcome.is_leader && welcome.level < hello.newest_level.min(levels().newest) {
         tasks.spawn(announce_rise(node.clone(), outbox.clone(), welcome.level));
     }
-    if !welcome.is_leader || !hello.follows_members {
+    if !welcome.is_leader {
         return tasks;
     }
     let (node, outbox) = (node.clone(), outbox.clone());

@@ -1,7 +1,6 @@
 //! Leases for guesses. A guess gets a directory only if that costs nobody else anything now: the directory is quiet, no
 //! change of it is open, and the table has room to spare. Once granted, it is a lease like any other.
 
-use super::table::dirs_max;
 use super::{DIRS_MAX, Dir, Leases, Table};
 use crate::rpc::clients::outbox::Outbox;
 use holdfast_proto::bugs::{self, Bug};
@@ -64,7 +63,7 @@ impl Leases {
         if is_contended || is_paused || !is_calm(dir) || !is_calm((dir.0, EVERY_DIR)) {
             return false;
         }
-        let dirs_max = table.dirs_max_for_guesses(outbox);
+        let dirs_max = table.dirs_max_for_guesses();
         let Some(client) = table.clients.get(&outbox.number()).filter(|client| !client.is_full) else { return false };
         if client.dirs.len() >= dirs_max && !client.dirs.contains(&dir) {
             return false;
@@ -92,12 +91,12 @@ impl Leases {
 
 impl Table {
     /// Guesses stop well before they would use up the allowance of any client.
-    fn dirs_max_for_guesses(&self, outbox: &Outbox) -> usize {
+    fn dirs_max_for_guesses(&self) -> usize {
         let share = match self.leased_max {
             Some(max) if self.leased_count >= max / 8 * 3 => 0,
             Some(max) if self.leased_count >= max / 4 => max / 4 / self.clients.len().max(1),
             _ => DIRS_MAX,
         };
-        share.min(dirs_max(outbox) / 8 * 7)
+        share.min(DIRS_MAX / 8 * 7)
     }
 }

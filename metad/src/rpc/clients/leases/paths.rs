@@ -11,7 +11,7 @@ impl Leases {
     /// Grants the path leases of an answer that was read at `index`, if it shows only directories, and one of them is
     /// busy. Returns the generation of the client's leases.
     pub(crate) fn grant_paths(&self, outbox: &Outbox, volume: u32, inodes: &[Covered], index: u64) -> Option<u32> {
-        if !outbox.takes_path_leases() || inodes.iter().any(|inode| inode.ino != inode.scope) {
+        if inodes.iter().any(|inode| inode.ino != inode.scope) {
             return None;
         }
         let now = Instant::now();

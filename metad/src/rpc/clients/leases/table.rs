@@ -4,28 +4,22 @@ use super::budget::Pause;
 use super::{CONFIRM_WITHIN, Change, DIRS_MAX, Dir, PAUSES_MAX, Recall, Recalled, Table};
 use crate::rpc::clients::barriers::ChangeId;
 use crate::rpc::clients::outbox::Outbox;
-use holdfast_proto::lease::FIXED_LEASES_MAX;
 use holdfast_rules::apply::EVERY_DIR;
 use std::time::{Duration, Instant};
 
 /// A client that is refused leases for so long, and returns none, has lost track of some. It starts again from none.
 const RETURN_WITHIN: Duration = Duration::from_secs(5);
 
-/// The leases of one client where the table has room.
-pub(super) fn dirs_max(outbox: &Outbox) -> usize {
-    if outbox.takes_path_leases() { DIRS_MAX } else { FIXED_LEASES_MAX }
-}
-
 impl Table {
     /// The leases that a client may hold now: the part of half the table that others do not use, or an equal share of
     /// the other half.
     pub(crate) fn allowance(&self, outbox: &Outbox) -> usize {
-        let Some(max) = self.leased_max else { return dirs_max(outbox) };
+        let Some(max) = self.leased_max else { return DIRS_MAX };
         let held = self.clients.get(&outbox.number()).map_or(0, |client| client.dirs.len());
         let of_others = self.leased_count - held;
         let share = max / 2 / self.clients.len().max(1);
         let fair = (max / 2).saturating_sub(of_others).max(share);
-        fair.min(max.saturating_sub(of_others)).min(dirs_max(outbox))
+        fair.min(max.saturating_sub(of_others)).min(DIRS_MAX)
     }
 
     /// Leases all of these, as they are at `index`, or none. Returns the generation of the client's leases.
@@ -40,7 +34,7 @@ impl Table {
         if added > 0 {
             if client.dirs.len() + added > allowance {
                 let since = *client.refused_since.get_or_insert(now);
-                client.is_full = !outbox.takes_path_leases() || now >= since + RETURN_WITHIN;
+                client.is_full = now >= since + RETURN_WITHIN;
                 return None;
             }
             client.refused_since = None;
