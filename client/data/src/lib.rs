@@ -79,6 +79,8 @@ mod writers;
 mod fault_test;
 #[cfg(test)]
 mod model_test;
+#[cfg(test)]
+mod reclaimer_test;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 

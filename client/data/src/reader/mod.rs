@@ -3,6 +3,8 @@
 //! Invariant: a read returns no bytes that a commit may still move or merge. It flushes those first.
 
 mod near;
+#[cfg(test)]
+mod reader_test;
 
 pub use near::{Aim, Near};
 

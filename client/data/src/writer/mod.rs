@@ -3,6 +3,8 @@
 //! Invariant: written data stays within `buffer_bytes_max`. A write waits for memory, or fails before it is taken.
 
 mod pending;
+#[cfg(test)]
+mod writer_test;
 
 use crate::buffer_pool::{BufferPool, Memory};
 use crate::chunk_writer::Author;

@@ -8,6 +8,8 @@
 mod acquire;
 pub(crate) mod directories;
 pub(crate) mod fence;
+#[cfg(test)]
+mod locks_test;
 mod of_directories;
 mod recall;
 mod release;
