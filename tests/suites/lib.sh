@@ -56,17 +56,20 @@ install_fsx() { tool fsx 0.3.2; }
 # The highest feature level of this checkout. Not every release raises it.
 newest_level() { sed -n 's/^const LEVELS: .* newest: \([0-9]*\) .*/\1/p' "$root/proto/src/version.rs" | grep .; }
 
-# Builds the programs and the package of the release before in $release_before, once.
+# Builds the programs and the package of the release before in $release_before, once, and a program with its library.
 release_before=$tools/released/a9cecf5d
 build_release_before() {
   local commit=${release_before##*/}
-  [ -e "$release_before/holdfast.deb" ] && return
-  mkdir -p "$release_before"
+  [ -e "$release_before/holdfast.deb" ] && [ -e "$release_before/examples/library_load" ] && return
+  mkdir -p "$release_before/examples"
   rm -rf "$work/tree"
   git -C "$root" worktree prune
   git -C "$root" worktree add --detach "$work/tree" "$commit" >/dev/null 2>&1 || die "commit $commit is not in this clone"
-  (cd "$work/tree" && cargo build --workspace --bin metad --bin holdfast --bin holdfast-gateway &&
+  # An example of client/volume would also compile the crate of the tests.
+  cp "$root/tests/suites/upgrade/library_load.rs" "$work/tree/client/examples"
+  (cd "$work/tree" && cargo build --workspace --bin metad --bin holdfast --bin holdfast-gateway --example library_load &&
     cp target/debug/{metad,holdfast} "$release_before" &&
+    cp target/debug/examples/library_load "$release_before/examples" &&
     HOLDFAST_BIN_DIR=target/debug deploy/package.sh "$release_before/holdfast.deb") || die "$commit does not build"
   git -C "$root" worktree remove --force "$work/tree"
 }

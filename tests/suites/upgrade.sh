@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Upgrades a cluster node by node from the release before, while mounts of both releases write. On the way a leader is
-# killed, and a node goes back. If the new release has a higher feature level, the cluster then takes it, and the old
-# release must refuse the data at its start. Otherwise each node must be able to go back.
+# Upgrades a cluster node by node from the release before, while mounts of both releases write, and a program with the
+# old library. On the way a leader is killed, and a node goes back. If the new release has a higher feature level, the
+# cluster then takes it, and the old release must refuse the data at its start. Otherwise each node must be able to go
+# back.
 #
 #   tests/suites/upgrade.sh       after a build; builds the release before once, from this repository's history
 #
-# RELEASED names a directory with the old programs, to save that build.
+# RELEASED names a directory with the old programs, to save that build: metad, holdfast and examples/library_load.
 . "$(dirname "$0")/lib.sh"
 port=24021 hold_s=8
 home=$work/cluster
@@ -64,6 +65,26 @@ assert len(names) == count and count > 100, (len(names), count)
 for number in range(count):
     assert open(f"{directory}/done-{number}").read() == f"file {number}\n", number
 print(f"{count} files, longest pause {longest * 1000:.0f} ms")
+P
+}
+
+# library_has_synced_more_than COUNT
+library_has_synced_more_than() { [ "$(wc -l <"$home/library-synced")" -gt "$1" ]; }
+library_goes_on() { within 30 library_has_synced_more_than "$(wc -l <"$home/library-synced")"; }
+
+# The bytes are those of upgrade/library_load.rs.
+new_mount_finds_the_files_of_the_library() {
+  local dir=$home/mnt-later
+  mkdir "$dir" && "$bin/holdfast" mount "$meta" "$dir" -d --log "$home/later.log" || return
+  python3 - "$dir/library" "$home/library-synced" <<'P'
+import sys
+directory, synced = sys.argv[1:]
+numbers = [int(line) for line in open(synced)]
+assert len(numbers) > 100, len(numbers)
+for number in numbers:
+    lines = 20_000 if number % 10 == 0 else 1
+    assert open(f"{directory}/{number}").read() == f"file {number}\n" * lines, number
+print(f"{len(numbers)} files of the library")
 P
 }
 
@@ -179,6 +200,9 @@ within 30 all_ready || die "the old cluster does not start"
 writer "$home/mnt-old/a" >"$home/writer-old" 2>&1 & writer_old=$!
 writer "$home/mnt-old-ahead/c" >"$home/writer-ahead" 2>&1 & writer_ahead=$!
 writer "$home/mnt-new/b" >"$home/writer-new" 2>&1 & writer_new=$!
+: >"$home/library-synced"
+"$old/examples/library_load" "$meta" "$home/end" >>"$home/library-synced" & library=$!
+check "a program with the old library has begun" library_goes_on
 check "the nodes are replaced one by one" rolling
 check "the feature level is $new_level" within $((hold_s + 30)) level_is_newest
 if [ "$new_level" = "$old_level" ]; then
@@ -189,10 +213,13 @@ fi
 check "its client mounts a loaded volume that is encrypted" old_client_mounts_a_loaded_volume
 check "its mount is handed over" old_mount_is_handed_over rw
 check "so is one with writeback" old_mount_is_handed_over writeback
+check "the program with the old library still writes" library_goes_on
 touch "$home/end"
 check "the old mount has lost nothing" wait $writer_old
 check "nor has the old mount with writeback" wait $writer_ahead
 check "the new mount has lost nothing" wait $writer_new
+check "the program with the old library has had no error" wait $library
+check "a new mount finds each file that it has synced" new_mount_finds_the_files_of_the_library
 check "the old mount works beside one with writeback" old_beside_writeback
 check "what the old mount with writeback removes comes back" old_writeback_removes_links
 cat "$home/writer-old" "$home/writer-ahead" "$home/writer-new"
