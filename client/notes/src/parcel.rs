@@ -1,5 +1,6 @@
 //! The parcel: what a process has only in its own memory, on its way to the next one. Programs wait for neither copy of
-//! its blocks: the old process writes them while it still serves, and the new one maps them.
+//! its blocks: the old process writes them while it still serves, and the new one maps them. Such a block is a
+//! *payload*.
 //!
 //! Invariant: a parcel lies behind all earlier ones, and its bytes stay while the notes name it or a process maps it.
 

@@ -1,5 +1,6 @@
 //! Writes a tree to a bucket, as plain objects whose keys are the paths of its files. All that a later export needs to
-//! know is in the marks of these objects, so an export keeps no state, and needs no memory for each file.
+//! know is in the marks of these objects, so an export keeps no state, and needs no memory for each file. A *mark*
+//! says which bytes an object has, and that it is the export's own.
 
 mod file;
 mod links;
