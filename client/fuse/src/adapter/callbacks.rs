@@ -17,9 +17,10 @@ use super::{Adapter, bytes, capabilities, guests, repeats, reply, space, xattr};
 use crate::control;
 use bytes::Bytes;
 use fuser::{
-    Errno, FileHandle, Filesystem, FopenFlags, INodeNo, KernelConfig, LockOwner, OpenFlags, Owner, ReplyAttr,
-    ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock,
-    ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request,
+    Errno, FileHandle, FileType, Filesystem, FopenFlags, INodeNo, InitFlags, KernelConfig, LockOwner, LockType, Mode,
+    OpenFlags, Owner, ReplyAttr, ReplyCopyFileRange, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus,
+    ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite,
+    ReplyXattr, Request, SecurityContext, SetAttr,
 };
 use holdfast_meta::MetaApi;
 use holdfast_proto::lease::covering;
@@ -29,19 +30,19 @@ use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
 use holdfast_vfs::{
-    Access, AclChange, AskedMode, DirItem, Fh, FsUsage, NameInDir, Opened, Payload, RequestState, Route,
-    SetattrRequest, Spot, Transfer, Undelivered, Vfs, WriteMode, XattrSetter,
+    Access, AclChange, DirItem, Fh, FsUsage, NameInDir, Opened, Payload, RequestState, Route, SetattrRequest, Spot,
+    Transfer, Undelivered, Vfs, WriteMode, XattrSetter,
 };
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 impl<M: MetaApi> Filesystem for Adapter<M> {
     fn init(&mut self, _req: &Request, config: &mut KernelConfig) -> io::Result<()> {
         capabilities::ask(config, self.view.ttl.any() || self.names.is_on(), capabilities::unwanted(&self.vfs));
+        self.has_setxattr_ext = config.capabilities().contains(InitFlags::FUSE_SETXATTR_EXT);
         capabilities::avoid_timeout(config);
         if self.may_be_idmapped {
             capabilities::allow_idmap(config);
@@ -105,15 +106,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         self.run(job, Asked::new(req, "getattr", ino), reply, work, self.replier(req).getattr(ino, View::attr));
     }
 
-    fn statx(
-        &self,
-        req: &Request,
-        ino: INodeNo,
-        _fh: Option<FileHandle>,
-        _flags: u32,
-        _mask: fuser::StatxMask,
-        reply: ReplyStatx,
-    ) {
+    fn statx(&self, req: &Request, ino: INodeNo, _fh: Option<FileHandle>, _mask: fuser::StatxMask, reply: ReplyStatx) {
         let (caller, ino) = (self.passer_by(req), self.ino(ino));
         let job = Job::from(Needs::Names).giving(|attr: &pb::Attr| Undelivered::Attr(attr.ino));
         let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.getattr(caller, ino).await };
@@ -124,22 +117,14 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         &self,
         req: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<fuser::TimeOrNow>,
-        mtime: Option<fuser::TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        changes: SetAttr,
         fh: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<fuser::BsdFileFlags>,
         kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
         let (caller, ino) = (self.caller(req), self.ino(ino));
+        let SetAttr { mode, uid, gid, size, atime, mtime, .. } = changes;
+        let mode = mode.map(|mode| u32::from(mode.bits()));
         let (atime, mtime) = (atime.map(reply::set_time), mtime.map(reply::set_time));
         let (uid, gid) = self.view.owner_to_volume(uid, gid);
         let (by_handle, lacks_fsetid) = (fh.is_some(), kill_suid_gid || caller.squashed);
@@ -165,14 +150,16 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         req: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: FileType,
+        mode: Mode,
+        umask: Mode,
         rdev: u32,
         owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let (caller, parent, name, asked) =
-            (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
+            (self.maker(req, owner), self.ino(parent), bytes(name), reply::asked_node(kind, mode, umask));
         let named = name.clone();
         let maker = self.with_group(caller, owner);
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
@@ -189,13 +176,14 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         req: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
         owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let (caller, parent, name, asked) =
-            (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
+            (self.maker(req, owner), self.ino(parent), bytes(name), reply::asked_mode(mode, umask));
         let moved_dirs = self.moved_dirs.clone();
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             let attr = vfs.mkdir(state.context(), caller, parent, name.clone(), asked).await?;
@@ -230,7 +218,16 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         self.run(Needs::Names, Asked::new(req, "rmdir", parent), reply, work, View::empty);
     }
 
-    fn symlink(&self, req: &Request, parent: INodeNo, name: &OsStr, target: &Path, owner: Owner, reply: ReplyEntry) {
+    fn symlink(
+        &self,
+        req: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        owner: Owner,
+        _labels: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         let (caller, parent, name, target) =
             (self.maker(req, owner), self.ino(parent), bytes(name), bytes(target.as_os_str()));
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
@@ -302,20 +299,25 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         req: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        flags: OpenFlags,
         _kill_suid_gid: bool,
         owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        let (caller, parent, name, asked) =
-            (self.maker(req, owner), self.ino(parent), bytes(name), AskedMode { mode, umask });
+        let (caller, parent, name, asked) = (
+            self.maker(req, owner),
+            self.ino(parent),
+            bytes(name),
+            reply::asked_node(FileType::RegularFile, mode, umask),
+        );
         let named = name.clone();
         let job = Job::from(Needs::Names).giving(|(_, opened, _): &(_, Opened, _)| Undelivered::Handle(opened.fh));
         let maker = self.with_group(caller, owner);
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
-            let (attr, opened) = vfs.create(state.context(), maker, parent, name, asked, flags).await?;
+            let (attr, opened) = vfs.create(state.context(), maker, parent, name, asked, flags.0).await?;
             guests::made(&caller, parent, &attr);
             let is_cached = vfs.attributes.may_cache_created(&attr);
             Ok((attr, opened, is_cached))
@@ -425,20 +427,12 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         owner: LockOwner,
         start: u64,
         end: u64,
-        typ: i32,
-        pid: u32,
+        typ: LockType,
         reply: ReplyLock,
     ) {
-        match (RawLock { fh, owner, start, end, typ, pid, kind: LockKind::Range }).request() {
-            Ok(lock) => self.run(
-                Needs::Names,
-                Asked::new(req, "get_lock", self.ino(ino)),
-                reply,
-                move |vfs, _| async move { vfs.get_lock(lock).await },
-                View::lock,
-            ),
-            Err(errno) => reply.error(errno),
-        }
+        let lock = RawLock { fh, owner, start, end, typ, pid: 0, kind: LockKind::Range }.request();
+        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.get_lock(lock).await };
+        self.run(Needs::Names, Asked::new(req, "get_lock", self.ino(ino)), reply, work, View::lock);
     }
 
     fn setlk(
@@ -449,7 +443,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         owner: LockOwner,
         start: u64,
         end: u64,
-        typ: i32,
+        typ: LockType,
         pid: u32,
         sleep: bool,
         reply: ReplyEmpty,
@@ -464,7 +458,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         ino: INodeNo,
         fh: FileHandle,
         owner: LockOwner,
-        typ: i32,
+        typ: LockType,
         pid: u32,
         sleep: bool,
         reply: ReplyEmpty,
@@ -570,15 +564,15 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         self.answer_ioctl(req, Ioctl { ino: self.ino(ino), fh: Fh(fh.0), command, question, out_size }, reply);
     }
 
-    fn setxattr_ext(
+    fn setxattr(
         &self,
         req: &Request,
         ino: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: fuser::XattrFlags,
         _position: u32,
-        kills_sgid: Option<bool>,
+        kills_sgid: bool,
         reply: ReplyEmpty,
     ) {
         if name.as_bytes() == control::PERMIT_XATTR.to_bytes() {
@@ -588,7 +582,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let value = xattr::to_volume(self.view.ids, name, value);
         let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
         let footprint = Footprint::of(Kind::ChangesInode);
-        let acl = match kills_sgid {
+        let acl = match self.has_setxattr_ext.then_some(kills_sgid) {
             Some(true) => AclChange::ClearsSetGid,
             Some(false) => AclChange::KeepsSetGid,
             None => AclChange::Unchecked,
@@ -601,7 +595,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
                     ino,
                     name.clone(),
                     value.clone(),
-                    flags as u32,
+                    flags.bits() as u32,
                 )
             };
             as_allowed(&vfs, caller, Judged::Inode(ino), set).await
@@ -648,8 +642,17 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         self.run(footprint, Asked::new(req, "removexattr", ino), reply, work, View::empty);
     }
 
-    fn fallocate(&self, req: &Request, ino: INodeNo, fh: FileHandle, at: u64, len: u64, mode: i32, reply: ReplyEmpty) {
-        let (caller, fh, mode) = (self.caller(req), Fh(fh.0), mode as u32);
+    fn fallocate(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        at: u64,
+        len: u64,
+        mode: fuser::FallocateFlags,
+        reply: ReplyEmpty,
+    ) {
+        let (caller, fh, mode) = (self.caller(req), Fh(fh.0), mode.bits() as u32);
         let job = Job::new(Needs::Data, Footprint::through(Kind::ChangesInode, fh));
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             vfs.fallocate(state.context(), caller, fh, at, len, mode).await
@@ -657,13 +660,18 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         self.run(job, Asked::new(req, "fallocate", self.ino(ino)), reply, work, View::empty);
     }
 
-    fn lseek(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
-        let (caller, fh, asked) = (self.caller(req), Fh(fh.0), space::seek(offset, whence));
+    fn lseek(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        offset: u64,
+        whence: fuser::Whence,
+        reply: ReplyLseek,
+    ) {
+        let (caller, fh, seek) = (self.caller(req), Fh(fh.0), space::seek(whence));
         let job = Job::new(Needs::Data, Footprint::through(Kind::Observes, fh));
-        let work = move |vfs: Arc<Vfs<M>>, _| async move {
-            let (offset, seek) = asked?;
-            vfs.lseek(caller, fh, offset, seek).await
-        };
+        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.lseek(caller, fh, offset, seek).await };
         self.run(job, Asked::new(req, "lseek", self.ino(ino)), reply, work, space::offset);
     }
 
@@ -672,9 +680,8 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         _: &Request,
         _: INodeNo,
         _: FileHandle,
-        _: fuser::PollNotifier,
         _: fuser::PollEvents,
-        _: fuser::PollFlags,
+        _: Option<fuser::PollNotifier>,
         reply: fuser::ReplyPoll,
     ) {
         reply.error(Errno::ENOSYS);
@@ -688,18 +695,20 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         &self,
         req: &Request,
         parent: INodeNo,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        flags: OpenFlags,
         _: bool,
         owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        let (caller, parent, asked) = (self.maker(req, owner), self.ino(parent), AskedMode { mode, umask });
+        let (caller, parent, asked) =
+            (self.maker(req, owner), self.ino(parent), reply::asked_node(FileType::RegularFile, mode, umask));
         let job = Job::from(Needs::Names).giving(|(_, opened): &(_, Opened)| Undelivered::Handle(opened.fh));
         let maker = self.with_group(caller, owner);
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
-            vfs.tmpfile(state.context(), maker, parent, asked, flags)
+            vfs.tmpfile(state.context(), maker, parent, asked, flags.0)
                 .await
                 .inspect(|(attr, _)| guests::made(&caller, parent, attr))
         };
@@ -724,7 +733,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         offset_out: u64,
         len: u64,
         flags: fuser::CopyFileRangeFlags,
-        reply: ReplyWrite,
+        reply: ReplyCopyFileRange,
     ) {
         let caller = self.caller(req);
         let (from, to) = (Spot { fh: Fh(fh_in.0), offset: offset_in }, Spot { fh: Fh(fh_out.0), offset: offset_out });

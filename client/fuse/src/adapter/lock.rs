@@ -5,7 +5,7 @@ use super::call::Asked;
 use super::drive::Needs;
 use super::job::Job;
 use super::view::View;
-use fuser::{Errno, FileHandle, LockOwner, ReplyEmpty, ReplyLock, Request};
+use fuser::{FileHandle, LockOwner, LockType, ReplyEmpty, ReplyLock, Request};
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use holdfast_vfs::abandoned::{Footprint, Kind};
@@ -20,33 +20,27 @@ pub struct RawLock {
     pub owner: LockOwner,
     pub start: u64,
     pub end: u64,
-    pub typ: i32,
+    pub typ: LockType,
     pub pid: u32,
     pub kind: LockKind,
 }
 
 impl RawLock {
-    /// # Errors
-    /// EINVAL: neither F_RDLCK nor F_WRLCK nor F_UNLCK.
-    pub fn request(self) -> Result<LockRequest, Errno> {
+    pub fn request(self) -> LockRequest {
         let mode = match self.typ {
-            libc::F_RDLCK => pb::LockMode::Shared,
-            libc::F_WRLCK => pb::LockMode::Exclusive,
-            libc::F_UNLCK => pb::LockMode::Unlock,
-            _ => return Err(Errno::EINVAL),
+            LockType::Read => pb::LockMode::Shared,
+            LockType::Write => pb::LockMode::Exclusive,
+            LockType::Unlock => pb::LockMode::Unlock,
         };
         let (fh, owner, kind) = (Fh(self.fh.0), self.owner.0, self.kind);
-        Ok(LockRequest { fh, owner, kind, mode, first: self.start, last: self.end, pid: self.pid })
+        LockRequest { fh, owner, kind, mode, first: self.start, last: self.end, pid: self.pid }
     }
 }
 
 impl<M: MetaApi> Adapter<M> {
     /// Runs on the runtime for data: an unlock first commits what was written under the lock.
     pub(super) fn set_lock(&self, asked: (&Request, u64), lock: RawLock, waits: bool, reply: ReplyEmpty) {
-        let lock = match lock.request() {
-            Ok(lock) => lock,
-            Err(errno) => return reply.error(errno),
-        };
+        let lock = lock.request();
         let (request, ino) = asked;
         let caller = self.passer_by(request);
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
@@ -62,9 +56,9 @@ impl<M: MetaApi> Adapter<M> {
 impl View {
     /// Replies with the conflicting lock. F_UNLCK means that there is none.
     pub fn lock(self, reply: ReplyLock, held: Option<pb::LockHeld>) {
-        let Some(held) = held else { return reply.locked(0, 0, libc::F_UNLCK, 0) };
+        let Some(held) = held else { return reply.locked(0, 0, LockType::Unlock, 0) };
         let range = held.range.unwrap_or_default();
-        let typ = if held.mode() == pb::LockMode::Exclusive { libc::F_WRLCK } else { libc::F_RDLCK };
+        let typ = if held.mode() == pb::LockMode::Exclusive { LockType::Write } else { LockType::Read };
         reply.locked(range.first, range.last, typ, held.pid);
     }
 }

@@ -44,7 +44,7 @@ use fuser::{Errno, INodeNo, Request};
 use fuser::{
     ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl,
 };
-use fuser::{ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr};
+use fuser::{ReplyCopyFileRange, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::Found;
@@ -77,6 +77,8 @@ pub struct Adapter<M: MetaApi> {
     pub(crate) sync_flag: Arc<sync_flag::SyncFlag>,
     /// A new mount asks the kernel to allow idmapped mounts of it.
     pub(crate) may_be_idmapped: bool,
+    /// The connection has `FUSE_SETXATTR_EXT`: the kernel says whether a new ACL clears set-group-ID.
+    pub(crate) has_setxattr_ext: bool,
     /// Fires when the kernel has ended the connection.
     pub(super) ended: Mutex<Option<oneshot::Sender<()>>>,
 }
@@ -89,7 +91,7 @@ macro_rules! refuse {
     ($($reply:ty),*) => { $(impl Refuse for $reply { fn refuse(self, errno: Errno) { self.error(errno) } })* };
 }
 refuse!(ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl);
-refuse!(ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr);
+refuse!(ReplyCopyFileRange, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr);
 
 impl<M: MetaApi> Adapter<M> {
     pub fn new(vfs: Arc<Vfs<M>>, runtimes: Runtimes, view: View, ended: oneshot::Sender<()>) -> Self {
@@ -119,6 +121,7 @@ impl<M: MetaApi> Adapter<M> {
             intake: Arc::default(),
             sync_flag: Arc::default(),
             may_be_idmapped: false,
+            has_setxattr_ext: false,
             vfs,
             runtimes,
             view,
@@ -170,7 +173,7 @@ impl<M: MetaApi> Adapter<M> {
     }
 
     fn with_group(&self, caller: Caller, owner: fuser::Owner) -> Maker {
-        Maker { caller, group: owner.supplementary_group.map(|gid| self.view.ids.gid_to_volume(gid)) }
+        Maker { caller, group: owner.supplementary_gid.map(|gid| self.view.ids.gid_to_volume(gid)) }
     }
 
     /// For frequent requests whose answer is the same for everybody. The kernel may not have named the caller.

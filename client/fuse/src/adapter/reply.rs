@@ -1,10 +1,11 @@
 //! Reply: converts attributes, file types, times and errors between vfs and fuser.
 
-use fuser::{Errno, FileAttr, FileType, INodeNo, TimeOrNow};
+use fuser::{Errno, FileAttr, FileType, INodeNo, Mode, TimeOrNow};
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::stat;
+use holdfast_vfs::AskedMode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// st_blksize, bytes. stdio and cp write in pieces of this size, and each piece is a request of its own.
@@ -59,6 +60,25 @@ pub fn file_type(kind: FileKind) -> FileType {
         FileKind::Char => FileType::CharDevice,
         FileKind::Block => FileType::BlockDevice,
     }
+}
+
+pub(super) fn asked_mode(mode: Mode, umask: Mode) -> AskedMode {
+    AskedMode { mode: mode.bits().into(), umask: umask.bits().into() }
+}
+
+/// As `asked_mode`, with the file type in the mode, as mknod(2) takes it.
+pub(super) fn asked_node(kind: FileType, mode: Mode, umask: Mode) -> AskedMode {
+    let type_bits = match kind {
+        FileType::RegularFile => libc::S_IFREG,
+        FileType::Directory => libc::S_IFDIR,
+        FileType::Symlink => libc::S_IFLNK,
+        FileType::NamedPipe => libc::S_IFIFO,
+        FileType::Socket => libc::S_IFSOCK,
+        FileType::CharDevice => libc::S_IFCHR,
+        FileType::BlockDevice => libc::S_IFBLK,
+    };
+    let asked = asked_mode(mode, umask);
+    AskedMode { mode: type_bits | asked.mode, ..asked }
 }
 
 /// Before 1970, seconds are negative and nanoseconds still count upwards.

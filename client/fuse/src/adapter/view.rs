@@ -174,17 +174,19 @@ impl View {
         leased: Option<pb::Attr>,
         is_cached: bool,
     ) -> bool {
-        let bare = pb::Attr { ino: item.ino, kind: item.kind as i32, ..pb::Attr::default() };
-        let (ino, attr, ttl) = match (leased, item.attr) {
-            (Some(attr), _) => (self.map.to_kernel(item.ino), attr, names::TTL),
-            (None, Some(attr)) => (self.map.to_kernel(item.ino), attr, self.ttl.entry.min(self.ttl.attr)),
-            // 0: the kernel takes only the name and the kind.
-            (None, None) => (INodeNo(0), bare, Duration::ZERO),
+        let name = OsStr::from_bytes(&item.name);
+        let (attr, ttl) = match (leased, item.attr) {
+            (Some(attr), _) => (attr, names::TTL),
+            (None, Some(attr)) => (attr, self.ttl.entry.min(self.ttl.attr)),
+            (None, None) => {
+                let kind = reply::file_type(item.kind);
+                return reply.add_without_attr(self.map.to_kernel(item.ino), item.next, kind, name);
+            }
         };
         let is_cached = is_cached && !mappings::is_guarded(&item.name) && source_of(&attr).is_none();
         let ttl = if is_cached { ttl } else { Duration::ZERO };
         let (shown, generation) = (self.shown(&attr), self.generation(&attr));
-        reply.add(ino, item.next, OsStr::from_bytes(&item.name), &ttl, &shown, generation)
+        reply.add(item.next, name, &ttl, &shown, generation)
     }
 
     pub fn data(self, reply: ReplyData, pieces: Vec<Bytes>) {

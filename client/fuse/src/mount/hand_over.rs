@@ -114,7 +114,8 @@ pub fn resume<M: MetaApi>(
         negotiated: InitFlags::from_bits_retain(connection.agreed),
     };
     let (adapter, ended) = adapter(vfs, runtimes, config);
-    let adapter = adapter.after(found, parcel);
+    let mut adapter = adapter.after(found, parcel);
+    adapter.has_setxattr_ext = handshake.negotiated.contains(InitFlags::FUSE_SETXATTR_EXT);
     let threads = Threads::of(&adapter);
     let first = |session: &Session<Adapter<M>>| {
         first();
