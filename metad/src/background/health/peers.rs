@@ -70,7 +70,7 @@ impl Peers {
 
     async fn ask(&self, id: u64, link: &mut Link, own: Option<Sickness>) -> PeerAnswer {
         let Link { addr, small, large } = link;
-        let (health, echo) = tokio::join!(self.probe(id, addr, small, own), self.echo(addr, large));
+        let (health, echo) = tokio::join!(self.probe(addr, small, own), self.echo(addr, large));
         if let Some(health) = &health {
             self.node.note_sickness(id, health.sickness);
         }
@@ -79,7 +79,6 @@ impl Peers {
 
     async fn probe(
         &self,
-        id: u64,
         addr: &str,
         client: &mut Option<RaftClient<PeerChannel>>,
         own: Option<Sickness>,
