@@ -7,6 +7,7 @@ use crate::rights::FILE_MODE;
 use crate::tree::{CALLER, Tree, UMASK, fresh_name, place};
 use bytes::{Buf, Bytes};
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
@@ -20,7 +21,7 @@ const READ_BYTES: u64 = 1 << 20;
 
 pub struct File {
     tree: Tree,
-    pub ino: u64,
+    pub ino: Ino,
     fh: Fh,
     /// The session that opened it. Its locks and its hidden name end with that session.
     session: u64,
@@ -51,11 +52,11 @@ fn admitted(user: Caller) -> Caller {
 }
 
 impl File {
-    fn new(tree: &Tree, session: u64, ino: u64, fh: Fh) -> File {
+    fn new(tree: &Tree, session: u64, ino: Ino, fh: Fh) -> File {
         File { tree: tree.clone(), ino, fh, session, hidden: None, mode: FILE_MODE, version: None }
     }
 
-    async fn open(tree: &Tree, ino: u64, flags: i32) -> Result<File, ClientError> {
+    async fn open(tree: &Tree, ino: Ino, flags: i32) -> Result<File, ClientError> {
         let session = tree.meta.session();
         let opened =
             tree.vfs.open(RequestContext::NONE, tree.user, ino, Access::of_flags(flags | libc::O_NOATIME)).await?;
@@ -64,17 +65,17 @@ impl File {
 
     /// Opens the version of a file that `attr` describes.
     pub async fn reader(tree: &Tree, attr: &pb::Attr) -> Result<File, ClientError> {
-        let mut file = File::open(tree, attr.ino, libc::O_RDONLY).await?;
+        let mut file = File::open(tree, attr.ino(), libc::O_RDONLY).await?;
         file.version = Some(attr.data_version.into());
         Ok(file)
     }
 
     /// Opens a part of an upload, which never changes.
-    pub async fn part(tree: &Tree, ino: u64) -> Result<File, ClientError> {
+    pub async fn part(tree: &Tree, ino: Ino) -> Result<File, ClientError> {
         File::open(tree, ino, libc::O_RDONLY).await
     }
 
-    pub(crate) async fn writer(tree: &Tree, ino: u64) -> Result<File, ClientError> {
+    pub(crate) async fn writer(tree: &Tree, ino: Ino) -> Result<File, ClientError> {
         File::open(tree, ino, libc::O_WRONLY).await
     }
 
@@ -87,13 +88,13 @@ impl File {
         let (flags, session) = (libc::O_WRONLY | libc::O_CREAT, tree.meta.session());
         let mode = AskedMode { mode: FILE_MODE, umask: UMASK };
         let (attr, opened) = tree.vfs.create(RequestContext::NONE, caller, at.parent, at.name, mode, flags).await?;
-        Ok(File::new(tree, session, attr.ino, opened.fh))
+        Ok(File::new(tree, session, attr.ino(), opened.fh))
     }
 
     /// A new file that no client sees before `publish`.
     pub(crate) async fn hidden(tree: &Tree) -> Result<File, ClientError> {
         let (mut at, owner) = (place(tree.temporary(), &fresh_name().into()), admitted(tree.user));
-        if at.parent == 0 {
+        if at.parent == Ino::NONE {
             at.parent = tree.make_temporary().await?;
         }
         let mut file = match File::create_as(tree, owner, at.clone()).await {
@@ -125,7 +126,7 @@ impl File {
     /// Asks the cluster whether the file still has the bytes for which it was opened. A log that grows does.
     async fn check_unchanged(&self) -> Result<(), ClientError> {
         let Some(version) = &self.version else { return Ok(()) };
-        let ask = pb::ReadSlicesQuery { ino: self.ino, ..Default::default() };
+        let ask = pb::ReadSlicesQuery { ino: self.ino.get(), ..Default::default() };
         let reply = self.tree.meta.query(&CALLER.creds(), ask).await?.reply;
         let (known, now) = (version.load(Relaxed), reply.attr.unwrap_or_default().data_version);
         if now != known && !(1..=known).contains(&reply.appended_since) {
@@ -269,7 +270,7 @@ impl Tree {
         let at = place(self.make_own("locks").await?, &"names".into());
         let tree = self.as_user(CALLER);
         let file = match tree.lookup(at.parent, &at.name).await? {
-            Some(found) => File::writer(&tree, found.ino).await?,
+            Some(found) => File::writer(&tree, found.ino()).await?,
             None => File::create(&tree, at).await?,
         };
         // All versions must choose the same byte.

@@ -17,6 +17,7 @@ use crate::tree::fresh_name;
 use crate::xml;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_common::Ino;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper::header::{self, HeaderMap, HeaderValue};
@@ -155,7 +156,7 @@ impl Front {
 
     /// The directories that a bucket can be. Accounts have roots of their own, and the head of a form or of a preflight
     /// request may name no account.
-    async fn dirs(&self, bucket: &str, signature: &Signature) -> S3Result<Vec<u64>> {
+    async fn dirs(&self, bucket: &str, signature: &Signature) -> S3Result<Vec<Ino>> {
         let (tree, mut dirs) = (&self.service.tree, Vec::new());
         let Some(below) = self.service.path_of(bucket) else { return Ok(dirs) };
         let mut roots = self.service.secrets.roots(signature.access_key.as_deref());

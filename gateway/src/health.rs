@@ -58,7 +58,7 @@ impl Health {
         if let Some((_, is_ready)) = last.filter(|(ended, _)| ended.elapsed() < FRESH_FOR) {
             return is_ready;
         }
-        let (creds, ask) = (CALLER.creds(), pb::GetattrQuery { ino: tree.root() });
+        let (creds, ask) = (CALLER.creds(), pb::GetattrQuery { ino: tree.root().get() });
         let is_ready = matches!(tokio::time::timeout(DEADLINE, tree.meta.query(&creds, ask)).await, Ok(Ok(_)));
         *last = Some((Instant::now(), is_ready));
         is_ready

@@ -8,6 +8,7 @@ use crate::tree::{LIST_OK, Tree};
 use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::pb::{self, FileKind};
 
 /// Files whose attributes are asked for at the same time.
@@ -43,16 +44,16 @@ struct Search<'a> {
 }
 
 /// Lists a bucket. Directories above the prefix are not read, and those below it only if the user may.
-pub async fn list(tree: &Tree, names: &Names, bucket: u64, ask: &Ask) -> Result<Page, ClientError> {
+pub async fn list(tree: &Tree, names: &Names, bucket: Ino, ask: &Ask) -> Result<Page, ClientError> {
     run(Search { tree, names, ask, page: Page::default(), shows_all: false }, bucket).await
 }
 
 /// Lists the directory of the buckets. A bucket exists also without keys.
-pub(crate) async fn list_buckets(tree: &Tree, names: &Names, root: u64, ask: &Ask) -> Result<Page, ClientError> {
+pub(crate) async fn list_buckets(tree: &Tree, names: &Names, root: Ino, ask: &Ask) -> Result<Page, ClientError> {
     run(Search { tree, names, ask, page: Page::default(), shows_all: true }, root).await
 }
 
-async fn run(mut search: Search<'_>, bucket: u64) -> Result<Page, ClientError> {
+async fn run(mut search: Search<'_>, bucket: Ino) -> Result<Page, ClientError> {
     let Search { tree, ask, .. } = search;
     let path = &ask.prefix[..ask.prefix.rfind('/').map_or(0, |at| at + 1)];
     if ask.max > 0
@@ -98,7 +99,8 @@ impl Search<'_> {
                     self.add(&path, Some(dir));
                 }
                 let names = &window.names[window.names.partition_point(|name| *name < from)..];
-                self.entries(dir.ino, &path, &names[..names.partition_point(|name| name.starts_with(begins))]).await?;
+                self.entries(dir.ino(), &path, &names[..names.partition_point(|name| name.starts_with(begins))])
+                    .await?;
                 if let Some(token) = &mut self.page.next {
                     token
                         .seen
@@ -111,7 +113,7 @@ impl Search<'_> {
         })
     }
 
-    async fn entries(&mut self, dir: u64, path: &str, names: &[Box<str>]) -> Result<(), ClientError> {
+    async fn entries(&mut self, dir: Ino, path: &str, names: &[Box<str>]) -> Result<(), ClientError> {
         let is_hidden = |name: &str| path.is_empty() && keys::is_hidden(name.trim_end_matches('/').as_bytes());
         // The key before the page and the one after it are looked at too.
         for names in names.chunks(LOOKUPS_MAX.min(self.ask.max + 2)) {
@@ -141,7 +143,7 @@ impl Search<'_> {
     }
 
     /// The attributes behind a name, unless only the beginning of its key is wanted. None: no key has this name.
-    async fn look_up(&self, dir: u64, key: String, name: &str) -> Result<Option<Item>, ClientError> {
+    async fn look_up(&self, dir: Ino, key: String, name: &str) -> Result<Option<Item>, ClientError> {
         let (name, kind) = name.strip_suffix('/').map_or((name, FileKind::Regular), |name| (name, FileKind::Directory));
         let is_common = self.ask.common(&key).is_some();
         if is_common && (kind == FileKind::Regular || self.shows_all) {
@@ -149,10 +151,10 @@ impl Search<'_> {
         }
         let found = self.tree.lookup(dir, &Bytes::copy_from_slice(name.as_bytes())).await?;
         let Some(attr) = found.filter(|attr| attr.kind() == kind) else { return Ok(None) };
-        if self.tree.vfs.is_unlisted(name.as_bytes(), kind, attr.ino).await? {
+        if self.tree.vfs.is_unlisted(name.as_bytes(), kind, attr.ino()).await? {
             return Ok(None);
         }
-        let is_shown = !is_common || self.tree.has_keys(attr.ino, KEY_BYTES_MAX - key.len()).await?;
+        let is_shown = !is_common || self.tree.has_keys(attr.ino(), KEY_BYTES_MAX - key.len()).await?;
         Ok(is_shown.then_some((key, Some(attr))))
     }
 

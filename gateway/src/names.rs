@@ -6,6 +6,7 @@ use crate::token::Stamp;
 use crate::tree::Tree;
 use futures::TryStreamExt;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::pb::{self, FileKind};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -22,7 +23,7 @@ const SIDE_BY_SIDE_MAX: usize = 50_000;
 /// Sorted names. That of a directory ends with a slash, which decides its place.
 #[derive(Debug, Default)]
 pub struct Window {
-    dir: u64,
+    dir: Ino,
     /// All changes through this one are in it.
     pub stamp: Stamp,
     pub names: Vec<Box<str>>,
@@ -74,13 +75,13 @@ impl Names {
         let stamp = dir.ctime.map(|time| (time.sec, time.nsec)).unwrap_or_default();
         let fits = |window: &Arc<Window>| {
             let is_fresh = window.stamp == stamp || seen.is_some_and(|seen| window.stamp >= seen);
-            window.dir == dir.ino && is_fresh && window.covers(from)
+            window.dir == dir.ino() && is_fresh && window.covers(from)
         };
         if let Some(window) = self.find(fits) {
             return Ok(window);
         }
-        let (mut window, mut turn) = (Window { dir: dir.ino, stamp, ..Window::default() }, None);
-        let mut entries = pin!(tree.entries(dir.ino, false));
+        let (mut window, mut turn) = (Window { dir: dir.ino(), stamp, ..Window::default() }, None);
+        let mut entries = pin!(tree.entries(dir.ino(), false));
         while let Some(entry) = entries.try_next().await? {
             window.has_entries = true;
             if let Some(name) = name_of(&entry) {

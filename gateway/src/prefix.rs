@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::xattr::mark;
@@ -55,7 +56,7 @@ impl Tree {
     ///
     /// # Errors
     /// ENOTDIR: one of them is a file.
-    pub(crate) async fn make_dirs(&self, mut parent: u64, names: &[Bytes]) -> Result<u64, ClientError> {
+    pub(crate) async fn make_dirs(&self, mut parent: Ino, names: &[Bytes]) -> Result<Ino, ClientError> {
         for name in names {
             let (dir, is_new) = self.make_dir(place(parent, name), DIR_MODE).await?;
             if is_new {
@@ -63,7 +64,14 @@ impl Tree {
                 let implied = ObjectInfo { is_implied: true, rights, ..ObjectInfo::default() }.encode().into();
                 match self
                     .vfs
-                    .set_xattr(RequestContext::NONE, CALLER, dir.ino, XATTR.into(), implied, libc::XATTR_CREATE as u32)
+                    .set_xattr(
+                        RequestContext::NONE,
+                        CALLER,
+                        dir.ino(),
+                        XATTR.into(),
+                        implied,
+                        libc::XATTR_CREATE as u32,
+                    )
                     .await
                 {
                     // Meanwhile a client has put the directory itself.
@@ -71,7 +79,7 @@ impl Tree {
                     marked => marked?,
                 }
             }
-            parent = dir.ino;
+            parent = dir.ino();
         }
         Ok(parent)
     }
@@ -79,7 +87,7 @@ impl Tree {
     /// Replaces what S3 knows of a directory, but not who has made it.
     pub(crate) async fn tell_dir(&self, dir: &pb::Attr, info: ObjectInfo) -> Result<(), ClientError> {
         let ObjectInfo { is_implied, rights, .. } = self.info(dir).await?;
-        self.tell(dir.ino, &ObjectInfo { is_implied, rights, ..info }).await
+        self.tell(dir.ino(), &ObjectInfo { is_implied, rights, ..info }).await
     }
 
     /// From here on, a directory is shown only for the keys in it.
@@ -96,20 +104,20 @@ impl Tree {
         let path = self.path(self.root(), names).await?;
         let Some(&(_, dir)) = path.last().filter(|_| path.len() == names.len()) else { return Ok(names.is_empty()) };
         if !self.info(&dir).await?.is_object {
-            self.tell(dir.ino, &ObjectInfo { is_object: true, ..ObjectInfo::default() }).await?;
+            self.tell(dir.ino(), &ObjectInfo { is_object: true, ..ObjectInfo::default() }).await?;
         }
         Ok(true)
     }
 
     /// Whether a listing shows a key at or below a directory. It shows none for links, devices and names that are not
     /// UTF-8. `room`: the bytes that a key may have behind the directory's. A closed directory counts as one with keys.
-    pub(crate) async fn has_keys(&self, dir: u64, room: usize) -> Result<bool, ClientError> {
+    pub(crate) async fn has_keys(&self, dir: Ino, room: usize) -> Result<bool, ClientError> {
         self.look_for_key(dir, room, &mut 0).await
     }
 
     fn look_for_key<'a>(
         &'a self,
-        dir: u64,
+        dir: Ino,
         room: usize,
         seen: &'a mut usize,
     ) -> BoxFuture<'a, Result<bool, ClientError>> {
@@ -125,9 +133,9 @@ impl Tree {
                 *seen += 1;
                 let left = room.checked_sub(entry.name.len()).filter(|_| std::str::from_utf8(&entry.name).is_ok());
                 let is_found = match (entry.kind(), left) {
-                    _ if self.vfs.is_unlisted(&entry.name, entry.kind(), entry.ino).await? => false,
+                    _ if self.vfs.is_unlisted(&entry.name, entry.kind(), entry.ino()).await? => false,
                     (FileKind::Regular, Some(_)) => true,
-                    (FileKind::Directory, Some(left @ 1..)) => self.look_for_key(entry.ino, left - 1, seen).await?,
+                    (FileKind::Directory, Some(left @ 1..)) => self.look_for_key(entry.ino(), left - 1, seen).await?,
                     _ => false,
                 };
                 if is_found || *seen > SEEN_MAX {
@@ -141,13 +149,13 @@ impl Tree {
         })
     }
 
-    async fn path(&self, mut parent: u64, names: &[Bytes]) -> Result<Path, ClientError> {
+    async fn path(&self, mut parent: Ino, names: &[Bytes]) -> Result<Path, ClientError> {
         let mut path = Vec::new();
         for name in names {
             let found = self.lookup(parent, name).await?.filter(|found| found.kind() == FileKind::Directory);
             let Some(dir) = found else { break };
             path.push((place(parent, name), dir));
-            parent = dir.ino;
+            parent = dir.ino();
         }
         Ok(path)
     }
@@ -156,12 +164,12 @@ impl Tree {
     ///
     /// # Errors
     /// ESTALE: the key of a file does not have the `expected` one.
-    pub async fn remove(&self, bucket: u64, key: &Key, expected: Option<pb::FileVersion>) -> Result<(), ClientError> {
+    pub async fn remove(&self, bucket: Ino, key: &Key, expected: Option<pb::FileVersion>) -> Result<(), ClientError> {
         let path = self.path(bucket, &key.dirs).await?;
         if path.len() < key.dirs.len() {
             return Ok(());
         }
-        let at = place(path.last().map_or(bucket, |(_, dir)| dir.ino), &key.name);
+        let at = place(path.last().map_or(bucket, |(_, dir)| dir.ino()), &key.name);
         if key.is_dir {
             return self.remove_dir(path, at).await;
         }
@@ -191,12 +199,12 @@ impl Tree {
     }
 
     /// Removes the directories of a path that puts have made, as far as they are empty.
-    pub(crate) async fn prune(&self, bucket: u64, names: &[Bytes]) -> Result<(), ClientError> {
+    pub(crate) async fn prune(&self, bucket: Ino, names: &[Bytes]) -> Result<(), ClientError> {
         self.remove_empty(self.path(bucket, names).await?, false).await
     }
 
     /// Ends the prefixes of a path that are empty since the caller has moved an object out of the last one.
-    pub(crate) async fn prune_emptied(&self, bucket: u64, names: &[Bytes]) -> Result<(), ClientError> {
+    pub(crate) async fn prune_emptied(&self, bucket: Ino, names: &[Bytes]) -> Result<(), ClientError> {
         self.remove_empty(self.path(bucket, names).await?, true).await
     }
 
@@ -205,7 +213,7 @@ impl Tree {
     async fn remove_empty(&self, mut path: Path, has_emptied: bool) -> Result<(), ClientError> {
         while let Some((at, dir)) = path.pop() {
             // Another request may just have given it its first extended attribute.
-            let Some(dir) = self.attr(dir.ino).await? else { break };
+            let Some(dir) = self.attr(dir.ino()).await? else { break };
             if self.is_object(&dir).await? {
                 break;
             }
@@ -217,7 +225,7 @@ impl Tree {
                     Err(error) => return Err(error),
                 }
             }
-            if has_emptied && pin!(self.first_entries(dir.ino)).try_next().await?.is_none() {
+            if has_emptied && pin!(self.first_entries(dir.ino())).try_next().await?.is_none() {
                 self.mark_deleted(&dir).await?;
             }
             break;
@@ -236,12 +244,12 @@ impl Tree {
             if dir.kind() != FileKind::Directory || is_prepared(&dir) || !self.may(&dir, LIST_OK).await? {
                 return Ok(false);
             }
-            let mut entries = pin!(self.first_entries(dir.ino));
+            let mut entries = pin!(self.first_entries(dir.ino()));
             while let Some(entry) = entries.try_next().await? {
                 if entry.kind() != FileKind::Directory || dirs.len() >= REPLACED_MAX {
                     return Ok(false);
                 }
-                dirs.push(place(dir.ino, &entry.name));
+                dirs.push(place(dir.ino(), &entry.name));
             }
         }
         for at in dirs.into_iter().rev() {

@@ -3,6 +3,7 @@
 
 use crate::tree::{CALLER, Tree, UMASK, or_none};
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_proto::acl::Acl;
 use holdfast_proto::pb::{self, FileKind};
@@ -63,7 +64,7 @@ impl Tree {
     }
 
     /// Gives a file that no client sees yet these rights, and no others.
-    pub(crate) async fn give(&self, ino: u64, rights: Rights) -> Result<(), ClientError> {
+    pub(crate) async fn give(&self, ino: Ino, rights: Rights) -> Result<(), ClientError> {
         let Rights { uid, gid, mode, acl, bypasses_trash } = rights;
         let file = self.vfs.getattr(CALLER, ino).await?;
         if (file.uid, file.gid, file.mode) != (uid, gid, mode) {

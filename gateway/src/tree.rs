@@ -7,11 +7,12 @@ use bytes::Bytes;
 use futures::{Stream, TryStreamExt, stream};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::pages::Pages;
 use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::xattr::mark;
-use holdfast_proto::{FsErrno, ROOT_INO};
 use holdfast_vfs::path::Follow;
 use holdfast_vfs::permissions::{R_OK, X_OK};
 use holdfast_vfs::{AskedMode, Caller, NameInDir, RequestContext, Vfs};
@@ -47,7 +48,7 @@ pub struct Tree {
 struct Process {
     /// Where this process makes files, before they get their names: a session, and its directory. Others remove that
     /// when the session has ended, or after a week without a file.
-    temporary: Mutex<(u64, u64)>,
+    temporary: Mutex<(u64, Ino)>,
     /// The end of that directory's name.
     name: String,
     volume: Volume,
@@ -61,7 +62,7 @@ pub(crate) fn or_none<T>(found: Result<T, ClientError>) -> Result<Option<T>, Cli
     }
 }
 
-pub fn place(parent: u64, name: &Bytes) -> NameInDir {
+pub fn place(parent: Ino, name: &Bytes) -> NameInDir {
     NameInDir { parent, name: name.clone() }
 }
 
@@ -115,30 +116,30 @@ impl Tree {
     }
 
     /// Sets or clears the flag no-trash of an inode without other flags.
-    pub(crate) async fn bypass_trash(&self, ino: u64, bypasses: bool) -> Result<(), ClientError> {
+    pub(crate) async fn bypass_trash(&self, ino: Ino, bypasses: bool) -> Result<(), ClientError> {
         self.vfs.set_flags(RequestContext::NONE, CALLER, ino, if bypasses { mark::NO_TRASH } else { 0 }).await
     }
 
     /// A directory of the gateways.
-    pub async fn own(&self, name: &'static str) -> Result<Option<u64>, ClientError> {
+    pub async fn own(&self, name: &'static str) -> Result<Option<Ino>, ClientError> {
         self.as_user(CALLER).walk(self.root(), &[OWN.into(), name.into()]).await
     }
 
     /// The same, which is made if it is missing. Its entries were never objects, so they bypass the trash.
-    pub(crate) async fn make_own(&self, name: &'static str) -> Result<u64, ClientError> {
+    pub(crate) async fn make_own(&self, name: &'static str) -> Result<Ino, ClientError> {
         let tree = self.as_user(CALLER);
         let (own, _) = tree.make_dir(place(self.root(), &OWN.into()), OWN_MODE).await?;
-        let (dir, _) = tree.make_dir(place(own.ino, &name.into()), OWN_MODE).await?;
+        let (dir, _) = tree.make_dir(place(own.ino(), &name.into()), OWN_MODE).await?;
         if dir.xattrs & mark::NO_TRASH == 0 {
-            self.bypass_trash(dir.ino, true).await?;
+            self.bypass_trash(dir.ino(), true).await?;
         }
-        Ok(dir.ino)
+        Ok(dir.ino())
     }
 
-    /// 0: the current session has none yet.
-    pub fn temporary(&self) -> u64 {
+    /// `Ino::NONE`: the current session has none yet.
+    pub fn temporary(&self) -> Ino {
         let (session, dir) = *self.process.temporary.lock();
-        if session == self.meta.session() { dir } else { 0 }
+        if session == self.meta.session() { dir } else { Ino::NONE }
     }
 
     fn temporary_name(&self, session: u64) -> Bytes {
@@ -149,22 +150,22 @@ impl Tree {
         self.temporary_name(self.meta.session()) == name
     }
 
-    pub(crate) async fn make_temporary(&self) -> Result<u64, ClientError> {
+    pub(crate) async fn make_temporary(&self) -> Result<Ino, ClientError> {
         let (all, session) = (self.make_own("tmp").await?, self.meta.session());
         let (made, _) = self.as_user(CALLER).make_dir(place(all, &self.temporary_name(session)), OWN_MODE).await?;
-        *self.process.temporary.lock() = (session, made.ino);
-        Ok(made.ino)
+        *self.process.temporary.lock() = (session, made.ino());
+        Ok(made.ino())
     }
 
-    pub(crate) async fn remove_all(&self, dir: u64, name: &Bytes) -> Result<(), ClientError> {
+    pub(crate) async fn remove_all(&self, dir: Ino, name: &Bytes) -> Result<(), ClientError> {
         while or_none(self.vfs.remove_tree(RequestContext::NONE, CALLER, dir, name.clone()).await)?
             .is_some_and(|removed| !removed.is_done)
         {}
         Ok(())
     }
 
-    pub fn root(&self) -> u64 {
-        if self.vfs.root() == 0 { ROOT_INO } else { self.vfs.root() }
+    pub fn root(&self) -> Ino {
+        if self.vfs.root() == Ino::NONE { Ino::ROOT } else { self.vfs.root() }
     }
 
     /// Ends the session. What was answered is durable already.
@@ -178,16 +179,16 @@ impl Tree {
         }
     }
 
-    pub async fn lookup(&self, parent: u64, name: &Bytes) -> Result<Option<pb::Attr>, ClientError> {
+    pub async fn lookup(&self, parent: Ino, name: &Bytes) -> Result<Option<pb::Attr>, ClientError> {
         or_none(self.vfs.lookup(self.user, parent, name.clone()).await)
     }
 
-    pub async fn attr(&self, ino: u64) -> Result<Option<pb::Attr>, ClientError> {
+    pub async fn attr(&self, ino: Ino) -> Result<Option<pb::Attr>, ClientError> {
         or_none(self.vfs.getattr(CALLER, ino).await)
     }
 
     /// The directory at a path. Symbolic links are not followed.
-    pub async fn walk(&self, dir: u64, names: &[Bytes]) -> Result<Option<u64>, ClientError> {
+    pub async fn walk(&self, dir: Ino, names: &[Bytes]) -> Result<Option<Ino>, ClientError> {
         match self.vfs.find_dir(self.user, dir, names, Follow::None).await {
             Err(ClientError::Refused(FsErrno::NotDir)) => Ok(None),
             found => or_none(found),
@@ -195,7 +196,7 @@ impl Tree {
     }
 
     /// The file or directory of a key, below a bucket.
-    pub async fn find(&self, bucket: u64, key: &Key) -> Result<Option<pb::Attr>, ClientError> {
+    pub async fn find(&self, bucket: Ino, key: &Key) -> Result<Option<pb::Attr>, ClientError> {
         let Some(dir) = self.walk(bucket, &key.dirs).await? else { return Ok(None) };
         let is_wanted = |attr: &pb::Attr| match attr.kind() {
             FileKind::Directory => key.is_dir,
@@ -205,7 +206,7 @@ impl Tree {
         match self.lookup(dir, &key.name).await?.filter(is_wanted) {
             Some(found) if key.is_dir => {
                 let len: usize = key.dirs.iter().chain([&key.name]).map(|name| name.len() + 1).sum();
-                Ok(self.has_keys(found.ino, KEY_BYTES_MAX.saturating_sub(len)).await?.then_some(found))
+                Ok(self.has_keys(found.ino(), KEY_BYTES_MAX.saturating_sub(len)).await?.then_some(found))
             }
             found => Ok(found),
         }
@@ -230,7 +231,7 @@ impl Tree {
         if attr.xattrs == 0 {
             return Ok(None);
         }
-        match self.vfs.get_xattr(CALLER, attr.ino, name).await {
+        match self.vfs.get_xattr(CALLER, attr.ino(), name).await {
             Err(ClientError::Refused(FsErrno::NoData)) => Ok(None),
             value => value.map(Some),
         }
@@ -238,7 +239,7 @@ impl Tree {
 
     /// Names and values of the extended attributes whose names begin with `prefix`.
     pub async fn xattrs(&self, attr: &pb::Attr, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, ClientError> {
-        let list = if attr.xattrs == 0 { Vec::new() } else { self.vfs.list_xattr(CALLER, attr.ino).await? };
+        let list = if attr.xattrs == 0 { Vec::new() } else { self.vfs.list_xattr(CALLER, attr.ino()).await? };
         let names = list.split(|byte| *byte == 0).filter(|name| name.starts_with(prefix));
         let names: Vec<Bytes> = names.map(Bytes::copy_from_slice).collect();
         let values =
@@ -268,7 +269,7 @@ impl Tree {
         Ok(info)
     }
 
-    pub(crate) async fn tell(&self, ino: u64, info: &ObjectInfo) -> Result<(), ClientError> {
+    pub(crate) async fn tell(&self, ino: Ino, info: &ObjectInfo) -> Result<(), ClientError> {
         for (name, value) in &info.metadata {
             self.vfs
                 .set_xattr(
@@ -285,22 +286,22 @@ impl Tree {
     }
 
     /// The entries of a directory, in no useful order. A directory that is gone has none.
-    pub fn entries(&self, ino: u64, with_attrs: bool) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
+    pub fn entries(&self, ino: Ino, with_attrs: bool) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
         self.pages(ino, with_attrs, PAGE_BYTES)
     }
 
     /// The same, for a caller that needs only the first few.
-    pub(crate) fn first_entries(&self, ino: u64) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
+    pub(crate) fn first_entries(&self, ino: Ino) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
         self.pages(ino, false, FIRST_PAGE_BYTES)
     }
 
     fn pages(
         &self,
-        ino: u64,
+        ino: Ino,
         with_attrs: bool,
         first_bytes: u32,
     ) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
-        let first = (self.meta.clone(), Pages::new(ino, first_bytes, with_attrs));
+        let first = (self.meta.clone(), Pages::new(ino.get(), first_bytes, with_attrs));
         let pages = stream::try_unfold(first, |(meta, mut pages)| async move {
             let page = or_none(pages.next(&*meta, &CALLER.creds()).await)?.filter(|page| !page.is_empty());
             pages.bytes_max = PAGE_BYTES;

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_blocks::keys;
 use holdfast_blocks::object::{self, ObjectError, ObjectStore};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::DataConfig;
 use holdfast_data::testing::{self, FileCalls, MemoryMeta};
@@ -127,7 +128,7 @@ async fn keeps_a_file(store: Arc<dyn ObjectStore>) {
     let meta = Arc::new(MemoryMeta::new());
     let data = testing::data(meta.clone(), store.clone(), DataConfig { block_bytes: 1 << 20, ..DataConfig::default() });
     let body = Bytes::from((0..5_000_000_u32).map(|n| ((n * 7) >> 3) as u8).collect::<Vec<u8>>());
-    let file = data.open(&meta.create(1));
+    let file = data.open(&meta.create(Ino::new(1)));
     data.write(&file, 1000, body.clone()).await.expect("write");
     data.flush(&file).await.expect("flush");
     data.release(file).await;
@@ -141,7 +142,7 @@ async fn keeps_a_file(store: Arc<dyn ObjectStore>) {
     let file = other.open(&meta.attr(1).expect("attr"));
     let read = other.read(&file, 0, 6_000_000).await.expect("read").concat();
     assert!(read[..1000].iter().all(|byte| *byte == 0) && read[1000..] == body[..]);
-    meta.remove(1);
+    meta.remove(Ino::new(1));
     assert_eq!(other.reclaimer.reclaim().await, Ok(1));
     assert_eq!(store.list("").await, Ok(vec![]));
 }
@@ -284,7 +285,7 @@ async fn a_bucket_that_vanishes_fails_at_once_and_works_again_when_it_is_back() 
     object::prove(&*store, BLOCK_BYTES).await.expect("prove");
     let meta = Arc::new(MemoryMeta::new());
     let data = testing::data(meta.clone(), store, DataConfig { cache_bytes_max: 0, ..DataConfig::default() });
-    let file = data.open(&meta.create(1));
+    let file = data.open(&meta.create(Ino::new(1)));
     data.write(&file, 0, Bytes::from_static(b"before")).await.expect("write");
     data.flush(&file).await.expect("flush");
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_blocks::keys;
 use holdfast_blocks::object::{self, ObjectError, ObjectStore};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::testing::{self, FileCalls, MemoryMeta};
 use holdfast_data::{Data, DataConfig};
@@ -65,7 +66,7 @@ impl Setup {
     }
 
     async fn save(&self, ino: u64, body: &Bytes) -> Result<(), ClientError> {
-        let file = self.data.open(&self.meta.create(ino));
+        let file = self.data.open(&self.meta.create(Ino::new(ino)));
         self.data.write(&file, 0, body.clone()).await?;
         let flushed = self.data.flush(&file).await.map(drop);
         self.data.release(file).await;
@@ -79,7 +80,7 @@ impl Setup {
     /// Reads a file with an empty cache.
     async fn read_cold(&self, ino: u64) -> Result<Vec<u8>, ClientError> {
         let data = reader(&self.meta, &self.store);
-        let file = data.open(&self.meta.attr(ino).expect("the file"));
+        let file = data.open(&self.meta.attr(Ino::new(ino)).expect("the file"));
         data.read(&file, 0, 10_000_000).await.map(|parts| parts.concat())
     }
 }
@@ -132,7 +133,7 @@ async fn each_failure_that_passes_is_survived_by_every_operation() {
         // requests for one.
         setup.proxy.inject("POST", "?delete", fault.clone(), 1);
         setup.proxy.inject("DELETE", "", fault.clone(), 1);
-        setup.meta.remove(ino);
+        setup.meta.remove(Ino::new(ino));
         assert_eq!(setup.data.reclaimer.reclaim().await, Ok(1), "{fault:?}");
         let is_once = matches!(fault, Fault::Slow(_) | Fault::Status(429 | 503));
         assert_eq!(setup.proxy.count(&fault), 4 + if is_once { 1 } else { 2 }, "{fault:?}");
@@ -218,7 +219,7 @@ async fn a_store_that_lists_late_is_waited_for_by_format_and_by_nothing_else() {
     setup.proxy.inject("GET", "list-type=2", Fault::ListNothing, u32::MAX);
     setup.save(INO, &body(1)).await.expect("save");
     assert!(setup.read_cold(INO).await.expect("read") == body(1));
-    setup.meta.remove(INO);
+    setup.meta.remove(Ino::new(INO));
     assert_eq!(setup.data.reclaimer.reclaim().await, Ok(1));
     let error = object::prove(&*setup.store, BLOCK_BYTES).await.expect_err("never listed").to_string();
     assert!(error.contains("step list"), "{error}");
@@ -233,7 +234,7 @@ async fn one_request_deletes_many_objects_where_the_store_can_do_that() {
     for ino in 1..=2 {
         setup.save(ino, &body(1)).await.expect("save");
         assert_eq!(setup.object_count().await, 3);
-        setup.meta.remove(ino);
+        setup.meta.remove(Ino::new(ino));
         if ino == 2 {
             setup.proxy.inject("POST", "?delete", Fault::Status(501), u32::MAX);
         }
@@ -267,7 +268,7 @@ async fn a_page_that_fails_is_asked_for_again_and_the_listing_goes_on() {
 async fn deletes_that_fail_are_done_later() {
     let setup = Setup::s3(HASTY);
     setup.save(INO, &body(1)).await.expect("save");
-    setup.meta.remove(INO);
+    setup.meta.remove(Ino::new(INO));
     setup.proxy.inject("POST", "?delete", Fault::Status(500), u32::MAX);
     setup.proxy.inject("DELETE", "", Fault::Status(500), u32::MAX);
     assert!(setup.data.reclaimer.reclaim().await.is_err());

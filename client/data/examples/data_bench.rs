@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use holdfast_blocks::object::{LocalStore, ObjectStore};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::testing::{self, FileCalls, MemoryMeta};
 use holdfast_data::{Data, DataConfig};
@@ -35,7 +36,7 @@ async fn run(store: Arc<dyn ObjectStore>, mebibytes: u64) -> Result<(), ClientEr
     let config = DataConfig::default();
 
     let data = testing::data(meta.clone(), store.clone(), config.clone());
-    let file = data.open(&meta.create(1));
+    let file = data.open(&meta.create(Ino::new(1)));
     let start = Instant::now();
     for n in 0..mebibytes {
         data.write(&file, n * REQUEST_BYTES, body.clone()).await?;
@@ -55,7 +56,7 @@ async fn run(store: Arc<dyn ObjectStore>, mebibytes: u64) -> Result<(), ClientEr
     meta.set_session(2);
     let start = Instant::now();
     for n in 0..SMALL_FILES {
-        let file = data.open(&meta.create(100 + n));
+        let file = data.open(&meta.create(Ino::new(100 + n)));
         data.write(&file, 0, body.slice(..4096)).await?;
         data.flush(&file).await?;
         data.release(file).await;
@@ -65,7 +66,7 @@ async fn run(store: Arc<dyn ObjectStore>, mebibytes: u64) -> Result<(), ClientEr
 }
 
 fn open(data: &Data<MemoryMeta>, meta: &MemoryMeta) -> Result<Arc<holdfast_data::OpenFile>, ClientError> {
-    let attr = meta.attr(1).ok_or_else(|| ClientError::Protocol("the file is gone".into()))?;
+    let attr = meta.attr(Ino::new(1)).ok_or_else(|| ClientError::Protocol("the file is gone".into()))?;
     Ok(data.open(&attr))
 }
 

@@ -6,13 +6,14 @@ use super::testing::{self, FileCalls};
 use super::{DataConfig, Scope, Tuning, Unsaved};
 use bytes::Bytes;
 use holdfast_blocks::object::retry::{RetryPolicy, RetryStore};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use holdfast_proto::limits::{BLOCK_BYTES_MIN, CHUNK_BYTES};
 use std::sync::Arc;
 use std::time::Duration;
 
-const INO: u64 = 3;
+const INO: Ino = Ino::new(3);
 
 fn fill(byte: u8, len: usize) -> Bytes {
     vec![byte; len].into()
@@ -313,7 +314,7 @@ async fn written_data_stays_within_its_memory_bound() {
     let config = DataConfig { buffer_bytes_max: 512 << 10, ..small() };
     let f = fixture(config, Tuning::default()).await;
     f.fault.set(|faults| faults.put_delay = Duration::from_millis(2));
-    let files: Vec<_> = (1..=20).map(|ino| f.data.open(&f.meta.create(ino))).collect();
+    let files: Vec<_> = (1..=20).map(|ino| f.data.open(&f.meta.create(Ino::new(ino)))).collect();
     // Many files with half a block each: only sealing them frees anything.
     for (n, file) in files.iter().enumerate() {
         for at in 0..6 {

@@ -9,6 +9,7 @@ use crate::open_file::OpenFile;
 use crate::write_time::WriteTime;
 use crate::writers::Writers;
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
@@ -55,10 +56,10 @@ impl<M: MetaApi> Data<M> {
     pub fn pack_dirty(&self, parcel: &mut Parcel<'_>) {
         for inode in self.unkept() {
             let state = inode.state.lock();
-            parcel.put((inode.ino, 0), &kinds::DirtyFile { in_commit: state.in_commit.clone(), ..state.pack() });
+            parcel.put((inode.ino.get(), 0), &kinds::DirtyFile { in_commit: state.in_commit.clone(), ..state.pack() });
             for (seq, mut slice) in state.dirty.pack() {
                 slice.blocks.iter_mut().for_each(|block| block.payload = parcel.refer(&mut block.bytes));
-                parcel.put((inode.ino, seq), &slice);
+                parcel.put((inode.ino.get(), seq), &slice);
             }
         }
     }
@@ -69,31 +70,32 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// Call it after each handle is reopened. Returns the files that have lost data, and whether just now.
-    pub fn resume(&self, found: &Found, parcel: Option<&Found>) -> Vec<(u64, bool)> {
+    pub fn resume(&self, found: &Found, parcel: Option<&Found>) -> Vec<(Ino, bool)> {
         let (notes, losses) = (self.files.notes(), self.files.losses());
         self.writer.slice_ids().resume(found);
         losses.resume(found);
         self.uploader.set_recovering(parcel.is_none());
         let mut damaged = Vec::new();
-        for ((ino, _), noted) in found.all::<kinds::File>() {
+        for ((number, _), noted) in found.all::<kinds::File>() {
+            let ino = Ino::new(number);
             // The notes of what is taken over replace them.
             let forget = |edit: &mut Edit| {
-                found.all_of::<KeptBlock>(ino).for_each(|(key, _)| edit.remove::<KeptBlock>(key));
-                edit.remove::<KeptFile>((ino, 0));
-                edit.remove::<kinds::Late>((ino, 0));
-                edit.remove::<kinds::File>((ino, 0));
+                found.all_of::<KeptBlock>(number).for_each(|(key, _)| edit.remove::<KeptBlock>(key));
+                edit.remove::<KeptFile>((number, 0));
+                edit.remove::<kinds::Late>((number, 0));
+                edit.remove::<kinds::File>((number, 0));
             };
             if noted.is_dirty
                 && !self.files.is_open(ino)
                 && let Some(left) = self.left(ino, found, parcel)
             {
                 // It is closed, and its data is still unsaved.
-                let file = self.open(&pb::Attr { ino, ..pb::Attr::default() });
+                let file = self.open(&pb::Attr { ino: number, ..pb::Attr::default() });
                 let state = &mut *file.inode.state.lock();
                 state.handles = 0;
                 state.late = Some(kinds::Late { version: left.file.version, since: None });
             }
-            let commit = found.get::<kinds::Answer>((COMMIT + ino, 0));
+            let commit = found.get::<kinds::Answer>((COMMIT + number, 0));
             let commit = commit.map(|answer| answer.reply.and_then(|reply| pb::EntryReply::decode(reply).ok()));
             // Data that may be committed already must not be committed again.
             let left = self.left(ino, found, parcel).filter(|_| commit != Some(None));
@@ -101,7 +103,10 @@ impl<M: MetaApi> Data<M> {
             let has_died = has_died && !planted(Bug::SilentDeath);
             let loss = loss_of(&noted).or_else(|| has_died.then(died));
             if has_died {
-                tracing::error!(ino, "written data has died with the last process: the file fails until it is closed");
+                tracing::error!(
+                    ino = number,
+                    "written data has died with the last process: the file fails until it is closed"
+                );
                 losses.record_death(ino);
             } else if loss.is_some() && noted.losses != TRACKED_LOSS {
                 losses.mark_unreported(ino);
@@ -119,7 +124,7 @@ impl<M: MetaApi> Data<M> {
             inode.change_with(Some(forget), |state| match (loss, left) {
                 (Some(loss), _) => drop(state.lose(loss)),
                 (None, Some(left)) => {
-                    state.late = found.get((ino, 0)).or(state.late);
+                    state.late = found.get((number, 0)).or(state.late);
                     self.unpack(state, left, commit.flatten());
                 }
                 (None, None) => {}
@@ -129,13 +134,13 @@ impl<M: MetaApi> Data<M> {
     }
 
     /// None: the file has no dirty data, or some of it is missing.
-    fn left(&self, ino: u64, found: &Found, parcel: Option<&Found>) -> Option<Left> {
+    fn left(&self, ino: Ino, found: &Found, parcel: Option<&Found>) -> Option<Left> {
         if planted(if parcel.is_some() { Bug::EmptyParcel } else { Bug::SilentDeath }) {
             return None;
         }
         let packed = parcel.and_then(|parcel| {
-            let (file, mut slices) = (parcel.get((ino, 0))?, Vec::new());
-            for ((_, seq), mut slice) in parcel.all_of::<kinds::DirtySlice>(ino) {
+            let (file, mut slices) = (parcel.get((ino.get(), 0))?, Vec::new());
+            for ((_, seq), mut slice) in parcel.all_of::<kinds::DirtySlice>(ino.get()) {
                 for block in &mut slice.blocks {
                     block.bytes = parcel.payload(block.payload).unwrap_or_else(|| block.bytes.clone());
                 }
@@ -145,7 +150,7 @@ impl<M: MetaApi> Data<M> {
         });
         let kept = || {
             Some(Left {
-                file: found.get::<KeptFile>((ino, 0))?.file,
+                file: found.get::<KeptFile>((ino.get(), 0))?.file,
                 slices: kept_slices(ino, found, self.files.notes())?,
             })
         };
@@ -167,7 +172,7 @@ impl<M: MetaApi> Data<M> {
     /// `commit`: the reply to a commit that was under way, and has happened.
     fn unpack(&self, state: &mut State, Left { file, slices }: Left, commit: Option<pb::EntryReply>) {
         (state.size, state.version, state.own_since) = (file.size, file.version, file.version);
-        (state.quota, state.kill_priv, state.has_staged) = (file.quota, file.kill_priv, file.has_staged);
+        (state.quota, state.kill_priv, state.has_staged) = (Ino::new(file.quota), file.kill_priv, file.has_staged);
         state.times = file.creds.map(|creds| Times { creds, atime: file.atime, mtime: file.mtime });
         state.write_time = WriteTime::inherited(file.shown);
         slices.into_iter().for_each(|(seq, slice)| state.dirty.unpack(seq, slice, self.writer.pool()));

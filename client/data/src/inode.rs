@@ -4,6 +4,7 @@ use super::WrittenBy;
 use super::chunk_writer::{Dirty, Uploads};
 use super::layout::range_of;
 use super::loss::{Losses, TRACKED_LOSS};
+use super::owners::Owners;
 use super::page_bases::PageBases;
 use super::read_plan::SliceMap;
 use super::slice_lists::SliceLists;
@@ -11,6 +12,7 @@ use super::upload_places::FileUploads;
 use super::write_time::WriteTime;
 use super::writers::Writers;
 use holdfast_blocks::keys::BlockName;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::cancellation::Cancellation;
 use holdfast_notes::{Edit, Notes, kinds};
@@ -31,10 +33,10 @@ pub struct Times {
 }
 
 /// The files that have something unsaved.
-pub type DirtyFiles = Arc<Mutex<BTreeSet<u64>>>;
+pub type DirtyFiles = Arc<Mutex<BTreeSet<Ino>>>;
 
 pub struct Inode {
-    pub ino: u64,
+    pub ino: Ino,
     pub state: Mutex<State>,
     /// Notified when an upload ends, dirty data is dropped, or the last handle is released.
     pub progress: Notify,
@@ -68,9 +70,9 @@ pub struct State {
     /// Committed size.
     pub size: u64,
     /// The directory whose quota counts the file, as of the last open. 0: none.
-    pub quota: u64,
+    pub quota: Ino,
     /// Its user and group then.
-    pub owners: (u32, u32),
+    pub owners: Owners,
     pub writers: Writers,
     /// The data version and the time when the file got dirty, or of its last commit since.
     pub base: kinds::Late,
@@ -123,8 +125,8 @@ impl State {
         State {
             handles: 0,
             size: 0,
-            quota: 0,
-            owners: (0, 0),
+            quota: Ino::NONE,
+            owners: Owners { uid: 0, gid: 0 },
             writers: Writers::default(),
             base: kinds::Late::default(),
             late: None,
@@ -178,7 +180,19 @@ impl State {
         let times = self.times.clone();
         let (creds, atime, mtime) = times.map_or((None, None, None), |set| (Some(set.creds), set.atime, set.mtime));
         let writers = self.writers.living();
-        kinds::DirtyFile { size, version, quota, kill_priv, has_staged, shown, creds, atime, mtime, in_commit, writers }
+        kinds::DirtyFile {
+            size,
+            version,
+            quota: quota.get(),
+            kill_priv,
+            has_staged,
+            shown,
+            creds,
+            atime,
+            mtime,
+            in_commit,
+            writers,
+        }
     }
 
     pub fn note_source(&mut self, range: Range<u64>, by: WrittenBy) {
@@ -326,7 +340,7 @@ impl State {
 }
 
 impl Inode {
-    pub fn new(ino: u64, block_bytes: u32, notes: Notes, losses: Arc<Losses>, dirty_files: DirtyFiles) -> Self {
+    pub fn new(ino: Ino, block_bytes: u32, notes: Notes, losses: Arc<Losses>, dirty_files: DirtyFiles) -> Self {
         let dirty = Dirty::new(block_bytes).keep_in(notes.arena().cloned());
         Inode {
             ino,
@@ -370,13 +384,13 @@ impl Inode {
                 blocks.into_iter().for_each(|block| block.note(self.ino, edit));
                 loss.iter().for_each(|loss| Losses::note(loss, edit));
                 if notes.0 != state.noted.0 {
-                    edit.set((self.ino, 0), notes.0.as_ref());
+                    edit.set((self.ino.get(), 0), notes.0.as_ref());
                 }
                 if notes.1 != state.noted.1 {
-                    edit.set((self.ino, 0), notes.1.as_ref());
+                    edit.set((self.ino.get(), 0), notes.1.as_ref());
                 }
                 if state.late != state.noted_late {
-                    edit.set((self.ino, 0), state.late.as_ref());
+                    edit.set((self.ino.get(), 0), state.late.as_ref());
                 }
             });
             state.noted_late = state.late;
@@ -401,7 +415,7 @@ impl Inode {
             state.lose(error.clone())
         });
         if bytes > 0 {
-            tracing::error!(ino = self.ino, bytes, %error, "data that could not be saved is lost");
+            tracing::error!(ino = self.ino.get(), bytes, %error, "data that could not be saved is lost");
         }
         unnamed
     }

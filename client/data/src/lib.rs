@@ -22,6 +22,7 @@ use flusher::Flusher;
 use holdfast_blocks::BlockStore;
 use holdfast_blocks::cache::memory::MemCache;
 use holdfast_blocks::read::{Blocks, Parts};
+use holdfast_common::HasIno;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use read_ahead::ReadAhead;
@@ -37,6 +38,7 @@ pub use files::{Limit, Shown};
 pub use flusher::{Cut, Scope, Unsaved};
 pub use inode::Times;
 pub use open_file::{OpenFile, Reading};
+pub use owners::Owners;
 pub use payload::Payload;
 pub use prefetcher::Prefetcher;
 pub use reader::{Aim, Near};
@@ -55,6 +57,7 @@ mod inode;
 mod layout;
 mod loss;
 mod open_file;
+mod owners;
 mod page_bases;
 mod patience;
 mod payload;
@@ -131,7 +134,7 @@ impl<M: MetaApi> Data<M> {
 
     /// Makes a handle of `attr.ino`. `attr` must be fresh. Handles of one inode share dirty data.
     pub fn open(&self, attr: &pb::Attr) -> Arc<OpenFile> {
-        Arc::new(self.files.open(attr, |version| self.prefetcher.take_slices(attr.ino, version)))
+        Arc::new(self.files.open(attr, |version| self.prefetcher.take_slices(attr.ino(), version)))
     }
 
     /// Gives a handle back. The last one flushes remaining dirty data. What it cannot save yet stays.

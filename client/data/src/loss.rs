@@ -8,6 +8,7 @@
 //! not count as a report, because a process that exits never sees it.
 
 use crate::unreported::Unreported;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_common::loss_queue::LossQueue;
 use holdfast_notes::{Edit, Found, Notes, Request, kinds};
@@ -21,7 +22,7 @@ pub const TRACKED_LOSS: u64 = u64::MAX;
 
 /// The losses of all files.
 pub struct Losses {
-    listener: OnceLock<Box<dyn Fn(u64) + Send + Sync>>,
+    listener: OnceLock<Box<dyn Fn(Ino) + Send + Sync>>,
     /// Data was lost that the cluster had not refused.
     has_failed: AtomicBool,
     unreported: Unreported,
@@ -56,9 +57,9 @@ impl Losses {
     }
 
     /// Call it before the data is dropped, so that no sync finds the file clean and the loss unrecorded.
-    pub(crate) fn record(&self, ino: u64, error: &ClientError) {
+    pub(crate) fn record(&self, ino: Ino, error: &ClientError) {
         self.unreported.insert(ino);
-        self.queue.push(ino, cause_of(error));
+        self.queue.push(ino.get(), cause_of(error));
         let is_removed = *error == ClientError::Refused(FsErrno::Stale);
         if !is_removed && *error != ClientError::WritebackLost {
             self.count.fetch_add(1, Relaxed);
@@ -71,7 +72,7 @@ impl Losses {
         }
     }
 
-    pub(crate) fn report(&self, ino: u64, error: &ClientError) {
+    pub(crate) fn report(&self, ino: Ino, error: &ClientError) {
         self.has_failed.fetch_or(is_failure(error), Relaxed);
         self.listener.get().inspect(|listener| listener(ino));
     }
@@ -83,18 +84,18 @@ impl Losses {
     }
 
     /// The data of this file has died with an earlier process.
-    pub(crate) fn record_death(&self, ino: u64) {
-        self.queue.push(ino, LossCause::Crash);
+    pub(crate) fn record_death(&self, ino: Ino) {
+        self.queue.push(ino.get(), LossCause::Crash);
         self.unreported.insert(ino);
     }
 
     /// The next fsync of this file fails.
-    pub(crate) fn mark_unreported(&self, ino: u64) {
+    pub(crate) fn mark_unreported(&self, ino: Ino) {
         self.unreported.insert(ino);
     }
 
     /// `listener` gets each file that loses data.
-    pub fn on_loss(&self, listener: Box<dyn Fn(u64) + Send + Sync>) {
+    pub fn on_loss(&self, listener: Box<dyn Fn(Ino) + Send + Sync>) {
         // The first one stays.
         let _ = self.listener.set(listener);
     }
@@ -118,7 +119,7 @@ impl Losses {
     ///
     /// # Errors
     /// EIO, once.
-    pub fn take_unreported_loss(&self, request: Option<&Request>, ino: u64) -> Result<(), ClientError> {
+    pub fn take_unreported_loss(&self, request: Option<&Request>, ino: Ino) -> Result<(), ClientError> {
         let key = request.and_then(|request| request.key::<kinds::Failed>(0));
         let failed = kinds::Failed { errno: FsErrno::Io.number() };
         let note_failure = |edit: &mut Edit| key.into_iter().for_each(|key| edit.put(key, &failed));
@@ -126,7 +127,7 @@ impl Losses {
     }
 
     /// Call it when a file was truncated to size 0, which would have removed the lost data anyway.
-    pub fn clear_unreported_loss(&self, ino: u64) {
+    pub fn clear_unreported_loss(&self, ino: Ino) {
         self.unreported.remove(ino, |_| ());
     }
 }

@@ -5,6 +5,7 @@ use super::testing::{self, FileCalls, MemoryMeta};
 use super::{Data, DataConfig, OpenFile, Tuning};
 use holdfast_blocks::object::fault::FaultStore;
 use holdfast_blocks::object::{LocalStore, ObjectStore};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_proto::limits::{BLOCK_BYTES_MIN, CHUNK_BYTES};
 use holdfast_proto::{FsErrno, pb};
@@ -13,7 +14,7 @@ use rand::{Rng, RngCore, SeedableRng};
 use std::sync::Arc;
 use std::time::Duration;
 
-const INO: u64 = 7;
+const INO: Ino = Ino::new(7);
 /// Writes go near the start and around the first chunk border.
 const NEAR: u64 = 300 << 10;
 const BORDER: u64 = CHUNK_BYTES as u64;

@@ -1,6 +1,8 @@
 //! OpenFile: one open of a file, with what belongs to that handle alone.
 
 use crate::inode::Inode;
+use crate::owners::Owners;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use parking_lot::Mutex;
@@ -11,10 +13,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 /// One open of a file. `Data::open` makes it, and `Data::release` takes it back.
 pub struct OpenFile {
-    pub ino: u64,
+    pub ino: Ino,
     pub(crate) inode: Arc<Inode>,
     /// The directory of the file at the open. 0: it has names in several.
-    dir: u64,
+    dir: Ino,
     read_bytes: AtomicU64,
     pub(crate) lone_pages_count: AtomicU64,
     /// There were writes through this handle since its last successful flush.
@@ -27,7 +29,7 @@ pub struct OpenFile {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
     /// The directory of the file. 0: it has names in several.
-    pub dir: u64,
+    pub dir: Ino,
     /// This is its first read, and begins the file.
     pub begins: bool,
     /// What it has read, with this read. None: it had read as much as the file has.
@@ -36,7 +38,7 @@ pub struct Reading {
 }
 
 impl OpenFile {
-    pub(crate) fn new(inode: Arc<Inode>, dir: u64) -> OpenFile {
+    pub(crate) fn new(inode: Arc<Inode>, dir: Ino) -> OpenFile {
         OpenFile {
             ino: inode.ino,
             inode,
@@ -48,7 +50,7 @@ impl OpenFile {
         }
     }
 
-    pub fn dir(&self) -> u64 {
+    pub fn dir(&self) -> Ino {
         self.dir
     }
 
@@ -70,7 +72,7 @@ impl OpenFile {
     }
 
     /// The directory whose quota counts an open self. 0: none.
-    pub fn quota(&self) -> u64 {
+    pub fn quota(&self) -> Ino {
         self.inode.state.lock().quota
     }
 
@@ -82,7 +84,7 @@ impl OpenFile {
     /// The first attributes of a file that was reopened.
     pub fn learn(&self, attr: &pb::Attr) {
         let mut state = self.inode.state.lock();
-        (state.quota, state.owners) = (attr.quota, (attr.uid, attr.gid));
+        (state.quota, state.owners) = (Ino::new(attr.quota), Owners::of(attr));
         state.observe(attr);
     }
 

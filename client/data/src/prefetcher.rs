@@ -9,6 +9,7 @@ use crate::read_plan::{SliceMap, Source, Span};
 use futures::StreamExt;
 use holdfast_blocks::cache::disk::DiskCache;
 use holdfast_blocks::read::{Bet, Blocks, Manner, Parts, Prefetches};
+use holdfast_common::Ino;
 use holdfast_common::lru::Lru;
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
@@ -45,7 +46,7 @@ pub struct Prefetcher<M> {
     config: Arc<DataConfig>,
     pub(crate) prefetches: Arc<Prefetches>,
     disk: Option<Arc<DiskCache>>,
-    lists: Mutex<Lru<u64, List, LISTS_BYTES_MAX>>,
+    lists: Mutex<Lru<Ino, List, LISTS_BYTES_MAX>>,
     asking: Arc<Semaphore>,
     stop: CancellationToken,
 }
@@ -94,7 +95,7 @@ impl<M: MetaApi> Prefetcher<M> {
     }
 
     /// Begins to fetch the first `len` bytes of a file into memory.
-    pub fn begin(self: &Arc<Self>, ino: u64, len: u64) {
+    pub fn begin(self: &Arc<Self>, ino: Ino, len: u64) {
         let (this, Ok(place)) = (self.clone(), self.asking.clone().try_acquire_owned()) else { return };
         self.spawn(async move {
             let Some((list, spans)) = this.slices(ino, 0, len).await else { return };
@@ -106,7 +107,7 @@ impl<M: MetaApi> Prefetcher<M> {
     }
 
     /// Fetches a file into the cache on disk.
-    pub async fn bring_to_disk(&self, ino: u64, size: u64) {
+    pub async fn bring_to_disk(&self, ino: Ino, size: u64) {
         let mut from = 0;
         while from < size
             && let Some((list, spans)) = self.slices(ino, from, size).await
@@ -144,12 +145,12 @@ impl<M: MetaApi> Prefetcher<M> {
     }
 
     /// Takes the slices that were learnt of a file, if they are of this data version.
-    pub(crate) fn take_slices(&self, ino: u64, version: u64) -> Option<SliceMap> {
+    pub(crate) fn take_slices(&self, ino: Ino, version: u64) -> Option<SliceMap> {
         let list = self.lists.lock().remove(&ino)?;
         (list.version == version && list.at.elapsed() < LISTS_FOR).then_some(list.map)
     }
 
-    fn keep(&self, ino: u64, list: List) {
+    fn keep(&self, ino: Ino, list: List) {
         // Version 0 is unknown. So is one that this mount has decided ahead of the cluster.
         if list.version == 0 {
             return;
@@ -159,12 +160,13 @@ impl<M: MetaApi> Prefetcher<M> {
     }
 
     /// What one answer of the cluster says about a range of a file. None: it has failed.
-    async fn slices(&self, ino: u64, from: u64, to: u64) -> Option<(List, Vec<Span>)> {
-        let answer = self.meta.query(&own_creds(), pb::ReadSlicesQuery { ino, from, to, ahead: to }).await.ok()?;
+    async fn slices(&self, ino: Ino, from: u64, to: u64) -> Option<(List, Vec<Span>)> {
+        let answer =
+            self.meta.query(&own_creds(), pb::ReadSlicesQuery { ino: ino.get(), from, to, ahead: to }).await.ok()?;
         let (mut reply, block_bytes) = (answer.reply, self.config.block_bytes);
         let attr = reply.attr.filter(|_| reply.end > from)?;
         self.config.crypt_inline(&mut reply.slices);
-        self.prefetches.note_in(ino, &reply.slices, block_bytes);
+        self.prefetches.note_in(ino.get(), &reply.slices, block_bytes);
         let bytes = size_of::<List>() + reply.slices.iter().map(crate::slice_lists::bytes_of).sum::<usize>();
         let (map, mut spans) = (SliceMap::new(from..reply.end, reply.slices, block_bytes).ok()?, Vec::new());
         map.pieces(from..reply.end.min(to).min(attr.size).max(from), block_bytes, &mut spans);

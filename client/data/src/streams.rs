@@ -1,6 +1,7 @@
 //! Decides whether the blocks of a long sequential write stay in the cache. Each block that stays needs new memory,
 //! which costs more than all copies of its bytes, and evicts other files. Copies and checkpoints are seldom read back.
 
+use holdfast_common::Ino;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// So much of each stream is cached in any case.
@@ -16,16 +17,16 @@ pub struct Streams {
 
 impl Streams {
     /// `streamed_bytes`: the length of the stream up to the end of the block.
-    pub fn caches(&self, ino: u64, streamed_bytes: u64) -> bool {
+    pub fn caches(&self, ino: Ino, streamed_bytes: u64) -> bool {
         let caches = streamed_bytes <= CACHED_BYTES || self.are_read_back.load(Relaxed);
         if !caches {
-            self.uncached.store(ino, Relaxed);
+            self.uncached.store(ino.get(), Relaxed);
         }
         caches
     }
 
-    pub fn note_read(&self, ino: u64) {
-        if self.uncached.load(Relaxed) == ino {
+    pub fn note_read(&self, ino: Ino) {
+        if self.uncached.load(Relaxed) == ino.get() {
             self.are_read_back.store(true, Relaxed);
         }
     }
@@ -38,10 +39,10 @@ mod tests {
     #[test]
     fn a_long_stream_is_cached_only_after_one_was_read_back() {
         let streams = Streams::default();
-        assert!(streams.caches(5, CACHED_BYTES) && !streams.caches(6, CACHED_BYTES + 1));
-        streams.note_read(5);
-        assert!(!streams.caches(6, u64::MAX));
-        streams.note_read(6);
-        assert!(streams.caches(7, u64::MAX));
+        assert!(streams.caches(Ino::new(5), CACHED_BYTES) && !streams.caches(Ino::new(6), CACHED_BYTES + 1));
+        streams.note_read(Ino::new(5));
+        assert!(!streams.caches(Ino::new(6), u64::MAX));
+        streams.note_read(Ino::new(6));
+        assert!(streams.caches(Ino::new(7), u64::MAX));
     }
 }

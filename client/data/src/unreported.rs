@@ -3,6 +3,7 @@
 //! Invariant: the bound on memory never drops an inode. Neighbouring ranges of inode numbers are merged instead, so an
 //! intact file between two damaged ones may fail an fsync too.
 
+use holdfast_common::Ino;
 use holdfast_notes::{Edit, Found, Key, Notes, kinds};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 /// About 2 MiB.
 const RANGES_MAX: usize = 64 * 1024;
 
-/// Disjoint ranges of inode numbers: the last number of each, by its first.
+/// Disjoint ranges of inode numbers, as the notes have them: the last number of each, by its first.
 type Ranges = BTreeMap<u64, u64>;
 
 pub struct Unreported {
@@ -45,7 +46,8 @@ impl Unreported {
         }
     }
 
-    pub fn insert(&self, ino: u64) {
+    pub fn insert(&self, ino: Ino) {
+        let ino = ino.get();
         let mut ranges = self.ranges.lock();
         if range_with(&ranges, ino).is_none() {
             self.make_room(&mut ranges);
@@ -58,7 +60,8 @@ impl Unreported {
     }
 
     /// Returns whether the inode was in the set. If so, `also` changes the hand-over state in the same atomic edit.
-    pub fn remove(&self, ino: u64, also: impl FnOnce(&mut Edit)) -> bool {
+    pub fn remove(&self, ino: Ino, also: impl FnOnce(&mut Edit)) -> bool {
+        let ino = ino.get();
         let mut ranges = self.ranges.lock();
         if range_with(&ranges, ino).is_some_and(|(first, last)| first < ino && ino < last) {
             self.make_room(&mut ranges);
@@ -111,7 +114,7 @@ mod tests {
     #[test]
     fn a_full_table_forgets_no_loss_and_survives_a_hand_over() {
         let notes = Notes::create().expect("shared memory");
-        let inos = (1..RANGES_MAX as u64 + 100).map(|number| 2 * number);
+        let inos = (1..RANGES_MAX as u64 + 100).map(|number| Ino::new(2 * number));
         let old = resumed(&notes);
         inos.clone().for_each(|ino| old.insert(ino));
         assert!(old.ranges.lock().len() <= RANGES_MAX);
@@ -131,7 +134,7 @@ mod tests {
             notes.put(key, &kinds::Unsynced {});
         }
         let set = resumed(&notes);
-        let reported: Vec<_> = (0..12).filter(|ino| set.remove(*ino, |_| ())).collect();
+        let reported: Vec<_> = (0..12).filter(|ino| set.remove(Ino::new(*ino), |_| ())).collect();
         assert_eq!(reported, [5, 6, 7, 9]);
         assert!(resumed(&notes).ranges.lock().is_empty());
     }

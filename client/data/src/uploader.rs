@@ -16,6 +16,7 @@ use holdfast_blocks::keys::{BlockName, slice_blocks};
 use holdfast_blocks::object::{Body, ObjectError};
 use holdfast_blocks::read::Blocks;
 use holdfast_blocks::staging::disk::{DiskStage, Staged};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_common::wait::Wait;
 use holdfast_proto::bugs::{self, Bug};
@@ -102,7 +103,7 @@ impl Uploader {
                 }
             }
             Err(error) => {
-                tracing::error!(ino = inode.ino, key = %name, %error, "upload failed; the data is kept and tried again");
+                tracing::error!(ino = inode.ino.get(), key = %name, %error, "upload failed; the data is kept and tried again");
                 let error = self.upload_error(error);
                 inode.state.lock().dirty.failed(job, &error);
             }
@@ -141,26 +142,26 @@ impl Uploader {
         let Some(stage) = self.open_stage() else { return false };
         inode.state.lock().has_staged = true;
         let name = job.id.name(job.bytes.len() as u32);
-        let is_staged = stage.take(Staged { ino: inode.ino, name }, body.clone()).await;
+        let is_staged = stage.take(Staged { ino: inode.ino.get(), name }, body.clone()).await;
         if is_staged {
-            tracing::debug!(ino = inode.ino, "staged a block");
+            tracing::debug!(ino = inode.ino.get(), "staged a block");
         }
         is_staged
     }
 
     /// As `DiskStage::has_blocks_of`.
-    pub fn has_staged(&self, ino: u64) -> bool {
-        self.busy_stage().is_some_and(|stage| stage.has_blocks_of(ino))
+    pub fn has_staged(&self, ino: Ino) -> bool {
+        self.busy_stage().is_some_and(|stage| stage.has_blocks_of(ino.get()))
     }
 
     /// As `DiskStage::drain`. It also fails while the store refuses blocks of the stage in memory.
-    pub async fn drain_stage(&self, ino: Option<u64>) -> Result<(), ClientError> {
+    pub async fn drain_stage(&self, ino: Option<Ino>) -> Result<(), ClientError> {
         if let Some(stage) = &self.blocks.store.memory_stage {
             stage.inherited_answered().await;
         }
         self.stage_refusal().map_or(Ok(()), Err)?;
         let Some(stage) = &self.blocks.store.disk_stage else { return Ok(()) };
-        stage.drain(ino).await.map_err(|error| self.upload_error(error))
+        stage.drain(ino.map(Ino::get)).await.map_err(|error| self.upload_error(error))
     }
 
     /// Stores a block of a new slice, and returns its checksum.
@@ -239,7 +240,7 @@ impl Uploader {
     }
 
     /// As `Streams::note_read`.
-    pub(crate) fn note_read(&self, ino: u64) {
+    pub(crate) fn note_read(&self, ino: Ino) {
         self.streams.note_read(ino);
     }
 

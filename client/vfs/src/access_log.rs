@@ -1,6 +1,7 @@
 //! The access log of a mount: a line for each request of an application. `holdfast mount --access-log FILE` writes it
 //! to a file. Readers of `.accesslog` follow it, in the format of JuiceFS, and never hold a request up.
 
+use holdfast_common::Ino;
 use holdfast_proto::date::rfc3339;
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -25,7 +26,7 @@ static FOLLOWED: LazyLock<broadcast::Sender<(Time, Entry)>> = LazyLock::new(|| b
 #[derive(Clone, Copy)]
 pub struct Entry {
     pub op: &'static str,
-    pub ino: u64,
+    pub ino: Ino,
     /// Of this machine.
     pub uid: u32,
     pub gid: u32,
@@ -66,7 +67,7 @@ pub struct Request<'a> {
     pub gid: u32,
     pub pid: u32,
     pub op: &'a str,
-    pub ino: u64,
+    pub ino: Ino,
     pub result: &'a str,
     pub seconds: f64,
 }
@@ -87,7 +88,7 @@ impl<'a> Request<'a> {
             gid: before(",pid:")?.parse().ok()?,
             pid: before("] ")?.parse().ok()?,
             op: before(" (")?,
-            ino: before("): ")?.parse().ok()?,
+            ino: Ino::new(before("): ")?.parse().ok()?),
             result: before(" <")?,
             seconds: before(">")?.parse().ok()?,
         })
@@ -160,7 +161,7 @@ mod tests {
     #[test]
     fn a_line_has_time_operation_caller_result_and_duration() {
         let took = Duration::from_micros(87);
-        let entry = Entry { op: "create", ino: 1, uid: 3, gid: 4, pid: 77, errno: 0, took };
+        let entry = Entry { op: "create", ino: Ino::new(1), uid: 3, gid: 4, pid: 77, errno: 0, took };
         assert_eq!(entry.line((5, 1_234_000)), "1970-01-01T00:00:05.001234Z create ino=1 uid=3 pid=77 ok 0.000087\n");
         let followed = entry.followed_line((5, 1_234_000));
         assert_eq!(followed, "1970.01.01 00:00:05.001234 [uid:3,gid:4,pid:77] create (1): OK <0.000087>\n");

@@ -3,6 +3,7 @@
 
 use crate::ids::{IDENTITY, IdMap};
 use crate::process::{self, Status};
+use holdfast_data::Owners;
 use holdfast_proto::pb;
 
 /// Set-group-ID is the only mode bit whose rule depends on supplementary groups (chmod(2)).
@@ -47,7 +48,7 @@ impl Caller {
     /// A process with these ids on this machine.
     pub fn local(uid: u32, gid: u32, pid: u32, ids: &'static IdMap) -> Caller {
         match ids.squash.filter(|_| uid == 0) {
-            Some((uid, gid)) => Caller { uid, gid, pid, squashed: true, ids },
+            Some(Owners { uid, gid }) => Caller { uid, gid, pid, squashed: true, ids },
             None => {
                 let (uid, gid) = (ids.uid_to_volume(uid), ids.gid_to_volume(gid));
                 Caller { uid, gid, pid, squashed: false, ids }

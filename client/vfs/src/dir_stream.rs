@@ -3,6 +3,7 @@
 //! entries.
 
 use bytes::Bytes;
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::pb::{DirEntry, FileKind};
 
 /// Offset after ".".
@@ -14,7 +15,7 @@ pub(crate) const OFFSET_DOTDOT: u64 = 2;
 #[derive(Clone, Debug, PartialEq)]
 pub struct DirItem {
     pub name: Bytes,
-    pub ino: u64,
+    pub ino: Ino,
     pub kind: FileKind,
     pub attr: Option<holdfast_proto::pb::Attr>,
     pub next: u64,
@@ -53,7 +54,7 @@ impl DirStream {
         let entry = self.page.get(self.index)?;
         Some(DirItem {
             name: entry.name.clone(),
-            ino: entry.ino,
+            ino: entry.ino(),
             kind: entry.kind(),
             attr: entry.attr,
             next: self.offset_after(self.index),

@@ -2,7 +2,8 @@
 //! so its time does not depend on their number: each asks for its size at its first read or write.
 
 use crate::locks::InheritedLocks;
-use crate::{Access, Fh, FileHandle, Vfs, attr_of};
+use crate::{Access, Fh, FileHandle, Owners, Vfs, attr_of};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_notes::{Found, kinds};
@@ -20,7 +21,8 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn known_file(&self, fh: Fh) -> Result<Arc<FileHandle>, ClientError> {
         let handle = self.files.file(fh)?;
         if handle.is_inherited.load(Relaxed) {
-            let asked = Box::pin(async { self.meta.query(&own_creds(), pb::GetattrQuery { ino: handle.ino }).await });
+            let asked =
+                Box::pin(async { self.meta.query(&own_creds(), pb::GetattrQuery { ino: handle.ino.get() }).await });
             let mut attr = attr_of(asked.await?.reply)?;
             handle.file.learn(&attr);
             self.pages.update(handle.ino, |pages| pages.generation = attr.generation);
@@ -37,32 +39,32 @@ impl<M: MetaApi> Vfs<M> {
         for ((fh, _), noted) in found.all::<kinds::Handle>() {
             self.reopen(Fh(fh), &noted);
             // A message that the kernel shall drop misplaced appends may have died with the process.
-            stale.extend((noted.appends && !noted.bypasses_pages).then_some(noted.ino));
+            stale.extend((noted.appends && !noted.bypasses_pages).then_some(Ino::new(noted.ino)));
         }
         let damaged = self.data.resume(found, parcel);
         stale.extend(damaged.iter().map(|(ino, _)| ino));
         let files = found.all::<kinds::Handle>().filter_map(|((fh, _), _)| self.files.file(Fh(fh)).ok());
         files.filter(|handle| handle.writable).for_each(|handle| handle.file.may_have_written());
         for ((fh, _), kinds::Dir { ino, keeps_atime, losses }) in found.all() {
-            self.files.put_dir(Fh(fh), ino, keeps_atime, losses);
+            self.files.put_dir(Fh(fh), Ino::new(ino), keeps_atime, losses);
         }
         self.internal.resume(found);
         self.attributes.resume(found);
         self.mappings.resume(found);
         self.orphans.resume(found);
-        let lost = found.all::<kinds::Lost>().map(|((ino, _), _)| ino).collect();
+        let lost = found.all::<kinds::Lost>().map(|((ino, _), _)| Ino::new(ino)).collect();
         let locks = self.locks.resume(found);
         self.fence.resume(found);
         self.directory_locks.resume(&self.locks, found);
         let abandoned = found.all().map(|((id, _), note)| (id, note)).collect();
-        let lowerings = found.all::<kinds::Lowering>().map(|(key, _)| key).collect();
+        let lowerings = found.all::<kinds::Lowering>().map(|((ino, process), _)| (Ino::new(ino), process)).collect();
         let appends = found.all::<kinds::LastAppend>().filter(|(key, _)| *key == kinds::LastAppend::key(key.0));
-        let appends = appends.map(|((ino, _), append)| (ino, append.start..append.end)).collect();
+        let appends = appends.map(|((ino, _), append)| (Ino::new(ino), append.start..append.end)).collect();
         Resumed { stale, lost, locks, abandoned, lowerings, appends }
     }
 
     fn reopen(&self, fh: Fh, noted: &kinds::Handle) {
-        self.inodes.opening(noted.ino);
+        self.inodes.opening(Ino::new(noted.ino));
         let access = Access {
             reads: true,
             writes: noted.writes,
@@ -74,7 +76,7 @@ impl<M: MetaApi> Vfs<M> {
             bypasses_pages: noted.bypasses_pages,
             attached_session: noted.attached_session.into(),
             is_inherited: true.into(),
-            ..FileHandle::new(self.data.reopen(noted), (noted.uid, noted.gid), access, false, false)
+            ..FileHandle::new(self.data.reopen(noted), Owners { uid: noted.uid, gid: noted.gid }, access, false, false)
         };
         if handle.writable && !handle.bypasses_pages {
             self.data.flusher.allow_mappings(&handle.file);
@@ -92,7 +94,7 @@ impl<M: MetaApi> Vfs<M> {
             self.pages.update(ino, |pages| pages.inherit_append(range));
         }
         lowerings.into_iter().for_each(|(ino, process)| self.pages.inherit_lowering(ino, process as u32));
-        self.writer.lost(&lost);
+        self.writer.lost(lost);
         stale.into_iter().for_each(|ino| self.pages.invalidate(ino));
         self.data.save_inherited();
         self.locks.go_on(locks);
@@ -105,21 +107,21 @@ impl<M: MetaApi> Vfs<M> {
 #[must_use]
 pub struct Resumed {
     /// Files of which the kernel may have wrong pages.
-    stale: Vec<u64>,
+    stale: Vec<Ino>,
     /// Files and directories whose steps are lost.
-    lost: Vec<u64>,
+    lost: Vec<Ino>,
     locks: InheritedLocks,
     /// The work of killed callers, by request.
     abandoned: Vec<(u64, kinds::Abandoned)>,
     /// Files, and the agent's processes that may still clear their pages.
-    lowerings: Vec<(u64, u64)>,
+    lowerings: Vec<(Ino, u64)>,
     /// Files, and their last appends past the pages.
-    appends: Vec<(u64, Range<u64>)>,
+    appends: Vec<(Ino, Range<u64>)>,
 }
 
 impl Resumed {
     /// The steps of further inodes are lost.
-    pub fn with_lost(mut self, inos: Vec<u64>) -> Resumed {
+    pub fn with_lost(mut self, inos: Vec<Ino>) -> Resumed {
         self.lost.extend(inos);
         self
     }

@@ -2,7 +2,8 @@
 
 use crate::Fh;
 use crate::dir_stream::DirStream;
-use holdfast_data::OpenFile;
+use holdfast_common::Ino;
+use holdfast_data::{OpenFile, Owners};
 use holdfast_notes::kinds;
 use holdfast_proto::FsErrno;
 use parking_lot::Mutex;
@@ -61,10 +62,10 @@ impl Access {
 /// One open of a file.
 #[derive(Debug)]
 pub struct FileHandle {
-    pub ino: u64,
+    pub ino: Ino,
     pub file: Arc<OpenFile>,
     /// User and group of the file when it was opened.
-    pub owners: (u32, u32),
+    pub owners: Owners,
     pub writable: bool,
     pub appends: bool,
     /// `Access::syncs`
@@ -83,7 +84,7 @@ pub struct FileHandle {
 }
 
 impl FileHandle {
-    pub fn new(file: Arc<OpenFile>, owners: (u32, u32), access: Access, is_new: bool, atime_due: bool) -> FileHandle {
+    pub fn new(file: Arc<OpenFile>, owners: Owners, access: Access, is_new: bool, atime_due: bool) -> FileHandle {
         FileHandle {
             ino: file.ino,
             file,
@@ -108,15 +109,15 @@ impl FileHandle {
 
     pub(crate) fn to_note(&self) -> kinds::Handle {
         kinds::Handle {
-            ino: self.ino,
-            uid: self.owners.0,
-            gid: self.owners.1,
+            ino: self.ino.get(),
+            uid: self.owners.uid,
+            gid: self.owners.gid,
             writes: self.writable,
             appends: self.appends,
             syncs: self.syncs,
             bypasses_pages: self.bypasses_pages,
             attached_session: self.attached_session.load(Ordering::Relaxed),
-            parent: self.file.dir(),
+            parent: self.file.dir().get(),
         }
     }
 }
@@ -124,7 +125,7 @@ impl FileHandle {
 /// One open of a directory.
 #[derive(Debug)]
 pub struct DirHandle {
-    pub ino: u64,
+    pub ino: Ino,
     pub keeps_atime: bool,
     /// `MetaApi::losses` that it has reported.
     pub losses: AtomicU64,

@@ -1,6 +1,8 @@
 //! Pure: maps users and groups of this machine to those of the volume, and back (`-o uidmap`, `-o gidmap`,
 //! `-o root_squash`). The maps do not change during a mount.
 
+use holdfast_data::Owners;
+
 /// The user nobody and the group nogroup: what root becomes under root_squash.
 pub const ANON_ID: u32 = 65534;
 
@@ -17,7 +19,7 @@ pub struct IdMap {
     pub uids: Vec<IdRange>,
     pub gids: Vec<IdRange>,
     /// Uid and gid of the volume for root of this machine.
-    pub squash: Option<(u32, u32)>,
+    pub squash: Option<Owners>,
 }
 
 /// The map of a mount without options: all ids stay as they are.

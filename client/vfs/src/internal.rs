@@ -7,6 +7,7 @@
 use crate::access_log::Follower;
 use crate::{Access, Caller, Fh, Opened, process};
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_daemon::{random, task};
 use holdfast_notes::{Found, Notes, kinds};
 use holdfast_proto::{FsErrno, pb};
@@ -39,8 +40,8 @@ impl Kind {
         NAMES.iter().find(|(_, known)| known.as_bytes() == name).map(|(kind, _)| *kind)
     }
 
-    pub fn of_ino(ino: u64) -> Option<Kind> {
-        NAMES.get(ino.checked_sub(FIRST)? as usize).map(|(kind, _)| *kind)
+    pub fn of_ino(ino: Ino) -> Option<Kind> {
+        NAMES.get(ino.get().checked_sub(FIRST)? as usize).map(|(kind, _)| *kind)
     }
 
     /// Like a file of /proc, it has no size.

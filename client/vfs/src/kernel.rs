@@ -2,26 +2,27 @@
 
 use crate::process::system_call::{Callers, Proc};
 use futures::future::BoxFuture;
+use holdfast_common::Ino;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// The kernel's caches of a mount. Calls must not wait for a request to this filesystem.
 pub trait KernelCache: Send + Sync + 'static {
     /// Attributes and pages of an inode are stale.
-    fn drop_inode(&self, ino: u64);
+    fn drop_inode(&self, ino: Ino);
     /// Drops the attributes of a file that the caller has open, before it returns.
-    fn drop_attr(&self, ino: u64);
+    fn drop_attr(&self, ino: Ino);
     /// Drops attributes, also pages if `drop_pages` says so, and moves the end of the file behind `last`. Then reports
     /// to `done`.
-    fn refresh(&self, ino: u64, drop_pages: bool, last: Option<LastByte>, done: oneshot::Sender<()>);
+    fn refresh(&self, ino: Ino, drop_pages: bool, last: Option<LastByte>, done: oneshot::Sender<()>);
     /// Drops the pages of a part of a file, or from `offset` to the end if `len` is 0. Then reports to `done`.
-    fn drop_pages(&self, ino: u64, offset: u64, len: u32, done: oneshot::Sender<()>);
+    fn drop_pages(&self, ino: Ino, offset: u64, len: u32, done: oneshot::Sender<()>);
     /// The inode behind a name is stale.
-    fn drop_name(&self, parent: u64, name: &[u8]);
+    fn drop_name(&self, parent: Ino, name: &[u8]);
     /// Reports which of `inos` the kernel refers to.
-    fn find_used(&self, inos: Vec<u64>, tell: oneshot::Sender<KernelUse>);
+    fn find_used(&self, inos: Vec<Ino>, tell: oneshot::Sender<KernelUse>);
     /// Raises the size of a file, and changes none of its bytes. Then reports to `done`.
-    fn grow(&self, ino: u64, _size: u64, done: oneshot::Sender<()>) {
+    fn grow(&self, ino: Ino, _size: u64, done: oneshot::Sender<()>) {
         self.refresh(ino, false, None, done);
     }
     /// Whether `drop_pages` or `grow` may wait for a slow read now, and other notifications would still get a thread.
@@ -48,7 +49,7 @@ pub trait KernelCache: Send + Sync + 'static {
         false
     }
     /// False if the inode is certainly not in the kernel's cache. Invalidates nothing.
-    fn may_have_inode(&self, _ino: u64) -> bool {
+    fn may_have_inode(&self, _ino: Ino) -> bool {
         true
     }
     /// Whether programs can map a file whose handle bypasses the pages.
@@ -60,7 +61,7 @@ pub trait KernelCache: Send + Sync + 'static {
 /// Makes system calls on the mount's own files. No notification can lower the kernel's size of a file, or read it.
 pub trait Agent: Send + Sync {
     /// Gets a descriptor of a file that a program has open.
-    fn attach(&self, ino: u64, generation: u64) -> BoxFuture<'static, Result<Arc<dyn AgentFile>, AgentError>>;
+    fn attach(&self, ino: Ino, generation: u64) -> BoxFuture<'static, Result<Arc<dyn AgentFile>, AgentError>>;
     /// Returns when a process of the last server's agent has ended.
     fn wait_for_exit(&self, process: u32) -> BoxFuture<'static, ()>;
 }
@@ -89,7 +90,7 @@ pub struct LastByte {
 /// Orphans that the kernel refers to.
 #[derive(Debug, Default)]
 pub struct KernelUse {
-    pub inos: Vec<u64>,
+    pub inos: Vec<Ino>,
     /// For some of them the only reference may be an unused name in the kernel's cache.
     pub has_unused: bool,
 }

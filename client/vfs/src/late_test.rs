@@ -2,11 +2,12 @@
 
 use super::test_meta::{CX, Call, FakeMeta, file_attr, say_attr, vfs};
 use super::*;
+use holdfast_common::Ino;
 use holdfast_data::Payload;
 use pb::mutation::Op;
 use std::time::Instant;
 
-const INO: u64 = 7;
+const INO: Ino = Ino::new(7);
 
 /// A file with unsaved data of this process. Another client has changed it at this time, unknown to the mount.
 async fn written_file(changed: pb::TimeSpec) -> (Arc<Vfs<FakeMeta>>, Fh) {

@@ -52,7 +52,7 @@ pub use dir_stream::DirItem;
 pub use fh::Fh;
 pub use hand_over::Resumed;
 pub use handles::{Access, DirHandle, FileHandle, Opened};
-pub use holdfast_data::Payload;
+pub use holdfast_data::{Owners, Payload};
 pub use kernel::{Agent, AgentError, AgentFile, KernelCache, KernelUse, LastByte};
 pub use ops::copy_file_range::Spot;
 pub use ops::killable::{Ended, Killable, Undelivered};
@@ -63,11 +63,13 @@ pub use options::{Jobs, VfsOptions};
 pub use pages::Route;
 pub use path::NameInDir;
 pub use permissions::{AclChange, Maker, XattrSetter};
+pub use process::open_files::Device;
 pub use transfer::{Transfer, WriteMode};
 
 use attributes::Attributes;
 use base::Base;
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Data, Unsaved};
 use holdfast_meta::MetaApi;
@@ -157,7 +159,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Major and minor number of the mount's device, by which its files are known in /proc.
-    pub fn set_device(&self, device: (u32, u32)) {
+    pub fn set_device(&self, device: Device) {
         if let Some(inspector) = Inspector::new(device) {
             self.directory_locks.set_inspector(inspector.clone());
             self.fence.set_inspector(inspector);
@@ -165,7 +167,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Inode of the mount's root directory.
-    pub fn root(&self) -> u64 {
+    pub fn root(&self) -> Ino {
         self.options.root
     }
 
@@ -211,7 +213,7 @@ impl<M: MetaApi> Vfs<M> {
             if let Err(error) = flushed
                 && self.data.files.dirty_size(handle.ino).is_none()
             {
-                tracing::error!(ino = handle.ino, fh = fh.0, %error, "data of an open file was lost at unmount");
+                tracing::error!(ino = handle.ino.get(), fh = fh.0, %error, "data of an open file was lost at unmount");
                 clean = false;
             }
             self.files.closed(handle.ino);

@@ -2,6 +2,7 @@
 
 use crate::Fh;
 use crate::inodes::file_locks::{Claim, LockKind, Trigger};
+use holdfast_common::Ino;
 use holdfast_proto::range_lock::{Mode, Range};
 use holdfast_proto::{FsErrno, pb};
 
@@ -25,7 +26,7 @@ impl LockRequest {
     }
 
     pub(crate) fn claim(&self) -> Result<Claim, FsErrno> {
-        let range = range_of(&self.op(0)).ok_or(FsErrno::Inval)?;
+        let range = range_of(&self.op(Ino::NONE)).ok_or(FsErrno::Inval)?;
         let mode = Mode::from_wire(self.mode).ok_or(FsErrno::Inval)?;
         Ok(Claim { kind: self.kind, fh: self.fh, range, mode })
     }
@@ -35,9 +36,9 @@ impl LockRequest {
         Trigger::Unlock { owner: self.owner, kind: claim.kind, range: claim.range }
     }
 
-    pub(crate) fn op(&self, ino: u64) -> pb::SetLockOp {
+    pub(crate) fn op(&self, ino: Ino) -> pb::SetLockOp {
         pb::SetLockOp {
-            ino,
+            ino: ino.get(),
             owner: self.owner,
             kind: self.kind.to_wire().into(),
             mode: self.mode.into(),

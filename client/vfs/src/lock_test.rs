@@ -4,12 +4,13 @@ use super::locks::LockKind;
 use super::locks::LockRequest;
 use super::test_meta::{CX, Call, FakeMeta, Said, SlowKernel, file_attr, say, say_attr, vfs};
 use super::*;
+use holdfast_common::Ino;
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::pb::{mutation::Op as WireOp, push::Event, query::Ask as WireAsk};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-const INO: u64 = 7;
+const INO: Ino = Ino::new(7);
 const OWNER: u64 = 99;
 
 fn granted() -> pb::SetLockReply {
@@ -283,7 +284,7 @@ async fn a_question_for_an_unlocked_range_is_refused_and_ends() {
 #[tokio::test]
 async fn a_delegation_that_nobody_knows_of_is_returned_unused() {
     let (meta, _vfs, _) = delegated().await;
-    send_recall(&meta, pb::RecallLocks { ino: INO, since: 49, ..Default::default() });
+    send_recall(&meta, pb::RecallLocks { ino: INO.get(), since: 49, ..Default::default() });
     while meta.call_count() == 0 {
         tokio::task::yield_now().await;
     }
@@ -322,7 +323,7 @@ fn flock(fh: Fh) -> LockRequest {
 }
 
 fn recall(meta: &FakeMeta) {
-    send_recall(meta, pb::RecallLocks { ino: INO, since: 50, ..Default::default() });
+    send_recall(meta, pb::RecallLocks { ino: INO.get(), since: 50, ..Default::default() });
 }
 
 fn send_recall(meta: &FakeMeta, recall: pb::RecallLocks) {
@@ -361,7 +362,7 @@ async fn a_recall_waits_for_no_close_that_cannot_change_the_answer_and_the_next_
         vfs.set_lock(CX, Caller::ROOT, LockRequest { mode: Shared, ..flock(fh) }, false).await.expect("locks");
         vfs.close(fh.closed_by(OWNER)).await.expect("closes a duplicate");
         let wanted = pb::DelegatedLock { kind: pb::LockKind::Flock.into(), mode: mode.into(), ..Default::default() };
-        send_recall(&meta, pb::RecallLocks { ino: INO, since: 50, wanted: Some(wanted), waits });
+        send_recall(&meta, pb::RecallLocks { ino: INO.get(), since: 50, wanted: Some(wanted), waits });
         if closes_again {
             tokio::time::sleep(Duration::from_millis(5)).await;
             assert_eq!(returned(&meta.take_calls()), []);
@@ -412,7 +413,7 @@ async fn who_shared_memory_under_a_lost_session_gets_no_more_locks() {
         other => answer(other, true),
     });
     let (vfs, fh) = opened(&meta).await;
-    vfs.mappings.note(1, b"db-shm", INO);
+    vfs.mappings.note(Ino::new(1), b"db-shm", INO);
     let byte = |fh, at| LockRequest { first: at, last: at, ..request(fh, pb::LockMode::Shared) };
     vfs.set_lock(CX, Caller::ROOT, byte(fh, 128), false).await.expect("attaches");
     vfs.set_lock(CX, Caller::ROOT, byte(fh, 124), false).await.expect("locks");

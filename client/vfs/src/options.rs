@@ -1,6 +1,8 @@
 //! The options of one mounted filesystem.
 
 use crate::atimes::AtimePolicy;
+use holdfast_common::Ino;
+use holdfast_data::Owners;
 use std::time::Duration;
 
 /// What the options of a mount decide.
@@ -8,7 +10,7 @@ use std::time::Duration;
 #[non_exhaustive]
 pub struct VfsOptions {
     /// Inode of the mount's root directory: the volume's root, or the directory of `--subdir`.
-    pub root: u64,
+    pub root: Ino,
     /// Every change fails with EROFS before it reaches the server.
     pub read_only: bool,
     /// The kernel caches names or attributes for a while. So listings bring attributes along (readdirplus), and after a
@@ -33,13 +35,13 @@ pub struct VfsOptions {
     /// A call that has waited so long in an outage is treated as if its caller had been killed. None: it waits.
     pub soft_limit: Option<Duration>,
     /// The user and group of the client's token, as whom all callers act.
-    pub token_user: Option<(u32, u32)>,
+    pub token_user: Option<Owners>,
 }
 
 impl Default for VfsOptions {
     fn default() -> Self {
         VfsOptions {
-            root: holdfast_proto::ROOT_INO,
+            root: Ino::ROOT,
             read_only: false,
             kernel_caches: false,
             leases: false,

@@ -7,6 +7,7 @@ mod under_way;
 use crate::inodes::Inodes;
 use crate::pages::PageCache;
 use crate::{Caller, KernelUse, attr_of};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_notes::{Found, Notes, kinds};
@@ -30,13 +31,13 @@ const REMOVED_ELSEWHERE_FOR: Duration = Duration::from_secs(24 * 3600);
 #[derive(Debug)]
 pub(crate) enum Use {
     /// An orphan is opened again. The answer comes when the server knows of the hold.
-    Begins(u64, oneshot::Sender<Result<(), ClientError>>),
+    Begins(Ino, oneshot::Sender<Result<(), ClientError>>),
     /// A held orphan was closed for the last time.
-    Ended(u64),
+    Ended(Ino),
     /// A file that was made without a name has got one. The server has dropped its holds.
-    Named(u64),
+    Named(Ino),
     /// An earlier process of the mount has held this orphan. If it is not open, it is held while the kernel uses it.
-    Inherited(u64, kinds::Orphan),
+    Inherited(Ino, kinds::Orphan),
 }
 
 /// The orphans of one mount, as operations see them.
@@ -71,7 +72,7 @@ impl<M: MetaApi> Orphans<M> {
     pub fn resume(&self, found: &Found) {
         for ((ino, _), noted) in found.all() {
             // Fails only after an unmount.
-            let _ = self.uses.send(Use::Inherited(ino, noted));
+            let _ = self.uses.send(Use::Inherited(Ino::new(ino), noted));
         }
     }
 
@@ -81,7 +82,7 @@ impl<M: MetaApi> Orphans<M> {
     }
 
     /// A file that was made without a name has got one.
-    pub fn named(&self, ino: u64) {
+    pub fn named(&self, ino: Ino) {
         self.inodes.take_removed_here(&[ino]);
         // Fails only at unmount.
         let _ = self.uses.send(Use::Named(ino));
@@ -92,13 +93,13 @@ impl<M: MetaApi> Orphans<M> {
     ///
     /// # Errors
     /// ESTALE: the server has deleted the inode.
-    pub(crate) async fn reopen(&self, caller: &Caller, ino: u64) -> Result<pb::Attr, ClientError> {
+    pub(crate) async fn reopen(&self, caller: &Caller, ino: Ino) -> Result<pb::Attr, ClientError> {
         let (tell, held) = oneshot::channel();
         let stale = |_| ClientError::from(FsErrno::Stale);
         self.uses.send(Use::Begins(ino, tell)).map_err(|_| FsErrno::Stale)?;
         held.await.map_err(stale)??;
         // Inode numbers are never used again: an inode that exists after the hold is held.
-        attr_of(self.meta.query(&caller.creds(), pb::GetattrQuery { ino }).await?.reply)
+        attr_of(self.meta.query(&caller.creds(), pb::GetattrQuery { ino: ino.get() }).await?.reply)
     }
 }
 
@@ -106,7 +107,7 @@ impl<M: MetaApi> Orphans<M> {
 pub(crate) struct Holds<'a, M: MetaApi> {
     orphans: &'a Orphans<M>,
     /// Orphans that are held because the kernel refers to them, open or not, and until when at most.
-    used_by_kernel: BTreeMap<u64, Option<Instant>>,
+    used_by_kernel: BTreeMap<Ino, Option<Instant>>,
 }
 
 impl<'a, M: MetaApi> Holds<'a, M> {
@@ -119,11 +120,11 @@ impl<'a, M: MetaApi> Holds<'a, M> {
         if question.through_index == 0 {
             return;
         }
-        question.inos.iter().for_each(|ino| self.orphans.inodes.changed_elsewhere(*ino));
+        let mut inos: Vec<Ino> = question.inos.into_iter().map(Ino::new).collect();
+        inos.iter().for_each(|ino| self.orphans.inodes.changed_elsewhere(*ino));
         self.orphans.under_way.earlier_ended().await;
-        self.ask_kernel_of_new(&question.inos).await;
-        let mut inos = question.inos;
-        let open: HashSet<u64> = self.orphans.inodes.hold(&inos).into_iter().collect();
+        self.ask_kernel_of_new(&inos).await;
+        let open: HashSet<Ino> = self.orphans.inodes.hold(&inos).into_iter().collect();
         inos.retain(|ino| open.contains(ino) || self.used_by_kernel.contains_key(ino));
         if inos.is_empty() && question.takes_news && self.orphans.meta.tell_no_orphans(question.through_index) {
             return;
@@ -145,16 +146,17 @@ impl<'a, M: MetaApi> Holds<'a, M> {
         }
     }
 
-    async fn hold(&self, through_index: u64, inos: Vec<u64>) -> Result<(), ClientError> {
+    async fn hold(&self, through_index: u64, inos: Vec<Ino>) -> Result<(), ClientError> {
         let note = |ino| kinds::Orphan { is_limited: self.used_by_kernel.get(ino) != Some(&None) };
-        self.orphans.notes.edit(|edit| inos.iter().for_each(|ino| edit.put((*ino, 0), &note(ino))));
+        self.orphans.notes.edit(|edit| inos.iter().for_each(|ino| edit.put((ino.get(), 0), &note(ino))));
+        let inos = inos.into_iter().map(Ino::get).collect();
         self.orphans.meta.mutate(&own_creds(), pb::HoldOp { through_index, inos }).await.map(drop)
     }
 
     /// If this mount removed an orphan, the kernel refers to it only while a process uses it. If another mount did, the
     /// kernel's reference may be a cached name without a user. Since Linux 6.18 that happens only for parents of cached
     /// names, so such orphans are held for a day at most. Older kernels cannot tell, and nothing is held for them.
-    async fn ask_kernel_of_new(&mut self, inos: &[u64]) {
+    async fn ask_kernel_of_new(&mut self, inos: &[Ino]) {
         let removed_here = self.orphans.inodes.take_removed_here(inos);
         let used = self.kernel_use(inos.to_vec()).await;
         for ino in used.inos {
@@ -166,7 +168,7 @@ impl<'a, M: MetaApi> Holds<'a, M> {
         }
     }
 
-    async fn kernel_use(&self, inos: Vec<u64>) -> KernelUse {
+    async fn kernel_use(&self, inos: Vec<Ino>) -> KernelUse {
         let Some(kernel) = self.orphans.pages.kernel() else { return KernelUse::default() };
         let (tell, told) = oneshot::channel();
         kernel.find_used(inos, tell);
@@ -203,27 +205,28 @@ impl<'a, M: MetaApi> Holds<'a, M> {
 
     /// Releases orphans that neither the kernel nor an open file uses any longer.
     pub async fn ask_kernel(&mut self) {
-        let closed: Vec<u64> =
+        let closed: Vec<Ino> =
             self.used_by_kernel.keys().copied().filter(|ino| !self.orphans.inodes.is_open(*ino)).collect();
         if closed.is_empty() {
             return;
         }
-        let used: HashSet<u64> = self.kernel_use(closed.clone()).await.inos.into_iter().collect();
+        let used: HashSet<Ino> = self.kernel_use(closed.clone()).await.inos.into_iter().collect();
         let now = Instant::now();
-        let is_over = |ino: &u64| !used.contains(ino) || self.used_by_kernel[ino].is_some_and(|until| until <= now);
-        let over: Vec<u64> = closed.into_iter().filter(is_over).collect();
+        let is_over = |ino: &Ino| !used.contains(ino) || self.used_by_kernel[ino].is_some_and(|until| until <= now);
+        let over: Vec<Ino> = closed.into_iter().filter(is_over).collect();
         for ino in &over {
             self.used_by_kernel.remove(ino);
         }
         self.release(over).await;
     }
 
-    async fn release(&self, inos: Vec<u64>) {
+    async fn release(&self, inos: Vec<Ino>) {
         for part in inos.chunks(BACKGROUND_BATCH_MAX) {
-            if let Err(error) = self.orphans.meta.mutate(&own_creds(), pb::ReleaseOp { inos: part.to_vec() }).await {
+            let op = pb::ReleaseOp { inos: part.iter().copied().map(Ino::get).collect() };
+            if let Err(error) = self.orphans.meta.mutate(&own_creds(), op).await {
                 tracing::warn!(%error, "could not release removed files; their space returns when this mount ends");
             }
-            self.orphans.notes.edit(|edit| part.iter().for_each(|ino| edit.remove::<kinds::Orphan>((*ino, 0))));
+            self.orphans.notes.edit(|edit| part.iter().for_each(|ino| edit.remove::<kinds::Orphan>((ino.get(), 0))));
         }
     }
 
@@ -243,17 +246,17 @@ mod tests {
 
     /// A kernel that refers to these inodes.
     struct Kernel {
-        used: Arc<Mutex<Vec<u64>>>,
+        used: Arc<Mutex<Vec<Ino>>>,
         has_unused: bool,
     }
 
     impl KernelCache for Kernel {
-        fn drop_inode(&self, _ino: u64) {}
-        fn drop_attr(&self, _ino: u64) {}
-        fn refresh(&self, _ino: u64, _drop_pages: bool, _last: Option<LastByte>, _done: oneshot::Sender<()>) {}
-        fn drop_pages(&self, _ino: u64, _offset: u64, _len: u32, _done: oneshot::Sender<()>) {}
-        fn drop_name(&self, _parent: u64, _name: &[u8]) {}
-        fn find_used(&self, mut inos: Vec<u64>, tell: oneshot::Sender<KernelUse>) {
+        fn drop_inode(&self, _ino: Ino) {}
+        fn drop_attr(&self, _ino: Ino) {}
+        fn refresh(&self, _ino: Ino, _drop_pages: bool, _last: Option<LastByte>, _done: oneshot::Sender<()>) {}
+        fn drop_pages(&self, _ino: Ino, _offset: u64, _len: u32, _done: oneshot::Sender<()>) {}
+        fn drop_name(&self, _parent: Ino, _name: &[u8]) {}
+        fn find_used(&self, mut inos: Vec<Ino>, tell: oneshot::Sender<KernelUse>) {
             inos.retain(|ino| self.used.lock().contains(ino));
             tell.send(KernelUse { inos, has_unused: self.has_unused }).expect("the orphans waits");
         }
@@ -264,9 +267,9 @@ mod tests {
     async fn said_within(time: Duration, has_unused: bool) -> (Vec<Call>, Vec<Call>) {
         let meta = FakeMeta::new(|_| say(&pb::Empty {}));
         let vfs = vfs(&meta, VfsOptions::default());
-        let used = Arc::new(Mutex::new(vec![7, 8]));
+        let used = Arc::new(Mutex::new(vec![Ino::new(7), Ino::new(8)]));
         vfs.set_kernel_cache(Box::new(Kernel { used: used.clone(), has_unused }));
-        vfs.inodes.removed_here(7);
+        vfs.inodes.removed_here(Ino::new(7));
         let question = pb::OrphanQuestion { through_index: 5, inos: vec![6, 7, 8], takes_news: true, inos_end: 0 };
         meta.push.send(pb::Push { event: Some(pb::push::Event::Orphaned(question)) }).expect("pushes");
         let pushes = tokio::spawn(pushes::run(vfs.clone()));

@@ -5,12 +5,13 @@ use super::locks::LockRequest;
 use super::test_meta::{CX, Call, FakeMeta, SlowKernel, file_attr, say, say_attr, vfs};
 use super::*;
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_data::Scope;
 use holdfast_proto::pb::{mutation::Op as WireOp, query::Ask as WireAsk};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::time::{Duration, sleep, timeout};
 
-const INO: u64 = 7;
+const INO: Ino = Ino::new(7);
 const LONG: Duration = Duration::from_millis(500);
 
 /// An open file whose pages the kernel has.
@@ -170,14 +171,14 @@ async fn files_whose_pages_cannot_be_dropped_do_not_delay_the_follower_of_others
             say(&pb::FollowReply { changed: ask.files.iter().map(|file| file.ino).collect(), followed: Vec::new() })
         }
         Call::Ask(WireAsk::Getattr(pb::GetattrQuery { ino }) | WireAsk::Open(pb::OpenQuery { ino })) => {
-            say_attr(file_attr(*ino, 1, now.load(Relaxed)))
+            say_attr(file_attr(Ino::new(*ino), 1, now.load(Relaxed)))
         }
         other => unreachable!("{other:?}"),
     });
     let vfs = vfs(&meta, VfsOptions::default());
     let kernel = SlowKernel::default();
     vfs.set_kernel_cache(Box::new(kernel.clone()));
-    for ino in INO..INO + FILES_COUNT {
+    for ino in (INO.get()..INO.get() + FILES_COUNT).map(Ino::new) {
         vfs.getattr(Caller::ROOT, ino).await.expect("looks up");
         vfs.open(CX, Caller::ROOT, ino, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     }

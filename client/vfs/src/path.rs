@@ -1,11 +1,12 @@
 //! Pure: paths, and the names in them.
 
 use bytes::Bytes;
+use holdfast_common::Ino;
 
 /// Where an entry is, or will be.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NameInDir {
-    pub parent: u64,
+    pub parent: Ino,
     pub name: Bytes,
 }
 

@@ -3,6 +3,7 @@
 
 use crate::orphans::{ASK_KERNEL_EVERY, Holds};
 use crate::{Jobs, Vfs};
+use holdfast_common::Ino;
 use holdfast_daemon::task;
 use holdfast_data::Data;
 use holdfast_meta::MetaApi;
@@ -100,7 +101,8 @@ fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
         }
         Event::LockGranted(over) => vfs.locks.granted(&over.waits),
         Event::Changed(changed) => {
-            vfs.files.followed().ask_again(&changed.inos, std::time::Duration::ZERO);
+            let inos: Vec<Ino> = changed.inos.iter().copied().map(Ino::new).collect();
+            vfs.files.followed().ask_again(&inos, std::time::Duration::ZERO);
             (changed.has_settings || changed.has_quotas).then(|| vfs.writer.forget_room());
             changed.has_changes.then(|| vfs.subscribers.changes.send_replace(()));
             changed.has_settings.then(|| vfs.subscribers.settings.send_replace(()));
@@ -111,10 +113,10 @@ fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
 }
 
 fn invalidate<M: MetaApi>(vfs: &Arc<Vfs<M>>, stale: &pb::Invalidate) {
-    stale.inos.iter().for_each(|ino| vfs.inodes.changed_elsewhere(*ino));
+    stale.inos.iter().for_each(|ino| vfs.inodes.changed_elsewhere(Ino::new(*ino)));
     let Some(kernel) = vfs.pages.kernel() else { return };
-    stale.inos.iter().for_each(|ino| vfs.pages.drop_attr(*ino));
-    stale.dentries.iter().for_each(|dentry| kernel.drop_name(dentry.parent, &dentry.name));
+    stale.inos.iter().for_each(|ino| vfs.pages.drop_attr(Ino::new(*ino)));
+    stale.dentries.iter().for_each(|dentry| kernel.drop_name(Ino::new(dentry.parent), &dentry.name));
 }
 
 /// Works in the object store, in a task of its own, because it takes long.

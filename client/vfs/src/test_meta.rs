@@ -2,9 +2,10 @@
 //! with the real state machine, in the crate `tests`.
 
 use crate::base::Base;
-use crate::{Access, FileHandle, KernelCache, KernelUse, LastByte, RequestContext, Vfs, VfsOptions};
+use crate::{Access, FileHandle, KernelCache, KernelUse, LastByte, Owners, RequestContext, Vfs, VfsOptions};
 use holdfast_blocks::object::LocalStore;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_data::{Data, DataConfig, testing};
 use holdfast_meta::{Answer, MetaApi, MutationContext};
 use holdfast_proto::pb::mutation::Op as WireOp;
@@ -116,16 +117,16 @@ impl MetaApi for FakeMeta {
 pub struct SlowKernel(pub Arc<Mutex<Vec<oneshot::Sender<()>>>>);
 
 impl KernelCache for SlowKernel {
-    fn drop_inode(&self, _: u64) {}
-    fn drop_attr(&self, _: u64) {}
-    fn refresh(&self, _: u64, _: bool, _: Option<LastByte>, done: oneshot::Sender<()>) {
+    fn drop_inode(&self, _: Ino) {}
+    fn drop_attr(&self, _: Ino) {}
+    fn refresh(&self, _: Ino, _: bool, _: Option<LastByte>, done: oneshot::Sender<()>) {
         self.0.lock().push(done);
     }
-    fn drop_pages(&self, _: u64, _: u64, _: u32, done: oneshot::Sender<()>) {
+    fn drop_pages(&self, _: Ino, _: u64, _: u32, done: oneshot::Sender<()>) {
         self.0.lock().push(done);
     }
-    fn drop_name(&self, _: u64, _: &[u8]) {}
-    fn find_used(&self, _: Vec<u64>, _: oneshot::Sender<KernelUse>) {}
+    fn drop_name(&self, _: Ino, _: &[u8]) {}
+    fn find_used(&self, _: Vec<Ino>, _: oneshot::Sender<KernelUse>) {}
 }
 
 pub fn say(reply: &impl Message) -> Said {
@@ -136,8 +137,15 @@ pub fn say_attr(attr: pb::Attr) -> Said {
     say(&pb::EntryReply { attr: Some(attr), created: true, ..Default::default() })
 }
 
-pub fn file_attr(ino: u64, size: u64, data_version: u64) -> pb::Attr {
-    pb::Attr { ino, size, data_version, kind: pb::FileKind::Regular as i32, mode: 0o644, ..pb::Attr::default() }
+pub fn file_attr(ino: Ino, size: u64, data_version: u64) -> pb::Attr {
+    pb::Attr {
+        ino: ino.get(),
+        size,
+        data_version,
+        kind: pb::FileKind::Regular as i32,
+        mode: 0o644,
+        ..pb::Attr::default()
+    }
 }
 
 /// Has a store that no test of vfs writes to: written data is committed inline.
@@ -157,6 +165,6 @@ pub(crate) fn base(meta: &Arc<FakeMeta>, options: VfsOptions) -> Base<FakeMeta> 
 
 /// The handle of a file that is opened with these flags of open(2).
 pub(crate) fn handle(base: &Base<FakeMeta>, attr: &pb::Attr, flags: i32) -> FileHandle {
-    base.inodes.opening(attr.ino);
-    FileHandle::new(base.data.open(attr), (attr.uid, attr.gid), Access::of_flags(flags), false, true)
+    base.inodes.opening(attr.ino());
+    FileHandle::new(base.data.open(attr), Owners::of(attr), Access::of_flags(flags), false, true)
 }

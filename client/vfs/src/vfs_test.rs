@@ -2,6 +2,7 @@
 
 use super::test_meta::{CX, Call, FakeMeta, Said, SlowKernel, file_attr, say, say_attr, vfs};
 use super::*;
+use holdfast_common::{HasIno, Ino};
 use holdfast_data::Scope;
 use holdfast_proto::pb::DirEntry;
 use holdfast_proto::pb::mutation::Op as WireOp;
@@ -9,6 +10,8 @@ use holdfast_proto::pb::query::Ask as WireAsk;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::time::Instant;
+
+const INO: Ino = Ino::new(7);
 
 fn refuse(errno: FsErrno) -> Said {
     Err(errno.into())
@@ -76,7 +79,7 @@ async fn every_entry_is_listed_once_whatever_the_buffer_takes() {
     for room in 1..15 {
         let names = list(
             &vfs,
-            vfs.opendir(CX, Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens"),
+            vfs.opendir(CX, Caller::ROOT, Ino::ROOT, Access::of_flags(libc::O_RDONLY)).await.expect("opens"),
             0,
             room,
         )
@@ -90,7 +93,7 @@ async fn every_entry_is_listed_once_whatever_the_buffer_takes() {
 #[tokio::test]
 async fn a_listing_goes_on_from_any_offset_it_ever_gave() {
     let vfs = vfs(&directory(entries(&[10, 20, 30, 40, 50])), VfsOptions::default());
-    let fh = vfs.opendir(CX, Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
+    let fh = vfs.opendir(CX, Caller::ROOT, Ino::ROOT, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     assert_eq!(list(&vfs, fh, 0, 3).await.len(), 7);
     assert_eq!(list(&vfs, fh, 30, 3).await, ["n3", "n4"]);
     assert_eq!(list(&vfs, fh, 2, 9).await, ["n0", "n1", "n2", "n3", "n4"]);
@@ -102,7 +105,7 @@ async fn a_listing_goes_on_from_any_offset_it_ever_gave() {
 async fn a_rewind_asks_the_server_again() {
     let meta = directory(entries(&[10, 20]));
     let vfs = vfs(&meta, VfsOptions::default());
-    let fh = vfs.opendir(CX, Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
+    let fh = vfs.opendir(CX, Caller::ROOT, Ino::ROOT, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     list(&vfs, fh, 0, 1).await;
     let first = meta.take_calls().len();
     list(&vfs, fh, 0, 1).await;
@@ -112,15 +115,15 @@ async fn a_rewind_asks_the_server_again() {
 #[tokio::test]
 async fn dot_dot_of_the_mounts_root_is_the_root_itself() {
     for (root, expected) in [(1, 1), (5, 99)] {
-        let vfs = vfs(&directory(Vec::new()), VfsOptions { root, ..VfsOptions::default() });
+        let vfs = vfs(&directory(Vec::new()), VfsOptions { root: Ino::new(root), ..VfsOptions::default() });
         let mut inos = Vec::new();
         let mut fill = |item: &DirItem| {
-            inos.push(item.ino);
+            inos.push(item.ino.get());
             false
         };
         vfs.readdir(
             Caller::ROOT,
-            vfs.opendir(CX, Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens"),
+            vfs.opendir(CX, Caller::ROOT, Ino::ROOT, Access::of_flags(libc::O_RDONLY)).await.expect("opens"),
             0,
             &mut fill,
         )
@@ -134,9 +137,9 @@ async fn dot_dot_of_the_mounts_root_is_the_root_itself() {
 async fn attributes_that_waited_are_not_given_out() {
     let cookies = entries(&[10, 20, 30]);
     let meta = FakeMeta::new(move |call| match call {
-        Call::Ask(WireAsk::Getattr(_)) => say_attr(pb::Attr { nlink: 2, ..file_attr(1, 0, 1) }),
+        Call::Ask(WireAsk::Getattr(_)) => say_attr(pb::Attr { nlink: 2, ..file_attr(Ino::ROOT, 0, 1) }),
         Call::Ask(WireAsk::Readdir(ask)) => {
-            let with_attr = |entry: &DirEntry| DirEntry { attr: Some(file_attr(entry.ino, 0, 1)), ..entry.clone() };
+            let with_attr = |entry: &DirEntry| DirEntry { attr: Some(file_attr(entry.ino(), 0, 1)), ..entry.clone() };
             let page = cookies.iter().filter(|entry| entry.cookie > ask.after).map(with_attr).collect();
             say(&pb::ReaddirReply { entries: page, end: true })
         }
@@ -144,8 +147,13 @@ async fn attributes_that_waited_are_not_given_out() {
     });
     let vfs = vfs(&meta, VfsOptions { kernel_caches: true, ..VfsOptions::default() });
     assert_eq!(
-        list(&vfs, vfs.opendir(CX, Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens"), 0, 3)
-            .await,
+        list(
+            &vfs,
+            vfs.opendir(CX, Caller::ROOT, Ino::ROOT, Access::of_flags(libc::O_RDONLY)).await.expect("opens"),
+            0,
+            3
+        )
+        .await,
         [".", "..", "n0", "n1", "n2"]
     );
     let pages = meta.take_calls().iter().filter(|call| matches!(call, Call::Ask(WireAsk::Readdir(_)))).count();
@@ -157,21 +165,21 @@ async fn an_open_that_is_refused_is_not_counted() {
     let meta = FakeMeta::new(|_| refuse(FsErrno::Stale));
     let vfs = vfs(&meta, VfsOptions::default());
     let pushes = tokio::spawn(pushes::run(vfs.clone()));
-    assert_eq!(vfs.open(CX, Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await, Err(FsErrno::Stale.into()));
-    assert!(!vfs.inodes.is_open(7));
+    assert_eq!(vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDONLY)).await, Err(FsErrno::Stale.into()));
+    assert!(!vfs.inodes.is_open(INO));
     pushes.abort();
 }
 
 #[tokio::test]
 async fn pages_are_kept_while_nobody_commits() {
     let versions = Mutex::new(VecDeque::from([3, 3, 3, 3, 4, 4]));
-    let meta = FakeMeta::new(move |_| say_attr(file_attr(7, 0, versions.lock().pop_front().unwrap_or_default())));
+    let meta = FakeMeta::new(move |_| say_attr(file_attr(INO, 0, versions.lock().pop_front().unwrap_or_default())));
     let vfs = vfs(&meta, VfsOptions::default());
     vfs.set_kernel_cache(Box::new(SlowKernel::default()));
     let mut kept = Vec::new();
     for _ in 0..3 {
-        vfs.getattr(Caller::ROOT, 7).await.expect("looks up");
-        let opened = vfs.open(CX, Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
+        vfs.getattr(Caller::ROOT, INO).await.expect("looks up");
+        let opened = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
         kept.push(opened.keep_cache);
         vfs.release(opened.fh).await.expect("releases");
     }
@@ -181,11 +189,11 @@ async fn pages_are_kept_while_nobody_commits() {
 #[tokio::test(start_paused = true)]
 async fn pages_are_not_kept_for_an_open_while_the_kernel_has_yet_to_drop_them_for_another() {
     for has_read in [false, true] {
-        let meta = FakeMeta::new(|_| say_attr(file_attr(7, 0, 3)));
+        let meta = FakeMeta::new(|_| say_attr(file_attr(INO, 0, 3)));
         let (vfs, kernel) = (vfs(&meta, VfsOptions::default()), SlowKernel::default());
         vfs.set_kernel_cache(Box::new(kernel.clone()));
-        vfs.getattr(Caller::ROOT, 7).await.expect("looks up");
-        let open = || vfs.open(CX, Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY));
+        vfs.getattr(Caller::ROOT, INO).await.expect("looks up");
+        let open = || vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDONLY));
         let first = open().await.expect("opens");
         assert!(!first.keep_cache);
         if has_read {
@@ -201,11 +209,11 @@ async fn pages_are_not_kept_for_an_open_while_the_kernel_has_yet_to_drop_them_fo
 async fn an_orphan_question_is_answered_with_what_is_open_and_the_last_close_releases_it() {
     let meta = FakeMeta::new(|call| match call {
         Call::Op(_) => say(&pb::Empty {}),
-        Call::Ask(_) => say_attr(file_attr(7, 0, 1)),
+        Call::Ask(_) => say_attr(file_attr(INO, 0, 1)),
     });
     let vfs = vfs(&meta, VfsOptions::default());
     let pushes = tokio::spawn(pushes::run(vfs.clone()));
-    let opened = vfs.open(CX, Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
+    let opened = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     let ask = |through_index, inos| pb::Push {
         event: Some(pb::push::Event::Orphaned(pb::OrphanQuestion { through_index, inos, ..Default::default() })),
     };
@@ -223,13 +231,13 @@ async fn an_orphan_question_is_answered_with_what_is_open_and_the_last_close_rel
 #[tokio::test]
 async fn an_orphan_question_waits_for_creates_under_way() {
     let meta = FakeMeta::new(|call| match call {
-        Call::Op(WireOp::Create(_)) => say_attr(file_attr(9, 0, 1)),
+        Call::Op(WireOp::Create(_)) => say_attr(file_attr(Ino::new(9), 0, 1)),
         _ => say(&pb::Empty {}),
     });
     let vfs = vfs(&meta, VfsOptions::default());
     let pushes = tokio::spawn(pushes::run(vfs.clone()));
     let question = pb::OrphanQuestion { through_index: 5, inos: vec![9], takes_news: true, inos_end: 0 };
-    let create = vfs.create(CX, Caller::ROOT, 1, Bytes::from_static(b"f"), 0o644.into(), libc::O_RDWR);
+    let create = vfs.create(CX, Caller::ROOT, Ino::ROOT, Bytes::from_static(b"f"), 0o644.into(), libc::O_RDWR);
     let question = pb::Push { event: Some(pb::push::Event::Orphaned(question)) };
     // The question arrives while the reply of the create, which made inode 9, is on its way.
     let (created, ()) = tokio::join!(create, async { meta.push.send(question).expect("pushes") });
@@ -255,11 +263,11 @@ async fn attributes_older_than_our_own_commit_are_asked_for_again() {
     let sizes = Mutex::new(VecDeque::from([(0, 3), (0, 3), (100, 4)]));
     let meta = FakeMeta::new(move |_| {
         let (size, version) = sizes.lock().pop_front().unwrap_or((100, 4));
-        say_attr(file_attr(7, size, version))
+        say_attr(file_attr(INO, size, version))
     });
     let vfs = vfs(&meta, VfsOptions::default());
-    vfs.inodes.changed_here(&mut file_attr(7, 100, 4), Instant::now());
-    let attr = vfs.lookup(Caller::ROOT, 1, Bytes::from_static(b"f")).await.expect("finds");
+    vfs.inodes.changed_here(&mut file_attr(INO, 100, 4), Instant::now());
+    let attr = vfs.lookup(Caller::ROOT, Ino::ROOT, Bytes::from_static(b"f")).await.expect("finds");
     assert_eq!((attr.size, meta.take_calls().len()), (100, 3));
 }
 
@@ -268,18 +276,18 @@ async fn a_read_only_mount_asks_nobody_before_it_refuses() {
     let meta = FakeMeta::new(|_| refuse(FsErrno::Io));
     let vfs = vfs(&meta, VfsOptions { read_only: true, ..VfsOptions::default() });
     let (root, name) = (Caller::ROOT, || Bytes::from_static(b"f"));
-    let place = || NameInDir { parent: 1, name: name() };
+    let place = || NameInDir { parent: Ino::ROOT, name: name() };
     let refused = Err(ClientError::Refused(FsErrno::ROFs));
-    assert_eq!(vfs.mkdir(CX, root, 1, name(), 0.into()).await.map(drop), refused);
-    assert_eq!(vfs.create(CX, root, 1, name(), 0.into(), 0).await.map(drop), refused);
-    assert_eq!(vfs.mknod(CX, root, 1, name(), 0.into(), 0).await.map(drop), refused);
-    assert_eq!(vfs.symlink(CX, root, 1, name(), name()).await.map(drop), refused);
-    assert_eq!(vfs.link(CX, root, 1, 1, name()).await.map(drop), refused);
-    assert_eq!(vfs.unlink(CX, root, NameInDir { parent: 1, name: name() }, None).await, refused);
-    assert_eq!(vfs.rmdir(CX, root, 1, name()).await, refused);
+    assert_eq!(vfs.mkdir(CX, root, Ino::ROOT, name(), 0.into()).await.map(drop), refused);
+    assert_eq!(vfs.create(CX, root, Ino::ROOT, name(), 0.into(), 0).await.map(drop), refused);
+    assert_eq!(vfs.mknod(CX, root, Ino::ROOT, name(), 0.into(), 0).await.map(drop), refused);
+    assert_eq!(vfs.symlink(CX, root, Ino::ROOT, name(), name()).await.map(drop), refused);
+    assert_eq!(vfs.link(CX, root, Ino::ROOT, Ino::ROOT, name()).await.map(drop), refused);
+    assert_eq!(vfs.unlink(CX, root, NameInDir { parent: Ino::ROOT, name: name() }, None).await, refused);
+    assert_eq!(vfs.rmdir(CX, root, Ino::ROOT, name()).await, refused);
     assert_eq!(vfs.rename(CX, root, place(), place(), 0, None).await, refused);
-    assert_eq!(vfs.setattr(CX, root, 1, SetattrRequest::default()).await.map(drop), refused);
-    assert_eq!(vfs.open(CX, root, 1, Access::of_flags(libc::O_RDWR)).await.map(drop), refused);
+    assert_eq!(vfs.setattr(CX, root, Ino::ROOT, SetattrRequest::default()).await.map(drop), refused);
+    assert_eq!(vfs.open(CX, root, Ino::ROOT, Access::of_flags(libc::O_RDWR)).await.map(drop), refused);
     assert_eq!(meta.take_calls(), []);
 }
 
@@ -289,15 +297,15 @@ async fn bounds_are_checked_before_anybody_is_asked() {
     let vfs = vfs(&meta, VfsOptions::default());
     let (root, long) = (Caller::ROOT, || Bytes::from(vec![b'n'; 256]));
     let too_long = Err(ClientError::Refused(FsErrno::NameTooLong));
-    assert_eq!(vfs.lookup(root, 1, long()).await.map(drop), too_long);
-    assert_eq!(vfs.create(CX, root, 1, long(), 0.into(), 0).await.map(drop), too_long);
+    assert_eq!(vfs.lookup(root, Ino::ROOT, long()).await.map(drop), too_long);
+    assert_eq!(vfs.create(CX, root, Ino::ROOT, long(), 0.into(), 0).await.map(drop), too_long);
     assert_eq!(
-        vfs.symlink(CX, root, 1, Bytes::from_static(b"l"), Bytes::from(vec![b't'; 4096])).await.map(drop),
+        vfs.symlink(CX, root, Ino::ROOT, Bytes::from_static(b"l"), Bytes::from(vec![b't'; 4096])).await.map(drop),
         too_long
     );
     let huge = SetattrRequest { size: Some(u64::MAX), ..SetattrRequest::default() };
-    assert_eq!(vfs.setattr(CX, root, 1, huge).await.map(drop), Err(FsErrno::FBig.into()));
-    let place = || NameInDir { parent: 1, name: Bytes::from_static(b"f") };
+    assert_eq!(vfs.setattr(CX, root, Ino::ROOT, huge).await.map(drop), Err(FsErrno::FBig.into()));
+    let place = || NameInDir { parent: Ino::ROOT, name: Bytes::from_static(b"f") };
     for flags in [3, 6, 8] {
         assert_eq!(vfs.rename(CX, root, place(), place(), flags, None).await, Err(FsErrno::Inval.into()));
     }
@@ -307,32 +315,32 @@ async fn bounds_are_checked_before_anybody_is_asked() {
 #[tokio::test]
 async fn a_create_that_found_a_file_checks_what_the_kernel_could_not() {
     let existing =
-        pb::EntryReply { attr: Some(pb::Attr { uid: 5, mode: 0o600, ..file_attr(7, 0, 1) }), ..Default::default() };
+        pb::EntryReply { attr: Some(pb::Attr { uid: 5, mode: 0o600, ..file_attr(INO, 0, 1) }), ..Default::default() };
     let meta = FakeMeta::new(move |_| say(&existing));
     let vfs = vfs(&meta, VfsOptions::default());
     let stranger = Caller { uid: 6, gid: 6, ..Caller::ROOT };
-    let refused = vfs.create(CX, stranger, 1, Bytes::from_static(b"f"), 0o644.into(), libc::O_WRONLY).await;
+    let refused = vfs.create(CX, stranger, Ino::ROOT, Bytes::from_static(b"f"), 0o644.into(), libc::O_WRONLY).await;
     assert_eq!(refused.map(drop), Err(FsErrno::Access.into()));
-    assert!(!vfs.inodes.is_open(7), "a refused open is not counted");
+    assert!(!vfs.inodes.is_open(INO), "a refused open is not counted");
     let owner = Caller { uid: 5, gid: 5, ..Caller::ROOT };
-    assert!(vfs.create(CX, owner, 1, Bytes::from_static(b"f"), 0o644.into(), libc::O_WRONLY).await.is_ok());
+    assert!(vfs.create(CX, owner, Ino::ROOT, Bytes::from_static(b"f"), 0o644.into(), libc::O_WRONLY).await.is_ok());
 }
 
 #[tokio::test]
 async fn a_setattr_that_changes_nothing_right_after_another_change_costs_no_commit() {
-    let meta = FakeMeta::new(|_| say_attr(file_attr(7, 0, 1)));
+    let meta = FakeMeta::new(|_| say_attr(file_attr(INO, 0, 1)));
     let vfs = vfs(&meta, VfsOptions { leases: true, ..VfsOptions::default() });
-    let mode = file_attr(7, 0, 1).mode;
+    let mode = file_attr(INO, 0, 1).mode;
     let commits = async |set: SetattrRequest| {
-        vfs.setattr(CX, Caller::ROOT, 7, set).await.expect("sets");
+        vfs.setattr(CX, Caller::ROOT, INO, set).await.expect("sets");
         meta.take_calls().iter().filter(|call| matches!(call, Call::Op(_))).count()
     };
     let same = SetattrRequest { mode: Some(mode), uid: Some(0), ..SetattrRequest::default() };
     let now = Instant::now();
-    vfs.inodes.stamped(7, now + Duration::from_secs(60));
+    vfs.inodes.stamped(INO, now + Duration::from_secs(60));
     assert_eq!(commits(same.clone()).await, 0);
     assert_eq!(commits(SetattrRequest { mode: Some(mode ^ 1), ..same.clone() }).await, 1);
-    vfs.inodes.stamped(7, now - Duration::from_secs(1));
+    vfs.inodes.stamped(INO, now - Duration::from_secs(1));
     assert_eq!(commits(same).await, 1, "the ctime must move");
 }
 
@@ -342,12 +350,12 @@ async fn that_is_so_on_a_cluster_with_slow_disks_too() {
         if matches!(call, Call::Op(_)) {
             std::thread::sleep(Duration::from_millis(30));
         }
-        say_attr(file_attr(7, 0, 1))
+        say_attr(file_attr(INO, 0, 1))
     });
     let vfs = vfs(&meta, VfsOptions { leases: true, ..VfsOptions::default() });
-    let mode = file_attr(7, 0, 1).mode;
+    let mode = file_attr(INO, 0, 1).mode;
     for mode in [mode ^ 1, mode] {
-        vfs.setattr(CX, Caller::ROOT, 7, SetattrRequest { mode: Some(mode), ..Default::default() })
+        vfs.setattr(CX, Caller::ROOT, INO, SetattrRequest { mode: Some(mode), ..Default::default() })
             .await
             .expect("sets");
     }
@@ -356,24 +364,24 @@ async fn that_is_so_on_a_cluster_with_slow_disks_too() {
 
 #[tokio::test]
 async fn the_data_times_owner_and_mode_that_tar_gives_a_file_take_one_round() {
-    let attr = Mutex::new(file_attr(7, 0, 1));
+    let attr = Mutex::new(file_attr(INO, 0, 1));
     let meta = FakeMeta::new(move |call| {
         match call {
             Call::Ask(WireAsk::Statfs(_)) => return refuse(FsErrno::Stale),
-            Call::Op(WireOp::CommitWrite(_)) => *attr.lock() = file_attr(7, 4, 2),
+            Call::Op(WireOp::CommitWrite(_)) => *attr.lock() = file_attr(INO, 4, 2),
             _ => {}
         }
         say_attr(*attr.lock())
     });
     let vfs = vfs(&meta, VfsOptions { leases: true, ..VfsOptions::default() });
-    let fh = vfs.open(CX, Caller::ROOT, 7, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
+    let fh = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
     vfs.write(CX, Transfer::at(fh, 0), WriteMode::default(), Bytes::from_static(b"data").into(), None)
         .await
         .expect("writes");
     let past = pb::TimeSpec { sec: 5, nsec: 6 };
     let commits = async |set: SetattrRequest| {
-        vfs.inodes.stamped(7, Instant::now() + Duration::from_secs(60));
-        let shown = vfs.setattr(CX, Caller::ROOT, 7, set).await.expect("sets");
+        vfs.inodes.stamped(INO, Instant::now() + Duration::from_secs(60));
+        let shown = vfs.setattr(CX, Caller::ROOT, INO, set).await.expect("sets");
         let count = meta.take_calls().iter().filter(|call| matches!(call, Call::Op(_))).count();
         assert!(shown.size == 4 && (count > 0 || shown.mtime == Some(past)), "{shown:?}");
         count
@@ -389,18 +397,18 @@ async fn times_that_were_refused_in_the_background_are_told_at_the_close() {
     let meta = FakeMeta::new(|call| match call {
         Call::Op(WireOp::Setattr(_)) => refuse(FsErrno::Perm),
         Call::Ask(WireAsk::Statfs(_)) => refuse(FsErrno::Stale),
-        _ => say_attr(file_attr(7, 4, 2)),
+        _ => say_attr(file_attr(INO, 4, 2)),
     });
     let vfs = vfs(&meta, VfsOptions::default());
-    let fh = vfs.open(CX, Caller::ROOT, 7, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
+    let fh = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
     vfs.write(CX, Transfer::at(fh, 0), WriteMode::default(), Bytes::from_static(b"data").into(), None)
         .await
         .expect("writes");
     let past = pb::TimeSpec { sec: 5, nsec: 6 };
     let set = SetattrRequest { mtime: Some(pb::SetTime { now: false, time: Some(past) }), ..Default::default() };
-    let shown = vfs.setattr(CX, Caller::ROOT, 7, set).await.expect("waits for the data");
+    let shown = vfs.setattr(CX, Caller::ROOT, INO, set).await.expect("waits for the data");
     assert_eq!(shown.mtime, Some(past));
-    assert_eq!(vfs.data.flusher.flush(Scope::File(7)).await, Err(FsErrno::Perm.into()));
+    assert_eq!(vfs.data.flusher.flush(Scope::File(INO)).await, Err(FsErrno::Perm.into()));
     assert_eq!(vfs.close(fh.closed_by(0)).await, Err(FsErrno::Perm.into()));
     assert_eq!(vfs.flush(fh).await, Err(FsErrno::Perm.into()), "another descriptor may be left");
     assert_eq!(vfs.close(fh.closed_by(0)).await, Ok(()));
@@ -408,9 +416,9 @@ async fn times_that_were_refused_in_the_background_are_told_at_the_close() {
 
 #[tokio::test]
 async fn a_loss_is_told_also_while_the_task_for_pushes_waits_for_something_else() {
-    let meta = FakeMeta::new(|_| say_attr(file_attr(7, 4, 2)));
+    let meta = FakeMeta::new(|_| say_attr(file_attr(INO, 4, 2)));
     let vfs = vfs(&meta, VfsOptions::default());
-    let open = async |flags| vfs.open(CX, Caller::ROOT, 7, Access::of_flags(flags)).await.expect("opens").fh;
+    let open = async |flags| vfs.open(CX, Caller::ROOT, INO, Access::of_flags(flags)).await.expect("opens").fh;
     let lose = |ino| meta.lose.send(vec![ino]).expect("is heard");
     for flags in [libc::O_WRONLY, libc::O_RDONLY] {
         let fh = open(flags).await;
@@ -423,34 +431,34 @@ async fn a_loss_is_told_also_while_the_task_for_pushes_waits_for_something_else(
     lose(7);
     assert!(vfs.close(writer.closed_by(0)).await.is_err());
     lose(1);
-    let dir = vfs.opendir(CX, Caller::ROOT, 1, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
+    let dir = vfs.opendir(CX, Caller::ROOT, Ino::ROOT, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     assert!(vfs.fsync_dir(CX, dir).await.is_err());
 }
 
 #[tokio::test]
 async fn with_an_open_cache_the_second_open_asks_nobody_until_the_file_changes() {
     let meta = FakeMeta::new(|call| match call {
-        Call::Ask(WireAsk::Open(_)) => say_attr(file_attr(7, 0, 1)),
+        Call::Ask(WireAsk::Open(_)) => say_attr(file_attr(INO, 0, 1)),
         _ => refuse(FsErrno::NoEnt),
     });
     let vfs = vfs(&meta, VfsOptions { open_cache: Duration::from_secs(60), ..VfsOptions::default() });
     let reading = Access::of_flags(libc::O_RDONLY);
     for _ in 0..3 {
-        vfs.open(CX, Caller::ROOT, 7, reading).await.expect("opens");
+        vfs.open(CX, Caller::ROOT, INO, reading).await.expect("opens");
     }
     assert_eq!(meta.call_count(), 1);
-    vfs.inodes.changed_elsewhere(7);
-    vfs.open(CX, Caller::ROOT, 7, reading).await.expect("opens");
+    vfs.inodes.changed_elsewhere(INO);
+    vfs.open(CX, Caller::ROOT, INO, reading).await.expect("opens");
     assert_eq!(meta.call_count(), 2);
 }
 
 /// A volume on which a copy takes `step` bytes an operation, until `fails_at`.
 fn copying(step: u64, fails_at: u64) -> Arc<FakeMeta> {
     FakeMeta::new(move |call| match call {
-        Call::Ask(WireAsk::Open(ask)) => say_attr(file_attr(ask.ino, 100, 1)),
+        Call::Ask(WireAsk::Open(ask)) => say_attr(file_attr(Ino::new(ask.ino), 100, 1)),
         Call::Op(WireOp::CopyFileRange(op)) if op.offset_in >= fails_at => refuse(FsErrno::NoSpc),
         Call::Op(WireOp::CopyFileRange(op)) => {
-            let attr = Some(file_attr(op.ino_out, 100, 2 + op.offset_in));
+            let attr = Some(file_attr(Ino::new(op.ino_out), 100, 2 + op.offset_in));
             say(&pb::RangeReply { attr, done: step.min(op.len).min(100_u64.saturating_sub(op.offset_in)) })
         }
         other => unreachable!("{other:?}"),
@@ -461,8 +469,8 @@ fn copying(step: u64, fails_at: u64) -> Arc<FakeMeta> {
 async fn a_copy_goes_on_in_steps_and_says_how_far_it_came() {
     for (fails_at, asked, copied) in [(1000, 70, Ok(70)), (1000, 500, Ok(100)), (60, 500, Ok(60)), (0, 5, Err(()))] {
         let vfs = vfs(&copying(30, fails_at), VfsOptions::default());
-        let source = vfs.open(CX, Caller::ROOT, 7, Access::of_flags(libc::O_RDONLY)).await.expect("opens").fh;
-        let target = vfs.open(CX, Caller::ROOT, 8, Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
+        let source = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDONLY)).await.expect("opens").fh;
+        let target = vfs.open(CX, Caller::ROOT, Ino::new(8), Access::of_flags(libc::O_WRONLY)).await.expect("opens").fh;
         let (from, to) = (Spot { fh: source, offset: 0 }, Spot { fh: target, offset: 5 });
         let found = vfs.copy_file_range(CX, Caller::ROOT, from, to, asked).await;
         assert_eq!(found.map_err(drop), copied, "{asked} bytes, refused at {fails_at}");

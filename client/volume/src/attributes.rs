@@ -2,6 +2,7 @@
 
 use crate::{Errno, Error, Result, Volume};
 use bytes::Bytes;
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::pb;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
 use holdfast_vfs::path::Follow;
@@ -109,8 +110,8 @@ impl Volume {
         Ok(Usage { bytes, free_bytes, inodes: found.inodes, free_inodes: found.inodes_free })
     }
 
-    async fn ino_of(&self, path: &Path) -> Result<u64> {
-        Ok(self.find(path, Follow::All).await?.ino)
+    async fn ino_of(&self, path: &Path) -> Result<Ino> {
+        Ok(self.find(path, Follow::All).await?.ino())
     }
 
     async fn set(&self, path: &Path, set: SetattrRequest) -> Result<()> {

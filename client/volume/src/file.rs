@@ -7,6 +7,7 @@ mod stream;
 use crate::paths::{names_a_dir, while_stale};
 use crate::{Errno, Error, Metadata, Result, Volume};
 use bytes::{Buf, Bytes};
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::limits::COPY_BYTES_MAX;
 use holdfast_proto::pb::FileKind;
 use holdfast_vfs::path::Follow;
@@ -120,7 +121,7 @@ pub struct File {
 /// What a file shares with the tasks that work for it. It is closed when the last of them has ended.
 struct Open {
     pub volume: Volume,
-    pub ino: u64,
+    pub ino: Ino,
     pub fh: Fh,
     pub access: Access,
     /// A write of the stream has failed, and nobody has heard of it yet.
@@ -210,7 +211,7 @@ impl Volume {
                     .await
                     .map_err(Error::from)
                 {
-                    Ok((attr, opened)) => Ok(File::new(self, attr.ino, opened.fh, access)),
+                    Ok((attr, opened)) => Ok(File::new(self, attr.ino(), opened.fh, access)),
                     // A link that leads nowhere.
                     Err(Error::Refused(Errno::Stale)) if self.read_link(path).await.is_ok() => Err(Errno::NoEnt.into()),
                     Err(error) => Err(error),
@@ -225,7 +226,7 @@ impl Volume {
             _ => return Err(Errno::NxIo.into()),
         }
         let file =
-            File::new(self, found.ino, vfs.open(RequestContext::NONE, caller, found.ino, access).await?.fh, access);
+            File::new(self, found.ino(), vfs.open(RequestContext::NONE, caller, found.ino(), access).await?.fh, access);
         if options.truncate {
             file.set_len(0).await?;
         }
@@ -234,7 +235,7 @@ impl Volume {
 }
 
 impl File {
-    fn new(volume: &Volume, ino: u64, fh: Fh, access: Access) -> File {
+    fn new(volume: &Volume, ino: Ino, fh: Fh, access: Access) -> File {
         let (volume, has_untold_failure, is_closed) = (volume.clone(), false.into(), false.into());
         let (is_unnamed, wish) = Default::default();
         let open = Arc::new(Open { volume, ino, fh, access, has_untold_failure, is_closed, is_unnamed, wish });
@@ -266,7 +267,7 @@ impl File {
 
     /// As [`Metadata::ino`].
     pub fn ino(&self) -> u64 {
-        self.open.ino
+        self.open.ino.get()
     }
 
     /// The length as of the open or the last [`metadata`](File::metadata), with this client's writes. It asks nobody.
@@ -420,7 +421,7 @@ impl Drop for Open {
                 volume.vfs().writer.leave_unfinished(fh);
             }
             if let (Err(error), false) = (close(&volume, fh).await, is_unnamed) {
-                tracing::error!(ino, %error, "data of a file that was dropped is lost");
+                tracing::error!(ino = ino.get(), %error, "data of a file that was dropped is lost");
                 volume.note_lost_file();
             }
         });

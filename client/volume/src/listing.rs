@@ -1,6 +1,7 @@
 //! The entries of a directory, page by page.
 
 use crate::{FileType, Metadata, Result, Volume};
+use holdfast_common::Ino;
 
 use holdfast_proto::pb;
 use std::ffi::OsString;
@@ -26,7 +27,7 @@ pub struct DirEntry {
 #[derive(Debug)]
 pub struct ReadDir {
     volume: Volume,
-    ino: u64,
+    ino: Ino,
     page: vec::IntoIter<pb::DirEntry>,
     /// Where the next page begins. None: there is none.
     after: Option<u64>,
@@ -34,7 +35,7 @@ pub struct ReadDir {
 }
 
 impl ReadDir {
-    pub(crate) fn new(volume: Volume, ino: u64, may_enter: bool) -> ReadDir {
+    pub(crate) fn new(volume: Volume, ino: Ino, may_enter: bool) -> ReadDir {
         ReadDir { volume, ino, page: Vec::new().into_iter(), after: Some(0), may_enter }
     }
 

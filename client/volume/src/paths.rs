@@ -3,6 +3,7 @@
 use crate::{Errno, Error, Metadata, ReadDir, Result, Volume};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_vfs::path::{self, Follow};
 use holdfast_vfs::permissions::{R_OK, X_OK};
@@ -154,7 +155,7 @@ impl Volume {
     pub async fn hard_link(&self, original: impl AsRef<Path>, link: impl AsRef<Path>) -> Result<()> {
         let file = self.find(original.as_ref(), Follow::AllButLast).await?;
         let at = self.last_name(link.as_ref()).await?;
-        Ok(self.vfs().link(RequestContext::NONE, self.caller(), file.ino, at.parent, at.name).await.map(drop)?)
+        Ok(self.vfs().link(RequestContext::NONE, self.caller(), file.ino(), at.parent, at.name).await.map(drop)?)
     }
 
     /// Makes a symbolic link that leads to `target`.
@@ -166,7 +167,7 @@ impl Volume {
     /// Where a symbolic link leads.
     pub async fn read_link(&self, path: impl AsRef<Path>) -> Result<PathBuf> {
         let link = self.find(path.as_ref(), Follow::AllButLast).await?;
-        Ok(OsString::from_vec(self.vfs().readlink(self.caller(), link.ino).await?.into()).into())
+        Ok(OsString::from_vec(self.vfs().readlink(self.caller(), link.ino()).await?.into()).into())
     }
 
     /// Copies a directory or file as it is at one moment, without copying its data. `to` must be new, and appears when
@@ -192,7 +193,7 @@ impl Volume {
 
     async fn copy_tree(&self, from: &Path, to: &Path, read_only: bool) -> Result<u64> {
         let (source, at) = (self.find(from, Follow::All).await?, self.last_name(to).await?);
-        let (op, mut id) = (pb::BeginCloneOp { ino: source.ino, parent: at.parent, name: at.name, read_only }, 0);
+        let (op, mut id) = (pb::BeginCloneOp { ino: source.ino, parent: at.parent.get(), name: at.name, read_only }, 0);
         loop {
             match self.parts()?.0.clone_tree(RequestContext::NONE, self.caller(), op.clone(), id).await {
                 Ok(step) if step.is_whole => return Ok(step.count),
@@ -214,7 +215,7 @@ impl Volume {
         if names_a_dir(path) && found.kind() != FileKind::Directory { Err(Errno::NotDir.into()) } else { Ok(found) }
     }
 
-    async fn find_dir(&self, names: &[Bytes]) -> Result<u64> {
+    async fn find_dir(&self, names: &[Bytes]) -> Result<Ino> {
         let (vfs, caller) = self.parts()?;
         while_stale(|| async { Ok(vfs.find_dir(caller, vfs.root(), names, Follow::All).await?) }).await
     }

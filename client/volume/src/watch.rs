@@ -196,7 +196,7 @@ impl Volume {
         }
         let after = if let Since::After(Cursor(cursor)) = since { Some(cursor) } else { None };
         let below = Bytes::from(names.join(&b'/'));
-        let ask = pb::ChangesQuery { after, from_oldest: since == Since::Oldest, root: vfs.root(), below };
+        let ask = pb::ChangesQuery { after, from_oldest: since == Since::Oldest, root: vfs.root().get(), below };
         let mut watch = Watch { volume: self.clone(), ask, news: vfs.subscribers.changes.subscribe(), ended: None };
         let first = watch.ask().await?;
         watch.ask.after = after.or(first.began);

@@ -10,6 +10,7 @@ use dav_server::davpath::DavPath;
 use dav_server::fs::*;
 use futures::future::{BoxFuture, ready};
 use futures::{FutureExt, StreamExt, TryStreamExt};
+use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::RequestContext;
@@ -28,13 +29,13 @@ impl DavFileSystem for View {
             let (dir, vfs) = (self.find(names(path)).await?, self.tree.vfs.clone());
             self.tree.require(&dir, LIST_OK).await?;
             let deletes = self.removed.as_ref().is_some_and(|removed| names(path).starts_with(removed));
-            let is_root = dir.ino == self.root;
-            let entries = self.tree.entries(dir.ino, true).try_filter(move |entry| {
+            let is_root = dir.ino() == self.root;
+            let entries = self.tree.entries(dir.ino(), true).try_filter(move |entry| {
                 ready((deletes || is_shown(entry.kind())) && !(is_root && keys::is_hidden(&entry.name)))
             });
             let entries = entries.try_filter_map(move |entry| {
                 let vfs = vfs.clone();
-                async move { Ok((!vfs.is_unlisted(&entry.name, entry.kind(), entry.ino).await?).then_some(entry)) }
+                async move { Ok((!vfs.is_unlisted(&entry.name, entry.kind(), entry.ino()).await?).then_some(entry)) }
             });
             Ok(boxed(entries, self.clone()))
         })

@@ -9,6 +9,7 @@ use bytes::{Buf, Bytes};
 use dav_server::fs::{DavFile, DavMetaData, FsError, FsFuture, OpenOptions};
 use futures::FutureExt;
 use futures::future::ready;
+use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::NameInDir;
@@ -34,7 +35,7 @@ impl Open {
                 Some(_) if options.create_new => return Err(FsErrno::Exist.into()),
                 None if !options.create => return Err(FsErrno::NoEnt.into()),
                 _ if options.truncate => File::hidden(&view.tree).await,
-                Some(old) if options.write => File::writer(&view.tree, old.ino).await,
+                Some(old) if options.write => File::writer(&view.tree, old.ino()).await,
                 Some(old) => File::reader(&view.tree, &old).await,
                 None => File::create(&view.tree, place.clone()).await,
             };

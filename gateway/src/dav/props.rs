@@ -6,6 +6,7 @@ use crate::tree::CALLER;
 use dav_server::davpath::DavPath;
 use dav_server::fs::DavProp;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::RequestContext;
 use holdfast_vfs::permissions::R_OK;
@@ -65,7 +66,7 @@ impl View {
             .set_xattr(
                 RequestContext::NONE,
                 self.tree.user,
-                attr.ino,
+                attr.ino(),
                 XATTR.into(),
                 serde_json::to_vec(&stored).unwrap_or_default().into(),
                 0,
@@ -75,7 +76,7 @@ impl View {
     }
 
     /// Copies the extended attributes of users, without what S3 knows of the contents.
-    pub(crate) async fn copy_xattrs(&self, from: &pb::Attr, to: u64) -> Result<(), ClientError> {
+    pub(crate) async fn copy_xattrs(&self, from: &pb::Attr, to: Ino) -> Result<(), ClientError> {
         for (name, value) in self.tree.xattrs(from, b"user.").await? {
             let metadata = name.strip_prefix(object_info::METADATA_PREFIX.as_bytes());
             if name != object_info::XATTR

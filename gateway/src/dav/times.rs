@@ -3,6 +3,7 @@
 
 use super::view::View;
 use bytes::Bytes;
+use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use holdfast_vfs::{RequestContext, SetattrRequest};
@@ -58,7 +59,7 @@ fn spec(sec: i64) -> pb::TimeSpec {
 
 impl View {
     pub(crate) async fn set_times(&self, names: Vec<Bytes>, times: Times) -> Result<(), ClientError> {
-        let (ino, vfs) = (self.find(names).await?.ino, &self.tree.vfs);
+        let (ino, vfs) = (self.find(names).await?.ino(), &self.tree.vfs);
         if let Some(created) = times.created {
             vfs.set_xattr(RequestContext::NONE, self.tree.user, ino, CREATED.into(), created.to_string().into(), 0)
                 .await?;

@@ -7,6 +7,7 @@ use dav_server::davpath::DavPath;
 use dav_server::fs::{DavMetaData, FsError, FsFuture, FsResult};
 use futures::{FutureExt, TryStreamExt};
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_vfs::NameInDir;
@@ -20,7 +21,7 @@ use std::time::SystemTime;
 pub struct View {
     /// As the account's user sees it.
     pub tree: Tree,
-    pub root: u64,
+    pub root: Ino,
     /// The path that this request removes. Below it, listings include links and devices.
     pub removed: Option<Vec<Bytes>>,
     pub if_match: Option<String>,
@@ -120,7 +121,7 @@ impl View {
         Ok(crosses
             && self.overwrites
             && self.at(&to).await?.is_some()
-            && pin!(self.tree.entries(dir.ino, false)).try_next().await?.is_some())
+            && pin!(self.tree.entries(dir.ino(), false)).try_next().await?.is_some())
     }
 }
 

@@ -10,6 +10,7 @@ use crate::file::File;
 use crate::keys::Key;
 use crate::object_info::ObjectInfo;
 use crate::part_list::{self, ListedPart};
+use holdfast_common::HasIno;
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::ETag;
 use s3s::xml::SerializeContent;
@@ -98,7 +99,7 @@ impl Gateway<'_> {
         let mut md5 = Md5::new();
         let mut at = 0;
         for part in &parts {
-            let source = File::part(&self.service.tree, part.attr.ino).await.map_err(failure)?;
+            let source = File::part(&self.service.tree, part.attr.ino()).await.map_err(failure)?;
             at = file.copy(at, &source, 0..part.attr.size).await.map_err(failure)?;
             file.mode &= part.info.mode.unwrap_or(file.mode);
             md5.update(&hex::decode(&part.info.etag).unwrap_or_default());

@@ -4,6 +4,7 @@ use super::failure;
 use super::gateway::Gateway;
 use crate::cors;
 use crate::tree::Tree;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use holdfast_vfs::RequestContext;
@@ -13,7 +14,7 @@ use s3s::{S3Result, s3_error};
 const XATTR: &[u8] = b"user.s3-cors";
 
 /// None: the bucket has no rules.
-pub(crate) async fn rules_of(tree: &Tree, bucket: u64) -> S3Result<Option<Vec<CORSRule>>> {
+pub(crate) async fn rules_of(tree: &Tree, bucket: Ino) -> S3Result<Option<Vec<CORSRule>>> {
     let Some(attr) = tree.attr(bucket).await.map_err(failure)? else { return Ok(None) };
     let xml = tree.xattr(&attr, XATTR.into()).await.map_err(failure)?;
     Ok(xml.and_then(|xml| cors::decode(&xml)).map(|all| all.cors_rules))

@@ -9,6 +9,7 @@ use crate::object_info;
 use crate::ops::get::Found;
 use crate::tree::or_none;
 use futures::{StreamExt, stream};
+use holdfast_common::Ino;
 use s3s::dto::*;
 use s3s::{S3Result, s3_error};
 
@@ -26,7 +27,7 @@ struct Only {
 }
 
 impl Gateway<'_> {
-    async fn remove(&self, bucket: u64, key: &str, only: Only) -> S3Result<()> {
+    async fn remove(&self, bucket: Ino, key: &str, only: Only) -> S3Result<()> {
         // No object has such a key.
         let Ok(parsed) = Key::parse(key) else { return Ok(()) };
         if only == Only::default() {

@@ -4,6 +4,7 @@ use super::{Conditions, failure};
 use crate::asked::Asked;
 use crate::buckets::Service;
 use crate::tree::Tree;
+use holdfast_common::Ino;
 use s3s::{S3Result, TrailingHeaders, s3_error};
 
 /// The volume as one request sees it.
@@ -12,7 +13,7 @@ pub struct Gateway<'a> {
     /// As the account's user sees it. The gateways' own files are in `service.tree`.
     pub tree: Tree,
     /// The directory of the account's grant.
-    pub root: u64,
+    pub root: Ino,
     /// If-Match and If-None-Match of a write. s3s does not read them for a copy.
     pub conditions: Conditions,
     pub asked: &'a Asked,
@@ -25,7 +26,7 @@ impl Gateway<'_> {
     ///
     /// # Errors
     /// NoSuchBucket.
-    pub async fn bucket(&self, name: &str) -> S3Result<u64> {
+    pub async fn bucket(&self, name: &str) -> S3Result<Ino> {
         let found = match self.service.path_of(name) {
             Some(path) => self.tree.walk(self.root, &path).await.map_err(failure)?,
             None => None,

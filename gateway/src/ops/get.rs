@@ -7,6 +7,7 @@ use crate::file::File;
 use crate::keys::Key;
 use crate::object_info::{self, ObjectInfo};
 use crate::tree::or_none;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_proto::pb;
@@ -71,7 +72,7 @@ fn type_of(key: &str) -> String {
 }
 
 impl Gateway<'_> {
-    pub(super) async fn found(&self, bucket: u64, key: &Key) -> S3Result<Option<Found>> {
+    pub(super) async fn found(&self, bucket: Ino, key: &Key) -> S3Result<Option<Found>> {
         for _ in 0..ATTEMPTS_MAX {
             let Some(attr) = self.tree.find(bucket, key).await.map_err(failure)? else { return Ok(None) };
             // None: the file was replaced after the lookup.

@@ -11,6 +11,7 @@ use crate::part_list::PARTS_MAX;
 use crate::tree::{CALLER, fresh_name, place};
 use bytes::Bytes;
 use futures::TryStreamExt;
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::pb;
 use holdfast_vfs::RequestContext;
 use s3s::dto::*;
@@ -55,7 +56,7 @@ fn algorithm_of(upload: &ObjectInfo) -> Option<ChecksumAlgorithm> {
 impl Gateway<'_> {
     /// Accounts with different directories have the same keys, and must not see each other's uploads.
     fn scope(&self) -> u64 {
-        if self.root == self.tree.root() { 0 } else { self.root }
+        if self.root == self.tree.root() { 0 } else { self.root.get() }
     }
 
     /// A user must not read or change the uploads of another one. Gateways before version 0.9 have stored no user.
@@ -80,7 +81,7 @@ impl Gateway<'_> {
             .mkdir(RequestContext::NONE, CALLER, all, id.clone().into(), 0o700.into())
             .await
             .map_err(failure)?;
-        self.tree.tell(dir.ino, &info).await.map_err(failure)?;
+        self.tree.tell(dir.ino(), &info).await.map_err(failure)?;
         Ok(CreateMultipartUploadOutput {
             bucket: Some(input.bucket),
             key: Some(input.key),
@@ -92,7 +93,7 @@ impl Gateway<'_> {
     }
 
     /// The directory of an upload, and what was said at its beginning.
-    pub(super) async fn upload(&self, id: &str, bucket: &str, key: &str) -> S3Result<(u64, ObjectInfo)> {
+    pub(super) async fn upload(&self, id: &str, bucket: &str, key: &str) -> S3Result<(Ino, ObjectInfo)> {
         let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         let found = match self.tree.own("uploads").await.map_err(failure)? {
             Some(all) if is_id => self.service.tree.lookup(all, &id.to_owned().into()).await.map_err(failure)?,
@@ -101,7 +102,7 @@ impl Gateway<'_> {
         let attr = found.ok_or_else(|| s3_error!(NoSuchUpload))?;
         let info = self.tree.all_info(&attr).await.map_err(failure)?;
         let is_same = self.sees(&info) && info.key.as_deref() == Some(&format!("{bucket}/{key}"));
-        if is_same { Ok((attr.ino, info)) } else { Err(s3_error!(NoSuchUpload)) }
+        if is_same { Ok((attr.ino(), info)) } else { Err(s3_error!(NoSuchUpload)) }
     }
 
     pub(crate) async fn upload_part(&self, input: UploadPartInput) -> S3Result<S3Response<UploadPartOutput>> {
@@ -155,13 +156,13 @@ impl Gateway<'_> {
     }
 
     /// Gives a part its place in the upload.
-    async fn keep_part(&self, mut file: File, dir: u64, name: &Bytes, info: ObjectInfo) -> S3Result<()> {
+    async fn keep_part(&self, mut file: File, dir: Ino, name: &Bytes, info: ObjectInfo) -> S3Result<()> {
         file.written().await.map_err(failure)?;
         self.tree.tell(file.ino, &info).await.map_err(failure)?;
         file.rename(place(dir, name), Replaces::Anything).await.map_err(failure)
     }
 
-    pub(super) async fn parts(&self, dir: u64) -> S3Result<Vec<Part>> {
+    pub(super) async fn parts(&self, dir: Ino) -> S3Result<Vec<Part>> {
         let parts = self.tree.entries(dir, true).map_ok(|entry| async move {
             let number = std::str::from_utf8(&entry.name).ok().and_then(|name| name.parse().ok()).unwrap_or(0);
             let attr = entry.attr.unwrap_or_default();

@@ -8,6 +8,7 @@ use crate::keys::Key;
 use crate::object_info::ObjectInfo;
 use crate::tree::{CALLER, or_none, place};
 use futures::StreamExt;
+use holdfast_common::Ino;
 use holdfast_vfs::permissions::W_OK;
 use hyper::header::{ETAG, HeaderMap};
 use s3s::dto::*;
@@ -15,7 +16,7 @@ use s3s::{S3Response, S3Result, s3_error};
 
 impl Gateway<'_> {
     /// Checks the conditions. Returns what the cluster must still find at the rename.
-    async fn check(&self, bucket: u64, key: &Key) -> S3Result<Replaces> {
+    async fn check(&self, bucket: Ino, key: &Key) -> S3Result<Replaces> {
         let conditions = &self.conditions;
         if conditions.if_match.is_none() && conditions.if_none_match.is_none() {
             return Ok(Replaces::Anything);
@@ -30,7 +31,7 @@ impl Gateway<'_> {
     }
 
     /// Gives a written file its name and headers.
-    pub(super) async fn publish(&self, mut file: File, bucket: u64, key: &Key, info: ObjectInfo) -> S3Result<ETag> {
+    pub(super) async fn publish(&self, mut file: File, bucket: Ino, key: &Key, info: ObjectInfo) -> S3Result<ETag> {
         let attr = file.written().await.map_err(failure)?;
         if key.is_dir && attr.size > 0 {
             return Err(s3_error!(InvalidArgument, "a key that ends with a slash is a directory, which has no data"));

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use crc_fast::CrcAlgorithm;
 use futures::TryStreamExt;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::RequestContext;
 use hyper::{StatusCode, header};
@@ -156,7 +157,7 @@ impl Gateway<'_> {
     }
 
     /// Clients name the source with its bucket or without.
-    async fn renamed(&self, bucket: u64, bucket_name: &str, source: &str) -> S3Result<(Key, Found)> {
+    async fn renamed(&self, bucket: Ino, bucket_name: &str, source: &str) -> S3Result<(Key, Found)> {
         let mut objects = Vec::new();
         let below = source.strip_prefix(bucket_name).and_then(|rest| rest.strip_prefix('/'));
         for key in [Some(source), below].into_iter().flatten().filter_map(|text| Key::parse(text).ok()) {
@@ -200,7 +201,7 @@ impl Gateway<'_> {
     /// ESTALE: `condition` does not hold.
     async fn move_file(
         &self,
-        bucket: u64,
+        bucket: Ino,
         from: &Key,
         to: &Key,
         condition: pb::RenameCondition,
@@ -232,7 +233,7 @@ impl Gateway<'_> {
     }
 
     /// Whether keys still have the versions that are expected of them.
-    async fn holds(&self, bucket: u64, keys: [(&Key, Option<pb::FileVersion>); 2]) -> Result<bool, ClientError> {
+    async fn holds(&self, bucket: Ino, keys: [(&Key, Option<pb::FileVersion>); 2]) -> Result<bool, ClientError> {
         for (key, expected) in keys {
             if expected.is_some() && self.tree.find(bucket, key).await?.as_ref().map(version_of) != expected {
                 return Ok(false);
@@ -242,7 +243,7 @@ impl Gateway<'_> {
     }
 
     /// As for a put: a directory without objects gives way to the key. Returns whether one has.
-    async fn clear(&self, bucket: u64, key: &Key) -> Result<bool, ClientError> {
+    async fn clear(&self, bucket: Ino, key: &Key) -> Result<bool, ClientError> {
         let Some(dir) = self.tree.walk(bucket, &key.dirs).await? else { return Ok(false) };
         self.tree.clear(&place(dir, &key.name)).await
     }
@@ -290,6 +291,6 @@ impl Gateway<'_> {
         let at = place(self.tree.make_own(TOKENS).await?, &token.to_owned().into());
         let (dir, _) = self.service.tree.make_dir(at, OWN_MODE).await?;
         let value = serde_json::to_vec(record).unwrap_or_default();
-        self.tree.vfs.set_xattr(RequestContext::NONE, CALLER, dir.ino, XATTR.into(), value.into(), 0).await
+        self.tree.vfs.set_xattr(RequestContext::NONE, CALLER, dir.ino(), XATTR.into(), value.into(), 0).await
     }
 }

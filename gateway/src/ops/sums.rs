@@ -11,6 +11,7 @@ use crate::object_info::ObjectInfo;
 use crate::part_list::ListedPart;
 use crc_fast::CrcAlgorithm;
 use holdfast_blocks::codec::base64;
+use holdfast_common::HasIno;
 use s3s::dto::ChecksumType;
 use s3s::{S3Result, s3_error};
 
@@ -27,7 +28,7 @@ impl Gateway<'_> {
         if let Some(stored) = part.info.sums.get(algorithm.name()).and_then(|sum| base64::decode(sum)) {
             return Ok(stored);
         }
-        let file = File::part(&self.service.tree, part.attr.ino).await.map_err(failure)?;
+        let file = File::part(&self.service.tree, part.attr.ino()).await.map_err(failure)?;
         file.checksum(algorithm, part.attr.size).await.map_err(failure)
     }
 

@@ -3,6 +3,7 @@
 use super::gateway::Gateway;
 use super::get::Found;
 use super::{Conditions, failure};
+use holdfast_common::HasIno;
 use holdfast_vfs::permissions::W_OK;
 use s3s::dto::*;
 use s3s::{S3Result, s3_error};
@@ -64,6 +65,6 @@ impl Gateway<'_> {
         let embedded = self.tree.info(&attr).await.map_err(failure)?.metadata;
         info.metadata.retain(|name, _| embedded.contains_key(name));
         info.tags = tags;
-        self.tree.tell(attr.ino, &info).await.map_err(failure)
+        self.tree.tell(attr.ino(), &info).await.map_err(failure)
     }
 }

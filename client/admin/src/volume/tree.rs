@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_blocks::codec::key::KeyFile;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::pages::Pages;
@@ -93,7 +94,8 @@ impl Tree {
     /// # Errors
     /// ENOENT, ENOTDIR.
     pub async fn find(&self, path: &str) -> Result<u64, ClientError> {
-        self.volume.layers().vfs.find_dir(Caller::ROOT, ROOT_INO, &names(path), Follow::None).await
+        let vfs = &self.volume.layers().vfs;
+        Ok(vfs.find_dir(Caller::ROOT, Ino::ROOT, &names(path), Follow::None).await?.get())
     }
 
     /// Makes a directory, and those above it. Returns its inode, and whether it is new.

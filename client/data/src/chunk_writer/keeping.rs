@@ -3,6 +3,7 @@
 //! The next process seals all slices. A block may have been uploaded or sent as it was noted, so it must not change.
 
 use super::{Dirty, DirtyBlock, DirtySlice};
+use holdfast_common::Ino;
 use holdfast_notes::kinds::{self, KeptBlock};
 use holdfast_notes::{Arena, Edit, Found, Kept, Key, Notes};
 use std::ops::Range;
@@ -13,10 +14,10 @@ const INDEX_BITS: u32 = 16;
 pub struct Change(u64, Option<(KeptBlock, Option<Kept>)>);
 
 impl Change {
-    pub fn note(self, ino: u64, edit: &mut Edit) {
+    pub fn note(self, ino: Ino, edit: &mut Edit) {
         match self.1 {
-            Some((note, kept)) => edit.put_kept((ino, self.0), &note, kept),
-            None => edit.remove::<KeptBlock>((ino, self.0)),
+            Some((note, kept)) => edit.put_kept((ino.get(), self.0), &note, kept),
+            None => edit.remove::<KeptBlock>((ino.get(), self.0)),
         }
     }
 }
@@ -88,9 +89,9 @@ impl Dirty {
 }
 
 /// The slices that earlier processes have kept of a file, each with its number. None: some bytes are missing.
-pub fn kept_slices(ino: u64, found: &Found, notes: &Notes) -> Option<Vec<(u64, kinds::DirtySlice)>> {
+pub fn kept_slices(ino: Ino, found: &Found, notes: &Notes) -> Option<Vec<(u64, kinds::DirtySlice)>> {
     let mut slices: Vec<(u64, kinds::DirtySlice)> = Vec::new();
-    for (key @ (_, number), KeptBlock { slice, mut block, is_stored, .. }) in found.all_of(ino) {
+    for (key @ (_, number), KeptBlock { slice, mut block, is_stored, .. }) in found.all_of(ino.get()) {
         if !is_stored {
             block.bytes = notes.inherited::<KeptBlock>(key)?;
         }

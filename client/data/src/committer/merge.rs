@@ -103,7 +103,11 @@ impl<M: MetaApi> Merger<M> {
                 continue;
             }
             if let Err(ClientError::Damaged(reason)) = patched {
-                tracing::error!(ino = inode.ino, reason, "cannot merge a mapped page with another client's changes");
+                tracing::error!(
+                    ino = inode.ino.get(),
+                    reason,
+                    "cannot merge a mapped page with another client's changes"
+                );
                 let error = FsErrno::Io.into();
                 inode.give_up(&error, |state| state.is_dirty());
                 return Err(error);
@@ -115,7 +119,7 @@ impl<M: MetaApi> Merger<M> {
 
     /// Asks the cluster whether the file has a newer data version than this one.
     pub async fn is_overtaken(&self, inode: &Inode, version: u64) -> Result<bool, ClientError> {
-        let answer = self.meta.query(&own_creds(), pb::GetattrQuery { ino: inode.ino }).await?;
+        let answer = self.meta.query(&own_creds(), pb::GetattrQuery { ino: inode.ino.get() }).await?;
         let mut state = inode.state.lock();
         answer.reply.attr.iter().for_each(|attr| state.observe(attr));
         Ok(state.version > version)

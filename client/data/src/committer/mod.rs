@@ -18,6 +18,7 @@ use crate::shortage::is_lack_of_room;
 use crate::slice_ids::SliceIds;
 use crate::uploader::Uploader;
 use futures::future::BoxFuture;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::cancellation::Cancellation;
@@ -218,7 +219,7 @@ impl<M: MetaApi> Committer<M> {
             }
             self.merger.prepare(inode, &batch, &mut merge).await?;
             // The next process of the mount finds the answer by the inode. It stays until the notes say what follows.
-            let request = self.files.notes().request(COMMIT + inode.ino, false);
+            let request = self.files.notes().request(COMMIT + inode.ino.get(), false);
             let cx = MutationContext { request: Some(&request), session: Some(session), cancellation: None };
             match self.commit(cx, inode, &batch, &merge, kill_priv).await {
                 Ok(Some(attr)) => {
@@ -226,7 +227,7 @@ impl<M: MetaApi> Committer<M> {
                     merge = Merge::default();
                 }
                 Ok(None) => {}
-                Err(ClientError::SessionLost) => await_next_session(&*self.meta, session, inode.ino).await?,
+                Err(ClientError::SessionLost) => await_next_session(&*self.meta, session, inode.ino.get()).await?,
                 Err(error) => return Err(error),
             }
         }
@@ -301,7 +302,7 @@ impl<M: MetaApi> Committer<M> {
     ) -> Result<pb::CommitWriteOp, ClientError> {
         let mut slices = [&batch.slices[..], &merge.patches].concat();
         self.config.crypt_inline(&mut slices);
-        let mut op = pb::CommitWriteOp { ino: inode.ino, slices, kill_priv, ..Default::default() };
+        let mut op = pb::CommitWriteOp { ino: inode.ino.get(), slices, kill_priv, ..Default::default() };
         let level = self.meta.level();
         inode.change(|state| {
             if state.loss.is_some() {
@@ -329,7 +330,7 @@ impl<M: MetaApi> Committer<M> {
     /// # Errors
     /// `Superseded`. ESTALE: the file is gone.
     async fn pass_earlier_changes(&self, inode: &Inode) -> Result<(), ClientError> {
-        let answer = self.meta.query(&own_creds(), pb::GetattrQuery { ino: inode.ino }).await?;
+        let answer = self.meta.query(&own_creds(), pb::GetattrQuery { ino: inode.ino.get() }).await?;
         let attr = answer.reply.attr.unwrap_or_default();
         let ctime = attr.ctime.unwrap_or_default();
         inode.change(|state| {
@@ -373,7 +374,7 @@ impl<M: MetaApi> Committer<M> {
             // The caller repeats the commit under the next session.
             ClientError::SessionLost => {}
             ClientError::Refused(_) => {
-                tracing::warn!(ino = inode.ino, %error, "commit refused; the data is kept and tried again");
+                tracing::warn!(ino = inode.ino.get(), %error, "commit refused; the data is kept and tried again");
             }
             _ => drop(inode.give_up(&error, |state| state.is_dirty())),
         }
@@ -397,7 +398,7 @@ impl<M: MetaApi> Committer<M> {
     }
 
     /// Whether there is written data that a flush can commit at once.
-    pub fn has_one_commit(&self, ino: u64) -> bool {
+    pub fn has_one_commit(&self, ino: Ino) -> bool {
         self.files.get(ino).is_some_and(|inode| self.is_one_commit(&inode.state.lock()))
     }
 
@@ -423,10 +424,10 @@ impl<M: MetaApi> Committer<M> {
 
     /// # Errors
     /// ENOSPC: the disks of the nodes are still full.
-    pub(crate) async fn check_room(&self, ino: u64) -> Result<(), ClientError> {
+    pub(crate) async fn check_room(&self, ino: Ino) -> Result<(), ClientError> {
         if self.was_short() {
             // Only full nodes refuse a commit of nothing.
-            match self.meta.mutate(&own_creds(), pb::CommitWriteOp { ino, ..Default::default() }).await {
+            match self.meta.mutate(&own_creds(), pb::CommitWriteOp { ino: ino.get(), ..Default::default() }).await {
                 Err(error) if is_lack_of_room(&error) => return Err(error),
                 _ => self.was_short.store(false, Relaxed),
             }
@@ -445,13 +446,13 @@ mod tests {
     #[tokio::test]
     async fn a_refusal_for_lack_of_room_keeps_the_data_and_is_remembered_until_the_cluster_has_room() {
         let f = fixture(DataConfig { inline_max: 100, ..small() }, Tuning::default()).await;
-        let (committer, file) = (&f.data.committer, f.data.open(&f.meta.create(3)));
+        let (committer, file) = (&f.data.committer, f.data.open(&f.meta.create(Ino::new(3))));
         f.data.write(&file, 0, "x".into()).await.expect("write");
         committer.seal(&file.inode, 1, 100);
         f.meta.fail_next_commit(FsErrno::NoSpc.into());
         assert_eq!(committer.commit_through(&file.inode, 1).await, Err(FsErrno::NoSpc.into()));
         assert!(committer.was_short());
-        assert_eq!(committer.check_room(3).await, Ok(()));
+        assert_eq!(committer.check_room(Ino::new(3)).await, Ok(()));
         assert!(!committer.was_short());
         let attr = committer.commit_through(&file.inode, 1).await.expect("commits");
         assert_eq!(attr.map(|attr| attr.size), Some(1));

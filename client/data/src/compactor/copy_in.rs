@@ -7,6 +7,7 @@ use crate::read_plan::Span;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_blocks::read::Manner;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
@@ -24,7 +25,7 @@ impl<M: MetaApi> Compactor<M> {
         let (block_bytes, mut blocks, mut slice_len) = (self.config.block_bytes, Vec::<Vec<Span>>::new(), 0);
         for first in twins.iter().filter_map(|twins| twins.first()) {
             let (ino, slice) = (first.key.unwrap_or_default().ino, first.slice.clone().unwrap_or_default());
-            self.fetcher.reach_sources(ino, std::slice::from_ref(&slice)).await?;
+            self.fetcher.reach_sources(Ino::new(ino), std::slice::from_ref(&slice)).await?;
             let range = range_of(&slice);
             for start in range.clone().step_by(block_bytes as usize) {
                 let plan =

@@ -19,6 +19,7 @@ use crate::slice_ids::SliceIds;
 use crate::uploader::Uploader;
 use effort::{ASKED, AT_REST, EAGER, Effort};
 use holdfast_blocks::read::Manner;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
@@ -69,7 +70,7 @@ struct Choice {
 }
 
 /// Says whether so many bytes of a file may be written again now.
-pub type CompactionLimit = Box<dyn Fn(u64, u64) -> bool + Send + Sync>;
+pub type CompactionLimit = Box<dyn Fn(Ino, u64) -> bool + Send + Sync>;
 
 pub struct Compactor<M> {
     meta: Arc<M>,
@@ -123,11 +124,11 @@ impl<M: MetaApi> Compactor<M> {
     ///
     /// # Errors
     /// The store or the cluster failed. The file is as it was.
-    pub async fn compact(&self, ino: u64, from: u64) -> Result<Option<u64>, ClientError> {
+    pub async fn compact(&self, ino: Ino, from: u64) -> Result<Option<u64>, ClientError> {
         self.patiently(|| self.compact_from(ino, from)).await
     }
 
-    async fn compact_from(&self, ino: u64, from: u64) -> Result<Option<u64>, ClientError> {
+    async fn compact_from(&self, ino: Ino, from: u64) -> Result<Option<u64>, ClientError> {
         let next = self.join_place(ino, from, ASKED).await?;
         if next.is_none() && self.repack(Scope::File(ino), ASKED, REPACKS_A_CALL).await?.packs == REPACKS_A_CALL {
             return Ok(Some(from));
@@ -160,19 +161,19 @@ impl<M: MetaApi> Compactor<M> {
         }
     }
 
-    async fn join_place(&self, ino: u64, from: u64, effort: Effort) -> Result<Option<u64>, ClientError> {
+    async fn join_place(&self, ino: Ino, from: u64, effort: Effort) -> Result<Option<u64>, ClientError> {
         // Two at a time would each write the same pieces, and waste half of that.
         let _turn = self.compacting.lock().await;
         let order = SETTLED | (from % u64::from(CHUNK_BYTES));
-        let after = Some(pb::PieceKey { ino, chunk: chunk_of(from), order });
-        let ask = pb::ScanSlicesQuery { after, count_max: PAGE_PIECES, ino, ..Default::default() };
+        let after = Some(pb::PieceKey { ino: ino.get(), chunk: chunk_of(from), order });
+        let ask = pb::ScanSlicesQuery { after, count_max: PAGE_PIECES, ino: ino.get(), ..Default::default() };
         let reply = self.meta.query(&own_creds(), ask).await?.reply;
         let fills_holes = Feature::PackedHoles.is_at(self.meta.level());
         let layout = Layout { block_bytes: self.config.block_bytes, fills_holes };
         let Choice { pieces, next } = choose(reply, ino, effort, layout);
         if !pieces.is_empty() {
             self.rewrite_with(pieces.into_iter().map(|piece| vec![piece]).collect(), layout).await?;
-            tracing::debug!(ino, "joined small pieces");
+            tracing::debug!(ino = ino.get(), "joined small pieces");
         }
         Ok(next)
     }
@@ -189,7 +190,7 @@ impl<M: MetaApi> Compactor<M> {
         let ino = pieces().next().map(ino_of).filter(|ino| pieces().all(|piece| ino_of(piece) == *ino));
         let bytes = pieces().map(|piece| u64::from(len_of(piece))).sum();
         match self.limit.get().zip(ino) {
-            Some((allows, ino)) if !allows(ino, bytes) => Err(holdfast_proto::FsErrno::DQuot.into()),
+            Some((allows, ino)) if !allows(Ino::new(ino), bytes) => Err(holdfast_proto::FsErrno::DQuot.into()),
             _ => Ok(()),
         }
     }
@@ -201,17 +202,17 @@ impl<M: MetaApi> Compactor<M> {
         let mut before = None;
         for piece in ranges.iter().filter_map(|twins| twins.first()) {
             let Some((key, slice)) = piece.key.zip(piece.slice.clone()) else { continue };
-            self.uploader.note_read(key.ino);
-            self.fetcher.reach_sources(key.ino, std::slice::from_ref(&slice)).await?;
+            self.uploader.note_read(Ino::new(key.ino));
+            self.fetcher.reach_sources(Ino::new(key.ino), std::slice::from_ref(&slice)).await?;
             let hole = before.replace(piece).map_or(0, |before| layout.hole(before, piece));
             plan.extend(self.fetcher.plan_of(start_of(piece) - u64::from(hole)..end_of(piece), vec![slice])?);
         }
         let bytes = self.fetcher.gather(plan, Manner::Sparing).await?.concat();
         let mut pieces: Vec<_> = ranges.into_iter().flatten().collect();
         pieces.iter_mut().filter_map(|piece| piece.slice.as_mut()).for_each(|slice| slice.data.clear());
-        let mut moved = BTreeMap::<u64, u64>::new();
+        let mut moved = BTreeMap::<Ino, u64>::new();
         for piece in &pieces {
-            *moved.entry(piece.key.unwrap_or_default().ino).or_default() += u64::from(len_of(piece));
+            *moved.entry(Ino::new(piece.key.unwrap_or_default().ino)).or_default() += u64::from(len_of(piece));
         }
         self.store_pack(Pack { pieces, bytes }).await?;
         for (ino, bytes) in moved {
@@ -224,21 +225,21 @@ impl<M: MetaApi> Compactor<M> {
     }
 
     /// Counts a commit, and compacts the file after many.
-    pub(crate) fn compact_after_commit(self: &Arc<Self>, ino: u64, slices: &[pb::Piece], size_before: u64) {
+    pub(crate) fn compact_after_commit(self: &Arc<Self>, ino: Ino, slices: &[pb::Piece], size_before: u64) {
         let hidden_bytes = slices.iter().map(|slice| bytes_before(range_of(slice), size_before)).sum();
         let change = Change { slices: slices.len() as u32, hidden_bytes, size_before };
         self.count(ino, change, self.eager_effort());
     }
 
     /// `always`: as for `Schedule::changed`.
-    fn count(self: &Arc<Self>, ino: u64, change: Change, always: Option<Effort>) {
+    fn count(self: &Arc<Self>, ino: Ino, change: Change, always: Option<Effort>) {
         self.start_timer();
         let begins = self.schedule.lock().changed(ino, change, always, Instant::now());
         self.compact_in_background(ino, begins);
     }
 
     /// The same for a range that is removed. The size of a file that is not open is unknown.
-    pub fn compact_after_cut(self: &Arc<Self>, ino: u64, range: Range<u64>) {
+    pub fn compact_after_cut(self: &Arc<Self>, ino: Ino, range: Range<u64>) {
         let size_before = self.files.get(ino).map_or(u64::MAX, |inode| inode.state.lock().size_now());
         let hidden_bytes = bytes_before(range, size_before);
         if (1..size_before).contains(&hidden_bytes) {
@@ -248,13 +249,13 @@ impl<M: MetaApi> Compactor<M> {
     }
 
     /// Counts the commit of a client that cannot compact, and compacts the file after many.
-    pub fn compact_for_other(self: &Arc<Self>, ino: u64, slices: u32) {
+    pub fn compact_for_other(self: &Arc<Self>, ino: Ino, slices: u32) {
         // The size of the file is unknown, and so are the bytes that the commit has hidden.
         let change = Change { slices, hidden_bytes: 0, size_before: u64::MAX };
         self.count(ino, change, None);
     }
 
-    pub(crate) fn compact_after_close(self: &Arc<Self>, ino: u64) {
+    pub(crate) fn compact_after_close(self: &Arc<Self>, ino: Ino) {
         let effort = self.schedule.lock().closed(ino, self.eager_effort());
         self.compact_in_background(ino, effort);
     }
@@ -282,23 +283,23 @@ impl<M: MetaApi> Compactor<M> {
         });
     }
 
-    fn compact_in_background(self: &Arc<Self>, ino: u64, effort: Option<Effort>) {
+    fn compact_in_background(self: &Arc<Self>, ino: Ino, effort: Option<Effort>) {
         if let Some(effort) = effort {
             let this = self.clone();
             task::spawn(async move { this.compact_as_scheduled(ino, effort).await });
         }
     }
 
-    async fn compact_as_scheduled(&self, ino: u64, effort: Effort) {
+    async fn compact_as_scheduled(&self, ino: Ino, effort: Effort) {
         let compacted = self.compact_all(ino, effort).await;
         if let Err(error) = &compacted {
-            tracing::debug!(ino, %error, "compaction failed; it is tried again after more writes");
+            tracing::debug!(ino = ino.get(), %error, "compaction failed; it is tried again after more writes");
         }
         self.schedule.lock().ended(ino, compacted.unwrap_or(0) as u32);
     }
 
     /// Returns how many pieces it has looked at.
-    async fn compact_all(&self, ino: u64, effort: Effort) -> Result<usize, ClientError> {
+    async fn compact_all(&self, ino: Ino, effort: Effort) -> Result<usize, ClientError> {
         let mut from = Some(0);
         while let Some(at) = from {
             let begun = Instant::now();
@@ -327,10 +328,10 @@ fn end_of(piece: &pb::FilePiece) -> u64 {
 }
 
 /// Waiting pieces are left out: they are settled by later writes.
-fn choose(reply: pb::ScanSlicesReply, ino: u64, effort: Effort, layout: Layout) -> Choice {
+fn choose(reply: pb::ScanSlicesReply, ino: Ino, effort: Effort, layout: Layout) -> Choice {
     let count = reply.slices.len();
     // Until it is upgraded, a leader also sends the files behind this one.
-    let is_own = |piece: &pb::FilePiece| piece.key.is_some_and(|key| key.ino == ino);
+    let is_own = |piece: &pb::FilePiece| piece.key.is_some_and(|key| key.ino == ino.get());
     let own: Vec<_> = reply.slices.into_iter().take_while(is_own).collect();
     let is_end = reply.is_end || own.len() < count;
     let is_settled = |piece: &pb::FilePiece| piece.key.is_some_and(|key| key.order & SETTLED != 0);
@@ -388,7 +389,7 @@ mod tests {
     }
 
     fn chosen(pieces: &[(u32, u32)], is_end: bool) -> (usize, Option<u64>) {
-        let choice = choose(page(pieces, is_end), 3, ASKED, Layout { block_bytes: BLOCK, fills_holes: true });
+        let choice = choose(page(pieces, is_end), Ino::new(3), ASKED, Layout { block_bytes: BLOCK, fills_holes: true });
         (choice.pieces.len(), choice.next)
     }
 

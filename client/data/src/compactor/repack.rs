@@ -6,6 +6,7 @@ use super::Compactor;
 use super::effort::{AT_REST, Effort};
 use super::pack::Twins;
 use crate::layout::len_of;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::PACK_PIECES_MAX;
@@ -24,7 +25,7 @@ const PAGE_PIECES: u32 = 4096;
 /// Whose pieces are looked at.
 #[derive(Clone, Copy, Debug)]
 pub enum Scope {
-    File(u64),
+    File(Ino),
     Volume,
 }
 
@@ -158,10 +159,10 @@ type PageOfPieces = Vec<(pb::PieceKey, pb::FilePiece, u64)>;
 
 impl Scope {
     /// 0 stands for all files.
-    fn ino(self) -> u64 {
+    fn ino(self) -> Ino {
         match self {
             Scope::File(ino) => ino,
-            Scope::Volume => 0,
+            Scope::Volume => Ino::NONE,
         }
     }
 }
@@ -291,8 +292,12 @@ impl<M: MetaApi> Compactor<M> {
     /// The next pieces of the scope, each with the number of pieces of its slice (0: it is the whole slice). Empty at
     /// the end.
     async fn pieces_after(&self, scope: Scope, after: pb::PieceKey) -> Result<PageOfPieces, ClientError> {
-        let ask =
-            pb::ScanSlicesQuery { after: Some(after), count_max: PAGE_PIECES, count_pieces: true, ino: scope.ino() };
+        let ask = pb::ScanSlicesQuery {
+            after: Some(after),
+            count_max: PAGE_PIECES,
+            count_pieces: true,
+            ino: scope.ino().get(),
+        };
         let reply = self.meta.query(&own_creds(), ask).await?.reply;
         let pieces = reply.slices.into_iter().zip(reply.piece_counts);
         Ok(pieces.filter_map(|(piece, count)| Some((piece.key?, piece, count))).collect())

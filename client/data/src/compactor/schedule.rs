@@ -2,6 +2,7 @@
 //! change.
 
 use super::effort::{AT_REST, Effort, THRIFTY};
+use holdfast_common::Ino;
 use holdfast_common::lru::Lru;
 use std::time::{Duration, Instant};
 
@@ -44,7 +45,7 @@ struct Wear {
 /// Call `ended` for each compaction that a method begins.
 #[derive(Debug, Default)]
 pub struct Schedule {
-    files: Lru<u64, Wear, FILES_MAX>,
+    files: Lru<Ino, Wear, FILES_MAX>,
 }
 
 impl Wear {
@@ -64,7 +65,7 @@ impl Wear {
 
 impl Schedule {
     /// Returns the effort of a compaction that begins now. `always`: one that follows each commit.
-    pub fn changed(&mut self, ino: u64, change: Change, always: Option<Effort>, now: Instant) -> Option<Effort> {
+    pub fn changed(&mut self, ino: Ino, change: Change, always: Option<Effort>, now: Instant) -> Option<Effort> {
         // Most files are written once, and would push the others out of the table.
         if change.size_before == 0 && change.slices <= 1 && always.is_none() {
             return None;
@@ -82,19 +83,19 @@ impl Schedule {
     }
 
     /// The same for the last close of a file.
-    pub fn closed(&mut self, ino: u64, always: Option<Effort>) -> Option<Effort> {
+    pub fn closed(&mut self, ino: Ino, always: Option<Effort>) -> Option<Effort> {
         let wear = self.files.peek_mut(&ino).filter(|wear| wear.slices_of_open > 0)?;
         let is_due = std::mem::take(&mut wear.slices_of_open) >= SLICES_AT_CLOSE;
         wear.begin(always.or(is_due.then_some(AT_REST))?)
     }
 
     /// A file whose compaction with `AT_REST` begins now.
-    pub fn next_at_rest(&mut self, now: Instant) -> Option<u64> {
+    pub fn next_at_rest(&mut self, now: Instant) -> Option<Ino> {
         let mut due = self.files.iter_mut().filter(|(_, wear)| wear.due_at.is_some_and(|at| now >= at));
         due.find_map(|(ino, wear)| wear.begin(AT_REST).map(|_| *ino))
     }
 
-    pub fn ended(&mut self, ino: u64, pieces: u32) {
+    pub fn ended(&mut self, ino: Ino, pieces: u32) {
         if let Some(wear) = self.files.peek_mut(&ino) {
             wear.is_running = false;
             wear.pieces = pieces;
@@ -106,28 +107,30 @@ impl Schedule {
 mod tests {
     use super::*;
 
+    const INO: Ino = Ino::new(7);
+
     #[test]
     fn changes_add_up_across_opens_and_a_thrifty_compaction_does_not_replace_the_one_at_rest() {
         let mut schedule = Schedule::default();
         let now = Instant::now();
         let change = Change { slices: 32, hidden_bytes: 0, size_before: 1 << 30 };
         for open in 1..=32 {
-            assert_eq!(schedule.changed(7, change, None, now).is_some(), open == 32);
-            assert!(schedule.closed(7, None).is_none());
+            assert_eq!(schedule.changed(INO, change, None, now).is_some(), open == 32);
+            assert!(schedule.closed(INO, None).is_none());
         }
         assert_eq!(schedule.next_at_rest(now + REST), None, "one at a time");
-        schedule.ended(7, 0);
-        assert_eq!([now, now + REST].map(|now| schedule.next_at_rest(now)), [None, Some(7)]);
-        schedule.ended(7, 0);
+        schedule.ended(INO, 0);
+        assert_eq!([now, now + REST].map(|now| schedule.next_at_rest(now)), [None, Some(INO)]);
+        schedule.ended(INO, 0);
         assert_eq!(schedule.next_at_rest(now + 9 * REST), None);
     }
 
     #[test]
     fn one_large_overwrite_is_worth_a_look_and_a_small_one_or_a_new_file_is_not() {
-        for (hidden_bytes, size_before, due) in [(3 << 20, 4 << 20, Some(7)), (4096, 4 << 20, None), (0, 0, None)] {
+        for (hidden_bytes, size_before, due) in [(3 << 20, 4 << 20, Some(INO)), (4096, 4 << 20, None), (0, 0, None)] {
             let mut schedule = Schedule::default();
             let now = Instant::now();
-            schedule.changed(7, Change { slices: 1, hidden_bytes, size_before }, None, now);
+            schedule.changed(INO, Change { slices: 1, hidden_bytes, size_before }, None, now);
             assert_eq!(schedule.next_at_rest(now + REST), due);
         }
     }

@@ -5,6 +5,7 @@ use super::Fetcher;
 use crate::read_plan::Span;
 use holdfast_blocks::group::Shown;
 use holdfast_blocks::read::Manner;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::CHUNK_BYTES;
@@ -29,12 +30,16 @@ impl<M: MetaApi> Fetcher<M> {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn reach_sources(&self, ino: u64, pieces: &[pb::Piece]) -> Result<(), ClientError> {
+    pub async fn reach_sources(&self, ino: Ino, pieces: &[pb::Piece]) -> Result<(), ClientError> {
         let (imports, mut asked) = (&self.blocks.store.imports, HashSet::new());
         for piece in pieces {
             let Some(source) = piece.origin.as_ref().map(|origin| origin.source) else { continue };
             if imports.wants(source) && asked.insert(source) {
-                match self.meta.query(&own_creds(), pb::SourceQuery { source, ino, chunk: piece.chunk }).await {
+                match self
+                    .meta
+                    .query(&own_creds(), pb::SourceQuery { source, ino: ino.get(), chunk: piece.chunk })
+                    .await
+                {
                     Ok(answer) => imports.reach(source, answer.reply),
                     // The piece is gone by now. A read of it fails, and asks for the newest ones.
                     Err(ClientError::Refused(FsErrno::NoEnt | FsErrno::Access)) => {}
@@ -55,7 +60,7 @@ impl<M: MetaApi> Fetcher<M> {
             let to = from + u64::from(CHUNK_BYTES);
             let ask = pb::ReadSlicesQuery { ino, from, to, ahead: to + super::AHEAD_BYTES };
             let pieces = self.meta.query(&own_creds(), ask).await?.reply.slices;
-            self.reach_sources(ino, &pieces).await?;
+            self.reach_sources(Ino::new(ino), &pieces).await?;
             imports.note(&pieces, self.config.block_bytes);
         }
         Ok(())

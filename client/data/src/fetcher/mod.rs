@@ -17,6 +17,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::BlockStore;
 use holdfast_blocks::read::{Block, Blocks, Manner, Parts};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
@@ -146,7 +147,7 @@ impl<M: MetaApi> Fetcher<M> {
             if reached.replace(from) >= Some(from) {
                 attempts += 1;
             }
-            let ask = pb::ReadSlicesQuery { ino: inode.ino, from, to, ahead: to + AHEAD_BYTES };
+            let ask = pb::ReadSlicesQuery { ino: inode.ino.get(), from, to, ahead: to + AHEAD_BYTES };
             let mut reply = self.meta.query(&own_creds(), ask).await?.reply;
             self.config.crypt_inline(&mut reply.slices);
             self.reach_sources(inode.ino, &reply.slices).await?;
@@ -183,7 +184,7 @@ impl<M: MetaApi> Fetcher<M> {
     /// The first offset whose slices are unknown.
     pub(crate) fn plan_now(
         &self,
-        ino: u64,
+        ino: Ino,
         state: &State,
         range: Range<u64>,
         view: View,
@@ -203,7 +204,7 @@ impl<M: MetaApi> Fetcher<M> {
         while at < known_to && base.len() < PLAN_SPANS_MAX {
             let map = state.lists.at(at).ok_or(at)?;
             let to = known_to.min(map.range().end);
-            self.blocks.store.imports.note_in(Some(ino), map.slices_in(at..to), self.config.block_bytes);
+            self.blocks.store.imports.note_in(Some(ino.get()), map.slices_in(at..to), self.config.block_bytes);
             map.pieces(at..to, self.config.block_bytes, &mut base);
             at = to;
         }
@@ -267,7 +268,7 @@ impl<M: MetaApi> Fetcher<M> {
     /// `Damaged`: a block is gone. Others: the store or the cluster has failed.
     pub async fn read_pieces(
         &self,
-        ino: u64,
+        ino: Ino,
         pieces: Vec<pb::Piece>,
         range: Range<u64>,
     ) -> Result<Vec<Bytes>, ClientError> {
@@ -276,8 +277,8 @@ impl<M: MetaApi> Fetcher<M> {
     }
 
     /// The next read of the file asks the cluster for its slices, which may have been packed into other objects.
-    pub fn forget_slices(&self, ino: u64) {
-        self.meta.forget_slices(ino);
+    pub fn forget_slices(&self, ino: Ino) {
+        self.meta.forget_slices(ino.get());
         self.prefetcher.take_slices(ino, 0);
         if let Some(inode) = self.files.get(ino) {
             inode.state.lock().lists.forget();
@@ -358,12 +359,12 @@ mod tests {
     #[tokio::test]
     async fn each_view_has_its_own_end_and_planning_commits_nothing() {
         let f = fixture(small(), Tuning::default()).await;
-        let (fetcher, file) = (&f.data.fetcher, f.data.open(&f.meta.create(3)));
+        let (fetcher, file) = (&f.data.fetcher, f.data.open(&f.meta.create(Ino::new(3))));
         f.data.write(&file, 0, "a".into()).await.expect("write");
         f.data.flush(&file).await.expect("flush");
         f.data.write(&file, 1, "b".into()).await.expect("write");
         f.data.append(&file, "c".into()).await.expect("append");
-        fetcher.forget_slices(3);
+        fetcher.forget_slices(Ino::new(3));
         for (view, shown) in [(View::Committed, "a"), (View::Settled, "ab"), (View::Dirty, "abc")] {
             let (plan, size) = fetcher.plan_in_place(&file.inode, 0..10, view).await.expect("plans");
             assert_eq!(size, shown.len() as u64);

@@ -5,6 +5,7 @@
 
 use super::Files;
 use crate::inode::{Inode, State};
+use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
 use holdfast_meta::cancellation::Cancellation;
 use holdfast_notes::kinds::Late;
@@ -67,19 +68,19 @@ impl<M: MetaApi> Files<M> {
     }
 
     /// Whether a change of a dead writer was sent without a condition, and has no answer yet.
-    pub fn awaits_answer(&self, ino: u64) -> bool {
+    pub fn awaits_answer(&self, ino: Ino) -> bool {
         let Some(inode) = self.get(ino) else { return false };
         let state = inode.state.lock();
         state.commit_in_flight.iter().chain(&state.times_in_flight).any(Cancellation::came_too_late)
     }
 
     /// The files with uncommitted data, and its bytes.
-    pub fn unsaved_files(&self) -> Vec<(u64, u64)> {
+    pub fn unsaved_files(&self) -> Vec<(Ino, u64)> {
         self.dirty().iter().map(|inode| (inode.ino, inode.state.lock().dirty.bytes())).collect()
     }
 
     /// The files with data of other sessions than this one, each with the processes that have written it.
-    pub fn foreign_files(&self, session: u64) -> Vec<(u64, Vec<u32>)> {
+    pub fn foreign_files(&self, session: u64) -> Vec<(Ino, Vec<u32>)> {
         let foreign = |inode: &Arc<Inode>| {
             let state = inode.state.lock();
             state.dirty.has_foreign(u64::MAX, session).then(|| (inode.ino, state.writers.all()))

@@ -1,6 +1,7 @@
 //! Gives the unsaved data of files up, and keeps programs away from a file that has lost some (`loss.rs`).
 
 use super::Files;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use std::time::Duration;
@@ -13,7 +14,7 @@ impl<M: MetaApi> Files<M> {
     ///
     /// # Errors
     /// It has lost data, and handles from that time are still open.
-    pub async fn check_file(&self, ino: u64) -> Result<(), ClientError> {
+    pub async fn check_file(&self, ino: Ino) -> Result<(), ClientError> {
         let Some(inode) = self.get(ino) else { return Ok(()) };
         let Err(error) = inode.check() else { return Ok(()) };
         let released = async {
@@ -27,13 +28,16 @@ impl<M: MetaApi> Files<M> {
             }
         };
         Box::pin(tokio::time::timeout(RELEASE_WAIT, released)).await.map_err(|_| {
-            tracing::warn!(ino, "this file has lost written data, and fails until all programs have closed it");
+            tracing::warn!(
+                ino = ino.get(),
+                "this file has lost written data, and fails until all programs have closed it"
+            );
             error
         })
     }
 
     /// The cluster has not taken what this mount had done in this file. What is known of it is dropped.
-    pub fn lost(&self, ino: u64) {
+    pub fn lost(&self, ino: Ino) {
         let error = ClientError::WritebackLost;
         let Some(inode) = self.get(ino) else { return self.losses.record(ino, &error) };
         inode.give_up(&error, |state| {
@@ -44,7 +48,7 @@ impl<M: MetaApi> Files<M> {
     }
 
     /// The data of this file was written under a lock that is lost.
-    pub fn discard_fenced(&self, ino: u64) {
+    pub fn discard_fenced(&self, ino: Ino) {
         self.get(ino).inspect(|inode| _ = inode.give_up(&ClientError::SessionLost, |state| state.is_dirty()));
     }
 

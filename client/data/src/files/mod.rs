@@ -11,7 +11,9 @@ pub use shown::Shown;
 use crate::inode::{DirtyFiles, Inode, State};
 use crate::loss::Losses;
 use crate::open_file::OpenFile;
+use crate::owners::Owners;
 use crate::read_plan::SliceMap;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
 use holdfast_proto::pb;
@@ -24,17 +26,17 @@ use std::sync::atomic::Ordering::Relaxed;
 /// The files that count together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Limit {
-    /// As `Attr.quota`. 0: all of the volume.
-    Quota(u64),
+    /// As `Attr.quota`. `Ino::NONE`: all of the volume.
+    Quota(Ino),
     /// Those of this user or this group.
-    Owners((u32, u32)),
+    Owners(Owners),
 }
 
 pub struct Files<M> {
     meta: Arc<M>,
     notes: Notes,
     block_bytes: u32,
-    inodes: Mutex<HashMap<u64, Arc<Inode>>>,
+    inodes: Mutex<HashMap<Ino, Arc<Inode>>>,
     dirty_files: DirtyFiles,
     losses: Arc<Losses>,
 }
@@ -42,8 +44,8 @@ pub struct Files<M> {
 impl State {
     pub(crate) fn growth_under(&self, limit: Limit) -> u64 {
         let counts = match limit {
-            Limit::Quota(quota) => quota == 0 || self.quota == quota,
-            Limit::Owners((uid, gid)) => self.owners.0 == uid || self.owners.1 == gid,
+            Limit::Quota(quota) => quota == Ino::NONE || self.quota == quota,
+            Limit::Owners(Owners { uid, gid }) => self.owners.uid == uid || self.owners.gid == gid,
         };
         if counts { self.size_now() - self.size } else { 0 }
     }
@@ -73,19 +75,19 @@ impl<M: MetaApi> Files<M> {
         let mut inodes = self.inodes.lock();
         let new = || {
             let (notes, losses) = (self.notes.clone(), self.losses.clone());
-            Arc::new(Inode::new(attr.ino, self.block_bytes, notes, losses, self.dirty_files.clone()))
+            Arc::new(Inode::new(attr.ino(), self.block_bytes, notes, losses, self.dirty_files.clone()))
         };
-        let inode = inodes.entry(attr.ino).or_insert_with(new).clone();
+        let inode = inodes.entry(attr.ino()).or_insert_with(new).clone();
         {
             let mut state = inode.state.lock();
             state.handles += 1;
-            (state.quota, state.owners) = (attr.quota, (attr.uid, attr.gid));
+            (state.quota, state.owners) = (Ino::new(attr.quota), Owners::of(attr));
             state.observe(attr);
             if let Some(map) = prefetched(state.version).filter(|_| state.lists.is_empty()) {
                 state.lists.insert(map);
             }
         }
-        OpenFile::new(inode, self.meta.directory_of(attr))
+        OpenFile::new(inode, Ino::new(self.meta.directory_of(attr)))
     }
 
     /// Takes a handle back. What it has not saved is late. Returns whether it was the last one.
@@ -116,7 +118,7 @@ impl<M: MetaApi> Files<M> {
         }
     }
 
-    pub(crate) fn get(&self, ino: u64) -> Option<Arc<Inode>> {
+    pub(crate) fn get(&self, ino: Ino) -> Option<Arc<Inode>> {
         self.inodes.lock().get(&ino).cloned()
     }
 
@@ -130,19 +132,19 @@ impl<M: MetaApi> Files<M> {
     }
 
     /// Whether the inode has a handle.
-    pub(crate) fn is_open(&self, ino: u64) -> bool {
+    pub(crate) fn is_open(&self, ino: Ino) -> bool {
         self.inodes.lock().contains_key(&ino)
     }
 
     /// Attributes arrived. If they are newer, what is known of an older data version is dropped.
     pub fn observe(&self, attr: &pb::Attr) {
-        if let Some(inode) = self.get(attr.ino) {
+        if let Some(inode) = self.get(attr.ino()) {
             inode.state.lock().observe(attr);
         }
     }
 
     /// Size with uncommitted writes. None if there are none.
-    pub fn dirty_size(&self, ino: u64) -> Option<u64> {
+    pub fn dirty_size(&self, ino: Ino) -> Option<u64> {
         let inode = self.get(ino)?;
         let state = inode.state.lock();
         (!state.dirty.is_empty()).then(|| state.size_now())
@@ -150,7 +152,7 @@ impl<M: MetaApi> Files<M> {
 
     /// Data versions of an open inode, of which the newest is known, and its size with uncommitted writes. Between
     /// those versions, nobody but this mount has changed the data.
-    pub fn known(&self, ino: u64) -> Option<(RangeInclusive<u64>, u64)> {
+    pub fn known(&self, ino: Ino) -> Option<(RangeInclusive<u64>, u64)> {
         let inode = self.get(ino)?;
         let state = inode.state.lock();
         Some((state.own_since..=state.version, state.size_now()))
@@ -158,7 +160,7 @@ impl<M: MetaApi> Files<M> {
 
     /// The versions of `known`, at a moment when no commit of this mount looks like another client's. If newer
     /// attributes have overtaken the answer to a commit, it waits for that answer.
-    pub async fn settled_versions(&self, ino: u64) -> Option<RangeInclusive<u64>> {
+    pub async fn settled_versions(&self, ino: Ino) -> Option<RangeInclusive<u64>> {
         let inode = self.get(ino)?;
         if let Some(versions) = inode.state.lock().settled_versions() {
             return Some(versions);
@@ -168,7 +170,7 @@ impl<M: MetaApi> Files<M> {
     }
 
     /// Newest known data version of an open inode.
-    pub fn version(&self, ino: u64) -> Option<u64> {
+    pub fn version(&self, ino: Ino) -> Option<u64> {
         Some(self.get(ino)?.state.lock().version)
     }
 
@@ -178,12 +180,12 @@ impl<M: MetaApi> Files<M> {
     }
 
     /// Counts a truncation, a fallocate or a copy until `end_own_change`.
-    pub fn begin_own_change(&self, ino: u64) {
+    pub fn begin_own_change(&self, ino: Ino) {
         self.get(ino).inspect(|inode| inode.state.lock().bases.own_changes += 1);
     }
 
     /// `replaced`: the kernel clears or drops these bytes of its pages.
-    pub fn end_own_change(&self, ino: u64, replaced: &Range<u64>) {
+    pub fn end_own_change(&self, ino: Ino, replaced: &Range<u64>) {
         let Some(inode) = self.get(ino) else { return };
         let state = &mut *inode.state.lock();
         state.bases.own_changes = state.bases.own_changes.saturating_sub(1);
@@ -201,17 +203,17 @@ mod tests {
     fn handles_share_an_inode_until_the_last_one_is_closed() {
         let meta = Arc::new(MemoryMeta::new());
         let files = Files::new(meta.clone(), 1 << 20);
-        let attr = meta.create(3);
+        let attr = meta.create(Ino::new(3));
         let [first, second] = [(); 2].map(|()| files.open(&attr, |_| None));
         assert!(Arc::ptr_eq(&first.inode, &second.inode));
         assert!(!files.close(&first));
         files.forget_if_closed(&first.inode);
-        assert!(files.is_open(3));
+        assert!(files.is_open(Ino::new(3)));
         assert!(files.close(&second));
         files.forget_if_closed(&second.inode);
-        assert!(!files.is_open(3));
+        assert!(!files.is_open(Ino::new(3)));
         let _again = files.open(&attr, |_| None);
         files.forget_if_closed(&second.inode);
-        assert!(files.is_open(3), "an old inode does not remove its successor");
+        assert!(files.is_open(Ino::new(3)), "an old inode does not remove its successor");
     }
 }

@@ -2,6 +2,7 @@
 
 use super::Files;
 use crate::write_time;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 
@@ -19,7 +20,7 @@ impl<M: MetaApi> Files<M> {
     /// Puts size and times of uncommitted writes into attributes. `mtime_is_set`: utimensat(2) came after them.
     /// `is_final`: as far as they are known now, so the answer is not `Unsure`.
     pub fn show_uncommitted(&self, attr: &mut pb::Attr, mtime_is_set: bool, is_final: bool) -> Shown {
-        let Some(inode) = self.get(attr.ino) else { return Shown::Committed };
+        let Some(inode) = self.get(attr.ino()) else { return Shown::Committed };
         inode.change(|state| {
             if !is_final && (state.times.is_some() || state.is_displaced() || state.write_time.is_open()) {
                 return Shown::Unsure;
@@ -37,22 +38,22 @@ impl<M: MetaApi> Files<M> {
     }
 
     /// Whether others have moved the end of the file since data was appended here.
-    pub fn is_displaced(&self, ino: u64) -> bool {
+    pub fn is_displaced(&self, ino: Ino) -> bool {
         self.get(ino).is_some_and(|inode| inode.state.lock().is_displaced())
     }
 
-    pub fn has_waiting_appends(&self, ino: u64) -> bool {
+    pub fn has_waiting_appends(&self, ino: Ino) -> bool {
         self.get(ino).is_some_and(|inode| inode.state.lock().dirty.appended_at().is_some())
     }
 
     /// Whether there are times that wait.
-    pub fn has_times(&self, ino: u64) -> bool {
+    pub fn has_times(&self, ino: Ino) -> bool {
         self.get(ino).is_some_and(|inode| inode.state.lock().times.is_some())
     }
 
     /// Puts times that wait into attributes. True if the mtime is one of them.
     pub fn show_times(&self, attr: &mut pb::Attr) -> bool {
-        let Some(inode) = self.get(attr.ino) else { return false };
+        let Some(inode) = self.get(attr.ino()) else { return false };
         let state = inode.state.lock();
         let Some(times) = &state.times else { return false };
         attr.atime = times.atime.or(attr.atime);
@@ -62,7 +63,7 @@ impl<M: MetaApi> Files<M> {
 
     /// Lets the next commit set the times, as after a write. False: no commit that is still to begin gives the file at
     /// least this size.
-    pub fn touch_with_commit(&self, ino: u64, size: u64) -> bool {
+    pub fn touch_with_commit(&self, ino: Ino, size: u64) -> bool {
         let Some(inode) = self.get(ino) else { return false };
         inode.change(|state| {
             state.wrote();

@@ -50,7 +50,8 @@ impl<M: MetaApi> Flusher<M> {
             return (state.flushes == 0).then_some(Announcement::Commit);
         }
         let written = state.write_time.interim(|moment| self.meta.time_at(moment));
-        let op = pb::CommitWriteOp { ino: inode.ino, written, found_version: state.version, ..Default::default() };
+        let op =
+            pb::CommitWriteOp { ino: inode.ino.get(), written, found_version: state.version, ..Default::default() };
         Some(Announcement::Time(op))
     }
 }

@@ -5,6 +5,7 @@ use crate::chunk_writer::{Removal, Uploads};
 use crate::inode::{Inode, State};
 use crate::shortage::is_lack_of_room;
 use holdfast_blocks::keys::BlockName;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::pb;
@@ -41,7 +42,7 @@ impl<M: MetaApi> Flusher<M> {
     ///
     /// # Errors
     /// As `flush`.
-    pub async fn begin_cut(&self, ino: u64, range: Range<u64>) -> Result<Option<Cut>, ClientError> {
+    pub async fn begin_cut(&self, ino: Ino, range: Range<u64>) -> Result<Option<Cut>, ClientError> {
         self.compactor.compact_after_cut(ino, range.clone());
         let Some(inode) = self.files.get(ino) else { return Ok(None) };
         let removal = Removal { range, through: inode.state.lock().dirty.last_seq() };
@@ -51,7 +52,7 @@ impl<M: MetaApi> Flusher<M> {
         };
         let _turn = inode.commits.clone().lock_owned().await;
         self.meta
-            .query(&own_creds(), pb::GetattrQuery { ino })
+            .query(&own_creds(), pb::GetattrQuery { ino: ino.get() })
             .await?
             .reply
             .attr

@@ -20,6 +20,7 @@ use crate::open_file::OpenFile;
 use crate::shortage::{FULL_PAUSE, is_final, is_lack_of_room};
 use crate::uploader::Uploader;
 use futures::future::join_all;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
@@ -36,10 +37,10 @@ use tokio::task::JoinHandle;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// One inode, for operations that need the cluster to know all its data.
-    File(u64),
+    File(Ino),
     /// The same for many writes that come side by side: those that wait share the next commit. It does not repeat an
     /// upload that has failed.
-    Batched(u64),
+    Batched(Ino),
     /// Those whose uncommitted data makes them longer, and counts for this limit.
     Growing(Limit),
     All,
@@ -215,7 +216,7 @@ impl<M: MetaApi> Flusher<M> {
                 if let Some(since) = &mut inode.state.lock().dirty_since {
                     *since = Instant::now();
                 }
-                tracing::warn!(ino = inode.ino, %error, "background flush failed; the next one tries again");
+                tracing::warn!(ino = inode.ino.get(), %error, "background flush failed; the next one tries again");
             }
         })
     }
@@ -227,7 +228,7 @@ impl<M: MetaApi> Flusher<M> {
     }
 
     /// The kernel has dropped all pages of a file. It began when this data version was known.
-    pub fn pages_dropped(self: &Arc<Self>, ino: u64, version: u64) {
+    pub fn pages_dropped(self: &Arc<Self>, ino: Ino, version: u64) {
         let Some(inode) = self.files.get(ino) else { return };
         inode.state.lock().bases.dropped(version);
         // The merge needs the old objects, which are deleted soon.
@@ -238,7 +239,7 @@ impl<M: MetaApi> Flusher<M> {
 
     /// Commits what makes attributes unsure. Until the guard is dropped, no other commit of the file begins. So
     /// attributes that are asked for meanwhile are sure. None: the file is not open.
-    pub async fn quiet(&self, ino: u64) -> Option<OwnedMutexGuard<()>> {
+    pub async fn quiet(&self, ino: Ino) -> Option<OwnedMutexGuard<()>> {
         let inode = self.files.get(ino)?;
         let has_times = inode.state.lock().times.is_some();
         match has_times {
@@ -254,7 +255,7 @@ impl<M: MetaApi> Flusher<M> {
     pub(crate) async fn find_place(&self, inode: &Arc<Inode>) -> bool {
         let is_displaced = inode.state.lock().is_displaced();
         if is_displaced && let Err(error) = self.flush_written(inode).await {
-            tracing::warn!(ino = inode.ino, %error, "appended data has no final place yet");
+            tracing::warn!(ino = inode.ino.get(), %error, "appended data has no final place yet");
             return false;
         }
         true
@@ -297,17 +298,17 @@ mod tests {
     async fn a_scope_saves_its_files_and_no_others() {
         let f = fixture(small(), Tuning::default()).await;
         for (ino, quota) in [(3, 10), (4, 11), (5, 12)] {
-            let file = f.data.open(&pb::Attr { quota, ..f.meta.create(ino) });
+            let file = f.data.open(&pb::Attr { quota, ..f.meta.create(Ino::new(ino)) });
             f.data.write(&file, 0, "x".into()).await.expect("write");
         }
         for (scope, left) in [
             (Scope::LeftBehind { exiting: None }, &[3, 4, 5][..]),
-            (Scope::Growing(Limit::Quota(11)), &[3, 5]),
-            (Scope::File(3), &[5]),
+            (Scope::Growing(Limit::Quota(Ino::new(11))), &[3, 5]),
+            (Scope::File(Ino::new(3)), &[5]),
             (Scope::All, &[]),
         ] {
             assert_eq!(f.data.flusher.flush(scope).await, Ok(()));
-            let unsaved: Vec<_> = f.data.files.unsaved_files().into_iter().map(|(ino, _)| ino).collect();
+            let unsaved: Vec<_> = f.data.files.unsaved_files().into_iter().map(|(ino, _)| ino.get()).collect();
             assert_eq!(unsaved, left, "{scope:?}");
         }
     }
@@ -315,11 +316,11 @@ mod tests {
     #[tokio::test]
     async fn after_a_failed_upload_the_scope_decides_about_a_retry_and_whether_the_data_is_late() {
         let f = fixture(small(), Tuning::default()).await;
-        let file = f.data.open(&f.meta.create(3));
+        let file = f.data.open(&f.meta.create(Ino::new(3)));
         f.fault.set_puts_fail(true);
         f.data.write(&file, 0, "x".into()).await.expect("write");
         for (scope, puts, is_late) in
-            [(Scope::All, 1, false), (Scope::Batched(3), 1, false), (Scope::AllOrLate, 2, true)]
+            [(Scope::All, 1, false), (Scope::Batched(Ino::new(3)), 1, false), (Scope::AllOrLate, 2, true)]
         {
             let _ = f.data.flusher.flush(scope).await;
             assert_eq!((f.fault.counts().puts, file.inode.state.lock().late.is_some()), (puts, is_late), "{scope:?}");

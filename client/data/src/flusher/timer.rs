@@ -54,7 +54,7 @@ impl<M: MetaApi> Flusher<M> {
 
     /// Tries again to save a file that is closed. Its removal ends that.
     async fn save_closed(&self, inode: &Arc<Inode>) {
-        let asked = self.meta.query(&own_creds(), pb::GetattrQuery { ino: inode.ino }).await;
+        let asked = self.meta.query(&own_creds(), pb::GetattrQuery { ino: inode.ino.get() }).await;
         let saved = match asked.map(|answer| answer.reply.attr.unwrap_or_default()) {
             Ok(pb::Attr { nlink: 0, .. }) | Err(ClientError::Refused(FsErrno::Stale)) => Err(FsErrno::Stale.into()),
             _ => self.flush_inode(inode).await,

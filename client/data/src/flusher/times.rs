@@ -4,6 +4,7 @@
 use super::Flusher;
 use crate::inode::{Inode, Times};
 use futures::future::join;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::cancellation::Cancellation;
 use holdfast_meta::cork::corked;
@@ -13,15 +14,15 @@ use std::pin::pin;
 use std::sync::Arc;
 
 impl Times {
-    fn into_op(self, ino: u64) -> pb::SetattrOp {
+    fn into_op(self, ino: Ino) -> pb::SetattrOp {
         let set = |time| pb::SetTime { now: false, time: Some(time) };
-        pb::SetattrOp { ino, atime: self.atime.map(set), mtime: self.mtime.map(set), ..Default::default() }
+        pb::SetattrOp { ino: ino.get(), atime: self.atime.map(set), mtime: self.mtime.map(set), ..Default::default() }
     }
 }
 
 impl<M: MetaApi> Flusher<M> {
     /// Sets times with the next flush. False: there is no data that one commit can take, so set them now.
-    pub fn set_times(&self, ino: u64, times: &Times) -> bool {
+    pub fn set_times(&self, ino: Ino, times: &Times) -> bool {
         let Some(inode) = self.files.get(ino) else { return false };
         inode.change(|state| {
             let waits = self.committer.is_one_commit(state);
@@ -63,7 +64,7 @@ impl<M: MetaApi> Flusher<M> {
         let answer = match first {
             Some(Ok(answer)) if answer.reply.attr.as_ref().is_some_and(is_overtaken) => None,
             Some(Err(ClientError::SessionLost)) => {
-                await_next_session(&*self.meta, session, inode.ino).await?;
+                await_next_session(&*self.meta, session, inode.ino.get()).await?;
                 None
             }
             answer => answer,

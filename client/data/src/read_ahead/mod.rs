@@ -16,6 +16,7 @@ use crate::prefetcher::Prefetcher;
 use crate::read_plan::Span;
 use holdfast_blocks::codec::sums::PART_BYTES;
 use holdfast_blocks::read::{Blocks, Manner};
+use holdfast_common::Ino;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
 use parking_lot::Mutex;
@@ -71,9 +72,9 @@ impl<M: MetaApi> ReadAhead<M> {
     }
 
     /// The last handle of a file is gone.
-    pub(crate) fn closed(&self, ino: u64) {
+    pub(crate) fn closed(&self, ino: Ino) {
         self.planner.lock().closed(ino);
-        self.prefetcher.prefetches.closed(ino);
+        self.prefetcher.prefetches.closed(ino.get());
     }
 
     /// The kernel fills a single page. `is_fault` may block, so it is asked in the background, and ever more seldom.
@@ -93,7 +94,8 @@ impl<M: MetaApi> ReadAhead<M> {
         }
         let (ino, version) = (file.ino, file.inode.state.lock().own_since);
         let fetch_time = self.blocks.store.read_time(self.block_bytes.into());
-        let (about, outcome) = (File { ino, dir: file.dir(), size, version }, self.prefetcher.prefetches.outcome(ino));
+        let (about, outcome) =
+            (File { ino, dir: file.dir(), size, version }, self.prefetcher.prefetches.outcome(ino.get()));
         let advice = {
             let mut planner = self.planner.lock();
             planner.learn(outcome);
@@ -102,7 +104,7 @@ impl<M: MetaApi> ReadAhead<M> {
         plan.iter().filter_map(|span| span.block_within(&advice.spent)).for_each(|id| self.blocks.cache.retire(id));
         if let Some(Range { start, end }) = advice.urgent.filter(|_| fetch_time.is_some_and(|time| time > HURRY_FROM)) {
             let known = self.fetcher.plan_now(ino, &file.inode.state.lock(), start..end, View::Dirty);
-            self.prefetcher.hurry(ino, known.as_ref().map_or(plan, |(spans, _)| spans));
+            self.prefetcher.hurry(ino.get(), known.as_ref().map_or(plan, |(spans, _)| spans));
         }
         for range in advice.prefetches {
             let is_backward = range.end <= read.start;
@@ -121,7 +123,7 @@ impl<M: MetaApi> ReadAhead<M> {
     }
 
     /// Tells the planner how long a read has taken. What it has waited behind others does not count.
-    pub(crate) fn count_wait(&self, ino: u64, read: &Range<u64>, took: Duration) {
+    pub(crate) fn count_wait(&self, ino: Ino, read: &Range<u64>, took: Duration) {
         if took >= WAIT_MIN {
             let most = self.blocks.store.read_time(self.block_bytes.into()).unwrap_or(FETCH_TIME);
             self.planner.lock().on_wait(ino, read, took.min(most).min(2 * FETCH_TIME));
@@ -139,11 +141,11 @@ impl<M: MetaApi> ReadAhead<M> {
         waits::worth(wait.unwrap_or_default().min(2 * FETCH_TIME))
     }
 
-    fn prefetch(&self, ino: u64, mut spans: Vec<Span>, manner: Manner, is_backward: bool) {
+    fn prefetch(&self, ino: Ino, mut spans: Vec<Span>, manner: Manner, is_backward: bool) {
         if is_backward {
             spans.reverse();
         }
-        if let (Some(first), Some(last)) = (self.prefetcher.begin_spans(ino, &spans, manner), spans.last()) {
+        if let (Some(first), Some(last)) = (self.prefetcher.begin_spans(ino.get(), &spans, manner), spans.last()) {
             let (first, last) = (&first.range, &last.range);
             self.planner.lock().refused(ino, &(first.start.min(last.start)..first.end.max(last.end)));
         }

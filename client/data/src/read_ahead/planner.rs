@@ -4,6 +4,7 @@
 use super::pattern::{Advice, Pattern, Terms};
 use super::usage::Usage;
 use holdfast_blocks::read::{Manner, Outcome};
+use holdfast_common::Ino;
 use holdfast_common::lru::Lru;
 use std::ops::Range;
 use std::time::Duration;
@@ -30,8 +31,8 @@ pub struct Bounds {
 /// A file at the moment of a read.
 #[derive(Clone, Copy, Debug)]
 pub struct File {
-    pub ino: u64,
-    pub dir: u64,
+    pub ino: Ino,
+    pub dir: Ino,
     pub size: u64,
     /// Changes when others change the data.
     pub version: u64,
@@ -40,9 +41,9 @@ pub struct File {
 #[derive(Debug)]
 pub struct Planner {
     bounds: Bounds,
-    files: Lru<u64, (u64, Pattern), FILES_MAX>,
-    /// The last file that was loaded, and its directory.
-    loaded: Option<(u64, u64)>,
+    files: Lru<Ino, (u64, Pattern), FILES_MAX>,
+    /// The last file that was loaded.
+    loaded: Option<File>,
     /// Files that are streamed, and when they were counted.
     streams: (u64, Duration),
     /// Of the last two files that were closed, as `Pattern::head_bytes`.
@@ -80,7 +81,7 @@ impl Planner {
         let (has_begun, is_loaded) = (pattern.is_streaming && !was_streaming, pattern.is_loaded());
         self.streams.0 += u64::from(has_begun);
         if is_loaded {
-            self.loaded = Some((file.ino, file.dir));
+            self.loaded = Some(file);
         }
         // So many readers would evict each other's blocks before they have read them.
         let is_crowded = !has_disk && streams > 1 && streams * block_bytes > cache_bytes / 3 * 2;
@@ -93,14 +94,14 @@ impl Planner {
     }
 
     /// A read has waited so long for its bytes.
-    pub fn on_wait(&mut self, ino: u64, read: &Range<u64>, wait: Duration) {
+    pub fn on_wait(&mut self, ino: Ino, read: &Range<u64>, wait: Duration) {
         if let Some((_, pattern)) = self.files.peek_mut(&ino) {
             pattern.on_wait(read, wait, self.bounds.cache_bytes);
         }
     }
 
     /// A fault of a mapping has asked for a single page.
-    pub fn on_lone_fault(&mut self, ino: u64) {
+    pub fn on_lone_fault(&mut self, ino: Ino) {
         if let Some((_, pattern)) = self.files.peek_mut(&ino) {
             pattern.is_paged = true;
         }
@@ -111,7 +112,7 @@ impl Planner {
         self.used += outcome.used_bytes;
         for (bet, wasted) in outcome.lost {
             self.wasted += wasted;
-            if let Some((_, pattern)) = self.files.peek_mut(&bet.reader) {
+            if let Some((_, pattern)) = self.files.peek_mut(&Ino::new(bet.reader)) {
                 pattern.lost(&bet.range, wasted);
             }
         }
@@ -121,14 +122,14 @@ impl Planner {
     }
 
     /// A prefetch had no room. A later read may bring it again.
-    pub fn refused(&mut self, ino: u64, range: &Range<u64>) {
+    pub fn refused(&mut self, ino: Ino, range: &Range<u64>) {
         if let Some((_, pattern)) = self.files.peek_mut(&ino) {
             pattern.lost(range, 0);
         }
     }
 
     /// Its pattern stays: a gateway opens a file anew for each range.
-    pub fn closed(&mut self, ino: u64) {
+    pub fn closed(&mut self, ino: Ino) {
         if let Some((_, pattern)) = self.files.peek_mut(&ino) {
             (pattern.is_streaming, self.heads) = (false, [self.heads[1], pattern.head_bytes()]);
             if let Some(usage) = pattern.take_usage(self.bounds.block_bytes) {
@@ -160,7 +161,7 @@ impl Planner {
 
     fn pattern(&mut self, file: File, now: Duration) -> &mut Pattern {
         if self.files.peek(&file.ino).is_none_or(|(version, _)| *version != file.version) {
-            let loaded = self.loaded.filter(|(_, dir)| *dir == file.dir).and_then(|(ino, _)| self.files.peek(&ino));
+            let loaded = self.loaded.filter(|last| last.dir == file.dir).and_then(|last| self.files.peek(&last.ino));
             let loaded = loaded.map(|(_, pattern)| pattern).filter(|loaded| now < loaded.read_at + ACTIVE_FOR);
             self.files.insert(file.ino, (file.version, loaded.map(Pattern::after).unwrap_or_default()));
         }

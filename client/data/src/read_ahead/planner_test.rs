@@ -3,6 +3,7 @@
 use super::planner::{Bounds, File, Planner};
 use crate::ranges::Ranges;
 use holdfast_blocks::read::{Bet, Manner, Outcome};
+use holdfast_common::Ino;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
@@ -38,12 +39,13 @@ impl Replay {
         Replay { planner, size, now, pause, fetched, misses: 0, read: 0, prefetched: 0, unread_max: 0, spent: 0..0 }
     }
 
-    fn read(&mut self, ino: u64, offset: u64, len: u64) -> Manner {
-        let (file, read) = (File { ino, dir: 1, size: self.size, version: 1 }, offset..offset + len);
+    fn read(&mut self, number: u64, offset: u64, len: u64) -> Manner {
+        let ino = Ino::new(number);
+        let (file, read) = (File { ino, dir: Ino::ROOT, size: self.size, version: 1 }, offset..offset + len);
         let advice = self.planner.on_read(file, read.clone(), self.now, FETCH_TIME);
         self.spent = advice.spent;
         let unit = if advice.manner == Manner::Whole { BLOCK } else { 64 << 10 };
-        let fetched = self.fetched.entry(ino).or_default();
+        let fetched = self.fetched.entry(number).or_default();
         if fetched.bytes_in(&read) < len {
             (self.misses, self.now) = (self.misses + 1, self.now + FETCH_TIME);
             self.planner.on_wait(ino, &read, if unit == BLOCK { FETCH_TIME } else { FETCH_TIME / 3 });
@@ -57,16 +59,16 @@ impl Replay {
         advice.manner
     }
 
-    fn forwards(&mut self, ino: u64, mib: Range<u64>) {
+    fn forwards(&mut self, number: u64, mib: Range<u64>) {
         for at in mib {
-            self.read(ino, at * MIB, MIB);
+            self.read(number, at * MIB, MIB);
         }
     }
 
     /// As the faults of a mapping come.
-    fn backwards(&mut self, ino: u64, mib: Range<u64>) {
+    fn backwards(&mut self, number: u64, mib: Range<u64>) {
         for at in (2 * mib.start..2 * mib.end).rev() {
-            self.read(ino, at * MIB / 2, MIB / 2);
+            self.read(number, at * MIB / 2, MIB / 2);
         }
     }
 
@@ -259,10 +261,11 @@ fn streams_side_by_side_and_the_processes_of_a_loader_do_not_shuffle() {
         }
     }
     let hurries = [streams, loader].map(|mibs| {
-        let (mut planner, file) = (Planner::new(BOUNDS), File { ino: 1, dir: 1, size: 12 * 86 * MIB, version: 1 });
+        let (mut planner, file) =
+            (Planner::new(BOUNDS), File { ino: Ino::new(1), dir: Ino::ROOT, size: 12 * 86 * MIB, version: 1 });
         mibs.into_iter().map(|at| at * MIB..(at + 1) * MIB).zip(0..).any(|(read, number)| {
             let advice = planner.on_read(file, read.clone(), FETCH_TIME * number, FETCH_TIME);
-            planner.on_wait(1, &read, 2 * FETCH_TIME);
+            planner.on_wait(Ino::new(1), &read, 2 * FETCH_TIME);
             advice.urgent.is_some()
         })
     });
@@ -276,7 +279,7 @@ fn a_mapping_that_is_read_page_by_page_soon_brings_its_file_if_memory_holds_that
         all.shuffle(&mut StdRng::seed_from_u64(1));
         for page in all[..records].iter().flat_map(|record| 5 * record..5 * record + 5) {
             replay.read(1, page * 4096, 4096);
-            replay.planner.on_lone_fault(1);
+            replay.planner.on_lone_fault(Ino::new(1));
         }
         replay.assert(misses_max, percent_max);
     }
@@ -293,7 +296,7 @@ fn short_runs_and_heads_of_files_cost_little_more_than_their_bytes() {
     for ino in 0..100 {
         // As the kernel reads ahead for `head -c 64K`.
         [(0, 32), (32, 128), (160, 256)].into_iter().for_each(|(at, len)| _ = replay.read(ino, at << 10, len << 10));
-        replay.planner.closed(ino);
+        replay.planner.closed(Ino::new(ino));
     }
     replay.assert(200, 150);
     replay.misses = 0;
@@ -345,7 +348,7 @@ fn a_second_pass_and_a_refused_prefetch_are_fetched_again() {
     replay.forwards(1, 0..256);
     (replay.fetched, replay.misses) = Default::default();
     replay.forwards(1, 0..100);
-    replay.planner.refused(1, &(108 * MIB..256 * MIB));
+    replay.planner.refused(Ino::new(1), &(108 * MIB..256 * MIB));
     replay.fetched.entry(1).or_default().remove(&(108 * MIB..256 * MIB));
     replay.forwards(1, 100..256);
     assert_eq!(replay.misses, 1);
@@ -361,12 +364,12 @@ fn files_that_leave_their_blocks_unused_shrink_the_fetches_of_the_next_ones_unti
             }
             replay.read(ino, replay.size / 2, 4096);
             replay.read(ino, replay.size - 4096, 4096);
-            replay.planner.closed(ino);
+            replay.planner.closed(Ino::new(ino));
         }
         replay.assert(u64::MAX, 180);
         for ino in 61..=63 {
             replay.forwards(ino, 0..size_mib);
-            replay.planner.closed(ino);
+            replay.planner.closed(Ino::new(ino));
         }
         assert_eq!(replay.read(64, 0, 4096), Manner::Whole);
     }

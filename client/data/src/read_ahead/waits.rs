@@ -26,20 +26,27 @@ pub fn worth(wait: Duration) -> u64 {
     (wait.as_secs_f64() * BYTES_A_SECOND) as u64
 }
 
-/// The last waits for one file, each with its offset and its worth.
+#[derive(Debug)]
+struct Wait {
+    offset: u64,
+    /// What it is worth.
+    bytes: u64,
+}
+
+/// The last waits for one file.
 #[derive(Debug, Default)]
 pub struct Waits {
-    all: VecDeque<(u64, u64)>,
+    all: VecDeque<Wait>,
     bytes: u64,
 }
 
 impl Waits {
     /// No more is remembered than pays for the cache: what is bought beyond that would be evicted unread.
     pub fn add(&mut self, offset: u64, wait: Duration, cache_bytes: u64) {
-        self.all.push_back((offset, worth(wait)));
+        self.all.push_back(Wait { offset, bytes: worth(wait) });
         self.bytes += worth(wait);
         while self.bytes > cache_bytes || self.all.len() > WAITS_MAX {
-            self.bytes -= self.all.pop_front().map_or(self.bytes, |(_, bytes)| bytes);
+            self.bytes -= self.all.pop_front().map_or(self.bytes, |wait| wait.bytes);
         }
     }
 
@@ -51,7 +58,7 @@ impl Waits {
     /// The length of the longest stretch before or behind a read that is paid for. `read` has all that was read.
     pub fn paid(&self, read: &Ranges, at: &Range<u64>, size: u64) -> Option<u64> {
         let is_paid = |stretch: Range<u64>, (places_min, waits_divisor): (usize, u64)| {
-            let waits = self.all.iter().filter(|(offset, _)| stretch.contains(offset)).map(|(_, bytes)| bytes);
+            let waits = self.all.iter().filter(|wait| stretch.contains(&wait.offset)).map(|wait| wait.bytes);
             read.count_in(&stretch) >= places_min
                 && READ_WORTH * read.bytes_in(&stretch) + waits.sum::<u64>() / waits_divisor
                     >= stretch.end - stretch.start

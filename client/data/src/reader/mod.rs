@@ -63,7 +63,7 @@ impl<M: MetaApi> Reader<M> {
         self.uploader.note_read(file.ino);
         let is_unsettled = inode.state.lock().is_unsettled(&range);
         if is_unsettled && let Err(error) = Box::pin(self.flusher.flush_inode(inode)).await {
-            tracing::warn!(ino = inode.ino, %error, "a read returns data whose commit may still change it");
+            tracing::warn!(ino = inode.ino.get(), %error, "a read returns data whose commit may still change it");
             view = if view == View::Pages { View::DirtyPages } else { View::Dirty };
         }
         let mut pieces = Vec::new();
@@ -102,13 +102,18 @@ impl<M: MetaApi> Reader<M> {
                 self.read_again(inode, range, view).await
             }
             Err(error @ ClientError::Object(_)) if attempt.is_some() => {
-                tracing::error!(ino = inode.ino, offset, %error, "cannot read an imported file");
+                tracing::error!(ino = inode.ino.get(), offset, %error, "cannot read an imported file");
                 Err(error)
             }
             Err(ClientError::Damaged(_)) if attempt.is_some() => self.read_again(inode, range, view).await,
             Err(ClientError::Damaged(reason)) => {
                 let ino = inode.ino;
-                tracing::warn!(ino, offset, reason, "a block is damaged or gone, asking metadata for the newest list");
+                tracing::warn!(
+                    ino = ino.get(),
+                    offset,
+                    reason,
+                    "a block is damaged or gone, asking metadata for the newest list"
+                );
                 self.read_again(inode, range, view).await
             }
             Err(ClientError::NotUploaded(_)) => self.read_again(inode, range, view).await,
@@ -130,7 +135,7 @@ impl<M: MetaApi> Reader<M> {
             }
         };
         if let Err(error) = &result {
-            tracing::error!(ino = inode.ino, offset = range.start, %error, "cannot read");
+            tracing::error!(ino = inode.ino.get(), offset = range.start, %error, "cannot read");
         }
         result
     }

@@ -2,6 +2,7 @@
 //! volume, and one session at a time.
 
 use crate::layout::{overlap, range_of};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{Answer, MetaApi, MutationContext};
 use holdfast_proto::limits::CHUNK_BYTES;
@@ -48,7 +49,8 @@ impl MemoryMeta {
     }
 
     /// A new, empty file.
-    pub fn create(&self, ino: u64) -> pb::Attr {
+    pub fn create(&self, ino: Ino) -> pb::Attr {
+        let ino = ino.get();
         let mut state = self.state.lock();
         state.log_index += 1;
         let version = state.log_index;
@@ -56,12 +58,14 @@ impl MemoryMeta {
         attr(ino, &state.files[&ino])
     }
 
-    pub fn attr(&self, ino: u64) -> Option<pb::Attr> {
+    pub fn attr(&self, ino: Ino) -> Option<pb::Attr> {
+        let ino = ino.get();
         self.state.lock().files.get(&ino).map(|file| attr(ino, file))
     }
 
     /// The file lost its last name and its last hold.
-    pub fn remove(&self, ino: u64) {
+    pub fn remove(&self, ino: Ino) {
+        let ino = ino.get();
         let mut state = self.state.lock();
         if let Some(file) = state.files.remove(&ino) {
             state.delete(file.slices.iter().map(|slice| (slice.slice_id, slice.slice_len)).collect());
@@ -70,7 +74,8 @@ impl MemoryMeta {
 
     /// Like the state machine: slices beyond the new end are deleted, and a hole hides the end of a slice that crosses
     /// it.
-    pub fn truncate(&self, ino: u64, size: u64) -> Option<pb::Attr> {
+    pub fn truncate(&self, ino: Ino, size: u64) -> Option<pb::Attr> {
+        let ino = ino.get();
         let mut state = self.state.lock();
         state.log_index += 1;
         let index = state.log_index;

@@ -18,6 +18,7 @@ use crate::shortage::{FULL_PAUSE, is_lack_of_room};
 use crate::slice_ids::SliceIds;
 use crate::uploader::Uploader;
 use crate::writers::WrittenBy;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, MutationContext};
 use holdfast_notes::{Edit, kinds};
@@ -231,7 +232,7 @@ impl<M: MetaApi> Writer<M> {
 
     /// # Errors
     /// ENOSPC: the disks of the nodes are full. Or the store still refuses data that waits.
-    pub async fn check_shortage(&self, ino: u64) -> Result<(), ClientError> {
+    pub async fn check_shortage(&self, ino: Ino) -> Result<(), ClientError> {
         self.committer.check_room(ino).await?;
         let refused = self.uploader.refused_at();
         let mut waiting = if refused.is_some() { self.files.all() } else { Vec::new() };

@@ -5,6 +5,7 @@
 
 use super::Writer;
 use crate::inode::State;
+use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use std::ops::Range;
@@ -21,7 +22,7 @@ impl State {
 impl<M: MetaApi> Writer<M> {
     /// Whether the file has dirty data, and a change that erases this range or none may reach the cluster before it.
     /// `grows`: it may raise the size. Other clients would then read zeros for dirty data behind the committed end.
-    pub fn may_overtake(&self, ino: u64, erased: Option<Range<u64>>, grows: bool) -> bool {
+    pub fn may_overtake(&self, ino: Ino, erased: Option<Range<u64>>, grows: bool) -> bool {
         let Some(inode) = self.files.get(ino).filter(|_| !self.was_short()) else { return false };
         let session = self.meta.session();
         let state = inode.state.lock();
@@ -34,6 +35,7 @@ impl<M: MetaApi> Writer<M> {
     /// The same for a truncation. The commit would replace a given mtime, and clear set-ID bits.
     pub fn may_grow_unflushed(&self, op: &pb::SetattrOp) -> bool {
         let sets_more = op.mode.is_some() || op.mtime.is_some_and(|time| !time.now);
-        !sets_more && op.size > self.files.dirty_size(op.ino) && self.may_overtake(op.ino, None, true)
+        let ino = Ino::new(op.ino);
+        !sets_more && op.size > self.files.dirty_size(ino) && self.may_overtake(ino, None, true)
     }
 }

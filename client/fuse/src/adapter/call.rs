@@ -1,6 +1,7 @@
 //! One request of the kernel: its span in traces, its time in the metrics, and its line in the access log.
 
 use fuser::{Errno, Request};
+use holdfast_common::Ino;
 use holdfast_common::metrics;
 use holdfast_vfs::access_log::{self, Entry};
 use holdfast_vfs::{Caller, Fh, internal};
@@ -13,11 +14,11 @@ pub(super) struct Asked<'a> {
     pub request: &'a Request,
     pub op: &'static str,
     /// A name is about its directory.
-    pub ino: u64,
+    pub ino: Ino,
 }
 
 impl<'a> Asked<'a> {
-    pub fn new(request: &'a Request, op: &'static str, ino: u64) -> Asked<'a> {
+    pub fn new(request: &'a Request, op: &'static str, ino: Ino) -> Asked<'a> {
         Asked { request, op, ino }
     }
 }
@@ -31,7 +32,7 @@ pub(super) struct Call {
     pub op: &'static str,
     /// Everything that the request causes is logged within it. Costs nothing below the level `debug`.
     pub span: Span,
-    ino: u64,
+    ino: Ino,
     uid: u32,
     gid: u32,
     pid: u32,
@@ -40,7 +41,7 @@ pub(super) struct Call {
 
 impl Call {
     pub fn begin(Asked { request, op, ino }: Asked<'_>) -> Call {
-        let span = tracing::debug_span!("request", op, ino, unique = request.request_id().0);
+        let span = tracing::debug_span!("request", op, ino = ino.get(), unique = request.request_id().0);
         let (uid, gid) = ids(request);
         Call { op, span, ino, uid, gid, pid: request.pid(), began: Instant::now() }
     }
@@ -62,7 +63,7 @@ impl Call {
 }
 
 pub(super) struct Ioctl<'a> {
-    pub ino: u64,
+    pub ino: Ino,
     pub fh: Fh,
     pub command: u32,
     pub question: &'a [u8],

@@ -21,6 +21,7 @@ use fuser::{
     ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock,
     ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request,
 };
+use holdfast_common::HasIno;
 use holdfast_meta::MetaApi;
 use holdfast_proto::lease::covering;
 use holdfast_proto::limits::NAME_BYTES_MAX;
@@ -76,12 +77,12 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let failed_lookups = self.failed_lookups.clone();
         let moved_dirs = self.moved_dirs.clone();
         let job = Job::from(Footprint::of(Kind::Observes)).giving(|(_, found): &(_, Option<pb::Attr>)| {
-            found.map_or(Undelivered::Nothing, |attr| Undelivered::Attr(attr.ino))
+            found.map_or(Undelivered::Nothing, |attr| Undelivered::Attr(attr.ino()))
         });
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             let attr = failed_lookups.lookup(&vfs, state.context(), caller, &place).await?;
             if let Some(dir) = attr.filter(|attr| attr.kind() == pb::FileKind::Directory) {
-                moved_dirs.looked_up(&vfs, caller.pid, &place, dir.ino).await;
+                moved_dirs.looked_up(&vfs, caller.pid, &place, dir.ino()).await;
             }
             Ok((place, attr))
         };
@@ -98,7 +99,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             return self.answer_agent_stat(req, self.ino(ino), reply);
         }
         let (caller, ino) = (self.passer_by(req), self.ino(ino));
-        let job = Job::from(Needs::Names).giving(|attr: &pb::Attr| Undelivered::Attr(attr.ino));
+        let job = Job::from(Needs::Names).giving(|attr: &pb::Attr| Undelivered::Attr(attr.ino()));
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             entries::getattr(&vfs, state.context(), caller, ino, fh).await
         };
@@ -115,7 +116,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         reply: ReplyStatx,
     ) {
         let (caller, ino) = (self.passer_by(req), self.ino(ino));
-        let job = Job::from(Needs::Names).giving(|attr: &pb::Attr| Undelivered::Attr(attr.ino));
+        let job = Job::from(Needs::Names).giving(|attr: &pb::Attr| Undelivered::Attr(attr.ino()));
         let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.getattr(caller, ino).await };
         self.run(job, Asked::new(req, "getattr", ino), reply, work, self.replier(req).getattr(ino, View::statx));
     }
@@ -200,7 +201,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             let attr = vfs.mkdir(state.context(), caller, parent, name.clone(), asked).await?;
             guests::made(&caller, parent, &attr);
-            moved_dirs.record(&NameInDir { parent, name }, attr.ino);
+            moved_dirs.record(&NameInDir { parent, name }, attr.ino());
             Ok(attr)
         };
         self.run(Needs::Names, Asked::new(req, "mkdir", parent), reply, work, View::entry);
@@ -262,7 +263,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             let rename = |caller| vfs.rename(state.context(), caller, from.clone(), to.clone(), flags, None);
             as_allowed(&vfs, caller, Judged::Names(&[from.clone(), to.clone()]), rename).await?;
             moved_dirs.renamed(&from, &to, flags & libc::RENAME_EXCHANGE != 0);
-            names.renamed(&from, &to, |dir| vfs.meta.has_lease(dir)).await;
+            names.renamed(&from, &to, |dir| vfs.meta.has_lease(dir.get())).await;
             Ok(())
         };
         self.run(Needs::Names, Asked::new(req, "rename", parent), reply, work, View::empty);
@@ -271,7 +272,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     fn link(&self, req: &Request, ino: INodeNo, newparent: INodeNo, newname: &OsStr, reply: ReplyEntry) {
         let (caller, ino, parent, name) = (self.caller(req), self.ino(ino), self.ino(newparent), bytes(newname));
         let (names, named) = (self.names.clone(), name.clone());
-        let job = Job::from(Needs::Names).giving(|(attr, _): &(pb::Attr, _)| Undelivered::Attr(attr.ino));
+        let job = Job::from(Needs::Names).giving(|(attr, _): &(pb::Attr, _)| Undelivered::Attr(attr.ino()));
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             let attr = vfs.link(state.context(), caller, ino, parent, name).await?;
             if covering(&attr) == 0 {

@@ -8,6 +8,7 @@ use super::view::View;
 use fuser::{Errno, ReplyDirectoryPlus, ReplyEntry};
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::{MetaApi, NameCache};
 use holdfast_proto::pb;
 use holdfast_vfs::{Access, Caller, DirItem, Fh, NameInDir, Opened, RequestContext, Vfs};
@@ -50,7 +51,7 @@ pub(super) struct Replier<M: MetaApi> {
 impl<M: MetaApi> Replier<M> {
     pub fn lookup(&self, view: View, reply: ReplyEntry, place: &NameInDir, found: Option<pb::Attr>) {
         match found {
-            Some(attr) if self.failed_lookups.is_deferred(attr.ino) => view.entry_with(reply, attr, false),
+            Some(attr) if self.failed_lookups.is_deferred(attr.ino()) => view.entry_with(reply, attr, false),
             Some(attr) if !self.vfs.attributes.validate_kernel_acls(&attr) => {
                 view.of_name(&place.name).entry_with(reply, attr, false)
             }
@@ -67,14 +68,14 @@ impl<M: MetaApi> Replier<M> {
         let caches_name = with_name.is_some();
         let sending = match with_name {
             Some(sending) => {
-                sending.add_dir(dir.ino);
+                sending.add_dir(dir.ino());
                 Some(sending)
             }
-            None => self.sending_attr(view, dir.ino),
+            None => self.sending_attr(view, dir.ino()),
         };
         let sending = sending.filter(|_| {
             // Each change of a directory changes its ctime.
-            let known = self.vfs.meta.leased_attr(place.parent, &place.name);
+            let known = self.vfs.meta.leased_attr(place.parent.get(), &place.name);
             known.is_some_and(|known| (known.ino, known.ctime) == (dir.ino, dir.ctime))
         });
         let Some(sending) = sending else { return view.dir(reply, dir, false) };
@@ -85,16 +86,16 @@ impl<M: MetaApi> Replier<M> {
     /// Returns the function that replies. Call it before the query: a later lease may not cover the answer.
     pub fn getattr<R>(
         self,
-        ino: u64,
+        ino: Ino,
         send: fn(View, R, pb::Attr),
     ) -> impl FnOnce(View, R, pb::Attr) + Send + use<M, R> {
         self.vfs.attributes.kernel_dropped_acls(ino);
-        let was_leased = self.vfs.meta.has_lease(ino);
+        let was_leased = self.vfs.meta.has_lease(ino.get());
         move |view, reply, attr| {
             let may_cache = was_leased && !self.failed_lookups.is_deferred(ino) && !self.vfs.pages.awaits_read(&attr);
             let sending = if may_cache { self.sending_attr(view, ino) } else { None };
             let view = view.of_attr(&self.vfs, &attr);
-            match sending.filter(|_| self.vfs.meta.has_lease(ino)) {
+            match sending.filter(|_| self.vfs.meta.has_lease(ino.get())) {
                 Some(sending) => {
                     send(view.for_this_call(), reply, attr);
                     sending.sent();
@@ -105,7 +106,7 @@ impl<M: MetaApi> Replier<M> {
     }
 
     /// With `--attr-cache`, the kernel caches attributes anyway, and no recall waits for it.
-    fn sending_attr(&self, view: View, dir: u64) -> Option<Sending> {
+    fn sending_attr(&self, view: View, dir: Ino) -> Option<Sending> {
         if view.ttl.attr.is_zero() { self.names.sending_attr(self.thread, dir) } else { None }
     }
 }
@@ -116,7 +117,7 @@ pub async fn open<M: MetaApi>(
     cx: RequestContext<'_>,
     names: &KernelNames,
     caller: Caller,
-    ino: u64,
+    ino: Ino,
     access: Access,
 ) -> Result<Opened, ClientError> {
     let opened = vfs.open(cx, caller, ino, access).await?;
@@ -130,7 +131,7 @@ pub async fn getattr<M: MetaApi>(
     vfs: &Vfs<M>,
     cx: RequestContext<'_>,
     caller: Caller,
-    ino: u64,
+    ino: Ino,
     fh: Option<fuser::FileHandle>,
 ) -> Result<pb::Attr, ClientError> {
     let mut attr = vfs.getattr_for_kernel(cx, caller, ino, fh.map(|fh| Fh(fh.0))).await?;
@@ -146,7 +147,7 @@ pub struct Page<M: MetaApi> {
     names: Arc<KernelNames>,
     view: View,
     thread: u32,
-    dir: u64,
+    dir: Ino,
     reply: ReplyDirectoryPlus,
     /// None: the kernel caches no names of it, or there are none yet.
     sending: Option<Sending>,
@@ -159,7 +160,7 @@ impl<M: MetaApi> Page<M> {
         names: Arc<KernelNames>,
         view: View,
         thread: u32,
-        dir: u64,
+        dir: Ino,
         reply: ReplyDirectoryPlus,
     ) -> Page<M> {
         Page { vfs, names, view, thread, dir, reply, sending: None, count: 0 }

@@ -9,6 +9,7 @@
 
 use super::call::Asked;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::{Caller, NameInDir, RequestContext, Vfs, linux};
@@ -28,7 +29,7 @@ const FIRST_USES: [&str; 9] =
 #[derive(Debug)]
 struct Refusal {
     thread: u32,
-    ino: u64,
+    ino: Ino,
     /// A request for attributes has got the EACCES. The thread may use its descriptors and working directory again.
     is_delivered: bool,
 }
@@ -69,7 +70,7 @@ impl FailedLookups {
         }
         match &found {
             Ok(Some(attr)) if caller.squashed => {
-                self.deferred.lock().retain(|refusal| refusal.thread != caller.pid || refusal.ino != attr.ino);
+                self.deferred.lock().retain(|refusal| refusal.thread != caller.pid || refusal.ino != attr.ino());
             }
             Err(ClientError::Refused(FsErrno::Access)) if caller.squashed => {
                 return Box::pin(self.defer(vfs, cx, caller, place)).await.map(Some);
@@ -99,15 +100,15 @@ impl FailedLookups {
         {
             let mut deferred = self.deferred.lock();
             deferred.truncate(DEFERRED_MAX - 1);
-            deferred.push_front(Refusal { thread: caller.pid, ino: attr.ino, is_delivered: false });
+            deferred.push_front(Refusal { thread: caller.pid, ino: attr.ino(), is_delivered: false });
         }
         // Replies to other threads may be on their way, with attributes that the kernel could cache.
-        vfs.pages.drop_attr(attr.ino);
+        vfs.pages.drop_attr(attr.ino());
         Ok(attr)
     }
 
     /// Whether a refusal waits for the next request about this inode.
-    pub fn is_deferred(&self, ino: u64) -> bool {
+    pub fn is_deferred(&self, ino: Ino) -> bool {
         self.drops_names && self.deferred.lock().iter().any(|refusal| refusal.ino == ino && !refusal.is_delivered)
     }
 

@@ -6,6 +6,7 @@ use super::call::{Asked, Ioctl};
 use super::drive::Needs;
 use super::view::View;
 use fuser::{Errno, ReplyIoctl, Request};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
@@ -56,7 +57,7 @@ async fn set_checked<M: MetaApi>(
     vfs: &Vfs<M>,
     cx: RequestContext<'_>,
     caller: Caller,
-    ino: u64,
+    ino: Ino,
     marks: u32,
 ) -> Result<(), ClientError> {
     if linux::version() < KERNEL_CHECKS_SINCE {

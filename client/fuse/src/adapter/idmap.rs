@@ -10,9 +10,10 @@
 use super::visibility;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
-use holdfast_vfs::{Caller, NameInDir, SetattrRequest, Vfs};
+use holdfast_vfs::{Caller, NameInDir, Owners, SetattrRequest, Vfs};
 use parking_lot::Mutex;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -20,10 +21,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 /// Inodes whose owner is remembered. The kernel has just looked up all that are not open.
 const OWNERS_MAX: usize = 128 * 1024;
 
-type Owners = Lru<u64, (u32, u32), OWNERS_MAX>;
+type Told = Lru<Ino, Owners, OWNERS_MAX>;
 
 /// Unset while the mount knows all its callers. A process has one mount.
-static TOLD: OnceLock<Mutex<Owners>> = OnceLock::new();
+static TOLD: OnceLock<Mutex<Told>> = OnceLock::new();
 /// The kernel does not name callers, because the mount can be idmapped.
 static ARE_UNNAMED: AtomicBool = AtomicBool::new(false);
 
@@ -46,15 +47,15 @@ pub(super) fn remember_owners() {
 }
 
 /// User and group of an inode, as the kernel was last told.
-fn told(ino: u64) -> Option<(u32, u32)> {
+fn told(ino: Ino) -> Option<Owners> {
     TOLD.get()?.lock().get(&ino).copied()
 }
 
 /// Gives a hidden caller the group in which the kernel has found it. The kernel refuses a chgrp to a foreign group, and
 /// clears set-group-ID in a chmod by a stranger. If the file has another group by now, the cluster clears the bit.
-pub(super) fn with_checked_group(caller: Caller, ino: u64, set: &SetattrRequest) -> Caller {
+pub(super) fn with_checked_group(caller: Caller, ino: Ino, set: &SetattrRequest) -> Caller {
     let sets_group_id = set.mode.is_some_and(|mode| mode & libc::S_ISGID != 0);
-    let checked = if set.gid.is_none() && sets_group_id { told(ino).map(|(_, gid)| gid) } else { set.gid };
+    let checked = if set.gid.is_none() && sets_group_id { told(ino).map(|owners| owners.gid) } else { set.gid };
     match checked {
         Some(gid) if caller.is_hidden() => Caller { gid, ..caller },
         _ => caller,
@@ -74,13 +75,13 @@ fn may_be_misjudged(caller: &Caller, refusal: FsErrno) -> bool {
 /// These attributes go to the kernel.
 pub(super) fn tell(attr: &pb::Attr) {
     if let Some(told) = TOLD.get().filter(|_| attr.ctime.is_some()) {
-        told.lock().insert(attr.ino, (attr.uid, attr.gid));
+        told.lock().insert(attr.ino(), Owners::of(attr));
     }
 }
 
 /// What the kernel has looked at to allow a request.
 pub(super) enum Judged<'a> {
-    Inode(u64),
+    Inode(Ino),
     Names(&'a [NameInDir]),
 }
 
@@ -105,7 +106,7 @@ pub(super) async fn as_allowed<M: MetaApi, T, F: Future<Output = Result<T, Clien
         Judged::Names(places) => {
             for NameInDir { parent, name } in places {
                 inos.push(*parent);
-                inos.extend(vfs.lookup(root, *parent, name.clone()).await.ok().map(|attr| attr.ino));
+                inos.extend(vfs.lookup(root, *parent, name.clone()).await.ok().map(|attr| attr.ino()));
             }
         }
     }

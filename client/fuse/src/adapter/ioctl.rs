@@ -9,6 +9,7 @@ use super::{Adapter, flags};
 use crate::control;
 use bytes::Bytes;
 use fuser::{Errno, ReplyIoctl, Request};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
@@ -32,7 +33,7 @@ impl<M: MetaApi> Adapter<M> {
             }
             control::IOCTL_SOURCE => {
                 self.sources.give(ino, control::offset_of(question));
-                return reply.ioctl(0, &ino.to_le_bytes());
+                return reply.ioctl(0, &ino.get().to_le_bytes());
             }
             control::IOCTL_CLONE => return self.answer_clone(request, ino, question, reply),
             control::IOCTL_RELINK => return self.answer_relink(request, ino, question, reply),
@@ -83,11 +84,11 @@ impl<M: MetaApi> Adapter<M> {
         self.run(job, Asked::new(request, "ioctl", ino), reply, work, done);
     }
 
-    fn answer_relink(&self, request: &Request, new_parent: u64, question: &[u8], reply: ReplyIoctl) {
+    fn answer_relink(&self, request: &Request, new_parent: Ino, question: &[u8], reply: ReplyIoctl) {
         let Some(op) = control::name_in(question).and_then(|op| pb::RelinkOp::decode(op).ok()) else {
             return reply.error(Errno::EINVAL);
         };
-        let (caller, op) = (self.caller(request), pb::RelinkOp { new_parent, ..op });
+        let (caller, op) = (self.caller(request), pb::RelinkOp { new_parent: new_parent.get(), ..op });
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             vfs.relink(state.context(), caller, op).await
         };
@@ -95,11 +96,11 @@ impl<M: MetaApi> Adapter<M> {
         self.run(Needs::Data, Asked::new(request, "ioctl", new_parent), reply, work, done);
     }
 
-    fn answer_totals(&self, request: &Request, ino: u64, question: &[u8], reply: ReplyIoctl) {
+    fn answer_totals(&self, request: &Request, ino: Ino, question: &[u8], reply: ReplyIoctl) {
         let Ok(ask) = pb::TotalsQuery::decode(control::name_in(question).unwrap_or_default()) else {
             return reply.error(Errno::EINVAL);
         };
-        let (caller, ask) = (self.caller(request), pb::TotalsQuery { ino, ..ask });
+        let (caller, ask) = (self.caller(request), pb::TotalsQuery { ino: ino.get(), ..ask });
         let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.totals(caller, ask).await };
         let done = |_: View, reply: ReplyIoctl, said: pb::TotalsReply| {
             reply.ioctl(0, &said.encode_length_delimited_to_vec());
@@ -107,13 +108,13 @@ impl<M: MetaApi> Adapter<M> {
         self.run(Needs::Data, Asked::new(request, "ioctl", ino), reply, work, done);
     }
 
-    fn answer_clone(&self, request: &Request, parent: u64, question: &[u8], reply: ReplyIoctl) {
+    fn answer_clone(&self, request: &Request, parent: Ino, question: &[u8], reply: ReplyIoctl) {
         let (caller, order) = (self.caller(request), control::CloneOrder::of(question));
-        if !self.sources.take(order.source, order.proof, id_of(request)) {
+        if !self.sources.take(Ino::new(order.source), order.proof, id_of(request)) {
             return reply.error(Errno::EXDEV);
         }
         let name = Bytes::copy_from_slice(control::name_in(question).unwrap_or_default());
-        let op = pb::BeginCloneOp { ino: order.source, parent, name, read_only: order.read_only };
+        let op = pb::BeginCloneOp { ino: order.source, parent: parent.get(), name, read_only: order.read_only };
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             vfs.clone_tree(state.context(), caller, op, order.id).await
         };

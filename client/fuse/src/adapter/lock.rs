@@ -6,6 +6,7 @@ use super::drive::Needs;
 use super::job::Job;
 use super::view::View;
 use fuser::{Errno, FileHandle, LockOwner, ReplyEmpty, ReplyLock, Request};
+use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use holdfast_vfs::abandoned::{Footprint, Kind};
@@ -42,7 +43,7 @@ impl RawLock {
 
 impl<M: MetaApi> Adapter<M> {
     /// Runs on the runtime for data: an unlock first commits what was written under the lock.
-    pub(super) fn set_lock(&self, asked: (&Request, u64), lock: RawLock, waits: bool, reply: ReplyEmpty) {
+    pub(super) fn set_lock(&self, asked: (&Request, Ino), lock: RawLock, waits: bool, reply: ReplyEmpty) {
         let lock = match lock.request() {
             Ok(lock) => lock,
             Err(errno) => return reply.error(errno),

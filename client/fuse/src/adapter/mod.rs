@@ -45,6 +45,7 @@ use fuser::{
     ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl,
 };
 use fuser::{ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::Found;
@@ -182,7 +183,7 @@ impl<M: MetaApi> Adapter<M> {
         Caller::local(uid, gid, req.pid(), self.view.ids)
     }
 
-    pub(super) fn ino(&self, ino: INodeNo) -> u64 {
+    pub(super) fn ino(&self, ino: INodeNo) -> Ino {
         self.view.map.to_volume(ino)
     }
 }

@@ -4,6 +4,7 @@
 //! fails with ESTALE. So the mount remembers the names, and has the old one dropped before it answers such a lookup.
 
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::lru::Lru;
 use holdfast_meta::MetaApi;
 use holdfast_vfs::process::system_call::SystemCall;
@@ -23,17 +24,17 @@ pub struct MovedDirs(Mutex<Names>);
 
 #[derive(Debug, Default)]
 struct Names {
-    by_ino: Lru<u64, NameInDir, DIRS_MAX>,
-    by_name: Lru<(u64, Bytes), u64, DIRS_MAX>,
+    by_ino: Lru<Ino, NameInDir, DIRS_MAX>,
+    by_name: Lru<(Ino, Bytes), Ino, DIRS_MAX>,
 }
 
-fn key(place: &NameInDir) -> (u64, Bytes) {
+fn key(place: &NameInDir) -> (Ino, Bytes) {
     (place.parent, place.name.clone())
 }
 
 impl MovedDirs {
     /// The kernel gets this name of a directory. Returns its earlier name, unless another directory has that by now.
-    pub fn record(&self, place: &NameInDir, ino: u64) -> Option<NameInDir> {
+    pub fn record(&self, place: &NameInDir, ino: Ino) -> Option<NameInDir> {
         if matches!(&place.name[..], b"." | b"..") {
             return None;
         }
@@ -62,7 +63,7 @@ impl MovedDirs {
     }
 
     /// Call it before the reply to a lookup that has found a directory.
-    pub(crate) async fn looked_up<M: MetaApi>(&self, vfs: &Vfs<M>, thread: u32, place: &NameInDir, ino: u64) {
+    pub(crate) async fn looked_up<M: MetaApi>(&self, vfs: &Vfs<M>, thread: u32, place: &NameInDir, ino: Ino) {
         if let Some(old) = self.record(place, ino).filter(|old| old.parent != place.parent) {
             Box::pin(drop_old_name(vfs, thread, &old)).await;
         }

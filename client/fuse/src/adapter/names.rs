@@ -8,6 +8,7 @@
 use super::thread::{self, Answered};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_common::Ino;
 use holdfast_meta::NameCache;
 use holdfast_proto::lease::link_group;
 use holdfast_vfs::NameInDir;
@@ -36,23 +37,24 @@ const THREADS_MAX: usize = 256;
 #[derive(Debug)]
 struct Entry {
     /// Where the names are. Renames add to it.
-    parents: Vec<u64>,
+    parents: Vec<Ino>,
     /// None: many names.
     name: Option<Bytes>,
     /// Directories whose attributes came with their names.
-    dirs: Vec<u64>,
+    dirs: Vec<Ino>,
     /// The same for other inodes.
-    files: Vec<u64>,
+    files: Vec<Ino>,
 }
 
 impl Entry {
-    fn new(parent: u64, name: Option<Bytes>) -> Entry {
+    fn new(parent: Ino, name: Option<Bytes>) -> Entry {
         Entry { parents: vec![parent], name, dirs: Vec::new(), files: Vec::new() }
     }
 
     /// Whether it is stale when these inodes or link groups change.
-    fn depends_on(&self, recalled: &[u64]) -> bool {
-        let has_file = |one: &u64| self.files.iter().any(|file| [*file, link_group(*file)].contains(one));
+    fn depends_on(&self, recalled: &[Ino]) -> bool {
+        let has_file =
+            |one: &Ino| self.files.iter().any(|file| [*file, Ino::new(link_group(file.get()))].contains(one));
         recalled.iter().any(|one| self.parents.contains(one) || self.dirs.contains(one) || has_file(one))
     }
 
@@ -199,14 +201,14 @@ impl Sending {
     }
 
     /// Attributes of this directory come with its name. Call it before you find out whether a lease covers them.
-    pub(crate) fn add_dir(&self, dir: u64) {
+    pub(crate) fn add_dir(&self, dir: Ino) {
         if let Some(reply) = self.reply(&mut self.names.table.lock()) {
             reply.entry.dirs.push(dir);
         }
     }
 
     /// The same for any other inode.
-    pub(super) fn add_file(&self, ino: u64) {
+    pub(super) fn add_file(&self, ino: Ino) {
         if let Some(reply) = self.reply(&mut self.names.table.lock()) {
             reply.entry.files.push(ino);
         }
@@ -253,7 +255,7 @@ impl KernelNames {
 
     /// Announces a reply to this thread, with a name of this directory, or with many (None). The kernel may cache those
     /// that leases still cover afterwards. None: it may not cache any.
-    pub(crate) fn sending(self: &Arc<Self>, thread: u32, parent: u64, name: Option<Bytes>) -> Option<Sending> {
+    pub(crate) fn sending(self: &Arc<Self>, thread: u32, parent: Ino, name: Option<Bytes>) -> Option<Sending> {
         // 0: the thread is in another container, so /proc does not show it here.
         if !self.is_on() || thread == 0 {
             return None;
@@ -270,7 +272,7 @@ impl KernelNames {
 
     /// The same for a reply that lets the kernel cache only the attributes of a directory, for one tick. If the thread
     /// cannot be watched, a recall waits for as long as for a name, which gives the thread `TTL` to run.
-    pub(super) fn sending_attr(self: &Arc<Self>, thread: u32, dir: u64) -> Option<Sending> {
+    pub(super) fn sending_attr(self: &Arc<Self>, thread: u32, dir: Ino) -> Option<Sending> {
         let name = Some(Bytes::from_static(b"."));
         if self.is_on() && thread != 0 {
             return self.sending(thread, dir, name);
@@ -289,9 +291,9 @@ impl KernelNames {
 
     /// Call it after a rename, before the reply. The kernel then renames its cache entries, and they keep their time. A
     /// directory without a lease may change unnoticed, so this waits until the kernel has no entry in it.
-    pub async fn renamed(self: &Arc<Self>, from: &NameInDir, to: &NameInDir, has_lease: impl Fn(u64) -> bool) {
+    pub async fn renamed(self: &Arc<Self>, from: &NameInDir, to: &NameInDir, has_lease: impl Fn(Ino) -> bool) {
         if self.table.lock().rename(from, to) {
-            let unleased: Vec<u64> = [from.parent, to.parent].into_iter().filter(|dir| !has_lease(*dir)).collect();
+            let unleased: Vec<Ino> = [from.parent, to.parent].into_iter().filter(|dir| !has_lease(*dir)).collect();
             if !unleased.is_empty() {
                 self.clone().clear(move |entry| entry.depends_on(&unleased)).await;
             }
@@ -386,12 +388,13 @@ pub struct Recalls(pub Arc<KernelNames>);
 
 impl NameCache for Recalls {
     fn recalled(&self, dirs: &[u64]) -> Option<BoxFuture<'static, ()>> {
-        self.0.recalled(dirs)
+        let dirs: Vec<Ino> = dirs.iter().copied().map(Ino::new).collect();
+        self.0.recalled(&dirs)
     }
 }
 
 impl KernelNames {
-    fn recalled(self: &Arc<Self>, dirs: &[u64]) -> Option<BoxFuture<'static, ()>> {
+    fn recalled(self: &Arc<Self>, dirs: &[Ino]) -> Option<BoxFuture<'static, ()>> {
         let mut table = self.table.lock();
         table.expire(Instant::now());
         let is_cached = table.entries().any(|entry| entry.depends_on(dirs));

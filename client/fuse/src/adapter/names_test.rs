@@ -1,11 +1,14 @@
 //! Which names in the kernel a recall clears.
 
 use super::*;
+use holdfast_common::Ino;
 
-const PARENT: u64 = 5;
-const DIR: u64 = 7;
+const PARENT: Ino = Ino::new(5);
+const OTHER: Ino = Ino::new(6);
+const THIRD: Ino = Ino::new(7);
+const DIR: Ino = Ino::new(7);
 
-fn place(parent: u64, name: &'static str) -> NameInDir {
+fn place(parent: Ino, name: &'static str) -> NameInDir {
     NameInDir { parent, name: name.into() }
 }
 
@@ -35,7 +38,7 @@ async fn a_recall_waits_until_the_kernel_has_no_entry() {
     drop(names.sending(sleeper(), PARENT, None).expect("it may cache names"));
     assert!(names.recalled(&[PARENT, DIR]).is_none(), "without a lease");
     assert!(reply(&names, "d"));
-    assert!(names.recalled(&[PARENT + 1]).is_none(), "another directory");
+    assert!(names.recalled(&[OTHER]).is_none(), "another directory");
     assert!(names.recalled(&[DIR]).is_some(), "its attributes change");
     names.recalled(&[PARENT]).expect("its name is cached").await;
     assert!(names.recalled(&[PARENT, DIR]).is_none());
@@ -96,7 +99,7 @@ async fn a_thread_that_hangs_delays_one_recall_and_not_all() {
 async fn the_kernel_renames_its_entries() {
     let names = KernelNames::new(true);
     assert!(reply(&names, "d"));
-    let (other, third) = (place(PARENT + 1, "e"), place(PARENT + 2, "f"));
+    let (other, third) = (place(OTHER, "e"), place(THIRD, "f"));
     names.renamed(&place(PARENT, "c"), &other, |_| false).await;
     assert!(names.recalled(&[other.parent]).is_none(), "that name was not cached");
     names.renamed(&place(PARENT, "d"), &other, |_| true).await;
@@ -111,9 +114,9 @@ async fn a_file_with_names_in_two_directories_is_not_cached() {
     assert!(reply(&names, "d"));
     names.linked().await;
     assert!(names.recalled(&[PARENT]).is_some(), "a directory has one name");
-    names.sending(sleeper(), PARENT + 1, None).expect("nothing had to wait").sent();
+    names.sending(sleeper(), OTHER, None).expect("nothing had to wait").sent();
     names.linked().await;
-    assert!(names.recalled(&[PARENT + 1]).is_none());
+    assert!(names.recalled(&[OTHER]).is_none());
 }
 
 #[tokio::test]

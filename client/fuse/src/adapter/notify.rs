@@ -8,6 +8,7 @@ pub(crate) use super::pool::THREAD_NAME;
 use super::reply::InoMap;
 use fuser::{INodeNo, InitFlags, Notifier};
 use futures::future::BoxFuture;
+use holdfast_common::Ino;
 use holdfast_daemon::pool::Pool;
 use holdfast_vfs::{Agent, KernelCache, KernelUse, LastByte, linux};
 use nix::errno::Errno;
@@ -27,10 +28,10 @@ const NOTIFY_STORE: u32 = 4;
 
 /// A message to the kernel, as `KernelCache` asks for it.
 enum Notice {
-    DropInode(u64),
-    DropName(u64, OsString),
-    Refresh { ino: u64, drop_pages: bool, last: Option<LastByte>, done: oneshot::Sender<()> },
-    FindUsed(Vec<u64>, oneshot::Sender<KernelUse>),
+    DropInode(Ino),
+    DropName(Ino, OsString),
+    Refresh { ino: Ino, drop_pages: bool, last: Option<LastByte>, done: oneshot::Sender<()> },
+    FindUsed(Vec<Ino>, oneshot::Sender<KernelUse>),
 }
 
 /// Queues messages for the thread, which ends when this is dropped.
@@ -80,27 +81,27 @@ impl KernelNotifier {
 }
 
 impl KernelCache for KernelNotifier {
-    fn drop_inode(&self, ino: u64) {
+    fn drop_inode(&self, ino: Ino) {
         self.send(Notice::DropInode(ino));
     }
 
     // The kernel locks neither a directory nor pages for this, so it needs no other thread.
-    fn drop_attr(&self, ino: u64) {
+    fn drop_attr(&self, ino: Ino) {
         if let Err(error) = self.notifier.inval_attr(self.map.to_kernel(ino)) {
             tracing::debug!(%error, "the kernel refused an invalidation");
         }
     }
 
-    fn refresh(&self, ino: u64, drop_pages: bool, last: Option<LastByte>, done: oneshot::Sender<()>) {
+    fn refresh(&self, ino: Ino, drop_pages: bool, last: Option<LastByte>, done: oneshot::Sender<()>) {
         self.send(Notice::Refresh { ino, drop_pages, last, done });
     }
 
-    fn drop_pages(&self, ino: u64, offset: u64, len: u32, done: oneshot::Sender<()>) {
+    fn drop_pages(&self, ino: Ino, offset: u64, len: u32, done: oneshot::Sender<()>) {
         let (notifier, ino) = (self.notifier.clone(), self.map.to_kernel(ino));
         self.send_aside(done, move || notifier.inval_inode(ino, offset as i64, len.into()));
     }
 
-    fn grow(&self, ino: u64, size: u64, done: oneshot::Sender<()>) {
+    fn grow(&self, ino: Ino, size: u64, done: oneshot::Sender<()>) {
         let device = self.device.clone();
         let ino = self.map.to_kernel(ino);
         self.send_aside(done, move || grow(&device, ino, size));
@@ -129,7 +130,7 @@ impl KernelCache for KernelNotifier {
     }
 
     // A store of no bytes only looks the inode up. It locks no page, so it needs no other thread.
-    fn may_have_inode(&self, ino: u64) -> bool {
+    fn may_have_inode(&self, ino: Ino) -> bool {
         store_unreadable(&self.device, self.map.to_kernel(ino), 0, 0) != Err(Errno::ENOENT)
     }
 
@@ -137,11 +138,11 @@ impl KernelCache for KernelNotifier {
         self.agreed.contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP)
     }
 
-    fn drop_name(&self, parent: u64, name: &[u8]) {
+    fn drop_name(&self, parent: Ino, name: &[u8]) {
         self.send(Notice::DropName(parent, OsString::from_vec(name.to_vec())));
     }
 
-    fn find_used(&self, inos: Vec<u64>, tell: oneshot::Sender<KernelUse>) {
+    fn find_used(&self, inos: Vec<Ino>, tell: oneshot::Sender<KernelUse>) {
         self.send(Notice::FindUsed(inos, tell));
     }
 }
@@ -209,7 +210,7 @@ fn store_unreadable(device: &OwnedFd, ino: INodeNo, offset: u64, size: u32) -> R
 }
 
 /// First makes the kernel drop inodes that only its cached names refer to. Linux before 6.18 cannot do that.
-fn find_used(notifier: &Notifier, map: InoMap, mut inos: Vec<u64>) -> KernelUse {
+fn find_used(notifier: &Notifier, map: InoMap, mut inos: Vec<Ino>) -> KernelUse {
     let known: Vec<_> = inos.iter().map(|ino| map.to_kernel(*ino)).collect();
     let has_unused = notifier.prune(&known).is_err();
     inos.retain(|ino| notifier.inval_attr(map.to_kernel(*ino)).unwrap_or(false));

@@ -3,6 +3,7 @@
 use fuser::{Errno, FileAttr, FileType, INodeNo, TimeOrNow};
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::stat;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -16,22 +17,22 @@ pub(crate) const KERNEL_ROOT: u64 = 1;
 /// Maps inode numbers between the volume and the kernel. They differ for the root of the mount only.
 #[derive(Clone, Copy, Debug)]
 pub struct InoMap {
-    pub root: u64,
+    pub root: Ino,
 }
 
 impl InoMap {
-    pub(crate) fn to_volume(self, ino: INodeNo) -> u64 {
-        if ino.0 == KERNEL_ROOT { self.root } else { ino.0 }
+    pub(crate) fn to_volume(self, ino: INodeNo) -> Ino {
+        if ino.0 == KERNEL_ROOT { self.root } else { Ino::new(ino.0) }
     }
 
-    pub(crate) fn to_kernel(self, ino: u64) -> INodeNo {
-        INodeNo(if ino == self.root { KERNEL_ROOT } else { ino })
+    pub(crate) fn to_kernel(self, ino: Ino) -> INodeNo {
+        INodeNo(if ino == self.root { KERNEL_ROOT } else { ino.get() })
     }
 }
 
 pub(crate) fn file_attr(map: InoMap, attr: &pb::Attr) -> FileAttr {
     FileAttr {
-        ino: map.to_kernel(attr.ino),
+        ino: map.to_kernel(attr.ino()),
         size: attr.size,
         blocks: stat::blocks(attr.size, attr.size.saturating_sub(attr.holes)),
         atime: system_time(attr.atime),
@@ -132,9 +133,9 @@ mod tests {
 
     #[test]
     fn the_root_of_the_mount_is_1_for_the_kernel() {
-        let map = InoMap { root: 77 };
-        assert_eq!((map.to_volume(INodeNo(1)), map.to_kernel(77)), (77, INodeNo(1)));
-        assert_eq!((map.to_volume(INodeNo(5)), map.to_kernel(5)), (5, INodeNo(5)));
+        let map = InoMap { root: Ino::new(77) };
+        assert_eq!((map.to_volume(INodeNo(1)), map.to_kernel(Ino::new(77))), (Ino::new(77), INodeNo(1)));
+        assert_eq!((map.to_volume(INodeNo(5)), map.to_kernel(Ino::new(5))), (Ino::new(5), INodeNo(5)));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use super::{guests, idmap, names};
 use bytes::Bytes;
 use fuser::{Errno, FileAttr, FileHandle, FopenFlags, Generation, INodeNo, StatxAttr};
 use fuser::{ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyStatx};
+use holdfast_common::HasIno;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{pb, stat};
 use holdfast_vfs::ids::IdMap;
@@ -59,16 +60,16 @@ impl View {
     fn shown(self, attr: &pb::Attr) -> FileAttr {
         idmap::tell(attr);
         let mut shown = reply::file_attr(self.map, attr);
-        let (uid, gid) = guests::owners_of(attr);
-        shown.uid = self.ids.uid_to_local(uid);
-        shown.gid = self.ids.gid_to_local(gid);
+        let owners = guests::owners_of(attr);
+        shown.uid = self.ids.uid_to_local(owners.uid);
+        shown.gid = self.ids.gid_to_local(owners.gid);
         shown
     }
 
     /// The kernel makes the root by itself, with generation 0. Older kernels give the whole mount up if they hear of
     /// another one, as when an NFS server asks for the parent of a directory.
     fn generation(self, attr: &pb::Attr) -> Generation {
-        Generation(if attr.ino == self.map.root { 0 } else { attr.generation })
+        Generation(if attr.ino() == self.map.root { 0 } else { attr.generation })
     }
 
     /// Owner and group of a chown(2), as the volume knows them.
@@ -120,7 +121,7 @@ impl View {
     pub(crate) fn entry_or_none(self, reply: ReplyEntry, attr: Option<pb::Attr>) {
         match attr {
             // The next caller may want to create this name.
-            Some(attr) if internal::Kind::of_ino(attr.ino).is_some() => {
+            Some(attr) if internal::Kind::of_ino(attr.ino()).is_some() => {
                 View { ttl: CacheTtl::default(), ..self }.entry(reply, attr)
             }
             Some(attr) => self.entry(reply, attr),
@@ -174,7 +175,7 @@ impl View {
         leased: Option<pb::Attr>,
         is_cached: bool,
     ) -> bool {
-        let bare = pb::Attr { ino: item.ino, kind: item.kind as i32, ..pb::Attr::default() };
+        let bare = pb::Attr { ino: item.ino.get(), kind: item.kind as i32, ..pb::Attr::default() };
         let (ino, attr, ttl) = match (leased, item.attr) {
             (Some(attr), _) => (self.map.to_kernel(item.ino), attr, names::TTL),
             (None, Some(attr)) => (self.map.to_kernel(item.ino), attr, self.ttl.entry.min(self.ttl.attr)),

@@ -30,7 +30,7 @@ use fuser::{BackgroundSession, Config, InitFlags, MountOption, Session, SessionA
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds;
-use holdfast_vfs::{Vfs, linux};
+use holdfast_vfs::{Device, Vfs, linux};
 use nix::mount::{MntFlags, umount2};
 use std::fs::File;
 use std::io;
@@ -137,7 +137,7 @@ fn serve<M: MetaApi>(
     let agreed = InitFlags::from_bits_retain(connection.agreed);
     let notifier = KernelNotifier::start(session.notifier(), map, shared_fuse, agreed, agent)?;
     vfs.set_kernel_cache(Box::new(notifier));
-    vfs.set_device(device);
+    vfs.set_device(Device { major: connection.device_major, minor: connection.device_minor });
     let is_sync = config.options.flags.contains(&MountOption::Sync);
     threads.sync_flag.watch(is_sync, File::open(table::PATH).ok(), Box::new(move || table::is_sync(device)));
     let faults = kernel_support::faults(linux::version(), InitFlags::from_bits_retain(connection.offered));

@@ -2,6 +2,7 @@
 //! Pure: reads no files and no environment.
 
 use fuser::MountOption;
+use holdfast_vfs::Owners;
 use holdfast_vfs::atimes::AtimePolicy;
 use holdfast_vfs::ids::{self, IdMap};
 
@@ -182,7 +183,7 @@ fn ids<'a>(words: impl Iterator<Item = &'a str> + Clone) -> Result<IdMap, Option
         None => Ok(ids::ANON_ID),
     };
     let squashed = words.clone().filter(|word| SQUASH.contains(word)).last() == Some("root_squash");
-    let anon = (anon("anonuid")?, anon("anongid")?);
+    let anon = Owners { uid: anon("anonuid")?, gid: anon("anongid")? };
     Ok(IdMap { uids: ranges("uidmap")?, gids: ranges("gidmap")?, squash: squashed.then_some(anon) })
 }
 
@@ -239,7 +240,7 @@ mod tests {
     fn users_may_have_other_numbers_and_root_be_nobody() {
         let options = parse("uidmap=1000:5000:10,uidmap=7:8,gidmap=100:200,root_squash,anonuid=99").expect("parses");
         assert_eq!((options.ids.uid_to_volume(1003), options.ids.uid_to_volume(7)), (5003, 8));
-        assert_eq!((options.ids.gid_to_volume(100), options.ids.squash), (200, Some((99, 65534))));
+        assert_eq!((options.ids.gid_to_volume(100), options.ids.squash), (200, Some(Owners { uid: 99, gid: 65534 })));
         assert_eq!(parse("root_squash,no_root_squash").expect("parses").ids, IdMap::default());
         assert!(matches!(parse("uidmap=1000"), Err(OptionError::BadValue { name: "uidmap", .. })));
         assert!(matches!(parse("anongid=nobody"), Err(OptionError::BadValue { name: "anongid", .. })));

@@ -12,6 +12,7 @@ use holdfast_blocks::codec::sums;
 use holdfast_blocks::keys::BlockName;
 use holdfast_blocks::object::{ObjectError, Priority};
 use holdfast_blocks::{BlockError, Flaw};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
 use holdfast_common::metrics::PROXY_BYTES;
@@ -155,7 +156,7 @@ impl Blocks {
     async fn read_shown(&self, session: u64, placement: Placement, range: Range<u64>) -> Result<Vec<Bytes>, Status> {
         let range = placement.in_file(&range).ok_or_else(not_shown)?;
         let pieces = self.proxy.shown.pieces(&self.holder, session, placement, &range).await?.ok_or_else(not_shown)?;
-        match self.proxy.data.fetcher.read_pieces(placement.ino, pieces, range).await {
+        match self.proxy.data.fetcher.read_pieces(Ino::new(placement.ino), pieces, range).await {
             Ok(bytes) => Ok(bytes),
             // The file may have changed since. The client asks for its pieces again.
             Err(error @ ClientError::Damaged(_)) => {

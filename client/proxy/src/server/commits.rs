@@ -5,6 +5,7 @@ use super::holder::Holder;
 use super::{Proxy, blocks};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use holdfast_blocks::keys::slice_blocks;
+use holdfast_common::Ino;
 use holdfast_proto::limits::{CHUNK_BYTES, SESSION_SLOTS_MAX};
 use holdfast_proto::pb::{self, mutation::Op, response};
 use holdfast_proto::slice_id;
@@ -86,7 +87,7 @@ impl Unanswered {
         let steps_done = pb::AheadReply::decode(reply.clone()).map_or(0, |reply| reply.done);
         for addition in additions.iter().filter(|addition| addition.step.is_none_or(|step| step < steps_done)) {
             proxy.payers.lock().insert(addition.ino, holder.uploads.clone());
-            proxy.data.compactor.compact_for_other(addition.ino, addition.slices);
+            proxy.data.compactor.compact_for_other(Ino::new(addition.ino), addition.slices);
         }
     }
 }

@@ -60,7 +60,7 @@ impl Proxy {
         let payers = Arc::<Payers>::default();
         let known = payers.clone();
         data.compactor.limit_compaction(Box::new(move |ino, bytes| {
-            known.lock().get(&ino).is_none_or(|payer| payer.lock().compact(bytes, Instant::now()))
+            known.lock().get(&ino.get()).is_none_or(|payer| payer.lock().compact(bytes, Instant::now()))
         }));
         Arc::new(Proxy {
             holders: Holders::new(meta.clone()),

@@ -2,6 +2,7 @@
 //! `.accesslog`, or a copy of it.
 
 use super::files::failed;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
 use holdfast_daemon::units;
@@ -90,7 +91,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         _ => failed(&args.path, &error),
     })?;
     let about = log.metadata().map_err(|error| failed(&args.path, &error))?;
-    let is_live = is_root || Kind::of_ino(about.ino()) == Some(Kind::AccessLog);
+    let is_live = is_root || Kind::of_ino(Ino::new(about.ino())) == Some(Kind::AccessLog);
     let mut log = BufReader::with_capacity(128 << 10, log);
     for _ in 0..args.count.unwrap_or(u64::MAX) {
         let mut report = Report::default();

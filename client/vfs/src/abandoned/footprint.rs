@@ -2,12 +2,13 @@
 
 use crate::Fh;
 use crate::lock_request::LockRequest;
+use holdfast_common::Ino;
 use holdfast_notes::kinds::Closing;
 
 #[derive(Clone, Debug, Default)]
 pub struct Footprint {
     pub kind: Kind,
-    pub ino: u64,
+    pub ino: Ino,
     /// As `Caller::pid`.
     pub thread: u32,
     /// The open files that it uses.

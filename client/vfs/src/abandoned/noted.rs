@@ -4,12 +4,13 @@ use super::{Footprint, Kind};
 use crate::Fh;
 use crate::inodes::file_locks::LockKind;
 use crate::lock_request::LockRequest;
+use holdfast_common::Ino;
 use holdfast_notes::kinds::{Abandoned, Unlocking};
 use holdfast_proto::pb;
 
 impl Footprint {
     pub(super) fn to_note(&self) -> Abandoned {
-        let mut note = Abandoned { ino: self.ino, ..Default::default() };
+        let mut note = Abandoned { ino: self.ino.get(), ..Default::default() };
         match self.kind {
             Kind::ChangesInode => note.changes_inode = true,
             Kind::Closes(closing) => note.closing = Some(closing),
@@ -26,7 +27,7 @@ impl Footprint {
             _ if note.changes_inode => Footprint::of(Kind::ChangesInode),
             _ => Footprint::of(Kind::Unordered),
         };
-        Footprint { ino: note.ino, ..footprint }
+        Footprint { ino: Ino::new(note.ino), ..footprint }
     }
 }
 

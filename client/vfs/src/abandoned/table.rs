@@ -3,6 +3,7 @@
 //! Invariant: a request waits only for work that was abandoned before the request arrived, so no waits form a cycle.
 
 use super::{Footprint, Kind};
+use holdfast_common::Ino;
 use holdfast_notes::{Notes, kinds};
 use parking_lot::RwLock;
 use std::sync::Arc;
@@ -79,7 +80,7 @@ impl Table {
     }
 
     /// Whether an abandoned close is about to end the locks of this owner.
-    pub fn is_closing(&self, ino: u64, owner: u64) -> bool {
+    pub fn is_closing(&self, ino: Ino, owner: u64) -> bool {
         let is_its_close = |Work { footprint, .. }: &Work| {
             footprint.ino == ino && matches!(footprint.kind, Kind::Closes(closing) if closing.owner == owner)
         };
@@ -93,7 +94,7 @@ impl Table {
 
     /// The same for a request for a lock. The kernel may give the number of a dead owner to a new one, so the dead
     /// one's locks of the file end first.
-    pub fn before_lock(&self, ino: u64) -> Earlier {
+    pub fn before_lock(&self, ino: Ino) -> Earlier {
         self.select(|Work { footprint, .. }| {
             footprint.ino == ino && matches!(footprint.kind, Kind::Closes(_) | Kind::Unlocks(_))
         })
@@ -110,7 +111,7 @@ mod tests {
     use crate::Fh;
     use futures::FutureExt;
 
-    fn on(ino: u64, kind: Kind, fh: u64) -> Footprint {
+    fn on(ino: Ino, kind: Kind, fh: u64) -> Footprint {
         Footprint { ino, ..Footprint::through(kind, Fh(fh)) }
     }
 
@@ -118,11 +119,15 @@ mod tests {
     fn a_request_waits_only_for_abandoned_work_that_the_kernel_would_have_put_first() {
         let table = Arc::new(Table::new(Notes::default()));
         let waits = |new: Footprint| table.before(&new).ended().now_or_never().is_none();
-        let write = table.add(1, on(5, Kind::ChangesInode, 1));
-        assert!(waits(on(5, Kind::ChangesInode, 2)) && waits(on(5, Kind::Releases, 1)));
-        let others = [on(6, Kind::ChangesInode, 2), on(6, Kind::Opens, 2), on(5, Kind::Releases, 2)];
-        assert!(!others.into_iter().any(waits) && !waits(on(5, Kind::Unordered, 1)));
-        let truncation = table.before(&on(5, Kind::ChangesInode, 2));
+        let write = table.add(1, on(Ino::new(5), Kind::ChangesInode, 1));
+        assert!(waits(on(Ino::new(5), Kind::ChangesInode, 2)) && waits(on(Ino::new(5), Kind::Releases, 1)));
+        let others = [
+            on(Ino::new(6), Kind::ChangesInode, 2),
+            on(Ino::new(6), Kind::Opens, 2),
+            on(Ino::new(5), Kind::Releases, 2),
+        ];
+        assert!(!others.into_iter().any(waits) && !waits(on(Ino::new(5), Kind::Unordered, 1)));
+        let truncation = table.before(&on(Ino::new(5), Kind::ChangesInode, 2));
         write.end();
         assert_eq!(truncation.ended().now_or_never(), Some(()));
     }

@@ -7,6 +7,7 @@
 use super::Attributes;
 use crate::internal;
 use holdfast_common::lru::Lru;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT, is_absent};
@@ -41,44 +42,46 @@ pub(super) struct AclCache {
     /// A sparse bitmap of the inodes for which the kernel caches no ACL.
     without_acl: Lru<u64, u64, ENTRIES_MAX>,
     /// By inode: the cached ACLs are no older than this ctime.
-    with_acl: Lru<u64, pb::TimeSpec, ENTRIES_MAX>,
+    with_acl: Lru<Ino, pb::TimeSpec, ENTRIES_MAX>,
     /// By inode: the version of a reply with expired attributes. The next getattr makes it current.
-    pending: Lru<u64, Version, ENTRIES_MAX>,
+    pending: Lru<Ino, Version, ENTRIES_MAX>,
 }
 
-fn bit_of(ino: u64) -> u64 {
-    1 << (ino % INODES_PER_WORD)
+fn word_of(ino: Ino) -> u64 {
+    ino.get() / INODES_PER_WORD
+}
+
+fn bit_of(ino: Ino) -> u64 {
+    1 << (ino.get() % INODES_PER_WORD)
 }
 
 impl AclCache {
-    fn is_current(&mut self, ino: u64, version: Version) -> bool {
+    fn is_current(&mut self, ino: Ino, version: Version) -> bool {
         match version {
             Version::NoAcl if !self.may_have_acls => true,
-            Version::NoAcl => {
-                self.without_acl.get(&(ino / INODES_PER_WORD)).is_some_and(|word| *word & bit_of(ino) != 0)
-            }
+            Version::NoAcl => self.without_acl.get(&word_of(ino)).is_some_and(|word| *word & bit_of(ino) != 0),
             Version::Ctime(ctime) => self.with_acl.get(&ino).is_some_and(|known| *known == ctime),
         }
     }
 
-    fn set_current(&mut self, ino: u64, version: Version) {
+    fn set_current(&mut self, ino: Ino, version: Version) {
         match version {
-            Version::NoAcl => *self.without_acl.get_or_default(ino / INODES_PER_WORD) |= bit_of(ino),
+            Version::NoAcl => *self.without_acl.get_or_default(word_of(ino)) |= bit_of(ino),
             Version::Ctime(ctime) => self.with_acl.insert(ino, ctime),
         }
     }
 
     /// Completes the pending version of an inode for which the kernel caches nothing now.
-    fn dropped(&mut self, ino: u64) {
+    fn dropped(&mut self, ino: Ino) {
         if let Some(version) = self.pending.remove(&ino) {
             self.set_current(ino, version);
         }
     }
 
-    fn sending_acl(&mut self, ino: u64) {
+    fn sending_acl(&mut self, ino: Ino) {
         self.may_have_acls = true;
         self.pending.remove(&ino);
-        if let Some(word) = self.without_acl.peek_mut(&(ino / INODES_PER_WORD)) {
+        if let Some(word) = self.without_acl.peek_mut(&word_of(ino)) {
             *word &= !bit_of(ino);
         }
     }
@@ -89,38 +92,38 @@ impl<M: MetaApi> Attributes<M> {
     /// the reply must have a timeout of zero.
     pub fn validate_kernel_acls(&self, attr: &pb::Attr) -> bool {
         let Some(kernel) = self.pages.kernel() else { return true };
-        if !self.options.acls || internal::Kind::of_ino(attr.ino).is_some() {
+        if !self.options.acls || internal::Kind::of_ino(attr.ino()).is_some() {
             return true;
         }
         let version = Version::of(attr);
         // Uncommitted writes show a ctime of the local clock, which may hide a change in the cluster.
-        if version != Version::NoAcl && self.data.files.dirty_size(attr.ino).is_some() {
+        if version != Version::NoAcl && self.data.files.dirty_size(attr.ino()).is_some() {
             return false;
         }
         let mut cache = self.acl_cache.lock();
-        if cache.is_current(attr.ino, version) {
+        if cache.is_current(attr.ino(), version) {
             return true;
         }
-        cache.pending.insert(attr.ino, version);
+        cache.pending.insert(attr.ino(), version);
         drop(cache);
-        if kernel.may_have_inode(attr.ino) {
+        if kernel.may_have_inode(attr.ino()) {
             return false;
         }
         let mut cache = self.acl_cache.lock();
         // Another request may have changed the entry during the system call.
-        if cache.pending.peek(&attr.ino) == Some(&version) {
-            cache.dropped(attr.ino);
+        if cache.pending.peek(&attr.ino()) == Some(&version) {
+            cache.dropped(attr.ino());
         }
         true
     }
 
     /// Call it before a reply gives the kernel an ACL.
-    pub(crate) fn sending_acl(&self, ino: u64) {
+    pub(crate) fn sending_acl(&self, ino: Ino) {
         self.acl_cache.lock().sending_acl(ino);
     }
 
     /// Call it when a getattr arrives. The kernel drops the cached ACLs of the inode before it sends one.
-    pub fn kernel_dropped_acls(&self, ino: u64) {
+    pub fn kernel_dropped_acls(&self, ino: Ino) {
         self.acl_cache.lock().dropped(ino);
     }
 }

@@ -7,6 +7,7 @@
 use super::Attributes;
 use crate::Caller;
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
@@ -79,7 +80,7 @@ impl<M: MetaApi> Attributes<M> {
         }
         let ino = self.options.root;
         let creds = own_creds();
-        let usage = self.meta.query(&creds, pb::StatfsQuery { ino }).await?.reply;
+        let usage = self.meta.query(&creds, pb::StatfsQuery { ino: ino.get() }).await?.reply;
         let attr = self.fresh_attr(&Caller::ROOT, ino).await?;
         let mut root = Root { attr, usage, ..Root::default() };
         if !is_absent(attr.xattrs, ACL_ACCESS) {
@@ -100,7 +101,7 @@ impl<M: MetaApi> Attributes<M> {
     }
 
     /// `fresh_attr`, or the last known attributes of the root during an outage.
-    pub(crate) async fn attr_or_last_known(&self, caller: &Caller, ino: u64) -> Result<pb::Attr, ClientError> {
+    pub(crate) async fn attr_or_last_known(&self, caller: &Caller, ino: Ino) -> Result<pb::Attr, ClientError> {
         if ino != self.options.root {
             return self.fresh_attr(caller, ino).await;
         }
@@ -113,9 +114,9 @@ impl<M: MetaApi> Attributes<M> {
     }
 
     /// The value of an extended attribute, or the last known ACL of the root during an outage.
-    pub(crate) async fn xattr_value(&self, creds: &pb::Creds, ino: u64, name: Bytes) -> Result<Bytes, ClientError> {
+    pub(crate) async fn xattr_value(&self, creds: &pb::Creds, ino: Ino, name: Bytes) -> Result<Bytes, ClientError> {
         let is_acl_of_root = ino == self.options.root && name == ACL_ACCESS;
-        let query = pb::GetXattrQuery { ino, name };
+        let query = pb::GetXattrQuery { ino: ino.get(), name };
         if !is_acl_of_root {
             return Ok(self.meta.query(creds, query).await?.reply.value);
         }
@@ -174,7 +175,7 @@ impl<M: MetaApi> Attributes<M> {
     fn send_probe(&self) {
         let meta = self.meta.clone();
         let probe = self.last_known.probe.clone();
-        let query = pb::StatfsQuery { ino: self.options.root };
+        let query = pb::StatfsQuery { ino: self.options.root.get() };
         task::spawn(async move {
             // A refusal is an answer too.
             let _ = meta.query(&own_creds(), query).await;

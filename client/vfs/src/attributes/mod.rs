@@ -18,6 +18,7 @@ use crate::pages::PageCache;
 use crate::{Caller, DirItem, VfsOptions, attr_of};
 use acl_cache::AclCache;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_data::{Data, Shown};
 use holdfast_meta::MetaApi;
 use holdfast_notes::Found;
@@ -63,10 +64,10 @@ impl<M: MetaApi> Attributes<M> {
     }
 
     /// Asks the server for the attributes of an inode.
-    pub(crate) async fn fresh_attr(&self, caller: &Caller, ino: u64) -> Result<pb::Attr, ClientError> {
+    pub(crate) async fn fresh_attr(&self, caller: &Caller, ino: Ino) -> Result<pb::Attr, ClientError> {
         let mut quiet = None;
         loop {
-            let answer = self.meta.query(&caller.creds(), pb::GetattrQuery { ino }).await?;
+            let answer = self.meta.query(&caller.creds(), pb::GetattrQuery { ino: ino.get() }).await?;
             if let Some(attr) = self.received(attr_of(answer.reply)?, quiet.is_some()) {
                 return Ok(attr);
             }
@@ -76,9 +77,9 @@ impl<M: MetaApi> Attributes<M> {
     }
 
     /// The same for the answer to a change. Times that wait for data go on waiting: the kernel asks again for a stat.
-    pub(crate) async fn attr_after_change(&self, caller: &Caller, ino: u64) -> Result<pb::Attr, ClientError> {
+    pub(crate) async fn attr_after_change(&self, caller: &Caller, ino: Ino) -> Result<pb::Attr, ClientError> {
         if self.data.files.has_times(ino) {
-            let answer = self.meta.query(&caller.creds(), pb::GetattrQuery { ino }).await?;
+            let answer = self.meta.query(&caller.creds(), pb::GetattrQuery { ino: ino.get() }).await?;
             if let Some(attr) = self.received(attr_of(answer.reply)?, true) {
                 return Ok(attr);
             }
@@ -88,7 +89,7 @@ impl<M: MetaApi> Attributes<M> {
 
     /// Attributes that came with another answer. Asks again only if they are stale.
     pub(crate) async fn checked_attr(&self, caller: &Caller, attr: pb::Attr) -> Result<pb::Attr, ClientError> {
-        let ino = attr.ino;
+        let ino = attr.ino();
         match self.received(attr, false) {
             Some(attr) => Ok(attr),
             None => self.fresh_attr(caller, ino).await,
@@ -97,18 +98,18 @@ impl<M: MetaApi> Attributes<M> {
 
     /// Attributes that the kernel may cache together with the name. None: leases do not cover them, or they may change
     /// through this mount without the kernel's knowledge.
-    pub fn leased_attr(&self, parent: u64, item: &DirItem) -> Option<pb::Attr> {
-        let attr = self.meta.leased_attr(parent, &item.name).filter(|attr| attr.ino == item.ino)?;
+    pub fn leased_attr(&self, parent: Ino, item: &DirItem) -> Option<pb::Attr> {
+        let attr = self.meta.leased_attr(parent.get(), &item.name).filter(|attr| attr.ino() == item.ino)?;
         let has_set_id = attr.mode & (libc::S_ISUID | libc::S_ISGID) != 0;
-        let may_change = attr.kind() == FileKind::Regular && (has_set_id || self.inodes.is_open(attr.ino));
+        let may_change = attr.kind() == FileKind::Regular && (has_set_id || self.inodes.is_open(attr.ino()));
         if may_change { None } else { self.received(attr, false).filter(|attr| self.pages.show_closed(attr)) }
     }
 
     /// Whether a reply may give attributes a lifetime. fstat(2) does not ask while that lasts, so those of an open file
     /// need a lease or the leader's invalidations.
     pub fn may_cache_attr(&self, attr: &pb::Attr) -> bool {
-        let may_be_old = attr.ino == self.options.root && self.last_known.is_in_use();
-        !may_be_old && self.pages.may_cache_attr(attr.ino, || self.is_covered(attr) && !self.pages.awaits_read(attr))
+        let may_be_old = attr.ino() == self.options.root && self.last_known.is_in_use();
+        !may_be_old && self.pages.may_cache_attr(attr.ino(), || self.is_covered(attr) && !self.pages.awaits_read(attr))
     }
 
     /// The same for the reply to a create, which also gives the kernel a name for the file.
@@ -128,7 +129,7 @@ impl<M: MetaApi> Attributes<M> {
     }
 
     /// Returns when the descriptors of an open file show all commits before the call. `attr`: of an answer since then.
-    pub(crate) async fn catch_up(&self, ino: u64, attr: Option<pb::Attr>) -> Result<(), ClientError> {
+    pub(crate) async fn catch_up(&self, ino: Ino, attr: Option<pb::Attr>) -> Result<(), ClientError> {
         let seen = match attr {
             Some(attr) => self.checked_attr(&Caller::ROOT, attr).await,
             None => self.fresh_attr(&Caller::ROOT, ino).await,
@@ -155,7 +156,7 @@ impl<M: MetaApi> Attributes<M> {
         }
         self.inodes.received(&mut attr, Instant::now());
         // A mapping may have filled a hole, and only the kernel knows. Programs that see holes do not read them.
-        if attr.holes > 0 && self.files.has_writer(attr.ino) {
+        if attr.holes > 0 && self.files.has_writer(attr.ino()) {
             attr.holes = 0;
         }
         if !is_file {
@@ -167,8 +168,8 @@ impl<M: MetaApi> Attributes<M> {
             Shown::Unsure => return None,
             Shown::Committed => {}
         }
-        let is_stale = self.data.files.version(attr.ino).is_some_and(|known| known > attr.data_version)
-            || self.inodes.is_stale(attr.ino, attr.data_version);
+        let is_stale = self.data.files.version(attr.ino()).is_some_and(|known| known > attr.data_version)
+            || self.inodes.is_stale(attr.ino(), attr.data_version);
         (!is_stale).then_some(attr)
     }
 
@@ -194,20 +195,20 @@ mod tests {
 
     #[tokio::test]
     async fn an_answer_from_before_an_own_change_is_replaced() {
-        let meta = FakeMeta::new(|_| say_attr(file_attr(7, 100, 4)));
+        let meta = FakeMeta::new(|_| say_attr(file_attr(Ino::new(7), 100, 4)));
         let attributes = attributes(&meta);
-        let old = file_attr(7, 0, 3);
+        let old = file_attr(Ino::new(7), 0, 3);
         assert_eq!(attributes.checked_attr(&Caller::ROOT, old).await, Ok(old));
         assert_eq!(meta.call_count(), 0);
-        attributes.changed_here(&mut file_attr(7, 100, 4));
-        assert_eq!(attributes.checked_attr(&Caller::ROOT, old).await, Ok(file_attr(7, 100, 4)));
+        attributes.changed_here(&mut file_attr(Ino::new(7), 100, 4));
+        assert_eq!(attributes.checked_attr(&Caller::ROOT, old).await, Ok(file_attr(Ino::new(7), 100, 4)));
     }
 
     #[tokio::test]
     async fn a_file_in_the_trash_has_no_link_unless_it_was_looked_up_there() {
-        let removed = pb::Attr { nlink: 1, parent: TRASH_INO + 1, ..file_attr(7, 0, 1) };
+        let removed = pb::Attr { nlink: 1, parent: TRASH_INO + 1, ..file_attr(Ino::new(7), 0, 1) };
         let attributes = attributes(&FakeMeta::new(move |_| say_attr(removed)));
-        let links = async || attributes.fresh_attr(&Caller::ROOT, 7).await.expect("answers").nlink;
+        let links = async || attributes.fresh_attr(&Caller::ROOT, Ino::new(7)).await.expect("answers").nlink;
         assert_eq!(links().await, 0);
         attributes.looked_up(&removed);
         assert_eq!(links().await, 1);

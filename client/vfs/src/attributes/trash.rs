@@ -5,6 +5,7 @@
 
 use super::Attributes;
 use holdfast_common::lru::Lru;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_proto::{TRASH_INO, pb};
 use parking_lot::Mutex;
@@ -14,7 +15,7 @@ const VISITED_MAX: usize = 16_384;
 
 /// The files that were looked up in the trash, each with its ctime. A later removal has another ctime.
 #[derive(Debug, Default)]
-pub(super) struct Visited(Mutex<Lru<u64, Option<pb::TimeSpec>, VISITED_MAX>>);
+pub(super) struct Visited(Mutex<Lru<Ino, Option<pb::TimeSpec>, VISITED_MAX>>);
 
 /// Whether the inode's only name is in an hour directory of the trash. Their numbers follow that of the trash.
 pub(crate) fn is_in_trash(attr: &pb::Attr) -> bool {
@@ -26,14 +27,14 @@ impl<M: MetaApi> Attributes<M> {
         if !is_in_trash(attr) {
             return;
         }
-        let is_visited = self.visited.0.lock().peek(&attr.ino) == Some(&attr.ctime);
-        if !is_visited || self.inodes.is_open(attr.ino) {
+        let is_visited = self.visited.0.lock().peek(&attr.ino()) == Some(&attr.ctime);
+        if !is_visited || self.inodes.is_open(attr.ino()) {
             attr.nlink = 0;
         }
     }
 
     /// Whether a link(2) of this inode may have come by its name in the trash.
-    pub(crate) fn is_named_by_trash(&self, ino: u64) -> bool {
+    pub(crate) fn is_named_by_trash(&self, ino: Ino) -> bool {
         let is_visited = self.visited.0.lock().peek(&ino).is_some();
         is_visited && !self.inodes.is_open(ino)
     }
@@ -41,7 +42,7 @@ impl<M: MetaApi> Attributes<M> {
     /// A name has led to these attributes.
     pub(crate) fn looked_up(&self, attr: &pb::Attr) {
         if is_in_trash(attr) && attr.kind() != pb::FileKind::Directory {
-            self.visited.0.lock().insert(attr.ino, attr.ctime);
+            self.visited.0.lock().insert(attr.ino(), attr.ctime);
         }
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod file_locks;
 
 use file_locks::FileLocks;
 use holdfast_common::lru::Lru;
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::pb;
 use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT, CAPABILITY, is_absent};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -29,6 +30,13 @@ pub(crate) fn unused_max(open_cache: Duration) -> usize {
     if open_cache.is_zero() { UNUSED_MAX } else { UNUSED_MAX_WITH_OPEN_CACHE }
 }
 
+/// What decides which set-ID bits a write clears.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SetId {
+    pub mode: u32,
+    pub gid: u32,
+}
+
 /// One inode. All parts may be forgotten unless the inode is in use.
 #[derive(Debug, Default)]
 struct Inode {
@@ -41,7 +49,7 @@ struct Inode {
     /// It was written to since it was opened.
     written: bool,
     /// Mode and group of an open file whose set-ID bits a write may have to clear.
-    set_id: Option<(u32, u32)>,
+    set_id: Option<SetId>,
     /// When this mount began its last change that set the ctime.
     stamped: Option<Instant>,
     /// Data version of the newest change by this mount. Attributes with a lower one are stale.
@@ -103,9 +111,9 @@ pub enum Closed {
 
 #[derive(Debug)]
 struct Table {
-    inodes: Lru<u64, Inode>,
+    inodes: Lru<Ino, Inode>,
     /// Inodes with a read that the server does not know of.
-    untold: HashSet<u64>,
+    untold: HashSet<Ino>,
 }
 
 /// The table of one mount.
@@ -125,11 +133,11 @@ impl Inodes {
     // ---- opens -------------------------------------------------------------------------------------------------
 
     /// Call it before the open is sent, and `closed` once for each call.
-    pub fn opening(&self, ino: u64) {
+    pub fn opening(&self, ino: Ino) {
         self.table.lock().inodes.get_or_default(ino).opens += 1;
     }
 
-    pub fn closed(&self, ino: u64) -> Closed {
+    pub fn closed(&self, ino: Ino) -> Closed {
         let mut table = self.table.lock();
         let Some(inode) = table.inodes.peek_mut(&ino).filter(|inode| inode.opens > 0) else { return Closed::Plain };
         inode.opens -= 1;
@@ -140,14 +148,14 @@ impl Inodes {
         if std::mem::take(&mut inode.held) { Closed::LastOfHeld } else { Closed::Plain }
     }
 
-    pub fn is_open(&self, ino: u64) -> bool {
+    pub fn is_open(&self, ino: Ino) -> bool {
         self.table.lock().inodes.peek(&ino).is_some_and(|inode| inode.opens > 0)
     }
 
     /// Marks those of `inos` that are open as held, and returns them. Their last close is `LastOfHeld`.
-    pub fn hold(&self, inos: &[u64]) -> Vec<u64> {
+    pub fn hold(&self, inos: &[Ino]) -> Vec<Ino> {
         let mut table = self.table.lock();
-        let mut hold = |ino: &u64| {
+        let mut hold = |ino: &Ino| {
             let open = table.inodes.peek_mut(ino).filter(|inode| inode.opens > 0);
             open.map(|inode| inode.held = true).is_some()
         };
@@ -155,7 +163,7 @@ impl Inodes {
     }
 
     /// What the server said to an open that is recent enough for `--open-cache`.
-    pub(crate) fn last_opened(&self, ino: u64, now: Instant) -> Option<pb::Attr> {
+    pub(crate) fn last_opened(&self, ino: Ino, now: Instant) -> Option<pb::Attr> {
         if self.open_cache.is_zero() {
             return None;
         }
@@ -167,21 +175,21 @@ impl Inodes {
     /// The server has answered an open.
     pub fn opened(&self, attr: &pb::Attr, now: Instant) {
         if !self.open_cache.is_zero() {
-            self.table.lock().inodes.get_or_default(attr.ino).opened = Some(Box::new((now, *attr)));
+            self.table.lock().inodes.get_or_default(attr.ino()).opened = Some(Box::new((now, *attr)));
         }
     }
 
     // ---- removal -----------------------------------------------------------------------------------------------
 
-    pub(crate) fn removed_here(&self, ino: u64) {
+    pub(crate) fn removed_here(&self, ino: Ino) {
         self.table.lock().inodes.get_or_default(ino).removed_here = true;
     }
 
     /// Those of `inos` that were removed through this mount. The server has asked about them, so that is forgotten.
-    pub(crate) fn take_removed_here(&self, inos: &[u64]) -> HashSet<u64> {
+    pub(crate) fn take_removed_here(&self, inos: &[Ino]) -> HashSet<Ino> {
         let mut table = self.table.lock();
         let mut take =
-            |ino: &u64| table.inodes.peek_mut(ino).is_some_and(|inode| std::mem::take(&mut inode.removed_here));
+            |ino: &Ino| table.inodes.peek_mut(ino).is_some_and(|inode| std::mem::take(&mut inode.removed_here));
         inos.iter().copied().filter(|ino| take(ino)).collect()
     }
 
@@ -189,32 +197,32 @@ impl Inodes {
 
     /// Attributes came from the server. Puts the access time that this mount shows into them.
     pub fn received(&self, attr: &mut pb::Attr, now: Instant) {
-        self.table.lock().inodes.get_or_default(attr.ino).receive(attr, now);
+        self.table.lock().inodes.get_or_default(attr.ino()).receive(attr, now);
     }
 
     /// This mount has changed data, size or attributes of an inode, and these are the new ones.
     pub(crate) fn changed_here(&self, attr: &mut pb::Attr, now: Instant) {
         let mut table = self.table.lock();
-        let inode = table.inodes.get_or_default(attr.ino);
+        let inode = table.inodes.get_or_default(attr.ino());
         inode.committed = inode.committed.max(attr.data_version);
         inode.opened = None;
         inode.receive(attr, now);
     }
 
     /// A change by this mount, which ended at `at`, has set the ctime.
-    pub(crate) fn stamped(&self, ino: u64, at: Instant) {
+    pub(crate) fn stamped(&self, ino: Ino, at: Instant) {
         self.table.lock().inodes.get_or_default(ino).stamped = Some(at);
     }
 
     /// Whether the ctime was set so recently that a local filesystem might give the same again.
-    pub(crate) fn is_just_stamped(&self, ino: u64, now: Instant) -> bool {
+    pub(crate) fn is_just_stamped(&self, ino: Ino, now: Instant) -> bool {
         let stamped = self.table.lock().inodes.peek(&ino).and_then(|inode| inode.stamped);
         stamped.is_some_and(|at| now.saturating_duration_since(at) < SAME_CALL)
     }
 
     /// Uncommitted writes are committed: the data has the newest of these versions at least. Between them, only this
     /// mount has changed the data.
-    pub(crate) fn flushed(&self, ino: u64, own: &RangeInclusive<u64>) {
+    pub(crate) fn flushed(&self, ino: Ino, own: &RangeInclusive<u64>) {
         let mut table = self.table.lock();
         let Some(inode) = table.inodes.peek_mut(&ino) else { return };
         if inode.written {
@@ -223,25 +231,25 @@ impl Inodes {
     }
 
     /// Whether attributes with this data version are older than a change by this mount.
-    pub fn is_stale(&self, ino: u64, version: u64) -> bool {
+    pub fn is_stale(&self, ino: Ino, version: u64) -> bool {
         self.table.lock().inodes.peek(&ino).is_some_and(|inode| inode.committed > version)
     }
 
     /// The server says that somebody else has changed the inode.
-    pub(crate) fn changed_elsewhere(&self, ino: u64) {
+    pub(crate) fn changed_elsewhere(&self, ino: Ino) {
         if let Some(inode) = self.table.lock().inodes.peek_mut(&ino) {
             inode.opened = None;
         }
     }
 
     /// The marks of the last attributes, however old.
-    pub(crate) fn marks(&self, ino: u64) -> u32 {
+    pub(crate) fn marks(&self, ino: Ino) -> u32 {
         self.table.lock().inodes.peek(&ino).and_then(|inode| inode.xattrs).map_or(0, |(_, marks)| marks)
     }
 
     /// Whether an inode certainly lacks an extended attribute that the kernel asks for by itself: an ACL after the
     /// attributes, file capabilities before a write. Mostly there is none, and the attributes have said so.
-    pub(crate) fn lacks_xattr(&self, ino: u64, name: &[u8], now: Instant) -> bool {
+    pub(crate) fn lacks_xattr(&self, ino: Ino, name: &[u8], now: Instant) -> bool {
         if ![ACL_ACCESS, ACL_DEFAULT, CAPABILITY].contains(&name) {
             return false;
         }
@@ -252,7 +260,7 @@ impl Inodes {
     // ---- writes and reads --------------------------------------------------------------------------------------
 
     /// An open file was written to, and nothing is committed yet.
-    pub fn wrote(&self, ino: u64) {
+    pub fn wrote(&self, ino: Ino) {
         if let Some(inode) = self.table.lock().inodes.peek_mut(&ino).filter(|inode| inode.opens > 0) {
             inode.written = true;
             inode.opened = None;
@@ -260,12 +268,12 @@ impl Inodes {
     }
 
     /// Mode and group of an open file that has set-user-ID or set-group-ID.
-    pub fn set_id(&self, ino: u64) -> Option<(u32, u32)> {
+    pub fn set_id(&self, ino: Ino) -> Option<SetId> {
         self.table.lock().inodes.peek(&ino).and_then(|inode| inode.set_id)
     }
 
     /// A read at `at` moves the access time to `shown`, which is this machine's time.
-    pub fn read(&self, ino: u64, at: Instant, shown: pb::TimeSpec) {
+    pub fn read(&self, ino: Ino, at: Instant, shown: pb::TimeSpec) {
         let mut table = self.table.lock();
         if table.untold.len() < UNTOLD_READS_MAX || table.untold.contains(&ino) {
             table.untold.insert(ino);
@@ -274,7 +282,7 @@ impl Inodes {
     }
 
     /// Somebody sets the access time. Earlier reads do not count any more.
-    pub(crate) fn atime_is_set(&self, ino: u64) {
+    pub(crate) fn atime_is_set(&self, ino: Ino) {
         let mut table = self.table.lock();
         table.untold.remove(&ino);
         if let Some(inode) = table.inodes.peek_mut(&ino) {
@@ -283,14 +291,14 @@ impl Inodes {
     }
 
     /// Reads that the server does not know of, at most so many.
-    pub(crate) fn untold_reads(&self, count_max: usize) -> Vec<(u64, Instant)> {
+    pub(crate) fn untold_reads(&self, count_max: usize) -> Vec<(Ino, Instant)> {
         let table = self.table.lock();
-        let read_at = |ino: &u64| Some((*ino, table.inodes.peek(ino)?.read.as_ref()?.at));
+        let read_at = |ino: &Ino| Some((*ino, table.inodes.peek(ino)?.read.as_ref()?.at));
         table.untold.iter().filter_map(read_at).take(count_max).collect()
     }
 
     /// The server knows of these reads. A newer one may have come meanwhile.
-    pub(crate) fn reads_are_told(&self, reads: &[(u64, Instant)]) {
+    pub(crate) fn reads_are_told(&self, reads: &[(Ino, Instant)]) {
         let mut table = self.table.lock();
         for (ino, at) in reads {
             let read = table.inodes.peek_mut(ino).and_then(|inode| inode.read.as_mut());
@@ -302,7 +310,7 @@ impl Inodes {
     }
 
     /// The cluster has not taken what this mount had done. Attributes of the cluster count again.
-    pub fn lost(&self, ino: u64) {
+    pub fn lost(&self, ino: Ino) {
         if let Some(inode) = self.table.lock().inodes.peek_mut(&ino) {
             (inode.committed, inode.opened, inode.removed_here) = (0, None, false);
         }
@@ -311,7 +319,7 @@ impl Inodes {
     // ---- the session -------------------------------------------------------------------------------------------
 
     /// The session has ended, and with it all that the server has promised to this mount. Returns the open inodes.
-    pub(crate) fn session_is_lost(&self) -> Vec<u64> {
+    pub(crate) fn session_is_lost(&self) -> Vec<Ino> {
         let mut table = self.table.lock();
         let mut open = Vec::new();
         for (ino, inode) in table.inodes.iter_mut() {
@@ -326,18 +334,18 @@ impl Inodes {
     // ---- locks -------------------------------------------------------------------------------------------------
 
     /// The locks of a file. The table is locked while the guard lives.
-    pub fn locks(&self, ino: u64) -> MappedMutexGuard<'_, FileLocks> {
+    pub fn locks(&self, ino: Ino) -> MappedMutexGuard<'_, FileLocks> {
         MutexGuard::map(self.table.lock(), |table| {
             &mut **table.inodes.get_or_default(ino).locks.get_or_insert_default()
         })
     }
 
     /// The same for a file that may have none: then nothing is called.
-    pub(crate) fn with_locks<R>(&self, ino: u64, visit: impl FnOnce(&mut FileLocks) -> R) -> Option<R> {
+    pub(crate) fn with_locks<R>(&self, ino: Ino, visit: impl FnOnce(&mut FileLocks) -> R) -> Option<R> {
         self.table.lock().inodes.peek_mut(&ino)?.locks.as_deref_mut().map(visit)
     }
 
-    pub(crate) fn each_locks(&self, visit: impl FnMut((u64, &mut FileLocks))) {
+    pub(crate) fn each_locks(&self, visit: impl FnMut((Ino, &mut FileLocks))) {
         let mut table = self.table.lock();
         table.inodes.iter_mut().filter_map(|(ino, inode)| Some((*ino, inode.locks.as_deref_mut()?))).for_each(visit);
     }
@@ -348,7 +356,7 @@ impl Inode {
         self.xattrs = Some((now, attr.xattrs));
         if self.opens > 0 && attr.kind() == pb::FileKind::Regular {
             let has_set_id = attr.mode & (libc::S_ISUID | libc::S_ISGID) != 0;
-            self.set_id = has_set_id.then_some((attr.mode, attr.gid));
+            self.set_id = has_set_id.then_some(SetId { mode: attr.mode, gid: attr.gid });
         }
         if let Some(atime) = self.read.as_ref().and_then(|read| read.atime(attr)) {
             attr.atime = Some(atime);

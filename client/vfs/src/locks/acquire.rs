@@ -16,6 +16,7 @@ use crate::lock_request::LockRequest;
 use crate::locks::send_in_order;
 use crate::process::system_call::SystemCall;
 use crate::{Caller, FileHandle, RequestContext};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Unsaved;
 use holdfast_meta::{MetaApi, MutationContext, await_next_session, own_creds};
@@ -94,7 +95,7 @@ impl<M: MetaApi> Locks<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        ino: u64,
+        ino: Ino,
         handle: Option<&FileHandle>,
         request: &LockRequest,
         waits: bool,
@@ -105,7 +106,7 @@ impl<M: MetaApi> Locks<M> {
                 Err(ClientError::SessionLost) => {}
                 locked => return locked,
             }
-            let replaced = Box::pin(await_next_session(&*self.meta, session, ino));
+            let replaced = Box::pin(await_next_session(&*self.meta, session, ino.get()));
             cx.unless_ended(EndedBy::FatalSignal, replaced).await.ok_or(FsErrno::Intr)??;
         }
     }
@@ -114,7 +115,7 @@ impl<M: MetaApi> Locks<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        ino: u64,
+        ino: Ino,
         handle: Option<&FileHandle>,
         request: &LockRequest,
         waits: bool,
@@ -175,7 +176,7 @@ impl<M: MetaApi> Locks<M> {
     /// Waits until the owner's earlier locks are settled: released, reclaimed, or known to be lost.
     async fn prepare_lock(
         &self,
-        ino: u64,
+        ino: Ino,
         handle: Option<&FileHandle>,
         request: &LockRequest,
         claim: Claim,
@@ -198,7 +199,7 @@ impl<M: MetaApi> Locks<M> {
     async fn take_and_refresh(
         &self,
         taker: Taker<'_>,
-        ino: u64,
+        ino: Ino,
         request: &LockRequest,
         waits: bool,
         open_wait: &mut Option<u64>,
@@ -217,7 +218,7 @@ impl<M: MetaApi> Locks<M> {
     async fn take_lock(
         &self,
         taker: Taker<'_>,
-        ino: u64,
+        ino: Ino,
         request: &LockRequest,
         waits: bool,
         open_wait: &mut Option<u64>,
@@ -282,9 +283,9 @@ impl<M: MetaApi> Locks<M> {
             Decided::Held if !waits => Ok(Attempt::Held),
             // Who waits stands in the cluster's queue.
             Decided::Held | Decided::NotHere => {
-                self.table.is_now_shared(op.ino);
-                self.table.keep_closes_from_retaking(op.ino);
-                self.begin_to_return_locks(op.ino);
+                self.table.is_now_shared(Ino::new(op.ino));
+                self.table.keep_closes_from_retaking(Ino::new(op.ino));
+                self.begin_to_return_locks(Ino::new(op.ino));
                 Ok(Attempt::Undecided)
             }
         }
@@ -300,11 +301,11 @@ impl<M: MetaApi> Locks<M> {
         let op = pb::SetLockOp { delegate: asking.is_alone, ..op };
         let reply = send_in_order(&*self.meta, Some(session), op).await?;
         if reply.recalls {
-            self.table.is_now_shared(op.ino);
+            self.table.is_now_shared(Ino::new(op.ino));
         }
         if let Some(delegation) = &reply.delegation {
             asking.received(session, delegation);
-            self.return_when_unused(op.ino, delegation.since);
+            self.return_when_unused(Ino::new(op.ino), delegation.since);
         }
         Ok(reply)
     }
@@ -345,7 +346,7 @@ impl<M: MetaApi> Locks<M> {
         waiting: &mut Waiting<'_>,
     ) -> Result<Attempt, ClientError> {
         let session = taker.session;
-        let ino = op.ino;
+        let ino = Ino::new(op.ino);
         let reply = self.ask_for_lock(session, op, asking).await?;
         if reply.recalls {
             return Ok(Attempt::Undecided);
@@ -379,8 +380,8 @@ impl<M: MetaApi> Locks<M> {
         }
     }
 
-    async fn is_waiting(&self, session: u64, ino: u64, wait: u64) -> Result<bool, ClientError> {
-        match self.meta.query(&own_creds(), pb::LockWaitQuery { session, ino, wait }).await {
+    async fn is_waiting(&self, session: u64, ino: Ino, wait: u64) -> Result<bool, ClientError> {
+        match self.meta.query(&own_creds(), pb::LockWaitQuery { session, ino: ino.get(), wait }).await {
             Ok(answer) => Ok(answer.reply.waiting),
             Err(ClientError::Refused(FsErrno::Stale)) => Err(ClientError::SessionLost),
             // There is no leader. The request keeps waiting, and a signal still ends it.
@@ -390,9 +391,15 @@ impl<M: MetaApi> Locks<M> {
     }
 
     /// Cancels a wait after a signal. If the grant was faster, the caller has the lock.
-    async fn cancel_wait(&self, session: u64, ino: u64, wait: u64) -> Result<Attempt, ClientError> {
+    async fn cancel_wait(&self, session: u64, ino: Ino, wait: u64) -> Result<Attempt, ClientError> {
         let pinned = MutationContext::NONE.pinned_to(Some(session));
-        match self.meta.mutate_in(pinned, &own_creds(), pb::CancelLockOp { ino, wait }).await?.reply.cancelled {
+        match self
+            .meta
+            .mutate_in(pinned, &own_creds(), pb::CancelLockOp { ino: ino.get(), wait })
+            .await?
+            .reply
+            .cancelled
+        {
             true => Err(FsErrno::Intr.into()),
             false => Ok(Attempt::Granted(None)),
         }
@@ -402,14 +409,15 @@ impl<M: MetaApi> Locks<M> {
         let range = ask.range.as_ref().and_then(Range::from_wire).ok_or(FsErrno::Inval)?;
         // Since Linux 6.6, F_OFD_GETLK may ask for F_UNLCK.
         let mode = Mode::from_wire(ask.mode()).ok_or(FsErrno::Inval)?;
-        if self.table.delegated_since(ask.ino) != Some(0) {
+        if self.table.delegated_since(Ino::new(ask.ino)) != Some(0) {
             // A delegation ends with its session.
-            self.fence.probe_session(ask.ino).await?;
+            self.fence.probe_session(Ino::new(ask.ino)).await?;
             self.fence.session_after_reclaim().await?;
         }
         let backoff = RecallBackoff::new();
         loop {
-            let _asking = match self.table.decide(ask.ino, || self.table.held_here(&ask, mode, range)).await? {
+            let _asking = match self.table.decide(Ino::new(ask.ino), || self.table.held_here(&ask, mode, range)).await?
+            {
                 Way::Here(held) => return Ok(held),
                 Way::Cluster(asking) => asking,
             };

@@ -25,6 +25,7 @@ use crate::pages::PageCache;
 use crate::writer::Writer;
 use crate::{VfsOptions, abandoned};
 use fence::Fence;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Data;
 use holdfast_meta::{MetaApi, MutationContext, own_creds};
@@ -82,7 +83,7 @@ impl<M: MetaApi> Locks<M> {
     /// Takes over the locks of an earlier process of the mount, and sends nothing.
     pub fn resume(&self, found: &Found) -> InheritedLocks {
         let owners = |selects: fn(&kinds::HeldLocks) -> bool| {
-            found.all().filter(|(_, owner)| selects(owner)).map(|(key, _)| key).collect()
+            found.all().filter(|(_, owner)| selects(owner)).map(|((ino, owner), _)| (Ino::new(ino), owner)).collect()
         };
         InheritedLocks {
             closed: owners(|owner| owner.is_closed || planted(Bug::DroppedLocks)),
@@ -106,10 +107,10 @@ impl<M: MetaApi> Locks<M> {
 #[derive(Debug)]
 pub(crate) struct InheritedLocks {
     /// Files and owners whose locks a close has ended.
-    closed: Vec<(u64, u64)>,
+    closed: Vec<(Ino, u64)>,
     /// Files and owners with leftovers or unanswered requests.
-    unsettled: Vec<(u64, u64)>,
-    delegated: Vec<u64>,
+    unsettled: Vec<(Ino, u64)>,
+    delegated: Vec<Ino>,
 }
 
 /// Sends a mutation of locks. An earlier one whose caller has given up must not take effect after it.

@@ -6,6 +6,7 @@ use super::Locks;
 use crate::inodes::file_locks::{Close, LockKind, Trigger};
 use crate::lock_request::LockRequest;
 use crate::{Caller, Fh, RequestContext};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
@@ -22,7 +23,7 @@ impl<M: MetaApi> Locks<M> {
     pub(crate) async fn lock_directory(
         &self,
         cx: RequestContext<'_>,
-        ino: u64,
+        ino: Ino,
         mode: Mode,
         pid: u32,
     ) -> Result<(), ClientError> {
@@ -39,22 +40,23 @@ impl<M: MetaApi> Locks<M> {
         self.lock_inode(cx, Caller::ROOT, ino, None, &request, true).await
     }
 
-    pub(super) async fn release_directory_lock(&self, ino: u64) {
+    pub(super) async fn release_directory_lock(&self, ino: Ino) {
         self.fence.discard_fenced_pages(ino, |lost| lost == OWNER).await;
         self.save_for_next_holder(ino).await;
         self.finish_release(self.table.begin_release(ino, CLOSE)).await;
     }
 
     /// The mount does not know which files a directory's lock guards.
-    pub(super) async fn save_for_next_holder(&self, ino: u64) {
+    pub(super) async fn save_for_next_holder(&self, ino: Ino) {
         if self.table.strongest_released(ino, Trigger::Close(CLOSE)) == Some(Mode::Exclusive) {
             let _ = Box::pin(self.data.flusher.flush(Scope::AllOrLate)).await;
         }
     }
 
     /// The directories whose locks an earlier process of the mount has asked for, and what it holds of them.
-    pub(super) fn inherited_directories(&self, found: &Found) -> Vec<(u64, Option<Mode>)> {
+    pub(super) fn inherited_directories(&self, found: &Found) -> Vec<(Ino, Option<Mode>)> {
         let noted = found.all::<kinds::HeldLocks>().filter(|((_, owner), _)| *owner == OWNER);
-        noted.map(|((ino, _), _)| (ino, self.ending_lock(ino, CLOSE))).collect()
+        let inos = noted.map(|((ino, _), _)| Ino::new(ino));
+        inos.map(|ino| (ino, self.ending_lock(ino, CLOSE))).collect()
     }
 }

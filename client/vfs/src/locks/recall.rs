@@ -4,6 +4,7 @@
 use super::table::LockTable;
 use super::table::delegation::Returning;
 use super::{Locks, RETRY_INTERVAL};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
@@ -18,7 +19,7 @@ const UNUSED_MAX: Duration = Duration::from_secs(1);
 
 impl<M: MetaApi> Locks<M> {
     /// Requests about the file's locks wait from here on, until the cluster decides.
-    pub(crate) fn begin_to_return_locks(&self, ino: u64) {
+    pub(crate) fn begin_to_return_locks(&self, ino: Ino) {
         if let Some(returning) = self.table.begin_return(ino) {
             let meta = self.meta.clone();
             task::spawn(async move { send_return(&*meta, returning).await });
@@ -28,7 +29,7 @@ impl<M: MetaApi> Locks<M> {
     /// Another client asks for a lock of the file.
     pub(crate) fn recall_locks(&self, recall: &pb::RecallLocks) {
         let recall = *recall;
-        let pb::RecallLocks { ino, since, .. } = recall;
+        let (ino, since) = (Ino::new(recall.ino), recall.since);
         let arrived = Instant::now();
         self.table.is_now_shared(ino);
         let meta = self.meta.clone();
@@ -48,17 +49,17 @@ impl<M: MetaApi> Locks<M> {
             // The answer that brought it was lost.
             Some(_) => {
                 let delegation = Some(pb::Delegation { since, locks: Vec::new() });
-                let op = pb::ReturnLocksOp { ino, delegation, unused: true };
+                let op = pb::ReturnLocksOp { ino: ino.get(), delegation, unused: true };
                 task::spawn(async move {
                     if let Err(error) = meta.mutate(&own_creds(), op).await {
-                        tracing::debug!(ino, %error, "locks are not returned yet; they will be asked for again");
+                        tracing::debug!(ino = ino.get(), %error, "locks are not returned yet; they will be asked for again");
                     }
                 });
             }
         }
     }
 
-    pub(crate) fn return_when_unused(&self, ino: u64, since: u64) {
+    pub(crate) fn return_when_unused(&self, ino: Ino, since: u64) {
         let meta = self.meta.clone();
         let locks = self.table.clone();
         task::spawn(async move {
@@ -72,7 +73,7 @@ impl<M: MetaApi> Locks<M> {
     }
 }
 
-async fn return_delegation<M: MetaApi>(meta: &M, locks: &Arc<LockTable>, ino: u64) {
+async fn return_delegation<M: MetaApi>(meta: &M, locks: &Arc<LockTable>, ino: Ino) {
     if let Some(returning) = locks.begin_return(ino) {
         send_return(meta, returning).await;
     }
@@ -84,16 +85,18 @@ async fn send_return<M: MetaApi>(meta: &M, returning: Returning) {
     if bugs::planted(Bug::KeptLock) {
         delegation.locks.clear();
     }
-    let op = pb::ReturnLocksOp { ino, delegation: Some(delegation), unused: false };
+    let op = pb::ReturnLocksOp { ino: ino.get(), delegation: Some(delegation), unused: false };
     loop {
         match meta.mutate(&own_creds(), op.clone()).await {
             // The delegation ends with the session.
             Err(_) if meta.has_stopped() => return,
             Err(error @ ClientError::Unavailable(_)) => {
-                tracing::warn!(ino, %error, "cannot return a lock delegation to the cluster; retrying");
+                tracing::warn!(ino = ino.get(), %error, "cannot return a lock delegation to the cluster; retrying");
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
-            Err(error) => return tracing::warn!(ino, %error, "cannot return a lock delegation to the cluster"),
+            Err(error) => {
+                return tracing::warn!(ino = ino.get(), %error, "cannot return a lock delegation to the cluster");
+            }
             Ok(_) => return,
         }
     }

@@ -14,6 +14,7 @@ use super::{Locks, RETRY_INTERVAL, repair, send_in_order};
 use crate::inodes::file_locks::{Close, LockKind, Trigger};
 use crate::lock_request::{LockRequest, range_of};
 use crate::{Fh, FileHandle, RequestContext};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_data::Unsaved;
@@ -32,7 +33,7 @@ impl<M: MetaApi> Locks<M> {
         kind: LockKind,
         op: pb::SetLockOp,
     ) -> Result<(), ClientError> {
-        let pb::SetLockOp { ino, owner, .. } = op;
+        let (ino, owner) = (Ino::new(op.ino), op.owner);
         if !self.table.begin_range_release(ino, owner, kind) {
             return Ok(());
         }
@@ -54,7 +55,7 @@ impl<M: MetaApi> Locks<M> {
 
     async fn send_unlock(&self, op: pb::SetLockOp, range: Range) -> Result<(), ClientError> {
         // Lives until the end, so that no delegation begins meanwhile.
-        let way = self.table.decide(op.ino, || self.table.unlock_here(&op, range)).await?;
+        let way = self.table.decide(Ino::new(op.ino), || self.table.unlock_here(&op, range)).await?;
         if let Way::Cluster(_) = &way {
             match send_in_order(&*self.meta, None, op).await {
                 Ok(_) | Err(ClientError::SessionLost | ClientError::Refused(FsErrno::Stale)) => {}
@@ -82,7 +83,7 @@ impl<M: MetaApi> Locks<M> {
     pub(crate) async fn send_release(&self, dropping: Dropping) {
         let asked = send_release_once(&*self.meta, &dropping).await;
         if let Err(error @ ClientError::Unavailable(_)) = &asked {
-            tracing::warn!(ino = dropping.ino, %error, "cannot release the locks of a closed file; retrying");
+            tracing::warn!(ino = dropping.ino.get(), %error, "cannot release the locks of a closed file; retrying");
             self.release_in_background(dropping);
         } else if let Err(error) = asked {
             log_failure(dropping.ino, &error);
@@ -99,7 +100,7 @@ impl<M: MetaApi> Locks<M> {
     }
 
     /// Call it before close(2) returns. The descriptor may be the last one of its open file.
-    pub(crate) async fn expect_last_close(&self, ino: u64, fh: Fh) {
+    pub(crate) async fn expect_last_close(&self, ino: Ino, fh: Fh) {
         // Before and after: others may ask for the lock in between.
         self.table.closed(ino, fh);
         self.take_delegation_for_close(ino, fh).await;
@@ -108,7 +109,7 @@ impl<M: MetaApi> Locks<M> {
 
     /// If this is the last descriptor, its lock must not be in anybody's way once close(2) has returned. So this mount
     /// takes the delegation. Another client's request then causes a recall, which waits for the last close.
-    async fn take_delegation_for_close(&self, ino: u64, fh: Fh) {
+    async fn take_delegation_for_close(&self, ino: Ino, fh: Fh) {
         let is_held = || self.table.flock_at_cluster(ino, fh);
         if !self.options.leases || is_held().is_none() {
             return;
@@ -119,37 +120,39 @@ impl<M: MetaApi> Locks<M> {
         let Some((owner, mode)) = is_held().filter(|_| asking.is_alone) else { return };
         let kind = pb::LockKind::Flock.into();
         let range = Some(Range::ALL.to_wire());
-        let op = pb::SetLockOp { ino, owner, kind, mode: mode.into(), range, ..Default::default() };
+        let op = pb::SetLockOp { ino: ino.get(), owner, kind, mode: mode.into(), range, ..Default::default() };
         match self.ask_for_lock(session, op, asking).await {
             Ok(reply) if reply.delegation.is_some() => {}
             Ok(_) | Err(ClientError::Refused(_)) => self.table.cluster_has_kept(ino),
-            Err(error) => tracing::debug!(ino, %error, "a lock may last for a moment longer than its close"),
+            Err(error) => {
+                tracing::debug!(ino = ino.get(), %error, "a lock may last for a moment longer than its close")
+            }
         }
     }
 
     /// The strongest lock that a close ends.
-    pub(crate) fn ending_lock(&self, ino: u64, close: Close) -> Option<Mode> {
+    pub(crate) fn ending_lock(&self, ino: Ino, close: Close) -> Option<Mode> {
         self.table.strongest_released(ino, Trigger::Close(close))
     }
 
     /// Step 1 for a close.
-    pub(crate) fn begin_release(&self, ino: u64, close: Close) -> Release {
+    pub(crate) fn begin_release(&self, ino: Ino, close: Close) -> Release {
         self.table.begin_release(ino, close)
     }
 
     /// Waits until no close releases locks of the file.
-    pub(crate) async fn wait_for_releases(&self, ino: u64) {
+    pub(crate) async fn wait_for_releases(&self, ino: Ino) {
         self.table.wait_for_releases(ino).await;
     }
 
     /// Call it before a close, which may end a lost lock. What its program has stored in mappings is refused first.
-    pub(crate) async fn discard_fenced_at_close(&self, ino: u64, fh: Fh, owner: u64) {
+    pub(crate) async fn discard_fenced_at_close(&self, ino: Ino, fh: Fh, owner: u64) {
         let may_end = |lost| lost == owner || self.table.handles_of(ino, lost).contains(&fh);
         self.fence.discard_fenced_pages(ino, may_end).await;
     }
 
     /// The same before the release of a handle.
-    pub(crate) async fn discard_fenced_at_release(&self, ino: u64, fh: Fh) {
+    pub(crate) async fn discard_fenced_at_release(&self, ino: Ino, fh: Fh) {
         // A close has discarded the pages already, and its program may have made valid changes since.
         let ends_by_munmap =
             |lost| self.table.handles_of(ino, lost).contains(&fh) && !self.table.is_just_closed(ino, lost);
@@ -161,7 +164,7 @@ impl<M: MetaApi> Locks<M> {
 async fn send_release_once<M: MetaApi>(meta: &M, dropping: &Dropping) -> Result<(), ClientError> {
     let ino = dropping.ino;
     for wait in &dropping.waits {
-        send_in_order(meta, None, pb::CancelLockOp { ino, wait: *wait }).await?;
+        send_in_order(meta, None, pb::CancelLockOp { ino: ino.get(), wait: *wait }).await?;
     }
     repair::run(meta, &dropping.locks, ino).await?;
     let _asking = match dropping.locks.decide(ino, || dropping.locks.drop_here(ino, &dropping.owners)).await? {
@@ -169,7 +172,7 @@ async fn send_release_once<M: MetaApi>(meta: &M, dropping: &Dropping) -> Result<
         Way::Cluster(asking) => asking,
     };
     for owners in dropping.owners.chunks(LOCK_OWNERS_MAX) {
-        send_in_order(meta, None, pb::DropLocksOp { ino, owners: owners.to_vec() }).await?;
+        send_in_order(meta, None, pb::DropLocksOp { ino: ino.get(), owners: owners.to_vec() }).await?;
     }
     Ok(())
 }
@@ -189,9 +192,9 @@ async fn retry_send_release<M: MetaApi>(meta: Arc<M>, dropping: Dropping) {
     }
 }
 
-fn log_failure(ino: u64, error: &ClientError) {
+fn log_failure(ino: Ino, error: &ClientError) {
     tracing::warn!(
-        ino,
+        ino = ino.get(),
         %error,
         "cannot release the locks of a closed file; they stay until the session ends, by an unmount or `cluster evict`"
     );

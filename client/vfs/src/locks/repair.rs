@@ -6,6 +6,7 @@ use super::table::LockTable;
 use super::table::delegation::Way;
 use crate::inodes::file_locks::{FileLocks, Repair};
 use crate::locks::send_in_order;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
@@ -18,7 +19,7 @@ const RESENT_WITHIN: Duration = Duration::from_secs(5);
 
 impl<M: MetaApi> Locks<M> {
     /// Changes the record of an owner, and starts a task that repairs its leftovers.
-    pub(crate) fn repair_locks(&self, ino: u64, owner: u64, change: impl FnOnce(&mut FileLocks)) {
+    pub(crate) fn repair_locks(&self, ino: Ino, owner: u64, change: impl FnOnce(&mut FileLocks)) {
         let mut begun = None;
         self.table.change_if_known(ino, owner, |file| {
             change(file);
@@ -30,7 +31,7 @@ impl<M: MetaApi> Locks<M> {
     }
 
     /// Goes on with the repairs of an earlier process of the mount. `owners` has pairs of inode and owner.
-    pub(crate) fn repair_inherited_locks(self: &Arc<Self>, owners: Vec<(u64, u64)>) {
+    pub(crate) fn repair_inherited_locks(self: &Arc<Self>, owners: Vec<(Ino, u64)>) {
         owners.iter().for_each(|(ino, owner)| self.repair_locks(*ino, *owner, |_| ()));
         let locks = Arc::downgrade(self);
         task::spawn(async move {
@@ -45,7 +46,7 @@ impl<M: MetaApi> Locks<M> {
 
 /// # Errors
 /// The cluster does not answer. After any other error, the session or the file is gone, and has no locks.
-pub(super) async fn run(meta: &impl MetaApi, locks: &Arc<LockTable>, ino: u64) -> Result<(), ClientError> {
+pub(super) async fn run(meta: &impl MetaApi, locks: &Arc<LockTable>, ino: Ino) -> Result<(), ClientError> {
     let next = || locks.next_repair(ino);
     while next().is_some() {
         // A downgrade that came after an unlock would take the lock again.
@@ -53,7 +54,7 @@ pub(super) async fn run(meta: &impl MetaApi, locks: &Arc<LockTable>, ino: u64) -
         match (next(), &way) {
             (None, _) => {}
             (Some(Repair::Cancel { owner, wait }), _) => {
-                answered(send_in_order(meta, None, pb::CancelLockOp { ino, wait }).await)?;
+                answered(send_in_order(meta, None, pb::CancelLockOp { ino: ino.get(), wait }).await)?;
                 locks.cancelled(ino, owner, wait);
             }
             (Some(Repair::Weaken { .. }), Way::Here(())) => locks.repair_here(ino),

@@ -12,6 +12,7 @@ use crate::handles::OF_LMDB;
 use crate::lock_request::LockRequest;
 use crate::{Caller, Fh, FileHandle, RequestContext, attr_of};
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Payload, Scope};
 use holdfast_meta::{MetaApi, own_creds};
@@ -109,13 +110,13 @@ impl<M: MetaApi> MappingGuard<M> {
         self.data.flusher.flush(Scope::File(handle.ino)).await?;
         let Some(data_ino) = self.take_role(fh, handle, file, role).await? else { return Ok(()) };
         // LMDB resizes the data file only for MDB_WRITEMAP, and the mount sees no store into that mapping.
-        let resized = self.table.resized.lock().remove(&data_ino);
+        let resized = self.table.resized.lock().remove(&Ino::new(data_ino));
         let set_up_since = *file.set_up_since.lock();
         if resized.zip(set_up_since).is_some_and(|(resized, since)| resized >= since) {
             self.exclude_lmdb_readers(cx, handle.ino).await?;
         }
         // The header of a new database.
-        self.data.flusher.flush(Scope::File(data_ino)).await
+        self.data.flusher.flush(Scope::File(Ino::new(data_ino))).await
     }
 
     /// If only other mounts are attached, tells the process that it is the first. So it sets up this mount's copy of
@@ -183,7 +184,7 @@ impl<M: MetaApi> MappingGuard<M> {
         if role == READER {
             let excluded = self.exclude_lmdb_writers(cx, caller, handle, request).await;
             if excluded == Err(FsErrno::Again.into()) {
-                tracing::warn!(ino = handle.ino, "LMDB cannot open a database here: another machine writes it");
+                tracing::warn!(ino = handle.ino.get(), "LMDB cannot open a database here: another machine writes it");
                 return Err(FsErrno::Busy.into());
             }
             excluded?;
@@ -192,20 +193,20 @@ impl<M: MetaApi> MappingGuard<M> {
     }
 
     /// Whether a process of another mount is attached. No other process of this mount may be: it could hide them.
-    async fn is_held_elsewhere(&self, ino: u64, request: &LockRequest) -> Result<bool, ClientError> {
+    async fn is_held_elsewhere(&self, ino: Ino, request: &LockRequest) -> Result<bool, ClientError> {
         self.locks.wait_for_releases(ino).await;
         let (mode, range) = (pb::LockMode::Exclusive.into(), Some(pb::LockRange { first: 0, last: 0 }));
-        let held = self.locks.find_lock(pb::GetLockQuery { ino, owner: request.owner, mode, range }).await?;
+        let held = self.locks.find_lock(pb::GetLockQuery { ino: ino.get(), owner: request.owner, mode, range }).await?;
         Ok(held.is_some_and(|held| held.session != self.meta.session()))
     }
 
     /// The role of the processes that are attached through this mount. None: there are none.
-    fn role_here(&self, lock_ino: u64) -> Option<u64> {
+    fn role_here(&self, lock_ino: Ino) -> Option<u64> {
         self.lockers(lock_ino, |_| true).iter().find_map(|handle| role_of(handle, 0))
     }
 
     /// The handles with which these owners have locked a file.
-    fn lockers(&self, ino: u64, counts: impl Fn(u64) -> bool) -> Vec<Arc<FileHandle>> {
+    fn lockers(&self, ino: Ino, counts: impl Fn(u64) -> bool) -> Vec<Arc<FileHandle>> {
         let fhs = self.inodes.with_locks(ino, |file| {
             let owners = file.owners.iter().filter(|(owner, _)| counts(**owner));
             owners.flat_map(|(_, locks)| locks.fhs.iter().copied()).collect::<Vec<_>>()
@@ -214,7 +215,7 @@ impl<M: MetaApi> MappingGuard<M> {
     }
 
     /// The kernel writes its changed pages of the lock file, and forgets all. Those of earlier readers are void.
-    async fn begin_role(&self, lock_ino: u64) {
+    async fn begin_role(&self, lock_ino: Ino) {
         self.pages.invalidate(lock_ino);
         self.pages.drop_stale(lock_ino).await;
         self.table.drop_private(|ino| ino == lock_ino || !self.inodes.is_open(ino));
@@ -227,7 +228,7 @@ impl<M: MetaApi> MappingGuard<M> {
     /// Returns the inode of the data file, if there is one.
     async fn take_role(&self, fh: Fh, handle: &FileHandle, file: &File, role: u64) -> Result<Option<u64>, ClientError> {
         self.set_role(fh, handle, role);
-        let ask = pb::LookupQuery { parent: file.other, name: file.data_name.clone() };
+        let ask = pb::LookupQuery { parent: file.other.get(), name: file.data_name.clone() };
         let data = match self.meta.query(&own_creds(), ask).await {
             Ok(answer) => attr_of(answer.reply)?,
             Err(ClientError::Refused(_)) => return Ok(None),
@@ -235,12 +236,12 @@ impl<M: MetaApi> MappingGuard<M> {
         };
         let data_ino = data.ino;
         // A reader opens the data file before it attaches, and another mount may have committed in between.
-        if self.inodes.is_open(data_ino) {
-            self.attributes.catch_up(data_ino, Some(data)).await?;
+        if self.inodes.is_open(Ino::new(data_ino)) {
+            self.attributes.catch_up(Ino::new(data_ino), Some(data)).await?;
         }
-        self.table.add((data_ino, Kind::LmdbData), handle.ino, b"");
+        self.table.add((Ino::new(data_ino), Kind::LmdbData), handle.ino, b"");
         // The first process has opened the data file by now. The others do so next.
-        for (fh, data) in self.files.writers(data_ino) {
+        for (fh, data) in self.files.writers(Ino::new(data_ino)) {
             if data.attached_session.load(Relaxed) == 0 {
                 self.set_role(fh, &data, OF_DATA | role);
             }
@@ -267,7 +268,10 @@ impl<M: MetaApi> MappingGuard<M> {
     async fn check_lmdb_write(&self, cx: RequestContext<'_>, handle: &FileHandle) -> Result<(), ClientError> {
         match role_of(handle, OF_DATA) {
             Some(READER) => {
-                tracing::warn!(ino = handle.ino, "LMDB cannot write a database here: another machine opened it first");
+                tracing::warn!(
+                    ino = handle.ino.get(),
+                    "LMDB cannot write a database here: another machine opened it first"
+                );
                 Err(FsErrno::Busy.into())
             }
             Some(session) if session != self.meta.session() => Err(FsErrno::Io.into()),
@@ -283,7 +287,7 @@ impl<M: MetaApi> MappingGuard<M> {
     ///
     /// # Errors
     /// As `check_lmdb_write`.
-    pub(crate) async fn guard_resize(&self, cx: RequestContext<'_>, ino: u64) -> Result<(), ClientError> {
+    pub(crate) async fn guard_resize(&self, cx: RequestContext<'_>, ino: Ino) -> Result<(), ClientError> {
         self.table.resized.lock().insert(ino, Instant::now());
         if self.table.get(ino, Kind::LmdbData).is_none() {
             return Ok(());

@@ -7,6 +7,7 @@ use super::MappingGuard;
 use crate::inodes::file_locks::{Claim, FileLocks, LockKind};
 use crate::lock_request::LockRequest;
 use crate::{Caller, Fh, FileHandle, RequestContext};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::range_lock::{Mode, Range};
@@ -64,7 +65,7 @@ impl<M: MetaApi> MappingGuard<M> {
     ///
     /// # Errors
     /// EBUSY: another mount is attached. Others as set_lock.
-    pub(super) async fn exclude_lmdb_readers(&self, cx: RequestContext<'_>, lock_ino: u64) -> Result<(), ClientError> {
+    pub(super) async fn exclude_lmdb_readers(&self, cx: RequestContext<'_>, lock_ino: Ino) -> Result<(), ClientError> {
         for request in self.inodes.with_locks(lock_ino, |file| missing_bytes(file)).unwrap_or_default() {
             // These mutations are no part of the kernel's request.
             Box::pin(self.lock_for_process(cx.anonymous(), &request)).await?;
@@ -76,7 +77,7 @@ impl<M: MetaApi> MappingGuard<M> {
         let Ok(handle) = self.files.file(request.fh) else { return Ok(()) };
         let locked = self.locks.lock(cx, Caller::ROOT, &handle, request, false).await;
         if locked == Err(FsErrno::Again.into()) {
-            tracing::warn!(ino = handle.ino, "LMDB cannot write a database here: another machine has it open");
+            tracing::warn!(ino = handle.ino.get(), "LMDB cannot write a database here: another machine has it open");
             return Err(FsErrno::Busy.into());
         }
         // The process may have closed the file meanwhile, and then nothing else would end this lock.

@@ -23,6 +23,7 @@ use crate::locks::fence::Fence;
 use crate::open_files::OpenFiles;
 use crate::pages::PageCache;
 use crate::{Caller, FileHandle, RequestContext};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Data;
 use holdfast_meta::MetaApi;
@@ -70,7 +71,7 @@ impl<M: MetaApi> MappingGuard<M> {
     }
 
     /// The kernel learns to which inode a name leads.
-    pub fn note(&self, parent: u64, name: &[u8], ino: u64) {
+    pub fn note(&self, parent: Ino, name: &[u8], ino: Ino) {
         self.table.note(parent, name, ino);
     }
 

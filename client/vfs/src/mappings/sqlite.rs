@@ -8,6 +8,7 @@ use super::MappingGuard;
 use super::table::File;
 use crate::lock_request::LockRequest;
 use crate::{Caller, FileHandle, RequestContext};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
@@ -50,13 +51,17 @@ impl<M: MetaApi> MappingGuard<M> {
     }
 
     /// Whether a process of another mount is attached, or is about to be.
-    async fn is_attached_elsewhere(&self, ino: u64, request: &LockRequest) -> Result<bool, ClientError> {
+    async fn is_attached_elsewhere(&self, ino: Ino, request: &LockRequest) -> Result<bool, ClientError> {
         let range = Some(pb::LockRange { first: request.first, last: request.last });
-        let ask = pb::GetLockQuery { ino, owner: request.owner, mode: pb::LockMode::Exclusive.into(), range };
+        let ask =
+            pb::GetLockQuery { ino: ino.get(), owner: request.owner, mode: pb::LockMode::Exclusive.into(), range };
         let held = self.locks.find_lock(ask).await?;
         let is_elsewhere = held.is_some_and(|held| held.session != self.meta.session());
         if is_elsewhere {
-            tracing::warn!(ino, "SQLite cannot open a database in WAL mode here: another machine has it open");
+            tracing::warn!(
+                ino = ino.get(),
+                "SQLite cannot open a database in WAL mode here: another machine has it open"
+            );
         }
         Ok(is_elsewhere)
     }

@@ -2,6 +2,7 @@
 
 use crate::inodes::Inodes;
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::lru::Lru;
 use holdfast_notes::{Found, Notes, kinds};
 use parking_lot::Mutex;
@@ -28,7 +29,7 @@ pub(super) enum Kind {
 #[derive(Debug, Default)]
 pub(super) struct File {
     /// The directory of an `LmdbLock`, or the lock file of an `LmdbData`.
-    pub other: u64,
+    pub other: Ino,
     /// Of an `LmdbLock`.
     pub data_name: Bytes,
     /// Requests to attach come one after the other, so that each finds what those before it have left.
@@ -49,11 +50,11 @@ pub fn is_guarded(name: &[u8]) -> bool {
 
 #[derive(Debug)]
 pub(super) struct Table {
-    files: Mutex<Lru<(u64, Kind), Arc<File>, FILES_MAX>>,
+    files: Mutex<Lru<(Ino, Kind), Arc<File>, FILES_MAX>>,
     /// Lock files of LMDB as the readers of this mount have changed them.
-    pub(super) private: Mutex<HashMap<u64, Vec<u8>>>,
+    pub(super) private: Mutex<HashMap<Ino, Vec<u8>>>,
     /// The files that programs have resized last, and when. A data file is known as such only after its set-up.
-    pub(super) resized: Mutex<Lru<u64, Instant, RESIZED_MAX>>,
+    pub(super) resized: Mutex<Lru<Ino, Instant, RESIZED_MAX>>,
     inodes: Arc<Inodes>,
     notes: Notes,
 }
@@ -66,47 +67,50 @@ impl Table {
     /// After the handles are open again.
     pub fn resume(&self, found: &Found) {
         for ((ino, part), kinds::Lmdb { ino: other, bytes }) in found.all() {
+            let (ino, other) = (Ino::new(ino), Ino::new(other));
             match [Kind::LmdbLock, Kind::LmdbData].get(part as usize) {
                 Some(kind) => self.add((ino, *kind), other, &bytes),
                 None => self.private.lock().entry(ino).or_default().extend(bytes),
             }
         }
-        found.all::<kinds::SharedMemory>().for_each(|((ino, _), _)| self.add((ino, Kind::Sqlite), 0, b""));
+        found
+            .all::<kinds::SharedMemory>()
+            .for_each(|((ino, _), _)| self.add((Ino::new(ino), Kind::Sqlite), Ino::NONE, b""));
     }
 
     /// The kernel learns to which inode a name leads.
-    pub fn note(&self, parent: u64, name: &[u8], ino: u64) {
+    pub fn note(&self, parent: Ino, name: &[u8], ino: Ino) {
         if let Some((kind, data_name)) = kind_of(name) {
-            self.add((ino, kind), if kind == Kind::LmdbLock { parent } else { 0 }, data_name);
+            self.add((ino, kind), if kind == Kind::LmdbLock { parent } else { Ino::NONE }, data_name);
         }
     }
 
-    pub(super) fn get(&self, ino: u64, kind: Kind) -> Option<Arc<File>> {
+    pub(super) fn get(&self, ino: Ino, kind: Kind) -> Option<Arc<File>> {
         self.files.lock().get(&(ino, kind)).cloned()
     }
 
-    pub(super) fn add(&self, key @ (ino, kind): (u64, Kind), other: u64, data_name: &[u8]) {
+    pub(super) fn add(&self, key @ (ino, kind): (Ino, Kind), other: Ino, data_name: &[u8]) {
         let mut files = self.files.lock();
         if files.get(&key).is_some_and(|known| known.other == other && known.data_name == data_name) {
             return;
         }
         let data_name = Bytes::copy_from_slice(data_name);
         match kind {
-            Kind::Sqlite => self.notes.put((ino, 0), &kinds::SharedMemory {}),
-            _ => self.notes.put((ino, kind as u64), &kinds::Lmdb { ino: other, bytes: data_name.clone() }),
+            Kind::Sqlite => self.notes.put((ino.get(), 0), &kinds::SharedMemory {}),
+            _ => self.notes.put((ino.get(), kind as u64), &kinds::Lmdb { ino: other.get(), bytes: data_name.clone() }),
         }
         let file = File { other, data_name, ..File::default() };
         for ((ino, kind), old) in files.insert_weighed(key, Arc::new(file), 1) {
             match kind {
                 _ if self.inodes.is_open(ino) => drop(files.insert_weighed((ino, kind), old, 0)),
-                Kind::Sqlite => self.notes.edit(|edit| edit.remove::<kinds::SharedMemory>((ino, 0))),
-                _ => self.notes.edit(|edit| edit.remove::<kinds::Lmdb>((ino, kind as u64))),
+                Kind::Sqlite => self.notes.edit(|edit| edit.remove::<kinds::SharedMemory>((ino.get(), 0))),
+                _ => self.notes.edit(|edit| edit.remove::<kinds::Lmdb>((ino.get(), kind as u64))),
             }
         }
     }
 
     /// `stored`: the file, if there is no private copy yet.
-    pub(super) fn change_private(&self, ino: u64, stored: Vec<u8>, at: usize, data: &[u8]) {
+    pub(super) fn change_private(&self, ino: Ino, stored: Vec<u8>, at: usize, data: &[u8]) {
         let (mut private, end) = (self.private.lock(), at + data.len());
         let noted_len = private.get(&ino).map(Vec::len);
         let bytes = private.entry(ino).or_insert(stored);
@@ -116,15 +120,15 @@ impl Table {
         let pages = (PAGES..).zip(bytes.chunks(PAGE_BYTES));
         self.notes.edit(|edit| {
             for (part, page) in pages.take(changed.end.div_ceil(PAGE_BYTES)).skip(changed.start / PAGE_BYTES) {
-                edit.put((ino, part), &kinds::Lmdb { ino: 0, bytes: Bytes::copy_from_slice(page) });
+                edit.put((ino.get(), part), &kinds::Lmdb { ino: 0, bytes: Bytes::copy_from_slice(page) });
             }
         });
     }
 
-    pub(super) fn drop_private(&self, is_void: impl Fn(u64) -> bool) {
+    pub(super) fn drop_private(&self, is_void: impl Fn(Ino) -> bool) {
         for (ino, bytes) in self.private.lock().extract_if(|ino, _| is_void(*ino)) {
             let parts = (PAGES..).take(bytes.len().div_ceil(PAGE_BYTES));
-            self.notes.edit(|edit| parts.for_each(|part| edit.remove::<kinds::Lmdb>((ino, part))));
+            self.notes.edit(|edit| parts.for_each(|part| edit.remove::<kinds::Lmdb>((ino.get(), part))));
         }
     }
 }
@@ -141,10 +145,10 @@ mod tests {
     fn open_files_stay_guarded_among_many_others() {
         let notes = Notes::create().expect("memory");
         let table = table(&notes);
-        table.inodes.opening(5);
-        (5..3 * FILES_MAX as u64).for_each(|ino| table.note(1, b"a.db-shm", ino));
-        table.note(1, b"a.db", 4);
-        assert_eq!([4, 5, 6].map(|ino| table.get(ino, Kind::Sqlite).is_some()), [false, true, false]);
+        table.inodes.opening(Ino::new(5));
+        (5..3 * FILES_MAX as u64).for_each(|ino| table.note(Ino::new(1), b"a.db-shm", Ino::new(ino)));
+        table.note(Ino::new(1), b"a.db", Ino::new(4));
+        assert_eq!([4, 5, 6].map(|ino| table.get(Ino::new(ino), Kind::Sqlite).is_some()), [false, true, false]);
         assert_eq!(notes.read().expect("reads").all::<kinds::SharedMemory>().count(), FILES_MAX + 1);
     }
 
@@ -152,17 +156,17 @@ mod tests {
     fn the_next_process_has_the_same_tables() {
         let notes = Notes::create().expect("memory");
         let (first, next) = (table(&notes), table(&notes));
-        first.note(1, b"db-lock", 5);
-        first.add((6, Kind::LmdbData), 5, b"");
+        first.note(Ino::new(1), b"db-lock", Ino::new(5));
+        first.add((Ino::new(6), Kind::LmdbData), Ino::new(5), b"");
         for ino in [5, 7] {
-            first.change_private(ino, vec![1; 9_000], 5_000, b"here");
-            first.change_private(ino, Vec::new(), 20_000, b"far");
+            first.change_private(Ino::new(ino), vec![1; 9_000], 5_000, b"here");
+            first.change_private(Ino::new(ino), Vec::new(), 20_000, b"far");
         }
-        first.drop_private(|ino| ino == 7);
+        first.drop_private(|ino| ino == Ino::new(7));
         next.resume(&notes.read().expect("reads"));
-        assert!(*next.private.lock() == *first.private.lock() && next.private.lock()[&5].len() == 20_003);
+        assert!(*next.private.lock() == *first.private.lock() && next.private.lock()[&Ino::new(5)].len() == 20_003);
         let [lock, data] =
-            [(5, Kind::LmdbLock), (6, Kind::LmdbData)].map(|(ino, kind)| next.get(ino, kind).expect("known"));
-        assert_eq!((lock.other, &lock.data_name[..], data.other), (1, &b"db"[..], 5));
+            [(5, Kind::LmdbLock), (6, Kind::LmdbData)].map(|(ino, kind)| next.get(Ino::new(ino), kind).expect("known"));
+        assert_eq!((lock.other.get(), &lock.data_name[..], data.other.get()), (1, &b"db"[..], 5));
     }
 }

@@ -1,5 +1,6 @@
 //! Which open files the leader follows, and when it is asked about the others (reader/follow.rs).
 
+use holdfast_common::Ino;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
@@ -12,11 +13,11 @@ const YOUNG: Duration = Duration::from_millis(400);
 #[derive(Debug, Default)]
 struct Files {
     /// The leader is asked about them from this time on.
-    due: HashMap<u64, Instant>,
+    due: HashMap<Ino, Instant>,
     /// The leader follows them, or is being asked to.
-    told: HashSet<u64>,
+    told: HashSet<Ino>,
     /// It follows them in vain.
-    closed: Vec<u64>,
+    closed: Vec<Ino>,
 }
 
 #[derive(Debug, Default)]
@@ -26,7 +27,7 @@ pub(crate) struct Followed {
 }
 
 impl Followed {
-    pub fn opened(&self, ino: u64) {
+    pub fn opened(&self, ino: Ino) {
         let mut files = self.files.lock();
         if !files.told.contains(&ino) {
             files.due.entry(ino).or_insert_with(|| Instant::now() + YOUNG);
@@ -34,7 +35,7 @@ impl Followed {
         }
     }
 
-    pub fn closed(&self, ino: u64, is_open: impl FnOnce() -> bool) {
+    pub fn closed(&self, ino: Ino, is_open: impl FnOnce() -> bool) {
         let mut files = self.files.lock();
         if (files.due.contains_key(&ino) || files.told.contains(&ino)) && !is_open() {
             files.due.remove(&ino);
@@ -46,7 +47,7 @@ impl Followed {
     }
 
     /// The leader does not follow these files any more.
-    pub fn ask_again(&self, inos: &[u64], after: Duration) {
+    pub fn ask_again(&self, inos: &[Ino], after: Duration) {
         let mut files = self.files.lock();
         for ino in inos {
             if files.told.remove(ino) {
@@ -63,14 +64,14 @@ impl Followed {
 
     /// A new stream follows nothing.
     pub fn stream_is_new(&self) {
-        let told: Vec<u64> = self.files.lock().told.iter().copied().collect();
+        let told: Vec<Ino> = self.files.lock().told.iter().copied().collect();
         self.ask_again(&told, Duration::ZERO);
     }
 
     /// The files to ask about now, the closed ones to tell of, and whether others will be due.
-    pub fn take_due(&self) -> (Vec<u64>, Vec<u64>, bool) {
+    pub fn take_due(&self) -> (Vec<Ino>, Vec<Ino>, bool) {
         let (Files { due, told, closed }, now) = (&mut *self.files.lock(), Instant::now());
-        let inos: Vec<u64> = due.extract_if(|_, from| *from <= now).map(|(ino, _)| ino).collect();
+        let inos: Vec<Ino> = due.extract_if(|_, from| *from <= now).map(|(ino, _)| ino).collect();
         told.extend(&inos);
         let tells = !inos.is_empty() || closed.len() >= BACKGROUND_BATCH_MAX;
         let closed = if tells { std::mem::take(closed) } else { Vec::new() };

@@ -7,9 +7,10 @@ mod followed;
 
 use crate::inodes::{Closed, Inodes};
 use crate::orphans::Use;
-use crate::{Access, DirHandle, Fh, FileHandle, Opened, RequestContext};
+use crate::{Access, DirHandle, Fh, FileHandle, Opened, Owners, RequestContext};
 use followed::Followed;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_notes::{Note, Notes, kinds};
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::{Mutex, RwLock};
@@ -22,7 +23,7 @@ use tokio::sync::mpsc;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Opener {
     pub fh: Fh,
-    pub ino: u64,
+    pub ino: Ino,
     /// 0: it is hidden, or the open came before a hand-over.
     pub thread: u32,
 }
@@ -62,18 +63,18 @@ impl OpenFiles {
     }
 
     /// Counts an open of `ino`. Call it before the open is sent.
-    pub(crate) fn opening(&self, ino: u64) -> OpeningGuard<'_> {
+    pub(crate) fn opening(&self, ino: Ino) -> OpeningGuard<'_> {
         self.inodes.opening(ino);
         self.counted_opening(ino)
     }
 
     /// The guard of an open that is counted already.
-    pub(crate) fn counted_opening(&self, ino: u64) -> OpeningGuard<'_> {
+    pub(crate) fn counted_opening(&self, ino: Ino) -> OpeningGuard<'_> {
         OpeningGuard { files: self, ino, armed: true }
     }
 
     /// One open of `ino` has ended.
-    pub(crate) fn closed(&self, ino: u64) {
+    pub(crate) fn closed(&self, ino: Ino) {
         let closed = self.inodes.closed(ino);
         self.followed.closed(ino, || self.inodes.is_open(ino));
         if closed == Closed::LastOfHeld {
@@ -113,24 +114,24 @@ impl OpenFiles {
     }
 
     /// Whether the file is open for writing, or mapped. The handle of a mapping lives longer than its descriptors.
-    pub fn has_writer(&self, ino: u64) -> bool {
+    pub fn has_writer(&self, ino: Ino) -> bool {
         self.files.read().values().any(|handle| handle.writable && handle.ino == ino)
     }
 
     /// Whether the file is open only for reading, through the kernel's pages.
-    pub(crate) fn has_paged_reader(&self, ino: u64) -> bool {
+    pub(crate) fn has_paged_reader(&self, ino: Ino) -> bool {
         self.files.read().values().any(|handle| handle.ino == ino && !handle.writable && !handle.bypasses_pages)
     }
 
     /// The writable handles of files that were opened in this directory.
-    pub(crate) fn writers_in(&self, dir: u64) -> Vec<(Fh, Arc<FileHandle>)> {
+    pub(crate) fn writers_in(&self, dir: Ino) -> Vec<(Fh, Arc<FileHandle>)> {
         let files = self.files.read();
         let writers = files.iter().filter(|(_, handle)| handle.writable && handle.file.dir() == dir);
         writers.map(|(fh, handle)| (*fh, handle.clone())).collect()
     }
 
     /// The open files.
-    pub(crate) fn inos(&self) -> Vec<u64> {
+    pub(crate) fn inos(&self) -> Vec<Ino> {
         self.files.read().values().map(|handle| handle.ino).collect()
     }
 
@@ -139,12 +140,12 @@ impl OpenFiles {
     }
 
     /// User and group of an open file, as some open has found them.
-    pub(crate) fn owners_of(&self, ino: u64) -> Option<(u32, u32)> {
+    pub(crate) fn owners_of(&self, ino: Ino) -> Option<Owners> {
         self.files.read().values().find(|handle| handle.ino == ino).map(|handle| handle.owners)
     }
 
     /// The handles that may write a file.
-    pub(crate) fn writers(&self, ino: u64) -> Vec<(Fh, Arc<FileHandle>)> {
+    pub(crate) fn writers(&self, ino: Ino) -> Vec<(Fh, Arc<FileHandle>)> {
         let files = self.files.read();
         files
             .iter()
@@ -193,7 +194,7 @@ impl OpenFiles {
     }
 
     /// The last step of a release, after `remove_file`. Until then, the next process would do the release again.
-    pub fn released(&self, fh: Fh, ino: u64) {
+    pub fn released(&self, fh: Fh, ino: Ino) {
         self.notes.remove::<kinds::Handle>((fh.0, 0));
         self.closed(ino);
     }
@@ -205,14 +206,14 @@ impl OpenFiles {
         files
     }
 
-    pub fn insert_dir(&self, cx: RequestContext<'_>, ino: u64, access: Access, losses: u64) -> Fh {
+    pub fn insert_dir(&self, cx: RequestContext<'_>, ino: Ino, access: Access, losses: u64) -> Fh {
         let fh = self.fresh_fh(cx);
         self.put_dir(fh, ino, access.keeps_atime, losses);
-        self.notes.put((fh.0, 0), &kinds::Dir { ino, keeps_atime: access.keeps_atime, losses });
+        self.notes.put((fh.0, 0), &kinds::Dir { ino: ino.get(), keeps_atime: access.keeps_atime, losses });
         fh
     }
 
-    pub fn put_dir(&self, fh: Fh, ino: u64, keeps_atime: bool, losses: u64) {
+    pub fn put_dir(&self, fh: Fh, ino: Ino, keeps_atime: bool, losses: u64) {
         let dir = DirHandle { ino, keeps_atime, losses: AtomicU64::new(losses), stream: Default::default() };
         self.dirs.write().insert(fh, Arc::new(dir));
     }
@@ -240,8 +241,8 @@ impl OpenFiles {
     /// The handle that an earlier process has made for this open. The open is counted twice then, so one count ends.
     pub(crate) fn opened_earlier(&self, cx: RequestContext<'_>, attr: &pb::Attr) -> Option<Opened> {
         let fh = Fh(cx.id().filter(|_| cx.is_repeated())?);
-        let handle = self.file(fh).ok().filter(|handle| handle.ino == attr.ino)?;
-        self.closed(attr.ino);
+        let handle = self.file(fh).ok().filter(|handle| handle.ino == attr.ino())?;
+        self.closed(attr.ino());
         Some(Opened { fh, keep_cache: true, bypasses_pages: handle.bypasses_pages, is_read: false })
     }
 }
@@ -249,7 +250,7 @@ impl OpenFiles {
 /// Uncounts an open that fails.
 pub(crate) struct OpeningGuard<'a> {
     files: &'a OpenFiles,
-    ino: u64,
+    ino: Ino,
     armed: bool,
 }
 
@@ -284,8 +285,8 @@ mod tests {
     fn numbers_that_are_not_open_are_ebadf() {
         let (files, _) = files();
         assert_eq!(files.file(Fh(1)).err(), Some(FsErrno::BadF));
-        let fh = files.insert_dir(RequestContext::NONE, 5, Access::of_flags(libc::O_RDONLY), 0);
-        assert_eq!(files.dir(fh).map(|dir| dir.ino), Ok(5));
+        let fh = files.insert_dir(RequestContext::NONE, Ino::new(5), Access::of_flags(libc::O_RDONLY), 0);
+        assert_eq!(files.dir(fh).map(|dir| dir.ino), Ok(Ino::new(5)));
         files.remove_dir(fh);
         assert_eq!(files.dir(fh).err(), Some(FsErrno::BadF));
     }
@@ -295,22 +296,22 @@ mod tests {
         let (files, _) = files();
         let base = base(&FakeMeta::new(|call| unreachable!("{call:?}")), VfsOptions::default());
         let noted_count = || files.notes.read().expect("reads").all::<kinds::Handle>().count();
-        let fh = files.insert_file(RequestContext::NONE, handle(&base, &file_attr(7, 0, 1), libc::O_RDWR));
+        let fh = files.insert_file(RequestContext::NONE, handle(&base, &file_attr(Ino::new(7), 0, 1), libc::O_RDWR));
         assert!(files.remove_file(fh).is_some());
         assert_eq!(noted_count(), 1);
-        files.released(fh, 7);
+        files.released(fh, Ino::new(7));
         assert_eq!(noted_count(), 0);
     }
 
     #[test]
     fn a_held_orphan_is_given_up_when_its_last_open_ends_or_fails() {
         let (files, mut uses) = files();
-        files.opening(7).keep();
-        let failing = files.opening(7);
-        files.inodes.hold(&[7]);
-        files.closed(7);
+        files.opening(Ino::new(7)).keep();
+        let failing = files.opening(Ino::new(7));
+        files.inodes.hold(&[Ino::new(7)]);
+        files.closed(Ino::new(7));
         assert!(uses.try_recv().is_err());
         drop(failing);
-        assert!(matches!(uses.try_recv(), Ok(Use::Ended(7))));
+        assert!(matches!(uses.try_recv(), Ok(Use::Ended(ino)) if ino == Ino::new(7)));
     }
 }

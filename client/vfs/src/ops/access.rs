@@ -2,6 +2,7 @@
 
 use crate::permissions::W_OK;
 use crate::{Caller, Vfs};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
@@ -9,7 +10,7 @@ use holdfast_proto::FsErrno;
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EACCES; EROFS for W_OK on a read-only mount.
-    pub async fn access(&self, caller: Caller, ino: u64, wanted: u32) -> Result<(), ClientError> {
+    pub async fn access(&self, caller: Caller, ino: Ino, wanted: u32) -> Result<(), ClientError> {
         let attr = self.attributes.fresh_attr(&caller, ino).await?;
         if wanted & W_OK != 0 {
             self.writable()?;

@@ -1,13 +1,14 @@
 //! The requests of the mount's agent (pages/agent.rs). The kernel must not cache the attributes in these replies.
 
 use crate::{Caller, RequestContext, Vfs};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 
 impl<M: MetaApi> Vfs<M> {
     /// The reply to the lookup by which the agent reaches a file. It changes no size.
-    pub async fn lookup_for_agent(&self, ino: u64) -> Result<pb::Attr, ClientError> {
+    pub async fn lookup_for_agent(&self, ino: Ino) -> Result<pb::Attr, ClientError> {
         let attr = self.attributes.fresh_attr(&Caller::ROOT, ino).await?;
         if !self.pages.show_closed(&attr) {
             self.pages.kernel().inspect(|kernel| kernel.drop_attr(ino));
@@ -16,7 +17,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The reply to `AgentFile::stat`.
-    pub async fn getattr_for_agent(&self, process: u32, ino: u64) -> Result<pb::Attr, ClientError> {
+    pub async fn getattr_for_agent(&self, process: u32, ino: Ino) -> Result<pb::Attr, ClientError> {
         let mut attr = self.attributes.fresh_attr(&Caller::ROOT, ino).await?;
         match self.pages.size_for_agent(ino, process) {
             Some(size) => attr.size = size,
@@ -26,7 +27,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The work of `AgentFile::lock`. Returns when the lock is no longer needed.
-    pub async fn lock_for_agent(&self, cx: RequestContext<'_>, ino: u64) {
+    pub async fn lock_for_agent(&self, cx: RequestContext<'_>, ino: Ino) {
         self.pages.holding_lock(ino, cx.id(), || self.pages.refresh(ino)).await;
     }
 }

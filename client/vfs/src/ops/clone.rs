@@ -2,6 +2,7 @@
 
 use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, Jobs, RequestContext, Vfs, wire_name};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, MutationContext};
 use holdfast_proto::pb;
@@ -27,11 +28,11 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<pb::CloneReply, ClientError> {
         self.writable()?;
         let session = self.fence.may_change(cx, caller.pid).await?;
-        self.access(caller, op.parent, W_OK | X_OK).await?;
+        self.access(caller, Ino::new(op.parent), W_OK | X_OK).await?;
         if id == 0 {
             Box::pin(self.pack_for_clone()).await;
             // The stage would not know that the copies need its blocks.
-            self.data.uploader.drain_stage(Some(op.ino)).await?;
+            self.data.uploader.drain_stage(Some(Ino::new(op.ino))).await?;
         }
         let (creds, parent, name) = (caller.creds_with_groups(), op.parent, wire_name(op.name.clone())?);
         let id = if id == 0 { self.meta.mutate_in(cx.mutation(None), &creds, op).await?.reply.id } else { id };
@@ -65,7 +66,7 @@ impl<M: MetaApi> Vfs<M> {
             let reply = self.meta.mutate_in(pinned, creds, pb::ContinueCloneOp { id: last.id }).await?.reply;
             if reply.is_whole {
                 self.meta.mutate_in(pinned, creds, last.clone()).await?;
-                self.tell_kernel_of(last.parent, &last.name).await;
+                self.tell_kernel_of(Ino::new(last.parent), &last.name).await;
             }
             if reply.is_whole || began.elapsed() > CALL_MAX {
                 return Ok(reply);
@@ -74,7 +75,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Waits until the kernel has forgotten a name that has changed without it, and the attributes of its directory.
-    pub(super) async fn tell_kernel_of(&self, parent: u64, name: &[u8]) {
+    pub(super) async fn tell_kernel_of(&self, parent: Ino, name: &[u8]) {
         let Some(kernel) = self.pages.kernel() else { return };
         let (done, forgotten) = tokio::sync::oneshot::channel();
         kernel.drop_name(parent, name);

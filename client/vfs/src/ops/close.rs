@@ -3,6 +3,7 @@
 
 use crate::inodes::file_locks::Close;
 use crate::{Fh, Vfs};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Scope, Unsaved};
 use holdfast_meta::MetaApi;
@@ -39,7 +40,7 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Describes a close for `close`. Call it while the thread waits.
     pub fn closing(&self, fh: Fh, owner: u64, thread: u32) -> Closing {
-        let ino = self.files.file(fh).map_or(0, |handle| handle.ino);
+        let ino = self.files.file(fh).map_or(Ino::NONE, |handle| handle.ino);
         // The kernel soon gives the number of a dead owner to a new process, which must not wait for those locks.
         let owner = if self.abandoned.is_closing(ino, owner) { NO_OWNER } else { owner };
         let ends_write_lock = self.locks.ending_lock(ino, Close::Descriptor { owner }) == Some(Mode::Exclusive);

@@ -2,6 +2,7 @@
 
 use crate::permissions::{R_OK, X_OK};
 use crate::{Caller, Fh, Vfs};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::CHUNK_BYTES;
@@ -15,11 +16,11 @@ const RANGE_BYTES: u64 = 64 * CHUNK_BYTES as u64;
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EACCES, ENOTDIR.
-    pub async fn digests(&self, caller: Caller, ino: u64, after: u64) -> Result<pb::DigestsReply, ClientError> {
+    pub async fn digests(&self, caller: Caller, ino: Ino, after: u64) -> Result<pb::DigestsReply, ClientError> {
         if caller.uid != 0 {
             self.access(caller, ino, R_OK | X_OK).await?;
         }
-        Ok(self.meta.query(&caller.creds(), pb::DigestsQuery { ino, after }).await?.reply)
+        Ok(self.meta.query(&caller.creds(), pb::DigestsQuery { ino: ino.get(), after }).await?.reply)
     }
 
     /// Which slices an open file shows from `from` on, and only that.
@@ -27,8 +28,12 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF.
     pub async fn pieces(&self, fh: Fh, from: u64) -> Result<pb::ReadSlicesReply, ClientError> {
-        let ask =
-            pb::ReadSlicesQuery { ino: self.files.file(fh)?.ino, from, to: from.saturating_add(RANGE_BYTES), ahead: 0 };
+        let ask = pb::ReadSlicesQuery {
+            ino: self.files.file(fh)?.ino.get(),
+            from,
+            to: from.saturating_add(RANGE_BYTES),
+            ahead: 0,
+        };
         let pb::ReadSlicesReply { slices, end, .. } = self.meta.query(&own_creds(), ask).await?.reply;
         let start = |piece: &pb::Piece| u64::from(piece.chunk) * u64::from(CHUNK_BYTES) + u64::from(piece.chunk_offset);
         let end = slices.get(PIECES_MAX).map_or(end, start);

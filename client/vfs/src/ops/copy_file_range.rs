@@ -1,6 +1,7 @@
 //! copy_file_range(2): a range of a file refers to the stored data of another one. No data moves.
 
 use crate::{Caller, Fh, RequestContext, Vfs};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
@@ -44,9 +45,9 @@ impl<M: MetaApi> Vfs<M> {
         let mut done = 0;
         while done < len {
             let op = pb::CopyFileRangeOp {
-                ino_in: source.ino,
+                ino_in: source.ino.get(),
                 offset_in: from.offset + done,
-                ino_out: target.ino,
+                ino_out: target.ino.get(),
                 offset_out: to.offset + done,
                 len: len - done,
             };
@@ -72,7 +73,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         caller: &Caller,
-        ino: u64,
+        ino: Ino,
         op: O,
         len: u64,
     ) -> Result<u64, ClientError> {

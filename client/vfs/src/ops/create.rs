@@ -5,6 +5,7 @@ use crate::writer::Closing;
 use crate::{Access, AskedMode, Caller, Maker, Opened, RequestContext, SetattrRequest, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, Op};
@@ -19,7 +20,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         maker: impl Into<Maker>,
-        parent: u64,
+        parent: Ino,
         name: Bytes,
         asked: AskedMode,
         flags: i32,
@@ -31,16 +32,16 @@ impl<M: MetaApi> Vfs<M> {
         self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
         let AskedMode { mode, umask } = asked.clean();
         let exclusive = flags & libc::O_EXCL != 0;
-        let op = pb::CreateOp { parent, name: wire_name(name.clone())?, mode, exclusive, umask };
+        let op = pb::CreateOp { parent: parent.get(), name: wire_name(name.clone())?, mode, exclusive, umask };
         let reply = self.create_counted(cx, &maker, parent, mode, op).await?;
         let created = reply.created;
         let mut attr = attr_of(reply)?;
-        self.mappings.note(parent, &name, attr.ino);
-        let opening = self.files.counted_opening(attr.ino);
+        self.mappings.note(parent, &name, attr.ino());
+        let opening = self.files.counted_opening(attr.ino());
         if !created {
             attr = self.admit_existing(cx, caller, attr, flags).await?;
         } else {
-            self.inodes.stamped(attr.ino, Instant::now());
+            self.inodes.stamped(attr.ino(), Instant::now());
         }
         opening.keep();
         let opened = self.opened_by_create(cx, caller.pid, &attr, Access::of_flags(flags), created).await;
@@ -53,7 +54,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         maker: &Maker,
-        parent: u64,
+        parent: Ino,
         mode: u32,
         op: impl Op<Reply = pb::EntryReply>,
     ) -> Result<pb::EntryReply, ClientError> {
@@ -63,7 +64,7 @@ impl<M: MetaApi> Vfs<M> {
         if let Ok(answer) = &answer
             && let Some(attr) = &answer.reply.attr
         {
-            self.inodes.opening(attr.ino);
+            self.inodes.opening(attr.ino());
         }
         Ok(answer?.reply)
     }
@@ -84,7 +85,7 @@ impl<M: MetaApi> Vfs<M> {
             _ => return Err(FsErrno::Stale.into()),
         }
         // The reply would set the size without the inode's lock, under the programs that use the file.
-        if self.pages.is_open(attr.ino) && !cx.is_repeated() {
+        if self.pages.is_open(attr.ino()) && !cx.is_repeated() {
             return Err(FsErrno::Stale.into());
         }
         let wanted = match flags & libc::O_ACCMODE {
@@ -103,6 +104,6 @@ impl<M: MetaApi> Vfs<M> {
         }
         let lacks_fsetid = caller.uid != 0;
         let truncate = SetattrRequest { size: Some(0), by_handle: true, lacks_fsetid, ..SetattrRequest::default() };
-        self.change_attr(cx, caller, attr.ino, truncate).await
+        self.change_attr(cx, caller, attr.ino(), truncate).await
     }
 }

@@ -1,6 +1,7 @@
 //! fallocate(2). The server implements the flags. This file keeps the order of earlier writes.
 
 use crate::{Caller, Fh, RequestContext, Vfs, attr_of};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
@@ -33,7 +34,7 @@ impl<M: MetaApi> Vfs<M> {
         let _resizing = self.pages.resizing(handle.ino, erased.clone().unwrap_or_default()).await;
         let _unrecorded = self.pages.forgetting_pages(handle.ino, offset..end);
         let overtakes = self.data.writer.may_overtake(handle.ino, erased, mode & KEEP_SIZE == 0);
-        let op = pb::FallocateOp { ino: handle.ino, offset, len, mode };
+        let op = pb::FallocateOp { ino: handle.ino.get(), offset, len, mode };
         if !overtakes {
             // Earlier writes are committed first. A later commit would fill a punched hole again.
             let cut = match mode {
@@ -62,7 +63,7 @@ impl<M: MetaApi> Vfs<M> {
         mut op: pb::FallocateOp,
     ) -> Result<(), ClientError> {
         while op.len > 0 {
-            let done = self.change_range(cx, caller, op.ino, op, op.len).await?;
+            let done = self.change_range(cx, caller, Ino::new(op.ino), op, op.len).await?;
             if done == 0 {
                 return Err(ClientError::Protocol("an operation on a range makes no progress".into()));
             }
@@ -79,7 +80,7 @@ impl<M: MetaApi> Vfs<M> {
         caller: &Caller,
         op: pb::FallocateOp,
     ) -> Result<bool, ClientError> {
-        let ino = op.ino;
+        let ino = Ino::new(op.ino);
         self.fence.may_change_file(cx, caller.pid, ino).await?;
         if self.inodes.marks(ino) & mark::FLAGS != 0 || self.inodes.set_id(ino).is_some() {
             return Ok(false);
@@ -89,7 +90,8 @@ impl<M: MetaApi> Vfs<M> {
             KEEP_SIZE => self.data.files.touch_with_commit(ino, 0),
             PUNCH_HOLE => {
                 // Another client may have written there. Mostly a lease answers.
-                let committed = attr_of(self.meta.query(&caller.creds(), pb::GetattrQuery { ino }).await?.reply)?;
+                let committed =
+                    attr_of(self.meta.query(&caller.creds(), pb::GetattrQuery { ino: ino.get() }).await?.reply)?;
                 committed.size <= op.offset && self.data.files.touch_with_commit(ino, 0)
             }
             _ => false,

@@ -4,6 +4,7 @@ use crate::path::{self, Follow};
 use crate::{Caller, Vfs};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
@@ -19,7 +20,7 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn find(
         &self,
         caller: Caller,
-        top: u64,
+        top: Ino,
         names: &[Bytes],
         follow: Follow,
     ) -> Result<pb::Attr, ClientError> {
@@ -33,7 +34,7 @@ impl<M: MetaApi> Vfs<M> {
                 way.pop();
                 continue;
             }
-            let found = self.lookup(caller, way.last().map_or(top, |dir| dir.ino), name).await?;
+            let found = self.lookup(caller, way.last().map_or(top, |dir| dir.ino()), name).await?;
             let follows = follow == Follow::All || (follow == Follow::AllButLast && !rest.is_empty());
             if found.kind() != FileKind::Symlink || !follows {
                 way.push(found);
@@ -43,7 +44,7 @@ impl<M: MetaApi> Vfs<M> {
             if links > LINKS_MAX {
                 return Err(FsErrno::Loop.into());
             }
-            let target = self.readlink(caller, found.ino).await?;
+            let target = self.readlink(caller, found.ino()).await?;
             if target.starts_with(b"/") {
                 way.clear();
             }
@@ -62,14 +63,14 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn find_dir(
         &self,
         caller: Caller,
-        top: u64,
+        top: Ino,
         names: &[Bytes],
         follow: Follow,
-    ) -> Result<u64, ClientError> {
+    ) -> Result<Ino, ClientError> {
         if names.is_empty() {
             return Ok(top);
         }
         let found = self.find(caller, top, names, follow).await?;
-        if found.kind() == FileKind::Directory { Ok(found.ino) } else { Err(FsErrno::NotDir.into()) }
+        if found.kind() == FileKind::Directory { Ok(found.ino()) } else { Err(FsErrno::NotDir.into()) }
     }
 }

@@ -4,6 +4,7 @@
 use crate::permissions::privileges::{FOWNER, LINUX_IMMUTABLE};
 use crate::{Caller, RequestContext, Vfs, attr_of};
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
@@ -15,7 +16,7 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// ESTALE: the inode is gone.
-    pub async fn flags(&self, caller: Caller, ino: u64) -> Result<u32, ClientError> {
+    pub async fn flags(&self, caller: Caller, ino: Ino) -> Result<u32, ClientError> {
         Ok(self.getattr(caller, ino).await?.xattrs & (mark::FLAGS | mark::NO_TRASH))
     }
 
@@ -25,7 +26,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        ino: u64,
+        ino: Ino,
         marks: u32,
     ) -> Result<(), ClientError> {
         self.writable()?;
@@ -46,13 +47,16 @@ impl<M: MetaApi> Vfs<M> {
         };
         // New flags come first, so that the file is never unprotected in between.
         for name in among(marks & !old) {
-            let set = pb::SetXattrOp { ino, name, ..pb::SetXattrOp::default() };
+            let set = pb::SetXattrOp { ino: ino.get(), name, ..pb::SetXattrOp::default() };
             self.attributes
                 .changed_here(&mut attr_of(self.fence.change_file(cx, &caller, &creds, ino, set).await?.reply)?);
         }
         for name in among(old & !marks) {
             self.attributes.changed_here(&mut attr_of(
-                self.fence.change_file(cx, &caller, &creds, ino, pb::RemoveXattrOp { ino, name }).await?.reply,
+                self.fence
+                    .change_file(cx, &caller, &creds, ino, pb::RemoveXattrOp { ino: ino.get(), name })
+                    .await?
+                    .reply,
             )?);
         }
         Ok(())

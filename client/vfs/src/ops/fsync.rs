@@ -74,7 +74,12 @@ impl<M: MetaApi> Vfs<M> {
             return ended;
         }
         let error = ClientError::WritebackLost;
-        self.files.note_reported(cx, fh, &kinds::Dir { ino: dir.ino, keeps_atime: dir.keeps_atime, losses }, &error);
+        self.files.note_reported(
+            cx,
+            fh,
+            &kinds::Dir { ino: dir.ino.get(), keeps_atime: dir.keeps_atime, losses },
+            &error,
+        );
         Err(error)
     }
 }

@@ -17,8 +17,12 @@ impl<M: MetaApi> Vfs<M> {
         let request = self.mappings.with_own_pids(&handle, request);
         self.locks.wait_for_releases(handle.ino).await;
         let range = pb::LockRange { first: request.first, last: request.last };
-        let ask =
-            pb::GetLockQuery { ino: handle.ino, owner: request.owner, mode: request.mode.into(), range: Some(range) };
+        let ask = pb::GetLockQuery {
+            ino: handle.ino.get(),
+            owner: request.owner,
+            mode: request.mode.into(),
+            range: Some(range),
+        };
         let held = self.locks.find_lock(ask).await?;
         let session = self.meta.session();
         Ok(held.map(|held| pb::LockHeld { pid: if held.session == session { held.pid } else { 0 }, ..held }))

@@ -4,6 +4,7 @@
 use crate::permissions::R_OK;
 use crate::{Caller, Vfs, internal};
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
@@ -13,7 +14,7 @@ use std::time::Instant;
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENODATA, EOPNOTSUPP, ERANGE.
-    pub async fn get_xattr(&self, caller: Caller, ino: u64, name: Bytes) -> Result<Bytes, ClientError> {
+    pub async fn get_xattr(&self, caller: Caller, ino: Ino, name: Bytes) -> Result<Bytes, ClientError> {
         if self.hides_xattr(&name) {
             return Err(FsErrno::OpNotSupp.into());
         }

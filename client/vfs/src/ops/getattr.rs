@@ -1,7 +1,8 @@
 //! stat(2) of an inode, with uncommitted writes of this mount. Afterwards open descriptors read what it tells of.
 
 use crate::pages::AttrRequest;
-use crate::{Caller, Fh, RequestContext, Vfs, internal};
+use crate::{Caller, Fh, Owners, RequestContext, Vfs, internal};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
@@ -10,7 +11,7 @@ use holdfast_proto::{FsErrno, pb};
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENOENT or ESTALE: the inode is gone.
-    pub async fn getattr(&self, caller: Caller, ino: u64) -> Result<pb::Attr, ClientError> {
+    pub async fn getattr(&self, caller: Caller, ino: Ino) -> Result<pb::Attr, ClientError> {
         self.current_attr(caller, ino, AttrRequest::Getattr).await
     }
 
@@ -19,7 +20,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        ino: u64,
+        ino: Ino,
         fh: Option<Fh>,
     ) -> Result<pb::Attr, ClientError> {
         let handle = fh.map(|fh| self.files.file(fh));
@@ -42,7 +43,7 @@ impl<M: MetaApi> Vfs<M> {
         Ok(attr)
     }
 
-    async fn current_attr(&self, caller: Caller, ino: u64, request: AttrRequest) -> Result<pb::Attr, ClientError> {
+    async fn current_attr(&self, caller: Caller, ino: Ino, request: AttrRequest) -> Result<pb::Attr, ClientError> {
         if let Some(kind) = internal::Kind::of_ino(ino) {
             return Ok(kind.attr());
         }
@@ -55,8 +56,8 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// ESTALE: the inode is gone.
-    pub async fn owners(&self, ino: u64) -> Result<((u32, u32), Option<(u32, u32)>), ClientError> {
+    pub async fn owners(&self, ino: Ino) -> Result<(Owners, Option<Owners>), ClientError> {
         let attr = self.attributes.attr_after_change(&Caller::ROOT, ino).await?;
-        Ok(((attr.uid, attr.gid), self.files.owners_of(ino)))
+        Ok((Owners::of(&attr), self.files.owners_of(ino)))
     }
 }

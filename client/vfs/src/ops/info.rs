@@ -2,6 +2,7 @@
 //! an ioctl carries little.
 
 use crate::{Caller, Fh, Vfs};
+use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
 pub use holdfast_data::Aim;
 use holdfast_data::Near;
@@ -95,7 +96,7 @@ impl<M: MetaApi> Vfs<M> {
                 return Err(ClientError::Protocol(format!("no slices of inode {} from {from} on", attr.ino)));
             }
             from = reply.end;
-            self.data.fetcher.reach_sources(attr.ino, &reply.slices).await?;
+            self.data.fetcher.reach_sources(attr.ino(), &reply.slices).await?;
             for (origin, len) in reply.slices.iter().filter_map(|slice| Some((slice.origin.as_ref()?, slice.len))) {
                 *found.imported.entry(self.source_of(origin)).or_default() += u64::from(len);
             }

@@ -3,6 +3,7 @@
 use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, RequestContext, Vfs, attr_of, wire_name};
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
@@ -15,8 +16,8 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        ino: u64,
-        new_parent: u64,
+        ino: Ino,
+        new_parent: Ino,
         new_name: Bytes,
     ) -> Result<pb::Attr, ClientError> {
         self.pages.keeping_size(cx, ino, caller.pid, || self.add_name(cx, caller, ino, new_parent, new_name)).await
@@ -26,8 +27,8 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        ino: u64,
-        new_parent: u64,
+        ino: Ino,
+        new_parent: Ino,
         new_name: Bytes,
     ) -> Result<pb::Attr, ClientError> {
         self.writable()?;
@@ -39,7 +40,8 @@ impl<M: MetaApi> Vfs<M> {
             // The name leads to all that was written before.
             self.data.flusher.flush(Scope::File(ino)).await?;
         }
-        let op = pb::LinkOp { ino, new_parent, new_name: wire_name(new_name)?, from_trash };
+        let op =
+            pb::LinkOp { ino: ino.get(), new_parent: new_parent.get(), new_name: wire_name(new_name)?, from_trash };
         let attr = attr_of(self.fence.change(cx, &caller, &caller.creds(), op).await?.reply)?;
         if is_first {
             self.orphans.named(ino);
@@ -53,11 +55,11 @@ impl<M: MetaApi> Vfs<M> {
         self.writable()?;
         let op = pb::RelinkOp { new_name: wire_name(op.new_name)?, ..op };
         self.fence.change(cx, &caller, &caller.creds(), op.clone()).await?;
-        self.tell_kernel_of(op.new_parent, &op.new_name).await;
+        self.tell_kernel_of(Ino::new(op.new_parent), &op.new_name).await;
         if op.hour != 0 {
-            self.tell_kernel_of(op.hour, &op.entry).await;
+            self.tell_kernel_of(Ino::new(op.hour), &op.entry).await;
         }
-        self.pages.drop_attr(op.ino);
+        self.pages.drop_attr(Ino::new(op.ino));
         Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::permissions::R_OK;
 use crate::{Caller, Vfs};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::pb;
@@ -11,10 +12,10 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// ESTALE: the inode is gone.
-    pub async fn list_xattr(&self, caller: Caller, ino: u64) -> Result<Vec<u8>, ClientError> {
+    pub async fn list_xattr(&self, caller: Caller, ino: Ino) -> Result<Vec<u8>, ClientError> {
         self.permissions.admit(&caller, ino, R_OK).await?;
         // Only root's list is complete, so only that one is cached.
-        let mut names = self.meta.query(&own_creds(), pb::ListXattrQuery { ino }).await?.reply.names;
+        let mut names = self.meta.query(&own_creds(), pb::ListXattrQuery { ino: ino.get() }).await?.reply.names;
         if caller.creds().uid != 0 {
             names.retain(|name| !name.starts_with(b"trusted."));
         }

@@ -6,6 +6,7 @@ use crate::permissions::X_OK;
 use crate::{Caller, RequestContext, Vfs, attr_of, internal, wire_name};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 
@@ -15,7 +16,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        parent: u64,
+        parent: Ino,
         name: Bytes,
     ) -> Result<Option<pb::Attr>, ClientError> {
         // The open or the change that follows fails. An error here would make older kernels unmount all below the name.
@@ -33,7 +34,7 @@ impl<M: MetaApi> Vfs<M> {
         }
     }
 
-    async fn lookup_and_show(&self, caller: Caller, parent: u64, name: Bytes) -> Result<pb::Attr, ClientError> {
+    async fn lookup_and_show(&self, caller: Caller, parent: Ino, name: Bytes) -> Result<pb::Attr, ClientError> {
         let mut attr = self.lookup(caller, parent, name).await?;
         self.pages.show(caller.pid, &mut attr, AttrRequest::Lookup).await;
         Ok(attr)
@@ -64,7 +65,7 @@ impl<M: MetaApi> Vfs<M> {
 
     /// # Errors
     /// ENOENT, ENOTDIR, ENAMETOOLONG.
-    pub async fn lookup(&self, caller: Caller, parent: u64, name: Bytes) -> Result<pb::Attr, ClientError> {
+    pub async fn lookup(&self, caller: Caller, parent: Ino, name: Bytes) -> Result<pb::Attr, ClientError> {
         // The kernel asks like this for an inode of which it knows only a file handle (open_by_handle_at(2), NFS). It
         // never asks for a removed inode that is in use here.
         if name == b"."[..] {
@@ -73,9 +74,9 @@ impl<M: MetaApi> Vfs<M> {
         }
         self.permissions.admit(&caller, parent, X_OK).await?;
         let name = if name == b".."[..] { name } else { wire_name(name)? };
-        let ask = pb::LookupQuery { parent, name: name.clone() };
+        let ask = pb::LookupQuery { parent: parent.get(), name: name.clone() };
         let attr = attr_of(self.meta.query(&caller.creds(), ask).await?.reply)?;
-        self.mappings.note(parent, &name, attr.ino);
+        self.mappings.note(parent, &name, attr.ino());
         self.attributes.looked_up(&attr);
         self.attributes.checked_attr(&caller, attr).await
     }

@@ -1,6 +1,7 @@
 //! SEEK_DATA and SEEK_HOLE. The kernel does the other kinds of seeking.
 
 use crate::{Caller, Fh, Vfs};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
@@ -50,11 +51,11 @@ impl<M: MetaApi> Vfs<M> {
         found
     }
 
-    async fn seek_committed(&self, caller: &Caller, ino: u64, mut offset: u64, seek: Seek) -> Result<u64, ClientError> {
+    async fn seek_committed(&self, caller: &Caller, ino: Ino, mut offset: u64, seek: Seek) -> Result<u64, ClientError> {
         // The server knows only committed data.
         self.data.flusher.flush(Scope::File(ino)).await?;
         loop {
-            let ask = pb::LseekQuery { ino, offset, hole: seek == Seek::Hole };
+            let ask = pb::LseekQuery { ino: ino.get(), offset, hole: seek == Seek::Hole };
             let reply = self.meta.query(&caller.creds(), ask).await?.reply;
             if reply.found {
                 return Ok(reply.offset);

@@ -3,6 +3,7 @@
 use crate::permissions::{W_OK, X_OK};
 use crate::{AskedMode, Caller, RequestContext, Vfs, attr_of, wire_name};
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
@@ -14,14 +15,14 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        parent: u64,
+        parent: Ino,
         name: Bytes,
         asked: AskedMode,
     ) -> Result<pb::Attr, ClientError> {
         self.writable()?;
         self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
         let AskedMode { mode, umask } = asked.clean();
-        let op = pb::MkdirOp { parent, name: wire_name(name)?, mode, umask };
+        let op = pb::MkdirOp { parent: parent.get(), name: wire_name(name)?, mode, umask };
         attr_of(self.fence.change(cx, &caller, &caller.creds_for_mode(mode), op).await?.reply)
     }
 }

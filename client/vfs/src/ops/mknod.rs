@@ -3,6 +3,7 @@
 use crate::permissions::{W_OK, X_OK};
 use crate::{AskedMode, Maker, RequestContext, Vfs, attr_of, wire_name};
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
@@ -17,7 +18,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         maker: impl Into<Maker>,
-        parent: u64,
+        parent: Ino,
         name: Bytes,
         asked: AskedMode,
         rdev: u32,
@@ -35,7 +36,7 @@ impl<M: MetaApi> Vfs<M> {
         };
         self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
         let AskedMode { mode, umask } = asked.clean();
-        let op = pb::MknodOp { parent, name: wire_name(name)?, mode, kind: kind as i32, rdev, umask };
+        let op = pb::MknodOp { parent: parent.get(), name: wire_name(name)?, mode, kind: kind as i32, rdev, umask };
         let creds = self.permissions.creds_for_new(&maker, parent, mode).await?;
         attr_of(self.fence.change(cx, &caller, &creds, op).await?.reply)
     }

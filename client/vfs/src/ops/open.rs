@@ -5,8 +5,9 @@ use crate::atimes::clock;
 use crate::locks::directories::Intent;
 use crate::permissions::{R_OK, W_OK, check_flags};
 use crate::writer::Closing;
-use crate::{Access, Caller, Fh, FileHandle, Opened, RequestContext, Vfs, attr_of, internal};
+use crate::{Access, Caller, Fh, FileHandle, Opened, Owners, RequestContext, Vfs, attr_of, internal};
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::{FsErrno, pb};
@@ -21,7 +22,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        ino: u64,
+        ino: Ino,
         access: Access,
     ) -> Result<Opened, ClientError> {
         if let Some(kind) = internal::Kind::of_ino(ino) {
@@ -46,7 +47,7 @@ impl<M: MetaApi> Vfs<M> {
         let opening = self.files.opening(ino);
         let attr = match self.inodes.last_opened(ino, Instant::now()) {
             Some(attr) => attr,
-            None => match self.meta.query(&caller.creds(), pb::OpenQuery { ino }).await {
+            None => match self.meta.query(&caller.creds(), pb::OpenQuery { ino: ino.get() }).await {
                 Ok(answer) => {
                     let attr = attr_of(answer.reply)?;
                     self.inodes.opened(&attr, Instant::now());
@@ -95,7 +96,7 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Opened {
         self.pages.show_created(attr);
         let opened = self.opened(cx, thread, attr, access, is_new).await;
-        self.pages.drop_stale(attr.ino).await;
+        self.pages.drop_stale(attr.ino()).await;
         opened
     }
 
@@ -112,7 +113,7 @@ impl<M: MetaApi> Vfs<M> {
         let opened =
             self.files.opened_earlier(cx, attr).unwrap_or_else(|| self.new_handle(cx, thread, attr, access, is_new));
         if access.reads && access.writes {
-            self.fence.fence_mappings(thread, attr.ino).await;
+            self.fence.fence_mappings(thread, attr.ino()).await;
         }
         opened
     }
@@ -122,8 +123,8 @@ impl<M: MetaApi> Vfs<M> {
         if access.reads && access.writes && self.pages.kernel().is_some() {
             self.data.flusher.allow_mappings(&file);
         }
-        let keep_cache = self.pages.open(attr.ino, true);
-        self.pages.update(attr.ino, |pages| {
+        let keep_cache = self.pages.open(attr.ino(), true);
+        self.pages.update(attr.ino(), |pages| {
             pages.confirm_replies_to(thread);
             pages.generation = attr.generation;
             pages.has_direct_writer |= access.bypasses_pages(is_new);
@@ -136,12 +137,12 @@ impl<M: MetaApi> Vfs<M> {
         // of an empty file, the kernel asks for the size, unless it caches that.
         let asks_for_size = is_empty && !self.options.kernel_caches;
         if due && asks_for_size && !access.writes {
-            self.pages.update(attr.ino, |pages| pages.awaits_read = true);
+            self.pages.update(attr.ino(), |pages| pages.awaits_read = true);
         }
-        let may_read_unseen = self.pages.may_answer_reads(attr.ino) && !asks_for_size;
+        let may_read_unseen = self.pages.may_answer_reads(attr.ino()) && !asks_for_size;
         let is_read = due && !access.keeps_atime && may_read_unseen && self.reader.note_read(&shown);
-        let mut handle = FileHandle::new(file, (attr.uid, attr.gid), access, is_new, due);
-        handle.bypasses_pages |= !access.writes && self.pages.is_better_bypassed(attr.ino);
+        let mut handle = FileHandle::new(file, Owners::of(attr), access, is_new, due);
+        handle.bypasses_pages |= !access.writes && self.pages.is_better_bypassed(attr.ino());
         self.mappings.guard_open(&handle);
         let bypasses_pages = handle.bypasses_pages;
         let fh = self.files.insert_file(cx, handle);
@@ -150,7 +151,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         self.files.note_opener(fh, thread);
         if access.reads && !attr.read_only && self.pages.kernel().is_some() {
-            self.files.followed().opened(attr.ino);
+            self.files.followed().opened(attr.ino());
         }
         Opened { fh, keep_cache, bypasses_pages, is_read }
     }
@@ -164,7 +165,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        ino: u64,
+        ino: Ino,
         access: Access,
     ) -> Result<Fh, ClientError> {
         self.permissions.admit(&caller, ino, R_OK).await?;

@@ -7,6 +7,7 @@ use crate::{Caller, DirHandle, Fh, Vfs, attr_of, narrow};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::schedule::{DIRECTORY, HIDDEN};
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::{MetaApi, own_creds, pages};
 use holdfast_proto::pb::{self, DirEntry, FileKind};
 use std::time::Instant;
@@ -64,7 +65,7 @@ impl<M: MetaApi> Vfs<M> {
         dir: &DirHandle,
         stream: &mut DirStream,
         offset: u64,
-    ) -> Result<Option<u64>, ClientError> {
+    ) -> Result<Option<Ino>, ClientError> {
         let after = DirStream::cookie_before(offset);
         if offset >= OFFSET_DOTDOT {
             let (entries, end) = self.page(caller, dir.ino, after).await?;
@@ -72,7 +73,7 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(None);
         }
         let creds = own_creds();
-        let getattr = async { attr_of(self.meta.query(&creds, pb::GetattrQuery { ino: dir.ino }).await?.reply) };
+        let getattr = async { attr_of(self.meta.query(&creds, pb::GetattrQuery { ino: dir.ino.get() }).await?.reply) };
         let ((entries, end), attr) = futures::try_join!(self.page(caller, dir.ino, after), getattr)?;
         stream.refill(OFFSET_DOTDOT, entries, end);
         if !dir.keeps_atime {
@@ -80,15 +81,15 @@ impl<M: MetaApi> Vfs<M> {
             self.inodes.received(&mut shown, Instant::now());
             self.reader.note_read(&shown);
         }
-        let parent = if dir.ino == self.options.root { dir.ino } else { attr.parent };
+        let parent = if dir.ino == self.options.root { dir.ino } else { Ino::new(attr.parent) };
         Ok((attr.nlink > 0 && !is_in_trash(&attr)).then_some(parent))
     }
 
-    async fn page(&self, caller: &Caller, ino: u64, after: u64) -> Result<(Vec<DirEntry>, bool), ClientError> {
+    async fn page(&self, caller: &Caller, ino: Ino, after: u64) -> Result<(Vec<DirEntry>, bool), ClientError> {
         let (for_kernel, is_narrow) = (self.options.kernel_caches, self.options.compat32);
         let after = if is_narrow { narrow::cookie_before(after) } else { after };
         let bytes_max = if for_kernel { PAGE_BYTES_WITH_ATTRS } else { PAGE_BYTES };
-        let ask = pb::ReaddirQuery { ino, after, bytes_max, with_attrs: for_kernel || self.options.leases };
+        let ask = pb::ReaddirQuery { ino: ino.get(), after, bytes_max, with_attrs: for_kernel || self.options.leases };
         let mut reply = self.listed(caller, ask).await?;
         if is_narrow {
             narrow::page(&mut reply.entries, reply.end);
@@ -103,11 +104,11 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// ENOTDIR, ESTALE.
-    pub async fn list(&self, caller: Caller, ino: u64, after: u64) -> Result<pb::ReaddirReply, ClientError> {
-        let ask = pb::ReaddirQuery { ino, after, bytes_max: PAGE_BYTES, with_attrs: true };
+    pub async fn list(&self, caller: Caller, ino: Ino, after: u64) -> Result<pb::ReaddirReply, ClientError> {
+        let ask = pb::ReaddirQuery { ino: ino.get(), after, bytes_max: PAGE_BYTES, with_attrs: true };
         let mut reply = self.listed(&caller, ask).await?;
         for attr in reply.entries.iter_mut().filter_map(|entry| entry.attr.as_mut()) {
-            if self.inodes.is_open(attr.ino) {
+            if self.inodes.is_open(attr.ino()) {
                 *attr = self.attributes.checked_attr(&caller, *attr).await.unwrap_or(*attr);
             }
         }
@@ -121,7 +122,7 @@ impl<M: MetaApi> Vfs<M> {
             pages::next_cookie(&reply)?;
             let is_snapshots = |entry: &DirEntry| entry.name == DIRECTORY;
             if let Some(at) = reply.entries.iter().position(is_snapshots)
-                && self.is_unlisted(&reply.entries[at].name, reply.entries[at].kind(), reply.entries[at].ino).await?
+                && self.is_unlisted(&reply.entries[at].name, reply.entries[at].kind(), reply.entries[at].ino()).await?
             {
                 ask.after = reply.entries.remove(at).cookie;
             }
@@ -135,11 +136,11 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn is_unlisted(&self, name: &[u8], kind: FileKind, ino: u64) -> Result<bool, ClientError> {
+    pub async fn is_unlisted(&self, name: &[u8], kind: FileKind, ino: Ino) -> Result<bool, ClientError> {
         if name != DIRECTORY.as_bytes() || kind != FileKind::Directory {
             return Ok(false);
         }
-        match self.meta.query(&own_creds(), pb::GetXattrQuery { ino, name: HIDDEN.into() }).await {
+        match self.meta.query(&own_creds(), pb::GetXattrQuery { ino: ino.get(), name: HIDDEN.into() }).await {
             Err(ClientError::Refused(_)) => Ok(false),
             found => found.map(|_| true),
         }
@@ -153,7 +154,7 @@ impl<M: MetaApi> Vfs<M> {
         let checked = if fresh {
             self.attributes.checked_attr(caller, attr).await
         } else {
-            self.attributes.fresh_attr(caller, attr.ino).await
+            self.attributes.fresh_attr(caller, attr.ino()).await
         };
         match checked {
             Ok(attr) => item.attr = self.pages.show_closed(&attr).then_some(attr),
@@ -165,7 +166,7 @@ impl<M: MetaApi> Vfs<M> {
 }
 
 /// Gives "." and ".." to `fill`, if they come after `offset`. False: the buffer is full.
-fn fill_dots(ino: u64, parent: u64, offset: u64, fill: &mut (dyn FnMut(&DirItem) -> bool + Send)) -> bool {
+fn fill_dots(ino: Ino, parent: Ino, offset: u64, fill: &mut (dyn FnMut(&DirItem) -> bool + Send)) -> bool {
     let dot = |name: &'static [u8], ino, next| DirItem {
         name: Bytes::from_static(name),
         ino,

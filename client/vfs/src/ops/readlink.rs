@@ -2,6 +2,7 @@
 
 use crate::{Caller, Vfs};
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
@@ -9,7 +10,7 @@ use holdfast_proto::pb;
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EINVAL: the inode is not a symbolic link.
-    pub async fn readlink(&self, caller: Caller, ino: u64) -> Result<Bytes, ClientError> {
-        Ok(self.meta.query(&caller.creds(), pb::ReadlinkQuery { ino }).await?.reply.target)
+    pub async fn readlink(&self, caller: Caller, ino: Ino) -> Result<Bytes, ClientError> {
+        Ok(self.meta.query(&caller.creds(), pb::ReadlinkQuery { ino: ino.get() }).await?.reply.target)
     }
 }

@@ -27,7 +27,7 @@ impl<M: MetaApi> Vfs<M> {
         let was_whole = handle.file.check_death().is_ok();
         let flushed = self.writer.flush_for_release(&handle, release.strongest, Unsaved::GoesIfOwn).await;
         if let (Err(error), true) = (&flushed, was_whole && handle.file.check_death().is_err()) {
-            tracing::error!(ino = handle.ino, %error, "data written through a mapping was lost");
+            tracing::error!(ino = handle.ino.get(), %error, "data written through a mapping was lost");
         }
         self.locks.finish_release(release).await;
         self.writer.finish(fh, &handle, was_whole && flushed.is_ok()).await;

@@ -6,6 +6,7 @@ use crate::{Caller, NameInDir, RequestContext, Vfs};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_meta::pages::Pages;
 use holdfast_proto::FsErrno;
@@ -53,9 +54,9 @@ impl Call {
 
 #[derive(Clone, Debug)]
 struct Dir {
-    parent: u64,
+    parent: Ino,
     name: Bytes,
-    ino: u64,
+    ino: Ino,
 }
 
 /// None: somebody else has removed the name, or its directory.
@@ -75,7 +76,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        parent: u64,
+        parent: Ino,
         name: Bytes,
     ) -> Result<Removed, ClientError> {
         self.writable()?;
@@ -89,7 +90,7 @@ impl<M: MetaApi> Vfs<M> {
             self.unlink(cx, caller, NameInDir { parent, name }, None).await?;
             return Ok(Removed { count: 1, is_done: true });
         }
-        let (mut levels, mut found) = (vec![vec![Dir { parent, name: name.clone(), ino: top.ino }]], 0);
+        let (mut levels, mut found) = (vec![vec![Dir { parent, name: name.clone(), ino: Ino::new(top.ino) }]], 0);
         while let Some(level) = levels.last().filter(|level| !level.is_empty()).cloned() {
             let emptied = stream::iter(level).map(|dir| self.remove_files(cx, caller, dir, call));
             let below: Vec<Vec<Dir>> = emptied.buffer_unordered(DIRS_MAX).try_collect().await?;
@@ -125,8 +126,10 @@ impl<M: MetaApi> Vfs<M> {
         }
         let Some(attr) = unless_gone(self.attributes.fresh_attr(&caller, ino).await)? else { return Ok(dirs) };
         if attr.read_only {
-            return unless_gone(self.remove_name(cx, &caller, pb::RemoveSnapshotOp { parent, name }).await)
-                .map(|_| dirs);
+            return unless_gone(
+                self.remove_name(cx, &caller, pb::RemoveSnapshotOp { parent: parent.get(), name }).await,
+            )
+            .map(|_| dirs);
         }
         if !self.permissions.allows(&caller, &attr, R_OK | W_OK | X_OK).await? {
             // An empty one goes without these rights.
@@ -135,12 +138,12 @@ impl<M: MetaApi> Vfs<M> {
                 removed => removed.map(|_| dirs),
             };
         }
-        let mut pages = Pages::new(ino, PAGE_BYTES, false);
+        let mut pages = Pages::new(ino.get(), PAGE_BYTES, false);
         loop {
             let Some(page) = unless_gone(pages.next(&*self.meta, &caller.creds()).await)? else { return Ok(dirs) };
             let (below, files): (Vec<_>, Vec<_>) =
                 page.into_iter().partition(|entry| entry.kind() == FileKind::Directory);
-            dirs.extend(below.into_iter().map(|entry| Dir { parent: ino, name: entry.name, ino: entry.ino }));
+            dirs.extend(below.into_iter().map(|entry| Dir { parent: ino, ino: entry.ino(), name: entry.name }));
             let removals: Vec<_> =
                 files.chunks(UNLINKS_MAX).map(|some| self.unlink_all(cx, caller, ino, some, call)).collect();
             stream::iter(removals).buffer_unordered(BATCHES_MAX).try_collect::<()>().await?;
@@ -155,7 +158,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        parent: u64,
+        parent: Ino,
         mut files: &[pb::DirEntry],
         call: &Call,
     ) -> Result<(), ClientError> {
@@ -163,7 +166,10 @@ impl<M: MetaApi> Vfs<M> {
             let done = if let [file] = files {
                 self.unlink(cx, caller, NameInDir { parent, name: file.name.clone() }, None).await.map(|()| 1)
             } else {
-                let op = pb::UnlinkManyOp { parent, names: files.iter().map(|file| file.name.clone()).collect() };
+                let op = pb::UnlinkManyOp {
+                    parent: parent.get(),
+                    names: files.iter().map(|file| file.name.clone()).collect(),
+                };
                 self.remove_names(cx, &caller, op, |reply| reply.orphans.clone()).await.map(|reply| reply.done as usize)
             };
             let done = unless_gone(done)?.unwrap_or(1).clamp(1, files.len());
@@ -221,7 +227,7 @@ mod tests {
                 other => unreachable!("{other:?}"),
             });
             let removed = vfs(&meta, VfsOptions::default())
-                .remove_tree(RequestContext::NONE, Caller::ROOT, ABOVE, "t".into())
+                .remove_tree(RequestContext::NONE, Caller::ROOT, Ino::new(ABOVE), "t".into())
                 .await;
             assert_eq!(removed.map(|removed| removed.is_done), Ok(true), "request {gone_at}");
         }
@@ -245,8 +251,9 @@ mod tests {
             Call::Op(WireOp::Rmdir(_)) => Err(FsErrno::NotEmpty.into()),
             other => unreachable!("{other:?}"),
         });
-        let removed =
-            vfs(&meta, VfsOptions::default()).remove_tree(RequestContext::NONE, Caller::ROOT, ABOVE, "t".into()).await;
+        let removed = vfs(&meta, VfsOptions::default())
+            .remove_tree(RequestContext::NONE, Caller::ROOT, Ino::new(ABOVE), "t".into())
+            .await;
         assert_eq!(removed, Ok(Removed { count: LEVEL_MAX as u64, is_done: false }));
     }
 
@@ -272,7 +279,8 @@ mod tests {
             other => unreachable!("{other:?}"),
         });
         let vfs = vfs(&meta, VfsOptions::default());
-        let removed = vfs.remove_tree(RequestContext::NONE, Caller::ROOT, ABOVE, Bytes::from_static(b"t")).await;
+        let removed =
+            vfs.remove_tree(RequestContext::NONE, Caller::ROOT, Ino::new(ABOVE), Bytes::from_static(b"t")).await;
         assert_eq!(removed, Ok(Removed { count: DEPTH, is_done: true }));
     }
 }

@@ -4,6 +4,7 @@ use super::two_steps;
 use crate::mappings::is_guarded;
 use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, NameInDir, RequestContext, Vfs, wire_name};
+use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::features::Feature;
@@ -45,9 +46,9 @@ impl<M: MetaApi> Vfs<M> {
         self.store_replacement(caller, &from, &to).await?;
         let condition = condition.filter(|it| *it != pb::RenameCondition::default() && self.checks_conditions());
         let op = pb::RenameOp {
-            parent: from.parent,
+            parent: from.parent.get(),
             name: wire_name(from.name.clone())?,
-            new_parent: to.parent,
+            new_parent: to.parent.get(),
             new_name: wire_name(to.name.clone())?,
             flags,
             condition: condition.map(Box::new),
@@ -77,7 +78,7 @@ impl<M: MetaApi> Vfs<M> {
         let find = async |place: &NameInDir| match self.lookup(caller, place.parent, place.name.clone()).await {
             // The rename gives the right refusal.
             Err(ClientError::Refused(_)) => Ok(None),
-            found => found.map(|attr| Some(attr.ino)),
+            found => found.map(|attr| Some(attr.ino())),
         };
         if find(to).await?.is_some()
             && let Some(ino) = find(from).await?.filter(|ino| self.data.uploader.has_staged(*ino))
@@ -93,7 +94,9 @@ impl<M: MetaApi> Vfs<M> {
     /// EACCES.
     async fn admit_move(&self, caller: &Caller, place: &NameInDir) -> Result<(), ClientError> {
         match self.lookup(*caller, place.parent, place.name.clone()).await {
-            Ok(attr) if attr.kind() == pb::FileKind::Directory => self.permissions.admit(caller, attr.ino, W_OK).await,
+            Ok(attr) if attr.kind() == pb::FileKind::Directory => {
+                self.permissions.admit(caller, attr.ino(), W_OK).await
+            }
             // The rename gives the right refusal, or the answer that an earlier process of the mount has got.
             Ok(_) | Err(ClientError::Refused(_)) => Ok(()),
             Err(error) => Err(error),

@@ -3,6 +3,7 @@
 use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, NameInDir, RequestContext, Vfs, wire_name};
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
@@ -14,12 +15,12 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        parent: u64,
+        parent: Ino,
         name: Bytes,
     ) -> Result<(), ClientError> {
         self.writable()?;
         self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
-        let op = pb::RmdirOp { parent, name: wire_name(name.clone())? };
+        let op = pb::RmdirOp { parent: parent.get(), name: wire_name(name.clone())? };
         self.remove_names_at(cx, &caller, op, &[&NameInDir { parent, name }]).await
     }
 }

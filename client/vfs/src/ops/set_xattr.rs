@@ -4,6 +4,7 @@ use crate::permissions::W_OK;
 use crate::permissions::privileges::FOWNER;
 use crate::{Caller, RequestContext, Vfs, XattrSetter, attr_of};
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
@@ -20,7 +21,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         setter: impl Into<XattrSetter>,
-        ino: u64,
+        ino: Ino,
         name: Bytes,
         value: Bytes,
         flags: u32,
@@ -40,15 +41,17 @@ impl<M: MetaApi> Vfs<M> {
         if name == ACL_ACCESS {
             creds.groups.extend(self.permissions.group_for_acl(&caller, ino, acl).await?);
         }
-        let answer =
-            self.fence.change_file(cx, &caller, &creds, ino, pb::SetXattrOp { ino, name, value, flags }).await?;
+        let answer = self
+            .fence
+            .change_file(cx, &caller, &creds, ino, pb::SetXattrOp { ino: ino.get(), name, value, flags })
+            .await?;
         self.attributes.changed_here(&mut attr_of(answer.reply)?);
         Ok(())
     }
 
     /// Checks a squashed root, whom the kernel does not check. It may change `user` attributes of files that it can
     /// write to, except on sticky directories of others, and ACLs of its own files.
-    pub(crate) async fn admit_xattr_change(&self, caller: &Caller, ino: u64, name: &[u8]) -> Result<(), ClientError> {
+    pub(crate) async fn admit_xattr_change(&self, caller: &Caller, ino: Ino, name: &[u8]) -> Result<(), ClientError> {
         if is_own(name) || self.hides_xattr(name) {
             return Err(FsErrno::OpNotSupp.into());
         }

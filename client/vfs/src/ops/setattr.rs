@@ -5,6 +5,7 @@ use crate::permissions::privileges::{CHOWN, DAC_OVERRIDE, FOWNER, FSETID};
 use crate::writer::Closing;
 use crate::{Caller, RequestContext, Vfs, attr_of};
 use futures::future::join;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Scope, Times};
 use holdfast_meta::MetaApi;
@@ -65,10 +66,10 @@ impl SetattrRequest {
         self.size.is_none() && self.atime.is_none() && self.mtime.is_none()
     }
 
-    fn into_op(self, ino: u64) -> pb::SetattrOp {
+    fn into_op(self, ino: Ino) -> pb::SetattrOp {
         let SetattrRequest { mode, uid, gid, size, atime, mtime, by_handle, lacks_fsetid: _ } = self;
         let mode = mode.map(|mode| mode & 0o7777);
-        pb::SetattrOp { ino, mode, uid, gid, size, atime, mtime, by_handle, kill_priv: false }
+        pb::SetattrOp { ino: ino.get(), mode, uid, gid, size, atime, mtime, by_handle, kill_priv: false }
     }
 }
 
@@ -79,7 +80,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        ino: u64,
+        ino: Ino,
         set: SetattrRequest,
     ) -> Result<pb::Attr, ClientError> {
         let Some(size) = set.size else {
@@ -97,7 +98,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        ino: u64,
+        ino: Ino,
         set: SetattrRequest,
     ) -> Result<pb::Attr, ClientError> {
         self.writable()?;
@@ -154,7 +155,7 @@ impl<M: MetaApi> Vfs<M> {
         self.attributes.changed_here(&mut attr);
         self.inodes.stamped(ino, Instant::now());
         if let Some(stage) = self.data.uploader.busy_stage().filter(|_| resizes && attr.size == 0) {
-            stage.emptied(ino);
+            stage.emptied(ino.get());
         }
         if resizes && attr.size == 0 {
             self.data.files.losses().clear_unreported_loss(ino);
@@ -176,8 +177,8 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<Option<pb::Attr>, ClientError> {
         let sets_times = op.atime.is_some() || op.mtime.is_some();
         let (flushed, set) = corked(pin!(join(
-            self.data.flusher.flush(Scope::File(op.ino)),
-            self.fence.change_file(cx, caller, creds, op.ino, op)
+            self.data.flusher.flush(Scope::File(Ino::new(op.ino))),
+            self.fence.change_file(cx, caller, creds, Ino::new(op.ino), op)
         )))
         .await;
         // Other changes do not depend on the data. Its own next flush tells what is wrong.
@@ -185,12 +186,12 @@ impl<M: MetaApi> Vfs<M> {
             flushed?;
         }
         let attr = attr_of(set?.reply)?;
-        let is_overtaken = self.data.files.version(op.ino).is_some_and(|written| written > attr.data_version);
+        let is_overtaken = self.data.files.version(Ino::new(op.ino)).is_some_and(|written| written > attr.data_version);
         Ok((!sets_times || !is_overtaken).then_some(attr))
     }
 
     /// Leaves times to the commit of written data, which comes at the next close or fsync. None: they must be set now.
-    async fn set_times_later(&self, caller: &Caller, ino: u64, set: &SetattrRequest) -> Option<pb::Attr> {
+    async fn set_times_later(&self, caller: &Caller, ino: Ino, set: &SetattrRequest) -> Option<pb::Attr> {
         let times = set.only_times(caller.creds())?;
         if caller.squashed || !self.data.committer.has_one_commit(ino) {
             return None;
@@ -209,7 +210,7 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Programs set owner and mode of a file that they have just made, mostly to what they are. That costs no commit:
     /// the ctime is exact enough. None: the request changes something.
-    async fn idle_setattr(&self, caller: &Caller, ino: u64, set: &SetattrRequest) -> Option<pb::Attr> {
+    async fn idle_setattr(&self, caller: &Caller, ino: Ino, set: &SetattrRequest) -> Option<pb::Attr> {
         let may_be_idle = self.options.leases && !caller.squashed && set.sets_only_rights();
         if !may_be_idle || !self.inodes.is_just_stamped(ino, Instant::now()) {
             return None;

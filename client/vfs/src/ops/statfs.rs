@@ -2,6 +2,7 @@
 
 use crate::process::{self, Status};
 use crate::{Caller, RequestContext, Vfs, narrow};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
@@ -29,12 +30,12 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// ESTALE: the inode is gone.
-    pub async fn statfs(&self, cx: RequestContext<'_>, caller: Caller, ino: u64) -> Result<FsUsage, ClientError> {
+    pub async fn statfs(&self, cx: RequestContext<'_>, caller: Caller, ino: Ino) -> Result<FsUsage, ClientError> {
         if ino == self.root() && Status::read(caller.pid).is_ok_and(|status| status.is_called("umount")) {
             self.before_umount(cx, caller).await?;
         }
         let ask = async {
-            let reply = self.meta.query(&caller.creds(), pb::StatfsQuery { ino }).await?.reply;
+            let reply = self.meta.query(&caller.creds(), pb::StatfsQuery { ino: ino.get() }).await?.reply;
             if ino == self.root() {
                 self.attributes.update_last_known(|root| remember(&mut root.usage, reply, &caller));
             }

@@ -3,6 +3,7 @@
 use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, RequestContext, Vfs, attr_of, wire_name};
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::SYMLINK_BYTES_MAX;
@@ -15,7 +16,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         caller: Caller,
-        parent: u64,
+        parent: Ino,
         name: Bytes,
         target: Bytes,
     ) -> Result<pb::Attr, ClientError> {
@@ -27,7 +28,7 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::NoEnt.into());
         }
         self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
-        let op = pb::SymlinkOp { parent, name: wire_name(name)?, target };
+        let op = pb::SymlinkOp { parent: parent.get(), name: wire_name(name)?, target };
         attr_of(self.fence.change(cx, &caller, &caller.creds(), op).await?.reply)
     }
 }

@@ -4,6 +4,7 @@ use crate::permissions::{W_OK, X_OK};
 use crate::writer::Closing;
 use crate::{Access, AskedMode, Caller, Maker, Opened, RequestContext, Vfs, attr_of};
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use holdfast_proto::xattr::mark;
@@ -15,7 +16,7 @@ impl<M: MetaApi> Vfs<M> {
         &self,
         cx: RequestContext<'_>,
         maker: impl Into<Maker>,
-        parent: u64,
+        parent: Ino,
         asked: AskedMode,
         flags: i32,
     ) -> Result<(pb::Attr, Opened), ClientError> {
@@ -25,16 +26,17 @@ impl<M: MetaApi> Vfs<M> {
         self.writer.refuse_if(Closing::RefusesOpens)?;
         self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
         let (AskedMode { mode, umask }, ticket) = (asked.clean(), self.orphans.begin_change());
-        let attr =
-            attr_of(self.create_counted(cx, &maker, parent, mode, pb::TmpfileOp { parent, mode, umask }).await?)?;
-        self.inodes.removed_here(attr.ino);
+        let attr = attr_of(
+            self.create_counted(cx, &maker, parent, mode, pb::TmpfileOp { parent: parent.get(), mode, umask }).await?,
+        )?;
+        self.inodes.removed_here(attr.ino());
         drop(ticket);
         let opened = self.opened_by_create(cx, caller.pid, &attr, Access::of_flags(flags), true).await;
         Ok((attr, opened))
     }
 
     /// Whether an open file has never had a name.
-    pub(super) async fn is_unnamed(&self, caller: &Caller, ino: u64) -> Result<bool, ClientError> {
+    pub(super) async fn is_unnamed(&self, caller: &Caller, ino: Ino) -> Result<bool, ClientError> {
         Ok(self.attributes.attr_after_change(caller, ino).await?.xattrs & mark::UNNAMED != 0)
     }
 }

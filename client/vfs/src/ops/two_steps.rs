@@ -1,6 +1,7 @@
 //! `Bug::TwoStepRename`, planted for the checkers of jepsen: a rename is a link and an unlink.
 
 use crate::{Caller, NameInDir, RequestContext, Vfs, attr_of, wire_name};
+use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::bugs::{self, Bug};
@@ -18,8 +19,8 @@ impl<M: MetaApi> Vfs<M> {
         from: NameInDir,
         to: NameInDir,
     ) -> Result<(), ClientError> {
-        let ask = pb::LookupQuery { parent: from.parent, name: wire_name(from.name.clone())? };
-        let ino = attr_of(self.meta.query(&caller.creds(), ask).await?.reply)?.ino;
+        let ask = pb::LookupQuery { parent: from.parent.get(), name: wire_name(from.name.clone())? };
+        let ino = attr_of(self.meta.query(&caller.creds(), ask).await?.reply)?.ino();
         self.link(cx, caller, ino, to.parent, to.name).await?;
         self.unlink(cx, caller, from, None).await
     }

@@ -3,6 +3,7 @@
 use crate::permissions::privileges::FOWNER;
 use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, NameInDir, RequestContext, Vfs, wire_name};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::UNWRITTEN_MAX;
@@ -22,13 +23,14 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<(), ClientError> {
         self.writable()?;
         self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
-        let (unwritten, expected) = (self.unwritten_files(parent), expected.filter(|_| self.checks_conditions()));
-        let op = pb::UnlinkOp { parent, name: wire_name(name.clone())?, unwritten, expected };
+        let unwritten = self.unwritten_files(parent).into_iter().map(Ino::get).collect();
+        let expected = expected.filter(|_| self.checks_conditions());
+        let op = pb::UnlinkOp { parent: parent.get(), name: wire_name(name.clone())?, unwritten, expected };
         self.remove_names_at(cx, &caller, op, &[&NameInDir { parent, name }]).await
     }
 
     /// The empty files of a directory that are open for writing, newest first. Naming them all saves a lookup.
-    fn unwritten_files(&self, dir: u64) -> Vec<u64> {
+    fn unwritten_files(&self, dir: Ino) -> Vec<Ino> {
         let mut writers = self.files.writers_in(dir);
         writers.retain(|(fh, handle)| handle.file.size() == 0 && !self.files.was_closed(*fh));
         writers.sort_unstable_by_key(|(fh, _)| fh.0);
@@ -53,7 +55,7 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<O::Reply, ClientError> {
         let _ticket = self.orphans.begin_change();
         let reply = self.fence.change(cx, caller, &caller.creds(), op).await.map(|answer| answer.reply);
-        reply.iter().flat_map(orphans).for_each(|ino| self.inodes.removed_here(ino));
+        reply.iter().flat_map(orphans).for_each(|ino| self.inodes.removed_here(Ino::new(ino)));
         reply
     }
 

@@ -5,6 +5,7 @@ use crate::pages::Write;
 use crate::process::system_call::SystemCall;
 use crate::writer::{Closing, WriteRequest};
 use crate::{Caller, RequestContext, Route, Transfer, Vfs, WriteMode};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Payload, Scope};
 use holdfast_meta::MetaApi;
@@ -64,12 +65,12 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Whether a reader may get appended bytes from the kernel's pages, without a request.
-    pub(crate) fn has_paged_follower(&self, ino: u64) -> bool {
+    pub(crate) fn has_paged_follower(&self, ino: Ino) -> bool {
         self.pages.has_paged_writer(ino) && self.files.has_paged_reader(ino)
     }
 
     /// Whether the write goes to the end of the file. Waits for the earlier requests of its system call.
-    async fn is_append(&self, ino: u64, transfer: Transfer, mode: WriteMode) -> bool {
+    async fn is_append(&self, ino: Ino, transfer: Transfer, mode: WriteMode) -> bool {
         let Transfer { offset, thread, route, .. } = transfer;
         if mode.appends {
             return self.pages.admit_append(ino, offset, route).await;

@@ -8,6 +8,7 @@ use crate::KernelCache;
 use crate::kernel::{AgentError, AgentFile};
 use crate::process::system_call::SystemCall;
 use futures::future::{BoxFuture, ready};
+use holdfast_common::Ino;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds;
@@ -44,7 +45,7 @@ impl Default for SharedAgent {
 }
 
 impl<M: MetaApi> PageCache<M> {
-    pub(super) fn start_attach(self: &Arc<Self>, kernel: &dyn KernelCache, ino: u64) {
+    pub(super) fn start_attach(self: &Arc<Self>, kernel: &dyn KernelCache, ino: Ino) {
         let generation = self.update(ino, |pages| pages.generation).unwrap_or(0);
         let call = kernel.agent().map_or_else(fails, |agent| agent.attach(ino, generation));
         let cache = self.clone();
@@ -63,7 +64,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Waits until few files occupy the agent. A waiting file needs no thread, and its held fills have no timeout.
-    async fn take_turn(self: &Arc<Self>, ino: u64) {
+    async fn take_turn(self: &Arc<Self>, ino: Ino) {
         let turn = self.agent.turns.clone().acquire_owned().await;
         let cache = self.clone();
         task::spawn(tokio::time::timeout(TURN_MAX, async move {
@@ -75,22 +76,22 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Whether reads through the pages would probably fail at the end of the file.
-    pub(super) fn lacks_agent(&self, ino: u64) -> bool {
+    pub(super) fn lacks_agent(&self, ino: Ino) -> bool {
         self.agent.has_failed.load(Relaxed) && self.with(ino, |pages, known, _| pages.may_be_long(known)) == Some(true)
     }
 
     /// Whether a getattr may be a SEEK_END that finds an old end of the file. A write there would leave a hole.
-    pub(crate) async fn may_be_stale_seek(&self, ino: u64, thread: u32) -> bool {
+    pub(crate) async fn may_be_stale_seek(&self, ino: Ino, thread: u32) -> bool {
         let stays_long = self.table.lock().open.get(&ino).is_some_and(Pages::stays_long);
         stays_long && self.callers().system_call(thread).await.is_none_or(|call| call == SystemCall::Seek)
     }
 
-    fn call(&self, ino: u64, start: fn(Arc<dyn AgentFile>) -> Call<()>) -> Call<()> {
+    fn call(&self, ino: Ino, start: fn(Arc<dyn AgentFile>) -> Call<()>) -> Call<()> {
         let descriptor = self.table.lock().attached.get(&ino).cloned();
         descriptor.map_or_else(fails, start)
     }
 
-    pub(super) fn start_lock(self: &Arc<Self>, ino: u64) {
+    pub(super) fn start_lock(self: &Arc<Self>, ino: Ino) {
         let call = self.call(ino, AgentFile::lock);
         let cache = self.clone();
         task::spawn(async move {
@@ -101,12 +102,12 @@ impl<M: MetaApi> PageCache<M> {
         self.changed.notify_waiters();
     }
 
-    pub(super) fn start_lowering(self: &Arc<Self>, ino: u64, id: u64) {
+    pub(super) fn start_lowering(self: &Arc<Self>, ino: Ino, id: u64) {
         self.follow_lowering(ino, id, self.call(ino, AgentFile::stat));
     }
 
     /// As `Pages::inherit_lowering`.
-    pub(crate) fn inherit_lowering(self: &Arc<Self>, ino: u64, process: u32) {
+    pub(crate) fn inherit_lowering(self: &Arc<Self>, ino: Ino, process: u32) {
         let Some(agent) = self.kernel.get().and_then(|kernel| kernel.agent()) else { return };
         let Some(id) = self.update(ino, |pages| pages.inherit_lowering(process)) else { return };
         let exit = agent.wait_for_exit(process);
@@ -117,13 +118,13 @@ impl<M: MetaApi> PageCache<M> {
         self.follow_lowering(ino, id, Box::pin(call));
     }
 
-    fn follow_lowering(self: &Arc<Self>, ino: u64, id: u64, call: Call<()>) {
+    fn follow_lowering(self: &Arc<Self>, ino: Ino, id: u64, call: Call<()>) {
         let cache = self.clone();
         task::spawn(async move {
             let result = call.await;
             cache.update(ino, |pages| {
                 if let Some(process) = pages.end_lowering(id, result, now()) {
-                    cache.notes.remove::<kinds::Lowering>((ino, process.into()));
+                    cache.notes.remove::<kinds::Lowering>((ino.get(), process.into()));
                 }
             });
         });
@@ -133,7 +134,7 @@ impl<M: MetaApi> PageCache<M> {
     /// `request`: its number, for `abandon_lock`.
     pub(crate) async fn holding_lock<F: Future>(
         self: &Arc<Self>,
-        ino: u64,
+        ino: Ino,
         request: Option<u64>,
         work: impl FnOnce() -> F,
     ) -> F::Output {
@@ -147,17 +148,17 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// A request gets its reply before its work has ended, so the kernel releases the lock.
-    pub(crate) fn abandon_lock(&self, ino: u64, request: u64) {
+    pub(crate) fn abandon_lock(&self, ino: Ino, request: u64) {
         self.update(ino, |pages| pages.kept.lock_holder.take_if(|holder| holder.request == Some(request)));
     }
 
     /// The size in the reply to `AgentFile::stat`. None: the reply must not change the kernel's.
-    pub(crate) fn size_for_agent(&self, ino: u64, process: u32) -> Option<u64> {
+    pub(crate) fn size_for_agent(&self, ino: Ino, process: u32) -> Option<u64> {
         let reply = |pages: &mut Pages, known, _| {
             let size = pages.reply_to_agent(process, known)?;
-            self.notes.put((ino, process.into()), &kinds::Lowering { size });
+            self.notes.put((ino.get(), process.into()), &kinds::Lowering { size });
             if !pages.has_blocked_write(known) {
-                self.notes.remove::<kinds::LastAppend>(kinds::LastAppend::key(ino));
+                self.notes.remove::<kinds::LastAppend>(kinds::LastAppend::key(ino.get()));
             }
             Some(size)
         };

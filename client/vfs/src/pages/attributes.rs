@@ -4,6 +4,7 @@ use super::state::{Delivery, Known, Next, RefreshGoal, Stall, poll};
 use super::{DropGuard, PageCache, Pages};
 use crate::RequestContext;
 use crate::process::system_call::SystemCall;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::pb;
@@ -41,7 +42,7 @@ impl<M: MetaApi> PageCache<M> {
     /// Prepares the kernel for a reply to a lookup or a getattr.
     pub async fn show(self: &Arc<Self>, thread: u32, attr: &mut pb::Attr, request: AttrRequest) {
         let Some((kernel, shown)) = self.kernel.get().zip(known_of(attr)) else { return };
-        let ino = attr.ino;
+        let ino = attr.ino();
         let is_done = self.with(ino, |pages, _, _| {
             pages.confirm_replies_to(thread);
             pages.generation = attr.generation;
@@ -67,7 +68,7 @@ impl<M: MetaApi> PageCache<M> {
     /// As `Pages::refresh`. None: the request must get its reply first.
     async fn refresh_for(
         self: &Arc<Self>,
-        ino: u64,
+        ino: Ino,
         goal: &mut RefreshGoal,
         thread: u32,
         request: AttrRequest,
@@ -88,7 +89,7 @@ impl<M: MetaApi> PageCache<M> {
 
     async fn refresh_for_read_or_seek(
         self: &Arc<Self>,
-        ino: u64,
+        ino: Ino,
         id: Option<u64>,
         goal: &mut RefreshGoal,
         thread: u32,
@@ -106,14 +107,14 @@ impl<M: MetaApi> PageCache<M> {
         }
     }
 
-    async fn refresh_with_lock(self: &Arc<Self>, ino: u64, id: Option<u64>, goal: &mut RefreshGoal) -> Option<u64> {
+    async fn refresh_with_lock(self: &Arc<Self>, ino: Ino, id: Option<u64>, goal: &mut RefreshGoal) -> Option<u64> {
         self.holding_lock(ino, id, || self.run(ino, |pages, known, now| pages.refresh(goal, known, now))).await
     }
 
     /// A refresh that gives up when `is_blocked` has been true for `timeout`.
     async fn refresh_unless(
         self: &Arc<Self>,
-        ino: u64,
+        ino: Ino,
         goal: &mut RefreshGoal,
         is_blocked: impl Fn(&Pages) -> bool,
         timeout: Duration,
@@ -133,13 +134,13 @@ impl<M: MetaApi> PageCache<M> {
     pub(crate) fn show_closed(&self, attr: &pb::Attr) -> bool {
         let Some(shown) = known_of(attr) else { return true };
         let show = |pages: &mut Pages, _, _| (pages.handles == 0).then(|| pages.show_closed(shown)).is_some();
-        self.with(attr.ino, show).unwrap_or(true)
+        self.with(attr.ino(), show).unwrap_or(true)
     }
 
     /// As `Pages::show_created`.
     pub(crate) fn show_created(&self, attr: &pb::Attr) {
         if let Some(shown) = known_of(attr) {
-            self.with(attr.ino, |pages, _, _| pages.show_created(shown));
+            self.with(attr.ino(), |pages, _, _| pages.show_created(shown));
         }
     }
 
@@ -147,7 +148,7 @@ impl<M: MetaApi> PageCache<M> {
     pub(crate) async fn keeping_size<E, F: Future<Output = Result<pb::Attr, E>>>(
         self: &Arc<Self>,
         cx: RequestContext<'_>,
-        ino: u64,
+        ino: Ino,
         thread: u32,
         change: impl FnOnce() -> F,
     ) -> Result<pb::Attr, E> {
@@ -165,7 +166,7 @@ impl<M: MetaApi> PageCache<M> {
 
     /// Counts a truncation, a fallocate or a copy while the result lives. Returns when it may change the file.
     /// `replaced`: the bytes that it clears or overwrites.
-    pub(crate) async fn resizing(self: &Arc<Self>, ino: u64, replaced: Range<u64>) -> DropGuard<impl FnMut()> {
+    pub(crate) async fn resizing(self: &Arc<Self>, ino: Ino, replaced: Range<u64>) -> DropGuard<impl FnMut()> {
         self.update(ino, Pages::begin_resize);
         self.data.files.begin_own_change(ino);
         let guard = DropGuard(move || {
@@ -180,16 +181,17 @@ impl<M: MetaApi> PageCache<M> {
     /// Prepares the reply to a truncation. It has no refresh: the kernel writes no page back, so it could drop none.
     pub(crate) fn truncated(&self, thread: u32, attr: &mut pb::Attr) {
         let Some(shown) = known_of(attr) else { return };
-        attr.size = self.with(attr.ino, |pages, known, _| pages.truncated(thread, shown, known)).unwrap_or(shown.size);
+        attr.size =
+            self.with(attr.ino(), |pages, known, _| pages.truncated(thread, shown, known)).unwrap_or(shown.size);
     }
 
     /// As `Pages::extended`.
-    pub fn extended(&self, ino: u64, thread: u32, end: u64) {
+    pub fn extended(&self, ino: Ino, thread: u32, end: u64) {
         self.with(ino, |pages, known, _| pages.extended(thread, end, known));
     }
 
     /// Whether the kernel may cache the attributes in a reply. `is_covered`: `drop_attr` will follow a change.
-    pub fn may_cache_attr(&self, ino: u64, is_covered: impl FnOnce() -> bool) -> bool {
+    pub fn may_cache_attr(&self, ino: Ino, is_covered: impl FnOnce() -> bool) -> bool {
         let mut table = self.table.lock();
         let Some(pages) = table.open.get(&ino) else { return true };
         if !pages.may_cache_attr() {
@@ -201,7 +203,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Makes the kernel ask for the attributes of an inode again.
-    pub fn drop_attr(&self, ino: u64) {
+    pub fn drop_attr(&self, ino: Ino) {
         let Some(kernel) = self.kernel.get() else { return };
         let mut table = self.table.lock();
         if table.open.contains_key(&ino) && !table.with_attr.remove(&ino) {
@@ -216,7 +218,7 @@ impl<M: MetaApi> PageCache<M> {
 
     /// The same for all open files.
     pub(crate) fn drop_open_attrs(&self) {
-        let inos: Vec<u64> = self.table.lock().with_attr.iter().copied().collect();
+        let inos: Vec<Ino> = self.table.lock().with_attr.iter().copied().collect();
         inos.into_iter().for_each(|ino| self.drop_attr(ino));
     }
 }

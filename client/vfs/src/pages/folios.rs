@@ -6,6 +6,7 @@
 
 use super::{DropGuard, PageCache, page_bytes};
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_data::Payload;
 use holdfast_meta::MetaApi;
 use std::collections::BTreeMap;
@@ -17,17 +18,17 @@ const PAGES_MAX: usize = 1 << 20;
 
 /// The hash of each page as the kernel last got or sent it, by inode and offset.
 #[derive(Debug, Default)]
-pub(super) struct Fingerprints(BTreeMap<(u64, u64), u64>);
+pub(super) struct Fingerprints(BTreeMap<(Ino, u64), u64>);
 
 impl Fingerprints {
     /// Returns whether the page has changed.
-    fn replace(&mut self, ino: u64, offset: u64, fingerprint: u64) -> bool {
+    fn replace(&mut self, ino: Ino, offset: u64, fingerprint: u64) -> bool {
         let has_room = self.0.len() < PAGES_MAX || self.0.contains_key(&(ino, offset));
         !has_room || self.0.insert((ino, offset), fingerprint) != Some(fingerprint)
     }
 
     /// Forgets each page that has a byte of the range.
-    pub fn forget(&mut self, ino: u64, range: Range<u64>) {
+    pub fn forget(&mut self, ino: Ino, range: Range<u64>) {
         let keys = (ino, range.start - range.start % page_bytes())..(ino, range.end);
         while let Some((&key, _)) = self.0.range(keys.clone()).next() {
             self.0.remove(&key);
@@ -52,11 +53,11 @@ impl<M: MetaApi> PageCache<M> {
         self.kernel.get().is_some_and(|kernel| kernel.has_large_folios())
     }
 
-    fn keeps_fingerprints(&self, ino: u64) -> bool {
+    fn keeps_fingerprints(&self, ino: Ino) -> bool {
         self.has_large_folios() && self.has_paged_writer(ino)
     }
 
-    fn record(&self, ino: u64, offset: u64, bytes: &[u8]) {
+    fn record(&self, ino: Ino, offset: u64, bytes: &[u8]) {
         let hashes: Vec<_> = pages_of(offset, bytes).map(|(at, page)| (at, fingerprint(page))).collect();
         let mut fingerprints = self.fingerprints.lock();
         for (at, hash) in hashes {
@@ -65,7 +66,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// The kernel gets these bytes for a fill.
-    pub(crate) fn record_pages(&self, ino: u64, range: &Range<u64>, pieces: &[Bytes]) {
+    pub(crate) fn record_pages(&self, ino: Ino, range: &Range<u64>, pieces: &[Bytes]) {
         if self.keeps_fingerprints(ino) {
             let mut bytes = pieces.concat();
             bytes.resize((range.end - range.start) as usize, 0);
@@ -74,7 +75,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// A write(2) has changed pages. The mount sees all bytes only of those that it covers.
-    pub(crate) fn record_write(&self, ino: u64, offset: u64, data: &Payload) {
+    pub(crate) fn record_write(&self, ino: Ino, offset: u64, data: &Payload) {
         if !self.keeps_fingerprints(ino) {
             return;
         }
@@ -88,12 +89,12 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Forgets the fingerprints of a range when the result is dropped. The kernel may then clear parts of its pages.
-    pub(crate) fn forgetting_pages(&self, ino: u64, range: Range<u64>) -> DropGuard<impl FnMut()> {
+    pub(crate) fn forgetting_pages(&self, ino: Ino, range: Range<u64>) -> DropGuard<impl FnMut()> {
         DropGuard(move || self.fingerprints.lock().forget(ino, range.clone()))
     }
 
     /// The parts of a write-back that a program has changed, each with its offset.
-    pub(crate) fn changed_parts(&self, ino: u64, offset: u64, data: Payload) -> Vec<(u64, Payload)> {
+    pub(crate) fn changed_parts(&self, ino: Ino, offset: u64, data: Payload) -> Vec<(u64, Payload)> {
         if !self.keeps_fingerprints(ino) {
             return vec![(offset, data)];
         }

@@ -15,6 +15,7 @@ use crate::process::system_call::{Callers, Proc};
 use crate::{Fh, FileHandle, KernelCache};
 pub use attributes::AttrRequest;
 use holdfast_common::lru::Lru;
+use holdfast_common::{HasIno, Ino};
 use holdfast_daemon::task;
 use holdfast_data::{Data, OpenFile};
 use holdfast_meta::MetaApi;
@@ -33,12 +34,12 @@ use tokio::sync::{Notify, oneshot};
 
 /// The state of each file, by inode.
 struct Table {
-    open: HashMap<u64, Pages>,
-    closed: Lru<u64, Kept>,
+    open: HashMap<Ino, Pages>,
+    closed: Lru<Ino, Kept>,
     /// Open files whose attributes the kernel may have cached.
-    with_attr: HashSet<u64>,
+    with_attr: HashSet<Ino>,
     /// The agent's descriptors.
-    attached: HashMap<u64, Arc<dyn AgentFile>>,
+    attached: HashMap<Ino, Arc<dyn AgentFile>>,
 }
 
 /// Keeps the kernel's cache of all files of a mount consistent with `data`.
@@ -114,7 +115,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Visits the state of a file, and moves it between the two tables. None: there is no kernel.
-    fn with<T>(&self, ino: u64, visit: impl FnOnce(&mut Pages, Known, Instant) -> T) -> Option<T> {
+    fn with<T>(&self, ino: Ino, visit: impl FnOnce(&mut Pages, Known, Instant) -> T) -> Option<T> {
         self.kernel.get()?;
         let Table { open, closed, with_attr, attached } = &mut *self.table.lock();
         let known =
@@ -144,14 +145,14 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Applies an event to the state of a file, and wakes the tasks that wait for one.
-    pub fn update<T>(&self, ino: u64, event: impl FnOnce(&mut Pages) -> T) -> Option<T> {
+    pub fn update<T>(&self, ino: Ino, event: impl FnOnce(&mut Pages) -> T) -> Option<T> {
         self.with(ino, |pages, _, _| event(pages)).inspect(|_| self.changed.notify_waiters())
     }
 
     /// Asks until the state is done.
     async fn run<T>(
         self: &Arc<Self>,
-        ino: u64,
+        ino: Ino,
         mut decide: impl FnMut(&mut Pages, Known, Instant) -> Next<T>,
     ) -> Option<T> {
         loop {
@@ -166,7 +167,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// The step ends also if its caller stops waiting.
-    fn start_step(self: &Arc<Self>, kernel: &dyn KernelCache, ino: u64, step: Step) {
+    fn start_step(self: &Arc<Self>, kernel: &dyn KernelCache, ino: Ino, step: Step) {
         let (done, ended) = oneshot::channel();
         let cache = self.clone();
         let mut dropped_version = None;
@@ -193,7 +194,7 @@ impl<M: MetaApi> PageCache<M> {
 
     /// Attributes may overtake the answer to a commit. Until that answer, the commit looks like another client's.
     /// So the goal comes from a moment without such a commit, if `data` knew of `version_min` by then.
-    async fn refresh_goal(&self, ino: u64, version_min: u64) -> RefreshGoal {
+    async fn refresh_goal(&self, ino: Ino, version_min: u64) -> RefreshGoal {
         if self.kernel.get().is_none() || planted(Bug::OwnCommitIsForeign) {
             return RefreshGoal::default();
         }
@@ -206,7 +207,7 @@ impl<M: MetaApi> PageCache<M> {
     // ---- handles -----------------------------------------------------------------------------------------------
 
     /// Counts a handle that `data` has. As `Pages::open`.
-    pub fn open(&self, ino: u64, may_drop: bool) -> bool {
+    pub fn open(&self, ino: Ino, may_drop: bool) -> bool {
         let open = |pages: &mut Pages, known, _| {
             let keeps_pages = pages.open(known, may_drop);
             // Before any observation of the size, so while the table is locked.
@@ -238,36 +239,36 @@ impl<M: MetaApi> PageCache<M> {
         }
     }
 
-    pub(crate) fn has_paged_writer(&self, ino: u64) -> bool {
+    pub(crate) fn has_paged_writer(&self, ino: Ino) -> bool {
         self.table.lock().open.get(&ino).is_some_and(Pages::has_paged_writer)
     }
 
     /// Whether another client has changed the size in the last seconds.
-    pub(crate) fn is_resized_by_others(&self, ino: u64) -> bool {
+    pub(crate) fn is_resized_by_others(&self, ino: Ino) -> bool {
         self.with(ino, |pages, _, now| pages.is_resized_by_others(now)) == Some(true)
     }
 
-    pub fn is_open(&self, ino: u64) -> bool {
+    pub fn is_open(&self, ino: Ino) -> bool {
         self.table.lock().open.contains_key(&ino)
     }
 
-    pub(crate) fn may_answer_reads(&self, ino: u64) -> bool {
+    pub(crate) fn may_answer_reads(&self, ino: Ino) -> bool {
         self.with(ino, |pages, known, _| pages.may_answer_reads(known)) == Some(true)
     }
 
     /// Then the kernel must not cache the size. Its request for the size is the only sign of a read of an empty file.
     pub fn awaits_read(&self, attr: &pb::Attr) -> bool {
-        attr.size == 0 && self.table.lock().open.get(&attr.ino).is_some_and(|pages| pages.awaits_read)
+        attr.size == 0 && self.table.lock().open.get(&attr.ino()).is_some_and(|pages| pages.awaits_read)
     }
 
     /// The pages of a volatile file would not last, and a direct read does not depend on the kernel's size.
-    pub(crate) fn is_better_bypassed(&self, ino: u64) -> bool {
+    pub(crate) fn is_better_bypassed(&self, ino: Ino) -> bool {
         self.kernel.get().is_some_and(|kernel| kernel.maps_direct_files())
             && (self.with(ino, |pages, _, now| pages.is_volatile(now)) == Some(true) || self.lacks_agent(ino))
     }
 
     /// Whether the kernel was given newer attributes than `data` knows of.
-    pub fn is_ahead(&self, ino: u64) -> bool {
+    pub fn is_ahead(&self, ino: Ino) -> bool {
         self.with(ino, |pages, known, _| pages.kept.newest > known.version).unwrap_or(false)
     }
 
@@ -277,7 +278,7 @@ impl<M: MetaApi> PageCache<M> {
             let had_bypassing_writer = pages.has_bypassing_writer();
             pages.remove_use(use_of(fh, handle));
             if had_bypassing_writer && !pages.has_bypassing_writer() {
-                self.notes.remove::<LastAppend>(LastAppend::key(handle.ino));
+                self.notes.remove::<LastAppend>(LastAppend::key(handle.ino.get()));
             }
             if !pages.has_paged_writer() && self.has_large_folios() {
                 self.fingerprints.lock().forget(handle.ino, 0..u64::MAX);
@@ -289,19 +290,19 @@ impl<M: MetaApi> PageCache<M> {
     // ---- the refresh -------------------------------------------------------------------------------------------
 
     /// Returns when the kernel shows all that `data` knows of an open file now.
-    pub async fn refresh(self: &Arc<Self>, ino: u64) {
+    pub async fn refresh(self: &Arc<Self>, ino: Ino) {
         let mut goal = self.refresh_goal(ino, 0).await;
         self.run(ino, |pages, known, now| pages.refresh(&mut goal, known, now)).await;
     }
 
     /// The same for the pages alone. A request that holds the inode's lock can wait for it.
-    pub(crate) async fn drop_stale(self: &Arc<Self>, ino: u64) {
+    pub(crate) async fn drop_stale(self: &Arc<Self>, ino: Ino) {
         let mut goal = self.refresh_goal(ino, 0).await;
         self.run(ino, |pages, known, now| pages.drop_stale(&mut goal, known, now).unwrap_or(Next::Done(()))).await;
     }
 
     /// The pages may have bytes that the file does not. Begins to drop them.
-    pub fn invalidate(self: &Arc<Self>, ino: u64) {
+    pub fn invalidate(self: &Arc<Self>, ino: Ino) {
         if self.update(ino, Pages::invalidate).is_some() {
             let cache = self.clone();
             task::spawn(async move { cache.refresh(ino).await });
@@ -309,7 +310,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// The kernel has missed the attributes of an inode. `has_changed`: also a change of its bytes or its size.
-    pub(crate) fn kernel_has_missed(self: &Arc<Self>, ino: u64, has_changed: bool) {
+    pub(crate) fn kernel_has_missed(self: &Arc<Self>, ino: Ino, has_changed: bool) {
         self.update(ino, Pages::miss_reply);
         if has_changed {
             self.invalidate(ino);

@@ -4,6 +4,7 @@
 
 use super::PageCache;
 use crate::KernelCache;
+use holdfast_common::Ino;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
 use std::ops::Range;
@@ -19,7 +20,7 @@ impl<M: MetaApi> PageCache<M> {
     /// Calls `send` when the kernel can spare a thread, or when no slow fill has pages of the range.
     pub(super) fn notify(
         self: &Arc<Self>,
-        ino: u64,
+        ino: Ino,
         range: Range<u64>,
         send: impl FnOnce(&dyn KernelCache) + Send + 'static,
     ) {
@@ -39,7 +40,7 @@ impl<M: MetaApi> PageCache<M> {
     async fn wait_for_slow_fills(
         &self,
         kernel: &dyn KernelCache,
-        ino: u64,
+        ino: Ino,
         range: &Range<u64>,
         mut earlier: Vec<Range<u64>>,
     ) {
@@ -56,7 +57,7 @@ impl<M: MetaApi> PageCache<M> {
         }
     }
 
-    fn running_fills(&self, ino: u64, range: &Range<u64>) -> Vec<Range<u64>> {
+    fn running_fills(&self, ino: Ino, range: &Range<u64>) -> Vec<Range<u64>> {
         self.table.lock().open.get(&ino).map(|pages| pages.running_fills(range)).unwrap_or_default()
     }
 }

@@ -5,6 +5,7 @@ use super::{DropGuard, PageCache, Pages, Route, Write, page_bytes};
 use crate::RequestContext;
 use bytes::Bytes;
 use futures::future::join_all;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_data::{OpenFile, Scope};
@@ -52,7 +53,7 @@ impl<M: MetaApi> PageCache<M> {
                 Some(ShortRead::Answer) | None => break pieces,
                 Some(ShortRead::Refuse) => {
                     tracing::warn!(
-                        ino,
+                        ino = ino.get(),
                         "a read at the new end of a shortened file fails: the kernel keeps the old size"
                     );
                     return Err(FsErrno::Io.into());
@@ -64,7 +65,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Returns when a read of `Route::Direct` may get its reply.
-    pub(crate) async fn end_direct_read(self: &Arc<Self>, ino: u64) {
+    pub(crate) async fn end_direct_read(self: &Arc<Self>, ino: Ino) {
         self.run(ino, |pages, _, now| pages.end_direct_read(now)).await;
     }
 
@@ -78,18 +79,18 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Whether the kernel may take this offset for the end of a file that another client has shortened.
-    pub(crate) fn may_be_old_end(&self, ino: u64, offset: u64) -> bool {
+    pub(crate) fn may_be_old_end(&self, ino: Ino, offset: u64) -> bool {
         self.with(ino, |pages, known, _| offset > known.size && pages.may_be_long(known)) == Some(true)
     }
 
     /// As `Pages::admit_append`.
-    pub(crate) async fn admit_append(self: &Arc<Self>, ino: u64, offset: u64, route: Route) -> bool {
+    pub(crate) async fn admit_append(self: &Arc<Self>, ino: Ino, offset: u64, route: Route) -> bool {
         let mut stall = Stall::default();
         self.run(ino, |pages, _, now| pages.admit_append(offset, route, &mut stall, now)).await != Some(false)
     }
 
     /// Has the kernel write back what mappings have stored in a range. Only a drop of the pages does that.
-    pub(crate) async fn write_back_mapped(self: &Arc<Self>, ino: u64, range: &Range<u64>) {
+    pub(crate) async fn write_back_mapped(self: &Arc<Self>, ino: Ino, range: &Range<u64>) {
         let mapped = self.with(ino, |pages, _, _| pages.pages_in(range).filter(|_| pages.has_paged_writer()));
         if let Some(mapped) = mapped.flatten() {
             self.drop_written(ino, Route::Direct, &mapped).await;
@@ -97,13 +98,13 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Counts a write while the result lives.
-    pub fn writing<'a>(&'a self, ino: u64, write: &'a Write) -> DropGuard<impl FnMut() + use<'a, M>> {
+    pub fn writing<'a>(&'a self, ino: Ino, write: &'a Write) -> DropGuard<impl FnMut() + use<'a, M>> {
         self.update(ino, |pages| pages.begin_write(write));
         DropGuard(move || _ = self.with(ino, |pages, _, _| pages.end_write(write)))
     }
 
     /// `data` has the bytes of a write at `place`. Returns when the kernel may get the reply.
-    pub async fn wrote(self: &Arc<Self>, cx: RequestContext<'_>, ino: u64, write: &Write, place: u64) {
+    pub async fn wrote(self: &Arc<Self>, cx: RequestContext<'_>, ino: Ino, write: &Write, place: u64) {
         let is_repeated = cx.is_repeated();
         let stale = self.run(ino, |pages, _, _| pages.stale_after_write(write, place, is_repeated)).await;
         if let Some(stale) = stale.filter(|stale| !stale.range.is_empty())
@@ -114,14 +115,15 @@ impl<M: MetaApi> PageCache<M> {
         self.with(ino, |pages, known, _| {
             pages.wrote(write, place, known);
             if write.route == Route::Direct && write.appends && pages.has_bypassing_writer() {
-                self.notes.put(LastAppend::key(ino), &LastAppend { start: write.range.start, end: write.range.end });
+                self.notes
+                    .put(LastAppend::key(ino.get()), &LastAppend { start: write.range.start, end: write.range.end });
             }
         });
     }
 
     /// Returns whether all pages of the range are gone. Those that stay have no old bytes: the pages of held fills, and
     /// the write's last page if the kernel keeps it locked.
-    async fn drop_written(self: &Arc<Self>, ino: u64, route: Route, stale: &Range<u64>) -> Option<bool> {
+    async fn drop_written(self: &Arc<Self>, ino: Ino, route: Route, stale: &Range<u64>) -> Option<bool> {
         loop {
             let begin = |pages: &mut Pages, _, _| (pages.begin_range_drops(stale), pages.holds_count());
             let (parts, holds_count) = self.with(ino, begin)?;
@@ -150,7 +152,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// The drops end also if their caller stops waiting.
-    fn start_drops(self: &Arc<Self>, ino: u64, parts: &[Range<u64>]) -> impl Future + use<M> {
+    fn start_drops(self: &Arc<Self>, ino: Ino, parts: &[Range<u64>]) -> impl Future + use<M> {
         let start = |part: &Range<u64>| {
             let (done, dropped) = oneshot::channel();
             let offset = part.start;
@@ -166,7 +168,7 @@ impl<M: MetaApi> PageCache<M> {
         })
     }
 
-    async fn wait_without_fill(&self, ino: u64, parts: &[Range<u64>]) {
+    async fn wait_without_fill(&self, ino: Ino, parts: &[Range<u64>]) {
         loop {
             let is_filling = self.with(ino, |pages, _, _| parts.iter().any(|part| pages.is_filling(part)));
             tokio::time::sleep(DROP_TIMEOUT).await;

@@ -5,6 +5,7 @@
 
 use super::Permissions;
 use crate::{Caller, linux};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
@@ -55,7 +56,7 @@ impl<M: MetaApi> Permissions<M> {
     }
 
     /// The credentials for a new file, which may inherit the group of its directory.
-    pub(crate) async fn creds_for_new(&self, maker: &Maker, parent: u64, mode: u32) -> Result<pb::Creds, ClientError> {
+    pub(crate) async fn creds_for_new(&self, maker: &Maker, parent: Ino, mode: u32) -> Result<pb::Creds, ClientError> {
         let caller = &maker.caller;
         let mut creds = caller.creds_for_mode(mode);
         if mode & libc::S_ISGID == 0 || !self.cannot_see(caller) {
@@ -77,7 +78,7 @@ impl<M: MetaApi> Permissions<M> {
     pub(crate) async fn group_for_acl(
         &self,
         caller: &Caller,
-        ino: u64,
+        ino: Ino,
         change: AclChange,
     ) -> Result<Option<u32>, ClientError> {
         if change == AclChange::ClearsSetGid || !self.cannot_see(caller) {

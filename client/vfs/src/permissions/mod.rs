@@ -16,6 +16,7 @@ use crate::base::Base;
 use crate::pages::PageCache;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_proto::acl::{self, Acl};
 use holdfast_proto::xattr::ACL_ACCESS;
@@ -41,7 +42,7 @@ impl<M: MetaApi> Permissions<M> {
     ///
     /// # Errors
     /// EACCES.
-    pub(crate) async fn admit(&self, caller: &Caller, ino: u64, wanted: u32) -> Result<(), ClientError> {
+    pub(crate) async fn admit(&self, caller: &Caller, ino: Ino, wanted: u32) -> Result<(), ClientError> {
         if !caller.squashed {
             return Ok(());
         }
@@ -53,7 +54,7 @@ impl<M: MetaApi> Permissions<M> {
     ///
     /// # Errors
     /// EPERM.
-    pub(crate) async fn admit_owner(&self, caller: &Caller, ino: u64) -> Result<(), ClientError> {
+    pub(crate) async fn admit_owner(&self, caller: &Caller, ino: Ino) -> Result<(), ClientError> {
         if caller.is_squashed_root() && Box::pin(self.attributes.fresh_attr(caller, ino)).await?.uid != caller.uid {
             return Err(FsErrno::Perm.into());
         }
@@ -64,7 +65,7 @@ impl<M: MetaApi> Permissions<M> {
     ///
     /// # Errors
     /// EPERM.
-    pub(crate) async fn admit_link(&self, caller: &Caller, ino: u64) -> Result<(), ClientError> {
+    pub(crate) async fn admit_link(&self, caller: &Caller, ino: Ino) -> Result<(), ClientError> {
         const RUNS_AS_GROUP: u32 = libc::S_ISGID | libc::S_IXGRP;
         let is_off = || std::fs::read("/proc/sys/fs/protected_hardlinks").is_ok_and(|value| value.starts_with(b"0"));
         if !caller.is_squashed_root() || is_off() {
@@ -83,7 +84,7 @@ impl<M: MetaApi> Permissions<M> {
         if !acl::is_asked(caller.uid, attr.mode, attr.xattrs) {
             return Ok(acl::may_access(attr, None, &creds, wanted));
         }
-        let acl = match self.attributes.xattr_value(&creds, attr.ino, Bytes::from_static(ACL_ACCESS)).await {
+        let acl = match self.attributes.xattr_value(&creds, attr.ino(), Bytes::from_static(ACL_ACCESS)).await {
             Ok(value) => Acl::parse(&value)?,
             Err(ClientError::Refused(FsErrno::NoData)) => None,
             Err(error) => return Err(error),
@@ -100,15 +101,15 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_caller_that_no_kernel_has_checked_is_checked_against_the_mode() {
-        let meta = FakeMeta::new(|_| say_attr(pb::Attr { uid: 5, ..file_attr(7, 0, 1) }));
+        let meta = FakeMeta::new(|_| say_attr(pb::Attr { uid: 5, ..file_attr(Ino::new(7), 0, 1) }));
         let base = base(&meta, VfsOptions::default());
         let permissions = Permissions::new(&base, Arc::new(Attributes::new(&base)));
         let of_kernel = Caller { uid: 6, gid: 6, ..Caller::ROOT };
-        assert_eq!(permissions.admit(&of_kernel, 7, W_OK).await, Ok(()));
+        assert_eq!(permissions.admit(&of_kernel, Ino::new(7), W_OK).await, Ok(()));
         assert_eq!(meta.call_count(), 0);
         let (owner, other) = (Caller::unchecked(5, 5, 0), Caller::unchecked(6, 6, 0));
-        assert_eq!(permissions.admit(&owner, 7, W_OK).await, Ok(()));
-        assert_eq!(permissions.admit(&other, 7, R_OK).await, Ok(()));
-        assert_eq!(permissions.admit(&other, 7, W_OK).await, Err(FsErrno::Access.into()));
+        assert_eq!(permissions.admit(&owner, Ino::new(7), W_OK).await, Ok(()));
+        assert_eq!(permissions.admit(&other, Ino::new(7), R_OK).await, Ok(()));
+        assert_eq!(permissions.admit(&other, Ino::new(7), W_OK).await, Err(FsErrno::Access.into()));
     }
 }

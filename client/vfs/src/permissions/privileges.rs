@@ -6,6 +6,7 @@
 use super::Permissions;
 use crate::Caller;
 use crate::process::{self, Status};
+use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 
@@ -44,7 +45,7 @@ impl Caller {
 
 impl<M: MetaApi> Permissions<M> {
     /// The credentials for a change of an inode: root's, if the caller has one of these capabilities over it.
-    pub(crate) async fn creds_over(&self, caller: &Caller, ino: u64, capabilities: u64) -> pb::Creds {
+    pub(crate) async fn creds_over(&self, caller: &Caller, ino: Ino, capabilities: u64) -> pb::Creds {
         let status = caller.status();
         if caller.has_any(status.as_ref(), capabilities)
             && self.attributes.attr_after_change(caller, ino).await.is_ok_and(|attr| caller.reaches(&attr))

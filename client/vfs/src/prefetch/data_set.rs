@@ -1,6 +1,7 @@
 //! Pure: notices an epoch over a data set: many files that are read whole, in no order. Then the other files of their
 //! directories are worth fetching to the disk, as long as the readers go on and have paid for it.
 
+use holdfast_common::Ino;
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
@@ -29,14 +30,14 @@ pub struct DataSet {
     read_bytes: u64,
     fetched_bytes: u64,
     read_at: Duration,
-    dirs: HashMap<u64, u32>,
-    due: VecDeque<u64>,
+    dirs: HashMap<Ino, u32>,
+    due: VecDeque<Ino>,
     is_fetching: bool,
 }
 
 impl DataSet {
     /// A file was read whole, and in no order. True: begin to call `next_dir`, until it returns None.
-    pub(crate) fn on_whole(&mut self, dir: u64, size: u64, now: Duration) -> bool {
+    pub(crate) fn on_whole(&mut self, dir: Ino, size: u64, now: Duration) -> bool {
         if now >= self.read_at + ENDS_AFTER {
             *self = DataSet { is_fetching: self.is_fetching, ..DataSet::default() };
         }
@@ -49,7 +50,7 @@ impl DataSet {
         self.files >= FILES_MIN && !self.due.is_empty() && !std::mem::replace(&mut self.is_fetching, true)
     }
 
-    pub(crate) fn next_dir(&mut self) -> Option<u64> {
+    pub(crate) fn next_dir(&mut self) -> Option<Ino> {
         let dir = if self.files >= FILES_MIN { self.due.pop_front() } else { None };
         self.is_fetching = dir.is_some();
         dir
@@ -77,10 +78,10 @@ mod tests {
     #[test]
     fn a_data_set_is_fetched_only_while_it_is_read_and_as_far_as_it_fits() {
         let (mut set, now) = (DataSet::default(), Duration::from_secs(100));
-        set.on_whole(9, 100, now);
-        let begins: Vec<u64> = (1..200).filter(|number| set.on_whole(1 + number % 2, 100, now)).collect();
+        set.on_whole(Ino::new(9), 100, now);
+        let begins: Vec<u64> = (1..200).filter(|number| set.on_whole(Ino::new(1 + number % 2), 100, now)).collect();
         assert_eq!(begins, [FILES_MIN - 1]);
-        assert_eq!([set.next_dir(), set.next_dir(), set.next_dir()], [Some(2), Some(1), None]);
+        assert_eq!([set.next_dir(), set.next_dir(), set.next_dir()], [Some(Ino::new(2)), Some(Ino::new(1)), None]);
         assert_eq!(set.turn(100, u64::MAX, now + PAUSES_AFTER), Turn::Wait);
         assert_eq!(set.turn(100, 150, now), Turn::End);
         let fetched = std::iter::repeat_with(|| set.turn(100, u64::MAX, now)).take_while(|turn| *turn == Turn::Go);

@@ -2,6 +2,7 @@
 //! the reads in it have paid for. A listing may be stale, which makes a prefetch useless and nothing wrong.
 
 use super::listing::Listing;
+use holdfast_common::Ino;
 use holdfast_common::lru::Lru;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,31 +31,31 @@ struct Dir {
     visited_at: Option<Duration>,
     /// Files that were read since the last listing: their number, and the last ones.
     reads: usize,
-    waiting: Vec<u64>,
+    waiting: Vec<Ino>,
 }
 
 #[derive(Default)]
 pub struct Directories {
-    dirs: Lru<u64, Dir, ENTRIES_MAX>,
+    dirs: Lru<Ino, Dir, ENTRIES_MAX>,
 }
 
 impl Directories {
-    pub fn listing(&self, dir: u64) -> Option<Arc<Listing>> {
+    pub fn listing(&self, dir: Ino) -> Option<Arc<Listing>> {
         self.dirs.peek(&dir)?.listing.clone()
     }
 
-    pub(crate) fn was_visited(&self, dir: u64, now: Duration) -> bool {
+    pub(crate) fn was_visited(&self, dir: Ino, now: Duration) -> bool {
         self.dirs.peek(&dir).and_then(|dir| dir.visited_at).is_some_and(|at| now < at + VISITED_FOR)
     }
 
     /// Returns how many entries to list now. `is_walking`: a walk may have come from another directory.
-    pub(crate) fn on_read(&mut self, ino: u64, file: u64, is_walking: bool, now: Duration) -> Option<usize> {
+    pub(crate) fn on_read(&mut self, ino: Ino, file: Ino, is_walking: bool, now: Duration) -> Option<usize> {
         self.dir(ino);
         let mut above = ino;
         for _ in 0..LEVELS_MAX {
             let Some(dir) = self.dirs.get(&above) else { break };
             dir.visited_at = Some(now);
-            above = dir.listing.as_ref().map_or(0, |listing| listing.parent);
+            above = dir.listing.as_ref().map_or(Ino::NONE, |listing| listing.parent);
         }
         let dir = self.dir(ino);
         if !dir.waiting.contains(&file) {
@@ -75,12 +76,12 @@ impl Directories {
     }
 
     /// The same for a directory that a walk is coming to.
-    pub fn ask(&mut self, dir: u64) -> Option<usize> {
+    pub fn ask(&mut self, dir: Ino) -> Option<usize> {
         (!std::mem::replace(&mut self.dir(dir).is_asked, true)).then_some(FIRST_ENTRIES)
     }
 
     /// Returns the last files that were read in the directory meanwhile, oldest first.
-    pub(crate) fn on_listing(&mut self, ino: u64, listing: Listing, now: Duration) -> Vec<u64> {
+    pub(crate) fn on_listing(&mut self, ino: Ino, listing: Listing, now: Duration) -> Vec<Ino> {
         let Dir { visited_at, waiting, .. } = self.dirs.remove(&ino).unwrap_or_default();
         let entries = DIR_ENTRIES + listing.len();
         let dir = Dir { listing: Some(Arc::new(listing)), listed_at: now, visited_at, ..Dir::default() };
@@ -88,7 +89,7 @@ impl Directories {
         waiting
     }
 
-    fn dir(&mut self, ino: u64) -> &mut Dir {
+    fn dir(&mut self, ino: Ino) -> &mut Dir {
         if self.dirs.peek(&ino).is_none() {
             self.dirs.insert_weighed(ino, Dir::default(), DIR_ENTRIES);
         }

@@ -1,5 +1,6 @@
 //! Pure: the files and subdirectories of one directory, in each order in which programs go through them.
 
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::pb::{DirEntry, FileKind};
 use std::collections::HashMap;
 
@@ -8,7 +9,7 @@ pub(crate) const ORDERS: usize = 3;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Entry {
-    pub ino: u64,
+    pub ino: Ino,
     /// None: a directory.
     pub size: Option<u64>,
     /// Stands for the end of its name, from the last dot on.
@@ -18,26 +19,26 @@ pub struct Entry {
 #[derive(Debug, Default)]
 pub struct Listing {
     /// The directory above. 0: none that the mount shows.
-    pub parent: u64,
+    pub parent: Ino,
     /// The directory has more entries than these.
     pub is_cut: bool,
     /// Entries that the cluster has sent, with those that have no bytes to fetch.
     pub listed: usize,
     entries: Vec<Entry>,
     orders: [Vec<u32>; ORDERS],
-    places: HashMap<u64, [u32; ORDERS]>,
+    places: HashMap<Ino, [u32; ORDERS]>,
 }
 
 impl Listing {
-    pub fn new(parent: u64, mut all: Vec<DirEntry>, is_cut: bool) -> Listing {
+    pub fn new(parent: Ino, mut all: Vec<DirEntry>, is_cut: bool) -> Listing {
         let listed = all.len();
         all.retain(|entry| entry.kind() == FileKind::Directory || size_of(entry).is_some());
-        let entry = |entry: &DirEntry| Entry { ino: entry.ino, size: size_of(entry), suffix: suffix(&entry.name) };
+        let entry = |entry: &DirEntry| Entry { ino: entry.ino(), size: size_of(entry), suffix: suffix(&entry.name) };
         let entries: Vec<Entry> = all.iter().map(entry).collect();
         let mut orders: [Vec<u32>; ORDERS] = std::array::from_fn(|_| (0..all.len() as u32).collect());
         orders[0].sort_unstable_by_key(|at| &all[*at as usize].name);
         orders[1].sort_by_cached_key(|at| natural(&all[*at as usize].name));
-        let mut places = HashMap::<u64, [u32; ORDERS]>::with_capacity(entries.len());
+        let mut places = HashMap::<Ino, [u32; ORDERS]>::with_capacity(entries.len());
         for (order, sorted) in orders.iter().enumerate() {
             for (place, at) in (0..).zip(sorted) {
                 places.entry(entries[*at as usize].ino).or_default()[order] = place;
@@ -50,7 +51,7 @@ impl Listing {
         self.entries.len()
     }
 
-    pub fn place(&self, ino: u64, order: usize) -> Option<usize> {
+    pub fn place(&self, ino: Ino, order: usize) -> Option<usize> {
         self.places.get(&ino).map(|places| places[order] as usize)
     }
 

@@ -12,6 +12,7 @@ mod walks_test;
 
 use data_set::{DataSet, Turn};
 use futures::StreamExt;
+use holdfast_common::{HasIno, Ino};
 use holdfast_daemon::task;
 use holdfast_data::{Data, OpenFile, Prefetcher};
 use holdfast_meta::pages::Pages;
@@ -34,14 +35,14 @@ pub(crate) struct DirectoryPrefetcher<M> {
     meta: Arc<M>,
     prefetcher: Arc<Prefetcher<M>>,
     /// Nothing above it is listed.
-    root: u64,
+    root: Ino,
     began: Instant,
     walks: Mutex<Walks>,
     data_set: Mutex<DataSet>,
 }
 
 impl<M: MetaApi> DirectoryPrefetcher<M> {
-    pub fn new(meta: Arc<M>, data: &Data<M>, root: u64) -> Arc<Self> {
+    pub fn new(meta: Arc<M>, data: &Data<M>, root: Ino) -> Arc<Self> {
         let prefetcher = data.prefetcher.clone();
         let walks = Walks::new(prefetcher.budget() / 3).into();
         Arc::new(DirectoryPrefetcher {
@@ -58,7 +59,7 @@ impl<M: MetaApi> DirectoryPrefetcher<M> {
     pub fn on_read(self: &Arc<Self>, data: &Data<M>, file: &OpenFile, offset: u64, len: u32) {
         let (reading, now) = (file.count_read(offset, len), self.began.elapsed());
         // The files of a directory that this client owns are mostly those that it has just written, and still has.
-        if reading.dir == 0 || self.prefetcher.budget() == 0 || self.meta.owns(reading.dir) {
+        if reading.dir == Ino::NONE || self.prefetcher.budget() == 0 || self.meta.owns(reading.dir.get()) {
             return;
         }
         if reading.begins {
@@ -90,17 +91,19 @@ impl<M: MetaApi> DirectoryPrefetcher<M> {
     }
 
     /// About the first `count` entries of a directory.
-    async fn list(&self, dir: u64, count: usize) -> Option<Listing> {
-        let (creds, mut pages) = (own_creds(), Pages::new(dir, PAGE_BYTES, true));
-        let (first, about) =
-            futures::join!(pages.next(&*self.meta, &creds), self.meta.query(&creds, pb::GetattrQuery { ino: dir }));
+    async fn list(&self, dir: Ino, count: usize) -> Option<Listing> {
+        let (creds, mut pages) = (own_creds(), Pages::new(dir.get(), PAGE_BYTES, true));
+        let (first, about) = futures::join!(
+            pages.next(&*self.meta, &creds),
+            self.meta.query(&creds, pb::GetattrQuery { ino: dir.get() })
+        );
         let parent = Some(about.ok()?.reply.attr?.parent).filter(|_| dir != self.root).unwrap_or_default();
         let mut entries = first.ok()?;
         while !pages.is_over() && entries.len() < count {
             entries.extend(pages.next(&*self.meta, &creds).await.ok()?);
         }
         // Sorting many names takes long.
-        task::spawn_blocking(move || Listing::new(parent, entries, !pages.is_over())).await.ok()
+        task::spawn_blocking(move || Listing::new(Ino::new(parent), entries, !pages.is_over())).await.ok()
     }
 
     async fn fetch_data_set(self: Arc<Self>) {
@@ -111,12 +114,12 @@ impl<M: MetaApi> DirectoryPrefetcher<M> {
     }
 
     /// The files of a directory with their sizes, each when its turn has come.
-    fn files_to_fetch(&self, dir: u64, cache_bytes: u64) -> impl futures::Stream<Item = (u64, u64)> + Send {
-        let pages = futures::stream::unfold(Pages::new(dir, PAGE_BYTES, true), move |mut pages| async move {
+    fn files_to_fetch(&self, dir: Ino, cache_bytes: u64) -> impl futures::Stream<Item = (Ino, u64)> + Send {
+        let pages = futures::stream::unfold(Pages::new(dir.get(), PAGE_BYTES, true), move |mut pages| async move {
             let page = pages.next(&*self.meta, &own_creds()).await.ok().filter(|page| !page.is_empty())?;
             Some((page, pages))
         });
-        let sized = |entry: pb::DirEntry| Some((entry.ino, listing::size_of(&entry)?));
+        let sized = |entry: pb::DirEntry| Some((entry.ino(), listing::size_of(&entry)?));
         let files = pages.flat_map(move |entries| futures::stream::iter(entries.into_iter().filter_map(sized)));
         files.take_while(move |&(_, size)| self.has_turn(size, cache_bytes))
     }

@@ -4,6 +4,7 @@
 
 use super::directories::Directories;
 use super::listing::{Entry, Listing, ORDERS};
+use holdfast_common::Ino;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,9 +65,9 @@ struct Read {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Steps {
     /// Directories, and how many of their entries to list.
-    pub list: Vec<(u64, usize)>,
+    pub list: Vec<(Ino, usize)>,
     /// Files, and how many of their first bytes to fetch.
-    pub fetch: Vec<(u64, u64)>,
+    pub fetch: Vec<(Ino, u64)>,
 }
 
 pub struct Walks {
@@ -75,14 +76,14 @@ pub struct Walks {
     dirs: Directories,
     /// Counts the files that were begun.
     tick: u64,
-    reads: HashMap<u64, Read>,
-    prefetched: HashMap<u64, u64>,
+    reads: HashMap<Ino, Read>,
+    prefetched: HashMap<Ino, u64>,
     /// The longest recent chain of each order, with its tick and time.
     best: [(Chain, u64, Duration); ORDERS],
     /// Files that may be prefetched.
     credit: u32,
     /// The directories of the last `RECENT_READS` files.
-    recent: VecDeque<u64>,
+    recent: VecDeque<Ino>,
     /// Fetching so many bytes costs as much as waiting for one file.
     pub bytes_a_wait: u64,
 }
@@ -120,7 +121,7 @@ impl Walks {
     }
 
     /// A program begins to read a file.
-    pub(crate) fn on_read(&mut self, dir: u64, ino: u64, now: Duration) -> Steps {
+    pub(crate) fn on_read(&mut self, dir: Ino, ino: Ino, now: Duration) -> Steps {
         self.tick += 1;
         if self.tick.is_multiple_of(MARKED_READS) {
             let oldest = self.tick - MARKED_READS;
@@ -138,13 +139,13 @@ impl Walks {
     }
 
     /// A program has read so many bytes of a file, or all. Returns whether the file was in no order with others.
-    pub(crate) fn on_progress(&mut self, ino: u64, bytes: u64, is_whole: bool) -> bool {
+    pub(crate) fn on_progress(&mut self, ino: Ino, bytes: u64, is_whole: bool) -> bool {
         let Some(read) = self.reads.get_mut(&ino) else { return false };
         (read.bytes, read.is_whole) = (bytes, is_whole);
         read.chains.iter().all(|chain| chain.len < 2 + u32::from(chain.passes > 0))
     }
 
-    pub(crate) fn on_listing(&mut self, dir: u64, listing: Listing, now: Duration) -> Steps {
+    pub(crate) fn on_listing(&mut self, dir: Ino, listing: Listing, now: Duration) -> Steps {
         let mut all = Steps::default();
         for ino in self.dirs.on_listing(dir, listing, now) {
             let steps = self.follow(dir, ino, now);
@@ -154,7 +155,7 @@ impl Walks {
         all
     }
 
-    fn follow(&mut self, dir: u64, ino: u64, now: Duration) -> Steps {
+    fn follow(&mut self, dir: Ino, ino: Ino, now: Duration) -> Steps {
         let Some(listing) = self.dirs.listing(dir) else { return Steps::default() };
         let chains: [Chain; ORDERS] = std::array::from_fn(|order| self.chain(&listing, ino, order, now));
         self.reads.entry(ino).and_modify(|read| read.chains = chains);
@@ -182,7 +183,7 @@ impl Walks {
     }
 
     /// The other files of a directory that are like this one, if its recent reads have paid for all of them.
-    fn rest_if_paid(&mut self, dir: u64, listing: &Listing, ino: u64) -> Option<Vec<(u64, u64)>> {
+    fn rest_if_paid(&mut self, dir: Ino, listing: &Listing, ino: Ino) -> Option<Vec<(Ino, u64)>> {
         let reads = self.recent.iter().filter(|recent| **recent == dir).count() as u64;
         let mut paid = Some((reads * self.bytes_a_wait).min(self.window)).filter(|_| reads > 1 && !listing.is_cut)?;
         let (suffix, mut rest) = (listing.at(0, listing.place(ino, 0)?).suffix, Vec::new());
@@ -204,7 +205,7 @@ impl Walks {
         if self.tick <= tick + CROSSES_READS && now <= at + CROSSES_WITHIN { chain } else { Chain::default() }
     }
 
-    fn chain(&self, listing: &Listing, ino: u64, order: usize, now: Duration) -> Chain {
+    fn chain(&self, listing: &Listing, ino: Ino, order: usize, now: Duration) -> Chain {
         let alone = Chain { len: 1, ..Chain::default() };
         let Some(place) = listing.place(ino, order) else { return alone };
         let suffix = listing.at(order, place).suffix;
@@ -280,10 +281,10 @@ impl Walks {
     }
 
     /// Goes on in the subdirectories, and then behind the directory in those above it.
-    fn look_beyond(&mut self, mut dir: u64, mut listing: Arc<Listing>, place: usize, now: Duration, look: &mut Look) {
+    fn look_beyond(&mut self, mut dir: Ino, mut listing: Arc<Listing>, place: usize, now: Duration, look: &mut Look) {
         // Some programs take all files of a directory before its first subdirectory.
         self.look_into_dirs(&listing, (place..listing.len()).chain(0..place), now, look);
-        while !look.is_over() && listing.parent != 0 && !listing.is_cut {
+        while !look.is_over() && listing.parent != Ino::NONE && !listing.is_cut {
             look.entries -= 1;
             let parent = listing.parent;
             let Some(above) = self.listing_for(parent, look) else { return };
@@ -301,7 +302,7 @@ impl Walks {
         now: Duration,
         look: &mut Look,
     ) {
-        let mut coming: Vec<u64> = dirs_of(listing, places, look).collect();
+        let mut coming: Vec<Ino> = dirs_of(listing, places, look).collect();
         coming.reverse();
         while !look.is_over()
             && let Some(dir) = coming.pop()
@@ -318,7 +319,7 @@ impl Walks {
         }
     }
 
-    fn listing_for(&mut self, dir: u64, look: &mut Look) -> Option<Arc<Listing>> {
+    fn listing_for(&mut self, dir: Ino, look: &mut Look) -> Option<Arc<Listing>> {
         let listing = self.dirs.listing(dir);
         if listing.is_none() {
             look.files = look.files.saturating_sub(UNLISTED_FILES);
@@ -329,7 +330,7 @@ impl Walks {
 }
 
 /// The subdirectories among some entries, as far as a look can come.
-fn dirs_of(listing: &Listing, places: impl Iterator<Item = usize>, look: &Look) -> impl Iterator<Item = u64> {
+fn dirs_of(listing: &Listing, places: impl Iterator<Item = usize>, look: &Look) -> impl Iterator<Item = Ino> {
     let (order, count) = (look.order, if look.is_over() { 0 } else { look.entries });
     let entries = places.take(count).map(move |place| listing.at(order, place));
     entries.filter(|entry| entry.size.is_none()).map(|entry| entry.ino)

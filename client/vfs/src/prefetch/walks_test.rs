@@ -2,20 +2,21 @@
 
 use super::listing::Listing;
 use super::walks::{Steps, Walks};
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::name::cookie;
 use holdfast_proto::pb::{self, DirEntry, FileKind};
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-const ROOT: u64 = 1;
+const ROOT: Ino = Ino::ROOT;
 const SIZE: u64 = 100_000;
 
 struct Replay {
     walks: Walks,
     /// Each directory's parent and entries, in the order in which they were made.
-    dirs: HashMap<u64, (u64, Vec<DirEntry>)>,
-    last_ino: u64,
-    prefetched: HashSet<u64>,
+    dirs: HashMap<Ino, (Ino, Vec<DirEntry>)>,
+    last_ino: Ino,
+    prefetched: HashSet<Ino>,
     reads: usize,
     misses: usize,
     listed: usize,
@@ -23,15 +24,15 @@ struct Replay {
 
 impl Replay {
     fn new() -> Replay {
-        let (walks, dirs) = (Walks::new(128 << 20), [(ROOT, (0, Vec::new()))].into());
+        let (walks, dirs) = (Walks::new(128 << 20), [(ROOT, (Ino::NONE, Vec::new()))].into());
         Replay { walks, dirs, last_ino: ROOT, prefetched: HashSet::new(), reads: 0, misses: 0, listed: 0 }
     }
 
-    fn add(&mut self, dir: u64, name: String, kind: FileKind) -> u64 {
-        self.last_ino += 1;
+    fn add(&mut self, dir: Ino, name: String, kind: FileKind) -> Ino {
+        self.last_ino = Ino::new(self.last_ino.get() + 1);
         let (ino, cookie) = (self.last_ino, cookie(name.as_bytes()));
-        let attr = Some(pb::Attr { ino, kind: kind.into(), size: SIZE, ..Default::default() });
-        let entry = DirEntry { name: name.into(), ino, kind: kind.into(), cookie, attr };
+        let attr = Some(pb::Attr { ino: ino.get(), kind: kind.into(), size: SIZE, ..Default::default() });
+        let entry = DirEntry { name: name.into(), ino: ino.get(), kind: kind.into(), cookie, attr };
         self.dirs.entry(dir).or_default().1.push(entry);
         if kind == FileKind::Directory {
             self.dirs.insert(ino, (dir, Vec::new()));
@@ -39,11 +40,11 @@ impl Replay {
         ino
     }
 
-    fn files(&mut self, dir: u64, count: usize, name: impl Fn(usize) -> String) -> Vec<u64> {
+    fn files(&mut self, dir: Ino, count: usize, name: impl Fn(usize) -> String) -> Vec<Ino> {
         (0..count).map(|number| self.add(dir, name(number), FileKind::Regular)).collect()
     }
 
-    fn tree(&mut self, dir: u64, depth: u32) {
+    fn tree(&mut self, dir: Ino, depth: u32) {
         self.files(dir, 6, |number| format!("file{number}.{dir}"));
         for number in (0..4).filter(|_| depth > 0) {
             let below = self.add(dir, format!("{number}dir{dir}"), FileKind::Directory);
@@ -51,7 +52,7 @@ impl Replay {
         }
     }
 
-    fn listing(&self, dir: u64) -> Vec<DirEntry> {
+    fn listing(&self, dir: Ino) -> Vec<DirEntry> {
         let mut entries = self.dirs[&dir].1.clone();
         entries.sort_by_key(|entry| entry.cookie);
         entries
@@ -69,7 +70,7 @@ impl Replay {
         }
     }
 
-    fn read(&mut self, dir: u64, files: impl IntoIterator<Item = u64>) {
+    fn read(&mut self, dir: Ino, files: impl IntoIterator<Item = Ino>) {
         for ino in files {
             (self.reads, self.misses) = (self.reads + 1, self.misses + usize::from(!self.prefetched.remove(&ino)));
             let steps = self.walks.on_read(dir, ino, Duration::ZERO);
@@ -78,13 +79,13 @@ impl Replay {
         }
     }
 
-    fn walk(&mut self, dir: u64, files_first: bool) {
+    fn walk(&mut self, dir: Ino, files_first: bool) {
         let mut entries = self.listing(dir);
         entries.sort_by_key(|entry| files_first && entry.kind() == FileKind::Directory);
         for entry in entries {
             match entry.kind() {
-                FileKind::Directory => self.walk(entry.ino, files_first),
-                _ => self.read(dir, [entry.ino]),
+                FileKind::Directory => self.walk(entry.ino(), files_first),
+                _ => self.read(dir, [entry.ino()]),
             }
         }
     }
@@ -106,7 +107,7 @@ fn files_in_each_order_are_guessed_after_the_third() {
             entries.sort_by_key(|entry| entry.name.clone());
         }
         if order > 0 {
-            files = entries.iter().map(|entry| entry.ino).collect();
+            files = entries.iter().map(|entry| entry.ino()).collect();
         }
         replay.read(ROOT, files);
         replay.assert(3, 0);

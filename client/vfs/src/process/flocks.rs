@@ -2,6 +2,7 @@
 //! milliseconds, and stop all locking on the machine meanwhile.
 
 use super::open_files::{Device, Inspector, Unreadable, cached_stat, read_descriptors};
+use holdfast_common::Ino;
 use holdfast_proto::range_lock::Mode;
 use std::path::Path;
 use std::{fs, io};
@@ -15,7 +16,7 @@ pub struct Flocked {
 
 impl Inspector {
     /// `wanted` has inodes, each with its last known descriptors. Gives one result for each.
-    pub async fn flocks(&self, thread: u32, wanted: Vec<(u64, Vec<u32>)>) -> Result<Vec<Flocked>, Unreadable> {
+    pub async fn flocks(&self, thread: u32, wanted: Vec<(Ino, Vec<u32>)>) -> Result<Vec<Flocked>, Unreadable> {
         let device = self.device;
         let count = wanted.len();
         let mut found = self.read(thread, move || read_flocks(thread, device, &wanted)).await?;
@@ -25,14 +26,14 @@ impl Inspector {
     }
 }
 
-fn read_flocks(thread: u32, device: Device, wanted: &[(u64, Vec<u32>)]) -> io::Result<Vec<Flocked>> {
-    let is_of = |ino: u64, fd: u32| {
+fn read_flocks(thread: u32, device: Device, wanted: &[(Ino, Vec<u32>)]) -> io::Result<Vec<Flocked>> {
+    let is_of = |ino: Ino, fd: u32| {
         let file = cached_stat(Path::new(&format!("/proc/{thread}/fd/{fd}")));
-        file.is_ok_and(|file| (file.stx_dev_major, file.stx_dev_minor) == device && file.stx_ino == ino)
+        file.is_ok_and(|file| Device::of(&file) == device && file.stx_ino == ino.get())
     };
     let are_known = wanted.iter().all(|(ino, fds)| !fds.is_empty() && fds.iter().all(|fd| is_of(*ino, *fd)));
     let all_open = if are_known { None } else { Some(read_descriptors(thread, device)?) };
-    let flocked = |(ino, known): &(u64, Vec<u32>)| {
+    let flocked = |(ino, known): &(Ino, Vec<u32>)| {
         let fds = all_open.as_ref().map_or_else(|| known.clone(), |open| open.numbers(*ino).collect());
         let mut found = Flocked::default();
         for fd in fds {
@@ -48,10 +49,10 @@ fn read_flocks(thread: u32, device: Device, wanted: &[(u64, Vec<u32>)]) -> io::R
 }
 
 /// Parses a line such as `lock: 1: FLOCK ADVISORY WRITE 4711 00:2f:42 0 EOF`.
-fn flock_in(line: &str, ino: u64) -> Option<Mode> {
+fn flock_in(line: &str, ino: Ino) -> Option<Mode> {
     let fields: Vec<&str> = line.strip_prefix("lock:")?.split_ascii_whitespace().collect();
     let [_, "FLOCK", _, mode, _, file, ..] = fields[..] else { return None };
-    if file.rsplit(':').next()?.parse() != Ok(ino) {
+    if file.rsplit(':').next()?.parse() != Ok(ino.get()) {
         return None;
     }
     Some(if mode == "WRITE" { Mode::Exclusive } else { Mode::Shared })
@@ -63,7 +64,7 @@ mod tests {
 
     #[test]
     fn only_a_flock_of_the_inode_counts() {
-        let mode = |middle| flock_in(&format!("lock:\t1: {middle} 0 EOF"), 42);
+        let mode = |middle| flock_in(&format!("lock:\t1: {middle} 0 EOF"), Ino::new(42));
         assert_eq!(mode("FLOCK  ADVISORY  WRITE 7 00:2f:42"), Some(Mode::Exclusive));
         assert_eq!(mode("FLOCK  ADVISORY  READ 0 00:2f:42"), Some(Mode::Shared));
         assert_eq!(["POSIX  ADVISORY  READ 7 00:2f:42", "FLOCK  ADVISORY  READ 7 00:2f:43", ""].map(mode), [None; 3]);

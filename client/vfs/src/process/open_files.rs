@@ -5,6 +5,7 @@
 
 use super::descriptions::{self, Descriptor};
 use super::{Status, has_own_proc, start, with_access_to};
+use holdfast_common::Ino;
 use holdfast_common::lru::Lru;
 use holdfast_daemon::task;
 use parking_lot::Mutex;
@@ -25,12 +26,22 @@ const CACHE_FACTOR: u32 = 20;
 const CACHE_TIME_MAX: Duration = Duration::from_secs(1);
 const CACHED_PROCESSES_MAX: usize = 256;
 
-/// Major and minor number.
-pub(super) type Device = (u32, u32);
+/// The number of a mount's device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Device {
+    pub major: u32,
+    pub minor: u32,
+}
+
+impl Device {
+    pub(super) fn of(file: &libc::statx) -> Device {
+        Device { major: file.stx_dev_major, minor: file.stx_dev_minor }
+    }
+}
 
 /// Files of this mount, by inode.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ProcessFiles(BTreeMap<u64, OpenFile>);
+pub struct ProcessFiles(BTreeMap<Ino, OpenFile>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct OpenFile {
@@ -59,16 +70,16 @@ pub struct Inspector {
 }
 
 impl ProcessFiles {
-    pub fn has(&self, ino: u64) -> bool {
+    pub fn has(&self, ino: Ino) -> bool {
         self.0.contains_key(&ino)
     }
 
     /// The descriptors of a file.
-    pub fn numbers(&self, ino: u64) -> impl Iterator<Item = u32> {
+    pub fn numbers(&self, ino: Ino) -> impl Iterator<Item = u32> {
         self.0.get(&ino).map(|file| file.fds.clone()).unwrap_or_default().into_iter()
     }
 
-    pub(crate) fn mappable(&self) -> Vec<u64> {
+    pub(crate) fn mappable(&self) -> Vec<Ino> {
         self.0.iter().filter_map(|(ino, file)| file.is_mappable.then_some(*ino)).collect()
     }
 }
@@ -77,7 +88,7 @@ impl Inspector {
     /// None: the device is unknown, or /proc belongs to another pid namespace.
     pub fn new(device: Device) -> Option<Arc<Inspector>> {
         let inspector = Inspector { device, cached: Mutex::default(), stuck: Mutex::default() };
-        (device != (0, 0) && has_own_proc()).then(|| Arc::new(inspector))
+        (device != Device { major: 0, minor: 0 } && has_own_proc()).then(|| Arc::new(inspector))
     }
 
     pub async fn descriptors(self: &Arc<Self>, pid: u32) -> Result<ProcessFiles, Unreadable> {
@@ -93,7 +104,7 @@ impl Inspector {
     }
 
     /// May answer from the cache. False also if /proc does not tell.
-    pub(crate) async fn recently_had_open(self: &Arc<Self>, pid: u32, ino: u64) -> bool {
+    pub(crate) async fn recently_had_open(self: &Arc<Self>, pid: u32, ino: Ino) -> bool {
         if let Some((files, expires)) = self.cached.lock().get(&pid)
             && Instant::now() < *expires
         {
@@ -179,11 +190,11 @@ pub(super) fn read_descriptors(pid: u32, device: Device) -> io::Result<ProcessFi
     for entry in fs::read_dir(format!("/proc/{pid}/fd"))? {
         let link = entry?.path();
         match cached_stat(&link) {
-            Ok(file) if (file.stx_dev_major, file.stx_dev_minor) == device => {
+            Ok(file) if Device::of(&file) == device => {
                 let access = fs::symlink_metadata(&link).map_or(0, |link| link.mode() & READ_WRITE);
                 // O_PATH has neither bit, and cannot hold a lock.
                 if access != 0 {
-                    let open = files.0.entry(file.stx_ino).or_default();
+                    let open = files.0.entry(Ino::new(file.stx_ino)).or_default();
                     open.is_mappable |= access == READ_WRITE;
                     open.fds.extend(link.file_name().and_then(|name| name.to_str()?.parse::<u32>().ok()));
                 }
@@ -217,24 +228,26 @@ pub(super) fn cached_stat(path: &Path) -> io::Result<libc::statx> {
 }
 
 /// The inode in a line of /proc/N/maps, if the mapping is shared and writable, and of this device.
-fn written_file(line: &str, (major, minor): Device) -> Option<u64> {
+fn written_file(line: &str, Device { major, minor }: Device) -> Option<Ino> {
     let mut fields = line.split_ascii_whitespace();
     let permissions = fields.nth(1)?;
     let writes = permissions.contains('w') && permissions.ends_with('s');
     if !writes || fields.nth(1)? != format!("{major:02x}:{minor:02x}") {
         return None;
     }
-    fields.next()?.parse().ok()
+    fields.next()?.parse().ok().map(Ino::new)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const DEVICE: Device = Device { major: 0, minor: 300 };
+
     #[test]
     fn only_a_shared_and_writable_mapping_of_the_mount_counts() {
-        let file = |middle| written_file(&format!("7f00-7f10 {middle} 42   /mnt/a b"), (0, 300));
-        assert_eq!(file("rw-s 00001000 00:12c"), Some(42));
+        let file = |middle| written_file(&format!("7f00-7f10 {middle} 42   /mnt/a b"), DEVICE);
+        assert_eq!(file("rw-s 00001000 00:12c"), Some(Ino::new(42)));
         assert_eq!(["rw-p 0 00:12c", "r--s 0 00:12c", "rw-s 0 00:12", ""].map(file), [None; 4]);
     }
 
@@ -246,16 +259,17 @@ mod tests {
         let mut random = rand::rngs::StdRng::seed_from_u64(1);
         for _ in 0..5_000 {
             let name: String = (0..12).map(|_| *words.choose(&mut random).expect("some")).collect();
-            for (start, expected) in [("0-1 rw-s 0 00:12c 42 ", Some(42)), ("0-1 rw-p 0 00:12c 42 ", None)] {
-                assert_eq!(written_file(&format!("{start}{name}"), (0, 300)), expected);
-                written_file(&format!("{}{name}", &start[..random.random_range(0..start.len())]), (0, 300));
+            for (start, expected) in [("0-1 rw-s 0 00:12c 42 ", Some(Ino::new(42))), ("0-1 rw-p 0 00:12c 42 ", None)] {
+                assert_eq!(written_file(&format!("{start}{name}"), DEVICE), expected);
+                written_file(&format!("{}{name}", &start[..random.random_range(0..start.len())]), DEVICE);
             }
         }
     }
 
     #[tokio::test]
     async fn a_process_that_blocks_its_reader_costs_one_thread() {
-        let inspector = Inspector { device: (0, 1), cached: Mutex::default(), stuck: Mutex::default() };
+        let inspector =
+            Inspector { device: Device { major: 0, minor: 1 }, cached: Mutex::default(), stuck: Mutex::default() };
         let (unblock, blocked) = std::sync::mpsc::channel::<()>();
         assert_eq!(inspector.read(7, move || Ok(blocked.recv().is_ok())).await, Err(Unreadable::Busy));
         assert_eq!(inspector.read(7, || Ok(true)).await, Err(Unreadable::Busy));

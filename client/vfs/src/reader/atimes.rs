@@ -3,6 +3,7 @@
 
 use super::Reader;
 use crate::atimes::{AtimePolicy, clock};
+use holdfast_common::HasIno;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
@@ -22,7 +23,7 @@ impl<M: MetaApi> Reader<M> {
         let is_exempt = self.options.read_only || (self.options.nodiratime && attr.kind() == pb::FileKind::Directory);
         let is_due = !is_exempt && self.options.atime.is_due(attr, now.sec);
         if is_due {
-            self.inodes.read(attr.ino, Instant::now(), now);
+            self.inodes.read(attr.ino(), Instant::now(), now);
         }
         is_due
     }
@@ -49,7 +50,7 @@ impl<M: MetaApi> Reader<M> {
             let relative = self.options.atime != AtimePolicy::Strictatime;
             // Ages, because the clocks of two machines differ.
             let reads =
-                batch.iter().map(|(ino, at)| pb::AtimeRead { ino: *ino, age_ms: age_ms(*at), relative }).collect();
+                batch.iter().map(|(ino, at)| pb::AtimeRead { ino: ino.get(), age_ms: age_ms(*at), relative }).collect();
             if let Err(error) = self.meta.mutate(&own_creds(), pb::TouchAtimesOp { reads }).await {
                 tracing::debug!(%error, "access times were not sent; they will be tried again");
                 return;

@@ -5,6 +5,7 @@
 use super::Reader;
 use crate::Caller;
 use futures::StreamExt;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
@@ -47,15 +48,16 @@ impl<M: MetaApi> Reader<M> {
         }
     }
 
-    async fn follow(self: &Arc<Self>, inos: &[u64], closed: &[u64]) -> Result<(), ClientError> {
-        let known = |ino: &u64| Some(pb::FileVersion { ino: *ino, data_version: self.data.files.version(*ino)? });
-        let ask = pb::FollowQuery { files: inos.iter().filter_map(known).collect(), closed: closed.to_vec() };
+    async fn follow(self: &Arc<Self>, inos: &[Ino], closed: &[Ino]) -> Result<(), ClientError> {
+        let known = |ino: &Ino| Some(pb::FileVersion { ino: ino.get(), data_version: self.data.files.version(*ino)? });
+        let closed = closed.iter().copied().map(Ino::get).collect();
+        let ask = pb::FollowQuery { files: inos.iter().filter_map(known).collect(), closed };
         let pb::FollowReply { followed, changed } = self.meta.query(&own_creds(), ask).await?.reply;
-        let refresh = async |ino: u64| {
-            let is_changed = changed.contains(&ino);
+        let refresh = async |ino: Ino| {
+            let is_changed = changed.contains(&ino.get());
             let is_fresh = !is_changed || self.attributes.fresh_attr(&Caller::ROOT, ino).await.is_ok();
             let pause = if is_changed && is_fresh { Duration::ZERO } else { AGAIN };
-            if !followed.contains(&ino) {
+            if !followed.contains(&ino.get()) {
                 self.files.followed().ask_again(&[ino], pause);
             }
             // In a task of its own, so that a read which waits for the store delays no other file.

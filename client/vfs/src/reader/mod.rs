@@ -15,6 +15,7 @@ use crate::pages::{Fill, PageCache, page_bytes};
 use crate::prefetch::DirectoryPrefetcher;
 use crate::{Caller, Fh, FileHandle, Route, Transfer, VfsOptions, process};
 use bytes::Bytes;
+use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
 use holdfast_data::Data;
 use holdfast_meta::MetaApi;
@@ -91,7 +92,7 @@ impl<M: MetaApi> Reader<M> {
         if attr.size == 0 && is_first_read() {
             self.note_read(attr);
             self.inodes.received(attr, Instant::now());
-            self.pages.update(attr.ino, |pages| pages.awaits_read = false);
+            self.pages.update(attr.ino(), |pages| pages.awaits_read = false);
         }
     }
 }
@@ -101,16 +102,17 @@ mod tests {
     use super::*;
     use crate::Fh;
     use crate::test_meta::{Call, FakeMeta, base, file_attr, handle, say, say_attr};
+    use holdfast_common::Ino;
 
     #[tokio::test]
     async fn reads_cost_no_commit_and_their_access_time_is_sent_once() {
         let meta = FakeMeta::new(|call| match call {
-            Call::Ask(_) => say_attr(file_attr(7, 0, 1)),
+            Call::Ask(_) => say_attr(file_attr(Ino::new(7), 0, 1)),
             Call::Op(_) => say(&pb::Empty {}),
         });
         let base = base(&meta, VfsOptions::default());
         let reader = Reader::new(&base, Arc::new(Attributes::new(&base)));
-        let handle = handle(&base, &file_attr(7, 0, 1), libc::O_RDONLY);
+        let handle = handle(&base, &file_attr(Ino::new(7), 0, 1), libc::O_RDONLY);
         let commits_count = || meta.take_calls().iter().filter(|call| matches!(call, Call::Op(_))).count();
         for (keeps_atime, sent_count) in [(true, 0), (false, 1), (false, 0)] {
             reader.read(&handle, Transfer::at(Fh(1), 0), 10, keeps_atime).await.expect("reads");

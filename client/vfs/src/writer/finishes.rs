@@ -140,8 +140,8 @@ impl<M: MetaApi> Writer<M> {
         let Some(data_version) = are_wanted.load(Relaxed).then(|| self.data.files.version(ino)).flatten() else {
             return;
         };
-        let file = pb::FileVersion { ino, data_version };
-        if self.meta.owns(dir) {
+        let file = pb::FileVersion { ino: ino.get(), data_version };
+        if self.meta.owns(dir.get()) {
             return self.send_finishes(vec![file]).await;
         }
         let send = |files| async move {

@@ -5,6 +5,7 @@
 
 use super::Writer;
 use crate::RequestContext;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds;
@@ -17,18 +18,18 @@ impl<M: MetaApi> Writer<M> {
     pub fn hear_losses(&self) {
         let Some(mut losses) = self.losses() else { return };
         while let Ok(inos) = losses.try_recv() {
-            self.lost(&inos);
+            self.lost(inos.into_iter().map(Ino::new));
         }
     }
 
     /// As `Files::check_file`.
-    pub(crate) async fn check_file(&self, ino: u64) -> Result<(), ClientError> {
+    pub(crate) async fn check_file(&self, ino: Ino) -> Result<(), ClientError> {
         self.hear_losses();
         self.data.files.check_file(ino).await
     }
 
     /// Fails once after a loss of this file or directory, through whichever descriptor.
-    pub(crate) fn take_unsynced(&self, cx: RequestContext<'_>, ino: u64) -> Result<(), ClientError> {
+    pub(crate) fn take_unsynced(&self, cx: RequestContext<'_>, ino: Ino) -> Result<(), ClientError> {
         self.hear_losses();
         self.data.files.losses().take_unreported_loss(cx.identity(), ino)
     }
@@ -37,7 +38,7 @@ impl<M: MetaApi> Writer<M> {
     pub(crate) fn poll_loss(&self, context: &mut Context<'_>) -> Poll<()> {
         let Some(mut losses) = self.losses() else { return Poll::Pending };
         let Poll::Ready(Some(inos)) = losses.poll_recv(context) else { return Poll::Pending };
-        self.lost(&inos);
+        self.lost(inos.into_iter().map(Ino::new));
         Poll::Ready(())
     }
 
@@ -49,13 +50,13 @@ impl<M: MetaApi> Writer<M> {
     }
 
     /// What this mount had done in these directories and files is lost.
-    pub(crate) fn lost(&self, inos: &[u64]) {
+    pub(crate) fn lost(&self, inos: impl IntoIterator<Item = Ino>) {
         for ino in inos {
-            self.data.files.lost(*ino);
-            self.notes.remove::<kinds::Lost>((*ino, 0));
-            self.inodes.lost(*ino);
-            self.pages.invalidate(*ino);
-            self.pages.drop_attr(*ino);
+            self.data.files.lost(ino);
+            self.notes.remove::<kinds::Lost>((ino.get(), 0));
+            self.inodes.lost(ino);
+            self.pages.invalidate(ino);
+            self.pages.drop_attr(ino);
         }
     }
 }

@@ -14,13 +14,14 @@ pub use closing::Closing;
 
 use crate::attributes::Attributes;
 use crate::base::Base;
-use crate::inodes::Inodes;
+use crate::inodes::{Inodes, SetId};
 use crate::open_files::OpenFiles;
 use crate::pages::PageCache;
 use crate::permissions::forbids;
 use crate::process::Lives;
 use crate::{Caller, Fh, FileHandle, RequestContext};
 use finishes::Finishes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Data, Payload, Unsaved, WrittenBy};
 use holdfast_meta::MetaApi;
@@ -102,9 +103,9 @@ impl<M: MetaApi> Writer<M> {
         }
         self.check_flags_of_write(handle, appends).await?;
         if let Some(writer) = unprivileged
-            && let Some((mode, gid)) = self.inodes.set_id(handle.ino)
+            && let Some(SetId { mode, gid }) = self.inodes.set_id(handle.ino)
         {
-            let mut attr = pb::Attr { ino: handle.ino, mode, gid, ..pb::Attr::default() };
+            let mut attr = pb::Attr { ino: handle.ino.get(), mode, gid, ..pb::Attr::default() };
             self.attributes.drop_set_id(cx, writer, &mut attr).await?;
         }
         let (fits, _arriving) = if thread.is_some() { self.room_for(handle, start, len).await? } else { (len, None) };
@@ -146,7 +147,7 @@ impl<M: MetaApi> Writer<M> {
         Ok(())
     }
 
-    pub(crate) fn note_saved(&self, ino: u64) {
+    pub(crate) fn note_saved(&self, ino: Ino) {
         self.data.files.known(ino).inspect(|(own, _)| self.inodes.flushed(ino, own));
     }
 }
@@ -161,7 +162,7 @@ mod tests {
 
     /// A writer, and an empty file with these marks in a volume with room for 6 bytes.
     fn writer(marks: u32) -> (Writer<FakeMeta>, FileHandle) {
-        let mut attr = pb::Attr { xattrs: marks, ..file_attr(7, 0, 1) };
+        let mut attr = pb::Attr { xattrs: marks, ..file_attr(Ino::new(7), 0, 1) };
         let meta = FakeMeta::new(move |call| match call {
             Call::Ask(pb::query::Ask::Statfs(_)) => say(&pb::StatfsReply { capacity_bytes: 6, ..Default::default() }),
             _ => say_attr(attr),

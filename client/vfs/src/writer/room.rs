@@ -166,7 +166,7 @@ impl<M: MetaApi> Writer<M> {
     ) -> Result<[u64; 2], ClientError> {
         let arrived = ledgers.each_ref().map(|ledger| ledger.lock().arrived);
         let uncommitted = limits.map(|limit| self.data.files.growth_under(limit));
-        let said = self.meta.query(&own_creds(), pb::StatfsQuery { ino: handle.ino }).await?.reply;
+        let said = self.meta.query(&own_creds(), pb::StatfsQuery { ino: handle.ino.get() }).await?.reply;
         let free = [
             (said.capacity_bytes != 0).then(|| said.capacity_bytes.saturating_sub(said.used_bytes)),
             said.size_max.map(|max| max.saturating_sub(said.size.unwrap_or_else(|| handle.file.size()))),
@@ -181,6 +181,7 @@ impl<M: MetaApi> Writer<M> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use holdfast_common::Ino;
 
     const MIB: u64 = 1 << 20;
 
@@ -198,11 +199,11 @@ mod tests {
     #[test]
     fn each_quota_has_its_own_room_and_old_answers_are_forgotten() {
         let (room, now) = (Room::default(), Instant::now());
-        let ledgers = [7, 8].map(|quota| room.ledger(Limit::Quota(quota)));
+        let ledgers = [7, 8].map(|quota| room.ledger(Limit::Quota(Ino::new(quota))));
         ledgers[0].lock().renew(0, Some(40), now - FRESH);
         ledgers[1].lock().renew(0, Some(100), now - FRESH);
         assert_eq!(ledgers.map(|ledger| ledger.lock().room()), [40, 100]);
-        room.ledger(Limit::Quota(9));
+        room.ledger(Limit::Quota(Ino::new(9)));
         assert_eq!(room.0.lock().len(), 1);
     }
 
@@ -217,7 +218,11 @@ mod tests {
     fn room_is_taken_once_also_by_writes_that_an_answer_overtakes() {
         let room = Room::default();
         let write = || {
-            let arriving = Arriving([Limit::Quota(0), Limit::Owners((1, 1))].map(|limit| room.ledger(limit)), 0);
+            let arriving = Arriving(
+                [Limit::Quota(Ino::NONE), Limit::Owners(holdfast_data::Owners { uid: 1, gid: 1 })]
+                    .map(|limit| room.ledger(limit)),
+                0,
+            );
             arriving.0[0].lock().renew(0, Some(30), Instant::now());
             arriving.0[1].lock().renew(0, None, Instant::now());
             arriving

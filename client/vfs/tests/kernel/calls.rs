@@ -3,8 +3,9 @@
 use crate::dice::{self, pause};
 use crate::inode::{ALL, Inode, Linux, Page};
 use crate::server::{Attr, Cell, NAME, PAGE, Route, Thread, bytes_of, cells_of};
+use holdfast_common::Ino;
+use holdfast_proto::FsErrno;
 use holdfast_proto::pb::LockMode;
-use holdfast_proto::{FsErrno, ROOT_INO};
 use holdfast_vfs::locks::{LockKind, LockRequest};
 use holdfast_vfs::process::system_call::SystemCall;
 use holdfast_vfs::{Access, AskedMode, Fh, Opened, SetattrRequest, WriteMode};
@@ -91,7 +92,7 @@ pub async fn link(inode: &Inode, thread: Thread) {
     let _lock = inode.lock.lock().await;
     let reply = inode.server.ask(thread, "link", |vfs, state| async move {
         let name = dice::below(usize::MAX).to_string();
-        Ok(cells_of(vfs.link(state.context(), thread.caller(), inode.server.ino, ROOT_INO, name.into()).await?.size))
+        Ok(cells_of(vfs.link(state.context(), thread.caller(), inode.server.ino, Ino::ROOT, name.into()).await?.size))
     });
     let size = reply.await;
     inode.state.lock().invalidate_attr();
@@ -114,7 +115,7 @@ impl File {
         let address = File::allocate(inode);
         let created = inode.server.ask(thread, "create", |vfs, state| async move {
             let mode = AskedMode { mode: 0o644, umask: 0 };
-            match vfs.create(state.context(), thread.caller(), ROOT_INO, NAME, mode, libc::O_RDWR).await {
+            match vfs.create(state.context(), thread.caller(), Ino::ROOT, NAME, mode, libc::O_RDWR).await {
                 Ok((attr, opened)) => Ok(Some((
                     Attr { has_lifetime: vfs.attributes.may_cache_created(&attr), ..Attr::uncached(&attr) },
                     opened,

@@ -3,6 +3,7 @@
 use crate::dice;
 use bytes::Bytes;
 use holdfast_blocks::object::{Body, ObjectError, ObjectStore};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{Answer, MetaApi, MutationContext, NameCache};
 use holdfast_notes::Notes;
@@ -231,8 +232,8 @@ impl Session {
     }
 
     /// The locks of all sessions in a file.
-    pub fn locks(&self, ino: u64) -> FileLocks {
-        self.cluster.lock().store.view(|view| read::locks(view, self.volume, ino)).expect("reads")
+    pub fn locks(&self, ino: Ino) -> FileLocks {
+        self.cluster.lock().store.view(|view| read::locks(view, self.volume, ino.get())).expect("reads")
     }
 
     fn client<T>(&self, visit: impl FnOnce(&mut Client) -> T) -> T {

@@ -24,6 +24,7 @@ use calls::{File, Lock};
 use cluster::{Cluster, Pace, Session, SlowStore};
 use dice::{below, one_in, pick};
 use futures::future::LocalBoxFuture;
+use holdfast_common::HasIno;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_notes::{Found, Notes};
 use holdfast_proto::{ROOT_INO, pb};
@@ -65,7 +66,7 @@ async fn start_machines_with(count: usize, kernels: &[Linux], paces: &[Pace]) ->
     let cluster = Cluster::start(inline_max);
     let create = pb::CreateOp { parent: ROOT_INO, name: NAME, mode: 0o644, ..Default::default() };
     let created = Session::open(&cluster).mutate(&own_creds(), create).await.expect("creates");
-    let ino = created.reply.attr.expect("has attributes").ino;
+    let ino = created.reply.attr.expect("has attributes").ino();
     let start = |machine| {
         let meta = Session::open_with(&cluster, pick(paces), Notes::create().expect("shared memory"));
         let setup = Setup { store: store.clone(), inline_max, leases: !one_in(4) };

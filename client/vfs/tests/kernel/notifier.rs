@@ -5,6 +5,7 @@ use crate::dice::{self, pause};
 use crate::inode::{ALL, Inode, Linux};
 use crate::server::{Attr, PAGE, Thread, bytes_of, cells_of};
 use futures::future::BoxFuture;
+use holdfast_common::Ino;
 use holdfast_vfs::process::system_call::{Callers, SystemCall};
 use holdfast_vfs::{Agent, AgentError, AgentFile, KernelCache, KernelUse, LastByte};
 use std::sync::{Arc, Weak};
@@ -55,12 +56,12 @@ impl Notifier {
 }
 
 impl KernelCache for Notifier {
-    fn drop_attr(&self, _: u64) {
+    fn drop_attr(&self, _: Ino) {
         self.inode().inspect(|inode| inode.state.lock().invalidate_attr());
     }
 
     /// `fuse_reverse_inval_inode`
-    fn drop_pages(&self, _: u64, offset: u64, len: u32, done: oneshot::Sender<()>) {
+    fn drop_pages(&self, _: Ino, offset: u64, len: u32, done: oneshot::Sender<()>) {
         let end = if len == 0 { usize::MAX } else { cells_of(offset + u64::from(len) + bytes_of(1) - 1) };
         let cells = cells_of(offset)..end;
         self.aside(done, move |inode| async move {
@@ -73,7 +74,7 @@ impl KernelCache for Notifier {
     }
 
     /// `fuse_notify_store`
-    fn grow(&self, _: u64, size: u64, done: oneshot::Sender<()>) {
+    fn grow(&self, _: Ino, size: u64, done: oneshot::Sender<()>) {
         let size = cells_of(size);
         self.aside(done, move |inode| async move {
             dice::trace(format_args!("{}x   grow {size}", inode.machine));
@@ -101,17 +102,17 @@ impl KernelCache for Notifier {
         self.inode().is_some_and(|inode| inode.linux >= Linux::V6_18)
     }
 
-    fn drop_inode(&self, _: u64) {
+    fn drop_inode(&self, _: Ino) {
         panic!("only `pages` may drop the pages of a file");
     }
 
-    fn refresh(&self, _: u64, _: bool, _: Option<LastByte>, _: oneshot::Sender<()>) {
+    fn refresh(&self, _: Ino, _: bool, _: Option<LastByte>, _: oneshot::Sender<()>) {
         panic!("only `pages` may refresh a file");
     }
 
-    fn drop_name(&self, _: u64, _: &[u8]) {}
+    fn drop_name(&self, _: Ino, _: &[u8]) {}
 
-    fn find_used(&self, _: Vec<u64>, _: oneshot::Sender<KernelUse>) {}
+    fn find_used(&self, _: Vec<Ino>, _: oneshot::Sender<KernelUse>) {}
 }
 
 impl Callers for Notifier {
@@ -129,7 +130,7 @@ fn new_agent(inode: &Inode) -> Thread {
 }
 
 impl Agent for Notifier {
-    fn attach(&self, ino: u64, _: u64) -> BoxFuture<'static, Result<Arc<dyn AgentFile>, AgentError>> {
+    fn attach(&self, ino: Ino, _: u64) -> BoxFuture<'static, Result<Arc<dyn AgentFile>, AgentError>> {
         let file: Arc<dyn AgentFile> = Arc::new(self.clone());
         self.call(move |inode| async move {
             // A mount without root looks a name up.

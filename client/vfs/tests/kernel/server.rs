@@ -7,11 +7,12 @@ use crate::inode::Inode;
 use crate::notifier::Notifier;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{DataConfig, testing};
 use holdfast_meta::{MetaApi, NameCache};
 use holdfast_notes::{Found, Note, Notes, kinds};
-use holdfast_proto::{FsErrno, ROOT_INO, pb};
+use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::{Caller, Fh, RequestState, Vfs, VfsOptions, WriteMode, pushes};
 pub use holdfast_vfs::{Route, Transfer};
 use std::fmt::{self, Debug};
@@ -82,7 +83,7 @@ pub struct Server {
     current: watch::Sender<Option<Arc<Vfs<Session>>>>,
     setup: Setup,
     requests_count: AtomicU64,
-    pub ino: u64,
+    pub ino: Ino,
 }
 
 pub fn copy_notes<T: Note>(found: &Found, notes: &Notes) {
@@ -90,7 +91,7 @@ pub fn copy_notes<T: Note>(found: &Found, notes: &Notes) {
 }
 
 impl Server {
-    pub fn new(setup: Setup, ino: u64) -> Server {
+    pub fn new(setup: Setup, ino: Ino) -> Server {
         Server { current: watch::Sender::new(None), setup, requests_count: AtomicU64::new(0), ino }
     }
 
@@ -167,7 +168,7 @@ impl Server {
     pub async fn lookup(&self, thread: Thread) -> Attr {
         self.ask(thread, "lookup", |vfs, state| async move {
             let attr =
-                vfs.lookup_for_kernel(state.context(), thread.caller(), ROOT_INO, NAME).await?.expect("it exists");
+                vfs.lookup_for_kernel(state.context(), thread.caller(), Ino::ROOT, NAME).await?.expect("it exists");
             Ok(Attr { has_lifetime: vfs.attributes.may_cache_attr(&attr), ..Attr::uncached(&attr) })
         })
         .await

@@ -4,6 +4,7 @@ use super::{File, Open};
 use crate::{Errno, Error, Result, Volume};
 use bytes::Bytes;
 use holdfast_common::random;
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::xattr::{ACL_ACCESS, mark};
 use holdfast_vfs::path::Follow;
 use holdfast_vfs::permissions::W_OK;
@@ -22,7 +23,7 @@ pub(crate) fn is_temporary(name: &[u8]) -> bool {
 impl Volume {
     /// Makes a file without a name, for reading and writing. It takes its group and ACL from the directory `dir`.
     pub async fn create_unnamed(&self, dir: impl AsRef<Path>) -> Result<File> {
-        self.unnamed_in(self.find(dir.as_ref(), Follow::All).await?.ino).await
+        self.unnamed_in(self.find(dir.as_ref(), Follow::All).await?.ino()).await
     }
 
     /// As [`write`](Volume::write), but others see the old file or the whole new one.
@@ -44,10 +45,10 @@ impl Volume {
         published.and(file.close().await)
     }
 
-    async fn unnamed_in(&self, dir: u64) -> Result<File> {
+    async fn unnamed_in(&self, dir: Ino) -> Result<File> {
         let ((vfs, caller), mode) = (self.parts()?, AskedMode { mode: 0o666, umask: self.umask() });
         let (attr, opened) = vfs.tmpfile(RequestContext::NONE, caller, dir, mode, libc::O_RDWR).await?;
-        let file = File::new(self, attr.ino, opened.fh, Access::of_flags(libc::O_RDWR));
+        let file = File::new(self, attr.ino(), opened.fh, Access::of_flags(libc::O_RDWR));
         file.open.is_unnamed.store(true, SeqCst);
         Ok(file)
     }
@@ -90,7 +91,7 @@ impl File {
     pub async fn take_rights_of(&self, path: impl AsRef<Path>) -> Result<()> {
         let ((vfs, caller), ino) = (self.open.volume.parts()?, self.open.ino);
         let (old, new) = (self.open.volume.find(path.as_ref(), Follow::All).await?, self.metadata().await?);
-        vfs.access(caller, old.ino, W_OK).await?;
+        vfs.access(caller, old.ino(), W_OK).await?;
         if old.mode & 0o777 != new.mode {
             vfs.setattr(
                 RequestContext::NONE,
@@ -101,7 +102,7 @@ impl File {
             .await?;
         }
         if old.xattrs & mark::ACL_ACCESS != 0 {
-            let acl = vfs.get_xattr(caller, old.ino, ACL_ACCESS.into()).await?;
+            let acl = vfs.get_xattr(caller, old.ino(), ACL_ACCESS.into()).await?;
             vfs.set_xattr(RequestContext::NONE, caller, ino, ACL_ACCESS.into(), acl, 0).await?;
         }
         let group = (old.gid != new.gid).then(|| SetattrRequest { gid: Some(old.gid), ..Default::default() });

@@ -2,6 +2,7 @@
 
 use super::{Layers, Parts, Setup, Source, connect};
 use crate::error::Error;
+use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
 use holdfast_meta::requests::session::Opener;
 use holdfast_notes::{Flaw, Found, Parcel, kinds};
@@ -109,7 +110,7 @@ impl Standby {
                 edit.remove::<kinds::KeptUpload>(key);
             }
         });
-        Ok((layers, Inherited { setup, resumed: resumed.with_lost(lost_inos) }))
+        Ok((layers, Inherited { setup, resumed: resumed.with_lost(lost_inos.into_iter().map(Ino::new).collect()) }))
     }
 }
 

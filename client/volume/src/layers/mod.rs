@@ -33,6 +33,7 @@ use holdfast_blocks::object::rates::Rates;
 use holdfast_blocks::object::rotation::Rotation;
 use holdfast_blocks::staging::memory::MemoryStage;
 use holdfast_blocks::{BlockStore, Bucket, object};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Data;
 use holdfast_meta::config::CALL_DEADLINE;
@@ -311,15 +312,16 @@ impl Parts {
         };
         let root = match (root, &setup.subdir) {
             (None, Some(path)) => {
-                let vfs = below(session.root);
+                let vfs = below(Ino::new(session.root));
                 // The queries of a mount have no deadline of their own.
                 let deadline = setup.meta.call_deadline.max(CALL_DEADLINE);
                 let found = tokio::time::timeout(deadline, find_subdir(&vfs, &session.path, path)).await;
                 found.map_err(|_| Error::Unavailable(format!("no answer to the lookup of {path}")))??
             }
-            (known, _) => known.unwrap_or(session.root),
+            (known, _) => Ino::new(known.unwrap_or(session.root)),
         };
-        meta.notes().put(kinds::ONLY, &kinds::Volume { uuid: settings.uuid.clone(), opened: session.clone(), root });
+        let note = kinds::Volume { uuid: settings.uuid.clone(), opened: session.clone(), root: root.get() };
+        meta.notes().put(kinds::ONLY, &note);
         Ok(Layers { vfs: below(root), meta, settings, session, limits, stores, past, tasks: Mutex::default() })
     }
 }
@@ -344,7 +346,7 @@ async fn end_session(meta: &MetaClient) {
 
 /// The inode of a directory of the volume. A client with a grant for one directory names it from there on, or else from
 /// the volume's root, as before it had the grant.
-async fn find_subdir(vfs: &Vfs<impl MetaApi>, granted: &str, subdir: &str) -> Result<u64, Error> {
+async fn find_subdir(vfs: &Vfs<impl MetaApi>, granted: &str, subdir: &str) -> Result<Ino, Error> {
     let (names, above) = (path::names(subdir), path::names(granted));
     let find = |names| vfs.find_dir(Caller::ROOT, vfs.root(), names, Follow::None);
     let found = match (find(&names).await, names.strip_prefix(&above[..])) {

@@ -12,7 +12,7 @@ use holdfast_data::DataConfig;
 use holdfast_meta::config::{MetaConfig, ReadFrom};
 use holdfast_meta::token::Token;
 use holdfast_vfs::atimes::AtimePolicy;
-use holdfast_vfs::{Caller, Jobs, VfsOptions};
+use holdfast_vfs::{Caller, Jobs, Owners, VfsOptions};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -146,7 +146,7 @@ impl Setup {
             return Err(Error::InvalidOptions(format!("a token cannot use {what}: leave that option out")));
         }
         self.vfs.jobs = Jobs::None;
-        self.vfs.token_user = Some((token.file().uid, token.file().gid));
+        self.vfs.token_user = Some(Owners { uid: token.file().uid, gid: token.file().gid });
         // A token must return a directory within seconds, so no step may wait for an upload.
         self.stages_in_memory = false;
         Ok(())

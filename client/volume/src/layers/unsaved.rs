@@ -104,7 +104,7 @@ pub fn discard(layers: &Layers) -> Option<Unsaved> {
         ..Unsaved::default()
     };
     for (ino, bytes) in files {
-        tracing::error!(ino, bytes, "unsaved data of a file is discarded at the unmount");
+        tracing::error!(ino = ino.get(), bytes, "unsaved data of a file is discarded at the unmount");
     }
     vfs.data.files.discard_unsaved(&ClientError::Failed("the mount was ended before it could save the data".into()));
     if let Some(stage) = stage.filter(|stage| stage.unsaved().0 > 0) {

@@ -7,6 +7,7 @@ use futures::future::{BoxFuture, FutureExt};
 use holdfast_blocks::object::ObjectError;
 use holdfast_blocks::object::export::{Content, Fingerprint, Fingerprinter, Mark, PART_BYTES};
 use holdfast_blocks::object::permissions::Permissions;
+use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
@@ -91,7 +92,7 @@ impl Job {
         };
         self.run.go_on()?;
         let vfs = &self.moment.volume.layers().vfs;
-        let fh = vfs.open(RequestContext::NONE, Caller::ROOT, attr.ino, READS).await?.fh;
+        let fh = vfs.open(RequestContext::NONE, Caller::ROOT, attr.ino(), READS).await?.fh;
         let source = Arc::new(Source { job: self.clone(), attr, way: way.to_vec(), fh, failure: OnceLock::new() });
         let written = self.write(key, source.clone(), layout, found.map(|found| found.mark)).await;
         vfs.release(fh).await?;

@@ -2,6 +2,7 @@
 //! client sees of the volume. Whatever is inside the directory comes from the export's snapshot, by any way.
 
 use super::moment::Moment;
+use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
@@ -40,7 +41,7 @@ async fn resolve(
             FileKind::Symlink if links == LINKS_MAX => return Ok(Err(CIRCLE)),
             FileKind::Symlink => {
                 links += 1;
-                let target = vfs.readlink(Caller::ROOT, found.ino).await?;
+                let target = vfs.readlink(Caller::ROOT, found.ino()).await?;
                 // It names a path of some machine, and nobody knows where that has mounted the volume.
                 if target.starts_with(b"/") {
                     return Ok(Err(OUTSIDE));
@@ -58,7 +59,7 @@ async fn resolve(
             None => moment.attr(dir).await?,
             Some(name) if name == b".."[..] => {
                 let below = if dir == moment.top { moment.original } else { moment.attr(dir).await? };
-                if below.ino == vfs.root() {
+                if below.ino() == vfs.root() {
                     return Ok(Err(OUTSIDE));
                 }
                 moment.attr(below.parent).await?

@@ -6,6 +6,7 @@
 use crate::Operator;
 use bytes::Bytes;
 use holdfast_blocks::object::permissions::Permissions;
+use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
@@ -97,7 +98,7 @@ impl Moment {
     pub(crate) async fn gates(&self) -> Result<Vec<Permissions>, ClientError> {
         let mut dir = self.original;
         let mut gates = vec![self.permissions(&dir).await?];
-        while dir.ino != self.volume.layers().vfs.root() && dir.parent != dir.ino {
+        while dir.ino() != self.volume.layers().vfs.root() && dir.parent != dir.ino {
             dir = self.attr(dir.parent).await?;
             gates.push(self.permissions(&dir).await?);
         }

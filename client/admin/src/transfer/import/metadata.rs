@@ -12,6 +12,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_blocks::object::Priority;
 use holdfast_blocks::object::permissions::Permissions;
 use holdfast_blocks::object::source::{Entry, Posix};
+use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
@@ -201,7 +202,7 @@ pub async fn link(run: &Run<'_>, item: &Item, occupant: &pb::Occupant) -> Result
         (_, None) if occupant.errno != 0 => decide::refused(occupant.errno),
         (Some(target), None) => make_link(run, item, target).await?.unwrap_or(Fate::New),
         (Some(target), Some(attr)) if attr.kind() == FileKind::Symlink => {
-            let is_same = vfs.readlink(Caller::ROOT, attr.ino).await.is_ok_and(|now| now == target);
+            let is_same = vfs.readlink(Caller::ROOT, attr.ino()).await.is_ok_and(|now| now == target);
             if is_same { Fate::Unchanged } else { Fate::Kept(CHANGED_HERE) }
         }
         // An import without metadata has made it a file.

@@ -12,6 +12,7 @@ use super::pool::{self, THREAD_NAME};
 use super::reply::InoMap;
 pub(super) use calls::LOCK_XATTR;
 use futures::future::BoxFuture;
+use holdfast_common::Ino;
 use holdfast_daemon::pool::Pool;
 use holdfast_vfs::{Agent, AgentError, AgentFile, process::Status};
 use nix::errno::Errno;
@@ -44,7 +45,7 @@ struct Call {
 pub(super) enum Purpose {
     /// For this call alone, the name leads to the inode.
     Open {
-        ino: u64,
+        ino: Ino,
         name: CString,
     },
     Stat,
@@ -151,7 +152,7 @@ impl MountAgent {
 }
 
 impl Mount {
-    async fn open(self: Arc<Self>, ino: u64, generation: u64) -> Result<File, Errno> {
+    async fn open(self: Arc<Self>, ino: Ino, generation: u64) -> Result<File, Errno> {
         let mount = self.clone();
         let root = run_on(&self.opens, move || mount.root.open()).await?;
         let descriptor = match self.open_by_handle(root.clone(), ino, generation).await {
@@ -161,7 +162,7 @@ impl Mount {
         Ok(File { ino, descriptor, root, mount: self })
     }
 
-    async fn open_by_handle(&self, root: Arc<OwnedFd>, ino: u64, generation: u64) -> Result<OwnedFd, Errno> {
+    async fn open_by_handle(&self, root: Arc<OwnedFd>, ino: Ino, generation: u64) -> Result<OwnedFd, Errno> {
         let node = self.map.to_kernel(ino).0;
         // The kernel looks this name up if it lacks the inode of a handle.
         let purpose = Purpose::Open { ino, name: c".".into() };
@@ -174,7 +175,7 @@ impl Mount {
         run_on(&self.opens, open).await
     }
 
-    async fn open_by_name(&self, root: Arc<OwnedFd>, ino: u64) -> Result<OwnedFd, Errno> {
+    async fn open_by_name(&self, root: Arc<OwnedFd>, ino: Ino) -> Result<OwnedFd, Errno> {
         let name = random_name();
         let purpose = Purpose::Open { ino, name: name.clone() };
         let open = move || {
@@ -186,7 +187,7 @@ impl Mount {
 }
 
 impl Agent for MountAgent {
-    fn attach(&self, ino: u64, generation: u64) -> BoxFuture<'static, Result<Arc<dyn AgentFile>, AgentError>> {
+    fn attach(&self, ino: Ino, generation: u64) -> BoxFuture<'static, Result<Arc<dyn AgentFile>, AgentError>> {
         let mount = self.0.clone();
         Box::pin(async move {
             let file = mount.open(ino, generation).await.map_err(error_of)?;
@@ -205,7 +206,7 @@ impl Agent for MountAgent {
 }
 
 struct File {
-    ino: u64,
+    ino: Ino,
     descriptor: OwnedFd,
     root: Arc<OwnedFd>,
     mount: Arc<Mount>,

@@ -5,6 +5,7 @@
 
 use super::{Claim, FileLocks, LockKind, Mark, OwnerLocks, ReleasedOwners, taker, unlock_all};
 use crate::Fh;
+use holdfast_common::Ino;
 use holdfast_proto::pb;
 use holdfast_proto::range_lock::{Held, Mode, Range};
 
@@ -122,7 +123,7 @@ impl FileLocks {
     }
 
     /// Waits come first, because the cluster may grant one until it is cancelled.
-    pub(crate) fn next_repair(&mut self, ino: u64) -> Option<Repair> {
+    pub(crate) fn next_repair(&mut self, ino: Ino) -> Option<Repair> {
         for (&owner, locks) in &mut self.owners {
             if let Some(&wait) = locks.abandoned.first() {
                 return Some(Repair::Cancel { owner, wait });
@@ -132,7 +133,7 @@ impl FileLocks {
                     continue;
                 };
                 let op = pb::SetLockOp {
-                    ino,
+                    ino: ino.get(),
                     owner,
                     kind: kind.to_wire().into(),
                     mode: mode.into(),

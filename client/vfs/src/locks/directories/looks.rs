@@ -5,8 +5,8 @@ use super::table::Look;
 use crate::process;
 use crate::process::flocks::Flocked;
 use crate::process::open_files::Unreadable;
+use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
-use holdfast_proto::ROOT_INO;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -105,7 +105,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
     /// Gives one result for each look.
     async fn read_flocks(&self, thread: u32, looks: &[Look]) -> Result<Vec<Flocked>, Unreadable> {
         let inspector = self.inspector.get().ok_or(Unreadable::Denied)?;
-        let in_kernel = |ino| if ino == self.options.root { ROOT_INO } else { ino };
+        let in_kernel = |ino| if ino == self.options.root { Ino::ROOT } else { ino };
         inspector.flocks(thread, looks.iter().map(|look| (in_kernel(look.ino), look.fds.clone())).collect()).await
     }
 

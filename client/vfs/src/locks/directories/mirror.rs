@@ -7,6 +7,7 @@ use crate::process::tree;
 use crate::{Fh, RequestState};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::{Found, kinds};
@@ -37,14 +38,14 @@ impl<M: MetaApi> DirectoryLocks<M> {
         for (ino, held) in locks.inherited_directories(found) {
             self.table.lock().inherit(ino, held);
         }
-        for ((fh, _), dir) in found.all::<kinds::Dir>() {
-            self.table.lock().open(Fh(fh), dir.ino, 0, Instant::now());
+        for ((fh, _), noted) in found.all::<kinds::Dir>() {
+            self.table.lock().open(Fh(fh), Ino::new(noted.ino), 0, Instant::now());
         }
         self.opened.notify_one();
         self.changed.notify_waiters();
     }
 
-    async fn mirror_flocks(&self, locks: &Locks<M>, ino: u64) {
+    async fn mirror_flocks(&self, locks: &Locks<M>, ino: Ino) {
         loop {
             let step = self.table.lock().next_step(ino);
             match step {
@@ -55,7 +56,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
         }
     }
 
-    async fn take_directory_lock(&self, locks: &Locks<M>, ino: u64, mode: Mode, thread: u32) {
+    async fn take_directory_lock(&self, locks: &Locks<M>, ino: Ino, mode: Mode, thread: u32) {
         let DirectoryLocks { table, changed, .. } = self;
         locks.save_for_next_holder(ino).await;
         let result = self.wait_while_wanted(locks, ino, mode, thread).await;
@@ -68,7 +69,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
         changed.notify_waiters();
         match result {
             Err(error) if !is_local && error != FsErrno::Intr.into() => {
-                tracing::debug!(ino, %error, "cannot lock a directory in the cluster; retrying");
+                tracing::debug!(ino = ino.get(), %error, "cannot lock a directory in the cluster; retrying");
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
             Ok(()) | Err(_) => {}
@@ -76,7 +77,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
     }
 
     /// Waits in the cluster's queue. The end of the flock interrupts the wait, as a signal would.
-    async fn wait_while_wanted(&self, locks: &Locks<M>, ino: u64, mode: Mode, thread: u32) -> Result<(), ClientError> {
+    async fn wait_while_wanted(&self, locks: &Locks<M>, ino: Ino, mode: Mode, thread: u32) -> Result<(), ClientError> {
         let state = RequestState::default();
         let mut locking = Box::pin(locks.lock_directory(state.context(), ino, mode, tree::process_of(thread)));
         tokio::select! {
@@ -87,7 +88,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
         locking.await
     }
 
-    async fn until_unwanted(&self, ino: u64, mode: Mode) {
+    async fn until_unwanted(&self, ino: Ino, mode: Mode) {
         loop {
             let changed = self.changed.notified();
             if self.table.lock().wanted(ino).is_none_or(|(wanted, _)| wanted != mode) {

@@ -14,6 +14,7 @@ use crate::base::Base;
 use crate::process::open_files::Inspector;
 use crate::process::tree;
 use crate::{Fh, RequestContext, VfsOptions};
+use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::features::Feature;
@@ -75,7 +76,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
     fn refuse(&self, flocks: &[Uncovered]) {
         for flock in flocks {
             tracing::warn!(
-                ino = flock.ino,
+                ino = flock.ino.get(),
                 pid = tree::process_of(flock.thread),
                 "a program cannot use its lock of a directory: another machine holds that lock"
             );
@@ -88,7 +89,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
         Feature::DirectoryLocks.is_at(self.meta.level()) && !self.meta.is_frozen()
     }
 
-    pub(crate) fn watch_directory(&self, fh: Fh, ino: u64, thread: u32) {
+    pub(crate) fn watch_directory(&self, fh: Fh, ino: Ino, thread: u32) {
         if thread != 0 && self.inspector.get().is_some() && self.can_lock_directories() {
             self.table.lock().open(fh, ino, thread, Instant::now());
             self.opened.notify_one();

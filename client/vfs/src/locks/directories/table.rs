@@ -4,6 +4,7 @@
 
 use crate::Fh;
 use crate::process::flocks::Flocked;
+use holdfast_common::Ino;
 use holdfast_proto::range_lock::Mode;
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -30,7 +31,7 @@ pub(crate) enum Intent {
 /// One open of a directory.
 #[derive(Debug)]
 struct Watch {
-    ino: u64,
+    ino: Ino,
     opened: Instant,
     /// A thread that has the directory open, or had it last. 0: unknown.
     thread: u32,
@@ -69,7 +70,7 @@ pub(super) struct Look {
     fh: Fh,
     number: u64,
     intent: Intent,
-    pub ino: u64,
+    pub ino: Ino,
     /// None: the thread has no descriptor any more.
     pub thread: Option<u32>,
     pub fds: Vec<u32>,
@@ -79,7 +80,7 @@ pub(super) struct Look {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Uncovered {
     pub fh: Fh,
-    pub ino: u64,
+    pub ino: Ino,
     pub thread: u32,
     pub is_refused: bool,
 }
@@ -97,7 +98,7 @@ pub(super) struct Table {
     /// The watches that a request may have to look at, or to wait for.
     active: HashSet<Fh>,
     /// By inode.
-    mirrors: HashMap<u64, Mirror>,
+    mirrors: HashMap<Ino, Mirror>,
     looks_count: u64,
     next_survey: Option<Instant>,
 }
@@ -145,7 +146,7 @@ impl Table {
     }
 
     /// `thread` is 0 for an open from before a hand-over.
-    pub fn open(&mut self, fh: Fh, ino: u64, thread: u32, now: Instant) {
+    pub fn open(&mut self, fh: Fh, ino: Ino, thread: u32, now: Instant) {
         let held = self.held(ino);
         let is_inherited = thread == 0;
         let watch = Watch {
@@ -167,7 +168,7 @@ impl Table {
     }
 
     /// An earlier process of the mount has asked for the lock of a directory. Call it before `open`.
-    pub fn inherit(&mut self, ino: u64, held: Option<Mode>) {
+    pub fn inherit(&mut self, ino: Ino, held: Option<Mode>) {
         self.mirrors.insert(ino, Mirror { held, has_ended: held.is_none(), has_task: false });
     }
 
@@ -275,7 +276,7 @@ impl Table {
     }
 
     /// Other opens of the directory may be waiting in flock(2), and get their turn without a request.
-    fn add_mirror(&mut self, ino: u64) {
+    fn add_mirror(&mut self, ino: Ino) {
         self.mirrors.insert(ino, Mirror::default());
         for (fh, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.ino == ino && !watch.is_used) {
             watch.may_lock = true;
@@ -284,7 +285,7 @@ impl Table {
     }
 
     /// Call it after a flock of the directory has changed. False: the directory has no mirror.
-    fn follow(&mut self, ino: u64) -> bool {
+    fn follow(&mut self, ino: Ino) -> bool {
         if !self.mirrors.contains_key(&ino) {
             return false;
         }
@@ -296,12 +297,12 @@ impl Table {
         true
     }
 
-    fn held(&self, ino: u64) -> Option<Mode> {
+    fn held(&self, ino: Ino) -> Option<Mode> {
         self.mirrors.get(&ino)?.held
     }
 
     /// The strongest flock of a directory, and its thread.
-    pub fn wanted(&self, ino: u64) -> Option<(Mode, u32)> {
+    pub fn wanted(&self, ino: Ino) -> Option<(Mode, u32)> {
         let watches = self.active.iter().filter_map(|fh| self.watches.get(fh));
         let counting = watches.filter(|watch| watch.ino == ino && !watch.is_refused);
         counting.filter_map(|watch| Some((watch.seen.mode?, watch.thread))).max()
@@ -321,17 +322,17 @@ impl Table {
     }
 
     /// The directories that need a task. It calls `next_step` until that gives None.
-    pub fn start_tasks(&mut self) -> Vec<u64> {
-        let is_due = |ino: u64, mirror: &Mirror| mirror.has_ended || self.wanted(ino).map(|it| it.0) != mirror.held;
+    pub fn start_tasks(&mut self) -> Vec<Ino> {
+        let is_due = |ino: Ino, mirror: &Mirror| mirror.has_ended || self.wanted(ino).map(|it| it.0) != mirror.held;
         let idle = self.mirrors.iter().filter(|(ino, mirror)| !mirror.has_task && is_due(**ino, mirror));
-        let inos: Vec<u64> = idle.map(|(ino, _)| *ino).collect();
+        let inos: Vec<Ino> = idle.map(|(ino, _)| *ino).collect();
         for ino in &inos {
             self.mirrors.entry(*ino).and_modify(|mirror| mirror.has_task = true);
         }
         inos
     }
 
-    pub fn next_step(&mut self, ino: u64) -> Option<Step> {
+    pub fn next_step(&mut self, ino: Ino) -> Option<Step> {
         let wanted = self.wanted(ino);
         let mirror = self.mirrors.get_mut(&ino)?;
         if mirror.has_ended || (wanted.is_none() && mirror.held.is_some()) {
@@ -352,7 +353,7 @@ impl Table {
     }
 
     /// Records the result of a `Step::Take`.
-    pub fn took(&mut self, ino: u64, held: Option<Mode>) {
+    pub fn took(&mut self, ino: Ino, held: Option<Mode>) {
         if let Some(mirror) = self.mirrors.get_mut(&ino).filter(|mirror| !mirror.has_ended) {
             mirror.held = held;
         }

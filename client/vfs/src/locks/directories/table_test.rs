@@ -1,8 +1,9 @@
 //! Unit tests of the table of open directories: which requests cause a look, and what follows from its result.
 
 use super::*;
+use holdfast_common::Ino;
 
-const DIR: u64 = 5;
+const DIR: Ino = Ino::new(5);
 const OPENER: u32 = 100;
 const FIRST: Fh = Fh(1);
 const TAKE: Option<Step> = Some(Step::Take { mode: Mode::Exclusive, thread: OPENER });
@@ -63,7 +64,7 @@ fn an_unlock_counts_only_after_a_look_that_no_request_has_passed() {
     assert!(table.looks_for(OPENER, Intent::Change, Instant::now()).is_empty());
     table.end_look(&early[0], OPENER, shown(None));
     table.end_look(&late[0], OPENER, shown(None));
-    assert_eq!(table.start_tasks(), [0; 0]);
+    assert_eq!(table.start_tasks(), []);
     poll(&mut table, None);
     assert_eq!((table.start_tasks(), table.next_step(DIR)), (vec![DIR], Some(Step::Release)));
     assert!(table.next_step(DIR).is_none() && table.mirrors.is_empty());

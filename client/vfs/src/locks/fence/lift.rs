@@ -4,6 +4,7 @@
 
 use super::{Fence, LostLock};
 use crate::inodes::file_locks::{Claim, FileLocks};
+use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use std::collections::BTreeSet;
@@ -14,7 +15,7 @@ impl<M: MetaApi> Fence<M> {
     ///
     /// # Errors
     /// EIO: the owner would not notice its loss.
-    pub(crate) async fn may_lock_again(&self, ino: u64, owner: u64, claim: Claim) -> Result<(), FsErrno> {
+    pub(crate) async fn may_lock_again(&self, ino: Ino, owner: u64, claim: Claim) -> Result<(), FsErrno> {
         // The lost lock may be that of a closed file with the same owner number.
         self.table.wait_for_last_closes(ino).await;
         if self.inodes.with_locks(ino, |file| file.would_hide_loss(owner, claim)) == Some(true) {
@@ -27,7 +28,7 @@ impl<M: MetaApi> Fence<M> {
 
     /// Makes the kernel write back what fenced programs have stored in mappings, while the fence still refuses it. Call
     /// it before locks of a file end. `may_end` selects their owners.
-    pub(crate) async fn discard_fenced_pages(&self, ino: u64, may_end: impl Fn(u64) -> bool) {
+    pub(crate) async fn discard_fenced_pages(&self, ino: Ino, may_end: impl Fn(u64) -> bool) {
         if self.pages.kernel().is_none() || !self.has_locked.load(SeqCst) {
             return;
         }
@@ -48,7 +49,7 @@ impl<M: MetaApi> Fence<M> {
     async fn write_back_mapped_files(&self, lost: &LostLock) {
         let _running = lost.discards.subscribe();
         lost.discards.send_modify(|count| *count += 1);
-        let inos: BTreeSet<u64> = if self.visible_holders(lost).await.is_some() {
+        let inos: BTreeSet<Ino> = if self.visible_holders(lost).await.is_some() {
             lost.mapped_files.lock().clone()
         } else {
             let mappable = self.files.openers(|_, handle| handle.writable && !handle.bypasses_pages);

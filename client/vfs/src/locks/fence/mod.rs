@@ -18,6 +18,7 @@ use crate::pages::PageCache;
 use crate::process::open_files::Inspector;
 use crate::process::tree;
 use crate::{Caller, Fh, RequestContext, VfsOptions};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_common::suspend::{Suspends, since_boot};
@@ -58,7 +59,7 @@ pub struct Fence<M: MetaApi> {
     /// Held by the one task that reclaims locks.
     reclaiming: tokio::sync::Mutex<()>,
     /// By inode and lock owner. Released ones stay until the next call of `lost_locks`.
-    lost: Mutex<BTreeMap<(u64, u64), Arc<LostLock>>>,
+    lost: Mutex<BTreeMap<(Ino, u64), Arc<LostLock>>>,
     /// Unset if /proc cannot show who has files open, as for a library.
     inspector: OnceLock<Arc<Inspector>>,
     /// Wakes `watch`.
@@ -70,7 +71,7 @@ pub struct Fence<M: MetaApi> {
 /// The locks of one owner in one file, which could not be reclaimed.
 #[derive(Debug)]
 struct LostLock {
-    ino: u64,
+    ino: Ino,
     owner: u64,
     /// The processes that have opened and locked the file. They may have ended since.
     recorded: Holder,
@@ -79,7 +80,7 @@ struct LostLock {
     /// The result of the last scan of /proc. None before the first one.
     holders: tokio::sync::watch::Sender<Option<Holders>>,
     /// Open files that a fenced process may have changed through a mapping.
-    mapped_files: Mutex<BTreeSet<u64>>,
+    mapped_files: Mutex<BTreeSet<Ino>>,
     /// Counts the calls of `discard_fenced_pages`. Each has a receiver while it runs.
     discards: tokio::sync::watch::Sender<u64>,
 }
@@ -97,13 +98,13 @@ struct Holders {
 #[derive(Clone, Copy, Debug)]
 enum Origin {
     /// `file`: the file whose data or attributes it changes, if any.
-    Thread { id: u32, file: Option<u64> },
+    Thread { id: u32, file: Option<Ino> },
     /// The kernel writes pages of this inode back. It does not say who has changed them.
-    Mapping(u64),
+    Mapping(Ino),
 }
 
 impl Origin {
-    fn file(self) -> Option<u64> {
+    fn file(self) -> Option<Ino> {
         match self {
             Origin::Thread { file, .. } => file,
             Origin::Mapping(ino) => Some(ino),
@@ -144,6 +145,7 @@ impl<M: MetaApi> Fence<M> {
     /// Takes over the lost locks of an earlier process of the mount. Call it after `Locks::resume`.
     pub(crate) fn resume(&self, found: &Found) {
         for ((ino, owner), noted) in found.all::<HeldLocks>() {
+            let ino = Ino::new(ino);
             self.has_locked.store(true, SeqCst);
             if let Some(holder) = noted.holder.filter(|holder| holder.has_lost) {
                 self.add(ino, owner, holder);
@@ -153,7 +155,7 @@ impl<M: MetaApi> Fence<M> {
         self.reclaimed_under.store(u64::MAX, SeqCst);
     }
 
-    fn add(&self, ino: u64, owner: u64, recorded: Holder) -> Arc<LostLock> {
+    fn add(&self, ino: Ino, owner: u64, recorded: Holder) -> Arc<LostLock> {
         let lost = Arc::new(LostLock {
             ino,
             owner,
@@ -198,7 +200,7 @@ impl<M: MetaApi> Fence<M> {
         cx: RequestContext<'_>,
         caller: &Caller,
         creds: &pb::Creds,
-        ino: u64,
+        ino: Ino,
         op: O,
     ) -> Result<Answer<O::Reply>, ClientError> {
         self.change_as(cx, Origin::Thread { id: caller.pid, file: Some(ino) }, creds, op).await
@@ -224,7 +226,7 @@ impl<M: MetaApi> Fence<M> {
                 Err(ClientError::SessionLost) if self.meta.losses() == losses => {}
                 answer => return answer,
             }
-            Box::pin(await_next_session(&*self.meta, session, self.options.root)).await?;
+            Box::pin(await_next_session(&*self.meta, session, self.options.root.get())).await?;
         }
     }
 
@@ -241,13 +243,13 @@ impl<M: MetaApi> Fence<M> {
         &self,
         cx: RequestContext<'_>,
         thread: u32,
-        ino: u64,
+        ino: Ino,
     ) -> Result<Option<u64>, ClientError> {
         self.pass_fence(cx, Origin::Thread { id: thread, file: Some(ino) }).await
     }
 
     /// The same for pages that were changed through a mapping.
-    pub(crate) async fn may_write_back(&self, cx: RequestContext<'_>, ino: u64) -> Result<Option<u64>, ClientError> {
+    pub(crate) async fn may_write_back(&self, cx: RequestContext<'_>, ino: Ino) -> Result<Option<u64>, ClientError> {
         self.pass_fence(cx, Origin::Mapping(ino)).await
     }
 
@@ -285,7 +287,7 @@ impl<M: MetaApi> Fence<M> {
     }
 
     /// A thread has opened a file for reading and writing. It could map and change the file before the next scan.
-    pub(crate) async fn fence_mappings(&self, thread: u32, ino: u64) {
+    pub(crate) async fn fence_mappings(&self, thread: u32, ino: Ino) {
         if !self.may_have_lost_locks() {
             return;
         }
@@ -297,18 +299,22 @@ impl<M: MetaApi> Fence<M> {
     }
 
     /// Call it after a request for a lock has failed. An unanswered downgrade loses the lock.
-    pub(crate) fn fence_if_lost(&self, ino: u64, owner: u64) {
+    pub(crate) fn fence_if_lost(&self, ino: Ino, owner: u64) {
         let Some(holder) = self.table.lost_holder(ino, owner) else { return };
         if !self.lost_locks().iter().any(|lost| (lost.ino, lost.owner) == (ino, owner)) {
             metrics::failed(metrics::LOCK_LOSSES);
-            tracing::error!(pid = holder.locker, ino, "file lock lost: the cluster did not answer its downgrade");
+            tracing::error!(
+                pid = holder.locker,
+                ino = ino.get(),
+                "file lock lost: the cluster did not answer its downgrade"
+            );
             self.add(ino, owner, holder);
         }
     }
 
     /// # Errors
     /// EIO: a lock that was taken with this handle is lost.
-    pub(crate) fn check_locks_of(&self, ino: u64, fh: Fh) -> Result<(), FsErrno> {
+    pub(crate) fn check_locks_of(&self, ino: Ino, fh: Fh) -> Result<(), FsErrno> {
         if !self.may_have_lost_locks() {
             return Ok(());
         }

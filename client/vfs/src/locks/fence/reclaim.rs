@@ -10,6 +10,7 @@ use crate::process::Status;
 use crate::{Fh, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
+use holdfast_common::{HasIno, Ino};
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::pb;
@@ -82,8 +83,8 @@ impl<M: MetaApi> Fence<M> {
     }
 
     /// Sends a query. If the session has expired, the reply comes when the client has the next one.
-    pub(crate) async fn probe_session(&self, ino: u64) -> Result<(), ClientError> {
-        match self.meta.query(&own_creds(), pb::GetattrQuery { ino }).await {
+    pub(crate) async fn probe_session(&self, ino: Ino) -> Result<(), ClientError> {
+        match self.meta.query(&own_creds(), pb::GetattrQuery { ino: ino.get() }).await {
             Ok(_) | Err(ClientError::Refused(_)) => Ok(()),
             Err(error) => Err(error),
         }
@@ -119,7 +120,7 @@ impl<M: MetaApi> Fence<M> {
         let owners = self.table.end_reclaim(expired, is_reclaimed.then_some(session));
         drop(way);
         if is_reclaimed {
-            tracing::info!(ino, "file locks reclaimed after the session expired: their holders go on");
+            tracing::info!(ino = ino.get(), "file locks reclaimed after the session expired: their holders go on");
             for fh in owners.keys().flat_map(|owner| self.table.handles_of(ino, *owner)) {
                 self.renew_handle(fh, expired, session);
             }
@@ -155,7 +156,7 @@ impl<M: MetaApi> Fence<M> {
     }
 
     /// The path of a file below the mount, or as much of its end as is easily found.
-    async fn find_path(&self, mut ino: u64) -> String {
+    async fn find_path(&self, mut ino: Ino) -> String {
         let mut names = Vec::new();
         while ino != self.options.root
             && names.len() < NAMES_MAX
@@ -167,11 +168,15 @@ impl<M: MetaApi> Fence<M> {
         names.join("/")
     }
 
-    async fn name_of(&self, ino: u64) -> Option<(u64, String)> {
-        let parent = attr_of(self.meta.query(&own_creds(), pb::GetattrQuery { ino }).await.ok()?.reply).ok()?.parent;
+    async fn name_of(&self, ino: Ino) -> Option<(Ino, String)> {
+        let parent =
+            attr_of(self.meta.query(&own_creds(), pb::GetattrQuery { ino: ino.get() }).await.ok()?.reply).ok()?.parent;
         let list = pb::ReaddirQuery { ino: parent, after: 0, bytes_max: LISTED_BYTES, with_attrs: false };
         let entries = self.meta.query(&own_creds(), list).await.ok()?.reply.entries;
-        Some((parent, String::from_utf8_lossy(&entries.iter().find(|entry| entry.ino == ino)?.name).into_owned()))
+        Some((
+            Ino::new(parent),
+            String::from_utf8_lossy(&entries.iter().find(|entry| entry.ino() == ino)?.name).into_owned(),
+        ))
     }
 }
 
@@ -183,7 +188,7 @@ fn report(lost: &LostLock, file: &str) {
     tracing::error!(
         pid = alive.as_ref().map_or(lost.recorded.locker, |(pid, _)| *pid),
         program = alive.as_ref().and_then(|(_, status)| status.field("Name")),
-        ino = lost.ino,
+        ino = %lost.ino,
         file,
         "file lock lost after the session expired; changes by its holders fail with EIO until they unlock or close the \
          file"

@@ -4,6 +4,7 @@
 use super::{Fence, Holders, LostLock};
 use crate::process::open_files::{Inspector, ProcessFiles, Unreadable};
 use crate::process::{self, tree};
+use holdfast_common::Ino;
 use holdfast_common::metrics;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
@@ -109,7 +110,7 @@ impl<M: MetaApi> Fence<M> {
     }
 
     /// The files that holders and their descendants have mapped for writing, or could map without another open.
-    async fn files_mapped_by(&self, inspector: &Arc<Inspector>, scan: &Scan, holders: &Holders) -> BTreeSet<u64> {
+    async fn files_mapped_by(&self, inspector: &Arc<Inspector>, scan: &Scan, holders: &Holders) -> BTreeSet<Ino> {
         let mut inos = BTreeSet::new();
         for (pid, descriptors) in &scan.descriptors {
             if !scan.processes.lineage(*pid).iter().any(|ancestor| holders.processes.contains_key(ancestor)) {
@@ -133,7 +134,7 @@ impl<M: MetaApi> Fence<M> {
         let mut programs = Vec::new();
         for lost in self.lost_locks().into_iter().take(NAMED_MAX) {
             let file = lost.path.get().cloned().unwrap_or_default();
-            let everybody = pb::FencedProgram { ino: lost.ino, file, ..Default::default() };
+            let everybody = pb::FencedProgram { ino: lost.ino.get(), file, ..Default::default() };
             let holders = lost.holders.borrow().clone();
             match holders {
                 None if self.inspector.get().is_some() => {}
@@ -149,15 +150,20 @@ impl<M: MetaApi> Fence<M> {
     }
 }
 
-fn log(ino: u64, holders: &Holders) {
+fn log(ino: Ino, holders: &Holders) {
     if holders.processes.is_empty() {
         tracing::error!(
-            ino,
+            ino = ino.get(),
             "/proc shows no holder of a lost file lock: all programs on this mount are fenced until its holder unlocks \
              or closes the file"
         );
     }
     for (pid, program) in holders.processes.iter().take(NAMED_MAX) {
-        tracing::warn!(pid, program, ino, "this process holds a lost file lock: it is fenced, with its descendants");
+        tracing::warn!(
+            pid,
+            program,
+            ino = ino.get(),
+            "this process holds a lost file lock: it is fenced, with its descendants"
+        );
     }
 }

@@ -5,6 +5,7 @@
 use super::LockTable;
 use crate::inodes::file_locks::{Authority, Delegated, Repair};
 use crate::lock_request::range_of;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_proto::delegated_locks::DelegatedLocks;
 use holdfast_proto::limits::DELEGATED_LOCKS_MAX;
@@ -44,7 +45,7 @@ pub enum Way<R = ()> {
 #[derive(Debug)]
 pub struct Asking {
     locks: Arc<LockTable>,
-    ino: u64,
+    ino: Ino,
     /// No other request is at the cluster, and none follows until this one has its answer.
     pub is_alone: bool,
 }
@@ -53,7 +54,7 @@ pub struct Asking {
 #[derive(Debug)]
 pub struct Returning {
     locks: Arc<LockTable>,
-    pub ino: u64,
+    pub ino: Ino,
     pub delegation: pb::Delegation,
 }
 
@@ -113,7 +114,7 @@ impl LockTable {
     ///
     /// # Errors
     /// It moves for very long: the cluster is away.
-    pub async fn way(self: &Arc<Self>, ino: u64, may_delegate: bool) -> Result<Way, ClientError> {
+    pub async fn way(self: &Arc<Self>, ino: Ino, may_delegate: bool) -> Result<Way, ClientError> {
         match self.way_now(ino, may_delegate && !self.is_shared(ino)) {
             Some(way) => Ok(way),
             // If each of those that wait asked for a delegation, they would go to the cluster one by one.
@@ -122,12 +123,12 @@ impl LockTable {
     }
 
     /// The same for a close, which needs the delegation also where others use the file.
-    pub(crate) async fn way_of_close(self: &Arc<Self>, ino: u64) -> Result<Way, ClientError> {
+    pub(crate) async fn way_of_close(self: &Arc<Self>, ino: Ino) -> Result<Way, ClientError> {
         self.find_way(ino, true).await
     }
 
     /// The same for a request that no other one may pass.
-    pub(crate) async fn way_alone(self: &Arc<Self>, ino: u64) -> Result<Way, ClientError> {
+    pub(crate) async fn way_alone(self: &Arc<Self>, ino: Ino) -> Result<Way, ClientError> {
         loop {
             match self.find_way(ino, true).await? {
                 Way::Cluster(asking) if !asking.is_alone => drop(asking),
@@ -137,7 +138,7 @@ impl LockTable {
         }
     }
 
-    async fn find_way(self: &Arc<Self>, ino: u64, may_delegate: bool) -> Result<Way, ClientError> {
+    async fn find_way(self: &Arc<Self>, ino: Ino, may_delegate: bool) -> Result<Way, ClientError> {
         let began = Instant::now();
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
@@ -151,7 +152,7 @@ impl LockTable {
     }
 
     /// The answer of this mount, or a way to ask the cluster. `here` gives None only if this mount does not decide.
-    pub async fn decide<R>(self: &Arc<Self>, ino: u64, here: impl Fn() -> Option<R>) -> Result<Way<R>, ClientError> {
+    pub async fn decide<R>(self: &Arc<Self>, ino: Ino, here: impl Fn() -> Option<R>) -> Result<Way<R>, ClientError> {
         loop {
             match self.way(ino, false).await? {
                 Way::Here(()) => {
@@ -164,7 +165,7 @@ impl LockTable {
         }
     }
 
-    fn way_now(self: &Arc<Self>, ino: u64, may_delegate: bool) -> Option<Way> {
+    fn way_now(self: &Arc<Self>, ino: Ino, may_delegate: bool) -> Option<Way> {
         let mut file = self.inodes.locks(ino);
         match file.authority {
             Authority::InTransit => None,
@@ -180,7 +181,7 @@ impl LockTable {
         }
     }
 
-    fn with_delegated<R>(&self, ino: u64, visit: impl FnOnce(&mut Delegated) -> R) -> Option<R> {
+    fn with_delegated<R>(&self, ino: Ino, visit: impl FnOnce(&mut Delegated) -> R) -> Option<R> {
         let found = self.inodes.with_locks(ino, |file| match &mut file.authority {
             Authority::Mount(delegated) => {
                 delegated.used = Instant::now();
@@ -191,7 +192,7 @@ impl LockTable {
         found.flatten()
     }
 
-    fn change_delegated<R>(&self, ino: u64, change: impl FnOnce(&mut Delegated) -> R) -> Option<R> {
+    fn change_delegated<R>(&self, ino: Ino, change: impl FnOnce(&mut Delegated) -> R) -> Option<R> {
         self.with_delegated(ino, |delegated| {
             let changed = change(delegated);
             self.note_delegation(ino, Some(delegated));
@@ -207,19 +208,19 @@ impl LockTable {
             true => delegated.take(op.kind(), wanted),
             false => Decided::NotHere,
         };
-        self.change_delegated(op.ino, take).unwrap_or(Decided::NotHere)
+        self.change_delegated(Ino::new(op.ino), take).unwrap_or(Decided::NotHere)
     }
 
     /// None: this mount does not decide.
     pub(crate) fn unlock_here(&self, op: &pb::SetLockOp, range: Range) -> Option<()> {
-        self.change_delegated(op.ino, |delegated| {
+        self.change_delegated(Ino::new(op.ino), |delegated| {
             let owner = Owner { session: delegated.session, number: op.owner };
             delegated.locks.of_mut(op.kind()).unlock(owner, range);
         })
     }
 
     /// Removes the next leftover from the delegation, if this mount has one.
-    pub(crate) fn repair_here(&self, ino: u64) {
+    pub(crate) fn repair_here(&self, ino: Ino) {
         self.inodes.with_locks(ino, |file| {
             let Some(Repair::Weaken { op, range, session }) = file.next_repair(ino) else { return };
             let Authority::Mount(delegated) = &mut file.authority else { return };
@@ -236,7 +237,7 @@ impl LockTable {
     }
 
     /// None: this mount does not decide.
-    pub(crate) fn drop_here(&self, ino: u64, owners: &[u64]) -> Option<()> {
+    pub(crate) fn drop_here(&self, ino: Ino, owners: &[u64]) -> Option<()> {
         let gone = |owner: Owner| owners.contains(&owner.number);
         self.change_delegated(ino, |delegated| {
             delegated.locks.flocks.drop_owners(gone);
@@ -246,7 +247,7 @@ impl LockTable {
 
     /// The first lock in the way of this one. None: this mount does not decide.
     pub(crate) fn held_here(&self, ask: &pb::GetLockQuery, mode: Mode, range: Range) -> Option<Option<pb::LockHeld>> {
-        self.with_delegated(ask.ino, |delegated| {
+        self.with_delegated(Ino::new(ask.ino), |delegated| {
             let session = delegated.session;
             let wanted = Held { range, owner: Owner { session, number: ask.owner }, mode, pid: 0 };
             delegated.locks.ranges.in_the_way(&wanted).next().map(|held| {
@@ -258,7 +259,7 @@ impl LockTable {
     }
 
     /// Takes the decision from this mount, for `Returning` to give it back. None: the mount does not have it.
-    pub(crate) fn begin_return(self: &Arc<Self>, ino: u64) -> Option<Returning> {
+    pub(crate) fn begin_return(self: &Arc<Self>, ino: Ino) -> Option<Returning> {
         let taken =
             self.inodes.with_locks(ino, |file| match std::mem::replace(&mut file.authority, Authority::InTransit) {
                 Authority::Mount(delegated) => Some(delegated),
@@ -272,7 +273,7 @@ impl LockTable {
     }
 
     /// The log index that names the delegation of a file. 0: none. None: one moves.
-    pub(crate) fn delegated_since(&self, ino: u64) -> Option<u64> {
+    pub(crate) fn delegated_since(&self, ino: Ino) -> Option<u64> {
         let since = self.inodes.with_locks(ino, |file| match &file.authority {
             Authority::Mount(delegated) => Some(delegated.since),
             Authority::Cluster => Some(0),
@@ -282,7 +283,7 @@ impl LockTable {
     }
 
     /// How long a delegation was of no use: no lock is held, and none was asked for. None: the mount does not have it.
-    pub(crate) fn unused_for(&self, ino: u64, since: u64) -> Option<Duration> {
+    pub(crate) fn unused_for(&self, ino: Ino, since: u64) -> Option<Duration> {
         let unused = self.inodes.with_locks(ino, |file| match &file.authority {
             Authority::Mount(delegated) if delegated.since == since => {
                 let is_used = delegated.locks.count() > 0;
@@ -294,11 +295,11 @@ impl LockTable {
     }
 
     /// Another client, or a process that waits, needs the cluster's decision about this file.
-    pub(crate) fn is_now_shared(&self, ino: u64) {
+    pub(crate) fn is_now_shared(&self, ino: Ino) {
         self.shared.lock().insert(ino, Instant::now());
     }
 
-    fn is_shared(&self, ino: u64) -> bool {
+    fn is_shared(&self, ino: Ino) -> bool {
         self.shared.lock().get(&ino).is_some_and(|since| since.elapsed() < SHARED_FOR)
     }
 }

@@ -3,6 +3,7 @@
 use super::{LockTable, WaitState};
 use crate::Fh;
 use crate::inodes::file_locks::{Authority, FileLocks, LockKind, OwnerLocks};
+use holdfast_common::Ino;
 use holdfast_notes::kinds::Holder;
 use holdfast_proto::pb;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The locks that one expired session had in one file. They are reclaimed or lost together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ExpiredLocks {
-    pub ino: u64,
+    pub ino: Ino,
     pub session: u64,
 }
 
@@ -35,7 +36,7 @@ impl LockTable {
     }
 
     /// False: the file had no delegation of an earlier session.
-    pub(crate) fn end_delegation(&self, ino: u64, file: &mut FileLocks, current: u64) -> bool {
+    pub(crate) fn end_delegation(&self, ino: Ino, file: &mut FileLocks, current: u64) -> bool {
         let has_expired = matches!(&file.authority, Authority::Mount(delegated) if delegated.session != current);
         if has_expired {
             file.authority = Authority::Cluster;
@@ -45,7 +46,7 @@ impl LockTable {
     }
 
     pub(crate) fn reclaim_op(&self, ExpiredLocks { ino, session }: ExpiredLocks) -> pb::RetakeLocksOp {
-        let mut op = pb::RetakeLocksOp { ino, session, locks: Vec::new() };
+        let mut op = pb::RetakeLocksOp { ino: ino.get(), session, locks: Vec::new() };
         for (owner, locks) in self.inodes.locks(ino).owners.iter().filter(|(_, locks)| locks.holds_under(session)) {
             let own = |lock| pb::DelegatedLock { owner: *owner, pid: locks.holder.locker, ..lock };
             op.locks.extend(locks.ranges(|mark| mark.holds).map(own));
@@ -72,28 +73,28 @@ impl LockTable {
     }
 
     /// Whether an owner has lost a lock of the file, and not released it.
-    pub(crate) fn is_lost(&self, ino: u64, owner: u64) -> bool {
+    pub(crate) fn is_lost(&self, ino: Ino, owner: u64) -> bool {
         self.lost_holder(ino, owner).is_some()
     }
 
-    pub(crate) fn lost_holder(&self, ino: u64, owner: u64) -> Option<Holder> {
+    pub(crate) fn lost_holder(&self, ino: Ino, owner: u64) -> Option<Holder> {
         self.inodes
             .with_locks(ino, |file| file.owners.get(&owner).filter(|locks| locks.is_lost()).map(|locks| locks.holder))?
     }
 
     /// A call fails because of this owner's lost lock.
-    pub(crate) fn tell_loss(&self, ino: u64, owner: u64) {
+    pub(crate) fn tell_loss(&self, ino: Ino, owner: u64) {
         self.inodes.with_locks(ino, |file| file.owners.get_mut(&owner).map(|locks| locks.knows_loss = locks.is_lost()));
     }
 
     /// The handles that an owner has locked the file with.
-    pub(crate) fn handles_of(&self, ino: u64, owner: u64) -> BTreeSet<Fh> {
+    pub(crate) fn handles_of(&self, ino: Ino, owner: u64) -> BTreeSet<Fh> {
         let handles = self.inodes.with_locks(ino, |file| file.owners.get(&owner).map(|locks| locks.fhs.clone()));
         handles.flatten().unwrap_or_default()
     }
 
     /// The handles of the file's locks that a process has opened or locked with.
-    pub(crate) fn handles_of_process(&self, ino: u64, pid: u32) -> Vec<Fh> {
+    pub(crate) fn handles_of_process(&self, ino: Ino, pid: u32) -> Vec<Fh> {
         let handles = |file: &mut FileLocks| {
             let owners = file.owners.values().filter(|locks| [locks.holder.opener, locks.holder.locker].contains(&pid));
             owners.flat_map(|locks| locks.fhs.iter().copied()).collect()

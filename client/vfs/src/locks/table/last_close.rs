@@ -5,6 +5,7 @@
 use super::LockTable;
 use crate::Fh;
 use crate::inodes::file_locks::{Authority, FileLocks, LockKind, OwnerLocks};
+use holdfast_common::Ino;
 use holdfast_proto::pb;
 use holdfast_proto::range_lock::Range;
 use std::time::Duration;
@@ -20,7 +21,7 @@ const DELEGATION_BACKOFF: Duration = Duration::from_secs(1);
 
 impl LockTable {
     /// close(2) of a descriptor is about to return.
-    pub fn closed(&self, ino: u64, fh: Fh) {
+    pub fn closed(&self, ino: Ino, fh: Fh) {
         let has_locks = self.inodes.with_locks(ino, |file| {
             for owner in file.owners.values_mut().filter(|owner| owner.fhs.contains(&fh)) {
                 owner.closed = Some(Instant::now());
@@ -33,14 +34,14 @@ impl LockTable {
     }
 
     /// Whether a close of a descriptor that this owner has locked with has just returned.
-    pub(crate) fn is_just_closed(&self, ino: u64, owner: u64) -> bool {
+    pub(crate) fn is_just_closed(&self, ino: Ino, owner: u64) -> bool {
         let closed = self.inodes.with_locks(ino, |file| file.owners.get(&owner)?.closed).flatten();
         closed.is_some_and(|closed| closed.elapsed() < LAST_CLOSE_LAG)
     }
 
     /// Whether a close has released locks since a request was refused. The request was sent when `begun` closes had
     /// done so. Waits where the release of a descriptor that was just closed may be on its way.
-    pub(crate) async fn overtaken(&self, ino: u64, owner: u64, begun: u64) -> bool {
+    pub(crate) async fn overtaken(&self, ino: Ino, owner: u64, begun: u64) -> bool {
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
@@ -56,7 +57,7 @@ impl LockTable {
     }
 
     /// Waits until the closes that have returned before this call have ended their locks.
-    pub(crate) async fn wait_for_last_closes(&self, ino: u64) {
+    pub(crate) async fn wait_for_last_closes(&self, ino: Ino) {
         let deadline = Instant::now() + RECALL_LAG;
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
@@ -81,7 +82,8 @@ impl LockTable {
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
-            let deadline = self.inodes.with_locks(recall.ino, |file| deadline_of_closes(file, recall, arrived));
+            let deadline =
+                self.inodes.with_locks(Ino::new(recall.ino), |file| deadline_of_closes(file, recall, arrived));
             let Some(deadline) = deadline.flatten() else { return };
             if tokio::time::timeout_at(deadline, changed).await.is_err() {
                 return;
@@ -91,7 +93,7 @@ impl LockTable {
 
     /// Call it before a delegation is returned for another process. A holder that keeps closing descriptors, as a
     /// script does with each child, would take the delegation back before that process has asked again.
-    pub(crate) fn keep_closes_from_retaking(&self, ino: u64) {
+    pub(crate) fn keep_closes_from_retaking(&self, ino: Ino) {
         self.inodes.with_locks(ino, |file| {
             if latest_close(file, None).is_some_and(|closed| closed.elapsed() < RECALL_LAG) {
                 file.delegation_refused = Some(Instant::now());
@@ -100,7 +102,7 @@ impl LockTable {
     }
 
     /// The flock(2) lock that an open file holds, if the cluster decides about it and may leave that to this mount.
-    pub(crate) fn flock_at_cluster(&self, ino: u64, fh: Fh) -> Option<(u64, pb::LockMode)> {
+    pub(crate) fn flock_at_cluster(&self, ino: Ino, fh: Fh) -> Option<(u64, pb::LockMode)> {
         let find = |file: &mut FileLocks| {
             let was_refused = file.delegation_refused.is_some_and(|at| at.elapsed() < DELEGATION_BACKOFF);
             if matches!(file.authority, Authority::Mount(_)) || was_refused {
@@ -113,7 +115,7 @@ impl LockTable {
     }
 
     /// Others hold locks of the file, or wait for one.
-    pub(crate) fn cluster_has_kept(&self, ino: u64) {
+    pub(crate) fn cluster_has_kept(&self, ino: Ino) {
         self.inodes.with_locks(ino, |file| file.delegation_refused = Some(Instant::now()));
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod releases;
 use crate::RequestContext;
 use crate::inodes::Inodes;
 use crate::inodes::file_locks::{Claim, FileLocks, Took};
+use holdfast_common::Ino;
 use holdfast_common::lru::Lru;
 use holdfast_notes::Notes;
 use holdfast_notes::kinds::Holder;
@@ -43,7 +44,7 @@ pub struct LockTable {
     /// Notified when a release has ended, or a delegation has moved.
     changed: Notify,
     /// Files that other clients lock, too, and since when.
-    shared: Mutex<Lru<u64, Instant, { delegation::SHARED_FILES_MAX }>>,
+    shared: Mutex<Lru<Ino, Instant, { delegation::SHARED_FILES_MAX }>>,
     /// The requests that wait in a queue of the cluster, by their numbers.
     waits: Mutex<HashMap<u64, Arc<watch::Sender<WaitState>>>>,
     /// Numbers the waits that belong to no request of a kernel.
@@ -57,7 +58,7 @@ pub struct LockTable {
 #[derive(Debug)]
 pub struct Dropping {
     pub locks: Arc<LockTable>,
-    pub ino: u64,
+    pub ino: Ino,
     pub owners: Vec<u64>,
     /// Abandoned waits of these owners. They are cancelled first: a later grant would last as long as the session.
     pub waits: Vec<u64>,
@@ -95,7 +96,7 @@ impl LockTable {
     }
 
     /// Changes the record of one owner.
-    pub(crate) fn change<R>(&self, ino: u64, owner: u64, change: impl FnOnce(&mut FileLocks) -> R) -> R {
+    pub(crate) fn change<R>(&self, ino: Ino, owner: u64, change: impl FnOnce(&mut FileLocks) -> R) -> R {
         let mut file = self.inodes.locks(ino);
         let changed = change(&mut file);
         self.note_owner(ino, owner, &file);
@@ -103,7 +104,7 @@ impl LockTable {
     }
 
     /// The same, unless a close has removed the owner. Its note must then stay until its release has ended.
-    pub(crate) fn change_if_known(&self, ino: u64, owner: u64, change: impl FnOnce(&mut FileLocks)) {
+    pub(crate) fn change_if_known(&self, ino: Ino, owner: u64, change: impl FnOnce(&mut FileLocks)) {
         self.inodes.with_locks(ino, |file| {
             if file.owners.contains_key(&owner) {
                 change(file);
@@ -113,7 +114,7 @@ impl LockTable {
     }
 
     /// Call it before a request for a lock is sent, and `end_claim` after the answer.
-    pub(crate) fn begin_claim(&self, cx: RequestContext<'_>, ino: u64, owner: u64, claim: Claim) {
+    pub(crate) fn begin_claim(&self, cx: RequestContext<'_>, ino: Ino, owner: u64, claim: Claim) {
         self.change(ino, owner, |file| file.begin(owner, claim, cx.id()));
     }
 
@@ -121,7 +122,7 @@ impl LockTable {
     pub(crate) fn end_claim(
         self: &Arc<Self>,
         cx: RequestContext<'_>,
-        ino: u64,
+        ino: Ino,
         owner: u64,
         holder: Holder,
         claim: Claim,
@@ -138,18 +139,18 @@ impl LockTable {
     }
 
     /// A wait has ended, and nobody knows whether it stands in the cluster's queue.
-    pub fn abandon(&self, ino: u64, owner: u64, wait: u64) {
+    pub fn abandon(&self, ino: Ino, owner: u64, wait: u64) {
         self.inodes.locks(ino).owners.entry(owner).or_default().abandoned.insert(wait);
     }
 
     /// Waits of an owner that have to be cancelled.
     #[cfg(test)]
-    fn abandoned(&self, ino: u64, owner: u64) -> std::collections::BTreeSet<u64> {
+    fn abandoned(&self, ino: Ino, owner: u64) -> std::collections::BTreeSet<u64> {
         let waits = self.inodes.with_locks(ino, |file| file.owners.get(&owner).map(|owner| owner.abandoned.clone()));
         waits.flatten().unwrap_or_default()
     }
 
-    pub(crate) fn cancelled(&self, ino: u64, owner: u64, wait: u64) {
+    pub(crate) fn cancelled(&self, ino: Ino, owner: u64, wait: u64) {
         self.change_if_known(ino, owner, |file| file.forget_wait(owner, wait));
     }
 
@@ -168,7 +169,7 @@ impl LockTable {
         if op.wait < OWN_WAITS_FIRST {
             return;
         }
-        self.change_if_known(op.ino, op.owner, |file| {
+        self.change_if_known(Ino::new(op.ino), op.owner, |file| {
             let requests = &mut file.owners.entry(op.owner).or_default().requests;
             if is_open {
                 requests.insert(op.wait);
@@ -214,7 +215,7 @@ mod tests {
     use std::collections::BTreeSet;
     use std::time::Duration;
 
-    const FILE: u64 = 5;
+    const FILE: Ino = Ino::new(5);
     const OWNER: u64 = 77;
     const SESSION: u64 = 3;
 

@@ -6,6 +6,7 @@
 use super::{Dropping, LockTable};
 use crate::Fh;
 use crate::inodes::file_locks::{Authority, Delegated, FileLocks, LockKind, Mark, OwnerLocks};
+use holdfast_common::Ino;
 use holdfast_notes::{Found, kinds};
 use holdfast_proto::delegated_locks::DelegatedLocks;
 use holdfast_proto::pb;
@@ -72,29 +73,30 @@ impl Dropping {
     /// The close returns before the locks are gone, so no request will make the next process drop them.
     pub(crate) fn note_closed(&self) {
         let closed = kinds::HeldLocks { waits: self.waits.clone(), is_closed: true, ..kinds::HeldLocks::default() };
-        self.locks.notes.edit(|edit| self.owners.iter().for_each(|owner| edit.put((self.ino, *owner), &closed)));
+        self.locks.notes.edit(|edit| self.owners.iter().for_each(|owner| edit.put((self.ino.get(), *owner), &closed)));
     }
 }
 
 impl LockTable {
-    pub(super) fn note_owner(&self, ino: u64, owner: u64, file: &FileLocks) {
-        self.notes.edit(|edit| edit.set((ino, owner), file.owners.get(&owner).map(OwnerLocks::to_note).as_ref()));
+    pub(super) fn note_owner(&self, ino: Ino, owner: u64, file: &FileLocks) {
+        self.notes.edit(|edit| edit.set((ino.get(), owner), file.owners.get(&owner).map(OwnerLocks::to_note).as_ref()));
     }
 
-    pub(super) fn note_delegation(&self, ino: u64, delegated: Option<&Delegated>) {
+    pub(super) fn note_delegation(&self, ino: Ino, delegated: Option<&Delegated>) {
         let to_note = |Delegated { since, locks, .. }: &Delegated| kinds::Delegation {
             delegation: pb::Delegation { since: *since, locks: locks.to_wire() },
         };
-        self.notes.edit(|edit| edit.set((ino, 0), delegated.map(to_note).as_ref()));
+        self.notes.edit(|edit| edit.set((ino.get(), 0), delegated.map(to_note).as_ref()));
     }
 
     /// Returns the files with a delegation. Return those before anything else: the last process may have done so too.
-    pub fn resume(&self, found: &Found, session: u64) -> Vec<u64> {
+    pub fn resume(&self, found: &Found, session: u64) -> Vec<Ino> {
         for ((ino, owner), note) in found.all::<kinds::HeldLocks>() {
+            let ino = Ino::new(ino);
             self.inodes.locks(ino).owners.insert(owner, OwnerLocks::of_note(&note, session));
         }
         let delegations = found.all().filter_map(|((ino, _), kinds::Delegation { delegation })| {
-            let since = delegation.since;
+            let (ino, since) = (Ino::new(ino), delegation.since);
             let locks = DelegatedLocks::from_wire(session, &delegation.locks)?;
             self.inodes.locks(ino).authority =
                 Authority::Mount(Delegated { session, since, locks, used: Instant::now() });

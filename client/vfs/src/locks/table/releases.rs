@@ -2,6 +2,7 @@
 
 use super::{Dropping, LockTable};
 use crate::inodes::file_locks::{Close, FileLocks, LockKind, ReleasedOwners, Repair, Trigger};
+use holdfast_common::Ino;
 use holdfast_proto::range_lock::Mode;
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ impl Drop for Dropping {
 
 impl LockTable {
     /// Step 1 for a close.
-    pub(crate) fn begin_release(self: &Arc<Self>, ino: u64, close: Close) -> Release {
+    pub(crate) fn begin_release(self: &Arc<Self>, ino: Ino, close: Close) -> Release {
         let strongest = self.strongest_released(ino, Trigger::Close(close));
         let begin = |file: &mut FileLocks| match close {
             Close::Descriptor { owner } => file.remove_owner(owner),
@@ -36,7 +37,7 @@ impl LockTable {
     }
 
     /// Step 1 for an unlock. Returns whether the owner may hold a lock of this kind.
-    pub(crate) fn begin_range_release(&self, ino: u64, owner: u64, kind: LockKind) -> bool {
+    pub(crate) fn begin_range_release(&self, ino: Ino, owner: u64, kind: LockKind) -> bool {
         let begin = |file: &mut FileLocks| {
             let may_hold = file.begin_range_release(owner, kind);
             if may_hold && kind == LockKind::Flock {
@@ -48,17 +49,17 @@ impl LockTable {
     }
 
     /// The strongest lock that may end.
-    pub(crate) fn strongest_released(&self, ino: u64, trigger: Trigger) -> Option<Mode> {
+    pub(crate) fn strongest_released(&self, ino: Ino, trigger: Trigger) -> Option<Mode> {
         self.inodes.with_locks(ino, |file| file.strongest_released(trigger))?
     }
 
     /// The drop of the result takes step 4, in whichever way the release ends.
-    pub(crate) fn guard_release(self: &Arc<Self>, ino: u64, released: ReleasedOwners) -> Dropping {
+    pub(crate) fn guard_release(self: &Arc<Self>, ino: Ino, released: ReleasedOwners) -> Dropping {
         Dropping { locks: self.clone(), ino, owners: released.owners, waits: released.waits }
     }
 
     /// Step 4 for a close.
-    fn end_release(&self, ino: u64, owners: &[u64]) {
+    fn end_release(&self, ino: Ino, owners: &[u64]) {
         self.inodes.with_locks(ino, |file| {
             file.releases.running -= 1;
             owners.iter().for_each(|owner| self.note_owner(ino, *owner, file));
@@ -68,7 +69,7 @@ impl LockTable {
 
     /// Waits until no close releases locks of the file. Returns how many ever did, so that a refusal can be told from
     /// one that a close has overtaken.
-    pub(crate) async fn wait_for_releases(&self, ino: u64) -> u64 {
+    pub(crate) async fn wait_for_releases(&self, ino: Ino) -> u64 {
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
@@ -82,13 +83,13 @@ impl LockTable {
 
     /// Whether a close has released locks of the file since `begun` had done so, or does so now. A record that was
     /// forgotten meanwhile counts from 0 again, which is a change as well.
-    pub(crate) fn has_released_since(&self, ino: u64, begun: u64) -> bool {
+    pub(crate) fn has_released_since(&self, ino: Ino, begun: u64) -> bool {
         let releases = self.inodes.with_locks(ino, |file| file.releases).unwrap_or_default();
         releases.running > 0 || releases.begun != begun
     }
 
     /// The next step that takes back a leftover of the file.
-    pub(crate) fn next_repair(&self, ino: u64) -> Option<Repair> {
+    pub(crate) fn next_repair(&self, ino: Ino) -> Option<Repair> {
         self.inodes.with_locks(ino, |file| file.next_repair(ino))?
     }
 }

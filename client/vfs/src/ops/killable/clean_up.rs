@@ -2,13 +2,14 @@
 
 use crate::abandoned::{Footprint, Kind};
 use crate::{Fh, Vfs};
+use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
 
 /// What a reply would have given to the kernel.
 #[derive(Clone, Copy, Debug)]
 pub enum Undelivered {
     Nothing,
-    Attr(u64),
+    Attr(Ino),
     Handle(Fh),
 }
 

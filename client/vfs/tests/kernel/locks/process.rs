@@ -5,8 +5,9 @@ use super::machine::{Machine, Signal};
 use crate::dice;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_proto::limits::LOCK_LAST_BYTE;
-use holdfast_proto::{FsErrno, ROOT_INO, pb};
+use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::locks::{LockKind, LockRequest};
 use holdfast_vfs::{
@@ -28,7 +29,7 @@ pub type Result<T> = std::result::Result<T, ClientError>;
 
 #[derive(Clone, Copy, Debug)]
 pub struct File {
-    pub ino: u64,
+    pub ino: Ino,
     pub fh: Fh,
 }
 
@@ -92,10 +93,11 @@ impl Process<'_> {
         let place = in_root();
         let lookup = |vfs: Server, _| {
             let name = name.clone();
-            async move { vfs.lookup(Caller::ROOT, ROOT_INO, name).await }
+            async move { vfs.lookup(Caller::ROOT, Ino::ROOT, name).await }
         };
         match self.call(Footprint { kind: Kind::Observes, ..place.clone() }, lookup).await {
-            Ok(pb::Attr { ino, .. }) => {
+            Ok(attr) => {
+                let ino = attr.ino();
                 let access = Access::of_flags(libc::O_RDWR);
                 let open = |vfs: Server, state: State| async move {
                     vfs.open(state.context(), Caller::ROOT, ino, access).await
@@ -106,9 +108,9 @@ impl Process<'_> {
                 let create = |vfs: Server, state: State| {
                     let name = name.clone();
                     let asked = AskedMode { mode: 0o644, umask: 0 };
-                    async move { vfs.create(state.context(), Caller::ROOT, ROOT_INO, name, asked, libc::O_RDWR).await }
+                    async move { vfs.create(state.context(), Caller::ROOT, Ino::ROOT, name, asked, libc::O_RDWR).await }
                 };
-                self.call(place, create).await.map(|(attr, opened)| File { ino: attr.ino, fh: opened.fh })
+                self.call(place, create).await.map(|(attr, opened)| File { ino: attr.ino(), fh: opened.fh })
             }
             Err(error) => Err(error),
         }
@@ -145,7 +147,7 @@ impl Process<'_> {
     }
 
     pub async fn rename(&self, from: &Bytes, to: &Bytes) -> Result<()> {
-        let names = [from, to].map(|name| NameInDir { parent: ROOT_INO, name: name.clone() });
+        let names = [from, to].map(|name| NameInDir { parent: Ino::ROOT, name: name.clone() });
         let rename = |vfs: Server, state: State| {
             let [from, to] = names.clone();
             async move { vfs.rename(state.context(), Caller::ROOT, from, to, 0, None).await }
@@ -156,7 +158,7 @@ impl Process<'_> {
     pub async fn unlink(&self, name: &Bytes) -> Result<()> {
         let unlink = |vfs: Server, state: State| {
             let name = name.clone();
-            async move { vfs.unlink(state.context(), Caller::ROOT, NameInDir { parent: ROOT_INO, name }, None).await }
+            async move { vfs.unlink(state.context(), Caller::ROOT, NameInDir { parent: Ino::ROOT, name }, None).await }
         };
         self.call(in_root(), unlink).await
     }
@@ -192,5 +194,5 @@ fn on(file: File, kind: Kind) -> Footprint {
 }
 
 fn in_root() -> Footprint {
-    Footprint { ino: ROOT_INO, ..Footprint::default() }
+    Footprint { ino: Ino::ROOT, ..Footprint::default() }
 }

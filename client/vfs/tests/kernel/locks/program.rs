@@ -2,10 +2,11 @@
 
 use super::machine::{Machine, Signal};
 use crate::dice::{self, below, one_in, pick};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::range_lock::Mode;
-use holdfast_proto::{FsErrno, ROOT_INO, pb};
+use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::locks::{LockKind, LockRequest};
 use holdfast_vfs::{Access, Caller, Fh, SetattrRequest};
 use std::cell::{Cell, RefCell};
@@ -30,7 +31,7 @@ pub struct Program<'a> {
     pub machine: &'a Machine,
     pub owner: u64,
     pub kind: LockKind,
-    pub ino: u64,
+    pub ino: Ino,
     pub fh: Cell<Option<Fh>>,
     pub bytes: RefCell<[Byte; BYTES]>,
 }
@@ -148,7 +149,9 @@ impl Program<'_> {
         let touch = SetattrRequest { mtime: Some(pb::SetTime { now: true, time: None }), ..Default::default() };
         let result = self
             .machine
-            .request(None, async |vfs, state| vfs.setattr(state.context(), Caller::ROOT, ROOT_INO, touch.clone()).await)
+            .request(None, async |vfs, state| {
+                vfs.setattr(state.context(), Caller::ROOT, Ino::ROOT, touch.clone()).await
+            })
             .await;
         dice::trace(format_args!("{} changes: {:?}", self.owner, result.as_ref().err()));
         result?;
