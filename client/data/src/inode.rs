@@ -180,19 +180,8 @@ impl State {
         let times = self.times.clone();
         let (creds, atime, mtime) = times.map_or((None, None, None), |set| (Some(set.creds), set.atime, set.mtime));
         let writers = self.writers.living();
-        kinds::DirtyFile {
-            size,
-            version,
-            quota: quota.get(),
-            kill_priv,
-            has_staged,
-            shown,
-            creds,
-            atime,
-            mtime,
-            in_commit,
-            writers,
-        }
+        let quota = quota.get();
+        kinds::DirtyFile { size, version, quota, kill_priv, has_staged, shown, creds, atime, mtime, in_commit, writers }
     }
 
     pub fn note_source(&mut self, range: Range<u64>, by: WrittenBy) {

@@ -103,7 +103,8 @@ impl Uploader {
                 }
             }
             Err(error) => {
-                tracing::error!(ino = inode.ino.get(), key = %name, %error, "upload failed; the data is kept and tried again");
+                let ino = inode.ino.get();
+                tracing::error!(ino, key = %name, %error, "upload failed; the data is kept and tried again");
                 let error = self.upload_error(error);
                 inode.state.lock().dirty.failed(job, &error);
             }

@@ -52,7 +52,8 @@ impl<M: MetaApi> Locks<M> {
                 let op = pb::ReturnLocksOp { ino: ino.get(), delegation, unused: true };
                 task::spawn(async move {
                     if let Err(error) = meta.mutate(&own_creds(), op).await {
-                        tracing::debug!(ino = ino.get(), %error, "locks are not returned yet; they will be asked for again");
+                        let ino = ino.get();
+                        tracing::debug!(ino, %error, "locks are not returned yet; they will be asked for again");
                     }
                 });
             }

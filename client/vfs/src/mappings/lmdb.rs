@@ -12,8 +12,8 @@ use crate::handles::OF_LMDB;
 use crate::lock_request::LockRequest;
 use crate::{Caller, Fh, FileHandle, RequestContext, attr_of};
 use bytes::Bytes;
-use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
 use holdfast_data::{Payload, Scope};
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, pb};
@@ -110,13 +110,13 @@ impl<M: MetaApi> MappingGuard<M> {
         self.data.flusher.flush(Scope::File(handle.ino)).await?;
         let Some(data_ino) = self.take_role(fh, handle, file, role).await? else { return Ok(()) };
         // LMDB resizes the data file only for MDB_WRITEMAP, and the mount sees no store into that mapping.
-        let resized = self.table.resized.lock().remove(&Ino::new(data_ino));
+        let resized = self.table.resized.lock().remove(&data_ino);
         let set_up_since = *file.set_up_since.lock();
         if resized.zip(set_up_since).is_some_and(|(resized, since)| resized >= since) {
             self.exclude_lmdb_readers(cx, handle.ino).await?;
         }
         // The header of a new database.
-        self.data.flusher.flush(Scope::File(Ino::new(data_ino))).await
+        self.data.flusher.flush(Scope::File(data_ino)).await
     }
 
     /// If only other mounts are attached, tells the process that it is the first. So it sets up this mount's copy of
@@ -226,7 +226,7 @@ impl<M: MetaApi> MappingGuard<M> {
     }
 
     /// Returns the inode of the data file, if there is one.
-    async fn take_role(&self, fh: Fh, handle: &FileHandle, file: &File, role: u64) -> Result<Option<u64>, ClientError> {
+    async fn take_role(&self, fh: Fh, handle: &FileHandle, file: &File, role: u64) -> Result<Option<Ino>, ClientError> {
         self.set_role(fh, handle, role);
         let ask = pb::LookupQuery { parent: file.other.get(), name: file.data_name.clone() };
         let data = match self.meta.query(&own_creds(), ask).await {
@@ -234,14 +234,14 @@ impl<M: MetaApi> MappingGuard<M> {
             Err(ClientError::Refused(_)) => return Ok(None),
             Err(error) => return Err(error),
         };
-        let data_ino = data.ino;
+        let data_ino = data.ino();
         // A reader opens the data file before it attaches, and another mount may have committed in between.
-        if self.inodes.is_open(Ino::new(data_ino)) {
-            self.attributes.catch_up(Ino::new(data_ino), Some(data)).await?;
+        if self.inodes.is_open(data_ino) {
+            self.attributes.catch_up(data_ino, Some(data)).await?;
         }
-        self.table.add((Ino::new(data_ino), Kind::LmdbData), handle.ino, b"");
+        self.table.add((data_ino, Kind::LmdbData), handle.ino, b"");
         // The first process has opened the data file by now. The others do so next.
-        for (fh, data) in self.files.writers(Ino::new(data_ino)) {
+        for (fh, data) in self.files.writers(data_ino) {
             if data.attached_session.load(Relaxed) == 0 {
                 self.set_role(fh, &data, OF_DATA | role);
             }

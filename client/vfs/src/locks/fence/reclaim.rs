@@ -173,10 +173,8 @@ impl<M: MetaApi> Fence<M> {
             attr_of(self.meta.query(&own_creds(), pb::GetattrQuery { ino: ino.get() }).await.ok()?.reply).ok()?.parent;
         let list = pb::ReaddirQuery { ino: parent, after: 0, bytes_max: LISTED_BYTES, with_attrs: false };
         let entries = self.meta.query(&own_creds(), list).await.ok()?.reply.entries;
-        Some((
-            Ino::new(parent),
-            String::from_utf8_lossy(&entries.iter().find(|entry| entry.ino() == ino)?.name).into_owned(),
-        ))
+        let entry = entries.iter().find(|entry| entry.ino() == ino)?;
+        Some((Ino::new(parent), String::from_utf8_lossy(&entry.name).into_owned()))
     }
 }
 
