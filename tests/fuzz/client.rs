@@ -4,6 +4,7 @@ use crate::records::number;
 use holdfast_blocks::codec::formats::Formats;
 use holdfast_blocks::codec::sums::crc32c;
 use holdfast_blocks::keys::{self, BlockName};
+use holdfast_common::Ino;
 use holdfast_common::schedule::Label;
 use holdfast_flags::{mount_helper, size};
 use holdfast_fuse::mount::options::MountOptions;
@@ -211,6 +212,7 @@ fn lines_of_the_access_log() {
     use holdfast_vfs::access_log::Request;
     let valid = |random: &mut StdRng| {
         let (uid, gid, pid, ino, seconds) = random.random();
+        let ino = Ino::new(ino);
         Request { uid, gid, pid, op: "read", ino, result: "OK", seconds }.to_string().into_bytes()
     };
     let read =

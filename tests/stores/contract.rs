@@ -139,7 +139,7 @@ async fn keeps_a_file(store: Arc<dyn ObjectStore>) {
 
     let other =
         testing::data(meta.clone(), store.clone(), DataConfig { block_bytes: 1 << 20, ..DataConfig::default() });
-    let file = other.open(&meta.attr(1).expect("attr"));
+    let file = other.open(&meta.attr(Ino::new(1)).expect("attr"));
     let read = other.read(&file, 0, 6_000_000).await.expect("read").concat();
     assert!(read[..1000].iter().all(|byte| *byte == 0) && read[1000..] == body[..]);
     meta.remove(Ino::new(1));
