@@ -5,9 +5,10 @@ use crate::model_test::{Fixture, fixture, small};
 use crate::testing::FileCalls;
 use futures::FutureExt;
 use holdfast_blocks::object::ObjectStore;
+use holdfast_common::Ino;
 use holdfast_proto::limits::BLOCK_BYTES_MIN;
 
-const INO: u64 = 3;
+const INO: Ino = Ino::new(3);
 const BLOCKS: usize = 3;
 
 /// A volume whose only slice is deleted, and has `BLOCKS` objects.

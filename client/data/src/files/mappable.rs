@@ -39,7 +39,7 @@ impl<M: MetaApi> Files<M> {
             if !needed.is_empty() && state.in_commit.is_empty() {
                 state.lists.forget_if(is_outdated);
                 drop(state);
-                self.meta.forget_slices(inode.ino);
+                self.meta.forget_slices(inode.ino.get());
             }
             needed.iter().for_each(|id| _ = unneeded.remove(id));
         }
@@ -51,6 +51,7 @@ impl<M: MetaApi> Files<M> {
 mod tests {
     use super::*;
     use crate::testing::MemoryMeta;
+    use holdfast_common::Ino;
     use std::sync::Arc;
 
     const SLICE: u64 = 1 << 32;
@@ -60,7 +61,7 @@ mod tests {
         for is_overwritten in [false, true] {
             let meta = Arc::new(MemoryMeta::new());
             let files = Files::new(meta.clone(), 1 << 20);
-            let attr = pb::Attr { size: 8, data_version: 1, ..meta.create(3) };
+            let attr = pb::Attr { size: 8, data_version: 1, ..meta.create(Ino::new(3)) };
             let piece =
                 pb::Piece { len: 8, slice_id: SLICE, slice_len: 8, block_crc32c: vec![0], ..Default::default() };
             let file = files.open(&attr, |_| SliceMap::new(0..8, vec![piece], 1 << 20).ok());

@@ -4,10 +4,11 @@ use crate::model_test::{Fixture, fixture, read_all, small};
 use crate::testing::FileCalls;
 use crate::{OpenFile, Tuning};
 use bytes::Bytes;
+use holdfast_common::Ino;
 use std::sync::Arc;
 use std::time::Duration;
 
-const INO: u64 = 3;
+const INO: Ino = Ino::new(3);
 
 /// No timer flushes it.
 async fn empty_file() -> (Fixture, Arc<OpenFile>) {

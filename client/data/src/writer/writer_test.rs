@@ -6,6 +6,7 @@ use crate::writers::UNKNOWN;
 use crate::{DataConfig, OpenFile, Tuning, WrittenBy};
 use bytes::Bytes;
 use futures::FutureExt;
+use holdfast_common::Ino;
 use holdfast_meta::MutationContext;
 use holdfast_meta::cancellation::Cancellation;
 use holdfast_proto::FsErrno;
@@ -14,7 +15,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-const INO: u64 = 3;
+const INO: Ino = Ino::new(3);
 const BOUND: usize = 2 * BLOCK_BYTES_MIN as usize;
 
 /// An empty file, with buffers of `BOUND` bytes. No timer flushes it.

@@ -5,6 +5,7 @@ use super::{LockKind, LockRequest};
 use crate::test_meta::{CX, Call, FakeMeta, Said, file_attr, say, say_attr, vfs};
 use crate::{Access, Caller, Fh, Transfer, Vfs, VfsOptions, WriteMode};
 use bytes::Bytes;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::pb::mutation::Op as WireOp;
@@ -12,7 +13,7 @@ use holdfast_proto::pb::query::Ask as WireAsk;
 use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
 
-const INO: u64 = 7;
+const INO: Ino = Ino::new(7);
 const OWNER: u64 = 99;
 
 /// The ways in which a lock ends.
