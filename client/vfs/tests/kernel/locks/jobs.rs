@@ -164,6 +164,7 @@ impl<'a> World<'a> {
 
     /// Closes the descriptors of a process. Its parent keeps that of the lock file.
     async fn exit(&self, process: &Process<'a>, open: &[File], lock_file: Option<File>) {
+        process.begin_exit();
         for file in open {
             let _ = process.close(*file).await;
             if lock_file.is_none_or(|lock_file| lock_file.fh != file.fh) {
@@ -179,7 +180,7 @@ impl<'a> World<'a> {
         let _ = child.close(file).await;
     }
 
-    /// Writes the report in one of three ways, and syncs it. `open` gets the files that the exit must close.
+    /// Writes the report in one of three ways, and mostly syncs it. `open` gets the files that the exit must close.
     async fn work(&self, job: &Process<'a>, open: &mut Vec<File>) -> Result<Bytes> {
         let text = Bytes::from(vec![job.number as u8; 1 + below(300)]);
         let name = if one_in(3) { Bytes::from(format!("new-{}", job.number)) } else { REPORT };
@@ -196,6 +197,11 @@ impl<'a> World<'a> {
             self.kill_idle_child(job, file).await;
         }
         dice::sleep(pick(&[0, 2_000])).await;
+        // Its exit closes the lock file first, and that ends the lock.
+        let may_skip_sync = self.lock == Some(LockKind::Range) && name == REPORT && job.killed_at.is_none();
+        if may_skip_sync && one_in(2) {
+            return Ok(text);
+        }
         maybe_cut_off(job);
         job.fsync(file).await?;
         if name != REPORT {

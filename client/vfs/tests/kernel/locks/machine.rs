@@ -22,9 +22,16 @@ pub struct Signal {
     pub is_fatal: bool,
 }
 
-/// When each process is killed. It has one thread, and closes descriptors at its exit only if it was killed.
+#[derive(Clone, Copy)]
+pub enum Death {
+    KilledAt(Instant),
+    /// The process has called exit(2).
+    Exit,
+}
+
+/// How each process ends. It has one thread.
 #[derive(Clone, Default)]
-pub struct Deaths(pub Arc<Mutex<HashMap<u32, Instant>>>);
+pub struct Deaths(pub Arc<Mutex<HashMap<u32, Death>>>);
 
 impl Lives for Deaths {
     fn process_of(&self, thread: u32) -> u32 {
@@ -32,11 +39,12 @@ impl Lives for Deaths {
     }
 
     fn is_exiting(&self, thread: u32) -> bool {
-        self.is_killed(thread)
+        let has_exited = matches!(self.0.lock().get(&thread), Some(Death::Exit));
+        has_exited || self.is_killed(thread)
     }
 
     fn is_killed(&self, thread: u32) -> bool {
-        self.0.lock().get(&thread).is_some_and(|at| *at <= Instant::now())
+        matches!(self.0.lock().get(&thread), Some(Death::KilledAt(at)) if *at <= Instant::now())
     }
 }
 

@@ -1,7 +1,7 @@
 //! A process that may be killed: its system calls as the adapter runs them, and its exit as the kernel does it.
 
 use super::link::Link;
-use super::machine::{Machine, Signal};
+use super::machine::{Death, Machine, Signal};
 use crate::dice;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -43,7 +43,12 @@ pub struct Process<'a> {
 impl Process<'_> {
     pub fn kill_at(&mut self, at: Instant) {
         self.killed_at = Some(at);
-        self.machine.deaths.0.lock().insert(self.number, at);
+        self.machine.deaths.0.lock().insert(self.number, Death::KilledAt(at));
+    }
+
+    /// Call it before the closes of its exit.
+    pub fn begin_exit(&self) {
+        self.machine.deaths.0.lock().entry(self.number).or_insert(Death::Exit);
     }
 
     pub fn is_killed(&self) -> bool {
