@@ -186,7 +186,7 @@ impl File {
 
     /// Ends the writing. Returns the attributes.
     pub async fn written(&self) -> Result<pb::Attr, ClientError> {
-        self.tree.vfs.close(self.fh.closed_by(self.fh.0)).await?;
+        self.tree.vfs.close(self.fh.closed_by(self.fh.as_owner())).await?;
         self.tree.vfs.getattr(CALLER, self.ino).await
     }
 
@@ -236,7 +236,8 @@ impl File {
     /// Waits until this file alone has locked a byte, in the whole cluster.
     pub async fn lock(&self, byte: u64) -> Result<(), ClientError> {
         let (kind, mode) = (LockKind::Range, pb::LockMode::Exclusive);
-        let request = LockRequest { fh: self.fh, owner: self.fh.0, kind, mode, first: byte, last: byte, pid: 0 };
+        let owner = self.fh.as_owner();
+        let request = LockRequest { fh: self.fh, owner, kind, mode, first: byte, last: byte, pid: 0 };
         self.tree.vfs.set_lock(RequestContext::NONE, CALLER, request, true).await
     }
 }
@@ -250,7 +251,7 @@ impl Drop for File {
         let (tree, ino, fh, hidden) = (self.tree.clone(), self.ino, self.fh, self.hidden.take());
         task::spawn(async move {
             let vfs = &tree.vfs;
-            let mut ended = vfs.close(fh.closed_by(fh.0)).await.and(vfs.release(fh).await);
+            let mut ended = vfs.close(fh.closed_by(fh.as_owner())).await.and(vfs.release(fh).await);
             if let Some(at) = hidden {
                 // A refused `publish` has cleared the flag.
                 ended =

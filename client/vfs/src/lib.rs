@@ -20,6 +20,7 @@ mod kernel;
 #[cfg(test)]
 mod late_test;
 pub mod linux;
+mod lock_owner;
 mod lock_request;
 #[cfg(test)]
 mod lock_test;
@@ -54,6 +55,7 @@ pub use hand_over::Resumed;
 pub use handles::{Access, DirHandle, FileHandle, Opened};
 pub use holdfast_data::{Owners, Payload};
 pub use kernel::{Agent, AgentError, AgentFile, KernelCache, KernelUse, LastByte};
+pub use lock_owner::LockOwner;
 pub use ops::copy_file_range::Spot;
 pub use ops::killable::{Ended, Killable, Undelivered};
 pub use ops::lseek::Seek;

@@ -1,7 +1,7 @@
 //! Pure: a request to lock or unlock, and its forms for the table of locks and for the cluster.
 
-use crate::Fh;
 use crate::inodes::file_locks::{Claim, LockKind, Trigger};
+use crate::{Fh, LockOwner};
 use holdfast_common::Ino;
 use holdfast_proto::range_lock::{Mode, Range};
 use holdfast_proto::{FsErrno, pb};
@@ -10,8 +10,7 @@ use holdfast_proto::{FsErrno, pb};
 #[derive(Clone, Copy, Debug)]
 pub struct LockRequest {
     pub fh: Fh,
-    /// The kernel's number of the process or open file description.
-    pub owner: u64,
+    pub owner: LockOwner,
     pub kind: LockKind,
     pub mode: pb::LockMode,
     pub first: u64,
@@ -39,7 +38,7 @@ impl LockRequest {
     pub(crate) fn op(&self, ino: Ino) -> pb::SetLockOp {
         pb::SetLockOp {
             ino: ino.get(),
-            owner: self.owner,
+            owner: self.owner.get(),
             kind: self.kind.to_wire().into(),
             mode: self.mode.into(),
             range: Some(self.range()),

@@ -11,7 +11,9 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 const INO: Ino = Ino::new(7);
-const OWNER: u64 = 99;
+const OWNER: LockOwner = LockOwner::new(99);
+const OTHER: LockOwner = LockOwner::new(100);
+const FLOCKER: LockOwner = LockOwner::new(104);
 
 fn granted() -> pb::SetLockReply {
     pb::SetLockReply { granted: true, attr: Some(file_attr(INO, 0, 1)), ..Default::default() }
@@ -59,7 +61,7 @@ async fn a_close_asks_only_where_something_may_be_locked() {
     vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("nothing to unlock");
     assert_eq!(meta.call_count(), 0);
     vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Shared), false).await.expect("locks");
-    vfs.close(fh.closed_by(OWNER + 1)).await.expect("closes");
+    vfs.close(fh.closed_by(OTHER)).await.expect("closes");
     assert_eq!(names(&meta.take_calls()), ["set_lock"]);
     vfs.close(fh.closed_by(OWNER)).await.expect("closes");
     vfs.close(fh.closed_by(OWNER)).await.expect("closes");
@@ -97,7 +99,9 @@ async fn a_lock_is_free_when_the_close_is_over_however_late_its_release_is_read(
     let released = Arc::new(AtomicUsize::new(0));
     let seen = released.clone();
     let meta = FakeMeta::new(move |call| match call {
-        Call::Op(WireOp::SetLock(op)) if op.owner != OWNER && seen.load(Relaxed) == 0 => Err(FsErrno::Again.into()),
+        Call::Op(WireOp::SetLock(op)) if op.owner != OWNER.get() && seen.load(Relaxed) == 0 => {
+            Err(FsErrno::Again.into())
+        }
         Call::Op(WireOp::DropLocks(_)) => {
             seen.store(1, Relaxed);
             answer(call, true)
@@ -108,8 +112,8 @@ async fn a_lock_is_free_when_the_close_is_over_however_late_its_release_is_read(
     let next = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
     let flock = |fh, owner| LockRequest { owner, kind: LockKind::Flock, ..request(fh, pb::LockMode::Exclusive) };
     vfs.set_lock(CX, Caller::ROOT, flock(fh, OWNER), false).await.expect("locks");
-    vfs.close(fh.closed_by(OWNER + 2)).await.expect("closes");
-    let (taken, _) = tokio::join!(vfs.set_lock(CX, Caller::ROOT, flock(next, OWNER + 1), false), vfs.release(fh));
+    vfs.close(fh.closed_by(LockOwner::new(101))).await.expect("closes");
+    let (taken, _) = tokio::join!(vfs.set_lock(CX, Caller::ROOT, flock(next, OTHER), false), vfs.release(fh));
     taken.expect("the first open is gone");
 }
 
@@ -154,7 +158,7 @@ async fn a_lock_that_was_lost_with_its_session_keeps_its_descriptor_from_writing
     vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Exclusive), false).await.expect("locks");
     let other = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
     let waiter = vfs.clone();
-    let another = LockRequest { owner: OWNER + 1, ..request(other, pb::LockMode::Shared) };
+    let another = LockRequest { owner: OTHER, ..request(other, pb::LockMode::Shared) };
     let wait = tokio::spawn(async move { waiter.set_lock(CX, Caller::ROOT, another, true).await });
     while names(&meta.take_calls()).last() != Some(&"set_lock") {
         tokio::task::yield_now().await;
@@ -254,7 +258,7 @@ fn returned(calls: &[Call]) -> Vec<(bool, Vec<u64>)> {
 #[tokio::test]
 async fn a_delegated_file_costs_no_commit_until_it_is_recalled() {
     let (meta, vfs, fh) = delegated().await;
-    let other = LockRequest { owner: OWNER + 1, ..request(fh, pb::LockMode::Shared) };
+    let other = LockRequest { owner: OTHER, ..request(fh, pb::LockMode::Shared) };
     vfs.set_lock(CX, Caller::ROOT, other, false).await.expect("both share it");
     let upgrade = vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Exclusive), false).await;
     assert_eq!(upgrade, Err(FsErrno::Again.into()));
@@ -262,14 +266,14 @@ async fn a_delegated_file_costs_no_commit_until_it_is_recalled() {
         vfs.get_lock(request(fh, pb::LockMode::Exclusive)).await.expect("answers").map(|held| held.pid),
         Some(1)
     );
-    vfs.close(fh.closed_by(OWNER + 1)).await.expect("closes");
+    vfs.close(fh.closed_by(OTHER)).await.expect("closes");
     vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Exclusive), false).await.expect("is free now");
     assert!(names(&meta.take_calls()).iter().all(|name| *name == "getattr"));
     recall(&meta);
     while meta.call_count() == 0 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(returned(&meta.take_calls()), [(false, vec![OWNER])]);
+    assert_eq!(returned(&meta.take_calls()), [(false, vec![OWNER.get()])]);
     vfs.set_lock(CX, Caller::ROOT, request(fh, pb::LockMode::Unlock), false).await.expect("unlocks");
     assert_eq!(names(&meta.take_calls()), ["set_lock"], "the cluster decides");
 }
@@ -294,7 +298,7 @@ async fn a_delegation_that_nobody_knows_of_is_returned_unused() {
 #[tokio::test]
 async fn who_waits_for_a_lock_waits_in_the_queue_of_the_cluster() {
     let (meta, vfs, fh) = delegated().await;
-    let other = LockRequest { owner: OWNER + 1, ..request(fh, pb::LockMode::Exclusive) };
+    let other = LockRequest { owner: OTHER, ..request(fh, pb::LockMode::Exclusive) };
     let waiter = vfs.clone();
     let wait = tokio::spawn(async move { waiter.set_lock(CX, Caller::ROOT, other, true).await });
     let asked = loop {
@@ -319,7 +323,7 @@ async fn a_delegation_without_locks_is_returned_soon() {
 }
 
 fn flock(fh: Fh) -> LockRequest {
-    LockRequest { owner: OWNER + 5, kind: LockKind::Flock, ..request(fh, pb::LockMode::Exclusive) }
+    LockRequest { owner: FLOCKER, kind: LockKind::Flock, ..request(fh, pb::LockMode::Exclusive) }
 }
 
 fn recall(meta: &FakeMeta) {
@@ -368,7 +372,7 @@ async fn a_recall_waits_for_no_close_that_cannot_change_the_answer_and_the_next_
             assert_eq!(returned(&meta.take_calls()), []);
             vfs.close(fh.closed_by(OWNER)).await.expect("closes a duplicate");
         }
-        assert_eq!(next_return(&meta).await, (false, vec![OWNER + 5]));
+        assert_eq!(next_return(&meta).await, (false, vec![FLOCKER.get()]));
         vfs.close(fh.closed_by(OWNER)).await.expect("closes a duplicate");
         assert_eq!(meta.call_count(), 0);
     }
@@ -378,7 +382,7 @@ async fn a_recall_waits_for_no_close_that_cannot_change_the_answer_and_the_next_
 async fn a_close_takes_the_decision_about_its_lock_from_the_cluster() {
     let (meta, vfs, fh) = delegated().await;
     recall(&meta);
-    assert_eq!(next_return(&meta).await, (false, vec![OWNER]));
+    assert_eq!(next_return(&meta).await, (false, vec![OWNER.get()]));
     vfs.set_lock(CX, Caller::ROOT, flock(fh), false).await.expect("locks");
     vfs.close(fh.closed_by(OWNER)).await.expect("closes");
     vfs.close(fh.closed_by(OWNER)).await.expect("closes a duplicate");
@@ -388,7 +392,7 @@ async fn a_close_takes_the_decision_about_its_lock_from_the_cluster() {
         _ => None,
     });
     let exclusive = pb::LockMode::Exclusive;
-    assert_eq!(asked.collect::<Vec<_>>(), [(OWNER + 5, exclusive, false), (OWNER + 5, exclusive, true)]);
+    assert_eq!(asked.collect::<Vec<_>>(), [(FLOCKER.get(), exclusive, false), (FLOCKER.get(), exclusive, true)]);
     vfs.release(fh).await.expect("releases");
     recall(&meta);
     assert_eq!(next_return(&meta).await, (false, vec![]));

@@ -76,7 +76,7 @@ impl Scene {
 
     async fn lock(&self) {
         let (kind, mode) = (LockKind::Range, pb::LockMode::Exclusive);
-        let request = LockRequest { fh: self.fh, owner: 9, kind, mode, first: 0, last: 0, pid: 1 };
+        let request = LockRequest { fh: self.fh, owner: LockOwner::new(9), kind, mode, first: 0, last: 0, pid: 1 };
         self.vfs.set_lock(CX, Caller::ROOT, request, false).await.expect("locks");
     }
 

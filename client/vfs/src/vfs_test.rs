@@ -409,9 +409,9 @@ async fn times_that_were_refused_in_the_background_are_told_at_the_close() {
     let shown = vfs.setattr(CX, Caller::ROOT, INO, set).await.expect("waits for the data");
     assert_eq!(shown.mtime, Some(past));
     assert_eq!(vfs.data.flusher.flush(Scope::File(INO)).await, Err(FsErrno::Perm.into()));
-    assert_eq!(vfs.close(fh.closed_by(0)).await, Err(FsErrno::Perm.into()));
+    assert_eq!(vfs.close(fh.closed_by(LockOwner::NONE)).await, Err(FsErrno::Perm.into()));
     assert_eq!(vfs.flush(fh).await, Err(FsErrno::Perm.into()), "another descriptor may be left");
-    assert_eq!(vfs.close(fh.closed_by(0)).await, Ok(()));
+    assert_eq!(vfs.close(fh.closed_by(LockOwner::NONE)).await, Ok(()));
 }
 
 #[tokio::test]
@@ -429,7 +429,7 @@ async fn a_loss_is_told_also_while_the_task_for_pushes_waits_for_something_else(
     }
     let writer = open(libc::O_WRONLY).await;
     lose(7);
-    assert!(vfs.close(writer.closed_by(0)).await.is_err());
+    assert!(vfs.close(writer.closed_by(LockOwner::NONE)).await.is_err());
     lose(1);
     let dir = vfs.opendir(CX, Caller::ROOT, Ino::ROOT, Access::of_flags(libc::O_RDONLY)).await.expect("opens");
     assert!(vfs.fsync_dir(CX, dir).await.is_err());

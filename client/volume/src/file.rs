@@ -401,7 +401,7 @@ impl Open {
 }
 
 async fn close(volume: &Volume, fh: Fh) -> Result<()> {
-    let closed = volume.vfs().close(fh.closed_by(fh.0)).await;
+    let closed = volume.vfs().close(fh.closed_by(fh.as_owner())).await;
     Ok(closed.and(volume.vfs().release(fh).await)?)
 }
 

@@ -17,10 +17,10 @@ use super::{Adapter, bytes, capabilities, guests, repeats, reply, space, xattr};
 use crate::control;
 use bytes::Bytes;
 use fuser::{
-    Errno, FileHandle, FileType, Filesystem, FopenFlags, INodeNo, InitFlags, KernelConfig, LockOwner, LockType, Mode,
-    OpenFlags, Owner, ReplyAttr, ReplyCopyFileRange, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus,
-    ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite,
-    ReplyXattr, Request, SecurityContext, SetAttr,
+    Errno, FileHandle, FileType, Filesystem, FopenFlags, INodeNo, InitFlags, KernelConfig, LockType, Mode, OpenFlags,
+    Owner, ReplyAttr, ReplyCopyFileRange, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty,
+    ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request,
+    SecurityContext, SetAttr,
 };
 use holdfast_common::HasIno;
 use holdfast_meta::MetaApi;
@@ -31,8 +31,8 @@ use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::locks::LockKind;
 use holdfast_vfs::ops::statfs::STATFS_BLOCK_BYTES;
 use holdfast_vfs::{
-    Access, AclChange, DirItem, Fh, FsUsage, NameInDir, Opened, Payload, RequestState, Route, SetattrRequest, Spot,
-    Transfer, Undelivered, Vfs, WriteMode, XattrSetter,
+    Access, AclChange, DirItem, Fh, FsUsage, LockOwner, NameInDir, Opened, Payload, RequestState, Route,
+    SetattrRequest, Spot, Transfer, Undelivered, Vfs, WriteMode, XattrSetter,
 };
 use std::ffi::OsStr;
 use std::io;
@@ -337,7 +337,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         offset: u64,
         size: u32,
         flags: OpenFlags,
-        owner: Option<LockOwner>,
+        owner: Option<fuser::LockOwner>,
         reply: ReplyData,
     ) {
         self.solo.note_copy(size as usize);
@@ -387,8 +387,8 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         });
     }
 
-    fn flush(&self, req: &Request, ino: INodeNo, fh: FileHandle, owner: LockOwner, reply: ReplyEmpty) {
-        let (fh, owner) = (Fh(fh.0), owner.0);
+    fn flush(&self, req: &Request, ino: INodeNo, fh: FileHandle, owner: fuser::LockOwner, reply: ReplyEmpty) {
+        let (fh, owner) = (Fh(fh.0), LockOwner::new(owner.0));
         self.vfs.begin_close(fh, req.pid());
         let closing = self.vfs.closing(fh, owner, req.pid());
         let footprint = Footprint::through(Kind::Closes(closing), fh);
@@ -425,7 +425,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         req: &Request,
         ino: INodeNo,
         fh: FileHandle,
-        owner: LockOwner,
+        owner: fuser::LockOwner,
         start: u64,
         end: u64,
         typ: LockType,
@@ -441,7 +441,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         req: &Request,
         ino: INodeNo,
         fh: FileHandle,
-        owner: LockOwner,
+        owner: fuser::LockOwner,
         start: u64,
         end: u64,
         typ: LockType,
@@ -458,7 +458,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         req: &Request,
         ino: INodeNo,
         fh: FileHandle,
-        owner: LockOwner,
+        owner: fuser::LockOwner,
         typ: LockType,
         pid: u32,
         sleep: bool,

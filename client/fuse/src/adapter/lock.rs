@@ -5,20 +5,20 @@ use super::call::Asked;
 use super::drive::Needs;
 use super::job::Job;
 use super::view::View;
-use fuser::{FileHandle, LockOwner, LockType, ReplyEmpty, ReplyLock, Request};
+use fuser::{FileHandle, LockType, ReplyEmpty, ReplyLock, Request};
 use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::locks::{LockKind, LockRequest};
-use holdfast_vfs::{Fh, RequestState, Vfs};
+use holdfast_vfs::{Fh, LockOwner, RequestState, Vfs};
 use std::sync::Arc;
 
 /// A lock as fuser decodes it.
 #[derive(Clone, Copy, Debug)]
 pub struct RawLock {
     pub fh: FileHandle,
-    pub owner: LockOwner,
+    pub owner: fuser::LockOwner,
     pub start: u64,
     pub end: u64,
     pub typ: LockType,
@@ -33,7 +33,7 @@ impl RawLock {
             LockType::Write => pb::LockMode::Exclusive,
             LockType::Unlock => pb::LockMode::Unlock,
         };
-        let (fh, owner, kind) = (Fh(self.fh.0), self.owner.0, self.kind);
+        let (fh, owner, kind) = (Fh(self.fh.0), LockOwner::new(self.owner.0), self.kind);
         LockRequest { fh, owner, kind, mode, first: self.start, last: self.end, pid: self.pid }
     }
 }

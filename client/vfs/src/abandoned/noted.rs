@@ -1,9 +1,9 @@
 //! Pure: abandoned work in the notes.
 
 use super::{Footprint, Kind};
-use crate::Fh;
 use crate::inodes::file_locks::LockKind;
 use crate::lock_request::LockRequest;
+use crate::{Fh, LockOwner};
 use holdfast_common::Ino;
 use holdfast_notes::kinds::{Abandoned, Unlocking};
 use holdfast_proto::pb;
@@ -34,5 +34,6 @@ impl Footprint {
 fn request_of(Unlocking { fh, op }: Unlocking) -> LockRequest {
     let kind = if op.kind() == pb::LockKind::Flock { LockKind::Flock } else { LockKind::Range };
     let pb::LockRange { first, last } = op.range.unwrap_or_default();
-    LockRequest { fh: Fh(fh), owner: op.owner, kind, mode: pb::LockMode::Unlock, first, last, pid: op.pid }
+    let owner = LockOwner::new(op.owner);
+    LockRequest { fh: Fh(fh), owner, kind, mode: pb::LockMode::Unlock, first, last, pid: op.pid }
 }

@@ -3,6 +3,7 @@
 //! Invariant: a request waits only for work that was abandoned before the request arrived, so no waits form a cycle.
 
 use super::{Footprint, Kind};
+use crate::LockOwner;
 use holdfast_common::Ino;
 use holdfast_notes::{Notes, kinds};
 use parking_lot::RwLock;
@@ -80,9 +81,9 @@ impl Table {
     }
 
     /// Whether an abandoned close is about to end the locks of this owner.
-    pub fn is_closing(&self, ino: Ino, owner: u64) -> bool {
+    pub fn is_closing(&self, ino: Ino, owner: LockOwner) -> bool {
         let is_its_close = |Work { footprint, .. }: &Work| {
-            footprint.ino == ino && matches!(footprint.kind, Kind::Closes(closing) if closing.owner == owner)
+            footprint.ino == ino && matches!(footprint.kind, Kind::Closes(closing) if closing.owner == owner.get())
         };
         self.works.read().iter().any(is_its_close)
     }

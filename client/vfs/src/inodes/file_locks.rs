@@ -8,7 +8,7 @@ mod leftovers;
 
 pub(crate) use leftovers::Repair;
 
-use crate::Fh;
+use crate::{Fh, LockOwner};
 use holdfast_notes::kinds::Holder;
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::delegated_locks::DelegatedLocks;
@@ -57,7 +57,7 @@ pub(crate) struct Claim {
 pub(crate) enum Trigger {
     /// An owner unlocks these bytes, or locks them anew.
     Unlock {
-        owner: u64,
+        owner: LockOwner,
         kind: LockKind,
         range: Range,
     },
@@ -68,7 +68,7 @@ pub(crate) enum Trigger {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Close {
     /// FUSE_FLUSH: a process closes one of its descriptors, which ends all its range locks in the file.
-    Descriptor { owner: u64 },
+    Descriptor { owner: LockOwner },
     /// FUSE_RELEASE: an open file has no descriptor and no mapping left, which ends all that was locked with it.
     Last(Fh),
 }
@@ -83,7 +83,7 @@ pub(crate) struct Releases {
 
 /// Owners whose locks are being released, with their abandoned waits. It counts in `Releases::running`.
 pub(crate) struct ReleasedOwners {
-    pub owners: Vec<u64>,
+    pub owners: Vec<LockOwner>,
     pub waits: Vec<u64>,
 }
 
@@ -245,7 +245,7 @@ pub(crate) struct Delegated {
 /// Locks of one file.
 #[derive(Debug, Default)]
 pub struct FileLocks {
-    pub(crate) owners: HashMap<u64, OwnerLocks>,
+    pub(crate) owners: HashMap<LockOwner, OwnerLocks>,
     pub(crate) releases: Releases,
     pub(crate) authority: Authority,
     /// Requests that are at the cluster.
@@ -261,19 +261,19 @@ impl FileLocks {
     }
 
     /// Whether the request must fail because its owner has lost a lock.
-    pub(crate) fn would_hide_loss(&self, owner: u64, claim: Claim) -> bool {
+    pub(crate) fn would_hide_loss(&self, owner: LockOwner, claim: Claim) -> bool {
         self.owners.get(&owner).is_some_and(|locks| locks.would_hide_loss(claim))
     }
 
     /// Whether the owner holds the bytes already, so that the request would not wait on a local disk.
-    pub(crate) fn has_all_of(&self, owner: u64, claim: Claim) -> bool {
+    pub(crate) fn has_all_of(&self, owner: LockOwner, claim: Claim) -> bool {
         self.owners
             .get(&owner)
             .is_some_and(|locks| !locks.is_lost() && locks.marks[claim.kind as usize].has_all_of(claim))
     }
 
     /// `request`: the kernel's.
-    pub(crate) fn begin(&mut self, owner: u64, claim: Claim, request: Option<u64>) {
+    pub(crate) fn begin(&mut self, owner: LockOwner, claim: Claim, request: Option<u64>) {
         let locks = self.owners.entry(owner).or_default();
         locks.fhs.insert(claim.fh);
         if let Some(id) = request {
@@ -288,7 +288,13 @@ impl FileLocks {
         mark.pending.push(claim.range);
     }
 
-    pub(crate) fn end(&mut self, owner: u64, claim: Claim, took: Took, request: Option<u64>) -> Option<ReleasedOwners> {
+    pub(crate) fn end(
+        &mut self,
+        owner: LockOwner,
+        claim: Claim,
+        took: Took,
+        request: Option<u64>,
+    ) -> Option<ReleasedOwners> {
         // A close may have removed the owner meanwhile.
         let locks = self.owners.entry(owner).or_default();
         let Claim { kind, fh, range, mode } = claim;
@@ -312,7 +318,7 @@ impl FileLocks {
     }
 
     /// Returns whether the owner may hold a lock of this kind.
-    pub(crate) fn begin_range_release(&mut self, owner: u64, kind: LockKind) -> bool {
+    pub(crate) fn begin_range_release(&mut self, owner: LockOwner, kind: LockKind) -> bool {
         let Some(locks) = self.owners.get_mut(&owner) else { return false };
         let mark = &mut locks.marks[kind as usize];
         mark.mode = None;
@@ -337,13 +343,13 @@ impl FileLocks {
         held.map(|held| held.mode)
     }
 
-    pub(crate) fn remove_owner(&mut self, owner: u64) -> Option<ReleasedOwners> {
+    pub(crate) fn remove_owner(&mut self, owner: LockOwner) -> Option<ReleasedOwners> {
         self.owners.remove_entry(&owner).map(|gone| self.begin_release(vec![gone]))
     }
 
     /// The kernel may have given the number of an owner to a new open file already. Such an owner stays, and what the
     /// old file has locked becomes a leftover. Returns those owners too.
-    pub(crate) fn remove_handle(&mut self, fh: Fh) -> (Option<ReleasedOwners>, Vec<u64>) {
+    pub(crate) fn remove_handle(&mut self, fh: Fh) -> (Option<ReleasedOwners>, Vec<LockOwner>) {
         let is_last = |locks: &OwnerLocks| locks.fhs.len() == 1 || planted(Bug::LateReleaseUnlocks);
         let gone: Vec<_> = self.owners.extract_if(|_, locks| locks.fhs.contains(&fh) && is_last(locks)).collect();
         let mut staying = Vec::new();
@@ -360,14 +366,14 @@ impl FileLocks {
         ((has_leftovers || !gone.is_empty()).then(|| self.begin_release(gone)), staying)
     }
 
-    fn begin_release(&mut self, gone: Vec<(u64, OwnerLocks)>) -> ReleasedOwners {
+    fn begin_release(&mut self, gone: Vec<(LockOwner, OwnerLocks)>) -> ReleasedOwners {
         self.releases.running += 1;
         self.releases.begun += 1;
         let waits = gone.iter().flat_map(|(_, locks)| locks.abandoned.union(&locks.inherited).copied()).collect();
         ReleasedOwners { owners: gone.into_iter().map(|(owner, _)| owner).collect(), waits }
     }
 
-    fn remove_if_idle(&mut self, owner: u64) {
+    fn remove_if_idle(&mut self, owner: LockOwner) {
         if self.owners.get(&owner).is_some_and(OwnerLocks::is_idle) {
             self.owners.remove(&owner);
         }

@@ -258,7 +258,7 @@ impl<M: MetaApi> Locks<M> {
                     queue_pause = (queue_pause * 2).min(QUEUE_PAUSE_MAX);
                 }
                 // A close on this mount has released locks meanwhile.
-                Ok(Attempt::Held) if self.table.overtaken(ino, op.owner, releases_begun).await => {}
+                Ok(Attempt::Held) if self.table.overtaken(ino, request.owner, releases_begun).await => {}
                 Err(ClientError::Refused(FsErrno::Deadlk))
                     if !op.no_deadlock
                         && self.pages.callers().system_call(taker.thread).await == Some(SystemCall::OfdLockWait) =>

@@ -3,7 +3,7 @@
 
 use super::{LockKind, LockRequest};
 use crate::test_meta::{CX, Call, FakeMeta, Said, file_attr, say, say_attr, vfs};
-use crate::{Access, Caller, Fh, Transfer, Vfs, VfsOptions, WriteMode};
+use crate::{Access, Caller, Fh, LockOwner, Transfer, Vfs, VfsOptions, WriteMode};
 use bytes::Bytes;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
@@ -14,7 +14,7 @@ use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
 
 const INO: Ino = Ino::new(7);
-const OWNER: u64 = 99;
+const OWNER: LockOwner = LockOwner::new(99);
 
 /// The ways in which a lock ends.
 #[derive(Clone, Copy, Debug)]

@@ -25,7 +25,7 @@ use crate::inodes::Inodes;
 use crate::inodes::file_locks::Close;
 use crate::pages::PageCache;
 use crate::writer::Writer;
-use crate::{VfsOptions, abandoned};
+use crate::{LockOwner, VfsOptions, abandoned};
 use fence::Fence;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
@@ -85,7 +85,8 @@ impl<M: MetaApi> Locks<M> {
     /// Takes over the locks of an earlier process of the mount, and sends nothing.
     pub fn resume(&self, found: &Found) -> InheritedLocks {
         let owners = |selects: fn(&kinds::HeldLocks) -> bool| {
-            found.all().filter(|(_, owner)| selects(owner)).map(|((ino, owner), _)| (Ino::new(ino), owner)).collect()
+            let selected = found.all().filter(|(_, owner)| selects(owner));
+            selected.map(|((ino, owner), _)| (Ino::new(ino), LockOwner::new(owner))).collect()
         };
         InheritedLocks {
             closed: owners(|owner| owner.is_closed || planted(Bug::DroppedLocks)),
@@ -109,9 +110,9 @@ impl<M: MetaApi> Locks<M> {
 #[derive(Debug)]
 pub(crate) struct InheritedLocks {
     /// Files and owners whose locks a close has ended.
-    closed: Vec<(Ino, u64)>,
+    closed: Vec<(Ino, LockOwner)>,
     /// Files and owners with leftovers or unanswered requests.
-    unsettled: Vec<(Ino, u64)>,
+    unsettled: Vec<(Ino, LockOwner)>,
     delegated: Vec<Ino>,
 }
 

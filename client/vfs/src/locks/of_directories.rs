@@ -5,7 +5,7 @@
 use super::Locks;
 use crate::inodes::file_locks::{Close, LockKind, Trigger};
 use crate::lock_request::LockRequest;
-use crate::{Caller, Fh, RequestContext};
+use crate::{Caller, Fh, LockOwner, RequestContext};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
@@ -15,7 +15,7 @@ use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::range_lock::Mode;
 
 /// The hand-over state has all locks of directories under this number.
-const OWNER: u64 = u64::MAX;
+const OWNER: LockOwner = LockOwner::new(u64::MAX);
 const CLOSE: Close = Close::Descriptor { owner: OWNER };
 
 impl<M: MetaApi> Locks<M> {
@@ -55,7 +55,7 @@ impl<M: MetaApi> Locks<M> {
 
     /// The directories whose locks an earlier process of the mount has asked for, and what it holds of them.
     pub(super) fn inherited_directories(&self, found: &Found) -> Vec<(Ino, Option<Mode>)> {
-        let noted = found.all::<kinds::HeldLocks>().filter(|((_, owner), _)| *owner == OWNER);
+        let noted = found.all::<kinds::HeldLocks>().filter(|((_, owner), _)| *owner == OWNER.get());
         let inos = noted.map(|((ino, _), _)| Ino::new(ino));
         inos.map(|ino| (ino, self.ending_lock(ino, CLOSE))).collect()
     }

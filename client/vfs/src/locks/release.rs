@@ -13,7 +13,7 @@ use super::table::releases::Release;
 use super::{Locks, RETRY_INTERVAL, repair, send_in_order};
 use crate::inodes::file_locks::{Close, LockKind, Trigger};
 use crate::lock_request::{LockRequest, range_of};
-use crate::{Fh, FileHandle, RequestContext};
+use crate::{Fh, FileHandle, LockOwner, RequestContext};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
@@ -33,7 +33,7 @@ impl<M: MetaApi> Locks<M> {
         kind: LockKind,
         op: pb::SetLockOp,
     ) -> Result<(), ClientError> {
-        let (ino, owner) = (Ino::new(op.ino), op.owner);
+        let (ino, owner) = (Ino::new(op.ino), LockOwner::new(op.owner));
         if !self.table.begin_range_release(ino, owner, kind) {
             return Ok(());
         }
@@ -120,6 +120,7 @@ impl<M: MetaApi> Locks<M> {
         let Some((owner, mode)) = is_held().filter(|_| asking.is_alone) else { return };
         let kind = pb::LockKind::Flock.into();
         let range = Some(Range::ALL.to_wire());
+        let owner = owner.get();
         let op = pb::SetLockOp { ino: ino.get(), owner, kind, mode: mode.into(), range, ..Default::default() };
         match self.ask_for_lock(session, op, asking).await {
             Ok(reply) if reply.delegation.is_some() => {}
@@ -146,7 +147,7 @@ impl<M: MetaApi> Locks<M> {
     }
 
     /// Call it before a close, which may end a lost lock. What its program has stored in mappings is refused first.
-    pub(crate) async fn discard_fenced_at_close(&self, ino: Ino, fh: Fh, owner: u64) {
+    pub(crate) async fn discard_fenced_at_close(&self, ino: Ino, fh: Fh, owner: LockOwner) {
         let may_end = |lost| lost == owner || self.table.handles_of(ino, lost).contains(&fh);
         self.fence.discard_fenced_pages(ino, may_end).await;
     }
@@ -172,7 +173,8 @@ async fn send_release_once<M: MetaApi>(meta: &M, dropping: &Dropping) -> Result<
         Way::Cluster(asking) => asking,
     };
     for owners in dropping.owners.chunks(LOCK_OWNERS_MAX) {
-        send_in_order(meta, None, pb::DropLocksOp { ino: ino.get(), owners: owners.to_vec() }).await?;
+        let owners = owners.iter().copied().map(LockOwner::get).collect();
+        send_in_order(meta, None, pb::DropLocksOp { ino: ino.get(), owners }).await?;
     }
     Ok(())
 }

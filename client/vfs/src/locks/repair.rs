@@ -4,6 +4,7 @@
 use super::Locks;
 use super::table::LockTable;
 use super::table::delegation::Way;
+use crate::LockOwner;
 use crate::inodes::file_locks::{FileLocks, Repair};
 use crate::locks::send_in_order;
 use holdfast_common::Ino;
@@ -19,7 +20,7 @@ const RESENT_WITHIN: Duration = Duration::from_secs(5);
 
 impl<M: MetaApi> Locks<M> {
     /// Changes the record of an owner, and starts a task that repairs its leftovers.
-    pub(crate) fn repair_locks(&self, ino: Ino, owner: u64, change: impl FnOnce(&mut FileLocks)) {
+    pub(crate) fn repair_locks(&self, ino: Ino, owner: LockOwner, change: impl FnOnce(&mut FileLocks)) {
         let mut begun = None;
         self.table.change_if_known(ino, owner, |file| {
             change(file);
@@ -31,7 +32,7 @@ impl<M: MetaApi> Locks<M> {
     }
 
     /// Goes on with the repairs of an earlier process of the mount. `owners` has pairs of inode and owner.
-    pub(crate) fn repair_inherited_locks(self: &Arc<Self>, owners: Vec<(Ino, u64)>) {
+    pub(crate) fn repair_inherited_locks(self: &Arc<Self>, owners: Vec<(Ino, LockOwner)>) {
         owners.iter().for_each(|(ino, owner)| self.repair_locks(*ino, *owner, |_| ()));
         let locks = Arc::downgrade(self);
         task::spawn(async move {
@@ -60,7 +61,7 @@ pub(super) async fn run(meta: &impl MetaApi, locks: &Arc<LockTable>, ino: Ino) -
             (Some(Repair::Weaken { .. }), Way::Here(())) => locks.repair_here(ino),
             (Some(Repair::Weaken { op, range, session }), Way::Cluster(_)) => {
                 answered(send_in_order(meta, session, op).await)?;
-                locks.change_if_known(ino, op.owner, |file| file.forget_leftover(&op, range));
+                locks.change_if_known(ino, LockOwner::new(op.owner), |file| file.forget_leftover(&op, range));
             }
         }
     }

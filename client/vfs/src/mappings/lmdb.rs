@@ -10,7 +10,7 @@ use super::MappingGuard;
 use super::table::{File, Kind};
 use crate::handles::OF_LMDB;
 use crate::lock_request::LockRequest;
-use crate::{Caller, Fh, FileHandle, RequestContext, attr_of};
+use crate::{Caller, Fh, FileHandle, LockOwner, RequestContext, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
@@ -196,7 +196,8 @@ impl<M: MetaApi> MappingGuard<M> {
     async fn is_held_elsewhere(&self, ino: Ino, request: &LockRequest) -> Result<bool, ClientError> {
         self.locks.wait_for_releases(ino).await;
         let (mode, range) = (pb::LockMode::Exclusive.into(), Some(pb::LockRange { first: 0, last: 0 }));
-        let held = self.locks.find_lock(pb::GetLockQuery { ino: ino.get(), owner: request.owner, mode, range }).await?;
+        let ask = pb::GetLockQuery { ino: ino.get(), owner: request.owner.get(), mode, range };
+        let held = self.locks.find_lock(ask).await?;
         Ok(held.is_some_and(|held| held.session != self.meta.session()))
     }
 
@@ -206,7 +207,7 @@ impl<M: MetaApi> MappingGuard<M> {
     }
 
     /// The handles with which these owners have locked a file.
-    fn lockers(&self, ino: Ino, counts: impl Fn(u64) -> bool) -> Vec<Arc<FileHandle>> {
+    fn lockers(&self, ino: Ino, counts: impl Fn(LockOwner) -> bool) -> Vec<Arc<FileHandle>> {
         let fhs = self.inodes.with_locks(ino, |file| {
             let owners = file.owners.iter().filter(|(owner, _)| counts(**owner));
             owners.flat_map(|(_, locks)| locks.fhs.iter().copied()).collect::<Vec<_>>()

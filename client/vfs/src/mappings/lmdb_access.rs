@@ -6,7 +6,7 @@
 use super::MappingGuard;
 use crate::inodes::file_locks::{Claim, FileLocks, LockKind};
 use crate::lock_request::LockRequest;
-use crate::{Caller, Fh, FileHandle, RequestContext};
+use crate::{Caller, Fh, FileHandle, LockOwner, RequestContext};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -17,12 +17,12 @@ use holdfast_proto::{FsErrno, pb};
 /// mount that has written holds one of them exclusively. So these locks end when their process detaches.
 const ACCESS: Range = Range { first: 1 << 31, last: (1 << 32) - 1 };
 
-fn holds(file: &FileLocks, owner: u64, byte: u64, mode: Mode) -> bool {
+fn holds(file: &FileLocks, owner: LockOwner, byte: u64, mode: Mode) -> bool {
     let range = Range { first: byte, last: byte };
     file.has_all_of(owner, Claim { kind: LockKind::Range, fh: Fh(0), range, mode })
 }
 
-fn is_attached(file: &FileLocks, owner: u64) -> bool {
+fn is_attached(file: &FileLocks, owner: LockOwner) -> bool {
     holds(file, owner, 0, Mode::Shared)
 }
 
@@ -30,7 +30,7 @@ fn is_attached(file: &FileLocks, owner: u64) -> bool {
 fn missing_bytes(file: &FileLocks) -> Vec<LockRequest> {
     let attached = file.owners.iter().filter(|(owner, _)| is_attached(file, **owner));
     let requests = attached.filter_map(|(&owner, locks)| {
-        let byte = ACCESS.first + owner % (ACCESS.last - ACCESS.first);
+        let byte = ACCESS.first + owner.get() % (ACCESS.last - ACCESS.first);
         let request = LockRequest {
             fh: *locks.fhs.last()?,
             owner,

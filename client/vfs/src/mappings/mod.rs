@@ -116,7 +116,8 @@ mod tests {
     #[test]
     fn only_the_byte_that_attaches_counts() {
         let (kind, mode) = (LockKind::Range, pb::LockMode::Shared);
-        let attach = LockRequest { fh: Fh(1), owner: 2, kind, mode, first: ATTACHED_BYTE, last: ATTACHED_BYTE, pid: 3 };
+        let owner = crate::LockOwner::new(2);
+        let attach = LockRequest { fh: Fh(1), owner, kind, mode, first: ATTACHED_BYTE, last: ATTACHED_BYTE, pid: 3 };
         assert_eq!(attached_by(&attach, false), Some(Kind::Sqlite));
         let others = [
             LockRequest { last: ATTACHED_BYTE + 1, ..attach },

@@ -53,8 +53,8 @@ impl<M: MetaApi> MappingGuard<M> {
     /// Whether a process of another mount is attached, or is about to be.
     async fn is_attached_elsewhere(&self, ino: Ino, request: &LockRequest) -> Result<bool, ClientError> {
         let range = Some(pb::LockRange { first: request.first, last: request.last });
-        let ask =
-            pb::GetLockQuery { ino: ino.get(), owner: request.owner, mode: pb::LockMode::Exclusive.into(), range };
+        let mode = pb::LockMode::Exclusive.into();
+        let ask = pb::GetLockQuery { ino: ino.get(), owner: request.owner.get(), mode, range };
         let held = self.locks.find_lock(ask).await?;
         let is_elsewhere = held.is_some_and(|held| held.session != self.meta.session());
         if is_elsewhere {

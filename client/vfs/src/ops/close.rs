@@ -2,7 +2,7 @@
 //! it cannot save stays (client/data/src/files/late.rs), unless the rules refuse it or a library ends its write lock.
 
 use crate::inodes::file_locks::Close;
-use crate::{Fh, Vfs};
+use crate::{Fh, LockOwner, Vfs};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Scope, Unsaved};
@@ -10,9 +10,6 @@ use holdfast_meta::MetaApi;
 use holdfast_notes::kinds::Closing;
 use holdfast_proto::range_lock::Mode;
 use std::time::Instant;
-
-/// The owner for a close that ends no lock.
-const NO_OWNER: u64 = 0;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
@@ -39,10 +36,10 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Describes a close for `close`. Call it while the thread waits.
-    pub fn closing(&self, fh: Fh, owner: u64, thread: u32) -> Closing {
+    pub fn closing(&self, fh: Fh, owner: LockOwner, thread: u32) -> Closing {
         let ino = self.files.file(fh).map_or(Ino::NONE, |handle| handle.ino);
         // The kernel soon gives the number of a dead owner to a new process, which must not wait for those locks.
-        let owner = if self.abandoned.is_closing(ino, owner) { NO_OWNER } else { owner };
+        let owner = if self.abandoned.is_closing(ino, owner) { LockOwner::NONE } else { owner };
         let ends_write_lock = self.locks.ending_lock(ino, Close::Descriptor { owner }) == Some(Mode::Exclusive);
         let lives = self.writer.lives();
         let exit_matters = ends_write_lock || self.data.files.dirty_size(ino).is_some();
@@ -51,7 +48,7 @@ impl<M: MetaApi> Vfs<M> {
         if let Some(process) = exiting.filter(|_| lives.is_killed(thread)) {
             self.data.files.writer_died(process, Instant::now());
         }
-        Closing { fh: fh.0, owner, exiting: exiting.filter(|_| ends_write_lock) }
+        Closing { fh: fh.0, owner: owner.get(), exiting: exiting.filter(|_| ends_write_lock) }
     }
 
     /// Flushes, then ends all range locks of the process in this file, taken with whichever descriptor (fcntl(2)).
@@ -60,6 +57,7 @@ impl<M: MetaApi> Vfs<M> {
     /// As `flush`.
     pub async fn close(&self, Closing { fh, owner, exiting }: Closing) -> Result<(), ClientError> {
         let fh = Fh(fh);
+        let owner = LockOwner::new(owner);
         if self.internal.has(fh) {
             return Ok(());
         }

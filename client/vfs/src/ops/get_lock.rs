@@ -19,7 +19,7 @@ impl<M: MetaApi> Vfs<M> {
         let range = pb::LockRange { first: request.first, last: request.last };
         let ask = pb::GetLockQuery {
             ino: handle.ino.get(),
-            owner: request.owner,
+            owner: request.owner.get(),
             mode: request.mode.into(),
             range: Some(range),
         };

@@ -8,7 +8,7 @@ use holdfast_proto::FsErrno;
 use holdfast_proto::pb::LockMode;
 use holdfast_vfs::locks::{LockKind, LockRequest};
 use holdfast_vfs::process::system_call::SystemCall;
-use holdfast_vfs::{Access, AskedMode, Fh, Opened, SetattrRequest, WriteMode};
+use holdfast_vfs::{Access, AskedMode, Fh, LockOwner, Opened, SetattrRequest, WriteMode};
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use tokio::sync::{RwLock, oneshot};
@@ -156,7 +156,7 @@ impl File {
         drop(inode.lock.lock().await);
         let flush = inode.server.ask(thread, "flush", |vfs, _| async move {
             vfs.begin_close(fh, thread.caller().pid);
-            vfs.close(fh.closed_by(thread.number.into())).await
+            vfs.close(fh.closed_by(LockOwner::new(thread.number.into()))).await
         });
         flush.await;
         inode.state.lock().files_count -= 1;
@@ -196,7 +196,7 @@ impl File {
     }
 
     pub async fn lock(&self, lock: Lock, mode: LockMode, bytes: &RangeInclusive<u64>) {
-        let owner = if lock == Lock::Fcntl { self.thread.number.into() } else { self.address };
+        let owner = LockOwner::new(if lock == Lock::Fcntl { self.thread.number.into() } else { self.address });
         let kind = if lock == Lock::Flock { LockKind::Flock } else { LockKind::Range };
         let request = LockRequest { fh: self.fh, owner, kind, mode, first: *bytes.start(), last: *bytes.end(), pid: 0 };
         let locked = self.inode.server.ask(self.thread, (lock, mode, owner, bytes), |vfs, state| async move {

@@ -60,8 +60,8 @@ impl File {
         let (volume, fh) = (self.open.volume.clone(), self.open.fh);
         // Without a thread, no signal ends the wait.
         let caller = Caller { pid: 0, ..volume.parts()?.1 };
-        let request =
-            LockRequest { fh, owner: fh.0, kind: LockKind::Flock, mode, first: 0, last: LOCK_LAST_BYTE, pid: 0 };
+        let owner = fh.as_owner();
+        let request = LockRequest { fh, owner, kind: LockKind::Flock, mode, first: 0, last: LOCK_LAST_BYTE, pid: 0 };
         let (wish, (tell, told), (confirm, confirmed)) =
             (self.open.wish.clone(), oneshot::channel(), oneshot::channel());
         let wishing = {

@@ -4,7 +4,7 @@
 //! Invariant: a repair only weakens locks, so it never waits for another owner.
 
 use super::{Claim, FileLocks, LockKind, Mark, OwnerLocks, ReleasedOwners, taker, unlock_all};
-use crate::Fh;
+use crate::{Fh, LockOwner};
 use holdfast_common::Ino;
 use holdfast_proto::pb;
 use holdfast_proto::range_lock::{Held, Mode, Range};
@@ -13,7 +13,7 @@ use holdfast_proto::range_lock::{Held, Mode, Range};
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Repair {
     Cancel {
-        owner: u64,
+        owner: LockOwner,
         wait: u64,
     },
     /// An unlock or a downgrade. The latter is valid only in the `session` that has the owner's read lock.
@@ -80,7 +80,7 @@ impl OwnerLocks {
 
 impl FileLocks {
     /// The owner unlocks these bytes. They are a leftover, which repairs spare until `end_unlock`.
-    pub(crate) fn begin_unlock(&mut self, owner: u64, kind: LockKind, range: Range) {
+    pub(crate) fn begin_unlock(&mut self, owner: LockOwner, kind: LockKind, range: Range) {
         if let Some(locks) = self.owners.get_mut(&owner) {
             let mark = &mut locks.marks[kind as usize];
             mark.give_up(range);
@@ -90,7 +90,7 @@ impl FileLocks {
 
     /// Without `is_done`, the leftover stays.
     pub(crate) fn end_unlock(&mut self, op: &pb::SetLockOp, kind: LockKind, range: Range, is_done: bool) {
-        if let Some(locks) = self.owners.get_mut(&op.owner) {
+        if let Some(locks) = self.owners.get_mut(&LockOwner::new(op.owner)) {
             locks.marks[kind as usize].end_pending(range);
         }
         if is_done {
@@ -99,7 +99,7 @@ impl FileLocks {
     }
 
     /// A request has failed before this process has sent it. `repeated`: its number, if an earlier process may have.
-    pub(crate) fn fail_unsent(&mut self, owner: u64, claim: Claim, repeated: Option<u64>) {
+    pub(crate) fn fail_unsent(&mut self, owner: LockOwner, claim: Claim, repeated: Option<u64>) {
         let Some(locks) = self.owners.get_mut(&owner) else { return };
         locks.marks[claim.kind as usize].give_up_for(claim);
         if let Some(wait) = repeated.filter(|wait| locks.inherited.remove(wait)) {
@@ -109,7 +109,7 @@ impl FileLocks {
     }
 
     /// The requests of an earlier process that have not come again never will: their callers were killed.
-    pub(crate) fn abandon_inherited(&mut self, owner: u64) {
+    pub(crate) fn abandon_inherited(&mut self, owner: LockOwner) {
         if let Some(locks) = self.owners.get_mut(&owner).filter(|locks| !locks.inherited.is_empty()) {
             locks.abandoned.append(&mut locks.inherited);
             locks.doubt_all();
@@ -117,7 +117,7 @@ impl FileLocks {
     }
 
     /// None: the owner needs no repair.
-    pub(crate) fn begin_repair(&mut self, owner: u64) -> Option<ReleasedOwners> {
+    pub(crate) fn begin_repair(&mut self, owner: LockOwner) -> Option<ReleasedOwners> {
         self.remove_if_idle(owner);
         self.owners.get(&owner)?.needs_repair().then(|| self.begin_release(Vec::new()))
     }
@@ -134,7 +134,7 @@ impl FileLocks {
                 };
                 let op = pb::SetLockOp {
                     ino: ino.get(),
-                    owner,
+                    owner: owner.get(),
                     kind: kind.to_wire().into(),
                     mode: mode.into(),
                     range: Some(range.to_wire()),
@@ -148,7 +148,7 @@ impl FileLocks {
         None
     }
 
-    pub(crate) fn forget_wait(&mut self, owner: u64, wait: u64) {
+    pub(crate) fn forget_wait(&mut self, owner: LockOwner, wait: u64) {
         if let Some(locks) = self.owners.get_mut(&owner) {
             locks.abandoned.remove(&wait);
         }
@@ -158,7 +158,8 @@ impl FileLocks {
     /// The cluster has done an unlock or a downgrade.
     pub(crate) fn forget_leftover(&mut self, op: &pb::SetLockOp, range: Range) {
         let kind = if op.kind() == pb::LockKind::Flock { LockKind::Flock } else { LockKind::Range };
-        if let Some(locks) = self.owners.get_mut(&op.owner).filter(|locks| locks.abandoned.is_empty()) {
+        let owner = LockOwner::new(op.owner);
+        if let Some(locks) = self.owners.get_mut(&owner).filter(|locks| locks.abandoned.is_empty()) {
             let mark = &mut locks.marks[kind as usize];
             // The owner may have given the read lock up meanwhile.
             let is_kept = mark.held().any(|held| held.range.first <= range.first && range.last <= held.range.last);
@@ -166,6 +167,6 @@ impl FileLocks {
                 unlock_all(&mut mark.left, range);
             }
         }
-        self.remove_if_idle(op.owner);
+        self.remove_if_idle(owner);
     }
 }

@@ -3,6 +3,7 @@
 //! Invariant: nothing that a program has done under a lost lock takes effect afterwards.
 
 use super::{Fence, LostLock};
+use crate::LockOwner;
 use crate::inodes::file_locks::{Claim, FileLocks};
 use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
@@ -15,7 +16,7 @@ impl<M: MetaApi> Fence<M> {
     ///
     /// # Errors
     /// EIO: the owner would not notice its loss.
-    pub(crate) async fn may_lock_again(&self, ino: Ino, owner: u64, claim: Claim) -> Result<(), FsErrno> {
+    pub(crate) async fn may_lock_again(&self, ino: Ino, owner: LockOwner, claim: Claim) -> Result<(), FsErrno> {
         // The lost lock may be that of a closed file with the same owner number.
         self.table.wait_for_last_closes(ino).await;
         if self.inodes.with_locks(ino, |file| file.would_hide_loss(owner, claim)) == Some(true) {
@@ -28,7 +29,7 @@ impl<M: MetaApi> Fence<M> {
 
     /// Makes the kernel write back what fenced programs have stored in mappings, while the fence still refuses it. Call
     /// it before locks of a file end. `may_end` selects their owners.
-    pub(crate) async fn discard_fenced_pages(&self, ino: Ino, may_end: impl Fn(u64) -> bool) {
+    pub(crate) async fn discard_fenced_pages(&self, ino: Ino, may_end: impl Fn(LockOwner) -> bool) {
         if self.pages.kernel().is_none() || !self.has_locked.load(SeqCst) {
             return;
         }

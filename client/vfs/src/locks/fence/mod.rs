@@ -17,7 +17,7 @@ use crate::open_files::OpenFiles;
 use crate::pages::PageCache;
 use crate::process::open_files::Inspector;
 use crate::process::tree;
-use crate::{Caller, Fh, RequestContext, VfsOptions};
+use crate::{Caller, Fh, LockOwner, RequestContext, VfsOptions};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
@@ -59,7 +59,7 @@ pub struct Fence<M: MetaApi> {
     /// Held by the one task that reclaims locks.
     reclaiming: tokio::sync::Mutex<()>,
     /// By inode and lock owner. Released ones stay until the next call of `lost_locks`.
-    lost: Mutex<BTreeMap<(Ino, u64), Arc<LostLock>>>,
+    lost: Mutex<BTreeMap<(Ino, LockOwner), Arc<LostLock>>>,
     /// Unset if /proc cannot show who has files open, as for a library.
     inspector: OnceLock<Arc<Inspector>>,
     /// Wakes `watch`.
@@ -72,7 +72,7 @@ pub struct Fence<M: MetaApi> {
 #[derive(Debug)]
 struct LostLock {
     ino: Ino,
-    owner: u64,
+    owner: LockOwner,
     /// The processes that have opened and locked the file. They may have ended since.
     recorded: Holder,
     /// Of the file, below the mount.
@@ -148,14 +148,14 @@ impl<M: MetaApi> Fence<M> {
             let ino = Ino::new(ino);
             self.has_locked.store(true, SeqCst);
             if let Some(holder) = noted.holder.filter(|holder| holder.has_lost) {
-                self.add(ino, owner, holder);
+                self.add(ino, LockOwner::new(owner), holder);
             }
         }
         // The last process may have ended in the middle of `reclaim_all`.
         self.reclaimed_under.store(u64::MAX, SeqCst);
     }
 
-    fn add(&self, ino: Ino, owner: u64, recorded: Holder) -> Arc<LostLock> {
+    fn add(&self, ino: Ino, owner: LockOwner, recorded: Holder) -> Arc<LostLock> {
         let lost = Arc::new(LostLock {
             ino,
             owner,
@@ -299,7 +299,7 @@ impl<M: MetaApi> Fence<M> {
     }
 
     /// Call it after a request for a lock has failed. An unanswered downgrade loses the lock.
-    pub(crate) fn fence_if_lost(&self, ino: Ino, owner: u64) {
+    pub(crate) fn fence_if_lost(&self, ino: Ino, owner: LockOwner) {
         let Some(holder) = self.table.lost_holder(ino, owner) else { return };
         if !self.lost_locks().iter().any(|lost| (lost.ino, lost.owner) == (ino, owner)) {
             metrics::failed(metrics::LOCK_LOSSES);

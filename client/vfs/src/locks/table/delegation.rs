@@ -3,6 +3,7 @@
 //! itself.
 
 use super::LockTable;
+use crate::LockOwner;
 use crate::inodes::file_locks::{Authority, Delegated, Repair};
 use crate::lock_request::range_of;
 use holdfast_common::Ino;
@@ -232,13 +233,13 @@ impl LockTable {
             }
             self.note_delegation(ino, Some(delegated));
             file.forget_leftover(&op, range);
-            self.note_owner(ino, op.owner, file);
+            self.note_owner(ino, LockOwner::new(op.owner), file);
         });
     }
 
     /// None: this mount does not decide.
-    pub(crate) fn drop_here(&self, ino: Ino, owners: &[u64]) -> Option<()> {
-        let gone = |owner: Owner| owners.contains(&owner.number);
+    pub(crate) fn drop_here(&self, ino: Ino, owners: &[LockOwner]) -> Option<()> {
+        let gone = |owner: Owner| owners.contains(&LockOwner::new(owner.number));
         self.change_delegated(ino, |delegated| {
             delegated.locks.flocks.drop_owners(gone);
             delegated.locks.ranges.drop_owners(gone);

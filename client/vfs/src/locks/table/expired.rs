@@ -1,8 +1,8 @@
 //! Pure bookkeeping: locks whose session has expired. They stay in their marks, so they end as all others do.
 
 use super::{LockTable, WaitState};
-use crate::Fh;
 use crate::inodes::file_locks::{Authority, FileLocks, LockKind, OwnerLocks};
+use crate::{Fh, LockOwner};
 use holdfast_common::Ino;
 use holdfast_notes::kinds::Holder;
 use holdfast_proto::pb;
@@ -48,14 +48,14 @@ impl LockTable {
     pub(crate) fn reclaim_op(&self, ExpiredLocks { ino, session }: ExpiredLocks) -> pb::RetakeLocksOp {
         let mut op = pb::RetakeLocksOp { ino: ino.get(), session, locks: Vec::new() };
         for (owner, locks) in self.inodes.locks(ino).owners.iter().filter(|(_, locks)| locks.holds_under(session)) {
-            let own = |lock| pb::DelegatedLock { owner: *owner, pid: locks.holder.locker, ..lock };
+            let own = |lock| pb::DelegatedLock { owner: owner.get(), pid: locks.holder.locker, ..lock };
             op.locks.extend(locks.ranges(|mark| mark.holds).map(own));
         }
         op
     }
 
     /// The locks belong to `new_session` now, or are lost if there is none. Returns their holders, by owner.
-    pub(crate) fn end_reclaim(&self, expired: ExpiredLocks, new_session: Option<u64>) -> BTreeMap<u64, Holder> {
+    pub(crate) fn end_reclaim(&self, expired: ExpiredLocks, new_session: Option<u64>) -> BTreeMap<LockOwner, Holder> {
         let mut file = self.inodes.locks(expired.ino);
         let mut holders = BTreeMap::new();
         for (owner, locks) in file.owners.iter_mut().filter(|(_, locks)| locks.holds_under(expired.session)) {
@@ -73,22 +73,22 @@ impl LockTable {
     }
 
     /// Whether an owner has lost a lock of the file, and not released it.
-    pub(crate) fn is_lost(&self, ino: Ino, owner: u64) -> bool {
+    pub(crate) fn is_lost(&self, ino: Ino, owner: LockOwner) -> bool {
         self.lost_holder(ino, owner).is_some()
     }
 
-    pub(crate) fn lost_holder(&self, ino: Ino, owner: u64) -> Option<Holder> {
+    pub(crate) fn lost_holder(&self, ino: Ino, owner: LockOwner) -> Option<Holder> {
         self.inodes
             .with_locks(ino, |file| file.owners.get(&owner).filter(|locks| locks.is_lost()).map(|locks| locks.holder))?
     }
 
     /// A call fails because of this owner's lost lock.
-    pub(crate) fn tell_loss(&self, ino: Ino, owner: u64) {
+    pub(crate) fn tell_loss(&self, ino: Ino, owner: LockOwner) {
         self.inodes.with_locks(ino, |file| file.owners.get_mut(&owner).map(|locks| locks.knows_loss = locks.is_lost()));
     }
 
     /// The handles that an owner has locked the file with.
-    pub(crate) fn handles_of(&self, ino: Ino, owner: u64) -> BTreeSet<Fh> {
+    pub(crate) fn handles_of(&self, ino: Ino, owner: LockOwner) -> BTreeSet<Fh> {
         let handles = self.inodes.with_locks(ino, |file| file.owners.get(&owner).map(|locks| locks.fhs.clone()));
         handles.flatten().unwrap_or_default()
     }

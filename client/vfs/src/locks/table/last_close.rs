@@ -3,8 +3,8 @@
 //! for last closes that may be in flight.
 
 use super::LockTable;
-use crate::Fh;
 use crate::inodes::file_locks::{Authority, FileLocks, LockKind, OwnerLocks};
+use crate::{Fh, LockOwner};
 use holdfast_common::Ino;
 use holdfast_proto::pb;
 use holdfast_proto::range_lock::Range;
@@ -34,14 +34,14 @@ impl LockTable {
     }
 
     /// Whether a close of a descriptor that this owner has locked with has just returned.
-    pub(crate) fn is_just_closed(&self, ino: Ino, owner: u64) -> bool {
+    pub(crate) fn is_just_closed(&self, ino: Ino, owner: LockOwner) -> bool {
         let closed = self.inodes.with_locks(ino, |file| file.owners.get(&owner)?.closed).flatten();
         closed.is_some_and(|closed| closed.elapsed() < LAST_CLOSE_LAG)
     }
 
     /// Whether a close has released locks since a request was refused. The request was sent when `begun` closes had
     /// done so. Waits where the release of a descriptor that was just closed may be on its way.
-    pub(crate) async fn overtaken(&self, ino: Ino, owner: u64, begun: u64) -> bool {
+    pub(crate) async fn overtaken(&self, ino: Ino, owner: LockOwner, begun: u64) -> bool {
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
@@ -102,7 +102,7 @@ impl LockTable {
     }
 
     /// The flock(2) lock that an open file holds, if the cluster decides about it and may leave that to this mount.
-    pub(crate) fn flock_at_cluster(&self, ino: Ino, fh: Fh) -> Option<(u64, pb::LockMode)> {
+    pub(crate) fn flock_at_cluster(&self, ino: Ino, fh: Fh) -> Option<(LockOwner, pb::LockMode)> {
         let find = |file: &mut FileLocks| {
             let was_refused = file.delegation_refused.is_some_and(|at| at.elapsed() < DELEGATION_BACKOFF);
             if matches!(file.authority, Authority::Mount(_)) || was_refused {
@@ -140,7 +140,7 @@ fn conflicts(locks: &OwnerLocks, wanted: &pb::DelegatedLock) -> bool {
 }
 
 /// The latest close of a descriptor that another owner than `owner` has locked with.
-fn latest_close(file: &FileLocks, owner: Option<u64>) -> Option<Instant> {
+fn latest_close(file: &FileLocks, owner: Option<LockOwner>) -> Option<Instant> {
     let others = file.owners.iter().filter(|(other, _)| Some(**other) != owner);
     others.filter_map(|(_, locks)| locks.closed).max()
 }

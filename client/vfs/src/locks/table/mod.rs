@@ -7,9 +7,9 @@ mod last_close;
 mod noted;
 pub(crate) mod releases;
 
-use crate::RequestContext;
 use crate::inodes::Inodes;
 use crate::inodes::file_locks::{Claim, FileLocks, Took};
+use crate::{LockOwner, RequestContext};
 use holdfast_common::Ino;
 use holdfast_common::lru::Lru;
 use holdfast_notes::Notes;
@@ -59,7 +59,7 @@ pub struct LockTable {
 pub struct Dropping {
     pub locks: Arc<LockTable>,
     pub ino: Ino,
-    pub owners: Vec<u64>,
+    pub owners: Vec<LockOwner>,
     /// Abandoned waits of these owners. They are cancelled first: a later grant would last as long as the session.
     pub waits: Vec<u64>,
 }
@@ -96,7 +96,7 @@ impl LockTable {
     }
 
     /// Changes the record of one owner.
-    pub(crate) fn change<R>(&self, ino: Ino, owner: u64, change: impl FnOnce(&mut FileLocks) -> R) -> R {
+    pub(crate) fn change<R>(&self, ino: Ino, owner: LockOwner, change: impl FnOnce(&mut FileLocks) -> R) -> R {
         let mut file = self.inodes.locks(ino);
         let changed = change(&mut file);
         self.note_owner(ino, owner, &file);
@@ -104,7 +104,7 @@ impl LockTable {
     }
 
     /// The same, unless a close has removed the owner. Its note must then stay until its release has ended.
-    pub(crate) fn change_if_known(&self, ino: Ino, owner: u64, change: impl FnOnce(&mut FileLocks)) {
+    pub(crate) fn change_if_known(&self, ino: Ino, owner: LockOwner, change: impl FnOnce(&mut FileLocks)) {
         self.inodes.with_locks(ino, |file| {
             if file.owners.contains_key(&owner) {
                 change(file);
@@ -114,7 +114,7 @@ impl LockTable {
     }
 
     /// Call it before a request for a lock is sent, and `end_claim` after the answer.
-    pub(crate) fn begin_claim(&self, cx: RequestContext<'_>, ino: Ino, owner: u64, claim: Claim) {
+    pub(crate) fn begin_claim(&self, cx: RequestContext<'_>, ino: Ino, owner: LockOwner, claim: Claim) {
         self.change(ino, owner, |file| file.begin(owner, claim, cx.id()));
     }
 
@@ -123,7 +123,7 @@ impl LockTable {
         self: &Arc<Self>,
         cx: RequestContext<'_>,
         ino: Ino,
-        owner: u64,
+        owner: LockOwner,
         holder: Holder,
         claim: Claim,
         took: impl FnOnce() -> Took,
@@ -139,18 +139,18 @@ impl LockTable {
     }
 
     /// A wait has ended, and nobody knows whether it stands in the cluster's queue.
-    pub fn abandon(&self, ino: Ino, owner: u64, wait: u64) {
+    pub fn abandon(&self, ino: Ino, owner: LockOwner, wait: u64) {
         self.inodes.locks(ino).owners.entry(owner).or_default().abandoned.insert(wait);
     }
 
     /// Waits of an owner that have to be cancelled.
     #[cfg(test)]
-    fn abandoned(&self, ino: Ino, owner: u64) -> std::collections::BTreeSet<u64> {
+    fn abandoned(&self, ino: Ino, owner: LockOwner) -> std::collections::BTreeSet<u64> {
         let waits = self.inodes.with_locks(ino, |file| file.owners.get(&owner).map(|owner| owner.abandoned.clone()));
         waits.flatten().unwrap_or_default()
     }
 
-    pub(crate) fn cancelled(&self, ino: Ino, owner: u64, wait: u64) {
+    pub(crate) fn cancelled(&self, ino: Ino, owner: LockOwner, wait: u64) {
         self.change_if_known(ino, owner, |file| file.forget_wait(owner, wait));
     }
 
@@ -169,8 +169,9 @@ impl LockTable {
         if op.wait < OWN_WAITS_FIRST {
             return;
         }
-        self.change_if_known(Ino::new(op.ino), op.owner, |file| {
-            let requests = &mut file.owners.entry(op.owner).or_default().requests;
+        let owner = LockOwner::new(op.owner);
+        self.change_if_known(Ino::new(op.ino), owner, |file| {
+            let requests = &mut file.owners.entry(owner).or_default().requests;
             if is_open {
                 requests.insert(op.wait);
             } else {
@@ -216,7 +217,8 @@ mod tests {
     use std::time::Duration;
 
     const FILE: Ino = Ino::new(5);
-    const OWNER: u64 = 77;
+    const OWNER: LockOwner = LockOwner::new(77);
+    const OTHER: LockOwner = LockOwner::new(78);
     const SESSION: u64 = 3;
 
     fn locks() -> Arc<LockTable> {
@@ -231,7 +233,7 @@ mod tests {
         Holder { session: SESSION, ..Holder::default() }
     }
 
-    fn close(locks: &Arc<LockTable>, owner: u64) -> Option<Dropping> {
+    fn close(locks: &Arc<LockTable>, owner: LockOwner) -> Option<Dropping> {
         locks.begin_release(FILE, Close::Descriptor { owner }).dropping
     }
 
@@ -239,7 +241,7 @@ mod tests {
         locks.begin_release(FILE, Close::Last(Fh(fh))).dropping
     }
 
-    fn take(locks: &Arc<LockTable>, owner: u64, kind: LockKind, fh: u64, took: Took) {
+    fn take(locks: &Arc<LockTable>, owner: LockOwner, kind: LockKind, fh: u64, took: Took) {
         locks.begin_claim(RequestContext::NONE, FILE, owner, whole(kind, fh));
         let leftovers = locks.end_claim(RequestContext::NONE, FILE, owner, holder(), whole(kind, fh), || took);
         assert_eq!(leftovers.is_some(), took == Took::Perhaps);
@@ -266,7 +268,7 @@ mod tests {
         take(&locks, OWNER, LockKind::Range, 1, Took::No);
         assert!(close(&locks, OWNER).is_none());
         take(&locks, OWNER, LockKind::Range, 1, Took::Perhaps);
-        assert!(close(&locks, 78).is_none());
+        assert!(close(&locks, OTHER).is_none());
         assert_eq!(close(&locks, OWNER).map(|drops| drops.owners.clone()), Some(vec![OWNER]));
         assert!(close(&locks, OWNER).is_none());
         assert!(locks.inodes.locks(FILE).is_idle());
@@ -276,8 +278,8 @@ mod tests {
     fn a_release_drops_what_was_locked_by_that_descriptor() {
         let locks = locks();
         take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
-        take(&locks, 78, LockKind::Flock, 2, Took::Yes(pb::LockMode::Exclusive));
-        assert_eq!(last_close(&locks, 2).map(|drops| drops.owners.clone()), Some(vec![78]));
+        take(&locks, OTHER, LockKind::Flock, 2, Took::Yes(pb::LockMode::Exclusive));
+        assert_eq!(last_close(&locks, 2).map(|drops| drops.owners.clone()), Some(vec![OTHER]));
         assert!(last_close(&locks, 2).is_none());
     }
 
@@ -303,7 +305,7 @@ mod tests {
         take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
         assert!(locks.begin_range_release(FILE, OWNER, LockKind::Flock));
         let op = pb::SetLockOp {
-            owner: OWNER,
+            owner: OWNER.get(),
             kind: pb::LockKind::Flock.into(),
             mode: pb::LockMode::Unlock.into(),
             ..Default::default()
@@ -320,7 +322,7 @@ mod tests {
     fn a_lost_session_names_the_descriptors_that_held_something() {
         let locks = locks();
         take(&locks, OWNER, LockKind::Range, 1, Took::Yes(pb::LockMode::Exclusive));
-        take(&locks, 78, LockKind::Range, 2, Took::Perhaps);
+        take(&locks, OTHER, LockKind::Range, 2, Took::Perhaps);
         let wait = locks.wait(RequestContext::NONE);
         let expired = ExpiredLocks { ino: FILE, session: SESSION };
         assert_eq!(locks.expire(SESSION + 1), BTreeSet::from([expired]));
@@ -350,7 +352,7 @@ mod tests {
     async fn a_request_waits_for_a_close_that_is_giving_up() {
         let locks = locks();
         take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
-        take(&locks, 78, LockKind::Flock, 2, Took::Yes(pb::LockMode::Exclusive));
+        take(&locks, OTHER, LockKind::Flock, 2, Took::Yes(pb::LockMode::Exclusive));
         let begun = locks.wait_for_releases(FILE).await;
         let drops = last_close(&locks, 1).expect("held");
         assert!(locks.has_released_since(FILE, begun));
@@ -365,12 +367,12 @@ mod tests {
     async fn a_refusal_waits_for_the_release_of_what_was_just_closed() {
         let locks = locks();
         take(&locks, OWNER, LockKind::Flock, 1, Took::Yes(pb::LockMode::Exclusive));
-        locks.begin_claim(RequestContext::NONE, FILE, 78, whole(LockKind::Flock, 2));
+        locks.begin_claim(RequestContext::NONE, FILE, OTHER, whole(LockKind::Flock, 2));
         let begun = locks.wait_for_releases(FILE).await;
-        assert!(!locks.overtaken(FILE, 78, begun).await, "nobody has closed anything");
+        assert!(!locks.overtaken(FILE, OTHER, begun).await, "nobody has closed anything");
         locks.closed(FILE, Fh(1));
         assert!(!locks.overtaken(FILE, OWNER, begun).await, "its own");
-        let mut overtaken = std::pin::pin!(locks.overtaken(FILE, 78, begun));
+        let mut overtaken = std::pin::pin!(locks.overtaken(FILE, OTHER, begun));
         assert!(futures::poll!(overtaken.as_mut()).is_pending());
         drop(last_close(&locks, 1));
         assert!(overtaken.await);
@@ -383,8 +385,8 @@ mod tests {
         let begun = locks.wait_for_releases(FILE).await;
         locks.closed(FILE, Fh(1));
         let start = Instant::now();
-        assert!(!locks.overtaken(FILE, 78, begun).await);
-        assert!(!locks.overtaken(FILE, 78, begun).await);
+        assert!(!locks.overtaken(FILE, OTHER, begun).await);
+        assert!(!locks.overtaken(FILE, OTHER, begun).await);
         assert_eq!(start.elapsed(), LAST_CLOSE_LAG, "once for each close");
     }
 }

@@ -4,8 +4,8 @@
 //! Invariant: an owner is noted before its request is sent, and stays noted until the cluster has dropped its locks.
 
 use super::{Dropping, LockTable};
-use crate::Fh;
 use crate::inodes::file_locks::{Authority, Delegated, FileLocks, LockKind, Mark, OwnerLocks};
+use crate::{Fh, LockOwner};
 use holdfast_common::Ino;
 use holdfast_notes::{Found, kinds};
 use holdfast_proto::delegated_locks::DelegatedLocks;
@@ -73,13 +73,15 @@ impl Dropping {
     /// The close returns before the locks are gone, so no request will make the next process drop them.
     pub(crate) fn note_closed(&self) {
         let closed = kinds::HeldLocks { waits: self.waits.clone(), is_closed: true, ..kinds::HeldLocks::default() };
-        self.locks.notes.edit(|edit| self.owners.iter().for_each(|owner| edit.put((self.ino.get(), *owner), &closed)));
+        let keys = self.owners.iter().map(|owner| (self.ino.get(), owner.get()));
+        self.locks.notes.edit(|edit| keys.for_each(|key| edit.put(key, &closed)));
     }
 }
 
 impl LockTable {
-    pub(super) fn note_owner(&self, ino: Ino, owner: u64, file: &FileLocks) {
-        self.notes.edit(|edit| edit.set((ino.get(), owner), file.owners.get(&owner).map(OwnerLocks::to_note).as_ref()));
+    pub(super) fn note_owner(&self, ino: Ino, owner: LockOwner, file: &FileLocks) {
+        let key = (ino.get(), owner.get());
+        self.notes.edit(|edit| edit.set(key, file.owners.get(&owner).map(OwnerLocks::to_note).as_ref()));
     }
 
     pub(super) fn note_delegation(&self, ino: Ino, delegated: Option<&Delegated>) {
@@ -93,7 +95,7 @@ impl LockTable {
     pub fn resume(&self, found: &Found, session: u64) -> Vec<Ino> {
         for ((ino, owner), note) in found.all::<kinds::HeldLocks>() {
             let ino = Ino::new(ino);
-            self.inodes.locks(ino).owners.insert(owner, OwnerLocks::of_note(&note, session));
+            self.inodes.locks(ino).owners.insert(LockOwner::new(owner), OwnerLocks::of_note(&note, session));
         }
         let delegations = found.all().filter_map(|((ino, _), kinds::Delegation { delegation })| {
             let (ino, since) = (Ino::new(ino), delegation.since);

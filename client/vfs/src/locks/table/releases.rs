@@ -1,6 +1,7 @@
 //! Pure bookkeeping of releases: their first and last step (locks/release.rs), and who waits for them.
 
 use super::{Dropping, LockTable};
+use crate::LockOwner;
 use crate::inodes::file_locks::{Close, FileLocks, LockKind, ReleasedOwners, Repair, Trigger};
 use holdfast_common::Ino;
 use holdfast_proto::range_lock::Mode;
@@ -37,7 +38,7 @@ impl LockTable {
     }
 
     /// Step 1 for an unlock. Returns whether the owner may hold a lock of this kind.
-    pub(crate) fn begin_range_release(&self, ino: Ino, owner: u64, kind: LockKind) -> bool {
+    pub(crate) fn begin_range_release(&self, ino: Ino, owner: LockOwner, kind: LockKind) -> bool {
         let begin = |file: &mut FileLocks| {
             let may_hold = file.begin_range_release(owner, kind);
             if may_hold && kind == LockKind::Flock {
@@ -59,7 +60,7 @@ impl LockTable {
     }
 
     /// Step 4 for a close.
-    fn end_release(&self, ino: Ino, owners: &[u64]) {
+    fn end_release(&self, ino: Ino, owners: &[LockOwner]) {
         self.inodes.with_locks(ino, |file| {
             file.releases.running -= 1;
             owners.iter().for_each(|owner| self.note_owner(ino, *owner, file));

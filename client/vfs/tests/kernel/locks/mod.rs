@@ -19,6 +19,7 @@ use holdfast_common::{HasIno, Ino};
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::range_lock::Owner;
 use holdfast_proto::{ROOT_INO, pb};
+use holdfast_vfs::LockOwner;
 use holdfast_vfs::locks::LockKind;
 use link::Link;
 use machine::Machine;
@@ -44,7 +45,7 @@ pub async fn run() {
     dice::trace(format_args!("{kind:?} on {} machines", machines.len()));
     let program = |number: usize| Program {
         machine: &machines[number % machines.len()],
-        owner: 100 + number as u64,
+        owner: LockOwner::new(100 + number as u64),
         kind,
         ino,
         fh: None.into(),
@@ -113,7 +114,8 @@ async fn compare(judge: &Session, ino: Ino, programs: &[Program<'_>]) {
         assert!(locks.waits.is_empty(), "a wait without a waiter: {:?}", locks.waits);
         let locks = if program.kind == LockKind::Flock { locks.flocks } else { locks.ranges };
         for (at, byte) in program.bytes.borrow().iter().enumerate() {
-            let held = locks.mode_at(Owner { session: machine.link().session(), number: owner }, at as u64);
+            let in_cluster = Owner { session: machine.link().session(), number: owner.get() };
+            let held = locks.mode_at(in_cluster, at as u64);
             assert!(held <= byte.told, "an untold lock: {owner} has {held:?} at {at}");
             assert!(held == byte.told || is_fenced, "a missing lock: {owner} has {held:?} at {at}");
         }

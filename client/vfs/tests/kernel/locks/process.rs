@@ -11,8 +11,8 @@ use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::locks::{LockKind, LockRequest};
 use holdfast_vfs::{
-    Access, AskedMode, Caller, Ended, Fh, Killable, NameInDir, RequestState, Route, SetattrRequest, Transfer,
-    Undelivered, Vfs, WriteMode,
+    Access, AskedMode, Caller, Ended, Fh, Killable, LockOwner, NameInDir, RequestState, Route, SetattrRequest,
+    Transfer, Undelivered, Vfs, WriteMode,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -165,7 +165,7 @@ impl Process<'_> {
 
     /// Waits for a lock of the whole file, or unlocks it.
     pub async fn set_lock(&self, file: File, kind: LockKind, mode: pb::LockMode) -> Result<()> {
-        let owner = self.number.into();
+        let owner = LockOwner::new(self.number.into());
         let request = LockRequest { fh: file.fh, owner, kind, mode, first: 0, last: LOCK_LAST_BYTE, pid: 0 };
         let kind = if mode == pb::LockMode::Unlock { Kind::Unlocks(request) } else { Kind::Unordered };
         self.call(on(file, kind), |vfs: Server, state: State| async move {
@@ -176,7 +176,7 @@ impl Process<'_> {
 
     /// Closes a descriptor. A killed process does so at its exit.
     pub async fn close(&self, file: File) -> Result<()> {
-        let closing = self.machine.vfs().closing(file.fh, self.number.into(), self.number);
+        let closing = self.machine.vfs().closing(file.fh, LockOwner::new(self.number.into()), self.number);
         self.request(on(file, Kind::Closes(closing)), |vfs: Server, _| async move { vfs.close(closing).await }).await
     }
 }

@@ -8,7 +8,7 @@ use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::range_lock::Mode;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::locks::{LockKind, LockRequest};
-use holdfast_vfs::{Access, Caller, Fh, SetattrRequest};
+use holdfast_vfs::{Access, Caller, Fh, LockOwner, SetattrRequest};
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub struct Byte {
 
 pub struct Program<'a> {
     pub machine: &'a Machine,
-    pub owner: u64,
+    pub owner: LockOwner,
     pub kind: LockKind,
     pub ino: Ino,
     pub fh: Cell<Option<Fh>>,
@@ -134,7 +134,7 @@ impl Program<'_> {
         if is_last || self.kind == LockKind::Range {
             self.bytes.take();
         }
-        let process = if self.kind == LockKind::Range { self.owner } else { 0 };
+        let process = if self.kind == LockKind::Range { self.owner } else { LockOwner::NONE };
         let _ = self.machine.request(None, async |vfs, _| vfs.close(fh.closed_by(process)).await).await;
         if is_last {
             self.fh.set(None);
