@@ -7,6 +7,7 @@
 use super::buffer_pool::Memory;
 use super::layout::{ChunkPart, chunk_start, overlap};
 use super::read_plan::{Source, Span};
+use crate::session_id::SessionId;
 use bytes::Bytes;
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_blocks::cache::BlockId;
@@ -14,7 +15,7 @@ use holdfast_blocks::read::Block;
 use holdfast_common::error::ClientError;
 use holdfast_notes::Arena;
 use holdfast_proto::limits::{CHUNK_BYTES, COMMIT_SLICES_MAX};
-use holdfast_proto::{pb, slice_id};
+use holdfast_proto::pb;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -75,7 +76,7 @@ enum DirtyBlock {
 /// Who writes, and how.
 #[derive(Clone, Copy, Debug)]
 pub struct Author {
-    pub session: u64,
+    pub session: SessionId,
     /// With O_APPEND: the data belongs behind the end of the file, wherever that is at the commit.
     pub appends: bool,
 }
@@ -139,7 +140,7 @@ impl DirtySlice {
         !self.sealed
             && self.chunk == part.chunk
             && self.appended == author.appends
-            && slice_id::session(self.slice_id) == author.session
+            && SessionId::of_slice(self.slice_id) == author.session
             && (from..=self.end()).contains(&part.offset)
     }
 
@@ -400,7 +401,7 @@ impl Dirty {
     /// Seals the slices up to `through`. Returns their blocks to upload, also those whose upload failed before. If the
     /// small slices have at most `inline_max` bytes together, they become inline. `new_id` returns the id of a new
     /// slice of a session.
-    pub fn seal(&mut self, through: u64, inline_max: u32, new_id: impl FnMut(u64) -> u64) -> Vec<UploadJob> {
+    pub fn seal(&mut self, through: u64, inline_max: u32, new_id: impl FnMut(SessionId) -> u64) -> Vec<UploadJob> {
         let (mut jobs, mut small, mut small_bytes) = (Vec::new(), Vec::new(), 0);
         for slice in self.slices.iter_mut().take_while(|slice| slice.seq <= through) {
             if !std::mem::replace(&mut slice.sealed, true) && slice.len > GROWS_FROM_BYTES.min(self.block_bytes) {
@@ -433,7 +434,7 @@ impl Dirty {
     }
 
     /// The metadata has no room for inline slices. Returns their blocks to upload. No commit may be running.
-    pub fn refuse_inline(&mut self, new_id: impl FnMut(u64) -> u64) -> Vec<UploadJob> {
+    pub fn refuse_inline(&mut self, new_id: impl FnMut(SessionId) -> u64) -> Vec<UploadJob> {
         let inline: Vec<u64> = self.slices.iter().filter(|slice| slice.inline().is_some()).map(|s| s.seq).collect();
         self.make_objects(&inline, new_id)
     }

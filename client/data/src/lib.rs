@@ -42,6 +42,7 @@ pub use owners::Owners;
 pub use payload::Payload;
 pub use prefetcher::Prefetcher;
 pub use reader::{Aim, Near};
+pub use session_id::{HasSession, SessionId};
 pub use writers::WrittenBy;
 
 mod buffer_pool;
@@ -67,6 +68,7 @@ mod read_ahead;
 mod read_plan;
 mod reader;
 mod reclaimer;
+mod session_id;
 mod shortage;
 mod slice_ids;
 mod slice_lists;

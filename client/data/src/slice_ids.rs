@@ -2,6 +2,7 @@
 //!
 //! Invariant: no id is given twice, also not by the next process of the mount. The notes are always ahead.
 
+use crate::session_id::SessionId;
 use holdfast_blocks::staging::disk::DiskStage;
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
@@ -64,7 +65,7 @@ impl SliceIds {
     }
 
     /// A new slice id. It contains the session, so it is unique in the cluster.
-    pub(crate) fn next(&self, session: u64) -> u64 {
+    pub(crate) fn next(&self, session: SessionId) -> u64 {
         let format = if self.has_frames { slice_id::ENCODED } else { 0 };
         let staged = if self.may_stage() { slice_id::STAGED } else { 0 };
         let (counter, mut unused) = (self.next.fetch_add(1, Relaxed), self.unused.lock());
@@ -72,7 +73,7 @@ impl SliceIds {
             *unused = counter + SLICE_IDS_NOTED;
             self.notes.put(kinds::ONLY, &kinds::SliceIds { unused: *unused });
         }
-        slice_id::new(session, counter | format | staged)
+        slice_id::new(session.get(), counter | format | staged)
     }
 }
 
@@ -84,10 +85,10 @@ mod tests {
     fn the_next_process_repeats_no_id() {
         let notes = Notes::create().expect("shared memory");
         let old = SliceIds::new(notes.clone(), false, None);
-        let last = (0..SLICE_IDS_NOTED + 1).map(|_| old.next(9)).max();
+        let last = (0..SLICE_IDS_NOTED + 1).map(|_| old.next(SessionId::new(9))).max();
         let new = SliceIds::new(notes.clone(), false, None);
         new.resume(&notes.read().expect("reads"));
-        assert!(Some(new.next(9)) > last);
-        assert_eq!(slice_id::session(new.next(10)), 10);
+        assert!(Some(new.next(SessionId::new(9))) > last);
+        assert_eq!(slice_id::session(new.next(SessionId::new(10))), 10);
     }
 }

@@ -2,6 +2,7 @@
 //! its changes are cancelled. It is an argument of each step that depends on it, so that no new task can lose it.
 
 use crate::process::{self, Status};
+use holdfast_data::SessionId;
 use holdfast_meta::MutationContext;
 use holdfast_meta::cancellation::Cancellation;
 use holdfast_notes::Request;
@@ -113,7 +114,8 @@ impl<'a> RequestContext<'a> {
     }
 
     /// `session`: the one in which the fence has allowed the change.
-    pub(crate) fn mutation(self, session: Option<u64>) -> MutationContext<'a> {
+    pub(crate) fn mutation(self, session: Option<SessionId>) -> MutationContext<'a> {
+        let session = session.map(SessionId::get);
         MutationContext { request: self.identity, session, cancellation: self.state.map(|state| &state.cancellation) }
     }
 
@@ -177,7 +179,7 @@ mod tests {
         let work = tokio::spawn(async move {
             let cx = shared.context();
             cx.anonymous().killed().await;
-            let mutation = cx.mutation(Some(1));
+            let mutation = cx.mutation(Some(SessionId::new(1)));
             (cx.id(), cx.anonymous().id(), mutation.check_cancelled().is_ok(), mutation.check_session(2).is_ok())
         });
         assert!(state.cancel());

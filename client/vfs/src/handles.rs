@@ -3,7 +3,7 @@
 use crate::Fh;
 use crate::dir_stream::DirStream;
 use holdfast_common::Ino;
-use holdfast_data::{OpenFile, Owners};
+use holdfast_data::{OpenFile, Owners, SessionId};
 use holdfast_notes::kinds;
 use holdfast_proto::FsErrno;
 use parking_lot::Mutex;
@@ -102,9 +102,10 @@ impl FileHandle {
 
     /// # Errors
     /// EIO: the session ended after the process had attached. Processes of another mount may be attached since.
-    pub(crate) fn check_attached(&self, session: u64) -> Result<(), FsErrno> {
+    pub(crate) fn check_attached(&self, session: SessionId) -> Result<(), FsErrno> {
         let under = self.attached_session.load(Ordering::Relaxed);
-        if under == 0 || under == session || under & OF_LMDB != 0 { Ok(()) } else { Err(FsErrno::Io) }
+        let is_valid = [SessionId::NONE, session].contains(&SessionId::new(under));
+        if is_valid || under & OF_LMDB != 0 { Ok(()) } else { Err(FsErrno::Io) }
     }
 
     pub(crate) fn to_note(&self) -> kinds::Handle {

@@ -5,6 +5,7 @@ use super::locks::LockRequest;
 use super::test_meta::{CX, Call, FakeMeta, Said, SlowKernel, file_attr, say, say_attr, vfs};
 use super::*;
 use holdfast_common::Ino;
+use holdfast_data::SessionId;
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::pb::{mutation::Op as WireOp, push::Event, query::Ask as WireAsk};
 use std::sync::atomic::AtomicUsize;
@@ -478,7 +479,7 @@ async fn a_timeout_of_the_reclaim_loses_no_lock_and_the_reclaim_is_repeated() {
     meta.push.send(pb::Push { event: Some(Event::SessionLost(pb::SessionLost { session: 1 })) }).unwrap();
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(names(&meta.take_calls()), ["retake_locks", "retake_locks"]);
-    assert_eq!(vfs.fence.may_change(CX, 0).await, Ok(Some(2)));
+    assert_eq!(vfs.fence.may_change(CX, 0).await, Ok(Some(SessionId::new(2))));
 }
 
 #[tokio::test]
@@ -492,5 +493,5 @@ async fn a_lost_lock_is_never_converted_and_is_granted_again_only_after_an_error
     assert_eq!(lock(pb::LockMode::Exclusive).await, Err(FsErrno::Io.into()));
     assert_eq!(vfs.fence.may_change(CX, 0).await, Err(FsErrno::Io.into()));
     lock(pb::LockMode::Shared).await.expect("locks again");
-    assert_eq!(vfs.fence.may_change(CX, 0).await, Ok(Some(2)));
+    assert_eq!(vfs.fence.may_change(CX, 0).await, Ok(Some(SessionId::new(2))));
 }

@@ -6,7 +6,7 @@ use super::test_meta::{CX, Call, FakeMeta, SlowKernel, file_attr, say, say_attr,
 use super::*;
 use bytes::Bytes;
 use holdfast_common::Ino;
-use holdfast_data::Scope;
+use holdfast_data::{Scope, SessionId};
 use holdfast_proto::pb::{mutation::Op as WireOp, query::Ask as WireAsk};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::time::{Duration, sleep, timeout};
@@ -157,7 +157,7 @@ async fn the_end_of_the_session_drops_the_pages_of_an_open_file() {
     let scene = Scene::new().await;
     scene.vfs.data.flusher.flush(Scope::File(INO)).await.expect("commits");
     assert!(scene.open_keeps_pages().await);
-    pushes::session_lost(&scene.vfs, scene.meta.session());
+    pushes::session_lost(&scene.vfs, SessionId::of(&*scene.meta));
     assert!(!scene.open_keeps_pages().await);
 }
 

@@ -5,7 +5,7 @@ use crate::orphans::{ASK_KERNEL_EVERY, Holds};
 use crate::{Jobs, Vfs};
 use holdfast_common::Ino;
 use holdfast_daemon::task;
-use holdfast_data::Data;
+use holdfast_data::{Data, HasSession, SessionId};
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
@@ -109,7 +109,7 @@ fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
             changed.has_settings.then(|| vfs.subscribers.settings.send_replace(()));
         }
         Event::RecallLocks(recall) => vfs.locks.recall_locks(&recall),
-        Event::SessionLost(lost) => session_lost(vfs, lost.session),
+        Event::SessionLost(lost) => session_lost(vfs, lost.session()),
     }
 }
 
@@ -138,8 +138,11 @@ pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
 }
 
 /// The kernel drops its pages: this client may have missed changes of others.
-pub(crate) fn session_lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, session: u64) {
-    tracing::warn!(session, "the session was lost: unsaved data is kept unless others have changed its file");
+pub(crate) fn session_lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, session: SessionId) {
+    tracing::warn!(
+        session = session.get(),
+        "the session was lost: unsaved data is kept unless others have changed its file"
+    );
     vfs.data.flusher.session_lost();
     vfs.fence.reclaim_in_background(session);
     vfs.inodes.session_is_lost().into_iter().for_each(|ino| vfs.pages.invalidate(ino));

@@ -1,9 +1,10 @@
 //! Chooses the slices of one commit, and takes its outcome. They are always the first ones.
 
 use super::{Dirty, DirtySlice};
+use crate::session_id::SessionId;
 use bytes::Bytes;
 use holdfast_proto::limits::{CHUNK_BYTES, REQUEST_BYTES_MAX};
-use holdfast_proto::{pb, slice_id};
+use holdfast_proto::pb;
 
 /// Slices that can be committed, in order.
 #[derive(Debug, Default)]
@@ -68,8 +69,8 @@ impl Dirty {
     }
 
     /// Whether a slice up to `through` belongs to another session.
-    pub fn has_foreign(&self, through: u64, session: u64) -> bool {
-        self.slices.iter().any(|slice| slice.seq <= through && slice_id::session(slice.slice_id) != session)
+    pub fn has_foreign(&self, through: u64, session: SessionId) -> bool {
+        self.slices.iter().any(|slice| slice.seq <= through && SessionId::of_slice(slice.slice_id) != session)
     }
 
     /// Whether a slice up to `through` is left.
@@ -99,7 +100,7 @@ mod tests {
     use crate::chunk_writer::Author;
     use crate::layout::ChunkPart;
 
-    const SESSION: u64 = 9;
+    const SESSION: SessionId = SessionId::new(9);
     const AUTHOR: Author = Author { session: SESSION, appends: false };
 
     /// Writes to places apart from each other, each flushed alone and inline.
@@ -109,7 +110,7 @@ mod tests {
         for n in 0..count {
             let part = ChunkPart { chunk: 0, offset: n * 10_000, len, at: 0 };
             let memory = pool.try_take(len).expect("has room");
-            dirty.write(&part, &vec![n as u8; len as usize], memory, AUTHOR, || SESSION << 32 | u64::from(n));
+            dirty.write(&part, &vec![n as u8; len as usize], memory, AUTHOR, || SESSION.get() << 32 | u64::from(n));
             assert!(dirty.seal(dirty.last_seq(), len, |_| unreachable!("is inline")).is_empty());
         }
         dirty
@@ -118,7 +119,7 @@ mod tests {
     #[test]
     fn slices_that_share_an_object_are_never_parted() {
         let mut dirty = flushed(4, 100);
-        let [job] = &dirty.refuse_inline(|session| session << 32 | 100)[..] else { panic!("one object") };
+        let [job] = &dirty.refuse_inline(|session| session.get() << 32 | 100)[..] else { panic!("one object") };
         assert!(dirty.stored(job.seq, job.id, 400, 7));
         // A flush that began when there were two slices.
         assert_eq!(dirty.ready(2, 0).seqs, [1, 2, 3, 4]);

@@ -1,8 +1,8 @@
 //! Gives slices of a lost session the ids of the live one, one object at a time.
 
 use super::{Dirty, DirtyBlock, DirtySlice};
+use crate::session_id::SessionId;
 use holdfast_blocks::read::Block;
-use holdfast_proto::slice_id;
 
 /// The slices of a lost session that have one name in the store.
 #[derive(Debug, PartialEq, Eq)]
@@ -25,14 +25,14 @@ impl DirtySlice {
 }
 
 impl Dirty {
-    pub fn first_foreign(&self, session: u64) -> Option<Foreign> {
-        self.slices.iter().find(|slice| slice_id::session(slice.slice_id) != session).map(DirtySlice::to_foreign)
+    pub fn first_foreign(&self, session: SessionId) -> Option<Foreign> {
+        self.slices.iter().find(|slice| SessionId::of_slice(slice.slice_id) != session).map(DirtySlice::to_foreign)
     }
 
     /// `copy`: the id under which the stored blocks were copied. `new_id` returns further ids of that session.
     /// False: the slices have changed meanwhile.
     pub fn rename(&mut self, foreign: &Foreign, copy: u64, mut new_id: impl FnMut() -> u64) -> bool {
-        if self.first_foreign(slice_id::session(copy)).as_ref() != Some(foreign) {
+        if self.first_foreign(SessionId::of_slice(copy)).as_ref() != Some(foreign) {
             return false;
         }
         for slice in self.slices.iter_mut().filter(|slice| slice.place().slice_id == foreign.slice_id) {

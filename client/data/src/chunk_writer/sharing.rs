@@ -6,10 +6,10 @@
 
 use super::{Dirty, DirtyBlock, DirtySlice, UploadJob};
 use crate::buffer_pool::Memory;
+use crate::session_id::SessionId;
 use bytes::Bytes;
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_blocks::cache::BlockId;
-use holdfast_proto::slice_id;
 
 /// Larger slices get an object of their own.
 const SHARE_BYTES_MAX: u32 = 256 << 10;
@@ -43,7 +43,7 @@ impl DirtySlice {
 
 impl Dirty {
     /// Uploads inline slices after all. `seqs`: their numbers, in order.
-    pub(super) fn make_objects(&mut self, seqs: &[u64], mut new_id: impl FnMut(u64) -> u64) -> Vec<UploadJob> {
+    pub(super) fn make_objects(&mut self, seqs: &[u64], mut new_id: impl FnMut(SessionId) -> u64) -> Vec<UploadJob> {
         let mut jobs = Vec::new();
         let mut at = 0;
         while at < seqs.len() {
@@ -63,26 +63,26 @@ impl Dirty {
 
     /// How many slices from `first` on can share one block. `seqs`: the inline slices from there on.
     fn group_len(&self, first: usize, seqs: &[u64]) -> usize {
-        let session = slice_id::session(self.slices[first].slice_id);
+        let session = SessionId::of_slice(self.slices[first].slice_id);
         let (mut bytes, mut last) = (0, None::<&DirtySlice>);
         let fitting = self.slices.iter().skip(first).zip(seqs).take_while(|(slice, seq)| {
             bytes += slice.len;
             slice.seq == **seq
                 && slice.len <= SHARE_BYTES_MAX
-                && slice_id::session(slice.slice_id) == session
+                && SessionId::of_slice(slice.slice_id) == session
                 && bytes <= self.block_bytes
                 && last.replace(*slice).is_none_or(|last| last.goes_with(slice))
         });
         fitting.take(self.batch_max).count()
     }
 
-    fn share(&mut self, first: usize, count: usize, new_id: &mut impl FnMut(u64) -> u64) -> UploadJob {
+    fn share(&mut self, first: usize, count: usize, new_id: &mut impl FnMut(SessionId) -> u64) -> UploadJob {
         let slices = || self.slices.iter().skip(first).take(count);
         let slice_len: u32 = slices().map(|slice| slice.len).sum();
         let mut object = AlignedBuf::in_arena(self.arena.as_ref(), slice_len as usize);
         slices().filter_map(DirtySlice::inline).for_each(|bytes| object.extend(bytes, slice_len as usize));
         let bytes = object.freeze();
-        let (seq, slice_id) = (self.slices[first].seq, new_id(slice_id::session(self.slices[first].slice_id)));
+        let (seq, slice_id) = (self.slices[first].seq, new_id(SessionId::of_slice(self.slices[first].slice_id)));
         let (mut offset, mut memory) = (0, None::<Memory>);
         for slice in self.slices.iter_mut().skip(first).take(count) {
             slice.shared = Some(Shared { slice_id, offset, slice_len });

@@ -9,6 +9,7 @@ use crate::inode::Inode;
 use crate::layout::{chunk_of, overlap, range_of};
 use crate::page_bases::{self, Base};
 use crate::read_plan::{Source, Span, overlay};
+use crate::session_id::SessionId;
 use crate::slice_ids::SliceIds;
 use crate::uploader::Uploader;
 use bytes::Bytes;
@@ -172,7 +173,7 @@ impl<M: MetaApi> Merger<M> {
     async fn store_patch(&self, batch: &Batch, conflicts: &[Conflict]) -> Result<pb::Piece, ClientError> {
         let start = conflicts.first().map_or(0, |first| first.range.start);
         let end = conflicts.last().map_or(0, |last| last.range.end);
-        let slice_id = self.slice_ids.next(self.meta.session());
+        let slice_id = self.slice_ids.next(SessionId::of(&*self.meta));
         let block_bytes = self.block_bytes;
         let mut block_crc32c = Vec::new();
         for (index, from) in (0..).zip((start..end).step_by(block_bytes as usize)) {

@@ -14,6 +14,7 @@ use crate::fetcher::Fetcher;
 use crate::files::Files;
 use crate::inode::{Inode, State};
 use crate::layout::range_of;
+use crate::session_id::SessionId;
 use crate::shortage::is_lack_of_room;
 use crate::slice_ids::SliceIds;
 use crate::uploader::Uploader;
@@ -22,7 +23,7 @@ use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::cancellation::Cancellation;
-use holdfast_meta::{MetaApi, MutationContext, await_next_session, own_creds};
+use holdfast_meta::{MetaApi, MutationContext, own_creds};
 use holdfast_notes::kinds::{COMMIT, Late};
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::features::Feature;
@@ -196,7 +197,7 @@ impl<M: MetaApi> Committer<M> {
         let mut last = None;
         let mut merge = Merge::default();
         loop {
-            let session = self.meta.session();
+            let session = SessionId::of(&*self.meta);
             if inode.state.lock().dirty.has_foreign(through, session) {
                 Box::pin(self.renewer.renew_slices(inode)).await?;
                 merge = Merge::default();
@@ -220,14 +221,14 @@ impl<M: MetaApi> Committer<M> {
             self.merger.prepare(inode, &batch, &mut merge).await?;
             // The next process of the mount finds the answer by the inode. It stays until the notes say what follows.
             let request = self.files.notes().request(COMMIT + inode.ino.get(), false);
-            let cx = MutationContext { request: Some(&request), session: Some(session), cancellation: None };
+            let cx = MutationContext { request: Some(&request), session: Some(session.get()), cancellation: None };
             match self.commit(cx, inode, &batch, &merge, kill_priv).await {
                 Ok(Some(attr)) => {
                     last = Some(attr);
                     merge = Merge::default();
                 }
                 Ok(None) => {}
-                Err(ClientError::SessionLost) => await_next_session(&*self.meta, session, inode.ino.get()).await?,
+                Err(ClientError::SessionLost) => session.await_next(&*self.meta, inode.ino).await?,
                 Err(error) => return Err(error),
             }
         }

@@ -5,6 +5,7 @@
 
 use crate::fetcher::Fetcher;
 use crate::inode::Inode;
+use crate::session_id::SessionId;
 use crate::slice_ids::SliceIds;
 use crate::uploader::Uploader;
 use futures::future::BoxFuture;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 const COPIES_AT_ONCE: usize = 4;
 
 /// Reclaims the locks of lost sessions, and discards the data of those who have lost one. Returns the live session.
-pub type Reclaim = Arc<dyn Fn() -> BoxFuture<'static, Result<u64, ClientError>> + Send + Sync>;
+pub type Reclaim = Arc<dyn Fn() -> BoxFuture<'static, Result<SessionId, ClientError>> + Send + Sync>;
 
 pub(super) struct Renewer<M> {
     meta: Arc<M>,
@@ -47,7 +48,7 @@ impl<M: MetaApi> Renewer<M> {
         let reclaim = self.reclaim_locks.lock().clone();
         let session = match reclaim {
             Some(reclaim) => reclaim().await?,
-            None => self.meta.session(),
+            None => SessionId::of(&*self.meta),
         };
         inode.change(|state| state.make_late(None));
         loop {

@@ -4,6 +4,7 @@
 use super::Compactor;
 use crate::layout::range_of;
 use crate::read_plan::Span;
+use crate::session_id::SessionId;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_blocks::read::Manner;
@@ -37,7 +38,7 @@ impl<M: MetaApi> Compactor<M> {
             }
             slice_len += slice.len;
         }
-        let slice_id = self.slice_ids.next(self.meta.session());
+        let slice_id = self.slice_ids.next(SessionId::of(&*self.meta));
         let copy = async |(index, plan)| {
             let block = self.fetcher.gather(plan, Manner::Whole).await?.concat();
             self.uploader.put_packed(slice_id, index, Bytes::from(block)).await

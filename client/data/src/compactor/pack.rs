@@ -3,6 +3,7 @@
 //! one of them gets each piece, and an object without pieces is deleted.
 
 use super::Compactor;
+use crate::session_id::SessionId;
 use bytes::Bytes;
 use holdfast_blocks::cache::BlockId;
 use holdfast_common::error::ClientError;
@@ -87,7 +88,7 @@ impl<M: MetaApi> Compactor<M> {
 
     /// Writes one slice, mostly one object, and exchanges the pieces for parts of it.
     pub(super) async fn store_pack(&self, pack: Pack) -> Result<(), ClientError> {
-        let (slice_id, bytes) = (self.slice_ids.next(self.meta.session()), Bytes::from(pack.bytes));
+        let (slice_id, bytes) = (self.slice_ids.next(SessionId::of(&*self.meta)), Bytes::from(pack.bytes));
         let mut block_crc32c = Vec::new();
         crash_point(Point::UploadBegin);
         for (index, block) in (0..).zip(bytes.chunks(self.config.block_bytes as usize)) {

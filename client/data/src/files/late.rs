@@ -5,6 +5,7 @@
 
 use super::Files;
 use crate::inode::{Inode, State};
+use crate::session_id::SessionId;
 use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
 use holdfast_meta::cancellation::Cancellation;
@@ -80,7 +81,7 @@ impl<M: MetaApi> Files<M> {
     }
 
     /// The files with data of other sessions than this one, each with the processes that have written it.
-    pub fn foreign_files(&self, session: u64) -> Vec<(Ino, Vec<u32>)> {
+    pub fn foreign_files(&self, session: SessionId) -> Vec<(Ino, Vec<u32>)> {
         let foreign = |inode: &Arc<Inode>| {
             let state = inode.state.lock();
             state.dirty.has_foreign(u64::MAX, session).then(|| (inode.ino, state.writers.all()))

@@ -5,6 +5,7 @@
 
 use super::Flusher;
 use crate::inode::Inode;
+use crate::session_id::SessionId;
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::pb;
@@ -37,7 +38,7 @@ impl<M: MetaApi> Flusher<M> {
     }
 
     fn announcement(&self, inode: &Inode) -> Option<Announcement> {
-        let session = self.meta.session();
+        let session = SessionId::of(&*self.meta);
         let mut state = inode.state.lock();
         let is_live = !state.dirty.is_empty() && state.late.is_none() && !state.dirty.has_foreign(u64::MAX, session);
         if !is_live || state.times.is_some() {

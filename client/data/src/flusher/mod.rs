@@ -17,6 +17,7 @@ use crate::fetcher::Fetcher;
 use crate::files::{Files, Limit};
 use crate::inode::Inode;
 use crate::open_file::OpenFile;
+use crate::session_id::SessionId;
 use crate::shortage::{FULL_PAUSE, is_final, is_lack_of_room};
 use crate::uploader::Uploader;
 use futures::future::join_all;
@@ -196,7 +197,7 @@ impl<M: MetaApi> Flusher<M> {
             self.committer.seal(inode, through, self.committer.inline_max());
             let uploaded = inode.wait_uploaded(through).await;
             // A proxy refuses the blocks of a lost session. They get other names first.
-            if uploaded.is_err() && !inode.state.lock().dirty.has_foreign(through, self.meta.session()) {
+            if uploaded.is_err() && !inode.state.lock().dirty.has_foreign(through, SessionId::of(&*self.meta)) {
                 uploaded?;
             }
             match self.committer.commit_through(inode, through).await {

@@ -3,12 +3,13 @@
 
 use super::Flusher;
 use crate::inode::{Inode, Times};
+use crate::session_id::SessionId;
 use futures::future::join;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::cancellation::Cancellation;
 use holdfast_meta::cork::corked;
-use holdfast_meta::{Answer, MetaApi, MutationContext, await_next_session};
+use holdfast_meta::{Answer, MetaApi, MutationContext};
 use holdfast_proto::pb;
 use std::pin::pin;
 use std::sync::Arc;
@@ -48,7 +49,7 @@ impl<M: MetaApi> Flusher<M> {
         let _turn = inode.times_turn.lock().await;
         let times = inode.state.lock().times.clone();
         let Some(times) = times else { return self.flush_written(inode).await };
-        let session = self.meta.session();
+        let session = SessionId::of(&*self.meta);
         let set_with_data = async {
             // Late data may be superseded, and its times with it.
             let is_late = {
@@ -64,14 +65,14 @@ impl<M: MetaApi> Flusher<M> {
         let answer = match first {
             Some(Ok(answer)) if answer.reply.attr.as_ref().is_some_and(is_overtaken) => None,
             Some(Err(ClientError::SessionLost)) => {
-                await_next_session(&*self.meta, session, inode.ino.get()).await?;
+                session.await_next(&*self.meta, inode.ino).await?;
                 None
             }
             answer => answer,
         };
         let answer = match answer {
             Some(answer) => Some(answer),
-            None => self.send_times(inode, &times, self.meta.session()).await,
+            None => self.send_times(inode, &times, SessionId::of(&*self.meta)).await,
         };
         let Some(answer) = answer else { return Ok(flushed) };
         if matches!(answer, Ok(_) | Err(ClientError::Refused(_))) {
@@ -92,14 +93,14 @@ impl<M: MetaApi> Flusher<M> {
         &self,
         inode: &Inode,
         times: &Times,
-        session: u64,
+        session: SessionId,
     ) -> Option<Result<Answer<pb::EntryReply>, ClientError>> {
         let cancellation = {
             let mut state = inode.state.lock();
             state.times.as_ref().filter(|waiting| *waiting == times)?;
             state.times_in_flight.insert(Cancellation::default()).clone()
         };
-        let cx = MutationContext { request: None, session: Some(session), cancellation: Some(&cancellation) };
+        let cx = MutationContext { request: None, session: Some(session.get()), cancellation: Some(&cancellation) };
         let answer = self.meta.mutate_in(cx, &times.creds, times.clone().into_op(inode.ino)).await;
         inode.state.lock().times_in_flight = None;
         (!cancellation.is_cancelled()).then_some(answer)

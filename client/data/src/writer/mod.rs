@@ -16,6 +16,7 @@ use crate::inode::Inode;
 use crate::layout;
 use crate::open_file::OpenFile;
 use crate::payload::Payload;
+use crate::session_id::SessionId;
 use crate::shortage::{FULL_PAUSE, is_lack_of_room};
 use crate::slice_ids::SliceIds;
 use crate::uploader::Uploader;
@@ -143,7 +144,7 @@ impl<M: MetaApi> Writer<M> {
             let memory = self.memory(part.len).await?;
             cx.check_cancelled()?;
             // Under a lost session, the data shares the fate of what was written before.
-            let session = cx.session.unwrap_or_else(|| self.meta.session());
+            let session = cx.session.map_or_else(|| SessionId::of(&*self.meta), SessionId::new);
             let author = Author { session, appends: appended.is_some() };
             let in_data = skipped + part.at..skipped + part.at + part.len as usize;
             let progress = appended.and_then(|_| {

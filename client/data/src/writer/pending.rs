@@ -5,6 +5,7 @@
 
 use super::Writer;
 use crate::inode::State;
+use crate::session_id::SessionId;
 use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
@@ -24,7 +25,7 @@ impl<M: MetaApi> Writer<M> {
     /// `grows`: it may raise the size. Other clients would then read zeros for dirty data behind the committed end.
     pub fn may_overtake(&self, ino: Ino, erased: Option<Range<u64>>, grows: bool) -> bool {
         let Some(inode) = self.files.get(ino).filter(|_| !self.was_short()) else { return false };
-        let session = self.meta.session();
+        let session = SessionId::of(&*self.meta);
         let state = inode.state.lock();
         state.may_be_overtaken()
             && !state.dirty.has_foreign(u64::MAX, session)

@@ -9,6 +9,7 @@ mod leftovers;
 pub(crate) use leftovers::Repair;
 
 use crate::{Fh, LockOwner};
+use holdfast_data::SessionId;
 use holdfast_notes::kinds::Holder;
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::delegated_locks::DelegatedLocks;
@@ -234,7 +235,7 @@ pub(crate) enum Authority {
 /// The locks of a file that this mount decides about.
 #[derive(Debug)]
 pub(crate) struct Delegated {
-    pub(crate) session: u64,
+    pub(crate) session: SessionId,
     /// Names the delegation: the log index at which it was given.
     pub(crate) since: u64,
     pub(crate) locks: DelegatedLocks,

@@ -18,8 +18,8 @@ use crate::process::system_call::SystemCall;
 use crate::{Caller, FileHandle, RequestContext};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_data::Unsaved;
-use holdfast_meta::{MetaApi, MutationContext, await_next_session, own_creds};
+use holdfast_data::{HasSession, SessionId, Unsaved};
+use holdfast_meta::{MetaApi, MutationContext, own_creds};
 use holdfast_notes::kinds::Holder;
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::range_lock::{Mode, Range};
@@ -45,7 +45,7 @@ const QUEUE_PAUSE_MAX: Duration = Duration::from_secs(8);
 struct Taker<'a> {
     cx: RequestContext<'a>,
     /// The only one that may get the lock.
-    session: u64,
+    session: SessionId,
     thread: u32,
 }
 
@@ -101,12 +101,12 @@ impl<M: MetaApi> Locks<M> {
         waits: bool,
     ) -> Result<(), ClientError> {
         loop {
-            let session = self.meta.session();
+            let session = SessionId::of(&*self.meta);
             match self.lock_in_session(cx, caller, ino, handle, request, waits).await {
                 Err(ClientError::SessionLost) => {}
                 locked => return locked,
             }
-            let replaced = Box::pin(await_next_session(&*self.meta, session, ino.get()));
+            let replaced = Box::pin(session.await_next(&*self.meta, ino));
             cx.unless_ended(EndedBy::FatalSignal, replaced).await.ok_or(FsErrno::Intr)??;
         }
     }
@@ -144,7 +144,7 @@ impl<M: MetaApi> Locks<M> {
         self.table.begin_claim(cx, ino, owner, claim);
         let mut open_wait = repeated;
         let taking = self.take_and_refresh(
-            Taker { cx, session: holder.session, thread: caller.pid },
+            Taker { cx, session: holder.session(), thread: caller.pid },
             ino,
             request,
             waits,
@@ -161,7 +161,7 @@ impl<M: MetaApi> Locks<M> {
         }
         let mut result = taken.unwrap_or(Err(FsErrno::Intr.into()));
         let in_this_session = || {
-            if self.meta.session() == holder.session {
+            if SessionId::of(&*self.meta) == holder.session() {
                 return took;
             }
             result = Err(ClientError::SessionLost);
@@ -187,7 +187,7 @@ impl<M: MetaApi> Locks<M> {
         self.fence.probe_session_if_idle().await;
         let holder = self.fence.holder(request.fh, request.pid).await?;
         if let Some(handle) = handle {
-            handle.check_attached(holder.session).inspect_err(|_| self.table.tell_loss(ino, request.owner))?;
+            handle.check_attached(holder.session()).inspect_err(|_| self.table.tell_loss(ino, request.owner))?;
         }
         if self.table.is_lost(ino, request.owner) {
             Box::pin(self.fence.may_lock_again(ino, request.owner, claim)).await?;
@@ -271,8 +271,9 @@ impl<M: MetaApi> Locks<M> {
     }
 
     /// This mount decides about the file's locks.
-    async fn lock_here(&self, session: u64, op: &pb::SetLockOp, waits: bool) -> Result<Attempt, ClientError> {
-        let check_session = || if self.meta.session() == session { Ok(()) } else { Err(ClientError::SessionLost) };
+    async fn lock_here(&self, session: SessionId, op: &pb::SetLockOp, waits: bool) -> Result<Attempt, ClientError> {
+        let check_session =
+            || if SessionId::of(&*self.meta) == session { Ok(()) } else { Err(ClientError::SessionLost) };
         check_session()?;
         // The caller must see what others have written. The answer also proves that the session lives: otherwise
         // another client could have the lock.
@@ -294,7 +295,7 @@ impl<M: MetaApi> Locks<M> {
     /// Sends a request for a lock to the cluster. The answer may bring a delegation.
     pub(crate) async fn ask_for_lock(
         &self,
-        session: u64,
+        session: SessionId,
         op: pb::SetLockOp,
         asking: Asking,
     ) -> Result<pb::SetLockReply, ClientError> {
@@ -310,7 +311,7 @@ impl<M: MetaApi> Locks<M> {
         Ok(reply)
     }
 
-    async fn try_lock(&self, session: u64, op: pb::SetLockOp, asking: Asking) -> Result<Attempt, ClientError> {
+    async fn try_lock(&self, session: SessionId, op: pb::SetLockOp, asking: Asking) -> Result<Attempt, ClientError> {
         match self.ask_for_lock(session, op, asking).await {
             Ok(reply) if reply.recalls => Ok(Attempt::Undecided),
             Ok(reply) if reply.granted => Ok(Attempt::Granted(reply.attr)),
@@ -380,8 +381,9 @@ impl<M: MetaApi> Locks<M> {
         }
     }
 
-    async fn is_waiting(&self, session: u64, ino: Ino, wait: u64) -> Result<bool, ClientError> {
-        match self.meta.query(&own_creds(), pb::LockWaitQuery { session, ino: ino.get(), wait }).await {
+    async fn is_waiting(&self, session: SessionId, ino: Ino, wait: u64) -> Result<bool, ClientError> {
+        let ask = pb::LockWaitQuery { session: session.get(), ino: ino.get(), wait };
+        match self.meta.query(&own_creds(), ask).await {
             Ok(answer) => Ok(answer.reply.waiting),
             Err(ClientError::Refused(FsErrno::Stale)) => Err(ClientError::SessionLost),
             // There is no leader. The request keeps waiting, and a signal still ends it.
@@ -391,8 +393,8 @@ impl<M: MetaApi> Locks<M> {
     }
 
     /// Cancels a wait after a signal. If the grant was faster, the caller has the lock.
-    async fn cancel_wait(&self, session: u64, ino: Ino, wait: u64) -> Result<Attempt, ClientError> {
-        let pinned = MutationContext::NONE.pinned_to(Some(session));
+    async fn cancel_wait(&self, session: SessionId, ino: Ino, wait: u64) -> Result<Attempt, ClientError> {
+        let pinned = MutationContext::NONE.pinned_to(Some(session.get()));
         match self
             .meta
             .mutate_in(pinned, &own_creds(), pb::CancelLockOp { ino: ino.get(), wait })

@@ -29,7 +29,7 @@ use crate::{LockOwner, VfsOptions, abandoned};
 use fence::Fence;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_data::Data;
+use holdfast_data::{Data, SessionId};
 use holdfast_meta::{MetaApi, MutationContext, own_creds};
 use holdfast_notes::{Found, kinds};
 use holdfast_proto::Op;
@@ -91,7 +91,7 @@ impl<M: MetaApi> Locks<M> {
         InheritedLocks {
             closed: owners(|owner| owner.is_closed || planted(Bug::DroppedLocks)),
             unsettled: owners(|owner| owner.has_leftovers || !owner.waits.is_empty()),
-            delegated: self.table.resume(found, self.meta.session()),
+            delegated: self.table.resume(found, SessionId::of(&*self.meta)),
         }
     }
 
@@ -118,7 +118,8 @@ pub(crate) struct InheritedLocks {
 
 /// Sends a mutation of locks. An earlier one whose caller has given up must not take effect after it.
 /// `session`: the only one in which it may.
-async fn send_in_order<O: Op>(meta: &impl MetaApi, session: Option<u64>, op: O) -> Result<O::Reply, ClientError> {
+async fn send_in_order<O: Op>(meta: &impl MetaApi, session: Option<SessionId>, op: O) -> Result<O::Reply, ClientError> {
     meta.outcomes_known().await?;
-    Ok(meta.mutate_in(MutationContext::NONE.pinned_to(session), &own_creds(), op).await?.reply)
+    let pinned = MutationContext::NONE.pinned_to(session.map(SessionId::get));
+    Ok(meta.mutate_in(pinned, &own_creds(), op).await?.reply)
 }

@@ -14,7 +14,7 @@ use crate::{Caller, Fh, FileHandle, LockOwner, RequestContext, attr_of};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
-use holdfast_data::{Payload, Scope};
+use holdfast_data::{HasSession, Payload, Scope, SessionId};
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
@@ -54,11 +54,11 @@ impl<M: MetaApi> MappingGuard<M> {
         request: &LockRequest,
         waits: bool,
     ) -> Result<(), ClientError> {
-        let session = self.meta.session();
+        let writer = self.writer_role();
         if request.mode == pb::LockMode::Exclusive {
             return match self.locks.lock(cx, caller, handle, request, waits).await {
                 Ok(()) => {
-                    self.set_role(request.fh, handle, SETS_UP | session);
+                    self.set_role(request.fh, handle, SETS_UP | writer);
                     *file.set_up_since.lock() = Some(Instant::now());
                     Ok(())
                 }
@@ -69,8 +69,8 @@ impl<M: MetaApi> MappingGuard<M> {
             };
         }
         if !waits {
-            if handle.attached_session.load(Relaxed) == OF_LMDB | SETS_UP | session {
-                self.share_memory(cx, request.fh, handle, file, session).await?;
+            if handle.attached_session.load(Relaxed) == OF_LMDB | SETS_UP | writer {
+                self.share_memory(cx, request.fh, handle, file, writer).await?;
             } else if role_of(handle, 0) == Some(READER) {
                 self.locks.unlock(cx, handle, &self.own_byte(request, 0, pb::LockMode::Unlock)).await?;
             }
@@ -166,7 +166,7 @@ impl<M: MetaApi> MappingGuard<M> {
         file: &File,
         request: &LockRequest,
     ) -> Result<(), ClientError> {
-        let session = self.meta.session();
+        let writer = self.writer_role();
         let role = match self.role_here(handle.ino) {
             Some(READER) => {
                 self.locks.lock(cx, caller, handle, &self.own_byte(request, 0, pb::LockMode::Shared), true).await?;
@@ -178,7 +178,7 @@ impl<M: MetaApi> MappingGuard<M> {
             None => {
                 let is_second = self.is_held_elsewhere(handle.ino, request).await?;
                 self.begin_role(handle.ino).await;
-                if is_second { READER } else { session }
+                if is_second { READER } else { writer }
             }
         };
         if role == READER {
@@ -198,7 +198,7 @@ impl<M: MetaApi> MappingGuard<M> {
         let (mode, range) = (pb::LockMode::Exclusive.into(), Some(pb::LockRange { first: 0, last: 0 }));
         let ask = pb::GetLockQuery { ino: ino.get(), owner: request.owner.get(), mode, range };
         let held = self.locks.find_lock(ask).await?;
-        Ok(held.is_some_and(|held| held.session != self.meta.session()))
+        Ok(held.is_some_and(|held| held.session() != SessionId::of(&*self.meta)))
     }
 
     /// The role of the processes that are attached through this mount. None: there are none.
@@ -250,6 +250,10 @@ impl<M: MetaApi> MappingGuard<M> {
         Ok(Some(data_ino))
     }
 
+    fn writer_role(&self) -> u64 {
+        SessionId::of(&*self.meta).get()
+    }
+
     fn set_role(&self, fh: Fh, handle: &FileHandle, role: u64) {
         handle.attached_session.store(OF_LMDB | role, Relaxed);
         self.files.note_handle(fh, handle);
@@ -275,7 +279,7 @@ impl<M: MetaApi> MappingGuard<M> {
                 );
                 Err(FsErrno::Busy.into())
             }
-            Some(session) if session != self.meta.session() => Err(FsErrno::Io.into()),
+            Some(role) if role != self.writer_role() => Err(FsErrno::Io.into()),
             Some(_) => match self.table.get(handle.ino, Kind::LmdbData) {
                 Some(data) => self.exclude_lmdb_readers(cx, data.other).await,
                 None => Ok(()),
@@ -346,7 +350,7 @@ impl<M: MetaApi> MappingGuard<M> {
 
     /// A request for a byte in the range of this session.
     fn own_byte(&self, request: &LockRequest, offset: u64, mode: pb::LockMode) -> LockRequest {
-        let byte = ((self.meta.session() % (1 << 31)) << 32) | offset;
+        let byte = ((SessionId::of(&*self.meta).get() % (1 << 31)) << 32) | offset;
         LockRequest { first: byte, last: byte, mode, ..*request }
     }
 }

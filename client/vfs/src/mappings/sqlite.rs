@@ -10,6 +10,7 @@ use crate::lock_request::LockRequest;
 use crate::{Caller, FileHandle, RequestContext};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
+use holdfast_data::{HasSession, SessionId};
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 use std::sync::atomic::Ordering;
@@ -31,7 +32,7 @@ impl<M: MetaApi> MappingGuard<M> {
         request: &LockRequest,
     ) -> Result<(), ClientError> {
         let _turn = file.turn.lock().await;
-        let session = self.meta.session();
+        let session = SessionId::of(&*self.meta);
         if self.is_attached_elsewhere(handle.ino, request).await? {
             return Err(FsErrno::Again.into());
         }
@@ -39,7 +40,7 @@ impl<M: MetaApi> MappingGuard<M> {
         // Of two mounts that attach at the same time, the one that locked last sees the other.
         match self.is_attached_elsewhere(handle.ino, request).await {
             Ok(false) => {
-                handle.attached_session.store(session, Ordering::Relaxed);
+                handle.attached_session.store(session.get(), Ordering::Relaxed);
                 self.files.note_handle(request.fh, handle);
                 Ok(())
             }
@@ -56,7 +57,7 @@ impl<M: MetaApi> MappingGuard<M> {
         let mode = pb::LockMode::Exclusive.into();
         let ask = pb::GetLockQuery { ino: ino.get(), owner: request.owner.get(), mode, range };
         let held = self.locks.find_lock(ask).await?;
-        let is_elsewhere = held.is_some_and(|held| held.session != self.meta.session());
+        let is_elsewhere = held.is_some_and(|held| held.session() != SessionId::of(&*self.meta));
         if is_elsewhere {
             tracing::warn!(
                 ino = ino.get(),

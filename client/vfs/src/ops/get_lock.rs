@@ -3,6 +3,7 @@
 use crate::Vfs;
 use crate::lock_request::LockRequest;
 use holdfast_common::error::ClientError;
+use holdfast_data::{HasSession, SessionId};
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 
@@ -24,7 +25,7 @@ impl<M: MetaApi> Vfs<M> {
             range: Some(range),
         };
         let held = self.locks.find_lock(ask).await?;
-        let session = self.meta.session();
-        Ok(held.map(|held| pb::LockHeld { pid: if held.session == session { held.pid } else { 0 }, ..held }))
+        let session = SessionId::of(&*self.meta);
+        Ok(held.map(|held| pb::LockHeld { pid: if held.session() == session { held.pid } else { 0 }, ..held }))
     }
 }

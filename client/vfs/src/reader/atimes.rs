@@ -4,6 +4,7 @@
 use super::Reader;
 use crate::atimes::{AtimePolicy, clock};
 use holdfast_common::HasIno;
+use holdfast_data::SessionId;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
@@ -31,7 +32,7 @@ impl<M: MetaApi> Reader<M> {
     /// Sends access times to the server from time to time, for as long as the mount lives.
     pub async fn send_atimes_forever(self: Arc<Self>) {
         // Mounts that were started together do not send together.
-        let spread_ms = RandomState::new().hash_one(self.meta.session()) % SPREAD_MS;
+        let spread_ms = RandomState::new().hash_one(SessionId::of(&*self.meta)) % SPREAD_MS;
         loop {
             tokio::time::sleep(TELL_EVERY - Duration::from_millis(spread_ms)).await;
             self.send_atimes().await;

@@ -23,7 +23,7 @@ use crate::{Caller, Fh, FileHandle, RequestContext};
 use finishes::Finishes;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_data::{Data, Payload, Unsaved, WrittenBy};
+use holdfast_data::{Data, Payload, SessionId, Unsaved, WrittenBy};
 use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
 use holdfast_proto::limits::FILE_BYTES_MAX;
@@ -92,7 +92,7 @@ impl<M: MetaApi> Writer<M> {
         &self,
         cx: RequestContext<'_>,
         request: &WriteRequest<'_>,
-        session: Option<u64>,
+        session: Option<SessionId>,
         mut data: Payload,
     ) -> Result<Range<u64>, ClientError> {
         let WriteRequest { handle, thread, offset, appends, ref unprivileged, .. } = *request;

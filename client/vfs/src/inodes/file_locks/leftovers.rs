@@ -6,6 +6,7 @@
 use super::{Claim, FileLocks, LockKind, Mark, OwnerLocks, ReleasedOwners, taker, unlock_all};
 use crate::{Fh, LockOwner};
 use holdfast_common::Ino;
+use holdfast_data::{HasSession, SessionId};
 use holdfast_proto::pb;
 use holdfast_proto::range_lock::{Held, Mode, Range};
 
@@ -20,7 +21,7 @@ pub(crate) enum Repair {
     Weaken {
         op: pb::SetLockOp,
         range: Range,
-        session: Option<u64>,
+        session: Option<SessionId>,
     },
 }
 
@@ -141,7 +142,7 @@ impl FileLocks {
                     pid: locks.holder.locker,
                     ..Default::default()
                 };
-                let session = (mode == pb::LockMode::Shared).then_some(locks.holder.session);
+                let session = (mode == pb::LockMode::Shared).then_some(locks.holder.session());
                 return Some(Repair::Weaken { op, range, session });
             }
         }

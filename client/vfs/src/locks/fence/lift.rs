@@ -6,6 +6,7 @@ use super::{Fence, LostLock};
 use crate::LockOwner;
 use crate::inodes::file_locks::{Claim, FileLocks};
 use holdfast_common::Ino;
+use holdfast_data::SessionId;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use std::collections::BTreeSet;
@@ -34,8 +35,7 @@ impl<M: MetaApi> Fence<M> {
             return;
         }
         let has_holder = |file: &mut FileLocks| file.owners.values().any(|locks| locks.holds());
-        if self.meta.session() != self.reclaimed_under.load(SeqCst)
-            && self.inodes.with_locks(ino, has_holder) == Some(true)
+        if SessionId::of(&*self.meta) != self.reclaimed_under() && self.inodes.with_locks(ino, has_holder) == Some(true)
         {
             // If the cluster is away, the release reports that.
             let _ = self.session_after_reclaim().await;

@@ -22,8 +22,8 @@ use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_common::suspend::{Suspends, since_boot};
-use holdfast_data::Data;
-use holdfast_meta::{Answer, MetaApi, await_next_session};
+use holdfast_data::{Data, SessionId};
+use holdfast_meta::{Answer, MetaApi};
 use holdfast_notes::Found;
 use holdfast_notes::kinds::{HeldLocks, Holder};
 use holdfast_proto::bugs::{Bug, planted};
@@ -170,6 +170,10 @@ impl<M: MetaApi> Fence<M> {
         lost
     }
 
+    fn reclaimed_under(&self) -> SessionId {
+        SessionId::new(self.reclaimed_under.load(SeqCst))
+    }
+
     fn may_have_lost_locks(&self) -> bool {
         self.has_locked.load(SeqCst) && !self.lost.lock().is_empty() && !planted(Bug::UnfencedProgram)
     }
@@ -216,7 +220,7 @@ impl<M: MetaApi> Fence<M> {
     ) -> Result<Answer<O::Reply>, ClientError> {
         let losses = self.meta.losses();
         loop {
-            let session = self.meta.session();
+            let session = SessionId::of(&*self.meta);
             let change = async {
                 let allowed_in = self.pass_fence(cx, origin).await?;
                 self.meta.mutate_in(cx.mutation(allowed_in), creds, op.clone()).await
@@ -226,7 +230,7 @@ impl<M: MetaApi> Fence<M> {
                 Err(ClientError::SessionLost) if self.meta.losses() == losses => {}
                 answer => return answer,
             }
-            Box::pin(await_next_session(&*self.meta, session, self.options.root.get())).await?;
+            Box::pin(session.await_next(&*self.meta, self.options.root)).await?;
         }
     }
 
@@ -234,7 +238,11 @@ impl<M: MetaApi> Fence<M> {
     ///
     /// # Errors
     /// EIO: the thread is fenced. EBUSY: another mount has the lock of a directory that its program has locked.
-    pub(crate) async fn may_change(&self, cx: RequestContext<'_>, thread: u32) -> Result<Option<u64>, ClientError> {
+    pub(crate) async fn may_change(
+        &self,
+        cx: RequestContext<'_>,
+        thread: u32,
+    ) -> Result<Option<SessionId>, ClientError> {
         self.pass_fence(cx, Origin::Thread { id: thread, file: None }).await
     }
 
@@ -244,16 +252,20 @@ impl<M: MetaApi> Fence<M> {
         cx: RequestContext<'_>,
         thread: u32,
         ino: Ino,
-    ) -> Result<Option<u64>, ClientError> {
+    ) -> Result<Option<SessionId>, ClientError> {
         self.pass_fence(cx, Origin::Thread { id: thread, file: Some(ino) }).await
     }
 
     /// The same for pages that were changed through a mapping.
-    pub(crate) async fn may_write_back(&self, cx: RequestContext<'_>, ino: Ino) -> Result<Option<u64>, ClientError> {
+    pub(crate) async fn may_write_back(
+        &self,
+        cx: RequestContext<'_>,
+        ino: Ino,
+    ) -> Result<Option<SessionId>, ClientError> {
         self.pass_fence(cx, Origin::Mapping(ino)).await
     }
 
-    async fn pass_fence(&self, cx: RequestContext<'_>, origin: Origin) -> Result<Option<u64>, ClientError> {
+    async fn pass_fence(&self, cx: RequestContext<'_>, origin: Origin) -> Result<Option<SessionId>, ClientError> {
         if let Origin::Thread { id, .. } = origin {
             self.directory_locks.wait_for_directory_locks(cx, id, Intent::Change).await?;
         }
@@ -283,7 +295,8 @@ impl<M: MetaApi> Fence<M> {
         self.has_locked.store(true, SeqCst);
         let session = self.session_after_reclaim().await?;
         let opener = self.files.opener(fh, locker, tree::process_of);
-        Ok(Holder { session, opener, locker, since_ms: since_boot().as_millis() as u64, has_lost: false })
+        let since_ms = since_boot().as_millis() as u64;
+        Ok(Holder { session: session.get(), opener, locker, since_ms, has_lost: false })
     }
 
     /// A thread has opened a file for reading and writing. It could map and change the file before the next scan.
@@ -390,9 +403,9 @@ mod tests {
         let fence = Fence::new(&base, table, Arc::new(DirectoryLocks::new(&base)));
         assert_eq!(fence.may_change(RequestContext::NONE, 0).await, Ok(None));
         assert_eq!(fence.holder(Fh(1), 0).await.map(|holder| holder.session), Ok(1));
-        assert_eq!(fence.may_change(RequestContext::NONE, 0).await, Ok(Some(1)));
+        assert_eq!(fence.may_change(RequestContext::NONE, 0).await, Ok(Some(SessionId::new(1))));
         meta.session.store(2, SeqCst);
-        assert_eq!(fence.may_change(RequestContext::NONE, 0).await, Ok(Some(2)));
+        assert_eq!(fence.may_change(RequestContext::NONE, 0).await, Ok(Some(SessionId::new(2))));
         assert_eq!(meta.call_count(), 0, "there was no lock to reclaim");
     }
 }

@@ -12,6 +12,7 @@ use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_common::{HasIno, Ino};
 use holdfast_daemon::task;
+use holdfast_data::SessionId;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::pb;
 use std::sync::Arc;
@@ -25,9 +26,9 @@ const NAMES_MAX: usize = 32;
 
 impl<M: MetaApi> Fence<M> {
     /// The live session, after all locks of earlier ones were reclaimed or found to be lost.
-    pub(crate) async fn session_after_reclaim(&self) -> Result<u64, ClientError> {
-        let session = self.meta.session();
-        if session == self.reclaimed_under.load(SeqCst) {
+    pub(crate) async fn session_after_reclaim(&self) -> Result<SessionId, ClientError> {
+        let session = SessionId::of(&*self.meta);
+        if session == self.reclaimed_under() {
             return Ok(session);
         }
         Box::pin(self.reclaim_all()).await
@@ -48,7 +49,7 @@ impl<M: MetaApi> Fence<M> {
     }
 
     /// Discards what was written under earlier sessions, in a file whose lock is lost or by a holder of such a lock.
-    async fn discard_fenced_data(&self, session: u64) {
+    async fn discard_fenced_data(&self, session: SessionId) {
         for lost in self.lost_locks() {
             for (ino, writers) in self.data.files.foreign_files(session) {
                 let mut is_fenced = ino == lost.ino;
@@ -63,7 +64,7 @@ impl<M: MetaApi> Fence<M> {
     }
 
     /// An idle holder needs its lock back too, although it sends no change.
-    pub(crate) fn reclaim_in_background(self: &Arc<Self>, expired: u64) {
+    pub(crate) fn reclaim_in_background(self: &Arc<Self>, expired: SessionId) {
         let fence = Arc::downgrade(self);
         task::spawn(async move {
             while let Some(fence) = fence.upgrade().filter(|fence| !fence.meta.has_stopped()) {
@@ -74,9 +75,9 @@ impl<M: MetaApi> Fence<M> {
         });
     }
 
-    async fn reclaim_under_next_session(&self, expired: u64) -> Result<u64, ClientError> {
+    async fn reclaim_under_next_session(&self, expired: SessionId) -> Result<SessionId, ClientError> {
         // The client names the expired session until the next one is open.
-        if self.has_locked.load(SeqCst) && self.meta.session() == expired {
+        if self.has_locked.load(SeqCst) && SessionId::of(&*self.meta) == expired {
             self.probe_session(self.options.root).await?;
         }
         self.session_after_reclaim().await
@@ -90,23 +91,26 @@ impl<M: MetaApi> Fence<M> {
         }
     }
 
-    async fn reclaim_all(&self) -> Result<u64, ClientError> {
-        if self.meta.session() == 0 {
+    async fn reclaim_all(&self) -> Result<SessionId, ClientError> {
+        if SessionId::of(&*self.meta) == SessionId::NONE {
             self.probe_session(self.options.root).await?;
         }
         let _turn = self.reclaiming.lock().await;
-        let session = Some(self.meta.session()).filter(|session| *session != 0).ok_or(ClientError::SessionLost)?;
-        if session != self.reclaimed_under.load(SeqCst) {
+        let session = SessionId::of(&*self.meta);
+        if session == SessionId::NONE {
+            return Err(ClientError::SessionLost);
+        }
+        if session != self.reclaimed_under() {
             for expired in self.table.expire(session) {
                 self.reclaim(expired, session).await?;
             }
             self.discard_fenced_data(session).await;
-            self.reclaimed_under.store(session, SeqCst);
+            self.reclaimed_under.store(session.get(), SeqCst);
         }
         Ok(session)
     }
 
-    async fn reclaim(&self, expired: ExpiredLocks, session: u64) -> Result<(), ClientError> {
+    async fn reclaim(&self, expired: ExpiredLocks, session: SessionId) -> Result<(), ClientError> {
         let ino = expired.ino;
         // No unlock may pass the request.
         let way = loop {
@@ -137,7 +141,7 @@ impl<M: MetaApi> Fence<M> {
     ///
     /// # Errors
     /// The cluster has not decided, so the request must be repeated.
-    async fn send_reclaim(&self, expired: ExpiredLocks, session: u64) -> Result<bool, ClientError> {
+    async fn send_reclaim(&self, expired: ExpiredLocks, session: SessionId) -> Result<bool, ClientError> {
         match send_in_order(&*self.meta, Some(session), self.table.reclaim_op(expired)).await {
             Ok(_) => Ok(true),
             Err(error @ (ClientError::Unavailable(_) | ClientError::SessionLost)) => Err(error),
@@ -145,9 +149,9 @@ impl<M: MetaApi> Fence<M> {
         }
     }
 
-    fn renew_handle(&self, fh: Fh, expired: ExpiredLocks, session: u64) {
+    fn renew_handle(&self, fh: Fh, expired: ExpiredLocks, session: SessionId) {
         let Ok(handle) = self.files.file(fh) else { return };
-        let _ = handle.attached_session.compare_exchange(expired.session, session, SeqCst, SeqCst);
+        let _ = handle.attached_session.compare_exchange(expired.session.get(), session.get(), SeqCst, SeqCst);
         self.files.note_handle(fh, &handle);
     }
 

@@ -8,6 +8,7 @@ use crate::inodes::file_locks::{Authority, Delegated, Repair};
 use crate::lock_request::range_of;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
+use holdfast_data::SessionId;
 use holdfast_proto::delegated_locks::DelegatedLocks;
 use holdfast_proto::limits::DELEGATED_LOCKS_MAX;
 use holdfast_proto::pb;
@@ -80,8 +81,8 @@ impl Delegated {
 
 impl Asking {
     /// The answer has brought a delegation. Nothing was sent since that it does not know of.
-    pub fn received(self, session: u64, delegation: &pb::Delegation) {
-        let Some(locks) = DelegatedLocks::from_wire(session, &delegation.locks) else { return };
+    pub fn received(self, session: SessionId, delegation: &pb::Delegation) {
+        let Some(locks) = DelegatedLocks::from_wire(session.get(), &delegation.locks) else { return };
         let delegated = Delegated { session, since: delegation.since, locks, used: Instant::now() };
         self.locks.inodes.with_locks(self.ino, |file| {
             self.locks.note_delegation(self.ino, Some(&delegated));
@@ -202,9 +203,9 @@ impl LockTable {
     }
 
     /// Takes a lock, if this mount decides. The session must have been alive after the request came.
-    pub(crate) fn take_here(&self, session: u64, op: &pb::SetLockOp) -> Decided {
+    pub(crate) fn take_here(&self, session: SessionId, op: &pb::SetLockOp) -> Decided {
         let (Some(range), Some(mode)) = (range_of(op), Mode::from_wire(op.mode())) else { return Decided::NotHere };
-        let wanted = Held { range, owner: Owner { session, number: op.owner }, mode, pid: op.pid };
+        let wanted = Held { range, owner: Owner { session: session.get(), number: op.owner }, mode, pid: op.pid };
         let take = |delegated: &mut Delegated| match delegated.session == session {
             true => delegated.take(op.kind(), wanted),
             false => Decided::NotHere,
@@ -215,7 +216,7 @@ impl LockTable {
     /// None: this mount does not decide.
     pub(crate) fn unlock_here(&self, op: &pb::SetLockOp, range: Range) -> Option<()> {
         self.change_delegated(Ino::new(op.ino), |delegated| {
-            let owner = Owner { session: delegated.session, number: op.owner };
+            let owner = Owner { session: delegated.session.get(), number: op.owner };
             delegated.locks.of_mut(op.kind()).unlock(owner, range);
         })
     }
@@ -225,10 +226,10 @@ impl LockTable {
         self.inodes.with_locks(ino, |file| {
             let Some(Repair::Weaken { op, range, session }) = file.next_repair(ino) else { return };
             let Authority::Mount(delegated) = &mut file.authority else { return };
-            let owner = Owner { session: delegated.session, number: op.owner };
+            let owner = Owner { session: delegated.session.get(), number: op.owner };
             let locks = delegated.locks.of_mut(op.kind());
             locks.unlock(owner, range);
-            if session == Some(owner.session) {
+            if session == Some(delegated.session) {
                 locks.lock(Held { range, owner, mode: Mode::Shared, pid: op.pid });
             }
             self.note_delegation(ino, Some(delegated));
@@ -249,7 +250,7 @@ impl LockTable {
     /// The first lock in the way of this one. None: this mount does not decide.
     pub(crate) fn held_here(&self, ask: &pb::GetLockQuery, mode: Mode, range: Range) -> Option<Option<pb::LockHeld>> {
         self.with_delegated(Ino::new(ask.ino), |delegated| {
-            let session = delegated.session;
+            let session = delegated.session.get();
             let wanted = Held { range, owner: Owner { session, number: ask.owner }, mode, pid: 0 };
             delegated.locks.ranges.in_the_way(&wanted).next().map(|held| {
                 let mode = held.mode.to_wire().into();

@@ -4,6 +4,7 @@ use super::{LockTable, WaitState};
 use crate::inodes::file_locks::{Authority, FileLocks, LockKind, OwnerLocks};
 use crate::{Fh, LockOwner};
 use holdfast_common::Ino;
+use holdfast_data::{HasSession, SessionId};
 use holdfast_notes::kinds::Holder;
 use holdfast_proto::pb;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,31 +13,31 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ExpiredLocks {
     pub ino: Ino,
-    pub session: u64,
+    pub session: SessionId,
 }
 
 impl OwnerLocks {
-    fn holds_under(&self, session: u64) -> bool {
-        self.holds() && !self.holder.has_lost && self.holder.session == session
+    fn holds_under(&self, session: SessionId) -> bool {
+        self.holds() && !self.holder.has_lost && self.holder.session() == session
     }
 }
 
 impl LockTable {
     /// Ends the waits and delegations of earlier sessions. Returns the locks of those sessions.
-    pub(crate) fn expire(&self, current: u64) -> BTreeSet<ExpiredLocks> {
+    pub(crate) fn expire(&self, current: SessionId) -> BTreeSet<ExpiredLocks> {
         self.waits.lock().values().for_each(|wait| _ = wait.send_replace(WaitState::Lost));
         let mut expired = BTreeSet::new();
         self.inodes.each_locks(|(ino, file)| {
             self.end_delegation(ino, file, current);
             let holders = file.owners.values().filter(|locks| locks.holds() && !locks.holder.has_lost);
-            let sessions = holders.map(|locks| locks.holder.session).filter(|session| *session != current);
+            let sessions = holders.map(|locks| locks.holder.session()).filter(|session| *session != current);
             expired.extend(sessions.map(|session| ExpiredLocks { ino, session }));
         });
         expired
     }
 
     /// False: the file had no delegation of an earlier session.
-    pub(crate) fn end_delegation(&self, ino: Ino, file: &mut FileLocks, current: u64) -> bool {
+    pub(crate) fn end_delegation(&self, ino: Ino, file: &mut FileLocks, current: SessionId) -> bool {
         let has_expired = matches!(&file.authority, Authority::Mount(delegated) if delegated.session != current);
         if has_expired {
             file.authority = Authority::Cluster;
@@ -46,7 +47,7 @@ impl LockTable {
     }
 
     pub(crate) fn reclaim_op(&self, ExpiredLocks { ino, session }: ExpiredLocks) -> pb::RetakeLocksOp {
-        let mut op = pb::RetakeLocksOp { ino: ino.get(), session, locks: Vec::new() };
+        let mut op = pb::RetakeLocksOp { ino: ino.get(), session: session.get(), locks: Vec::new() };
         for (owner, locks) in self.inodes.locks(ino).owners.iter().filter(|(_, locks)| locks.holds_under(session)) {
             let own = |lock| pb::DelegatedLock { owner: owner.get(), pid: locks.holder.locker, ..lock };
             op.locks.extend(locks.ranges(|mark| mark.holds).map(own));
@@ -55,12 +56,16 @@ impl LockTable {
     }
 
     /// The locks belong to `new_session` now, or are lost if there is none. Returns their holders, by owner.
-    pub(crate) fn end_reclaim(&self, expired: ExpiredLocks, new_session: Option<u64>) -> BTreeMap<LockOwner, Holder> {
+    pub(crate) fn end_reclaim(
+        &self,
+        expired: ExpiredLocks,
+        new_session: Option<SessionId>,
+    ) -> BTreeMap<LockOwner, Holder> {
         let mut file = self.inodes.locks(expired.ino);
         let mut holders = BTreeMap::new();
         for (owner, locks) in file.owners.iter_mut().filter(|(_, locks)| locks.holds_under(expired.session)) {
             if let Some(session) = new_session {
-                locks.holder.session = session;
+                locks.holder.session = session.get();
             } else {
                 locks.holder.has_lost = true;
                 // Or a close would take it again (last_close.rs).

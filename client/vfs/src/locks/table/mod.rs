@@ -211,6 +211,7 @@ mod tests {
     use crate::inodes::file_locks::Close;
     use crate::locks::LockKind;
     use expired::ExpiredLocks;
+    use holdfast_data::SessionId;
     use holdfast_proto::range_lock::{Mode, Range};
     use last_close::LAST_CLOSE_LAG;
     use std::collections::BTreeSet;
@@ -219,7 +220,7 @@ mod tests {
     const FILE: Ino = Ino::new(5);
     const OWNER: LockOwner = LockOwner::new(77);
     const OTHER: LockOwner = LockOwner::new(78);
-    const SESSION: u64 = 3;
+    const SESSION: SessionId = SessionId::new(3);
 
     fn locks() -> Arc<LockTable> {
         Arc::new(LockTable::new(Arc::new(Inodes::new(Duration::ZERO)), Notes::default()))
@@ -230,7 +231,7 @@ mod tests {
     }
 
     fn holder() -> Holder {
-        Holder { session: SESSION, ..Holder::default() }
+        Holder { session: SESSION.get(), ..Holder::default() }
     }
 
     fn close(locks: &Arc<LockTable>, owner: LockOwner) -> Option<Dropping> {
@@ -325,7 +326,7 @@ mod tests {
         take(&locks, OTHER, LockKind::Range, 2, Took::Perhaps);
         let wait = locks.wait(RequestContext::NONE);
         let expired = ExpiredLocks { ino: FILE, session: SESSION };
-        assert_eq!(locks.expire(SESSION + 1), BTreeSet::from([expired]));
+        assert_eq!(locks.expire(SessionId::new(4)), BTreeSet::from([expired]));
         assert_eq!(*wait.state.borrow(), WaitState::Lost);
         let owners = locks.end_reclaim(expired, None).into_keys();
         let handles: Vec<_> = owners.flat_map(|owner| locks.handles_of(FILE, owner)).collect();

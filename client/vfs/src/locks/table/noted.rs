@@ -7,6 +7,7 @@ use super::{Dropping, LockTable};
 use crate::inodes::file_locks::{Authority, Delegated, FileLocks, LockKind, Mark, OwnerLocks};
 use crate::{Fh, LockOwner};
 use holdfast_common::Ino;
+use holdfast_data::{HasSession, SessionId};
 use holdfast_notes::{Found, kinds};
 use holdfast_proto::delegated_locks::DelegatedLocks;
 use holdfast_proto::pb;
@@ -32,7 +33,7 @@ impl OwnerLocks {
         }
     }
 
-    fn of_note(note: &kinds::HeldLocks, session: u64) -> OwnerLocks {
+    fn of_note(note: &kinds::HeldLocks, session: SessionId) -> OwnerLocks {
         let mut flock = Mark::default();
         let mut ranges = Mark::default();
         flock.mode = note.flock.and_then(|mode| pb::LockMode::try_from(mode).ok());
@@ -54,9 +55,9 @@ impl OwnerLocks {
             }
         }
         let mut marks = [flock, ranges];
-        let holder = note.holder.unwrap_or(kinds::Holder { session, ..Default::default() });
+        let holder = note.holder.unwrap_or(kinds::Holder { session: session.get(), ..Default::default() });
         // Without a session, it has never heard of a grant.
-        marks.iter_mut().for_each(|mark| mark.holds &= holder.session != 0);
+        marks.iter_mut().for_each(|mark| mark.holds &= holder.session() != SessionId::NONE);
         let fhs = note.handles.iter().copied().map(Fh).collect();
         let (abandoned, inherited) = note.waits.iter().partition(|wait| note.abandoned.contains(wait));
         // A release may be among the requests that come again.
@@ -92,14 +93,14 @@ impl LockTable {
     }
 
     /// Returns the files with a delegation. Return those before anything else: the last process may have done so too.
-    pub fn resume(&self, found: &Found, session: u64) -> Vec<Ino> {
+    pub fn resume(&self, found: &Found, session: SessionId) -> Vec<Ino> {
         for ((ino, owner), note) in found.all::<kinds::HeldLocks>() {
             let ino = Ino::new(ino);
             self.inodes.locks(ino).owners.insert(LockOwner::new(owner), OwnerLocks::of_note(&note, session));
         }
         let delegations = found.all().filter_map(|((ino, _), kinds::Delegation { delegation })| {
             let (ino, since) = (Ino::new(ino), delegation.since);
-            let locks = DelegatedLocks::from_wire(session, &delegation.locks)?;
+            let locks = DelegatedLocks::from_wire(session.get(), &delegation.locks)?;
             self.inodes.locks(ino).authority =
                 Authority::Mount(Delegated { session, since, locks, used: Instant::now() });
             Some(ino)
