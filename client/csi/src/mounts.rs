@@ -12,6 +12,7 @@
 use holdfast_common::error::ClientError;
 use holdfast_daemon::atomic_file;
 use holdfast_fuse::table::{self, MountEntry};
+use holdfast_vfs::Device;
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -92,7 +93,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// The device that is mounted at a place. Only the directory above it is looked at: a mount may hang.
-pub(crate) fn device_at(table: &[MountEntry], place: &Path) -> Option<(u32, u32)> {
+pub(crate) fn device_at(table: &[MountEntry], place: &Path) -> Option<Device> {
     // The table has paths without symbolic links, and the kubelet's directory may be one.
     let real = place.parent()?.canonicalize().ok()?.join(place.file_name()?);
     table::find(table, &real).map(|entry| entry.device)
@@ -158,7 +159,7 @@ impl Entry {
     ///
     /// # Errors
     /// /proc cannot be read.
-    pub fn device(&self) -> Result<Option<(u32, u32)>, ClientError> {
+    pub fn device(&self) -> Result<Option<Device>, ClientError> {
         Ok(device_at(&table::read()?, &self.mount_point()))
     }
 

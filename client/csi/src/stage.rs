@@ -62,7 +62,7 @@ mod tests {
         ]
         .map(|(root, dir, kind)| {
             let (root, dir, kind) = (root.into(), dir.into(), kind.to_owned());
-            MountEntry { device: (0, 0), root, dir, kind, source: String::new(), owner: 0, is_sync: false }
+            MountEntry { device: Default::default(), root, dir, kind, source: String::new(), owner: 0, is_sync: false }
         });
         let lasts = |dir: &str, in_pod| fleeting(&table, Path::new(dir), in_pod).is_none();
         assert!(lasts("/ssd/cache", true) && lasts("/var/cache", false));

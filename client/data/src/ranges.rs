@@ -78,11 +78,14 @@ impl Ranges {
 
     /// The bytes of all blocks that have a part of the set.
     pub fn bytes_of_blocks(&self, block_bytes: u64) -> u64 {
-        let add = |(count, next): (u64, u64), (start, end): (&u64, &u64)| {
-            let end = end.div_ceil(block_bytes);
-            (count + end - next.max(start / block_bytes), end)
-        };
-        self.ends.iter().fold((0, 0), add).0 * block_bytes
+        let mut count = 0;
+        let mut next_block: u64 = 0;
+        for (start, end) in &self.ends {
+            let end_block = end.div_ceil(block_bytes);
+            count += end_block - next_block.max(start / block_bytes);
+            next_block = end_block;
+        }
+        count * block_bytes
     }
 
     /// How many of its ranges overlap or touch `range`.

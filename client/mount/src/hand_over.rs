@@ -106,7 +106,7 @@ impl KeeperLink {
         }
         let mut word = Word::new(Kind::Serving);
         word.takes_over = takes_over && mounted.survives_death() && volume.layers().vfs.notes.are_on();
-        word.device = mounted.device().map(|(major, minor)| vec![major, minor]).unwrap_or_default();
+        word.device = mounted.device().map(|device| vec![device.major, device.minor]).unwrap_or_default();
         held.lock(Role::Server);
         self.channel.give(word, self.held.lock().insert(held)).context(KEEPER_GONE)?;
         let (keeper, volume, threads) = (self.clone(), volume.clone(), mounted.threads.clone());

@@ -337,7 +337,7 @@ impl Server {
         watchers.ending();
         let found = notes.read().unwrap_or_default();
         if let Some(connection) = found.get::<kinds::Connection>(kinds::ONLY) {
-            mount::unmount_own(&self.config.mount.dir, Some((connection.device_major, connection.device_minor)));
+            mount::unmount_own(&self.config.mount.dir, Some(mount::hand_over::device_of(&connection)));
         }
         let files_count = found.all::<kinds::File>().filter(|(_, file)| file.is_dirty).count();
         let steps_count = found.all::<kinds::Step>().count();

@@ -3,8 +3,12 @@
 use std::ffi::CStr;
 use std::sync::LazyLock;
 
-/// Major and minor number.
-pub type Version = (u32, u32);
+/// Ordered from old to new.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Version {
+    pub major: u32,
+    pub minor: u32,
+}
 
 /// An unknown release counts as 0.0.
 pub fn version() -> Version {
@@ -24,5 +28,5 @@ fn release() -> String {
 /// `release`: as `uname -r` prints it.
 pub fn parse(release: &str) -> Version {
     let mut numbers = release.split(|letter: char| !letter.is_ascii_digit()).map_while(|part| part.parse().ok());
-    numbers.next().zip(numbers.next()).unwrap_or_default()
+    numbers.next().zip(numbers.next()).map(|(major, minor)| Version { major, minor }).unwrap_or_default()
 }

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 
 /// The oldest Linux that is known to keep a cached name after an error.
-const KEEPS_NAMES_SINCE: linux::Version = (7, 3);
+const KEEPS_NAMES_SINCE: linux::Version = linux::Version { major: 7, minor: 3 };
 /// Refusals that are remembered. Each is needed only until its system call ends, which the mount cannot see.
 const DEFERRED_MAX: usize = 1024;
 /// The requests with which a system call can go on after a lookup. All others follow a permission check, which asks for

@@ -19,7 +19,7 @@ use std::sync::Arc;
 const FOWNER: u64 = 1 << 3;
 const LINUX_IMMUTABLE: u64 = 1 << 9;
 
-const KERNEL_CHECKS_SINCE: linux::Version = (5, 13);
+const KERNEL_CHECKS_SINCE: linux::Version = linux::Version { major: 5, minor: 13 };
 
 /// One of the two interfaces of linux/fs.h. Its structure begins with the flags.
 pub(super) struct Interface {

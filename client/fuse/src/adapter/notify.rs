@@ -20,7 +20,7 @@ use std::sync::{Arc, mpsc};
 use tokio::sync::oneshot;
 
 /// No feature flag announces large folios.
-const LARGE_FOLIOS_SINCE: linux::Version = (7, 4);
+const LARGE_FOLIOS_SINCE: linux::Version = linux::Version { major: 7, minor: 4 };
 /// One of them may wait for the store, also if no further thread can be started.
 const RESERVED_THREADS: usize = 2;
 /// Of the FUSE protocol.

@@ -15,6 +15,7 @@ use crate::mount::{checks, guard, hand_over, process, verdict};
 use channel::{Channel, Kind, Word};
 use held::{Held, Role};
 use holdfast_common::error::{ClientError, Context};
+use holdfast_vfs::Device;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal};
@@ -205,7 +206,7 @@ impl Keeper<'_> {
     fn serves(&mut self, word: &Word, held: Held) {
         // Whoever connects learns the id of the last process that has called listen(2), and waits for its end.
         let _ = held.get(held::VERDICT).map(|socket| listen(&socket, Backlog::MAXCONN));
-        let device = word.device.first().copied().zip(word.device.get(1).copied());
+        let device = word.device.first_chunk().map(|&[major, minor]| Device { major, minor });
         self.state.on(Event::Serves { at: Instant::now(), device, takes_over: word.takes_over });
         self.program.file = self.server.program_file();
         self.held = held;

@@ -3,14 +3,12 @@
 //! Starting -> Serving <-> Replacing; each of them -> Ending; Serving -> Left
 
 use holdfast_common::error::ClientError;
+use holdfast_vfs::Device;
 use std::time::{Duration, Instant};
 
 /// The mount ends when so many servers in a row have not served for `LIFE_MIN`.
 const SHORT_LIVES_MAX: u32 = 8;
 const LIFE_MIN: Duration = Duration::from_secs(1);
-
-/// Major and minor.
-pub type Device = (u32, u32);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
@@ -133,7 +131,7 @@ mod tests {
     }
 
     fn serves(at: Instant) -> Event {
-        Event::Serves { at, device: Some((0, 7)), takes_over: true }
+        Event::Serves { at, device: Some(Device { major: 0, minor: 7 }), takes_over: true }
     }
 
     #[test]
@@ -150,7 +148,7 @@ mod tests {
     fn only_a_mount_that_is_served_has_a_device_and_is_taken_over() {
         let (seen, now) = (|state: State| (state.device(), state.takes_over(), state.has_left()), Instant::now());
         assert_eq!(seen(after([])), (None, false, false));
-        assert_eq!(seen(after([serves(now)])), (Some((0, 7)), true, false));
+        assert_eq!(seen(after([serves(now)])), (Some(Device { major: 0, minor: 7 }), true, false));
         assert_eq!(seen(after([serves(now), Event::Ends])), (None, false, false));
         assert_eq!(seen(after([serves(now), Event::Left])), (None, false, true));
         assert!(!after([Event::Serves { at: now, device: None, takes_over: false }]).takes_over());

@@ -26,7 +26,7 @@ mod tests {
     #[test]
     fn direct_and_indirect_maps_are_recognised() {
         let table = [("/", "ext4"), ("/data", "autofs"), ("/home", "autofs")].map(|(dir, kind)| MountEntry {
-            device: (0, 1),
+            device: holdfast_vfs::Device { major: 0, minor: 1 },
             root: "/".into(),
             dir: dir.into(),
             kind: kind.into(),

@@ -3,6 +3,7 @@
 use super::verdict::Inquiry;
 use super::{automount, process, table};
 use holdfast_common::error::{ClientError, Context};
+use holdfast_vfs::Device;
 use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -67,7 +68,7 @@ impl Unmount<'_> {
     }
 
     /// Waits until the mount process has saved its data and ended. `device`: other namespaces may still have it.
-    fn wait_for(&self, pid: u32, device: Option<(u32, u32)>, mut inquiry: Option<Inquiry>) -> Result<(), ClientError> {
+    fn wait_for(&self, pid: u32, device: Option<Device>, mut inquiry: Option<Inquiry>) -> Result<(), ClientError> {
         let shown = self.dir.display();
         let begun = Instant::now();
         let mut wait = "its uploads".to_owned();
@@ -102,7 +103,7 @@ impl Unmount<'_> {
         verdict.map_err(|problem| ClientError::Failed(format!("{shown} is unmounted, but {problem}")))
     }
 
-    fn check_unused(&self, pid: u32, device: (u32, u32)) -> Result<(), ClientError> {
+    fn check_unused(&self, pid: u32, device: Device) -> Result<(), ClientError> {
         let Some(user) = table::users_of(device).next() else { return Ok(()) };
         let status = holdfast_vfs::process::Status::read(user).ok();
         let name = status.as_ref().and_then(|status| status.field("Name")).unwrap_or_default();
@@ -129,10 +130,10 @@ fn unmount(dir: &Path) -> Result<(), String> {
 ///
 /// # Errors
 /// The message of the kernel or of fusermount3.
-pub fn force(dir: &Path, device: (u32, u32)) -> Result<bool, String> {
+pub fn force(dir: &Path, device: Device) -> Result<bool, String> {
     // Only root may do the first. The file belongs to the mount's owner, if fusectl is mounted.
     let is_aborted = umount2(dir, MntFlags::MNT_FORCE) != Err(nix::errno::Errno::EPERM)
-        || std::fs::write(format!("/sys/fs/fuse/connections/{}/abort", device.1), "1").is_ok();
+        || std::fs::write(format!("/sys/fs/fuse/connections/{}/abort", device.minor), "1").is_ok();
     match table::read() {
         // What was below the mount stays, such as an automounter's trigger.
         Ok(table) if table::find(&table, dir).is_none_or(|entry| entry.device != device) => Ok(is_aborted),

@@ -6,6 +6,7 @@
 use super::process::is_alive;
 use crate::adapter::notify;
 use holdfast_common::error::{ClientError, Context};
+use holdfast_vfs::Device;
 use holdfast_vfs::process::{Status, threads_of};
 use nix::mount::{MntFlags, umount2};
 use nix::sys::prctl;
@@ -41,10 +42,10 @@ impl Drop for Guard {
 
 /// Starts the guard of the mount on `dir`. Call it on the main thread: the guard notices the end of the thread that
 /// started it.
-pub fn start(device: (u32, u32), dir: &Path) -> Option<Guard> {
+pub fn start(device: Device, dir: &Path) -> Option<Guard> {
     // This name stays right when an upgrade replaces the program.
     let mut command = Command::new("/proc/self/exe");
-    command.arg(NAME).arg(std::process::id().to_string()).arg(device.1.to_string()).arg(dir);
+    command.arg(NAME).arg(std::process::id().to_string()).arg(device.minor.to_string()).arg(dir);
     command.arg(std::os::unix::process::parent_id().to_string());
     command
         .env_clear()

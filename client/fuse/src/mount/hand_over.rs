@@ -11,7 +11,7 @@ use fuser::{Handshake, InitFlags, Session, Version};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_notes::{Found, Parcel, kinds};
-use holdfast_vfs::Vfs;
+use holdfast_vfs::{Device, Vfs};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
@@ -58,8 +58,8 @@ impl Threads {
 
 impl Mounted {
     /// None: the mount table does not have it.
-    pub fn device(&self) -> Option<(u32, u32)> {
-        Some((self.connection.device_major, self.connection.device_minor)).filter(|device| *device != (0, 0))
+    pub fn device(&self) -> Option<Device> {
+        Some(device_of(&self.connection)).filter(|device| *device != Device::default())
     }
 
     /// Whether another process can go on after this one has died.
@@ -68,10 +68,15 @@ impl Mounted {
     }
 }
 
-pub(super) fn connection(handshake: Handshake, (device_major, device_minor): (u32, u32)) -> kinds::Connection {
+pub(super) fn connection(handshake: Handshake, device: Device) -> kinds::Connection {
     let Handshake { version: Version(major, minor), kernel_capabilities, negotiated } = handshake;
     let (offered, agreed) = (kernel_capabilities.bits(), negotiated.bits());
-    kinds::Connection { major, minor, offered, agreed, device_major, device_minor }
+    kinds::Connection { major, minor, offered, agreed, device_major: device.major, device_minor: device.minor }
+}
+
+/// The device of the mount that a connection serves.
+pub fn device_of(connection: &kinds::Connection) -> Device {
+    Device { major: connection.device_major, minor: connection.device_minor }
 }
 
 pub(super) fn resends(connection: &kinds::Connection) -> bool {

@@ -3,10 +3,10 @@
 use fuser::InitFlags;
 use holdfast_vfs::linux::Version;
 
-const OLDEST_SUPPORTED: Version = (5, 10);
-const NEWEST_TESTED: Version = (7, 3);
+const OLDEST_SUPPORTED: Version = Version { major: 5, minor: 10 };
+const NEWEST_TESTED: Version = Version { major: 7, minor: 3 };
 
-fn name((major, minor): Version) -> String {
+fn name(Version { major, minor }: Version) -> String {
     format!("Linux {major}.{minor}")
 }
 
@@ -44,10 +44,11 @@ mod tests {
 
     #[test]
     fn a_kernel_must_be_recent_and_forward_both_kinds_of_locks() {
-        let versions = [(4, 18), (5, 9), (5, 10), (7, 3), (7, 4)];
+        let versions = [(4, 18), (5, 9), (5, 10), (7, 3), (7, 4)].map(|(major, minor)| Version { major, minor });
         assert_eq!(versions.map(|version| faults(version, InitFlags::all()).len()), [1, 1, 0, 0, 0]);
         assert_eq!(versions.map(|version| untested(version).is_some()), [false, false, false, false, true]);
-        assert!(faults((6, 1), InitFlags::FUSE_POSIX_LOCKS)[0].contains("does not forward flock locks"));
-        assert_eq!(faults((6, 1), InitFlags::empty()).len(), 2);
+        let supported = Version { major: 6, minor: 1 };
+        assert!(faults(supported, InitFlags::FUSE_POSIX_LOCKS)[0].contains("does not forward flock locks"));
+        assert_eq!(faults(supported, InitFlags::empty()).len(), 2);
     }
 }

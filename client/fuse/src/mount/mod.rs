@@ -130,14 +130,14 @@ fn serve<M: MetaApi>(
     }
     let fuse = session.as_fd().try_clone_to_owned()?;
     let map = InoMap { root: vfs.root() };
-    let device = (connection.device_major, connection.device_minor);
+    let device = hand_over::device_of(&connection);
     let shared_fuse = Arc::new(fuse.try_clone()?);
     let root = RootFinder::new(shared_fuse.clone(), device, &config.dir, table::dirs_of);
     let agent = MountAgent::new(root, map)?;
     let agreed = InitFlags::from_bits_retain(connection.agreed);
     let notifier = KernelNotifier::start(session.notifier(), map, shared_fuse, agreed, agent)?;
     vfs.set_kernel_cache(Box::new(notifier));
-    vfs.set_device(Device { major: connection.device_major, minor: connection.device_minor });
+    vfs.set_device(device);
     let is_sync = config.options.flags.contains(&MountOption::Sync);
     threads.sync_flag.watch(is_sync, File::open(table::PATH).ok(), Box::new(move || table::is_sync(device)));
     let faults = kernel_support::faults(linux::version(), InitFlags::from_bits_retain(connection.offered));
@@ -205,7 +205,7 @@ impl Mounted {
 
 /// Unmounts the mount of this process, which was made on `dir`. A busy mount is detached: it leaves the tree now, and
 /// ends with its last user.
-pub fn unmount_own(dir: &Path, device: Option<(u32, u32)>) {
+pub fn unmount_own(dir: &Path, device: Option<Device>) {
     let table = table::read().unwrap_or_default();
     let Some(dir) = place_in(&table, dir, device) else {
         return tracing::warn!("the mount is detached, or another filesystem is mounted over it: it is not unmounted");
@@ -219,7 +219,7 @@ pub fn unmount_own(dir: &Path, device: Option<(u32, u32)>) {
 
 /// Where a mount is now, since a directory above it may have been renamed. After `umount -l` or an expiry, its first
 /// directory may have an automounter's trigger or a later mount.
-fn place_in<'a>(table: &'a [table::MountEntry], first: &'a Path, device: Option<(u32, u32)>) -> Option<&'a Path> {
+fn place_in<'a>(table: &'a [table::MountEntry], first: &'a Path, device: Option<Device>) -> Option<&'a Path> {
     let Some(device) = device.filter(|_| !table.is_empty()) else { return Some(first) };
     let is_topmost = |dir: &&Path| table::find(table, dir).is_some_and(|entry| entry.device == device);
     let own = table.iter().filter(|entry| entry.device == device).map(|entry| entry.dir.as_path());
@@ -262,7 +262,7 @@ fn by_helper(flags: &str, dir: &Path) -> io::Result<()> {
 
 /// Lets the kernel read ahead as much as one request carries. Takes the mount's device, from the mount table. Needs
 /// root and a writable /sys; reads are slower without.
-pub fn raise_readahead((major, minor): (u32, u32)) {
+pub fn raise_readahead(Device { major, minor }: Device) {
     let file = format!("/sys/class/bdi/{major}:{minor}/read_ahead_kb");
     if let Err(error) = std::fs::write(&file, (REQUEST_BYTES_MAX >> 10).to_string()) {
         tracing::debug!(file, %error, "cannot raise the kernel's read-ahead");

@@ -2,6 +2,7 @@
 
 use super::{HELPER, ask, table};
 use crate::control;
+use holdfast_vfs::Device;
 use holdfast_vfs::process::{Status, command_line};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -30,7 +31,7 @@ pub(crate) fn installed() -> std::io::Result<PathBuf> {
 }
 
 /// Id of the mount's process. None if it does not answer, or cannot be seen here.
-pub(super) fn find(dir: &Path, device: (u32, u32)) -> Option<u32> {
+pub(super) fn find(dir: &Path, device: Device) -> Option<u32> {
     let dir = dir.to_owned();
     let pid = ask::within(ASK_DEADLINE, move || control::ask_mount(&dir, control::DAEMON_XATTR));
     let pid = pid?.parse().ok()?;

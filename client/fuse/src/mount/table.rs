@@ -2,7 +2,7 @@
 
 use super::SUBTYPE;
 use holdfast_common::error::{ClientError, Context, Failed};
-use holdfast_vfs::process;
+use holdfast_vfs::{Device, process};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ pub(crate) const PATH: &str = "/proc/self/mountinfo";
 /// The fields that we need of one line of mountinfo, see proc(5).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MountEntry {
-    pub device: (u32, u32),
+    pub device: Device,
     /// The directory of the filesystem that is mounted.
     pub root: PathBuf,
     pub dir: PathBuf,
@@ -41,7 +41,8 @@ impl MountEntry {
         let mut options = fields.next().unwrap_or_default().split(',');
         let is_sync = options.clone().any(|option| option == "sync");
         let owner = options.find_map(|option| option.strip_prefix("user_id=")?.parse().ok()).unwrap_or(0);
-        Some(MountEntry { device: (major.parse().ok()?, minor.parse().ok()?), root, dir, kind, source, owner, is_sync })
+        let device = Device { major: major.parse().ok()?, minor: minor.parse().ok()? };
+        Some(MountEntry { device, root, dir, kind, source, owner, is_sync })
     }
 }
 
@@ -75,7 +76,7 @@ pub fn read() -> Result<Vec<MountEntry>, ClientError> {
 }
 
 /// Whether a filesystem has the flag `sync`. None: it is not mounted in this namespace.
-pub(crate) fn is_sync(device: (u32, u32)) -> Result<Option<bool>, ClientError> {
+pub(crate) fn is_sync(device: Device) -> Result<Option<bool>, ClientError> {
     Ok(read()?.iter().find(|entry| entry.device == device).map(|entry| entry.is_sync))
 }
 
@@ -84,12 +85,12 @@ fn parse_all(text: Vec<u8>) -> Vec<MountEntry> {
 }
 
 /// The directories on which a filesystem is mounted. Without /proc, there are none.
-pub(super) fn dirs_of(device: (u32, u32)) -> Vec<PathBuf> {
+pub(super) fn dirs_of(device: Device) -> Vec<PathBuf> {
     read().unwrap_or_default().into_iter().filter(|entry| entry.device == device).map(|entry| entry.dir).collect()
 }
 
 /// Processes that have the filesystem in their mount namespaces.
-pub fn users_of(device: (u32, u32)) -> impl Iterator<Item = u32> {
+pub fn users_of(device: Device) -> impl Iterator<Item = u32> {
     // The link ns/mnt would tell which processes share a table. But reading it may wait for a process that hangs.
     process::all().filter(move |pid: &u32| {
         process::mount_table(*pid).map(parse_all).is_ok_and(|table| table.iter().any(|entry| entry.device == device))
@@ -133,7 +134,7 @@ mod tests {
     #[test]
     fn a_line_gives_device_directory_type_and_source() {
         let entry = MountEntry::parse(LINE).expect("parses");
-        assert_eq!((entry.device, entry.dir.as_path()), ((0, 42), Path::new("/mnt/a b")));
+        assert_eq!((entry.device, entry.dir.as_path()), (Device { major: 0, minor: 42 }, Path::new("/mnt/a b")));
         assert!(entry.is_holdfast());
         assert_eq!(entry.source, "holdfast://h:1,i:2/vol");
         assert_eq!(MountEntry::parse("nonsense"), None);

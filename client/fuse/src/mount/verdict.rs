@@ -10,6 +10,7 @@ pub use inquiry::Inquiry;
 
 use holdfast_common::crc::crc32c;
 use holdfast_common::error::ClientError;
+use holdfast_vfs::Device;
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use nix::unistd::geteuid;
 use std::io::{self, ErrorKind, Read, Write};
@@ -33,7 +34,7 @@ const BIND_TRIES: u32 = 50;
 const BIND_PAUSE: Duration = Duration::from_millis(20);
 const ACCEPTS_EVERY: Duration = Duration::from_secs(1);
 
-fn address(kind: &str, (major, minor): (u32, u32)) -> io::Result<SocketAddr> {
+fn address(kind: &str, Device { major, minor }: Device) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(format!("holdfast/{kind}/{major}:{minor}"))
 }
 
@@ -64,7 +65,7 @@ fn listen_on(address: &SocketAddr) -> io::Result<UnixListener> {
 }
 
 /// Listens on the abstract socket `holdfast/KIND/MAJOR:MINOR`. Waits a moment if an earlier mount still has it.
-pub(crate) fn bind(kind: &str, device: (u32, u32)) -> io::Result<UnixListener> {
+pub(crate) fn bind(kind: &str, device: Device) -> io::Result<UnixListener> {
     let bind = || listen_on(&address(kind, device)?);
     let mut bound = bind();
     for _ in 0..BIND_TRIES {
@@ -77,7 +78,7 @@ pub(crate) fn bind(kind: &str, device: (u32, u32)) -> io::Result<UnixListener> {
 }
 
 /// Connects to such a socket, and returns the id of its process. None: nobody listens, or neither root nor the owner.
-pub(crate) fn connect(kind: &str, device: (u32, u32), owner: u32) -> Option<(UnixStream, u32)> {
+pub(crate) fn connect(kind: &str, device: Device, owner: u32) -> Option<(UnixStream, u32)> {
     connect_to(&address(kind, device).ok()?, owner)
 }
 
@@ -96,7 +97,7 @@ impl Watchers {
     }
 
     /// Makes the socket, unless it is inherited.
-    pub async fn listen(&mut self, device: (u32, u32)) {
+    pub async fn listen(&mut self, device: Device) {
         if self.listener.is_some() || self.has_ended {
             return;
         }

@@ -6,6 +6,7 @@ use crate::cli::{print_json, print_line};
 use holdfast_blocks::object::source::printable;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_fuse::table;
+use holdfast_vfs::Device;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use std::fs::Metadata;
@@ -49,7 +50,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
 
 fn report(path: &Path) -> Result<Value, ClientError> {
     let metadata = std::fs::symlink_metadata(path).context(path.display())?;
-    let device = (libc::major(metadata.dev()), libc::minor(metadata.dev()));
+    let device = Device::of_number(metadata.dev());
     let table = table::read()?;
     let Some(mount) = table.iter().rev().find(|entry| entry.device == device && entry.is_holdfast()) else {
         return Err(ClientError::Failed(format!("{} is not on a holdfast mount", path.display())));

@@ -20,6 +20,7 @@ use holdfast_proto::date::rfc3339;
 use holdfast_proto::limits::{TOKEN_LABEL_BYTES_MAX, TOKEN_METADATA_BYTES_DEFAULT};
 use holdfast_proto::pb::{self, TokenEnd};
 use holdfast_proto::token_rates::{self, Limit};
+use holdfast_vfs::Device;
 use serde_json::json;
 use std::collections::HashMap;
 use std::fs::File;
@@ -198,7 +199,7 @@ fn with_tree<T>(
 /// The META and the inode of a directory on a mount.
 fn on_mount(path: &Path) -> Result<(String, u64), ClientError> {
     let metadata = path.metadata().context(path.display())?;
-    let device = (libc::major(metadata.dev()), libc::minor(metadata.dev()));
+    let device = Device::of_number(metadata.dev());
     let mount = table::read()?.into_iter().rfind(|mount| mount.device == device && mount.is_holdfast());
     let Some(mount) = mount.filter(|_| metadata.is_dir()) else {
         return Err(ClientError::Usage(format!(

@@ -11,7 +11,7 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 
 /// Since this version, the kernel clears set-group-ID in the mode of a new file if the caller is not in its group.
-const CHECKS_NEW_FILES_SINCE: linux::Version = (6, 0);
+const CHECKS_NEW_FILES_SINCE: linux::Version = linux::Version { major: 6, minor: 0 };
 
 /// The caller of a request for a new inode.
 #[derive(Clone, Copy, Debug)]

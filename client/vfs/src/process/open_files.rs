@@ -26,15 +26,20 @@ const CACHE_FACTOR: u32 = 20;
 const CACHE_TIME_MAX: Duration = Duration::from_secs(1);
 const CACHED_PROCESSES_MAX: usize = 256;
 
-/// The number of a mount's device.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The number of a mount's device. The default, 0:0, stands for an unknown one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Device {
     pub major: u32,
     pub minor: u32,
 }
 
 impl Device {
-    pub(super) fn of(file: &libc::statx) -> Device {
+    /// `number`: as in `st_dev`.
+    pub fn of_number(number: u64) -> Device {
+        Device { major: libc::major(number), minor: libc::minor(number) }
+    }
+
+    pub fn of(file: &libc::statx) -> Device {
         Device { major: file.stx_dev_major, minor: file.stx_dev_minor }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: none allocates, so a child that shares the server's memory can make them.
 
+use holdfast_vfs::Device;
 use nix::errno::Errno;
 use std::ffi::{CStr, c_int, c_long};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
@@ -57,11 +58,11 @@ pub(crate) fn mount_privately(fuse: &CStr) -> Result<OwnedFd, Errno> {
 }
 
 /// EXDEV: the path leads to no directory of this device.
-pub(crate) fn open_mount_point(path: &CStr, device: (u32, u32)) -> Result<OwnedFd, Errno> {
+pub(crate) fn open_mount_point(path: &CStr, device: Device) -> Result<OwnedFd, Errno> {
     let root = open_by_name(libc::AT_FDCWD, path)?;
     let found = stat(root.as_raw_fd(), libc::AT_STATX_DONT_SYNC)?;
     let is_directory = u32::from(found.stx_mode) & libc::S_IFMT == libc::S_IFDIR;
-    if is_directory && (found.stx_dev_major, found.stx_dev_minor) == device { Ok(root) } else { Err(Errno::EXDEV) }
+    if is_directory && Device::of(&found) == device { Ok(root) } else { Err(Errno::EXDEV) }
 }
 
 pub(crate) fn open_by_name(directory: RawFd, path: &CStr) -> Result<OwnedFd, Errno> {

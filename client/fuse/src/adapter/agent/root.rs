@@ -3,6 +3,7 @@
 //! Invariant: the root is open only while the agent uses a file, because its descriptor would delay an unmount.
 
 use super::{Purpose, c_string, calls, open_apart};
+use holdfast_vfs::Device;
 use nix::errno::Errno;
 use parking_lot::Mutex;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -12,12 +13,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 /// Gives the directories on which a device is mounted.
-type ListDirs = fn((u32, u32)) -> Vec<PathBuf>;
+type ListDirs = fn(Device) -> Vec<PathBuf>;
 
 pub(crate) struct RootFinder {
     /// `/dev/fuse`
     fuse: Arc<OwnedFd>,
-    device: (u32, u32),
+    device: Device,
     /// The kernel has refused a private mount. A security module might log each further attempt.
     is_refused: AtomicBool,
     list_dirs: ListDirs,
@@ -27,7 +28,7 @@ pub(crate) struct RootFinder {
 }
 
 impl RootFinder {
-    pub fn new(fuse: Arc<OwnedFd>, device: (u32, u32), dir: &Path, list_dirs: ListDirs) -> RootFinder {
+    pub fn new(fuse: Arc<OwnedFd>, device: Device, dir: &Path, list_dirs: ListDirs) -> RootFinder {
         let dir = Mutex::new(dir.to_owned());
         RootFinder { fuse, device, is_refused: AtomicBool::new(false), list_dirs, dir, current: Mutex::default() }
     }

@@ -1,6 +1,7 @@
 //! Inquiry: the end of the socket that waits for the verdict of a mount.
 
 use super::{ENDING, FORCE, KIND, SAVED, WAITING, address, connect_to, ending_address};
+use holdfast_vfs::Device;
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
@@ -22,7 +23,7 @@ pub struct Inquiry {
 
 impl Inquiry {
     /// None: the mount's process is gone, in another network namespace, or not the owner's.
-    pub fn connect(device: (u32, u32), owner: u32) -> Option<Inquiry> {
+    pub fn connect(device: Device, owner: u32) -> Option<Inquiry> {
         connect_to(&address(KIND, device).ok()?, owner).map(Inquiry::of)
     }
 

@@ -36,7 +36,7 @@ impl Walk {
     /// Failed, if /proc cannot be read.
     pub fn new() -> Result<Walk, ClientError> {
         let ours = table::read()?.into_iter().filter(table::MountEntry::is_holdfast);
-        let mounts = ours.map(|entry| libc::makedev(entry.device.0, entry.device.1)).collect();
+        let mounts = ours.map(|entry| libc::makedev(entry.device.major, entry.device.minor)).collect();
         Ok(Walk { mounts, tops: HashMap::new(), waiting: VecDeque::new(), links_skipped: 0 })
     }
 
