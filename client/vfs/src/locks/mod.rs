@@ -25,11 +25,11 @@ use crate::inodes::Inodes;
 use crate::inodes::file_locks::Close;
 use crate::pages::PageCache;
 use crate::writer::Writer;
-use crate::{VfsOptions, abandoned};
+use crate::{LockOwner, VfsOptions, abandoned};
 use fence::Fence;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_data::Data;
+use holdfast_data::{Data, SessionId};
 use holdfast_meta::{MetaApi, MutationContext, own_creds};
 use holdfast_notes::{Found, kinds};
 use holdfast_proto::Op;
@@ -85,12 +85,13 @@ impl<M: MetaApi> Locks<M> {
     /// Takes over the locks of an earlier process of the mount, and sends nothing.
     pub fn resume(&self, found: &Found) -> InheritedLocks {
         let owners = |selects: fn(&kinds::HeldLocks) -> bool| {
-            found.all().filter(|(_, owner)| selects(owner)).map(|((ino, owner), _)| (Ino::new(ino), owner)).collect()
+            let selected = found.all().filter(|(_, owner)| selects(owner));
+            selected.map(|((ino, owner), _)| (Ino::new(ino), LockOwner::new(owner))).collect()
         };
         InheritedLocks {
             closed: owners(|owner| owner.is_closed || planted(Bug::DroppedLocks)),
             unsettled: owners(|owner| owner.has_leftovers || !owner.waits.is_empty()),
-            delegated: self.table.resume(found, self.meta.session()),
+            delegated: self.table.resume(found, SessionId::of(&*self.meta)),
         }
     }
 
@@ -109,15 +110,16 @@ impl<M: MetaApi> Locks<M> {
 #[derive(Debug)]
 pub(crate) struct InheritedLocks {
     /// Files and owners whose locks a close has ended.
-    closed: Vec<(Ino, u64)>,
+    closed: Vec<(Ino, LockOwner)>,
     /// Files and owners with leftovers or unanswered requests.
-    unsettled: Vec<(Ino, u64)>,
+    unsettled: Vec<(Ino, LockOwner)>,
     delegated: Vec<Ino>,
 }
 
 /// Sends a mutation of locks. An earlier one whose caller has given up must not take effect after it.
 /// `session`: the only one in which it may.
-async fn send_in_order<O: Op>(meta: &impl MetaApi, session: Option<u64>, op: O) -> Result<O::Reply, ClientError> {
+async fn send_in_order<O: Op>(meta: &impl MetaApi, session: Option<SessionId>, op: O) -> Result<O::Reply, ClientError> {
     meta.outcomes_known().await?;
-    Ok(meta.mutate_in(MutationContext::NONE.pinned_to(session), &own_creds(), op).await?.reply)
+    let pinned = MutationContext::NONE.pinned_to(session.map(SessionId::get));
+    Ok(meta.mutate_in(pinned, &own_creds(), op).await?.reply)
 }

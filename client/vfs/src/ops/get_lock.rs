@@ -3,6 +3,7 @@
 use crate::Vfs;
 use crate::lock_request::LockRequest;
 use holdfast_common::error::ClientError;
+use holdfast_data::{HasSession, SessionId};
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 
@@ -19,12 +20,12 @@ impl<M: MetaApi> Vfs<M> {
         let range = pb::LockRange { first: request.first, last: request.last };
         let ask = pb::GetLockQuery {
             ino: handle.ino.get(),
-            owner: request.owner,
+            owner: request.owner.get(),
             mode: request.mode.into(),
             range: Some(range),
         };
         let held = self.locks.find_lock(ask).await?;
-        let session = self.meta.session();
-        Ok(held.map(|held| pb::LockHeld { pid: if held.session == session { held.pid } else { 0 }, ..held }))
+        let session = SessionId::of(&*self.meta);
+        Ok(held.map(|held| pb::LockHeld { pid: if held.session() == session { held.pid } else { 0 }, ..held }))
     }
 }

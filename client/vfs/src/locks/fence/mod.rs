@@ -17,13 +17,13 @@ use crate::open_files::OpenFiles;
 use crate::pages::PageCache;
 use crate::process::open_files::Inspector;
 use crate::process::tree;
-use crate::{Caller, Fh, RequestContext, VfsOptions};
+use crate::{Caller, Fh, LockOwner, RequestContext, VfsOptions};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_common::suspend::{Suspends, since_boot};
-use holdfast_data::Data;
-use holdfast_meta::{Answer, MetaApi, await_next_session};
+use holdfast_data::{Data, SessionId};
+use holdfast_meta::{Answer, MetaApi};
 use holdfast_notes::Found;
 use holdfast_notes::kinds::{HeldLocks, Holder};
 use holdfast_proto::bugs::{Bug, planted};
@@ -59,7 +59,7 @@ pub struct Fence<M: MetaApi> {
     /// Held by the one task that reclaims locks.
     reclaiming: tokio::sync::Mutex<()>,
     /// By inode and lock owner. Released ones stay until the next call of `lost_locks`.
-    lost: Mutex<BTreeMap<(Ino, u64), Arc<LostLock>>>,
+    lost: Mutex<BTreeMap<(Ino, LockOwner), Arc<LostLock>>>,
     /// Unset if /proc cannot show who has files open, as for a library.
     inspector: OnceLock<Arc<Inspector>>,
     /// Wakes `watch`.
@@ -72,7 +72,7 @@ pub struct Fence<M: MetaApi> {
 #[derive(Debug)]
 struct LostLock {
     ino: Ino,
-    owner: u64,
+    owner: LockOwner,
     /// The processes that have opened and locked the file. They may have ended since.
     recorded: Holder,
     /// Of the file, below the mount.
@@ -148,14 +148,14 @@ impl<M: MetaApi> Fence<M> {
             let ino = Ino::new(ino);
             self.has_locked.store(true, SeqCst);
             if let Some(holder) = noted.holder.filter(|holder| holder.has_lost) {
-                self.add(ino, owner, holder);
+                self.add(ino, LockOwner::new(owner), holder);
             }
         }
         // The last process may have ended in the middle of `reclaim_all`.
         self.reclaimed_under.store(u64::MAX, SeqCst);
     }
 
-    fn add(&self, ino: Ino, owner: u64, recorded: Holder) -> Arc<LostLock> {
+    fn add(&self, ino: Ino, owner: LockOwner, recorded: Holder) -> Arc<LostLock> {
         let lost = Arc::new(LostLock {
             ino,
             owner,
@@ -168,6 +168,10 @@ impl<M: MetaApi> Fence<M> {
         self.lost.lock().insert((ino, owner), lost.clone());
         self.needs_scan.notify_one();
         lost
+    }
+
+    fn reclaimed_under(&self) -> SessionId {
+        SessionId::new(self.reclaimed_under.load(SeqCst))
     }
 
     fn may_have_lost_locks(&self) -> bool {
@@ -216,7 +220,7 @@ impl<M: MetaApi> Fence<M> {
     ) -> Result<Answer<O::Reply>, ClientError> {
         let losses = self.meta.losses();
         loop {
-            let session = self.meta.session();
+            let session = SessionId::of(&*self.meta);
             let change = async {
                 let allowed_in = self.pass_fence(cx, origin).await?;
                 self.meta.mutate_in(cx.mutation(allowed_in), creds, op.clone()).await
@@ -226,7 +230,7 @@ impl<M: MetaApi> Fence<M> {
                 Err(ClientError::SessionLost) if self.meta.losses() == losses => {}
                 answer => return answer,
             }
-            Box::pin(await_next_session(&*self.meta, session, self.options.root.get())).await?;
+            Box::pin(session.await_next(&*self.meta, self.options.root)).await?;
         }
     }
 
@@ -234,7 +238,11 @@ impl<M: MetaApi> Fence<M> {
     ///
     /// # Errors
     /// EIO: the thread is fenced. EBUSY: another mount has the lock of a directory that its program has locked.
-    pub(crate) async fn may_change(&self, cx: RequestContext<'_>, thread: u32) -> Result<Option<u64>, ClientError> {
+    pub(crate) async fn may_change(
+        &self,
+        cx: RequestContext<'_>,
+        thread: u32,
+    ) -> Result<Option<SessionId>, ClientError> {
         self.pass_fence(cx, Origin::Thread { id: thread, file: None }).await
     }
 
@@ -244,16 +252,20 @@ impl<M: MetaApi> Fence<M> {
         cx: RequestContext<'_>,
         thread: u32,
         ino: Ino,
-    ) -> Result<Option<u64>, ClientError> {
+    ) -> Result<Option<SessionId>, ClientError> {
         self.pass_fence(cx, Origin::Thread { id: thread, file: Some(ino) }).await
     }
 
     /// The same for pages that were changed through a mapping.
-    pub(crate) async fn may_write_back(&self, cx: RequestContext<'_>, ino: Ino) -> Result<Option<u64>, ClientError> {
+    pub(crate) async fn may_write_back(
+        &self,
+        cx: RequestContext<'_>,
+        ino: Ino,
+    ) -> Result<Option<SessionId>, ClientError> {
         self.pass_fence(cx, Origin::Mapping(ino)).await
     }
 
-    async fn pass_fence(&self, cx: RequestContext<'_>, origin: Origin) -> Result<Option<u64>, ClientError> {
+    async fn pass_fence(&self, cx: RequestContext<'_>, origin: Origin) -> Result<Option<SessionId>, ClientError> {
         if let Origin::Thread { id, .. } = origin {
             self.directory_locks.wait_for_directory_locks(cx, id, Intent::Change).await?;
         }
@@ -283,7 +295,8 @@ impl<M: MetaApi> Fence<M> {
         self.has_locked.store(true, SeqCst);
         let session = self.session_after_reclaim().await?;
         let opener = self.files.opener(fh, locker, tree::process_of);
-        Ok(Holder { session, opener, locker, since_ms: since_boot().as_millis() as u64, has_lost: false })
+        let since_ms = since_boot().as_millis() as u64;
+        Ok(Holder { session: session.get(), opener, locker, since_ms, has_lost: false })
     }
 
     /// A thread has opened a file for reading and writing. It could map and change the file before the next scan.
@@ -299,7 +312,7 @@ impl<M: MetaApi> Fence<M> {
     }
 
     /// Call it after a request for a lock has failed. An unanswered downgrade loses the lock.
-    pub(crate) fn fence_if_lost(&self, ino: Ino, owner: u64) {
+    pub(crate) fn fence_if_lost(&self, ino: Ino, owner: LockOwner) {
         let Some(holder) = self.table.lost_holder(ino, owner) else { return };
         if !self.lost_locks().iter().any(|lost| (lost.ino, lost.owner) == (ino, owner)) {
             metrics::failed(metrics::LOCK_LOSSES);
@@ -390,9 +403,9 @@ mod tests {
         let fence = Fence::new(&base, table, Arc::new(DirectoryLocks::new(&base)));
         assert_eq!(fence.may_change(RequestContext::NONE, 0).await, Ok(None));
         assert_eq!(fence.holder(Fh(1), 0).await.map(|holder| holder.session), Ok(1));
-        assert_eq!(fence.may_change(RequestContext::NONE, 0).await, Ok(Some(1)));
+        assert_eq!(fence.may_change(RequestContext::NONE, 0).await, Ok(Some(SessionId::new(1))));
         meta.session.store(2, SeqCst);
-        assert_eq!(fence.may_change(RequestContext::NONE, 0).await, Ok(Some(2)));
+        assert_eq!(fence.may_change(RequestContext::NONE, 0).await, Ok(Some(SessionId::new(2))));
         assert_eq!(meta.call_count(), 0, "there was no lock to reclaim");
     }
 }
