@@ -230,7 +230,7 @@ fn each_planted_bug_of_killed_jobs_is_found() {
         (Bug::UnsavedExit, overwritten),
         (Bug::LateMutation, overwritten),
         (Bug::LateCommit, overwritten),
-        (Bug::ForgottenWork, &["a hang", "a change under the lock"]),
+        (Bug::ForgottenWork, &["a hang", "lost work", "a change under the lock"]),
     ] {
         assert_found("no_seed_lets_a_killed_job", bug, symptoms);
     }
