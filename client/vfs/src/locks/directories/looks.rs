@@ -53,7 +53,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
     pub(super) async fn look_at_directories(&self, looks: Vec<Look>, caller: Option<u32>) {
         let mut by_thread: BTreeMap<u32, Vec<Look>> = BTreeMap::new();
         let mut missing = Vec::new();
-        for look in looks {
+        for look in self.look_at_openers(looks).await {
             match look.thread {
                 Some(thread) => by_thread.entry(thread).or_default().push(look),
                 None => missing.push(look),
@@ -81,9 +81,28 @@ impl<M: MetaApi> DirectoryLocks<M> {
         }
     }
 
+    /// An earlier look may have come before the open had returned. Returns the looks that this has not ended.
+    async fn look_at_openers(&self, looks: Vec<Look>) -> Vec<Look> {
+        let mut left = Vec::new();
+        for look in looks {
+            if let Some(opener) = look.opener {
+                let began = Instant::now();
+                let all_seen = self.read_flocks(opener, std::slice::from_ref(&look)).await.unwrap_or_default();
+                if let Some(seen) = all_seen.into_iter().find(|seen| !seen.fds.is_empty()) {
+                    self.end_look(&look, opener, seen);
+                    continue;
+                }
+                self.table.lock().miss_opener(&look, began);
+            }
+            left.push(look);
+        }
+        left
+    }
+
     /// Searches all processes for the descriptors that their threads do not have any more.
     async fn search_for_directories(&self) {
         let looks = self.table.lock().begin_search();
+        let looks = self.look_at_openers(looks).await;
         if looks.is_empty() {
             return;
         }

@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 /// long and for so many requests of the opener.
 const NEW_FOR: Duration = Duration::from_secs(1);
 const NEW_REQUESTS_MAX: u32 = 8;
+/// An open that the mount has answered returns within this time.
+const RETURNS_WITHIN: Duration = Duration::from_secs(1);
 /// opendir(3) lists its directory within this time. Reads of other threads cause no look meanwhile.
 const LISTED_WITHIN: Duration = Duration::from_micros(250);
 /// The time between two looks at all open directories is this many times as long as the last one took.
@@ -35,6 +37,8 @@ struct Watch {
     opened: Instant,
     /// A thread that has the directory open, or had it last. 0: unknown.
     thread: u32,
+    /// The thread that has opened it, while its open(2) may not have returned. Until then it has no descriptor.
+    opener: Option<u32>,
     /// Its descriptors and their flock, as of the last look.
     seen: Flocked,
     /// The number of that look. The results of earlier looks are void.
@@ -73,6 +77,8 @@ pub(super) struct Look {
     pub ino: Ino,
     /// None: the thread has no descriptor any more.
     pub thread: Option<u32>,
+    /// It has had no descriptor so far. If it has one now, it counts in the place of `thread`.
+    pub opener: Option<u32>,
     pub fds: Vec<u32>,
 }
 
@@ -105,7 +111,7 @@ pub(super) struct Table {
 
 impl Watch {
     fn is_hidden(&self) -> bool {
-        self.searches.is_some_and(|count| count >= SEARCHES_MAX)
+        self.opener.is_none() && self.searches.is_some_and(|count| count >= SEARCHES_MAX)
     }
 
     fn is_new(&self, now: Instant) -> bool {
@@ -136,7 +142,8 @@ impl Watch {
 
     fn begin_look(&self, fh: Fh, number: u64, intent: Intent) -> Look {
         let thread = self.searches.is_none().then_some(self.thread);
-        Look { fh, number, intent, ino: self.ino, thread, fds: self.seen.fds.clone() }
+        let opener = self.opener.filter(|opener| thread != Some(*opener));
+        Look { fh, number, intent, ino: self.ino, thread, opener, fds: self.seen.fds.clone() }
     }
 }
 
@@ -153,6 +160,7 @@ impl Table {
             ino,
             opened: now,
             thread,
+            opener: (!is_inherited).then_some(thread),
             seen: Flocked { fds: Vec::new(), mode: held.filter(|_| is_inherited) },
             look: 0,
             searches: is_inherited.then_some(0),
@@ -239,7 +247,17 @@ impl Table {
 
     /// /proc does not show the descriptors of the thread.
     pub fn hide(&mut self, look: &Look) {
-        self.watches.entry(look.fh).and_modify(|watch| watch.searches = Some(SEARCHES_MAX));
+        if let Some(watch) = self.watches.get_mut(&look.fh) {
+            watch.opener = None;
+            watch.searches = Some(SEARCHES_MAX);
+        }
+    }
+
+    /// The opener has had no descriptor at this time. Long after the open, that means that it has passed it on.
+    pub fn miss_opener(&mut self, look: &Look, at: Instant) {
+        if let Some(watch) = self.watches.get_mut(&look.fh).filter(|watch| at >= watch.opened + RETURNS_WITHIN) {
+            watch.opener = None;
+        }
     }
 
     /// Records what a look has shown of a thread. Returns whether a flock has changed.
@@ -253,6 +271,7 @@ impl Table {
         }
         let before = watch.seen.mode;
         watch.thread = thread;
+        watch.opener.take_if(|opener| *opener == thread);
         watch.searches = None;
         watch.is_unchecked &= look.intent == Intent::Read;
         watch.seen.fds = seen.fds;

@@ -81,6 +81,28 @@ fn the_next_holder_on_this_mount_queues_behind_other_mounts() {
 }
 
 #[test]
+fn an_opener_that_had_no_descriptor_yet_is_looked_at_again_whoever_else_has_one() {
+    const OTHER: u32 = 200;
+    let mut table = Table::default();
+    let now = Instant::now();
+    let next_look = |table: &mut Table| table.looks_for(OTHER, Intent::Change, now).remove(0);
+    table.open(FIRST, DIR, OPENER, now);
+    let too_early = next_look(&mut table);
+    table.end_look(&too_early, OPENER, Flocked::default());
+    (0..SEARCHES_MAX).for_each(|_| drop(table.begin_search()));
+
+    let look = next_look(&mut table);
+    assert_eq!((look.opener, look.thread), (Some(OPENER), None));
+    table.miss_opener(&look, now);
+    table.end_look(&look, OTHER, shown(None));
+    let look = next_look(&mut table);
+    assert_eq!((look.opener, look.thread), (Some(OPENER), Some(OTHER)));
+
+    table.miss_opener(&look, now + RETURNS_WITHIN);
+    assert_eq!(next_look(&mut table).opener, None, "it has passed its descriptor on");
+}
+
+#[test]
 fn a_refusal_lasts_until_the_unlock() {
     let mut table = Table::default();
     table.open(FIRST, DIR, OPENER, Instant::now());
