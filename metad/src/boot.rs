@@ -123,6 +123,7 @@ fn witness(leases: Arc<Leases>, hub: Arc<OnceLock<Arc<Hub>>>) -> Witness {
         leases.applied(index, entry, outcomes);
         if let Some(hub) = hub.get() {
             hub.interests.applied(entry, outcomes);
+            hub.removals.applied(index, entry);
         }
     })
 }

@@ -9,6 +9,7 @@ use super::interests::Interests;
 use super::jobs::{Offer, Waiting};
 use super::notices::Notices;
 use super::outbox::{Outbox, Pool};
+use super::page_bases::Removals;
 use super::top::Delays;
 use super::unsaved::Unsaved;
 use holdfast_daemon::gateway_name;
@@ -125,6 +126,7 @@ pub struct Hub {
     pub unsaved: Unsaved,
     pub(crate) fenced: Fenced,
     pub(crate) fleet: Fleet,
+    pub(crate) removals: Removals,
 }
 
 fn push(event: push::Event) -> pb::Push {
@@ -145,6 +147,7 @@ impl Hub {
             unsaved,
             fenced: Fenced::default(),
             fleet,
+            removals: Removals::default(),
         }
     }
 
@@ -286,11 +289,11 @@ impl Hub {
         offers
     }
 
-    /// None: a session that may have some has no stream, or the sessions are not known yet.
-    pub(super) fn streams_with_page_bases(&self, volume: u32) -> Option<Vec<Arc<Outbox>>> {
+    /// One for each session that may have some. None: it has no stream, or the sessions are not known yet.
+    pub(super) fn streams_with_page_bases(&self, volume: u32) -> Vec<Option<Arc<Outbox>>> {
         let members = self.members.lock();
         if members.learned_through == 0 {
-            return None;
+            return vec![None];
         }
         let may_have_bases = |member: &&Member| match &member.outbox {
             Some(outbox) => outbox.page_bases.has_any(),

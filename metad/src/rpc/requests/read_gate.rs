@@ -284,9 +284,10 @@ impl ReadGate {
     /// Sends a list of deleted slices, without those that a mount still needs.
     async fn respond_with_unneeded(self: Arc<Self>, ask: Ask, mut answered: Answered) {
         if let Verdict::Reply(reply) = &mut answered.verdict {
-            let deleted = pb::DeletedSlicesReply::decode(reply.clone()).unwrap_or_default();
-            match page_bases::withhold_needed(&self.hub, self.node.store(), answered.volume, deleted).await {
-                Ok(unneeded) => *reply = unneeded.encode_to_vec().into(),
+            let mut deleted = pb::DeletedSlicesReply::decode(reply.clone()).unwrap_or_default();
+            let store = self.node.store();
+            match page_bases::withhold_needed(&self.hub, store, answered.volume, &mut deleted.slices).await {
+                Ok(()) => *reply = deleted.encode_to_vec().into(),
                 Err(error) => return ask.outbox.respond([self.store_failed(&ask, &error)]),
             }
         }
