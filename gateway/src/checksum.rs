@@ -64,7 +64,7 @@ impl SerializeContent for ObjectChecksum {
     }
 }
 
-/// The five checksums for which the types of s3s have fields.
+/// The five checksums that responses show in the fields of s3s.
 pub fn fields(sums: &BTreeMap<String, String>) -> Checksum {
     let sum = |algorithm: Algorithm| sums.get(algorithm.name()).cloned();
     Checksum {
@@ -73,6 +73,6 @@ pub fn fields(sums: &BTreeMap<String, String>) -> Checksum {
         checksum_crc64nvme: sum(Algorithm::Crc64Nvme),
         checksum_sha1: sum(Algorithm::Sha1),
         checksum_sha256: sum(Algorithm::Sha256),
-        checksum_type: None,
+        ..Checksum::default()
     }
 }

@@ -11,8 +11,7 @@ use crate::hosts::{self, Style};
 use crate::http::plain;
 use crate::ops::failure;
 use crate::service::{Authentication, Call, Service};
-use crate::signature::{Kind, Signature};
-use crate::signature_v2::SignatureV2;
+use crate::signature::{self, Kind, Signature};
 use crate::tree::fresh_name;
 use crate::xml;
 use bytes::Bytes;
@@ -191,6 +190,8 @@ impl Front {
         let boundary = form::boundary(&head.method, &head.headers);
         let kind = if boundary.is_some() { Kind::Form } else { aim.signature.kind };
         kind.check(&aim.query, &head.headers, chrono::Utc::now().timestamp())?;
+        let unsigned_headers = signature::may_be_unsigned(&aim.query);
+        let authentication = Authentication { unsigned_headers, public_dirs: self.public_dirs.clone() };
         let mut asked = match boundary {
             Some(boundary) => Asked::of_form(aim.query, &head.headers, read_fields(&boundary, &mut body).await?)?,
             None => Asked::of(&head.method, aim.query, &mut head.headers)?,
@@ -208,8 +209,6 @@ impl Front {
                 frame
             }));
         }
-        let signature_v2 = SignatureV2::of(&kind, &head, &asked, aim.hosted.as_deref());
-        let authentication = Authentication { signature_v2, public_dirs: self.public_dirs.clone() };
         let call = Call { service: self.service.clone(), asked, hosted: aim.hosted, path: aim.path, xml };
         call.build(authentication).call(Request::from_parts(head, body)).await.map_err(|error| {
             tracing::error!(?error, "cannot make a response");

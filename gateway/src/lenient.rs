@@ -1,4 +1,4 @@
-//! Pure: corrects the headers that s3s refuses, although HTTP tells a server to accept or ignore them.
+//! Pure: corrects the malformed headers that HTTP tells a server to accept or ignore.
 
 use crate::asked::Asked;
 use chrono::{DateTime, NaiveDateTime};
@@ -24,6 +24,12 @@ fn as_http_date(text: &str) -> Option<String> {
     Some(time.format("%a, %d %b %Y %T GMT").to_string()).filter(|date| is_http_date(date))
 }
 
+/// The time in a header `Expires`.
+pub(crate) fn expiry(text: &str) -> Option<Timestamp> {
+    let date = as_http_date(text).unwrap_or_else(|| EXPIRED.to_owned());
+    Timestamp::parse(TimestampFormat::HttpDate, &date).ok()
+}
+
 /// No condition of a write is ever dropped.
 pub fn corrections(asked: &Asked) -> Vec<Correction> {
     let unusual_date = |name: &str| asked.header(name).filter(|text| !is_http_date(text));
@@ -36,8 +42,6 @@ pub fn corrections(asked: &Asked) -> Vec<Correction> {
         for name in ["if-modified-since", "if-unmodified-since"] {
             corrections.extend(unusual_date(name).map(|text| (name, as_http_date(text))));
         }
-    } else if let Some(text) = unusual_date("expires") {
-        corrections.push(("expires", Some(as_http_date(text).unwrap_or_else(|| EXPIRED.to_owned()))));
     }
     corrections
 }

@@ -95,7 +95,9 @@ impl Secrets {
         let chain = chain.map_err(|error| wrong(cert, error))?;
         let key =
             PrivateKeyDer::from_pem_slice(read(key, Wanted::Key)?.as_bytes()).map_err(|error| wrong(key, error))?;
-        let config = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
+        let builder = ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
+        let builder = builder.with_safe_default_protocol_versions();
+        let config = builder.and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key));
         *self.tls.write() = Some(Arc::new(config.map_err(|error| wrong(cert, error))?).into());
         Ok(())
     }

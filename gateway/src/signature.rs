@@ -89,8 +89,14 @@ impl Kind {
     }
 }
 
-/// s3s obeys headers that are not signed. So x-amz-copy-source would turn the right to put one object into the right to
-/// read all. A header may repeat what the signed query says.
+/// The headers that a signature need not name. Those that the signed query carries are among them.
+pub(crate) fn may_be_unsigned(query: &Query) -> Vec<String> {
+    let of_query = query.0.iter().map(|(name, _)| name.as_str());
+    MAY_BE_UNSIGNED.split(' ').chain(of_query).map(str::to_ascii_lowercase).collect()
+}
+
+/// An unsigned x-amz-copy-source would turn the right to put one object into the right to read all. A header may repeat
+/// what the signed query says.
 fn covers(names: &str, query: &Query, headers: &HeaderMap) -> S3Result<()> {
     for (name, value) in headers.iter().map(|(name, value)| (name.as_str(), value)) {
         let is_same = |(one, said): &(String, String)| one.eq_ignore_ascii_case(name) && value == said;

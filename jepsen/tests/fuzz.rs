@@ -4,7 +4,7 @@
 use holdfast_jepsen::history::build::Build;
 use holdfast_jepsen::history::{History, edn, jsonl};
 use holdfast_tests::fuzz::{Decoder, Law, Watching};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 

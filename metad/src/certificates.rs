@@ -84,12 +84,17 @@ impl Loaded {
         let ends = chain.first().and_then(certificate::ends);
         let key_id = chain.first().and_then(certificate::key_id).unwrap_or_default();
         let key = PrivateKeyDer::from_pem_slice(&files.key)?;
-        let inner = WebPkiClientVerifier::builder(roots.clone()).build()?;
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let inner = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build()?;
         let verifier = Arc::new(Unrevoked { inner, callers: callers.clone() });
-        let mut server = ServerConfig::builder()
+        let mut server = ServerConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(verifier)
             .with_single_cert(chain.clone(), key.clone_key())?;
-        let mut client = ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key)?;
+        let mut client = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_client_auth_cert(chain, key)?;
         server.alpn_protocols = vec![b"h2".to_vec()];
         client.alpn_protocols.clone_from(&server.alpn_protocols);
         let (acceptor, connector) = (TlsAcceptor::from(Arc::new(server)), TlsConnector::from(Arc::new(client)));
@@ -161,8 +166,8 @@ impl Certificates {
 
     /// Looks for renewed files, and warns before the certificate expires. Runs until the process ends.
     pub async fn watch(self: Arc<Certificates>) {
-        for look in 0_u32.. {
-            if look % WARN_LOOKS == 0 {
+        for look in (0..WARN_LOOKS).cycle() {
+            if look == 0 {
                 self.warn();
             }
             metrics::gauge!(crate::metrics::CERTIFICATE_ENDS).set(self.ends() as f64);

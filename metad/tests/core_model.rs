@@ -14,7 +14,7 @@ use holdfast_rules::store::mem_store::MemStore;
 use holdfast_rules::store::{KvCommit, keys};
 use metad::store::durable::{DurableOptions, DurableStore};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::Path;

@@ -98,7 +98,7 @@ impl Acl {
         if value.len() > ACL_BYTES_MAX {
             return Err(FsErrno::NoSpc);
         }
-        let acl = Acl(entries.chunks_exact(ENTRY_BYTES).map(parse_entry).collect::<Result<_, _>>()?);
+        let acl = Acl(entries.as_chunks().0.iter().map(parse_entry).collect::<Result<_, _>>()?);
         if acl.is_valid() { Ok(Some(acl)) } else { Err(FsErrno::Inval) }
     }
 
@@ -219,8 +219,8 @@ fn rank(tag: Tag) -> u32 {
     }
 }
 
-fn parse_entry(bytes: &[u8]) -> Result<Entry, FsErrno> {
-    let [t0, t1, p0, p1, i0, i1, i2, i3] = *bytes else { return Err(FsErrno::Inval) };
+fn parse_entry(bytes: &[u8; ENTRY_BYTES]) -> Result<Entry, FsErrno> {
+    let [t0, t1, p0, p1, i0, i1, i2, i3] = *bytes;
     let id = u32::from_le_bytes([i0, i1, i2, i3]);
     let tag = match u16::from_le_bytes([t0, t1]) {
         0x01 => Tag::Owner,

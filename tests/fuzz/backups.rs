@@ -6,7 +6,7 @@ use holdfast_backups::past::frame::next_record;
 use holdfast_proto::pb;
 use holdfast_tests::fuzz::{Decoder, Law};
 use prost::Message;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 #[test]

@@ -12,7 +12,7 @@ use holdfast_meta::url::MetaUrl;
 use holdfast_proto::pb;
 use holdfast_tests::fuzz::{Decoder, Law};
 use holdfast_vfs::process::system_call::SystemCall;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};

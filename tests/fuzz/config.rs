@@ -3,7 +3,7 @@
 use crate::records::number;
 use holdfast_tests::fuzz::{Decoder, Law};
 use metad::config::{Config, Flags};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::fs;
 

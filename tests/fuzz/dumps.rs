@@ -5,7 +5,7 @@ use holdfast_admin::load::input as load_input;
 use holdfast_admin::load::sink::{Item, Sink};
 use holdfast_proto::pb::dump_record::Record;
 use holdfast_tests::fuzz::{Decoder, Law};
-use rand::Rng;
+use rand::RngExt;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;

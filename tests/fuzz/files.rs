@@ -10,7 +10,7 @@ use metad::store::checkpoint::{self, Head, Reader};
 use metad::store::journal::{self, Journal, Span};
 use metad::store::packed::{Packer, Unpacker};
 use metad::store::run::Format;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
 use std::fs::{self, File};

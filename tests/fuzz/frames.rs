@@ -5,7 +5,7 @@ use holdfast_proto::pb;
 use holdfast_tests::fuzz::{Decoder, Law};
 use metad::rpc::requests::shape;
 use prost::Message;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 fn check<M: Message + Default + PartialEq>(name: &'static str, make: impl Fn(&mut StdRng) -> M, look: impl Fn(&M)) {

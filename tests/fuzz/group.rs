@@ -6,7 +6,7 @@ use holdfast_blocks::keys::BlockName;
 use holdfast_group::wire::Head;
 use holdfast_proto::limits::BLOCK_BYTES_MAX;
 use holdfast_tests::fuzz::{Decoder, Law};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 #[test]

@@ -8,7 +8,7 @@ use holdfast_notes::kinds::{self, ONLY};
 use holdfast_notes::{Found, Notes};
 use holdfast_proto::pb;
 use holdfast_tests::fuzz::{Decoder, Law};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;

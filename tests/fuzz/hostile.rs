@@ -8,7 +8,7 @@ use holdfast_proto::pb::mutation::Op;
 use holdfast_proto::pb::query::Ask;
 use holdfast_proto::{ROOT_INO, TRASH_INO, pb};
 use holdfast_rules::apply::clone::workshop;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 fn pick<T: Clone>(random: &mut StdRng, from: &[T]) -> T {

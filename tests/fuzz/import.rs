@@ -9,7 +9,7 @@ use holdfast_proto::{Name, pb};
 use holdfast_rules::store::codec::Record;
 use holdfast_rules::store::inode_record::SlicePiece;
 use holdfast_tests::fuzz::{Decoder, Law};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 

@@ -12,7 +12,7 @@ use holdfast_blocks::staging::disk::Staged;
 use holdfast_tests::fuzz::{Decoder, Law};
 use holdfast_volume::layers::claims;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::fs::{self, File};
 
 /// Two frames.

@@ -10,7 +10,7 @@ use holdfast_daemon::pem_file::{self, Wanted};
 use holdfast_daemon::{env_file, text_file};
 use holdfast_tests::fuzz::{Decoder, Law};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The text as some editor saves it.
 fn saved(text: &str, random: &mut StdRng) -> Vec<u8> {

@@ -7,7 +7,7 @@ use holdfast_tests::fuzz::{Decoder, Law};
 use metad::raft::convert;
 use metad::raft::state::snapshot;
 use metad::store::checkpoint::Head;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 const MEMBERSHIP: &[u8] = br#"{"log_id":{"leader_id":{"term":2,"node_id":1},"index":7},"membership":{"configs":[[1,2]],"nodes":{"1":{"addr":"a:1"},"2":{"addr":"b:2"}}}}"#;

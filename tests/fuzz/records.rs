@@ -20,7 +20,7 @@ use holdfast_rules::store::totals_record::{Counted, Holes, Sums, Totals};
 use holdfast_rules::store::upkeep_record::Upkeep;
 use holdfast_tests::fuzz::{Decoder, Law};
 use pb::FileKind;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -2,7 +2,7 @@
 
 use holdfast_blocks::object::batch;
 use holdfast_tests::fuzz::{Decoder, Law};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 #[test]

@@ -11,7 +11,7 @@ use holdfast_rules::store::{StoreError, read};
 use holdfast_tests::fuzz;
 use prost::Message;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 
 const OPS: u64 = 150;

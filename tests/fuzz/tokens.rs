@@ -7,7 +7,7 @@ use holdfast_proto::pb::{self, mutation::Op, request::Body};
 use holdfast_proxy::server::frames;
 use holdfast_tests::fuzz::{Decoder, Law};
 use prost::Message;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 fn token_file(random: &mut StdRng) -> pb::TokenFile {

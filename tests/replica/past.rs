@@ -11,7 +11,7 @@ use holdfast_tests::{admin, fuzz};
 use holdfast_volume::{Errno, Error, Options, Past, Volume, Wanted};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedMutRandom, IndexedRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const TARGET: &str = "x86_64-unknown-linux-gnu";
@@ -43,7 +43,8 @@ fn dependencies_have_allowed_licences_known_sources_and_one_version() {
     for package in packages.filter(|package| package["id"].as_str().is_some_and(|id| used.contains(id))) {
         let text = |field: &str| package[field].as_str().unwrap_or_default();
         versions.entry(text("name")).or_default().insert(text("version"));
-        if !is_allowed(text("license"), &allowed) {
+        let exception = format!("{{ crate = \"{}\", allow = [\"{}\"] }}", text("name"), text("license"));
+        if !is_allowed(text("license"), &allowed) && !rules.contains(&exception) {
             complaints.push(format!("{} has the licence \"{}\"", text("name"), text("license")));
         }
         if !matches!(text("source"), "" | "registry+https://github.com/rust-lang/crates.io-index") {
@@ -105,8 +106,10 @@ fn the_first_build_does_not_grow() {
     // The smallest build of each library counts: others may have debug information. A warm `target` also has builds of
     // earlier commits, so this test can pass there and fail in a new clone.
     let mut sizes = BTreeMap::<&str, u64>::new();
-    let this = std::env::current_exe().expect("this program");
-    for file in std::fs::read_dir(this.parent().expect("deps")).expect("lists").flatten() {
+    let entries = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let packages = entries(holdfast_tests::process::bin_dir().join("build"));
+    let builds = packages.flat_map(|package| entries(package.path()));
+    for file in builds.flat_map(|build| entries(build.path().join("out"))) {
         let name = file.file_name().to_string_lossy().into_owned();
         let library = name.strip_suffix(".rlib").and_then(|name| name.strip_prefix("lib")?.split('-').next());
         if let (Some((library, _)), Ok(about)) = (crates.iter().find(|(own, _)| Some(*own) == library), file.metadata())

@@ -6,7 +6,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 tests/run/deps.sh take
 posix=$(cargo build "${workspace[@]}" --all-targets --keep-going \
-  --message-format json-render-diagnostics | grep -oE 'deps/posix-[0-9a-f]+' | sort -u)
+  --message-format json-render-diagnostics | grep -oE 'build/holdfast-tests/[0-9a-f]+/out/posix-[0-9a-f]+' | sort -u)
 # tests/suites/main.rs runs this program, whose name has a hash.
 ln -sf "$posix" target/debug/posix-tests
 tests/run/deps.sh keep

@@ -20,7 +20,7 @@ key=$(inputs | sha256sum | cut -c1-16)
 copy=$cache/$key
 
 take() {
-  if [ -d target/debug/deps ] || [ ! -d "$copy/debug" ]; then return 0; fi
+  if [ -d target/debug/build ] || [ ! -d "$copy/debug" ]; then return 0; fi
   mkdir -p target
   rm -rf target/deps.new
   cp -a "$copy/debug" target/deps.new

@@ -13,8 +13,9 @@ for pair in fusermount3:fuse3 sqlite3:sqlite3 rsync:rsync git:git cc:build-essen
   systemd-analyze:systemd ceph-mon:ceph-mon ceph-osd:ceph-osd radosgw:radosgw unzip:unzip zstd:zstd; do
   command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")
 done
-# tests/stores/install.sh installs object stores by pip and npm.
-{ python3 -c 'import ensurepip' && /usr/bin/python3 -c 'import ensurepip'; } 2>/dev/null || missing+=(python3-venv)
+# Debian's own are too old.
+python3 -c 'import sys; sys.exit(sys.version_info < (3, 15))' || { echo 'python3 must be 3.15 or newer' >&2; exit 1; }
+node -e 'process.exit(+(parseInt(process.versions.node) < 26))' || { echo 'node must be 26 or newer' >&2; exit 1; }
 /usr/bin/python3 -c 'import lmdb' 2>/dev/null || missing+=(python3-lmdb)
 [ -e /usr/include/sys/acl.h ] || missing+=(libacl1-dev)
 if [ ${#missing[@]} != 0 ]; then

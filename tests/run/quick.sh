@@ -42,7 +42,7 @@ build() {
 
 path_of() {
   local name=${1##*::}
-  grep -oE "\"executable\":\"[^\"]*/deps/${name//-/_}-[0-9a-f]+\"" "$log/build" | cut -d '"' -f 4
+  grep -oE "\"executable\":\"[^\"]*/out/${name//-/_}-[0-9a-f]+\"" "$log/build" | cut -d '"' -f 4
 }
 
 # Prints "PROGRAM TEST any|root" for each test of quick.list. Fails if a line of that file matches no test.

@@ -22,7 +22,7 @@ use metad::raft::peers::dial::PeerChannel;
 use metad::raft::state::state_machine::applied_index;
 use parking_lot::Mutex;
 use prost::Message;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
 use std::sync::Arc;

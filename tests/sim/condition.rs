@@ -3,7 +3,7 @@
 
 use crate::disk::{self, Crash};
 use crate::world::World;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@
 use crate::planted::Planted;
 use metad::raft::wal::log_flush::{FlushEnd, FlushWatch};
 use parking_lot::{Condvar, Mutex};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;

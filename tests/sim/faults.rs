@@ -5,7 +5,7 @@ use crate::net::Weather;
 use crate::tally;
 use crate::world::World;
 use metad::raft::node::due::OnDisk;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -15,7 +15,7 @@ use holdfast_proto::pb::{self, push::Event, query::Ask, request, response};
 use holdfast_proto::{Op, ROOT_INO};
 use parking_lot::Mutex;
 use prost::Message;
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, OnceLock};

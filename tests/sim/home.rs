@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::history::Answer;
 use holdfast_proto::{Op, ROOT_INO, pb};
 use prost::Message;
-use rand::Rng;
+use rand::RngExt;
 
 const CHANGES_MAX: u32 = 4;
 

@@ -30,7 +30,7 @@ use metad::rpc::members::raft_service::{PeerServer, RaftService};
 use metad::rpc::members::standing::Standing;
 use metad::store::durable::DurableOptions;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -5,7 +5,7 @@ use crate::disk::Crash;
 use crate::operator::Ask;
 use crate::tally;
 use crate::world::World;
-use rand::Rng;
+use rand::RngExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -7,7 +7,7 @@ use crate::disk::Crash;
 use crate::tally;
 use crate::world::World;
 use holdfast_proto::pb::request;
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeMap;
 
 const CALL_MS: u64 = 10_000;

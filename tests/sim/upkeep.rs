@@ -11,7 +11,7 @@ use holdfast_proto::limits::PACK_PIECES_MAX;
 use holdfast_proto::pb::{self, mutation, request};
 use holdfast_proto::{Ask, Op};
 use prost::Message;
-use rand::Rng;
+use rand::RngExt;
 
 /// One turn in so many begins with a job.
 const TURNS_A_JOB: u32 = 6;

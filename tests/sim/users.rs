@@ -10,7 +10,7 @@ use crate::plan::Plan;
 use crate::repair::Progress;
 use crate::world::TICK;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

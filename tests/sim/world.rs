@@ -24,7 +24,7 @@ use holdfast_rules::store::node_record::{NodeRecord, StoreId};
 use holdfast_rules::store::{Batch, KvCommit, StoreError, keys, read};
 use metad::raft::node::RaftNode;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::path::Path;

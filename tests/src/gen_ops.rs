@@ -6,7 +6,7 @@ use crate::model::locks;
 use crate::model::tree::UNKNOWN_TIME;
 use crate::model::xattrs::{self, SmallAcl};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::fmt::Debug;
 
 /// Target of all symbolic links. It never exists, so all implementations refuse a path through a link alike.

@@ -84,7 +84,7 @@ pub fn blocked_threads(pid: u32) -> Vec<String> {
     let name_if_blocked = |thread: std::fs::DirEntry| {
         let read = |file: &str| std::fs::read_to_string(thread.path().join(file)).ok();
         let is_blocked = read("wchan")?.contains("pipe_w");
-        Some(read("comm")?.trim_end().to_owned()).filter(|_| is_blocked)
+        is_blocked.then_some(read("comm")?.trim_end().to_owned())
     };
     threads.filter_map(name_if_blocked).collect()
 }

@@ -1,6 +1,6 @@
 //! Chooses free ports for servers that are killed and started again on the same port.
 
-use rand::Rng;
+use rand::RngExt;
 use std::net::TcpListener;
 use std::ops::Range;
 use std::sync::Mutex;

@@ -48,8 +48,10 @@ pub fn bin_dir() -> PathBuf {
         let own = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("target");
         return std::env::var_os("CARGO_TARGET_DIR").map_or(own, PathBuf::from).join("debug");
     }
-    let deps = exe.parent().expect("folder of the test executable");
-    if deps.ends_with("deps") { deps.parent().expect("target/debug").to_path_buf() } else { deps.to_path_buf() }
+    // Cargo leaves a test in target/debug/build/PACKAGE/HASH/out, and puts programs into target/debug.
+    let folder = exe.parent().expect("folder of the test executable");
+    let levels = if folder.ends_with("out") { 4 } else { 0 };
+    folder.ancestors().nth(levels).expect("target/debug").to_path_buf()
 }
 
 /// From now on this process starts the binaries built with faults (`holdfast_proto::faults`).

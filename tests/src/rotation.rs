@@ -1,7 +1,7 @@
 //! Readers without a lock use a file while it grows, and while another mount shortens it. Nobody writes a zero or
 //! leaves a hole, so each zero that a reader gets is a fault.
 
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};

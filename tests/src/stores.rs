@@ -141,7 +141,7 @@ impl StoreServer {
     pub fn azure() -> StoreServer {
         let (port, dir) = (ports::free_port(), process::scratch_dir("azurite"));
         let script = tool("azurite/node_modules/azurite/dist/src/blob/main.js");
-        let mut command = Command::new(tool("node"));
+        let mut command = Command::new("node");
         command.arg(script).args(["--blobPort", &port.to_string(), "--location"]).arg(&dir);
         command.args(["--silent", "--disableTelemetry", "--skipApiVersionCheck"]);
         command.env("AZURITE_ACCOUNTS", format!("{ACCOUNT}:{ACCOUNT_KEY}"));

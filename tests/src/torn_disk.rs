@@ -10,7 +10,7 @@ use fuser::{
 };
 use nix::mount::{MntFlags, umount2};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;

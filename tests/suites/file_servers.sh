@@ -50,7 +50,7 @@ previous_versions() {
 
 packages nfs-ganesha nfs-ganesha-vfs libnfs13 samba samba-vfs-modules samba-testsuite smbclient ||
   die "the servers do not install"
-virtualenv "$venv" smbprotocol==1.16.0 || die "smbprotocol does not install"
+virtualenv "$venv" smbprotocol==1.18.0 || die "smbprotocol does not install"
 isolate "$@"
 private /etc/samba /etc/ganesha /var/lib/samba /var/lib/nfs
 mkdir -p /var/lib/samba/private /var/{log,cache}/samba /run/{samba,ganesha}

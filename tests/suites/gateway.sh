@@ -46,7 +46,7 @@ make_photos() {
 s3() { "$tools/aws/bin/aws" --endpoint-url "https://$secure" --ca-bundle ca.pem s3 "$@"; }
 
 use_aws() {
-  packages aws awscli==1.45.11 && s3 mb s3://aws && s3 sync --only-show-errors photos s3://aws/photos &&
+  packages aws awscli==1.46.3 && s3 mb s3://aws && s3 sync --only-show-errors photos s3://aws/photos &&
     diff -r photos "$mnt/aws/photos" && [ -z "$(s3 sync photos s3://aws/photos)" ] &&
     s3 mv --only-show-errors --recursive s3://aws/photos s3://aws/moved && [ ! -e "$mnt/aws/photos" ] &&
     s3 cp --only-show-errors --recursive s3://aws/moved aws-back && diff -r photos aws-back &&
@@ -73,7 +73,7 @@ use_rclone() {
 }
 
 use_python() {
-  packages s3fs s3fs==2026.9.0 aiobotocore==3.10.0 boto3==1.43.115 botocore==1.43.115 &&
+  packages s3fs s3fs==2026.9.0 aiobotocore==3.12.0 boto3==1.45.11 botocore==1.45.11 &&
     AWS_CA_BUNDLE=$PWD/ca.pem "$tools/s3fs/bin/python" "$here/clients.py" "https://$secure" "$mnt"
 }
 

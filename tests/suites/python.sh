@@ -10,14 +10,21 @@
 #   install    builds the wheel; installs it, and the last commit by a git URL, each into an empty venv
 #   programs   pandas, pyarrow, DuckDB, zarr, datasets and torch, while leaders are killed
 #
-# PYTHON names the interpreter (default: /usr/bin/python3); packages that it has are not installed again. WHEEL names
+# PYTHON names the interpreter (default: python3); packages that it has are not installed again. WHEEL names
 # a wheel that `short` and `programs` test in place of cargo's library. Ends with "N passed, N failed".
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-python=${PYTHON:-/usr/bin/python3}
 # The nodes are root's, and have no TLS.
 export HOLDFAST_METAD_INSECURE=true
 # Outside the checkout, which the user may not be able to enter.
 top=$(mktemp -d) && chmod 755 "$top" && install -d -o nobody "$top"/{home,objects} || die "no directory for the tests"
+
+# A version manager installs Python in root's home, so the user gets a copy of one that she cannot run.
+python=$("${PYTHON:-python3}" -c 'import os, sys; print(os.path.realpath(sys.executable))') || die "no Python"
+if ! setpriv --reuid=nobody --regid=nogroup --clear-groups "$python" -c '' 2>/dev/null; then
+  cp -a "${python%/bin/*}" "$top/python" || die "Python cannot be copied"
+  python=$top/python/bin/${python##*/}
+  export LD_LIBRARY_PATH=$top/python/lib
+fi
 
 pip() { "$top/$1/bin/pip" --quiet --disable-pip-version-check "${@:2}"; }
 
@@ -43,7 +50,7 @@ volume_make() {
 # Makes the venv `tested`: the package as a wheel would install it, and these beside it.
 venv_with() {
   [ -d "$top/tested" ] || "$python" -m venv --system-site-packages "$top/tested" || return
-  pip tested install --no-compile pytest==8.4.2 fsspec "$@" ${WHEEL:+"$WHEEL"} || return
+  pip tested install --no-compile pytest==9.2.0 fsspec "$@" ${WHEEL:+"$WHEEL"} || return
   [ -z "${WHEEL:-}" ] || return 0
   local site info
   site=$(echo "$top"/tested/lib/python3*/site-packages) info=$site/holdfast-0.dist-info

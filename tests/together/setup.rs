@@ -4,7 +4,7 @@ use crate::replica::FLAG;
 use holdfast_tests::member::GROUP;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {

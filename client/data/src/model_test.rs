@@ -10,7 +10,7 @@ use holdfast_common::error::ClientError;
 use holdfast_proto::limits::{BLOCK_BYTES_MIN, CHUNK_BYTES};
 use holdfast_proto::{FsErrno, pb};
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -110,7 +110,7 @@ impl FromIterator<Range<u64>> for Ranges {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     #[test]
     fn ranges_agree_with_a_set_of_offsets() {

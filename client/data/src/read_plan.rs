@@ -251,7 +251,7 @@ pub fn overlay(range: &Range<u64>, base: Vec<Span>, over: Vec<Span>) -> Vec<Span
 mod tests {
     use super::*;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     const BLOCK: u32 = 16;
 

@@ -87,7 +87,7 @@ impl CacheFlags {
         *size = self.cache_size.unwrap_or(*size);
         disks.cache.free_ratio = self.free_space_ratio.unwrap_or(disks.cache.free_ratio);
         disks.cache.only_parts = self.cache_partial_only;
-        setup.disks = Some(disks).filter(|_| !self.cache_dir.is_empty());
+        setup.disks = (!self.cache_dir.is_empty()).then_some(disks);
         Ok(())
     }
 }

@@ -108,7 +108,7 @@ pub(crate) async fn connect(addr: &str, config: &MetaConfig) -> Result<Channel, 
 /// Passes each renewal of the files to `renew`, and warns once a day if the certificate ends soon. Never returns.
 pub(crate) async fn follow(mut current: TlsConfig, renew: impl Fn(&TlsConfig)) {
     let mut failure_count = 0;
-    for look in 0.. {
+    for look in (0..LOOKS_A_DAY).cycle() {
         let found = renewed(&current).await;
         failure_count = if found.is_err() { failure_count + 1 } else { 0 };
         match found {
@@ -123,7 +123,7 @@ pub(crate) async fn follow(mut current: TlsConfig, renew: impl Fn(&TlsConfig)) {
             Ok(None) | Err(_) => {}
         }
         // Short commands have ended before the second look.
-        if look % LOOKS_A_DAY == 1
+        if look == 1
             && let Some(ending) = tls::ending(ends(&current), UnixTime::now().as_secs())
         {
             tracing::warn!(

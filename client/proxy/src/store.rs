@@ -89,7 +89,7 @@ impl ProxyStore {
     fn error(&self, connection: &Arc<Connection>, key: &str, status: &Status) -> ObjectError {
         let why = format!("proxy {}: {}", connection.addr, describe(status));
         // With a source, the error is not the proxy's answer, but that of the transport.
-        match Some(status.code()).filter(|_| std::error::Error::source(status).is_none()) {
+        match std::error::Error::source(status).is_none().then_some(status.code()) {
             Some(Code::NotFound) => ObjectError::NotFound(key.to_owned()),
             Some(Code::ResourceExhausted) => ObjectError::new(Cause::Full, why),
             Some(Code::Aborted) => ObjectError::busy(why, BUSY_PAUSE),

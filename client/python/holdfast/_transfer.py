@@ -19,10 +19,10 @@ class Place(NamedTuple):
     volume: Volume
     path: str
 
-    def below(self, name: str) -> "Place":
+    def below(self, name: str) -> Place:
         return Place(self.volume, f"{self.path}/{name}")
 
-    def shares_volume(self, other: "Place") -> bool:
+    def shares_volume(self, other: Place) -> bool:
         return self.volume._core.is_same(other.volume._core)
 
     def stat(self, follow_symlinks: bool = True) -> Stat | None:
@@ -33,7 +33,7 @@ class Place(NamedTuple):
                 raise
             return None
 
-    def is_within(self, other: "Place") -> bool:
+    def is_within(self, other: Place) -> bool:
         """Whether this directory is the other one or below it, through whatever links."""
         if not self.shares_volume(other):
             return False

@@ -1,5 +1,8 @@
 """Text and compression on top of a file. Their `close` does not tell the file why it is called."""
 
+# Some annotations name what only type checkers import, and `inspect.signature` would evaluate them.
+from __future__ import annotations
+
 import contextlib
 import dis
 import gc
@@ -23,7 +26,7 @@ def is_leaving_with(handled_at_open: BaseException | None) -> bool:
     return any(dis.opname[frame.f_code.co_code[frame.f_lasti]] == "WITH_EXCEPT_START" for frame in frames)
 
 
-def drain(files: "list[File]") -> None:
+def drain(files: list[File]) -> None:
     """Writes out what the wrappers of these files still hold. Only the garbage collector knows those of others."""
     inner: list[Any] = files
     found = {id(file): file for file in inner}
@@ -47,9 +50,9 @@ def _drain(wrapper: io.IOBase) -> None:
 class _Wrapper:
     """One that is only dropped saves its buffer, but neither publishes nor finishes the file."""
 
-    _file: "File | None" = None
+    _file: File | None = None
 
-    def _wrap(self, file: "File") -> None:
+    def _wrap(self, file: File) -> None:
         self._file = file
         # Keeps the file out of any garbage cycle with this wrapper, in which it might be closed first.
         weakref.finalize(self, id, file).atexit = False
@@ -63,7 +66,7 @@ class _Wrapper:
 
 
 class Text(_Wrapper, io.TextIOWrapper):
-    def __init__(self, file: "File", binary: Any, **options: Any) -> None:
+    def __init__(self, file: File, binary: Any, **options: Any) -> None:
         super().__init__(binary, **options)
         self._wrap(file)
 
@@ -71,14 +74,14 @@ class Text(_Wrapper, io.TextIOWrapper):
 class Compressed(_Wrapper, io.BufferedIOBase):
     """Writes through a compressor. Unlike that, it closes the file, and so reports whether the data was saved."""
 
-    def __init__(self, file: "File", compressor: Any) -> None:
+    def __init__(self, file: File, compressor: Any) -> None:
         self._compressor, self.name, self.mode = compressor, file.name, file.mode
         self._wrap(file)
 
     def writable(self) -> bool:
         return True
 
-    def write(self, data: "ReadableBuffer", /) -> int:
+    def write(self, data: ReadableBuffer, /) -> int:
         self._compressor.write(data)
         return memoryview(data).nbytes
 

@@ -1,5 +1,8 @@
 """An open file of a volume."""
 
+# Some annotations name what only type checkers import, and `inspect.signature` would evaluate them.
+from __future__ import annotations
+
 import contextlib
 import errno
 import io
@@ -27,7 +30,7 @@ def refusal(number: int, path: str) -> OSError:
     return OSError(number, os.strerror(number), path)
 
 
-def behind_links(volume: "Volume", path: str) -> tuple[str, Stat | None]:
+def behind_links(volume: Volume, path: str) -> tuple[str, Stat | None]:
     """The name that a write to `path` reaches, and what is there now."""
     for _ in range(_LINKS_MAX):
         try:
@@ -47,7 +50,7 @@ class File(io.RawIOBase):
     A file that only reads can be pickled, and goes on working after a fork.
     """
 
-    def __init__(self, volume: "Volume", path: str, mode: str, atomic: bool = False) -> None:
+    def __init__(self, volume: Volume, path: str, mode: str, atomic: bool = False) -> None:
         super().__init__()
         self._core: _core.File | None = None
         self._writes_count = 0
@@ -194,13 +197,13 @@ class File(io.RawIOBase):
                 left, step = 0 if end else left - len(part), min(4 * step, 1 << 20)
         return b"".join(parts)
 
-    def readinto(self, buffer: "WriteableBuffer", /) -> int:
+    def readinto(self, buffer: WriteableBuffer, /) -> int:
         with self._turn:
             count = self._for(self._reads, "reading").read_into(self._position, memoryview(buffer).cast("B"))
             self._position += count
         return count
 
-    def write(self, data: "ReadableBuffer", /) -> int:
+    def write(self, data: ReadableBuffer, /) -> int:
         file, view = self._for(self._writes, "writing"), memoryview(data)
         with self._turn:
             try:

@@ -1,5 +1,8 @@
 """A volume, with the calls of `os` on paths."""
 
+# Some annotations name what only type checkers import, and `inspect.signature` would evaluate them.
+from __future__ import annotations
+
 import errno
 import io
 import multiprocessing
@@ -96,10 +99,10 @@ class Volume:
             session.close()
 
     @overload
-    def open(self, path: "StrPath", mode: "OpenBinaryMode" = "rb", *, atomic: bool = False) -> File: ...
+    def open(self, path: StrPath, mode: OpenBinaryMode = "rb", *, atomic: bool = False) -> File: ...
     @overload
-    def open(self, path: "StrPath", mode: "OpenTextMode", **text: Any) -> io.TextIOWrapper: ...
-    def open(self, path: "StrPath", mode: str = "rb", *, atomic: bool = False, **text: Any) -> Any:
+    def open(self, path: StrPath, mode: OpenTextMode, **text: Any) -> io.TextIOWrapper: ...
+    def open(self, path: StrPath, mode: str = "rb", *, atomic: bool = False, **text: Any) -> Any:
         """Opens a file, as the built-in `open` does. An `atomic` one gets its name when it is closed, and never if its
         `with` block ends with an exception."""
         if "b" in mode:
@@ -109,7 +112,7 @@ class Volume:
         file = File(self, os.fspath(path), mode.replace("t", "", 1), atomic)
         return Text(file, file, **({"encoding": "utf-8"} | text))
 
-    def read(self, path: "StrPath", start: int = 0, end: int | None = None) -> bytes:
+    def read(self, path: StrPath, start: int = 0, end: int | None = None) -> bytes:
         """All bytes of a file, or those of the slice `[start:end]`."""
         file = self._core.open(os.fspath(path), os.O_RDONLY)
         try:
@@ -119,10 +122,10 @@ class Volume:
             file.close(True)
 
     @overload
-    def read_many(self, wanted: "Iterable[StrPath | tuple[StrPath, int, int | None]]") -> list[bytes]: ...
+    def read_many(self, wanted: Iterable[StrPath | tuple[StrPath, int, int | None]]) -> list[bytes]: ...
     @overload
     def read_many(
-        self, wanted: "Iterable[StrPath | tuple[StrPath, int, int | None]]", *, return_errors: Literal[True]
+        self, wanted: Iterable[StrPath | tuple[StrPath, int, int | None]], *, return_errors: Literal[True]
     ) -> list[bytes | Exception]: ...
     def read_many(self, wanted: Iterable[Any], *, return_errors: bool = False) -> Any:
         """Reads files, or ranges `(path, start, end)`, side by side. Raises the first error, unless it shall take the
@@ -134,36 +137,36 @@ class Volume:
                 raise one
         return read
 
-    def write(self, path: "StrPath", data: "ReadableBuffer", *, atomic: bool = False) -> None:
+    def write(self, path: StrPath, data: ReadableBuffer, *, atomic: bool = False) -> None:
         """Makes or replaces a file. With `atomic`, others see the old file or the whole new one."""
         # A wrong type fails before the file is emptied.
         with memoryview(data) as view, self.open(path, "wb", atomic=atomic) as file:
             file.write(view)
 
-    def stat(self, path: "StrPath", *, follow_symlinks: bool = True) -> Stat:
+    def stat(self, path: StrPath, *, follow_symlinks: bool = True) -> Stat:
         return stat_of(self._core.stat(os.fspath(path), follow_symlinks))
 
-    def exists(self, path: "StrPath") -> bool:
+    def exists(self, path: StrPath) -> bool:
         try:
             return bool(self.stat(path))
         except (FileNotFoundError, NotADirectoryError):
             return False
 
-    def listdir(self, path: "StrPath" = "/") -> list[str]:
+    def listdir(self, path: StrPath = "/") -> list[str]:
         """The names in a directory, sorted."""
         return [name for name, _ in self._core.entries(os.fspath(path))]
 
-    def scandir(self, path: "StrPath" = "/") -> dict[str, Stat]:
+    def scandir(self, path: StrPath = "/") -> dict[str, Stat]:
         """The same, each with its attributes."""
         entries = self._core.entries(os.fspath(path))
         if any(fields is None for _, fields in entries):
             raise refusal(errno.EACCES, os.fspath(path))
         return {name: stat_of(fields) for name, fields in entries if fields}
 
-    def mkdir(self, path: "StrPath") -> None:
+    def mkdir(self, path: StrPath) -> None:
         self._core.mkdir(os.fspath(path), False)
 
-    def makedirs(self, path: "StrPath", exist_ok: bool = False) -> None:
+    def makedirs(self, path: StrPath, exist_ok: bool = False) -> None:
         try:
             if not exist_ok:
                 self._core.mkdir(posixpath.dirname(os.fspath(path).rstrip("/")), True)
@@ -174,66 +177,66 @@ class Volume:
             # Something else is in the way. If it has the last name, that is EEXIST.
             self.mkdir(path)
 
-    def remove(self, path: "StrPath") -> None:
+    def remove(self, path: StrPath) -> None:
         self._core.remove(os.fspath(path))
 
-    def rmdir(self, path: "StrPath") -> None:
+    def rmdir(self, path: StrPath) -> None:
         self._core.rmdir(os.fspath(path), False)
 
-    def rmtree(self, path: "StrPath") -> None:
+    def rmtree(self, path: StrPath) -> None:
         """Removes a directory with all that is in it, or a snapshot."""
         self._core.rmdir(os.fspath(path), True)
 
-    def rename(self, source: "StrPath", target: "StrPath", *, replace: bool = True) -> None:
+    def rename(self, source: StrPath, target: StrPath, *, replace: bool = True) -> None:
         self._core.rename(os.fspath(source), os.fspath(target), replace)
 
-    def link(self, source: "StrPath", target: "StrPath") -> None:
+    def link(self, source: StrPath, target: StrPath) -> None:
         self._core.link(os.fspath(source), os.fspath(target))
 
-    def symlink(self, target: "StrPath", path: "StrPath") -> None:
+    def symlink(self, target: StrPath, path: StrPath) -> None:
         self._core.symlink(os.fspath(target), os.fspath(path))
 
-    def readlink(self, path: "StrPath") -> str:
+    def readlink(self, path: StrPath) -> str:
         return self._core.readlink(os.fspath(path))
 
-    def copy(self, source: "StrPath", target: "StrPath") -> None:
+    def copy(self, source: StrPath, target: StrPath) -> None:
         """Gives `target` the content of the file `source`. No data moves."""
         self._core.copy(os.fspath(source), behind_links(self, os.fspath(target))[0])
 
-    def clone(self, source: "StrPath", target: "StrPath") -> int:
+    def clone(self, source: StrPath, target: StrPath) -> int:
         """Copies a tree as it is at one moment, without its data. Returns the number of files and directories."""
         return self._core.clone_tree(os.fspath(source), os.fspath(target), False)
 
-    def snapshot(self, source: "StrPath", target: "StrPath") -> int:
+    def snapshot(self, source: StrPath, target: StrPath) -> int:
         """The same, but nobody can change the copy."""
         return self._core.clone_tree(os.fspath(source), os.fspath(target), True)
 
-    def chmod(self, path: "StrPath", mode: int) -> None:
+    def chmod(self, path: StrPath, mode: int) -> None:
         self._core.chmod(os.fspath(path), mode)
 
-    def chown(self, path: "StrPath", uid: int, gid: int) -> None:
+    def chown(self, path: StrPath, uid: int, gid: int) -> None:
         self._core.chown(os.fspath(path), None if uid == -1 else uid, None if gid == -1 else gid)
 
-    def utime(self, path: "StrPath", *, ns: tuple[int, int] | None = None) -> None:
+    def utime(self, path: StrPath, *, ns: tuple[int, int] | None = None) -> None:
         """Sets the times of access and modification. Default: the present."""
         self._core.utime(os.fspath(path), ns)
 
-    def getxattr(self, path: "StrPath", name: str) -> bytes:
+    def getxattr(self, path: StrPath, name: str) -> bytes:
         return self._core.getxattr(os.fspath(path), name)
 
-    def listxattr(self, path: "StrPath") -> list[str]:
+    def listxattr(self, path: StrPath) -> list[str]:
         return self._core.listxattr(os.fspath(path))
 
-    def setxattr(self, path: "StrPath", name: str, value: bytes) -> None:
+    def setxattr(self, path: StrPath, name: str, value: bytes) -> None:
         self._core.setxattr(os.fspath(path), name, bytes(memoryview(value)))
 
-    def removexattr(self, path: "StrPath", name: str) -> None:
+    def removexattr(self, path: StrPath, name: str) -> None:
         self._core.setxattr(os.fspath(path), name, None)
 
-    def usage(self, path: "StrPath" = "/") -> Usage:
+    def usage(self, path: StrPath = "/") -> Usage:
         return Usage._make(self._core.usage(os.fspath(path)))
 
-    def watch(self, path: "StrPath" = "/", *, since: str = "now", timeout: float | None = None) -> Watch:
+    def watch(self, path: StrPath = "/", *, since: str = "now", timeout: float | None = None) -> Watch:
         """The changes of any client at `path` and below, from `since` on: "now", "oldest" or a cursor. The iterator
         ends after `timeout` seconds without one. Raises `ScanAgain` if the volume's log lacks some."""
         return Watch(self._core.watch(os.fspath(path), since), timeout, self)

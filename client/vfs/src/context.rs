@@ -146,7 +146,7 @@ impl<'a> RequestContext<'a> {
         };
         tokio::select! {
             biased;
-            result = work => Some(result).filter(|_| !state.is_killed()),
+            result = work => (!state.is_killed()).then_some(result),
             () = self.killed() => None,
             () = timed_out => None,
         }

@@ -189,7 +189,7 @@ async fn a_wait_that_nobody_answered_is_cancelled_by_the_close_however_late() {
     let away = Arc::new(AtomicUsize::new(4));
     let left = away.clone();
     let meta = FakeMeta::new(move |call| match call {
-        Call::Op(_) if left.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1)).is_ok() => {
+        Call::Op(_) if left.try_update(Relaxed, Relaxed, |count| count.checked_sub(1)).is_ok() => {
             Err(ClientError::Unavailable("nobody leads".to_owned()))
         }
         Call::Op(WireOp::CancelLock(_)) => say(&pb::CancelLockReply { cancelled: false }),

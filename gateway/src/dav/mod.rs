@@ -156,7 +156,7 @@ impl Dav {
                 return Err((StatusCode::BAD_GATEWAY, "the destination has another quota: copy the directory"));
             }
             view.replaced = from.is_ok_and(|from| !view::is_dir(&from)).then(|| to.clone());
-            view.copied = Some((names_in(&head.uri)?, to.clone())).filter(|_| head.method == "COPY");
+            view.copied = (head.method == "COPY").then_some((names_in(&head.uri)?, to.clone()));
             view.removed = Some(to);
         }
         Ok(view)

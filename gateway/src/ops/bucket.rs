@@ -71,7 +71,7 @@ impl Gateway<'_> {
             return Err(s3_error!(NotImplemented, "this gateway does not support object locks"));
         }
         // As in S3's first region, it is no error if the bucket exists.
-        let made = CreateBucketOutput { location: Some(format!("/{}", input.bucket)) };
+        let made = CreateBucketOutput { location: Some(format!("/{}", input.bucket)), bucket_arn: None };
         if !self.service.has_many {
             let name = &self.service.name;
             return if input.bucket == *name { Ok(made) } else { Err(s3_error!(AccessDenied, "the bucket is {name}")) };

@@ -56,7 +56,7 @@ macro_rules! headers {
             content_disposition: $input.response_content_disposition.or(info.content_disposition),
             content_language: $input.response_content_language.or(info.content_language),
             cache_control: $input.response_cache_control.or(info.cache_control),
-            expires: $input.response_expires.or(info.expires),
+            expires: $input.response_expires.or(info.expires).as_ref().and_then(super::http_date_text),
             metadata: Some(info.metadata.into_iter().collect()),
             ..$output::default()
         };

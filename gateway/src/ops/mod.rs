@@ -37,7 +37,7 @@ macro_rules! info_of {
             content_disposition: $input.content_disposition,
             content_language: $input.content_language,
             cache_control: $input.cache_control,
-            expires: $input.expires,
+            expires: $input.expires.filter(|text| !text.is_empty()).and_then(|text| crate::lenient::expiry(&text)),
             metadata: $input.metadata.unwrap_or_default().into_iter().collect(),
             tags: super::tags::parse($input.tagging.as_deref())?,
             ..ObjectInfo::default()
@@ -88,9 +88,13 @@ fn xml_response(
 }
 
 fn http_date(time: &Timestamp) -> Option<header::HeaderValue> {
+    http_date_text(time)?.parse().ok()
+}
+
+fn http_date_text(time: &Timestamp) -> Option<String> {
     let mut date = Vec::new();
     time.format(TimestampFormat::HttpDate, &mut date).ok()?;
-    header::HeaderValue::from_bytes(&date).ok()
+    String::from_utf8(date).ok()
 }
 
 fn not_modified(etag: &ETag) -> S3Error {

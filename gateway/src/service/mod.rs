@@ -13,7 +13,6 @@ use crate::digest::Digest;
 use crate::honoured;
 use crate::keys::Key;
 use crate::ops::{Conditions, failure};
-use crate::signature_v2::SignatureV2;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use s3s::access::{S3Access, S3AccessContext};
@@ -43,7 +42,8 @@ pub struct Call {
 /// The inputs of authentication beside the accounts.
 #[derive(Default)]
 pub(crate) struct Authentication {
-    pub signature_v2: Option<SignatureV2>,
+    /// The headers `x-amz-*` that s3s must accept although the signature does not name them.
+    pub unsigned_headers: Vec<String>,
     pub public_dirs: Arc<[PublicDir]>,
 }
 
@@ -94,6 +94,14 @@ impl Hooks {
     fn build(self) -> S3Service {
         let mut config = S3Config::default();
         config.post_object_max_file_size = FORM_BYTES_MAX;
+        config.enable_sig_v2 = true;
+        config.unsigned_amz_header_allowlist.clone_from(&self.authentication.unsigned_headers);
+        // Operations and routes have limits of their own, and judge the length that the client has sent.
+        config.put_object_max_size = None;
+        config.custom_route_max_body_size = None;
+        config.normalize_content_length = false;
+        // The routes go by the shape of a request, so s3s must too.
+        config.operation_id_routing = false;
         if self.call.asked.is_form {
             // A form is valid until its policy expires, however old its signature is.
             config.presigned_url_max_skew_time_secs = u32::MAX;
@@ -145,12 +153,7 @@ impl Hooks {
 impl S3Auth for Hooks {
     async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
         let account = self.call.service.secrets.account(access_key).ok_or_else(|| s3_error!(InvalidAccessKeyId))?;
-        match &self.authentication.signature_v2 {
-            Some(signature) if !signature.is_made_with(account.secret.expose()) => {
-                Err(s3_error!(SignatureDoesNotMatch))
-            }
-            _ => Ok(account.secret),
-        }
+        Ok(account.secret)
     }
 }
 

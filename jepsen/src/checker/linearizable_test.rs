@@ -10,7 +10,7 @@ use crate::model::register::Register;
 use crate::model::tree::Tree;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, HashSet};
 

@@ -156,7 +156,7 @@ mod tests {
     use crate::history::build::Build;
     use crate::model::tree::Tree;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use serde_json::{Value, json};
 
     const REPLAY: Replay<Tree> =

@@ -6,7 +6,7 @@ use crate::history::{Event, History, Kind};
 use crate::model::Model;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 /// One random run. Some completions are lost.

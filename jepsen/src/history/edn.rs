@@ -83,7 +83,7 @@ mod tests {
     use super::*;
     use crate::history::build::{Build, sample};
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use serde_json::json;
 
     #[test]

@@ -3,7 +3,7 @@
 use super::{Bite, Nemesis};
 use crate::run::world::{self, World};
 use holdfast_tests::process;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::ops::Range;

@@ -5,7 +5,7 @@ use super::{Bite, Nemesis};
 use crate::checker::calls::SIGNS;
 use crate::run::world::World;
 use holdfast_tests::net::Net;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::ops::Range;

@@ -5,7 +5,7 @@ use super::{Bite, Nemesis};
 use crate::run::world::World;
 use holdfast_tests::files::files_below;
 use holdfast_tests::tracer::Tracer;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::ops::Range;

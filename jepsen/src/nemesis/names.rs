@@ -5,7 +5,7 @@ use super::process::leader;
 use super::{Bite, Nemesis, SICK_SECONDS};
 use crate::run::world::World;
 use holdfast_tests::name_server::Fault;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::ops::Range;

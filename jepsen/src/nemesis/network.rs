@@ -4,7 +4,7 @@ use super::process::{any_node, leader, mostly_leader};
 use super::{Bite, Nemesis, SICK_SECONDS};
 use crate::run::world::World;
 use holdfast_tests::net::{Net, Rule};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::ops::Range;

@@ -2,7 +2,7 @@
 
 use super::{Bite, Nemesis};
 use crate::run::world::World;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@ use super::process::any_node;
 use super::{Bite, Nemesis};
 use crate::run::world::World;
 use holdfast_tests::relay::{Relay, Weather};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -4,7 +4,7 @@ use super::{Bite, Nemesis};
 use crate::run::world::World;
 use holdfast_tests::net::Net;
 use holdfast_tests::slow_link::SlowLink;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 

@@ -6,7 +6,7 @@ use crate::run::world::World;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp, Seen};
 use holdfast_tests::process::{self, Leftover};
 use holdfast_tests::s3::{ACCESS_KEY, BUCKET, S3Server, SECRET_KEY};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -21,7 +21,7 @@ use holdfast_proto::bugs::Bug;
 use lateness::Lateness;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use recorder::Recorder;
 use sandbox::Sandbox;
 use serde_json::{Map, Value, json};

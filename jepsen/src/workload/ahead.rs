@@ -6,7 +6,7 @@ use crate::run::recorder::{ClientLog, Done};
 use crate::run::world::{World, ending_of_call};
 use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::Mode;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::json;
 use std::fs::{self, File};

@@ -11,7 +11,7 @@ use crate::run::recorder::Done;
 use crate::run::world::{self, Mounted, ROOT, World, ending_of_call, mutate};
 use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::path::Path;

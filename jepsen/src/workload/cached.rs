@@ -3,7 +3,7 @@
 use super::{Scene, Workload, about, attempt, register};
 use crate::run::recorder::Done;
 use crate::run::world::{World, ending_of_call};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 use std::fs::{self, File};
 use std::io;

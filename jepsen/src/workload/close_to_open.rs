@@ -3,7 +3,7 @@
 use super::{Scene, Workload, about};
 use crate::run::recorder::Done;
 use crate::run::world::{World, ending_of_call, errno_name};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 use std::fs::{File, OpenOptions};
 use std::os::fd::IntoRawFd;
@@ -89,7 +89,7 @@ fn read(path: &Path) -> std::io::Result<Vec<Value>> {
 /// that to a read during a write.
 pub(super) fn stamp(bytes: &[u8], len: usize) -> Value {
     let mut versions: Vec<Value> = Vec::new();
-    for number in bytes.chunks_exact(8).map(number) {
+    for number in bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes) {
         let version = if number == 0 { Value::Null } else { json!(number) };
         if !versions.contains(&version) {
             versions.push(version);
@@ -102,10 +102,6 @@ pub(super) fn stamp(bytes: &[u8], len: usize) -> Value {
         1 => versions.remove(0),
         _ => versions.into(),
     }
-}
-
-fn number(bytes: &[u8]) -> u64 {
-    bytes.iter().rev().fold(0, |sum, &byte| sum << 8 | u64::from(byte))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::run::recorder::{ClientLog, Done};
 use crate::run::world::World;
 use holdfast_tests::locker::flock;
 use nix::fcntl::{FallocateFlags, fallocate};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};

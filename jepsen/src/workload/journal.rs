@@ -5,7 +5,7 @@ use super::close_to_open::stamp;
 use super::{Scene, Workload, about, attempt};
 use crate::run::recorder::{ClientLog, Done};
 use crate::run::world::{World, errno_name};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::io::Write;

@@ -9,7 +9,7 @@ use super::{Scene, Workload, about, attempt};
 use crate::run::recorder::{ClientLog, Done};
 use crate::run::world::{World, ending_of_call};
 use holdfast_tests::locker::flock;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::fs::{File, OpenOptions};

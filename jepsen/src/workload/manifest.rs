@@ -5,7 +5,7 @@ use super::{Scene, Workload, about, attempt_with};
 use crate::run::recorder::{ClientLog, Done};
 use crate::run::world::{World, ending_of_call, errno_name};
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -5,7 +5,7 @@ use crate::run::recorder::{ClientLog, Done, Recorder};
 use crate::run::world::{Mounted, World, ending_of_call};
 use holdfast_meta::MetaClient;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use crate::run::recorder::{ClientLog, Done};
 use crate::run::world::{Mounted, World, dir, ending_of_call, mutate, query};
 use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 use std::fs::{self, OpenOptions};
 use std::path::Path;

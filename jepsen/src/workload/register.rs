@@ -6,7 +6,7 @@ use crate::run::world::{Mounted, ROOT, World, ending_of_call, mutate, query};
 use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use nix::errno::Errno;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::ffi::CString;

@@ -3,7 +3,7 @@
 use super::{Scene, Workload, about};
 use crate::run::recorder::{ClientLog, Done};
 use crate::run::world::{World, ending_of_call};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 use std::fs::{self, OpenOptions};
 use std::path::Path;

@@ -4,7 +4,7 @@
 use super::{Scene, Workload, about};
 use crate::run::recorder::Done;
 use crate::run::world::{World, ending_of_call};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 use std::fs;
 use std::io;

@@ -5,7 +5,7 @@ use crate::run::recorder::Done;
 use crate::run::world::{Mounted, World, dir, dir_in, ending_of_call, mutate, rename_apart};
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,7 @@ use crate::run::world::{self, Mounted, World, ending_of_call, mutate, rename_apa
 use holdfast_meta::MetaClient;
 use holdfast_proto::pb::{self, FileKind};
 use nix::errno::Errno;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};

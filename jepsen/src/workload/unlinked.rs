@@ -6,7 +6,7 @@ use super::{Scene, Workload, about, attempt};
 use crate::run::recorder::{ClientLog, Done};
 use crate::run::world::{Mounted, World, ending_of_call};
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use serde_json::json;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

@@ -4,7 +4,7 @@
 use super::{Scene, Workload, about};
 use crate::run::recorder::{ClientLog, Done};
 use crate::run::world::{Mounted, World, ending_of_call};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 use std::fs::{self, File};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

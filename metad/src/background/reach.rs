@@ -93,7 +93,7 @@ impl ReachWatch {
             let unreached = self.ask(clients, voters.iter().copied().collect()).await;
             let Some(better) = judge(self.node.id, &voters, &unreached) else { break };
             failed_rounds += 1;
-            self.report(Some(better).filter(|_| failed_rounds >= FAILED_ROUNDS), clients);
+            self.report((failed_rounds >= FAILED_ROUNDS).then_some(better), clients);
             tokio::time::sleep_until(next_round).await;
         }
         self.report(None, clients);

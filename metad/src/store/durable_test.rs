@@ -259,7 +259,7 @@ fn drains_go_on_beside_a_still_state_which_stays_as_it_was() {
 /// Large values make many leaves, which split, merge and leave the cache all the time. HOLDFAST_ROUNDS sets the length.
 #[test]
 fn a_state_far_larger_than_the_cache_stays_right_beside_readers() {
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
     const KEYS: u32 = 6000;
     let rounds = std::env::var("HOLDFAST_ROUNDS").map_or(8, |text| text.parse().expect("a number"));
     let temp = tempfile::tempdir().expect("makes");

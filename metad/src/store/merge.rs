@@ -114,7 +114,7 @@ impl Iterator for Merge<'_> {
 mod tests {
     use super::*;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use std::collections::BTreeMap;
 
     type Table = BTreeMap<u8, Option<u8>>;

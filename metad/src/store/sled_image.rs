@@ -246,7 +246,7 @@ mod start_tests;
 mod tests {
     use super::*;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use std::collections::BTreeMap;
     use std::ops::ControlFlow;
     use std::os::fd::AsRawFd;

@@ -1,7 +1,7 @@
 //! Tests of what a start of sled makes of its list of leaves, which is a snapshot and a log.
 
 use super::*;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::fs;
 use std::io::Write;
 use std::path::PathBuf;

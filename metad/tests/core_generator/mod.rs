@@ -7,7 +7,7 @@ use holdfast_proto::{Op as _, ROOT_INO, TRASH_INO, limits, session_key};
 use holdfast_rules::apply::{Outcome, Verdict};
 use prost::Message;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 
 const SLOTS: usize = 3;

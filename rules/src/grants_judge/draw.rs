@@ -15,7 +15,7 @@ use holdfast_proto::account::Account;
 use holdfast_proto::op::{Sender, op_sender};
 use holdfast_proto::pb::{self, mutation::Op, query::Ask};
 use holdfast_proto::{ROOT_INO, TRASH_INO, slice_id, xattr};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use std::borrow::Cow;
@@ -199,7 +199,7 @@ impl<'a> Draw<'a> {
     /// The first fields of some keys of a kind.
     pub fn numbers(&mut self, kind: u8) -> Vec<u64> {
         let all: Vec<u64> = scope::pairs(&self.state, kind).map(|(key, _)| scope::number(key)).collect();
-        all.choose_multiple(self.random, 3).copied().collect()
+        all.sample(self.random, 3).copied().collect()
     }
 
     /// The id of any token, if there is one.

@@ -29,7 +29,7 @@ use holdfast_proto::{Op as _, ROOT_INO};
 use prost::Message;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use scope::Scope;
 use std::collections::BTreeSet;
 use world::{Guard, VOLUME, World};

@@ -107,7 +107,7 @@ mod tests {
     use holdfast_proto::{Ask as _, ROOT_INO};
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 

@@ -4,7 +4,7 @@
 use holdfast_tests::mapping::Mapping;
 use holdfast_tests::{process, shared};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::FileExt;

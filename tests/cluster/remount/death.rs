@@ -9,7 +9,7 @@ use holdfast_tests::locker::Locker;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixListener;

@@ -16,7 +16,7 @@ use holdfast_proto::{ROOT_INO, pb};
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::{admin, process};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -9,7 +9,7 @@ use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::{Op, ROOT_INO, pb};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::fs::{self, File};
 use std::ops::Range;
 use std::path::{Path, PathBuf};

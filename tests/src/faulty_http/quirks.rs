@@ -5,7 +5,7 @@
 
 use super::{Fault, Message};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// What `ShortRanges` sends at most, bytes.
 const SHORT_RANGE_BYTES: usize = 50_000;

@@ -4,7 +4,7 @@ use super::Model;
 use crate::fs::Fs;
 use crate::gen_ops::{self, Step, Steps};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Runs `step_count` steps of `seed` on the model and on `reals`, which are views of one tree. One view does a step,
 /// and another one must see its effect. (Each step opens and closes its files, so close-to-open consistency covers data

@@ -41,7 +41,7 @@ impl SmallAcl {
     /// Decodes the output of `encode`.
     pub fn decode(value: &[u8]) -> Option<SmallAcl> {
         let perms: Vec<u16> =
-            value[4..].chunks_exact(8).map(|entry| u16::from_le_bytes([entry[2], entry[3]])).collect();
+            value[4..].as_chunks::<8>().0.iter().map(|entry| u16::from_le_bytes([entry[2], entry[3]])).collect();
         match perms[..] {
             [owner, group, other] => Some(SmallAcl { owner, named: None, group, other }),
             [owner, user, group, mask, other] => Some(SmallAcl { owner, named: Some((user, mask)), group, other }),

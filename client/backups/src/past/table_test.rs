@@ -9,7 +9,7 @@ use holdfast_rules::store::codec::Record as _;
 use holdfast_rules::store::keys;
 use holdfast_rules::store::records::Xattr;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 

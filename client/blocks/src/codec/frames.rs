@@ -293,7 +293,7 @@ mod tests {
     use super::*;
     use crate::codec::sums;
     use rand::rngs::SmallRng;
-    use rand::{Rng, RngCore, SeedableRng};
+    use rand::{Rng, RngExt, SeedableRng};
 
     const CODECS: [Option<Codec>; 4] = [None, Some(Codec::Lz4), Some(Codec::Zstd(1)), Some(Codec::Zstd(9))];
 

@@ -92,8 +92,7 @@ impl FaultStore {
             x ^= x >> 7;
             x ^ (x << 17)
         };
-        percent > 0
-            && self.random.fetch_update(SeqCst, SeqCst, |x| Some(next(x))).unwrap_or(0) % 100 < u64::from(percent)
+        percent > 0 && self.random.try_update(SeqCst, SeqCst, |x| Some(next(x))).unwrap_or(0) % 100 < u64::from(percent)
     }
 
     fn put_failure(&self) -> Option<ObjectError> {

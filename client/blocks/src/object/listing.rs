@@ -66,8 +66,8 @@ struct Parser {
 /// # Errors
 /// It is no listing, or not a whole one.
 pub fn parse(xml: &[u8]) -> Result<Page, String> {
-    let xml = in_utf8(xml);
-    let (mut reader, mut parser) = (quick_xml::Reader::from_reader(&*xml), Parser::default());
+    let (text, has_wrong_letters) = decode(xml);
+    let (mut reader, mut parser) = (quick_xml::Reader::from_str(&text), Parser::default());
     reader.config_mut().expand_empty_elements = true;
     let wrong = |error: &dyn std::fmt::Display| error.to_string().escape_debug().collect::<String>();
     loop {
@@ -75,14 +75,16 @@ pub fn parse(xml: &[u8]) -> Result<Page, String> {
             Event::Start(tag) => parser.open(&tag)?,
             Event::End(_) if parser.depth <= 1 => break,
             Event::End(tag) => parser.close(tag.local_name().as_ref())?,
-            // Names are percent-encoded there, so a wrong letter is in a property that we do not need.
-            Event::Text(text) if parser.is_webdav => parser.text.push_str(&String::from_utf8_lossy(&text)),
-            Event::Text(text) => parser.text.push_str(&text.decode().map_err(|error| wrong(&error))?),
-            Event::CData(text) => parser.text.push_str(&text.decode().map_err(|error| wrong(&error))?),
+            Event::Text(text) => parser.text.push_str(&text),
+            Event::CData(text) => parser.text.push_str(&text),
             Event::GeneralRef(name) => parser.text.push(entity(&name).ok_or("it has an unknown entity")?),
             Event::Eof => return Err("it ends too early".to_owned()),
             _ => {}
         }
+    }
+    // WebDAV's names are percent-encoded, so there a wrong letter is in a property that we do not need.
+    if has_wrong_letters && !parser.is_webdav {
+        return Err("it is not valid UTF-8".to_owned());
     }
     match parser.is_truncated && parser.page.next.is_none() {
         true => Err("it is truncated, and names no next page: does the store know ListObjectsV2?".to_owned()),
@@ -93,12 +95,12 @@ pub fn parse(xml: &[u8]) -> Result<Page, String> {
 /// Whether a reply is plain text, a web page or an error document. Crate object_store would take the last two for an
 /// empty listing.
 pub(super) fn is_error_page(xml: &[u8]) -> bool {
-    let xml = in_utf8(xml);
-    let mut reader = quick_xml::Reader::from_reader(&*xml);
+    let (text, _) = decode(xml);
+    let mut reader = quick_xml::Reader::from_str(&text);
     loop {
         match reader.read_event() {
             Ok(Event::Start(root) | Event::Empty(root)) => {
-                let name = String::from_utf8_lossy(root.local_name().as_ref()).into_owned();
+                let name = root.local_name().into_inner();
                 return !(name.starts_with("List") || name == "EnumerationResults" || name == "multistatus");
             }
             Ok(Event::Eof) | Err(_) => return true,
@@ -107,20 +109,14 @@ pub(super) fn is_error_page(xml: &[u8]) -> bool {
     }
 }
 
-/// RFC 4918 allows UTF-16, which begins with a byte order mark.
-fn in_utf8(xml: &[u8]) -> Cow<'_, [u8]> {
-    let (unit, rest): (fn([u8; 2]) -> u16, _) = match xml {
-        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
-        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
-        _ => return Cow::Borrowed(xml),
-    };
-    let units: Vec<u16> = rest.as_chunks().0.iter().copied().map(unit).collect();
-    Cow::Owned(String::from_utf16_lossy(&units).into_bytes())
+/// The text, and whether bytes in it had to be replaced. RFC 4918 allows UTF-16, which begins with a byte order mark.
+fn decode(xml: &[u8]) -> (Cow<'_, str>, bool) {
+    let (text, _, has_wrong_letters) = encoding_rs::UTF_8.decode(xml);
+    (text, has_wrong_letters)
 }
 
 /// S3 also names characters that XML forbids, such as NUL.
-fn entity(name: &[u8]) -> Option<char> {
-    let name = str::from_utf8(name).ok()?;
+fn entity(name: &str) -> Option<char> {
     match (name.strip_prefix("#x"), name.strip_prefix('#')) {
         (Some(hex), _) => char::from_u32(u32::from_str_radix(hex, 16).ok()?),
         (_, Some(decimal)) => char::from_u32(decimal.parse().ok()?),
@@ -132,12 +128,12 @@ impl Parser {
     fn open(&mut self, tag: &BytesStart<'_>) -> Result<(), &'static str> {
         self.depth += 1;
         self.text.clear();
-        self.is_encoded = matches!(tag.try_get_attribute("Encoded"), Ok(Some(flag)) if *flag.value == *b"true");
+        self.is_encoded = matches!(tag.try_get_attribute("Encoded"), Ok(Some(flag)) if flag.value == "true");
         match (tag.local_name().as_ref(), self.depth) {
-            (b"ListBucketResult" | b"EnumerationResults", 1) => {}
-            (b"multistatus", 1) => self.is_webdav = true,
+            ("ListBucketResult" | "EnumerationResults", 1) => {}
+            ("multistatus", 1) => self.is_webdav = true,
             (_, 1) => return Err("it is no listing of objects"),
-            (b"Contents" | b"response", 2) | (b"Blob", 3) => {
+            ("Contents" | "response", 2) | ("Blob", 3) => {
                 (self.entry, self.has_size, self.is_dir) = (Some((Entry::default(), self.depth)), false, false);
                 self.is_missing = false;
             }
@@ -146,7 +142,7 @@ impl Parser {
         Ok(())
     }
 
-    fn close(&mut self, name: &[u8]) -> Result<(), &'static str> {
+    fn close(&mut self, name: &str) -> Result<(), &'static str> {
         let text = std::mem::take(&mut self.text);
         match (self.entry.take(), name) {
             (Some((entry, depth)), _) if depth == self.depth => self.finish(entry)?,
@@ -154,8 +150,8 @@ impl Parser {
                 self.field(&mut entry, name, self.depth - depth, text);
                 self.entry = Some((entry, depth));
             }
-            (None, b"NextContinuationToken" | b"NextMarker") => self.page.next = Some(text).filter(|t| !t.is_empty()),
-            (None, b"IsTruncated") => self.is_truncated = text.trim() == "true",
+            (None, "NextContinuationToken" | "NextMarker") => self.page.next = Some(text).filter(|t| !t.is_empty()),
+            (None, "IsTruncated") => self.is_truncated = text.trim() == "true",
             _ => {}
         }
         self.depth -= 1;
@@ -163,25 +159,25 @@ impl Parser {
     }
 
     /// Takes an element that is `level` below that of its entry.
-    fn field(&mut self, entry: &mut Entry, name: &[u8], level: usize, text: String) {
+    fn field(&mut self, entry: &mut Entry, name: &str, level: usize, text: String) {
         let value = text.trim();
         match (name, level) {
-            (b"status", 1) => self.is_missing = matches!(value.split(' ').nth(1), Some("404" | "410")),
+            ("status", 1) => self.is_missing = matches!(value.split(' ').nth(1), Some("404" | "410")),
             // Users can give an entry properties with the names that other stores use, and with elements in them.
             _ if self.is_webdav && !is_of_webdav(name, level) => {}
-            (b"Name", 1) if self.is_encoded => entry.key = percent_decode_str(&text).collect(),
-            (b"Key" | b"Name", 1) => entry.key = text.into(),
-            (b"href", 1) => entry.key = percent_decode_str(path_in(value)).collect(),
-            (b"collection", _) => self.is_dir = true,
+            ("Name", 1) if self.is_encoded => entry.key = percent_decode_str(&text).collect(),
+            ("Key" | "Name", 1) => entry.key = text.into(),
+            ("href", 1) => entry.key = percent_decode_str(path_in(value)).collect(),
+            ("collection", _) => self.is_dir = true,
             // WebDAV also lists the properties that an entry lacks.
             _ if value.is_empty() => {}
-            (b"ResourceType", _) => self.is_dir = value == "directory",
-            (b"Size" | b"Content-Length" | b"getcontentlength", _) => {
+            ("ResourceType", _) => self.is_dir = value == "directory",
+            ("Size" | "Content-Length" | "getcontentlength", _) => {
                 (entry.size, self.has_size) = value.parse().map_or((0, false), |size| (size, true));
             }
-            (b"ETag" | b"Etag" | b"getetag", _) => entry.version = in_ascii(bare_etag(value).as_bytes()),
-            (b"LastModified" | b"Last-Modified" | b"getlastmodified", _) => entry.modified = time(value),
-            (b"StorageClass" | b"AccessTier", _) if ARCHIVES.contains(&value) => {
+            ("ETag" | "Etag" | "getetag", _) => entry.version = in_ascii(bare_etag(value).as_bytes()),
+            ("LastModified" | "Last-Modified" | "getlastmodified", _) => entry.modified = time(value),
+            ("StorageClass" | "AccessTier", _) if ARCHIVES.contains(&value) => {
                 entry.obstacle = Some(ARCHIVED);
             }
             _ => {}
@@ -207,8 +203,8 @@ impl Parser {
 }
 
 /// Whether an element, so many levels below a `response`, is one that RFC 4918 defines.
-fn is_of_webdav(name: &[u8], level: usize) -> bool {
-    matches!((name, level), (b"href", 1) | (b"collection", ..=4)) || (name.starts_with(b"get") && level <= 3)
+fn is_of_webdav(name: &str, level: usize) -> bool {
+    matches!((name, level), ("href", 1) | ("collection", ..=4)) || (name.starts_with("get") && level <= 3)
 }
 
 /// WebDAV names an entry by a path or by a whole URL.

@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 use holdfast_common::metrics;
 use holdfast_common::wait::{Awaited, Wait};
 use holdfast_proto::limits::BLOCK_BYTES_MAX;
-use rand::Rng;
+use rand::RngExt;
 use std::future::Future;
 use std::io::IsTerminal;
 use std::ops::Range;

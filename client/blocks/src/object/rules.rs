@@ -97,7 +97,7 @@ fn applies(rule: &str, folder: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     const BLOCKS: &str = "a&b/vol-01/chunks/";
     const DELETES: &str = "<Status>Enabled</Status><Expiration><Days>1</Days></Expiration>";

@@ -199,7 +199,7 @@ impl Pattern {
 
     /// If the runs or the files before were short, and this run is no longer yet: how long it will probably be.
     fn short_bytes(&self, run: &Run, terms: Terms) -> Option<u64> {
-        let of_runs = Some(self.runs.lengths_before()[1]).filter(|_| run.bytes >= STREAM_BYTES_MIN);
+        let of_runs = (run.bytes >= STREAM_BYTES_MIN).then_some(self.runs.lengths_before()[1]);
         let usual = terms.head_bytes.filter(|_| run.range.start == 0).or(of_runs)?;
         (usual <= SHORT_BYTES && run.bytes <= usual + usual / 8).then_some(usual)
     }

@@ -6,7 +6,7 @@ use holdfast_blocks::read::{Bet, Manner, Outcome};
 use holdfast_common::Ino;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;

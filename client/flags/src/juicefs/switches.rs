@@ -36,7 +36,7 @@ pub(crate) fn without_values(mut args: Vec<OsString>, program: impl FnOnce() -> 
 /// A flag whose value is on or off.
 fn valued(arg: &OsString) -> Option<(&str, bool)> {
     let (word, value) = arg.to_str()?.split_once('=')?;
-    Some((word, truth(value)?)).filter(|_| word.starts_with('-'))
+    word.starts_with('-').then_some((word, truth(value)?))
 }
 
 fn is_named(flag: &Arg, word: &str) -> bool {

@@ -62,7 +62,7 @@ impl Unmount<'_> {
         }
         // A process that neither answers nor notices the end hangs. One that waits to take over only does the latter.
         match answering.or_else(|| known.filter(|_| ends(PATIENCE))) {
-            Some(pid) => self.wait_for(known.unwrap_or(pid), Some(device).filter(|_| is_aborted), inquiry),
+            Some(pid) => self.wait_for(known.unwrap_or(pid), is_aborted.then_some(device), inquiry),
             None => Ok(()),
         }
     }

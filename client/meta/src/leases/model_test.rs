@@ -6,7 +6,7 @@ use holdfast_proto::lease::path_scope;
 use holdfast_rules::query::leased;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 

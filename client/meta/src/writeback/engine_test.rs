@@ -15,7 +15,7 @@ use holdfast_rules::store::KvCommit;
 use holdfast_rules::store::mem_store::MemStore;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;

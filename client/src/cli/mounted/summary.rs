@@ -314,7 +314,7 @@ impl Search<'_> {
         std::thread::scope(|scope| {
             let (mut threads, mut found) = (Vec::new(), Vec::new());
             for dir in dirs {
-                let is_free = self.threads.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(1)).is_ok();
+                let is_free = self.threads.try_update(Relaxed, Relaxed, |free| free.checked_sub(1)).is_ok();
                 if is_free {
                     threads.push(entry::spawn(scope, move || {
                         let part = work(dir);

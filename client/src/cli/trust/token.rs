@@ -334,7 +334,7 @@ async fn list(tree: &Tree, config: MetaConfig, json: bool) -> Result<(), ClientE
                 print_line(&as_json(token, path.map(|path| String::from_utf8_lossy(path).into_owned())).to_string());
             } else {
                 let path = path.map_or_else(|| format!("#{}", token.root), |path| for_people(path).to_string());
-                let label = Some(format!("{:?}", token.label)).filter(|_| !token.label.is_empty());
+                let label = (!token.label.is_empty()).then(|| format!("{:?}", token.label));
                 let limit = reached_limit(token).map(|(_, advice)| format!("({advice})"));
                 let columns: Vec<_> = [in_words(token), path].into_iter().chain(label).chain(limit).collect();
                 print_line(&columns.join("  "));

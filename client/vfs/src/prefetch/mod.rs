@@ -97,7 +97,8 @@ impl<M: MetaApi> DirectoryPrefetcher<M> {
             pages.next(&*self.meta, &creds),
             self.meta.query(&creds, pb::GetattrQuery { ino: dir.get() })
         );
-        let parent = Some(about.ok()?.reply.attr?.parent).filter(|_| dir != self.root).unwrap_or_default();
+        let parent = about.ok()?.reply.attr?.parent;
+        let parent = if dir == self.root { 0 } else { parent };
         let mut entries = first.ok()?;
         while !pages.is_over() && entries.len() < count {
             entries.extend(pages.next(&*self.meta, &creds).await.ok()?);

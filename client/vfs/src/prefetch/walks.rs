@@ -185,7 +185,7 @@ impl Walks {
     /// The other files of a directory that are like this one, if its recent reads have paid for all of them.
     fn rest_if_paid(&mut self, dir: Ino, listing: &Listing, ino: Ino) -> Option<Vec<(Ino, u64)>> {
         let reads = self.recent.iter().filter(|recent| **recent == dir).count() as u64;
-        let mut paid = Some((reads * self.bytes_a_wait).min(self.window)).filter(|_| reads > 1 && !listing.is_cut)?;
+        let mut paid = (reads > 1 && !listing.is_cut).then_some((reads * self.bytes_a_wait).min(self.window))?;
         let (suffix, mut rest) = (listing.at(0, listing.place(ino, 0)?).suffix, Vec::new());
         for entry in (0..listing.len().min(STEPS_MAX)).map(|place| listing.at(0, place)) {
             let is_known = self.reads.contains_key(&entry.ino) || self.prefetched.contains_key(&entry.ino);

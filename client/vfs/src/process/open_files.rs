@@ -259,7 +259,7 @@ mod tests {
     #[test]
     fn no_name_of_a_file_changes_the_result_and_no_damaged_line_panics() {
         use rand::seq::IndexedRandom;
-        use rand::{Rng, SeedableRng};
+        use rand::{RngExt, SeedableRng};
         let words = [" ", "\t", "rw-s", "00:12c", "7", "99999999999999999999", "-", "ü", "\0", "(deleted)"];
         let mut random = rand::rngs::StdRng::seed_from_u64(1);
         for _ in 0..5_000 {

@@ -9,7 +9,7 @@ use crate::run::world::World;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom};

@@ -56,8 +56,8 @@ impl Reach {
         let vote = self.vote_term.map_or(0, |term| term + 1);
         let mut bytes = [0; RECORD_BYTES];
         bytes[..8].copy_from_slice(MAGIC);
-        for (slot, number) in bytes[8..40].chunks_exact_mut(8).zip([term, node, end, vote]) {
-            slot.copy_from_slice(&number.to_le_bytes());
+        for (slot, number) in bytes[8..40].as_chunks_mut().0.iter_mut().zip([term, node, end, vote]) {
+            *slot = number.to_le_bytes();
         }
         let sum = checksum(&bytes[..40]);
         bytes[40..].copy_from_slice(&sum.to_le_bytes());

@@ -5,7 +5,7 @@ use super::*;
 use crate::raft::types::{Command, LeaderId, Payload};
 use openraft::storage::RaftLogStorageExt;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::fs;
 use std::path::PathBuf;
 

@@ -15,7 +15,7 @@ use holdfast_rules::store::{KvCommit, keys, read};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::mpsc::{self, error::SendError};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
@@ -55,15 +55,16 @@ pub async fn start(node: &Arc<RaftNode>, request: pb::DumpRequest) -> Result<Dum
         let Ok((frames, sent)) = reading.await else { return };
         // The client may be gone.
         let _ = match (sent, follower) {
-            (Err(error), _) => frames.send(Err(Status::internal(describe(&error)))).await,
+            (Err(error), _) => frames.send(Err(Status::internal(describe(&error)))).await.ok(),
             (Ok(index), Some(follower)) => tell_changes(&followed, follower, volume, index, positions, &frames).await,
-            (Ok(_), None) => Ok(()),
+            (Ok(_), None) => Some(()),
         };
     });
     Ok(ReceiverStream::new(dump))
 }
 
 /// Sends the changes of the volume after a log index, until the volume or the client is gone, or the client lags.
+/// None: the client is gone.
 async fn tell_changes(
     node: &Weak<RaftNode>,
     mut follower: Follower,
@@ -71,16 +72,16 @@ async fn tell_changes(
     mut index: u64,
     positions: bool,
     frames: &mpsc::Sender<Frame>,
-) -> Result<(), SendError<Frame>> {
+) -> Option<()> {
     loop {
         tokio::select! {
             () = follower.until_after(index) => {}
-            () = frames.closed() => return Ok(()),
+            () = frames.closed() => return None,
         }
         // Read first, so that the changes have all that was committed before this time.
         let time = node.upgrade().filter(|_| positions).and_then(|node| node.store().view(read::clock).ok());
         let Some(Portion { changes, index: reached, is_all }) = follower.portion(index, PORTION_BYTES) else {
-            return frames.send(Err(Status::aborted("the backup has fallen behind: start it again"))).await;
+            return frames.send(Err(Status::aborted("the backup has fallen behind: start it again"))).await.ok();
         };
         index = reached;
         // A backup must not follow the removal of its volume, or there would be nothing to restore.
@@ -88,14 +89,14 @@ async fn tell_changes(
         let end = changes.iter().position(|change| change.pairs.contains(&removed));
         let changes = &changes[..end.unwrap_or(changes.len())];
         for frame in frames_of(volume, changes).into_iter().map(Ok).chain(new_settings(node, volume, changes)) {
-            frames.send(frame).await?;
+            frames.send(frame).await.ok()?;
         }
         if end.is_some() {
-            return frames.send(Err(Status::aborted("the volume was removed"))).await;
+            return frames.send(Err(Status::aborted("the volume was removed"))).await.ok();
         }
         if positions {
             let reached = Some(replicas::position(index, time.filter(|_| is_all).map(Into::into).unwrap_or_default()));
-            frames.send(Ok(pb::DumpFrame { index, reached, is_end: true, ..Default::default() })).await?;
+            frames.send(Ok(pb::DumpFrame { index, reached, is_end: true, ..Default::default() })).await.ok()?;
         }
         if is_all {
             tokio::time::sleep(GATHER).await;

@@ -11,7 +11,7 @@ use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb::{self, mutation::Op};
 use holdfast_proto::{Op as _, ROOT_INO};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;
 
 struct World {

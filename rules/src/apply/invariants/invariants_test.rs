@@ -8,7 +8,7 @@ use bytes::Bytes;
 use holdfast_proto::{ROOT_INO, pb};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedMutRandom, IndexedRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The problems that are found in a small sound state after `damage`.
 fn problems_after(damage: impl FnOnce(&mut Txn<'_>, &TestFs)) -> String {

@@ -6,7 +6,7 @@ use crate::store::{KvCommit, gap_record};
 use holdfast_proto::ownership::SESSIONS_SKIPPED;
 use holdfast_proto::{FsErrno, pb, slice_id};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 fn store(fs: &mut TestFs, catalog: pb::Catalog) -> Result<(), FsErrno> {
     fs.unsessioned(pb::CatalogOp { volume: VOLUME, catalog: Some(catalog), next_session: 0 }).map(drop)

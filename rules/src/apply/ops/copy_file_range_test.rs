@@ -6,7 +6,7 @@ use crate::store::{KvCommit, keys, read};
 use holdfast_proto::limits::{CHUNK_BYTES, COMMIT_SLICES_MAX, FILE_BYTES_MAX};
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 
 const PUNCH: u32 = 3;

@@ -4,7 +4,7 @@ use crate::apply::test_fs::TestFs;
 use holdfast_proto::limits::{INLINE_BYTES_MAX, INLINE_VOLUME_BYTES_MAX};
 use holdfast_proto::{FsErrno, pb};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 
 fn volume_with_inline_data() -> TestFs {

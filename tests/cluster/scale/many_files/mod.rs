@@ -9,7 +9,7 @@ use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::crowd::{self, varied::Tree};
 use holdfast_tests::{admin, process};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt;
 

@@ -19,7 +19,7 @@ use http_body_util::StreamBody;
 use prost::Message;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::Write;
@@ -176,7 +176,7 @@ impl Neighbour<'_> {
     }
 
     async fn uploads_without_end(self) {
-        for round in 1.. {
+        for round in 1..u64::MAX {
             join_all((0..64).map(|at| self.put(round * 64 + at, BLOCK_BYTES / PART_BYTES, Duration::ZERO))).await;
         }
     }

@@ -296,11 +296,11 @@ impl Primary<'_> {
 
     /// Reports the time until which changes are saved, and looks for another owner. Never returns.
     async fn send_heartbeats(&self) {
-        for count in 1_u64.. {
+        for count in (1..=OWNER_HEARTBEATS).cycle() {
             // An alert reports missing heartbeats.
             let _ = self.send_heartbeat().await;
             tokio::time::sleep(HEARTBEAT).await;
-            if count.is_multiple_of(OWNER_HEARTBEATS) {
+            if count == OWNER_HEARTBEATS {
                 // The guard itself logs and records a dispute.
                 let _ = self.guard.permit().await;
             }

@@ -258,7 +258,7 @@ mod tests {
     use super::*;
     use crate::codec::sums;
     use rand::rngs::SmallRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use std::io::{Read, Seek, Write};
 
     fn object(len: u32) -> (Layout, Body, Bytes) {

@@ -142,7 +142,7 @@ impl Server {
     /// A directory of WebDAV, and the directories in it.
     async fn collection(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
         let path = self.path(dir.as_bytes())?;
-        let list = self.opened.bucket.list_with_delimiter(Some(&path).filter(|_| !dir.is_empty()));
+        let list = self.opened.bucket.list_with_delimiter((!dir.is_empty()).then_some(&path));
         let entries = match self.parsed(dir, raw_page::take(list.await)) {
             // Somebody has just removed it.
             Err(failure) if failure.is(Cause::Missing) && !dir.is_empty() => Vec::new(),

@@ -43,7 +43,7 @@ impl Pieces {
             Some((_, start)) if start > offset => (None, start),
             Some((piece, start)) => {
                 let shown = (piece.slice_id, u64::from(piece.slice_offset) + offset - start);
-                (Some(shown).filter(|_| piece.slice_id != 0), start + u64::from(piece.len))
+                ((piece.slice_id != 0).then_some(shown), start + u64::from(piece.len))
             }
         })
     }
