@@ -273,7 +273,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             let attr = vfs.link(state.context(), caller, ino, parent, name).await?;
             if covering(&attr) == 0 {
-                names.linked().await;
+                names.linked(ino, |dir| vfs.meta.has_lease(dir.get())).await;
             }
             Ok((attr, vfs.attributes.validate_kernel_acls(&attr) && vfs.attributes.may_cache_attr(&attr)))
         };

@@ -65,14 +65,9 @@ impl<M: MetaApi> Replier<M> {
 
     fn dir(&self, view: View, reply: ReplyEntry, place: &NameInDir, dir: pb::Attr) {
         let with_name = self.names.sending(self.thread, place.parent, Some(place.name.clone()));
+        let with_name = with_name.filter(|sending| sending.add_dir(dir.ino()));
         let caches_name = with_name.is_some();
-        let sending = match with_name {
-            Some(sending) => {
-                sending.add_dir(dir.ino());
-                Some(sending)
-            }
-            None => self.sending_attr(view, dir.ino()),
-        };
+        let sending = with_name.or_else(|| self.sending_attr(view, dir.ino()));
         let sending = sending.filter(|_| {
             // Each change of a directory changes its ctime.
             let known = self.vfs.meta.leased_attr(place.parent.get(), &place.name);
@@ -173,14 +168,11 @@ impl<M: MetaApi> Page<M> {
         }
         self.count += 1;
         let sending = self.sending.as_ref().filter(|_| self.count <= CACHED_MAX);
-        let leased = sending.and_then(|sending| {
-            if item.kind == pb::FileKind::Directory {
-                sending.add_dir(item.ino);
-            } else {
-                sending.add_file(item.ino);
-            }
-            self.vfs.attributes.leased_attr(self.dir, item)
+        let is_added = sending.is_some_and(|sending| match item.kind {
+            pb::FileKind::Directory => sending.add_dir(item.ino),
+            _ => sending.add_file(item.ino),
         });
+        let leased = if is_added { self.vfs.attributes.leased_attr(self.dir, item) } else { None };
         let is_cached = leased.or(item.attr).is_some_and(|attr| self.vfs.attributes.validate_kernel_acls(&attr));
         let is_full = self.view.add_plus(&mut self.reply, item, leased, is_cached);
         if !is_full && item.kind == pb::FileKind::Directory && leased.or(item.attr).is_some() {

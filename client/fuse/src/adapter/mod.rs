@@ -18,6 +18,7 @@ pub mod lock;
 mod moved_dirs;
 pub mod names;
 pub(crate) mod notify;
+mod pauses;
 mod permits;
 mod pool;
 pub(crate) mod repeats;

@@ -5,6 +5,7 @@
 //! which is late on a busy machine. So a recall is done when each thread that got such a reply has run since, and the
 //! time has passed after that.
 
+use super::pauses::Pauses;
 use super::thread::{self, Answered};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -23,8 +24,6 @@ use std::time::{Duration, Instant};
 pub(crate) const TTL: Duration = Duration::from_millis(20);
 /// The kernel counts in ticks of its clock, and may take so many more.
 const TICKS_MORE: u32 = 2;
-/// After a recall that had to wait, the kernel caches no names for so long.
-const PAUSE: Duration = Duration::from_secs(1);
 /// Pause between two checks of the threads.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 const CHECK_EVERY_AT_RECALL: Duration = Duration::from_millis(1);
@@ -53,14 +52,21 @@ impl Entry {
 
     /// Whether it is stale when these inodes or link groups change.
     fn depends_on(&self, recalled: &[Ino]) -> bool {
-        let has_file =
-            |one: &Ino| self.files.iter().any(|file| [*file, Ino::new(link_group(file.get()))].contains(one));
-        recalled.iter().any(|one| self.parents.contains(one) || self.dirs.contains(one) || has_file(one))
+        recalled.iter().any(|one| self.parents.contains(one) || self.dirs.contains(one) || self.has_file(*one))
+    }
+
+    fn has_file(&self, file_or_group: Ino) -> bool {
+        self.files.iter().any(|file| recalled_as(*file).contains(&file_or_group))
     }
 
     fn has(&self, place: &NameInDir) -> bool {
         self.parents.contains(&place.parent) && self.name.as_ref().is_none_or(|name| *name == place.name)
     }
+}
+
+/// A recall names a file, or its link group.
+fn recalled_as(file: Ino) -> [Ino; 2] {
+    [file, Ino::new(link_group(file.get()))]
 }
 
 /// A reply to a thread.
@@ -81,7 +87,7 @@ struct Table {
     replies_count: u64,
     /// Entries of threads that have run since, and when they expire. The earliest is first.
     cached: VecDeque<(Instant, Entry)>,
-    paused_until: Option<Instant>,
+    pauses: Pauses,
     /// The watcher checks the threads, and will look for further replies by itself.
     is_watched: bool,
     /// When the check under way began.
@@ -99,7 +105,7 @@ impl Table {
             replies: HashMap::new(),
             replies_count: 0,
             cached: VecDeque::new(),
-            paused_until: None,
+            pauses: Pauses::default(),
             is_watched: false,
             check_began: None,
             recall_until: None,
@@ -149,6 +155,14 @@ impl Table {
         }
     }
 
+    /// The files beside a recalled one often change next, so its directory pauses too.
+    fn begin_recall(&mut self, recalled: &[Ino], deadline: Instant) {
+        self.recall_until = Some(deadline);
+        let mut concerned = self.dirs_of(recalled);
+        concerned.extend(recalled);
+        self.pauses.begin(concerned, TTL, Instant::now());
+    }
+
     fn is_recalled(&self, now: Instant) -> bool {
         self.recall_until.is_some_and(|until| now < until)
     }
@@ -161,6 +175,12 @@ impl Table {
     fn entries(&mut self) -> impl Iterator<Item = &mut Entry> {
         let cached = self.cached.iter_mut().map(|(_, entry)| entry);
         self.replies.values_mut().map(|reply| &mut reply.entry).chain(cached)
+    }
+
+    /// The directories of the listings that have one of these files or link groups.
+    fn dirs_of(&mut self, files: &[Ino]) -> Vec<Ino> {
+        let listings = self.entries().filter(|entry| files.iter().any(|file| entry.has_file(*file)));
+        listings.flat_map(|entry| entry.parents.clone()).collect()
     }
 
     /// Each of two names may lead now to what the other led to. Returns whether the kernel may have cached any of them.
@@ -201,17 +221,21 @@ impl Sending {
     }
 
     /// Attributes of this directory come with its name. Call it before you find out whether a lease covers them.
-    pub(crate) fn add_dir(&self, dir: Ino) {
-        if let Some(reply) = self.reply(&mut self.names.table.lock()) {
-            reply.entry.dirs.push(dir);
-        }
+    /// Returns whether the kernel may cache them then.
+    pub(crate) fn add_dir(&self, dir: Ino) -> bool {
+        self.add_unless_paused(&[dir], |entry| entry.dirs.push(dir))
     }
 
     /// The same for any other inode.
-    pub(super) fn add_file(&self, ino: Ino) {
-        if let Some(reply) = self.reply(&mut self.names.table.lock()) {
-            reply.entry.files.push(ino);
-        }
+    pub(super) fn add_file(&self, ino: Ino) -> bool {
+        self.add_unless_paused(&recalled_as(ino), |entry| entry.files.push(ino))
+    }
+
+    fn add_unless_paused(&self, inos: &[Ino], add: impl FnOnce(&mut Entry)) -> bool {
+        let (now, mut table) = (Instant::now(), self.names.table.lock());
+        let is_paused = inos.iter().any(|ino| table.pauses.has(*ino, now));
+        let reply = self.reply(&mut table).filter(|_| !is_paused);
+        reply.map(|reply| add(&mut reply.entry)).is_some()
     }
 
     /// The kernel has the reply. Without this call, nothing in it may be cached.
@@ -262,7 +286,7 @@ impl KernelNames {
         }
         let now = Instant::now();
         let mut table = self.table.lock();
-        let is_paused = table.paused_until.is_some_and(|until| now < until) || table.is_check_late(now);
+        let is_paused = table.pauses.has(parent, now) || table.is_check_late(now);
         if is_paused || table.replies.len() >= THREADS_MAX {
             return None;
         }
@@ -279,7 +303,7 @@ impl KernelNames {
         }
         let mut table = self.table.lock();
         let now = Instant::now();
-        if table.paused_until.is_some_and(|until| now < until) {
+        if table.pauses.has(dir, now) {
             return None;
         }
         table.expire(now);
@@ -293,10 +317,14 @@ impl KernelNames {
     /// directory without a lease may change unnoticed, so this waits until the kernel has no entry in it.
     pub async fn renamed(self: &Arc<Self>, from: &NameInDir, to: &NameInDir, has_lease: impl Fn(Ino) -> bool) {
         if self.table.lock().rename(from, to) {
-            let unleased: Vec<Ino> = [from.parent, to.parent].into_iter().filter(|dir| !has_lease(*dir)).collect();
-            if !unleased.is_empty() {
-                self.clone().clear(move |entry| entry.depends_on(&unleased)).await;
-            }
+            self.clear_unleased(vec![from.parent, to.parent], has_lease).await;
+        }
+    }
+
+    async fn clear_unleased(self: &Arc<Self>, mut dirs: Vec<Ino>, has_lease: impl Fn(Ino) -> bool) {
+        dirs.retain(|dir| !has_lease(*dir));
+        if let Some(cleared) = self.recalled(&dirs) {
+            cleared.await;
         }
     }
 
@@ -307,12 +335,12 @@ impl KernelNames {
         table.entries().any(|entry| entry.name.is_none())
     }
 
-    /// Call it before the reply when a file has got a name in a second directory. It is under another lease now, so
-    /// this waits until the kernel has no names of files.
-    pub async fn linked(self: &Arc<Self>) {
-        if self.has_listings() {
-            self.clone().clear(|entry| entry.name.is_none()).await;
-        }
+    /// Call it before the reply when a file has got a name in a second directory. It is under another lease now. The
+    /// reply replaces its attributes in the kernel, and a name from a listing stays true while a lease covers that
+    /// directory. So this waits only for listings of other directories.
+    pub async fn linked(self: &Arc<Self>, file: Ino, has_lease: impl Fn(Ino) -> bool) {
+        let dirs = self.table.lock().dirs_of(&[file]);
+        self.clear_unleased(dirs, has_lease).await;
     }
 
     fn wake_watcher(&self) {
@@ -335,21 +363,20 @@ impl KernelNames {
         table.check_began = None;
     }
 
-    /// Waits until the kernel has none of these entries.
-    async fn clear(self: Arc<Self>, is_meant: impl Fn(&Entry) -> bool) {
+    /// Waits until the kernel has no entry that depends on these inodes or link groups.
+    async fn clear(self: Arc<Self>, recalled: Vec<Ino>) {
         let deadline = Instant::now() + RECALL_MAX;
-        self.table.lock().recall_until = Some(deadline);
+        self.table.lock().begin_recall(&recalled, deadline);
         self.wake_watcher();
         loop {
             {
                 let (now, mut table) = (Instant::now(), self.table.lock());
-                table.paused_until = Some(now + PAUSE);
                 table.expire(now);
                 if now >= deadline {
                     // A thread that hangs must not delay the next recall as well.
-                    table.replies.retain(|_, reply| !is_meant(&reply.entry));
+                    table.replies.retain(|_, reply| !reply.entry.depends_on(&recalled));
                 }
-                if now >= deadline || !table.entries().any(|entry| is_meant(entry)) {
+                if now >= deadline || !table.entries().any(|entry| entry.depends_on(&recalled)) {
                     return;
                 }
             }
@@ -399,9 +426,7 @@ impl KernelNames {
         table.expire(Instant::now());
         let is_cached = table.entries().any(|entry| entry.depends_on(dirs));
         drop(table);
-        let dirs = dirs.to_vec();
-        is_cached
-            .then(|| -> BoxFuture<'static, ()> { Box::pin(self.clone().clear(move |entry| entry.depends_on(&dirs))) })
+        is_cached.then(|| -> BoxFuture<'static, ()> { Box::pin(self.clone().clear(dirs.to_vec())) })
     }
 }
 

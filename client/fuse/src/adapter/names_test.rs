@@ -7,6 +7,7 @@ const PARENT: Ino = Ino::new(5);
 const OTHER: Ino = Ino::new(6);
 const THIRD: Ino = Ino::new(7);
 const DIR: Ino = Ino::new(7);
+const FILE: Ino = Ino::new(8);
 
 fn place(parent: Ino, name: &'static str) -> NameInDir {
     NameInDir { parent, name: name.into() }
@@ -27,9 +28,13 @@ fn sleeper() -> u32 {
 /// Replies to a thread, with the name of DIR and its attributes. Returns whether the kernel may cache them.
 fn reply(names: &Arc<KernelNames>, name: &'static str) -> bool {
     let sending = names.sending(sleeper(), PARENT, Some(name.into()));
-    let is_cached = sending.is_some();
-    sending.inspect(|sending| sending.add_dir(DIR)).into_iter().for_each(Sending::sent);
-    is_cached
+    sending.filter(|sending| sending.add_dir(DIR)).map(Sending::sent).is_some()
+}
+
+/// Replies with a listing that has FILE. Returns whether the kernel may cache that.
+fn list(names: &Arc<KernelNames>, dir: Ino) -> bool {
+    let sending = names.sending(sleeper(), dir, None);
+    sending.filter(|sending| sending.add_file(FILE)).map(Sending::sent).is_some()
 }
 
 #[tokio::test]
@@ -42,7 +47,21 @@ async fn a_recall_waits_until_the_kernel_has_no_entry() {
     assert!(names.recalled(&[DIR]).is_some(), "its attributes change");
     names.recalled(&[PARENT]).expect("its name is cached").await;
     assert!(names.recalled(&[PARENT, DIR]).is_none());
-    assert!(!reply(&names, "d"), "it caches nothing for a while");
+    assert!(!reply(&names, "d"), "it caches nothing in that directory for a while");
+    assert!(list(&names, OTHER), "but it does in others");
+}
+
+#[tokio::test]
+async fn what_was_recalled_pauses_under_each_of_its_names() {
+    for recalled in recalled_as(FILE) {
+        let names = KernelNames::new(true);
+        assert!(list(&names, OTHER) && reply(&names, "d"));
+        names.recalled(&[recalled, DIR]).expect("both are cached").await;
+        assert!(!list(&names, PARENT) && !reply(&names, "d"));
+        assert!(names.sending_attr(sleeper(), DIR).is_none());
+        assert!(names.sending(sleeper(), OTHER, None).is_none(), "the files beside it");
+        assert!(names.sending(sleeper(), PARENT, None).is_some(), "the directories beside it");
+    }
 }
 
 #[tokio::test]
@@ -109,13 +128,15 @@ async fn the_kernel_renames_its_entries() {
 }
 
 #[tokio::test]
-async fn a_file_with_names_in_two_directories_is_not_cached() {
+async fn a_link_waits_only_for_the_file_s_names_in_directories_without_a_lease() {
     let names = KernelNames::new(true);
-    assert!(reply(&names, "d"));
-    names.linked().await;
-    assert!(names.recalled(&[PARENT]).is_some(), "a directory has one name");
-    names.sending(sleeper(), OTHER, None).expect("nothing had to wait").sent();
-    names.linked().await;
+    let listing = names.sending(sleeper(), OTHER, None).expect("it may cache names");
+    assert!(listing.add_file(FILE));
+    names.linked(Ino::new(9), |_| false).await;
+    names.linked(FILE, |_| true).await;
+    assert!(names.recalled(&[OTHER]).is_some(), "nothing had to wait");
+    listing.sent();
+    names.linked(FILE, |_| false).await;
     assert!(names.recalled(&[OTHER]).is_none());
 }
 
