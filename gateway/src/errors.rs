@@ -1,6 +1,7 @@
-//! Pure: completes the XML of S3 errors. SDKs show the `Message` to their users, and many errors of s3s have none.
+//! Pure: completes the XML of S3 errors. SDKs show the `Message` to their users, and those of s3s do not say what to do.
 
 use s3s::xml::Serializer;
+use s3s::{S3Error, S3ErrorCode};
 
 /// The message of an error that has only its code.
 pub(crate) fn default_message(code: &str) -> &str {
@@ -39,13 +40,20 @@ pub(crate) fn default_message(code: &str) -> &str {
     }
 }
 
+/// Whether `xml` is what s3s makes of the code alone.
+fn is_bare(code: &str, xml: &[u8]) -> bool {
+    let response = S3ErrorCode::from_bytes(code.as_bytes()).and_then(|code| S3Error::new(code).to_http_response().ok());
+    response.and_then(|response| response.body().bytes()).is_some_and(|bare| bare == xml)
+}
+
 /// Adds the missing elements to an error that s3s has serialised. Returns None for any other body.
 pub(crate) fn completed(xml: &[u8], resource: &str, request_id: &str) -> Option<Vec<u8>> {
     let open = std::str::from_utf8(xml).ok()?.strip_suffix("</Error>")?;
     let (code, behind_code) = open.split_once("<Code>")?.1.split_once("</Code>")?;
-    let mut whole = Vec::from(open);
+    let needs_message = behind_code.is_empty() || (default_message(code) != code && is_bare(code, xml));
+    let mut whole = Vec::from(if needs_message { open.strip_suffix(behind_code)? } else { open });
     let mut writer = Serializer::new(&mut whole);
-    if behind_code.is_empty() {
+    if needs_message {
         writer.content("Message", default_message(code)).ok()?;
     }
     writer.content("Resource", resource).ok()?;

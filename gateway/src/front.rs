@@ -12,6 +12,7 @@ use crate::http::plain;
 use crate::ops::failure;
 use crate::service::{Authentication, Call, Service};
 use crate::signature::{self, Kind, Signature};
+use crate::signature_v2::SignatureV2;
 use crate::tree::fresh_name;
 use crate::xml;
 use bytes::Bytes;
@@ -24,6 +25,7 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
+use s3s::auth::Credentials;
 use s3s::dto::CORSRule;
 use s3s::path::S3Path;
 use s3s::{Body, S3Error, S3ErrorCode, S3Result, StdError, s3_error};
@@ -186,16 +188,27 @@ impl Front {
         Ok(wish.granted(&self.usual_rules).filter(|_| takes_usual))
     }
 
+    fn verify(&self, signature: &SignatureV2, access_key: String) -> S3Result<Credentials> {
+        let account = self.service.secrets.account(&access_key).ok_or_else(|| s3_error!(InvalidAccessKeyId))?;
+        if !signature.is_made_with(account.secret.expose()) {
+            return Err(s3_error!(SignatureDoesNotMatch));
+        }
+        Ok(Credentials { access_key, secret_key: account.secret })
+    }
+
     async fn pass_on(&self, aim: Aim, mut head: Parts, mut body: Body) -> S3Result<Response<Body>> {
         let boundary = form::boundary(&head.method, &head.headers);
         let kind = if boundary.is_some() { Kind::Form } else { aim.signature.kind };
         kind.check(&aim.query, &head.headers, chrono::Utc::now().timestamp())?;
         let unsigned_headers = signature::may_be_unsigned(&aim.query);
-        let authentication = Authentication { unsigned_headers, public_dirs: self.public_dirs.clone() };
         let mut asked = match boundary {
             Some(boundary) => Asked::of_form(aim.query, &head.headers, read_fields(&boundary, &mut body).await?)?,
             None => Asked::of(&head.method, aim.query, &mut head.headers)?,
         };
+        if asked.is_form {
+            // `read_fields` has written the fields anew.
+            head.headers.remove(header::CONTENT_LENGTH);
+        }
         asked.has_signature_v2 = matches!(kind, Kind::UrlV2 | Kind::HeaderV2);
         // s3s reads a body of XML by itself, and looks at no checksum. It refuses one without a length.
         let said = Said::of_xml(&head.method, &asked)?.filter(|_| head.headers.contains_key(header::CONTENT_LENGTH));
@@ -209,6 +222,13 @@ impl Front {
                 frame
             }));
         }
+        let mut credentials = None;
+        if kind == Kind::HeaderV2 {
+            let signature = SignatureV2::of(&head, &asked.query, aim.hosted.as_deref());
+            credentials = Some(self.verify(&signature, aim.signature.access_key.unwrap_or_default())?);
+            head.headers.remove(header::AUTHORIZATION);
+        }
+        let authentication = Authentication { credentials, unsigned_headers, public_dirs: self.public_dirs.clone() };
         let call = Call { service: self.service.clone(), asked, hosted: aim.hosted, path: aim.path, xml };
         call.build(authentication).call(Request::from_parts(head, body)).await.map_err(|error| {
             tracing::error!(?error, "cannot make a response");

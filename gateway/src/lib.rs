@@ -39,6 +39,7 @@ pub mod secrets;
 pub mod server;
 pub mod service;
 pub mod signature;
+mod signature_v2;
 pub mod token;
 pub mod tree;
 mod xml;

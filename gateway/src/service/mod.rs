@@ -42,6 +42,8 @@ pub struct Call {
 /// The inputs of authentication beside the accounts.
 #[derive(Default)]
 pub(crate) struct Authentication {
+    /// Of a signature that the gateway has verified itself, and has taken out of the request.
+    pub credentials: Option<Credentials>,
     /// The headers `x-amz-*` that s3s must accept although the signature does not name them.
     pub unsigned_headers: Vec<String>,
     pub public_dirs: Arc<[PublicDir]>,
@@ -127,6 +129,7 @@ impl Hooks {
     fn check_operation(&self, operation: &str, credentials: Option<&Credentials>) -> S3Result<()> {
         let asked = &self.call.asked;
         let credentials = self.first_pass.as_ref().map_or(credentials, |first| first.credentials.as_ref());
+        let credentials = self.authentication.credentials.as_ref().or(credentials);
         if credentials.is_none() && !(anonymous::allows(operation, &asked.query) && self.is_public()) {
             return Err(s3_error!(AccessDenied, "the request has no signature"));
         }
@@ -140,7 +143,7 @@ impl Hooks {
     async fn admit<T>(&self, request: S3Request<T>) -> S3Result<(Gateway<'_>, T)> {
         let this_pass = Verified { credentials: request.credentials, trailers: request.trailing_headers };
         let verified = self.first_pass.clone().unwrap_or(this_pass);
-        let account = match verified.credentials {
+        let account = match self.authentication.credentials.clone().or(verified.credentials) {
             Some(signed) => self.call.service.secrets.account(&signed.access_key),
             None => self.is_public().then(|| Account { read_only: true, ..Account::unlimited("") }),
         };
