@@ -3,5 +3,6 @@
 pub mod cache_groups;
 pub mod cache_room;
 pub mod disk_cache;
+pub mod kernel_names;
 pub mod metadata;
 pub mod warmup;
