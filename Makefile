@@ -32,7 +32,7 @@ help:
 	@echo 'make fix         formats, and applies what clippy can fix by itself'
 	@echo 'make manual      writes the generated tables of docs/reference, and checks all links'
 	@echo 'make bench       benchmarks of the demo'"'"'s mount and cluster'
-	@echo 'make bench-peers most tables of docs/reference/benchmarks.md, beside JuiceFS: 80 minutes (root)'
+	@echo 'make bench-peers most tables of docs/reference/benchmarks.md, beside five other filesystems: 90 minutes (root)'
 	@echo 'make sim SEEDS=N  N runs of the simulation, from seed FROM on'
 	@echo 'make jepsen HOURS=2  all workloads under all faults (root)'
 	@echo 'make clean-test  what killed tests left behind'
@@ -87,14 +87,19 @@ manual:
 	HOLDFAST_WRITE_DOCS=1 cargo test --workspace --test repo manual
 
 # The target's own value also counts for the demo that it starts.
-bench bench-peers: PROFILE = release
+bench: PROFILE = release
 
 bench: demo
 	. target/demo/env && holdfast bench-meta && holdfast bench $(BENCH_DIR)
 
-bench-peers: demo
-	cargo build --release -p holdfast-metad -p holdfast-client -p holdfast-gateway --features jemalloc --bin holdfast-gateway
+# HOLDFAST_BIN_DIR=DIR measures the programs in DIR, and builds none.
+bench-peers:
+ifndef HOLDFAST_BIN_DIR
+	@deploy/demo.sh prepare
+	cargo build --release -p holdfast-metad -p holdfast-client -p holdfast-gateway --features jemalloc \
+		--bin metad --bin holdfast --bin holdfast-gateway
 	cargo build --release --workspace --example s3_server --example distance --example far_store
+endif
 	tests/bench/peers.py $(PARTS)
 
 # Needs root. Histories and reports are in target/jepsen.

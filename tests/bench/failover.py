@@ -9,7 +9,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from systems import ROOT, Holdfast, run, wait_until
+from systems import Holdfast, run, start_demo, wait_until
 
 ROUNDS = 20
 WRITERS = 4
@@ -42,7 +42,8 @@ def write_until(directory: Path, stop: threading.Event) -> float:
 
 def pause(top: Path, how: signal.Signals) -> float:
     leader = next(node["id"] for node in nodes() if node.get("role") == "leader")
-    pid, stop = int((ROOT / f"target/demo/metad-{leader}/metad.pid").read_text()), threading.Event()
+    pid = int(Path(os.environ["DEMO_DIR"], f"metad-{leader}/metad.pid").read_text())
+    stop = threading.Event()
     top.mkdir()
     with ThreadPoolExecutor(WRITERS) as pool:
         writers = [pool.submit(write_until, top / str(number), stop) for number in range(WRITERS)]
@@ -54,7 +55,7 @@ def pause(top: Path, how: signal.Signals) -> float:
             stop.set()
             if how == signal.SIGSTOP:
                 os.kill(pid, signal.SIGCONT)
-    run(ROOT / "deploy/demo.sh", "start", env={**os.environ, "HOLDFAST_BIN_DIR": os.environ["BIN"], "TOUR": "0"})
+    start_demo(Path(os.environ["DEMO_DIR"]))
     wait_until("three nodes that are level", lambda: all(node.get("lag") == 0 for node in nodes()))
     return max(writer.result() for writer in writers)
 

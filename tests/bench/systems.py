@@ -34,17 +34,28 @@ def run(*command, **options):
     return done.stdout
 
 
-def wait_until(what, true):
-    for _ in range(300):
-        if true():
-            return
+def wait_until(what, true, seconds=30):
+    deadline = time.monotonic() + seconds
+    while not true():
+        if time.monotonic() > deadline:
+            sys.exit(f"waited {seconds} s in vain for {what}")
         time.sleep(0.1)
-    sys.exit(f"waited 30 s in vain for {what}")
 
 
 def drop_caches():
     os.sync()
     Path("/proc/sys/vm/drop_caches").write_text("3")
+
+
+def start_demo(directory: Path) -> None:
+    """Starts three nodes of $HOLDFAST_BIN_DIR, on which `Holdfast` then makes its volumes."""
+    os.environ["DEMO_DIR"] = str(directory)
+    run(ROOT / "deploy/demo.sh", "start", env=os.environ | {"TOUR": "0"})
+    os.environ["HOLDFAST_META"] = run("sh", "-c", '. "$DEMO_DIR/env"; echo "$HOLDFAST_META"').strip()
+
+
+def stop_demo(directory: Path) -> None:
+    run(ROOT / "deploy/demo.sh", "stop", env=os.environ | {"DEMO_DIR": str(directory)})
 
 
 def start_distance(microseconds):
@@ -173,7 +184,7 @@ class JuiceFS:
     options: list[str] = []
     databases = iter(range(1, 16))
 
-    def __init__(self, base, store, volume):
+    def __init__(self, base, store, volume, formats=()):
         self.mount_point = base / f"juicefs-{volume}"
         self.mount_point.mkdir()
         self.cache = base / f"juicefs-cache-{volume}"
@@ -184,7 +195,7 @@ class JuiceFS:
             where += ["--access-key", ACCESS_KEY, "--secret-key", SECRET_KEY]
         else:
             where = ["--storage", "file", "--bucket", f"{base}/juicefs-objects-{volume}/"]
-        run(self.program, "format", *where, self.meta, volume)
+        run(self.program, "format", *where, *formats, self.meta, volume)
         self.mount()
 
     def database(self, base: Path, volume: str) -> str:
