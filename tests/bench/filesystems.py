@@ -19,9 +19,21 @@ from pathlib import Path
 
 import other_systems
 from small_work import SmallWork
-from systems import ROOT, Holdfast, HoldfastWriteback, JuiceFS, find_juicefs, run, say, start_demo, start_redis
+from systems import (
+    ROOT,
+    Holdfast,
+    HoldfastWriteback,
+    JuiceFS,
+    check_room,
+    find_juicefs,
+    run,
+    say,
+    start_demo,
+    start_redis,
+)
 
 BASE = ROOT / "target/filesystems"
+ROOM_GIB = 4
 # A turn begins when the machine has used less than this share of its cores for one sample, or after the last sample.
 QUIET_SHARE = 0.15
 QUIET_SAMPLE_SECONDS = 0.25
@@ -102,6 +114,7 @@ def compare(words: list[str], rounds: int, scale: float) -> None:
     check_programs(systems)
     shutil.rmtree(BASE, ignore_errors=True)
     BASE.mkdir(parents=True)
+    check_room(BASE, ROOM_GIB)
     arguments = json.dumps({"names": [system.name for system in systems], "rounds": rounds, "scale": scale})
     command = [Path(__file__).with_name("isolated.sh"), BASE, sys.executable, __file__, arguments]
     # In a session of its own, no server gets Ctrl-C and dies halfway. Closing the pipe ends them all at once.

@@ -32,6 +32,7 @@ theirs, and work below target/peers.
 """
 import argparse
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -49,8 +50,8 @@ import readers
 import trees
 import work
 from systems import (
-    ROOT, Ext4, Holdfast, HoldfastCached, HoldfastOne, HoldfastWriteback, JuiceFS, JuiceFSEtcd, Store, find_juicefs,
-    run, say, start_demo, start_distance, start_redis, stop_demo, stop_redis,
+    ROOT, Ext4, Holdfast, HoldfastCached, HoldfastOne, HoldfastWriteback, JuiceFS, JuiceFSEtcd, Store, check_room,
+    find_juicefs, run, say, start_demo, start_distance, start_redis, stop_demo, stop_redis,
 )
 
 BASE = ROOT / "target/peers"
@@ -102,7 +103,7 @@ def find_programs() -> None:
 def prepare():
     """Installs what is missing, and starts three nodes and Redis."""
     needed = {"redis-server": "redis-server", "ip": "iproute2", "nft": "nftables", "bindfs": "bindfs", "curl": "curl",
-              "rsync": "rsync", "file": "file"}
+              "rsync": "rsync", "file": "file", "pidwait": "procps"}
     if shutil.which("juicefs"):
         needed["etcd"] = "etcd-server"
     else:
@@ -117,17 +118,17 @@ def prepare():
     start_redis(BASE)
 
 
-def check_room():
-    """The caches of both systems take nothing on a disk of which less than a tenth is free."""
-    disk = shutil.disk_usage(BASE)
-    if disk.free - disk.total // 10 < ROOM_GIB << 30:
-        sys.exit(f"{BASE} needs {ROOM_GIB} GiB, and a tenth of its disk must stay free")
-
-
 def unmount_all() -> None:
     for line in Path("/proc/self/mounts").read_text().splitlines():
-        if line.split()[1].startswith(str(BASE)):
-            subprocess.run(["umount", "-l", line.split()[1]])
+        mount_point = line.split()[1]
+        if not mount_point.startswith(str(BASE)):
+            continue
+        # After an error, files are still open. Without -f, their close would wait for servers that are gone.
+        subprocess.run(["umount", "-f", "-l", mount_point])
+        try:
+            subprocess.run(["pidwait", "-f", re.escape(mount_point)], timeout=30)
+        except subprocess.TimeoutExpired:
+            say(f"the process that served {mount_point} still runs: end it by hand")
 
 
 def remove(paths: set[Path]) -> None:
@@ -225,7 +226,7 @@ def compare_with_juicefs(parts: list[str], arguments: argparse.Namespace) -> Non
         for part in sorted(parts, key="network".__eq__):
             if part == "network" and not arguments.distance_us:
                 start_distance(NETWORK_US)
-            check_room()
+            check_room(BASE, ROOM_GIB)
             begun, before = time.monotonic(), set(BASE.iterdir())
             measure(part, arguments)
             remove(set(BASE.iterdir()) - before)

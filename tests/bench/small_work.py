@@ -66,7 +66,7 @@ class SmallWork:
 
         self.warm_files = self.scaled(1200)
         self.links = self.scaled(500)
-        self.tree_files = self.scaled(600)
+        self.tree_files = self.scaled(300)
         make_tree(inputs / "warm/sources", self.warm_files, source)
         make_tree(inputs / "warm/empty", self.warm_files, str)
         make_tree(inputs / "cache/a/b/c/d/e", self.links, str, files_in_directory=50)

@@ -42,6 +42,13 @@ def wait_until(what, true, seconds=30):
         time.sleep(0.1)
 
 
+def check_room(directory: Path, gib: int) -> None:
+    """The caches of Holdfast and JuiceFS take nothing on a disk of which less than a tenth is free."""
+    disk = shutil.disk_usage(directory)
+    if disk.free - disk.total // 10 < gib << 30:
+        sys.exit(f"{directory} needs {gib} GiB, and a tenth of its disk must stay free")
+
+
 def drop_caches():
     os.sync()
     Path("/proc/sys/vm/drop_caches").write_text("3")
