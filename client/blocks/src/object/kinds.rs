@@ -171,7 +171,9 @@ fn paid_by(settings: &Settings<'_>) -> Result<ClientOptions, ClientError> {
 
 fn gs(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     let place = bucket_url(url, "gs")?;
+    // Batches belong to another API, which servers that imitate Google lack.
     let mut builder = GoogleCloudStorageBuilder::new()
+        .with_disable_bulk_delete(true)
         .with_client_options(paid_by(settings)?.with_allow_http(plain_http(place.endpoint.as_deref())))
         .with_http_connector(settings.connector_to(place.witness()))
         .with_retry(no_retry())
