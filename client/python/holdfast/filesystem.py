@@ -350,7 +350,7 @@ class HoldfastFileSystem(AbstractFileSystem):  # type: ignore[misc]
     ) -> Iterable[_Move]:
         if not found:
             raise refusal(errno.ENOENT, pattern)
-        base = posixpath.commonprefix([f"{posixpath.dirname(match)}/" for match in found]).rpartition("/")[0]
+        base = posixpath.commonpath(map(posixpath.dirname, found)).rstrip("/")
         taken: set[str] = set()
         for match in sorted(found):
             if match == top or (not recursive and self._type(match, follow_symlinks=False) == "directory"):
