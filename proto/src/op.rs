@@ -200,6 +200,7 @@ table! { Ask, query, Ask, ask_name, ask_sender, ask_lists:
     LookupQuery => Lookup, "lookup", EntryReply, Session, [];
     GetattrQuery => Getattr, "getattr", EntryReply, Session, [];
     OpenQuery => Open, "open", EntryReply, Session, [];
+    OrphanUseQuery => OrphanUse, "orphan_use", OrphanUseReply, Session, [];
     ReadlinkQuery => Readlink, "readlink", ReadlinkReply, Session, [];
     ReaddirQuery => Readdir, "readdir", ReaddirReply, Session, [];
     GetXattrQuery => GetXattr, "get_xattr", XattrReply, Session, [];

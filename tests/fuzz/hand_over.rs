@@ -86,6 +86,7 @@ fn fill_parcel(notes: &Notes, n: u64) {
                 mtime,
                 in_commit,
                 writers: Vec::new(),
+                is_unshared: false,
             },
         );
         let blocks = vec![kinds::DirtyBlock {
@@ -120,7 +121,7 @@ fn filled_today(n: u64) -> Notes {
     let (notes, key, tail) = (filled(n), (n, 2), Bytes::from_static(b"sums"));
     let found = notes.read().expect("reads");
     let (file, slice) = (found.get(key).expect("a file"), found.get(key).expect("a slice"));
-    let dirty = kinds::DirtyFile { writers: vec![33], ..Default::default() };
+    let dirty = kinds::DirtyFile { writers: vec![33], is_unshared: true, ..Default::default() };
     let files = [("/key".to_owned(), n.to_string())].into();
     notes.edit(|edit| {
         edit.put(key, &dirty);

@@ -3,7 +3,7 @@
 
 use crate::Data;
 use crate::chunk_writer::keeping::{kept_slices, stored_blocks};
-use crate::inode::{Inode, State, Times};
+use crate::inode::{Inode, Sharing, State, Times};
 use crate::loss::{Losses, TRACKED_LOSS};
 use crate::open_file::OpenFile;
 use crate::write_time::WriteTime;
@@ -174,6 +174,7 @@ impl<M: MetaApi> Data<M> {
         (state.size, state.version, state.own_since) = (file.size, file.version, file.version);
         (state.quota, state.kill_priv, state.has_staged) = (Ino::new(file.quota), file.kill_priv, file.has_staged);
         state.times = file.creds.map(|creds| Times { creds, atime: file.atime, mtime: file.mtime });
+        state.sharing = if file.is_unshared { Sharing::Unshared } else { Sharing::Shared };
         state.write_time = WriteTime::inherited(file.shown);
         slices.into_iter().for_each(|(seq, slice)| state.dirty.unpack(seq, slice, self.writer.pool()));
         if let Some(reply) = commit {

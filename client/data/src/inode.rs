@@ -16,7 +16,7 @@ use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::cancellation::Cancellation;
 use holdfast_notes::{Edit, Notes, kinds};
-use holdfast_proto::pb;
+use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
@@ -30,6 +30,17 @@ pub struct Times {
     pub creds: pb::Creds,
     pub atime: Option<pb::TimeSpec>,
     pub mtime: Option<pb::TimeSpec>,
+}
+
+/// Whether other clients can read a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sharing {
+    /// It has a name, or another client may have it open.
+    Shared,
+    /// This mount has removed its last name, and has not asked the cluster about other users yet.
+    Removed,
+    /// It has no name, and only this mount can use it. So a close need not save it.
+    Unshared,
 }
 
 /// The files that have something unsaved.
@@ -74,6 +85,7 @@ pub struct State {
     /// Its user and group then.
     pub owners: Owners,
     pub writers: Writers,
+    pub sharing: Sharing,
     /// The data version and the time when the file got dirty, or of its last commit since.
     pub base: kinds::Late,
     /// Nobody waits for some of the data. It must not arrive over later changes of others (files/late.rs).
@@ -128,6 +140,7 @@ impl State {
             quota: Ino::NONE,
             owners: Owners { uid: 0, gid: 0 },
             writers: Writers::default(),
+            sharing: Sharing::Shared,
             base: kinds::Late::default(),
             late: None,
             late_through: 0,
@@ -181,7 +194,21 @@ impl State {
         let (creds, atime, mtime) = times.map_or((None, None, None), |set| (Some(set.creds), set.atime, set.mtime));
         let writers = self.writers.living();
         let quota = quota.get();
-        kinds::DirtyFile { size, version, quota, kill_priv, has_staged, shown, creds, atime, mtime, in_commit, writers }
+        let is_unshared = self.sharing == Sharing::Unshared;
+        kinds::DirtyFile {
+            size,
+            version,
+            quota,
+            kill_priv,
+            has_staged,
+            shown,
+            creds,
+            atime,
+            mtime,
+            in_commit,
+            writers,
+            is_unshared,
+        }
     }
 
     pub fn note_source(&mut self, range: Range<u64>, by: WrittenBy) {
@@ -320,6 +347,10 @@ impl State {
     /// Drops all dirty data because of `error`. Returns what `Dirty::drop_all` does.
     pub fn lose(&mut self, error: ClientError) -> (u64, Vec<BlockName>) {
         self.loss.get_or_insert(error);
+        self.drop_dirty()
+    }
+
+    fn drop_dirty(&mut self) -> (u64, Vec<BlockName>) {
         (self.in_commit, self.times, self.dirty_since) = (Vec::new(), None, None);
         self.bases.retain_written_back(|_| false);
         self.commit_in_flight.iter().chain(&self.times_in_flight).for_each(|change| _ = change.cancel());
@@ -401,6 +432,10 @@ impl Inode {
             if !is_due(state) {
                 return (0, Vec::new());
             }
+            // The cluster has freed a file that nobody can read any more. That is no loss.
+            if state.sharing == Sharing::Unshared && state.handles == 0 && *error == FsErrno::Stale.into() {
+                return (0, state.drop_dirty().1);
+            }
             self.losses.record(self.ino, error);
             state.lose(error.clone())
         });
@@ -450,39 +485,5 @@ impl Inode {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn attr(size: u64, data_version: u64) -> pb::Attr {
-        pb::Attr { size, data_version, ..Default::default() }
-    }
-
-    fn slice(chunk_offset: u32, len: u32) -> pb::Piece {
-        pb::Piece { chunk_offset, len, data: vec![1; len as usize].into(), slice_id: 1, ..Default::default() }
-    }
-
-    #[test]
-    fn after_own_commits_nothing_must_be_asked_for_and_after_those_of_others_all() {
-        let mut state = State::new(1 << 20);
-        state.observe(&attr(0, 3));
-        state.commit(&attr(20, 4), 3, false, &[slice(10, 10)]);
-        state.commit(&attr(30, 6), 4, false, &[slice(15, 15)]);
-        let known = state.lists.at(0).map(|map| map.range().clone());
-        assert_eq!((known, state.size, state.own_since, state.version), (Some(0..30), 30, 3, 6));
-        // Version 7 is somebody else's.
-        state.commit(&attr(40, 8), 7, false, &[slice(0, 1)]);
-        assert_eq!((state.lists.at(0).is_none(), state.size, state.own_since), (true, 40, 8));
-    }
-
-    #[test]
-    fn an_own_commit_stays_own_when_its_attributes_are_faster_than_its_answer() {
-        for (found, moved, own_since) in [(3, false, 3), (4, false, 5), (3, true, 5)] {
-            let mut state = State::new(1 << 20);
-            state.observe(&attr(0, 3));
-            state.in_commit.push(1);
-            state.observe(&attr(9, 5));
-            state.commit(&attr(9, 5), found, moved, &[slice(0, 9)]);
-            assert_eq!((state.own_since, state.version), (own_since, 5));
-        }
-    }
-}
+#[path = "inode_test.rs"]
+mod tests;

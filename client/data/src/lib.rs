@@ -36,7 +36,7 @@ use writer::Writer;
 pub use config::{DataConfig, Tuning};
 pub use files::{Limit, Shown};
 pub use flusher::{Cut, Scope, Unsaved};
-pub use inode::Times;
+pub use inode::{Sharing, Times};
 pub use open_file::{OpenFile, Reading};
 pub use owners::Owners;
 pub use payload::Payload;

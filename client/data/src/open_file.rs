@@ -1,6 +1,6 @@
 //! OpenFile: one open of a file, with what belongs to that handle alone.
 
-use crate::inode::Inode;
+use crate::inode::{Inode, Sharing};
 use crate::owners::Owners;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
@@ -64,6 +64,12 @@ impl OpenFile {
     /// The file has lost written data, in a death or otherwise.
     pub fn check_death(&self) -> Result<(), ClientError> {
         self.inode.check()
+    }
+
+    /// Whether closes have left data of the file unsaved, because no other client can read it.
+    pub fn has_unshared_data(&self) -> bool {
+        let state = self.inode.state.lock();
+        state.sharing == Sharing::Unshared && !state.dirty.is_empty()
     }
 
     /// Size of an open file, with uncommitted writes.

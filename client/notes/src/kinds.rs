@@ -403,6 +403,9 @@ pub struct DirtyFile {
     /// The living processes that have written the data. 0: an unknown one.
     #[prost(uint32, repeated, tag = 11)]
     pub writers: Vec<u32>,
+    /// The file has no name, and no other client can read it.
+    #[prost(bool, tag = 12)]
+    pub is_unshared: bool,
 }
 
 /// In a parcel, by inode and the order of its slices.

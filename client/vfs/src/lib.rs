@@ -220,6 +220,7 @@ impl<M: MetaApi> Vfs<M> {
             }
             self.files.closed(handle.ino);
         }
+        self.writer.wait_for_kept_files().await;
         clean
     }
 

@@ -170,6 +170,7 @@ impl Worst {
             Ask::Lookup(ask) => (ask.parent, ask.name) = (dir, "..".into()),
             Ask::Getattr(ask) => ask.ino = heavy,
             Ask::Open(ask) => ask.ino = heavy,
+            Ask::OrphanUse(ask) => ask.ino = heavy,
             Ask::Readlink(ask) => ask.ino = heavy,
             Ask::Readdir(ask) => (ask.ino, ask.bytes_max, ask.with_attrs) = (dir, READDIR_BYTES_MAX, true),
             Ask::GetXattr(ask) => (ask.ino, ask.name) = (heavy, "user.a".into()),

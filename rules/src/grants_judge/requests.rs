@@ -198,6 +198,7 @@ generators! { ASKS, blank_asks, Ask:
     },
     LockWait => |d| pb::LockWaitQuery { session: d.pick(&[1, d.scope.id]), ino: d.with(kind::LOCK), wait: 1 },
     Quotas => |d| pb::QuotasQuery { after: 0, ino: if d.one_in(2) { 0 } else { d.quota() } },
+    OrphanUse => |d| pb::OrphanUseQuery { ino: d.file() },
     Statfs => |d| pb::StatfsQuery { ino: d.ino() },
     ReadSlices => |d| pb::ReadSlicesQuery { ino: d.file(), to: 1000, ..Default::default() },
     Lseek => |d| pb::LseekQuery { ino: d.file(), offset: 0, hole: d.one_in(2) },

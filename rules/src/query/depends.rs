@@ -21,6 +21,7 @@ pub fn of_query(ask: &Ask, verdict: &Verdict) -> Depends {
         Ask::Lookup(ask) => ask.parent,
         Ask::Getattr(ask) => ask.ino,
         Ask::Open(ask) => ask.ino,
+        Ask::OrphanUse(ask) => ask.ino,
         Ask::Readdir(ask) => ask.ino,
         Ask::Owned(ask) => ask.ino,
         Ask::Readlink(ask) => ask.ino,

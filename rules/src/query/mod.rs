@@ -37,6 +37,7 @@ pub mod losses;
 mod lseek;
 mod occupants;
 mod open;
+mod orphan_use;
 pub mod owned;
 pub mod path;
 mod proxy;
@@ -141,6 +142,7 @@ fn ask(kv: &dyn KvRead, query: &pb::Query, unseal: Unseal<'_>) -> Ruling<Vec<u8>
         Ask::Quotas(query) => quotas::answer(&view, query)?.encode_to_vec(),
         Ask::Statfs(query) => statfs::answer(&view, creds, query)?.encode_to_vec(),
         Ask::ReadSlices(query) => read_slices::answer(&view, query)?.encode_to_vec(),
+        Ask::OrphanUse(query) => orphan_use::answer(&view, query)?.encode_to_vec(),
         Ask::Lseek(query) => lseek::answer(&view, query)?.encode_to_vec(),
         Ask::DeletedSlices(query) => deleted_slices::answer(&view, query)?.encode_to_vec(),
         Ask::Inline(query) => inline::answer(&view, query)?.encode_to_vec(),

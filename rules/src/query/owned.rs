@@ -145,6 +145,7 @@ fn subject(ask: &Ask) -> Option<u64> {
         Ask::ListXattr(ask) => Some(ask.ino),
         Ask::ReadSlices(ask) => Some(ask.ino),
         Ask::Lseek(ask) => Some(ask.ino),
+        Ask::OrphanUse(ask) => Some(ask.ino),
         Ask::GetLock(ask) => Some(ask.ino),
         _ => None,
     }

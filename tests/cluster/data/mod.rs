@@ -10,6 +10,7 @@ pub mod preallocation;
 pub mod random_reads;
 pub mod rates;
 pub mod read_ahead;
+pub mod scratch_files;
 pub mod stage;
 pub mod unsaved;
 pub mod waiting_for_room;

@@ -78,6 +78,11 @@ impl Dirty {
         (self.bytes(), self.shorten(|_| 0))
     }
 
+    /// Drops the bytes that no upload or commit has taken yet.
+    pub fn drop_open_blocks(&mut self) {
+        self.shorten(|slice| slice.open_from() - slice.chunk_offset);
+    }
+
     fn shorten(&mut self, new_len: impl Fn(&DirtySlice) -> u32) -> Vec<BlockName> {
         let mut unnamed = Vec::new();
         for slice in self.slices.iter_mut().filter(|slice| new_len(slice) < slice.len) {

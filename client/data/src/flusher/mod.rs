@@ -6,6 +6,7 @@ mod announce;
 mod cut;
 mod timer;
 mod times;
+mod unshared;
 
 pub use cut::Cut;
 

@@ -2,7 +2,7 @@
 //! flush has failed.
 
 use super::Flusher;
-use crate::inode::Inode;
+use crate::inode::{Inode, Sharing};
 use crate::open_file::OpenFile;
 use crate::shortage::is_final;
 use holdfast_common::error::ClientError;
@@ -56,8 +56,11 @@ impl<M: MetaApi> Flusher<M> {
     /// Tries again to save a file that is closed. Its removal ends that.
     async fn save_closed(&self, inode: &Arc<Inode>) {
         let asked = self.meta.query(&own_creds(), pb::GetattrQuery { ino: inode.ino.get() }).await;
+        // Its close has succeeded, and an O_PATH descriptor may still lead to it.
+        let is_unshared = inode.state.lock().sharing == Sharing::Unshared;
         let saved = match asked.map(|answer| answer.reply.attr.unwrap_or_default()) {
-            Ok(pb::Attr { nlink: 0, .. }) | Err(ClientError::Refused(FsErrno::Stale)) => Err(FsErrno::Stale.into()),
+            Ok(pb::Attr { nlink: 0, .. }) if !is_unshared => Err(FsErrno::Stale.into()),
+            Err(ClientError::Refused(FsErrno::Stale)) => Err(FsErrno::Stale.into()),
             _ => self.flush_inode(inode).await,
         };
         if let Some(error) = saved.err().filter(is_final) {

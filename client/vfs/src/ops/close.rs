@@ -1,5 +1,6 @@
 //! close(2) of a descriptor. It returns when all data written to the file is durable and committed, or fails. Data that
 //! it cannot save stays (client/data/src/files/late.rs), unless the rules refuse it or a library ends its write lock.
+//! The data of a file that no other client can read stays in memory (writer/unshared.rs).
 
 use crate::inodes::file_locks::Close;
 use crate::{Fh, LockOwner, Vfs};

@@ -5,7 +5,7 @@ use crate::{Caller, RequestContext, Vfs, attr_of, wire_name};
 use bytes::Bytes;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_data::Scope;
+use holdfast_data::{Scope, Sharing};
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 
@@ -35,8 +35,10 @@ impl<M: MetaApi> Vfs<M> {
         self.permissions.admit_link(&caller, ino).await?;
         self.permissions.admit(&caller, new_parent, W_OK | X_OK).await?;
         let from_trash = self.attributes.is_named_by_trash(ino);
-        let is_first = self.inodes.is_open(ino) && self.is_unnamed(&caller, ino).await?;
+        let is_in_use = self.inodes.is_open(ino) || self.data.files.dirty_size(ino).is_some();
+        let is_first = is_in_use && self.is_unnamed(&caller, ino).await?;
         if is_first {
+            self.data.flusher.set_sharing(ino, Sharing::Shared);
             // The name leads to all that was written before.
             self.data.flusher.flush(Scope::File(ino)).await?;
         }

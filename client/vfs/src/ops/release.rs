@@ -35,7 +35,7 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(()); // an unmount has taken it
         }
         self.pages.release(fh, &handle).await;
-        self.data.release(handle.file.clone()).await;
+        self.writer.release_data(handle.file.clone()).await;
         self.files.released(fh, handle.ino);
         Ok(())
     }

@@ -5,6 +5,7 @@ use crate::writer::Closing;
 use crate::{Access, AskedMode, Caller, Maker, Opened, RequestContext, Vfs, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
+use holdfast_data::Sharing;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use holdfast_proto::xattr::mark;
@@ -32,6 +33,7 @@ impl<M: MetaApi> Vfs<M> {
         self.inodes.removed_here(attr.ino());
         drop(ticket);
         let opened = self.opened_by_create(cx, caller.pid, &attr, Access::of_flags(flags), true).await;
+        self.writer.note_nameless(attr.ino(), Sharing::Unshared);
         Ok((attr, opened))
     }
 

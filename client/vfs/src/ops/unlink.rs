@@ -5,6 +5,7 @@ use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, NameInDir, RequestContext, Vfs, wire_name};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
+use holdfast_data::Sharing;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::UNWRITTEN_MAX;
 use holdfast_proto::{FsErrno, Op, pb};
@@ -55,7 +56,10 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<O::Reply, ClientError> {
         let _ticket = self.orphans.begin_change();
         let reply = self.fence.change(cx, caller, &caller.creds(), op).await.map(|answer| answer.reply);
-        reply.iter().flat_map(orphans).for_each(|ino| self.inodes.removed_here(Ino::new(ino)));
+        for ino in reply.iter().flat_map(orphans).map(Ino::new) {
+            self.inodes.removed_here(ino);
+            self.writer.note_nameless(ino, Sharing::Removed);
+        }
         reply
     }
 

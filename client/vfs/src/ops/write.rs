@@ -110,7 +110,7 @@ impl<M: MetaApi> Vfs<M> {
             self.check_and_buffer(cx, &request, part).await?;
         }
         // No close may follow, and munmap(2) does not wait for the release.
-        if self.files.was_closed(transfer.fh) {
+        if self.files.was_closed(transfer.fh) && !self.data.flusher.skip_if_unshared(&handle.file).await {
             self.pages.commit_mapped(&handle.file, &(transfer.offset..transfer.offset + inside)).await;
         }
         Ok(len as u32)

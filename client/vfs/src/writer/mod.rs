@@ -9,6 +9,7 @@ mod finishes;
 mod left_behind;
 mod losses;
 mod room;
+mod unshared;
 
 pub use closing::Closing;
 
@@ -35,6 +36,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::mpsc;
+use unshared::KeptFiles;
 
 /// A write to an open file, without its bytes.
 #[derive(Clone, Copy)]
@@ -60,6 +62,7 @@ pub struct Writer<M: MetaApi> {
     attributes: Arc<Attributes<M>>,
     room: Room,
     finishes: Finishes,
+    kept_files: KeptFiles,
     /// A `Closing`.
     closing: AtomicU8,
     losses: Mutex<Option<mpsc::UnboundedReceiver<Vec<u64>>>>,
@@ -78,6 +81,7 @@ impl<M: MetaApi> Writer<M> {
             attributes,
             room: Room::default(),
             finishes: Finishes::default(),
+            kept_files: KeptFiles::default(),
             closing: AtomicU8::new(Closing::No as u8),
             losses: Mutex::default(),
             lives: OnceLock::new(),
@@ -141,6 +145,9 @@ impl<M: MetaApi> Writer<M> {
             return Ok(());
         }
         self.hear_losses();
+        if lock.is_none() && self.data.flusher.skip_if_unshared(&handle.file).await {
+            return handle.file.check_death();
+        }
         let unsaved = if lock == Some(Mode::Exclusive) { Unsaved::Goes } else { unsaved };
         self.data.flusher.flush_handle(&handle.file, unsaved).await?;
         self.note_saved(handle.ino);

@@ -234,6 +234,10 @@ impl ReadGate {
                     task::spawn(self.clone().respond_with_unneeded(ask, answered));
                     continue;
                 }
+                Ok(answered) if undisputed == ALL => match self.with_orphan_use(&ask, answered) {
+                    Ok(answered) => self.respond(&ask, answered, ALL),
+                    Err(error) => Some(self.store_failed(&ask, &error)),
+                },
                 Ok(answered) => self.respond(&ask, answered, undisputed),
                 Err(error) => Some(self.store_failed(&ask, &error)),
             };
@@ -292,6 +296,18 @@ impl ReadGate {
             }
         }
         ask.outbox.respond(self.respond(&ask, answered, ALL));
+    }
+
+    /// Adds to the answer about an orphan whether other sessions may be using it.
+    fn with_orphan_use(&self, Ask { query, .. }: &Ask, mut answered: Answered) -> Result<Answered, StoreError> {
+        if let Some(pb::query::Ask::OrphanUse(ask)) = &query.ask
+            && let Verdict::Reply(reply) = &mut answered.verdict
+            && pb::OrphanUseReply::decode(reply.clone()).is_ok_and(|found| found.is_orphan)
+        {
+            let is_shared = self.hub.is_shared(self.node.store(), answered.volume, query.session, ask.ino)?;
+            *reply = pb::OrphanUseReply { is_orphan: true, is_unshared: !is_shared }.encode_to_vec().into();
+        }
+        Ok(answered)
     }
 
     /// None: the leader holds the answer back, and sends it when no client can contradict it.

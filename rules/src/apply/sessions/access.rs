@@ -260,6 +260,7 @@ pub(crate) fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) 
         Ask::Lookup(ask) => ask.parent,
         Ask::Getattr(ask) => ask.ino,
         Ask::Open(ask) => ask.ino,
+        Ask::OrphanUse(ask) => ask.ino,
         Ask::Readlink(ask) => ask.ino,
         Ask::Readdir(ask) => ask.ino,
         Ask::GetXattr(ask) => ask.ino,

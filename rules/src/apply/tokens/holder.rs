@@ -97,6 +97,6 @@ pub(crate) fn may_ask(ask: &Ask) -> bool {
     use Ask::*;
     let on_names = matches!(ask, Lookup(_) | Readdir(_) | Guess(_) | Owned(_) | Totals(_) | Changes(_));
     let on_attributes = matches!(ask, Getattr(_) | Open(_) | Readlink(_) | GetXattr(_) | ListXattr(_) | Statfs(_));
-    let on_data = matches!(ask, ReadSlices(_) | Lseek(_) | Follow(_));
+    let on_data = matches!(ask, ReadSlices(_) | Lseek(_) | Follow(_) | OrphanUse(_));
     on_names || on_attributes || on_data || matches!(ask, GetLock(_) | LockWait(_) | Volume(_))
 }

@@ -2,7 +2,7 @@
 //! answered (docs/internals/files.md). No step holds a lock for more than a batch of sessions.
 
 use super::{Hub, Member, push};
-use crate::raft::state::state_machine::NodeStore;
+use crate::raft::state::state_machine::{NodeStore, applied_in};
 use crate::rpc::clients::outbox::Outbox;
 use holdfast_proto::interest::Interest;
 use holdfast_proto::pb;
@@ -63,6 +63,14 @@ impl Hub {
                 return Ok((closings() == before).then_some(all));
             }
         }
+    }
+
+    /// Whether a session of the volume other than `asker` may be using this orphan.
+    pub(crate) fn is_shared(&self, store: &NodeStore, volume: u32, asker: u64, ino: u64) -> Result<bool, StoreError> {
+        let (_, reign) = store.view(applied_in)?;
+        let Some(all) = self.answerers(store, reign)? else { return Ok(true) };
+        let mut others = all.iter().filter(|other| other.volume == volume && other.session != asker);
+        Ok(others.any(|other| other.interest.as_ref().is_none_or(|interest| interest.covers((ino, ino)))))
     }
 
     pub(super) fn answerer(&self, session: u64, member: &Member, reign: Reign) -> Answerer {

@@ -1,0 +1,59 @@
+//! Files without a name that only this mount can use, such as scratch files. No other client waits for their data.
+//!
+//! Invariant: a file is `Sharing::Unshared` only while no other client can read it.
+
+use super::Flusher;
+use crate::inode::Sharing;
+use crate::open_file::OpenFile;
+use holdfast_common::Ino;
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::features::Feature;
+use holdfast_proto::pb;
+use std::sync::atomic::Ordering::Relaxed;
+
+impl<M: MetaApi> Flusher<M> {
+    /// Does nothing for a file that has neither a handle nor unsaved data.
+    pub fn set_sharing(&self, ino: Ino, sharing: Sharing) {
+        self.files.get(ino).inspect(|inode| inode.change(|state| state.sharing = sharing));
+    }
+
+    /// True: the file is unshared, so its data stays in memory, and this handle no longer counts as its writer.
+    pub async fn skip_if_unshared(&self, file: &OpenFile) -> bool {
+        let must_ask = {
+            let state = file.inode.state.lock();
+            state.sharing == Sharing::Removed && !state.dirty.is_empty()
+        };
+        if must_ask {
+            let sharing = Box::pin(self.ask_for_sharing(file.ino)).await;
+            file.inode.change(|state| state.sharing = sharing);
+        }
+        let is_unshared = file.inode.state.lock().sharing == Sharing::Unshared;
+        if is_unshared {
+            file.wrote.store(false, Relaxed);
+        }
+        is_unshared
+    }
+
+    /// A removed file never gets a name again, so an unshared one stays unshared.
+    async fn ask_for_sharing(&self, ino: Ino) -> Sharing {
+        if !Feature::OrphanUse.is_at(self.meta.level()) {
+            return Sharing::Shared;
+        }
+        match self.meta.query(&own_creds(), pb::OrphanUseQuery { ino: ino.get() }).await {
+            Ok(answer) if answer.reply.is_unshared => Sharing::Unshared,
+            Ok(_) | Err(_) => Sharing::Shared,
+        }
+    }
+
+    /// Call it when no program can reach an unshared file any more. Blocks whose upload has begun stay for a commit:
+    /// then the cluster has their objects deleted, which this mount may not be allowed to do.
+    pub fn drop_unsent(&self, file: &OpenFile) {
+        file.inode.change(|state| {
+            if state.sharing == Sharing::Unshared {
+                state.dirty.drop_open_blocks();
+                state.slices_removed();
+                state.dirty_since.take_if(|_| state.dirty.is_empty());
+            }
+        });
+    }
+}
