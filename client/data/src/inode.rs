@@ -118,6 +118,8 @@ pub struct State {
     pub is_released: bool,
     /// Running flushes. They commit, so no background commit is needed.
     pub flushes: usize,
+    /// The close of another file has flushed this one.
+    pub was_flushed_ahead: bool,
     /// A background commit is running.
     pub committing: bool,
     /// Bytes that were uploaded behind the end of the file since the last overwrite, fsync or close.
@@ -160,6 +162,7 @@ impl State {
             times_refused: None,
             is_released: false,
             flushes: 0,
+            was_flushed_ahead: false,
             committing: false,
             streamed_bytes: 0,
             compacted_bytes: 0,

@@ -55,6 +55,10 @@ impl WriteTime {
         self.first_write.get_or_insert(now);
     }
 
+    pub fn is_idle_since(&self, moment: Instant) -> bool {
+        self.written.is_some_and(|written| written < moment)
+    }
+
     /// Whether other clients should learn of the last write now. True once for each write.
     pub fn take_announcement(&mut self, now: Instant) -> bool {
         let Some((written, first_write)) = self.written.zip(self.first_write) else { return false };

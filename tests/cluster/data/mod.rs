@@ -6,6 +6,7 @@ pub mod compression;
 pub mod copied_machines;
 pub mod full;
 pub mod inline;
+pub mod many_outputs;
 pub mod preallocation;
 pub mod random_reads;
 pub mod rates;

@@ -2,6 +2,7 @@
 //!
 //! Invariant: after a flush that has succeeded, all that was written to its files before the call is committed.
 
+mod ahead;
 mod announce;
 mod cut;
 mod timer;
@@ -21,6 +22,7 @@ use crate::open_file::OpenFile;
 use crate::session_id::SessionId;
 use crate::shortage::{FULL_PAUSE, is_final, is_lack_of_room};
 use crate::uploader::Uploader;
+use ahead::FlushAhead;
 use futures::future::join_all;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
@@ -92,6 +94,7 @@ pub struct Flusher<M> {
     uploader: Arc<Uploader>,
     compactor: Arc<Compactor<M>>,
     has_timer: AtomicBool,
+    ahead: FlushAhead,
 }
 
 impl<M: MetaApi> Flusher<M> {
@@ -112,6 +115,7 @@ impl<M: MetaApi> Flusher<M> {
             uploader: uploader.clone(),
             compactor: compactor.clone(),
             has_timer: AtomicBool::new(false),
+            ahead: FlushAhead::new(config.uploads_max),
         }
     }
 
@@ -152,11 +156,15 @@ impl<M: MetaApi> Flusher<M> {
     ///
     /// # Errors
     /// The data could not be saved, and `unsaved` says what has become of it. Or the file has lost data before.
-    pub async fn flush_handle(&self, file: &OpenFile, unsaved: Unsaved) -> Result<Option<pb::Attr>, ClientError> {
+    pub async fn flush_handle(
+        self: &Arc<Self>,
+        file: &OpenFile,
+        unsaved: Unsaved,
+    ) -> Result<Option<pb::Attr>, ClientError> {
         let (inode, wrote) = (&file.inode, file.wrote.swap(false, Relaxed));
         let through = inode.state.lock().dirty.last_seq();
         let began = tokio::time::Instant::now();
-        let mut flushed = self.flush_inode(inode).await;
+        let mut flushed = self.flush_with_idle_files(inode).await;
         let may_pass = |error: &ClientError| match self.config.waits {
             true => is_lack_of_room(error) || matches!(error, ClientError::Object(_)),
             false => is_lack_of_room(error) && began.elapsed() < self.config.tuning.memory_wait_max,
