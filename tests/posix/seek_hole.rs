@@ -60,6 +60,30 @@ fn it_sees_writes_that_are_not_flushed_yet() {
 }
 
 #[test]
+fn a_walk_through_many_extents_costs_few_queries_and_sees_the_commits_of_other_mounts() {
+    const EXTENTS: i64 = 1000;
+    const STRIDE: i64 = 64 << 10;
+    let (meta, mount) = shared::own_volume();
+    let other = holdfast_tests::mount::Mount::start(&meta);
+    let image = File::create(mount.path("image")).unwrap();
+    (0..EXTENTS).for_each(|number| image.write_all_at(&[7; 4096], (number * STRIDE) as u64).unwrap());
+    drop(image);
+    let file = File::open(mount.path("image")).unwrap();
+    // SAFETY: an open descriptor and integers.
+    let seek = |at, whence| unsafe { libc::lseek(file.as_raw_fd(), at, whence) };
+    let asked = || mount.asked_count(&["lseek", "read_slices", "getattr"]);
+    holdfast_tests::process::wait_for("a walk under a lease", || {
+        let before = asked();
+        for start in (1..EXTENTS).map(|number| number * STRIDE) {
+            assert_eq!((seek(start - 1, DATA), seek(start, HOLE)), (start, start + 4096));
+        }
+        (asked() - before < 50).then_some(())
+    });
+    File::options().write(true).open(other.path("image")).unwrap().write_all_at(b"new", 10_000).unwrap();
+    assert_eq!((seek(4096, DATA), seek(10_000, HOLE)), (10_000, 10_003));
+}
+
+#[test]
 fn what_is_mapped_counts_after_msync() {
     let path = shared::fresh_dir().join("f");
     let file = File::options().create_new(true).read(true).write(true).open(path).unwrap();

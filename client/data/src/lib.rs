@@ -34,6 +34,7 @@ use uploader::Uploader;
 use writer::Writer;
 
 pub use config::{DataConfig, Tuning};
+pub use fetcher::Seek;
 pub use files::{Limit, Shown};
 pub use flusher::{Cut, Scope, Unsaved};
 pub use inode::{Sharing, Times};

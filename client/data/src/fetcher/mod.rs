@@ -4,8 +4,10 @@
 //! Invariant: a plan and the size that comes with it are of one moment. The memory of all lists is bounded.
 
 mod imported;
+mod seek;
 
 pub(crate) use imported::Attempt;
+pub use seek::Seek;
 
 use crate::config::DataConfig;
 use crate::files::Files;

@@ -1,18 +1,12 @@
 //! SEEK_DATA and SEEK_HOLE. The kernel does the other kinds of seeking.
 
-use crate::{Caller, Fh, Vfs};
-use holdfast_common::Ino;
+use crate::{Caller, Fh, Vfs, attr_of};
 use holdfast_common::error::ClientError;
-use holdfast_data::Scope;
+use holdfast_data::{OpenFile, Scope};
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 
-/// What to look for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seek {
-    Data,
-    Hole,
-}
+pub use holdfast_data::Seek;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors
@@ -20,7 +14,7 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn lseek(&self, caller: Caller, fh: Fh, offset: u64, seek: Seek) -> Result<u64, ClientError> {
         let handle = self.files.file(fh)?;
         let ino = handle.ino;
-        let mut found = self.seek_committed(&caller, ino, offset, seek).await;
+        let mut found = self.seek_committed(&caller, &handle.file, offset, seek).await;
         // The kernel does not write mapped pages back before it asks. So each hole in the answer is checked.
         while self.pages.has_paged_writer(ino) {
             let start = match (seek, &found) {
@@ -30,7 +24,7 @@ impl<M: MetaApi> Vfs<M> {
             };
             let data = match seek {
                 Seek::Data => found.clone(),
-                Seek::Hole => self.seek_committed(&caller, ino, start, Seek::Data).await,
+                Seek::Hole => self.seek_committed(&caller, &handle.file, start, Seek::Data).await,
             };
             let end = match data {
                 Err(ClientError::Refused(FsErrno::NxIo)) => handle.file.size(),
@@ -41,7 +35,7 @@ impl<M: MetaApi> Vfs<M> {
             if self.data.files.dirty_size(ino).is_none() && self.data.files.version(ino) == before {
                 break;
             }
-            let again = self.seek_committed(&caller, ino, start, seek).await;
+            let again = self.seek_committed(&caller, &handle.file, start, seek).await;
             let is_settled = seek == Seek::Data || again == found;
             found = again;
             if is_settled {
@@ -51,19 +45,17 @@ impl<M: MetaApi> Vfs<M> {
         found
     }
 
-    async fn seek_committed(&self, caller: &Caller, ino: Ino, mut offset: u64, seek: Seek) -> Result<u64, ClientError> {
-        // The server knows only committed data.
-        self.data.flusher.flush(Scope::File(ino)).await?;
-        loop {
-            let ask = pb::LseekQuery { ino: ino.get(), offset, hole: seek == Seek::Hole };
-            let reply = self.meta.query(&caller.creds(), ask).await?.reply;
-            if reply.found {
-                return Ok(reply.offset);
-            }
-            if reply.offset <= offset {
-                return Err(ClientError::Protocol("a search for data makes no progress".into()));
-            }
-            offset = reply.offset;
-        }
+    async fn seek_committed(
+        &self,
+        caller: &Caller,
+        file: &OpenFile,
+        offset: u64,
+        seek: Seek,
+    ) -> Result<u64, ClientError> {
+        self.data.flusher.flush(Scope::File(file.ino)).await?;
+        // Another client may have changed the file. Mostly a lease answers.
+        let answer = self.meta.query(&caller.creds(), pb::GetattrQuery { ino: file.ino.get() }).await?;
+        self.data.files.observe(&attr_of(answer.reply)?);
+        self.data.fetcher.seek(file, offset, seek).await
     }
 }
