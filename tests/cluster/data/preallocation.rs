@@ -64,3 +64,40 @@ fn a_hole_beside_pending_data_erases_what_another_mount_has_written() {
     drop(file);
     assert_eq!(fs::read(there.join("file")).expect("reads"), b"\0wn\0\0her");
 }
+
+#[test]
+fn truncating_to_the_written_size_costs_no_object_and_no_commit() {
+    let (meta, mount) = shared::own_volume();
+    let other = Mount::start(&meta);
+    let file = File::create(mount.path("file")).expect("creates");
+    for number in 0..WRITES {
+        file.write_all_at(&[7; 2 * PIECE as usize], 2 * number * PIECE).expect("writes");
+        file.set_len(2 * (number + 1) * PIECE).expect("truncates");
+    }
+    let shown = file.metadata().expect("stat");
+    drop(file);
+    let spent = mount.object_count("put") + mount.asked_count(&["commit_write", "setattr"]);
+    assert!(spent < WRITES / 4, "{spent}");
+    assert!(fs::read(other.path("file")).expect("reads") == vec![7; (2 * WRITES * PIECE) as usize]);
+    assert_eq!(fs::metadata(other.path("file")).expect("stat").modified().ok(), shown.modified().ok());
+}
+
+#[test]
+fn truncating_to_the_written_size_cuts_what_another_mount_has_added() {
+    let (here, there) = shared::fresh_dir_on_both();
+    let file = File::create(here.join("file")).expect("creates");
+    file.write_all_at(b"own", 0).expect("writes");
+    File::options().write(true).open(there.join("file")).expect("opens").write_all_at(b"other", 3).expect("writes");
+    file.set_len(3).expect("truncates");
+    assert_eq!(fs::read(there.join("file")).expect("reads"), b"own");
+}
+
+#[test]
+fn the_first_truncation_of_an_existing_file_is_committed_at_once() {
+    let (here, there) = shared::fresh_dir_on_both();
+    fs::write(there.join("file"), b"old").expect("writes");
+    let file = File::options().write(true).open(here.join("file")).expect("opens");
+    file.write_all_at(b"newer", 0).expect("writes");
+    file.set_len(5).expect("truncates");
+    assert_eq!(fs::read(there.join("file")).expect("reads"), b"newer");
+}

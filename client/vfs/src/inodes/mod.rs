@@ -48,6 +48,8 @@ struct Inode {
     removed_here: bool,
     /// It was written to since it was opened.
     written: bool,
+    /// This mount has created or truncated it since it was opened.
+    sized_here: bool,
     /// Mode and group of an open file whose set-ID bits a write may have to clear.
     set_id: Option<SetId>,
     /// When this mount began its last change that set the ctime.
@@ -145,6 +147,7 @@ impl Inodes {
             return Closed::Plain;
         }
         (inode.written, inode.set_id) = (false, None);
+        inode.sized_here = false;
         if std::mem::take(&mut inode.held) { Closed::LastOfHeld } else { Closed::Plain }
     }
 
@@ -265,6 +268,18 @@ impl Inodes {
             inode.written = true;
             inode.opened = None;
         }
+    }
+
+    /// The cluster has created or truncated a file for this mount.
+    pub(crate) fn sized_here(&self, ino: Ino) {
+        if let Some(inode) = self.table.lock().inodes.peek_mut(&ino).filter(|inode| inode.opens > 0) {
+            inode.sized_here = true;
+        }
+    }
+
+    /// Whether that has happened since the file was opened.
+    pub(crate) fn is_sized_here(&self, ino: Ino) -> bool {
+        self.table.lock().inodes.peek(&ino).is_some_and(|inode| inode.sized_here)
     }
 
     /// Mode and group of an open file that has set-user-ID or set-group-ID.

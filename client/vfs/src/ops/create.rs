@@ -65,6 +65,9 @@ impl<M: MetaApi> Vfs<M> {
             && let Some(attr) = &answer.reply.attr
         {
             self.inodes.opening(attr.ino());
+            if answer.reply.created {
+                self.inodes.sized_here(attr.ino());
+            }
         }
         Ok(answer?.reply)
     }

@@ -11,6 +11,7 @@ use holdfast_data::{Scope, Times};
 use holdfast_meta::MetaApi;
 use holdfast_meta::cork::corked;
 use holdfast_proto::limits::FILE_BYTES_MAX;
+use holdfast_proto::xattr::mark;
 use holdfast_proto::{FsErrno, pb};
 use std::pin::pin;
 use std::time::Instant;
@@ -60,6 +61,15 @@ impl SetattrRequest {
             _ if self.mode.is_some() || is_given(&self.atime) || is_given(&self.mtime) => FOWNER | FSETID,
             _ => FOWNER | DAC_OVERRIDE,
         }
+    }
+
+    /// The size, if the request is a plain ftruncate(2).
+    fn only_size(&self) -> Option<u64> {
+        let SetattrRequest { mode: None, uid: None, gid: None, atime: None, by_handle: true, size, mtime, .. } = self
+        else {
+            return None;
+        };
+        size.filter(|_| mtime.is_none_or(|time| time.now))
     }
 
     fn sets_only_rights(&self) -> bool {
@@ -119,6 +129,9 @@ impl<M: MetaApi> Vfs<M> {
         if let Some(attr) = self.idle_setattr(&caller, ino, &set).await {
             return Ok(attr);
         }
+        if let Some(attr) = self.leave_size_to_commit(&caller, ino, &set).await {
+            return Ok(attr);
+        }
         if let Some(attr) = self.set_times_later(&caller, ino, &set).await {
             self.inodes.stamped(ino, Instant::now());
             return Ok(attr);
@@ -154,16 +167,39 @@ impl<M: MetaApi> Vfs<M> {
         };
         self.attributes.changed_here(&mut attr);
         self.inodes.stamped(ino, Instant::now());
-        if let Some(stage) = self.data.uploader.busy_stage().filter(|_| resizes && attr.size == 0) {
-            stage.emptied(ino.get());
-        }
-        if resizes && attr.size == 0 {
-            self.data.files.losses().clear_unreported_loss(ino);
+        if resizes {
+            self.note_truncation(ino, attr.size);
         }
         if resizes && lacks_fsetid {
             self.attributes.drop_set_id(cx, &caller, &mut attr).await?;
         }
         Ok(attr)
+    }
+
+    fn note_truncation(&self, ino: Ino, size: u64) {
+        self.inodes.sized_here(ino);
+        if size == 0 {
+            self.data.uploader.busy_stage().inspect(|stage| stage.emptied(ino.get()));
+            self.data.files.losses().clear_unreported_loss(ino);
+        }
+    }
+
+    /// A truncation to the size that the file has changes only its times, and the commit of its dirty data sets those.
+    /// None: it must be sent. So must the first one of an existing file, which supersedes the data of killed writers.
+    async fn leave_size_to_commit(&self, caller: &Caller, ino: Ino, set: &SetattrRequest) -> Option<pb::Attr> {
+        let size = set.only_size()?;
+        if self.data.files.dirty_size(ino) != Some(size) || !self.inodes.is_sized_here(ino) {
+            return None;
+        }
+        // Another client may have extended the file. Mostly a lease answers.
+        let mut attr = self.attributes.fresh_attr(caller, ino).await.ok()?;
+        let is_plain = attr.xattrs & mark::FLAGS == 0 && attr.mode & (libc::S_ISUID | libc::S_ISGID) == 0;
+        let may_wait = is_plain && attr.size == size && self.data.writer.may_overtake(ino, None, false);
+        if !may_wait || !self.data.files.touch_with_commit(ino, 0) {
+            return None;
+        }
+        self.attributes.changed_here(&mut attr);
+        Some(attr)
     }
 
     /// Sends small written data together with the change: tar and cp change the mode of each new file before they close
