@@ -1,6 +1,6 @@
 //! Pure: the locks of one file that a session grants by itself, as they travel between the session and the cluster.
 
-use crate::limits::DELEGATED_LOCKS_MAX;
+use crate::limits::{DELEGATED_LOCKS_MAX, LOCKS_FILE_MAX};
 use crate::pb;
 use crate::range_lock::{Held, Mode, Owner, Range, RangeLocks};
 
@@ -37,17 +37,46 @@ impl DelegatedLocks {
     pub fn from_wire(session: u64, locks: &[pb::DelegatedLock]) -> Option<DelegatedLocks> {
         let mut all = DelegatedLocks::default();
         for lock in locks {
-            let (range, mode) = (Range::from_wire(lock.range.as_ref()?)?, Mode::from_wire(lock.mode())?);
-            let held = Held { range, owner: Owner { session, number: lock.owner }, mode, pid: lock.pid };
-            let is_known = lock.kind() != pb::LockKind::Unspecified;
+            let held = decode(session, lock)?;
             let of_kind = all.of_mut(lock.kind());
-            if !is_known || of_kind.in_the_way(&held).next().is_some() {
+            if of_kind.in_the_way(&held).next().is_some() {
                 return None;
             }
             of_kind.lock(held);
         }
         (all.count() <= DELEGATED_LOCKS_MAX).then_some(all)
     }
+
+    /// The same for a wide delegation. Its locks must be as `to_wire` lists them, so that one pass checks them.
+    pub fn from_wide_wire(session: u64, locks: &[pb::DelegatedLock]) -> Option<DelegatedLocks> {
+        if locks.len() > LOCKS_FILE_MAX {
+            return None;
+        }
+        let (flocks, ranges): (Vec<_>, Vec<_>) = locks.iter().partition(|lock| lock.kind() == pb::LockKind::Flock);
+        let check = |locks: Vec<_>| {
+            RangeLocks::from_sorted(locks.into_iter().map(|lock| decode(session, lock)).collect::<Option<_>>()?)
+        };
+        Some(DelegatedLocks { flocks: check(flocks)?, ranges: check(ranges)? })
+    }
+
+    /// Takes a lock that conflicts with no other, or unlocks. An invalid change does nothing.
+    pub fn change(&mut self, session: u64, change: &pb::DelegatedLock) {
+        let locks = self.of_mut(change.kind());
+        if let Some(held) = decode(session, change) {
+            locks.lock(held);
+        } else if change.mode() == pb::LockMode::Unlock
+            && let Some(range) = change.range.as_ref().and_then(Range::from_wire)
+        {
+            locks.unlock(Owner { session, number: change.owner }, range);
+        }
+    }
+}
+
+fn decode(session: u64, lock: &pb::DelegatedLock) -> Option<Held> {
+    let range = Range::from_wire(lock.range.as_ref()?)?;
+    let mode = Mode::from_wire(lock.mode())?;
+    let held = Held { range, owner: Owner { session, number: lock.owner }, mode, pid: lock.pid };
+    (lock.kind() != pb::LockKind::Unspecified).then_some(held)
 }
 
 #[cfg(test)]

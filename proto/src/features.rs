@@ -140,6 +140,8 @@ pub enum Feature {
     BackupFindings,
     /// The leader says whether other sessions may be using an orphan.
     OrphanUse,
+    /// A session may grant as many locks of a file by itself as the cluster would.
+    WideDelegations,
 }
 
 impl Feature {
@@ -166,7 +168,7 @@ impl Feature {
             ConditionalNames | RestoredVersions => 8,
             CommitCtimes | PackedHoles | DirectoryLocks | UpkeepMachines => 8,
             TruncationVersions | LateAppends | LapsedSlots | Losses => 8,
-            OrphanUse => 8,
+            OrphanUse | WideDelegations => 8,
             DerivedKeys | BackupFindings => 8,
         }
     }

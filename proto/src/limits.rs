@@ -112,12 +112,14 @@ pub const LOCK_LAST_BYTE: u64 = i64::MAX as u64;
 /// Most locked ranges in one file, both kinds together (ENOLCK). A new lock needs room for two, because it may cut
 /// another one into two. A grant after a wait may exceed this by two.
 pub const LOCKS_FILE_MAX: usize = 4096;
-/// A session does not grant more by itself. Then the cluster decides.
+/// A file with more locks is not delegated. A delegation that grows beyond this is *wide*, and needs feature level 8.
 pub const DELEGATED_LOCKS_MAX: usize = 64;
 /// Most lock requests that may wait for one file (ENOLCK). Clients ask again, and do not pass that error on.
 pub const LOCK_WAITS_FILE_MAX: usize = 1024;
 /// Most ranges that one session may hold or wait for, in all files together (ENOLCK). A new lock needs room for two.
 pub const LOCKS_SESSION_MAX: u64 = 16_384;
+/// A session widens a delegation only while it then has room for at most so many ranges, in all files together.
+pub const WIDE_LOCKS_MAX: usize = LOCKS_SESSION_MAX as usize / 2;
 /// Most owners whose locks one operation may drop.
 pub const LOCK_OWNERS_MAX: usize = 512;
 /// Owners that the search for a deadlock visits. If there are more, the wait is assumed to be harmless.

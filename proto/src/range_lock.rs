@@ -4,6 +4,7 @@
 
 use crate::limits::LOCK_LAST_BYTE;
 use crate::pb;
+use std::collections::BTreeMap;
 
 /// Bytes `first` to `last`, inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,6 +99,29 @@ impl RangeLocks {
     pub fn from_stored(held: Vec<Held>) -> Option<RangeLocks> {
         let fits = |held: &Held| Range::new(held.range.first, held.range.last).is_some();
         (held.iter().all(fits) && held.is_sorted()).then_some(RangeLocks(held))
+    }
+
+    /// The same in one pass for a list from outside. None unless `lock` could have made exactly this list.
+    pub fn from_sorted(all: Vec<Held>) -> Option<RangeLocks> {
+        let locks = RangeLocks::from_stored(all)?;
+        let mut last_of_owner = BTreeMap::new();
+        // The first byte behind all locks so far, and behind the exclusive ones.
+        let mut end = 0;
+        let mut exclusive_end = 0;
+        for held in &locks.0 {
+            let joins = |own: &Held| {
+                own.range.overlaps(&held.range) || (own.mode == held.mode && own.range.touches(&held.range))
+            };
+            let free_from = if held.mode == Mode::Exclusive { end } else { exclusive_end };
+            if last_of_owner.insert(held.owner, held).is_some_and(joins) || held.range.first < free_from {
+                return None;
+            }
+            end = end.max(held.range.last + 1);
+            if held.mode == Mode::Exclusive {
+                exclusive_end = held.range.last + 1;
+            }
+        }
+        Some(locks)
     }
 
     pub fn as_slice(&self) -> &[Held] {

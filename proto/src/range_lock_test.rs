@@ -150,3 +150,21 @@ fn compare(locks: &RangeLocks, model: &Model, at: &str) {
     assert_eq!(range_count, run_count, "{at}: ranges that touch were not joined");
     assert_eq!(RangeLocks::from_stored(locks.as_slice().to_vec()).as_ref(), Some(locks), "{at}");
 }
+
+#[test]
+fn a_sorted_list_is_taken_exactly_if_locking_makes_it() {
+    let ranges = [(0, 0), (0, 5), (1, 1), (2, 3), (4, 4)];
+    let kinds = [(ANN, Shared), (ANN, Exclusive), (BEN, Shared), (BEN, Exclusive)];
+    let all =
+        || ranges.into_iter().flat_map(move |(first, last)| kinds.map(|(owner, mode)| held(owner, mode, first, last)));
+    for list in all().flat_map(|a| all().flat_map(move |b| all().map(move |c| vec![a, b, c]))) {
+        let mut made = RangeLocks::default();
+        for wanted in &list {
+            if made.in_the_way(wanted).next().is_none() {
+                made.lock(*wanted);
+            }
+        }
+        assert_eq!(RangeLocks::from_sorted(made.as_slice().to_vec()).as_ref(), Some(&made));
+        assert_eq!(RangeLocks::from_sorted(list.clone()).is_some(), made.as_slice() == list, "{list:?}");
+    }
+}

@@ -134,6 +134,7 @@ fn filled_today(n: u64) -> Notes {
         let closing = Some(kinds::Closing { fh: n, owner: 31, exiting: Some(32) });
         let unlocking = Some(kinds::Unlocking { fh: n, op: Default::default() });
         edit.put(key, &kinds::Lowering { size: n });
+        edit.put(key, &kinds::WideDelegation { delegation: pb::Delegation { since: n, locks: Vec::new() } });
         edit.put(key, &kinds::Abandoned { ino: n, changes_inode: true, closing, unlocking });
         let logs = vec!["/log".into()];
         edit.put(ONLY, &kinds::Inputs { files, cache_dirs: vec![1], logs, ..Default::default() });

@@ -12,7 +12,7 @@ mod pages;
 mod root;
 
 pub use abandoned::{Abandoned, Closing, Late, Unlocking};
-pub use locks::{HeldLocks, Holder};
+pub use locks::{HeldLocks, Holder, WideDelegation};
 pub use pages::{LastAppend, Lowering};
 pub use root::Root;
 
@@ -35,7 +35,7 @@ kinds! {
     1 Connection, 2 Volume, 3 Session, 4 Slot, 5 Owner, 6 Step, 7 Losses, 8 Lost, 9 Unstored, 10 SliceIds, 11 File,
     12 Handle, 13 Dir, 14 Internal, 15 HeldLocks, 16 Delegation, 17 Orphan, 18 Permit, 19 Parcel,
     20 Unsynced, 30 KeptFile, 31 KeptBlock, 32 KeptUpload, 33 Inputs, 34 SharedMemory, 35 Lmdb, 36 Late,
-    37 Abandoned, 38 Lowering, 39 Guest,
+    37 Abandoned, 38 Lowering, 39 Guest, 40 WideDelegation,
     64 Answer, 65 Appended, 66 Failed, 67 Tries,
     128 DirtyFile, 129 DirtySlice, 130 Block, 131 Request, 132 Payload,
 }

@@ -1,4 +1,4 @@
-//! The note of a lock's owner.
+//! The notes of a lock's owner, and of a delegation with many locks.
 
 use holdfast_proto::pb;
 use prost::Message;
@@ -47,4 +47,12 @@ pub struct Holder {
     /// The session has ended, and the locks were not taken again.
     #[prost(bool, tag = 5)]
     pub has_lost: bool,
+}
+
+/// In place of a `Delegation` with more locks than version 0.8 reads. By inode and 0: all locks at some moment. By
+/// inode and 1, 2, ...: the locks and unlocks since then, one in each note.
+#[derive(Clone, PartialEq, Message)]
+pub struct WideDelegation {
+    #[prost(message, required, tag = 1)]
+    pub delegation: pb::Delegation,
 }

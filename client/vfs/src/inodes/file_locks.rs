@@ -191,6 +191,10 @@ impl OwnerLocks {
         })
     }
 
+    pub(crate) fn ranges_count(&self) -> usize {
+        self.marks.iter().map(|mark| mark.taken.as_slice().len()).sum()
+    }
+
     pub(crate) fn is_lost(&self) -> bool {
         self.holds() && self.holder.has_lost
     }
@@ -239,6 +243,8 @@ pub(crate) struct Delegated {
     /// Names the delegation: the log index at which it was given.
     pub(crate) since: u64,
     pub(crate) locks: DelegatedLocks,
+    /// The mount decides while the file has fewer locks.
+    pub(crate) count_max: usize,
     /// The last request that this mount has decided. An idle delegation is returned.
     pub(crate) used: Instant,
 }

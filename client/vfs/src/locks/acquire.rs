@@ -279,14 +279,17 @@ impl<M: MetaApi> Locks<M> {
         // another client could have the lock.
         let reply = self.meta.query(&own_creds(), pb::GetattrQuery { ino: op.ino }).await?.reply;
         check_session()?;
-        match self.table.take_here(session, op) {
+        let mut decided = self.table.take_here(session, op);
+        if decided == Decided::Full {
+            self.make_room(Ino::new(op.ino));
+            decided = self.table.take_here(session, op);
+        }
+        match decided {
             Decided::Granted => Ok(Attempt::Granted(reply.attr)),
             Decided::Held if !waits => Ok(Attempt::Held),
             // Who waits stands in the cluster's queue.
-            Decided::Held | Decided::NotHere => {
-                self.table.is_now_shared(Ino::new(op.ino));
-                self.table.keep_closes_from_retaking(Ino::new(op.ino));
-                self.begin_to_return_locks(Ino::new(op.ino));
+            Decided::Held | Decided::Full | Decided::NotHere => {
+                self.leave_to_cluster(Ino::new(op.ino));
                 Ok(Attempt::Undecided)
             }
         }

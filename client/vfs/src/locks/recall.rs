@@ -9,6 +9,7 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::bugs::{self, Bug};
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +25,19 @@ impl<M: MetaApi> Locks<M> {
             let meta = self.meta.clone();
             task::spawn(async move { send_return(&*meta, returning).await });
         }
+    }
+
+    /// Leaves the file to the cluster for a while.
+    pub(super) fn leave_to_cluster(&self, ino: Ino) {
+        self.table.is_now_shared(ino);
+        self.table.keep_closes_from_retaking(ino);
+        self.begin_to_return_locks(ino);
+    }
+
+    /// Widens the file's delegation if it is full, or else returns it.
+    pub(super) fn make_room(&self, ino: Ino) {
+        let returned = self.table.widen(ino, Feature::WideDelegations.is_at(self.meta.level()));
+        returned.into_iter().for_each(|ino| self.leave_to_cluster(ino));
     }
 
     /// Another client asks for a lock of the file.

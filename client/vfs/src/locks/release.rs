@@ -54,8 +54,16 @@ impl<M: MetaApi> Locks<M> {
     }
 
     async fn send_unlock(&self, op: pb::SetLockOp, range: Range) -> Result<(), ClientError> {
+        let ino = Ino::new(op.ino);
+        let here = || {
+            let unlocked = self.table.unlock_here(&op, range);
+            if unlocked.is_none() {
+                self.make_room(ino);
+            }
+            unlocked
+        };
         // Lives until the end, so that no delegation begins meanwhile.
-        let way = self.table.decide(Ino::new(op.ino), || self.table.unlock_here(&op, range)).await?;
+        let way = self.table.decide(ino, here).await?;
         if let Way::Cluster(_) = &way {
             match send_in_order(&*self.meta, None, op).await {
                 Ok(_) | Err(ClientError::SessionLost | ClientError::Refused(FsErrno::Stale)) => {}

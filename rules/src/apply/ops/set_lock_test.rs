@@ -335,6 +335,22 @@ fn a_delegated_file_is_recalled_and_comes_back_with_its_locks() {
 }
 
 #[test]
+fn a_wide_delegation_comes_back_from_level_8_on_up_to_the_limit_of_a_file() {
+    let max = limits::LOCKS_FILE_MAX as u64;
+    for (level, count, is_taken) in [(7, 64, true), (7, 65, false), (8, max, true), (8, max + 1, false)] {
+        let mut room = Room::new();
+        room.fs.set_level(level);
+        let mut delegation = room.ask_for_delegation().expect("nobody else has locks");
+        let lock = delegation.locks[0];
+        let at = |byte| pb::DelegatedLock { range: Some(pb::LockRange { first: byte, last: byte }), ..lock };
+        delegation.locks = (0..count).map(|number| at(2 * number)).collect();
+        let op = pb::ReturnLocksOp { ino: room.file, delegation: Some(delegation), unused: false };
+        assert_eq!(room.send(1, op).is_ok(), is_taken, "{count} at level {level}");
+        assert_eq!(room.ranges(1).len() as u64, if is_taken { count } else { 1 });
+    }
+}
+
+#[test]
 fn a_delegation_ends_with_its_session_or_unused() {
     let mut room = Room::new();
     let delegation = room.ask_for_delegation().expect("nobody else has locks");

@@ -32,6 +32,8 @@ pub enum Decided {
     Granted,
     /// Another owner on this mount has the lock.
     Held,
+    /// The delegation has no room for it.
+    Full,
     /// The rules for this case are the cluster's.
     NotHere,
 }
@@ -61,8 +63,12 @@ pub struct Returning {
 }
 
 impl Delegated {
-    fn take(&mut self, kind: pb::LockKind, wanted: Held) -> Decided {
-        let has_room = self.locks.count() + 2 < DELEGATED_LOCKS_MAX;
+    pub(super) fn new(session: SessionId, since: u64, locks: DelegatedLocks) -> Delegated {
+        Delegated { session, since, locks, count_max: DELEGATED_LOCKS_MAX, used: Instant::now() }
+    }
+
+    fn decide(&mut self, kind: pb::LockKind, wanted: Held) -> Decided {
+        let has_room = self.has_room();
         let locks = self.locks.of_mut(kind);
         let is_free = locks.in_the_way(&wanted).next().is_none();
         // A conversion that fails has lost the old lock.
@@ -70,11 +76,8 @@ impl Delegated {
         match (is_free, has_room) {
             (false, _) if converts => Decided::NotHere,
             (false, _) => Decided::Held,
-            (true, false) => Decided::NotHere,
-            (true, true) => {
-                locks.lock(wanted);
-                Decided::Granted
-            }
+            (true, false) => Decided::Full,
+            (true, true) => Decided::Granted,
         }
     }
 }
@@ -83,7 +86,7 @@ impl Asking {
     /// The answer has brought a delegation. Nothing was sent since that it does not know of.
     pub fn received(self, session: SessionId, delegation: &pb::Delegation) {
         let Some(locks) = DelegatedLocks::from_wire(session.get(), &delegation.locks) else { return };
-        let delegated = Delegated { session, since: delegation.since, locks, used: Instant::now() };
+        let delegated = Delegated::new(session, delegation.since, locks);
         self.locks.inodes.with_locks(self.ino, |file| {
             self.locks.note_delegation(self.ino, Some(&delegated));
             file.authority = Authority::Mount(delegated);
@@ -183,7 +186,7 @@ impl LockTable {
         }
     }
 
-    fn with_delegated<R>(&self, ino: Ino, visit: impl FnOnce(&mut Delegated) -> R) -> Option<R> {
+    pub(super) fn with_delegated<R>(&self, ino: Ino, visit: impl FnOnce(&mut Delegated) -> R) -> Option<R> {
         let found = self.inodes.with_locks(ino, |file| match &mut file.authority {
             Authority::Mount(delegated) => {
                 delegated.used = Instant::now();
@@ -194,31 +197,36 @@ impl LockTable {
         found.flatten()
     }
 
-    fn change_delegated<R>(&self, ino: Ino, change: impl FnOnce(&mut Delegated) -> R) -> Option<R> {
-        self.with_delegated(ino, |delegated| {
-            let changed = change(delegated);
-            self.note_delegation(ino, Some(delegated));
-            changed
-        })
+    /// Does a lock or an unlock that this mount has decided.
+    fn change_delegated(&self, delegated: &mut Delegated, op: &pb::SetLockOp, range: Range) {
+        let range = Some(range.to_wire());
+        let change = pb::DelegatedLock { kind: op.kind, owner: op.owner, mode: op.mode, range, pid: op.pid };
+        delegated.locks.change(delegated.session.get(), &change);
+        self.note_change(Ino::new(op.ino), delegated, change);
     }
 
     /// Takes a lock, if this mount decides. The session must have been alive after the request came.
     pub(crate) fn take_here(&self, session: SessionId, op: &pb::SetLockOp) -> Decided {
         let (Some(range), Some(mode)) = (range_of(op), Mode::from_wire(op.mode())) else { return Decided::NotHere };
         let wanted = Held { range, owner: Owner { session: session.get(), number: op.owner }, mode, pid: op.pid };
-        let take = |delegated: &mut Delegated| match delegated.session == session {
-            true => delegated.take(op.kind(), wanted),
-            false => Decided::NotHere,
+        let take = |delegated: &mut Delegated| {
+            if delegated.session != session {
+                return Decided::NotHere;
+            }
+            let decided = delegated.decide(op.kind(), wanted);
+            if decided == Decided::Granted {
+                self.change_delegated(delegated, op, range);
+            }
+            decided
         };
-        self.change_delegated(Ino::new(op.ino), take).unwrap_or(Decided::NotHere)
+        self.with_delegated(Ino::new(op.ino), take).unwrap_or(Decided::NotHere)
     }
 
-    /// None: this mount does not decide.
+    /// None: this mount does not decide, or the delegation is full. An unlock may cut a range in two.
     pub(crate) fn unlock_here(&self, op: &pb::SetLockOp, range: Range) -> Option<()> {
-        self.change_delegated(Ino::new(op.ino), |delegated| {
-            let owner = Owner { session: delegated.session.get(), number: op.owner };
-            delegated.locks.of_mut(op.kind()).unlock(owner, range);
-        })
+        let unlock =
+            |delegated: &mut Delegated| delegated.has_room().then(|| self.change_delegated(delegated, op, range));
+        self.with_delegated(Ino::new(op.ino), unlock).flatten()
     }
 
     /// Removes the next leftover from the delegation, if this mount has one.
@@ -241,9 +249,10 @@ impl LockTable {
     /// None: this mount does not decide.
     pub(crate) fn drop_here(&self, ino: Ino, owners: &[LockOwner]) -> Option<()> {
         let gone = |owner: Owner| owners.contains(&LockOwner::new(owner.number));
-        self.change_delegated(ino, |delegated| {
+        self.with_delegated(ino, |delegated| {
             delegated.locks.flocks.drop_owners(gone);
             delegated.locks.ranges.drop_owners(gone);
+            self.note_delegation(ino, Some(delegated));
         })
     }
 

@@ -6,6 +6,7 @@ pub(crate) mod expired;
 mod last_close;
 mod noted;
 pub(crate) mod releases;
+mod widening;
 
 use crate::inodes::Inodes;
 use crate::inodes::file_locks::{Claim, FileLocks, Took};
@@ -52,6 +53,10 @@ pub struct LockTable {
     /// How long a request waits for a release, or for the return of a delegation.
     pub(crate) transit_timeout: std::time::Duration,
     notes: Notes,
+    /// The delegations that are noted as wide, each with the number of its noted changes.
+    wide_notes: Mutex<HashMap<Ino, u64>>,
+    /// Held while a delegation is widened.
+    widening: Mutex<()>,
 }
 
 /// Owners whose locks of a file are being released. New requests for the file wait while this lives.
@@ -86,6 +91,8 @@ impl LockTable {
             changed: Notify::default(),
             shared: Mutex::default(),
             waits: Mutex::default(),
+            wide_notes: Mutex::default(),
+            widening: Mutex::default(),
             next_wait: AtomicU64::new(OWN_WAITS_FIRST + holdfast_common::random::number() % OWN_WAITS_FIRST),
             transit_timeout: delegation::TRANSIT_TIMEOUT,
         }

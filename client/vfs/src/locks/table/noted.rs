@@ -10,23 +10,28 @@ use holdfast_common::Ino;
 use holdfast_data::{HasSession, SessionId};
 use holdfast_notes::{Found, kinds};
 use holdfast_proto::delegated_locks::DelegatedLocks;
+use holdfast_proto::limits::DELEGATED_LOCKS_MAX;
 use holdfast_proto::pb;
 use holdfast_proto::range_lock::{Mode, Range};
+use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 /// Each change writes all of them anew. An owner with more may hold anything, as far as the next process knows.
 const RANGES_MAX: usize = 64;
+/// After so many changes, all locks of a wide delegation are noted anew.
+const CHANGES_MAX: u64 = 256;
 
 impl OwnerLocks {
     fn to_note(&self) -> kinds::HeldLocks {
-        let ranges: Vec<_> = self.ranges(|_| true).take(RANGES_MAX + 1).collect();
+        let has_ranges = self.ranges_count() <= RANGES_MAX;
+        let ranges = if has_ranges { self.ranges(|_| true).collect() } else { Vec::new() };
         kinds::HeldLocks {
             handles: self.fhs.iter().map(|fh| fh.0).collect(),
             waits: self.abandoned.iter().chain(&self.requests).chain(&self.inherited).copied().collect(),
             flock: self.marks[LockKind::Flock as usize].mode.map(i32::from),
             is_closed: false,
             holder: Some(self.holder),
-            has_ranges: ranges.len() <= RANGES_MAX,
+            has_ranges,
             ranges,
             has_leftovers: self.needs_repair(),
             abandoned: self.abandoned.iter().copied().collect(),
@@ -86,10 +91,34 @@ impl LockTable {
     }
 
     pub(super) fn note_delegation(&self, ino: Ino, delegated: Option<&Delegated>) {
-        let to_note = |Delegated { since, locks, .. }: &Delegated| kinds::Delegation {
-            delegation: pb::Delegation { since: *since, locks: locks.to_wire() },
-        };
-        self.notes.edit(|edit| edit.set((ino.get(), 0), delegated.map(to_note).as_ref()));
+        let delegation = delegated.map(|it| pb::Delegation { since: it.since, locks: it.locks.to_wire() });
+        let is_wide = delegation.as_ref().is_some_and(|delegation| delegation.locks.len() > DELEGATED_LOCKS_MAX);
+        let mut wide_notes = self.wide_notes.lock();
+        let earlier_changes = if is_wide { wide_notes.insert(ino, 0) } else { wide_notes.remove(&ino) };
+        let key = (ino.get(), 0);
+        self.notes.edit(|edit| {
+            for number in earlier_changes.into_iter().flat_map(|count| 0..=count) {
+                edit.remove::<kinds::WideDelegation>((ino.get(), number));
+            }
+            match delegation {
+                Some(delegation) if is_wide => {
+                    edit.remove::<kinds::Delegation>(key);
+                    edit.put(key, &kinds::WideDelegation { delegation });
+                }
+                Some(delegation) => edit.put(key, &kinds::Delegation { delegation }),
+                None => edit.remove::<kinds::Delegation>(key),
+            }
+        });
+    }
+
+    /// Call it after the change. Of a wide delegation, mostly only the change is written.
+    pub(super) fn note_change(&self, ino: Ino, delegated: &Delegated, change: pb::DelegatedLock) {
+        if let Some(count) = self.wide_notes.lock().get_mut(&ino).filter(|count| **count < CHANGES_MAX) {
+            *count += 1;
+            let delegation = pb::Delegation { since: delegated.since, locks: vec![change] };
+            return self.notes.put((ino.get(), *count), &kinds::WideDelegation { delegation });
+        }
+        self.note_delegation(ino, Some(delegated));
     }
 
     /// Returns the files with a delegation. Return those before anything else: the last process may have done so too.
@@ -98,13 +127,25 @@ impl LockTable {
             let ino = Ino::new(ino);
             self.inodes.locks(ino).owners.insert(LockOwner::new(owner), OwnerLocks::of_note(&note, session));
         }
-        let delegations = found.all().filter_map(|((ino, _), kinds::Delegation { delegation })| {
-            let (ino, since) = (Ino::new(ino), delegation.since);
-            let locks = DelegatedLocks::from_wire(session.get(), &delegation.locks)?;
-            self.inodes.locks(ino).authority =
-                Authority::Mount(Delegated { session, since, locks, used: Instant::now() });
-            Some(ino)
-        });
-        delegations.collect()
+        let mut delegations = BTreeMap::new();
+        for ((ino, _), kinds::Delegation { delegation }) in found.all() {
+            let locks = DelegatedLocks::from_wire(session.get(), &delegation.locks);
+            delegations.extend(locks.map(|locks| (Ino::new(ino), Delegated::new(session, delegation.since, locks))));
+        }
+        for ((ino, number), kinds::WideDelegation { delegation }) in found.all() {
+            let ino = Ino::new(ino);
+            self.wide_notes.lock().insert(ino, number);
+            if number == 0 {
+                let locks = DelegatedLocks::from_wide_wire(session.get(), &delegation.locks);
+                delegations.extend(locks.map(|locks| (ino, Delegated::new(session, delegation.since, locks))));
+            } else if let Some(delegated) = delegations.get_mut(&ino) {
+                delegation.locks.iter().for_each(|change| delegated.locks.change(session.get(), change));
+            }
+        }
+        let inos = delegations.keys().copied().collect();
+        for (ino, delegated) in delegations {
+            self.inodes.locks(ino).authority = Authority::Mount(delegated);
+        }
+        inos
     }
 }

@@ -104,6 +104,7 @@ impl Machine {
         copy_notes::<kinds::Handle>(&found, &new.notes);
         copy_notes::<kinds::HeldLocks>(&found, &new.notes);
         copy_notes::<kinds::Delegation>(&found, &new.notes);
+        copy_notes::<kinds::WideDelegation>(&found, &new.notes);
         copy_notes::<kinds::SliceIds>(&found, &new.notes);
         copy_notes::<kinds::Abandoned>(&found, &new.notes);
         new.go_on(new.resume(&found, parcel.as_ref()));
