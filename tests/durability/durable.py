@@ -77,13 +77,13 @@ class Outcomes:
     size_max: int
 
     @staticmethod
-    def only(content: bytes) -> Outcomes:
+    def only(content: bytes) -> "Outcomes":
         return Outcomes(frozenset([content]), len(content), len(content))
 
-    def allowing(self, content: bytes) -> Outcomes:
+    def allowing(self, content: bytes) -> "Outcomes":
         return Outcomes(self.versions | {content}, min(self.size_min, len(content)), max(self.size_max, len(content)))
 
-    def fixing(self, content: bytes, span: range) -> Outcomes:
+    def fixing(self, content: bytes, span: range) -> "Outcomes":
         data = part(content, span)
         versions = frozenset(overwrite(version, span.start, data) for version in self.versions)
         return replace(self, versions=versions) if span else self

@@ -36,6 +36,9 @@ static FAULTY: AtomicBool = AtomicBool::new(false);
 static BUG: OnceLock<&str> = OnceLock::new();
 static INSTALL: Once = Once::new();
 
+/// Debian's Python. It has python3-lmdb, and calls such as copy_file_range(2), which portable builds of Python lack.
+pub const SYSTEM_PYTHON: &str = "/usr/bin/python3";
+
 /// The folder with the binaries: target/debug or target/release, like this test's executable. HOLDFAST_BIN_DIR
 /// overrides it.
 pub fn bin_dir() -> PathBuf {

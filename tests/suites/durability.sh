@@ -28,5 +28,5 @@ mount_ext4 || die "cannot mount an image of ext4"
 rm -rf --one-file-system "$work/seeds"
 mkdir "$work/seeds"
 check "durable data survives, and results are those of ext4" \
-  env PYTHONPATH="$root/tests" python3 -B -m durability "$work/seeds" "$ext4"
+  env PYTHONPATH="$root/tests" /usr/bin/python3 -B -m durability "$work/seeds" "$ext4"
 finish

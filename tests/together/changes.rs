@@ -35,7 +35,7 @@ while os.pread(reader, 3, 0) != b"new": time.sleep(0.1)' $OTHER/upkeep/followed 
 fn rotate(world: &World, round: u64) {
     let script = r#"
         mkdir -p $ONE/upkeep; seq 3000 >$ONE/upkeep/rotated
-        python3 -c 'import fcntl, os, sys
+        /usr/bin/python3 -c 'import fcntl, os, sys
 log = os.open(sys.argv[1], os.O_RDWR)
 old = os.pread(log, 20000, 0)
 os.truncate(sys.argv[2], 5000)

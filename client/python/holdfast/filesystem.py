@@ -350,7 +350,9 @@ class HoldfastFileSystem(AbstractFileSystem):  # type: ignore[misc]
     ) -> Iterable[_Move]:
         if not found:
             raise refusal(errno.ENOENT, pattern)
-        base = posixpath.commonpath(map(posixpath.dirname, found)).rstrip("/")
+        columns = zip(*(match.split("/")[:-1] for match in found), strict=False)
+        shared = itertools.takewhile(lambda column: len(set(column)) == 1, columns)
+        base = "/".join(column[0] for column in shared)
         taken: set[str] = set()
         for match in sorted(found):
             if match == top or (not recursive and self._type(match, follow_symlinks=False) == "directory"):

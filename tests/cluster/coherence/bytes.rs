@@ -22,7 +22,7 @@ def ofd(fd, command, kind, at): return fcntl.fcntl(fd, command, struct.pack("hhq
 
 fn run(options: &[&str], program: &str) {
     let (meta, there) = shared::own_volume();
-    let (here, mut python) = (Mount::start_with(&meta, options), Command::new("python3"));
+    let (here, mut python) = (Mount::start_with(&meta, options), Command::new(process::SYSTEM_PYTHON));
     python.arg("-c").arg(format!("{PRELUDE}{program}")).args([here.path("f"), there.path("f")]);
     process::run_within(python, Duration::from_secs(300)).ok("the program");
 }

@@ -10,8 +10,6 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-/// Debian's Python, which has the package python3-lmdb.
-const PYTHON: &str = "/usr/bin/python3";
 /// Evaluates each line of its input, and prints the result or the error.
 const PROGRAM: &str = "
 import lmdb, os, signal, sys
@@ -32,7 +30,7 @@ struct Process(Child, BufReader<ChildStdout>);
 
 impl Process {
     fn start(path: &Path) -> Process {
-        Process::start_by(Command::new(PYTHON), path)
+        Process::start_by(Command::new(process::SYSTEM_PYTHON), path)
     }
 
     fn start_by(mut python: Command, path: &Path) -> Process {
@@ -193,7 +191,7 @@ fn readers_of_an_lmdb_on_two_machines_may_have_the_same_process_id() {
     assert_eq!(Process::open(&here.join("dir"), "").ask("put()"), DONE);
     let mut readers = [here, there].map(|dir| {
         let mut contained = Command::new("unshare");
-        contained.args(["--pid", "--fork", PYTHON]);
+        contained.args(["--pid", "--fork", process::SYSTEM_PYTHON]);
         Process::start_by(contained, &dir.join("dir"))
     });
     for reader in &mut readers {

@@ -100,7 +100,7 @@ fn an_older_dump_of_a_directory_leaves_what_a_hard_link_needs() {
 
 #[test]
 fn an_older_dump_of_a_directory_leaves_what_a_copy_needs() {
-    let copy = "python3 -c 'import os; os.copy_file_range(os.open(\"a/f\", 0), os.open(\"b/f\", 65), 1 << 20)'";
+    let copy = r#"/usr/bin/python3 -c 'import os; os.copy_file_range(os.open("a/f", 0), os.open("b/f", 65), 1 << 20)'"#;
     a_part_deletes_nothing(copy, true);
 }
 

@@ -143,7 +143,7 @@ fn root_without_ptrace_appends_at_the_new_end_of_a_file() {
     let limited = Limited::start(&meta, &["setpriv", "--bounding-set", "-sys_ptrace"], "allow_other");
     limited.wait_for_log("because it lacks CAP_SYS_PTRACE");
     fs::write(plain.path("f"), [b'x'; 9000]).unwrap();
-    let mut python = Command::new("python3");
+    let mut python = Command::new(process::SYSTEM_PYTHON);
     python.args(["-c", APPENDER]).arg(limited.mount.path("f")).arg(plain.path("f"));
     process::run(python).ok("the appender");
     assert_eq!(fs::metadata(plain.path("f")).unwrap().len(), 11);
@@ -155,7 +155,7 @@ fn a_hidden_caller_finds_the_new_end_of_a_file() {
     let plain = Mount::start(&meta);
     let hidden = Limited::in_pid_namespace(&meta, "allow_other");
     fs::write(plain.path("f"), [b'x'; 9000]).unwrap();
-    let mut python = Command::new("python3");
+    let mut python = Command::new(process::SYSTEM_PYTHON);
     python.args(["-c", APPENDER]).arg(hidden.mount.path("f")).arg(plain.path("f"));
     process::run(python).ok("the appender");
     let mut file = locker::open(&hidden.mount.path("f"));

@@ -48,7 +48,7 @@ fn another_user_works_with_a_descriptor_that_the_owner_of_a_closed_mount_has_pas
     scene.mount("-o allow_other=false");
     scene.mount("");
     scene.sh(r#"setpriv --reuid 4001 --regid 4001 --clear-groups seq 3 >$A/file
-        python3 -S - $A <<'END'
+        /usr/bin/python3 -S - $A <<'END'
 import fcntl, os, struct, sys
 file, copy = (os.open(f"{sys.argv[1]}/{name}", os.O_RDWR | os.O_CREAT) for name in ("file", "copy"))
 log = os.open(f"{sys.argv[1]}/file", os.O_WRONLY | os.O_APPEND)
