@@ -27,6 +27,7 @@ const FILES: &[&str] = &[
     "changes.proto",
     "digest.proto",
     "guess.proto",
+    "listing.proto",
     "meta.proto",
     "raft.proto",
     "admin.proto",

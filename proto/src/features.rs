@@ -138,6 +138,8 @@ pub enum Feature {
     DerivedKeys,
     /// The cluster records how far the newest backup was verified, and which replicas a restore has dropped.
     BackupFindings,
+    /// One query lists several directories.
+    Listings,
 }
 
 impl Feature {
@@ -164,7 +166,7 @@ impl Feature {
             ConditionalNames | RestoredVersions => 8,
             CommitCtimes | PackedHoles | DirectoryLocks | UpkeepMachines => 8,
             TruncationVersions | LateAppends | LapsedSlots | Losses => 8,
-            DerivedKeys | BackupFindings => 8,
+            DerivedKeys | BackupFindings | Listings => 8,
         }
     }
 

@@ -19,6 +19,7 @@ pub mod import;
 pub mod interest;
 pub mod lease;
 pub mod limits;
+pub mod listing;
 pub mod mask;
 pub mod name;
 pub mod op;

@@ -392,9 +392,14 @@ fn of_history(random: &mut StdRng) -> Op {
     }
 }
 
+fn listings(random: &mut StdRng, ino: u64) -> pb::ListingsQuery {
+    let starts = [ino, number(random)].map(|ino| pb::ListingStart { ino, after: number(random) });
+    pb::ListingsQuery { starts: starts.into(), detail: random.random_range(0..5) }
+}
+
 pub fn ask(random: &mut StdRng) -> Ask {
     let ino = ino(random);
-    match random.random_range(0..22) {
+    match random.random_range(0..23) {
         0 => Ask::Lookup(pb::LookupQuery { parent: ino, name: name(random) }),
         1 => Ask::Getattr(pb::GetattrQuery { ino }),
         2 => Ask::Open(pb::OpenQuery { ino }),
@@ -453,6 +458,7 @@ pub fn ask(random: &mut StdRng) -> Ask {
             budget: small(random),
             with_pieces: random.random(),
         }),
+        21 => Ask::Listings(listings(random, ino)),
         13 => Ask::LockWait(pb::LockWaitQuery { session: number(random), ino, wait: number(random) }),
         _ => Ask::ScanSlices(pb::ScanSlicesQuery {
             after: maybe(random, |random| pb::PieceKey { ino, chunk: small(random), order: number(random) }),

@@ -25,6 +25,7 @@ pub mod transport;
 pub mod upkeep;
 pub mod url;
 pub mod verify;
+pub mod walk;
 pub mod writeback;
 
 pub use client::MetaClient;

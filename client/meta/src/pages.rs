@@ -44,6 +44,10 @@ pub fn next_cookie(page: &pb::ReaddirReply) -> Result<Option<u64>, ClientError> 
     match page.entries.last() {
         _ if page.end => Ok(None),
         Some(last) => Ok(Some(last.cookie)),
-        None => Err(ClientError::Protocol("a page of a directory is empty and not the last".to_owned())),
+        None => Err(endless()),
     }
+}
+
+pub(crate) fn endless() -> ClientError {
+    ClientError::Protocol("a page of a directory is empty and not the last".to_owned())
 }

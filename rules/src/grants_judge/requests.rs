@@ -229,6 +229,10 @@ generators! { ASKS, blank_asks, Ask:
         let starts = d.some(|d| pb::GuessStart { ino: d.dir(), after: 0 });
         pb::GuessQuery { starts, budget: 1 << 16, with_pieces: true, ..Default::default() }
     },
+    Listings => |d| {
+        let starts = d.some(|d| pb::ListingStart { ino: d.dir(), after: 0 });
+        pb::ListingsQuery { starts, detail: d.pick(&[0, 1, 2, 3]) }
+    },
     Volume => |d| pb::VolumeQuery { name: d.pick(&["vol", "other"]).into(), without_sessions: false },
     Tokens => blank,
     Proxy => |d| {

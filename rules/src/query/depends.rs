@@ -38,9 +38,18 @@ pub fn of_query(ask: &Ask, verdict: &Verdict) -> Depends {
         Ask::Guess(_) => return Depends::On(Vec::new()),
         // A proxy only compares the answer with what its client has been told.
         Ask::Tokens(_) | Ask::Proxy(_) => return Depends::On(Vec::new()),
+        Ask::Listings(ask) => return of_listings(ask, verdict),
         _ => return Depends::OnVolume,
     };
     with_answer(vec![named], Shows::of_ask(ask), verdict)
+}
+
+fn of_listings(ask: &pb::ListingsQuery, verdict: &Verdict) -> Depends {
+    let Verdict::Reply(reply) = verdict else { return Depends::OnVolume };
+    let listings = pb::ListingsReply::decode(reply.clone()).unwrap_or_default().listings;
+    let dirs = ask.starts.iter().take(listings.len()).map(|start| start.ino);
+    let entries = listings.iter().flat_map(|listing| &listing.entries).map(|entry| entry.ino);
+    with_answer(dirs.chain(entries).collect(), Shows::Nothing, verdict)
 }
 
 pub fn of_mutation(op: &Op, Outcome { verdict, effects }: &Outcome) -> Depends {

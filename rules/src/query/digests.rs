@@ -21,7 +21,7 @@ const LISTED_BYTES: u32 = 6 << 10;
 pub fn answer(view: &View<'_>, creds: &pb::Creds, query: &pb::DigestsQuery) -> Ruling<pb::DigestsReply> {
     let dir = view.directory(query.ino)?;
     let ask = pb::ReaddirQuery { ino: dir.ino, after: query.after, bytes_max: LISTED_BYTES, with_attrs: false };
-    let listed = readdir::answer(view, &ask)?;
+    let listed = readdir::of(view, &dir, &ask)?;
     let (mut reply, mut bytes, mut looked) = (pb::DigestsReply { entries: Vec::new(), end: listed.end }, 0, 0);
     for entry in listed.entries {
         let is_full = bytes >= BYTES_MAX || looked >= PIECES_MAX;
@@ -30,22 +30,33 @@ pub fn answer(view: &View<'_>, creds: &pb::Creds, query: &pb::DigestsQuery) -> R
             break;
         }
         let inode = read::named_inode(view.kv, view.volume, entry.ino)?;
-        let digest = pb::Digest {
-            name: entry.name,
-            kind: entry.kind,
-            mode: inode.mode,
-            uid: inode.uid,
-            gid: inode.gid,
-            size: inode.charge_bytes(),
-            mtime: Some(inode.mtime.into()),
-            content: content(view, &inode, &mut looked)?,
-            xattrs: xattrs(view, creds, &inode, &mut looked)?,
-            is_snapshot: inode.read_only && inode.is_dir() && !dir.read_only,
-        };
+        let digest = pb::Digest { name: entry.name, ..of(view, creds, &dir, &inode, &mut looked)? };
         bytes += 3 + digest.encoded_len();
         reply.entries.push(digest);
     }
     Ok(reply)
+}
+
+/// The digest of an entry of `dir`, without its name. `looked` counts the records that it reads.
+pub(super) fn of(
+    view: &View<'_>,
+    creds: &pb::Creds,
+    dir: &Inode,
+    inode: &Inode,
+    looked: &mut usize,
+) -> Result<pb::Digest, StoreError> {
+    Ok(pb::Digest {
+        name: bytes::Bytes::new(),
+        kind: inode.kind.into(),
+        mode: inode.mode,
+        uid: inode.uid,
+        gid: inode.gid,
+        size: inode.charge_bytes(),
+        mtime: Some(inode.mtime.into()),
+        content: content(view, inode, looked)?,
+        xattrs: xattrs(view, creds, inode, looked)?,
+        is_snapshot: inode.read_only && inode.is_dir() && !dir.read_only,
+    })
 }
 
 fn content(view: &View<'_>, inode: &Inode, looked: &mut usize) -> Result<u64, StoreError> {

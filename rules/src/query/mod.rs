@@ -31,6 +31,7 @@ mod inline;
 pub mod leased;
 mod list_volumes;
 mod list_xattr;
+mod listings;
 mod lock_wait;
 mod lookup;
 pub mod losses;
@@ -153,6 +154,7 @@ fn ask(kv: &dyn KvRead, query: &pb::Query, unseal: Unseal<'_>) -> Ruling<Vec<u8>
         Ask::Changes(query) => changes::answer(&view, query)?.encode_to_vec(),
         Ask::Follow(ask) => follow::answer(&view, query.session, ask)?.encode_to_vec(),
         Ask::Digests(query) => digests::answer(&view, creds, query)?.encode_to_vec(),
+        Ask::Listings(ask) => listings::answer(&view, query.session, creds, ask)?.encode_to_vec(),
         // Its pages need leases, so the leader adds them with a `guess::Walk`.
         Ask::Guess(_) => pb::GuessReply::default().encode_to_vec(),
         Ask::Tokens(query) => tokens::answer(&view, query)?.encode_to_vec(),

@@ -120,6 +120,12 @@ pub fn in_the_way(view: &dyn KvRead, query: &pb::Query, verdict: &Verdict) -> Re
             let entries = pb::ReaddirReply::decode(reply).unwrap_or_default().entries;
             dirs.extend(entries.iter().filter_map(|entry| entry.attr.as_ref()).map(covering));
         }
+        Ask::Listings(ask) => {
+            let listings = pb::ListingsReply::decode(reply).unwrap_or_default().listings;
+            let attrs = listings.iter().flat_map(|listing| &listing.entries).flat_map(|entry| &entry.attr);
+            dirs.extend(attrs.map(covering));
+            dirs.extend(ask.starts.iter().take(listings.len().max(1)).map(|start| start.ino));
+        }
         _ => {}
     }
     match ask {

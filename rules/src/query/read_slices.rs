@@ -13,8 +13,8 @@ use holdfast_proto::{FsErrno, mask, pb};
 const ASKED: Limit = Limit { pieces: 4096, inline_bytes: 1 << 20 };
 /// Beyond the requested range, an answer goes on while it has less than this.
 const AHEAD: Limit = Limit { pieces: 128, inline_bytes: 64 << 10 };
-/// A guess brings the pieces of a file only if they are within this.
-const GUESSED: Limit = Limit { pieces: 16, inline_bytes: 64 << 10 };
+/// A guess or a listing brings the pieces of a file only if they are within this.
+pub(super) const FEW: Limit = Limit { pieces: 16, inline_bytes: 64 << 10 };
 
 pub fn answer(view: &View<'_>, query: &pb::ReadSlicesQuery) -> Ruling<pb::ReadSlicesReply> {
     let inode = view.inode(query.ino)?;
@@ -31,7 +31,7 @@ pub fn answer(view: &View<'_>, query: &pb::ReadSlicesQuery) -> Ruling<pb::ReadSl
 
 /// All pieces of a file. None: they are many.
 pub(super) fn all_if_few(view: &View<'_>, file: (u64, u32), size: u64) -> Ruling<Option<Vec<pb::Piece>>> {
-    let (pieces, end) = look(view, file, 0, (0, size), GUESSED)?;
+    let (pieces, end) = look(view, file, 0, (0, size), FEW)?;
     Ok((end >= size).then_some(pieces))
 }
 

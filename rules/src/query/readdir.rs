@@ -7,6 +7,7 @@
 use super::{View, holes};
 use crate::apply::context::Ruling;
 use crate::store::codec::Record;
+use crate::store::inode_record::Inode;
 use crate::store::records::Dentry;
 use crate::store::{StoreError, keys, read};
 use bytes::Bytes;
@@ -14,11 +15,15 @@ use holdfast_proto::{limits, pb};
 use std::ops::ControlFlow;
 
 /// Estimated size of an entry in a reply without its name, bytes: first without attributes, then what attributes add.
-const ENTRY_BYTES: usize = 28;
+pub(super) const ENTRY_BYTES: usize = 28;
 const ATTR_BYTES: usize = 120;
 
 pub fn answer(view: &View<'_>, query: &pb::ReaddirQuery) -> Ruling<pb::ReaddirReply> {
-    let dir = view.directory(query.ino)?;
+    of(view, &view.directory(query.ino)?, query)
+}
+
+/// The same for a caller that has read the directory.
+pub(super) fn of(view: &View<'_>, dir: &Inode, query: &pb::ReaddirQuery) -> Ruling<pb::ReaddirReply> {
     let bytes_max = query.bytes_max.min(limits::READDIR_BYTES_MAX) as usize;
     let entry_bytes = if query.with_attrs { ENTRY_BYTES + ATTR_BYTES } else { ENTRY_BYTES };
     let mut reply = pb::ReaddirReply { entries: Vec::new(), end: true };

@@ -270,6 +270,8 @@ pub(crate) fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) 
         Ask::Statfs(ask) => ask.ino,
         Ask::Totals(ask) => ask.ino,
         Ask::Digests(ask) => ask.ino,
+        // query/listings.rs checks the others.
+        Ask::Listings(ask) => ask.starts.first().map_or(0, |start| start.ino),
         Ask::Changes(ask) => ask.root,
         // query/follow.rs checks each file, and query/guess.rs each directory.
         Ask::LockWait(_) | Ask::Group(_) | Ask::Follow(_) | Ask::Guess(_) => 0,
