@@ -28,6 +28,7 @@ struct Dials {
     loss: AtomicU32,
     cuts: AtomicU64,
     delay_us: AtomicU64,
+    rounds: AtomicU64,
 }
 
 impl Proxy {
@@ -62,6 +63,11 @@ impl Proxy {
         self.dials.delay_us.store(round_trip.as_micros() as u64, Ordering::Relaxed);
     }
 
+    /// The delays that clients have waited for so far. Answers that are on their way together count once.
+    pub fn round_count(&self) -> u64 {
+        self.dials.rounds.load(Ordering::Relaxed)
+    }
+
     /// Number of connections cut so far.
     pub fn cut_count(&self) -> u64 {
         self.dials.cuts.load(Ordering::Relaxed)
@@ -77,7 +83,7 @@ fn serve(client: TcpStream, dials: &Arc<Dials>, seed: u64) {
     let forward = std::thread::spawn(move || copy(client_reads, server_writes));
     match dials.delay_us.load(Ordering::Relaxed) {
         0 => answer(server, client, dials, seed),
-        delay_us => answer_late(server, client, Duration::from_micros(delay_us)),
+        delay_us => answer_late(server, client, dials, Duration::from_micros(delay_us)),
     }
     let _ = forward.join();
 }
@@ -92,7 +98,7 @@ fn copy(mut from: TcpStream, mut to: TcpStream) {
     let _ = to.shutdown(Shutdown::Both);
 }
 
-fn answer_late(mut server: TcpStream, mut client: TcpStream, delay: Duration) {
+fn answer_late(mut server: TcpStream, mut client: TcpStream, dials: &Dials, delay: Duration) {
     let (sender, parts) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let mut buffer = [0; 65_536];
@@ -100,7 +106,12 @@ fn answer_late(mut server: TcpStream, mut client: TcpStream, delay: Duration) {
             let _ = sender.send((Instant::now() + delay, buffer[..count].to_vec()));
         }
     });
+    let mut round_due = Instant::now();
     for (due, part) in parts {
+        if due >= round_due + delay {
+            round_due = due;
+            dials.rounds.fetch_add(1, Ordering::Relaxed);
+        }
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
         let _ = client.write_all(&part);
     }

@@ -3,8 +3,11 @@
 //! cluster is unreachable, and an open would wait for the cluster.
 
 use holdfast_common::random;
-use holdfast_proto::pb::{CloneReply, DigestsReply, ReadSlicesReply, RelinkOp, TotalsQuery, TotalsReply};
+use holdfast_proto::pb::{
+    CloneReply, DigestsReply, ReadSlicesReply, RelinkOp, TotalsQuery, TotalsReply, WalkRecord, WalkReply,
+};
 use holdfast_vfs::ops::info::Aim;
+use holdfast_vfs::ops::walk::Purpose;
 use prost::Message;
 use std::ffi::{CStr, CString};
 use std::fs::File;
@@ -12,6 +15,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::Arc;
 
 /// Size of an answer, bytes: a header and a piece of the text. The size field of an ioctl number has 14 bits.
 pub(crate) const ANSWER_BYTES: usize = 8192;
@@ -49,6 +53,11 @@ pub(crate) const IOCTL_IN_GROUP: u32 = ioctl_number(20);
 pub(crate) const IOCTL_DIGESTS: u32 = ioctl_number(21);
 /// In: an offset, u64 LE. Out: a `ReadSlicesReply` of the file without data, behind its length.
 pub(crate) const IOCTL_PIECES: u32 = ioctl_number(22);
+/// Begins a walk below a directory. In: 0 to compare, or else the files that a warmup reads at once, u64 LE; and its
+/// `Aim`, u64 LE.
+pub(crate) const IOCTL_BEGIN_WALK: u32 = ioctl_number(23);
+/// In: the number of records received so far, u64 LE. Out: a `WalkReply`, behind its length.
+pub(crate) const IOCTL_WALK: u32 = ioctl_number(24);
 /// Where the name begins.
 const NAME_AT: usize = 16;
 
@@ -208,6 +217,49 @@ pub fn digests(dir: &File, after: u64) -> io::Result<DigestsReply> {
 /// As `digests`.
 pub fn pieces(file: &File, from: u64) -> io::Result<ReadSlicesReply> {
     Ok(ReadSlicesReply::decode_length_delimited(&exchange(file, IOCTL_PIECES, [from, 0], &[])?[..])?)
+}
+
+/// A walk that a mount does below an open directory. It ends when that is closed.
+#[derive(Debug)]
+pub struct Walk {
+    dir: Arc<File>,
+    records: std::vec::IntoIter<WalkRecord>,
+    received_count: u64,
+    is_complete: bool,
+}
+
+impl Walk {
+    /// # Errors
+    /// Those of `Vfs::begin_walk`. ENOTTY: also a mount of version 0.8.
+    pub fn begin(dir: Arc<File>, purpose: Purpose) -> io::Result<Walk> {
+        let question = match purpose {
+            Purpose::Compare => [0, 0],
+            Purpose::Warm { aim, files_max } => [files_max.max(1) as u64, aim as u64],
+        };
+        order(&dir, IOCTL_BEGIN_WALK, question)?;
+        Ok(Walk { dir, records: Vec::new().into_iter(), received_count: 0, is_complete: false })
+    }
+
+    /// # Errors
+    /// The walk cannot go on, for example because the mount has a new server.
+    pub fn next_record(&mut self) -> io::Result<Option<WalkRecord>> {
+        while self.records.len() == 0 && !self.is_complete {
+            let answer = exchange(&self.dir, IOCTL_WALK, [self.received_count, 0], &[])?;
+            let reply = WalkReply::decode_length_delimited(&answer[..])?;
+            self.received_count += reply.records.len() as u64;
+            self.is_complete = reply.end;
+            self.records = reply.records.into_iter();
+        }
+        Ok(self.records.next())
+    }
+}
+
+/// The purpose in a question of IOCTL_BEGIN_WALK.
+pub(crate) fn purpose_in(question: &[u8]) -> Option<Purpose> {
+    Some(match offset_of(question) {
+        0 => Purpose::Compare,
+        files_max => Purpose::Warm { aim: Aim::of(second_in(question))?, files_max: files_max as usize },
+    })
 }
 
 /// # Errors

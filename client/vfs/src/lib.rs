@@ -43,6 +43,7 @@ mod reader;
 #[cfg(test)]
 mod test_meta;
 mod transfer;
+mod tree_walks;
 #[cfg(test)]
 mod vfs_test;
 pub mod writer;
@@ -118,6 +119,7 @@ pub struct Vfs<M: MetaApi> {
     pub fence: Arc<Fence<M>>,
     locks: Arc<Locks<M>>,
     mappings: MappingGuard<M>,
+    tree_walks: tree_walks::TreeWalks,
     pub internal: Internal,
     pub subscribers: Subscribers,
 }
@@ -140,6 +142,7 @@ impl<M: MetaApi> Vfs<M> {
         Arc::new(Vfs {
             internal: Internal::new(notes.clone()),
             subscribers: Subscribers::default(),
+            tree_walks: tree_walks::TreeWalks::new(),
             meta,
             data,
             notes,

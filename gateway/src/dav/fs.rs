@@ -5,19 +5,31 @@ use super::view::{View, is_shown, names};
 use crate::file::{File, Replaces};
 use crate::keys;
 use crate::rights::mode_of_copy;
-use crate::tree::{CALLER, DIR_MODE, LIST_OK};
+use crate::tree::{CALLER, DIR_MODE, LIST_OK, or_none};
+use bytes::Bytes;
 use dav_server::davpath::DavPath;
 use dav_server::fs::*;
 use futures::future::{BoxFuture, ready};
-use futures::{FutureExt, StreamExt, TryStreamExt};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::RequestContext;
 use hyper::StatusCode;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
-struct Entry(pb::DirEntry, Arc<View>);
+/// Entries of a listing whose extended attributes are fetched at the same time.
+const PROPS_MAX: usize = 256;
+
+struct Entry {
+    /// From the root of the account.
+    names: Vec<Bytes>,
+    attr: Option<pb::Attr>,
+    /// None: the request does not show them.
+    props: Option<Vec<DavProp>>,
+    view: Arc<View>,
+}
 
 impl DavFileSystem for View {
     fn open<'a>(&'a self, path: &'a DavPath, options: OpenOptions) -> FsFuture<'a, Box<dyn DavFile>> {
@@ -28,6 +40,9 @@ impl DavFileSystem for View {
         self.run(async move {
             let (dir, vfs) = (self.find(names(path)).await?, self.tree.vfs.clone());
             self.tree.require(&dir, LIST_OK).await?;
+            if self.removed == Some(names(path)) && self.remove_at_once(names(path)).await? {
+                return Ok(stream::empty().boxed());
+            }
             let deletes = self.removed.as_ref().is_some_and(|removed| names(path).starts_with(removed));
             let is_root = dir.ino() == self.root;
             let entries = self.tree.entries(dir.ino(), true).try_filter(move |entry| {
@@ -37,12 +52,12 @@ impl DavFileSystem for View {
                 let vfs = vfs.clone();
                 async move { Ok((!vfs.is_unlisted(&entry.name, entry.kind(), entry.ino()).await?).then_some(entry)) }
             });
-            Ok(boxed(entries, self.clone()))
+            Ok(boxed(entries, names(path), self.clone()))
         })
     }
 
     fn metadata<'a>(&'a self, path: &'a DavPath) -> FsFuture<'a, Box<dyn DavMetaData>> {
-        self.run(async move { self.meta(self.find(names(path)).await?).await })
+        self.run(async move { Ok(self.meta(self.shown_attr(self.find(names(path)).await?).await?)) })
     }
 
     fn create_dir<'a>(&'a self, path: &'a DavPath) -> FsFuture<'a, ()> {
@@ -60,6 +75,9 @@ impl DavFileSystem for View {
 
     fn remove_dir<'a>(&'a self, path: &'a DavPath) -> FsFuture<'a, ()> {
         self.run(async move {
+            if self.is_removed.swap(false, Relaxed) {
+                return Ok(());
+            }
             let at = self.place(names(path)).await?;
             self.tree.vfs.rmdir(RequestContext::NONE, self.tree.user, at.parent, at.name).await
         })
@@ -124,23 +142,56 @@ impl DavFileSystem for View {
     }
 }
 
+impl View {
+    /// dav-server lists a collection to remove one member after the other. This removes all of it side by side.
+    /// False: something was refused, and dav-server finds out what.
+    async fn remove_at_once(&self, names: Vec<Bytes>) -> Result<bool, ClientError> {
+        let at = self.place(names).await?;
+        loop {
+            match self.tree.vfs.remove_tree_without_snapshots(self.tree.user, at.clone()).await {
+                Ok(removed) if removed.is_done => break,
+                Ok(_) => {}
+                Err(ClientError::Refused(_)) => return Ok(false),
+                Err(error) => return Err(error),
+            }
+        }
+        self.is_removed.store(true, Relaxed);
+        Ok(true)
+    }
+}
+
 fn boxed(
     entries: impl futures::Stream<Item = Result<pb::DirEntry, ClientError>> + Send + 'static,
+    dir: Vec<Bytes>,
     view: View,
 ) -> FsStream<Box<dyn DavDirEntry>> {
     let shared = Arc::new(view.clone());
     entries
-        .map_ok(move |entry| Box::new(Entry(entry, shared.clone())) as _)
+        .map_ok(move |entry| Entry::new(shared.clone(), [&dir[..], &[entry.name]].concat(), entry.attr))
+        .try_buffered(PROPS_MAX)
+        .map_ok(|entry| Box::new(entry) as _)
         .map_err(move |error| view.error(error))
         .boxed()
 }
 
+impl Entry {
+    async fn new(view: Arc<View>, names: Vec<Bytes>, attr: Option<pb::Attr>) -> Result<Entry, ClientError> {
+        let Some(listed) = attr.filter(|_| view.finds_props) else {
+            return Ok(Entry { names, attr, props: None, view });
+        };
+        let (attr, props) = futures::join!(view.shown_attr(listed), view.props_for_user(&listed));
+        Ok(Entry { names, attr: Some(attr?), props: Some(or_none(props)?.unwrap_or_default()), view })
+    }
+}
+
 impl DavDirEntry for Entry {
     fn name(&self) -> Vec<u8> {
-        self.0.name.to_vec()
+        self.names.last().map(|name| name.to_vec()).unwrap_or_default()
     }
 
+    /// dav-server asks for the properties of this entry next, by its path.
     fn metadata(&self) -> FsFuture<'_, Box<dyn DavMetaData>> {
-        self.1.run(async move { self.1.meta(self.0.attr.ok_or(FsErrno::NoEnt)?).await })
+        *self.view.listed_props.lock() = self.props.clone().map(|props| (self.names.clone(), props));
+        ready(self.attr.map(|attr| self.view.meta(attr)).ok_or(FsError::NotFound)).boxed()
     }
 }

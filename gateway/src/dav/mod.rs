@@ -135,6 +135,8 @@ impl Dav {
             replaced: None,
             copied: None,
             finds_props: head.method == "PROPFIND",
+            is_removed: Arc::default(),
+            listed_props: Arc::default(),
             failure: Arc::default(),
         };
         if view.removed.as_ref().is_some_and(Vec::is_empty) {

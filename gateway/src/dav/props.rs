@@ -34,9 +34,17 @@ impl View {
     }
 
     /// As extended attributes, they are only for those who may read the file.
+    pub(crate) async fn props_for_user(&self, attr: &pb::Attr) -> Result<Vec<DavProp>, ClientError> {
+        if attr.xattrs != 0 && self.tree.may(attr, R_OK).await? { self.props(attr).await } else { Ok(Vec::new()) }
+    }
+
     pub(crate) async fn shown_props(&self, path: &DavPath) -> Result<Vec<DavProp>, ClientError> {
-        let attr = self.find(names(path)).await?;
-        if self.tree.may(&attr, R_OK).await? { self.props(&attr).await } else { Ok(Vec::new()) }
+        let names = names(path);
+        let listed = self.listed_props.lock().as_ref().filter(|(of, _)| *of == names).map(|(_, props)| props.clone());
+        match listed {
+            Some(props) => Ok(props),
+            None => self.props_for_user(&self.find(names).await?).await,
+        }
     }
 
     pub async fn prop(&self, path: &DavPath, wanted: DavProp) -> Result<Vec<u8>, ClientError> {

@@ -4,7 +4,7 @@ use crate::tree::{CALLER, LIST_OK, Tree, or_none, place};
 use crate::{keys, object_info};
 use bytes::Bytes;
 use dav_server::davpath::DavPath;
-use dav_server::fs::{DavMetaData, FsError, FsFuture, FsResult};
+use dav_server::fs::{DavMetaData, DavProp, FsError, FsFuture, FsResult};
 use futures::{FutureExt, TryStreamExt};
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
@@ -13,9 +13,13 @@ use holdfast_proto::pb::{self, FileKind};
 use holdfast_vfs::NameInDir;
 use holdfast_vfs::permissions::{W_OK, X_OK};
 use hyper::StatusCode;
+use parking_lot::Mutex;
 use std::pin::pin;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
+
+type PropsOfPath = (Vec<Bytes>, Vec<DavProp>);
 
 #[derive(Clone)]
 pub struct View {
@@ -24,6 +28,8 @@ pub struct View {
     pub root: Ino,
     /// The path that this request removes. Below it, listings include links and devices.
     pub removed: Option<Vec<Bytes>>,
+    /// That directory is gone with all its members, and dav-server has yet to ask for its removal.
+    pub is_removed: Arc<AtomicBool>,
     pub if_match: Option<String>,
     pub overwrites: bool,
     /// The file that a copy or a move replaces. That takes one step, so the file is not removed before.
@@ -32,6 +38,8 @@ pub struct View {
     pub copied: Option<(Vec<Bytes>, Vec<Bytes>)>,
     /// The request is a PROPFIND.
     pub finds_props: bool,
+    /// The entry of a listing that dav-server has reached.
+    pub listed_props: Arc<Mutex<Option<PropsOfPath>>>,
     /// The status of the request, where dav-server would ignore an error or name it wrongly.
     pub failure: Arc<OnceLock<StatusCode>>,
 }
@@ -92,9 +100,12 @@ impl View {
         Ok(self.at(&self.place(names).await?).await?.ok_or(FsErrno::NoEnt)?)
     }
 
-    pub async fn meta(&self, attr: pb::Attr) -> Result<Box<dyn DavMetaData>, ClientError> {
-        let attr = if self.finds_props { or_none(self.with_created(attr).await)?.unwrap_or(attr) } else { attr };
-        Ok(Box::new(Meta { attr, quotes_etag: self.finds_props }))
+    pub async fn shown_attr(&self, attr: pb::Attr) -> Result<pb::Attr, ClientError> {
+        Ok(if self.finds_props { or_none(self.with_created(attr).await)?.unwrap_or(attr) } else { attr })
+    }
+
+    pub fn meta(&self, attr: pb::Attr) -> Box<dyn DavMetaData> {
+        Box::new(Meta { attr, quotes_etag: self.finds_props })
     }
 
     /// The permissions that dav-server would miss, or find lacking too late. It lists a closed directory as an empty

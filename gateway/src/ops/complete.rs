@@ -10,7 +10,9 @@ use crate::file::File;
 use crate::keys::Key;
 use crate::object_info::ObjectInfo;
 use crate::part_list::{self, ListedPart};
+use futures::future::join_all;
 use holdfast_common::HasIno;
+use holdfast_common::error::ClientError;
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::ETag;
 use s3s::xml::SerializeContent;
@@ -18,6 +20,8 @@ use s3s::{Body, S3Response, S3Result, s3_error};
 
 /// All parts but the last one have so many bytes.
 const PART_BYTES_MIN: u64 = 5 << 20;
+/// Parts that are added to the object at the same time.
+const COPIES_MAX: usize = 128;
 
 pub(crate) struct Completed {
     pub etag: ETag,
@@ -89,6 +93,23 @@ impl Gateway<'_> {
         }
     }
 
+    /// Copies that are under way together share a commit. Each one ends before its file is closed, also after an error.
+    async fn join(&self, file: &File, parts: &[&Part]) -> Result<(), ClientError> {
+        let mut copies = Vec::new();
+        let mut at = 0;
+        for part in parts {
+            copies.push(Box::pin(async move {
+                let source = File::part(&self.service.tree, part.attr.ino()).await?;
+                file.copy(at, &source, 0..part.attr.size).await.map(drop)
+            }));
+            at += part.attr.size;
+        }
+        for some in copies.chunks_mut(COPIES_MAX) {
+            join_all(some).await.into_iter().collect::<Result<(), _>>()?;
+        }
+        Ok(())
+    }
+
     async fn assemble(&self, id: &str, bucket: &str, key: &str, listed: &[ListedPart]) -> S3Result<Completed> {
         let bucket_dir = self.bucket(bucket).await?;
         let (dir, upload) = self.upload(id, bucket, key).await?;
@@ -96,11 +117,9 @@ impl Gateway<'_> {
         let parts = choose(&uploaded, listed)?;
         let checksum = self.check_sums(&upload, listed, &parts).await?;
         let mut file = File::hidden(&self.tree).await.map_err(failure)?;
+        self.join(&file, &parts).await.map_err(failure)?;
         let mut md5 = Md5::new();
-        let mut at = 0;
         for part in &parts {
-            let source = File::part(&self.service.tree, part.attr.ino()).await.map_err(failure)?;
-            at = file.copy(at, &source, 0..part.attr.size).await.map_err(failure)?;
             file.mode &= part.info.mode.unwrap_or(file.mode);
             md5.update(&hex::decode(&part.info.etag).unwrap_or_default());
         }

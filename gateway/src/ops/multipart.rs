@@ -216,10 +216,13 @@ impl Gateway<'_> {
         let after = (input.key_marker.as_deref().unwrap_or_default(), input.upload_id_marker.as_deref().unwrap_or("~"));
         let (mut found, mut is_truncated) = (BTreeMap::new(), false);
         if let Some(all) = self.tree.own("uploads").await.map_err(failure)? {
-            let mut entries = pin!(self.tree.entries(all, true));
-            while let Some(entry) = entries.try_next().await.map_err(failure)? {
+            let uploads = self.tree.entries(all, true).map_ok(|entry| async move {
+                let info = self.tree.info(&entry.attr.unwrap_or_default()).await?;
+                Ok((entry, info))
+            });
+            let mut uploads = pin!(uploads.try_buffered(ETAGS_MAX));
+            while let Some((entry, info)) = uploads.try_next().await.map_err(failure)? {
                 let (attr, id) = (entry.attr.unwrap_or_default(), String::from_utf8_lossy(&entry.name).into_owned());
-                let info = self.tree.info(&attr).await.map_err(failure)?;
                 let Some((bucket, key)) = info.key.as_ref().and_then(|key| key.split_once('/')) else { continue };
                 let is_asked = bucket == input.bucket && key.starts_with(input.prefix.as_deref().unwrap_or_default());
                 // A common prefix is an entry without an id.

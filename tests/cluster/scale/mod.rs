@@ -7,3 +7,4 @@ pub mod frozen;
 pub mod large_directory;
 pub mod many_files;
 pub mod memory_limit;
+pub mod walks;

@@ -7,21 +7,22 @@ use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::pages::Pages;
+use holdfast_meta::walk::Search;
 use holdfast_meta::{MetaApi, MetaClient, own_creds};
 use holdfast_proto::account::Account;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
-use holdfast_proto::pb::{self, FileKind, push::Event};
+use holdfast_proto::pb::{self, FileKind, ListingDetail, push::Event};
 use holdfast_proto::{FsErrno, ROOT_INO};
 use holdfast_rules::apply::trash;
-use holdfast_vfs::Caller;
 use holdfast_vfs::path::{Follow, names};
+use holdfast_vfs::{Caller, RequestContext};
 use holdfast_volume::layers::{Purpose, Setup};
 use holdfast_volume::{Error, Volume};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Names that are removed at the same time.
-const REMOVALS_MAX: usize = 64;
+/// Batches of inodes that join a quota at the same time.
+const JOINS_MAX: usize = 4;
 /// Size of a page of a directory.
 const PAGE_BYTES: u32 = 64 << 10;
 /// Pause between two looks at a quota that still counts.
@@ -195,23 +196,25 @@ impl Tree {
         progress: impl Fn(u64),
     ) -> Result<(), ClientError> {
         self.do_it(pb::SetQuotaOp { ino, limits }).await?;
-        // Directories, and how far each is listed. Depth first, so that memory grows with the depth alone.
-        let (mut dirs, mut count) = (vec![Pages::new(ino, PAGE_BYTES, true)], 0);
-        // Each directory joins before its entries are listed, so new entries join by themselves.
-        while let Some(mut dir) = dirs.pop() {
-            let Some(page) = self.page(&mut dir).await? else { continue };
-            let entries = || page.iter().filter_map(|entry| entry.attr.as_ref());
-            // What counts there already is skipped, but its directories are searched.
-            let joins = |attr: &&pb::Attr| attr.quota != attr.ino && (limits.is_none() || attr.quota != ino);
-            let inos: Vec<u64> = entries().filter(joins).map(|attr| attr.ino).collect();
-            for inos in inos.chunks(BACKGROUND_BATCH_MAX) {
-                self.do_it(pb::JoinQuotaOp { inos: inos.to_vec() }).await?;
+        let mut search = Search::new(self.meta.clone(), (*own_creds()).clone(), ino, ListingDetail::Attrs);
+        let mut count = 0;
+        while let Some(pages) = search.next().await? {
+            let mut inos = Vec::new();
+            for page in &pages {
+                count += page.entries.len() as u64;
+                for attr in page.entries.iter().flat_map(|entry| &entry.attr).filter(|attr| attr.quota != attr.ino) {
+                    // What counts there already is skipped, but its directories are searched.
+                    inos.extend((limits.is_none() || attr.quota != ino).then_some(attr.ino));
+                    if attr.kind() == FileKind::Directory {
+                        search.enter(attr.ino, page.depth + 1);
+                    }
+                }
             }
-            count += page.len() as u64;
+            // Each directory joins before the search goes on and lists it, so new entries join by themselves.
+            let join = |inos: &[u64]| self.do_it(pb::JoinQuotaOp { inos: inos.to_vec() });
+            let joins: Vec<_> = inos.chunks(BACKGROUND_BATCH_MAX).map(join).collect();
+            stream::iter(joins).buffer_unordered(JOINS_MAX).try_collect::<Vec<_>>().await?;
             progress(count);
-            dirs.extend((!dir.is_over()).then_some(dir));
-            let below = entries().filter(|attr| attr.kind() == FileKind::Directory && attr.quota != attr.ino);
-            dirs.extend(below.map(|attr| Pages::new(attr.ino, PAGE_BYTES, true)));
         }
         Ok(())
     }
@@ -252,13 +255,13 @@ impl Tree {
         let Some(name) = names(path).pop() else { return Err(FsErrno::Busy.into()) };
         let found = async {
             let parent = self.find(above).await?;
-            Ok((parent, self.lookup(parent, &name).await?.ino))
+            Ok((parent, self.lookup(parent, &name).await?))
         };
-        let (parent, ino) = match found.await {
-            Err(error) if is(&error, FsErrno::NoEnt) => return Ok(()),
-            found => found?,
-        };
-        self.remove_entry(parent, name, ino).await
+        match found.await {
+            Ok((parent, attr)) if attr.kind() == FileKind::Directory => self.remove_entry(parent, name).await,
+            Ok(_) => Err(FsErrno::NotDir.into()),
+            Err(error) => unless(FsErrno::NoEnt, Err(error)),
+        }
     }
 
     /// The same for a directory that is known by its inode. It leaves no quota behind in the trash.
@@ -280,44 +283,20 @@ impl Tree {
             && let Some(page) = self.page(&mut pages).await?
         {
             if let Some(entry) = page.into_iter().find(|entry| entry.ino == ino) {
-                return self.remove_entry(parent, entry.name, ino).await;
+                return self.remove_entry(parent, entry.name).await;
             }
         }
         Ok(())
     }
 
-    async fn remove_entry(&self, parent: u64, name: Bytes, ino: u64) -> Result<(), ClientError> {
-        let mut open = vec![(parent, name, ino)];
-        while let Some((parent, name, ino)) = open.last().cloned() {
-            let page = self.page(&mut Pages::new(ino, PAGE_BYTES, true)).await?.unwrap_or_default();
-            let may_be_snapshot = page.iter().any(|entry| entry.attr.is_some_and(|attr| attr.read_only));
-            if may_be_snapshot && self.lookup(parent, &name).await?.read_only {
-                unless(FsErrno::NoEnt, self.do_it(pb::RemoveSnapshotOp { parent, name }).await.map(drop))?;
-                open.pop();
-                continue;
+    async fn remove_entry(&self, parent: u64, name: Bytes) -> Result<(), ClientError> {
+        let vfs = &self.volume.layers().vfs;
+        loop {
+            match vfs.remove_tree(RequestContext::NONE, Caller::ROOT, Ino::new(parent), name.clone()).await {
+                Ok(removed) if !removed.is_done => {}
+                done => return unless(FsErrno::Stale, unless(FsErrno::NoEnt, done.map(drop))),
             }
-            if page.is_empty() {
-                match self.do_it(pb::RmdirOp { parent, name }).await.map(drop) {
-                    // Somebody still adds files.
-                    Err(error) if is(&error, FsErrno::NotEmpty) => {}
-                    done => {
-                        unless(FsErrno::NoEnt, done)?;
-                        open.pop();
-                    }
-                }
-                continue;
-            }
-            let (dirs, files): (Vec<_>, Vec<_>) =
-                page.into_iter().partition(|entry| entry.kind() == FileKind::Directory);
-            let removals = files.into_iter().map(|entry| async move {
-                let done =
-                    self.do_it(pb::UnlinkOp { parent: ino, name: entry.name, ..Default::default() }).await.map(drop);
-                unless(FsErrno::NoEnt, done)
-            });
-            stream::iter(removals).buffer_unordered(REMOVALS_MAX).try_collect::<()>().await?;
-            open.extend(dirs.into_iter().map(|entry| (ino, entry.name, entry.ino)));
         }
-        Ok(())
     }
 }
 

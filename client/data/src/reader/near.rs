@@ -7,10 +7,12 @@ use crate::read_plan::{Source, Span};
 use futures::StreamExt;
 use holdfast_blocks::codec::sums::PART_BYTES;
 use holdfast_blocks::group::Verb;
-use holdfast_blocks::read::Block;
+use holdfast_blocks::read::{Block, Manner};
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::CHUNK_BYTES;
+use holdfast_proto::pb::Piece;
 use std::collections::HashSet;
 use std::ops::Range;
 
@@ -80,7 +82,6 @@ impl<M: MetaApi> Reader<M> {
     /// Looks at one chunk of a file, from an offset on. A warmup names each file that it wants, so what this handle
     /// reads afterwards brings no neighbours.
     pub async fn near(&self, file: &OpenFile, from: u64, aim: Aim) -> Result<Near, ClientError> {
-        let store = self.fetcher.store();
         if from == 0 {
             // The next open reads the objects that the cluster names.
             self.fetcher.forget_slices(file.ino);
@@ -88,16 +89,42 @@ impl<M: MetaApi> Reader<M> {
         let (plan, size) = self.plan(&file.inode, from..from.saturating_add(CHUNK_BYTES.into()), View::Dirty).await?;
         file.stop_counting(size);
         let next = plan.last().map(|span| span.range.end).filter(|next| *next < size);
+        Ok(Near { next, ..self.near_plan(&plan, aim).await? })
+    }
+
+    /// The same for all pieces of a small file that is not open. `Aim::Complete` reads them first.
+    pub async fn near_pieces(
+        &self,
+        ino: Ino,
+        size: u64,
+        mut pieces: Vec<Piece>,
+        aim: Aim,
+    ) -> Result<Near, ClientError> {
+        if pieces.is_empty() {
+            return Ok(Near::default());
+        }
+        self.fetcher.forget_slices(ino);
+        self.config.crypt_inline(&mut pieces);
+        self.fetcher.reach_sources(ino, &pieces).await?;
+        let plan = self.fetcher.plan_of(0..size, pieces)?;
+        if aim == Aim::Complete && !self.is_near_in_group() {
+            self.fetcher.gather(plan.clone(), Manner::Whole).await?;
+        }
+        self.near_plan(&plan, aim).await
+    }
+
+    async fn near_plan(&self, plan: &[Span], aim: Aim) -> Result<Near, ClientError> {
+        let store = self.fetcher.store();
         if self.is_near_in_group() {
-            let (near, total) = self.near_in_group(&plan, aim).await;
-            return Ok(Near { next, near, total });
+            let (near, total) = self.near_in_group(plan, aim).await;
+            return Ok(Near { next: None, near, total });
         }
         if let Some(disk) = store.disk_cache.as_ref().filter(|_| aim == Aim::Complete) {
             // Or the rest of the warmup would evict these blocks first, as data that nobody has read again.
             plan.iter().filter_map(stored).for_each(|(block, ..)| disk.note_use(block.name()));
             store.catch_up().await?;
         }
-        let mut found = Near { next, ..Near::default() };
+        let mut found = Near::default();
         // A disk that is full does not keep them.
         let mut brought = HashSet::new();
         for (block, parts, len) in plan.iter().filter_map(stored) {

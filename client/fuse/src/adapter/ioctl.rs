@@ -42,6 +42,7 @@ impl<M: MetaApi> Adapter<M> {
         }
         let (caller, offset) = (self.caller(request), control::offset_of(question));
         let aim = Aim::of(control::second_in(question));
+        let purpose = control::purpose_in(question);
         let name = control::name_in(question).filter(|_| command == control::IOCTL_REMOVE).map(Bytes::copy_from_slice);
         let is_root = ino == self.view.map.root;
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
@@ -66,6 +67,10 @@ impl<M: MetaApi> Adapter<M> {
                 }
                 control::IOCTL_DIGESTS => Ok(vfs.digests(caller, ino, offset).await?.encode_length_delimited_to_vec()),
                 control::IOCTL_PIECES => Ok(vfs.pieces(fh, offset).await?.encode_length_delimited_to_vec()),
+                control::IOCTL_BEGIN_WALK => {
+                    vfs.begin_walk(caller, fh, purpose.ok_or(FsErrno::Inval)?).await.map(|()| Vec::new())
+                }
+                control::IOCTL_WALK => Ok(vfs.continue_walk(fh, offset).await?.encode_length_delimited_to_vec()),
                 control::IOCTL_IN_GROUP => Ok(u64::from(vfs.data.reader.is_near_in_group()).to_le_bytes().to_vec()),
                 control::IOCTL_REMOVE => {
                     let (count, is_done) =

@@ -33,17 +33,30 @@ impl Entry {
     }
 
     pub fn children(&self) -> io::Result<impl Iterator<Item = io::Result<Entry>>> {
-        if self.depth == DEPTH_MAX {
+        if self.depth >= DEPTH_MAX {
             return Err(io::Error::other(format!("the tree is more than {DEPTH_MAX} directories deep")));
         }
-        let flags = libc::O_PATH | libc::O_DIRECTORY | libc::O_NOFOLLOW;
-        let dir = Arc::new(File::options().read(true).custom_flags(flags).open(&self.short_path)?);
-        let base = if *HAS_PROC { Path::new(DESCRIPTORS).join(dir.as_raw_fd().to_string()) } else { self.path.clone() };
-        Ok(fs::read_dir(base)?.map(move |child| {
-            let child = child?;
-            let path = self.path.join(child.file_name());
-            Ok(Entry { path, short_path: child.path(), depth: self.depth + 1, _parent: Some(dir.clone()) })
-        }))
+        let dir = self.open_dir(libc::O_PATH)?;
+        Ok(fs::read_dir(self.base(&dir))?.map(move |child| Ok(self.below(&dir, child?.file_name().as_ref()))))
+    }
+
+    pub fn open_dir(&self, flags: i32) -> io::Result<Arc<File>> {
+        let flags = flags | libc::O_DIRECTORY | libc::O_NOFOLLOW;
+        Ok(Arc::new(File::options().read(true).custom_flags(flags).open(&self.short_path)?))
+    }
+
+    /// The entry at a path below this one, which is open as `dir`.
+    pub fn below(&self, dir: &Arc<File>, path: &Path) -> Entry {
+        Entry {
+            path: self.path.join(path),
+            short_path: self.base(dir).join(path),
+            depth: self.depth + path.iter().count(),
+            _parent: Some(dir.clone()),
+        }
+    }
+
+    fn base(&self, dir: &File) -> PathBuf {
+        if *HAS_PROC { Path::new(DESCRIPTORS).join(dir.as_raw_fd().to_string()) } else { self.path.clone() }
     }
 }
 

@@ -4,6 +4,7 @@ use crate::permissions::{R_OK, X_OK};
 use crate::{Caller, Fh, Vfs};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
+use holdfast_common::schedule::DIRECTORY;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb;
@@ -12,6 +13,11 @@ use holdfast_proto::pb;
 const PIECES_MAX: usize = 160;
 /// Bytes of a file that one question is about.
 const RANGE_BYTES: u64 = 64 * CHUNK_BYTES as u64;
+
+/// Snapshots inside a tree are no part of it.
+pub fn is_compared(entry: &pb::Digest) -> bool {
+    !entry.is_snapshot && entry.name != DIRECTORY
+}
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors

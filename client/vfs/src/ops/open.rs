@@ -181,5 +181,6 @@ impl<M: MetaApi> Vfs<M> {
     pub fn releasedir(&self, fh: Fh) {
         self.files.remove_dir(fh);
         self.directory_locks.close(fh);
+        self.tree_walks.end(fh);
     }
 }

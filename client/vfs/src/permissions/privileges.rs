@@ -13,6 +13,7 @@ use holdfast_proto::pb;
 /// Bits of capabilities(7).
 pub(crate) const CHOWN: u64 = 1 << 0;
 pub(crate) const DAC_OVERRIDE: u64 = 1 << 1;
+pub(crate) const DAC_READ_SEARCH: u64 = 1 << 2;
 pub const FOWNER: u64 = 1 << 3;
 pub(crate) const FSETID: u64 = 1 << 4;
 pub const LINUX_IMMUTABLE: u64 = 1 << 9;

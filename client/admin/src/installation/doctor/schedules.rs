@@ -2,14 +2,14 @@
 //! names of the snapshots in the volume's root show them.
 
 use super::Report;
-use crate::transfer::walk::{Step, Walk};
 use crate::volume::tree::Tree;
 use holdfast_common::error::ClientError;
 use holdfast_common::schedule::{AUTOMATIC, DIRECTORY, Label};
 use holdfast_daemon::findings::{Command, Finding, Kind, NotChecked, Remedy, Severity};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::own_creds;
-use holdfast_proto::pb;
+use holdfast_meta::walk::Search;
+use holdfast_proto::pb::{self, ListingDetail};
 use std::collections::BTreeMap;
 
 /// A schedule was in use if it has a snapshot of this time before the restore. After as much time again, the operator
@@ -47,13 +47,16 @@ pub(super) async fn dropped(config: &MetaConfig, volume: &pb::VolumeSettings, no
 
 /// Each schedule with the name of its newest snapshot.
 async fn newest_by_label(tree: &Tree) -> Result<Vec<(Label, String)>, ClientError> {
-    let mut walk = Walk::new(&tree.meta, (*own_creds()).clone(), tree.find(DIRECTORY).await?, false);
+    let dir = tree.find(DIRECTORY).await?;
+    let mut search = Search::new(tree.meta.clone(), (*own_creds()).clone(), dir, ListingDetail::Names);
     let mut newest = BTreeMap::<String, (Label, String)>::new();
-    while let Some(Step::Entry(path, _)) = walk.next().await? {
-        let name = String::from_utf8_lossy(&path).into_owned();
-        let Some(label) = Label::of(&name) else { continue };
-        if newest.get(&label.to_string()).is_none_or(|(_, other)| *other < name) {
-            newest.insert(label.to_string(), (label, name));
+    while let Some(pages) = search.next().await? {
+        for entry in pages.iter().flat_map(|page| &page.entries) {
+            let name = String::from_utf8_lossy(&entry.name).into_owned();
+            let Some(label) = Label::of(&name) else { continue };
+            if newest.get(&label.to_string()).is_none_or(|(_, other)| *other < name) {
+                newest.insert(label.to_string(), (label, name));
+            }
         }
     }
     Ok(newest.into_values().collect())

@@ -20,18 +20,40 @@ use std::sync::{Arc, OnceLock};
 const STEP_BYTES: u64 = 4 << 20;
 const READS: Access = Access { reads: true, writes: false, appends: false, keeps_atime: true, syncs: false };
 
+/// A file as its directory was listed.
+#[derive(Clone, Copy)]
+pub struct ListedFile {
+    pub attr: pb::Attr,
+    /// None: the listing has not brought its pieces.
+    pub layout: Option<Fingerprint>,
+}
+
+/// Takes each piece with all its fields, so that it also tells apart the kinds of pieces that come later.
+fn with_pieces(layout: Fingerprinter, pieces: &[pb::Piece]) -> Fingerprinter {
+    pieces.iter().fold(layout, |layout, piece| layout.with(&piece.encode_to_vec()))
+}
+
+fn empty_layout(size: u64) -> Fingerprinter {
+    Fingerprinter::default().with(&size.to_be_bytes())
+}
+
+/// `pieces`: all that the file has.
+pub fn layout_of(size: u64, pieces: &[pb::Piece]) -> Fingerprint {
+    with_pieces(empty_layout(size), pieces).finish()
+}
+
 impl Job {
     /// `may_exist`: the target was not empty.
-    pub(super) async fn file(self: Arc<Job>, key: String, attr: pb::Attr, way: Vec<Permissions>, may_exist: bool) {
+    pub(super) async fn file(self: Arc<Job>, key: String, file: ListedFile, way: Vec<Permissions>, may_exist: bool) {
         let export = async {
-            let written = self.export_file(&key, attr, &way, may_exist).await?;
+            let written = self.export_file(&key, file, &way, may_exist).await?;
             self.update_permissions(&key, way.last().filter(|_| written.is_none())).await.map(|()| written)
         };
         match export.await {
             Ok(Some(bytes)) => self.run.tell(Event::Written { path: key, bytes }),
             Ok(None) => self.run.count(|report| report.unchanged += 1),
             // It was removed since its directory was listed, so it is no part of the tree.
-            Err(ClientError::Refused(FsErrno::Stale)) if !self.moment.holds_still(&attr) => {}
+            Err(ClientError::Refused(FsErrno::Stale)) if !self.moment.holds_still(&file.attr) => {}
             Err(error) => self.failed(key, &error).await,
         }
     }
@@ -69,16 +91,29 @@ impl Job {
     async fn export_file(
         self: &Arc<Job>,
         key: &str,
-        listed: pb::Attr,
+        listed: ListedFile,
         way: &[Permissions],
         may_exist: bool,
     ) -> Result<Option<u64>, ClientError> {
-        let attr = if self.moment.holds_still(&listed) { listed } else { self.moment.attr(listed.ino).await? };
         let found = if may_exist { self.target.find(key).await? } else { None };
-        let (found, layout) = (found.filter(|found| found.size == attr.size), self.layout(&attr).await?);
-        if found.and_then(|found| found.mark).is_some_and(|mark| mark.layout == layout) {
+        let has_layout = |size, layout| {
+            found.is_some_and(|found| found.size == size && found.mark.is_some_and(|mark| mark.layout == layout))
+        };
+        let (attr, layout) = match listed {
+            ListedFile { attr, layout: Some(layout) }
+                if self.moment.holds_still(&attr) || has_layout(attr.size, layout) =>
+            {
+                (attr, layout)
+            }
+            ListedFile { attr, .. } => {
+                let attr = if self.moment.holds_still(&attr) { attr } else { self.moment.attr(attr.ino).await? };
+                (attr, self.layout(&attr).await?)
+            }
+        };
+        if has_layout(attr.size, layout) {
             return Ok(None);
         }
+        let found = found.filter(|found| found.size == attr.size);
         if found.is_none() && self.request.dry_run {
             return Ok(Some(attr.size));
         }
@@ -131,16 +166,15 @@ impl Job {
         Ok(!is_same)
     }
 
-    /// Takes each piece with all its fields, so that it also tells apart the kinds of pieces that come later.
     async fn layout(&self, attr: &pb::Attr) -> Result<Fingerprint, ClientError> {
-        let (mut all, mut from) = (Fingerprinter::default().with(&attr.size.to_be_bytes()), 0);
+        let (mut all, mut from) = (empty_layout(attr.size), 0);
         while from < attr.size {
             let ask = pb::ReadSlicesQuery { ino: attr.ino, from, to: attr.size, ahead: 0 };
             let reply = self.moment.volume.layers().meta.query(&Caller::ROOT.creds(), ask).await?.reply;
             if reply.end <= from {
                 return Err(ClientError::Protocol("a list of pieces ends where it begins".to_owned()));
             }
-            all = reply.slices.iter().fold(all, |all, piece| all.with(&piece.encode_to_vec()));
+            all = with_pieces(all, &reply.slices);
             from = reply.end;
         }
         Ok(all.finish())

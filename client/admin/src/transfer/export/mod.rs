@@ -4,6 +4,7 @@
 
 mod file;
 mod links;
+mod listed;
 mod moment;
 mod overlap;
 mod run;
@@ -195,7 +196,7 @@ impl Job {
 
     async fn start_each(self: &Arc<Job>, survey: &Arc<Survey>, tasks: &mut JoinSet<()>) -> Result<(), ClientError> {
         let objection = |key: &str, size| survey.obstacle(key).or_else(|| self.target.objection(key, size));
-        let mut walk = Walk::new(&self.moment, &self.request, &objection);
+        let mut walk = Walk::new(&self.moment, &self.request, &objection, pb::ListingDetail::Pieces);
         let gates = self.moment.gates().await?;
         walk.gates = match self.target.top().await? {
             Some(top) => top.stricter(gates),
@@ -208,7 +209,7 @@ impl Job {
             self.run.go_on()?;
             let (job, may_exist) = (self.clone(), !survey.is_empty);
             match entry {
-                Entry::File(key, attr, way) => _ = tasks.spawn(job.file(key, attr, way, may_exist)),
+                Entry::File(key, file, way) => _ = tasks.spawn(job.file(key, file, way, may_exist)),
                 // Before any file is written into it.
                 Entry::Directory(key, own) if may_exist => self.update_permissions(&key, Some(&own)).await?,
                 Entry::Directory(..) => {}
@@ -226,7 +227,7 @@ impl Job {
             return Ok(());
         }
         let request = Request { follow_links: false, ..self.request.clone() };
-        let mut walk = Walk::new(live, &request, &|_, _| None);
+        let mut walk = Walk::new(live, &request, &|_, _| None, pb::ListingDetail::Attrs);
         while let Some(entry) = walk.next().await? {
             if let Entry::Snapshot(path) = entry {
                 self.run.tell(Event::Snapshot { path });

@@ -48,6 +48,11 @@ pub(crate) fn is_holder(name: &[u8], attr: &pb::Attr) -> bool {
     session_of(name).is_some() && attr.kind() == FileKind::Directory && attr.mode & 0o777 == HOLDER_MODE
 }
 
+/// The permissions of an inode that has no ACL.
+pub(crate) fn plain_permissions(attr: &pb::Attr) -> Permissions {
+    Permissions { uid: attr.uid, gid: attr.gid, mode: attr.mode }
+}
+
 impl Moment {
     /// The directory as it is. A client with a grant names it from the grant on, or else from the volume's root.
     pub async fn live(volume: &Volume, directory: &str) -> Result<Moment, ClientError> {
@@ -81,7 +86,7 @@ impl Moment {
 
     /// The owner and the mode for a copy, which has no ACL.
     pub async fn permissions(&self, attr: &pb::Attr) -> Result<Permissions, ClientError> {
-        let own = Permissions { uid: attr.uid, gid: attr.gid, mode: attr.mode };
+        let own = plain_permissions(attr);
         if xattr::is_absent(attr.xattrs, ACL_ACCESS) {
             return Ok(own);
         }

@@ -1,6 +1,7 @@
 //! Compares the listing of the target with the tree, key by key, and deletes what has no file. Only an object with a
 //! mark is ever deleted, and only while the tree is known to be whole.
 
+use super::listed::Listed;
 use super::{Event, Job, has_moved, links};
 use crate::Operator;
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -58,6 +59,7 @@ struct Sweep<'a> {
     job: &'a Job,
     /// Inodes of directories by their paths.
     known: Mutex<Lru<String, u64, KNOWN_DIRECTORIES_MAX>>,
+    listed: Listed,
     strangers: AtomicU64,
 }
 
@@ -124,7 +126,7 @@ pub(crate) async fn delete_gone(job: &Job, operator: &dyn Operator) -> Result<()
 
 impl<'a> Sweep<'a> {
     fn new(job: &'a Job) -> Sweep<'a> {
-        Sweep { job, known: Mutex::default(), strangers: AtomicU64::new(0) }
+        Sweep { job, known: Mutex::default(), listed: Listed::default(), strangers: AtomicU64::new(0) }
     }
 
     fn each_key<T, F: Future<Output = Result<T, ClientError>>>(
@@ -145,7 +147,7 @@ impl<'a> Sweep<'a> {
             let directory = known().get(path).copied();
             let found = match directory {
                 Some(ino) => Some((FileKind::Directory, ino)),
-                None => self.lookup(parent, name).await?.map(|attr| (attr.kind(), attr.ino)),
+                None => self.find(parent, name, is_folder).await?,
             };
             match (found, is_folder) {
                 (Some((FileKind::Directory, ino)), true) => parent = ino,
@@ -159,6 +161,15 @@ impl<'a> Sweep<'a> {
             }
         }
         Ok(Standing::Needed)
+    }
+
+    /// The kind and the inode of a name. Only one that is not as its key expects costs a lookup.
+    async fn find(&self, parent: u64, name: &str, is_folder: bool) -> Result<Option<(FileKind, u64)>, ClientError> {
+        let expected = if is_folder { FileKind::Directory } else { FileKind::Regular };
+        Ok(match self.listed.find(&self.job.moment, parent, name, expected).await? {
+            Some(ino) => Some((expected, ino)),
+            None => self.lookup(parent, name).await?.map(|attr| (attr.kind(), attr.ino)),
+        })
     }
 
     /// What the export has at a name.

@@ -1,16 +1,19 @@
 //! Says what each name of a tree becomes in the target. The length of a key bounds the depth of the walk.
 
-use super::moment::{Moment, is_holder};
+use super::file::{ListedFile, layout_of};
+use super::moment::{Moment, is_holder, plain_permissions};
 use super::{Request, links};
-use crate::transfer::walk::{self, Step};
 use holdfast_blocks::object::permissions::Permissions;
 use holdfast_common::error::ClientError;
-use holdfast_proto::pb::{self, FileKind};
+use holdfast_meta::MetaClient;
+use holdfast_meta::walk::{self, Step};
+use holdfast_proto::pb::{self, FileKind, ListingDetail};
 use holdfast_vfs::Caller;
 
+#[allow(clippy::large_enum_variant, reason = "nearly every entry is a file")]
 pub enum Entry {
     /// With the permissions of its folders, and then its own.
-    File(String, pb::Attr, Vec<Permissions>),
+    File(String, ListedFile, Vec<Permissions>),
     /// Its entries follow. It may get no key, and then is not made.
     Directory(String, Permissions),
     /// No key below it shows that it exists. Its own key ends with a slash.
@@ -27,7 +30,7 @@ pub struct Walk<'a> {
     moment: &'a Moment,
     request: &'a Request,
     objection: Objection<'a>,
-    names: walk::Walk<'a>,
+    names: walk::Walk<MetaClient>,
     /// The directory that was entered last has no key so far. Each one above it has that directory's.
     is_bare: bool,
     /// The permissions of the open directories below the top.
@@ -37,8 +40,8 @@ pub struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    pub fn new(moment: &'a Moment, request: &'a Request, objection: Objection<'a>) -> Walk<'a> {
-        let names = walk::Walk::new(&moment.volume.layers().meta, Caller::ROOT.creds(), moment.top, true);
+    pub fn new(moment: &'a Moment, request: &'a Request, objection: Objection<'a>, detail: ListingDetail) -> Walk<'a> {
+        let names = walk::Walk::new(moment.volume.layers().meta.clone(), Caller::ROOT.creds(), moment.top, detail);
         Walk { moment, request, objection, names, is_bare: false, way: Vec::new(), gates: Vec::new() }
     }
 
@@ -64,7 +67,7 @@ impl<'a> Walk<'a> {
     }
 
     /// None: it is left out.
-    async fn entry(&mut self, mut path: Vec<u8>, entry: &pb::DirEntry) -> Result<Option<Entry>, ClientError> {
+    async fn entry(&mut self, mut path: Vec<u8>, entry: &pb::ListedEntry) -> Result<Option<Entry>, ClientError> {
         let mut attr = entry.attr.ok_or_else(|| ClientError::Protocol("a name came without attributes".to_owned()))?;
         if is_holder(&entry.name, &attr) {
             return Ok(None);
@@ -73,7 +76,9 @@ impl<'a> Walk<'a> {
         let (is_chosen, may_have_chosen) = (patterns.choose(&path), patterns.may_choose_below(&path));
         let mut passed = Vec::new();
         if attr.kind() == FileKind::Symlink && self.request.follow_links && may_have_chosen {
-            match links::follow(self.moment, self.names.way().last().unwrap_or_default(), attr, &mut passed).await? {
+            match links::follow(self.moment, self.names.way().next_back().unwrap_or_default(), attr, &mut passed)
+                .await?
+            {
                 Ok(found) => attr = found,
                 Err(why) => return Ok(is_chosen.then(|| Entry::Skipped(path, why.to_owned()))),
             }
@@ -95,22 +100,32 @@ impl<'a> Walk<'a> {
             Err(why) => return Ok(Some(Entry::Skipped(path, why))),
         };
         self.is_bare = is_dir;
-        let own = self.permissions(&attr, &passed).await?;
+        let own = self.permissions(&attr, entry.acl.as_deref(), &passed).await?;
         if !is_dir {
-            return Ok(Some(Entry::File(key, attr, [&self.way[..], &[own]].concat())));
+            let layout = entry.pieces.as_ref().map(|pieces| layout_of(attr.size, &pieces.all));
+            return Ok(Some(Entry::File(key, ListedFile { attr, layout }, [&self.way[..], &[own]].concat())));
         }
-        self.names.enter(attr.ino, path);
+        self.names.enter(attr.ino);
         self.way.push(own);
         Ok(Some(Entry::Directory(key, own)))
     }
 
-    /// `passed`: the directories through which a symbolic link has led to it.
-    async fn permissions(&self, attr: &pb::Attr, passed: &[pb::Attr]) -> Result<Permissions, ClientError> {
+    /// `acl`: the one that its listing has brought. `passed`: the directories through which a link has led to it.
+    async fn permissions(
+        &self,
+        attr: &pb::Attr,
+        acl: Option<&[u8]>,
+        passed: &[pb::Attr],
+    ) -> Result<Permissions, ClientError> {
         let mut gates = if self.way.is_empty() { self.gates.clone() } else { Vec::new() };
         for dir in passed {
             gates.push(self.moment.permissions(dir).await?);
         }
-        Ok(self.moment.permissions(attr).await?.behind(&gates))
+        let own = match acl {
+            Some(acl) => plain_permissions(attr).without_acl(acl),
+            None => self.moment.permissions(attr).await?,
+        };
+        Ok(own.behind(&gates))
     }
 }
 

@@ -1,27 +1,31 @@
-//! `holdfast diff`: lists how two trees on a mount differ. Both directories of a pair are listed in the same order, so
-//! it holds one page of each for every level. The cluster gives a hash of each file's pieces, and only files whose
-//! hashes differ are looked at (data.rs).
+//! `holdfast diff`: lists how two trees on a mount differ. The names of both come in the same order (names.rs), and are
+//! merged. The cluster gives a hash of each file's pieces, and only files whose hashes differ are looked at (data.rs).
 
 mod data;
+mod names;
 
 use super::files::{Failures, failed};
-use crate::cli::names;
+use crate::cli::names as shown;
 use holdfast_common::error::{ClientError, Failed};
-use holdfast_common::schedule::DIRECTORY;
 use holdfast_fuse::control;
-use holdfast_proto::name::cookie;
 use holdfast_proto::pb::{Digest, FileKind};
-use nix::fcntl::{OFlag, openat};
-use nix::sys::stat::Mode;
+use names::{Name, Names, open_in, rank};
+use nix::fcntl::OFlag;
 use serde_json::{Map, Value};
-use std::collections::VecDeque;
+use std::cmp::Reverse;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
+use std::iter::Peekable;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
+
+/// Names that may differ are examined in batches, whose files are read by several threads.
+const BATCH_MAX: usize = 256;
+const THREADS_MAX: usize = 16;
 
 const EXAMPLES: &str = "\
 A line begins with + (only in NEW), - (only in OLD) or M, and then says what differs: data, target, mode, owner, mtime,
@@ -50,93 +54,122 @@ pub struct Args {
     json: bool,
 }
 
-/// A directory that is being listed.
-struct Listing {
-    dir: File,
-    page: VecDeque<Digest>,
-    /// None: there is no further page.
-    after: Option<u64>,
-}
-
-impl Listing {
-    fn of(dir: File) -> Listing {
-        Listing { dir, page: VecDeque::new(), after: Some(0) }
-    }
-
-    /// The place of the next entry in the order of listings.
-    fn peek(&mut self) -> io::Result<Option<(u64, &[u8])>> {
-        while let Some(after) = self.after.filter(|_| self.page.is_empty()) {
-            let page = control::digests(&self.dir, after)?;
-            self.after = page.entries.last().map(|last| cookie(&last.name)).filter(|_| !page.end);
-            self.page.extend(page.entries.into_iter().filter(|entry| !entry.is_snapshot && entry.name != DIRECTORY));
-        }
-        Ok(self.page.front().map(|next| (cookie(&next.name), &next.name[..])))
-    }
-
-    fn open(&self, name: &[u8], flags: OFlag) -> io::Result<File> {
-        let flags = flags | OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
-        Ok(openat(&self.dir, name, flags, Mode::empty())?.into())
-    }
-}
-
-/// The directories of one path in OLD and NEW.
+/// One path, as OLD and NEW have it. An error: the rest of this directory is not compared.
 struct Pair {
     path: PathBuf,
-    sides: [Option<Listing>; 2],
+    entries: io::Result<[Option<Digest>; 2]>,
+}
+
+/// The paths that may differ.
+struct Pairs {
+    sides: [Peekable<Names>; 2],
+    /// The last name, behind those of its directories.
+    way: Vec<Vec<u8>>,
+}
+
+/// The names below a directory come before its next sibling, and an error comes before all names of its directory.
+fn order(name: &Name) -> (Reverse<usize>, Option<(u64, &[u8])>) {
+    (Reverse(name.depth), name.digest.as_ref().ok().map(|digest| rank(&digest.name)))
+}
+
+impl Pairs {
+    fn path(&self) -> PathBuf {
+        self.way.iter().map(|name| OsStr::from_bytes(name)).collect()
+    }
+}
+
+impl Iterator for Pairs {
+    type Item = Pair;
+
+    fn next(&mut self) -> Option<Pair> {
+        loop {
+            let heads = self.sides.each_mut().map(|side| side.peek().map(order));
+            let first = heads.into_iter().flatten().min()?;
+            let (depth, is_first) = (first.0.0, heads.map(|head| head == Some(first)));
+            let [old, new] = [0, 1].map(|at| self.sides[at].next_if(|_| is_first[at]).map(|name| name.digest));
+            self.way.truncate(depth);
+            let entries = old.transpose().and_then(|old| Ok([old, new.transpose()?]));
+            match &entries {
+                Ok(both) => self.way.extend(both.iter().flatten().next().map(|entry| entry.name.to_vec())),
+                Err(_) => {
+                    self.sides.iter_mut().for_each(|side| while side.next_if(|it| it.depth >= depth).is_some() {})
+                }
+            }
+            if !matches!(&entries, Ok([Some(old), Some(new)]) if are_alike(old, new)) {
+                return Some(Pair { path: self.path(), entries });
+            }
+        }
+    }
+}
+
+fn share_content(old: &Digest, new: &Digest) -> bool {
+    old.content == new.content && old.content != 0
+}
+
+/// Whether only their bytes can tell if two files have the same data.
+fn must_read(old: &Digest, new: &Digest) -> bool {
+    old.kind == new.kind && old.kind() == FileKind::Regular && old.size == new.size && !share_content(old, new)
+}
+
+fn are_alike(old: &Digest, new: &Digest) -> bool {
+    old.kind == new.kind && !must_read(old, new) && differences(old, new, true).is_empty()
+}
+
+/// What differs between two entries of one kind. `has_same_bytes` counts for files of one size.
+fn differences(old: &Digest, new: &Digest, has_same_bytes: bool) -> Vec<&'static str> {
+    let is_file = old.kind() == FileKind::Regular;
+    let all = [
+        ("data", is_file && (old.size != new.size || !has_same_bytes)),
+        ("target", !is_file && !share_content(old, new)),
+        ("mode", old.mode != new.mode),
+        ("owner", (old.uid, old.gid) != (new.uid, new.gid)),
+        ("mtime", old.mtime != new.mtime && old.kind() != FileKind::Directory),
+        ("xattrs", old.xattrs != new.xattrs),
+    ];
+    all.into_iter().filter(|(_, differs)| *differs).map(|(what, _)| what).collect()
+}
+
+/// Opens one name after the other, because a path may be too long for the kernel.
+fn open_file(top: &File, path: &Path) -> io::Result<File> {
+    let mut dir = None;
+    for name in path.parent().into_iter().flatten() {
+        dir = Some(open_in(dir.as_ref().unwrap_or(top), name.as_bytes(), OFlag::O_PATH | OFlag::O_DIRECTORY)?);
+    }
+    open_in(dir.as_ref().unwrap_or(top), path.file_name().unwrap_or_default().as_bytes(), OFlag::empty())
 }
 
 impl Pair {
-    /// The next name, as each side has it.
-    fn next(&mut self) -> io::Result<[Option<Digest>; 2]> {
-        let [old, new] = self.sides.each_mut().map(|side| side.as_mut().map_or(Ok(None), Listing::peek));
-        let (old, new) = (old?, new?);
-        let first = old.into_iter().chain(new).min();
-        let is_first = [old == first, new == first];
-        Ok([0, 1].map(|at| self.sides[at].as_mut().filter(|_| is_first[at])?.page.pop_front()))
-    }
-
-    fn open(&self, at: usize, name: &[u8], flags: OFlag) -> io::Result<File> {
-        self.sides[at].as_ref().ok_or(io::ErrorKind::NotFound)?.open(name, flags)
-    }
-
-    /// What differs between two entries of one kind.
-    fn differences(&self, old: &Digest, new: &Digest) -> io::Result<Vec<&'static str>> {
-        let (is_file, is_shared) = (old.kind() == FileKind::Regular, old.content == new.content && old.content != 0);
-        let open = |at| self.open(at, &old.name, OFlag::empty());
-        let has_other_data =
-            is_file && (old.size != new.size || (!is_shared && !data::are_equal([open(0)?, open(1)?], old.size)?));
-        let all = [
-            ("data", has_other_data),
-            ("target", !is_file && !is_shared),
-            ("mode", old.mode != new.mode),
-            ("owner", (old.uid, old.gid) != (new.uid, new.gid)),
-            ("mtime", old.mtime != new.mtime && old.kind() != FileKind::Directory),
-            ("xattrs", old.xattrs != new.xattrs),
-        ];
-        Ok(all.into_iter().filter(|(_, differs)| *differs).map(|(what, _)| what).collect())
-    }
-
-    /// The lines about one name, and the directories below it.
-    fn compare(&self, entries: &[Option<Digest>; 2], json: bool, lines: &mut String) -> io::Result<Option<Pair>> {
-        let name = entries.iter().flatten().next().map(|entry| entry.name.clone()).unwrap_or_default();
-        let path = self.path.join(OsStr::from_bytes(&name));
-        match entries {
+    fn lines(&self, [old_top, new_top]: &[Arc<File>; 2], json: bool) -> Result<String, ClientError> {
+        let path = &self.path;
+        match self.entries.as_ref().map_err(|error| failed(&Path::new(".").join(path), error))? {
             [Some(old), Some(new)] if old.kind == new.kind => {
-                let what = self.differences(old, new)?;
-                lines.extend((!what.is_empty()).then(|| line("changed", 'M', &path, new, &what, json)));
+                let read = || data::are_equal([open_file(old_top, path)?, open_file(new_top, path)?], old.size);
+                let has_same_bytes = !must_read(old, new) || read().map_err(|error| failed(path, &error))?;
+                let what = differences(old, new, has_same_bytes);
+                Ok(if what.is_empty() { String::new() } else { line("changed", 'M', path, new, &what, json) })
             }
             [old, new] => {
-                lines.extend(old.iter().map(|old| line("removed", '-', &path, old, &[], json)));
-                lines.extend(new.iter().map(|new| line("added", '+', &path, new, &[], json)));
+                let removed = old.iter().map(|old| line("removed", '-', path, old, &[], json));
+                Ok(removed.chain(new.iter().map(|new| line("added", '+', path, new, &[], json))).collect())
             }
         }
-        let below = |at: usize| {
-            let is_dir = entries[at].as_ref().is_some_and(|entry| entry.kind() == FileKind::Directory);
-            is_dir.then(|| self.open(at, &name, OFlag::O_DIRECTORY).map(Listing::of)).transpose()
-        };
-        let sides = [below(0)?, below(1)?];
-        Ok(sides.iter().any(Option::is_some).then_some(Pair { path, sides }))
     }
+}
+
+/// The lines of each pair, in order.
+fn examine(batch: &[Pair], tops: &[Arc<File>; 2], json: bool) -> Vec<Result<String, ClientError>> {
+    let examine = |pairs: &[Pair]| pairs.iter().map(|pair| pair.lines(tops, json)).collect::<Vec<_>>();
+    if !batch.iter().any(|pair| matches!(&pair.entries, Ok([Some(old), Some(new)]) if must_read(old, new))) {
+        return examine(batch);
+    }
+    std::thread::scope(|scope| {
+        let shares = batch.chunks(batch.len().div_ceil(THREADS_MAX));
+        let threads: Vec<_> = shares.map(|share| scope.spawn(move || examine(share))).collect();
+        threads
+            .into_iter()
+            .flat_map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            .collect()
+    })
 }
 
 fn line(change: &str, sign: char, path: &Path, entry: &Digest, what: &[&str], json: bool) -> String {
@@ -144,7 +177,7 @@ fn line(change: &str, sign: char, path: &Path, entry: &Digest, what: &[&str], js
     if !json {
         let slash = if entry.kind() == FileKind::Directory { "/" } else { "" };
         let what = if what.is_empty() { String::new() } else { format!("  ({})", what.join(", ")) };
-        return format!("{sign} {}{slash}{what}\n", names::for_people(path));
+        return format!("{sign} {}{slash}{what}\n", shown::for_people(path));
     }
     let fields: [(&str, Value); 4] = [
         ("change", change.into()),
@@ -153,17 +186,18 @@ fn line(change: &str, sign: char, path: &Path, entry: &Digest, what: &[&str], js
         ("what", what.into()),
     ];
     let mut line: Map<_, _> = fields.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-    names::set(&mut line, "path", path);
+    shown::set(&mut line, "path", path);
     format!("{}\n", Value::Object(line))
 }
 
 /// Opens a top, and returns its device too.
-fn open_top(path: &Path) -> Result<(Listing, u64), ClientError> {
+fn open_top(path: &Path) -> Result<(Arc<File>, u64), ClientError> {
     let open = || {
         let dir = File::options().read(true).custom_flags(libc::O_DIRECTORY).open(path)?;
-        let (device, mut listing) = (dir.metadata()?.dev(), Listing::of(dir));
-        listing.peek()?;
-        Ok((listing, device))
+        let device = dir.metadata()?.dev();
+        // It fails unless this is a mount that lets the caller compare.
+        control::digests(&dir, u64::MAX)?;
+        Ok((Arc::new(dir), device))
     };
     open().map_err(|error: io::Error| failed(path, &error))
 }
@@ -175,26 +209,23 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     if device != other_device {
         return Err(ClientError::Failed("both must be on the same holdfast mount".to_owned()));
     }
-    // Each level has two directories open.
+    // Each level may have two directories open.
     holdfast_daemon::resources::allow_all_descriptors();
-    let mut pairs = vec![Pair { path: PathBuf::new(), sides: [Some(old), Some(new)] }];
+    let tops = [old, new];
+    let mut pairs = Pairs { sides: tops.clone().map(|top| Names::below(top).peekable()), way: Vec::new() };
     let (mut failures, mut out) = (Failures::default(), BufWriter::new(io::stdout().lock()));
     let mut written = Ok(());
-    while let Some(pair) = pairs.last_mut().filter(|_| written.is_ok()) {
-        let entries = pair.next().unwrap_or_else(|error| {
-            failures.add(failed(&Path::new(".").join(&pair.path), &error));
-            [None, None]
-        });
-        let Some(entry) = entries.iter().flatten().next() else {
-            pairs.pop();
-            continue;
-        };
-        let mut lines = String::new();
-        match pair.compare(&entries, args.json, &mut lines) {
-            Ok(below) => pairs.extend(below),
-            Err(error) => failures.add(failed(&pair.path.join(OsStr::from_bytes(&entry.name)), &error)),
+    while written.is_ok() {
+        let batch: Vec<Pair> = pairs.by_ref().take(BATCH_MAX).collect();
+        if batch.is_empty() {
+            break;
         }
-        written = out.write_all(lines.as_bytes());
+        for lines in examine(&batch, &tops, args.json) {
+            match lines {
+                Ok(lines) => written = written.and_then(|()| out.write_all(lines.as_bytes())),
+                Err(error) => failures.add(error),
+            }
+        }
     }
     match written.and_then(|()| out.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Failed::new("cannot print", error).into()),

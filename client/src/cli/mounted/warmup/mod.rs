@@ -12,7 +12,7 @@ use holdfast_daemon::text_file;
 use holdfast_data::Aim;
 use holdfast_fuse::control;
 use holdfast_proto::limits::CHUNK_BYTES;
-use indicatif::ProgressBar;
+use holdfast_vfs::ops::walk::Purpose;
 use parking_lot::Mutex;
 use serde_json::json;
 use std::fs::{self, File, OpenOptions};
@@ -22,7 +22,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, sync_channel};
-use walk::Walk;
+use walk::{Visit, Walk};
 
 const EXAMPLES: &str = "\
 With --cache-dir, the mount keeps what it has read across restarts. Without, it has only its memory.
@@ -146,9 +146,18 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
+    /// A mount forgets its walks with its server. The pass is then repeated without them.
+    fn run(self, mut failures: Option<&mut Failures>) -> Result<Totals, ClientError> {
+        let mut walk = Walk::new(Some(Purpose::Warm { aim: self.aim, files_max: self.threads.into() }))?;
+        let totals = self.visit_all(&mut walk, failures.as_deref_mut());
+        if !walk.is_incomplete {
+            return Ok(totals);
+        }
+        Ok(self.visit_all(&mut Walk::new(None)?, failures))
+    }
+
     /// Threads take the files that one finds. A path that fails does not stop the others.
-    fn run(self, failures: Option<&mut Failures>) -> Result<Totals, ClientError> {
-        let mut walk = Walk::new()?;
+    fn visit_all(self, walk: &mut Walk, failures: Option<&mut Failures>) -> Totals {
         let progress = spinner(if self.aim == Aim::Complete { "warming up" } else { "looking into the cache" });
         let (files, queue) = sync_channel::<Entry>(FILES_WAITING_MAX);
         let (queue, totals, failures) = (Mutex::new(queue), Mutex::new(Totals::default()), Mutex::new(failures));
@@ -157,36 +166,37 @@ impl Pass<'_> {
                 progress.suspend(|| failures.add(error));
             }
         };
+        let count = |near, total| {
+            let mut totals = totals.lock();
+            totals.files += 1;
+            totals.near += near;
+            totals.total += total;
+            progress.set_message(format!("{} files, {}", totals.files, size::show(totals.total)));
+        };
         std::thread::scope(|scope| {
             for _ in 0..self.threads {
-                scope.spawn(|| self.visit_files(&queue, &totals, &progress, &fail));
+                scope.spawn(|| self.visit_files(&queue, &count, &fail));
             }
-            // The queue outlives the sender, so nothing is refused.
-            entry::walk(|| walk.run(self.paths, &mut |found| found.map_or_else(&fail, |file| drop(files.send(file)))));
+            entry::walk(|| {
+                walk.run(self.paths, &mut |visit| match visit {
+                    // The queue outlives the sender, so nothing is refused.
+                    Visit::Due(file) => drop(files.send(file)),
+                    Visit::Done(near, total) => count(near, total),
+                    Visit::Failed(error) => fail(error),
+                });
+            });
             drop(files);
         });
         progress.finish_and_clear();
-        Ok(Totals { links_skipped: walk.links_skipped, ..totals.into_inner() })
+        Totals { links_skipped: walk.links_skipped, ..totals.into_inner() }
     }
 
-    fn visit_files(
-        self,
-        queue: &Mutex<Receiver<Entry>>,
-        totals: &Mutex<Totals>,
-        progress: &ProgressBar,
-        fail: &impl Fn(ClientError),
-    ) {
+    fn visit_files(self, queue: &Mutex<Receiver<Entry>>, count: &impl Fn(u64, u64), fail: &impl Fn(ClientError)) {
         loop {
             let next = queue.lock().recv();
             let Ok(file) = next else { return };
             match visit(&file.short_path, self.aim) {
-                Ok((near, total)) => {
-                    let mut totals = totals.lock();
-                    totals.files += 1;
-                    totals.near += near;
-                    totals.total += total;
-                    progress.set_message(format!("{} files, {}", totals.files, size::show(totals.total)));
-                }
+                Ok((near, total)) => count(near, total),
                 Err(error) if is_passed_over(&error) => {}
                 Err(error) => fail(failed(&file.path, &error)),
             }

@@ -1,0 +1,162 @@
+//! `holdfast diff` and `holdfast warmup`: the mount walks a tree by itself, so no name costs a request of the kernel.
+//!
+//! Invariant: the kernel checks nothing below the top, so the walk checks each directory and file for its caller.
+
+use super::compare::is_compared;
+use crate::permissions::privileges::{DAC_OVERRIDE, DAC_READ_SEARCH};
+use crate::permissions::{R_OK, X_OK};
+use crate::process::{self, Status};
+use crate::tree_walks::Records;
+use crate::{Caller, Fh, Vfs};
+use futures::{TryStreamExt, stream};
+use holdfast_common::Ino;
+use holdfast_common::error::ClientError;
+use holdfast_data::Aim;
+use holdfast_meta::MetaApi;
+use holdfast_meta::walk::{Step, Walk};
+use holdfast_proto::FsErrno;
+use holdfast_proto::pb::{self, FileKind, ListingDetail};
+use std::sync::Arc;
+
+/// A warmup leaves larger files to the command, whose reads have read-ahead.
+const WARMED_BYTES_MAX: u64 = 4 << 20;
+/// Files that a warmup reads at the same time.
+const WARMED_FILES_MAX: usize = 128;
+/// It also leaves a directory with a longer path to the command, so that each path fits into a reply.
+const PATH_BYTES_MAX: usize = 2048;
+
+/// What a walk is for.
+#[derive(Clone, Copy, Debug)]
+pub enum Purpose {
+    Compare,
+    Warm { aim: Aim, files_max: usize },
+}
+
+/// A root that /proc does not show with a capability to read all files.
+fn is_weak_root(caller: &Caller) -> bool {
+    let status = || process::has_own_proc().then(|| Status::read(caller.pid).ok()).flatten();
+    caller.uid == 0 && !caller.has_any(status().as_ref(), DAC_OVERRIDE | DAC_READ_SEARCH)
+}
+
+impl<M: MetaApi> Vfs<M> {
+    /// Begins a walk below an open directory.
+    ///
+    /// # Errors
+    /// EBADF, EACCES, EBUSY. EPERM: only the kernel can tell what this caller may read.
+    pub async fn begin_walk(self: &Arc<Self>, caller: Caller, fh: Fh, purpose: Purpose) -> Result<(), ClientError> {
+        let top = self.files.dir(fh)?.ino;
+        if is_weak_root(&caller) || self.permissions.cannot_see(&caller) {
+            return Err(FsErrno::Perm.into());
+        }
+        self.access(caller, top, R_OK | X_OK).await?;
+        let walk = |detail| Walk::new(self.meta.clone(), caller.creds(), top.get(), detail);
+        let vfs = self.clone();
+        match purpose {
+            Purpose::Compare => {
+                let walk = walk(ListingDetail::Digests);
+                self.tree_walks.begin(fh, |records| async move { vfs.list_digests(caller, walk, records).await })
+            }
+            Purpose::Warm { aim, files_max } => {
+                let walk = walk(ListingDetail::Pieces);
+                let warmup = Warmup { vfs, caller, aim };
+                self.tree_walks.begin(fh, |records| async move { warmup.run(walk, files_max, records).await })
+            }
+        }
+    }
+
+    /// The records that follow those that the command has received.
+    ///
+    /// # Errors
+    /// ESTALE: the walk cannot go on.
+    pub async fn continue_walk(&self, fh: Fh, received_count: u64) -> Result<pb::WalkReply, ClientError> {
+        self.tree_walks.take(fh, received_count).await
+    }
+
+    async fn list_digests(&self, caller: Caller, mut walk: Walk<M>, records: Records) -> Result<(), ClientError> {
+        let failure = |depth, errno: FsErrno| pb::WalkRecord { depth, errno: errno.number(), ..Default::default() };
+        while let Some(step) = walk.next().await? {
+            let open_count = walk.way().len() as u32;
+            let entry = match step {
+                Step::Entry(_, entry) => entry,
+                Step::End { was_removed: false, .. } => continue,
+                Step::End { was_removed: true, .. } => {
+                    records.send(failure(open_count, FsErrno::Stale)).await?;
+                    continue;
+                }
+            };
+            // A cluster of version 0.8 sends none.
+            let digest = pb::Digest { name: entry.name, ..entry.digest.ok_or(FsErrno::NoData)? };
+            if !is_compared(&digest) {
+                continue;
+            }
+            let is_dir = digest.kind() == FileKind::Directory;
+            records.send(pb::WalkRecord { depth: open_count - 1, digest: Some(digest), ..Default::default() }).await?;
+            if !is_dir {
+                continue;
+            }
+            if self.may_use(&caller, entry.attr, R_OK | X_OK).await? {
+                walk.enter(entry.ino);
+            } else {
+                records.send(failure(open_count, FsErrno::Access)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn may_use(&self, caller: &Caller, attr: Option<pb::Attr>, wanted: u32) -> Result<bool, ClientError> {
+        let Some(attr) = attr else { return Ok(false) };
+        Ok(caller.uid == 0 || self.permissions.allows(caller, &attr, wanted).await?)
+    }
+}
+
+/// Does the small files of a tree. All else is left to the command, which also finds the causes of errors.
+struct Warmup<M: MetaApi> {
+    vfs: Arc<Vfs<M>>,
+    caller: Caller,
+    aim: Aim,
+}
+
+impl<M: MetaApi> Warmup<M> {
+    async fn run(&self, walk: Walk<M>, files_max: usize, records: Records) -> Result<(), ClientError> {
+        let records = &records;
+        let entries = stream::try_unfold(walk, |mut walk| async move {
+            Ok::<_, ClientError>(self.next(&mut walk).await?.map(|found| (found, walk)))
+        });
+        let visit = |(path, entry): (Vec<u8>, pb::ListedEntry)| async move {
+            let left = || pb::WalkRecord { left_path: path.into(), ..Default::default() };
+            records.send(self.warm(entry).await.unwrap_or_else(left)).await
+        };
+        entries.try_for_each_concurrent(files_max.clamp(1, WARMED_FILES_MAX), visit).await
+    }
+
+    /// The next file, symbolic link, or directory that the walk does not enter.
+    async fn next(&self, walk: &mut Walk<M>) -> Result<Option<(Vec<u8>, pb::ListedEntry)>, ClientError> {
+        while let Some(step) = walk.next().await? {
+            let Step::Entry(path, entry) = step else { continue };
+            match entry.kind() {
+                FileKind::Regular | FileKind::Symlink => return Ok(Some((path, entry))),
+                FileKind::Directory
+                    if !self.vfs.is_unlisted(&entry.name, entry.kind(), Ino::new(entry.ino)).await? =>
+                {
+                    if path.len() > PATH_BYTES_MAX || !self.vfs.may_use(&self.caller, entry.attr, R_OK | X_OK).await? {
+                        return Ok(Some((path, entry)));
+                    }
+                    walk.enter(entry.ino);
+                }
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// None: it is left to the command.
+    async fn warm(&self, entry: pb::ListedEntry) -> Option<pb::WalkRecord> {
+        let pieces = entry.pieces?.all;
+        let size = entry.attr?.size;
+        if size > WARMED_BYTES_MAX || self.vfs.may_use(&self.caller, entry.attr, R_OK).await != Ok(true) {
+            return None;
+        }
+        let near = self.vfs.data.reader.near_pieces(Ino::new(entry.ino), size, pieces, self.aim).await.ok()?;
+        Some(pb::WalkRecord { cached_bytes: near.near, bytes: near.total, ..Default::default() })
+    }
+}
