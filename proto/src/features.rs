@@ -142,6 +142,8 @@ pub enum Feature {
     OrphanUse,
     /// A session may grant as many locks of a file by itself as the cluster would.
     WideDelegations,
+    /// One query lists several directories.
+    Listings,
 }
 
 impl Feature {
@@ -168,7 +170,7 @@ impl Feature {
             ConditionalNames | RestoredVersions => 8,
             CommitCtimes | PackedHoles | DirectoryLocks | UpkeepMachines => 8,
             TruncationVersions | LateAppends | LapsedSlots | Losses => 8,
-            OrphanUse | WideDelegations => 8,
+            OrphanUse | WideDelegations | Listings => 8,
             DerivedKeys | BackupFindings => 8,
         }
     }

@@ -43,6 +43,7 @@ mod reader;
 #[cfg(test)]
 mod test_meta;
 mod transfer;
+mod tree_walks;
 mod usage_polls;
 #[cfg(test)]
 mod vfs_test;
@@ -119,6 +120,7 @@ pub struct Vfs<M: MetaApi> {
     pub fence: Arc<Fence<M>>,
     locks: Arc<Locks<M>>,
     mappings: MappingGuard<M>,
+    tree_walks: tree_walks::TreeWalks,
     usage_polls: usage_polls::UsagePolls,
     pub internal: Internal,
     pub subscribers: Subscribers,
@@ -142,6 +144,7 @@ impl<M: MetaApi> Vfs<M> {
         Arc::new(Vfs {
             internal: Internal::new(notes.clone()),
             subscribers: Subscribers::default(),
+            tree_walks: tree_walks::TreeWalks::new(),
             usage_polls: usage_polls::UsagePolls::default(),
             meta,
             data,
