@@ -63,9 +63,10 @@ WORKS = {
     "100 random reads of 1 MiB": ("", RANDOM),
 }
 PROGRAM = """
-import os, time
+import multiprocessing, os, time
 from multiprocessing.pool import Pool, ThreadPool
 from random import Random
+multiprocessing.set_start_method("fork")
 {}
 begun = time.monotonic()
 {}

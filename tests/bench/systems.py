@@ -1,12 +1,16 @@
 """The systems that peers.py compares: each can be mounted with an object store near or far, and mounted anew."""
 import atexit
 import json
+import multiprocessing
 import os
 import shutil
 import subprocess
 import sys
 import time
 from pathlib import Path
+
+# The workers of all benchmarks inherit their state, and their start must cost little.
+multiprocessing.set_start_method("fork")
 
 ROOT = Path(__file__).resolve().parents[2]
 # The key of tests/src/s3.rs.

@@ -271,5 +271,6 @@ def main(local: Path) -> None:
         assert not missing and (args.may_fail or errors == 0), sorted(missing)[:10]
 
 
+multiprocessing.set_start_method("fork")
 with tempfile.TemporaryDirectory() as scratch:
     main(Path(scratch))
