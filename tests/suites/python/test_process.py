@@ -56,7 +56,7 @@ def work_in_child(volume, source, number):
     volume.write(f"copy-{number}", source.pread(1 << 20, number << 20))
 
 
-@pytest.mark.parametrize("method", ["fork", "spawn"])
+@pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
 def test_workers_use_the_parents_volume_and_file(volume, method):
     volume.write("source", data := os.urandom(4 << 20))
     context = multiprocessing.get_context(method)
