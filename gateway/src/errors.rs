@@ -1,4 +1,4 @@
-//! Pure: completes the XML of S3 errors. SDKs show the `Message` to their users, and those of s3s do not say what to do.
+//! Pure: completes the XML of S3 errors. SDKs show the `Message` to users, and that of s3s does not say what to do.
 
 use s3s::xml::Serializer;
 use s3s::{S3Error, S3ErrorCode};

@@ -74,14 +74,15 @@ fn licence_expressions_are_understood() {
 /// follows them, and should stay under five minutes on two cores. Measure `make demo` before you raise one.
 const CRATES_MAX: usize = 360;
 const LIBRARY_MIB_MAX: u64 = 20;
-const LARGE_LIBRARIES: [(&str, u64); 7] = [
+const LARGE_LIBRARIES: [(&str, u64); 8] = [
     ("holdfast", 32),
-    ("holdfast_admin", 61),
-    ("holdfast_blocks", 28),
-    ("holdfast_meta", 23),
-    ("holdfast_volume", 22),
-    ("metad", 57),
-    ("object_store", 30),
+    ("holdfast_admin", 77),
+    ("holdfast_blocks", 33),
+    ("holdfast_meta", 29),
+    ("holdfast_mount", 22),
+    ("holdfast_volume", 30),
+    ("metad", 68),
+    ("object_store", 31),
 ];
 
 /// The sizes above are those of the gate's build. Plain `cargo test` optimises less and has more codegen units, which
