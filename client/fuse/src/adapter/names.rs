@@ -337,7 +337,7 @@ impl KernelNames {
 
     /// Call it before the reply when a file has got a name in a second directory. It is under another lease now. The
     /// reply replaces its attributes in the kernel, and a name from a listing stays true while a lease covers that
-    /// directory. So this waits only for listings of other directories.
+    /// directory. So this waits only for listings of directories without a lease.
     pub async fn linked(self: &Arc<Self>, file: Ino, has_lease: impl Fn(Ino) -> bool) {
         let dirs = self.table.lock().dirs_of(&[file]);
         self.clear_unleased(dirs, has_lease).await;
