@@ -54,22 +54,6 @@ fn written_bytes_are_used_bytes() {
 }
 
 #[test]
-fn a_loop_of_calls_costs_few_queries_and_sees_each_change_of_its_mount() {
-    const CALLS: u64 = 2000;
-    let (_, mount) = shared::own_volume();
-    let used_inodes = || {
-        let found = statvfs(&mount.dir);
-        found.f_files - found.f_ffree
-    };
-    let first = used_inodes();
-    for made in 0..4 {
-        (0..CALLS / 4).for_each(|_| assert_eq!(used_inodes(), first + made));
-        std::fs::create_dir(mount.path(&made.to_string())).unwrap();
-    }
-    assert!(mount.asked_count(&["statfs"]) < CALLS / 2);
-}
-
-#[test]
 fn a_full_volume_says_enospc_and_lives() {
     let meta = shared::cluster().meta("small");
     let bucket = shared::cluster().bucket("small");

@@ -37,7 +37,7 @@ use holdfast_proto::{Ask, FsErrno, Op, pb};
 use parking_lot::Mutex;
 use prost::Message;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tracing::debug;
@@ -61,7 +61,6 @@ pub struct MetaClient {
     reader: Option<Reader>,
     pushes: Mutex<Option<mpsc::UnboundedReceiver<pb::Push>>>,
     losses: Mutex<Option<mpsc::UnboundedReceiver<Vec<u64>>>>,
-    mutations_count: AtomicU64,
 }
 
 impl MetaClient {
@@ -89,19 +88,7 @@ impl MetaClient {
         spawn_drivers(&wire, writeback.clone());
         let (pushes, losses) = (Mutex::new(Some(pushes)), Mutex::new(losses));
         let runtime = tokio::runtime::Handle::current();
-        let mutations_count = AtomicU64::new(0);
-        let client = MetaClient {
-            link,
-            frozen: None,
-            leases,
-            wire,
-            runtime,
-            writeback,
-            reader,
-            pushes,
-            losses,
-            mutations_count,
-        };
+        let client = MetaClient { link, frozen: None, leases, wire, runtime, writeback, reader, pushes, losses };
         if client.link.finds_leader(deadline).await {
             return Ok(client);
         }
@@ -287,16 +274,13 @@ impl MetaApi for MetaClient {
             return Err(FsErrno::ROFs.into());
         }
         let (op, limits) = (op.into_wire(), Limits { began: Instant::now(), wait: self.link.config.op_deadline });
-        let outcome = self.mutate_within(cx, self.link.creds_for(creds), op, limits).await;
-        self.mutations_count.fetch_add(1, Ordering::Release);
-        finish(O::NAME, limits.began, outcome)
+        finish(O::NAME, limits.began, self.mutate_within(cx, self.link.creds_for(creds), op, limits).await)
     }
 
     async fn commit(&self, cx: MutationContext<'_>, op: pb::CommitWriteOp) -> Result<pb::EntryReply, ClientError> {
         let limits = Limits { began: Instant::now(), wait: NO_DEADLINE };
         let creds = super::own_creds();
         let outcome = self.mutate_within(cx, self.link.creds_for(&creds), op.into_wire(), limits).await;
-        self.mutations_count.fetch_add(1, Ordering::Release);
         Ok(finish(pb::CommitWriteOp::NAME, limits.began, outcome)?.reply)
     }
 
@@ -313,10 +297,6 @@ impl MetaApi for MetaClient {
             waited += OUTCOME_POLL;
         }
         retry::overdue(&self.link.trouble(), waited.as_secs(), true)
-    }
-
-    fn mutations_count(&self) -> Option<u64> {
-        Some(self.mutations_count.load(Ordering::Acquire))
     }
 
     fn trouble(&self) -> String {

@@ -102,11 +102,6 @@ pub trait MetaApi: Send + Sync + 'static {
         Duration::ZERO
     }
 
-    /// How many mutations of this client have ended. None: it does not count them.
-    fn mutations_count(&self) -> Option<u64> {
-        None
-    }
-
     /// Why requests get no answer, for people.
     fn trouble(&self) -> String {
         String::new()

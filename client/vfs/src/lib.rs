@@ -44,7 +44,6 @@ mod reader;
 mod test_meta;
 mod transfer;
 mod tree_walks;
-mod usage_polls;
 #[cfg(test)]
 mod vfs_test;
 pub mod writer;
@@ -121,7 +120,6 @@ pub struct Vfs<M: MetaApi> {
     locks: Arc<Locks<M>>,
     mappings: MappingGuard<M>,
     tree_walks: tree_walks::TreeWalks,
-    usage_polls: usage_polls::UsagePolls,
     pub internal: Internal,
     pub subscribers: Subscribers,
 }
@@ -145,7 +143,6 @@ impl<M: MetaApi> Vfs<M> {
             internal: Internal::new(notes.clone()),
             subscribers: Subscribers::default(),
             tree_walks: tree_walks::TreeWalks::new(),
-            usage_polls: usage_polls::UsagePolls::default(),
             meta,
             data,
             notes,

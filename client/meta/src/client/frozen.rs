@@ -43,7 +43,6 @@ impl MetaClient {
             reader: None,
             pushes: Mutex::new(Some(pushes)),
             losses: Mutex::default(),
-            mutations_count: 0.into(),
         }
     }
 }

@@ -1,7 +1,6 @@
 //! statfs(2): usage and limits of the volume, or of the quota that leaves the caller less room.
 
 use crate::process::{self, Status};
-use crate::usage_polls::{Poll, Poller};
 use crate::{Caller, RequestContext, Vfs, narrow};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
@@ -9,7 +8,6 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, StatfsReply};
 use std::path::Path;
-use std::time::Instant;
 
 /// Unit of the block counts, in bytes.
 pub const STATFS_BLOCK_BYTES: u64 = 4096;
@@ -37,7 +35,7 @@ impl<M: MetaApi> Vfs<M> {
             self.before_umount(cx, caller).await?;
         }
         let ask = async {
-            let reply = self.ask_for_usage(&caller, ino).await?;
+            let reply = self.meta.query(&caller.creds(), pb::StatfsQuery { ino: ino.get() }).await?.reply;
             if ino == self.root() {
                 self.attributes.update_last_known(|root| remember(&mut root.usage, reply, &caller));
             }
@@ -50,21 +48,6 @@ impl<M: MetaApi> Vfs<M> {
             (usage.inodes, usage.inodes_free) = narrow::counts(usage.inodes, usage.inodes_free);
         }
         Ok(usage)
-    }
-
-    async fn ask_for_usage(&self, caller: &Caller, ino: Ino) -> Result<StatfsReply, ClientError> {
-        let creds = caller.creds();
-        let poller = Poller { ino, uid: creds.uid, gid: creds.gid };
-        let mutations_count = self.meta.mutations_count().filter(|_| self.options.leases);
-        let poll = mutations_count.map(|mutations_count| Poll { poller, began: Instant::now(), mutations_count });
-        if let Some(reply) = poll.and_then(|poll| self.usage_polls.reuse(poll)) {
-            return Ok(reply);
-        }
-        let reply = self.meta.query(&creds, pb::StatfsQuery { ino: ino.get() }).await?.reply;
-        if let Some(poll) = poll {
-            self.usage_polls.record(poll, reply, Instant::now());
-        }
-        Ok(reply)
     }
 
     /// The kernel ends a FUSE mount without a word to it. But umount(8) first asks statfs(2) for the type, so it waits
