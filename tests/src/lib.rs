@@ -14,6 +14,7 @@ pub mod fuzz;
 pub mod gateway;
 pub mod gen_ops;
 pub mod grpc_raw;
+pub mod help;
 pub mod library;
 pub mod locker;
 pub mod log_pipe;

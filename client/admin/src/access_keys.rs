@@ -25,6 +25,8 @@ pub struct Replacement {
     pub credentials_file: Option<PathBuf>,
     /// Only buckets whose URLs begin with this.
     pub url_prefix: String,
+    /// It is no error if no place has the old key.
+    pub may_be_gone: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -69,6 +71,9 @@ pub async fn replace(
         all.extend(uses_in(&config, &meta.volume(&volume.name).await?).await?);
     }
     let uses = choose(&all, replacement)?;
+    if uses.is_empty() {
+        return Ok(Vec::new());
+    }
     let new = new_key(&uses, replacement, operator)?;
     for one in &uses {
         let tried = try_key(one, &new, operator).await;
@@ -122,7 +127,7 @@ fn choose<'a>(all: &'a [Use], replacement: &Replacement) -> Result<Vec<&'a Use>,
     let is_below = |one: &&Use| unsigned(unmarked(&one.storage.url)).starts_with(&replacement.url_prefix);
     let has_key = |one: &&Use| access_key::id(&one.storage).as_ref() == Some(&replacement.old_id);
     let uses: Vec<&Use> = all.iter().filter(is_below).filter(has_key).collect();
-    if uses.is_empty() {
+    if uses.is_empty() && !replacement.may_be_gone {
         let ids: BTreeSet<_> = all.iter().filter(is_below).filter_map(|one| access_key::id(&one.storage)).collect();
         let known = if ids.is_empty() { "none".to_owned() } else { Vec::from_iter(ids).join(", ") };
         // The value is not repeated, because it may be the secret key.

@@ -19,7 +19,7 @@ pub use holdfast_backups::time;
 pub use holdfast_common::wildcard;
 pub use installation::{access, doctor, install};
 pub use installation::{authority, setup};
-pub use lifecycle::{create, destroy, reconfigure};
+pub use lifecycle::{create, destroy, existing, reconfigure};
 pub use transfer::{dump, export, import, load};
 pub use volume::{inspection, storage, tree};
 pub use volume::{keys, owner, tokens};

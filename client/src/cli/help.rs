@@ -10,7 +10,7 @@ const GROUPS: [(&str, &str); 9] = [
     ("work with files", "snapshot clone diff untrash rmr summary info compact watch"),
     ("keep data safe", "upkeep backup restore replica fsck gc owner"),
     ("move data in and out", "import export dump load"),
-    ("run a cluster", "cluster leave setup cert renew access token keys"),
+    ("run a cluster", "cluster machines leave setup cert renew access token keys"),
     ("find problems", "stats top profile debug"),
     ("measure speed", "bench bench-meta bench-fleet objbench"),
 ];

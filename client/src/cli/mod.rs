@@ -7,6 +7,7 @@ mod bench_meta;
 mod cache;
 mod cluster;
 mod csi;
+mod directory;
 mod doctor;
 mod flags;
 mod gateway;
@@ -17,6 +18,7 @@ mod mount;
 mod mounted;
 mod names;
 mod objbench;
+mod output;
 mod proxy;
 mod terminal;
 mod top;
@@ -161,6 +163,8 @@ enum Command {
     Objbench(objbench::Args),
     /// Show, check, add or remove metadata nodes, or move their leadership
     Cluster(cluster::Args),
+    /// List all machines, with their roles, versions, grants and certificates
+    Machines(cluster::machines::Args),
     /// Control which client may do what
     Access(trust::access::Args),
     /// Open one directory for a limited time, to a machine that you do not trust
@@ -256,6 +260,7 @@ impl Command {
             Command::Top(args) => top::run(&args),
             Command::Objbench(args) => objbench::run(&args),
             Command::Cluster(args) => cluster::run(args),
+            Command::Machines(args) => cluster::machines::run(&args),
             Command::Access(args) => trust::access::run(args),
             Command::Token(args) => trust::token::run(args),
             Command::Proxy(args) => proxy::run(args),

@@ -21,7 +21,7 @@ fn a_name_or_a_mount_point_is_enough_for_a_volume() {
         works holdfast status other; says '"other"'
         fails 2 holdfast format unclear --bucket word; says 'add --storage'
         mkdir source $A/below; echo a >source/a
-        works holdfast import $A/x --bucket ./source --dry-run; says 'leave out the mount point'
+        holdfast import $A/y --bucket ./source; [ -f $A/y/a ]
         works holdfast import /x --bucket ./source; [ $(grep -c 'mount point' said) = 0 ]
         unset HOLDFAST_META; ln -s $A link
         for place in $A $A/ ./link; do works holdfast status $place; says '"vol"'; done

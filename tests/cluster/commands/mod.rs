@@ -6,6 +6,8 @@ pub mod fsck;
 pub mod gc;
 pub mod init;
 pub mod operator_files;
+pub mod paths;
 pub mod rmr;
+pub mod scripts;
 pub mod trees;
 pub mod upkeep;

@@ -165,12 +165,14 @@ fn the_cursor_passes_only_what_a_consumer_has_got() {
 }
 
 #[test]
-fn a_path_of_a_mount_or_through_a_link_gets_a_warning() {
+fn a_path_of_a_mount_is_watched_and_one_through_a_link_gets_a_warning() {
     let ((meta, mount), cluster) = (shared::own_volume(), shared::cluster());
     keep(cluster, &meta, "1h");
     bash(&mount, "mkdir -p real/below; ln -s real link").ok("a link");
     let said = |path: &str| cluster.holdfast(&["watch", &meta, path, "--once"]).ok("watch").stderr;
-    assert!(said(&mount.path("real").to_string_lossy()).contains("leave out the mount point"));
+    let on_mount = mount.path("real");
+    let watched = cluster.holdfast(&["watch", &meta, &on_mount.to_string_lossy(), "--since", "oldest", "--once"]);
+    assert!(watched.ok("watch").stdout.contains("below"));
     assert!(said("/link/").contains("symbolic link") && said("link/below").contains("symbolic link"));
     assert!(!said("/real/later").contains("/real"));
 }

@@ -1,7 +1,7 @@
 //! The references of commands, mount options and configuration, and the man pages: all come from the programs.
 
-use super::help::{Entry, Help, output};
 use super::{check_generated, read, table};
+use holdfast_tests::help::{Entry, Help, output};
 use holdfast_tests::process;
 use std::collections::BTreeSet;
 use std::fs;

@@ -2,7 +2,6 @@
 //! (`make manual`), the tests write the tables instead of comparing them.
 
 mod commands;
-mod help;
 mod limits;
 mod links;
 mod messages;

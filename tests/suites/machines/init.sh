@@ -64,6 +64,8 @@ with_wrong_secret() { s3_key=$s3_key-wrong by_install_page meta1 'holdfast init'
 # invite MACHINE ARGUMENT...: all machines can read the result as shared/invitation.
 invite() { inside "$1" holdfast invite "${@:2}" >"$machines/shared/invitation"; }
 joins() { inside "$1" holdfast join shared/invitation; }
+# changes_nothing MACHINE ARGUMENT...
+changes_nothing() { inside "$1" holdfast "${@:2}" --json | grep -F '"changed":false'; }
 joins_after_kills() {
   local seconds
   for seconds in 0.3 1 2; do inside "$1" timeout --signal KILL "$seconds" holdfast join shared/invitation; done
@@ -110,6 +112,7 @@ growth() {
   check "only root reads it" test "$(stat -c %a "$machines/shared/invitation")" = 600
   check "no node joins without the bucket" refused 'cannot reach volume data' joins_without_bucket meta2
   check "the invitation is revoked" inside meta1 holdfast invite meta2.example.net --revoke
+  check "a second revocation changes nothing" changes_nothing meta1 invite meta2.example.net --revoke
   check "and refused" refused revoked joins meta2
   check "nothing was installed" is_untouched meta2
   check "a new invitation" invite meta1 meta2.example.net
@@ -169,6 +172,7 @@ first_month() {
   check "no client mounts it without its key" refused 'lacks the data key' inside client1 holdfast attach payroll
   check "the client gets the key" copy_key payroll.key client1
   check "and mounts it" by_install_page client1 'holdfast attach'
+  check "a second attach changes nothing" changes_nothing client1 attach payroll
   check "the volume gets a separate backup key" inside meta1 bash -euc 'cd /etc/holdfast
     holdfast cert sealing-key >payroll-backup.key; holdfast init payroll --backup-key payroll-backup.key'
   check "a node leaves" inside meta3 holdfast leave --yes
@@ -181,12 +185,14 @@ first_month() {
   check "the client detaches it" inside client1 holdfast detach payroll
   check "the volume is removed" inside meta1 holdfast detach payroll --destroy --yes
   check "with its backups" test -z "$(find "$machines/objects/my-bucket" -type f -path '*/backup-payroll/*')"
+  check "a second removal changes nothing" changes_nothing meta1 detach payroll --destroy --yes
   check "a user" inside meta1 useradd ann
   check "gets a directory and snapshots" by_install_page meta1 'install -d'
   check "and writes there" inside meta1 runuser -u ann touch /mnt/data/ann/file
   check "a certificate renews itself" renews_by_itself
   check "the client leaves" inside client1 holdfast leave --yes
   check "without a trace in systemd" has_no_units client1
+  check "a second leave changes nothing" changes_nothing client1 leave --yes
   check "it is invited as a proxy" invite meta1 --proxy client1.example.net
   check "and joins" joins client1
   check "a token opens a directory through it" mounts_with_token meta3

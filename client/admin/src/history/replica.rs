@@ -190,11 +190,12 @@ async fn set(meta: &MetaClient, replica: pb::Replica, replaces: u64) -> Result<(
     }
 }
 
-/// Makes the cluster forget a replica, also one whose store is gone. Returns where its data stays.
+/// Makes the cluster forget a replica, also one whose store is gone. Returns where its data stays. None: there is no
+/// such replica.
 ///
 /// # Errors
-/// There is no such replica, or the cluster does not answer.
-pub async fn remove(config: MetaConfig, volume: &str, name: &str) -> Result<String, ClientError> {
+/// The caller is no administrator, or the cluster does not answer.
+pub async fn remove(config: MetaConfig, volume: &str, name: &str) -> Result<Option<String>, ClientError> {
     let meta = MetaClient::connect(config.clone()).await?;
     let status = meta.volume(volume).await?;
     check_admin(&config).await?;
@@ -205,10 +206,13 @@ pub async fn remove(config: MetaConfig, volume: &str, name: &str) -> Result<Stri
             let storage = Some(pb::Storage { url: url.clone(), ..Default::default() });
             pb::Replica { volume: volume.id, name: name.to_owned(), id: 1, storage, ..Default::default() }
         }
-        None => named(&status, name)?.clone(),
+        None => match named(&status, name) {
+            Ok(replica) => replica.clone(),
+            Err(_) => return Ok(None),
+        },
     };
     set(&meta, pb::Replica { storage: None, readers: None, ..old.clone() }, old.id).await?;
-    Ok(remains(&volume, old))
+    Ok(Some(remains(&volume, old)))
 }
 
 pub(crate) fn remains(volume: &pb::VolumeSettings, replica: &pb::Replica) -> String {

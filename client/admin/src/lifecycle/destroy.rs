@@ -20,7 +20,7 @@ use holdfast_daemon::findings::volume::has_upkeep;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::ownership::Ownership;
-use holdfast_proto::{custody, pb, slice_id};
+use holdfast_proto::{FsErrno, custody, pb, slice_id};
 use holdfast_volume::layers::claims;
 use holdfast_volume::layers::owner::{Claims, Guard, Permit, is_about_copy};
 use holdfast_volume::layers::reservations;
@@ -60,6 +60,18 @@ pub struct Destroyed {
     pub deleted: Option<u64>,
     /// Those that were not deleted with the others, because files outside of the volume may need them.
     pub kept: u64,
+}
+
+/// # Errors
+/// The cluster does not answer.
+pub async fn volume_exists(config: MetaConfig, name: &str) -> Result<bool, ClientError> {
+    let meta = MetaClient::connect(config).await?;
+    match meta.query_unbound(pb::VolumeQuery { name: name.to_owned(), without_sessions: true }).await {
+        Err(ClientError::Refused(FsErrno::NoEnt)) => Ok(false),
+        // The next step explains any other refusal.
+        Ok(_) | Err(ClientError::Refused(_)) => Ok(true),
+        Err(error) => Err(error),
+    }
 }
 
 impl Destruction {

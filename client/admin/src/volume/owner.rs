@@ -10,14 +10,21 @@ use holdfast_meta::MetaClient;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::pb;
+use holdfast_volume::layers::claims::Entry;
 use holdfast_volume::layers::owner::{Claims, Guard, Permit};
 use std::sync::Arc;
 
 /// Looks at the bucket, and tells the operator what it says. With `takes`, this cluster becomes the owner first.
+/// Returns the claims.
 ///
 /// # Errors
 /// The owner is in doubt, or the cluster or the store does not answer.
-pub async fn examine(config: MetaConfig, name: &str, takes: bool, operator: &dyn Operator) -> Result<(), ClientError> {
+pub async fn examine(
+    config: MetaConfig,
+    name: &str,
+    takes: bool,
+    operator: &dyn Operator,
+) -> Result<Vec<Entry>, ClientError> {
     let meta = Arc::new(MetaClient::connect(config.clone()).await?);
     let status = meta.volume(name).await?;
     check_admin(&config).await?;
@@ -30,7 +37,8 @@ pub async fn examine(config: MetaConfig, name: &str, takes: bool, operator: &dyn
         catalog.update(&|catalog, now| catalog.taken = now).await?;
     }
     let standing = if takes { guard.take().await? } else { guard.check().await? };
-    for entry in Claims::find(&meta, &settings).await?.entries {
+    let entries = Claims::find(&meta, &settings).await?.entries;
+    for entry in &entries {
         let cluster = &entry.party.cluster;
         let which = if *cluster == meta.cluster_id() { " (this one)" } else { "" };
         operator.tell(&format!("generation {}: {} by cluster {cluster}{which}", entry.generation, entry.kind.name()));
@@ -49,7 +57,7 @@ pub async fn examine(config: MetaConfig, name: &str, takes: bool, operator: &dyn
         let until = time::show(status.custody.unwrap_or_default().inherits_until);
         operator.tell(&format!("it deletes none that it has inherited before {until}, or `holdfast gc --adopt`"));
     }
-    Ok(())
+    Ok(entries)
 }
 
 /// Removes the claim that a killed restore has left in a replica. A replica without its marker has become the bucket of

@@ -166,7 +166,10 @@ pub async fn create(tree: &Tree, request: Request, operator: &dyn Operator) -> R
 }
 
 /// The record of a token, also after its end.
-async fn find(tree: &Tree, id: &str) -> Result<pb::Token, ClientError> {
+///
+/// # Errors
+/// The token is unknown, or the cluster refuses or does not answer.
+pub async fn find(tree: &Tree, id: &str) -> Result<pb::Token, ClientError> {
     check_access(tree)?;
     match tree.meta.query(&own_creds(), pb::ProxyQuery { token: id.to_owned(), ..Default::default() }).await {
         Err(ClientError::Refused(FsErrno::NoEnt)) => {
@@ -215,10 +218,11 @@ pub async fn change(tree: &Tree, op: pb::ChangeTokenOp, inodes_max: Option<u64>)
 }
 
 /// Removes the directory of a token that has ended, with its files and its quota. A repeated call goes on.
+/// Returns whether the directory was there.
 ///
 /// # Errors
 /// It is the root of the volume, or the cluster refuses or does not answer.
-pub async fn remove_directory(tree: &Tree, token: &pb::Token) -> Result<(), ClientError> {
+pub async fn remove_directory(tree: &Tree, token: &pb::Token) -> Result<bool, ClientError> {
     if token.root == ROOT_INO {
         return failed("the token has ended, but its directory is the root of the volume, which stays");
     }

@@ -18,6 +18,9 @@ use holdfast_vfs::path::{Follow, names};
 use holdfast_vfs::{Caller, RequestContext};
 use holdfast_volume::layers::{Purpose, Setup};
 use holdfast_volume::{Error, Volume};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,6 +100,35 @@ impl Tree {
     pub async fn find(&self, path: &str) -> Result<u64, ClientError> {
         let vfs = &self.volume.layers().vfs;
         Ok(vfs.find_dir(Caller::ROOT, Ino::ROOT, &names(path), Follow::None).await?.get())
+    }
+
+    /// The same from the directory that this client is granted.
+    ///
+    /// # Errors
+    /// ENOENT, ENOTDIR.
+    pub async fn find_granted(&self, path: &str) -> Result<u64, ClientError> {
+        let vfs = &self.volume.layers().vfs;
+        Ok(vfs.find_dir(Caller::ROOT, vfs.root(), &names(path), Follow::None).await?.get())
+    }
+
+    /// The path of a directory, from the one that this client is granted. It lists each directory on the way.
+    ///
+    /// # Errors
+    /// EACCES: it is outside of that one. ENOENT: it was removed or moved.
+    pub async fn path_of(&self, mut ino: u64) -> Result<PathBuf, ClientError> {
+        let granted = self.volume.layers().vfs.root().get();
+        let mut way = Vec::new();
+        while ino != granted {
+            if ino == ROOT_INO {
+                return Err(FsErrno::Access.into());
+            }
+            let attr = self.meta.query(&own_creds(), pb::GetattrQuery { ino }).await?.reply.attr.unwrap_or_default();
+            way.push(self.name_in(attr.parent, ino).await?.ok_or(FsErrno::NoEnt)?);
+            ino = attr.parent;
+        }
+        let mut path = PathBuf::from("/");
+        path.extend(way.iter().rev().map(|name| OsStr::from_bytes(name)));
+        Ok(path)
     }
 
     /// Makes a directory, and those above it. Returns its inode, and whether it is new.
@@ -264,29 +296,35 @@ impl Tree {
         }
     }
 
-    /// The same for a directory that is known by its inode. It leaves no quota behind in the trash.
+    /// The same for a directory that is known by its inode. It leaves no quota behind in the trash. Returns whether the
+    /// directory was there.
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub(crate) async fn remove_with_quota(&self, ino: u64) -> Result<(), ClientError> {
+    pub(crate) async fn remove_with_quota(&self, ino: u64) -> Result<bool, ClientError> {
         let parent = match self.meta.query(&own_creds(), pb::GetattrQuery { ino }).await {
-            Err(error) if is(&error, FsErrno::Stale) => return Ok(()),
+            Err(error) if is(&error, FsErrno::Stale) => return Ok(false),
             found => found?.reply.attr.unwrap_or_default().parent,
         };
         // A removal from the trash would be for good.
         if trash::is_own(parent) {
-            return Ok(());
+            return Ok(false);
         }
         unless(FsErrno::NoEnt, self.do_it(pb::SetQuotaOp { ino, limits: None }).await.map(drop))?;
+        let Some(name) = self.name_in(parent, ino).await? else { return Ok(false) };
+        self.remove_entry(parent, name).await.map(|()| true)
+    }
+
+    async fn name_in(&self, parent: u64, ino: u64) -> Result<Option<Bytes>, ClientError> {
         let mut pages = Pages::new(parent, PAGE_BYTES, false);
         while !pages.is_over()
             && let Some(page) = self.page(&mut pages).await?
         {
             if let Some(entry) = page.into_iter().find(|entry| entry.ino == ino) {
-                return self.remove_entry(parent, entry.name).await;
+                return Ok(Some(entry.name));
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     async fn remove_entry(&self, parent: u64, name: Bytes) -> Result<(), ClientError> {

@@ -30,6 +30,15 @@ impl Unmount<'_> {
     /// # Errors
     /// Failed: the directory is no mount, or is busy, or the mount process does not end, or has not saved all data.
     pub fn run(&self) -> Result<(), ClientError> {
+        let was_mounted = self.run_if_mounted()?;
+        if was_mounted { Ok(()) } else { Err(ClientError::Failed(format!("{} is not mounted", self.dir.display()))) }
+    }
+
+    /// False: nothing is mounted there, and no mount is ending.
+    ///
+    /// # Errors
+    /// The others of `run`.
+    pub fn run_if_mounted(&self) -> Result<bool, ClientError> {
         let dir = table::resolve(self.dir)?;
         let shown = self.dir.display();
         let (device, owner) = match table::find(&table::read()?, &dir).filter(|entry| !automount::is_trigger(entry)) {
@@ -41,20 +50,24 @@ impl Unmount<'_> {
                 )));
             }
             None => {
-                let inquiry = Inquiry::connect_to_ending(&dir);
-                let inquiry = inquiry.ok_or_else(|| ClientError::Failed(format!("{shown} is not mounted")))?;
-                return self.wait_for(inquiry.pid, None, Some(inquiry));
+                let Some(inquiry) = Inquiry::connect_to_ending(&dir) else { return Ok(false) };
+                return self.wait_for(inquiry.pid, None, Some(inquiry)).map(|()| true);
             }
         };
+        self.end(&dir, device, owner).map(|()| true)
+    }
+
+    fn end(&self, dir: &Path, device: Device, owner: u32) -> Result<(), ClientError> {
+        let shown = self.dir.display();
         let mut inquiry = Inquiry::connect(device, owner);
         let known = inquiry.as_ref().map(|inquiry| inquiry.pid).filter(|pid| *pid != 0);
         if !self.by_force {
-            let pid = known.or_else(|| process::find(&dir, device));
-            unmount(&dir).context(format_args!("cannot unmount {shown}"))?;
+            let pid = known.or_else(|| process::find(dir, device));
+            unmount(dir).context(format_args!("cannot unmount {shown}"))?;
             return pid.map_or(Ok(()), |pid| self.wait_for(pid, Some(device), inquiry));
         }
-        let answering = process::find(&dir, device);
-        let is_aborted = force(&dir, device).context(format_args!("cannot unmount {shown}"))?;
+        let answering = process::find(dir, device);
+        let is_aborted = force(dir, device).context(format_args!("cannot unmount {shown}"))?;
         let mut ends = |time| inquiry.as_mut().is_some_and(|inquiry| inquiry.ends_within(time));
         if let Some(keeper) = known.filter(|_| !is_aborted && !ends(PATIENCE)) {
             // Programs keep the detached mount alive. It may have ended by now.

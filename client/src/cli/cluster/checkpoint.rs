@@ -51,9 +51,10 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
             spinner.finish_and_clear();
             match made {
                 Ok(made) if args.json => {
-                    print_json(
-                        &json!({ "id": made.id, "index": made.index, "bytes": made.bytes, "took_ms": made.took_ms }),
-                    );
+                    print_json(&json!({
+                        "id": made.id, "index": made.index, "bytes": made.bytes, "took_ms": made.took_ms,
+                        "changed": true,
+                    }));
                 }
                 Ok(made) => {
                     let (size, seconds) = (size::show(made.bytes), f64::from(made.took_ms) / 1e3);

@@ -2,15 +2,16 @@
 //! change by itself, even if this command stops.
 
 use crate::cli::flags::split;
+use crate::cli::output::Output;
 use crate::cli::terminal::confirmed;
 use crate::cli::tls::TlsFlags;
-use crate::cli::{ClusterFlags, block_on, print_line};
+use crate::cli::{ClusterFlags, block_on};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
 use holdfast_meta::admin::{Change, change as ask_for, cluster_status, leader_of};
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::pb;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -128,14 +129,25 @@ pub fn remove(args: &RemoveArgs) -> Result<ExitCode, ClientError> {
 }
 
 async fn change(config: &MetaConfig, change: Change, waiting: &Waiting) -> Result<ExitCode, ClientError> {
-    ask_for(config, change.clone()).await?;
     let (id, adds) = match &change {
         Change::AddNode { id, .. } => (*id, true),
         Change::RemoveNode { id } => (*id, false),
-        _ => return Ok(ExitCode::SUCCESS),
+        _ => return ask_for(config, change).await.map(|()| ExitCode::SUCCESS),
+    };
+    let output = Output { json: waiting.json };
+    let before = leader_of(&cluster_status(config).await).map(|leader| stage(leader, id));
+    if !adds && let Some(gone @ Stage::Gone(_)) = &before {
+        output.change(false, gone.json(id), &format!("node {id} is no member"));
+        return Ok(ExitCode::SUCCESS);
+    }
+    ask_for(config, change).await?;
+    let has_changed = match before {
+        None | Some(Stage::Gone(_)) => true,
+        Some(Stage::Leaves) => adds,
+        Some(_) => !adds,
     };
     let deadline = Instant::now() + Duration::from_secs(waiting.timeout);
-    let mut teller = Teller { json: waiting.json, last: None };
+    let mut teller = Teller { output, has_changed, last: None };
     loop {
         let views = cluster_status(config).await;
         if let Some(leader) = leader_of(&views) {
@@ -200,7 +212,7 @@ impl Stage {
         }
     }
 
-    fn json(&self, id: u64) -> String {
+    fn json(&self, id: u64) -> Value {
         match self {
             Stage::Awaited(addr) => json!({ "node": id, "stage": "awaited", "addr": addr }),
             Stage::Returns => json!({ "node": id, "stage": "returns" }),
@@ -209,13 +221,14 @@ impl Stage {
             Stage::Leaves => json!({ "node": id, "stage": "leaves" }),
             Stage::Gone(voters) => json!({ "node": id, "stage": "gone", "voters": voters }),
         }
-        .to_string()
     }
 }
 
 /// Prints each change of the progress once.
 struct Teller {
-    json: bool,
+    output: Output,
+    /// Whether this command has asked for something new.
+    has_changed: bool,
     last: Option<(Stage, Instant)>,
 }
 
@@ -232,7 +245,9 @@ impl Teller {
 
     fn tell(&mut self, id: u64, stage: &Stage, now: Instant) {
         if self.is_news(stage, now) {
-            print_line(&if self.json { stage.json(id) } else { stage.line(id) });
+            let mut object = stage.json(id);
+            object["changed"] = self.has_changed.into();
+            self.output.result(&object, &stage.line(id));
             self.last = Some((stage.clone(), now));
         }
     }
@@ -272,13 +287,13 @@ mod tests {
         assert_eq!(stage(&status, 3).line(3), "node 3 is recorded; waiting for it at n3:1");
         assert_eq!(stage(&status, 4), Stage::Leaves);
         assert_eq!(stage(&status, 9).line(9), "node 9 is removed; voters are 1");
-        assert_eq!(stage(&status, 2).json(2), r#"{"entries_to_go":60,"node":2,"stage":"learns"}"#);
+        assert_eq!(stage(&status, 2).json(2).to_string(), r#"{"entries_to_go":60,"node":2,"stage":"learns"}"#);
     }
 
     #[test]
     fn only_news_are_told_and_entries_to_go_seldom() {
         let start = Instant::now();
-        let mut teller = Teller { json: false, last: None };
+        let mut teller = Teller { output: Output { json: false }, has_changed: true, last: None };
         assert!(teller.is_news(&Stage::Learns(9), start));
         teller.last = Some((Stage::Learns(9), start));
         assert!(!teller.is_news(&Stage::Learns(9), start + 2 * TELL));

@@ -1,19 +1,27 @@
 //! `holdfast cluster`: shows and checks the metadata nodes, changes the members, and moves leadership. Needs no volume.
 
 pub mod checkpoint;
+pub mod machines;
 pub mod members;
 pub mod verify;
 pub mod wait;
 
+use crate::cli::flags::gone::GoneFlag;
 use crate::cli::flags::split;
+use crate::cli::output::Output;
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
 use clap::Subcommand;
 use comfy_table::{ContentArrangement, Table, presets};
+use holdfast_admin::doctor;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::clusters::{is_stranger, strangers};
 use holdfast_daemon::nodes::{as_json, id_of, is_sick, lag, membership, notes};
-use holdfast_meta::admin::{Change, NodeView, change, cluster_overview, leader_of, no_leader, transfer_leader};
+use holdfast_meta::admin::{
+    Change, NodeView, change, check_admin, cluster_overview, leader_of, no_leader, transfer_leader,
+};
+use holdfast_meta::config::MetaConfig;
+use serde_json::json;
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -59,6 +67,8 @@ pub struct TransferArgs {
     /// Id of the new leader [default: the node with the longest log]
     #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true)]
     pub to: u64,
+    #[command(flatten)]
+    output: Output,
 }
 
 #[derive(Debug, clap::Args)]
@@ -69,6 +79,10 @@ pub struct EvictArgs {
     pub words: Vec<String>,
     #[command(flatten)]
     pub tls: TlsFlags,
+    #[command(flatten)]
+    gone: GoneFlag,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// # Errors
@@ -113,18 +127,33 @@ fn evict(args: &EvictArgs) -> Result<ExitCode, ClientError> {
         .parse()
         .map_err(|_| ClientError::Usage(format!("\"{word}\" is not a session number: see `holdfast status`")))?;
     let (_, config) = ClusterFlags { meta, tls: args.tls.clone() }.load()?;
-    block_on(change(&config, Change::Evict { session }))?;
-    print_line(&format!("session {session} has ended"));
+    let is_there = !args.gone.if_exists || has_session(&config, session)?;
+    if is_there {
+        block_on(change(&config, Change::Evict { session }))?;
+    }
+    args.output.change(is_there, json!({ "session": session }), &format!("session {session} has ended"));
     Ok(ExitCode::SUCCESS)
+}
+
+/// A session that has ended counts while it has unsaved data.
+fn has_session(config: &MetaConfig, session: u64) -> Result<bool, ClientError> {
+    // Others would not see all sessions.
+    block_on(check_admin(config))?;
+    let volumes = block_on(doctor::volumes(config.clone(), false))?;
+    let is_open = volumes.iter().flat_map(|volume| &volume.sessions).any(|open| open.session == session);
+    Ok(is_open || volumes.iter().flat_map(|volume| &volume.unsaved).any(|unsaved| unsaved.session == session))
 }
 
 fn transfer(args: &TransferArgs) -> Result<ExitCode, ClientError> {
     let (_, config) = args.cluster.load()?;
+    // Without --to, another node leads afterwards.
+    let views = if args.to == 0 { Vec::new() } else { block_on(async { Ok(cluster_overview(&config).await) })? };
     let leader = block_on(transfer_leader(&config, args.to))?;
     if args.to != 0 && args.to != leader {
         return Err(ClientError::Failed(format!("node {leader} leads, and not node {}: try again", args.to)));
     }
-    print_line(&format!("node {leader} leads"));
+    let has_changed = leader_of(&views).is_none_or(|before| before.id != leader);
+    args.output.change(has_changed, json!({ "leader": leader }), &format!("node {leader} leads"));
     Ok(ExitCode::SUCCESS)
 }
 

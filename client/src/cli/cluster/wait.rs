@@ -1,10 +1,13 @@
 //! `holdfast cluster wait`: waits until any one node can stop without an interruption.
 
-use crate::cli::{ClusterFlags, block_on, print_line};
+use crate::cli::output::Output;
+use crate::cli::{ClusterFlags, block_on};
+use holdfast_admin::Operator;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::{clusters, nodes, units};
 use holdfast_meta::admin::{NodeView, cluster_overview, leader_of, no_leader};
 use holdfast_proto::pb;
+use serde_json::json;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -29,6 +32,8 @@ pub struct Args {
     /// Seconds to wait
     #[arg(long, value_name = "SECONDS", value_parser = units::whole_seconds, default_value = "120")]
     timeout: u64,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// # Errors
@@ -47,7 +52,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
             }
             let is_first_look = problem.is_none() && goal.is_none();
             let Some(missing) = problem.or_else(|| unsynced(&views, &mut goal)) else {
-                print_line("all nodes are there");
+                args.output.result(&json!({ "healthy": true }), "all nodes are there");
                 return Ok(ExitCode::SUCCESS);
             };
             // Under load, the newest entries are always on their way to the disks.
@@ -59,7 +64,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
                 return Err(ClientError::Failed(missing));
             }
             if told.as_ref() != Some(&missing) {
-                print_line(&format!("waiting: {missing}"));
+                args.output.tell(&format!("waiting: {missing}"));
                 told = Some(missing);
             }
             tokio::time::sleep(POLL).await;

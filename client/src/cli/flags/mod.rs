@@ -1,6 +1,7 @@
 //! Flags and kinds of values that several commands have.
 
 pub mod backup_key;
+pub mod gone;
 pub(crate) mod installation;
 pub mod owner;
 pub(crate) mod proxy;

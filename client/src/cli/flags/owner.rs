@@ -1,6 +1,6 @@
 //! Owner and permissions as people write them: `alice`, `alice:staff`, `1000:1000`, `2775`.
 
-use nix::unistd::{Group, User, getegid, geteuid};
+use nix::unistd::{Group, Uid, User, getegid, geteuid};
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Owner {
@@ -20,22 +20,33 @@ impl Owner {
 /// What is wrong, for clap.
 pub fn parse(text: &str) -> Result<Owner, String> {
     let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
-    let known = if let Ok(uid) = user.parse() {
-        User::from_uid(nix::unistd::Uid::from_raw(uid)).ok().flatten().map_or((uid, None), |user| (uid, Some(user.gid)))
-    } else {
-        let found =
-            User::from_name(user).ok().flatten().ok_or_else(|| format!("this machine has no user \"{user}\""))?;
-        (found.uid.as_raw(), Some(found.gid))
-    };
-    let gid = match (group, known.1) {
+    let uid = parse_user(user)?;
+    let known = if user.parse::<u32>().is_ok() { User::from_uid(Uid::from_raw(uid)) } else { User::from_name(user) };
+    let gid = match (group, known.ok().flatten()) {
         (Some(group), _) => parse_group(group)?,
-        (None, Some(gid)) => gid.as_raw(),
+        (None, Some(known)) => known.gid.as_raw(),
         (None, None) => return Err(format!("this machine has no user {user}: name the group too, e.g. {user}:{user}")),
     };
-    Ok(Owner { uid: known.0, gid })
+    Ok(Owner { uid, gid })
 }
 
-fn parse_group(text: &str) -> Result<u32, String> {
+/// Parses the name or the number of a user.
+///
+/// # Errors
+/// What is wrong, for clap.
+pub fn parse_user(text: &str) -> Result<u32, String> {
+    if let Ok(uid) = text.parse() {
+        return Ok(uid);
+    }
+    let found = User::from_name(text).ok().flatten();
+    found.map(|user| user.uid.as_raw()).ok_or_else(|| format!("this machine has no user \"{text}\""))
+}
+
+/// The same for a group.
+///
+/// # Errors
+/// What is wrong, for clap.
+pub fn parse_group(text: &str) -> Result<u32, String> {
     if let Ok(gid) = text.parse() {
         return Ok(gid);
     }

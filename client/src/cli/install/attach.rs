@@ -1,10 +1,12 @@
 //! `holdfast attach`: mounts a volume on this machine, now and at each boot.
 
+use super::state::State;
 use super::systemd::Systemd;
 use crate::cli::block_on;
-use crate::cli::terminal::Terminal;
+use crate::cli::output::Output;
 use holdfast_admin::install::{Attach, Layout, attach};
 use holdfast_common::error::ClientError;
+use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -25,6 +27,8 @@ pub struct Args {
     volume: String,
     #[command(flatten)]
     flags: VolumeFlags,
+    #[command(flatten)]
+    output: Output,
 }
 
 #[derive(Debug, clap::Args)]
@@ -45,6 +49,9 @@ impl VolumeFlags {
 
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let mut systemd = Systemd::find("without them, use `holdfast mount`")?;
-    block_on(attach(&Layout::system(), &args.volume, &args.flags.options(), &mut systemd, &Terminal))?;
+    let layout = Layout::system();
+    let before = State::of(&layout);
+    block_on(attach(&layout, &args.volume, &args.flags.options(), &mut systemd, &args.output))?;
+    args.output.change(before.has_changed(&layout), json!({ "volume": args.volume }), "");
     Ok(ExitCode::SUCCESS)
 }

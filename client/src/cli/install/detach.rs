@@ -1,11 +1,12 @@
 //! `holdfast detach`: removes the mount of a volume from this machine, and on request the volume itself.
 
 use super::systemd::Systemd;
-use crate::cli::terminal::Terminal;
-use crate::cli::{block_on, print_line};
+use crate::cli::block_on;
+use crate::cli::output::Output;
 use holdfast_admin::install::{Layout, destroy, detach};
 use holdfast_common::error::ClientError;
 use holdfast_proto::limits::volume_name_ok;
+use serde_json::json;
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
@@ -28,6 +29,8 @@ pub struct Args {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
@@ -36,12 +39,13 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         return Err(ClientError::Usage(format!("{name:?} is not the name of a volume: see `holdfast volumes`")));
     }
     let mut systemd = Systemd::find("without them, use `holdfast umount`")?;
-    if args.destroy {
-        block_on(destroy(&Layout::system(), name, args.yes, &mut systemd, &Terminal))?;
+    let (has_changed, text) = if args.destroy {
+        (block_on(destroy(&Layout::system(), name, args.yes, &mut systemd, &args.output))?, String::new())
     } else if detach(&Layout::system(), name, &mut systemd)? {
-        print_line(&format!("Volume {name} is detached. `holdfast attach {name}` mounts it again."));
+        (true, format!("Volume {name} is detached. `holdfast attach {name}` mounts it again."))
     } else {
-        print_line(&format!("This machine has no unit and no mount point for a volume {name}."));
-    }
+        (false, format!("This machine has no unit and no mount point for a volume {name}."))
+    };
+    args.output.change(has_changed, json!({ "volume": name }), &text);
     Ok(ExitCode::SUCCESS)
 }

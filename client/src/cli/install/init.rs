@@ -2,12 +2,15 @@
 
 use super::foreground::Foreground;
 use super::once::Once;
+use super::state::State;
 use super::systemd::Systemd;
 use crate::cli::flags::store::{LifecycleFlag, StoreFlags};
 use crate::cli::flags::volume::trash_days;
+use crate::cli::output::Output;
 use crate::cli::owner::{self, Owner};
 use crate::cli::stop::Stop;
 use crate::cli::{block_on, print_line};
+use holdfast_admin::Operator;
 use holdfast_admin::install::{Chosen, Init, InitAll, Layout, Services, init_volumes, restorable};
 use holdfast_admin::storage::{BucketOptions, names};
 use holdfast_admin::{create, restore, time};
@@ -17,6 +20,7 @@ use holdfast_daemon::text_file;
 use holdfast_proto::limits::{BLOCK_BYTES_DEFAULT, volume_name_ok};
 use holdfast_proto::pb;
 use nix::sys::memfd::{MFdFlags, memfd_create};
+use serde_json::json;
 use std::fs::File;
 use std::io::{IsTerminal, Write};
 use std::os::fd::AsRawFd;
@@ -54,7 +58,7 @@ pub struct Args {
     #[arg(long, value_name = "KIND", value_parser = names::parse, requires = "bucket")]
     storage: Option<String>,
     /// Keep everything in this directory, and run in the foreground, on loopback; needs neither root nor systemd
-    #[arg(long)]
+    #[arg(long, conflicts_with = "json")]
     dir: Option<PathBuf>,
     /// Address under which other machines reach this one [default: its host name]
     #[arg(long, value_name = "HOST[:PORT]")]
@@ -96,6 +100,8 @@ pub struct Args {
     store: StoreFlags,
     #[command(flatten)]
     lifecycle: LifecycleFlag,
+    #[command(flatten)]
+    output: Output,
 }
 
 // The flags of `holdfast restore` that its messages ask for.
@@ -159,7 +165,7 @@ impl Args {
             root: pb::RootDirectory { uid, gid, mode: self.mode.unwrap_or(0o755) },
             harmful_rules: self.lifecycle.into(),
         };
-        let Args { name, advertise, backup_key, restore, yes, all, key_file, choice, proxy, .. } = self;
+        let Args { name, advertise, backup_key, restore, yes, all, key_file, choice, proxy, output, .. } = self;
         let init = Init {
             name: name.unwrap_or_default(),
             advertise,
@@ -169,7 +175,7 @@ impl Args {
             is_confirmed: yes,
             chosen,
         };
-        Ok(Request { init, takes_all: all, key_files: key_file, choice: choice.request()?, has_proxy: proxy })
+        Ok(Request { init, takes_all: all, key_files: key_file, choice: choice.request()?, has_proxy: proxy, output })
     }
 }
 
@@ -180,16 +186,17 @@ struct Request {
     key_files: Vec<PathBuf>,
     choice: restore::Request,
     has_proxy: bool,
+    output: Output,
 }
 
 impl Request {
     async fn run(self, layout: &Layout, services: &mut dyn Services) -> Result<(), ClientError> {
-        let Request { mut init, takes_all, mut key_files, choice, has_proxy } = self;
-        let operator = Once::default();
+        let Request { mut init, takes_all, mut key_files, choice, has_proxy, output } = self;
+        let operator = Once::new(output);
         let mut names = vec![init.name.clone()];
         if init.name.is_empty() {
             names = restorable(&init.volume.bucket, &operator).await?;
-            print_line(&format!("The bucket has backups of: {}", names.join(", ")));
+            output.tell(&format!("The bucket has backups of: {}", names.join(", ")));
             if !takes_all {
                 return Err(ClientError::Usage(
                     "nothing was restored: name one of these volumes, or add --all".to_owned(),
@@ -224,10 +231,13 @@ pub fn run(mut args: Args) -> Result<ExitCode, ClientError> {
         block_on(in_foreground(&layout, args.request(&layout)?))?;
     } else {
         let layout = Layout::system();
+        let output = args.output;
         let request = args.request(&layout)?;
         let mut systemd = Systemd::find("without them, add --dir ~/holdfast")?;
+        let before = State::of(&layout);
         block_on(request.run(&layout, &mut systemd))?;
         systemd.enable_renewal()?;
+        output.change(before.has_changed(&layout), json!({}), "");
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -2,12 +2,14 @@
 
 use crate::cli::flags::installation::layout;
 use crate::cli::flags::proxy::host;
-use crate::cli::terminal::{Terminal, print_secret};
-use crate::cli::{block_on, print_line};
+use crate::cli::output::Output;
+use crate::cli::terminal::print_secret;
+use crate::cli::{block_on, directory};
 use holdfast_admin::install::{Guest, Invite, Revoke, Scope, invite, revoke};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::token::PROXY_PREFIX;
 use holdfast_daemon::units;
+use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -38,7 +40,7 @@ pub struct Args {
     /// or else those that this machine mounts]
     #[arg(long, value_name = "NAME", conflicts_with_all = ["node", "revoke", "remove"])]
     volume: Vec<String>,
-    /// With --client: grant only this directory of each volume, which must exist
+    /// With --client: grant only this directory of each volume, or a directory on a mount; it must exist
     #[arg(long, value_name = "DIR", conflicts_with_all = ["node", "proxy", "revoke", "remove"])]
     subdir: Option<String>,
     /// With --client: grant only reading
@@ -62,6 +64,8 @@ pub struct Args {
     /// The directory of `holdfast init --dir` [default: that of $HOLDFAST_ENV_FILE, or the system's installation]
     #[arg(long)]
     dir: Option<PathBuf>,
+    #[command(flatten)]
+    output: Output,
 }
 
 fn lifetime(text: &str) -> Result<u32, String> {
@@ -74,13 +78,20 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let guest = args.node.map_or_else(|| Guest::Client(client.unwrap_or_default()), Guest::Node);
     if args.revoke || args.remove {
         let options = Revoke { removes_node: args.remove, is_forced: args.force };
-        block_on(revoke(&layout, &guest, options, &Terminal))?;
-        print_line("The invitation is revoked.");
+        let has_changed = block_on(revoke(&layout, &guest, options, &args.output))?;
+        args.output.change(has_changed, json!({}), "The invitation is revoked.");
     } else {
-        let scope = Scope { volumes: args.volume, subdir: args.subdir, read_only: args.read_only };
+        let (volumes, subdir) = match &args.subdir {
+            Some(word) => directory::resolve_in(&layout, args.volume, word).map(|(all, path)| (all, Some(path)))?,
+            None => (args.volume, None),
+        };
+        let scope = Scope { volumes, subdir, read_only: args.read_only };
         let options = Invite { scope, lifetime_s: args.expires };
-        let invitation = block_on(invite(&layout, &guest, options, &Terminal))?;
-        print_secret(&invitation.to_text()).context("cannot write the invitation")?;
+        let mut text = block_on(invite(&layout, &guest, options, &args.output))?.to_text();
+        if args.output.json {
+            text = json!({ "changed": true, "invitation": text }).to_string();
+        }
+        print_secret(&text).context("cannot write the invitation")?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -1,11 +1,13 @@
 //! `holdfast join`: makes this machine the node or the client that an invitation names.
 
 use super::attach::VolumeFlags;
+use super::state::State;
 use super::systemd::Systemd;
 use crate::cli::block_on;
-use crate::cli::terminal::Terminal;
+use crate::cli::output::Output;
 use holdfast_admin::install::{Invitation, Join, Layout, join};
 use holdfast_common::error::ClientError;
+use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -32,6 +34,8 @@ pub struct Args {
     /// Become the invited node although its address is not one of this machine, as behind NAT
     #[arg(long)]
     any_address: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
@@ -39,7 +43,10 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let invitation = Invitation::read(file)?;
     let mut systemd = Systemd::find("docs/operate/install.md has the installation by hand")?;
     let options = Join { volumes: args.volumes.options(), any_address: args.any_address };
-    block_on(join(&Layout::system(), &invitation, options, &mut systemd, &Terminal))?;
+    let layout = Layout::system();
+    let before = State::of(&layout);
+    block_on(join(&layout, &invitation, options, &mut systemd, &args.output))?;
     systemd.enable_renewal()?;
+    args.output.change(before.has_changed(&layout), json!({}), "");
     Ok(ExitCode::SUCCESS)
 }

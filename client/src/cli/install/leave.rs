@@ -1,10 +1,13 @@
 //! `holdfast leave`: takes this node or client out of its cluster.
 
+use super::state::State;
 use super::systemd::Systemd;
-use crate::cli::terminal::{Terminal, confirmed};
-use crate::cli::{block_on, print_line};
+use crate::cli::block_on;
+use crate::cli::output::Output;
+use crate::cli::terminal::confirmed;
 use holdfast_admin::install::{Layout, leave};
 use holdfast_common::error::ClientError;
+use serde_json::json;
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
@@ -27,14 +30,20 @@ pub struct Args {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let mut systemd = Systemd::find("an installation of `init --dir` ends with Ctrl-C")?;
-    if !args.yes && !confirmed("unmount all volumes, and take this machine out of its cluster?")? {
-        return Err(ClientError::Failed("nothing was changed".to_owned()));
+    let layout = Layout::system();
+    let before = State::of(&layout);
+    if args.force || layout.client_config().exists() || layout.node_config().exists() {
+        if !args.yes && !confirmed("unmount all volumes, and take this machine out of its cluster?")? {
+            return Err(ClientError::Failed("nothing was changed".to_owned()));
+        }
+        block_on(leave(&layout, args.force, &mut systemd, &args.output))?;
     }
-    block_on(leave(&Layout::system(), args.force, &mut systemd, &Terminal))?;
-    print_line("This machine belongs to no cluster now.");
+    args.output.change(before.has_changed(&layout), json!({}), "This machine belongs to no cluster now.");
     Ok(ExitCode::SUCCESS)
 }

@@ -9,4 +9,5 @@ pub mod join;
 pub mod leave;
 mod once;
 pub mod renew;
+mod state;
 pub mod systemd;

@@ -1,11 +1,13 @@
 //! `holdfast renew`: renews this machine's certificates, and updates its list of nodes.
 
+use super::state::State;
 use super::systemd::Systemd;
 use crate::cli::block_on;
 use crate::cli::flags::installation::layout;
-use crate::cli::terminal::Terminal;
+use crate::cli::output::Output;
 use holdfast_admin::install::{Layout, Services, renew};
 use holdfast_common::error::ClientError;
+use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -25,11 +27,14 @@ pub struct Args {
     /// The directory of `holdfast init --dir` [default: that of $HOLDFAST_ENV_FILE, or the system's installation]
     #[arg(long)]
     dir: Option<PathBuf>,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let layout = layout(args.dir)?;
-    let renewed = block_on(renew(&layout, &Terminal));
+    let before = State::of(&layout);
+    let renewed = block_on(renew(&layout, &args.output));
     // Also after a failure, for the certificates that were renewed.
     if layout == Layout::system()
         && let Ok(mut systemd) = Systemd::find("")
@@ -37,5 +42,6 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         systemd.reload_proxies()?;
     }
     renewed?;
+    args.output.change(before.has_changed(&layout), json!({}), "");
     Ok(ExitCode::SUCCESS)
 }

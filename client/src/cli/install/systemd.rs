@@ -9,6 +9,15 @@ use std::process::Command;
 
 const WANTS: [&str; 2] = ["/etc/systemd/system/multi-user.target.wants", "/etc/systemd/system/timers.target.wants"];
 
+/// The units that the commands of an installation start and enable.
+const LASTING: [&str; 5] = [
+    "metad.service",
+    "holdfast-upkeep.service",
+    "holdfast-renew.timer",
+    "holdfast@*.service",
+    "holdfast-proxy@*.service",
+];
+
 pub struct Systemd;
 
 fn unit(service: &Service) -> String {
@@ -52,6 +61,25 @@ impl Systemd {
     }
 }
 
+/// Which of the lasting units run, and which are enabled. Without systemd, none.
+pub fn states() -> BTreeSet<String> {
+    let mut states = BTreeSet::new();
+    for pattern in LASTING {
+        let active = run(&["list-units", "--plain", "--no-legend", "--full", "--state=active"], pattern);
+        let active = active.unwrap_or_default();
+        states.extend(active.lines().filter_map(|line| line.split_whitespace().next()).map(|it| format!("{it} runs")));
+        let wildcard = Wildcard::new(pattern);
+        states.extend(enabled().filter(|name| wildcard.matches(name.as_bytes())));
+    }
+    states
+}
+
+/// systemctl lists no enabled instances of a template.
+fn enabled() -> impl Iterator<Item = String> {
+    let links = WANTS.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+    links.map(|link| link.file_name().to_string_lossy().into_owned())
+}
+
 /// Adds settings to the unit until the next boot. They count from its next process on.
 pub fn set_runtime_drop_in(service: &Service, settings: &str) -> Result<(), ClientError> {
     let dir = Path::new("/run/systemd/system").join(format!("{}.d", unit(service)));
@@ -78,9 +106,7 @@ impl Units for Systemd {
         let loaded = run(&["list-units", "--plain", "--no-legend", "--full"], pattern)?;
         let mut names: BTreeSet<String> =
             loaded.lines().filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect();
-        // systemctl lists no enabled instances of a template.
-        let links = WANTS.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
-        names.extend(links.map(|link| link.file_name().to_string_lossy().into_owned()));
+        names.extend(enabled());
         let pattern = Wildcard::new(pattern);
         Ok(names.into_iter().filter(|name| pattern.matches(name.as_bytes())).collect())
     }

@@ -2,10 +2,12 @@
 
 use super::line::{Line, without_variable};
 use super::{fixed, plan};
+use crate::cli::output::Output;
 use holdfast_common::error::ClientError;
 use holdfast_fuse::keeper::remote::Remote;
 use holdfast_meta::url::MetaUrl;
 use holdfast_mount::config::covers;
+use serde_json::json;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -30,6 +32,8 @@ pub struct Args {
     /// The program that serves from now on [default: the one that is installed where the mount's program was]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// # Errors
@@ -63,5 +67,6 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     if changes.has(UPDATE_FSTAB) {
         plan::update_fstab(&new, &source.to_string_lossy(), &dir)?;
     }
+    args.output.change(true, json!({ "path": dir.to_string_lossy() }), "");
     Ok(ExitCode::SUCCESS)
 }

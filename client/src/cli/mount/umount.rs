@@ -1,7 +1,9 @@
 //! `holdfast umount`: unmounts a volume, and returns when the mount's process has uploaded all data and ended.
 
+use crate::cli::output::Output;
 use holdfast_common::error::ClientError;
 use holdfast_fuse::mount::end::Unmount;
+use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -13,12 +15,25 @@ pub struct Args {
     /// be saved now is lost
     #[arg(short = 'f', long)]
     pub force: bool,
+    /// Succeed also if nothing is mounted there, as after an earlier run
+    #[arg(long)]
+    if_exists: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// # Errors
 /// Failed: the directory is no mount, or is busy, or the mount process does not end, or has not saved all data.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
-    Unmount { dir: &args.dir, by_force: args.force, waiting }.run().map(|()| ExitCode::SUCCESS)
+    let unmount = Unmount { dir: &args.dir, by_force: args.force, waiting };
+    let has_changed = if args.if_exists {
+        !matches!(args.dir.try_exists(), Ok(false)) && unmount.run_if_mounted()?
+    } else {
+        unmount.run()?;
+        true
+    };
+    args.output.change(has_changed, json!({ "path": args.dir.to_string_lossy() }), "");
+    Ok(ExitCode::SUCCESS)
 }
 
 pub(super) fn waiting(dir: &Path, pid: u32, awaited: &str) {

@@ -2,10 +2,11 @@
 //! the caller's rights.
 
 use super::files::{failed, open_above};
-use crate::cli::print_line;
+use crate::cli::output::Output;
 use crate::cli::terminal::spinner;
 use holdfast_common::error::ClientError;
 use holdfast_fuse::control;
+use serde_json::json;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
@@ -43,6 +44,8 @@ pub struct Args {
     /// JuiceFS's flag for what is always done here
     #[arg(short, long, hide = true)]
     pub preserve: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// # Errors
@@ -56,7 +59,8 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         let (source, target, why) = (args.source.display(), args.target.display(), explain(&error, args.read_only));
         ClientError::Failed(format!("cannot clone {source} to {target}: {why}"))
     })?;
-    print_line(&format!("{count} files and directories are cloned"));
+    let object = json!({ "path": args.target.to_string_lossy(), "entries": count });
+    args.output.change(true, object, &format!("{count} files and directories are cloned"));
     Ok(ExitCode::SUCCESS)
 }
 

@@ -67,7 +67,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
             let (before, after) = (before.slice_count, after.slice_count);
             let path = path.to_string_lossy();
             match args.json {
-                true => print_json(&json!({ "path": path, "slices_before": before, "slices": after })),
+                true => print_json(&json!({ "changed": true, "path": path, "slices_before": before, "slices": after })),
                 false => print_line(&format!("{path}: {before} slices before, {after} now")),
             }
             Ok(())

@@ -1,7 +1,8 @@
 //! `holdfast debug`: collects the versions, settings, metrics and logs of a mount, and the state of its cluster, in one
 //! archive.
 
-use crate::cli::{host, now, print_line};
+use crate::cli::output::Output;
+use crate::cli::{host, now};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use holdfast_common::error::{ClientError, Context};
@@ -9,6 +10,7 @@ use holdfast_fuse::control;
 use holdfast_fuse::mount::ask;
 use holdfast_fuse::table;
 use holdfast_proto::date::rfc3339;
+use serde_json::json;
 use std::ffi::CStr;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
@@ -37,6 +39,8 @@ pub struct Args {
     /// Name of the archive [default: holdfast-debug-HOST-TIME.tar.gz]
     #[arg(short, long, value_name = "FILE")]
     pub output: Option<PathBuf>,
+    #[command(flatten)]
+    result: Output,
 }
 
 /// # Errors
@@ -55,7 +59,8 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     gathered.describe_mount(&dir)?;
     gathered.ask_cluster(&mount.source)?;
     gathered.pack(&output)?;
-    print_line(&format!("{} is ready; check it for private data before you share it", output.display()));
+    let text = format!("{} is ready; check it for private data before you share it", output.display());
+    args.result.change(true, json!({ "path": output.to_string_lossy() }), &text);
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,10 +1,12 @@
 //! `holdfast rmr`: removes directories with all that is in them. The mount does the work, with the caller's rights.
 
 use super::files::{Failures, failed, open_above};
-use crate::cli::print_line;
+use crate::cli::flags::gone::GoneFlag;
+use crate::cli::output::Output;
 use crate::cli::terminal::spinner;
 use holdfast_common::error::ClientError;
 use holdfast_fuse::control;
+use serde_json::json;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -27,24 +29,31 @@ pub struct Args {
     /// Directories or files on a mount
     #[arg(value_name = "PATH", required = true)]
     pub paths: Vec<PathBuf>,
+    #[command(flatten)]
+    gone: GoneFlag,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// # Errors
 /// Failed: something cannot be removed, or is not on a Holdfast mount.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
-    let (mut count, progress) = (0, spinner("removing"));
+    let (mut count, progress) = (0_u64, spinner("removing"));
     let mut failures = Failures::default();
     for path in &args.paths {
         let removed = remove(path, &mut |more| {
             count += more;
             progress.set_message(format!("{count} files and directories are removed"));
         });
-        if let Err(error) = removed {
-            progress.suspend(|| failures.add(failed(path, &error)));
+        match removed {
+            Err(error) if args.gone.if_exists && error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => progress.suspend(|| failures.add(failed(path, &error))),
+            Ok(()) => {}
         }
     }
     progress.finish_and_clear();
-    print_line(&format!("{count} files and directories are removed"));
+    let object = json!({ "changed": count > 0, "entries": count });
+    args.output.result(&object, &format!("{count} files and directories are removed"));
     failures.end().map(|()| ExitCode::SUCCESS)
 }
 

@@ -1,15 +1,18 @@
 //! `holdfast access`: which client may do what. The cluster stores the grants, and checks each operation.
 
+use crate::cli::flags::gone::GoneFlag;
 use crate::cli::flags::split;
+use crate::cli::output::Output;
 use crate::cli::terminal::confirmed;
 use crate::cli::tls::TlsFlags;
-use crate::cli::{ClusterFlags, block_on, print_json, print_line};
+use crate::cli::{ClusterFlags, block_on, directory, print_json, print_line};
 use comfy_table::{ContentArrangement, Table, presets};
+use holdfast_admin::Operator;
 use holdfast_admin::access::{self, in_words};
 use holdfast_common::error::ClientError;
 use holdfast_meta::admin::{Change, change};
 use holdfast_proto::{FsErrno, pb};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
@@ -65,11 +68,15 @@ enum What {
         /// First grant each client the volumes that it uses now, and an invited client that uses none all volumes
         #[arg(long)]
         keep_clients: bool,
+        #[command(flatten)]
+        output: Output,
     },
     /// Stop enforcing grants: every certificate may do everything
     Open {
         #[command(flatten)]
         cluster: ClusterFlags,
+        #[command(flatten)]
+        output: Output,
     },
 }
 
@@ -82,7 +89,7 @@ struct GrantArgs {
     /// Allow reading only
     #[arg(long)]
     read_only: bool,
-    /// Allow only this directory of the volume, and everything below it
+    /// Allow only this directory of the volume or on a mount, and everything below it
     #[arg(long, value_name = "DIR", default_value = "", hide_default_value = true)]
     subdir: String,
     /// Grant all volumes, also future ones; a grant for a single volume wins over this one
@@ -93,6 +100,8 @@ struct GrantArgs {
     admin: bool,
     #[command(flatten)]
     tls: TlsFlags,
+    #[command(flatten)]
+    output: Output,
 }
 
 #[derive(Debug, clap::Args)]
@@ -106,6 +115,10 @@ struct RevokeArgs {
     all: bool,
     #[command(flatten)]
     tls: TlsFlags,
+    #[command(flatten)]
+    gone: GoneFlag,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// # Errors
@@ -115,11 +128,12 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         What::Grant(args) => grant(&args)?,
         What::Revoke(args) => revoke(&args)?,
         What::List { cluster, json } => list(&cluster, json)?,
-        What::Enforce { cluster, yes, keep_clients } => enforce(&cluster, yes, keep_clients)?,
-        What::Open { cluster } => {
+        What::Enforce { cluster, yes, keep_clients, output } => enforce(&cluster, yes, keep_clients, output)?,
+        What::Open { cluster, output } => {
             let (_, config) = cluster.load()?;
+            let was_enforced = block_on(access::list(&config))?.enforced;
             block_on(change(&config, Change::Enforce(false)))?;
-            print_line("open: every certificate may do everything");
+            output.change(was_enforced, json!({ "enforced": false }), "open: every certificate may do everything");
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -127,17 +141,19 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
 
 fn grant(args: &GrantArgs) -> Result<(), ClientError> {
     let (meta, client) = split(&args.words);
-    let (url, config) = ClusterFlags { meta, tls: args.tls.clone() }.load()?;
-    let volume = if args.all_volumes || args.admin { String::new() } else { url.volume()?.to_owned() };
-    let (client, path) = (client.to_owned(), args.subdir.clone());
-    let grant = pb::Grant { client, volume, path, read_only: args.read_only, admin: args.admin };
-    let listed = block_on(async {
-        change(&config, Change::Grant(grant.clone())).await?;
-        access::list(&config).await
-    })?;
-    print_line(&format!("{} may {}", grant.client, in_words(&grant)));
+    let cluster = ClusterFlags { meta, tls: args.tls.clone() };
+    let is_for_all = args.all_volumes || args.admin;
+    let (cluster, path) =
+        if is_for_all { (cluster, args.subdir.clone()) } else { directory::resolve(cluster, &args.subdir)? };
+    let (url, config) = cluster.load()?;
+    let volume = if is_for_all { String::new() } else { url.volume()?.to_owned() };
+    let grant = pb::Grant { client: client.to_owned(), volume, path, read_only: args.read_only, admin: args.admin };
+    let listed = block_on(access::list(&config))?;
+    block_on(change(&config, Change::Grant(grant.clone())))?;
+    let text = format!("{} may {}", grant.client, in_words(&grant));
+    args.output.change(!listed.grants.contains(&grant), grant_as_json(&grant), &text);
     if !listed.enforced {
-        print_line("grants are not enforced yet: see `holdfast access list`, then run `holdfast access enforce`");
+        args.output.tell("grants are not enforced yet: see `holdfast access list`, then run `holdfast access enforce`");
     }
     Ok(())
 }
@@ -147,34 +163,43 @@ fn revoke(args: &RevokeArgs) -> Result<(), ClientError> {
     let (url, config) = ClusterFlags { meta, tls: args.tls.clone() }.load()?;
     let volume = if args.all { None } else { Some(url.volume()?.to_owned()) };
     let revoked = block_on(change(&config, Change::Revoke { client: client.to_owned(), volume }));
-    if revoked == Err(ClientError::Failed(FsErrno::NoEnt.to_string())) {
+    let had_grant = revoked != Err(ClientError::Failed(FsErrno::NoEnt.to_string()));
+    if had_grant {
+        revoked?;
+    } else if !is_shut_out(&block_on(access::list(&config))?, client, args.gone) {
         return Err(ClientError::Failed(format!(
             "\"{client}\" has no such grant: see `holdfast access list`. To shut a certificate out, also that of an \
              administrator, use `holdfast cert revoke`"
         )));
     }
-    revoked?;
-    print_line(&format!("{client}: revoked"));
+    args.output.change(had_grant, json!({ "client": client }), &format!("{client}: revoked"));
     Ok(())
 }
 
-fn enforce(cluster: &ClusterFlags, yes: bool, keeps_clients: bool) -> Result<(), ClientError> {
+/// For a client without the grant that was to be revoked. An unknown name may be mistyped, or an administrator's.
+fn is_shut_out(listed: &pb::ListAccessReply, client: &str, gone: GoneFlag) -> bool {
+    let grants: Vec<_> = listed.grants.iter().filter(|grant| grant.client == client).collect();
+    let is_known = !grants.is_empty() || listed.invited_without_grant.iter().any(|name| name == client);
+    (is_known || gone.if_exists) && grants.iter().all(|grant| !grant.volume.is_empty())
+}
+
+fn enforce(cluster: &ClusterFlags, yes: bool, keeps_clients: bool, output: Output) -> Result<(), ClientError> {
     let (_, config) = cluster.load()?;
     // Where grants are enforced, a client without one has lost it on purpose.
     if keeps_clients && !block_on(access::list(&config))?.enforced {
         for grant in block_on(Box::pin(access::grant_current_clients(&config)))? {
-            print_line(&format!("{} may {}", grant.client, in_words(&grant)));
+            output.tell(&format!("{} may {}", grant.client, in_words(&grant)));
         }
     }
     let listed = block_on(access::list(&config))?;
     if !listed.enforced && listed.foreign_count > 0 && !yes {
-        print_line(&foreign(&listed));
+        output.tell(&foreign(&listed));
         if !confirmed("enforce grants, and end these sessions?")? {
             return Err(ClientError::Failed("nothing was changed".to_owned()));
         }
     }
     block_on(change(&config, Change::Enforce(true)))?;
-    print_line("enforced: only what is granted is allowed");
+    output.change(!listed.enforced, json!({ "enforced": true }), "enforced: only what is granted is allowed");
     Ok(())
 }
 
@@ -215,16 +240,21 @@ fn list(cluster: &ClusterFlags, json: bool) -> Result<(), ClientError> {
     Ok(())
 }
 
-fn as_json(listed: &pb::ListAccessReply) -> serde_json::Value {
+pub fn grant_as_json(grant: &pb::Grant) -> Value {
+    json!({
+        "client": grant.client,
+        "volume": Some(&grant.volume).filter(|volume| !volume.is_empty()),
+        "subdir": Some(&grant.path).filter(|path| !path.is_empty()),
+        "read_only": grant.read_only,
+        "admin": grant.admin,
+    })
+}
+
+fn as_json(listed: &pb::ListAccessReply) -> Value {
     let grant = |grant: &pb::Grant| {
-        json!({
-            "client": grant.client,
-            "volume": Some(&grant.volume).filter(|volume| !volume.is_empty()),
-            "subdir": Some(&grant.path).filter(|path| !path.is_empty()),
-            "read_only": grant.read_only,
-            "admin": grant.admin,
-            "subdir_missing": listed.lost.contains(grant),
-        })
+        let mut object = grant_as_json(grant);
+        object["subdir_missing"] = listed.lost.contains(grant).into();
+        object
     };
     let session = |session: &pb::ForeignSession| {
         json!({

@@ -1,6 +1,7 @@
 //! `holdfast cert`: a certificate authority for clusters whose operators have none.
 
 use super::revocation;
+use crate::cli::output::Output;
 use crate::cli::terminal::print_secret;
 use crate::cli::{print_json, print_line};
 use holdfast_admin::authority::{self, Authority, read};
@@ -40,13 +41,15 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum What {
-    /// Create the authority of a new cluster
+    /// Create the authority of a new cluster, unless the directory has one
     Authority {
         /// Days until the authority expires, and all its certificates with it
         #[arg(long, default_value_t = 3650, value_parser = days)]
         days: u32,
         #[command(flatten)]
         place: Place,
+        #[command(flatten)]
+        output: Output,
     },
     /// Create or renew the certificate of a metadata node
     Node {
@@ -95,7 +98,10 @@ enum What {
     },
     /// Print a new key for a volume, for backups, or for `secrets-key` in metad.toml. A file that gets it becomes
     /// private
-    SealingKey,
+    SealingKey {
+        #[command(flatten)]
+        output: Output,
+    },
     /// Show the certificates of connected clients, and the revoked ones
     List(revocation::ListArgs),
     /// Make the cluster refuse a certificate and its renewals, and close its connections
@@ -128,16 +134,15 @@ struct Issue {
     days: u32,
     #[command(flatten)]
     place: Place,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// # Errors
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     match args.what {
-        What::Authority { days, place } => {
-            let made = Authority { dir: place.dir }.found(days)?;
-            print_line(&format!("{}, until {}", made.display(), last_day(&made)?));
-        }
+        What::Authority { days, place, output } => found(place.dir, days, output)?,
         What::Node { host, mut more_hosts, issue } => {
             more_hosts.insert(0, host.clone());
             make(Role::Node, &host, &more_hosts, issue)?;
@@ -147,7 +152,11 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         What::Proxy { host, issue } => make(Role::Client, &format!("{PROXY_PREFIX}{host}"), &[], issue)?,
         What::Admin { name, issue } => make(Role::Admin, &name, &[], issue)?,
         What::Monitor { name, issue } => make(Role::Monitor, &name, &[], issue)?,
-        What::SealingKey => print_secret(authority::new_sealing_key().trim_end()).context("cannot write the key")?,
+        What::SealingKey { output } => {
+            let key = authority::new_sealing_key().trim_end().to_owned();
+            let text = if output.json { json!({ "key": key }).to_string() } else { key };
+            print_secret(&text).context("cannot write the key")?;
+        }
         What::List(args) => revocation::list(&args)?,
         What::Revoke(args) => revocation::revoke(&args)?,
         What::Show { file, json } => show(&file, json)?,
@@ -155,10 +164,24 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn make(role: Role, name: &str, hosts: &[String], Issue { days, place }: Issue) -> Result<(), ClientError> {
+fn found(dir: PathBuf, days: u32, output: Output) -> Result<(), ClientError> {
+    let file = dir.join("ca.pem");
+    let exists = file.exists() && dir.join("ca.key").exists();
+    if !exists {
+        Authority { dir }.found(days)?;
+    }
+    let until = last_day(&file)?;
+    let text = format!("{}, until {until}", file.display());
+    output.change(!exists, json!({ "path": file.to_string_lossy(), "until": until }), &text);
+    Ok(())
+}
+
+fn make(role: Role, name: &str, hosts: &[String], Issue { days, place, output }: Issue) -> Result<(), ClientError> {
     let identity = Identity::new(role, name).map_err(ClientError::Usage)?;
     let made = Authority { dir: place.dir }.issue(&identity, hosts, days)?;
-    print_line(&format!("{}: {identity}, until {}", made.display(), last_day(&made)?));
+    let until = last_day(&made)?;
+    let object = json!({ "path": made.to_string_lossy(), "identity": identity.to_string(), "until": until });
+    output.change(true, object, &format!("{}: {identity}, until {until}", made.display()));
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! `holdfast cert list` and `holdfast cert revoke`: the certificates that a cluster sees, and those that it refuses.
 
 use crate::cli::flags::split;
+use crate::cli::output::Output;
 use crate::cli::terminal::confirmed;
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line};
@@ -33,11 +34,16 @@ pub struct RevokeArgs {
     /// Accept the certificate again
     #[arg(long)]
     undo: bool,
+    /// With --undo: succeed also if it is not revoked, as after an earlier run
+    #[arg(long, requires = "undo")]
+    if_exists: bool,
     /// Do not ask for confirmation if several machines use it
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
     tls: TlsFlags,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub fn list(args: &ListArgs) -> Result<(), ClientError> {
@@ -75,6 +81,10 @@ pub fn revoke(args: &RevokeArgs) -> Result<(), ClientError> {
     known.filter(|_| revocation.identity.is_empty()).inspect(|known| revocation.identity.clone_from(&known.identity));
     let is_name_revoked = args.undo && block_on(machines::is_excluded(&config, &revocation))?;
     if args.undo && known.is_none() && !is_name_revoked {
+        if args.if_exists {
+            args.output.change(false, json!({ "key_id": revocation.key_id }), &format!("{word} is not revoked"));
+            return Ok(());
+        }
         return Err(ClientError::Failed(format!("{word} is not revoked: see `holdfast cert list`")));
     }
     used.retain(|used| used.key_id == revocation.key_id);
@@ -89,10 +99,11 @@ pub fn revoke(args: &RevokeArgs) -> Result<(), ClientError> {
         let accept = machines::op(pb::MachineChange::Invite, &revocation.identity, &revocation.key_id);
         block_on(machines::change(&config, accept))?;
     }
-    print_line(&match (args.undo, used.is_empty()) {
+    let text = match (args.undo, used.is_empty()) {
         (true, _) => format!("{word}: accepted again"),
         (false, true) => format!("{word}: revoked; no client of the leader was using it"),
         (false, false) => format!("{word}: revoked; it was in use at {machines}"),
-    });
+    };
+    args.output.change(args.undo || known.is_none(), json!({ "key_id": revocation.key_id }), &text);
     Ok(())
 }

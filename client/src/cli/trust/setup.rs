@@ -1,10 +1,10 @@
 //! `holdfast setup`: writes what the machines of a new cluster need in /etc/holdfast.
 
-use crate::cli::print_line;
-use crate::cli::terminal::Terminal;
+use crate::cli::output::Output;
 use holdfast_admin::setup::set_up;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::{CACHE_PREFIX, Identity, Role};
+use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -48,6 +48,8 @@ pub struct Args {
     /// The same for a member of cache groups
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     cache: Vec<String>,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// # Errors
@@ -57,7 +59,8 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let admins = args.admin.iter().map(|name| Identity::new(Role::Admin, name));
     let caches = args.cache.iter().map(|name| Identity::new(Role::Client, &format!("{CACHE_PREFIX}{name}")));
     let machines: Vec<_> = clients.chain(admins).chain(caches).collect::<Result<_, _>>().map_err(ClientError::Usage)?;
-    set_up(&args.dir, &args.nodes, &machines, &Terminal)?;
-    print_line("copy the files of each directory to /etc/holdfast on its machines; to renew, copy only *.pem");
+    set_up(&args.dir, &args.nodes, &machines, &args.output)?;
+    let text = "copy the files of each directory to /etc/holdfast on its machines; to renew, copy only *.pem";
+    args.output.change(true, json!({ "path": args.dir.to_string_lossy() }), text);
     Ok(ExitCode::SUCCESS)
 }

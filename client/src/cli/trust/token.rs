@@ -1,12 +1,12 @@
 //! `holdfast token`: creates, lists, extends and revokes tokens. Only `create` prints a secret.
 
 use crate::cli::flags::{proxy, split};
-use crate::cli::mounted::summary;
 use crate::cli::names::for_people;
+use crate::cli::output::Output;
 use crate::cli::owner::{self, Owner};
 use crate::cli::terminal::{Terminal, print_secret};
 use crate::cli::tls::TlsFlags;
-use crate::cli::{ClusterFlags, block_on, print_line, size};
+use crate::cli::{ClusterFlags, block_on, directory, print_line, size};
 use holdfast_admin::Operator;
 use holdfast_admin::tokens::{self, Limits, Request};
 use holdfast_admin::tree::Tree;
@@ -23,7 +23,6 @@ use holdfast_proto::token_rates::{self, Limit};
 use holdfast_vfs::Device;
 use serde_json::json;
 use std::collections::HashMap;
-use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::ExitCode;
@@ -170,14 +169,15 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         What::Extend(Extend { which, lifetime_s, capacity, inodes, metadata }) => {
             let (capacity_bytes, metadata_bytes_max) = (capacity, metadata);
             let op = pb::ChangeTokenOp { lifetime_s, capacity_bytes, metadata_bytes_max, ..Default::default() };
-            change(which, async |tree, id| tokens::change(tree, pb::ChangeTokenOp { id, ..op }, inodes).await)?;
+            change(which, async |tree, id| {
+                let token = tokens::change(tree, pb::ChangeTokenOp { id, ..op }, inodes).await?;
+                Ok((token, false))
+            })?;
         }
         What::Revoke { which, remove } => change(which, async |tree, id| {
             let token = revoke(tree, id).await?;
-            if remove {
-                tokens::remove_directory(tree, &token).await?;
-            }
-            Ok(token)
+            let has_removed = remove && tokens::remove_directory(tree, &token).await?;
+            Ok((token, has_removed))
         })?,
     }
     Ok(ExitCode::SUCCESS)
@@ -207,23 +207,22 @@ fn on_mount(path: &Path) -> Result<(String, u64), ClientError> {
             path.display()
         )));
     };
-    // With --writeback, only the mount may know the directory so far.
-    File::open(path).and_then(|dir| dir.sync_all()).context(path.display())?;
-    // stat(2) shows other numbers for the root of a mount, and in snapshots.
-    let ino = summary::info(path).context(path.display())?["ino"].as_u64();
-    Ok((mount.source, ino.ok_or("unsupported").context(path.display())?))
+    Ok((mount.source, directory::inode(path)?))
 }
 
 fn create(args: Create) -> Result<(), ClientError> {
-    let (meta, path) = split(&args.words);
-    let (meta, ino) = match meta {
-        Some(meta) => (meta, None),
-        None => on_mount(path.as_ref()).map(|(meta, ino)| (meta, Some(ino)))?,
+    let (meta, word) = split(&args.words);
+    let (cluster, path, ino) = if meta.is_some() {
+        let (cluster, path) = directory::resolve(ClusterFlags { meta, tls: args.tls }, word)?;
+        (cluster, path, None)
+    } else {
+        let (meta, ino) = on_mount(word.as_ref())?;
+        (ClusterFlags { meta: Some(meta), tls: args.tls }, word.to_owned(), Some(ino))
     };
-    with_tree(&ClusterFlags { meta: Some(meta), tls: args.tls }, async |tree, _| {
+    with_tree(&cluster, async |tree, _| {
         let dir = match ino {
             Some(ino) => ino,
-            None => tree.find(path).await.context(path)?,
+            None => tree.find(&path).await.context(&path)?,
         };
         let request = Request {
             dir,
@@ -240,6 +239,7 @@ fn create(args: Create) -> Result<(), ClientError> {
         if args.json {
             let mut object = as_json(&record, None);
             object["token"] = text.into();
+            object["changed"] = true.into();
             text = object.to_string();
         }
         if let Err(error) = print_secret(&text) {
@@ -260,10 +260,27 @@ async fn revoke(tree: &Tree, id: String) -> Result<pb::Token, ClientError> {
     tokens::change(tree, pb::ChangeTokenOp { id, revokes: true, ..Default::default() }, None).await
 }
 
-/// `work` gets the id of the token.
+/// What `extend` and `revoke` change.
+#[derive(PartialEq)]
+struct Terms {
+    end: TokenEnd,
+    expires: i64,
+    capacity_bytes: u64,
+    metadata_bytes_max: u64,
+    quota: Option<pb::QuotaLimits>,
+}
+
+async fn terms(tree: &Tree, token: &pb::Token) -> Terms {
+    // The directory may be gone.
+    let quota = tree.quota(token.root).await.ok().and_then(|quota| quota.limits);
+    let pb::Token { expires, capacity_bytes, metadata_bytes_max, .. } = *token;
+    Terms { end: token.end(), expires, capacity_bytes, metadata_bytes_max, quota }
+}
+
+/// `work` gets the id of the token. It returns the token, and whether it has removed its directory.
 fn change(
     which: Which,
-    work: impl AsyncFnOnce(&Tree, String) -> Result<pb::Token, ClientError>,
+    work: impl AsyncFnOnce(&Tree, String) -> Result<(pb::Token, bool), ClientError>,
 ) -> Result<(), ClientError> {
     let (meta, word) = split(&which.words);
     let (meta, id) = match is_id(word) {
@@ -271,8 +288,13 @@ fn change(
         false => Token::read(word.as_ref()).map(|token| (meta.or(Some(token.file().volume.clone())), token.id()))?,
     };
     let cluster = ClusterFlags { meta, tls: which.tls };
-    let token = with_tree(&cluster, async |tree, _| work(tree, id).await)?;
-    print_line(&if which.json { as_json(&token, None).to_string() } else { in_words(&token) });
+    let (token, has_changed) = with_tree(&cluster, async |tree, _| {
+        let before = terms(tree, &tokens::find(tree, &id).await?).await;
+        let (token, has_removed) = work(tree, id).await?;
+        let has_changed = has_removed || terms(tree, &token).await != before;
+        Ok((token, has_changed))
+    })?;
+    Output { json: which.json }.change(has_changed, as_json(&token, None), &in_words(&token));
     Ok(())
 }
 

@@ -2,8 +2,8 @@
 
 use crate::cli::flags::backup_key::KeyFlag;
 use crate::cli::flags::store::BucketFlags;
+use crate::cli::output::Output;
 use crate::cli::stop::Stop;
-use crate::cli::terminal::Terminal;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
 use holdfast_admin::backup::copier::Copier;
 use holdfast_admin::backup::marks::Selected;
@@ -11,8 +11,9 @@ use holdfast_admin::backup::{self, Backup, Job, Options, prune};
 use holdfast_admin::boxed;
 use holdfast_admin::time;
 use holdfast_common::error::ClientError;
+use holdfast_meta::config::MetaConfig;
 use holdfast_proto::date::rfc3339;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
@@ -51,17 +52,20 @@ pub struct Args {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
     /// Keep the backup of this time with its objects in all buckets, whatever the retention says, and make none
-    #[arg(long, value_name = "TIME", conflicts_with_all = ["keep", "follow", "replica", "list", "json", "unpin"])]
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["keep", "follow", "replica", "list", "unpin"])]
     pin: Option<String>,
     /// Leave a pinned backup to the retention again, and make none
-    #[arg(long, value_name = "TIME", conflicts_with_all = ["keep", "follow", "replica", "list", "json"])]
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["keep", "follow", "replica", "list"])]
     unpin: Option<String>,
     /// End the holds that mounts and restores have on the backup of this time, and make none
-    #[arg(long, value_name = "TIME", conflicts_with_all = ["keep", "follow", "list", "json", "pin", "unpin"])]
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["keep", "follow", "list", "pin", "unpin"])]
     release: Option<String>,
     /// Delete the backup of this time, for example a damaged one, and make none
-    #[arg(long, value_name = "TIME", conflicts_with_all = ["keep", "follow", "list", "json", "pin", "unpin", "release"])]
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["keep", "follow", "list", "pin", "unpin", "release"])]
     delete: Option<String>,
+    /// With --delete: succeed also if there is no such backup, as after an earlier run
+    #[arg(long, requires = "delete")]
+    if_exists: bool,
     /// Keep running: copy all changes within seconds, and make a new backup after each hour with changes
     #[arg(long, conflicts_with_all = ["list", "json"])]
     follow: bool,
@@ -92,24 +96,15 @@ impl Args {
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let (url, config) = args.cluster.load()?;
     let name = url.volume()?;
+    let output = Output { json: args.json };
     block_on(async {
         let key_file = args.key.backup_key.clone();
-        if let Some(made) = args.pin.as_ref().or(args.unpin.as_ref()) {
-            return prune::pin(config, name, time::parse(made)?, args.pin.is_some()).await.map(|()| ExitCode::SUCCESS);
-        }
-        if let Some(made) = args.release.as_ref().or(args.delete.as_ref()) {
-            let selected = Selected::open(config, name, args.replica.as_deref(), time::parse(made)?).await?;
-            if args.delete.is_some() {
-                return selected.delete().await.map(|()| ExitCode::SUCCESS);
-            }
-            for host in selected.release().await? {
-                print_line(&format!("released the hold of {host}: its reads fail once the backup is deleted"));
-            }
-            return Ok(ExitCode::SUCCESS);
+        if let Some(made) = [&args.pin, &args.unpin, &args.release, &args.delete].into_iter().flatten().next() {
+            return mark(args, config, name, time::parse(made)?).await.map(|()| ExitCode::SUCCESS);
         }
         if args.list {
             let bucket = args.place.as_ref().map(BucketFlags::options);
-            for listed in backup::list(config, name, bucket, args.replica.as_deref(), &Terminal).await? {
+            for listed in backup::list(config, name, bucket, args.replica.as_deref(), &output).await? {
                 show(&listed.backup, &listed.holders, args.json);
             }
             return Ok(ExitCode::SUCCESS);
@@ -117,7 +112,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         let options = Options { key_file, keep: args.keep.unwrap_or(0) as usize };
         let began = Instant::now();
         let (made, kept) = if let Some(replica) = &args.replica {
-            let copier = Copier::begin(config, name, replica, &options, args.upload_limit, Arc::new(Terminal)).await?;
+            let copier = Copier::begin(config, name, replica, &options, args.upload_limit, Arc::new(output)).await?;
             if args.follow {
                 return boxed::replicate_continuously(copier, Box::pin(Stop::listen()?.told()))
                     .await
@@ -125,7 +120,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
             }
             boxed::replicate(copier).await?
         } else {
-            let job = Job::begin(config, name, &options, Arc::new(Terminal)).await?;
+            let job = Job::begin(config, name, &options, Arc::new(output)).await?;
             if args.follow {
                 boxed::back_up_continuously(job, Box::pin(Stop::listen()?.told())).await;
                 return Ok(ExitCode::SUCCESS);
@@ -133,7 +128,9 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
             boxed::back_up(job).await?
         };
         if args.json {
-            show(&made, &[], true);
+            let mut object = as_json(&made, &[]);
+            object["changed"] = true.into();
+            print_json(&object);
         } else {
             let (when, bytes, seconds) = (made.made(), size::show(made.bytes), began.elapsed().as_secs_f64());
             // A store may list the new backup late.
@@ -144,20 +141,52 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     })
 }
 
-fn show(backup: &Backup, holders: &[String], as_json: bool) {
-    let (made, bytes, changes_until) = (backup.made(), backup.bytes, backup.changes_until.map(rfc3339));
-    let pinned = prune::is_pinned(backup);
-    let held_until = backup.held_until.filter(|until| !pinned && *until > crate::cli::now()).map(rfc3339);
-    if as_json {
-        print_json(&json!({
-            "made": made, "changes_until": changes_until, "log_index": backup.log_index, "bytes": bytes,
-            "pinned": pinned, "held_until": held_until, "held_by": holders,
-        }));
-    } else {
-        let until = changes_until.map(|until| format!(", and all changes until {until}")).unwrap_or_default();
-        let pin = if pinned { " (pinned)" } else { "" };
-        let hosts = holders.join(", ");
-        let hold = held_until.map(|until| format!(" (held by a reader until {until}, on {hosts})")).unwrap_or_default();
-        print_line(&format!("{made}  {}{until}{pin}{hold}", size::show(bytes)));
+/// Pins, unpins, releases or deletes the backup of a time.
+async fn mark(args: &Args, config: MetaConfig, name: &str, made: i64) -> Result<(), ClientError> {
+    let output = Output { json: args.json };
+    let mut object = json!({ "made": rfc3339(made) });
+    if args.pin.is_some() || args.unpin.is_some() {
+        let has_changed = prune::pin(config, name, made, args.pin.is_some()).await?;
+        output.change(has_changed, object, "");
+        return Ok(());
     }
+    let selected = Selected::open(config, name, args.replica.as_deref(), made).await?;
+    if args.delete.is_some() {
+        let is_there = !args.if_exists || selected.exists();
+        if is_there {
+            selected.delete().await?;
+        }
+        output.change(is_there, object, "");
+        return Ok(());
+    }
+    let hosts = selected.release().await?;
+    let line = |host: &String| format!("released the hold of {host}: its reads fail once the backup is deleted");
+    object["released"] = json!(hosts);
+    output.change(!hosts.is_empty(), object, &hosts.iter().map(line).collect::<Vec<_>>().join("\n"));
+    Ok(())
+}
+
+/// The end of the holds of readers. None: there are none, or the backup is pinned.
+fn held_until(backup: &Backup) -> Option<String> {
+    backup.held_until.filter(|until| !prune::is_pinned(backup) && *until > crate::cli::now()).map(rfc3339)
+}
+
+fn as_json(backup: &Backup, holders: &[String]) -> Value {
+    json!({
+        "made": backup.made(), "changes_until": backup.changes_until.map(rfc3339), "log_index": backup.log_index,
+        "bytes": backup.bytes, "pinned": prune::is_pinned(backup), "held_until": held_until(backup), "held_by": holders,
+    })
+}
+
+fn show(backup: &Backup, holders: &[String], json: bool) {
+    if json {
+        return print_json(&as_json(backup, holders));
+    }
+    let until = backup.changes_until.map(|until| format!(", and all changes until {}", rfc3339(until)));
+    let until = until.unwrap_or_default();
+    let pin = if prune::is_pinned(backup) { " (pinned)" } else { "" };
+    let hosts = holders.join(", ");
+    let hold = held_until(backup).map(|until| format!(" (held by a reader until {until}, on {hosts})"));
+    let hold = hold.unwrap_or_default();
+    print_line(&format!("{}  {}{until}{pin}{hold}", backup.made(), size::show(backup.bytes)));
 }

@@ -1,11 +1,12 @@
 //! `holdfast destroy`: deletes a volume with its objects and backups, or the volume alone.
 
+use crate::cli::output::Output;
 use crate::cli::stop::Stop;
-use crate::cli::terminal::Terminal;
-use crate::cli::{ClusterFlags, block_on, print_line};
+use crate::cli::{ClusterFlags, block_on};
 use holdfast_admin::boxed;
-use holdfast_admin::destroy::{Destroyed, Destruction, delete_remains};
+use holdfast_admin::destroy::{Destroyed, Destruction, delete_remains, volume_exists};
 use holdfast_common::error::ClientError;
+use serde_json::json;
 use std::io::{BufRead, IsTerminal, Write};
 use std::process::ExitCode;
 
@@ -24,7 +25,7 @@ Examples:
   holdfast destroy myjfs --keep-objects         # after a trial, to go on with JuiceFS
   holdfast destroy photos --remains             # after a destroy, load or restore was interrupted
 
-Exit codes: 0 deleted, 1 failed, 2 wrong usage.";
+Exit codes: 0 deleted, or there is no such volume; 1 failed; 2 wrong usage.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -46,6 +47,8 @@ pub struct Args {
     /// Delete only the metadata that an interrupted destroy, load or restore has left. None of them may still run
     #[arg(long, conflicts_with_all = ["uuid", "confirm", "keep_objects", "keep_backups"])]
     remains: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// # Errors
@@ -53,25 +56,33 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let (url, config) = args.cluster.load()?;
     let name = url.volume()?;
+    let output = args.output;
     if args.remains {
-        block_on(delete_remains(config, name, &Terminal))?;
-        print_line(&format!("the cluster has no remains of an unfinished volume \"{name}\""));
+        block_on(delete_remains(config, name, &output))?;
+        let text = format!("the cluster has no remains of an unfinished volume \"{name}\"");
+        // The cluster does not say whether it had any.
+        output.change(true, json!({ "volume": name }), &text);
+        return Ok(ExitCode::SUCCESS);
+    }
+    if !block_on(volume_exists(config.clone(), name))? {
+        let text = format!("there is no volume \"{name}\"; if its removal was interrupted, use --remains");
+        output.change(false, json!({ "volume": name }), &text);
         return Ok(ExitCode::SUCCESS);
     }
     let Destroyed { url, prefix, deleted, kept } = block_on(async {
         let destruction = Destruction::plan(config, name, args.uuid.as_deref(), args.keep_objects).await?;
         check_name(name, destruction.files, args)?;
-        boxed::destroy(destruction.keeping_backups(args.keep_backups), &Terminal, Box::pin(interruption())).await
+        boxed::destroy(destruction.keeping_backups(args.keep_backups), &output, Box::pin(interruption())).await
     })?;
-    match deleted {
-        None => print_line(&format!(
-            "volume \"{name}\" is gone; its objects stay in {url} below {prefix}, and its backups too"
-        )),
-        Some(deleted) => print_line(&format!("volume \"{name}\" is gone, with {deleted} objects")),
-    }
+    let mut text = match deleted {
+        None => format!("volume \"{name}\" is gone; its objects stay in {url} below {prefix}, and its backups too"),
+        Some(deleted) => format!("volume \"{name}\" is gone, with {deleted} objects"),
+    };
     if kept > 0 {
-        print_line(&format!("{kept} objects stay in {url} below {prefix}: other files may need them"));
+        text += &format!("\n{kept} objects stay in {url} below {prefix}: other files may need them");
     }
+    let object = json!({ "volume": name, "bucket": url, "prefix": prefix, "deleted": deleted, "kept": kept });
+    output.change(true, object, &text);
     Ok(ExitCode::SUCCESS)
 }
 

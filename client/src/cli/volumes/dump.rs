@@ -1,11 +1,12 @@
 //! `holdfast dump`: writes the metadata of all files of a volume as lines of JSON.
 
-use crate::cli::terminal::Terminal;
-use crate::cli::{ClusterFlags, block_on};
+use crate::cli::output::Output;
+use crate::cli::{ClusterFlags, block_on, directory};
 use holdfast_admin::boxed;
 use holdfast_admin::dump::{Dump, Options};
 use holdfast_common::error::ClientError;
 use holdfast_flags::mount_point;
+use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -35,12 +36,15 @@ pub struct Args {
     /// Write to this file, which appears when it is complete [default: standard output]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Write only this directory of the volume, and everything below it. The dump has it as its root
+    /// Write only this directory of the volume or on a mount, and everything below it. The dump has it as its root
     #[arg(long, value_name = "DIR")]
     path: Option<String>,
     /// Compress the dump with zstd
     #[arg(long)]
     compress: bool,
+    /// With --output: name the file in JSON. The dump itself is always JSON
+    #[arg(long)]
+    json: bool,
 }
 
 impl Args {
@@ -67,17 +71,22 @@ impl Args {
 /// The cluster does not answer, or the output cannot be written.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let args = &args.with_output();
-    let (url, config) = args.cluster.load()?;
+    let (cluster, directory) = match &args.path {
+        Some(word) => directory::resolve(args.cluster.clone(), word).map(|(cluster, path)| (cluster, Some(path)))?,
+        None => (args.cluster.clone(), None),
+    };
+    let (url, config) = cluster.load()?;
     let name = url.volume()?;
-    if let Some(path) = &args.path {
-        mount_point::warn_if_on_mount(path.as_ref());
-    }
+    let output = Output { json: args.json };
     block_on(async {
-        let dump = Dump::open(config, name, Options { directory: args.path.clone(), zstd: args.compress }).await?;
+        let dump = Dump::open(config, name, Options { directory, zstd: args.compress }).await?;
         match &args.output {
             None => boxed::write_dump(&dump, &mut std::io::stdout().lock()).await,
-            Some(path) => boxed::save_dump(&dump, path, args.file_ends_with("gz") && !args.compress, &Terminal).await,
+            Some(path) => boxed::save_dump(&dump, path, args.file_ends_with("gz") && !args.compress, &output).await,
         }
     })?;
+    if let Some(path) = &args.output {
+        output.change(true, json!({ "path": path.to_string_lossy() }), "");
+    }
     Ok(ExitCode::SUCCESS)
 }

@@ -5,7 +5,7 @@ use crate::cli::flags::store::BucketFlags;
 use crate::cli::stop::Stop;
 use crate::cli::terminal::{Terminal, spinner};
 use crate::cli::tls::TlsFlags;
-use crate::cli::{ClusterFlags, print_line, size};
+use crate::cli::{ClusterFlags, directory, print_line, size};
 use holdfast_admin::Operator;
 use holdfast_admin::boxed;
 use holdfast_admin::export::{Event, Report, Request, Run};
@@ -49,7 +49,7 @@ const BUFFER_BYTES_MAX: u64 = 2 << 30;
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Args {
-    /// META [default: $HOLDFAST_META], and the directory in the volume
+    /// META [default: $HOLDFAST_META], and the directory in the volume; or a directory on a mount
     #[arg(value_name = "META> <DIR", num_args = 1..=2, required = true)]
     words: Vec<String>,
     #[command(flatten)]
@@ -110,8 +110,8 @@ fn buffer_size(text: &str) -> Result<u64, String> {
 /// # Errors
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
-    let (meta, directory) = split(&args.words);
-    if meta.is_none() && directory.starts_with("holdfast://") {
+    let (meta, word) = split(&args.words);
+    if meta.is_none() && word.starts_with("holdfast://") {
         return Err(ClientError::Usage("name the directory behind META; / is the whole volume".to_owned()));
     }
     let past = PastFlags {
@@ -122,12 +122,12 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         store_options: args.from_option,
         ..PastFlags::default()
     };
-    let (url, config) = past.cluster(&ClusterFlags { meta, tls: args.tls })?;
-    mount_point::warn_if_on_mount(directory.as_ref());
+    let (cluster, directory) = place(ClusterFlags { meta, tls: args.tls }, word, &past)?;
+    let (url, config) = past.cluster(&cluster)?;
     let Args { dry_run, json, .. } = args;
     let target = args.place.options().storage_for(Purpose::Export, &Terminal)?;
     let mut request = Request {
-        directory: directory.to_owned(),
+        directory,
         target,
         key: KeyFile::or_variable(args.encrypt_key.as_deref()),
         delete: args.delete,
@@ -162,6 +162,15 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         print_line(&if json { totals(&report, dry_run, is_complete).to_string() } else { summary(&report, dry_run) });
     }
     done.map(|()| if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The volume, and the directory in it. Only the cluster knows where a directory on a mount is.
+fn place(cluster: ClusterFlags, word: &str, past: &PastFlags) -> Result<(ClusterFlags, String), ClientError> {
+    if past.bucket.is_none() {
+        return directory::resolve(cluster, word);
+    }
+    mount_point::warn_if_on_mount(word.as_ref());
+    Ok((cluster, word.to_owned()))
 }
 
 /// Shows the progress, and passes a signal on. Ends only at a second signal.
@@ -236,6 +245,7 @@ fn totals(report: &Report, dry_run: bool, is_complete: bool) -> Value {
     json!({
         "event": "end",
         "complete": is_complete,
+        "changed": !dry_run && report.written + report.deleted > 0,
         "dry_run": dry_run,
         "written": report.written,
         "written_bytes": report.written_bytes,

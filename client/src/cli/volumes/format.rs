@@ -2,10 +2,11 @@
 
 use crate::cli::flags::store::{BucketFlags, LifecycleFlag};
 use crate::cli::flags::volume::{inline_max, trash_days};
+use crate::cli::output::Output;
 use crate::cli::owner::{self, Owner};
-use crate::cli::terminal::Terminal;
-use crate::cli::{ClusterFlags, block_on, print_json, show, size};
+use crate::cli::{ClusterFlags, block_on, show, size};
 use holdfast_admin::create::{Options, create};
+use holdfast_admin::existing;
 use holdfast_admin::storage::names;
 use holdfast_blocks::codec::formats::Compression;
 use holdfast_blocks::codec::key::KEY_VARIABLE;
@@ -27,7 +28,8 @@ Examples:
   holdfast format --storage azure --bucket az://my-container
   holdfast format --storage webdav --bucket https://dav.example.net/my-collection
 
-All but the first need HOLDFAST_META.
+All but the first need HOLDFAST_META. A volume that exists is never changed: the command succeeds if it has these
+settings, and fails otherwise.
 
 Credentials come from the environment, from --credentials-file, or from a prompt. The cluster keeps them, so clients
 need only META. The variables are AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AZURE_STORAGE_ACCOUNT,
@@ -75,6 +77,9 @@ pub struct Args {
     pub mode: u32,
     #[command(flatten)]
     pub lifecycle: LifecycleFlag,
+    /// Add `changed` to the settings, which are always JSON
+    #[arg(long)]
+    pub json: bool,
 }
 
 /// # Errors
@@ -106,7 +111,14 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         root: pb::RootDirectory { uid, gid, mode: args.mode },
         harmful_rules: args.lifecycle.into(),
     };
-    print_json(&show::settings(&block_on(create(config.clone(), &name, &options, None, &Terminal))?));
+    let output = Output { json: args.json };
+    let (is_new, settings) = match block_on(existing::find(config.clone(), &name, &options))? {
+        Some(settings) => (false, settings),
+        None => (true, block_on(create(config.clone(), &name, &options, None, &output))?),
+    };
+    let settings = show::settings(&settings);
+    let text = format!("{settings:#}");
+    output.change(is_new, settings, &text);
     super::unprotected::warn(config, &name);
     Ok(ExitCode::SUCCESS)
 }

@@ -180,6 +180,7 @@ fn as_json(report: &Report) -> Value {
     };
     json!({
         "sound": verdict(report).is_ok(),
+        "changed": !report.repaired.is_empty(),
         "index": report.index,
         "repaired": report.repaired.iter().map(finding).collect::<Vec<_>>(),
         "metadata_count": report.left_count,

@@ -74,7 +74,12 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         report
     })?;
     match args.json {
-        true => print_json(&as_json(&report)),
+        true => {
+            let mut object = as_json(&report);
+            // Each adoption is recorded anew.
+            object["changed"] = (args.adopt || report.deleted.objects > 0).into();
+            print_json(&object);
+        }
         false => print_line(&text(&report, args.delete)),
     }
     Ok(ExitCode::SUCCESS)

@@ -1,18 +1,19 @@
 //! `holdfast import`: makes the objects of a bucket files of a volume, or later copies their bytes into the volume.
 
+use super::stores;
 use crate::cli::flags::store::BucketFlags;
+use crate::cli::output::Output;
 use crate::cli::owner::{self, Owner};
 use crate::cli::stop::Stop;
-use crate::cli::terminal::Terminal;
 use crate::cli::tls::TlsFlags;
-use crate::cli::{ClusterFlags, block_on, flags, print_line, size};
+use crate::cli::{ClusterFlags, block_on, directory, flags, size};
 use holdfast_admin::boxed;
 use holdfast_admin::import::keys::{Pattern, Patterns};
 use holdfast_admin::import::{Forced, Options, Report, copy, moved, sources};
 use holdfast_admin::storage::names;
 use holdfast_common::error::ClientError;
-use holdfast_flags::mount_point;
 use holdfast_meta::config::MetaConfig;
+use serde_json::json;
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
@@ -44,7 +45,7 @@ const OF_LISTINGS: [&str; 7] = ["metadata", "owner", "mode", "dir_mode", "includ
 }))]
 #[command(mut_arg("no_sync", |no_sync| no_sync.hide(true)))]
 pub struct Args {
-    /// Volume [default: $HOLDFAST_META], and the directory in it
+    /// Volume [default: $HOLDFAST_META], and the directory in it; or a directory on a mount
     #[arg(value_name = "[META] DIR", num_args = 1..=2)]
     #[arg(required_unless_present_any = ["update_credentials", "moved_from"])]
     words: Vec<String>,
@@ -90,6 +91,8 @@ pub struct Args {
     /// With --moved-from: even if objects are missing there, or have other versions
     #[arg(long, requires = "moved_from")]
     incomplete: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 impl Args {
@@ -104,7 +107,7 @@ impl Args {
 /// # Errors
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
-    let (meta, directory) = match (&args.words[..], args.update_credentials || args.moved_from.is_some()) {
+    let (meta, word) = match (&args.words[..], args.update_credentials || args.moved_from.is_some()) {
         ([_, _], true) => {
             return Err(ClientError::Usage(format!(
                 "{} takes no DIR",
@@ -114,30 +117,33 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         (words, true) => (words.first().cloned(), ""),
         (words, false) => flags::split(words),
     };
-    if directory.contains("://") {
+    if word.contains("://") {
         return Err(ClientError::Usage("name the directory of the volume behind META, e.g. /datasets".to_owned()));
     }
     let forced = args.forced();
-    let (url, config) = ClusterFlags { meta, tls: args.tls }.load()?;
-    mount_point::warn_if_on_mount(directory.as_ref());
-    let (name, directory, dry_run) = (url.volume()?, directory.to_owned(), args.dry_run);
+    let (cluster, directory) = directory::resolve(ClusterFlags { meta, tls: args.tls }, word)?;
+    let (url, config) = cluster.load()?;
+    let (name, dry_run, output) = (url.volume()?, args.dry_run, args.output);
     let bucket = args.place.as_ref().map(BucketFlags::options);
     if let Some(unclear) = bucket.as_ref().filter(|bucket| bucket.kind.is_empty()) {
         names::infer(&unclear.url).map_err(ClientError::Usage)?;
     }
     if args.copy {
-        return copy_in(config, name, &copy::Options { directory, bucket, dry_run });
+        return copy_in(config, name, &copy::Options { directory, bucket, dry_run }, output);
     }
     let bucket = bucket.unwrap_or_default();
     if args.update_credentials {
-        let url = block_on(sources::update_credentials(config, name, &bucket, &Terminal))?;
-        print_line(&format!("the cluster has the new credentials of {url}"));
+        let work = sources::update_credentials(config.clone(), name, &bucket, &output);
+        let (has_changed, url) = stores::changed_by(&config, name, work)?;
+        output.change(has_changed, json!({ "source": url }), &format!("the cluster has the new credentials of {url}"));
         return Ok(ExitCode::SUCCESS);
     }
     if let Some(from) = args.moved_from {
         let options = moved::Options { from, to: bucket, incomplete: args.incomplete };
-        let url = block_on(boxed::move_source(config, name, &options, &Terminal, Box::pin(interruption())))?;
-        print_line(&format!("the files of {} are read from {url} now", options.from));
+        let work = boxed::move_source(config.clone(), name, &options, &output, Box::pin(interruption()));
+        let (has_changed, url) = stores::changed_by(&config, name, work)?;
+        let text = format!("the files of {} are read from {url} now", options.from);
+        output.change(has_changed, json!({ "source": url }), &text);
         return Ok(ExitCode::SUCCESS);
     }
     let Owner { uid, gid } = args.owner.unwrap_or_else(Owner::of_this_process);
@@ -146,14 +152,23 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let (owner, metadata) = ((uid, gid), args.metadata);
     let options =
         Options { directory, bucket, owner, file_mode, dir_mode, patterns, delete, dry_run, metadata, forced };
-    let report = block_on(boxed::import(config, name, &options, &Terminal, Box::pin(interruption())))?;
-    let Report { new, changed, unchanged, removed, kept, skipped, bytes } = report;
-    print_line(&format!(
+    let report = block_on(boxed::import(config, name, &options, &output, Box::pin(interruption())))?;
+    conclude(&report, dry_run, output)
+}
+
+fn conclude(report: &Report, dry_run: bool, output: Output) -> Result<ExitCode, ClientError> {
+    let Report { new, changed, unchanged, removed, kept, skipped, bytes } = *report;
+    let object = json!({
+        "changed": !dry_run && new + changed + removed > 0, "dry_run": dry_run, "new": new, "updated": changed,
+        "unchanged": unchanged, "removed": removed, "kept": kept, "skipped": skipped, "bytes": bytes,
+    });
+    let text = format!(
         "{}{new} new, {changed} changed ({} together), {unchanged} unchanged, {removed} removed, {kept} kept, \
          {skipped} skipped",
         if dry_run { "dry run: " } else { "" },
         size::show(bytes)
-    ));
+    );
+    output.result(&object, &text);
     match skipped {
         0 => Ok(ExitCode::SUCCESS),
         _ => Err(ClientError::Failed(format!(
@@ -162,19 +177,28 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     }
 }
 
-fn copy_in(config: MetaConfig, name: &str, options: &copy::Options) -> Result<ExitCode, ClientError> {
-    let report = block_on(boxed::copy_imported(config, name, options, &Terminal, Box::pin(interruption())))?;
+fn copy_in(config: MetaConfig, name: &str, options: &copy::Options, output: Output) -> Result<ExitCode, ClientError> {
+    let report = block_on(boxed::copy_imported(config, name, options, &output, Box::pin(interruption())))?;
     let did = if options.dry_run { "dry run: would copy" } else { "copied" };
-    print_line(&format!("{did} {}", size::show(report.copied_bytes)));
+    let mut lines = vec![format!("{did} {}", size::show(report.copied_bytes))];
     for url in &report.forgotten {
-        print_line(&format!("no file depends on {url} any more; older backups still do"));
+        lines.push(format!("no file depends on {url} any more; older backups still do"));
     }
     for source in &report.sources {
-        print_line(&match source.shown_bytes {
+        lines.push(match source.shown_bytes {
             0 => format!("a clone under way may still depend on {}: run this again", source.url),
             bytes => format!("{} of files still depend on {}", size::show(bytes), source.url),
         });
     }
+    let object = json!({
+        "changed": !options.dry_run && (report.copied_bytes > 0 || !report.forgotten.is_empty()),
+        "dry_run": options.dry_run,
+        "copied_bytes": report.copied_bytes,
+        "left_bytes": report.left_bytes,
+        "forgotten": report.forgotten,
+        "sources": report.sources.iter().map(|source| &source.url).collect::<Vec<_>>(),
+    });
+    output.result(&object, &lines.join("\n"));
     match report.left_bytes {
         0 => Ok(ExitCode::SUCCESS),
         bytes => Err(ClientError::Failed(format!("{} were not copied: see `holdfast fsck --deep`", size::show(bytes)))),

@@ -1,8 +1,10 @@
 //! `holdfast keys`: replaces an access key, prints the policies of the roles, and stores, checks and removes their
 //! keys.
 
-use crate::cli::terminal::Terminal;
-use crate::cli::{ClusterFlags, block_on, print_json, print_line};
+use super::stores;
+use crate::cli::flags::gone::GoneFlag;
+use crate::cli::output::Output;
+use crate::cli::{ClusterFlags, block_on, print_json};
 use holdfast_admin::access_keys::Replacement;
 use holdfast_admin::boxed;
 use holdfast_admin::keys::{self, NewKeys};
@@ -10,6 +12,7 @@ use holdfast_blocks::replica::{named, settings_in};
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaClient;
 use holdfast_proto::pb::KeyRole;
+use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -42,9 +45,17 @@ enum What {
     /// Try the keys of readers or writers, and store them
     Set(Set),
     /// Try the stored keys again, and report all that weakens the roles
-    Check(ClusterFlags),
+    Check(OfVolume),
     /// Give all clients the full keys again
-    Remove(ClusterFlags),
+    Remove(OfVolume),
+}
+
+#[derive(Debug, clap::Args)]
+struct OfVolume {
+    #[command(flatten)]
+    cluster: ClusterFlags,
+    #[command(flatten)]
+    output: Output,
 }
 
 #[derive(Debug, clap::Args)]
@@ -61,6 +72,10 @@ struct Replace {
     /// Only in buckets whose URLs begin like this, if two stores have keys with the same id
     #[arg(long, value_name = "URL")]
     bucket_prefix: Option<String>,
+    #[command(flatten)]
+    gone: GoneFlag,
+    #[command(flatten)]
+    output: Output,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -85,6 +100,9 @@ struct Policy {
     /// Print the policy for the bucket of this replica
     #[arg(long, value_name = "NAME")]
     replica: Option<String>,
+    /// Accepted for scripts: the output is always JSON
+    #[arg(long = "json")]
+    _json: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -101,25 +119,31 @@ struct Set {
     /// Each machine has the credentials of its role. Only leave all deletions to `holdfast upkeep`
     #[arg(long, conflicts_with = "files")]
     machine_credentials: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub(crate) fn run(args: Args) -> Result<ExitCode, ClientError> {
     match args.what {
         What::Replace(args) => block_on(replace(args)),
         What::Policy(args) => block_on(policy(args)),
-        What::Set(args) => block_on(set(args)),
-        What::Check(cluster) => block_on(check(cluster)),
-        What::Remove(cluster) => block_on(remove(cluster)),
+        What::Set(args) => set(args),
+        What::Check(args) => block_on(check(args)),
+        What::Remove(args) => remove(&args),
     }
 }
 
 async fn replace(args: Replace) -> Result<ExitCode, ClientError> {
     let (_, config) = args.cluster.load()?;
-    let url_prefix = args.bucket_prefix.unwrap_or_default();
-    let replacement = Replacement { old_id: args.old_id, credentials_file: args.credentials_file, url_prefix };
-    for place in boxed::replace_key(config, &replacement, &Terminal).await? {
-        print_line(&format!("replaced for {place}"));
-    }
+    let replacement = Replacement {
+        old_id: args.old_id,
+        credentials_file: args.credentials_file,
+        url_prefix: args.bucket_prefix.unwrap_or_default(),
+        may_be_gone: args.gone.if_exists,
+    };
+    let places = boxed::replace_key(config, &replacement, &args.output).await?;
+    let lines: Vec<_> = places.iter().map(|place| format!("replaced for {place}")).collect();
+    args.output.change(!places.is_empty(), json!({ "places": places }), &lines.join("\n"));
     Ok(ExitCode::SUCCESS)
 }
 
@@ -141,32 +165,31 @@ async fn policy(args: Policy) -> Result<ExitCode, ClientError> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn set(args: Set) -> Result<ExitCode, ClientError> {
+fn set(args: Set) -> Result<ExitCode, ClientError> {
     let (url, config) = args.cluster.load()?;
     let new = NewKeys {
         reader_file: args.reader_credentials_file,
         writer_file: args.writer_credentials_file,
         are_on_machines: args.machine_credentials,
     };
-    keys::set(config, url.volume()?, &new, &Terminal).await?;
-    print_line("the roles are set");
+    let volume = url.volume()?;
+    let (has_changed, ()) = stores::changed_by(&config, volume, keys::set(config.clone(), volume, &new, &args.output))?;
+    args.output.change(has_changed, json!({ "volume": volume }), "the roles are set");
     Ok(ExitCode::SUCCESS)
 }
 
-async fn check(cluster: ClusterFlags) -> Result<ExitCode, ClientError> {
-    let (url, config) = cluster.load()?;
-    let problems = keys::check(config, url.volume()?, &Terminal).await?;
-    if problems.is_empty() {
-        print_line("no problems found");
-        return Ok(ExitCode::SUCCESS);
-    }
-    print_line(&problems.join("\n"));
-    Ok(ExitCode::FAILURE)
+async fn check(args: OfVolume) -> Result<ExitCode, ClientError> {
+    let (url, config) = args.cluster.load()?;
+    let problems = keys::check(config, url.volume()?, &args.output).await?;
+    let text = if problems.is_empty() { "no problems found".to_owned() } else { problems.join("\n") };
+    args.output.result(&json!({ "problems": problems }), &text);
+    Ok(if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-async fn remove(cluster: ClusterFlags) -> Result<ExitCode, ClientError> {
-    let (url, config) = cluster.load()?;
-    keys::remove(config, url.volume()?).await?;
-    print_line("removed: every client gets the full keys");
+fn remove(args: &OfVolume) -> Result<ExitCode, ClientError> {
+    let (url, config) = args.cluster.load()?;
+    let volume = url.volume()?;
+    let (has_changed, ()) = stores::changed_by(&config, volume, keys::remove(config.clone(), volume))?;
+    args.output.change(has_changed, json!({ "volume": volume }), "removed: every client gets the full keys");
     Ok(ExitCode::SUCCESS)
 }

@@ -2,13 +2,14 @@
 
 use crate::cli::flags::split;
 use crate::cli::flags::store::BucketFlags;
-use crate::cli::terminal::Terminal;
+use crate::cli::output::Output;
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, block_on};
 use holdfast_admin::boxed;
 use holdfast_admin::load::{Keys, Options};
 use holdfast_blocks::codec::key::KEY_VARIABLE;
 use holdfast_common::error::ClientError;
+use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -54,6 +55,8 @@ pub struct Args {
     /// Do not ask whether the old volume is still in use
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 #[derive(Debug, clap::Args)]
@@ -76,12 +79,13 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let bucket = args.place.options();
     let options = Options {
         file: file.into(),
-        storage: bucket.storage(&Terminal)?,
+        storage: bucket.storage(&args.output)?,
         keys: Keys { encrypt_rsa_key: encrypt_rsa_key.clone(), encrypt_key: encrypt_key.clone() },
         incomplete: args.incomplete,
         is_confirmed: args.yes,
     };
-    block_on(boxed::load(config.clone(), name, &options, &bucket.url, &Terminal))?;
+    block_on(boxed::load(config.clone(), name, &options, &bucket.url, &args.output))?;
+    args.output.change(true, json!({ "volume": name }), "");
     super::unprotected::warn(config, name);
     Ok(ExitCode::SUCCESS)
 }

@@ -17,6 +17,7 @@ pub mod quota;
 pub mod replica;
 pub mod restore;
 pub mod status;
+mod stores;
 mod unprotected;
 pub mod upkeep;
 pub mod watch;

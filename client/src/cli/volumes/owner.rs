@@ -1,8 +1,9 @@
 //! `holdfast owner`: shows which cluster may delete a volume's objects, and ends a dispute about that.
 
-use crate::cli::terminal::Terminal;
+use crate::cli::output::Output;
 use crate::cli::{ClusterFlags, block_on};
 use holdfast_common::error::ClientError;
+use serde_json::json;
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
@@ -25,10 +26,19 @@ pub(crate) struct Args {
     /// Make this cluster the owner, whichever other cluster uses the objects
     #[arg(long)]
     take: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub(crate) fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let (url, config) = args.cluster.load()?;
-    block_on(holdfast_admin::owner::examine(config, url.volume()?, args.take, &Terminal))?;
+    let name = url.volume()?;
+    let entries = block_on(holdfast_admin::owner::examine(config, name, args.take, &args.output))?;
+    let claims: Vec<_> = entries
+        .iter()
+        .map(|it| json!({ "generation": it.generation, "kind": it.kind.name(), "cluster": it.party.cluster }))
+        .collect();
+    // Each --take writes a new claim.
+    args.output.result(&json!({ "volume": name, "claims": claims, "changed": args.take }), "");
     Ok(ExitCode::SUCCESS)
 }

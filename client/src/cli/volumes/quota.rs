@@ -1,9 +1,10 @@
 //! `holdfast quota`: limits what a directory, user or group may have.
 
 use crate::cli::flags::split;
+use crate::cli::output::Output;
 use crate::cli::terminal::spinner;
 use crate::cli::tls::TlsFlags;
-use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
+use crate::cli::{ClusterFlags, block_on, directory, owner, print_json, print_line, size};
 use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
@@ -16,13 +17,14 @@ use serde_json::{Value, json};
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
-DIR is a directory of the volume, from its root. Its quota counts the sizes of all files below it, holes included, and
-the number of files and directories. A directory below it may have a quota of its own, and counts only there.
+DIR is a directory on a mount, or one of the volume, from its root. Its quota counts the sizes of all files below it,
+holes included, and the number of files and directories. A directory below it with a quota counts only there.
 The quota of a user or group counts the same for all that they own in the volume.
 
 Examples (with HOLDFAST_META):
   holdfast quota set /team --capacity 10T --inodes 1000000
-  holdfast quota set --uid 1000 --capacity 100G
+  holdfast quota set /mnt/data/team --capacity 10T
+  holdfast quota set --user ann --capacity 100G
   holdfast quota get --gid 50
   holdfast quota list
   holdfast quota remove /team
@@ -52,6 +54,8 @@ enum What {
         /// Most files and directories; 0 means no limit
         #[arg(long, value_name = "COUNT")]
         inodes: Option<u64>,
+        #[command(flatten)]
+        output: Output,
     },
     /// Remove the limits of a directory, user or group
     #[command(visible_alias = "delete", alias = "del")]
@@ -59,6 +63,8 @@ enum What {
     Remove {
         #[command(flatten)]
         subject: Subject,
+        #[command(flatten)]
+        output: Output,
     },
     /// Show one quota, and what it uses
     #[command(override_usage = "holdfast quota get [OPTIONS] [META] <DIR|--uid UID|--gid GID>")]
@@ -88,11 +94,11 @@ struct Subject {
     /// The directory, as a flag
     #[arg(long, value_name = "DIR", group = "whose")]
     path: Option<String>,
-    /// A user instead of a directory
-    #[arg(long, group = "whose")]
+    /// A user instead of a directory, by name or number
+    #[arg(long, visible_alias = "user", group = "whose", value_parser = owner::parse_user)]
     uid: Option<u32>,
-    /// A group instead of a directory
-    #[arg(long, group = "whose")]
+    /// A group instead of a directory, by name or number
+    #[arg(long, visible_alias = "group", group = "whose", value_parser = owner::parse_group)]
     gid: Option<u32>,
     #[command(flatten)]
     tls: TlsFlags,
@@ -119,6 +125,20 @@ impl Whose {
             Whose::Account(account) => Ok(account.number()),
         }
     }
+
+    /// None: there is no quota of this number.
+    async fn quota(&self, tree: &Tree, number: u64) -> Result<Option<pb::Quota>, ClientError> {
+        let quota = tree.quota(number).await?;
+        let exists = match self {
+            Whose::Dir(_) => tree.has_quota(number).await?,
+            Whose::Account(_) => quota.limits.unwrap_or_default() != pb::QuotaLimits::default(),
+        };
+        Ok(exists.then_some(quota))
+    }
+
+    fn line(&self, quota: Option<pb::Quota>) -> String {
+        format!("{}: {}", self.name(), quota.map_or_else(|| "no quota".to_owned(), |quota| in_words(&quota)))
+    }
 }
 
 impl Subject {
@@ -142,23 +162,28 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         What::Set { capacity: None, inodes: None, .. } => {
             return Err(ClientError::Usage("give --capacity, --inodes or both".to_owned()));
         }
-        What::Set { subject, capacity, inodes } => change(&subject, |old| {
+        What::Set { subject, capacity, inodes, output } => change(&subject, output, |old| {
             let old = old.limits.unwrap_or_default();
             Some(pb::QuotaLimits {
                 capacity_bytes: capacity.unwrap_or(old.capacity_bytes),
                 inodes_max: inodes.unwrap_or(old.inodes_max),
             })
         })?,
-        What::Remove { subject } => change(&subject, |_| None)?,
-        What::Get { subject, json } => show_after(&subject, json, async |_, _, _| Ok(()))?,
+        What::Remove { subject, output } => change(&subject, output, |_| None)?,
+        What::Get { subject, json } => get(&subject, json)?,
         What::List { cluster, json } => list(&cluster, json)?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Replaces a quota by what `wanted` makes of it.
-fn change(subject: &Subject, wanted: impl Fn(pb::Quota) -> Option<pb::QuotaLimits>) -> Result<(), ClientError> {
-    show_after(subject, false, async |tree, whose, number| {
+fn change(
+    subject: &Subject,
+    output: Output,
+    wanted: impl Fn(pb::Quota) -> Option<pb::QuotaLimits>,
+) -> Result<(), ClientError> {
+    let (whose, (before, after)) = with_quota(subject, async |tree, whose, number| {
+        let before = whose.quota(tree, number).await?;
         let limits = wanted(tree.quota(number).await?);
         let waiting = spinner("counting files");
         let progress = |count| waiting.set_message(format!("counting files: {count}"));
@@ -167,44 +192,47 @@ fn change(subject: &Subject, wanted: impl Fn(pb::Quota) -> Option<pb::QuotaLimit
             Whose::Account(account) => tree.set_account(*account, limits, progress).await,
         };
         waiting.finish_and_clear();
-        changed
-    })
+        changed?;
+        Ok((before, whose.quota(tree, number).await?))
+    })?;
+    let has_changed = before.map(|quota| quota.limits) != after.map(|quota| quota.limits);
+    let text = whose.line(after);
+    output.change(has_changed, as_json(&after.unwrap_or_default(), whose), &text);
+    Ok(())
 }
 
-/// Calls `work` with the number of a quota, and then prints the quota.
-fn show_after(
-    subject: &Subject,
-    json: bool,
-    work: impl AsyncFn(&Tree, &Whose, u64) -> Result<(), ClientError>,
-) -> Result<(), ClientError> {
-    let (meta, whose) = subject.parts()?;
-    if let Whose::Dir(path) = &whose {
-        mount_point::warn_if_on_mount(path.as_ref());
-    }
-    let (url, config) = ClusterFlags { meta, tls: subject.tls.clone() }.load()?;
-    let volume = url.volume()?.to_owned();
-    let found = block_on(async {
-        let tree = Tree::open(config, &volume, "quota").await?;
-        let found = async {
-            let number = whose.find(&tree).await?;
-            work(&tree, &whose, number).await?;
-            let quota = tree.quota(number).await?;
-            let exists = match whose {
-                Whose::Dir(_) => tree.has_quota(number).await?,
-                Whose::Account(_) => quota.limits.unwrap_or_default() != pb::QuotaLimits::default(),
-            };
-            Ok(exists.then_some(quota))
-        };
-        let found = found.await;
-        tree.close().await;
-        found.map_err(|error| explain(error, &whose.name()))
-    })?;
-    match found {
-        _ if json => print_json(&found.map_or(Value::Null, |quota| as_json(&quota, whose))),
-        Some(quota) => print_line(&format!("{}: {}", whose.name(), in_words(&quota))),
-        None => print_line(&format!("{}: no quota", whose.name())),
+fn get(subject: &Subject, json: bool) -> Result<(), ClientError> {
+    let (whose, found) = with_quota(subject, async |tree, whose, number| whose.quota(tree, number).await)?;
+    match json {
+        true => print_json(&found.map_or(Value::Null, |quota| as_json(&quota, whose))),
+        false => print_line(&whose.line(found)),
     }
     Ok(())
+}
+
+/// Calls `work` with the number of a quota.
+fn with_quota<T>(
+    subject: &Subject,
+    work: impl AsyncFn(&Tree, &Whose, u64) -> Result<T, ClientError>,
+) -> Result<(Whose, T), ClientError> {
+    let (meta, whose) = subject.parts()?;
+    let cluster = ClusterFlags { meta, tls: subject.tls.clone() };
+    let (cluster, whose) = match whose {
+        Whose::Dir(word) => directory::resolve(cluster, &word).map(|(cluster, path)| (cluster, Whose::Dir(path)))?,
+        Whose::Account(account) => (cluster, Whose::Account(account)),
+    };
+    let (url, config) = cluster.load()?;
+    let volume = url.volume()?;
+    let result = block_on(async {
+        let tree = Tree::open(config, volume, "quota").await?;
+        let result = match whose.find(&tree).await {
+            Ok(number) => work(&tree, &whose, number).await,
+            Err(error) => Err(error),
+        };
+        tree.close().await;
+        result.map_err(|error| explain(error, &whose.name()))
+    })?;
+    Ok((whose, result))
 }
 
 fn explain(error: ClientError, path: &str) -> ClientError {

@@ -1,7 +1,8 @@
 //! `holdfast replica`: adds, lists and removes the replicas of a volume, and waits for one.
 
+use super::stores;
 use crate::cli::flags::store::{BucketFlags, LifecycleFlag};
-use crate::cli::terminal::Terminal;
+use crate::cli::output::Output;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, show, size};
 use holdfast_admin::{replica, time};
 use holdfast_common::error::ClientError;
@@ -9,6 +10,7 @@ use holdfast_daemon::units;
 use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use holdfast_proto::replicas::has_copier;
+use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -51,6 +53,8 @@ struct Named {
     cluster: ClusterFlags,
     /// Name of the replica
     name: String,
+    #[command(flatten)]
+    output: Output,
 }
 
 #[derive(Debug, clap::Args)]
@@ -91,7 +95,7 @@ struct Wait {
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let done = match args.what {
-        What::Add(args) => block_on(add(*args)),
+        What::Add(args) => add(*args),
         What::List(args) => block_on(list(args)),
         What::Remove(args) => block_on(remove(args)),
         What::Wait(args) => block_on(wait(args)),
@@ -99,8 +103,8 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     done.map(|()| ExitCode::SUCCESS)
 }
 
-async fn add(args: Add) -> Result<(), ClientError> {
-    let Named { cluster, name } = args.replica;
+fn add(args: Add) -> Result<(), ClientError> {
+    let Named { cluster, name, output } = args.replica;
     let (url, config) = cluster.load()?;
     let options = replica::Options {
         bucket: args.place.options(),
@@ -108,26 +112,35 @@ async fn add(args: Add) -> Result<(), ClientError> {
         upload_limit: args.upload_limit,
         harmful_rules: args.lifecycle.into(),
     };
-    replica::add(config, url.volume()?, &name, &options, &Terminal).await?;
-    print_line(&format!(
-        "replica {name} is set: `holdfast upkeep` fills it, or `holdfast backup --follow --replica {name}`"
-    ));
+    let volume = url.volume()?;
+    let work = replica::add(config.clone(), volume, &name, &options, &output);
+    let (has_changed, ()) = stores::changed_by(&config, volume, work)?;
+    let text =
+        format!("replica {name} is set: `holdfast upkeep` fills it, or `holdfast backup --follow --replica {name}`");
+    output.change(has_changed, json!({ "replica": name }), &text);
     Ok(())
 }
 
-async fn remove(Named { cluster, name }: Named) -> Result<(), ClientError> {
+async fn remove(Named { cluster, name, output }: Named) -> Result<(), ClientError> {
     let (url, config) = cluster.load()?;
-    print_line(&format!("removed; {}", replica::remove(config, url.volume()?, &name).await?));
+    let remains = replica::remove(config, url.volume()?, &name).await?;
+    let text = match &remains {
+        Some(remains) => format!("removed; {remains}"),
+        None => format!("the volume has no replica {name}"),
+    };
+    output.change(remains.is_some(), json!({ "replica": name }), &text);
     Ok(())
 }
 
-async fn wait(Wait { replica: Named { cluster, name }, timeout }: Wait) -> Result<(), ClientError> {
+async fn wait(Wait { replica: Named { cluster, name, output }, timeout }: Wait) -> Result<(), ClientError> {
     let ((url, config), seconds) = (cluster.load()?, timeout.unwrap_or(u64::MAX));
-    let wait = async { replica::wait(&MetaClient::connect(config).await?, url.volume()?, &name, &Terminal).await };
+    let wait = async { replica::wait(&MetaClient::connect(config).await?, url.volume()?, &name, &output).await };
     let late = |_| {
         ClientError::Failed(format!("replica {name} has not caught up in {seconds} s: see `holdfast replica list`"))
     };
-    tokio::time::timeout(Duration::from_secs(seconds), wait).await.map_err(late)?
+    tokio::time::timeout(Duration::from_secs(seconds), wait).await.map_err(late)??;
+    output.result(&json!({ "replica": name, "caught_up": true }), "");
+    Ok(())
 }
 
 async fn list(args: List) -> Result<(), ClientError> {

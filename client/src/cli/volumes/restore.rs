@@ -2,15 +2,15 @@
 
 use crate::cli::flags::backup_key::KeyFlag;
 use crate::cli::flags::store::BucketFlags;
+use crate::cli::output::Output;
 use crate::cli::stop::Stop;
-use crate::cli::terminal::Terminal;
-use crate::cli::{ClusterFlags, block_on};
+use crate::cli::{ClusterFlags, block_on, directory};
 use holdfast_admin::boxed;
 use holdfast_admin::restore::Request;
 use holdfast_admin::time;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
-use holdfast_flags::mount_point;
+use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -60,7 +60,7 @@ pub struct Args {
     /// Make a new volume of this name, and leave the old one as it is
     #[arg(long = "as", value_name = "NAME")]
     beside: Option<String>,
-    /// With --as: restore only this directory or file, written from the volume's root
+    /// With --as: restore only this directory or file, on a mount or from the volume's root
     #[arg(long, value_name = "PATH")]
     path: Option<PathBuf>,
     /// Restore the volume with this UUID, if the bucket has several of the name
@@ -81,6 +81,8 @@ pub struct Args {
     /// Do not ask whether another cluster still uses the volume
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// # Errors
@@ -92,11 +94,9 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
              TIME` makes a volume from a backup"
         )));
     }
-    let (url, config) = args.cluster.load()?;
+    let (cluster, path) = directory::resolve_path(args.cluster.clone(), args.path.as_deref())?;
+    let (url, config) = cluster.load()?;
     let name = url.volume()?;
-    if let Some(path) = &args.path {
-        mount_point::warn_if_on_mount(path);
-    }
     let request = Request {
         bucket: args.place.as_ref().map(BucketFlags::options),
         key_file: args.key.backup_key.clone(),
@@ -105,13 +105,14 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         beside: args.beside.clone(),
         incomplete: args.incomplete,
         is_confirmed: args.yes,
-        path: args.path.clone(),
+        path,
         without_grants: args.without_grants,
         accepts_plain: args.accept_plain,
         uuid: args.uuid.clone(),
         cluster: args.of_cluster.clone(),
     };
-    block_on(boxed::restore(config, name, &request, &Terminal, Box::pin(interruption())))?;
+    block_on(boxed::restore(config, name, &request, &args.output, Box::pin(interruption())))?;
+    args.output.change(true, json!({ "volume": args.beside.as_deref().unwrap_or(name) }), "");
     Ok(ExitCode::SUCCESS)
 }
 

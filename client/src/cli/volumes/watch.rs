@@ -3,16 +3,15 @@
 mod deliver;
 
 use crate::cli::stop::Stop;
-use crate::cli::{ClusterFlags, block_on, names};
+use crate::cli::{ClusterFlags, block_on, directory, names};
 use deliver::Delivered;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::{atomic_file, journal, text_file};
 use holdfast_flags::mount_point;
-use holdfast_fuse::mount::table;
 use holdfast_meta::url::MetaUrl;
 use holdfast_proto::date::rfc3339;
 use holdfast_volume::layers::{Purpose, Setup};
-use holdfast_volume::{Change, Cursor, Error, Since, Volume, Watch};
+use holdfast_volume::{Change, Cursor, Error, Since, Volume};
 use serde_json::{Map, Value};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -41,7 +40,7 @@ pub struct Args {
     #[command(flatten)]
     cluster: ClusterFlags,
 
-    /// Only this directory or file of the volume [default: all]
+    /// Only this directory or file, of the volume or on a mount [default: all]
     #[arg(value_name = "PATH")]
     path: Option<PathBuf>,
 
@@ -70,11 +69,15 @@ pub fn run(mut args: Args) -> Result<ExitCode, ClientError> {
     if args.path.is_none() {
         // Where the environment names the volume, a mount point is a PATH like any other.
         let has_volume = MetaUrl::from_arg_or_env(None).is_ok_and(|url| url.volume().is_ok());
-        let is_path =
-            |word: &mut String| word.starts_with('/') && (has_volume || mount_point::volume_at(word).is_none());
+        let is_path = |word: &mut String| match mount_point::volume_at(word) {
+            Some(_) => has_volume && word.starts_with('/'),
+            None => word.starts_with(['/', '.']),
+        };
         args.path = args.cluster.meta.take_if(is_path).map(PathBuf::from);
     }
-    let (url, config) = args.cluster.load()?;
+    let (cluster, path) = directory::resolve_path(args.cluster.clone(), args.path.as_deref())?;
+    args.path = path;
+    let (url, config) = cluster.load()?;
     let name = url.volume()?;
     let kept = args.cursor_file.as_deref().map(read_cursor).transpose()?.flatten();
     let since = kept.map(Since::After).or(args.since).unwrap_or(Since::Now);
@@ -95,25 +98,10 @@ pub fn run(mut args: Args) -> Result<ExitCode, ClientError> {
     })
 }
 
-/// PATH need not exist yet, so one that looks like a mistake is still watched.
-async fn begin(volume: &Volume, path: &Path, since: Since) -> Result<Watch, Error> {
-    let watch = volume.watch(path, since).await?;
-    let mounts = table::read().unwrap_or_default();
-    if let Some(mount) = mounts.iter().rfind(|mount| mount.is_holdfast() && path.starts_with(&mount.dir))
-        && volume.metadata(path).await.is_err()
-    {
-        tracing::warn!(
-            "the volume has no {path:?}: PATH begins at its root, so leave out the mount point {:?}",
-            mount.dir
-        );
-    }
-    Ok(watch)
-}
-
 /// At its end, the file has the cursor of all that is delivered.
 async fn print(volume: &Volume, since: Since, args: &Args, mut stop: Stop) -> Result<(), Error> {
     let mut watch = tokio::select! {
-        watch = begin(volume, args.path.as_deref().unwrap_or(Path::new("")), since) => watch?,
+        watch = volume.watch(args.path.as_deref().unwrap_or(Path::new("")), since) => watch?,
         _ = stop.told() => return Ok(()),
     };
     let save = |cursor| args.cursor_file.as_deref().map_or(Ok(()), |file| write_cursor(file, cursor));

@@ -41,7 +41,7 @@ impl S3Auth for Keys {
 }
 
 /// A cluster with the volume `vol` in S3. Each machine is a directory: n1 and so on, `client` and `admin`.
-struct Site {
+pub struct Site {
     dir: PathBuf,
     /// $N1 to $N5: addresses for nodes.
     addrs: [String; 5],
@@ -49,7 +49,7 @@ struct Site {
 }
 
 impl Site {
-    fn start(node_count: usize) -> Site {
+    pub fn start(node_count: usize) -> Site {
         let addrs = [(); 5].map(|()| format!("127.0.0.1:{}", ports::free_port()));
         let mut site = Site { dir: process::scratch_dir("site"), addrs, programs: BTreeMap::new() };
         let nodes = site.addrs[..node_count].join(" ");
@@ -86,7 +86,7 @@ impl Site {
     }
 
     /// Runs a script as the administrator. Each of its commands must succeed.
-    fn sh(&self, script: &str) {
+    pub fn sh(&self, script: &str) {
         let script = format!("{}{FUNCTIONS}set -x\n{script}", scene::FUNCTIONS);
         process::run_within(self.bash("admin", &script), Duration::from_secs(240)).ok("a script");
     }
@@ -125,7 +125,7 @@ impl Site {
     }
 
     /// Scripts find it at MACHINE/mnt.
-    fn mount(&self, machine: &str, flags: &[&str]) -> Mount {
+    pub fn mount(&self, machine: &str, flags: &[&str]) -> Mount {
         let mount = Mount::start_as("vol", flags, |mut command| {
             command.env("HOLDFAST_ENV_FILE", self.dir.join(machine).join("client.env"));
             lasting(command)

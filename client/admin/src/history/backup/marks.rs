@@ -29,13 +29,15 @@ pub struct Selected {
     backup: Backup,
 }
 
-/// Keeps the backup of this time whatever the retention says, or ends that.
+/// Keeps the backup of this time whatever the retention says, or ends that. Returns whether that is new.
 ///
 /// # Errors
 /// There is no such backup, or the cluster or a store does not answer.
-pub async fn pin(config: MetaConfig, volume: &str, made: i64, is_wanted: bool) -> Result<(), ClientError> {
+pub async fn pin(config: MetaConfig, volume: &str, made: i64, is_wanted: bool) -> Result<bool, ClientError> {
     let selected = Selected::open(config, volume, None, made).await?;
-    if is_wanted { selected.pin().await } else { selected.unpin().await }
+    let was_pinned = selected.record().ok().map(Record::is_pinned);
+    let done = if is_wanted { selected.pin().await } else { selected.unpin().await };
+    done.map(|()| was_pinned != Some(is_wanted))
 }
 
 /// None: the bucket is no replica any more, and may belong to another cluster.
@@ -86,6 +88,11 @@ impl Selected {
             let time = time::show(self.backup.made);
             ClientError::Failed(format!("there is no backup of {time}: see `holdfast backup --list`"))
         })
+    }
+
+    /// Whether the bucket has this backup, whole or not.
+    pub fn exists(&self) -> bool {
+        self.record().is_ok() || self.contents.survey.directory(&self.backup).is_unfinished()
     }
 
     fn refusal(&self, why: &str) -> ClientError {

@@ -3,7 +3,7 @@
 
 use super::keys::{Keys, Kind};
 use super::{Attach, Layout, Services, Units, Work, bucket, proxy, refuse, services, summary};
-use crate::lifecycle::destroy::{Destroyed, Destruction};
+use crate::lifecycle::destroy::{Destroyed, Destruction, volume_exists};
 use crate::{Operator, boxed};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_meta::MetaClient;
@@ -77,15 +77,20 @@ fn make_mutable(dir: &Path) -> rustix::io::Result<()> {
 }
 
 /// Detaches the volume, and deletes it with its backups. Nothing is changed while another machine mounts it.
+/// Returns whether there was anything.
 pub fn destroy<'a>(
     layout: &'a Layout,
     name: &'a str,
     is_confirmed: bool,
     units: &'a mut dyn Units,
     operator: &'a dyn Operator,
-) -> Work<'a> {
+) -> Work<'a, bool> {
     Box::pin(async move {
         let config = layout.cluster()?;
+        if !volume_exists(config.clone(), name).await? {
+            operator.tell(&format!("There is no volume {name}."));
+            return detach(layout, name, units);
+        }
         let status = MetaClient::connect(config.clone()).await?.volume(name).await?;
         if let Some(other) =
             status.sessions.iter().find(|other| other.host != host() && other.mountpoint.starts_with('/'))
@@ -109,6 +114,6 @@ pub fn destroy<'a>(
         if deleted.is_none() || kept > 0 {
             operator.tell(&format!("Objects that another cluster may need stay in {url} below {prefix}."));
         }
-        Ok(())
+        Ok(true)
     })
 }

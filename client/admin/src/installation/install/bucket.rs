@@ -5,20 +5,18 @@ use super::{Init, Layout, Work, refuse};
 use crate::history::restore;
 use crate::installation::setup::make_dir;
 use crate::installation::setup::nodes::is_loopback;
-use crate::lifecycle::{create, reconfigure};
+use crate::lifecycle::{create, existing, reconfigure};
 use crate::operator::Unattended;
 use crate::volume::storage;
 use crate::volume::storage::HarmfulRules;
 use crate::volume::storage::credentials::gather;
 use crate::volume::storage::reach::{self, directory, hasty};
-use crate::volume::storage::read_bucket_quietly;
 use crate::{Operator, time};
 use holdfast_backups::derived;
 use holdfast_backups::store::{BACKUPS_PREFIX, Backup, Backups, locate};
 use holdfast_blocks::codec::formats::DATA_KEY;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::keys::volume_prefix;
-use holdfast_blocks::object::spelling;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::key_ring::{self, KeyRing};
 use holdfast_proto::pb;
@@ -215,11 +213,7 @@ pub(super) async fn lacks_encrypted_backup(volume: &pb::VolumeSettings) -> Resul
 /// A repeated `init` must not seem to have moved the volume.
 fn check_same(layout: &Layout, init: &Init, storage: &pb::Storage) -> Result<(), ClientError> {
     let Init { name, volume, .. } = init;
-    let mut given = pb::Storage { url: volume.bucket.url.clone(), ..storage.clone() };
-    let is_readable = read_bucket_quietly(&mut given, &volume.bucket.kind, &volume.bucket.store).is_ok();
-    let plain = |url| spelling::unmarked(url).trim_end_matches('/');
-    let is_same = is_readable && plain(&given.url) == plain(&storage.url);
-    if !is_same && Path::new(&volume.bucket.url) != layout.objects {
+    if !existing::is_at(storage, &volume.bucket) && Path::new(&volume.bucket.url) != layout.objects {
         let url = &storage.url;
         return refuse(format!(
             "volume \"{name}\" exists already, in {url}: leave out --bucket, or choose another name"

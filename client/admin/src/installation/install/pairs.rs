@@ -55,8 +55,13 @@ impl Layout {
         Ok(pairs)
     }
 
+    /// The files of those certificates. None if the machine is not installed.
+    pub fn certificates_of_units(&self) -> Vec<PathBuf> {
+        self.pairs_of_units().unwrap_or_default().into_iter().map(|pair| pair.certificate).collect()
+    }
+
     /// How this machine reaches its cluster.
-    pub(super) fn cluster(&self) -> Result<MetaConfig, ClientError> {
+    pub fn cluster(&self) -> Result<MetaConfig, ClientError> {
         self.cluster_as(&self.own_pair()?)
     }
 

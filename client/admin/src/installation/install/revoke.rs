@@ -12,8 +12,8 @@ use holdfast_meta::config::MetaConfig;
 use holdfast_proto::pb::{self, MachineChange};
 use std::collections::BTreeSet;
 
-/// Shuts the guest out, whether it has joined or not. Its next invitation has a new key.
-pub fn revoke<'a>(layout: &'a Layout, guest: &'a Guest, options: Revoke, operator: &'a dyn Operator) -> Work<'a> {
+/// Shuts the guest out, whether it has joined or not. Its next invitation has a new key. Returns whether that is new.
+pub fn revoke<'a>(layout: &'a Layout, guest: &'a Guest, options: Revoke, operator: &'a dyn Operator) -> Work<'a, bool> {
     Box::pin(async move {
         let owner = guest.identity()?;
         let identity = owner.to_string();
@@ -57,7 +57,7 @@ pub fn revoke<'a>(layout: &'a Layout, guest: &'a Guest, options: Revoke, operato
         for file in files.into_iter().filter(|file| issued.is_some() && file.exists()) {
             std::fs::remove_file(&file).context(file.display())?;
         }
-        Ok(())
+        Ok(was_member || issued.is_some() || !machine.was_revoked || !machine.keys.is_empty())
     })
 }
 

@@ -36,6 +36,12 @@ pub async fn move_source(
         let absolute = std::path::absolute(&options.from).unwrap_or_default();
         let spellings = [&*options.from, &*absolute.to_string_lossy()].map(str::to_owned);
         let old = known.iter().find(|known| spellings.iter().any(|url| is_same_url(url, &known.url)));
+        if old.is_none()
+            && let Ok(id) = sources::id_at(&options.to, &known)
+            && let Some(moved) = known.iter().find(|known| known.id == id)
+        {
+            return Ok(moved.url.clone());
+        }
         let id = old.ok_or_else(|| sources::unknown(&options.from))?.id;
         let mut new = sources::given(&options.to, &known, operator)?;
         if known.iter().any(|other| other.id == new.id() && other.id != id) {

@@ -1,6 +1,6 @@
 //! Runs the real programs, and takes their help apart.
 
-use holdfast_tests::process;
+use crate::process;
 use std::process::Command;
 
 /// A subcommand, an argument or a flag.
