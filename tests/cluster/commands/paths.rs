@@ -15,13 +15,13 @@ fn a_directory_on_a_mount_names_its_volume_and_its_place() {
     scene.sh("mkdir -p $A/team/{one,two,three}; echo a >$A/team/one/file");
     scene.mount("--subdir /team");
     scene.sh(&format!(
-        r#"{FUNCTIONS} unset HOLDFAST_META; ln -s $A/team link; mkdir exported
+        r#"{FUNCTIONS} unset HOLDFAST_META; ln -s $A/team link; mkdir exported source; echo b >source/file
         holdfast quota set $B/one --inodes 9; holdfast quota set ./link/two --inodes 9
         (cd $B/three; HOLDFAST_META=$meta holdfast quota set . --inodes 9)
         [ "$(limited)" = '/team/one /team/three /team/two' ]
         fails 1 holdfast quota set $B/missing --inodes 9; says 'no such directory'
         holdfast export $B/one --bucket ./exported; cmp exported/file $B/one/file
-        holdfast import $B/new/below --bucket ./exported; cmp exported/file $A/team/new/below/file
+        holdfast import $B/new/below --bucket ./source; cmp source/file $A/team/new/below/file
         works holdfast dump --path $B/one; says file; [ $(grep -c three said) = 0 ]
         holdfast backup $meta; rm $B/one/file
         holdfast restore --as again --path $B/one/file; works holdfast dump ${{meta%/*}}/again; says '"file"'"#

@@ -142,7 +142,10 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         let options = moved::Options { from, to: bucket, incomplete: args.incomplete };
         let work = boxed::move_source(config.clone(), name, &options, &output, Box::pin(interruption()));
         let (has_changed, url) = stores::changed_by(&config, name, work)?;
-        let text = format!("the files of {} are read from {url} now", options.from);
+        let text = match has_changed {
+            true => format!("the files of {} are read from {url} now", options.from),
+            false => format!("the volume has the source {url} already"),
+        };
         output.change(has_changed, json!({ "source": url }), &text);
         return Ok(ExitCode::SUCCESS);
     }

@@ -12,7 +12,7 @@ use holdfast_meta::config::MetaConfig;
 use holdfast_proto::pb::{self, MachineChange};
 use std::collections::BTreeSet;
 
-/// Shuts the guest out, whether it has joined or not. Its next invitation has a new key. Returns whether that is new.
+/// Shuts the guest out, whether it has joined or not. Its next invitation has a new key. False: it was shut out before.
 pub fn revoke<'a>(layout: &'a Layout, guest: &'a Guest, options: Revoke, operator: &'a dyn Operator) -> Work<'a, bool> {
     Box::pin(async move {
         let owner = guest.identity()?;
