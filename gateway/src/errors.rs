@@ -3,8 +3,16 @@
 use s3s::xml::Serializer;
 use s3s::{S3Error, S3ErrorCode};
 
+/// The message of an error, with ours in place of the one that s3s gives to its code.
+pub(crate) fn message_of(error: &S3Error) -> &str {
+    let code = error.code();
+    let own = default_message(code.as_str());
+    let is_replaced = own != code.as_str() && error.message() == S3Error::new(code.clone()).message();
+    error.message().filter(|_| !is_replaced).unwrap_or(own)
+}
+
 /// The message of an error that has only its code.
-pub(crate) fn default_message(code: &str) -> &str {
+fn default_message(code: &str) -> &str {
     match code {
         "AccessDenied" => "access denied",
         "BucketNotEmpty" => "the bucket is not empty: delete its objects first",
@@ -60,4 +68,16 @@ pub(crate) fn completed(xml: &[u8], resource: &str, request_id: &str) -> Option<
     writer.content("RequestId", request_id).ok()?;
     whole.extend_from_slice(b"</Error>");
     Some(whole)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use s3s::s3_error;
+
+    #[test]
+    fn only_the_message_that_s3s_gives_to_a_code_is_replaced() {
+        assert_eq!(message_of(&s3_error!(NoSuchKey)), "the key does not exist");
+        assert_eq!(message_of(&s3_error!(NoSuchKey, "it is a directory")), "it is a directory");
+    }
 }

@@ -10,8 +10,9 @@ import errno
 import itertools
 import os
 import posixpath
+import threading
 import weakref
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from fsspec import AbstractFileSystem
@@ -21,7 +22,7 @@ from fsspec.core import get_compression
 from fsspec.implementations.local import LocalFileSystem
 from fsspec.utils import stringify_path
 
-from . import _patterns, _process, _transfer
+from . import _batch, _patterns, _process, _transfer
 from ._fsspec_files import Cacheable, Staged
 from ._log import logger
 from ._transfer import Place
@@ -67,6 +68,19 @@ def _info(name: str, stat: Stat) -> dict[str, Any]:
     times = {"mtime": stat.mtime_ns / 1e9, "created": stat.birthtime_ns / 1e9, "version": stat.version}
     links = {"islink": stat.type == "symlink", "nlink": stat.nlink}
     return {"name": name, "type": _TYPES[stat.type], **links, **fields, **times}
+
+
+def _transfer_all(pairs: list[_batch.Pair], transfer: Callable[..., None], callback: Any, options: Any) -> None:
+    callback.set_size(len(pairs))
+    counting = threading.Lock()
+
+    def transfer_one(pair: _batch.Pair) -> None:
+        with callback.branched(*pair) as child:
+            transfer(*pair, callback=child, **options)
+        with counting:
+            callback.relative_update()
+
+    _batch.run(pairs, transfer_one)
 
 
 class HoldfastFileSystem(AbstractFileSystem):  # type: ignore[misc]
@@ -255,10 +269,22 @@ class HoldfastFileSystem(AbstractFileSystem):  # type: ignore[misc]
             _transfer.copy(self.locate(path1), self._target(path2))
 
     def copy(
-        self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, *more: Any, **options: Any
+        self,
+        path1: Any,
+        path2: Any,
+        recursive: bool = False,
+        maxdepth: int | None = None,
+        on_error: str | None = None,
+        **options: Any,
     ) -> None:
+        plan = _batch.Plan(self)
         pairs = _patterns.pairs((self, self), path1, path2, recursive, maxdepth)
-        super().copy(*pairs, recursive, maxdepth, *more, **options)
+        AbstractFileSystem.copy(plan, *pairs, recursive, maxdepth, on_error, **options)
+
+        def copy_one(pair: _batch.Pair) -> None:
+            AbstractFileSystem.copy(self, [pair.source], [pair.target], recursive, maxdepth, on_error, **options)
+
+        _batch.run(plan.pairs, copy_one)
 
     def get(
         self,
@@ -269,8 +295,10 @@ class HoldfastFileSystem(AbstractFileSystem):  # type: ignore[misc]
         maxdepth: int | None = None,
         **options: Any,
     ) -> None:
+        plan = _batch.Plan(self)
         pairs = _patterns.pairs((self, LocalFileSystem()), rpath, lpath, recursive, maxdepth)
-        super().get(*pairs, recursive, callback, maxdepth, **options)
+        AbstractFileSystem.get(plan, *pairs, recursive, DEFAULT_CALLBACK, maxdepth, **options)
+        _transfer_all(plan.pairs, self.get_file, callback, options)
 
     def put(
         self,
@@ -281,8 +309,10 @@ class HoldfastFileSystem(AbstractFileSystem):  # type: ignore[misc]
         maxdepth: int | None = None,
         **options: Any,
     ) -> None:
+        plan = _batch.Plan(self)
         pairs = _patterns.pairs((LocalFileSystem(), self), lpath, rpath, recursive, maxdepth)
-        super().put(*pairs, recursive, callback, maxdepth, **options)
+        AbstractFileSystem.put(plan, *pairs, recursive, DEFAULT_CALLBACK, maxdepth, **options)
+        _transfer_all(plan.pairs, self.put_file, callback, options)
 
     def _refuse_same(self, path: str, local: Any) -> None:
         """The local path may lead to the same file through a mount. A copy would empty it."""

@@ -2,7 +2,7 @@
 
 use super::gateway::Gateway;
 use super::{ATTEMPTS_MAX, failure};
-use crate::errors::default_message;
+use crate::errors::message_of;
 use crate::file::version_of;
 use crate::keys::Key;
 use crate::object_info;
@@ -77,7 +77,7 @@ impl Gateway<'_> {
                 Err(error) => errors.push(Error {
                     code: Some(error.code().as_str().to_owned()),
                     key: Some(key),
-                    message: Some(error.message().unwrap_or(default_message(error.code().as_str())).to_owned()),
+                    message: Some(message_of(&error).to_owned()),
                     version_id: None,
                 }),
             }

@@ -6,6 +6,7 @@ import posixpath
 import signal
 import socket
 import subprocess
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import fsspec
@@ -225,3 +226,37 @@ def test_an_outage_is_no_empty_directory(tmp_path):
             assert errors == [TimeoutError] * len(calls)
         finally:
             metad.kill()
+
+
+def test_the_files_of_a_tree_are_transferred_side_by_side(url, tmp_path, monkeypatch):
+    fs, names = fsspec.filesystem("holdfast", skip_instance_cache=True), [f"d{n % 2}/e/file{n}" for n in range(8)]
+    for name in names:
+        (tmp_path / "tree" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "tree" / name).write_text(name)
+    meeting = threading.Barrier(len(names), timeout=60)
+
+    def after_meeting(transfer):
+        def wrapped(source, *more, **options):
+            if "/e/file" in source:
+                meeting.wait()
+            transfer(source, *more, **options)
+
+        return wrapped
+
+    for method in ("put_file", "cp_file", "get_file"):
+        monkeypatch.setattr(fs, method, after_meeting(getattr(fs, method)))
+    progress = fsspec.Callback()
+    fs.put(str(tmp_path / "tree"), f"{url}/put", recursive=True, callback=progress)
+    fs.copy(f"{url}/put", f"{url}/copied", recursive=True)
+    fs.get(f"{url}/copied", str(tmp_path / "got"), recursive=True)
+    assert [(tmp_path / "got" / name).read_text() for name in names] == names
+    assert progress.value == progress.size == len(names) + 5
+
+
+def test_copies_that_depend_on_each_other_keep_their_order_and_an_error_is_raised(url):
+    fs, chain = fsspec.filesystem("holdfast"), [f"{url}/{n}" for n in range(20)]
+    fs.pipe(chain[0], b"first")
+    fs.copy(chain[:-1], chain[1:])
+    assert fs.cat(chain[-1]) == b"first"
+    with pytest.raises(FileNotFoundError):
+        fs.copy([chain[0], f"{url}/absent"], [f"{url}/one", f"{url}/other"])
