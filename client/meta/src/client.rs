@@ -397,6 +397,11 @@ impl MetaApi for MetaClient {
         (!is_ahead).then_some(attr)
     }
 
+    fn leased_dir(&self, dir: u64) -> Option<pb::Attr> {
+        let leased = self.leases.as_ref()?.leased_dir(dir)?;
+        self.writeback().map_or(Some(leased), |writeback| writeback.correct_for(leased, LEFT_FOR_KERNEL))
+    }
+
     fn leased_attr(&self, parent: u64, name: &Bytes) -> Option<pb::Attr> {
         let leased = || self.leases.as_ref()?.leased_attr(parent, name);
         match self.writeback() {

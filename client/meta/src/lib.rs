@@ -156,6 +156,11 @@ pub trait MetaApi: Send + Sync + 'static {
         None
     }
 
+    /// The attributes of a directory, if a lease of this client covers them.
+    fn leased_dir(&self, _dir: u64) -> Option<pb::Attr> {
+        None
+    }
+
     /// A busy directory, for the kernel's walk through it: `dir` itself, or its subdirectory of this name. Only the
     /// owner, the mode and the marks of ACLs are current. None: send the query.
     fn attr_for_path(&self, _dir: u64, _name: Option<&Bytes>) -> Option<pb::Attr> {

@@ -43,6 +43,31 @@ fn a_neighbour_in_a_directory_leaves_the_names_below_it_cached() {
 }
 
 #[test]
+fn a_quiet_directory_in_a_busy_one_needs_no_getattr_and_shows_each_change() {
+    let (meta, neighbour) = shared::own_volume();
+    let mount = Mount::start(&meta);
+    let file = mount.path("quiet/file");
+    fs::create_dir(mount.path("quiet")).and_then(|()| fs::write(&file, b"")).expect("makes");
+    let mut numbers = 0..u64::MAX;
+    let mut is_cheap = || {
+        let before = mount.request_count("getattr");
+        for number in numbers.by_ref().take(10) {
+            fs::write(neighbour.path(&number.to_string()), b"").expect("writes");
+            // Unlike `exists`, this asks for no time of birth.
+            (0..STATS / 10).for_each(|_| assert!(nix::sys::stat::stat(&file).is_ok()));
+        }
+        // The permission check of the root costs one.
+        mount.request_count("getattr") - before < STATS * 3 / 2
+    };
+    wait_for("cheap passes", || (0..4).all(|_| is_cheap()).then_some(()));
+    for mode in [0o700, 0o755].repeat(5) {
+        assert!(file.exists());
+        neighbour.set_mode("quiet", mode);
+        assert_eq!(mount.mode("quiet"), mode);
+    }
+}
+
+#[test]
 fn a_hard_link_after_a_listing_leaves_the_names_cached_and_shows_each_change() {
     let (meta, other) = shared::own_volume();
     let mount = Mount::start(&meta);

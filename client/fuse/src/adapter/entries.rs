@@ -64,14 +64,16 @@ impl<M: MetaApi> Replier<M> {
     }
 
     fn dir(&self, view: View, reply: ReplyEntry, place: &NameInDir, dir: pb::Attr) {
+        // Each change of a directory changes its ctime.
+        let is_current =
+            |known: Option<pb::Attr>| known.is_some_and(|known| (known.ino, known.ctime) == (dir.ino, dir.ctime));
+        let is_name_leased = || is_current(self.vfs.meta.leased_attr(place.parent.get(), &place.name));
         let with_name = self.names.sending(self.thread, place.parent, Some(place.name.clone()));
-        let with_name = with_name.filter(|sending| sending.add_dir(dir.ino()));
+        let with_name = with_name.filter(|sending| sending.add_dir(dir.ino()) && is_name_leased());
         let caches_name = with_name.is_some();
-        let sending = with_name.or_else(|| self.sending_attr(view, dir.ino()));
-        let sending = sending.filter(|_| {
-            // Each change of a directory changes its ctime.
-            let known = self.vfs.meta.leased_attr(place.parent.get(), &place.name);
-            known.is_some_and(|known| (known.ino, known.ctime) == (dir.ino, dir.ctime))
+        let sending = with_name.or_else(|| {
+            let sending = self.sending_attr(view, dir.ino());
+            sending.filter(|_| is_current(self.vfs.meta.leased_dir(dir.ino)) || is_name_leased())
         });
         let Some(sending) = sending else { return view.dir(reply, dir, false) };
         view.for_this_call().dir(reply, dir, caches_name);

@@ -322,6 +322,12 @@ impl Leases {
         state.attr(ino).filter(|_| is_calm && state.stays_valid_for(LEFT_FOR_KERNEL))
     }
 
+    /// The attributes of a directory, if such a lease covers them. Its parent may be busy.
+    pub(crate) fn leased_dir(&self, dir: u64) -> Option<pb::Attr> {
+        let state = self.lock();
+        state.attr(dir).filter(|_| !state.is_contended(dir) && state.stays_valid_for(LEFT_FOR_KERNEL))
+    }
+
     /// Whether to ask for all names of a directory in place of one: they are few, and more will be asked for. True
     /// once.
     pub fn wants_names(&self, dir: u64) -> bool {
