@@ -105,7 +105,7 @@ reads cluster verify
 renews cluster checkpoint
 keeps cluster transfer-leader --to 1
 changes cluster add 2=$N2 --no-wait
-changes cluster remove 2 --yes
+changes cluster remove 2 --yes --if-exists
 renews remount $M
 session=$(holdfast status vol | jq --arg dir $M '.sessions[] | select(.mountpoint == $dir) | .session')
 changes cluster evict $session --if-exists

@@ -1,6 +1,7 @@
 //! `holdfast cluster add` and `remove`: record a change of the members, and print its progress. The cluster makes the
 //! change by itself, even if this command stops.
 
+use crate::cli::flags::gone::GoneFlag;
 use crate::cli::flags::split;
 use crate::cli::output::Output;
 use crate::cli::terminal::confirmed;
@@ -84,6 +85,8 @@ pub struct RemoveArgs {
     #[arg(long)]
     pub yes: bool,
     #[command(flatten)]
+    pub gone: GoneFlag,
+    #[command(flatten)]
     pub waiting: Waiting,
 }
 
@@ -125,7 +128,20 @@ pub fn remove(args: &RemoveArgs) -> Result<ExitCode, ClientError> {
     if !args.yes && !confirmed(&format!("remove node {id} from the cluster?"))? {
         return Err(ClientError::Failed("nothing was changed".to_owned()));
     }
-    block_on(change(&config, Change::RemoveNode { id }, &args.waiting))
+    block_on(async {
+        if args.gone.if_exists
+            && let Some(gone @ Stage::Gone(_)) = current_stage(&config, id).await
+        {
+            Output { json: args.waiting.json }.change(false, gone.json(id), &format!("node {id} is no member"));
+            return Ok(ExitCode::SUCCESS);
+        }
+        change(&config, Change::RemoveNode { id }, &args.waiting).await
+    })
+}
+
+/// None: the cluster has no leader.
+async fn current_stage(config: &MetaConfig, id: u64) -> Option<Stage> {
+    leader_of(&cluster_status(config).await).map(|leader| stage(leader, id))
 }
 
 async fn change(config: &MetaConfig, change: Change, waiting: &Waiting) -> Result<ExitCode, ClientError> {
@@ -135,11 +151,7 @@ async fn change(config: &MetaConfig, change: Change, waiting: &Waiting) -> Resul
         _ => return ask_for(config, change).await.map(|()| ExitCode::SUCCESS),
     };
     let output = Output { json: waiting.json };
-    let before = leader_of(&cluster_status(config).await).map(|leader| stage(leader, id));
-    if !adds && let Some(gone @ Stage::Gone(_)) = &before {
-        output.change(false, gone.json(id), &format!("node {id} is no member"));
-        return Ok(ExitCode::SUCCESS);
-    }
+    let before = current_stage(config, id).await;
     ask_for(config, change).await?;
     let has_changed = match before {
         None | Some(Stage::Gone(_)) => true,
