@@ -8,6 +8,8 @@ const FILES: &[&str] = &[
     "file.proto",
     "xattr.proto",
     "lock.proto",
+    "who.proto",
+    "usage.proto",
     "quota.proto",
     "member.proto",
     "access.proto",
@@ -59,6 +61,11 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed("holdfast.v1.SetReplicaOp.replica")
         .boxed("holdfast.v1.NoteReplicaOp.progress")
         .boxed("holdfast.v1.VolumeStatusReply.token")
+        .boxed("holdfast.v1.ConfigVolumeOp.snapshot_schedule")
+        .boxed("holdfast.v1.NoteCheckOp.usage")
+        .boxed("holdfast.v1.NoteCheckOp.schedule")
+        .boxed("holdfast.v1.UpkeepState.usage")
+        .boxed("holdfast.v1.Hello.file_use")
         // Few pieces have one.
         .boxed("holdfast.v1.Piece.origin")
         .compile_fds(descriptors)?;

@@ -24,6 +24,19 @@ pub fn path() -> PathBuf {
     std::env::var_os(FILE_ENV).map_or_else(|| PathBuf::from(FILE), PathBuf::from)
 }
 
+/// Says why this user has neither the nodes nor the certificate of the machine. None: the file is readable or absent.
+pub fn refusal() -> Option<String> {
+    let path = path();
+    let is_forbidden = std::fs::File::open(&path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
+    is_forbidden.then(|| {
+        format!(
+            "you may not read {}, which has this machine's access to the cluster: run this command as root. Commands \
+             such as `holdfast quota mine`, `who` and `summary` need only a mount",
+            path.display()
+        )
+    })
+}
+
 /// Sets the variables that the environment lacks. Call this while the process has only one thread.
 pub fn load() {
     environment::clean();

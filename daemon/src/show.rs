@@ -2,7 +2,7 @@
 
 use crate::{access_key, gateway_name};
 use holdfast_proto::date::rfc3339;
-use holdfast_proto::{checks, pb, probes, role_keys};
+use holdfast_proto::{checks, pb, probes, role_keys, schedules};
 use serde_json::{Value, json};
 
 /// The option of a store that has the sealed key of an encrypted volume.
@@ -14,38 +14,41 @@ pub fn settings(settings: &pb::VolumeSettings) -> Value {
     let roles = role_keys::each(settings.role_keys.as_deref()).map(|(role, _)| role_keys::name(role));
     let id_of = |(role, keys)| (role_keys::name(role).to_owned(), json!(access_key::id(keys)));
     let role_ids: serde_json::Map<_, _> = role_keys::each(settings.role_keys.as_deref()).map(id_of).collect();
+    let keep_changes_bytes = match settings.keep_changes_bytes {
+        0 => holdfast_proto::limits::CHANGES_BYTES_DEFAULT,
+        bytes => bytes,
+    };
     json!({
-            "name": settings.name,
-            "id": settings.id,
-            "uuid": hex::encode(&settings.uuid),
-            "storage": {
-                "kind": storage.kind,
-                "url": storage.url,
-                "options": storage.options,
-                "credentials": storage.secrets.keys().chain(storage.sealed.keys()).collect::<Vec<_>>(),
-                "access_key": access_key::id(&storage),
-                "role_access_keys": role_ids,
-                "role": role_keys::name(storage.role()),
-                "roles": roles.collect::<Vec<_>>(),
-            },
-            "block_size": settings.block_size,
-            "capacity_bytes": settings.capacity_bytes,
-            "inodes_max": settings.inodes_max,
-            "trash_days": settings.trash_days,
-            "inline_max": settings.inline_max,
-    "keep_changes_seconds": settings.keep_changes_s,
-    "keep_changes_bytes": match settings.keep_changes_bytes {
-    0 => holdfast_proto::limits::CHANGES_BYTES_DEFAULT,
-    bytes => bytes,
-    },
-            "keep_backups": settings.retention.map(retention),
-            "history_seconds": settings.history_s,
-            "backup_interval_seconds": settings.backup_interval_s,
-            "backup_key": settings.backup_key.filter(|key| *key != 0).map(|key| format!("{key:08x}")),
-            "encrypted": storage.options.contains_key(DATA_KEY),
-            "encrypted_backups": settings.derived_key.is_some() || settings.backup_key.is_some_and(|key| key != 0),
-            "created": settings.created.as_ref().map(time),
-        })
+        "name": settings.name,
+        "id": settings.id,
+        "uuid": hex::encode(&settings.uuid),
+        "storage": {
+            "kind": storage.kind,
+            "url": storage.url,
+            "options": storage.options,
+            "credentials": storage.secrets.keys().chain(storage.sealed.keys()).collect::<Vec<_>>(),
+            "access_key": access_key::id(&storage),
+            "role_access_keys": role_ids,
+            "role": role_keys::name(storage.role()),
+            "roles": roles.collect::<Vec<_>>(),
+        },
+        "block_size": settings.block_size,
+        "capacity_bytes": settings.capacity_bytes,
+        "inodes_max": settings.inodes_max,
+        "trash_days": settings.trash_days,
+        "trash_bytes_max": settings.trash_bytes_max,
+        "snapshot_schedules": settings.snapshot_schedules.iter().map(schedule).collect::<Vec<_>>(),
+        "inline_max": settings.inline_max,
+        "keep_changes_seconds": settings.keep_changes_s,
+        "keep_changes_bytes": keep_changes_bytes,
+        "keep_backups": settings.retention.map(retention),
+        "history_seconds": settings.history_s,
+        "backup_interval_seconds": settings.backup_interval_s,
+        "backup_key": settings.backup_key.filter(|key| *key != 0).map(|key| format!("{key:08x}")),
+        "encrypted": storage.options.contains_key(DATA_KEY),
+        "encrypted_backups": settings.derived_key.is_some() || settings.backup_key.is_some_and(|key| key != 0),
+        "created": settings.created.as_ref().map(time),
+    })
 }
 
 /// A volume's settings, usage and sessions.
@@ -65,6 +68,12 @@ pub fn status(status: &pb::VolumeStatusReply) -> Value {
     value["owner"] = status.custody.as_ref().map(owner).into();
     value["history"] = status.custody.as_ref().map(history).into();
     value["trash"] = trash(status);
+    value["usage"] = holdfast_proto::usage::recorded(status).map(usage).into();
+    for (at, (_, state)) in schedules::with_states(status).enumerate() {
+        let shown = &mut value["snapshot_schedules"][at];
+        shown["succeeded"] = optional_time(state.succeeded).into();
+        shown["problem"] = Some(state.error).filter(|error| !error.is_empty()).into();
+    }
     value["replicas"] = status.replicas.iter().map(replica).collect();
     value["cache_groups"] = status.cache_groups.iter().map(cache_group).collect();
     value["sources"] = status.sources.iter().map(|of| source(of, &status.sources_without_credentials)).collect();
@@ -80,6 +89,43 @@ pub fn status_at(volume: &pb::VolumeStatusReply, now_ms: i64) -> Value {
         value["replicas"][at]["age_seconds"] = age_ms.map(|age_ms| age_ms as f64 / 1000.0).into();
     }
     value
+}
+
+/// What takes the space of a volume.
+pub fn usage(report: &pb::UsageReport) -> Value {
+    let part = |part: Option<pb::UsagePart>| {
+        let pb::UsagePart { inodes, size_bytes, stored_bytes } = part.unwrap_or_default();
+        json!({ "inodes": inodes, "size_bytes": size_bytes, "stored_bytes": stored_bytes })
+    };
+    let share = |share: &pb::UsageShare, key: &str, name: Value| {
+        json!({
+            key: name,
+            "live_bytes": share.live_bytes,
+            "trash_bytes": share.trash_bytes,
+            "snapshot_bytes": share.snapshot_bytes,
+            "live_inodes": share.live_inodes,
+        })
+    };
+    let users: Vec<_> = report.users.iter().map(|user| share(user, "uid", user.id.into())).collect();
+    let groups: Vec<_> = report.groups.iter().map(|group| share(group, "gid", group.id.into())).collect();
+    let directories: Vec<_> = report.directories.iter().map(|dir| share(dir, "path", json!(dir.path))).collect();
+    json!({
+        "measured": rfc3339(report.time),
+        "live": part(report.live),
+        "trash": part(report.trash),
+        "snapshots": part(report.snapshots),
+        "history": { "stored_bytes": report.history_bytes },
+        "garbage": { "stored_bytes": report.garbage_bytes },
+        "users": users,
+        "groups": groups,
+        "directories": directories,
+        "trash_origin": Some(&report.trash_origin).filter(|path| !path.is_empty()),
+        "write_origin": Some(&report.write_origin).filter(|path| !path.is_empty()),
+    })
+}
+
+fn schedule(schedule: &pb::SnapshotSchedule) -> Value {
+    json!({ "path": schedule.path, "label": schedule.label, "every_seconds": schedule.every_s, "keep": schedule.keep })
 }
 
 fn retention(retention: pb::Retention) -> Value {

@@ -215,6 +215,17 @@ tests:
           - {labels: '{alertname="HoldfastSnapshotsStopped"}', value: 2}
           - {labels: '{alertname="HoldfastClaimSnapshotsStopped"}', value: 1}
 
+  - name: a schedule of snapshots fails once in one volume, and for good in another
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_metad_snapshot_schedules_stopped{instance="a", volume="once"}', values: '0x10 1x2 0x10'}
+      - {series: 'holdfast_metad_snapshot_schedules_stopped{instance="a", volume="full"}', values: '1x24'}
+    promql_expr_test:
+      - expr: count by (volume) (ALERTS{alertname="HoldfastScheduleStopped", alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{volume="full"}', value: 1}
+
   - name: one machine cannot upload its stage for a quarter of an hour, and another keeps up
     interval: 15s
     input_series:

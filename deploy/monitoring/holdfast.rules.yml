@@ -223,6 +223,14 @@ groups:
           summary: The last snapshot of {{ $labels.directory }} on {{ $labels.instance }} has failed, or is overdue.
           action: "`journalctl -u 'holdfast-snapshot@*'` on that machine."
 
+      - alert: HoldfastScheduleStopped
+        expr: max without (instance) (holdfast_metad_snapshot_schedules_stopped) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: A scheduled snapshot of volume {{ $labels.volume }} has failed, or is overdue.
+          action: Run `holdfast doctor`, which names the directory and the cause.
+
       - alert: HoldfastClaimSnapshotsStopped
         # From kube-state-metrics: the chart's CronJob has not succeeded since it was started last.
         expr: >

@@ -71,6 +71,8 @@ pub(crate) const REPLICA_TIME: (&str, &str) = (
 );
 pub(crate) const REPLICA_LACKING: (&str, &str) =
     ("holdfast_metad_replica_lacking_blocks", "Blocks that a replica lacks because their writers never uploaded them");
+pub(crate) const SNAPSHOTS_STOPPED: (&str, &str) =
+    ("holdfast_metad_snapshot_schedules_stopped", "Schedules of a volume whose last snapshot has failed or is overdue");
 pub(crate) const OWNER_IN_DOUBT: (&str, &str) = (
     "holdfast_metad_owner_in_doubt",
     "1 while nothing of a volume is deleted, because another cluster may use its objects",

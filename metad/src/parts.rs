@@ -14,6 +14,7 @@ use crate::raft::node::RaftNode;
 use crate::raft::peers::dial::Dial;
 use crate::rpc::admin::admin_service::{AdminServer, AdminService};
 use crate::rpc::admin::upkeep::{UpkeepServer, UpkeepService};
+use crate::rpc::admin::usage::UsageMeter;
 use crate::rpc::admin::verify::Verifier;
 use crate::rpc::clients::leases::Leases;
 use crate::rpc::clients::meta_service::{MetaServer, MetaService};
@@ -95,6 +96,7 @@ impl Parts {
             node: node.clone(),
             proposer: proposer.clone(),
             verifier: verifier.clone(),
+            meter: UsageMeter::new(node.clone(), room.clone(), config.memory),
             sealing: sealing.clone(),
         };
         let admin = AdminService {

@@ -144,6 +144,14 @@ pub enum Feature {
     WideDelegations,
     /// One query lists several directories.
     Listings,
+    /// The trash has a size limit of its own.
+    TrashLimit,
+    /// Schedules of snapshots are settings of a volume.
+    SnapshotSchedules,
+    /// The cluster keeps the last report on the usage of each volume.
+    UsageReports,
+    /// A user can ask who has a file, and for their own quotas.
+    UserQueries,
 }
 
 impl Feature {
@@ -172,6 +180,7 @@ impl Feature {
             TruncationVersions | LateAppends | LapsedSlots | Losses => 8,
             OrphanUse | WideDelegations | Listings => 8,
             DerivedKeys | BackupFindings => 8,
+            TrashLimit | SnapshotSchedules | UsageReports | UserQueries => 8,
         }
     }
 

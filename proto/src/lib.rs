@@ -32,10 +32,12 @@ pub mod range_lock;
 mod redact;
 pub mod replicas;
 pub mod role_keys;
+pub mod schedules;
 pub mod session_key;
 pub mod slice_id;
 pub mod stat;
 pub mod token_rates;
+pub mod usage;
 pub mod version;
 pub mod xattr;
 

@@ -130,6 +130,12 @@ pub const CHANGES_BYTES_DEFAULT: u64 = 1 << 30;
 pub const CHANGE_PATH_BYTES_MAX: usize = 4096;
 /// The change log reports a write under so many hard links of the file.
 pub const CHANGE_NAMES_MAX: usize = 16;
+/// Most schedules of snapshots in one volume.
+pub const SCHEDULES_MAX: usize = 64;
+/// Most users, groups or directories in a report on usage.
+pub const USAGE_ENTRIES_MAX: u32 = 1000;
+/// Most locks, and most opens, that one client names when it is asked who has a file.
+pub const FILE_USES_MAX: usize = 256;
 
 /// Most members of a metadata cluster.
 pub const NODES_MAX: usize = 9;

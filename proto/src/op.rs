@@ -209,6 +209,8 @@ table! { Ask, query, Ask, ask_name, ask_sender, ask_lists:
     GetLockQuery => GetLock, "get_lock", GetLockReply, Session, [];
     LockWaitQuery => LockWait, "lock_wait", LockWaitReply, Session, [];
     QuotasQuery => Quotas, "quotas", QuotasReply, Session, [];
+    OwnQuotasQuery => OwnQuotas, "own_quotas", QuotasReply, Session, [];
+    WhoQuery => Who, "who", WhoHasReply, Session, [];
     StatfsQuery => Statfs, "statfs", StatfsReply, Session, [];
     ReadSlicesQuery => ReadSlices, "read_slices", ReadSlicesReply, Session, [];
     LseekQuery => Lseek, "lseek", LseekReply, Session, [];

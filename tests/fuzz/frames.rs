@@ -67,6 +67,7 @@ fn what_clients_send() {
             jobs: random.random_range(0..5),
             no_orphans_through: random.random(),
             has_page_bases: random.random(),
+            file_use: Some(Box::new(pb::FileUse { inquiry: random.random(), ..Default::default() })),
             unneeded: random.random::<bool>().then(|| pb::SliceIds { ids: vec![random.random()] }),
             returned: (0..random.random_range(0..3)).map(|_| random.random()).collect(),
             interest: Some(pb::Interest { bounds: (0..random.random_range(0..5)).map(|_| random.random()).collect() }),

@@ -52,7 +52,7 @@ fn fill_handles(notes: &Notes, n: u64) {
             &kinds::Handle { ino, uid, gid, writes, appends, bypasses_pages, attached_session, parent, syncs: false },
         );
         edit.put(key, &kinds::Dir { ino, keeps_atime: yes, losses });
-        edit.put(key, &kinds::Internal { text: Some(bytes.clone()) });
+        edit.put(key, &kinds::Internal { text: Some(bytes.clone()), own_uid: None });
         let (waits, flock) = (vec![20], Some(2));
         edit.put(key, &kinds::HeldLocks { handles: list, waits, flock, is_closed: yes, ..Default::default() });
         edit.put(key, &kinds::Delegation { delegation: pb::Delegation { since: n, locks: Vec::new() } });

@@ -351,6 +351,8 @@ fn of_leaders_and_operators(random: &mut StdRng) -> Op {
             derived_key: None,
             history_s: maybe(random, number),
             backup_interval_s: maybe(random, number),
+            trash_bytes_max: maybe(random, number),
+            snapshot_schedule: maybe(random, schedule),
             role_keys: maybe(random, |random| {
                 let reader = maybe(random, |_| pb::Storage::default());
                 let writer = maybe(random, |_| pb::Storage::default());
@@ -392,14 +394,30 @@ fn of_history(random: &mut StdRng) -> Op {
     }
 }
 
+fn schedule(random: &mut StdRng) -> Box<pb::SnapshotSchedule> {
+    let path = pick(random, &["/", "/a", "a/.."]).to_owned();
+    let label = crate::records::text(random);
+    Box::new(pb::SnapshotSchedule { path, label, every_s: number(random), keep: small(random), id: 0, since: 0 })
+}
+
 fn listings(random: &mut StdRng, ino: u64) -> pb::ListingsQuery {
     let starts = [ino, number(random)].map(|ino| pb::ListingStart { ino, after: number(random) });
     pb::ListingsQuery { starts: starts.into(), detail: random.random_range(0..5) }
 }
 
+fn guess(random: &mut StdRng, ino: u64) -> pb::GuessQuery {
+    pb::GuessQuery {
+        starts: vec![pb::GuessStart { ino, after: number(random) }],
+        known: vec![number(random)],
+        unwanted: vec![number(random)],
+        budget: small(random),
+        with_pieces: random.random(),
+    }
+}
+
 pub fn ask(random: &mut StdRng) -> Ask {
     let ino = ino(random);
-    match random.random_range(0..24) {
+    match random.random_range(0..26) {
         0 => Ask::Lookup(pb::LookupQuery { parent: ino, name: name(random) }),
         1 => Ask::Getattr(pb::GetattrQuery { ino }),
         2 => Ask::Open(pb::OpenQuery { ino }),
@@ -451,15 +469,11 @@ pub fn ask(random: &mut StdRng) -> Ask {
             closed: vec![ino],
         }),
         19 => Ask::Digests(pb::DigestsQuery { ino, after: number(random) }),
-        20 => Ask::Guess(pb::GuessQuery {
-            starts: vec![pb::GuessStart { ino, after: number(random) }],
-            known: vec![number(random)],
-            unwanted: vec![number(random)],
-            budget: small(random),
-            with_pieces: random.random(),
-        }),
+        20 => Ask::Guess(guess(random, ino)),
         21 => Ask::OrphanUse(pb::OrphanUseQuery { ino }),
         22 => Ask::Listings(listings(random, ino)),
+        23 => Ask::Who(pb::WhoQuery { ino, inquiry: number(random), asker: None }),
+        24 => Ask::OwnQuotas(pb::OwnQuotasQuery { ino }),
         13 => Ask::LockWait(pb::LockWaitQuery { session: number(random), ino, wait: number(random) }),
         _ => Ask::ScanSlices(pb::ScanSlicesQuery {
             after: maybe(random, |random| pb::PieceKey { ino, chunk: small(random), order: number(random) }),

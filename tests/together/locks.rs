@@ -5,7 +5,7 @@ use crate::world::World;
 use holdfast_tests::mount::Mount;
 
 pub const LANE: &[Work] =
-    &[("lock file", lock_file), ("lmdb", lmdb), ("fence", fence), ("killed waiter", killed_waiter)];
+    &[("lock file", lock_file), ("lmdb", lmdb), ("fence", fence), ("killed waiter", killed_waiter), ("who", who)];
 
 /// A waiter must see that its file is gone, also if the trash has it.
 fn lock_file(world: &World, round: u64) {
@@ -19,6 +19,14 @@ fn killed_waiter(world: &World, round: u64) {
     let script = "exec 3>$ONE/upkeep/contested; flock 3; exec 4<$OTHER/upkeep/contested
         timeout --foreground -s KILL 1 flock 4 || flock -u 3
         flock $ONE/upkeep/contested rm $ONE/upkeep/contested";
+    world.sh(round, script);
+}
+
+/// Other lanes kill and replace mounts, so some client may not answer.
+fn who(world: &World, round: u64) {
+    let script = r#"exec 3>$ONE/upkeep/asked; flock 3
+        names_shell() { { holdfast who $OTHER/upkeep/asked --json || true; } | jq -e "any(.opens[]; .pid == $$) and .locks != []"; }
+        until names_shell; do sleep 1; done; holdfast quota mine $ONE/upkeep; rm $ONE/upkeep/asked"#;
     world.sh(round, script);
 }
 

@@ -61,7 +61,12 @@ pub fn check_all(world: &World) {
 }
 
 fn upkeep(world: &World, round: u64) {
-    let said = world.sh(round, "holdfast upkeep --once --keep 1; holdfast volumes");
+    let script = r#"dir=upkeep/by-upkeep; mkdir -p $ONE/$dir; echo $N >$ONE/$dir/file; sync $ONE/$dir/file
+        holdfast config --trash-size 100G --snapshot-dir /$dir --snapshot-every 1s --snapshot-keep 1 >&2
+        holdfast upkeep --once --keep 1; holdfast config --snapshot-dir /$dir --snapshot-every 0 >&2
+        test "$(cat $OTHER/$dir/.snapshots/*/file)" = $N
+        holdfast volumes; holdfast usage"#;
+    let said = world.sh(round, script);
     if said.contains("deletions: done") && !said.contains("deletions: done, 0 slices") {
         world.count(DELETIONS);
     }

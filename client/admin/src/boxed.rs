@@ -5,7 +5,7 @@ use crate::Operator;
 use crate::access_keys::{self, Replacement};
 use crate::history::backup::copier::Copier;
 use crate::history::backup::{Backup, Job};
-use crate::history::check::{fsck, gc};
+use crate::history::check::{fsck, gc, usage};
 use crate::history::restore;
 use crate::history::schedule::Runner;
 use crate::lifecycle::destroy::{Destroyed, Destruction};
@@ -60,6 +60,10 @@ pub fn fsck<'a>(
 
 pub fn gc<'a>(volume: &'a Inspection<'_>, delete: bool) -> Work<'a, gc::Report> {
     Box::pin(gc::collect(volume, delete))
+}
+
+pub fn usage<'a>(volume: &'a Inspection<'_>, count: u32, lists_bucket: bool) -> Work<'a, usage::Usage> {
+    Box::pin(usage::measure(volume, count, lists_bucket))
 }
 
 pub fn destroy<'a>(

@@ -21,7 +21,7 @@ pub use installation::{access, doctor, install};
 pub use installation::{authority, setup};
 pub use lifecycle::{create, destroy, existing, reconfigure};
 pub use transfer::{dump, export, import, load};
-pub use volume::{inspection, storage, tree};
+pub use volume::{dirs, inspection, storage, tree};
 pub use volume::{keys, owner, tokens};
 
 use holdfast_backups::spill;

@@ -2,6 +2,7 @@
 //! have given: its label, a hyphen, and a time in UTC.
 
 use holdfast_proto::date::rfc3339;
+use holdfast_proto::schedules::{LABEL_BYTES_MAX, label_ok};
 
 /// The directory that has the snapshots, in the directory that they show.
 pub const DIRECTORY: &str = ".snapshots";
@@ -12,7 +13,6 @@ pub const MODE: u32 = 0o755;
 /// The label of the package's timer and of the Helm chart.
 pub const AUTOMATIC: &str = "auto";
 
-const LABEL_BYTES_MAX: usize = 64;
 /// A name has no colons, because Windows, scp and rsync cannot take them as they are.
 const TIME: &[u8] = b"0000-00-00T000000Z";
 
@@ -30,8 +30,7 @@ impl Label {
     /// # Errors
     /// What is wrong with the text.
     pub fn parse(text: &str) -> Result<Label, String> {
-        let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-        if is_plain && text.len() <= LABEL_BYTES_MAX && text.starts_with(|first: char| first.is_ascii_alphanumeric()) {
+        if label_ok(text) {
             return Ok(Label(text.to_owned()));
         }
         Err(format!("a label has 1 to {LABEL_BYTES_MAX} letters, digits, - and _, and begins with a letter or digit"))

@@ -1,9 +1,10 @@
 //! Paths of this machine where a command wants a volume, or a path in one.
 
 use holdfast_common::error::ClientError;
-use holdfast_daemon::journal;
+use holdfast_daemon::{journal, machine};
 use holdfast_fuse::mount::table;
 use holdfast_meta::url::MetaUrl;
+use holdfast_proto::limits::volume_name_ok;
 use std::path::Path;
 
 /// A bare word is always the name of a volume, even if a directory has that name.
@@ -28,12 +29,19 @@ pub fn volume_at(word: &str) -> Option<MetaUrl> {
 /// # Errors
 /// Usage, with what to do.
 pub fn meta(arg: Option<&str>) -> Result<MetaUrl, ClientError> {
-    let Some(path) = arg.filter(|word| is_path(word)) else { return MetaUrl::from_arg_or_env(arg) };
+    let Some(path) = arg.filter(|word| is_path(word)) else { return named_or_default(arg) };
     volume_at(path).ok_or_else(|| {
         ClientError::Usage(format!(
             "META \"{path}\" is not the mount point of a volume in a cluster: name one, or write holdfast://HOST/VOLUME"
         ))
     })
+}
+
+/// The nodes of a volume's name, and the default volume, are in the machine's file.
+fn named_or_default(arg: Option<&str>) -> Result<MetaUrl, ClientError> {
+    let needs_file = arg.is_none_or(volume_name_ok);
+    MetaUrl::from_arg_or_env(arg)
+        .map_err(|error| machine::refusal().filter(|_| needs_file).map_or(error, ClientError::Failed))
 }
 
 /// Warns if a path in a volume begins with a mount point. The volume may have such a path, so it is no error.

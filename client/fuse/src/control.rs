@@ -4,7 +4,7 @@
 
 use holdfast_common::random;
 use holdfast_proto::pb::{
-    CloneReply, DigestsReply, ReadSlicesReply, RelinkOp, TotalsQuery, TotalsReply, WalkRecord, WalkReply,
+    CloneReply, DigestsReply, QuotasReply, ReadSlicesReply, RelinkOp, TotalsQuery, TotalsReply, WalkRecord, WalkReply,
 };
 use holdfast_vfs::ops::info::Aim;
 use holdfast_vfs::ops::walk::Purpose;
@@ -58,6 +58,10 @@ pub(crate) const IOCTL_PIECES: u32 = ioctl_number(22);
 pub(crate) const IOCTL_BEGIN_WALK: u32 = ioctl_number(23);
 /// In: the number of records received so far, u64 LE. Out: a `WalkReply`, behind its length.
 pub(crate) const IOCTL_WALK: u32 = ioctl_number(24);
+/// Who has an open file or directory. As IOCTL_INFO.
+pub const IOCTL_WHO: u32 = ioctl_number(30);
+/// Out: a `QuotasReply` with the caller's quotas, behind its length.
+pub(crate) const IOCTL_OWN_QUOTAS: u32 = ioctl_number(31);
 /// Where the name begins.
 const NAME_AT: usize = 16;
 
@@ -217,6 +221,14 @@ pub fn digests(dir: &File, after: u64) -> io::Result<DigestsReply> {
 /// As `digests`.
 pub fn pieces(file: &File, from: u64) -> io::Result<ReadSlicesReply> {
     Ok(ReadSlicesReply::decode_length_delimited(&exchange(file, IOCTL_PIECES, [from, 0], &[])?[..])?)
+}
+
+/// Asks a mount for the quotas that limit the caller there.
+///
+/// # Errors
+/// Those of `Vfs::own_quotas`.
+pub fn own_quotas(file: &File) -> io::Result<QuotasReply> {
+    Ok(QuotasReply::decode_length_delimited(&exchange(file, IOCTL_OWN_QUOTAS, [0, 0], &[])?[..])?)
 }
 
 /// A walk that a mount does below an open directory. It ends when that is closed.

@@ -369,6 +369,9 @@ pub fn no_leader(views: &[NodeView]) -> String {
     let addrs: Vec<&str> = views.iter().map(|view| view.addr.as_str()).collect();
     let said = |view: &NodeView| Some(format!("{} {}", view.addr, view.status.as_ref().err()?));
     if let Some(all) = views.iter().map(said).collect::<Option<Vec<_>>>() {
+        if let Some(why) = holdfast_daemon::machine::refusal() {
+            return format!("{why} ({})", all.join(", "));
+        }
         return format!("no metadata node of {} answers; are they running? ({})", addrs.join(","), all.join(", "));
     }
     format!("no leader: {up} of {} metadata nodes answer, and a leader needs most of them", views.len())

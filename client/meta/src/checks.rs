@@ -11,7 +11,8 @@ use tonic::{Code, Response};
 /// No leader answers, or the caller is no administrator.
 pub async fn note(config: &MetaConfig, mut op: pb::NoteCheckOp) -> Result<(), ClientError> {
     let faults = op.probe.iter_mut().flat_map(|probe| &mut probe.faults).map(|fault| &mut fault.error);
-    for text in faults.chain([&mut op.error, &mut op.finding]) {
+    let of_schedule = op.schedule.iter_mut().map(|run| &mut run.error);
+    for text in faults.chain(of_schedule).chain([&mut op.error, &mut op.finding]) {
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
     }
     let ask = async |channel| match ChecksClient::new(channel).note(op.clone()).await {

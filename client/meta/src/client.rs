@@ -433,6 +433,10 @@ impl MetaApi for MetaClient {
         self.link.tell_unneeded(slices);
     }
 
+    fn tell_file_use(&self, file_use: pb::FileUse) {
+        self.link.tell_file_use(file_use);
+    }
+
     fn tell_no_orphans(&self, through_index: u64) -> bool {
         self.link.tell_no_orphans(through_index);
         true

@@ -206,6 +206,9 @@ pub trait MetaApi: Send + Sync + 'static {
     /// Answers that question.
     fn tell_unneeded(&self, _slices: pb::SliceIds) {}
 
+    /// Answers the leader's question who has a file.
+    fn tell_file_use(&self, _file_use: pb::FileUse) {}
+
     /// Answers a question with `takes_news`: this client uses none of its orphans. False: send a `HoldOp` instead.
     fn tell_no_orphans(&self, _through_index: u64) -> bool {
         false

@@ -84,6 +84,15 @@ impl Upkeep {
         Ok(paths)
     }
 
+    /// What takes the space of the volume, with so many users, groups and directories.
+    ///
+    /// # Errors
+    /// No leader answers, or its state cannot be read.
+    pub async fn usage(&self, count: u32) -> Result<pb::UsageReport, ClientError> {
+        let request = pb::UsageRequest { volume: self.volume, count };
+        self.ask(async |mut client: UpkeepClient<Channel>| client.usage(request).await).await
+    }
+
     /// Streams the whole state of a volume. The request may ask for the changes after that, too.
     ///
     /// # Errors

@@ -293,6 +293,9 @@ pub struct Internal {
     /// None: the access log.
     #[prost(bytes = "bytes", optional, tag = 1)]
     pub text: Option<Bytes>,
+    /// The access log of this user, whatever `text` is.
+    #[prost(uint32, optional, tag = 100)]
+    pub own_uid: Option<u32>,
 }
 
 /// By inode: locks that the mount has granted by itself.

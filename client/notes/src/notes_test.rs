@@ -33,10 +33,10 @@ fn the_last_note_of_each_key_survives_compactions_and_memory_does_not_grow() {
 fn a_burst_leaves_its_pages_for_the_next_one_but_not_all_of_a_large_one() {
     let (notes, text) = (Notes::create().unwrap(), Some(Bytes::from(vec![7; 1 << 20])));
     let burst = |mib| {
-        (0..mib).for_each(|fh| notes.put((fh, 0), &kinds::Internal { text: text.clone() }));
+        (0..mib).for_each(|fh| notes.put((fh, 0), &kinds::Internal { text: text.clone(), own_uid: None }));
         (0..mib).for_each(|fh| notes.remove::<kinds::Internal>((fh, 0)));
         for _ in 0..4 * mib {
-            notes.put(ONLY, &kinds::Internal { text: text.clone() });
+            notes.put(ONLY, &kinds::Internal { text: text.clone(), own_uid: None });
         }
         bytes_in_use(&notes) >> 20
     };

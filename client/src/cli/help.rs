@@ -5,13 +5,13 @@ use std::ffi::OsString;
 
 const GROUPS: [(&str, &str); 9] = [
     ("get started", "init invite join doctor"),
-    ("manage volumes", "format volumes status config quota destroy"),
+    ("manage volumes", "format volumes status usage config quota destroy"),
     ("mount and serve", "mount remount umount attach detach warmup cache proxy gateway webdav csi"),
     ("work with files", "snapshot clone diff untrash rmr summary info compact watch"),
     ("keep data safe", "upkeep backup restore replica fsck gc owner"),
     ("move data in and out", "import export dump load"),
     ("run a cluster", "cluster machines leave setup cert renew access token keys"),
-    ("find problems", "stats top profile debug"),
+    ("find problems", "who stats top profile debug"),
     ("measure speed", "bench bench-meta bench-fleet objbench"),
 ];
 

@@ -113,6 +113,10 @@ enum Command {
     Untrash(mounted::untrash::Args),
     /// Show the size of a tree, and of its largest parts
     Summary(mounted::summary::Args),
+    /// Show what takes the space of a volume and of its bucket, and who has the most
+    Usage(volumes::usage::Args),
+    /// Show who has a file open or locked, on any machine
+    Who(mounted::who::Args),
     /// Read files into the cache of a mount, or see how much of them is there
     Warmup(mounted::warmup::Args),
     /// Share the cache of this machine with others
@@ -235,6 +239,8 @@ impl Command {
             Command::Rmr(args) => mounted::rmr::run(&args),
             Command::Untrash(args) => mounted::untrash::run(&args),
             Command::Summary(args) => mounted::summary::run(&args),
+            Command::Usage(args) => volumes::usage::run(&args),
+            Command::Who(args) => mounted::who::run(&args),
             Command::Warmup(args) => mounted::warmup::run(&args),
             Command::Cache(args) => cache::run(args),
             Command::Stats(args) => mounted::stats::run(&args),

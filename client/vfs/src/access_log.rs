@@ -103,19 +103,24 @@ pub fn missed(line: &str) -> u64 {
 /// One reader of `.accesslog`.
 pub struct Follower {
     entries: broadcast::Receiver<(Time, Entry)>,
+    /// It gets only the requests of this user of the machine. None: all.
+    uid: Option<u32>,
     unread: Vec<u8>,
 }
 
 impl Follower {
-    pub fn begin() -> Follower {
+    pub fn begin(uid: Option<u32>) -> Follower {
         FOLLOWERS.fetch_add(1, Relaxed);
-        Follower { entries: FOLLOWED.subscribe(), unread: Vec::new() }
+        Follower { entries: FOLLOWED.subscribe(), uid, unread: Vec::new() }
     }
 
     /// At most `len` bytes. The log never ends.
     pub async fn read(&mut self, len: usize) -> Vec<u8> {
-        while self.unread.is_empty() || (self.unread.len() < len && !self.entries.is_empty()) {
-            let line = match tokio::time::timeout(SILENCE_MAX, self.entries.recv()).await {
+        let deadline = tokio::time::Instant::now() + SILENCE_MAX;
+        let is_in_time = || tokio::time::Instant::now() < deadline;
+        while self.unread.is_empty() || (self.unread.len() < len && !self.entries.is_empty() && is_in_time()) {
+            let line = match tokio::time::timeout_at(deadline, self.entries.recv()).await {
+                Ok(Ok((_, entry))) if self.uid.is_some_and(|uid| uid != entry.uid) => continue,
                 Ok(Ok((time, entry))) => entry.followed_line(time),
                 Ok(Err(RecvError::Lagged(count))) => format!("{MISSED}{count}\n"),
                 Ok(Err(RecvError::Closed)) | Err(_) => "#\n".to_owned(),

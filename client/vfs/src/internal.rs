@@ -3,8 +3,10 @@
 //!
 //! The kernel looks a name up before it creates it, and does not say why it asks. So these names exist only for a
 //! thread that opens them to read. With `.jfs` in front they exist for every call, also where /proc hides the thread.
+//! `.jfs.ownlog` is the access log of the user who opens it. It has no name without `.jfs`.
 
 use crate::access_log::Follower;
+use crate::ids::ANON_ID;
 use crate::{Access, Caller, Fh, Opened, process};
 use bytes::Bytes;
 use holdfast_common::Ino;
@@ -21,6 +23,8 @@ const FIRST: u64 = (1 << 63) - (1 << 32);
 /// Numbers for the handles of each kind, and how many of them may be open.
 const HANDLES_PER_KIND: u64 = 1 << 30;
 const OPEN_MAX: usize = 256;
+/// Each reader of a log makes all requests of the mount a little slower.
+const OWN_LOGS_MAX: usize = 4;
 /// How long /proc may take to say what a thread does.
 const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -29,15 +33,18 @@ pub enum Kind {
     Stats,
     AccessLog,
     Config,
+    OwnLog,
 }
 
-const NAMES: [(Kind, &str); 3] = [(Kind::Stats, ".stats"), (Kind::AccessLog, ".accesslog"), (Kind::Config, ".config")];
+pub const OWN_LOG: &str = ".jfs.ownlog";
+const NAMES: [(Kind, &str); 4] =
+    [(Kind::Stats, ".stats"), (Kind::AccessLog, ".accesslog"), (Kind::Config, ".config"), (Kind::OwnLog, OWN_LOG)];
 const PREFIX: &[u8] = b".jfs";
 
 impl Kind {
     pub fn of_name(name: &[u8]) -> Option<Kind> {
-        let name = name.strip_prefix(PREFIX).unwrap_or(name);
-        NAMES.iter().find(|(_, known)| known.as_bytes() == name).map(|(kind, _)| *kind)
+        let short = name.strip_prefix(PREFIX).filter(|short| !short.starts_with(PREFIX)).unwrap_or(name);
+        NAMES.iter().find(|(_, known)| [name, short].contains(&known.as_bytes())).map(|(kind, _)| *kind)
     }
 
     pub fn of_ino(ino: Ino) -> Option<Kind> {
@@ -54,21 +61,40 @@ impl Kind {
     fn is_for(self, caller: &Caller) -> bool {
         let caller = caller.identified();
         let owners = [0, nix::unistd::geteuid().as_raw()];
-        self == Kind::Stats || caller.squashed || owners.iter().any(|uid| caller.ids.uid_to_volume(*uid) == caller.uid)
+        match self {
+            Kind::Stats => true,
+            Kind::OwnLog => local_uid(&caller).is_some(),
+            Kind::AccessLog | Kind::Config => {
+                caller.squashed || owners.iter().any(|uid| caller.ids.uid_to_volume(*uid) == caller.uid)
+            }
+        }
     }
+}
+
+/// None: several users of this machine may have the caller's number in the volume.
+fn local_uid(caller: &Caller) -> Option<u32> {
+    let is_ambiguous = caller.uid == u32::MAX || (caller.uid == ANON_ID && !caller.ids.is_plain());
+    (!is_ambiguous).then(|| caller.ids.uid_to_local(caller.uid))
 }
 
 #[derive(Clone)]
 enum Content {
     /// As of the open.
     Text(Bytes),
-    Log(Arc<tokio::sync::Mutex<Follower>>),
+    /// With the user to whom it is limited.
+    Log(Arc<tokio::sync::Mutex<Follower>>, Option<u32>),
 }
 
 impl Content {
-    /// None: the access log.
-    fn of(text: Option<Bytes>) -> Content {
-        text.map_or_else(|| Content::Log(Arc::new(Follower::begin().into())), Content::Text)
+    fn of(note: kinds::Internal) -> Content {
+        match note.text.filter(|_| note.own_uid.is_none()) {
+            Some(text) => Content::Text(text),
+            None => Content::Log(Arc::new(Follower::begin(note.own_uid).into()), note.own_uid),
+        }
+    }
+
+    fn is_log_of(&self, uid: u32) -> bool {
+        matches!(self, Content::Log(_, Some(own)) if *own == uid)
     }
 }
 
@@ -86,7 +112,7 @@ impl Internal {
 
     /// Opens what an earlier process of the mount had open.
     pub(crate) fn resume(&self, found: &Found) {
-        self.open.lock().extend(found.all::<kinds::Internal>().map(|((fh, _), noted)| (fh, Content::of(noted.text))));
+        self.open.lock().extend(found.all::<kinds::Internal>().map(|((fh, _), noted)| (fh, Content::of(noted))));
     }
 
     /// From here on the files exist.
@@ -118,8 +144,17 @@ impl Internal {
             Kind::Stats => Some(holdfast_common::metrics::flat().into()),
             Kind::Config => Some(config.clone()),
             Kind::AccessLog => None,
+            // Version 0.8 would take a note without a text for the log of all users.
+            Kind::OwnLog => Some(Bytes::new()),
+        };
+        let own_uid = match kind {
+            Kind::OwnLog => Some(local_uid(&caller.identified()).ok_or(FsErrno::Access)?),
+            _ => None,
         };
         let mut open = self.open.lock();
+        if own_uid.is_some_and(|uid| open.values().filter(|content| content.is_log_of(uid)).count() >= OWN_LOGS_MAX) {
+            return Err(FsErrno::Busy);
+        }
         let first = FIRST + kind as u64 * HANDLES_PER_KIND;
         if open.keys().filter(|fh| (first..first + HANDLES_PER_KIND).contains(*fh)).count() >= OPEN_MAX {
             return Err(FsErrno::Busy);
@@ -127,8 +162,9 @@ impl Internal {
         // Not the lowest free number: after a take-over, the kernel may send the release of its last handle again.
         let mut numbers = std::iter::repeat_with(|| first + random::number() % HANDLES_PER_KIND);
         let fh = numbers.find(|fh| !open.contains_key(fh)).ok_or(FsErrno::Busy)?;
-        self.notes.put((fh, 0), &kinds::Internal { text: text.clone() });
-        open.insert(fh, Content::of(text));
+        let note = kinds::Internal { text, own_uid };
+        self.notes.put((fh, 0), &note);
+        open.insert(fh, Content::of(note));
         Ok(Opened { fh: Fh(fh), keep_cache: false, bypasses_pages: true, is_read: false })
     }
 
@@ -141,7 +177,7 @@ impl Internal {
                 let start = text.len().min(offset as usize);
                 text.slice(start..text.len().min(start + len as usize))
             }
-            Content::Log(follower) => follower.lock().await.read(len as usize).await.into(),
+            Content::Log(follower, _) => follower.lock().await.read(len as usize).await.into(),
         })
     }
 

@@ -10,6 +10,7 @@ mod caller;
 mod context;
 mod dir_stream;
 mod fh;
+mod file_uses;
 mod hand_over;
 mod handles;
 pub mod ids;
@@ -72,6 +73,7 @@ pub use transfer::{Transfer, WriteMode};
 use attributes::Attributes;
 use base::Base;
 use bytes::Bytes;
+use file_uses::FileUses;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Data, Unsaved};
@@ -120,6 +122,8 @@ pub struct Vfs<M: MetaApi> {
     locks: Arc<Locks<M>>,
     mappings: MappingGuard<M>,
     tree_walks: tree_walks::TreeWalks,
+    file_uses: FileUses,
+    who_reports: ops::who::Reports,
     pub internal: Internal,
     pub subscribers: Subscribers,
 }
@@ -143,6 +147,8 @@ impl<M: MetaApi> Vfs<M> {
             internal: Internal::new(notes.clone()),
             subscribers: Subscribers::default(),
             tree_walks: tree_walks::TreeWalks::new(),
+            file_uses: FileUses::new(inodes.clone(), files.clone()),
+            who_reports: Default::default(),
             meta,
             data,
             notes,
@@ -167,6 +173,7 @@ impl<M: MetaApi> Vfs<M> {
     pub fn set_device(&self, device: Device) {
         if let Some(inspector) = Inspector::new(device) {
             self.directory_locks.set_inspector(inspector.clone());
+            self.file_uses.set_inspector(inspector.clone());
             self.fence.set_inspector(inspector);
         }
     }

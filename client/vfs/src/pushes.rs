@@ -96,6 +96,10 @@ fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
         Event::Pack(_) | Event::Repack(_) if vfs.options.jobs != Jobs::All => {}
         Event::Reclaim(_) | Event::Pack(_) | Event::Repack(_) => work(&vfs.data, event),
         Event::Deleting(slices) => vfs.meta.tell_unneeded(vfs.data.files.unneeded(slices)),
+        Event::Who(question) => {
+            let vfs = vfs.clone();
+            task::spawn(async move { vfs.meta.tell_file_use(vfs.file_uses.answer(question).await) });
+        }
         Event::NewStream(_) => {
             vfs.files.followed().stream_is_new();
             vfs.subscribers.changes.send_replace(());

@@ -54,6 +54,8 @@ kinds! {
     ReplicaBehind = "replica-behind",
     ReplicaDropped = "replica-dropped",
     SnapshotsDropped = "snapshots-dropped",
+    SnapshotsStopped = "snapshots-stopped",
+    MuchRemovedData = "much-removed-data",
     PlainBackups = "plain-backups",
     BucketOpen = "bucket-open",
     OneCopy = "one-copy",

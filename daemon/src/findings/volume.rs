@@ -2,10 +2,11 @@
 
 use super::Severity::{Advice, AvailabilityAtRisk, DataAtRisk, Outage};
 use super::{Command, Finding, Kind, NotChecked, Remedy, Severity, losses};
+use crate::units::show_size;
 use crate::{show, token};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::{self, Check, ProbeStep, VolumeStatusReply};
-use holdfast_proto::{checks, custody, probes, replicas};
+use holdfast_proto::{checks, custody, probes, replicas, schedules, usage};
 
 /// As the alerts in deploy/monitoring.
 const BACKUP_AGE_MAX_S: i64 = 3 * 3600;
@@ -58,6 +59,7 @@ pub(super) fn problems(volume: &VolumeStatusReply, now: i64) -> Vec<Finding> {
     found.extend(of_limits(volume).into_iter().flatten());
     found.extend(of_backups(volume, now));
     found.extend(of_tokens(volume));
+    found.extend(schedules::stopped(volume, now).map(|(schedule, state)| of_schedule(volume, schedule, &state, now)));
     if volume.custody.as_ref().is_some_and(|custody| custody::has_stopped_following(custody, now)) {
         found.push(backup_stopped(volume, now));
     }
@@ -91,12 +93,56 @@ pub(super) fn precautions(volume: &VolumeStatusReply, now: i64) -> Vec<Finding> 
         advise(Kind::NoTrash, "has no trash", Command::Admin(format!("config {name} --trash-days 7")).into());
     }
     found.extend(losses::all(volume, now).into_iter().filter(|finding| finding.severity == Advice));
+    found.extend(usage::recorded(volume).filter(|report| report.is_bloated()).map(|report| of_bloat(&name, report)));
     let has_just_failed = |replica: &&pb::Replica| {
         replicas::problem(replica, now).is_none() && replica.progress.as_ref().is_some_and(|it| !it.problem.is_empty())
     };
     let failing = volume.replicas.iter().filter(has_just_failed);
     found.extend(failing.map(|replica| about_replica(&name, replica, Advice, "has failed at its last attempt")));
     found
+}
+
+/// The dashboard has no paths.
+fn of_bloat(name: &str, report: &pb::UsageReport) -> Finding {
+    let live = report.live.unwrap_or_default().stored_bytes;
+    let trash = report.trash.unwrap_or_default().stored_bytes;
+    let (lead, origin, remedy) = if trash >= report.history_bytes {
+        let remedy = format!(
+            "limit the trash with `holdfast config {name} --trash-size SIZE`, or let a directory bypass it with \
+             `chattr -R +s DIR`"
+        );
+        ("most of the trash is from", &report.trash_origin, remedy)
+    } else {
+        let remedy = format!("shorten the history with --history or --keep-hourly of `holdfast config {name}`");
+        ("most data of the last day was written in", &report.write_origin, remedy)
+    };
+    let [live, trash, history] = [live, trash, report.history_bytes].map(show_size);
+    let place = if origin.is_empty() { String::new() } else { format!("; {lead} {origin}") };
+    let problem =
+        format!("volume {name} stores {trash} of trash and {history} of history for {live} of live data{place}");
+    Finding::new(Kind::MuchRemovedData, Advice, problem, format!("see `holdfast usage {name}`; {remedy}")).about(name)
+}
+
+/// The dashboard has no paths.
+fn of_schedule(
+    volume: &VolumeStatusReply,
+    schedule: &pb::SnapshotSchedule,
+    state: &pb::ScheduleState,
+    now: i64,
+) -> Finding {
+    let name = name_of(volume);
+    let pb::SnapshotSchedule { path, label, id, .. } = schedule;
+    let (what, remedy) = if !state.error.is_empty() {
+        let remedy = "remove the cause, or end the schedule with --snapshot-every 0 of `holdfast config`";
+        (state.error.as_str(), remedy.into())
+    } else if has_upkeep(volume, now) {
+        ("overdue", "see the log of upkeep, which needs version 0.9 and must not exclude the volume".into())
+    } else {
+        ("overdue", start_upkeep())
+    };
+    let place = if path.is_empty() { String::new() } else { format!(" of {path}") };
+    let problem = format!("volume {name}, snapshots {label}{place}: {what}");
+    Finding::new(Kind::SnapshotsStopped, DataAtRisk, problem, remedy).about(format!("{name}/{label}/{id:x}"))
 }
 
 /// For the dashboard, which makes no probe itself.

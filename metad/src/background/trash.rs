@@ -123,7 +123,12 @@ impl TrashEmptier {
         let pb::EvictTrashReply { entries, bytes } = total;
         if entries > 0 {
             metrics::counter!(crate::metrics::TRASH_EVICTED).increment(entries);
-            tracing::info!(volume = volume.name, entries, bytes, "evicted files from the trash of a full volume");
+            tracing::info!(
+                volume = volume.name,
+                entries,
+                bytes,
+                "evicted files from the trash, to keep within a limit"
+            );
         }
         Ok(())
     }

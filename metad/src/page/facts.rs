@@ -146,7 +146,8 @@ fn volumes(
     mut sessions: BTreeMap<u32, Vec<pb::SessionInfo>>,
     unsaved: &[unsaved::Entry],
 ) -> Result<Vec<pb::VolumeStatusReply>, StoreError> {
-    let status = |settings: pb::VolumeSettings| {
+    let status = |mut settings: pb::VolumeSettings| {
+        settings.snapshot_schedules.iter_mut().for_each(|schedule| schedule.path.clear());
         let usage = read::usage(view, settings.id)?;
         Ok(pb::VolumeStatusReply {
             used_bytes: usage.used_bytes,
@@ -157,7 +158,7 @@ fn volumes(
             sessions: sessions.remove(&settings.id).unwrap_or_default(),
             backed_up: backup_record::backed_up(view, settings.id)?,
             unsaved: unsaved::of_volume(unsaved, settings.id),
-            upkeep: upkeep_record::status(view, settings.id)?.map(without_errors),
+            upkeep: upkeep_record::status(view, settings.id)?.map(without_errors_and_paths),
             custody: custody_record::status(view, settings.id)?,
             trash_since: trash::since(view, settings.id)?.unwrap_or(0),
             replicas: replica_record::public(view, settings.id)?,
@@ -170,12 +171,19 @@ fn volumes(
 }
 
 /// An error may show the way to the bucket, and every user of the machine can read the dashboard.
-fn without_errors(mut upkeep: pb::UpkeepState) -> pb::UpkeepState {
+fn without_errors_and_paths(mut upkeep: pb::UpkeepState) -> pb::UpkeepState {
     for state in upkeep.checks.iter_mut().filter(|state| !state.error.is_empty()) {
         state.error = "it has failed: `holdfast volumes` says why".to_owned();
     }
     for fault in upkeep.probe.iter_mut().flat_map(|probe| &mut probe.faults) {
         fault.error = "`holdfast volumes` says why".to_owned();
+    }
+    for state in upkeep.schedules.iter_mut().filter(|state| !state.error.is_empty()) {
+        state.error = "the last one has failed: `holdfast doctor` says why".to_owned();
+    }
+    if let Some(usage) = &mut upkeep.usage {
+        usage.trash_origin.clear();
+        usage.write_origin.clear();
     }
     upkeep
 }

@@ -29,7 +29,7 @@ const OPERATIONS: [(&str, &str); 13] = [
     ("pack", "compact"),
 ];
 
-fn text(value: &Value) -> String {
+pub(super) fn text(value: &Value) -> String {
     let plain = match value {
         Value::Null => NOTHING.to_owned(),
         Value::String(text) if text.is_empty() => NOTHING.to_owned(),
@@ -47,11 +47,11 @@ fn size(value: &Value) -> String {
     value.as_u64().map_or_else(|| NOTHING.to_owned(), show_size)
 }
 
-fn time(value: &Value) -> String {
+pub(super) fn time(value: &Value) -> String {
     text(value).replace('T', " ").replace('Z', " UTC")
 }
 
-fn items(value: &Value) -> &[Value] {
+pub(super) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
@@ -103,6 +103,7 @@ pub fn page(facts: &Value) -> String {
         super::plot::last_hour(facts),
         nodes(facts),
         volumes(facts),
+        super::space::charts(facts),
         upkeep(facts),
         groups(facts),
         unsaved(facts),

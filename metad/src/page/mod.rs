@@ -4,6 +4,7 @@
 mod facts;
 mod html;
 mod plot;
+mod space;
 
 use crate::parts::Parts;
 use axum::Router;

@@ -163,11 +163,14 @@ fn changed_settings(op: &pb::ConfigVolumeOp) -> String {
         backup_key,
         role_keys,
         derived_key,
+        trash_bytes_max,
+        snapshot_schedule,
     } = op;
     let changes = [
         (capacity_bytes.is_some(), "capacity"),
         (inodes_max.is_some(), "inodes"),
-        (trash_days.is_some(), "trash"),
+        (trash_days.is_some() || trash_bytes_max.is_some(), "trash"),
+        (snapshot_schedule.is_some(), "schedules of snapshots"),
         (inline_max.is_some(), "inline data"),
         (storage.is_some(), "store and credentials"),
         (*moves, "bucket"),

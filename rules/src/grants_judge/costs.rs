@@ -178,6 +178,8 @@ impl Worst {
             Ask::GetLock(ask) => ask.ino = heavy,
             Ask::LockWait(ask) => ask.ino = heavy,
             Ask::Statfs(ask) => ask.ino = heavy,
+            Ask::OwnQuotas(ask) => ask.ino = heavy,
+            Ask::Who(ask) => ask.ino = heavy,
             Ask::ReadSlices(ask) => (ask.ino, ask.to, ask.ahead) = (heavy, u64::MAX, u64::MAX),
             Ask::Lseek(ask) => (ask.ino, ask.offset) = (heavy, 150),
             Ask::Owned(ask) => ask.ino = dir,

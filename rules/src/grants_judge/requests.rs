@@ -200,6 +200,8 @@ generators! { ASKS, blank_asks, Ask:
     Quotas => |d| pb::QuotasQuery { after: 0, ino: if d.one_in(2) { 0 } else { d.quota() } },
     OrphanUse => |d| pb::OrphanUseQuery { ino: d.file() },
     Statfs => |d| pb::StatfsQuery { ino: d.ino() },
+    OwnQuotas => |d| pb::OwnQuotasQuery { ino: d.ino() },
+    Who => |d| pb::WhoQuery { ino: d.with(kind::LOCK), ..Default::default() },
     ReadSlices => |d| pb::ReadSlicesQuery { ino: d.file(), to: 1000, ..Default::default() },
     Lseek => |d| pb::LseekQuery { ino: d.file(), offset: 0, hole: d.one_in(2) },
     DeletedSlices => |_| pb::DeletedSlicesQuery { count_max: 100, ..Default::default() },

@@ -27,7 +27,7 @@ pub fn answer(view: &View<'_>, query: &pb::DeletedSlicesQuery) -> Ruling<pb::Del
         0 => prefix.clone(),
         after => keys::deleted(view.volume, after).end(),
     };
-    let needed_after = if query.unneeded_only { needed_after(view, &custody)? } else { u64::MAX };
+    let needed_after = if query.unneeded_only { needed_after(view.kv, view.volume, &custody)? } else { u64::MAX };
     let owns = ownership(view.kv, view.volume)?;
     let mut looked_at = 0;
     read::scan(view.kv, &start, &prefix.end(), |key, value| {
@@ -55,14 +55,14 @@ pub(super) fn ownership(view: &dyn KvRead, volume: u32) -> Result<Ownership, Sto
 }
 
 /// The log index of the oldest backup, copier or clone: it needs slices that were deleted after it. u64::MAX: none.
-fn needed_after(view: &View<'_>, custody: &pb::Custody) -> Result<u64, StoreError> {
-    let now = read::clock(view.kv)?.sec;
-    let has_expired = custody_record::have_backups_expired(view.kv, view.volume, now)?;
-    let backups = read::backups(view.kv, view.volume)?.filter(|_| !has_expired);
+pub(super) fn needed_after(view: &dyn KvRead, volume: u32, custody: &pb::Custody) -> Result<u64, StoreError> {
+    let now = read::clock(view)?.sec;
+    let has_expired = custody_record::have_backups_expired(view, volume, now)?;
+    let backups = read::backups(view, volume)?.filter(|_| !has_expired);
     let for_backups = backups.map_or(u64::MAX, |backups| backups.oldest);
     let for_pins = if custody.pins.is_empty() { u64::MAX } else { custody.pinned_index };
-    let for_copiers = replica_record::needs_deleted_after(view.kv, view.volume, now)?;
-    let for_clones = clone::needs_deleted_after(view.kv, view.volume)?;
+    let for_copiers = replica_record::needs_deleted_after(view, volume, now)?;
+    let for_clones = clone::needs_deleted_after(view, volume)?;
     Ok(for_backups.min(for_pins).min(for_copiers).min(for_clones))
 }
 

@@ -35,6 +35,8 @@ pub fn of_query(ask: &Ask, verdict: &Verdict) -> Depends {
         Ask::Follow(_) | Ask::Statfs(_) | Ask::Quotas(_) | Ask::Volume(_) | Ask::ListVolumes(_) | Ask::Group(_) => {
             return Depends::On(Vec::new());
         }
+        // Nor does one cover locks and open files.
+        Ask::OwnQuotas(_) | Ask::Who(_) => return Depends::On(Vec::new()),
         // It leaves out the directories that have an open change.
         Ask::Guess(_) => return Depends::On(Vec::new()),
         // A proxy only compares the answer with what its client has been told.

@@ -54,8 +54,10 @@ mod statfs;
 mod tokens;
 mod totals;
 pub mod upkeep;
+pub mod usage;
 pub mod verify;
 mod volume;
+pub mod who;
 
 pub use background::{SessionState, foreign_sessions, pending_work, reclaimable, sessions, volumes};
 
@@ -141,6 +143,8 @@ fn ask(kv: &dyn KvRead, query: &pb::Query, unseal: Unseal<'_>) -> Ruling<Vec<u8>
         Ask::GetLock(lock) => get_lock::answer(&view, query.session, lock)?.encode_to_vec(),
         Ask::LockWait(wait) => lock_wait::answer(&view, query.session, wait)?.encode_to_vec(),
         Ask::Quotas(query) => quotas::answer(&view, query)?.encode_to_vec(),
+        Ask::OwnQuotas(query) => quotas::own(&view, creds, query)?.encode_to_vec(),
+        Ask::Who(ask) => who::answer(&view, query, ask)?.encode_to_vec(),
         Ask::Statfs(query) => statfs::answer(&view, creds, query)?.encode_to_vec(),
         Ask::ReadSlices(query) => read_slices::answer(&view, query)?.encode_to_vec(),
         Ask::OrphanUse(query) => orphan_use::answer(&view, query)?.encode_to_vec(),

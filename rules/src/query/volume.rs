@@ -104,12 +104,15 @@ fn hide_others(status: &mut pb::VolumeStatusReply, identity: &str) {
     }
     status.trash_since = 0;
     status.live_tokens = 0;
+    status.settings.iter_mut().for_each(|settings| settings.snapshot_schedules.clear());
     if let Some(custody) = &mut status.custody {
         custody.evicted_entries = 0;
         custody.evicted = 0;
     }
     let Some(upkeep) = &mut status.upkeep else { return };
     upkeep.machines.clear();
+    upkeep.usage = None;
+    upkeep.schedules.clear();
     let problems = upkeep.checks.iter_mut().flat_map(|check| [&mut check.error, &mut check.finding]);
     let faults = upkeep.probe.iter_mut().flat_map(|probe| &mut probe.faults).map(|fault| &mut fault.error);
     for text in problems.chain(faults).chain([&mut upkeep.runner]).filter(|text| !text.is_empty()) {

@@ -47,5 +47,6 @@ pub fn status(view: &dyn KvRead, volume: u32) -> Result<Option<pb::UpkeepState>,
     let own = Upkeep::of(view, volume)?.0;
     all.0.checks.extend(own.checks);
     let checks = checks::ALL.map(|check| all.take(check)).into();
-    Ok(Some(pb::UpkeepState { checks, probe: own.probe, verified: own.verified, ..all.0 }))
+    let pb::UpkeepState { probe, verified, usage, schedules, .. } = own;
+    Ok(Some(pb::UpkeepState { checks, probe, verified, usage, schedules, ..all.0 }))
 }

@@ -6,6 +6,7 @@ pub mod fsck;
 pub mod gc;
 pub mod init;
 pub mod operator_files;
+mod ordinary_user;
 pub mod paths;
 pub mod rmr;
 pub mod scripts;

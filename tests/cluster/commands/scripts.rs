@@ -36,6 +36,10 @@ reads diff $M/team $M/copy
 reads watch $M/copy --since oldest --once
 reads info $M/team/data
 reads summary $M
+reads usage $M
+reads who $M/team/data
+reads quota mine $M/team
+changes config vol --snapshot-dir $M/team --snapshot-every 1d --snapshot-keep 2
 reads warmup $M/team
 reads stats $M
 reads top vol

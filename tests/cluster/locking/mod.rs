@@ -7,3 +7,4 @@ pub mod limits;
 pub mod lmdb;
 pub mod locks;
 pub mod sqlite;
+mod who;

@@ -6,3 +6,4 @@ mod lost_data;
 pub mod metrics;
 pub mod page;
 pub mod stacks;
+mod usage;

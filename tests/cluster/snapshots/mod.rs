@@ -5,3 +5,4 @@ mod contents;
 pub mod diff;
 mod schedule;
 pub mod tree_clones;
+mod upkeep;

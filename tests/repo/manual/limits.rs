@@ -35,6 +35,7 @@ fn the_reference_has_the_limits_of_the_code() {
         ("block size (`--block-size`)", blocks, "refused"),
         ("name of a volume", size(VOLUME_NAME_BYTES_MAX as u64), "refused"),
         ("days in the trash", TRASH_DAYS_MAX.to_string(), "refused"),
+        ("schedules of snapshots in a volume", SCHEDULES_MAX.to_string(), "refused"),
         ("users and groups with a quota in a volume", ACCOUNTS_MAX.to_string(), "refused"),
         ("grants of a cluster", GRANTS_MAX.to_string(), "refused"),
         ("nodes of a cluster", NODES_MAX.to_string(), "refused"),

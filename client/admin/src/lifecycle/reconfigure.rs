@@ -2,8 +2,10 @@
 
 use crate::Operator;
 use crate::history::backup::moving;
+use crate::volume::levels::require;
 use crate::volume::storage::credentials::{StoreOptions, gather, warn_if_they_end};
 use crate::volume::storage::{HarmfulRules, compressed, names, place, read_bucket, relocate, try_store};
+use crate::volume::tree::Tree;
 use holdfast_blocks::codec::formats::Compression;
 use holdfast_blocks::codec::key;
 use holdfast_blocks::object::options::Purpose;
@@ -12,6 +14,8 @@ use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::client::explain_volume;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient, own_creds};
+use holdfast_proto::features::Feature;
+use holdfast_proto::limits::SCHEDULES_MAX;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_volume::layers::limits;
 use std::path::PathBuf;
@@ -22,6 +26,9 @@ pub struct Options {
     pub capacity: Option<u64>,
     pub inodes: Option<u64>,
     pub trash_days: Option<u32>,
+    pub trash_bytes_max: Option<u64>,
+    /// As in `pb::ConfigVolumeOp`.
+    pub snapshot_schedule: Option<pb::SnapshotSchedule>,
     pub inline_max: Option<u32>,
     pub compress: Option<Compression>,
     /// Has the new key in its first line, and the old one below.
@@ -81,10 +88,19 @@ pub async fn reconfigure(
     if options.capacity.is_none()
         && options.inodes.is_none()
         && options.trash_days.is_none()
+        && options.trash_bytes_max.is_none()
+        && options.snapshot_schedule.is_none()
         && options.inline_max.is_none()
         && storage.is_none()
     {
         return Ok(current);
+    }
+    if options.trash_bytes_max.is_some() {
+        require(&meta, Feature::TrashLimit, "--trash-size")?;
+    }
+    if let Some(schedule) = options.snapshot_schedule.as_ref().filter(|schedule| schedule.every_s > 0) {
+        require(&meta, Feature::SnapshotSchedules, "--snapshot-every")?;
+        Box::pin(check_directory(config.clone(), name, &schedule.path)).await?;
     }
     if options.bucket.is_some() {
         current.storage = storage.clone();
@@ -99,6 +115,8 @@ pub async fn reconfigure(
         inodes_max: options.inodes,
         storage,
         trash_days: options.trash_days,
+        trash_bytes_max: options.trash_bytes_max,
+        snapshot_schedule: options.snapshot_schedule.clone().map(Box::new),
         inline_max: options.inline_max,
         ..Default::default()
     };
@@ -111,6 +129,19 @@ pub async fn reconfigure(
         ));
     }
     Ok(answer.reply.settings.unwrap_or_default())
+}
+
+async fn check_directory(config: MetaConfig, name: &str, path: &str) -> Result<(), ClientError> {
+    let tree = Tree::open(config, name, "config").await?;
+    let found = tree.find(path).await;
+    tree.close().await;
+    match found {
+        Err(ClientError::Refused(FsErrno::Access)) => Err(explain(FsErrno::Access.into(), name)),
+        Err(ClientError::Refused(_)) => {
+            Err(ClientError::Failed(format!("nothing was changed: volume {name} has no directory {path}")))
+        }
+        found => found.map(drop),
+    }
 }
 
 /// Turns the change log on or off, or sets its limits. Returns when it records, with the settings.
@@ -149,6 +180,9 @@ fn explain(error: ClientError, name: &str) -> ClientError {
              rename it first"
                 .to_owned(),
         ),
+        ClientError::Refused(FsErrno::TooBig) => {
+            ClientError::Failed(format!("nothing was changed: a volume has at most {SCHEDULES_MAX} schedules"))
+        }
         ClientError::Refused(FsErrno::Busy) => relocate::in_use(&[]),
         ClientError::Refused(FsErrno::Access) => ClientError::Failed(format!(
             "this certificate is no administrator, so it cannot change volume \"{name}\": run the command on a node"

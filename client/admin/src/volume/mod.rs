@@ -2,8 +2,10 @@
 //! and the catalog of its backups.
 
 pub(crate) mod catalog;
+pub mod dirs;
 pub mod inspection;
 pub mod keys;
+pub(crate) mod levels;
 pub(crate) mod objects;
 pub mod owner;
 pub(crate) mod records;

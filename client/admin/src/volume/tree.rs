@@ -351,6 +351,9 @@ pub async fn answer_questions(meta: Arc<MetaClient>, others: impl Fn(Event)) {
                     return;
                 }
             }
+            Some(Event::Who(pb::WhoQuestion { inquiry, locks, .. })) => {
+                meta.tell_file_use(pb::FileUse { inquiry, locks, ..Default::default() });
+            }
             Some(event) => others(event),
             None => {}
         }

@@ -66,6 +66,8 @@ impl<M: MetaApi> Adapter<M> {
                     Ok([near.next.unwrap_or(control::AT_END), near.near, near.total].map(u64::to_le_bytes).concat())
                 }
                 control::IOCTL_DIGESTS => Ok(vfs.digests(caller, ino, offset).await?.encode_length_delimited_to_vec()),
+                control::IOCTL_WHO => Ok(control::answer(&vfs.who(caller, ino, fh, offset).await?, offset)),
+                control::IOCTL_OWN_QUOTAS => Ok(vfs.own_quotas(caller, ino).await?.encode_length_delimited_to_vec()),
                 control::IOCTL_PIECES => Ok(vfs.pieces(fh, offset).await?.encode_length_delimited_to_vec()),
                 control::IOCTL_BEGIN_WALK => {
                     vfs.begin_walk(caller, fh, purpose.ok_or(FsErrno::Inval)?).await.map(|()| Vec::new())

@@ -12,7 +12,7 @@ use crate::transport::codec::OutFrame;
 use futures::Stream;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
-use holdfast_daemon::{local_user, task};
+use holdfast_daemon::{local_user, machine, task};
 use holdfast_notes::kinds;
 use holdfast_proto::limits::{FRAME_BYTES_MAX, FRAME_REQUESTS_MAX};
 use holdfast_proto::{pb, version};
@@ -60,6 +60,8 @@ pub struct Link {
     standing: Mutex<Standing>,
     /// Answers about deleted slices that are not sent yet.
     unneeded: Mutex<VecDeque<pb::SliceIds>>,
+    /// Answers about who has a file that are not sent yet.
+    file_uses: Mutex<VecDeque<Box<pb::FileUse>>>,
     /// An answer about orphans that is not sent yet. 0: none.
     no_orphans_through: AtomicU64,
 }
@@ -101,8 +103,15 @@ impl Link {
         }
         match self.bearer {
             Some(_) => format!("no proxy of the token serves it ({})", self.nodes.last_words()),
-            None => self.nodes.trouble(),
+            None => self.lack_of_certificate().unwrap_or_else(|| self.nodes.trouble()),
         }
+    }
+
+    /// Nodes with TLS break off the connection of a user who cannot read the machine's certificate.
+    fn lack_of_certificate(&self) -> Option<String> {
+        let is_turned_away = self.tls.read().is_none() && !self.nodes.are_unreachable();
+        let why = is_turned_away.then(machine::refusal)??;
+        Some(format!("{why} ({})", self.nodes.last_words()))
     }
 
     /// Why this client will never work: its token or its user is refused.
@@ -144,6 +153,7 @@ impl Link {
             streams: AtomicU64::new(0),
             standing: Mutex::default(),
             unneeded: Mutex::default(),
+            file_uses: Mutex::default(),
             no_orphans_through: AtomicU64::new(0),
         })
     }
@@ -250,6 +260,11 @@ impl Link {
 
     pub(crate) fn tell_unneeded(&self, slices: pb::SliceIds) {
         self.unneeded.lock().push_back(slices);
+        self.send_news();
+    }
+
+    pub(crate) fn tell_file_use(&self, file_use: pb::FileUse) {
+        self.file_uses.lock().push_back(Box::new(file_use));
         self.send_news();
     }
 
@@ -370,8 +385,10 @@ impl Stream for Outbound {
         let standing = *link.standing.lock();
         let no_orphans_through = link.no_orphans_through.swap(0, Ordering::SeqCst);
         let unneeded = link.unneeded.lock().pop_front();
-        if std::mem::replace(told, standing) != standing || no_orphans_through != 0 || unneeded.is_some() {
-            let hello = Some(pb::Hello { no_orphans_through, unneeded, ..standing.news() });
+        let file_use = link.file_uses.lock().pop_front();
+        let has_answer = no_orphans_through != 0 || unneeded.is_some() || file_use.is_some();
+        if std::mem::replace(told, standing) != standing || has_answer {
+            let hello = Some(pb::Hello { no_orphans_through, unneeded, file_use, ..standing.news() });
             return Poll::Ready(Some(OutFrame { hello, ..Default::default() }));
         }
         let returned = core.leases.as_ref().map(|leases| leases.take_returned()).unwrap_or_default();

@@ -149,9 +149,13 @@ impl Nodes {
         self.replaced.lock().is_some_and(|since| since.elapsed() > REPLACED_AFTER)
     }
 
+    pub(super) fn are_unreachable(&self) -> bool {
+        self.said.lock().values().all(|what| what == NOT_REACHABLE)
+    }
+
     /// Says why no leader was found.
     pub fn trouble(&self) -> String {
-        if self.said.lock().values().all(|what| what == NOT_REACHABLE) {
+        if self.are_unreachable() {
             let addrs: Vec<String> = self.said.lock().keys().cloned().collect();
             return format!("no metadata node of {} answers; are they running?", addrs.join(","));
         }

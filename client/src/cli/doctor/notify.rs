@@ -2,10 +2,11 @@
 //! delivered only after the command has succeeded, so none is lost.
 
 use super::units::{self, TIMER, systemctl};
-use crate::cli::print_line;
+use crate::cli::output::Output;
 use holdfast_admin::doctor::Report;
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_daemon::atomic_file;
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write};
@@ -67,8 +68,12 @@ pub fn install_timer(command: &str, as_json: bool) -> Result<(), ClientError> {
     // A run that is under way has the old command.
     systemctl(&["stop", SERVICE])?;
     let before = [SCRIPT, FLAGS, STATE].map(|path| (Path::new(path), fs::read_to_string(path).ok()));
-    replace(SCRIPT.as_ref(), &format!("{command}\n"))?;
-    replace(FLAGS.as_ref(), &format!("DOCTOR_FLAGS={}\n", if as_json { "--json" } else { "" }))?;
+    let script = format!("{command}\n");
+    let flags = format!("DOCTOR_FLAGS={}\n", if as_json { "--json" } else { "" });
+    let has_same_files = before.iter().zip([&script, &flags]).all(|((_, old), new)| old.as_ref() == Some(new));
+    let was_installed = has_same_files && systemctl(&["is-active", "--quiet", TIMER]).is_ok();
+    replace(SCRIPT.as_ref(), &script)?;
+    replace(FLAGS.as_ref(), &flags)?;
     remove(STATE.as_ref())?;
     if systemctl(&["start", SERVICE]).is_err() {
         for (path, text) in before {
@@ -80,6 +85,7 @@ pub fn install_timer(command: &str, as_json: bool) -> Result<(), ClientError> {
         )));
     }
     systemctl(&["enable", "--now", TIMER])?;
-    print_line(&format!("The command has got a first report. {TIMER} runs it again when the findings change."));
+    let text = format!("The command has got a first report. {TIMER} runs it again when the findings change.");
+    Output { json: as_json }.result(&json!({ "changed": !was_installed, "timer": TIMER }), &text);
     Ok(())
 }

@@ -5,6 +5,7 @@ pub mod gone;
 pub(crate) mod installation;
 pub mod owner;
 pub(crate) mod proxy;
+pub mod schedule;
 pub mod store;
 pub mod volume;
 

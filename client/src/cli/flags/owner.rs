@@ -1,6 +1,6 @@
 //! Owner and permissions as people write them: `alice`, `alice:staff`, `1000:1000`, `2775`.
 
-use nix::unistd::{Group, Uid, User, getegid, geteuid};
+use nix::unistd::{Gid, Group, Uid, User, getegid, geteuid};
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Owner {
@@ -52,6 +52,15 @@ pub fn parse_group(text: &str) -> Result<u32, String> {
     }
     let found = Group::from_name(text).ok().flatten();
     found.map(|group| group.gid.as_raw()).ok_or_else(|| format!("this machine has no group \"{text}\""))
+}
+
+/// None: this machine has no such user.
+pub fn user_name(uid: u32) -> Option<String> {
+    Some(User::from_uid(Uid::from_raw(uid)).ok()??.name)
+}
+
+pub fn group_name(gid: u32) -> Option<String> {
+    Some(Group::from_gid(Gid::from_raw(gid)).ok()??.name)
 }
 
 /// Parses permission bits in octal: `755`, `0755`, `1777`.

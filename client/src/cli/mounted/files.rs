@@ -3,6 +3,7 @@
 use super::entry::{self, Entry};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::journal;
+use holdfast_fuse::control;
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
 use std::fs::{self, File, Metadata};
@@ -21,6 +22,31 @@ pub fn failed(path: &Path, error: &io::Error) -> ClientError {
     let why = match error.raw_os_error() {
         Some(libc::ENOTTY) => "not on a holdfast mount".to_owned(),
         _ => error.to_string(),
+    };
+    ClientError::Failed(format!("{}: {why}", path.display()))
+}
+
+/// Opens a file or directory for an ioctl. Opening a pipe or a device could wait, or change something.
+pub fn open_to_ask(path: &Path) -> io::Result<File> {
+    let metadata = fs::metadata(path)?;
+    if !metadata.is_file() && !metadata.is_dir() {
+        return Err(io::Error::other("name a regular file or a directory"));
+    }
+    let open = |flags| File::options().read(true).custom_flags(libc::O_NONBLOCK | flags).open(path);
+    // Only the owner and root may keep the access time.
+    open(libc::O_NOATIME).or_else(|_| open(0))
+}
+
+/// As `failed`, for an ioctl that came with version 0.9.
+pub fn unanswered(path: &Path, file: &File, error: &io::Error) -> ClientError {
+    let why = match error.raw_os_error() {
+        Some(libc::ENOTTY) if control::ask(file, control::IOCTL_INFO).is_ok() => {
+            "its mount is too old for this command: run `holdfast remount` as root"
+        }
+        Some(libc::EOPNOTSUPP) => "its mount shows a past moment, or the nodes are too old for this command",
+        Some(libc::EACCES) => "permission denied: the mount of a token cannot ask that",
+        Some(libc::EBUSY) => "too many are asking: try again",
+        _ => return failed(path, error),
     };
     ClientError::Failed(format!("{}: {why}", path.display()))
 }

@@ -2,24 +2,25 @@
 //! `.accesslog`, or a copy of it.
 
 use super::files::failed;
+use crate::cli::owner;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
 use holdfast_daemon::units;
 use holdfast_vfs::access_log::Request;
-use holdfast_vfs::internal::Kind;
+use holdfast_vfs::internal::{Kind, OWN_LOG};
 use holdfast_vfs::process::Status;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
 const EXAMPLES: &str = "\
-Only root and the user who has mounted the volume may watch it.
+Root and the user who has mounted the volume see all processes. Other users see their own.
 
 Examples:
   holdfast profile /mnt/data                    # every two seconds, until Ctrl-C
@@ -37,11 +38,11 @@ const LINE_BYTES_MAX: u64 = 16 << 10;
 pub struct Args {
     /// Directory on which the volume is mounted, or a copy of its .accesslog
     pub path: PathBuf,
-    /// Only these users, with commas in between
-    #[arg(short, long, value_delimiter = ',')]
+    /// Only these users, by name or number, with commas in between
+    #[arg(short, long, visible_alias = "user", value_delimiter = ',', value_parser = owner::parse_user)]
     pub uid: Vec<u32>,
     /// Only these groups
-    #[arg(short, long, value_delimiter = ',')]
+    #[arg(short, long, visible_alias = "group", value_delimiter = ',', value_parser = owner::parse_group)]
     pub gid: Vec<u32>,
     /// Only these processes or threads
     #[arg(short, long, value_delimiter = ',')]
@@ -82,16 +83,16 @@ struct Report {
 /// The path is neither the root of a mount nor a readable file.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let is_root = args.path.is_dir();
-    let opened = File::open(if is_root { args.path.join(".jfs.accesslog") } else { args.path.clone() });
+    let opened = if is_root { open_log_of(&args.path) } else { File::open(&args.path) };
     let log = opened.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound if is_root => ClientError::Failed(format!(
-            "{} has no access log: name the root of a mount, as root or as the user who has mounted it",
+            "{} has no access log: name the root of a mount that has internal files",
             args.path.display()
         )),
         _ => failed(&args.path, &error),
     })?;
     let about = log.metadata().map_err(|error| failed(&args.path, &error))?;
-    let is_live = is_root || Kind::of_ino(Ino::new(about.ino())) == Some(Kind::AccessLog);
+    let is_live = is_root || matches!(Kind::of_ino(Ino::new(about.ino())), Some(Kind::AccessLog | Kind::OwnLog));
     let mut log = BufReader::with_capacity(128 << 10, log);
     for _ in 0..args.count.unwrap_or(u64::MAX) {
         let mut report = Report::default();
@@ -106,6 +107,14 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The log of all users exists only for those who may read it.
+fn open_log_of(mount: &Path) -> io::Result<File> {
+    match File::open(mount.join(".jfs.accesslog")) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => File::open(mount.join(OWN_LOG)),
+        opened => opened,
+    }
 }
 
 impl Report {

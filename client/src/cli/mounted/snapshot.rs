@@ -5,7 +5,9 @@
 
 use super::clone::{self, explain};
 use super::files::{Failures, failed};
-use crate::cli::{now, print_line};
+use crate::cli::now;
+use crate::cli::output::Output;
+use holdfast_admin::Operator;
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_common::schedule::{self, DIRECTORY, HIDDEN, Label, MODE};
@@ -15,6 +17,7 @@ use holdfast_proto::name::cookie;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, RenameFlags, openat, renameat2};
 use nix::sys::stat::{Mode, mkdirat};
+use serde_json::{Value, json};
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::fd::AsRawFd;
@@ -29,7 +32,7 @@ The snapshot is DIR/.snapshots/LABEL-TIME, with the time in UTC. It leaves out t
 A new .snapshots is left out of listings, so that chown -R and du pass it by. Its name still finds it.
 If root takes it, all files keep their owners and permissions, so users get their files back with cp.
 --keep removes only snapshots with such a name and this label, and none if the new one has failed.
-The timer holdfast-snapshot@VOLUME runs this command each day.
+`holdfast config --snapshot-every` lets upkeep take snapshots on a schedule.
 
 Examples:
   holdfast snapshot /mnt/data/home --label hourly --keep 24
@@ -56,33 +59,49 @@ pub struct Args {
     /// Write the result for Prometheus into this directory of node_exporter's textfile collector, if it exists
     #[arg(long, value_name = "DIR")]
     pub metrics_dir: Option<PathBuf>,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// What the command has done so far.
+#[derive(Default)]
+struct Done {
+    made: Vec<Value>,
+    removed: Vec<Value>,
 }
 
 /// # Errors
 /// Failed, with the directory and the reason.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let mut failures = Failures::default();
+    let mut done = Done::default();
     for dir in &args.dirs {
-        let taken = take(dir, &args);
+        let taken = take(dir, &args, &mut done);
         let metrics = args.metrics_dir.iter().filter(|metrics| metrics.is_dir());
         let reported =
             metrics.map(|to| report(to, dir, &args.label, taken.is_ok()).map_err(|error| failed(to, &error)));
         reported.chain([taken.clone()]).filter_map(Result::err).for_each(|error| failures.add(error));
     }
+    let has_changed = !done.made.is_empty();
+    args.output.result(&json!({ "changed": has_changed, "made": done.made, "removed": done.removed }), "");
     failures.end().map(|()| ExitCode::SUCCESS)
 }
 
-fn take(dir: &Path, args: &Args) -> Result<(), ClientError> {
+fn take(dir: &Path, args: &Args, done: &mut Done) -> Result<(), ClientError> {
     let source = open_on_mount(dir).map_err(|error| failed(dir, &error))?;
     let place = dir.join(DIRECTORY);
     let snapshots = open_snapshots(&source, &args.label).map_err(|error| failed(&place, &error))?;
     let earlier = list(&snapshots, &args.label).map_err(|error| failed(&place, &error))?;
     let refused = |why: &str| ClientError::Failed(format!("cannot take a snapshot of {}: {why}", dir.display()));
     let (name, count) = add(&source, &snapshots, &args.label).map_err(|error| refused(&explain(&error, true)))?;
-    print_line(&format!("made {} of {count} files and directories", place.join(name).display()));
+    let made = place.join(name);
+    args.output.tell(&format!("made {} of {count} files and directories", made.display()));
+    done.made.push(json!({ "path": made.to_string_lossy(), "entries": count }));
     for name in args.keep.map(|keep| schedule::expired(earlier, keep)).unwrap_or_default() {
-        remove(&snapshots, &name).map_err(|error| failed(&place.join(&name), &error))?;
-        print_line(&format!("removed {}", place.join(name).display()));
+        let path = place.join(&name);
+        remove(&snapshots, &name).map_err(|error| failed(&path, &error))?;
+        args.output.tell(&format!("removed {}", path.display()));
+        done.removed.push(json!({ "path": path.to_string_lossy() }));
     }
     Ok(())
 }

@@ -1,15 +1,17 @@
 //! `holdfast config`: shows or changes a volume's settings.
 
+use crate::cli::flags::schedule::ScheduleFlags;
 use crate::cli::flags::store::{LifecycleFlag, StoreFlags};
 use crate::cli::flags::volume::{inline_max, trash_days};
 use crate::cli::terminal::Terminal;
-use crate::cli::{ClusterFlags, block_on, print_json, show, size};
+use crate::cli::{ClusterFlags, block_on, directory, print_json, show, size};
 use holdfast_admin::backup::policy;
 use holdfast_admin::reconfigure::{Options, keep_changes, reconfigure};
 use holdfast_admin::storage::names;
 use holdfast_blocks::codec::formats::Compression;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
+use holdfast_meta::MetaClient;
 use holdfast_proto::custody::BACKUP_INTERVAL_MAX_S;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -19,6 +21,8 @@ Examples:
   holdfast config                           # shows the settings
   holdfast config --capacity 20T --inodes 0
   holdfast config --trash-days 7            # keeps removed files for a week
+  holdfast config --trash-size 100G         # but no more than these
+  holdfast config --snapshot-every 1d --snapshot-keep 7
   holdfast config --keep-changes 1d         # for `holdfast watch`
   holdfast config --history 7d              # keeps every moment of the last week
   holdfast config --keep-daily 7            # keeps a backup of each of the last seven days
@@ -86,6 +90,10 @@ pub struct Args {
     /// Days to keep removed files in /.trash; 0 deletes them at once
     #[arg(long, value_name = "DAYS", value_parser = trash_days)]
     pub trash_days: Option<u32>,
+    /// Largest size of all files in the trash. Beyond it, the oldest files of the user who has the most there are
+    /// deleted at once; 0 means no limit
+    #[arg(long, value_name = "SIZE", value_parser = size::parse_capacity)]
+    trash_size: Option<u64>,
     /// Store files and writes of up to this size in the metadata first; 0 writes an object for each
     #[arg(long, value_name = "SIZE", value_parser = inline_max)]
     pub inline_max: Option<u64>,
@@ -124,6 +132,8 @@ pub struct Args {
     #[command(flatten)]
     backups: BackupFlags,
     #[command(flatten)]
+    schedule: ScheduleFlags,
+    #[command(flatten)]
     lifecycle: LifecycleFlag,
 }
 
@@ -131,7 +141,12 @@ pub struct Args {
 /// One line that names what to do.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let log = (args.keep_changes, args.keep_changes_size);
-    let (url, config) = args.cluster.load()?;
+    let (cluster, dir) = match &args.schedule.snapshot_dir {
+        Some(word) => directory::resolve(args.cluster, word)?,
+        None => (args.cluster, "/".to_owned()),
+    };
+    let snapshot_schedule = args.schedule.schedule(&dir)?;
+    let (url, config) = cluster.load()?;
     let name = url.volume()?;
     // A store of any kind may be behind HTTP, so there the volume keeps its own.
     let implied = args.bucket.as_deref().filter(|url| !url.contains("http://") && !url.contains("https://"));
@@ -140,6 +155,8 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         capacity: args.capacity,
         inodes: args.inodes,
         trash_days: args.trash_days,
+        trash_bytes_max: args.trash_size,
+        snapshot_schedule,
         inline_max: args.inline_max.map(|bytes| bytes as u32),
         compress: args.compress,
         encrypt_key: args.encrypt_key,
@@ -151,13 +168,18 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         store: args.store.into(),
         harmful_rules: args.lifecycle.into(),
     };
+    // The replies to changes have the credentials encrypted, and differently each time.
+    let stored = || block_on(async { MetaClient::connect(config.clone()).await?.settings(name).await });
+    let before = stored()?;
     let mut settings = block_on(reconfigure(config.clone(), name, &options, &Terminal))?;
     if args.backups.change() != policy::Change::default() {
         settings = block_on(policy::configure(config.clone(), name, args.backups.change()))?;
     }
     if log != (None, None) {
-        settings = block_on(keep_changes(config, name, log, &Terminal))?;
+        settings = block_on(keep_changes(config.clone(), name, log, &Terminal))?;
     }
-    print_json(&show::settings(&settings));
+    let mut shown = show::settings(&settings);
+    shown["changed"] = (settings != before && stored()? != before).into();
+    print_json(&shown);
     Ok(ExitCode::SUCCESS)
 }

@@ -20,4 +20,5 @@ pub mod status;
 mod stores;
 mod unprotected;
 pub mod upkeep;
+pub mod usage;
 pub mod watch;

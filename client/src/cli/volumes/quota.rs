@@ -84,6 +84,8 @@ enum What {
         #[arg(long)]
         json: bool,
     },
+    /// Show the quotas that limit you at a path on a mount. Any user may run it
+    Mine(crate::cli::mounted::quota::Args),
 }
 
 #[derive(Debug, clap::Args)]
@@ -172,6 +174,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         What::Remove { subject, output } => change(&subject, output, |_| None)?,
         What::Get { subject, json } => get(&subject, json)?,
         What::List { cluster, json } => list(&cluster, json)?,
+        What::Mine(args) => crate::cli::mounted::quota::run(&args)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -246,7 +249,7 @@ fn explain(error: ClientError, path: &str) -> ClientError {
     ClientError::Failed(format!("{path}: {why}"))
 }
 
-fn in_words(quota: &pb::Quota) -> String {
+pub fn in_words(quota: &pb::Quota) -> String {
     let pb::QuotaLimits { capacity_bytes, inodes_max } = quota.limits.unwrap_or_default();
     let of = |limit: u64, shown: String| if limit == 0 { String::new() } else { format!(" of {shown}") };
     let bytes = format!("{}{}", size::show(quota.used_bytes), of(capacity_bytes, size::show(capacity_bytes)));

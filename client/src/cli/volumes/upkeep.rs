@@ -1,4 +1,4 @@
-//! `holdfast upkeep`: runs backups, `cluster verify`, `fsck`, `gc` and a scrub for all volumes of a cluster.
+//! `holdfast upkeep`: runs backups, snapshots, `cluster verify`, `fsck`, `gc` and a scrub for all volumes of a cluster.
 
 use crate::cli::flags::backup_key::KeyFlag;
 use crate::cli::flags::installation::layout;
@@ -19,6 +19,7 @@ Works for all volumes, also for new ones, whichever volume META names. It follow
 replicas, and runs `cluster verify`, `fsck` and `gc --delete` when they are due. A scrub reads each object once in its
 period, which your store may charge for. Encrypted volumes need their keys for that ($HOLDFAST_ENCRYPT_KEY). Nothing is
 repaired. In volumes with keys for writers (`holdfast keys`), it also deletes the objects of removed data.
+It takes the snapshots of `holdfast config --snapshot-every`, and measures the usage for the status dashboard.
 
 Run it on several machines if you like: one works, and the others stand by. `holdfast volumes` shows the results.
 On a machine with /etc/holdfast/setup, it also signs the certificates that `holdfast renew` asks for.
@@ -56,7 +57,7 @@ pub struct Args {
     /// Check these volumes, but make no backups in their own buckets; may be repeated
     #[arg(long, value_name = "PATTERN")]
     no_backup: Vec<String>,
-    /// Do everything now, due or not, and end
+    /// Do everything now, due or not, and end. A schedule takes a snapshot only if its period has none
     #[arg(long)]
     once: bool,
 }

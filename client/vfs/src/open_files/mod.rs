@@ -224,6 +224,11 @@ impl OpenFiles {
         self.dirs.read().get(&fh).cloned().ok_or(FsErrno::BadF)
     }
 
+    /// The handles of a directory.
+    pub(crate) fn handles_of_dir(&self, ino: Ino) -> Vec<Fh> {
+        self.dirs.read().iter().filter(|(_, dir)| dir.ino == ino).map(|(fh, _)| *fh).collect()
+    }
+
     pub fn remove_dir(&self, fh: Fh) {
         self.dirs.write().remove(&fh);
         self.notes.remove::<kinds::Dir>((fh.0, 0));

@@ -52,6 +52,7 @@ pub struct ProcessFiles(BTreeMap<Ino, OpenFile>);
 struct OpenFile {
     /// The process can change the file through a mapping.
     is_mappable: bool,
+    is_writable: bool,
     fds: Vec<u32>,
 }
 
@@ -77,6 +78,10 @@ pub struct Inspector {
 impl ProcessFiles {
     pub fn has(&self, ino: Ino) -> bool {
         self.0.contains_key(&ino)
+    }
+
+    pub(crate) fn may_write(&self, ino: Ino) -> bool {
+        self.0.get(&ino).is_some_and(|file| file.is_writable)
     }
 
     /// The descriptors of a file.
@@ -124,7 +129,7 @@ impl Inspector {
         let read = move || {
             let maps = fs::read(format!("/proc/{pid}/maps"))?;
             let maps = String::from_utf8_lossy(&maps);
-            let mapped = OpenFile { is_mappable: true, fds: Vec::new() };
+            let mapped = OpenFile { is_mappable: true, is_writable: true, fds: Vec::new() };
             Ok(ProcessFiles(
                 maps.lines().filter_map(|line| Some((written_file(line, device)?, mapped.clone()))).collect(),
             ))
@@ -201,6 +206,7 @@ pub(super) fn read_descriptors(pid: u32, device: Device) -> io::Result<ProcessFi
                 if access != 0 {
                     let open = files.0.entry(Ino::new(file.stx_ino)).or_default();
                     open.is_mappable |= access == READ_WRITE;
+                    open.is_writable |= access & libc::S_IWUSR != 0;
                     open.fds.extend(link.file_name().and_then(|name| name.to_str()?.parse::<u32>().ok()));
                 }
             }

@@ -3,12 +3,12 @@
 use super::upkeep::UpkeepServer;
 use crate::metrics::{
     CHECK_DEADLINE, CHECK_FAILED, CHECK_TIME, FOLLOWED_TIME, OWNER_IN_DOUBT, PROBE_FAILED, REPLICA_LACKING,
-    REPLICA_TIME,
+    REPLICA_TIME, SNAPSHOTS_STOPPED,
 };
 use crate::rpc::connections::principal::Principal;
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::checks_server::Checks;
-use holdfast_proto::{Op, checks, pb, probes};
+use holdfast_proto::{Op, checks, pb, probes, schedules};
 use holdfast_rules::query::background;
 use holdfast_rules::store::{KvCommit, KvRead, StoreError, custody_record, read, replica_record, upkeep_record};
 use tonic::{Request, Response, Status};
@@ -44,6 +44,7 @@ pub fn metrics(view: &dyn KvRead) -> Result<String, StoreError> {
     let mut of_replicas = [REPLICA_TIME, REPLICA_LACKING].map(family);
     let mut of_custody = [OWNER_IN_DOUBT, FOLLOWED_TIME].map(family);
     let mut of_probes = family(PROBE_FAILED);
+    let mut of_schedules = family(SNAPSHOTS_STOPPED);
     let now = read::clock(view)?.sec;
     for settings in background::volumes(view)? {
         let (volume, upkeep) = (settings.name.clone(), upkeep_record::status(view, settings.id)?);
@@ -60,6 +61,10 @@ pub fn metrics(view: &dyn KvRead) -> Result<String, StoreError> {
             }
         }
         let status = pb::VolumeStatusReply { settings: Some(settings), upkeep, ..Default::default() };
+        if schedules::with_states(&status).next().is_some() {
+            let (name, text) = &mut of_schedules;
+            *text += &format!("{name}{{volume=\"{volume}\"}} {}\n", schedules::stopped(&status, now).count());
+        }
         if let Some(probe) = probes::recent(&status, now) {
             let (name, text) = &mut of_probes;
             for step in probes::STEPS {
@@ -75,5 +80,6 @@ pub fn metrics(view: &dyn KvRead) -> Result<String, StoreError> {
             }
         }
     }
-    Ok(families.into_iter().chain(of_replicas).chain(of_custody).chain([of_probes]).map(|(_, text)| text).collect())
+    let all = families.into_iter().chain(of_replicas).chain(of_custody).chain([of_probes, of_schedules]);
+    Ok(all.map(|(_, text)| text).collect())
 }

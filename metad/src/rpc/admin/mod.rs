@@ -11,5 +11,6 @@ mod machines_service;
 pub(crate) mod top_service;
 pub(crate) mod trust_service;
 pub mod upkeep;
+pub mod usage;
 pub mod verify;
 mod while_admin;

@@ -2,6 +2,7 @@
 //! from a frozen state, one at a time and on a thread of their own. Repairs are proposed like other changes.
 
 use super::dump::{self, Dump};
+use super::usage::UsageMeter;
 use super::verify::{Turn, Verifier};
 use super::while_admin;
 use crate::raft::node::RaftNode;
@@ -11,8 +12,11 @@ use crate::rpc::clients::owners::Owners;
 use crate::rpc::connections::principal::Principal;
 use crate::rpc::requests::propose::Proposer;
 use crate::sealing::Sealing;
+use holdfast_proto::features::Feature;
+use holdfast_proto::limits::USAGE_ENTRIES_MAX;
 use holdfast_proto::pb::mutation::Op;
 use holdfast_proto::pb::upkeep_server::Upkeep;
+use holdfast_proto::usage::KEPT_ENTRIES;
 use holdfast_proto::version;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_rules::apply::Verdict;
@@ -30,6 +34,7 @@ pub struct UpkeepService {
     pub proposer: Arc<Proposer>,
     pub owners: Arc<Owners>,
     pub verifier: Arc<Verifier>,
+    pub meter: UsageMeter,
     pub sealing: Arc<Sealing>,
 }
 
@@ -73,6 +78,22 @@ impl UpkeepService {
             findings: plan.told.iter().map(finding).collect(),
             needs_lost_found: plan.needs_lost_found,
         })
+    }
+
+    /// Also records the report, for the dashboard and `doctor`.
+    async fn usage(&self, request: pb::UsageRequest) -> Result<pb::UsageReport, Status> {
+        self.confirm_leadership().await?;
+        let pb::UsageRequest { volume, count } = request;
+        let measured_count = count.clamp(KEPT_ENTRIES, USAGE_ENTRIES_MAX) as usize;
+        let mut report = self.meter.measure(volume, measured_count, self.proposer.clock().now().sec).await?;
+        if Feature::UsageReports.is_at(self.node.level()) {
+            let note = pb::NoteCheckOp { volume, usage: Some(Box::new(report.summary())), ..Default::default() };
+            self.change::<pb::NoteCheckReply>(Op::NoteCheck(note)).await?;
+        }
+        for list in [&mut report.users, &mut report.groups, &mut report.directories] {
+            list.truncate(count as usize);
+        }
+        Ok(report)
     }
 
     /// Runs one round of repairs, and waits for its outcome before the next question may start.
@@ -231,6 +252,10 @@ impl Upkeep for UpkeepServer {
 
     async fn note_backup(&self, request: Request<pb::NoteBackupOp>) -> Result<Response<pb::Empty>, Status> {
         self.0.change(Op::NoteBackup(request.into_inner())).await.map(Response::new)
+    }
+
+    async fn usage(&self, request: Request<pb::UsageRequest>) -> Result<Response<pb::UsageReport>, Status> {
+        self.0.usage(request.into_inner()).await.map(Response::new)
     }
 
     async fn paths(&self, request: Request<pb::PathsRequest>) -> Result<Response<pb::PathsReply>, Status> {

@@ -221,6 +221,7 @@ impl MetaService {
         if let Some(news) = &frame.hello {
             outbox.offer.lock().say(news.jobs());
             self.leases.returned(outbox, &news.returned);
+            news.file_use.iter().for_each(|answer| self.hub.inquiries.take_answer(outbox.session(), answer));
             if news.no_orphans_through != 0 {
                 self.hub.answered(outbox, news.no_orphans_through);
             }

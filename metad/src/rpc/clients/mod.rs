@@ -21,3 +21,4 @@ pub(crate) mod session_rate;
 pub(crate) mod subscriptions;
 pub(crate) mod top;
 pub mod unsaved;
+pub(crate) mod who;

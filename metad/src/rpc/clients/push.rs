@@ -12,6 +12,7 @@ use super::outbox::{Outbox, Pool};
 use super::page_bases::Removals;
 use super::top::Delays;
 use super::unsaved::Unsaved;
+use super::who::Inquiries;
 use holdfast_daemon::gateway_name;
 use holdfast_proto::ROOT_INO;
 use holdfast_proto::interest::Interest;
@@ -127,6 +128,7 @@ pub struct Hub {
     pub(crate) fenced: Fenced,
     pub(crate) fleet: Fleet,
     pub(crate) removals: Removals,
+    pub(crate) inquiries: Inquiries,
 }
 
 fn push(event: push::Event) -> pb::Push {
@@ -148,6 +150,7 @@ impl Hub {
             fenced: Fenced::default(),
             fleet,
             removals: Removals::default(),
+            inquiries: Inquiries::default(),
         }
     }
 

@@ -15,7 +15,7 @@ use crate::rpc::clients::leases::Leases;
 use crate::rpc::clients::outbox::{Outbox, response_bytes};
 use crate::rpc::clients::owners::Owners;
 use crate::rpc::clients::push::Hub;
-use crate::rpc::clients::{page_bases, subscriptions, unsaved};
+use crate::rpc::clients::{page_bases, subscriptions, unsaved, who};
 use crate::sealing::Sealing;
 use crate::store::failure::with_causes;
 use crate::store::image_dir::is_damage;
@@ -234,7 +234,7 @@ impl ReadGate {
                     task::spawn(self.clone().respond_with_unneeded(ask, answered));
                     continue;
                 }
-                Ok(answered) if undisputed == ALL => match self.with_orphan_use(&ask, answered) {
+                Ok(answered) if undisputed == ALL => match self.with_file_use(&ask, answered) {
                     Ok(answered) => self.respond(&ask, answered, ALL),
                     Err(error) => Some(self.store_failed(&ask, &error)),
                 },
@@ -298,14 +298,18 @@ impl ReadGate {
         ask.outbox.respond(self.respond(&ask, answered, ALL));
     }
 
-    /// Adds to the answer about an orphan whether other sessions may be using it.
-    fn with_orphan_use(&self, Ask { query, .. }: &Ask, mut answered: Answered) -> Result<Answered, StoreError> {
+    /// Adds to the answer about a file which sessions are using it, or may be.
+    fn with_file_use(&self, Ask { query, .. }: &Ask, mut answered: Answered) -> Result<Answered, StoreError> {
         if let Some(pb::query::Ask::OrphanUse(ask)) = &query.ask
             && let Verdict::Reply(reply) = &mut answered.verdict
             && pb::OrphanUseReply::decode(reply.clone()).is_ok_and(|found| found.is_orphan)
         {
             let is_shared = self.hub.is_shared(self.node.store(), answered.volume, query.session, ask.ino)?;
             *reply = pb::OrphanUseReply { is_orphan: true, is_unshared: !is_shared }.encode_to_vec().into();
+        }
+        if let (Some(pb::query::Ask::Who(ask)), Verdict::Reply(reply)) = (&query.ask, &answered.verdict) {
+            let known = pb::WhoHasReply::decode(reply.clone()).unwrap_or_default();
+            answered.verdict = who::answer(&self.hub, self.node.store(), answered.volume, (query, ask), known)?;
         }
         Ok(answered)
     }

@@ -3,7 +3,7 @@
 
 use crate::apply::changes;
 use crate::apply::context::{Context, Ruling};
-use crate::apply::volumes::volume;
+use crate::apply::volumes::{schedules, volume};
 use crate::store::records::Settings;
 use crate::store::{backup_record, catalog_record, keys, read, txn::Txn};
 use holdfast_proto::features::Feature;
@@ -23,6 +23,9 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -
     let inline_max = op.inline_max.unwrap_or(settings.inline_max);
     if trash_days > limits::TRASH_DAYS_MAX || inline_max > limits::INLINE_BYTES_MAX {
         return Err(FsErrno::Inval.into());
+    }
+    if let Some(schedule) = op.snapshot_schedule.as_deref().filter(|_| cx.supports(Feature::SnapshotSchedules)) {
+        schedules::change(&mut settings.snapshot_schedules, schedule, cx.now.sec)?;
     }
     if trash_days > 0 {
         volume::make_trash(txn, cx)?;
@@ -65,6 +68,9 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::ConfigVolumeOp) -
     }
     if op.derived_key.is_some() && cx.supports(Feature::DerivedKeys) {
         settings.derived_key.clone_from(&op.derived_key);
+    }
+    if cx.supports(Feature::TrashLimit) {
+        settings.trash_bytes_max = op.trash_bytes_max.unwrap_or(settings.trash_bytes_max);
     }
     usage.capacity_bytes = settings.capacity_bytes;
     usage.inodes_max = settings.inodes_max;

@@ -1,8 +1,9 @@
 //! Note check: records the result of a periodic check. A volume that is being removed gets no new record.
 
 use crate::apply::context::{Context, Ruling};
+use crate::store::records::Settings;
 use crate::store::upkeep_record::Upkeep;
-use crate::store::{KvRead, keys, txn::Txn};
+use crate::store::{KvRead, keys, read, txn::Txn};
 use holdfast_proto::checks::{self, PARTS, TEXT_BYTES_MAX};
 use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb, probes};
@@ -10,6 +11,12 @@ use holdfast_proto::{FsErrno, pb, probes};
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::NoteCheckOp) -> Ruling<pb::NoteCheckReply> {
     if let Some(verified) = op.verified.filter(|_| cx.supports(Feature::BackupFindings)) {
         return change(txn, op.volume, |state| state.verified = Some(verified));
+    }
+    if let Some(report) = op.usage.as_ref().filter(|_| cx.supports(Feature::UsageReports)) {
+        return change(txn, op.volume, |state| state.usage = Some(Box::new(report.summary())));
+    }
+    if let Some(run) = op.schedule.as_ref().filter(|_| cx.supports(Feature::SnapshotSchedules)) {
+        return note_schedule(txn, op.volume, run);
     }
     if let Some(probe) = op.probe.as_ref().filter(|_| cx.supports(Feature::Probes)) {
         return note_probe(txn, op.volume, pb::Probe { time: cx.now.sec, ..probe.clone() });
@@ -38,6 +45,20 @@ fn note_probe(txn: &mut Txn<'_>, volume: u32, probe: pb::Probe) -> Ruling<pb::No
         return Err(FsErrno::Inval.into());
     }
     change(txn, volume, |state| state.probe = Some(probe))
+}
+
+/// Also forgets the runs of schedules that have ended.
+fn note_schedule(txn: &mut Txn<'_>, volume: u32, run: &pb::ScheduleState) -> Ruling<pb::NoteCheckReply> {
+    if run.error.len() > TEXT_BYTES_MAX {
+        return Err(FsErrno::Inval.into());
+    }
+    let Settings(settings) = read::record(txn, &keys::settings(volume))?.ok_or(FsErrno::NoEnt)?;
+    change(txn, volume, |state| {
+        let earlier = state.schedules.extract_if(.., |earlier| earlier.id == run.id).last().unwrap_or_default();
+        let succeeded = if run.error.is_empty() { run.tried } else { earlier.succeeded };
+        state.schedules.push(pb::ScheduleState { succeeded, ..run.clone() });
+        state.schedules.retain(|state| settings.snapshot_schedules.iter().any(|schedule| schedule.id == state.id));
+    })
 }
 
 fn change(txn: &mut Txn<'_>, volume: u32, edit: impl FnOnce(&mut pb::UpkeepState)) -> Ruling<pb::NoteCheckReply> {

@@ -269,6 +269,8 @@ pub(crate) fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) 
         Ask::ReadSlices(ask) => ask.ino,
         Ask::Lseek(ask) => ask.ino,
         Ask::Statfs(ask) => ask.ino,
+        Ask::OwnQuotas(ask) => ask.ino,
+        Ask::Who(ask) => ask.ino,
         Ask::Totals(ask) => ask.ino,
         Ask::Digests(ask) => ask.ino,
         // query/listings.rs checks the others.

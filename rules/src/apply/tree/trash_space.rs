@@ -1,5 +1,6 @@
 //! The space that the trash takes of a volume's limits. It counts as free, so removing a file always makes room. When
-//! new files use that room, the volume exceeds its limit, and the leader evicts entries of the trash.
+//! new files use that room, the volume exceeds its limit, and the leader evicts entries of the trash. It also
+//! evicts while the trash exceeds its own limit.
 //!
 //! `Inode.size` of an hour directory is the sum of the sizes of its files. It lacks files that were removed below
 //! feature level 5 or loaded from a dump. Their bytes count as used until they expire.
@@ -7,7 +8,7 @@
 use super::trash;
 use crate::apply::context::Context;
 use crate::store::inode_record::Inode;
-use crate::store::records::Usage;
+use crate::store::records::{Settings, Usage};
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
 use holdfast_proto::features::Feature;
 use std::ops::ControlFlow;
@@ -63,10 +64,23 @@ pub(in crate::apply) fn can_free(view: &dyn KvRead, cx: &Context<'_>, wanted: Sp
 pub(crate) fn to_evict(view: &dyn KvRead, volume: u32) -> Result<Space, StoreError> {
     let excess = Space::over_limits(&read::usage(view, volume)?);
     let found = reclaimable(view, volume, excess)?;
+    let for_capacity = if found.bytes == excess.bytes { excess.bytes } else { 0 };
     Ok(Space {
-        bytes: if found.bytes == excess.bytes { excess.bytes } else { 0 },
+        bytes: for_capacity.max(over_own_limit(view, volume)?),
         inodes: if found.inodes == excess.inodes { excess.inodes } else { 0 },
     })
+}
+
+/// By how many bytes the trash exceeds its own limit.
+fn over_own_limit(view: &dyn KvRead, volume: u32) -> Result<u64, StoreError> {
+    // The first step of a volume's removal deletes its settings.
+    let settings = read::record::<Settings>(view, &keys::settings(volume))?;
+    let limit = settings.map_or(0, |settings| settings.0.trash_bytes_max);
+    if limit == 0 {
+        return Ok(0);
+    }
+    let all = reclaimable(view, volume, Space { bytes: u64::MAX, inodes: 0 })?;
+    Ok(all.bytes.saturating_sub(limit))
 }
 
 /// Whether the leader should evict something.

@@ -161,3 +161,20 @@ fn at_level_5_a_full_trash_takes_nothing_and_evicts_by_hours() {
     fs.empty_trash();
     assert!(!is_kept(&fs, removed[0]));
 }
+
+#[test]
+fn a_trash_with_a_limit_of_its_own_gives_up_its_oldest_files_from_level_8_on() {
+    for (level, kept) in [(7, [true; 3]), (8, [false, true, true])] {
+        let mut fs = TestFs::new();
+        fs.set_level(level);
+        fs.keep_removed(2);
+        let limit = pb::ConfigVolumeOp { name: "vol".into(), trash_bytes_max: Some(200), ..Default::default() };
+        fs.unsessioned(limit).expect("sets");
+        file(&mut fs, "stays", 1000);
+        let removed = [100; 3].map(|size| removed_file(&mut fs, size));
+        assert_eq!(is_due(&fs), level == 8);
+        evict(&mut fs);
+        assert_eq!((removed.map(|ino| is_kept(&fs, ino)), is_due(&fs)), (kept, false));
+        fs.check();
+    }
+}

@@ -2,6 +2,7 @@
 
 pub mod lasting;
 pub(super) mod load;
+pub(crate) mod schedules;
 pub(super) mod volume;
 
 pub use volume::check_settings;

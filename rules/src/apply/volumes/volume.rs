@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_proto::account::Owners;
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, FileKind};
-use holdfast_proto::{FsErrno, Name, ROOT_INO, TRASH_INO, limits};
+use holdfast_proto::{FsErrno, Name, ROOT_INO, TRASH_INO, limits, schedules};
 
 /// The settings without what older nodes cannot decode.
 pub(in crate::apply) fn at_level(cx: &Context<'_>, wanted: &pb::VolumeSettings) -> pb::VolumeSettings {
@@ -35,6 +35,12 @@ pub(in crate::apply) fn at_level(cx: &Context<'_>, wanted: &pb::VolumeSettings) 
     if !cx.supports(Feature::BackupFindings) {
         settings.restored = None;
     }
+    if !cx.supports(Feature::TrashLimit) {
+        settings.trash_bytes_max = 0;
+    }
+    // No rule has checked those of a backup.
+    settings.snapshot_schedules.retain(|it| cx.supports(Feature::SnapshotSchedules) && schedules::is_valid(it));
+    settings.snapshot_schedules.truncate(limits::SCHEDULES_MAX);
     settings
 }
 

@@ -25,7 +25,7 @@ use crate::spill::Spill;
 use crate::transfer::load::owners::{self, Authors};
 use crate::volume::catalog::Catalog;
 use crate::volume::inspection::Inspection;
-use crate::volume::objects::listing::{REQUESTS_MAX, StoredBlock};
+use crate::volume::objects::listing::{REQUESTS_MAX, StoredBlock, list_with_true_sizes};
 use crate::volume::objects::sharing;
 use crate::volume::records::Record;
 use crate::volume::waiting;
@@ -71,6 +71,9 @@ pub struct Report {
     pub leaked: Tally,
     pub deleted: Tally,
     pub foreign_count: u64,
+    pub foreign_bytes: u64,
+    /// Of all objects, as they are in the store. The tallies count blocks as if they were plain.
+    pub true_bytes: u64,
     /// Only the first ones.
     pub foreign: Vec<String>,
 }
@@ -162,7 +165,8 @@ pub async fn collect(volume: &Inspection<'_>, delete: bool) -> Result<Report, Cl
         guard.permit().await?;
     }
     let (for_backups, mut report) = (sessions_of_backups(volume).await?, Report::default());
-    let blocks = volume.list(|object| count(&mut report, object)).await?;
+    let see = |object: &Listed, true_size| count(&mut report, object, true_size);
+    let blocks = list_with_true_sizes(&volume.settings, &volume.bucket, volume.operator, see).await?;
     report.foreign.sort();
     let mut garbage = garbage(volume, blocks, &mut report).await?.sorted()?;
     let mut unneeded = Spill::default();
@@ -189,11 +193,13 @@ pub async fn collect(volume: &Inspection<'_>, delete: bool) -> Result<Report, Cl
     Ok(report)
 }
 
-fn count(report: &mut Report, object: &Listed) {
+fn count(report: &mut Report, object: &Listed, true_size: u64) {
     let (Listed::Block(_, size) | Listed::Other(_, size)) = object;
     report.all.add(*size);
+    report.true_bytes += true_size;
     if let Listed::Other(key, _) = object {
         report.foreign_count += 1;
+        report.foreign_bytes += size;
         report.foreign.extend((report.foreign.len() < FOREIGN_MAX).then(|| key.clone()));
     }
 }

@@ -9,3 +9,4 @@ pub(crate) mod mentions;
 pub mod record;
 mod replicas;
 mod unreadable;
+pub mod usage;

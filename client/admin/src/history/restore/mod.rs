@@ -226,6 +226,10 @@ async fn find<'a>(
     settings.derived_key = keys.derived;
     let replaced = saved.as_ref().filter(|_| request.beside.is_none());
     settings.restored = replaced.map(|saved| settings::restored(saved, time::now()));
+    if request.beside.is_some() {
+        // They would remove the snapshots that the copy may have been made for.
+        settings.snapshot_schedules.clear();
+    }
     name_options(&earlier, operator);
     let source = Source {
         upkeep: upkeep(config, 0),

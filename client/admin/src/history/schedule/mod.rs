@@ -1,5 +1,6 @@
-//! Runs backups and periodic checks for all volumes of a cluster. The schedule is in the cluster, so any process on any
-//! machine can go on with it. Of several such processes, one has the lease and works; the others stand by.
+//! Runs backups, snapshots and periodic checks for all volumes of a cluster. The schedule is in the cluster, so any
+//! process on any machine can go on with it. Of several such processes, one has the lease and works; the others stand
+//! by.
 
 mod backups;
 mod checks;
@@ -8,6 +9,8 @@ mod folders;
 mod identity;
 mod keys;
 mod probes;
+mod snapshots;
+mod usage;
 
 use crate::Operator;
 use crate::wildcard::Wildcard;
@@ -102,8 +105,10 @@ impl<'a> Runner<'a> {
     /// Something has failed or has found a problem. All the rest was done.
     pub async fn once(&self, stop: impl Future) -> Result<(), ClientError> {
         let (end, volumes) = (stop.map(drop).boxed_local().shared(), self.volumes().await?);
-        let failed = self.back_up_once(&end).await? + self.check_once(&volumes, &end).await;
+        let failed = self.snapshot_once(&volumes, &end).await;
+        let failed = failed + self.back_up_once(&end).await? + self.check_once(&volumes, &end).await;
         let failed = failed + self.delete_once(&volumes, &end).await + self.probe_once(&volumes, &end).await;
+        let failed = failed + self.measure_once(&volumes, &end).await;
         before(&end, Box::pin(self.close_folders())).await.iter().flatten().for_each(|line| self.operator.remark(line));
         match failed {
             0 => Ok(()),
@@ -134,6 +139,8 @@ impl<'a> Runner<'a> {
             tokio::join!(
                 self.back_up(&end),
                 self.probe_when_due(&end),
+                self.snapshot_when_due(&end),
+                self.measure_when_due(&end),
                 self.keep_folders_closed(&end),
                 self.delete_for_writers(&end),
                 self.check_when_due(&[Check::Verify, Check::Fsck, Check::Gc], &end),

@@ -1,5 +1,5 @@
-//! Finds the schedules of snapshots that a restore has dropped. Their timers were on the lost machines, so only the
-//! names of the snapshots in the volume's root show them.
+//! Finds the schedules of snapshots that a restore has dropped. They were timers on the lost machines, and no settings
+//! of the volume. So only the names of the snapshots in the volume's root show them.
 
 use super::Report;
 use crate::volume::tree::Tree;
@@ -31,7 +31,9 @@ pub(super) async fn dropped(config: &MetaConfig, volume: &pb::VolumeSettings, no
     match listed.await {
         Ok(schedules) => {
             let has_stopped = |(label, newest): &&(Label, String)| {
-                (label.name_at(restored.time - RECENT_S)..=label.name_at(restored.time)).contains(newest)
+                let is_its = |set: &pb::SnapshotSchedule| set.path == "/" && set.label == label.to_string();
+                let before_restore = label.name_at(restored.time - RECENT_S)..=label.name_at(restored.time);
+                before_restore.contains(newest) && !volume.snapshot_schedules.iter().any(is_its)
             };
             report.findings.extend(schedules.iter().filter(has_stopped).map(|(label, _)| finding(name, label)));
         }

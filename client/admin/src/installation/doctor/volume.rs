@@ -16,13 +16,17 @@ use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::features::Feature;
+use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb::{self, Check, ProbeStep};
-use holdfast_proto::{custody, probes};
+use holdfast_proto::{custody, probes, usage};
 use std::path::Path;
 use std::time::Duration;
 
 /// A job that follows reports its progress every 10 s, and its first two reports may be equal.
 const FOLLOWER_SILENCE_MAX_S: i64 = 30;
+/// For a larger volume, the last measurement of upkeep counts.
+const MEASURED_INODES_MAX: u64 = 200_000;
+const MEASUREMENT_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct Examiner<'a> {
     pub config: &'a MetaConfig,
@@ -109,8 +113,24 @@ impl Examiner<'_> {
         report.findings.extend(open_folders(&settings, status).await);
         if self.is_admin {
             report.add(Box::pin(schedules::dropped(self.config, &settings, self.now)).await);
+            Box::pin(self.measure_anew(status, settings.id)).await;
         }
         report
+    }
+
+    /// Replaces the recorded usage, if the volume is small and may have much removed data.
+    async fn measure_anew(&self, status: &mut pb::VolumeStatusReply, volume: u32) {
+        let deleted_bytes_max = status.deleted_slices.saturating_mul(CHUNK_BYTES.into());
+        let may_be_bloated = status.trash_since != 0 || deleted_bytes_max >= usage::BLOAT_BYTES_MIN;
+        let matters = may_be_bloated || usage::recorded(status).is_some_and(pb::UsageReport::is_bloated);
+        if !matters || status.used_inodes > MEASURED_INODES_MAX || !Feature::UsageReports.is_at(self.meta.level()) {
+            return;
+        }
+        let leader = crate::upkeep(self.config.clone(), volume);
+        // After a failure, the recorded one counts.
+        if let Ok(Ok(report)) = tokio::time::timeout(MEASUREMENT_MAX, leader.usage(0)).await {
+            status.upkeep.get_or_insert_default().usage = Some(Box::new(report));
+        }
     }
 
     /// Below the feature level, no command could end this finding.

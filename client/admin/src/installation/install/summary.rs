@@ -52,7 +52,7 @@ pub(crate) fn of_volume(
     let name = &volume.name;
     if layout.is_system() {
         lines.push(format!(
-            "For yesterday's files in .snapshots: systemctl enable --now holdfast-snapshot@{name}.timer"
+            "For yesterday's files in .snapshots: holdfast config {name} --snapshot-every 1d --snapshot-keep 7"
         ));
         lines.push(format!(
             "To give a user a directory: install -d -o USER {}/USER",

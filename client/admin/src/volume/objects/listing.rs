@@ -70,13 +70,23 @@ pub async fn list(
     operator: &dyn Operator,
     mut see: impl FnMut(&Listed),
 ) -> Result<Spill<StoredBlock>, ClientError> {
+    list_with_true_sizes(settings, bucket, operator, |object, _| see(object)).await
+}
+
+/// As `list`. `see` also gets the bytes that the object takes in the store, after compression and encryption.
+pub(crate) async fn list_with_true_sizes(
+    settings: &pb::VolumeSettings,
+    bucket: &Bucket,
+    operator: &dyn Operator,
+    mut see: impl FnMut(&Listed, u64),
+) -> Result<Spill<StoredBlock>, ClientError> {
     let (progress, mut blocks) = (operator.stage("listing objects", None), Spill::default());
     let mut archived_count = 0;
     let take = async |page: Vec<Object>| {
         progress.advance(page.len() as u64);
         for Object { key, size, is_archived } in page {
             let object = bucket.recognise(key, size);
-            see(&object);
+            see(&object, size);
             if let Listed::Block(name, size) = object {
                 archived_count += u64::from(is_archived);
                 blocks.push(StoredBlock { is_archived, ..StoredBlock::new(name, size) })?;

@@ -67,10 +67,21 @@ impl Hub {
 
     /// Whether a session of the volume other than `asker` may be using this orphan.
     pub(crate) fn is_shared(&self, store: &NodeStore, volume: u32, asker: u64, ino: u64) -> Result<bool, StoreError> {
+        let users = self.possible_users(store, volume, ino)?;
+        Ok(users.is_none_or(|users| users.iter().any(|session| *session != asker)))
+    }
+
+    /// The sessions of the volume that may be using an inode. None: this node has stopped leading.
+    pub(crate) fn possible_users(
+        &self,
+        store: &NodeStore,
+        volume: u32,
+        ino: u64,
+    ) -> Result<Option<Vec<u64>>, StoreError> {
         let (_, reign) = store.view(applied_in)?;
-        let Some(all) = self.answerers(store, reign)? else { return Ok(true) };
-        let mut others = all.iter().filter(|other| other.volume == volume && other.session != asker);
-        Ok(others.any(|other| other.interest.as_ref().is_none_or(|interest| interest.covers((ino, ino)))))
+        let Some(all) = self.answerers(store, reign)? else { return Ok(None) };
+        let may_use = |it: &&Answerer| it.interest.as_ref().is_none_or(|interest| interest.covers((ino, ino)));
+        Ok(Some(all.iter().filter(|it| it.volume == volume).filter(may_use).map(|it| it.session).collect()))
     }
 
     pub(super) fn answerer(&self, session: u64, member: &Member, reign: Reign) -> Answerer {
