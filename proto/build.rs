@@ -3,6 +3,7 @@ use std::error::Error;
 
 const FILES: &[&str] = &[
     "types.proto",
+    "trash.proto",
     "namespace.proto",
     "inode.proto",
     "file.proto",
@@ -26,6 +27,7 @@ const FILES: &[&str] = &[
     "totals.proto",
     "changes.proto",
     "digest.proto",
+    "undo.proto",
     "guess.proto",
     "listing.proto",
     "meta.proto",
@@ -59,6 +61,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed("holdfast.v1.SetReplicaOp.replica")
         .boxed("holdfast.v1.NoteReplicaOp.progress")
         .boxed("holdfast.v1.VolumeStatusReply.token")
+        // Most records of walks have none.
+        .boxed("holdfast.v1.WalkRecord.removal")
+        .boxed("holdfast.v1.WalkRecord.skipped")
         // Few pieces have one.
         .boxed("holdfast.v1.Piece.origin")
         .compile_fds(descriptors)?;

@@ -162,6 +162,11 @@ impl Acl {
         self.mode_bits() & (0o700 | group << 3 | named)
     }
 
+    /// The groups that it names.
+    pub fn groups(&self) -> impl Iterator<Item = u32> {
+        self.0.iter().filter_map(|entry| if let Tag::Group(gid) = entry.tag { Some(gid) } else { None })
+    }
+
     /// Whether a mode can express the whole ACL.
     pub fn is_mode(&self) -> bool {
         self.0.len() == 3

@@ -1,4 +1,4 @@
-//! Planted bugs: jepsen/ or the model of the kernel must catch each of them. Without the feature `faults` they do
+//! Planted bugs: jepsen/ or a model test must catch each of them. Without the feature `faults` they do
 //! nothing, and the compiler removes them.
 
 /// A bug that real filesystems have had. New ones go to the end.
@@ -114,6 +114,10 @@ pub enum Bug {
     UnlockedLowering,
     /// Mount: the reply to a lookup or a getattr may change the kernel's size of an open file.
     UnvoidedReply,
+    /// Command: `untrash` brings back all that was ever removed from a tree, as in version 0.8.
+    OldRemovals,
+    /// Mount: `undo` gets a file that its user could list, but not read.
+    ReadablePast,
 }
 
 impl Bug {
@@ -174,6 +178,8 @@ impl Bug {
         ("needless-drop", Bug::NeedlessDrop),
         ("unlocked-lowering", Bug::UnlockedLowering),
         ("unvoided-reply", Bug::UnvoidedReply),
+        ("old-removals", Bug::OldRemovals),
+        ("readable-past", Bug::ReadablePast),
     ];
 
     pub fn name(self) -> &'static str {

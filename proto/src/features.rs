@@ -132,6 +132,10 @@ pub enum Feature {
     LapsedSlots,
     /// The cluster records the losses of data that clients had accepted.
     Losses,
+    /// The trash records who has removed each name, and one operation brings many back.
+    Removals,
+    /// Only files and directories have the flag `s` of chattr(1). All else follows the flag of its directory.
+    FlaglessLinks,
     /// The cluster records which machines offer to run the upkeep, and which keys they have.
     UpkeepMachines,
     /// The cluster keeps the key of an encrypted volume's backups.
@@ -167,6 +171,7 @@ impl Feature {
             Machines | Probes | Tokens => 7,
             DeepSnapshots | TrashExemptions | WideJuicefsIds | AnnouncedWrites => 7,
             RequestBudgets | TokenRates => 8,
+            Removals | FlaglessLinks => 8,
             ConditionalNames | RestoredVersions => 8,
             CommitCtimes | PackedHoles | DirectoryLocks | UpkeepMachines => 8,
             TruncationVersions | LateAppends | LapsedSlots | Losses => 8,

@@ -71,6 +71,8 @@ pub const LOSSES_MAX: usize = 64;
 pub const LOSS_KEPT_S: i64 = 14 * 86_400;
 /// Most names that one operation unlinks.
 pub const UNLINKS_MAX: usize = 128;
+/// Most names that one operation brings back from the trash.
+pub const UNTRASHES_MAX: usize = 256;
 /// Most files that one unlink names as not yet written.
 pub const UNWRITTEN_MAX: usize = 16;
 /// Most directories that the cluster passes to find out whether the files of one request are within its grant (ELOOP).

@@ -6,7 +6,7 @@ use crate::custody::CATALOG_ENTRIES_MAX;
 use crate::guess::LIST_MAX;
 use crate::limits::{
     ACCOUNTS_MAX, BACKGROUND_BATCH_MAX, COMMIT_SLICES_MAX, IMPORTS_MAX, LOCK_OWNERS_MAX, LOCKS_FILE_MAX,
-    MOVE_DEPTH_MAX, PACK_PIECES_MAX, STEPS_MAX, UNLINKS_MAX, UNWRITTEN_MAX,
+    MOVE_DEPTH_MAX, PACK_PIECES_MAX, STEPS_MAX, UNLINKS_MAX, UNTRASHES_MAX, UNWRITTEN_MAX,
 };
 use crate::listing::STARTS_MAX;
 use crate::pb::{self, mutation, query};
@@ -122,6 +122,7 @@ operations! {
     LinkOp => Link, "link", EntryReply, User, Grows, [];
     UnlinkOp => Unlink, "unlink", RemovedReply, User, Changes, [unwritten <= UNWRITTEN_MAX];
     RelinkOp => Relink, "relink", EntryReply, User, Grows, [];
+    UntrashOp => Untrash, "untrash", UntrashReply, User, Changes, [entries <= UNTRASHES_MAX, left <= UNTRASHES_MAX];
     UnlinkManyOp => UnlinkMany, "unlink_many", UnlinkManyReply, User, Changes, [names <= UNLINKS_MAX];
     RmdirOp => Rmdir, "rmdir", RemovedReply, User, Changes, [];
     RenameOp => Rename, "rename", RemovedReply, User, Changes, [];
@@ -224,6 +225,7 @@ table! { Ask, query, Ask, ask_name, ask_sender, ask_lists:
     FollowQuery => Follow, "follow", FollowReply, Session,
         [files <= BACKGROUND_BATCH_MAX, closed <= BACKGROUND_BATCH_MAX];
     DigestsQuery => Digests, "digests", DigestsReply, Session, [];
+    RemovalsQuery => Removals, "removals", RemovalsReply, Session, [dirs <= STARTS_MAX];
     GuessQuery => Guess, "guess", GuessReply, Session, [starts <= LIST_MAX, known <= LIST_MAX, unwanted <= LIST_MAX];
     ListingsQuery => Listings, "listings", ListingsReply, Session, [starts <= STARTS_MAX];
     TokensQuery => Tokens, "tokens", TokensReply, Session, [];

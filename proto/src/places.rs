@@ -18,6 +18,9 @@ pub fn places(op: &Op) -> Vec<Place<'_>> {
         Op::Rmdir(op) => vec![(op.parent, Some(&op.name))],
         Op::Link(op) => vec![(op.ino, None), (op.new_parent, Some(&op.new_name))],
         Op::Relink(op) => vec![(op.ino, None), (op.new_parent, Some(&op.new_name))],
+        Op::Untrash(op) => {
+            op.entries.iter().flat_map(|it| [(it.ino, None), (it.new_parent, Some(&it.new_name))]).collect()
+        }
         Op::Rename(op) => vec![(op.parent, Some(&op.name)), (op.new_parent, Some(&op.new_name))],
         Op::Setattr(op) => vec![(op.ino, None)],
         Op::CommitWrite(op) => vec![(op.ino, None)],

@@ -19,6 +19,14 @@ pub const NO_TRASH: &[u8] = b"system.holdfast.no_trash";
 /// The file has never had a name. The value is the session that may give it one.
 pub const UNNAMED: &[u8] = b"system.holdfast.unnamed";
 
+/// Of an hour in the trash: the directories from which something was removed that it did not keep, u64 LE each.
+pub const SKIPPED: &str = "trusted.holdfast.skipped";
+
+/// The directories in a value of `SKIPPED`.
+pub fn skipped_in(value: &[u8]) -> Vec<u64> {
+    value.as_chunks::<8>().0.iter().map(|bytes| u64::from_le_bytes(*bytes)).collect()
+}
+
 pub fn is_own(name: &[u8]) -> bool {
     name == UNNAMED || is_flag(name)
 }

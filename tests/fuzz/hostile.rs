@@ -111,7 +111,14 @@ pub fn op(random: &mut StdRng, session: u64) -> Op {
 pub fn of_trees(random: &mut StdRng, ids: &[u64]) -> Op {
     let id = if ids.is_empty() { number(random) } else { pick(random, ids) };
     let (parent, name, user) = (ino(random), name(random), Account::User(creds(random).uid).number());
-    match random.random_range(0..26) {
+    match random.random_range(0..27) {
+        26 => {
+            let key = pb::RemovalKey { dir: ino(random), id: ino(random) };
+            let new_parent = pick(random, &[key.dir, parent]);
+            let entry = pb::Returning { key: Some(key), ino: key.id, new_parent, new_name: name, restores_mtime: true };
+            let (entries, left) = (vec![entry], vec![key]);
+            Op::Untrash(pb::UntrashOp { top: parent, source: key.dir, of_all: true, entries, left, left_for: id })
+        }
         25 => {
             let file = pb::LostFile { ino: parent, cause: random.random_range(0..7), time: number(random) as i64 };
             Op::ReportLosses(pb::ReportLossesOp { files: vec![file], unnamed: number(random) })
@@ -153,7 +160,7 @@ pub fn of_trees(random: &mut StdRng, ids: &[u64]) -> Op {
         }
         13 => {
             let names = (0..random.random_range(0..6)).map(|_| self::name(random)).collect();
-            Op::UnlinkMany(pb::UnlinkManyOp { parent, names })
+            Op::UnlinkMany(pb::UnlinkManyOp { parent, names, remover: None })
         }
         _ => {
             let limits = pb::QuotaLimits { capacity_bytes: number(random), inodes_max: number(random) };
@@ -174,7 +181,7 @@ fn of_names(random: &mut StdRng) -> Op {
         4 => Op::Symlink(pb::SymlinkOp { parent, target: self::name(random), name }),
         5 => Op::Link(pb::LinkOp { ino: ino(random), new_parent: parent, new_name: name, from_trash: false }),
         6 => Op::Unlink(pb::UnlinkOp { parent, name, ..Default::default() }),
-        7 => Op::Rmdir(pb::RmdirOp { parent, name }),
+        7 => Op::Rmdir(pb::RmdirOp { parent, name, remover: None }),
         _ => {
             let (new_parent, new_name) = (ino(random), self::name(random));
             Op::Rename(pb::RenameOp { parent, name, new_parent, new_name, flags: flags(random, 4), condition: None })

@@ -276,7 +276,7 @@ impl Client {
             0..3 => mutation::Op::Create(pb::CreateOp { parent, name, mode: 0o644, exclusive: true, umask: 0 }),
             3 => mutation::Op::Mkdir(pb::MkdirOp { parent, name, mode: 0o755, umask: 0 }),
             4..6 => mutation::Op::Unlink(pb::UnlinkOp { parent, name, ..Default::default() }),
-            6 => mutation::Op::Rmdir(pb::RmdirOp { parent, name }),
+            6 => mutation::Op::Rmdir(pb::RmdirOp { parent, name, remover: None }),
             7 => {
                 let (new_parent, new_name) = (self.some_dir(), self.some_name());
                 mutation::Op::Rename(pb::RenameOp { parent, name, new_parent, new_name, ..Default::default() })

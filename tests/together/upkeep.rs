@@ -17,6 +17,7 @@ pub const LANES: &[&[Work]] = &[
         ("gc", |world, round| drop(world.sh(round, "HOLDFAST_SORT_KIB=1 holdfast gc --delete"))),
         ("upkeep", upkeep),
         ("backup and restore", backup),
+        ("undo", undo),
         ("replica and restore", crate::replica::follow_and_restore),
         ("dump", |world, round| drop(world.sh(round, "holdfast dump --output dump; tail -n 1 dump | grep -q end"))),
         ("cluster verify", |world, round| drop(world.sh(round, "holdfast cluster verify"))),
@@ -89,6 +90,18 @@ fn backup(world: &World, round: u64) {
         sqlite3 copy/work/sqlite/db {CHECK_DATABASE}"
     );
     assert_whole_database(&world.sh(round, &script));
+}
+
+/// The keys of a mount cannot read backups if they have a role.
+fn undo(world: &World, round: u64) {
+    if world.setup.has_roles() {
+        return;
+    }
+    let script = "dir=upkeep/undone; cp -a source $ONE/$dir; sync $ONE/$dir/below/noise $ONE/$dir
+        holdfast backup --keep 1; at=@$(date +%s); sleep 1
+        echo other >$ONE/$dir/below/noise; sync $ONE/$dir/below/noise
+        holdfast undo $OTHER/$dir --at $at --yes; diff -r source $ONE/$dir; rm -r $ONE/$dir";
+    world.sh(round, script);
 }
 
 /// A snapshot of a database is what a power loss would have left. A repair ends the clones that are under way.

@@ -49,9 +49,17 @@ fn other_spelling(zone: &impl TimeZone<Offset: Display>, text: &str, now: i64, n
     } else if text.starts_with('@') {
         in_utc(text, "@%s%.f")
     } else {
-        of_directory(text).or_else(|| of_date(zone, text, name_at))
+        of_directory(text).or_else(|| of_date(zone, text, name_at)).or_else(|| of_clock(zone, text, now))
     };
     seconds.filter(|seconds| PLAUSIBLE.contains(seconds))
+}
+
+/// The last time at which the clock has shown this.
+fn of_clock(zone: &impl TimeZone, text: &str, now: i64) -> Option<i64> {
+    let clock = ["%T", "%R"].iter().find_map(|format| NaiveTime::parse_from_str(text, format).ok())?;
+    let here = zone.timestamp_opt(now, 0).single()?.naive_local();
+    let day = if clock <= here.time() { here.date() } else { here.date().pred_opt()? };
+    zone.from_local_datetime(&day.and_time(clock)).single().map(|time| time.timestamp())
 }
 
 fn in_utc(text: &str, format: &str) -> Option<i64> {
@@ -203,6 +211,8 @@ mod tests {
         for text in [
             "90 minutes ago",
             "1h 30m ago",
+            "20:00",
+            "20:00:00",
             "Wed Dec  2 19:00:00 UTC 2026",
             "Wed Dec  2 08:00:00 PM CET 2026",
             "Wed 02 Dec 2026 08:00:00 PM CET",
@@ -217,6 +227,7 @@ mod tests {
         ] {
             assert_eq!(read(text), Some(then), "{text}");
         }
+        assert_eq!(read("23:00"), Some(then - 21 * 3600), "that was yesterday");
         for text in [format!("@{then}"), format!("@{then}.5"), show_in(&Changing, then)] {
             assert_eq!(read(&text), Some(then), "{text}");
         }

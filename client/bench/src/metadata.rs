@@ -242,7 +242,7 @@ async fn mkdir(meta: &MetaClient, parent: Ino, name: &str) -> Result<Ino, Client
 }
 
 async fn rmdir(meta: &MetaClient, parent: Ino, name: &str) -> Result<(), ClientError> {
-    let op = pb::RmdirOp { parent, name: name.to_owned().into() };
+    let op = pb::RmdirOp { parent, name: name.to_owned().into(), remover: None };
     meta.mutate(&pb::Creds::default(), op).await.map(drop)
 }
 

@@ -12,7 +12,6 @@ use holdfast_volume::layers::PastSetup;
 use std::path::PathBuf;
 
 pub const HEADING: &str = "A past moment";
-const BACKUP_KEY_ENV: &str = "HOLDFAST_BACKUP_KEY";
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 pub struct MomentFlags {
@@ -69,10 +68,8 @@ impl PastFlags {
                        the store is reached, for all clients)";
             return if *self == PastFlags::default() { Ok(None) } else { Err(ClientError::Usage(why.to_owned())) };
         };
-        let of_variable = std::env::var_os(BACKUP_KEY_ENV).filter(|path| !path.is_empty());
-        let of_variable = of_variable.map_or(KeyFile::None, |path| KeyFile::IfNeeded(path.into()));
-        let backup_key = backup_key.map_or(of_variable, KeyFile::Chosen);
-        let request = Request { at: parse_at(&at)?, backup_key, uuid, cluster: of_cluster, pinned: None };
+        let backup_key = backup_key.map_or_else(Request::key_of_variable, KeyFile::Chosen);
+        let request = Request { at: parse_at(&at)?, backup_key, uuid, cluster: of_cluster, ..Request::default() };
         Ok(Some(PastSetup { request, bucket: self.bucket()?, trusts_sources: trust_sources, ..PastSetup::default() }))
     }
 

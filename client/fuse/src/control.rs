@@ -4,7 +4,8 @@
 
 use holdfast_common::random;
 use holdfast_proto::pb::{
-    CloneReply, DigestsReply, ReadSlicesReply, RelinkOp, TotalsQuery, TotalsReply, WalkRecord, WalkReply,
+    CloneReply, DigestsReply, PastReply, PastRequest, ReadSlicesReply, RelinkOp, TotalsQuery, TotalsReply, UntrashOp,
+    UntrashReply, WalkRecord, WalkReply,
 };
 use holdfast_vfs::ops::info::Aim;
 use holdfast_vfs::ops::walk::Purpose;
@@ -58,6 +59,15 @@ pub(crate) const IOCTL_PIECES: u32 = ioctl_number(22);
 pub(crate) const IOCTL_BEGIN_WALK: u32 = ioctl_number(23);
 /// In: the number of records received so far, u64 LE. Out: a `WalkReply`, behind its length.
 pub(crate) const IOCTL_WALK: u32 = ioctl_number(24);
+/// In: as IOCTL_TOTALS, with a `PastRequest`. Out: a `PastReply`, behind its length.
+pub(crate) const IOCTL_PAST: u32 = ioctl_number(25);
+/// Begins a walk over the removals below a directory. In: as IOCTL_REMOVE, without a permit. The name may be empty.
+pub(crate) const IOCTL_BEGIN_TRASH_WALK: u32 = ioctl_number(26);
+/// In: as IOCTL_RELINK, with an `UntrashOp`, and then a `CloneOrder` that proves its source. Out: an `UntrashReply`,
+/// behind its length.
+pub(crate) const IOCTL_UNTRASH: u32 = ioctl_number(27);
+/// An encoded message of this size fits into a question or an answer.
+pub const MESSAGE_BYTES_MAX: usize = 8000;
 /// Where the name begins.
 const NAME_AT: usize = 16;
 
@@ -177,11 +187,38 @@ impl CloneOrder {
 /// # Errors
 /// Those of `Vfs::clone_tree`. EXDEV: the source is on another mount.
 pub fn clone(source: &File, dir: &File, name: &[u8], read_only: bool, id: u64) -> io::Result<CloneReply> {
-    let proof = random::number();
-    let [source, ..] = order(source, IOCTL_SOURCE, [proof, 0])?;
+    let [source, proof] = prove_open(source)?;
     let rest = [name, [source, proof, read_only.into(), id].map(u64::to_le_bytes).as_flattened()].concat();
     let [id, count, is_whole] = order_about(dir, IOCTL_CLONE, [name.len() as u64, permit(dir)?], &rest)?;
     Ok(CloneReply { id, count, is_whole: is_whole == 1 })
+}
+
+/// The first two fields of a `CloneOrder`.
+fn prove_open(source: &File) -> io::Result<[u64; 2]> {
+    let proof = random::number();
+    let [source, ..] = order(source, IOCTL_SOURCE, [proof, 0])?;
+    Ok([source, proof])
+}
+
+/// Asks a mount to take removals back. The two directories take the places of the fields with their names.
+///
+/// # Errors
+/// Those of `Vfs::untrash`. EXDEV: the source is on another mount.
+pub fn untrash(top: &File, source: Option<&File>, op: &UntrashOp) -> io::Result<UntrashReply> {
+    let op = op.encode_to_vec();
+    let proof = source.map(prove_open).transpose()?.unwrap_or_default();
+    let rest = [&op, proof.map(u64::to_le_bytes).as_flattened()].concat();
+    let answer = exchange(top, IOCTL_UNTRASH, [op.len() as u64, permit(top)?], &rest)?;
+    Ok(UntrashReply::decode_length_delimited(&answer[..])?)
+}
+
+/// Asks a mount about a past moment.
+///
+/// # Errors
+/// Those of `Vfs::ask_past`. ENOTTY: also a mount of version 0.8.
+pub fn past(file: &File, request: &PastRequest) -> io::Result<PastReply> {
+    let request = request.encode_to_vec();
+    Ok(PastReply::decode_length_delimited(&exchange(file, IOCTL_PAST, [request.len() as u64, 0], &request)?[..])?)
 }
 
 /// Asks a mount to give a file a name in `dir`, which takes the place of `op.new_parent`.
@@ -237,7 +274,19 @@ impl Walk {
             Purpose::Warm { aim, files_max } => [files_max.max(1) as u64, aim as u64],
         };
         order(&dir, IOCTL_BEGIN_WALK, question)?;
-        Ok(Walk { dir, records: Vec::new().into_iter(), received_count: 0, is_complete: false })
+        Ok(Walk::begun(dir))
+    }
+
+    /// # Errors
+    /// Those of `Vfs::begin_trash_walk`. ENOTTY: also a mount of version 0.8.
+    pub fn begin_in_trash(dir: Arc<File>, name: &[u8]) -> io::Result<Walk> {
+        order_about(&dir, IOCTL_BEGIN_TRASH_WALK, [name.len() as u64, 0], name)?;
+        Ok(Walk::begun(dir))
+    }
+
+    /// The walk that a request through this directory has begun.
+    pub fn begun(dir: Arc<File>) -> Walk {
+        Walk { dir, records: Vec::new().into_iter(), received_count: 0, is_complete: false }
     }
 
     /// # Errors

@@ -176,7 +176,6 @@ impl MetaClient {
     }
 
     /// Addresses of all known nodes.
-    #[cfg(test)]
     pub fn nodes(&self) -> Vec<String> {
         self.link.nodes.addrs()
     }

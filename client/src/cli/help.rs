@@ -7,7 +7,7 @@ const GROUPS: [(&str, &str); 9] = [
     ("get started", "init invite join doctor"),
     ("manage volumes", "format volumes status config quota destroy"),
     ("mount and serve", "mount remount umount attach detach warmup cache proxy gateway webdav csi"),
-    ("work with files", "snapshot clone diff untrash rmr summary info compact watch"),
+    ("work with files", "snapshot clone diff undo untrash rmr summary info compact watch"),
     ("keep data safe", "upkeep backup restore replica fsck gc owner"),
     ("move data in and out", "import export dump load"),
     ("run a cluster", "cluster leave setup cert renew access token keys"),

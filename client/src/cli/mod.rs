@@ -17,6 +17,7 @@ mod mount;
 mod mounted;
 mod names;
 mod objbench;
+mod output;
 mod proxy;
 mod terminal;
 mod top;
@@ -107,6 +108,8 @@ enum Command {
     Watch(volumes::watch::Args),
     /// Remove directories with all that is in them, much faster than rm -r
     Rmr(mounted::rmr::Args),
+    /// Make a file or directory as it was at an earlier time
+    Undo(mounted::undo::Args),
     /// Bring back from the trash what was removed
     Untrash(mounted::untrash::Args),
     /// Show the size of a tree, and of its largest parts
@@ -229,6 +232,7 @@ impl Command {
             Command::Diff(args) => mounted::diff::run(&args),
             Command::Watch(args) => volumes::watch::run(args),
             Command::Rmr(args) => mounted::rmr::run(&args),
+            Command::Undo(args) => mounted::undo::run(&args),
             Command::Untrash(args) => mounted::untrash::run(&args),
             Command::Summary(args) => mounted::summary::run(&args),
             Command::Warmup(args) => mounted::warmup::run(&args),

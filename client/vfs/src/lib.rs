@@ -26,6 +26,7 @@ mod lock_request;
 mod lock_test;
 pub mod locks;
 pub mod mappings;
+pub mod moments;
 mod narrow;
 mod open_files;
 pub mod ops;
@@ -120,6 +121,8 @@ pub struct Vfs<M: MetaApi> {
     locks: Arc<Locks<M>>,
     mappings: MappingGuard<M>,
     tree_walks: tree_walks::TreeWalks,
+    pub moments: moments::Moments<M>,
+    removers: process::removers::Removers,
     pub internal: Internal,
     pub subscribers: Subscribers,
 }
@@ -143,6 +146,8 @@ impl<M: MetaApi> Vfs<M> {
             internal: Internal::new(notes.clone()),
             subscribers: Subscribers::default(),
             tree_walks: tree_walks::TreeWalks::new(),
+            moments: moments::Moments::new(),
+            removers: Default::default(),
             meta,
             data,
             notes,

@@ -29,6 +29,14 @@ type Produced = Option<pb::WalkRecord>;
 pub(crate) struct Records(mpsc::Sender<Produced>);
 
 impl Records {
+    /// For a walk that may go far without a record.
+    ///
+    /// # Errors
+    /// As `send`.
+    pub fn check_wanted(&self) -> Result<(), ClientError> {
+        if self.0.is_closed() { Err(FsErrno::BadF.into()) } else { Ok(()) }
+    }
+
     /// # Errors
     /// EBADF: the command has closed the directory.
     pub async fn send(&self, record: pb::WalkRecord) -> Result<(), ClientError> {

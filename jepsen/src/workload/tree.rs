@@ -224,7 +224,7 @@ async fn perform(
             mutate(client, pb::MkdirOp { parent, name, mode: 0o755, umask: 0 }, |reply| seen(reply.attr)).await
         }
         Act::Unlink => mutate(client, pb::UnlinkOp { parent, name, ..Default::default() }, |_| json!({})).await,
-        Act::Rmdir => mutate(client, pb::RmdirOp { parent, name }, |_| json!({})).await,
+        Act::Rmdir => mutate(client, pb::RmdirOp { parent, name, remover: None }, |_| json!({})).await,
         Act::Rename => {
             mutate(
                 client,

@@ -37,6 +37,8 @@ enum Did {
     Steps(Vec<Did>),
     /// Each name gets the line of a single unlink.
     Unlinks(pb::UnlinkManyOp),
+    /// Each name that has come back gets a line.
+    Untrashes(Vec<pb::Returning>),
 }
 
 struct Line {
@@ -105,6 +107,7 @@ impl FileAudit {
                 Did::Steps(ops.map(|op| Did::Files(op_name(op), places_of(op).unwrap_or_default())).collect())
             }
             Op::UnlinkMany(op) if self.lines.is_some() => Did::Unlinks(op.clone()),
+            Op::Untrash(op) if self.lines.is_some() => Did::Untrashes(op.entries.clone()),
             op if self.lines.is_some() => Did::Files(op_name(op), places_of(op)?),
             _ => return None,
         };
@@ -126,6 +129,12 @@ impl FileAudit {
             Did::Steps(steps) => {
                 let done = pb::AheadReply::decode(reply).unwrap_or_default().done;
                 steps.into_iter().take(done as usize).for_each(send);
+            }
+            Did::Untrashes(entries) => {
+                let errnos = pb::UntrashReply::decode(reply).unwrap_or_default().errnos;
+                for (entry, _) in entries.into_iter().zip(errnos).filter(|(_, errno)| *errno == 0) {
+                    send(Did::Files("untrash", vec![(entry.new_parent, Some(entry.new_name))]));
+                }
             }
             Did::Unlinks(op) => {
                 // A refusal is that of the first name.

@@ -165,7 +165,7 @@ impl Generator {
             33..36 => pb::SymlinkOp { parent, name, target: self.name() }.into_wire(),
             36..42 => pb::LinkOp { ino: self.ino(), new_parent: parent, new_name: name, from_trash: false }.into_wire(),
             42..50 => pb::UnlinkOp { parent, name, ..Default::default() }.into_wire(),
-            50..54 => pb::RmdirOp { parent, name }.into_wire(),
+            50..54 => pb::RmdirOp { parent, name, remover: None }.into_wire(),
             54..68 => {
                 let flags = self.one_of(&[0, 0, 0, 1, 2, 3, 4, 5]);
                 pb::RenameOp { parent, name, new_parent: self.dir(), new_name: self.name(), flags, condition: None }

@@ -281,7 +281,7 @@ impl TestFs {
         self.unlink_at(ROOT_INO, name)
     }
     pub fn rmdir(&mut self, name: &str) -> Answer<pb::RemovedReply> {
-        self.mutate(pb::RmdirOp { parent: ROOT_INO, name: Bytes::copy_from_slice(name.as_bytes()) })
+        self.mutate(pb::RmdirOp { parent: ROOT_INO, name: Bytes::copy_from_slice(name.as_bytes()), remover: None })
     }
     pub fn rename(
         &mut self,

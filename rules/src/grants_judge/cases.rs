@@ -304,7 +304,7 @@ fn a_removed_directory_shows_no_former_parent_outside() {
     let mut scene = Scene::new(Guard::Apply);
     scene.world.by_leader(pb::ConfigVolumeOp { name: "vol".into(), trash_days: Some(0), ..Default::default() });
     let removed = scene.ino("a/x/y/empty");
-    scene.does(pb::RmdirOp { parent: scene.ino("a/x/y"), name: "empty".into() }).expect("removes");
+    scene.does(pb::RmdirOp { parent: scene.ino("a/x/y"), name: "empty".into(), remover: None }).expect("removes");
     scene.does(pb::HoldOp { through_index: scene.world.index, inos: vec![removed] }).expect("holds");
     let up = || pb::LookupQuery { parent: removed, name: "..".into() };
     assert!(scene.asks(up()).is_ok());

@@ -227,8 +227,8 @@ fn judge(guard: Guard, seeds: std::ops::Range<u64>) {
     let ops = requests::blank_ops();
     wanted.extend(ops.iter().filter(|op| matches!(op_sender(op), Sender::User | Sender::Session)).map(op_name));
     wanted.extend(requests::blank_asks().iter().map(ask_name));
-    // The level of the other guards has neither tokens nor a record of losses.
-    let newer = ["create_token", "change_token", "proxy", "report_losses"];
+    // The level of the other guards has no tokens, and no records of losses or removals.
+    let newer = ["create_token", "change_token", "proxy", "report_losses", "untrash"];
     wanted.retain(|name| guard == Guard::Apply || !newer.contains(name));
     // Each new kind of request shifts all draws, and a rare success may then come some seeds later.
     for seed in seeds.end..seeds.end + 2 * SEEDS {

@@ -149,6 +149,7 @@ impl Change<'_> {
             kind::INODE => self.may_change_inode(number),
             kind::DENTRY if trash::is_own(number) => self.may_change_hidden_name(key),
             kind::XATTR if trash::is_hour(number) => true,
+            kind::REMOVAL => !is_removed && self.is_inside(number),
             kind::SLICE => self.is_inside(number) && !self.is_frozen(number),
             kind::DENTRY | kind::SYMLINK | kind::XATTR | kind::HOME | kind::NAMED => self.is_inside(number),
             kind::OVERHANG | kind::INLINE | kind::HOLES => self.is_inside(number),

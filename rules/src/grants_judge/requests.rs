@@ -43,17 +43,23 @@ generators! { OPS, blank_ops, Op:
     Symlink => |d| pb::SymlinkOp { parent: d.dir(), name: d.name(), target: d.name() },
     Link => |d| pb::LinkOp { ino: d.file(), new_parent: d.dir(), new_name: d.name(), from_trash: d.one_in(2) },
     Relink => |d| pb::RelinkOp { ino: d.file(), new_parent: d.dir(), new_name: d.name(), ..Default::default() },
+    Untrash => |d| {
+        let (ino, dir) = (d.file(), d.dir());
+        let key = Some(pb::RemovalKey { dir, id: ino });
+        let entry = pb::Returning { key, ino, new_parent: dir, new_name: d.name(), restores_mtime: false };
+        pb::UntrashOp { top: dir, of_all: true, entries: vec![entry], ..Default::default() }
+    },
     Unlink => |d| {
         let (parent, name) = d.entry(|inode| !inode.is_dir());
         pb::UnlinkOp { parent, name, ..Default::default() }
     },
     UnlinkMany => |d| {
         let (parent, name) = d.entry(|inode| !inode.is_dir());
-        pb::UnlinkManyOp { parent, names: vec![name, d.name()] }
+        pb::UnlinkManyOp { parent, names: vec![name, d.name()], remover: None }
     },
     Rmdir => |d| {
         let (parent, name) = d.entry(|inode| inode.is_dir() && inode.entries == 0);
-        pb::RmdirOp { parent, name }
+        pb::RmdirOp { parent, name, remover: None }
     },
     Rename => rename,
     Setattr => |d| {
@@ -226,6 +232,7 @@ generators! { ASKS, blank_asks, Ask:
         pb::FollowQuery { files, closed: Vec::new() }
     },
     Digests => |d| pb::DigestsQuery { ino: d.dir(), after: 0 },
+    Removals => |d| pb::RemovalsQuery { dirs: d.some(Draw::dir), of_all: true, ..Default::default() },
     Guess => |d| {
         let starts = d.some(|d| pb::GuessStart { ino: d.dir(), after: 0 });
         pb::GuessQuery { starts, budget: 1 << 16, with_pieces: true, ..Default::default() }

@@ -56,6 +56,10 @@ pub(super) fn of(
         content: content(view, inode, looked)?,
         xattrs: xattrs(view, creds, inode, looked)?,
         is_snapshot: inode.read_only && inode.is_dir() && !dir.read_only,
+        ino: inode.ino,
+        nlink: inode.nlink,
+        data_version: inode.data_version,
+        ticket: 0,
     })
 }
 

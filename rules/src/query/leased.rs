@@ -215,7 +215,7 @@ mod tests {
             2 => fs.mkdir_at(from, old, 0o700).is_ok(),
             3 => fs.link(file, from, old).is_ok(),
             4 => fs.unlink_at(from, old).is_ok(),
-            5 => fs.mutate(pb::RmdirOp { parent: from, name: old.into() }).is_ok(),
+            5 => fs.mutate(pb::RmdirOp { parent: from, name: old.into(), remover: None }).is_ok(),
             6 | 7 => fs.rename(from, old, to, new, 0).is_ok(),
             8 => fs.rename(from, old, to, new, libc::RENAME_EXCHANGE).is_ok(),
             9 => fs.write(file, random.random_range(0..9), 5).is_ok(),

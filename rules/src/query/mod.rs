@@ -47,6 +47,7 @@ mod read_slices;
 pub mod readable;
 mod readdir;
 mod readlink;
+mod removals;
 mod scan_slices;
 pub mod shown;
 mod source;
@@ -156,6 +157,7 @@ fn ask(kv: &dyn KvRead, query: &pb::Query, unseal: Unseal<'_>) -> Ruling<Vec<u8>
         Ask::Changes(query) => changes::answer(&view, query)?.encode_to_vec(),
         Ask::Follow(ask) => follow::answer(&view, query.session, ask)?.encode_to_vec(),
         Ask::Digests(query) => digests::answer(&view, creds, query)?.encode_to_vec(),
+        Ask::Removals(query) => removals::answer(&view, creds, query)?.encode_to_vec(),
         Ask::Listings(ask) => listings::answer(&view, query.session, creds, ask)?.encode_to_vec(),
         // Its pages need leases, so the leader adds them with a `guess::Walk`.
         Ask::Guess(_) => pb::GuessReply::default().encode_to_vec(),

@@ -74,6 +74,7 @@
 //!   vvvvvvvv 4b                                   CATALOG       the backups that the volume's bucket should have
 //!   vvvvvvvv 4e                                   LOSSES        data that clients had accepted and have lost
 //!   vvvvvvvv 54                                   REPAIRED      log index of the last repair; older findings are void
+//!   vvvvvvvv 5a | directory u64 | ino u64         REMOVAL       an entry of the trash, by its former directory
 //! volume ffffffff belongs to the store itself (see sled_image) and is no part of the state.
 //! ```
 
@@ -313,6 +314,14 @@ pub(crate) fn all_clone_notes(volume: u32) -> Key {
 /// All keys of a kind whose first field is this number.
 pub fn numbered(volume: u32, kind: u8, number: u64) -> Key {
     Key::new(volume, kind).with_u64(number)
+}
+
+pub(crate) fn removal(volume: u32, dir: u64, id: u64) -> Key {
+    removals(volume, dir).with_u64(id)
+}
+/// What the trash has from one directory.
+pub(crate) fn removals(volume: u32, dir: u64) -> Key {
+    numbered(volume, kind::REMOVAL, dir)
 }
 
 pub(crate) fn overhang(volume: u32, ino: u64) -> Key {

@@ -70,6 +70,7 @@ kinds! {
     SESSION_GAPS = 0x4c,
     LOSSES = 0x4e,
     REPAIRED = 0x54,
+    REMOVAL = 0x5a,
     NODE = 0x50,
     FOUNDING = 0x51,
     REVOKED = 0x41,

@@ -28,6 +28,7 @@ pub mod owner_record;
 pub mod quota_record;
 pub mod read;
 pub mod records;
+pub mod removal_record;
 pub mod replica_record;
 pub mod revocation_record;
 pub mod slot_record;

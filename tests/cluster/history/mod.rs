@@ -7,4 +7,5 @@ pub mod hidden_trash;
 pub mod restore;
 pub mod trash;
 pub mod trash_exemptions;
+mod undo;
 pub mod untrash;

@@ -97,7 +97,7 @@ fn a_directory_comes_back_with_its_quota() {
     shell(&mount.dir, "rm -r team");
     assert!(list().contains("no directory has a quota"), "{}", list());
     // It was removed earlier than the tree, so it must not take the room of the tree's files.
-    on(&mount, "untrash", "team").refused(1, "team/new: No space left");
+    on(&mount, "untrash", "team").ok("untrash of the tree alone");
     assert_eq!(seen(&mount.dir), wanted);
     assert!(list().contains("6.0 MiB of 10.0 MiB") && list().contains("0 of 5 files"), "{}", list());
     shell(&mount.dir, "if truncate -s 5M team/more; then exit 1; fi");

@@ -205,7 +205,7 @@ impl<M: MetaApi> Fs for OpsFs<M> {
 
     fn rmdir(&self, path: &str) -> Result<()> {
         let (parent, name, _) = self.place(path)?;
-        self.mutate(pb::RmdirOp { parent, name }).map(|_| ())
+        self.mutate(pb::RmdirOp { parent, name, remover: None }).map(|_| ())
     }
 
     fn rename(&self, old: &str, new: &str, flags: u32) -> Result<()> {

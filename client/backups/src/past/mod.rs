@@ -123,7 +123,8 @@ impl Past {
             operator.remark(&format!("reading {} objects with the changes since {}", changes.len(), backup.made()));
         }
         let objects = Objects::new(backups, &backup.name(), listed);
-        let state = async { State::open(Table::open(objects, &backup, &changes).await?, &settings).await }.await;
+        let table = Table::open(objects, &backup, &changes, request.spares_disk);
+        let state = async { State::open(table.await?, &settings).await }.await;
         // A mount goes on with its old process if a new one fails.
         if let Some(hold) = hold.as_ref().filter(|_| state.is_err() && request.pinned.is_none()) {
             hold.release().await;

@@ -9,6 +9,8 @@ use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb;
 use std::collections::BTreeMap;
 
+const BACKUP_KEY_ENV: &str = "HOLDFAST_BACKUP_KEY";
+
 #[derive(Clone, Debug, Default)]
 pub struct Request {
     /// Seconds since 1970. None: the newest state.
@@ -21,6 +23,8 @@ pub struct Request {
     pub cluster: Option<String>,
     /// The state that an earlier process of the same mount has served. It replaces the choice.
     pub pinned: Option<Pinned>,
+    /// The state takes at most a quarter of the free space of its temporary disk, because any user may ask for it.
+    pub spares_disk: bool,
 }
 
 /// Names one state for good. The notes of a mount have it, so the numbers of its fields never change.
@@ -51,6 +55,12 @@ pub fn parse_at(text: &str) -> Result<Option<i64>, ClientError> {
 }
 
 impl Request {
+    /// The key of backups that the environment names.
+    pub fn key_of_variable() -> KeyFile {
+        let path = std::env::var_os(BACKUP_KEY_ENV).filter(|path| !path.is_empty());
+        path.map_or(KeyFile::None, |path| KeyFile::IfNeeded(path.into()))
+    }
+
     /// Leaves the backups of the chosen history in `all`, which begins with the oldest.
     pub(super) fn choose(
         &self,

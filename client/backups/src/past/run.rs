@@ -22,20 +22,28 @@ const FREE_BYTES_MIN: u64 = 64 << 20;
 pub struct Scratch {
     file: File,
     end: AtomicU64,
+    /// So much of the disk stays free.
+    free_bytes_min: u64,
+}
+
+/// None: the filesystem reports no size.
+fn free_bytes(file: &File) -> io::Result<Option<u64>> {
+    let disk = nix::sys::statvfs::fstatvfs(file)?;
+    Ok((disk.blocks() > 0).then(|| disk.blocks_available().saturating_mul(disk.fragment_size())))
 }
 
 impl Scratch {
-    pub fn new() -> io::Result<Scratch> {
-        Ok(Scratch { file: spill::file()?, end: AtomicU64::new(0) })
+    /// `spares_disk`: three quarters of the free space stay free.
+    pub fn new(spares_disk: bool) -> io::Result<Scratch> {
+        let file = spill::file()?;
+        let spared = free_bytes(&file)?.filter(|_| spares_disk).map_or(0, |free| free / 4 * 3);
+        Ok(Scratch { file, end: AtomicU64::new(0), free_bytes_min: spared.max(FREE_BYTES_MIN) })
     }
 
     /// # Errors
     /// The disk is nearly full.
     pub fn check_room(&self) -> io::Result<()> {
-        let disk = nix::sys::statvfs::fstatvfs(&self.file)?;
-        let free_bytes = disk.blocks_available().saturating_mul(disk.fragment_size());
-        // Some filesystems report no size at all.
-        if disk.blocks() > 0 && free_bytes < FREE_BYTES_MIN {
+        if free_bytes(&self.file)?.is_some_and(|free| free < self.free_bytes_min) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         Ok(())

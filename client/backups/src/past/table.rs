@@ -54,9 +54,15 @@ async fn blocking<T: Send + 'static>(
 }
 
 impl Table {
-    pub async fn open(objects: Objects, backup: &Backup, changes: &[Numbered]) -> Result<Table, ClientError> {
+    /// `spares_disk`: as in `Request`.
+    pub async fn open(
+        objects: Objects,
+        backup: &Backup,
+        changes: &[Numbered],
+        spares_disk: bool,
+    ) -> Result<Table, ClientError> {
         let objects = Arc::new(objects);
-        let scratch = Arc::new(Scratch::new().map_err(disk_error)?);
+        let scratch = Arc::new(Scratch::new(spares_disk).map_err(disk_error)?);
         let (changes, index) = tokio::join!(load_changes(&objects, &scratch, changes), load_index(&objects, backup));
         let warn = |error: &ClientError| tracing::warn!(%error, "cannot read the backup's index: searching its parts");
         let mut first_keys = index.inspect_err(warn).unwrap_or_default().into_iter();

@@ -98,7 +98,7 @@ pub(crate) async fn remove_snapshot(tree: &Tree, (parent, name): Place<'_>) -> R
 
 /// ENOTEMPTY.
 pub(crate) async fn remove_empty(tree: &Tree, (parent, name): Place<'_>) -> Result<(), ClientError> {
-    change(tree, pb::RmdirOp { parent, name: wire(name) }).await
+    change(tree, pb::RmdirOp { parent, name: wire(name), remover: None }).await
 }
 
 pub async fn note(tree: &Tree, ino: u64) -> Result<Option<String>, ClientError> {

@@ -26,7 +26,7 @@ impl<M: MetaApi> Adapter<M> {
             return self.answer_flags(request, interface, ioctl, reply);
         }
         match command {
-            control::IOCTL_REMOVE | control::IOCTL_CLONE | control::IOCTL_RELINK
+            control::IOCTL_REMOVE | control::IOCTL_CLONE | control::IOCTL_RELINK | control::IOCTL_UNTRASH
                 if !self.permits.take(ino, control::second_in(question), id_of(request)) =>
             {
                 return reply.error(Errno::EPERM);
@@ -36,6 +36,9 @@ impl<M: MetaApi> Adapter<M> {
                 return reply.ioctl(0, &ino.get().to_le_bytes());
             }
             control::IOCTL_CLONE => return self.answer_clone(request, ino, question, reply),
+            control::IOCTL_PAST => return self.answer_past(request, ioctl, reply),
+            control::IOCTL_BEGIN_TRASH_WALK => return self.answer_trash_walk(request, ioctl, reply),
+            control::IOCTL_UNTRASH => return self.answer_untrash(request, ioctl, reply),
             control::IOCTL_RELINK => return self.answer_relink(request, ino, question, reply),
             control::IOCTL_TOTALS => return self.answer_totals(request, ino, question, reply),
             _ => {}

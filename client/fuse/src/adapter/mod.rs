@@ -27,6 +27,7 @@ pub(crate) mod solo;
 mod space;
 pub(crate) mod sync_flag;
 mod thread;
+mod undo;
 pub mod view;
 mod visibility;
 mod xattr;

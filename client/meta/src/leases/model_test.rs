@@ -95,7 +95,7 @@ impl Model {
             0 | 1 => pb::CreateOp { parent, name, ..Default::default() }.into_wire(),
             2 => pb::LinkOp { ino, new_parent, new_name, ..Default::default() }.into_wire(),
             3 => pb::UnlinkOp { parent, name, ..Default::default() }.into_wire(),
-            4 => pb::RmdirOp { parent, name }.into_wire(),
+            4 => pb::RmdirOp { parent, name, remover: None }.into_wire(),
             5 => pb::SetattrOp { ino, mode: Some(random.random_range(0..0o777)), ..Default::default() }.into_wire(),
             6 | 7 => pb::RenameOp { parent, name, new_parent, new_name, flags: libc::RENAME_EXCHANGE, condition: None }
                 .into_wire(),

@@ -280,7 +280,7 @@ impl State {
                 vec![*parent]
             }
             Op::Unlink(pb::UnlinkOp { parent, name, .. })
-            | Op::Rmdir(pb::RmdirOp { parent, name })
+            | Op::Rmdir(pb::RmdirOp { parent, name, .. })
             | Op::RemoveSnapshot(pb::RemoveSnapshotOp { parent, name }) => {
                 names.push(NameChange { parent: *parent, name: name.clone(), to: To::Ino(0) });
                 self.removed(&[(*parent, name)], &mut blind)
@@ -296,6 +296,7 @@ impl State {
                 self.invalidate_attrs(&[*ino, *new_parent])
             }
             Op::Relink(op) => return Some(self.invalidate_relinked(op)),
+            Op::Untrash(op) => return Some(self.invalidate_untrashed(op)),
             Op::CommitWrite(op) => {
                 written = last_range(&op.slices);
                 self.invalidate_attrs(&[op.ino])
@@ -350,11 +351,25 @@ impl State {
     fn invalidate_relinked(&mut self, op: &pb::RelinkOp) -> Changing {
         let mut names = vec![NameChange { parent: op.new_parent, name: op.new_name.clone(), to: To::Unknown }];
         names.extend((op.hour != 0).then(|| NameChange { parent: op.hour, name: op.entry.clone(), to: To::Unknown }));
-        let mut touched = self.invalidate_attrs(&[op.ino]);
+        self.invalidate_returned(&[op.ino], names)
+    }
+
+    fn invalidate_untrashed(&mut self, op: &pb::UntrashOp) -> Changing {
+        let inos: Vec<u64> = op.entries.iter().map(|entry| entry.ino).collect();
+        let name =
+            |it: &pb::Returning| NameChange { parent: it.new_parent, name: it.new_name.clone(), to: To::Unknown };
+        self.invalidate_returned(&inos, op.entries.iter().map(name).collect())
+    }
+
+    /// For inodes that may get these names back.
+    fn invalidate_returned(&mut self, inos: &[u64], names: Vec<NameChange>) -> Changing {
+        let mut touched = self.invalidate_attrs(inos);
         for NameChange { parent, name, .. } in &names {
             self.invalidate_name(*parent, name);
             touched.push(*parent);
         }
+        touched.sort_unstable();
+        touched.dedup();
         Changing {
             epoch: self.epoch,
             touched,

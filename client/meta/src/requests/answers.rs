@@ -16,10 +16,16 @@ fn tag(op: &Op) -> Option<u64> {
         Op::CommitWrite(_) => return Some(0),
         Op::Create(_) | Op::Mkdir(_) | Op::Mknod(_) | Op::Symlink(_) | Op::Link(_) | Op::Relink(_) => {}
         Op::Unlink(_) | Op::Rmdir(_) | Op::Rename(_) | Op::SetXattr(_) | Op::RemoveXattr(_) => {}
-        Op::Setattr(_) | Op::Fallocate(_) | Op::CopyFileRange(_) => {}
+        Op::Setattr(_) | Op::Fallocate(_) | Op::CopyFileRange(_) | Op::Untrash(_) => {}
         Op::BeginClone(_) | Op::ContinueClone(_) | Op::FinishClone(_) | Op::RemoveSnapshot(_) => {}
         _ => return None,
     }
+    // Version 0.8 names no remover.
+    let op = match op {
+        Op::Unlink(op) => &Op::Unlink(pb::UnlinkOp { remover: None, ..op.clone() }),
+        Op::Rmdir(op) => &Op::Rmdir(pb::RmdirOp { remover: None, ..op.clone() }),
+        other => other,
+    };
     let mut bytes = Vec::with_capacity(op.encoded_len());
     op.encode(&mut bytes);
     // FNV-1a, because the next release must get the same number.

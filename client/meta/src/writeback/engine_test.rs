@@ -354,7 +354,7 @@ impl Deed {
             3 | 4 => pb::MkdirOp { parent, name, mode: mode | 0o100, umask: 0 }.into_wire(),
             5 => pb::SymlinkOp { parent, name, target: new_name }.into_wire(),
             6 | 7 => pb::UnlinkOp { parent, name, ..Default::default() }.into_wire(),
-            8 => pb::RmdirOp { parent, name }.into_wire(),
+            8 => pb::RmdirOp { parent, name, remover: None }.into_wire(),
             9 | 10 => {
                 let (new_parent, flags) = (find(fs, &self.to)?, if number % 5 == 0 { 2 } else { 0 });
                 pb::RenameOp { parent, name, new_parent, new_name, flags, condition: None }.into_wire()

@@ -9,7 +9,7 @@ use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Programs remove files meanwhile, and a program that runs cannot be opened for writing.
 pub fn is_passed_over(error: &io::Error) -> bool {
@@ -61,6 +61,11 @@ pub fn open_above(path: &Path) -> io::Result<(File, &[u8])> {
     };
     let above = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
     Ok((File::options().read(true).custom_flags(libc::O_DIRECTORY).open(above)?, name))
+}
+
+/// The whole path of one below `top`. An empty one is the top itself, and gets no slash.
+pub fn path_below(top: &Path, path: &Path) -> PathBuf {
+    if path.as_os_str().is_empty() { top.to_owned() } else { top.join(path) }
 }
 
 /// Visits the regular files at a path, but not those on other filesystems.

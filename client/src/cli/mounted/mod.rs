@@ -12,5 +12,6 @@ pub mod rmr;
 pub mod snapshot;
 pub mod stats;
 pub mod summary;
+pub mod undo;
 pub mod untrash;
 pub mod warmup;

@@ -76,11 +76,20 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Waits until the kernel has forgotten a name that has changed without it, and the attributes of its directory.
     pub(super) async fn tell_kernel_of(&self, parent: Ino, name: &[u8]) {
+        self.tell_kernel_of_all(&[(parent, name)]).await;
+    }
+
+    /// The same for several names, each with its directory.
+    pub(super) async fn tell_kernel_of_all(&self, names: &[(Ino, &[u8])]) {
         let Some(kernel) = self.pages.kernel() else { return };
-        let (done, forgotten) = tokio::sync::oneshot::channel();
-        kernel.drop_name(parent, name);
-        kernel.refresh(parent, false, None, done);
+        let mut refreshes = Vec::new();
+        for of_one_dir in names.chunk_by(|one, next| one.0 == next.0) {
+            let (done, forgotten) = tokio::sync::oneshot::channel();
+            of_one_dir.iter().for_each(|(parent, name)| kernel.drop_name(*parent, name));
+            kernel.refresh(of_one_dir[0].0, false, None, done);
+            refreshes.push(forgotten);
+        }
         // There is no answer if the mount ends.
-        let _ = forgotten.await;
+        futures::future::join_all(refreshes).await;
     }
 }

@@ -1,4 +1,4 @@
-//! link(2): another name for a file. `holdfast untrash` also gives files the names that they had.
+//! link(2): another name for a file. Without records of removals, `holdfast untrash` gives files their names this way.
 
 use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, RequestContext, Vfs, attr_of, wire_name};

@@ -182,5 +182,6 @@ impl<M: MetaApi> Vfs<M> {
         self.files.remove_dir(fh);
         self.directory_locks.close(fh);
         self.tree_walks.end(fh);
+        self.moments.end(fh);
     }
 }

@@ -190,7 +190,7 @@ impl<'a, M: MetaApi> Call<'a, M> {
             let done = if let [name] = &names[..] {
                 vfs.unlink(cx, caller, NameInDir { parent, name: name.clone() }, None).await.map(|()| 1)
             } else {
-                let op = pb::UnlinkManyOp { parent: parent.get(), names: names.clone() };
+                let op = pb::UnlinkManyOp { parent: parent.get(), names: names.clone(), remover: vfs.remover(&caller) };
                 vfs.remove_names(cx, &caller, op, |reply| reply.orphans.clone()).await.map(|reply| reply.done as usize)
             };
             let done = unless_gone(done)?.unwrap_or(1).clamp(1, names.len());

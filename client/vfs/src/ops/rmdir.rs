@@ -20,7 +20,7 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<(), ClientError> {
         self.writable()?;
         self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
-        let op = pb::RmdirOp { parent: parent.get(), name: wire_name(name.clone())? };
+        let op = pb::RmdirOp { parent: parent.get(), name: wire_name(name.clone())?, remover: self.remover(&caller) };
         self.remove_names_at(cx, &caller, op, &[&NameInDir { parent, name }]).await
     }
 }

@@ -7,6 +7,7 @@ use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Sharing;
 use holdfast_meta::MetaApi;
+use holdfast_proto::features::Feature;
 use holdfast_proto::limits::UNWRITTEN_MAX;
 use holdfast_proto::{FsErrno, Op, pb};
 
@@ -26,8 +27,14 @@ impl<M: MetaApi> Vfs<M> {
         self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
         let unwritten = self.unwritten_files(parent).into_iter().map(Ino::get).collect();
         let expected = expected.filter(|_| self.checks_conditions());
-        let op = pb::UnlinkOp { parent: parent.get(), name: wire_name(name.clone())?, unwritten, expected };
+        let remover = self.remover(&caller);
+        let op = pb::UnlinkOp { parent: parent.get(), name: wire_name(name.clone())?, unwritten, expected, remover };
         self.remove_names_at(cx, &caller, op, &[&NameInDir { parent, name }]).await
+    }
+
+    /// None: older nodes would drop the field.
+    pub(super) fn remover(&self, caller: &Caller) -> Option<pb::Remover> {
+        Feature::Removals.is_at(self.meta.level()).then(|| self.removers.of(caller.pid))
     }
 
     /// The empty files of a directory that are open for writing, newest first. Naming them all saves a lookup.

@@ -54,7 +54,10 @@ impl<M: MetaApi> Vfs<M> {
         match purpose {
             Purpose::Compare => {
                 let walk = walk(ListingDetail::Digests);
-                self.tree_walks.begin(fh, |records| async move { vfs.list_digests(caller, walk, records).await })
+                self.tree_walks.begin(fh, |records| async move {
+                    let may_enter = |dir| vfs.may_use(&caller, Some(dir), R_OK | X_OK);
+                    list_digests(walk, records, may_enter, |_| 0).await
+                })
             }
             Purpose::Warm { aim, files_max } => {
                 let walk = walk(ListingDetail::Pieces);
@@ -72,41 +75,54 @@ impl<M: MetaApi> Vfs<M> {
         self.tree_walks.take(fh, received_count).await
     }
 
-    async fn list_digests(&self, caller: Caller, mut walk: Walk<M>, records: Records) -> Result<(), ClientError> {
-        let failure = |depth, errno: FsErrno| pb::WalkRecord { depth, errno: errno.number(), ..Default::default() };
-        while let Some(step) = walk.next().await? {
-            let open_count = walk.way().len() as u32;
-            let entry = match step {
-                Step::Entry(_, entry) => entry,
-                Step::End { was_removed: false, .. } => continue,
-                Step::End { was_removed: true, .. } => {
-                    records.send(failure(open_count, FsErrno::Stale)).await?;
-                    continue;
-                }
-            };
-            // A cluster of version 0.8 sends none.
-            let digest = pb::Digest { name: entry.name, ..entry.digest.ok_or(FsErrno::NoData)? };
-            if !is_compared(&digest) {
-                continue;
-            }
-            let is_dir = digest.kind() == FileKind::Directory;
-            records.send(pb::WalkRecord { depth: open_count - 1, digest: Some(digest), ..Default::default() }).await?;
-            if !is_dir {
-                continue;
-            }
-            if self.may_use(&caller, entry.attr, R_OK | X_OK).await? {
-                walk.enter(entry.ino);
-            } else {
-                records.send(failure(open_count, FsErrno::Access)).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn may_use(&self, caller: &Caller, attr: Option<pb::Attr>, wanted: u32) -> Result<bool, ClientError> {
+    pub(super) async fn may_use(
+        &self,
+        caller: &Caller,
+        attr: Option<pb::Attr>,
+        wanted: u32,
+    ) -> Result<bool, ClientError> {
         let Some(attr) = attr else { return Ok(false) };
         Ok(caller.uid == 0 || self.permissions.allows(caller, &attr, wanted).await?)
     }
+}
+
+/// Sends the digest of each name. `ticket`: gives the field of that name for an inode.
+pub(super) async fn list_digests<M: MetaApi, F: Future<Output = Result<bool, ClientError>>>(
+    mut walk: Walk<M>,
+    records: Records,
+    may_enter: impl Fn(pb::Attr) -> F,
+    ticket: impl Fn(u64) -> u64,
+) -> Result<(), ClientError> {
+    let failure = |depth, errno: FsErrno| pb::WalkRecord { depth, errno: errno.number(), ..Default::default() };
+    while let Some(step) = walk.next().await? {
+        let open_count = walk.way().len() as u32;
+        let entry = match step {
+            Step::Entry(_, entry) => entry,
+            Step::End { was_removed: false, .. } => continue,
+            Step::End { was_removed: true, .. } => {
+                records.send(failure(open_count, FsErrno::Stale)).await?;
+                continue;
+            }
+        };
+        // A cluster of version 0.8 sends none.
+        let digest = pb::Digest { name: entry.name, ticket: ticket(entry.ino), ..entry.digest.ok_or(FsErrno::NoData)? };
+        if !is_compared(&digest) {
+            continue;
+        }
+        let is_dir = digest.kind() == FileKind::Directory;
+        records.send(pb::WalkRecord { depth: open_count - 1, digest: Some(digest), ..Default::default() }).await?;
+        if !is_dir {
+            continue;
+        }
+        if let Some(attr) = entry.attr
+            && may_enter(attr).await?
+        {
+            walk.enter(entry.ino);
+        } else {
+            records.send(failure(open_count, FsErrno::Access)).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Does the small files of a tree. All else is left to the command, which also finds the causes of errors.

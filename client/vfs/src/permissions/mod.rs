@@ -6,6 +6,7 @@
 mod flags;
 mod hidden;
 pub(crate) mod privileges;
+pub(crate) mod rights;
 
 pub(crate) use flags::{check_flags, forbids};
 pub use hidden::{AclChange, Maker, XattrSetter};

@@ -17,6 +17,7 @@ pub(crate) const DAC_READ_SEARCH: u64 = 1 << 2;
 pub const FOWNER: u64 = 1 << 3;
 pub(crate) const FSETID: u64 = 1 << 4;
 pub const LINUX_IMMUTABLE: u64 = 1 << 9;
+pub(crate) const SYS_ADMIN: u64 = 1 << 21;
 
 /// Whether a uid_map or gid_map of /proc has this id of our namespace.
 fn is_mapped(map: &str, id: u32) -> bool {

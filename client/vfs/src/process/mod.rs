@@ -7,6 +7,7 @@ pub(crate) mod descriptions;
 pub(crate) mod dying;
 pub(crate) mod flocks;
 pub(crate) mod open_files;
+pub(crate) mod removers;
 pub mod system_call;
 pub(crate) mod tree;
 

@@ -5,6 +5,7 @@ pub mod claims;
 pub mod derived_key;
 mod disks;
 mod hand_over;
+mod history;
 pub mod limits;
 mod losses;
 pub mod owner;
@@ -40,6 +41,7 @@ use holdfast_meta::config::CALL_DEADLINE;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_notes::kinds;
 use holdfast_proto::{FsErrno, pb};
+use holdfast_vfs::moments::PastState;
 use holdfast_vfs::path::{self, Follow};
 use holdfast_vfs::{Caller, Jobs, Vfs, pushes};
 use limits::Limits;
@@ -112,6 +114,21 @@ impl Layers {
         })
     }
 
+    /// A past state beside a live volume.
+    fn open_past(setup: Setup) -> BoxFuture<'static, Result<PastState<MetaClient>, Error>> {
+        Box::pin(async move {
+            let download_limit = setup.download_limit;
+            let layers = Layers::open(setup).await?;
+            layers.limits.apply(None, download_limit);
+            Ok(PastState {
+                meta: layers.meta.clone(),
+                data: layers.vfs.data.clone(),
+                time: layers.past().map_or(0, |past| past.time),
+                close: Box::pin(async move { layers.abandon().await }),
+            })
+        })
+    }
+
     /// None: the volume is live.
     pub fn past(&self) -> Option<&Past> {
         self.past.as_ref().map(|open| &open.past)
@@ -128,6 +145,9 @@ impl Layers {
             self.vfs.writer.take_settings(&self.settings);
             if self.past.is_none() {
                 tasks.spawn(self.limits.clone().follow(self.vfs.clone()).boxed());
+                let (setup, meta) = (setup.clone(), self.meta.clone());
+                let history = history::VolumeHistory { setup, meta, root: self.session.root, open: Layers::open_past };
+                self.vfs.moments.set_history(Arc::new(history));
             }
             if self.past.is_none()
                 && holdfast_backups::derived::is_wanted(&self.settings)

@@ -26,6 +26,11 @@ pub(in crate::apply) fn bypasses_trash(inode: &Inode) -> bool {
     inode.xattrs & mark::NO_TRASH != 0
 }
 
+/// Whether the flag no-trash of its directory counts for an inode, because chattr(1) could not clear one of its own.
+pub(in crate::apply) fn lacks_own(cx: &Context<'_>, inode: &Inode) -> bool {
+    !inode.is_regular() && !inode.is_dir() && cx.supports_with_mount(Feature::FlaglessLinks)
+}
+
 /// For a new entry of a directory, and for more data behind the end of a file.
 pub(crate) fn check_grows(inode: &Inode) -> Ruling<()> {
     refuse(inode, mark::IMMUTABLE)

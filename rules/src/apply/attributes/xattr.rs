@@ -81,9 +81,9 @@ pub fn put(txn: &mut Txn<'_>, volume: u32, inode: &mut Inode, name: &[u8], value
 }
 
 /// Gives a new inode the flag no-trash of its directory. The caller saves the inode.
-pub(in crate::apply) fn inherit_flag(txn: &mut Txn<'_>, volume: u32, dir: &Inode, child: &mut Inode) {
-    if flags::bypasses_trash(dir) {
-        put(txn, volume, child, NO_TRASH, Bytes::new());
+pub(in crate::apply) fn inherit_flag(txn: &mut Txn<'_>, cx: &Context<'_>, dir: &Inode, child: &mut Inode) {
+    if flags::bypasses_trash(dir) && !flags::lacks_own(cx, child) {
+        put(txn, cx.volume, child, NO_TRASH, Bytes::new());
     }
 }
 

@@ -60,7 +60,7 @@ fn a_change_has_the_paths_of_its_moment_also_within_one_log_entry() {
     let dir = fs.mkdir("a", 0o755).expect("makes").ino;
     let create =
         |name: &str| pb::CreateOp { parent: dir, name: name.to_owned().into(), ..Default::default() }.into_wire();
-    let refused = pb::RmdirOp { parent: ROOT_INO, name: "a".into() }.into_wire();
+    let refused = pb::RmdirOp { parent: ROOT_INO, name: "a".into(), remover: None }.into_wire();
     fs.send_all(vec![create("f"), refused, rename(ROOT_INO, "a", ROOT_INO, "b").into_wire(), create("g")]);
     let file = fs.lookup(dir, "f").expect("is there").ino;
     fs.link(file, ROOT_INO, "l").expect("links");

@@ -52,7 +52,7 @@ impl World {
             5 => pb::SymlinkOp { parent, name, target: new_name }.into_wire(),
             6 => pb::LinkOp { ino, new_parent, new_name, from_trash: false }.into_wire(),
             7..9 => pb::UnlinkOp { parent, name, ..Default::default() }.into_wire(),
-            9 => pb::RmdirOp { parent, name }.into_wire(),
+            9 => pb::RmdirOp { parent, name, remover: None }.into_wire(),
             10..12 => pb::RenameOp { parent, name, new_parent, new_name, flags: id, condition: None }.into_wire(),
             12..15 => {
                 let slices = (0..6).map(|_| self.slice()).collect();

@@ -73,5 +73,5 @@ pub(super) fn delete(txn: &mut Txn<'_>, cx: &mut Context<'_>, parent: u64, name:
     let Some(mut dir) = read::inode(txn, cx.volume, parent)? else { return Ok(()) };
     let Some(victim) = find(txn, cx, parent, name)? else { return Ok(()) };
     dir::remove_entry(txn, cx, &mut dir, name, &victim);
-    removal::lose_name(txn, cx, parent, name, victim).map(drop)
+    removal::lose_name(txn, cx, parent, name, victim, removal::Cause::LeavesTrash).map(drop)
 }

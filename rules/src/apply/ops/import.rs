@@ -132,7 +132,7 @@ impl<'s> Importer<'s, '_, '_> {
     }
 
     fn remove(&mut self, parent: u64, name: &Name) -> Ruling<()> {
-        removal::remove(self.txn, self.cx, parent, &name.clone().into_bytes(), &[], |_| Ok(())).map(drop)
+        removal::remove(self.txn, self.cx, parent, &name.clone().into_bytes(), &[], None, |_| Ok(())).map(drop)
     }
 
     fn may_replace(&self, old: &Inode, object: &pb::ImportedObject) -> Ruling<bool> {

@@ -80,3 +80,4 @@ pub mod tmpfile;
 pub mod touch_atimes;
 pub mod unlink;
 pub mod unlink_many;
+pub mod untrash;

@@ -6,13 +6,18 @@ use crate::apply::context::{Context, Ruling};
 use crate::apply::tree::trash_notes::{self, Entry};
 use crate::apply::tree::{dir, trash};
 use crate::store::inode_record::Inode;
-use crate::store::{read, txn::Txn};
+use crate::store::{read, removal_record, txn::Txn};
 use holdfast_proto::{FsErrno, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RelinkOp) -> Ruling<pb::EntryReply> {
     if !cx.is_root() {
         return Err(FsErrno::Perm.into());
     }
+    relink(txn, cx, op)
+}
+
+/// For a caller who may give the file a name.
+pub(super) fn relink(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RelinkOp) -> Ruling<pb::EntryReply> {
     let file = read::inode(txn, cx.volume, op.ino)?.ok_or(FsErrno::NoEnt)?;
     if op.hour != 0 {
         return take_out(txn, cx, op, &file);
@@ -38,11 +43,16 @@ fn take_out(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RelinkOp, file: &I
         flags: rename::NOREPLACE,
         condition: None,
     };
+    let record = removal_record::find(txn, cx.volume, entry.parent, file.ino)?;
     rename::apply(txn, cx, &moves)?;
+    let mut note = record.as_ref().map_or(0, |record| record.note);
     // A name that may be cut has its note already.
     if !trash_notes::may_be_cut(&op.entry) {
         let mut hour = read::named_inode(txn, cx.volume, op.hour)?;
-        trash_notes::add(txn, cx, &mut hour, entry, file.ctime)?;
+        note = trash_notes::add(txn, cx, &mut hour, entry, file.ctime)?;
+    }
+    if let Some(record) = record {
+        removal_record::put(txn, cx.volume, pb::Removal { id: note, note, ..record });
     }
     let attr = Some(read::named_inode(txn, cx.volume, file.ino)?.to_attr());
     let dirs = vec![read::named_inode(txn, cx.volume, op.new_parent)?.to_attr()];

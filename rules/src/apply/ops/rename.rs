@@ -155,7 +155,7 @@ fn move_entry(
         attrs.push(from.dir.to_attr());
     }
     let Some(target) = target else { return Ok(pb::RemovedReply { attrs, ..pb::RemovedReply::default() }) };
-    let orphaned = removal::lose_name(txn, cx, to.dir.ino, &to.name, target)?;
+    let orphaned = removal::lose_name(txn, cx, to.dir.ino, &to.name, target, removal::Cause::Replaced)?;
     Ok(pb::RemovedReply { ino: target.ino, orphaned, attrs })
 }
 

@@ -21,7 +21,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::TmpfileOp) -> Rul
     let named = inode::new_child(cx, &mut usage, &parent, FileKind::Regular, inherited.mode);
     let mut file = Inode { nlink: 0, orphaned_at: cx.log_index, quota: 0, ..named };
     inherited.put(txn, cx, &mut file);
-    xattr::inherit_flag(txn, cx.volume, &parent, &mut file);
+    xattr::inherit_flag(txn, cx, &parent, &mut file);
     xattr::put(txn, cx.volume, &mut file, UNNAMED, cx.session.to_le_bytes().to_vec().into());
     (usage.used_inodes, usage.orphans) = (usage.used_inodes - 1, usage.orphans + 1);
     txn.put(&keys::usage(cx.volume), &usage);

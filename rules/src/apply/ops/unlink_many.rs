@@ -12,7 +12,8 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::UnlinkManyOp) -> 
     }
     let mut reply = pb::UnlinkManyReply::default();
     for name in op.names.iter().take(cx.work.left().max(1)) {
-        match unlink::apply(txn, cx, &pb::UnlinkOp { parent: op.parent, name: name.clone(), ..Default::default() }) {
+        let one = pb::UnlinkOp { parent: op.parent, name: name.clone(), remover: op.remover, ..Default::default() };
+        match unlink::apply(txn, cx, &one) {
             Ok(removed) => reply.orphans.extend(removed.orphaned.then_some(removed.ino)),
             Err(Stop::Refused(_) | Stop::Failed(_)) if reply.done > 0 => break,
             Err(stop) => return Err(stop),
@@ -31,7 +32,7 @@ mod tests {
 
     fn unlink(fs: &mut TestFs, parent: u64, names: &[&'static str]) -> Result<(u32, Vec<u64>), FsErrno> {
         let names = names.iter().map(|name| (*name).into()).collect();
-        fs.mutate(pb::UnlinkManyOp { parent, names }).map(|reply| (reply.done, reply.orphans))
+        fs.mutate(pb::UnlinkManyOp { parent, names, remover: None }).map(|reply| (reply.done, reply.orphans))
     }
 
     #[test]

@@ -233,7 +233,7 @@ pub(super) fn check_op_by(
             check(&inos)
         }
         // The whole volume.
-        Op::PurgeSlices(_) | Op::SetQuota(_) | Op::JoinQuota(_) | Op::Relink(_) => denied(),
+        Op::PurgeSlices(_) | Op::SetQuota(_) | Op::JoinQuota(_) | Op::Relink(_) | Op::Untrash(_) => denied(),
         Op::CreateToken(_) | Op::ChangeToken(_) => denied(),
         // It could name any object of a source.
         Op::Import(_) | Op::SetSource(_) => denied(),
@@ -279,7 +279,7 @@ pub(crate) fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) 
         Ask::Owned(ask) => ask.ino,
         Ask::ScanSlices(ask) if ask.ino != 0 => ask.ino,
         Ask::Source(ask) if ask.ino != 0 => ask.ino,
-        Ask::Source(_) | Ask::Occupants(_) => return denied(),
+        Ask::Source(_) | Ask::Occupants(_) | Ask::Removals(_) => return denied(),
         // These show the whole volume, or the cluster.
         Ask::DeletedSlices(_) | Ask::Quotas(_) | Ask::Inline(_) | Ask::ScanSlices(_) => return denied(),
         Ask::Volume(_) | Ask::ListVolumes(_) | Ask::Tokens(_) | Ask::Proxy(_) => return denied(),

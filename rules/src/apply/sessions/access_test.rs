@@ -120,7 +120,7 @@ fn a_bound_client_reaches_what_it_has_removed_into_the_trash() {
     let dir = fs.mkdir_at(inside, "d", 0o777).expect("makes").ino;
     let file = fs.create_at(dir, "f", 0o666, true).expect("creates").attr.expect("attr").ino;
     fs.unlink_at(dir, "f").expect("removes");
-    fs.mutate(pb::RmdirOp { parent: inside, name: "d".into() }).expect("removes");
+    fs.mutate(pb::RmdirOp { parent: inside, name: "d".into(), remover: None }).expect("removes");
     assert_eq!((fs.write(file, 0, 5).map(drop), fs.getattr(dir).map(drop)), (Ok(()), Ok(())));
     assert_eq!(fs.create_at(dir, "g", 0o600, true).map(drop), Err(FsErrno::NoEnt));
     assert_eq!(fs.lookup(dir, "..").map(|attr| attr.ino), Ok(inside));
@@ -147,7 +147,7 @@ fn what_it_has_open_stays_its_own_after_the_directory_is_gone() {
     let dir = fs.mkdir_at(inside, "d", 0o700).expect("makes").ino;
     let open = fs.create_at(dir, "t", 0o600, true).expect("creates").attr.expect("attr").ino;
     fs.unlink_at(dir, "t").expect("removes");
-    let op = pb::RmdirOp { parent: inside, name: "d".into() };
+    let op = pb::RmdirOp { parent: inside, name: "d".into(), remover: None };
     fs.mutate(op).expect("removes");
     fs.hold(fs.log_index(), &[open]);
     fs.reclaim(&[dir]);

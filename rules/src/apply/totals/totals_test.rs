@@ -106,7 +106,7 @@ fn a_directory_may_be_filled_moved_and_emptied_in_one_entry() {
     assert_eq!(asked(&fs, b).0, Some([1, 2, 0, 0]));
     let (unlink, rmdir) = (
         pb::UnlinkOp { parent: a, name: "new".into(), ..Default::default() },
-        pb::RmdirOp { parent: b, name: "a".into() },
+        pb::RmdirOp { parent: b, name: "a".into(), remover: None },
     );
     fs.send_all(vec![unlink.into_wire(), rmdir.into_wire()]);
     agrees(&fs, ROOT_INO);

@@ -1,5 +1,6 @@
 //! Directory entries. Each change of an entry also updates the directory's link count, entry count and times.
 
+use super::trash_notes::Entry;
 use super::{trash, trash_space};
 use crate::apply::attributes::inode::{self, S_ISVTX};
 use crate::apply::attributes::{acl, flags, xattr};
@@ -117,7 +118,7 @@ pub(crate) fn add_new(
     let inherited = acl::inherited(txn, cx, dir, new.kind, new.mode, new.umask)?;
     let mut child = inode::new_child(cx, &mut usage, dir, new.kind, inherited.mode);
     inherited.put(txn, cx, &mut child);
-    xattr::inherit_flag(txn, cx.volume, dir, &mut child);
+    xattr::inherit_flag(txn, cx, dir, &mut child);
     shape(txn, &mut child);
     quota::enter(txn, cx.volume, &child)?;
     txn.put(&keys::usage(cx.volume), &usage);
@@ -144,6 +145,12 @@ pub(crate) fn add_entry(txn: &mut Txn<'_>, cx: &mut Context<'_>, dir: &mut Inode
 pub fn remove_entry(txn: &mut Txn<'_>, cx: &mut Context<'_>, dir: &mut Inode, name: &Name, child: &Inode) {
     txn.delete(&keys::dentry(cx.volume, dir.ino, name.as_bytes()));
     changes::unindex(txn, cx.volume, (dir.ino, name.as_bytes()), child.ino);
+    if trash::is_hour(dir.ino)
+        && cx.supports(Feature::Removals)
+        && let Some(entry) = Entry::parse(name.as_bytes())
+    {
+        txn.delete(&keys::removal(cx.volume, entry.parent, child.ino));
+    }
     if trash_space::has_sum(cx, dir.ino) {
         dir.size = dir.size.saturating_sub(child.charge_bytes());
     }

@@ -1,5 +1,6 @@
 //! Removes names. An inode that loses its last name goes to the trash, if the volume has one with room. Otherwise it
 //! becomes an orphan. Any other name leaves a note in the trash. Inodes with the flag no-trash leave neither.
+//! From feature level 8 on, each name in the trash also has a record of its removal.
 
 use super::trash_notes::{self, Entry};
 use super::{dir, home, orphan, trash};
@@ -8,14 +9,26 @@ use crate::apply::changes;
 use crate::apply::context::{Context, Ruling};
 use crate::apply::quotas::quota;
 use crate::store::inode_record::Inode;
-use crate::store::records::Usage;
-use crate::store::token_record;
-use crate::store::{StoreError, keys, read, txn::Txn};
+use crate::store::records::{Stamp, Usage};
+use crate::store::{StoreError, keys, read, removal_record, token_record, txn::Txn};
 use bytes::Bytes;
 use holdfast_proto::account::Owners;
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, Name, TRASH_INO};
+
+/// Why an inode loses a name.
+#[derive(Clone, Copy)]
+pub(crate) enum Cause {
+    /// `dir_mtime`: of the directory, before the removal.
+    Removed {
+        remover: Option<pb::Remover>,
+        dir_mtime: Stamp,
+    },
+    Replaced,
+    /// The name is an entry of the trash.
+    LeavesTrash,
+}
 
 /// unlink(2) and rmdir(2): removes the entry, then decides what its inode becomes. `check` refuses inodes of the wrong
 /// kind. `unwritten`: as in `UnlinkOp`.
@@ -25,6 +38,7 @@ pub fn remove(
     parent: u64,
     bytes: &Bytes,
     unwritten: &[u64],
+    remover: Option<pb::Remover>,
     check: impl FnOnce(&Inode) -> Result<(), FsErrno>,
 ) -> Ruling<pb::RemovedReply> {
     let name = dir::name(bytes)?;
@@ -33,11 +47,15 @@ pub fn remove(
     dir::check_sticky(cx, &dir, &victim)?;
     trash::check_removes(victim.ino)?;
     check(&victim)?;
+    let cause = Cause::Removed { remover, dir_mtime: dir.mtime };
     dir::remove_entry(txn, cx, &mut dir, &name, &victim);
     changes::of_name(txn, cx.volume, (parent, name.as_bytes()), pb::ChangeKind::Removed, false, &victim)?;
     let is_scratch = unwritten.contains(&victim.ino) && victim.size == 0 && victim.nlink == 1;
-    let orphaned =
-        if is_scratch { orphan::lose_name(txn, cx, victim)? } else { lose_name(txn, cx, parent, &name, victim)? };
+    let orphaned = if is_scratch {
+        orphan::lose_name(txn, cx, victim)?
+    } else {
+        lose_name(txn, cx, parent, &name, victim, cause)?
+    };
     Ok(pb::RemovedReply { ino: victim.ino, orphaned, attrs: vec![dir.to_attr()] })
 }
 
@@ -48,6 +66,7 @@ pub(crate) fn lose_name(
     parent: u64,
     name: &Name,
     mut victim: Inode,
+    cause: Cause,
 ) -> Result<bool, StoreError> {
     if trash::is_own(victim.ino) {
         // An empty hour directory. Usage does not count it, and a later removal may make it again under the same
@@ -70,9 +89,14 @@ pub(crate) fn lose_name(
     if trash::is_own(parent) || !(is_last || cx.supports(Feature::TrashNotes)) {
         return orphan::lose_name(txn, cx, victim);
     }
-    if flags::bypasses_trash(&victim) {
+    let is_in_exempt_dir = |txn: &Txn<'_>, volume| {
+        Ok::<_, StoreError>(read::inode(txn, volume, parent)?.is_some_and(|dir| flags::bypasses_trash(&dir)))
+    };
+    let is_exempt =
+        if flags::lacks_own(cx, &victim) { is_in_exempt_dir(txn, cx.volume)? } else { flags::bypasses_trash(&victim) };
+    if is_exempt {
         // `untrash` reports the loss at the top of an exempt tree. Removals within it do not touch the trash.
-        if !read::inode(txn, cx.volume, parent)?.is_some_and(|dir| flags::bypasses_trash(&dir)) {
+        if !is_in_exempt_dir(txn, cx.volume)? {
             skip_trash(txn, cx, parent)?;
         }
         return orphan::lose_name(txn, cx, victim);
@@ -89,9 +113,12 @@ pub(crate) fn lose_name(
     }
     // The state is damaged. fsck reports it where something is in the trash.
     let Some(mut hour) = this_hour(txn, cx)? else { return orphan::lose_name(txn, cx, victim) };
-    if has_note {
-        let now = cx.now;
-        trash_notes::add(txn, cx, &mut hour, removed, now)?;
+    let now = cx.now;
+    let note = if has_note { trash_notes::add(txn, cx, &mut hour, removed, now)? } else { 0 };
+    if cx.supports(Feature::Removals) {
+        let id = if is_last { victim.ino } else { note };
+        let record = pb::Removal { dir: parent, id, hour: hour.ino, note, ..describe(cx, name, &victim, cause) };
+        removal_record::put(txn, cx.volume, record);
     }
     if !is_last {
         return orphan::lose_name(txn, cx, victim);
@@ -99,6 +126,27 @@ pub(crate) fn lose_name(
     let victim = put_into(txn, cx, hour.ino, victim)?;
     dir::add_entry(txn, cx, &mut hour, &trash::stored_name(stored)?, &victim);
     Ok(false)
+}
+
+/// The record of a removal, without its place in the trash.
+fn describe(cx: &Context<'_>, name: &Name, victim: &Inode, cause: Cause) -> pb::Removal {
+    let (remover, dir_mtime) = match cause {
+        Cause::Removed { remover, dir_mtime } => (remover, Some(dir_mtime.into())),
+        Cause::Replaced | Cause::LeavesTrash => (None, None),
+    };
+    pb::Removal {
+        ino: victim.ino,
+        name: name.clone().into_bytes(),
+        kind: victim.kind.into(),
+        time: Some(cx.now.into()),
+        born: Some(victim.btime.into()),
+        uid: cx.creds.uid,
+        remover,
+        was_replaced: matches!(cause, Cause::Replaced),
+        dir_mtime,
+        data_version: victim.data_version,
+        ..Default::default()
+    }
 }
 
 /// The part of a removal that a mount does ahead. It knows nothing of the trash's directories.

@@ -17,9 +17,8 @@ use bytes::Bytes;
 use holdfast_proto::account::Owners;
 use holdfast_proto::limits::NAME_BYTES_MAX;
 use holdfast_proto::pb::FileKind;
+use holdfast_proto::xattr::{SKIPPED, skipped_in};
 
-/// Extended attribute of an hour: inode numbers of directories, u64 LE each.
-pub const SKIPPED: &str = "trusted.holdfast.skipped";
 /// In `SKIPPED`: more directories have lost something than it can name.
 pub const OTHERS: u64 = 0;
 const SKIPPED_MAX: usize = 512;
@@ -65,14 +64,14 @@ pub fn may_be_cut(stored: &[u8]) -> bool {
     stored.len() >= NAME_BYTES_MAX
 }
 
-/// Adds a note of a name that was removed at this time. It counts as an inode of the volume.
+/// Adds a note of a name that was removed at this time. It counts as an inode of the volume. Returns its number.
 pub(in crate::apply) fn add(
     txn: &mut Txn<'_>,
     cx: &mut Context<'_>,
     hour: &mut Inode,
     removed: Entry<'_>,
     time: Stamp,
-) -> Result<(), StoreError> {
+) -> Result<u64, StoreError> {
     let mut usage = read::usage(txn, cx.volume)?;
     let blank = inode::blank(cx, usage.next_ino, FileKind::Symlink, 0o777, Owners::ROOT, hour.ino);
     let note = Inode { size: removed.name.len() as u64, entries: removed.parent, ctime: time, ..blank };
@@ -83,12 +82,7 @@ pub(in crate::apply) fn add(
     inode::save(txn, cx, &note);
     let name = trash::stored_name(Entry { note: Some(note.ino), ..removed }.stored())?;
     dir::add_entry(txn, cx, hour, &name, &note);
-    Ok(())
-}
-
-/// The directories in a value of `SKIPPED`.
-pub fn skipped_in(value: &[u8]) -> Vec<u64> {
-    value.as_chunks::<8>().0.iter().map(|bytes| u64::from_le_bytes(*bytes)).collect()
+    Ok(note.ino)
 }
 
 /// Records that the trash does not have something that was removed from `parent`.

@@ -2,7 +2,7 @@
 
 use super::needs_eviction;
 use crate::apply::test_fs::{TestFs, VOLUME};
-use crate::apply::tree::{trash, trash_notes};
+use crate::apply::tree::trash;
 use crate::query::eviction::Search;
 use crate::store::codec::Record;
 use crate::store::level_record::Level;
@@ -82,8 +82,9 @@ fn only_the_oldest_files_with_bytes_are_evicted_for_bytes() {
     evict(&mut fs);
     assert_eq!([empty, old, recent].map(|ino| is_kept(&fs, ino)), [true, false, true]);
     assert_eq!((fs.usage().used_bytes, is_due(&fs)), (1000, false));
-    let incomplete = fs.get_xattr(trash::hour_ino(0), trash_notes::SKIPPED).expect("untrash will report the loss");
-    assert_eq!(trash_notes::skipped_in(&incomplete), [ROOT_INO]);
+    let incomplete =
+        fs.get_xattr(trash::hour_ino(0), holdfast_proto::xattr::SKIPPED).expect("untrash will report the loss");
+    assert_eq!(holdfast_proto::xattr::skipped_in(&incomplete), [ROOT_INO]);
     fs.check();
 }
 

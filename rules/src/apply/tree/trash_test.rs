@@ -82,7 +82,7 @@ fn a_removed_tree_can_be_put_together_again() {
     let file = fs.create_at(sub, "f", 0o600, true).expect("creates").attr.expect("attr").ino;
     let link = fs.symlink("l", "to").expect("links").ino;
     fs.unlink_at(sub, "f").expect("removes");
-    fs.mutate(pb::RmdirOp { parent: dir, name: "s".into() }).expect("removes");
+    fs.mutate(pb::RmdirOp { parent: dir, name: "s".into(), remover: None }).expect("removes");
     assert_eq!(fs.rmdir("d").map(|r| r.orphaned), Ok(false));
     fs.unlink("l").expect("removes");
     assert_eq!(
@@ -181,7 +181,8 @@ fn a_removal_in_the_trash_is_for_good_and_an_empty_hour_goes() {
     fs.write(file, 0, 100).expect("writes");
     fs.unlink("f").expect("removes");
     let from = hour(&fs, HOUR_0);
-    let hour_goes = |fs: &mut TestFs| fs.mutate(pb::RmdirOp { parent: TRASH_INO, name: HOUR_0.into() }).map(|_| ());
+    let hour_goes =
+        |fs: &mut TestFs| fs.mutate(pb::RmdirOp { parent: TRASH_INO, name: HOUR_0.into(), remover: None }).map(|_| ());
     assert_eq!(hour_goes(&mut fs), Err(FsErrno::NotEmpty));
     assert_eq!(fs.unlink_at(from, &format!("1-{file}-f")).map(|r| r.orphaned), Ok(true));
     assert_eq!((fs.usage().used_bytes, fs.usage().used_inodes, fs.usage().orphans), (0, 0, 1));
@@ -355,8 +356,12 @@ fn exemptions_need_level_7_and_an_owner_or_an_empty_file() {
         assert_eq!(fs.set_xattr(written, FLAG, b"", 0), Err(refusal));
         fs.become_user(0, 0);
         for (name, bypasses) in [("empty", level == 7), ("written", false)] {
-            let unlink =
-                pb::UnlinkOp { parent: ROOT_INO, name: name.into(), unwritten: vec![empty, written], expected: None };
+            let unlink = pb::UnlinkOp {
+                parent: ROOT_INO,
+                name: name.into(),
+                unwritten: vec![empty, written],
+                ..Default::default()
+            };
             assert_eq!(fs.mutate(unlink).expect("removes").orphaned, bypasses);
         }
         fs.check();

@@ -182,7 +182,7 @@ fn others_touch_nothing_in_an_owned_directory_until_it_is_returned() {
     assert_eq!(blocked(&mut fs, create.clone().into_wire()), owned);
     assert_eq!(blocked(&mut fs, pb::OwnOp { ino: mount.dir }.into_wire()), owned);
     assert_eq!(blocked(&mut fs, pb::SetattrOp { ino: file, mode: Some(0), ..Default::default() }.into_wire()), owned);
-    assert_eq!(blocked(&mut fs, pb::RmdirOp { parent: ROOT_INO, name: "d".into() }.into_wire()), owned);
+    assert_eq!(blocked(&mut fs, pb::RmdirOp { parent: ROOT_INO, name: "d".into(), remover: None }.into_wire()), owned);
     assert_eq!(
         blocked(&mut fs, pb::UnlinkOp { parent: mount.dir, name: "g".into(), ..Default::default() }.into_wire()),
         owned,

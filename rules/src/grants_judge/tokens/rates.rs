@@ -108,7 +108,7 @@ fn a_token_ends_with_its_directory_and_does_not_come_back_with_it() {
     let admin = scene.admin;
     let dir = scene.world.mkdir(admin, ROOT_INO, "job");
     scene.identity = scene.world.token(admin, dir, 0).expect("creates");
-    scene.world.does(admin, pb::RmdirOp { parent: ROOT_INO, name: "job".into() }).expect("removes");
+    scene.world.does(admin, pb::RmdirOp { parent: ROOT_INO, name: "job".into(), remover: None }).expect("removes");
     assert_eq!(scene.token().expect("is kept").end(), TokenEnd::Removed);
     let parent = crate::apply::trash::hour_ino(scene.world.now().sec);
     let name = format!("{ROOT_INO}-{dir}-job").into();

@@ -1,22 +1,22 @@
 //! `holdfast diff`: lists how two trees on a mount differ. The names of both come in the same order (names.rs), and are
-//! merged. The cluster gives a hash of each file's pieces, and only files whose hashes differ are looked at (data.rs).
+//! merged (pairs.rs). The cluster gives a hash of each file's pieces, and only files whose hashes differ are looked at
+//! (data.rs).
 
 mod data;
-mod names;
+pub mod names;
+pub mod pairs;
 
 use super::files::{Failures, failed};
 use crate::cli::names as shown;
 use holdfast_common::error::{ClientError, Failed};
 use holdfast_fuse::control;
 use holdfast_proto::pb::{Digest, FileKind};
-use names::{Name, Names, open_in, rank};
+use names::{Names, open_in};
 use nix::fcntl::OFlag;
+use pairs::{Pair, Pairs};
 use serde_json::{Map, Value};
-use std::cmp::Reverse;
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
-use std::iter::Peekable;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -54,55 +54,7 @@ pub struct Args {
     json: bool,
 }
 
-/// One path, as OLD and NEW have it. An error: the rest of this directory is not compared.
-struct Pair {
-    path: PathBuf,
-    entries: io::Result<[Option<Digest>; 2]>,
-}
-
-/// The paths that may differ.
-struct Pairs {
-    sides: [Peekable<Names>; 2],
-    /// The last name, behind those of its directories.
-    way: Vec<Vec<u8>>,
-}
-
-/// The names below a directory come before its next sibling, and an error comes before all names of its directory.
-fn order(name: &Name) -> (Reverse<usize>, Option<(u64, &[u8])>) {
-    (Reverse(name.depth), name.digest.as_ref().ok().map(|digest| rank(&digest.name)))
-}
-
-impl Pairs {
-    fn path(&self) -> PathBuf {
-        self.way.iter().map(|name| OsStr::from_bytes(name)).collect()
-    }
-}
-
-impl Iterator for Pairs {
-    type Item = Pair;
-
-    fn next(&mut self) -> Option<Pair> {
-        loop {
-            let heads = self.sides.each_mut().map(|side| side.peek().map(order));
-            let first = heads.into_iter().flatten().min()?;
-            let (depth, is_first) = (first.0.0, heads.map(|head| head == Some(first)));
-            let [old, new] = [0, 1].map(|at| self.sides[at].next_if(|_| is_first[at]).map(|name| name.digest));
-            self.way.truncate(depth);
-            let entries = old.transpose().and_then(|old| Ok([old, new.transpose()?]));
-            match &entries {
-                Ok(both) => self.way.extend(both.iter().flatten().next().map(|entry| entry.name.to_vec())),
-                Err(_) => {
-                    self.sides.iter_mut().for_each(|side| while side.next_if(|it| it.depth >= depth).is_some() {})
-                }
-            }
-            if !matches!(&entries, Ok([Some(old), Some(new)]) if are_alike(old, new)) {
-                return Some(Pair { path: self.path(), entries });
-            }
-        }
-    }
-}
-
-fn share_content(old: &Digest, new: &Digest) -> bool {
+pub fn share_content(old: &Digest, new: &Digest) -> bool {
     old.content == new.content && old.content != 0
 }
 
@@ -116,7 +68,7 @@ fn are_alike(old: &Digest, new: &Digest) -> bool {
 }
 
 /// What differs between two entries of one kind. `has_same_bytes` counts for files of one size.
-fn differences(old: &Digest, new: &Digest, has_same_bytes: bool) -> Vec<&'static str> {
+pub fn differences(old: &Digest, new: &Digest, has_same_bytes: bool) -> Vec<&'static str> {
     let is_file = old.kind() == FileKind::Regular;
     let all = [
         ("data", is_file && (old.size != new.size || !has_same_bytes)),
@@ -212,7 +164,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     // Each level may have two directories open.
     holdfast_daemon::resources::allow_all_descriptors();
     let tops = [old, new];
-    let mut pairs = Pairs { sides: tops.clone().map(|top| Names::below(top).peekable()), way: Vec::new() };
+    let mut pairs = Pairs::new(tops.clone().map(|top| Box::new(Names::below(top)) as _), are_alike);
     let (mut failures, mut out) = (Failures::default(), BufWriter::new(io::stdout().lock()));
     let mut written = Ok(());
     while written.is_ok() {

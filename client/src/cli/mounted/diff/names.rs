@@ -3,7 +3,7 @@
 
 use holdfast_fuse::control;
 use holdfast_proto::name::cookie;
-use holdfast_proto::pb::{Digest, FileKind};
+use holdfast_proto::pb::{Digest, FileKind, WalkRecord};
 use holdfast_vfs::ops::compare::is_compared;
 use holdfast_vfs::ops::walk::Purpose;
 use nix::fcntl::{OFlag, openat};
@@ -18,6 +18,13 @@ pub struct Name {
     pub depth: usize,
     /// An error takes the place of the rest of a directory.
     pub digest: io::Result<Digest>,
+}
+
+impl From<WalkRecord> for Name {
+    fn from(record: WalkRecord) -> Name {
+        let digest = record.digest.ok_or_else(|| io::Error::from_raw_os_error(record.errno.cast_signed()));
+        Name { depth: record.depth as usize, digest }
+    }
 }
 
 /// The place of a name in a listing.
@@ -68,12 +75,10 @@ impl Names {
         let Some(record) = self.walk.as_mut().map(control::Walk::next_record).transpose()?.flatten() else {
             return Ok(None);
         };
-        let depth = record.depth as usize;
-        self.way.truncate(depth);
+        self.way.truncate(record.depth as usize);
         self.way.extend(record.digest.as_ref().map(|digest| digest.name.to_vec()));
         self.is_entering = record.digest.as_ref().is_some_and(is_dir);
-        let digest = record.digest.ok_or_else(|| io::Error::from_raw_os_error(record.errno.cast_signed()));
-        Ok(Some(Name { depth, digest }))
+        Ok(Some(record.into()))
     }
 
     fn next_listed(&mut self) -> Option<Name> {

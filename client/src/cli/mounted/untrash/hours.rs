@@ -1,8 +1,10 @@
-//! Reads the trash of a mounted volume: its hours, and the names that were removed in each. Changes nothing.
+//! Reads `.trash` through the kernel, as only root can: its hours, and the names that were removed in each. That is for
+//! entries without a record of their removal. Changes nothing.
 
 use crate::cli::mounted::files::failed;
 use holdfast_common::error::ClientError;
 use holdfast_proto::limits::XATTR_VALUE_BYTES_MAX;
+use holdfast_proto::xattr::{SKIPPED, skipped_in};
 use holdfast_rules::apply::trash_notes::{self, Entry};
 use std::collections::HashMap;
 use std::ffi::{CString, OsStr, OsString};
@@ -56,7 +58,9 @@ pub fn hours(dir: &Path, device: u64) -> Result<Vec<PathBuf>, ClientError> {
     let trash = dir.ancestors().take_while(is_here).last().unwrap_or(dir).join(".trash");
     let listed = fs::read_dir(&trash).map_err(|error| match error.kind() {
         ErrorKind::NotFound => ClientError::Failed(format!("{}: there is no trash", trash.display())),
-        ErrorKind::PermissionDenied => ClientError::Failed("only root can bring files back".to_owned()),
+        ErrorKind::PermissionDenied => ClientError::Failed(
+            "only root can bring files back, until this mount and all nodes run version 0.9".to_owned(),
+        ),
         _ => failed(&trash, &error),
     })?;
     let mut hours: Vec<PathBuf> =
@@ -139,12 +143,12 @@ pub fn entries(hours: &[PathBuf]) -> io::Result<HashMap<u64, (u64, OsString)>> {
 
 /// The directories from which something was removed in this hour that the trash did not keep.
 pub fn skipped(hour: &Path) -> io::Result<Vec<u64>> {
-    let (path, name) = (CString::new(hour.as_os_str().as_bytes())?, CString::new(trash_notes::SKIPPED)?);
+    let (path, name) = (CString::new(hour.as_os_str().as_bytes())?, CString::new(SKIPPED)?);
     let mut value = vec![0u8; XATTR_VALUE_BYTES_MAX];
     // SAFETY: both strings end with a zero, and the kernel writes at most the length of `value`.
     let len = unsafe { libc::getxattr(path.as_ptr(), name.as_ptr(), value.as_mut_ptr().cast(), value.len()) };
     match (usize::try_from(len), io::Error::last_os_error()) {
-        (Ok(len), _) => Ok(trash_notes::skipped_in(&value[..len])),
+        (Ok(len), _) => Ok(skipped_in(&value[..len])),
         (_, error) if matches!(error.raw_os_error(), Some(libc::ENODATA | libc::EOPNOTSUPP)) => Ok(Vec::new()),
         (_, error) => Err(error),
     }

@@ -1,292 +1,245 @@
-//! `holdfast untrash`: brings back what was removed, also whole trees. The trash has each file and directory by itself,
-//! and its name there begins with the inode number of its former directory (rules/src/apply/tree/trash.rs). These
-//! numbers do not change, so a tree grows again from its top. Whatever cannot come back is named, and makes the command
-//! fail.
+//! `holdfast untrash`: takes a removal back, also that of a whole tree. Whatever cannot come back is named, and makes
+//! the command fail.
 
+mod batches;
 mod hours;
+mod plan;
+mod renames;
+mod tally;
 
-use super::files::{failed, open_above};
-use crate::cli::print_line;
-use crate::cli::terminal::spinner;
-use bytes::Bytes;
+use super::files::{failed, open_above, path_below};
+use crate::cli::output::Output;
+use crate::cli::terminal::{Terminal, spinner};
+use crate::cli::{names, print_line};
+use batches::Target;
+use holdfast_admin::operator::Operator;
+use holdfast_admin::time;
 use holdfast_common::error::ClientError;
-use holdfast_fuse::control;
-use holdfast_proto::pb;
-use holdfast_rules::apply::trash_notes::OTHERS;
-use hours::{Hour, Kind, Length, Removed};
-use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
-use std::collections::{BTreeMap, HashMap, HashSet};
-use std::ffi::{OsStr, OsString};
+use holdfast_daemon::findings::quote;
+use holdfast_proto::date::rfc3339;
+use plan::{Found, Plan};
+use renames::Renames;
+use serde_json::{Map, Value, json};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
+use tally::{TAKEN, Tally};
 
 const EXAMPLES: &str = "\
-Works as root, on a mount of the whole volume. If the path is a directory that is still there, what was removed from it
-comes back. What is there is never replaced. Of a tree, that comes back which was removed within the same hour, and in
-the hours before without a gap. Hard links come back as hard links, and a directory with its quota.
+A tree comes back as it was when its removal began. What was removed from it earlier stays in the trash. If the path is
+a directory that is still there, the last removal in it is taken back. What is there is never replaced. Users get what
+they have removed themselves, and root gets everything.
 
 Each path that cannot come back is printed with the reason. It stays in the trash: remove the cause, and run the command
-for that path.
+again.
 
 Examples:
-  sudo holdfast untrash /mnt/data/photos
-  sudo holdfast untrash /mnt/data/report.odt --to /home/ann/report.odt    # on the same mount
+  holdfast untrash photos --dry-run
+  holdfast untrash photos
+  holdfast untrash photos --since '2 hours ago'    # also what other commands have removed from it
+  holdfast untrash report.odt --to old.odt         # on the same mount
 
 Exit codes: 0 done; 1 failed, something is missing, or nothing of that name is in the trash; 2 wrong usage.";
-
-const NOTHING: &str = "the trash has nothing from it whose name is free";
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Args {
     /// The path that it had
     #[arg(value_name = "PATH")]
-    pub path: PathBuf,
+    path: PathBuf,
     /// Where it comes back [default: where it was]
     #[arg(long, value_name = "PATH")]
-    pub to: Option<PathBuf>,
+    to: Option<PathBuf>,
+    /// Bring back all that was removed from the tree since this time [default: when its last removal began]
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// List what would come back, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
-/// A directory that is there: its inode number and its path.
-type Dir = (u64, PathBuf);
-
-/// Opens a directory by its path and its inode number. Its owner may have put a link there, to have root move his
-/// files into the directories of others.
-fn open((ino, dir): &Dir) -> io::Result<File> {
-    let opened = File::options().read(true).custom_flags(libc::O_DIRECTORY).open(dir)?;
-    if opened.metadata()?.ino() == *ino { Ok(opened) } else { Err(io::Error::other("it was replaced meanwhile")) }
+/// One run of the command.
+struct Run<'a> {
+    args: &'a Args,
+    /// Where the top is, or comes back.
+    to: &'a Path,
+    since: Option<i64>,
+    tally: Tally,
 }
 
 /// # Errors
 /// Failed, with the path.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    let since = args.since.as_deref().map(time::parse).transpose()?;
     let progress = spinner("searching the trash");
-    let mut tell = |count| progress.set_message(format!("{count} files and directories are back"));
-    let mut work = Work::new(&mut tell);
-    let outcome = work.bring_back(args);
+    let tally = Tally::new(since.is_some(), progress.clone());
+    let mut run = Run { args, to: args.to.as_ref().unwrap_or(&args.path), since, tally };
+    let plan = run.bring_back();
     progress.finish_and_clear();
-    work.missing.iter().for_each(|line| print_line(line));
-    outcome?;
-    let back = format!("{} files and directories are back", work.count);
-    let why = match &work.missing[..] {
-        [] if work.count == 0 => NOTHING.to_owned(),
-        [] => {
-            print_line(&back);
-            return Ok(ExitCode::SUCCESS);
-        }
-        [first, ..] if work.count == 0 => format!("{NOTHING} and that can come back: {first}"),
-        all @ [first, ..] => format!("{back}, but {} paths are missing or incomplete, such as {first}", all.len()),
-    };
-    Err(ClientError::Failed(format!("{}: {why}", args.path.display())))
+    run.report(&plan?)
 }
 
-/// One run of the command.
-struct Work<'a> {
-    /// The directories of the trash, newest first.
-    hours: Vec<PathBuf>,
-    /// See `hours::entries`. Read when the first hard link needs it.
-    entries: Option<HashMap<u64, (u64, OsString)>>,
-    /// Names that are settled, each with its directory. Older files of such a name stay in the trash.
-    settled: HashSet<(u64, OsString)>,
-    /// Hard links come last, when their files are back.
-    links: Vec<(Dir, Removed)>,
-    count: u64,
-    /// A line for each path that is not as it was.
-    missing: Vec<String>,
-    tell: &'a mut dyn FnMut(u64),
+fn open_dir(path: &Path) -> Result<Arc<File>, ClientError> {
+    let opened = File::options().read(true).custom_flags(libc::O_DIRECTORY).open(path);
+    opened.map(Arc::new).map_err(|error| failed(path, &error))
 }
 
-impl<'a> Work<'a> {
-    fn new(tell: &'a mut dyn FnMut(u64)) -> Work<'a> {
-        let (hours, settled, links, missing) = Default::default();
-        Work { hours, entries: None, settled, links, count: 0, missing, tell }
+impl Run<'_> {
+    fn refused(&self, why: &str) -> ClientError {
+        ClientError::Failed(format!("{}: {why}", self.args.path.display()))
     }
 
-    fn bring_back(&mut self, args: &Args) -> Result<(), ClientError> {
-        let (path, to) = (&args.path, args.to.as_ref().unwrap_or(&args.path));
-        let refused = |why: &str| ClientError::Failed(format!("{}: {why}", path.display()));
-        let taken = || refused("something of that name is there: choose another one with --to");
-        let there = fs::symlink_metadata(to).ok();
-        let is_left = args.to.is_none() && there.as_ref().is_some_and(fs::Metadata::is_dir);
-        let above = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let above = if is_left { path } else { above };
-        let above = above.canonicalize().map_err(|error| match error.kind() {
-            ErrorKind::NotFound => refused("its directory is not there either: bring that back"),
-            _ => failed(above, &error),
+    fn bring_back(&mut self) -> Result<Plan, ClientError> {
+        let path = &self.args.path;
+        let there = fs::symlink_metadata(self.to).ok();
+        if let Some(there) = there.as_ref().filter(|there| there.is_dir() && self.args.to.is_none()) {
+            let dir = open_dir(path)?;
+            let (found, renames) = self.search(&dir, path, b"")?;
+            let plan = found.plan_present(there.ino(), self.since);
+            return self.carry_out(&found, renames, plan, &Target { dir: &dir, top: None, ino: there.ino() });
+        }
+        let (source, name) = open_above(path).map_err(|error| match error.kind() {
+            ErrorKind::NotFound => self.refused("its directory is not there either: bring that back"),
+            _ => failed(path, &error),
         })?;
-        let parent = fs::metadata(&above).map_err(|error| failed(&above, &error))?;
-        self.hours = hours::hours(&above, parent.dev())?;
-        if is_left {
-            return self.fill(0, (parent.ino(), to.clone()));
-        }
-        if there.is_some() {
-            return Err(taken());
-        }
-        let name = path.file_name().ok_or_else(|| refused("this has no name"))?;
-        let found = hours::find(&self.hours, parent.ino(), name)?;
-        let (hour, top) = found.ok_or_else(|| refused("it is not in the trash"))?;
-        let place = match &args.to {
-            Some(to) => open_above(to).map(|(dir, name)| (dir, OsStr::from_bytes(name))),
-            None => open(&(parent.ino(), above)).map(|dir| (dir, name)),
+        let source = Arc::new(source);
+        let above = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let (found, renames) = self.search(&source, above, name)?;
+        let top = match (found.last_top(), there) {
+            (Some(top), None) => top,
+            (None, None) => return Err(self.refused("it is not in the trash, or only root can bring it back")),
+            (Some(top), Some(there)) if top.left_for != there.ino() => return Err(self.refused(TAKEN)),
+            (_, Some(there)) => return self.check_repeated(&there).map(|()| Plan::default()),
         };
-        let (dir, name) = place.map_err(|error| failed(to, &error))?;
-        if dir.metadata().map_err(|error| failed(to, &error))?.dev() != parent.dev() {
-            return Err(refused("--to must be on the same mount"));
+        let (dir, name) = open_above(self.to).map_err(|error| failed(self.to, &error))?;
+        let device = |dir: &File| dir.metadata().map(|about| about.dev()).map_err(|error| failed(self.to, &error));
+        if device(&dir)? != device(&source)? {
+            return Err(self.refused("--to must be on the same mount"));
         }
-        match self.put_back(&top, &dir, name) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(taken()),
-            Err(error) => Err(failed(to, &error)),
-            Ok(()) if top.kind == Kind::Dir => self.fill(hour, (top.ino, to.clone())),
-            Ok(()) => Ok(()),
+        let target = Target { dir: &dir, top: Some((&source, name)), ino: top.ino };
+        self.carry_out(&found, renames, found.plan_gone(self.since), &target)
+    }
+
+    /// The top is back already. With `--to`, nothing proves that a directory there is that top, so it is not filled.
+    fn check_repeated(&self, there: &fs::Metadata) -> Result<(), ClientError> {
+        if !there.is_dir() {
+            return Ok(());
+        }
+        let (found, _) = self.search(&open_dir(self.to)?, self.to, b"")?;
+        if found.plan_present(there.ino(), None).steps.is_empty() {
+            return Ok(());
+        }
+        let to = quote(&self.to.to_string_lossy());
+        Err(self.refused(&format!("{to} is there already: `holdfast untrash {to}` brings back what it lacks")))
+    }
+
+    /// As `batches::search`. With `Renames`, the entries have no records.
+    fn search(&self, dir: &Arc<File>, path: &Path, name: &[u8]) -> Result<(Found, Option<Renames>), ClientError> {
+        let without_records = || Renames::search(path, name).map(|(renames, found)| (found, Some(renames)));
+        // Only a record can say that an earlier run has left an entry on purpose.
+        let may_lack_records = !name.is_empty() || self.since.is_some();
+        match batches::search(dir, name) {
+            Ok(found) if found.removals.is_empty() && may_lack_records => {
+                Ok(without_records().unwrap_or((found, None)))
+            }
+            Ok(found) => Ok((found, None)),
+            Err(error) => match error.raw_os_error().unwrap_or_default() {
+                libc::ENOTTY | libc::EOPNOTSUPP => without_records(),
+                libc::ENODATA => Err(self.refused("there is no trash on this volume: try `holdfast undo`")),
+                libc::EPERM => {
+                    Err(self.refused("this mount may use only a part of the volume: use a mount of all of it"))
+                }
+                libc::EBUSY | libc::ESTALE => Err(self.refused("the mount is busy, or has a new process: try again")),
+                _ => Err(failed(path, &error)),
+            },
         }
     }
 
-    /// Brings back what was in a directory, and in what comes back with it, from the hour with the number `first` on.
-    /// Ends at an hour that has nothing of it.
-    fn fill(&mut self, first: usize, top: Dir) -> Result<(), ClientError> {
-        let mut dirs = vec![top];
-        for (number, hour) in self.hours.clone().iter().skip(first).enumerate() {
-            let before = self.found_count();
-            self.fill_from(hours::read(hour).map_err(|error| failed(hour, &error))?, &mut dirs)?;
-            let skipped = hours::skipped(hour).map_err(|error| failed(hour, &error))?;
-            for (_, dir) in dirs.iter().filter(|(ino, _)| skipped.contains(ino)) {
-                self.miss(dir, "it lacks what the trash did not keep: a snapshot, or files while room was short");
-            }
-            let has_nothing = self.found_count() == before;
-            if skipped.contains(&OTHERS) && (!has_nothing || (number == 0 && self.count > 0)) {
-                self.miss(&dirs[0].1, "it may lack files: the trash did not keep many, because room was short");
-            }
-            if has_nothing && before > 0 && number > 0 {
-                break;
-            }
+    fn carry_out(
+        &mut self,
+        found: &Found,
+        renames: Option<Renames>,
+        mut plan: Plan,
+        target: &Target<'_>,
+    ) -> Result<Plan, ClientError> {
+        match renames {
+            _ if self.args.dry_run => plan.steps.retain(|step| self.rehearse(found, step)),
+            Some(mut renames) => renames.run(found, &plan, target, self.to, &mut self.tally),
+            None => batches::run(found, &plan, target, &mut self.tally).map_err(|error| failed(self.to, &error))?,
         }
-        for (dir, link) in std::mem::take(&mut self.links) {
-            let opened = open(&dir).map_err(|error| failed(&dir.1, &error))?;
-            self.try_back(&link, &opened, &dir.1);
-        }
-        Ok(())
+        self.tally.missing.extend(plan.incomplete.iter().map(|(path, why)| (path.clone(), (*why).to_owned())));
+        Ok(plan)
     }
 
-    fn found_count(&self) -> u64 {
-        self.count + (self.links.len() + self.missing.len()) as u64
+    /// Whether the name of a step is free.
+    fn rehearse(&mut self, found: &Found, step: &plan::Step) -> bool {
+        let removal = &found.removals[step.at];
+        let is_taken = !step.is_below_step && fs::symlink_metadata(path_below(self.to, &step.path)).is_ok();
+        let is_free = !is_taken && !self.tally.lacks_dir_of(removal);
+        self.tally.note(step, removal, if is_free { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EEXIST)) });
+        is_free
     }
 
-    /// Brings back what one hour has of these directories, and adds those that come back. What was removed last comes
-    /// first: it gets the name, and the room in a quota.
-    fn fill_from(&mut self, mut hour: Hour, dirs: &mut Vec<Dir>) -> Result<(), ClientError> {
-        // By time, directory, and place in the directory's list.
-        let mut waiting = BTreeMap::new();
-        let (mut listed, mut last) = (0, None);
-        loop {
-            for (at, (ino, _)) in dirs.iter().enumerate().skip(listed) {
-                let removed = hour.remove(ino).unwrap_or_default().into_iter().enumerate();
-                waiting.extend(removed.map(|(number, one)| ((one.time(), at, number), one)));
-            }
-            listed = dirs.len();
-            let Some(((_, at, _), one)) = waiting.pop_last() else { return Ok(()) };
-            let dir = dirs[at].clone();
-            // Different names may have been cut to the same one.
-            if !self.settled.insert((dir.0, one.name.clone())) && one.length != Length::MayBeCut {
-                continue;
-            }
-            if one.kind == Kind::Link {
-                self.links.push((dir, one));
-                continue;
-            }
-            let opened = match last.take() {
-                Some((known, opened)) if known == at => opened,
-                _ => open(&dir).map_err(|error| failed(&dir.1, &error))?,
+    fn report(&self, plan: &Plan) -> Result<ExitCode, ClientError> {
+        let Tally { count, taken_count, ref missing, .. } = self.tally;
+        let Args { dry_run, output, .. } = *self.args;
+        let whole = |path: &Path| path_below(self.to, path);
+        let shown = |path: &Path| names::for_people(whole(path).as_os_str().as_bytes());
+        let lines: Vec<String> = missing.iter().map(|(path, why)| format!("{}: {why}", shown(path))).collect();
+        let mut listed: Vec<&Path> = plan.steps.iter().filter(|_| dry_run).map(|step| step.path.as_path()).collect();
+        listed.sort_unstable();
+        let back = format!("{count} files and directories {}", if dry_run { "would come back" } else { "are back" });
+        if output.json {
+            let entry = |path: &Path, reason: Option<&String>| {
+                let mut entry: Map<_, _> = reason.map(|why| ("reason".to_owned(), json!(why))).into_iter().collect();
+                names::set(&mut entry, "path", whole(path).as_os_str().as_bytes());
+                Value::Object(entry)
             };
-            if self.try_back(&one, &opened, &dir.1) && one.kind == Kind::Dir {
-                dirs.push((one.ino, dir.1.join(&one.name)));
+            let object = json!({
+                "entries": count,
+                "would_return": dry_run.then(|| listed.iter().map(|path| entry(path, None)).collect::<Value>()),
+                "missing": missing.iter().map(|(path, why)| entry(path, Some(why))).collect::<Value>(),
+                "names_in_use": taken_count,
+                "removed_earlier": plan.earlier.as_ref().map_or(0, |earlier| earlier.count),
+            });
+            output.change(count > 0 && !dry_run, object, "");
+        } else {
+            listed.iter().map(|path| shown(path)).chain(lines.iter().cloned()).for_each(|line| print_line(&line));
+            if lines.is_empty() {
+                print_line(&back);
             }
-            last = Some((at, opened));
+            self.remark_on_rest(plan);
+        }
+        match &lines[..] {
+            [] => Ok(ExitCode::SUCCESS),
+            [first, ..] if count == 0 => Err(self
+                .refused(&format!("the trash has nothing from it whose name is free and that can come back: {first}"))),
+            all @ [first, ..] => {
+                Err(self
+                    .refused(&format!("{back}, but {} paths are missing or incomplete, such as {first}", all.len())))
+            }
         }
     }
 
-    /// False: it is not back. A file whose name is in use is not missed, because every program that saves a file leaves
-    /// the old one in the trash.
-    fn try_back(&mut self, removed: &Removed, dir: &File, path: &Path) -> bool {
-        let (outcome, place) = (self.put_back(removed, dir, &removed.name), path.join(&removed.name));
-        match &outcome {
-            _ if removed.length == Length::MayBeCut && outcome.is_ok() => {
-                self.miss(&place, "it is back, but the end of its name may be missing")
-            }
-            Ok(()) => {}
-            Err(error) if error.kind() != ErrorKind::AlreadyExists => self.miss(&place, &error.to_string()),
-            Err(_) if removed.kind == Kind::Dir || removed.length == Length::MayBeCut => {
-                self.miss(&place, "something of that name is there: choose another one with --to")
-            }
-            Err(_) => {}
+    /// A failure is one line, so it gets no remarks.
+    fn remark_on_rest(&self, plan: &Plan) {
+        if !self.tally.missing.is_empty() {
+            return;
         }
-        outcome.is_ok()
-    }
-
-    fn miss(&mut self, path: &Path, why: &str) {
-        self.missing.push(format!("{}: {why}", path.display()));
-    }
-
-    /// EEXIST: there is something of that name.
-    fn put_back(&mut self, removed: &Removed, dir: &File, name: &OsStr) -> io::Result<()> {
-        match removed.kind {
-            Kind::Link => self.relink(removed.ino, dir, name)?,
-            _ => renameat2(AT_FDCWD, &removed.place, dir, name, RenameFlags::RENAME_NOREPLACE)?,
+        if self.tally.taken_count > 0 {
+            Terminal.remark(&format!("{} stay in the trash, because their names are in use", self.tally.taken_count));
         }
-        self.count += 1;
-        (self.tell)(self.count);
-        // A note that stays does no harm, and ends with its hour.
-        let _ = match (removed.kind, &removed.length) {
-            (Kind::Link, _) => fs::remove_file(&removed.place),
-            (_, Length::Noted(note)) => fs::remove_file(note),
-            _ => Ok(()),
-        };
-        Ok(())
-    }
-
-    /// Gives a file one more name. If all its names were removed, the file leaves the trash.
-    fn relink(&mut self, ino: u64, dir: &File, name: &OsStr) -> io::Result<()> {
-        let mut op = pb::RelinkOp { ino, new_name: Bytes::copy_from_slice(name.as_bytes()), ..Default::default() };
-        let mut outcome = control::relink(dir, &op);
-        if outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::CrossesDevices) {
-            let entries = match &mut self.entries {
-                Some(entries) => entries,
-                unread => unread.insert(hours::entries(&self.hours)?),
-            };
-            if let Some((hour, entry)) = entries.remove(&ino) {
-                (op.hour, op.entry) = (hour, Bytes::copy_from_slice(entry.as_bytes()));
-                outcome = control::relink(dir, &op);
-            }
+        if let Some(plan::Earlier { count, since }) = plan.earlier {
+            let command = format!("holdfast untrash {} --since {}", quote(&self.to.to_string_lossy()), rfc3339(since));
+            Terminal.remark(&format!(
+                "{count} were removed earlier, and stay in the trash. For the last of them: {command}"
+            ));
         }
-        outcome.map_err(|error| match error.raw_os_error().unwrap_or_default() {
-            libc::ENOENT => io::Error::other("it was a hard link of a file that is gone for good"),
-            _ => error,
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn nothing_follows_a_link_that_takes_the_place_of_its_directory() {
-        let root = tempfile::tempdir().expect("a directory");
-        let [hour, top, foreign] = ["hour", "top", "foreign"].map(|name| root.path().join(name));
-        let make = |dir: &Path| fs::create_dir(dir).and_then(|()| fs::metadata(dir)).expect("makes").ino();
-        let [_, top_ino, _, ino] = [&hour, &top, &foreign, &hour.join("d")].map(|dir| make(dir));
-        fs::rename(hour.join("d"), hour.join(format!("{top_ino}-{ino}-d"))).expect("renames");
-        fs::write(hour.join(format!("{ino}-1-key")), "").expect("writes");
-        let mut swap = |count| {
-            if count == 1 {
-                fs::rename(top.join("d"), top.join("aside")).expect("renames");
-                std::os::unix::fs::symlink(&foreign, top.join("d")).expect("links");
-            }
-        };
-        let filled = Work { hours: vec![hour], ..Work::new(&mut swap) }.fill(0, (top_ino, top.clone()));
-        assert!(filled.is_err() && !foreign.join("key").exists());
     }
 }

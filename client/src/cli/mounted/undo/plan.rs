@@ -1,0 +1,276 @@
+//! Compares a tree with its past, and decides what each path needs. Changes nothing.
+//!
+//! Invariant: a name is removed only if the past was listed to its end there. A failed listing never looks empty.
+
+use super::attributes::{Attributes, User, mtime_of};
+use super::past::{Past, unreadable};
+use super::tree::{Tree, in_parallel};
+use crate::cli::mounted::diff::names::Names;
+use crate::cli::mounted::diff::pairs::{Pair, Pairs, Side};
+use crate::cli::mounted::diff::{differences, share_content};
+use holdfast_proto::pb::{Digest, FileKind};
+use indicatif::ProgressBar;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fs::{self, Metadata};
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The paths below the top that are not as they were, each with the reason.
+pub type Failures = BTreeMap<PathBuf, String>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// It is as it was. A directory may need its times again afterwards.
+    Keep,
+    /// It gets its attributes.
+    Adjust,
+    /// A new inode takes the name.
+    Write,
+    /// It becomes another name of the item with this number.
+    Link(usize),
+    Remove,
+}
+
+pub struct Item {
+    /// Below the top.
+    pub path: PathBuf,
+    pub past: Option<Digest>,
+    pub live: Option<Digest>,
+    /// What differs, if it has both.
+    pub what: Vec<&'static str>,
+    pub action: Action,
+}
+
+/// All items come in the order of a walk, each directory before its entries.
+pub struct Plan {
+    pub items: Vec<Item>,
+    pub failures: Failures,
+}
+
+pub fn is_dir(digest: &Option<Digest>) -> bool {
+    digest.as_ref().is_some_and(|digest| digest.kind() == FileKind::Directory)
+}
+
+/// Whether two entries of one kind have the same data for sure.
+fn have_same_content(past: &Digest, live: &Digest) -> bool {
+    let is_same_version = (past.ino, past.data_version) == (live.ino, live.data_version);
+    past.size == live.size && (is_same_version || share_content(past, live))
+}
+
+fn are_equal(past: &Digest, live: &Digest) -> bool {
+    let has_same_content = past.kind == live.kind && have_same_content(past, live);
+    has_same_content && past.mtime == live.mtime && differences(past, live, true).is_empty()
+}
+
+/// Equal directories, and files with several names, may still be needed.
+fn are_of_no_concern(past: &Digest, live: &Digest) -> bool {
+    past.kind() != FileKind::Directory && past.nlink == 1 && live.nlink == 1 && are_equal(past, live)
+}
+
+/// The fields that a digest of the top needs.
+fn digest_of(about: &Metadata) -> Digest {
+    let kind = match about.mode() & libc::S_IFMT {
+        libc::S_IFDIR => FileKind::Directory,
+        libc::S_IFLNK => FileKind::Symlink,
+        libc::S_IFIFO => FileKind::Fifo,
+        libc::S_IFSOCK => FileKind::Socket,
+        libc::S_IFCHR => FileKind::Char,
+        libc::S_IFBLK => FileKind::Block,
+        _ => FileKind::Regular,
+    };
+    let mtime = Some(mtime_of(about));
+    Digest {
+        kind: kind.into(),
+        ino: about.ino(),
+        nlink: about.nlink() as u32,
+        size: about.len(),
+        mtime,
+        ..Default::default()
+    }
+}
+
+pub struct Planner<'a> {
+    pub past: &'a Past,
+    pub tree: &'a Tree,
+    pub user: &'a User,
+    pub progress: &'a ProgressBar,
+}
+
+impl Planner<'_> {
+    /// # Errors
+    /// The past cannot be listed.
+    pub fn plan(&self) -> io::Result<Plan> {
+        let mut plan = self.scan()?;
+        self.progress.set_message(format!("looking at {} files and directories", plan.items.len()));
+        let examined = in_parallel(&plan.items, &|item| self.examine(item));
+        let mut skipped: Option<PathBuf> = None;
+        for (mut item, examined) in std::mem::take(&mut plan.items).into_iter().zip(examined) {
+            match examined {
+                _ if skipped.as_ref().is_some_and(|skipped| item.path.starts_with(skipped)) => {}
+                Ok((action, what)) => {
+                    item.action = action;
+                    item.what = what;
+                    plan.items.push(item);
+                }
+                Err(error) => {
+                    plan.failures.insert(item.path.clone(), error.to_string());
+                    skipped = Some(item.path);
+                }
+            }
+        }
+        group_links(&mut plan.items);
+        let changed = plan.items.iter().filter(|item| item.action != Action::Keep);
+        let needed: HashSet<PathBuf> =
+            changed.flat_map(|item| item.path.ancestors().skip(1)).map(Path::to_owned).collect();
+        // The numbers of items must stay, so a directory that nothing needs only loses its digests.
+        for item in plan.items.iter_mut().filter(|item| item.action == Action::Keep && is_dir(&item.past)) {
+            if !needed.contains(&item.path) {
+                item.past = None;
+                item.live = None;
+            }
+        }
+        Ok(plan)
+    }
+
+    /// The paths that may need something. Those that are equal for sure have the action `Keep`.
+    fn scan(&self) -> io::Result<Plan> {
+        let live = match self.tree.pin(Path::new("")) {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            pinned => Some(digest_of(&pinned?.metadata()?)),
+        };
+        let top = Item {
+            path: PathBuf::new(),
+            past: self.past.opened.top.clone(),
+            live,
+            what: Vec::new(),
+            action: Action::Adjust,
+        };
+        let mut plan = Plan { items: Vec::new(), failures: Failures::new() };
+        let failure = RefCell::new(None);
+        let mut sides: [Side<'_>; 2] = [Box::new(std::iter::empty()), Box::new(std::iter::empty())];
+        if let Some(dir) = top.past.as_ref().filter(|_| is_dir(&top.past)) {
+            self.past.entry(dir)?;
+            sides[0] = Box::new(self.progress.wrap_iter(self.past.names(dir, &failure)?));
+        }
+        match is_dir(&top.live).then(|| self.tree.read(Path::new(""))) {
+            Some(Ok(dir)) => sides[1] = Box::new(Names::below(Arc::new(dir))),
+            Some(Err(error)) => drop(plan.failures.insert(PathBuf::new(), error.to_string())),
+            None => {}
+        }
+        plan.items.extend((top.past.is_some() || top.live.is_some()).then_some(top));
+        if !plan.failures.is_empty() {
+            return Ok(plan);
+        }
+        for Pair { path, entries } in Pairs::new(sides, are_of_no_concern) {
+            if let Some(error) = failure.take() {
+                return Err(error);
+            }
+            match entries {
+                Ok([past, live]) => {
+                    let is_equal = past.as_ref().zip(live.as_ref()).is_some_and(|(past, live)| are_equal(past, live));
+                    let action = if is_equal { Action::Keep } else { Action::Adjust };
+                    plan.items.push(Item { path, past, live, what: Vec::new(), action });
+                }
+                Err(error) => drop(plan.failures.insert(path, error.to_string())),
+            }
+        }
+        failure.take().map_or(Ok(plan), Err)
+    }
+
+    fn examine(&self, item: &Item) -> io::Result<(Action, Vec<&'static str>)> {
+        let (past, live) = match (&item.past, &item.live) {
+            _ if item.action == Action::Keep => return Ok((Action::Keep, Vec::new())),
+            (None, _) => return Ok((Action::Remove, Vec::new())),
+            (Some(past), None) => return self.past.entry(past).map(|_| (Action::Write, Vec::new())),
+            (Some(past), Some(live)) => (past, live),
+        };
+        let attributes = Attributes::read(self.past, past, self.user)?;
+        if past.kind != live.kind {
+            return Ok((Action::Write, vec!["type"]));
+        }
+        let pinned = self.tree.pin(&item.path)?;
+        let mut what = attributes.differences(&pinned.path(), self.user)?;
+        let other_content = match past.kind() {
+            FileKind::Directory => None,
+            _ if have_same_content(past, live) => None,
+            FileKind::Regular => (!self.has_same_bytes(&item.path, past, live)?).then_some("data"),
+            FileKind::Symlink => {
+                let (dir, name) = self.tree.place(&item.path)?;
+                let target = fs::read_link(super::tree::path_of(&dir).join(name))?;
+                (target.as_os_str().as_bytes() != attributes.target).then_some("target")
+            }
+            _ => (pinned.metadata()?.rdev() != u64::from(attributes.attr.rdev)).then_some("target"),
+        };
+        what.splice(..0, other_content);
+        let action = match other_content {
+            Some(_) => Action::Write,
+            None if what.is_empty() => Action::Keep,
+            None => Action::Adjust,
+        };
+        Ok((action, what))
+    }
+
+    /// A file with another mtime is not read. Even with equal bytes, its holes may differ.
+    fn has_same_bytes(&self, path: &Path, past: &Digest, live: &Digest) -> io::Result<bool> {
+        if past.size != live.size {
+            return Ok(false);
+        }
+        match self.tree.read(path) {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(false),
+            file => self
+                .past
+                .has_same_bytes(past, &file?, past.mtime != live.mtime)
+                .map_err(|error| if error.kind() == ErrorKind::PermissionDenied { unreadable() } else { error }),
+        }
+    }
+}
+
+/// Gives the names of each past inode one inode of the present, which no other name in the tree has.
+fn group_links(items: &mut [Item]) {
+    // By the past inode: the item whose inode all its names get.
+    let mut keepers: HashMap<u64, usize> = HashMap::new();
+    let mut kept = HashSet::new();
+    for wants_same_inode in [true, false] {
+        for (number, item) in items.iter().enumerate().filter(|(_, item)| !is_dir(&item.past)) {
+            let Some((past, live)) = item.past.as_ref().zip(item.live.as_ref()) else { continue };
+            // New attributes must not reach the other names of another inode.
+            let may_stay = match item.action {
+                Action::Keep => true,
+                Action::Adjust => past.ino == live.ino || live.nlink == 1,
+                _ => false,
+            };
+            let is_due = may_stay && (past.ino == live.ino) == wants_same_inode;
+            if is_due && !keepers.contains_key(&past.ino) && kept.insert(live.ino) {
+                keepers.insert(past.ino, number);
+            }
+        }
+    }
+    let live_ino = |item: &Item| item.live.as_ref().map(|live| live.ino);
+    for number in 0..items.len() {
+        let Some(past) = items[number].past.as_ref().filter(|past| past.kind() != FileKind::Directory) else {
+            continue;
+        };
+        let action = match keepers.get(&past.ino).copied() {
+            Some(keeper) if keeper == number => continue,
+            Some(keeper)
+                if items[keeper].action != Action::Write && live_ino(&items[keeper]) == live_ino(&items[number]) =>
+            {
+                continue;
+            }
+            Some(keeper) => Action::Link(keeper),
+            None => {
+                keepers.insert(past.ino, number);
+                Action::Write
+            }
+        };
+        let item = &mut items[number];
+        if matches!(item.action, Action::Keep | Action::Adjust) {
+            item.what.push("links");
+        }
+        item.action = action;
+    }
+}

@@ -1,0 +1,93 @@
+//! Prints what `undo` has found and done.
+
+use super::plan::{Action, Failures, Item, is_dir};
+use crate::cli::mounted::files::{Failures as Lines, path_below};
+use crate::cli::output::Output;
+use crate::cli::{names, print_line};
+use holdfast_admin::time;
+use holdfast_common::error::ClientError;
+use holdfast_proto::date::rfc3339;
+use holdfast_proto::pb::FileKind;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+/// What has happened to a path since the past moment, in the words of `holdfast diff`.
+pub struct Change {
+    sign: char,
+    word: &'static str,
+    kind: FileKind,
+    what: Vec<&'static str>,
+}
+
+impl Change {
+    /// None: nothing, or nothing but the mtime of a directory.
+    pub fn of(item: &Item) -> Option<Change> {
+        let what: Vec<_> = item.what.iter().copied().filter(|what| *what != "mtime" || !is_dir(&item.past)).collect();
+        let (sign, word, entry) = match (&item.past, &item.live) {
+            _ if item.action == Action::Keep => return None,
+            (Some(_), Some(_)) if what.is_empty() => return None,
+            (Some(past), Some(_)) => ('M', "changed", past),
+            (Some(past), None) => ('-', "removed", past),
+            (None, live) => ('+', "added", live.as_ref()?),
+        };
+        Some(Change { sign, word, kind: entry.kind(), what })
+    }
+}
+
+#[derive(Default)]
+pub struct Report {
+    /// Of the past state.
+    pub time: i64,
+    /// By the path below the top. Without a dry run, they were taken back.
+    pub changes: BTreeMap<PathBuf, Change>,
+    pub has_changed: bool,
+    pub failures: Failures,
+    /// The command that undoes this run.
+    pub way_back: Option<String>,
+}
+
+impl Report {
+    /// # Errors
+    /// The last failure.
+    pub fn print(&self, top: &Path, is_dry: bool, output: Output) -> Result<(), ClientError> {
+        let shown = |path: &Path| names::for_people(path_below(top, path).as_os_str().as_bytes());
+        let (count, then) = (self.changes.len(), time::show(self.time));
+        if output.json {
+            output.change(self.has_changed, self.to_json(top), "");
+        } else if is_dry {
+            for (path, Change { sign, kind, what, .. }) in &self.changes {
+                let slash = if *kind == FileKind::Directory { "/" } else { "" };
+                let what = if what.is_empty() { String::new() } else { format!("  ({})", what.join(", ")) };
+                print_line(&format!("{sign} {}{slash}{what}", shown(path).trim_end_matches('/')));
+            }
+            print_line(&format!("{count} files and directories have changed since {then}"));
+        } else {
+            print_line(&format!("{count} files and directories are made as they were at {then}"));
+            self.way_back.iter().for_each(|command| print_line(&format!("To undo this: {command}")));
+        }
+        let mut lines = Lines::default();
+        self.failures.iter().for_each(|(path, why)| lines.add(ClientError::Failed(format!("{}: {why}", shown(path)))));
+        lines.end()
+    }
+
+    fn to_json(&self, top: &Path) -> Value {
+        let with_path = |path: &Path, fields: Value| {
+            let mut fields = if let Value::Object(fields) = fields { fields } else { Map::new() };
+            names::set(&mut fields, "path", path_below(top, path).as_os_str().as_bytes());
+            Value::Object(fields)
+        };
+        let change = |(path, change): (&PathBuf, &Change)| {
+            let kind = holdfast_volume::FileType::of(change.kind).name();
+            with_path(path, json!({ "change": change.word, "type": kind, "what": change.what }))
+        };
+        let failure = |(path, why): (&PathBuf, &String)| with_path(path, json!({ "reason": why }));
+        json!({
+            "time": rfc3339(self.time),
+            "changes": self.changes.iter().map(change).collect::<Value>(),
+            "failures": self.failures.iter().map(failure).collect::<Value>(),
+            "undo_command": self.way_back,
+        })
+    }
+}

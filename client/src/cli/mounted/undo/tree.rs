@@ -1,0 +1,119 @@
+//! The tree that `undo` changes. Root may run it where others write, so no path here follows a symbolic link or leaves
+//! the mount.
+
+use crate::cli::mounted::diff::names::open_in;
+use nix::fcntl::OFlag;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+/// Each waits for the store or the cluster most of the time.
+const THREADS_MAX: usize = 16;
+
+/// A path without symbolic links in its directories. It need not exist.
+pub fn resolve(path: &Path) -> io::Result<PathBuf> {
+    let is_dir = fs::symlink_metadata(path).is_ok_and(|about| about.is_dir());
+    let Some(name) = path.file_name().filter(|_| !is_dir) else { return path.canonicalize() };
+    let above = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    Ok(above.canonicalize()?.join(name))
+}
+
+pub struct Tree {
+    /// The directory of the top, or the top itself if that is a mount point.
+    base: File,
+    /// The name of the top there.
+    name: OsString,
+    pub device: u64,
+}
+
+/// An inode that stays the same one, whatever becomes of its name.
+pub struct Pinned(File);
+
+impl Pinned {
+    pub fn of(dir: &File, name: &OsStr) -> io::Result<Pinned> {
+        open_in(dir, name.as_bytes(), OFlag::O_PATH).map(Pinned)
+    }
+
+    /// It leads to the inode itself, also to a symbolic link.
+    pub fn path(&self) -> PathBuf {
+        path_of(&self.0)
+    }
+
+    pub fn metadata(&self) -> io::Result<Metadata> {
+        self.0.metadata()
+    }
+
+    /// # Errors
+    /// It is another inode than the one that was compared.
+    pub fn expect(self, ino: u64) -> io::Result<Pinned> {
+        if self.metadata()?.ino() == ino { Ok(self) } else { Err(replaced()) }
+    }
+}
+
+pub fn path_of(file: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+}
+
+pub fn replaced() -> io::Error {
+    io::Error::other("another program has replaced it or its directory meanwhile")
+}
+
+impl Tree {
+    /// `top` comes from `resolve`.
+    pub fn open(top: &Path) -> io::Result<Tree> {
+        let open = |dir| File::options().read(true).custom_flags(libc::O_PATH | libc::O_DIRECTORY).open(dir);
+        let mut base = open(top.parent().unwrap_or(top))?;
+        let mut name = top.file_name().unwrap_or(OsStr::new(".")).to_owned();
+        let device_above = base.metadata()?.dev();
+        if fs::symlink_metadata(top).is_ok_and(|about| about.is_dir() && about.dev() != device_above) {
+            base = open(top)?;
+            name = ".".into();
+        }
+        Ok(Tree { device: base.metadata()?.dev(), base, name })
+    }
+
+    /// The directory of a path below the top, and its name there. The empty path is the top.
+    pub fn place<'a>(&'a self, path: &'a Path) -> io::Result<(File, &'a OsStr)> {
+        let mut dir = self.base.try_clone()?;
+        let mut name = self.name.as_os_str();
+        for next in path {
+            dir = open_in(&dir, name.as_bytes(), OFlag::O_PATH | OFlag::O_DIRECTORY)?;
+            name = next;
+        }
+        Ok((dir, name))
+    }
+
+    pub fn pin(&self, path: &Path) -> io::Result<Pinned> {
+        let (dir, name) = self.place(path)?;
+        let pinned = Pinned::of(&dir, name)?;
+        if pinned.metadata()?.dev() == self.device { Ok(pinned) } else { Err(ErrorKind::CrossesDevices.into()) }
+    }
+
+    /// Opens a regular file or a directory for reading. The access time stays, if the user may ask for that.
+    pub fn read(&self, path: &Path) -> io::Result<File> {
+        let (dir, name) = self.place(path)?;
+        open_in(&dir, name.as_bytes(), OFlag::O_NOATIME).or_else(|_| open_in(&dir, name.as_bytes(), OFlag::empty()))
+    }
+}
+
+/// The result of `work` for each item, in order.
+pub fn in_parallel<T: Sync, R: Send>(items: &[T], work: &(dyn Fn(&T) -> R + Sync)) -> Vec<R> {
+    let next = AtomicUsize::new(0);
+    let take = || Some(next.fetch_add(1, Relaxed)).filter(|at| *at < items.len());
+    let share = || std::iter::from_fn(take).map(|at| (at, work(&items[at]))).collect::<Vec<_>>();
+    let mut results = std::thread::scope(|scope| {
+        let helpers: Vec<_> = (1..items.len().min(THREADS_MAX)).map(|_| scope.spawn(share)).collect();
+        let mut results = share();
+        for helper in helpers {
+            results.extend(helper.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+        }
+        results
+    });
+    results.sort_unstable_by_key(|(at, _)| *at);
+    results.into_iter().map(|(_, result)| result).collect()
+}

@@ -1,0 +1,258 @@
+//! One past moment, as one user may see it. All permissions are those of that time.
+//!
+//! Invariant: a request names an inode by a ticket. The user gets one only for a name that she could look up, on a path
+//! from the root of the mount. Her permission to read the inode itself is checked at each use.
+
+use crate::permissions::rights::Rights;
+use crate::permissions::{R_OK, X_OK};
+use crate::{attr_of, wire_name};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use holdfast_common::error::ClientError;
+use holdfast_common::{Ino, memory};
+use holdfast_data::{Data, Seek};
+use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::acl::Acl;
+use holdfast_proto::bugs::{Bug, planted};
+use holdfast_proto::limits::{CHUNK_BYTES, MOVE_DEPTH_MAX};
+use holdfast_proto::pb::{self, FileKind};
+use holdfast_proto::xattr::ACL_ACCESS;
+use holdfast_proto::{Ask, FsErrno, ROOT_INO};
+use parking_lot::Mutex;
+use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// One request reads at most so much of a file.
+pub(crate) const WINDOW_BYTES: u64 = 16 << 20;
+/// All requests of a moment together.
+const READ_BYTES_MAX: usize = 64 << 20;
+/// A request counts as so much at least, because it may fetch a whole block.
+const READ_BYTES_MIN: u64 = 1 << 20;
+
+/// A state from the backups.
+pub struct PastState<M> {
+    pub meta: Arc<M>,
+    pub data: Arc<Data<M>>,
+    /// When it was saved, in seconds since 1970.
+    pub time: i64,
+    /// Releases the backup.
+    pub close: BoxFuture<'static, ()>,
+}
+
+pub(crate) struct Moment<M> {
+    pub id: u64,
+    pub meta: Arc<M>,
+    pub time: i64,
+    pub rights: Rights,
+    data: Arc<Data<M>>,
+    close: Mutex<Option<BoxFuture<'static, ()>>>,
+    /// The secret of the tickets.
+    key: RandomState,
+    was_used: AtomicBool,
+    /// Bytes that requests may still read.
+    room: Semaphore,
+    _place: Box<dyn Send + Sync>,
+}
+
+impl<M: MetaApi> Moment<M> {
+    pub fn new(id: u64, state: PastState<M>, rights: Rights, place: Box<dyn Send + Sync>) -> Self {
+        let PastState { meta, data, time, close } = state;
+        Moment {
+            id,
+            meta,
+            time,
+            rights,
+            data,
+            close: Mutex::new(Some(close)),
+            key: RandomState::new(),
+            was_used: AtomicBool::new(false),
+            room: Semaphore::new(memory::fitted(READ_BYTES_MAX).max(WINDOW_BYTES as usize)),
+            _place: place,
+        }
+    }
+
+    pub fn note_use(&self) {
+        self.was_used.store(true, Relaxed);
+    }
+
+    /// Whether it was used since the last call.
+    pub fn take_use(&self) -> bool {
+        self.was_used.swap(false, Relaxed)
+    }
+
+    pub async fn close(&self) {
+        let close = self.close.lock().take();
+        if let Some(close) = close {
+            close.await;
+        }
+    }
+
+    /// Waits until a request may hold so many bytes, at most those of a window.
+    pub async fn reserve(&self, bytes: u64) -> Result<SemaphorePermit<'_>, ClientError> {
+        let bytes = bytes.clamp(READ_BYTES_MIN, WINDOW_BYTES) as u32;
+        self.room.acquire_many(bytes).await.map_err(|_| FsErrno::Stale.into())
+    }
+
+    /// Only for an inode that the user could look up.
+    pub fn ticket(&self, ino: u64) -> u64 {
+        self.note_use();
+        self.key.hash_one(ino)
+    }
+
+    async fn ask<Q: Ask>(&self, ask: Q) -> Result<Q::Reply, ClientError> {
+        Ok(self.meta.query(&self.rights.for_xattrs(), ask).await?.reply)
+    }
+
+    async fn attr(&self, ino: u64) -> Result<pb::Attr, ClientError> {
+        attr_of(self.ask(pb::GetattrQuery { ino }).await?)
+    }
+
+    pub async fn allows(&self, attr: &pb::Attr, wanted: u32) -> Result<bool, ClientError> {
+        let mut acl = None;
+        if self.rights.need_acl(attr) {
+            let ask = pb::GetXattrQuery { ino: attr.ino, name: Bytes::from_static(ACL_ACCESS) };
+            acl = Acl::parse(&self.ask(ask).await?.value)?;
+        }
+        Ok(self.rights.allow(attr, acl.as_ref(), wanted))
+    }
+
+    async fn require(&self, attr: &pb::Attr, wanted: u32) -> Result<(), ClientError> {
+        if self.allows(attr, wanted).await? { Ok(()) } else { Err(FsErrno::Access.into()) }
+    }
+
+    /// What had a path below a directory of the present. Follows no symbolic link. None: the last name was free.
+    ///
+    /// # Errors
+    /// EACCES. ENOENT: a directory of the path did not exist, or was not below the `root` of the mount.
+    pub async fn find(&self, root: Ino, dir: &pb::Attr, path: &Bytes) -> Result<Option<pb::Digest>, ClientError> {
+        let mut found = self.reach(root, dir).await?;
+        let names: Vec<&[u8]> = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).collect();
+        let mut names = names.into_iter().peekable();
+        while let Some(name) = names.next() {
+            if found.kind() != FileKind::Directory {
+                return Err(FsErrno::NoEnt.into());
+            }
+            self.require(&found, X_OK).await?;
+            // This also refuses "..".
+            let name = wire_name(path.slice_ref(name))?;
+            found = match self.ask(pb::LookupQuery { parent: found.ino, name }).await {
+                Err(ClientError::Refused(FsErrno::NoEnt)) if names.peek().is_none() => return Ok(None),
+                reply => attr_of(reply?)?,
+            };
+        }
+        let pb::Attr { ino, kind, size, mtime, nlink, data_version, .. } = found;
+        let ticket = self.ticket(ino);
+        Ok(Some(pb::Digest { ino, kind, size, mtime, nlink, data_version, ticket, ..Default::default() }))
+    }
+
+    /// The past attributes of a directory of the present. It may have been in a private place then.
+    async fn reach(&self, root: Ino, dir: &pb::Attr) -> Result<pb::Attr, ClientError> {
+        let then = match self.attr(dir.ino).await {
+            Err(ClientError::Refused(FsErrno::Stale)) => return Err(FsErrno::NoEnt.into()),
+            then => then?,
+        };
+        // After a restore, the number may be that of another inode.
+        if then.nlink == 0 || (then.generation != dir.generation && dir.ino != ROOT_INO) {
+            return Err(FsErrno::NoEnt.into());
+        }
+        let mut at = then;
+        for _ in 0..=MOVE_DEPTH_MAX {
+            if at.ino == root.get() {
+                return Ok(then);
+            }
+            if at.ino == ROOT_INO {
+                break;
+            }
+            at = self.attr(at.parent).await?;
+            self.require(&at, X_OK).await?;
+        }
+        Err(FsErrno::NoEnt.into())
+    }
+
+    /// The attributes of an inode, and whether the user could read it.
+    ///
+    /// # Errors
+    /// EACCES: the ticket is wrong.
+    async fn redeem(&self, file: pb::PastFile) -> Result<(pb::Attr, bool), ClientError> {
+        if file.ticket != self.ticket(file.ino) {
+            return Err(FsErrno::Access.into());
+        }
+        let attr = self.attr(file.ino).await?;
+        let wanted = match attr.kind() {
+            FileKind::Directory => R_OK | X_OK,
+            FileKind::Regular if !planted(Bug::ReadablePast) => R_OK,
+            _ => return Ok((attr, true)),
+        };
+        Ok((attr, self.allows(&attr, wanted).await?))
+    }
+
+    /// # Errors
+    /// EACCES: the user could not read the inode.
+    pub async fn readable(&self, file: pb::PastFile) -> Result<pb::Attr, ClientError> {
+        let (attr, is_readable) = self.redeem(file).await?;
+        if is_readable { Ok(attr) } else { Err(FsErrno::Access.into()) }
+    }
+
+    pub async fn entry(&self, file: pb::PastFile) -> Result<pb::PastEntry, ClientError> {
+        let (attr, is_readable) = self.redeem(file).await?;
+        let mut target = Bytes::new();
+        if attr.kind() == FileKind::Symlink {
+            target = self.ask(pb::ReadlinkQuery { ino: attr.ino }).await?.target;
+        }
+        Ok(pb::PastEntry { attr: Some(attr), is_readable, target })
+    }
+
+    /// A whole extended attribute. None: the inode has fewer.
+    pub async fn xattr(&self, file: pb::PastFile, index: u32) -> Result<Option<pb::PastXattr>, ClientError> {
+        let ino = self.readable(file).await?.ino;
+        let names = self.ask(pb::ListXattrQuery { ino }).await?.names;
+        let Some(name) = names.into_iter().nth(index as usize) else { return Ok(None) };
+        let value = self.ask(pb::GetXattrQuery { ino, name: name.clone() }).await?.value;
+        Ok(Some(pb::PastXattr { name, value, is_complete: true }))
+    }
+
+    /// Where the first data of a `readable` file is, from an offset on.
+    pub async fn next_data(&self, file: &pb::Attr, from: u64) -> Result<Option<u64>, ClientError> {
+        let opened = self.data.open(file);
+        let found = self.data.fetcher.seek(&opened, from, Seek::Data).await;
+        self.data.release(opened).await;
+        match found {
+            Err(ClientError::Refused(FsErrno::NxIo)) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// The pieces of a `readable` file in a range. The reply may end earlier.
+    pub async fn pieces(&self, file: &pb::Attr, range: Range<u64>) -> Result<pb::ReadSlicesReply, ClientError> {
+        let ask = pb::ReadSlicesQuery { ino: file.ino, from: range.start, to: range.end, ahead: 0 };
+        Ok(self.meta.query(&own_creds(), ask).await?.reply)
+    }
+
+    /// Bytes of a `readable` file, at most those of a window.
+    pub async fn read(&self, file: &pb::Attr, range: Range<u64>) -> Result<Bytes, ClientError> {
+        let len = range.end - range.start;
+        let opened = self.data.open(file);
+        let read = self.data.reader.read(&opened, range.start, len as u32).await;
+        self.data.release(opened).await;
+        let bytes = Bytes::from(read?.concat());
+        if bytes.len() as u64 == len { Ok(bytes) } else { Err(ClientError::Damaged("a past file is too short".into())) }
+    }
+}
+
+/// The ranges in which these pieces have data, within `window`.
+pub(crate) fn extents(pieces: &[pb::Piece], window: &Range<u64>) -> Vec<Range<u64>> {
+    let mut found: Vec<Range<u64>> = Vec::new();
+    for piece in pieces.iter().filter(|piece| piece.slice_id != 0) {
+        let start = u64::from(piece.chunk) * u64::from(CHUNK_BYTES) + u64::from(piece.chunk_offset);
+        let range = start.max(window.start)..(start + u64::from(piece.len)).min(window.end);
+        match found.last_mut() {
+            _ if range.is_empty() => {}
+            Some(last) if last.end == range.start => last.end = range.end,
+            _ => found.push(range),
+        }
+    }
+    found
+}

@@ -1,0 +1,134 @@
+//! `holdfast undo` and `holdfast untrash` for users: a model (undo_model.py), and what it does not draw.
+
+use holdfast_proto::bugs::Bug;
+use holdfast_tests::process::{self, env_number};
+use holdfast_tests::scene::Scene;
+
+const JUDGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/history/undo_model.py");
+
+/// `user` runs a command as the owner of the directory $H. `save` makes a backup, and sets $AT to its time.
+const FUNCTIONS: &str = r#"
+    H=$A/home; mkdir -p $H; chown 4001:4001 $H
+    user() { setpriv --reuid 4001 --regid 4001 --clear-groups "$@"; }
+    save() { holdfast backup; AT=$(date -u +%FT%TZ); sleep 1; }
+"#;
+
+fn scene(mount_flags: &str) -> Scene {
+    let mut scene = Scene::start("--trash-days 1");
+    scene.mount(&format!("-o allow_other {mount_flags}"));
+    scene
+}
+
+fn judge(seed: u64) -> String {
+    format!("python3 {JUDGE} {} . $A {seed}", process::bin("holdfast").display())
+}
+
+fn judge_seeds(mount_flags: &str, first: u64) {
+    let scene = scene(mount_flags);
+    for seed in (env_number("HOLDFAST_SEED", first)..).take(env_number("HOLDFAST_SEEDS", 1) as usize) {
+        scene.sh(&judge(seed));
+    }
+}
+
+#[test]
+fn undo_and_untrash_give_what_a_copy_on_a_local_disk_has() {
+    judge_seeds("", 1);
+}
+
+#[test]
+fn undo_and_untrash_give_what_a_copy_on_a_local_disk_has_with_writeback() {
+    judge_seeds("--writeback", 2);
+}
+
+#[cfg(feature = "faults")]
+fn assert_found(bug: Bug, fault: &str) {
+    process::plant(bug);
+    scene("").sh(&format!("fails 1 {}; says '{fault}'", judge(2)));
+}
+
+#[cfg(feature = "faults")]
+#[test]
+fn the_model_finds_an_untrash_that_revives_old_removals() {
+    assert_found(Bug::OldRemovals, "untrash: too many names");
+}
+
+#[cfg(feature = "faults")]
+#[test]
+fn the_model_finds_a_leak_of_another_users_file() {
+    assert_found(Bug::ReadablePast, ": leak: ");
+}
+
+#[test]
+fn a_file_comes_back_when_it_is_gone_and_goes_only_after_a_question() {
+    scene("").sh(&format!(
+        "{FUNCTIONS}{}",
+        r#"
+        user sh -c "mkdir $H/d; echo 1 >$H/d/f; echo 2 >$H/d/same; chmod -R a-w $H/d"
+        fails 1 user holdfast undo $H/d --at '1 second ago'; says 'no backup yet'
+        save; same=$(stat -c %i $H/d/same)
+        user sh -c "chmod u+w $H/d; rm -f $H/d/f; chmod u-w $H/d; echo 3 >$H/new"
+        works user holdfast undo $H --at $AT --dry-run; says "- $H/d/f"; says "+ $H/new"
+        user holdfast undo $H/d --at $AT
+        [ "$(cat $H/d/f) $(stat -c %a $H/d) $(stat -c %i $H/d/same)" = "1 555 $same" ]
+        fails 2 user holdfast undo $H/new --at $AT; says --yes
+        fails 1 user holdfast undo $H/d/f --at $AT --to $H/new; says 'has other contents'
+        user holdfast undo $H/new --at $AT --yes; [ ! -e $H/new ]
+        user holdfast undo $H/d/f --at $AT --to $H/new; cmp $H/new $H/d/f
+        fails 1 user holdfast undo $H/d --at '3 days ago'; says 'the oldest backup'
+        fails 1 holdfast undo key --at $AT; says 'not on a holdfast mount'
+        "#
+    ));
+}
+
+#[test]
+fn the_permissions_of_that_time_count_for_reading_and_those_of_now_for_changing() {
+    scene("").sh(&format!(
+        "{FUNCTIONS}{}",
+        r#"
+        mkdir -m 700 $A/private; mkdir -p $A/private/moved $A/closed
+        echo secret | tee $A/private/moved/f $A/opened >$A/private/gone; chmod 600 $A/opened; echo 1 >$A/closed/f
+        save
+        mv $A/private/moved $A; chmod 755 $A/private; chmod 644 $A/opened; rm $A/private/gone
+        echo public | tee $A/moved/f $A/opened $A/closed/f
+        for path in opened moved moved/f private private/gone private/moved/f; do
+            fails 1 user holdfast undo $A/$path --at $AT --to $H/copy; [ ! -e $H/copy ]
+        done
+        fails 1 user holdfast undo $A/closed --at $AT --yes; says 'you may not change'
+        [ $(cat $A/closed/f) = public ]
+        fails 1 user holdfast untrash $A/private/gone --to $H/copy
+        "#
+    ));
+}
+
+#[test]
+fn with_a_backup_that_follows_the_printed_command_leads_back_to_the_last_second() {
+    scene("").sh(&format!(
+        "{FUNCTIONS}{}",
+        r#"
+        user sh -c "echo 1 >$H/f"; save
+        setpriv --pdeathsig KILL holdfast backup --follow >follower.log 2>&1 &
+        user sh -c "echo 2 >$H/f"
+        until user holdfast undo $H --at $AT >said; do sleep 1; done
+        [ $(cat $H/f) = 1 ]
+        back=$(sed -n 's/^To undo this: //p' said); user $back
+        [ $(cat $H/f) = 2 ]; kill $!
+        "#
+    ));
+}
+
+#[test]
+fn git_works_after_untrash_and_links_keep_no_flag() {
+    scene("").sh(&format!(
+        "{FUNCTIONS}{}",
+        r#"
+        git() { command git -C $H/repo -c user.name=a -c user.email=a@example.org "$@"; }
+        mkdir $H/repo; git init; echo 1 >$H/repo/f; echo key >$H/repo/.env; git add f; git commit -m 1
+        git branch old; git branch -D old; rm $H/repo/.env
+        before=$(find $H/repo | sort); rm -rf $H/repo
+        works holdfast untrash $H/repo; says --since
+        [ "$(find $H/repo | sort)" = "$before" ]; git commit --allow-empty -m 2
+        mkdir $H/d; chattr +s $H/d; ln -s f $H/d/link; chattr -s $H/d; rm $H/d/link
+        holdfast untrash $H/d/link
+        "#
+    ));
+}

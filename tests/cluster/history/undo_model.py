@@ -1,0 +1,290 @@
+"""Judges `holdfast undo` and `holdfast untrash`: undo_model.py HOLDFAST LOCAL MOUNT SEED.
+
+Three users change a tree on MOUNT. `cp -a` copies it to LOCAL at some moments, and each result of a command is compared
+with such a copy. What a user could read is what the local kernel lets her read of the copy.
+"""
+
+import contextlib
+import errno
+import hashlib
+import json
+import os
+import random
+import shlex
+import stat
+import struct
+import subprocess
+import sys
+import time
+from collections import Counter
+
+# The first group is the primary one.
+GROUPS = {0: [0], 4001: [4001, 50], 4002: [4002, 50], 4003: [4003]}
+USERS = [4001, 4002, 4003]
+PLACES = ["a", "b", "c", "d/a", "d/b", "d/e/a", "d/e/b", "f/a", "f/b"]
+DIRS = ["d", "d/e", "f"]
+BLOCK = 1 << 16
+ROUNDS = 4
+CHANGES_IN_A_ROUND = 150
+# Any user can restore these. The others depend on the owner.
+CONTENT = ["kind", "data", "holes"]
+
+HOLDFAST, SEED = sys.argv[1], sys.argv[4]
+local, top = (os.path.abspath(f"{place}/undo-{SEED}") for place in sys.argv[2:4])
+tree = f"{top}/tree"
+dice = random.Random(SEED)
+outcomes = Counter()
+
+
+@contextlib.contextmanager
+def acting(user):
+    os.setgroups(GROUPS[user])
+    os.setegid(GROUPS[user][0])
+    os.seteuid(user)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(0)
+
+
+def run(user, *command):
+    print(user, *command, file=sys.stderr)
+    ids = {"user": user, "group": GROUPS[user][0], "extra_groups": GROUPS[user]}
+    return subprocess.run(command, check=False, stdout=subprocess.PIPE, text=True, **ids)
+
+
+def holdfast(user, *arguments):
+    ended = run(user, HOLDFAST, *arguments, "--json")
+    return ended.returncode, json.loads(ended.stdout or "{}")
+
+
+def require(is_true, fault):
+    if not is_true:
+        sys.exit(f"HOLDFAST_SEED={SEED}: {fault}")
+
+
+def read(path, size):
+    with open(path, "rb", buffering=0) as file:
+        data = hashlib.sha256(file.read()).hexdigest()
+
+        def is_hole(start):
+            try:
+                return os.lseek(file.fileno(), start, os.SEEK_DATA) >= start + BLOCK
+            except OSError as error:
+                return error.errno == errno.ENXIO
+
+        # A small file may be stored whole.
+        return {"data": data, "holes": [start for start in range(BLOCK, size, BLOCK) if is_hole(start)]}
+
+
+def describe(root, user=0):
+    """All that a user can read at a path and below it. Each name has the first name of its inode."""
+    found, first_names = {}, {}
+
+    def visit(name):
+        path = os.path.normpath(f"{root}/{name}")
+        about = os.lstat(path)
+        entry = {"kind": stat.S_IFMT(about.st_mode), "mode": oct(about.st_mode), "mtime": about.st_mtime_ns}
+        below = []
+        if stat.S_ISDIR(about.st_mode):
+            os.lstat(f"{path}/.")
+            below = sorted(os.listdir(path))
+        elif stat.S_ISREG(about.st_mode):
+            entry |= read(path, about.st_size)
+        elif stat.S_ISLNK(about.st_mode):
+            entry["data"] = os.readlink(path)
+        names = os.listxattr(path, follow_symlinks=False)
+        xattrs = {key: os.getxattr(path, key, follow_symlinks=False) for key in names}
+        entry["notes"] = {key: value for key, value in xattrs.items() if key.startswith("user.")}
+        entry |= {"xattrs": xattrs, "owner": (about.st_uid, about.st_gid)}
+        found[name] = entry | {"link": first_names.setdefault(about.st_ino, name)}
+        for child in below:
+            with contextlib.suppress(PermissionError):
+                visit(os.path.normpath(f"{name}/{child}"))
+
+    with acting(user), contextlib.suppress(PermissionError, FileNotFoundError):
+        visit(".")
+    return found
+
+
+def only(keys, entries):
+    return {name: {key: entry.get(key) for key in keys} for name, entry in entries.items()}
+
+
+def compare(what, found, wanted):
+    require(found.keys() <= wanted.keys(), f"{what}: too many names: {sorted(found.keys() - wanted.keys())}")
+    for name, entry in wanted.items():
+        require(found.get(name) == entry, f"{what}: {name} is {found.get(name)}, but should be {entry}")
+
+
+def write(path, flags, offset, data):
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK | flags, 0o666)
+    try:
+        os.pwrite(descriptor, data, offset)
+    finally:
+        os.close(descriptor)
+
+
+def draw_acl():
+    named = [(2, dice.choice([0, 5, 7]), user) for user in USERS if dice.random() < 0.4]
+    entries = [(1, 7, -1), *named, (4, dice.choice([0, 7]), -1), (16, 7, -1), (32, dice.choice([0, 5, 7]), -1)]
+    return struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries)
+
+
+def change(area):
+    path, other = (f"{area}/{name}" for name in dice.sample(PLACES, 2))
+    folder = f"{area}/{dice.choice(DIRS)}"
+    either = dice.choice([path, path, folder])
+    data = dice.randbytes(dice.choice([0, 10, 5000, 100_000]))
+    modes = [0o700, 0o750, 0o755, 0o711, 0o777, 0o777, 0o2777, 0o1777]
+    lock = f"{path}.lock"
+    return dice.choice([
+        *4 * [[(write, path, os.O_TRUNC, 0, data)]],
+        *3 * [[(os.mkdir, folder)]],
+        [(write, path, 0, dice.choice([3, 5 * BLOCK]), data)],
+        [(os.truncate, path, dice.choice([0, 7, 9 * BLOCK]))],
+        [(write, lock, os.O_EXCL, 0, data), dice.choice([(os.unlink, lock), (os.rename, lock, path)])],
+        [(os.unlink, path)],
+        [(os.rmdir, folder)],
+        [(os.rename, path, other)],
+        [(os.rename, folder, dice.choice([path, f"{area}/{dice.choice(DIRS)}"]))],
+        [(os.link, path, other)],
+        [dice.choice([(os.symlink, f"nowhere-{len(data)}", path), (os.mkfifo, path)])],
+        *2 * [[(os.chmod, either, dice.choice(modes if os.path.isdir(either) else [0o600, 0o600, 0o640, 0o444]))]],
+        [(os.chown, either, -1, 50)],
+        [(os.utime, either, (1, dice.randrange(1 << 30)))],
+        [(os.setxattr, either, "user.note", data[:20])],
+        [(os.setxattr, either, "system.posix_acl_access", draw_acl())],
+        [(os.setxattr, folder, "system.posix_acl_default", draw_acl())],
+    ])  # fmt: skip
+
+
+def live_a_while():
+    for _ in range(CHANGES_IN_A_ROUND):
+        user = dice.choice(USERS)
+        calls = change(f"{tree}/{dice.choice([user, 'shared'])}")
+        with acting(user), contextlib.suppress(OSError):
+            for call, *arguments in calls:
+                call(*arguments)
+            outcomes["changes"] += 1
+
+
+def copy():
+    outcomes["copies"] += 1
+    path = f"{local}/{outcomes['copies']}"
+    subprocess.run(["cp", "-a", tree, path], check=True)
+    return path
+
+
+def save():
+    """A time that means the present state, and its copy."""
+    subprocess.run(["sync", tree], check=True)
+    subprocess.run([HOLDFAST, "backup", "--keep", "100"], check=True, stdout=subprocess.DEVNULL)
+    at = time.strftime("%FT%TZ", time.gmtime())
+    path = copy()
+    time.sleep(1.01 - time.time() % 1)
+    return at, path
+
+
+def judge_untrash():
+    user = dice.choice([0, *USERS])
+    part = str(user) if user else dice.choice([".", "shared"])
+    path = os.path.normpath(f"{tree}/{part}")
+    wanted = describe(f"{copy()}/{part}")
+    program = [sys.executable, "-c", "import shutil, sys; shutil.rmtree(sys.argv[1])"]
+    # Users may be unable to reach this interpreter.
+    remover = dice.choice([["rm", "-rf"], [HOLDFAST, "rmr"], ["rm", "-rf"] if user else program])
+    require(run(user, *remover, path).returncode == 0, "the removal has failed")
+    stranger = dice.choice([other for other in USERS if other != user])
+    code, said = holdfast(stranger, "untrash", path, "--dry-run")
+    require(code == 1 and not said.get("would_return"), f"leak: untrash shows {said}")
+    require(holdfast(stranger, "untrash", path)[0] == 1, "leak: untrash serves a stranger")
+    listed = holdfast(user, "untrash", path, "--dry-run")[1]["would_return"]
+    require(not os.path.lexists(path), "untrash: a stranger or a dry run has brought something back")
+    caller = dice.choice([0, user])
+    for has_changed in [True, False]:
+        code, said = holdfast(caller, "untrash", path)
+        compare("untrash", describe(path), wanted)
+        require((code, said["changed"]) == (0, has_changed), f"untrash says {said}")
+    require({os.path.relpath(entry["path"], path) for entry in listed} == wanted.keys(), f"untrash lists {listed}")
+    outcomes["untrashed"] += len(wanted)
+
+
+def judge_undo_beside(user, at, then):
+    to = f"{top}/beside-{user}-{outcomes['copies']}"
+    code, said = holdfast(user, "undo", tree, "--at", at, "--to", to)
+    found, wanted, whole = describe(to), describe(then, user), describe(then)
+    require(found.keys() <= wanted.keys(), f"leak: {user} has got {sorted(found.keys() - wanted.keys())}")
+    keys = [*CONTENT, "mtime", "notes", "link"]
+    compare("undo --to", only(keys, found), only(keys, wanted))
+    for name, entry in wanted.items():
+        if not user or (entry["owner"][0] == user and entry["owner"][1] in GROUPS[user]):
+            compare("undo --to", {name: found[name]}, {name: entry})
+    named = {os.path.relpath(entry["path"], to) for entry in said["changes"] + said["failures"]}
+    require(all((os.path.dirname(name) or ".") in wanted for name in named), f"leak: {user} is told {said}")
+    require(code == (wanted.keys() != whole.keys()), f"undo --to says {said}")
+    outcomes["refused"] += len(whole) - len(wanted)
+
+
+def judge_undo(user, part, at, then):
+    """For a tree that the user may change whole. The printed command must lead back."""
+    path, present = os.path.normpath(f"{tree}/{part}"), save()[1]
+    before = describe(f"{present}/{part}")
+    foreseen = holdfast(user, "undo", path, "--at", at, "--dry-run")[1]
+    compare("undo --dry-run", describe(path), before)
+    code, said = holdfast(user, "undo", path, "--at", at)
+    compare("undo", describe(path), describe(f"{then}/{part}"))
+    require(code == 0 and said["changes"] == foreseen["changes"], f"undo says {said} after {foreseen}")
+    require(not holdfast(user, "undo", path, "--at", at)[1]["changed"], "undo changes something twice")
+    if said["changed"]:
+        require(holdfast(user, *shlex.split(said["undo_command"])[1:], "--yes")[0] == 0, "no way back")
+    compare("the way back", describe(path), before)
+    outcomes["undone"] += len(said["changes"])
+
+
+def judge_undo_in_part(user, at, then):
+    """Each name has what it had, or what the user could read then."""
+    before, could_read = only(CONTENT, describe(tree)), only(CONTENT, describe(then, user))
+    holdfast(user, "undo", tree, "--at", at, "--yes")
+    after = only(CONTENT, describe(tree))
+    for name, entry in after.items():
+        require(entry in (before.get(name), could_read.get(name)), f"leak: {user} has made {name} {entry}")
+    for name in (name for name in before if name.split("/")[0] in {str(other) for other in USERS if other != user}):
+        # The home itself is closed to her. Directories in it may be open.
+        require(name.count("/") != 1 or name in after, f"undo has removed {name} for {user}")
+
+
+def main():
+    os.umask(0)
+    os.makedirs(local)
+    os.makedirs(f"{tree}/shared")
+    for user in USERS:
+        os.mkdir(f"{tree}/{user}", 0o755)
+        os.chown(f"{tree}/{user}", user, user)
+    for area in ["shared", *USERS]:
+        write(f"{tree}/{area}/first", 0, 0, b"No tree is without a file.")
+        os.chown(f"{tree}/{area}/first", *2 * [0 if area == "shared" else area])
+    moments = []
+    for _ in range(ROUNDS):
+        live_a_while()
+        moments.append(save())
+        live_a_while()
+        judge_untrash()
+        judge_undo_beside(dice.choice(USERS), *dice.choice(moments))
+        user = dice.choice(USERS)
+        judge_undo(*dice.choice([(0, "."), (user, str(user))]), *dice.choice(moments))
+    judge_undo_beside(0, *moments[0])
+    judge_undo_in_part(dice.choice(USERS), *moments[0])
+    judge_undo(0, ".", *moments[1])
+    # No directory on the way to this change differs.
+    os.makedirs(f"{tree}/deep/below")
+    write(f"{tree}/deep/below/file", 0, 0, b"old")
+    moment = save()
+    write(f"{tree}/deep/below/file", 0, 0, b"new")
+    judge_undo(0, ".", *moment)
+    print(dict(outcomes), file=sys.stderr)
+    require(all(outcomes[name] for name in ["changes", "untrashed", "refused", "undone"]), f"too tame: {outcomes}")
+
+
+main()
