@@ -3,6 +3,7 @@ use std::error::Error;
 
 const FILES: &[&str] = &[
     "types.proto",
+    "trash.proto",
     "namespace.proto",
     "inode.proto",
     "file.proto",
@@ -28,6 +29,7 @@ const FILES: &[&str] = &[
     "totals.proto",
     "changes.proto",
     "digest.proto",
+    "undo.proto",
     "guess.proto",
     "listing.proto",
     "meta.proto",
@@ -66,6 +68,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed("holdfast.v1.NoteCheckOp.schedule")
         .boxed("holdfast.v1.UpkeepState.usage")
         .boxed("holdfast.v1.Hello.file_use")
+        // Most records of walks have none.
+        .boxed("holdfast.v1.WalkRecord.removal")
+        .boxed("holdfast.v1.WalkRecord.skipped")
         // Few pieces have one.
         .boxed("holdfast.v1.Piece.origin")
         .compile_fds(descriptors)?;

@@ -27,6 +27,7 @@ mod lock_request;
 mod lock_test;
 pub mod locks;
 pub mod mappings;
+pub mod moments;
 mod narrow;
 mod open_files;
 pub mod ops;
@@ -124,6 +125,8 @@ pub struct Vfs<M: MetaApi> {
     tree_walks: tree_walks::TreeWalks,
     file_uses: FileUses,
     who_reports: ops::who::Reports,
+    pub moments: moments::Moments<M>,
+    removers: process::removers::Removers,
     pub internal: Internal,
     pub subscribers: Subscribers,
 }
@@ -149,6 +152,8 @@ impl<M: MetaApi> Vfs<M> {
             tree_walks: tree_walks::TreeWalks::new(),
             file_uses: FileUses::new(inodes.clone(), files.clone()),
             who_reports: Default::default(),
+            moments: moments::Moments::new(),
+            removers: Default::default(),
             meta,
             data,
             notes,

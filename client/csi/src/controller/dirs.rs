@@ -22,7 +22,7 @@ pub(crate) async fn make_own(tree: &Tree, path: &str) -> Result<u64, ClientError
 
 /// ENOTEMPTY.
 pub(crate) async fn remove_empty(tree: &Tree, (parent, name): Place<'_>) -> Result<(), ClientError> {
-    change(tree, pb::RmdirOp { parent, name: wire(name) }).await
+    change(tree, pb::RmdirOp { parent, name: wire(name), remover: None }).await
 }
 
 pub async fn note(tree: &Tree, ino: u64) -> Result<Option<String>, ClientError> {
