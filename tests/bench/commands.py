@@ -88,6 +88,8 @@ def main() -> None:
     arguments = parser.parse_args()
     programs = os.environ.get("HOLDFAST_BIN_DIR", str(ROOT / "target/release"))
     os.environ.update(BIN=programs, HOLDFAST_BIN_DIR=programs, PATH=f"{programs}:{os.environ['PATH']}")
+    # Through the distant link, a node cannot tell that its caller is root.
+    os.environ["HOLDFAST_METAD_INSECURE"] = "true"
     base = Path(tempfile.mkdtemp(prefix="holdfast-commands-"))
     atexit.register(shutil.rmtree, base)
     start_demo(base / "demo")

@@ -21,7 +21,7 @@ key() { touch keys/$1; printf 'AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n'
 const WALK: &str = r#"
 umask 077; M=$(realpath client/mnt); mkdir $M/team source exported; cp data $M/team; cp data source
 changes config vol --capacity 1T
-holdfast config vol --keep-changes 1h
+holdfast config vol --keep-changes 1h --trash-days 1
 reads status vol
 reads volumes
 judges doctor
@@ -45,6 +45,9 @@ reads stats $M
 reads top vol
 renews debug $M --output debug.tar.gz
 changes rmr $M/copy --if-exists
+changes untrash $M/copy
+holdfast backup vol; at=$(date -u +%FT%TZ); sleep 1; rm $M/copy/new
+changes undo $M/copy --at $at --yes
 changes import $M/imported --bucket ./source
 changes import $M/imported --copy
 changes export $M/team --bucket ./exported

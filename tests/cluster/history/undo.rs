@@ -1,5 +1,6 @@
 //! `holdfast undo` and `holdfast untrash` for users: a model (undo_model.py), and what it does not draw.
 
+use crate::security::renewal::Site;
 use holdfast_proto::bugs::Bug;
 use holdfast_tests::process::{self, env_number};
 use holdfast_tests::scene::Scene;
@@ -131,4 +132,44 @@ fn git_works_after_untrash_and_links_keep_no_flag() {
         holdfast untrash $H/d/link
         "#
     ));
+}
+
+#[test]
+fn a_killed_undo_leaves_whole_files_and_its_repetition_no_trace() {
+    scene("").sh(&format!(
+        "{FUNCTIONS}{}",
+        r#"
+        mkdir then now; for n in {1..100}; do head -c 100k /dev/urandom >then/$n; head -c 90k /dev/urandom >now/$n; done
+        cp -r then $H/d; save; cp now/* $H/d
+        holdfast undo $H/d --at $AT --yes &
+        until [ -n "$(find $H/d -name '[0-9]*' -size 100k)" ]; do :; done
+        kill -9 $! || true; wait $! || true
+        for n in {1..100}; do cmp -s then/$n $H/d/$n || cmp now/$n $H/d/$n; done
+        holdfast undo $H/d --at $AT --yes; diff -r then $H/d
+        "#
+    ));
+}
+
+#[test]
+fn a_mount_that_cannot_read_backups_says_who_can() {
+    let site = Site::start(1);
+    let refused = |dir: &str, why: &str| {
+        let undo = format!("holdfast undo client/mnt/{dir} --at '1 second ago' --dry-run");
+        site.sh(&format!("fails 1 {undo}; says '{why}'; says 'An administrator can'"));
+    };
+    let whole = site.mount("client", &[]);
+    site.sh("mkdir -p client/mnt/team/d; holdfast backup vol");
+    drop(whole);
+
+    site.sh("holdfast access revoke vol client; holdfast access grant vol client --subdir /team");
+    let limited = site.mount("client", &[]);
+    refused("d", "a grant for one directory");
+    drop(limited);
+
+    site.sh(r#"
+        touch keys/READER; printf 'AWS_ACCESS_KEY_ID=READER\nAWS_SECRET_ACCESS_KEY=%s\n' $AWS_SECRET_ACCESS_KEY >reader.env
+        chmod 600 reader.env; holdfast keys set vol --reader-credentials-file reader.env
+        holdfast access revoke vol client; holdfast access grant vol client --read-only"#);
+    let _reader = site.mount("client", &["--read-only"]);
+    refused("team", "keys by role");
 }
