@@ -60,7 +60,7 @@ fn the_trash_counts_for_its_owner_and_for_the_live_directories_that_it_was_in() 
     let checkpoint = file(&mut fs, step, "checkpoint", 1000);
     fs.chown(checkpoint, 7, 8).expect("changes");
     fs.unlink_at(step, "checkpoint").expect("removes");
-    fs.mutate(pb::RmdirOp { parent: runs, name: "step".into() }).expect("removes");
+    fs.mutate(pb::RmdirOp { parent: runs, name: "step".into(), remover: None }).expect("removes");
 
     let report = report(&fs);
     let sizes = |share: &pb::UsageShare| (share.live_bytes, share.trash_bytes);
