@@ -147,10 +147,12 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::Access.into());
         }
         let version = |attr: &pb::Attr| (attr.ino, attr.generation, attr.data_version, attr.size);
-        if version(&past) == version(&live) && self.data.files.dirty_size(handle.ino).is_none() {
+        let is_same_version = version(&past) == version(&live) && self.data.files.dirty_size(handle.ino).is_none();
+        // After a restore, another write may have got the same version. With another time, the bytes decide.
+        if is_same_version && past.mtime == live.mtime {
             return Ok(pb::PastStep::default());
         }
-        if ask.only_version || past.kind() != FileKind::Regular || past.size != live.size {
+        if (ask.only_version && !is_same_version) || past.kind() != FileKind::Regular || past.size != live.size {
             return Ok(pb::PastStep { next: None, differs: true });
         }
         let live_data = match self.data.fetcher.seek(&handle.file, ask.from, Seek::Data).await {

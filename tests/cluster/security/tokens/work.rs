@@ -218,3 +218,13 @@ fn the_doctor_misses_the_proxies_of_live_tokens() {
     proxy.args(["proxy", &scene.meta]).args(super::tls_flags(&scene.authority, "admin"));
     process::run(proxy).refused(2, "holdfast cert proxy");
 }
+
+#[test]
+fn undo_on_the_mount_of_a_token_says_who_can_run_it() {
+    let scene = Scene::with(1, None, &[]);
+    let mount = scene.issue("jobs/undo", WRITES).mount(&[]);
+    fs::write(mount.path("file"), b"").expect("writes");
+    let mut undo = process::command("holdfast");
+    undo.arg("undo").arg(mount.path("file")).args(["--at", "1 second ago"]);
+    process::run(undo).refused(1, "a token cannot read backups. An administrator can");
+}

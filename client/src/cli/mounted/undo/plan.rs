@@ -55,9 +55,10 @@ pub fn is_dir(digest: &Option<Digest>) -> bool {
     digest.as_ref().is_some_and(|digest| digest.kind() == FileKind::Directory)
 }
 
-/// Whether two entries of one kind have the same data for sure.
+/// Whether two entries of one kind have the same data for sure. After a restore, a write may get the version of one
+/// that the restore has taken back, but not its time.
 fn have_same_content(past: &Digest, live: &Digest) -> bool {
-    let is_same_version = (past.ino, past.data_version) == (live.ino, live.data_version);
+    let is_same_version = (past.ino, past.data_version, past.mtime) == (live.ino, live.data_version, live.mtime);
     past.size == live.size && (is_same_version || share_content(past, live))
 }
 
@@ -272,5 +273,26 @@ fn group_links(items: &mut [Item]) {
             item.what.push("links");
         }
         item.action = action;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_proto::pb::TimeSpec;
+
+    #[test]
+    fn a_version_that_comes_again_after_a_restore_proves_nothing() {
+        let written = |sec, content| Digest {
+            ino: 5,
+            size: 9,
+            data_version: 7,
+            mtime: Some(TimeSpec { sec, nsec: 0 }),
+            content,
+            ..Digest::default()
+        };
+        assert!(!have_same_content(&written(1, 1), &written(2, 2)));
+        assert!(have_same_content(&written(1, 1), &written(1, 2)), "a compaction");
+        assert!(have_same_content(&written(1, 1), &written(2, 1)), "a touch");
     }
 }
