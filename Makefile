@@ -14,7 +14,7 @@ ONLY =
 SEEDS ?= 1000
 FROM ?= 1
 
-.PHONY: help install package dist ci demo demo-stop jepsen unit test slow soak verify semver fix manual bench bench-peers sim clean-test
+.PHONY: help install package dist ci demo demo-stop jepsen unit test slow soak verify semver fix docs manual bench bench-peers sim clean-test
 
 help:
 	@echo 'make demo        three nodes, a volume and a mount under target/demo, and a short tour'
@@ -30,6 +30,7 @@ help:
 	@echo 'make verify      formatting, clippy, tidy, ruff and mypy; writes nothing'
 	@echo 'make semver      fails if the crate holdfast-volume breaks a program of the last release'
 	@echo 'make fix         formats, and applies what clippy can fix by itself'
+	@echo 'make docs        renders the manual, with search, in target/docs'
 	@echo 'make manual      writes the generated tables of docs/reference, and checks all links'
 	@echo 'make bench       benchmarks of the demo'"'"'s mount and cluster'
 	@echo 'make bench-peers most tables of docs/reference/benchmarks.md, beside five other filesystems: 90 minutes (root)'
@@ -80,6 +81,9 @@ semver:
 fix:
 	cargo fmt --all
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+
+docs:
+	@deploy/docs.sh
 
 manual:
 	cargo build --workspace --bins

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the Debian package: programs, units, man pages, completions. `make package` calls it.
+# Builds the Debian package: programs, units, the manual, man pages, completions. `make package` calls it.
 #
 #   deploy/package.sh [FILE.deb]     default: target/holdfast_VERSION_ARCHITECTURE.deb
 #   deploy/package.sh FILE.tar       only the files of the package, for systems without dpkg
@@ -61,12 +61,10 @@ put 644 deploy/debian/copyright usr/share/doc/holdfast/copyright
 [ -z "${HOLDFAST_CREDITS:-}" ] || put 644 "$HOLDFAST_CREDITS" "usr/share/doc/holdfast/${HOLDFAST_CREDITS##*/}"
 gzip -9nc CHANGELOG.md >"$stage/usr/share/doc/holdfast/changelog.gz"
 cp -r --no-preserve=mode docs "$stage/usr/share/doc/holdfast/"
-chmod -R u=rwX,go=rX "$stage/usr/share/doc/holdfast/docs"
-# A link to a file of the source tree becomes the name of that file.
-for page in "$stage"/usr/share/doc/holdfast/docs/*/*.md; do
-  sed -i -E -e 's#\[([^]]*)\]\(\.\./\.\./CHANGELOG\.md[^)]*\)#\1 (/usr/share/doc/holdfast/changelog.gz)#g' \
-    -e 's#\[([^]]*)\]\(\.\./\.\./([^)]*)\)#\1 (\2 in the source tree)#g' "$page"
-done
+# Comments in the pages are marks for the tests.
+sed -i '/^ *<!--.*-->$/d' "$stage"/usr/share/doc/holdfast/docs/*/*.md
+deploy/docs.sh "$stage/usr/share/doc/holdfast/html" >/dev/null
+chmod -R u=rwX,go=rX "$stage"/usr/share/doc/holdfast/{docs,html}
 
 if [[ $package = *.tar ]]; then
   tar --create --file "$package" --owner 0 --group 0 --directory "$stage" .

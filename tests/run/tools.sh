@@ -28,4 +28,5 @@ install_nextest
 install_pjdfstest
 install_fsx
 "$root/tests/stores/install.sh"
+"$root/deploy/docs.sh"
 build_image
