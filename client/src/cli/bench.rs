@@ -13,7 +13,7 @@ use std::process::ExitCode;
 pub struct Args {
     /// Directory to measure; the test files go to a new directory in it, which is removed afterwards
     pub dir: PathBuf,
-    /// Print JSON
+    /// Print JSON instead of text
     #[arg(long)]
     pub json: bool,
     /// Size of the large file; 0 skips its tests

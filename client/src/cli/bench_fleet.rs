@@ -39,7 +39,7 @@ pub struct Args {
     /// Key of an encrypted volume
     #[arg(long, value_name = "FILE")]
     encrypt_key: Option<PathBuf>,
-    /// Print JSON instead of a table
+    /// Print JSON instead of text
     #[arg(long)]
     json: bool,
     /// Be one of the processes that hold the clients

@@ -23,7 +23,7 @@ of nodes that answer, and on whether the nodes sync their logs (they do, unless 
 pub struct Args {
     #[command(flatten)]
     pub cluster: ClusterFlags,
-    /// Print JSON instead of a table
+    /// Print JSON instead of text
     #[arg(long)]
     pub json: bool,
     /// Seconds to measure each operation; unlink runs until all files are removed

@@ -4,11 +4,11 @@ use clap::Command;
 use std::ffi::OsString;
 
 const GROUPS: [(&str, &str); 9] = [
-    ("get started", "init invite join doctor"),
-    ("manage volumes", "format volumes status usage config quota destroy"),
-    ("mount and serve", "mount remount umount attach detach warmup cache proxy gateway webdav csi"),
-    ("work with files", "snapshot clone diff undo untrash rmr summary info compact watch"),
-    ("keep data safe", "upkeep backup restore replica fsck gc owner"),
+    ("get started", "init invite join doctor status mount umount undo snapshot replica"),
+    ("manage volumes", "format volumes usage config quota destroy"),
+    ("mount and serve", "attach detach remount warmup cache proxy gateway webdav csi"),
+    ("work with files", "clone diff untrash rmr summary info compact watch"),
+    ("keep data safe", "upkeep backup restore fsck gc owner"),
     ("move data in and out", "import export dump load"),
     ("run a cluster", "cluster machines leave setup cert renew access token keys"),
     ("find problems", "who stats top profile debug"),

@@ -48,15 +48,14 @@ The default port is 9460. META may also be a mount point. The volume's name is e
 /etc/holdfast/client.env sets HOLDFAST_META, or HOLDFAST_CLUSTER=host1,host2,host3.
 
 Examples:
-  export HOLDFAST_META=holdfast://10.0.0.1:9460,10.0.0.2:9460,10.0.0.3:9460/data
-  holdfast format --storage file --bucket /srv/objects
-  holdfast mount /mnt/data -d
-  holdfast status
-  holdfast cluster status
+  holdfast init data --bucket s3://my-bucket
+  holdfast invite --client client1 | ssh root@client1.example.net holdfast join -
+  holdfast doctor
 
 Times and sizes may have a unit: 500ms, 30s, 5m, 1h, 7d; 64K, 10M, 10G.
 
-Exit codes: 0 done, 1 failed, 2 wrong usage. HOLDFAST_LOG=debug prints debug messages.";
+Exit codes: 0 done, 1 failed, 2 wrong usage. HOLDFAST_LOG=debug prints debug messages.
+The manual: /usr/share/doc/holdfast/html/index.html";
 
 #[derive(Debug, Parser)]
 #[command(name = "holdfast", version, about = "A distributed POSIX filesystem", after_help = EXAMPLES)]

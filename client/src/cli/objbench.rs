@@ -41,7 +41,7 @@ pub struct Args {
     /// Only measure
     #[arg(long)]
     skip_functional_tests: bool,
-    /// Print JSON
+    /// Print JSON instead of text
     #[arg(long)]
     json: bool,
 }

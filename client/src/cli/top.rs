@@ -26,7 +26,7 @@ pub struct Args {
     /// Clients in each list
     #[arg(long, short = 'n', value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
     count: u32,
-    /// Print JSON instead of tables
+    /// Print JSON instead of text
     #[arg(long)]
     json: bool,
 }
@@ -72,7 +72,7 @@ fn as_text(top: &TopReply) -> String {
         vec![seconds(recall_ms), missed_recalls.to_string(), seconds(unanswered_ms), seconds(silent_ms)]
     };
     let busy = table(&top.busy, &["REQUESTS", "MOSTLY"], requests);
-    let slow = table(&top.slow, &["RECALLS TOOK", "MISSED", "QUESTION OPEN", "SILENT"], delays);
+    let slow = table(&top.slow, &["RECALLS TOOK", "MISSED", "OLDEST QUERY", "SILENT"], delays);
     let (node, attached, memory) = (top.node, top.attached, show_size(top.resident_bytes));
     format!(
         "node {node} leads; clients: {attached}; memory: {memory}\n\nbusiest\n{busy}\n\nslow to answer: {}\n{slow}",

@@ -43,7 +43,7 @@ fn of_file(name: &str, loss: &pb::Loss, now: i64) -> Option<Finding> {
     let ino = file.ino;
     let place = if path.is_empty() { format!("inode {ino}") } else { path.clone() };
     let problem = format!(
-        "the machine {host} ({mountpoint}) lost data of {place} in volume {name} at {}: {}",
+        "the machine {host} ({mountpoint}) lost data of {place} in volume {name:?} at {}: {}",
         rfc3339(file.time),
         reason(file.cause())
     );
@@ -61,7 +61,7 @@ fn of_file(name: &str, loss: &pb::Loss, now: i64) -> Option<Finding> {
 fn of_unnamed(name: &str, losses: &pb::Losses, now: i64) -> Option<Finding> {
     let severity = severity(losses.unnamed_recorded, now).filter(|_| losses.unnamed > 0)?;
     let last = rfc3339(losses.unnamed_recorded);
-    let problem = format!("up to {} more files of volume {name} lost data, the last at {last}", losses.unnamed);
+    let problem = format!("up to {} more files of volume {name:?} lost data, the last at {last}", losses.unnamed);
     let remedy = "search the logs of its clients for \"is lost\", and check what they were writing";
     Some(Finding::new(Kind::LostData, severity, problem, remedy).about(name))
 }

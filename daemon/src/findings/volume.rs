@@ -71,7 +71,7 @@ fn of_tokens(volume: &VolumeStatusReply) -> Option<Finding> {
     if count == 0 || !token::proxies(volume).is_empty() {
         return None;
     }
-    let problem = format!("volume {name} has live tokens ({count}), but no proxy serves them");
+    let problem = format!("volume {name:?} has live tokens ({count}), but no proxy serves them");
     let remedy = format!("start holdfast-proxy@{name} on its machine, or add one with `holdfast invite --proxy`");
     Some(Finding::new(Kind::NoProxy, Outage, problem, remedy).about(name))
 }
@@ -80,11 +80,12 @@ pub(super) fn precautions(volume: &VolumeStatusReply, now: i64) -> Vec<Finding> 
     let pb::VolumeSettings { name, trash_days, storage, .. } = volume.settings.clone().unwrap_or_default();
     let mut found = Vec::new();
     let mut advise = |kind, problem: &str, remedy: Remedy| {
-        found.push(Finding::new(kind, Advice, format!("volume {name} {problem}"), remedy).about(&name));
+        found.push(Finding::new(kind, Advice, format!("volume {name:?} {problem}"), remedy).about(&name));
     };
     if storage.is_some_and(|storage| storage.kind == "file") && volume.replicas.is_empty() {
         let remedy = "add a replica (docs/operate/second-region.md)";
-        advise(Kind::OneCopy, "and its backups are lost with the disk of its bucket", remedy.into());
+        let problem = "has only one copy, so a failure of its bucket's disk would destroy its files and backups";
+        advise(Kind::OneCopy, problem, remedy.into());
     }
     if !has_upkeep(volume, now) {
         advise(Kind::NoUpkeep, "has no upkeep, which makes its backups and checks", start_upkeep());
@@ -119,7 +120,7 @@ fn of_bloat(name: &str, report: &pb::UsageReport) -> Finding {
     let [live, trash, history] = [live, trash, report.history_bytes].map(show_size);
     let place = if origin.is_empty() { String::new() } else { format!("; {lead} {origin}") };
     let problem =
-        format!("volume {name} stores {trash} of trash and {history} of history for {live} of live data{place}");
+        format!("volume {name:?} stores {trash} of trash and {history} of history for {live} of live data{place}");
     Finding::new(Kind::MuchRemovedData, Advice, problem, format!("see `holdfast usage {name}`; {remedy}")).about(name)
 }
 
@@ -141,7 +142,7 @@ fn of_schedule(
         ("overdue", start_upkeep())
     };
     let place = if path.is_empty() { String::new() } else { format!(" of {path}") };
-    let problem = format!("volume {name}, snapshots {label}{place}: {what}");
+    let problem = format!("volume {name:?}, snapshots {label}{place}: {what}");
     Finding::new(Kind::SnapshotsStopped, DataAtRisk, problem, remedy).about(format!("{name}/{label}/{id:x}"))
 }
 
@@ -149,13 +150,13 @@ fn of_schedule(
 pub fn unprobed(volume: &VolumeStatusReply, now: i64) -> Option<NotChecked> {
     let name = name_of(volume);
     let why = "upkeep has recorded no probe in the last three hours; `holdfast doctor` makes its own";
-    probes::recent(volume, now).is_none().then(|| NotChecked::new(name, format!("the bucket of volume {name}"), why))
+    probes::recent(volume, now).is_none().then(|| NotChecked::new(name, format!("the bucket of volume {name:?}"), why))
 }
 
 /// `prober`: the subject of the sentence.
 pub fn of_probe(name: &str, prober: &str, fault: &pb::ProbeFault) -> Finding {
     let finding = |kind, severity, action: &str, remedy: Remedy| {
-        let problem = format!("{prober} cannot {action} volume {name} ({})", fault.error);
+        let problem = format!("{prober} cannot {action} volume {name:?} ({})", fault.error);
         Finding::new(kind, severity, problem, remedy).about(name)
     };
     match fault.step() {
@@ -189,7 +190,7 @@ pub fn backup_stopped(volume: &VolumeStatusReply, now: i64) -> Finding {
         Some(upkeep) => format!("see the log of upkeep on {}", upkeep.runner).into(),
         None => start_upkeep(),
     };
-    let problem = format!("volume {name}, backup: no changes were saved since {since}");
+    let problem = format!("volume {name:?}, backup: no changes were saved since {since}");
     Finding::new(Kind::BackupStopped, DataAtRisk, problem, remedy).about(name)
 }
 
@@ -206,13 +207,13 @@ fn of_backups(volume: &VolumeStatusReply, now: i64) -> Option<Finding> {
         Some(last) if last.sec < now - BACKUP_AGE_MAX_S => (Kind::BackupOld, "has no backup of the last three hours"),
         Some(_) => return None,
     };
-    Some(Finding::new(kind, DataAtRisk, format!("volume {name} {problem}"), back_up(name)).about(name))
+    Some(Finding::new(kind, DataAtRisk, format!("volume {name:?} {problem}"), back_up(name)).about(name))
 }
 
 fn of_owner(volume: &VolumeStatusReply) -> Option<Finding> {
     let name = name_of(volume);
     let doubt = Some(&volume.custody.as_ref()?.doubt).filter(|doubt| !doubt.is_empty())?;
-    let problem = format!("volume {name}, owner: nothing is deleted, because {doubt}");
+    let problem = format!("volume {name:?}, owner: nothing is deleted, because {doubt}");
     let remedy = format!("decide which cluster keeps the volume; `holdfast owner {name}` lists them");
     Some(Finding::new(Kind::OwnerInDoubt, DataAtRisk, problem, remedy).about(name))
 }
@@ -228,7 +229,7 @@ fn of_unsaved(name: &str, data: &pb::UnsavedData, now: i64) -> Option<Finding> {
     } else {
         format!("keep it running, and see the log of its mount {mountpoint}")
     };
-    let problem = format!("only the machine {host} has data of volume {name}, since {}", show::time(&since));
+    let problem = format!("only the machine {host} has data of volume {name:?}, since {}", show::time(&since));
     Some(Finding::new(Kind::UnsavedData, DataAtRisk, problem, remedy).about(format!("{name}/{session}")))
 }
 
@@ -238,7 +239,7 @@ fn of_check(name: &str, state: &pb::CheckState, is_overdue: bool) -> Option<Find
     // Garbage only costs space.
     let severity = if check == Check::Gc { Advice } else { DataAtRisk };
     let finding = |kind, problem: &str, remedy: Remedy| {
-        let problem = format!("volume {name}, {}: {problem}", checks::name(check));
+        let problem = format!("volume {name:?}, {}: {problem}", checks::name(check));
         Finding::new(kind, severity, problem, remedy).about(check_subject(name, check))
     };
     if !state.finding.is_empty() {
@@ -255,7 +256,7 @@ fn of_replica(name: &str, replica: &pb::Replica, now: i64) -> Option<Finding> {
 }
 
 fn about_replica(name: &str, replica: &pb::Replica, severity: Severity, what: &str) -> Finding {
-    let problem = format!("volume {name}, replica {} {what}", replica.name);
+    let problem = format!("volume {name:?}, replica {} {what}", replica.name);
     let remedy = format!("see `holdfast replica list {name}`, and the log of its copier");
     Finding::new(Kind::ReplicaBehind, severity, problem, remedy).about(format!("{name}/{}", replica.name))
 }
@@ -264,7 +265,7 @@ fn of_dropped_replicas(volume: &VolumeStatusReply) -> impl Iterator<Item = Findi
     let name = name_of(volume);
     let restored = volume.settings.iter().filter_map(|settings| settings.restored.as_ref());
     restored.flat_map(|restored| &restored.dropped_replicas).map(move |(replica, url)| {
-        let problem = format!("volume {name} has no replica {replica} since its restore (it was in {url})");
+        let problem = format!("volume {name:?} has no replica {replica} since its restore (it was in {url})");
         let remedy = format!(
             "add it with `holdfast replica add {name} {replica} --bucket URL`, or give it up with `holdfast replica \
              remove {name} {replica}`"
@@ -277,7 +278,7 @@ fn of_limits(volume: &VolumeStatusReply) -> [Option<Finding>; 2] {
     let pb::VolumeSettings { name, capacity_bytes, inodes_max, .. } = volume.settings.clone().unwrap_or_default();
     let is_near = |used: u64, max: u64| max != 0 && used >= max - max / 10;
     let finding = |kind, flag: &str, doubled: String| {
-        let problem = format!("volume {name} has used nine tenths of its {flag}");
+        let problem = format!("volume {name:?} has used nine tenths of its {flag}");
         let raise = Command::Admin(format!("config {name} --{flag} {doubled}"));
         let remedy = Remedy::after("see whether files can be removed instead", raise);
         Finding::new(kind, AvailabilityAtRisk, problem, remedy).about(&name)

@@ -283,7 +283,7 @@ fn late(facts: &Value) -> String {
             silent,
         ]
     });
-    let heads = ["Session", "Volume", "Where", "#Recalls took", "#Missed", "#Question open", "#Silent"];
+    let heads = ["Session", "Volume", "Where", "#Recalls took", "#Missed", "#Oldest query", "#Silent"];
     table("Slow to answer", heads, rows.collect(), "None.")
 }
 

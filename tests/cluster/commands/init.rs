@@ -104,7 +104,7 @@ fn one_command_gives_a_volume_with_a_trash_and_a_backup_and_resumes_it() {
         fs::write(home.path("kept"), "kept").unwrap();
         assert!(home.path(".trash").exists());
         assert!(!home.command(&["backup", "data", "--list"]).ok("list").stdout.is_empty());
-        assert!(home.command(&["doctor"]).ok("doctor").stdout.contains("lost with the disk"));
+        assert!(home.command(&["doctor"]).ok("doctor").stdout.contains(r#"volume "data" has only one copy"#));
         assert_eq!(home.command(&["renew", "--json"]).ok("renew").stdout, "{\"changed\":false}\n");
         home.command(&["invite", "meta2.invalid"]).refused(1, "loopback");
         process::run(home.init(&[])).refused(1, "running already");

@@ -155,7 +155,7 @@ fn status_page_and_metrics_name_a_machine_until_its_stage_is_uploaded() {
         let ended = cluster.holdfast(&["umount", "--force", &writer.dir.to_string_lossy()]);
         assert!(ended.code == Some(1) && ended.stderr.contains("still staged"), "{}", ended.stderr);
         unsaved_when(&setup, "a stage without a mount", |all| all.len() == 1 && all[0]["ended"] == true);
-        page_says(cluster, cluster.follower(), &["has data of volume unsaved-shown, since", "not mounted"]);
+        page_says(cluster, cluster.follower(), &["has data of volume &quot;unsaved-shown&quot;, since", "not mounted"]);
 
         // The next mount reports the age of the blocks, and not its own.
         let long_ago = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000_000);

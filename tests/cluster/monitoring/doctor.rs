@@ -34,7 +34,7 @@ fn doctor_names_each_fault_of_a_cluster_worst_first() {
         process::run(command)
     };
     let worst_is = |start: &str| wait_for(start, || risks(&doctor()).first()?.starts_with(start).then_some(()));
-    worst_is("data-at-risk: volume v has no backup");
+    worst_is(r#"data-at-risk: volume "v" has no backup"#);
     cluster.holdfast(&["backup", &volume]).ok("backup");
     wait_for("health", || risks(&doctor()).is_empty().then_some(()));
     let dashboard = format!("http://127.0.0.1:{}/status.json", cluster.node(1).admin_port);
@@ -50,8 +50,8 @@ fn doctor_names_each_fault_of_a_cluster_worst_first() {
     let prefixes = fs::read_dir(cluster.bucket("v")).unwrap().map(|entry| entry.unwrap().path().join("chunks"));
     prefixes.filter(|blocks| blocks.exists()).for_each(|blocks| fs::remove_dir_all(blocks).unwrap());
     assert_eq!(cluster.holdfast(&["fsck", &volume]).code, Some(1));
-    worst_is("data-at-risk: this machine cannot read the data of volume v");
-    assert!(risks(&doctor())[1].starts_with("data-at-risk: volume v, fsck"));
+    worst_is(r#"data-at-risk: this machine cannot read the data of volume "v""#);
+    assert!(risks(&doctor())[1].starts_with(r#"data-at-risk: volume "v", fsck"#));
 
     for pid in [mount.keeper_pid(), mount.serving_pid()] {
         process::signal(pid, libc::SIGKILL);
@@ -279,7 +279,8 @@ fn a_loss_that_upkeep_finds_starts_an_fsck_and_reaches_the_dashboard_and_the_met
         setpriv --pdeathsig KILL holdfast upkeep >upkeep.log 2>&1 &
         soon shows metrics 'check_failed{volume="vol",check="fsck"} 1'
         soon shows metrics 'probe_failed{volume="vol",step="blocks"} 1'; says 'step="owner"} 1'
-        shows '' 'Upkeep cannot read the data of volume vol'; says "process $!"; if says chunks/; then exit 1; fi
+        shows '' 'Upkeep cannot read the data of volume &quot;vol&quot;'
+        says "process $!"; if says chunks/; then exit 1; fi
         works holdfast volumes; says 'vol: probe, blocks: object chunks/'"#;
     sh(&scene, script);
 }

@@ -97,7 +97,7 @@ fn a_slow_operation_is_shown_in_light_and_dark() {
     let (meta, page) = (cluster.format("slow"), url(&cluster, 1));
     let (owner, other) = (Mount::start_with(&meta, &["--writeback"]), Mount::start(&meta));
     let gateway = holdfast_tests::gateway::Gateway::s3(&meta, &[]);
-    facts_when(&page, "no backup", |facts| facts["problems"].to_string().contains("volume slow has no backup"));
+    facts_when(&page, "no backup", |facts| facts["problems"].to_string().contains(r#"\"slow\" has no backup"#));
     let shown = wait_for("two mounts and a gateway", || {
         Some(get(&page)).filter(|shown| shown.contains("<td class=number>2</td><td class=number>1</td>"))
     });

@@ -103,11 +103,11 @@ fn top_and_the_dashboard_name_a_frozen_holder_and_evict_frees_its_lock_and_fence
     let slow = wait_for("the slow client", || top(&cluster, &meta)["slow"].as_array()?.iter().find(is_holder).cloned());
     let busiest = &top(&cluster, &meta)["busy"][0];
     assert_eq!((busiest["mountpoint"].as_str(), busiest["requests"]["mkdir"].is_u64()), (other.dir.to_str(), true));
-    assert!(cluster.holdfast(&["top", &meta, "-n", "1"]).ok("top").stdout.contains("QUESTION OPEN"));
+    assert!(cluster.holdfast(&["top", &meta, "-n", "1"]).ok("top").stdout.contains("OLDEST QUERY"));
     cluster.holdfast(&["top", &cluster.meta("absent")]).refused(1, "there is no volume");
     let mut curl = std::process::Command::new("curl");
     curl.args(["-s", &format!("http://127.0.0.1:{}/", cluster.node(1).admin_port)]);
-    assert!(process::run(curl).ok("the page").stdout.contains("Question open"));
+    assert!(process::run(curl).ok("the page").stdout.contains("Oldest query"));
     assert!(http_get(cluster.node(1).admin_port, "/health").contains("healthy"));
 
     cluster.holdfast(&["cluster", "evict", &meta, &slow["session"].to_string()]).ok("evict");

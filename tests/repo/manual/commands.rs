@@ -6,42 +6,92 @@ use holdfast_tests::process;
 use std::collections::BTreeSet;
 use std::fs;
 
-/// Flags of nearly every command. The page lists them once.
-fn is_shared(flag: &Entry) -> bool {
-    flag.name == "[META]" || flag.long().is_some_and(|name| name.starts_with("tls-"))
+const HEAD: [&str; 2] = ["argument", "meaning"];
+/// The sections of flags that several commands have, with the names of those flags.
+const SHARED: [(&str, &str); 6] = [
+    ("Cluster flags", "tls-ca tls-cert tls-key"),
+    ("Script flags", "json if-exists yes"),
+    (
+        "Store flags",
+        "bucket storage region option credentials-file access-key-env secret-key-env machine-credentials no-sync \
+         ignore-lifecycle-rules",
+    ),
+    ("Backup flags", "key backup-key uuid of-cluster trust-sources at"),
+    ("Certificate flags", "dir days"),
+    ("Kubernetes flags", "kube-api kube-token kube-ca kubelet-dir ready-file"),
+];
+
+/// A command without subcommands.
+struct Leaf {
+    name: String,
+    about: String,
+    help: Help,
 }
 
-/// The section of a command, and those of its subcommands.
-fn sections(words: &[&str], about: &str) -> String {
+fn leaves(words: &[&str], about: &str) -> Vec<Leaf> {
     let help = Help::of("holdfast", words);
-    if !help.commands.is_empty() {
-        let below = |command: &Entry| sections(&[words, &[command.name.as_str()]].concat(), &command.text);
-        return help.commands.iter().map(below).collect();
+    if help.commands.is_empty() {
+        return vec![Leaf { name: words.join(" "), about: about.trim_end_matches('.').to_owned(), help }];
     }
-    let name = words.join(" ");
+    help.commands.iter().flat_map(|command| leaves(&[words, &[command.name.as_str()]].concat(), &command.text)).collect()
+}
+
+/// Flags that are described in one place, to which their commands link.
+struct Shared {
+    title: &'static str,
+    link: String,
+    flags: Vec<Entry>,
+}
+
+/// For each name, the description that most commands have. A command with another one keeps its own row.
+fn shared(title: &'static str, names: &str, leaves: &[Leaf]) -> Shared {
+    let all: Vec<_> = leaves.iter().flat_map(|leaf| &leaf.help.flags).collect();
+    let most_common = |name| {
+        let named = all.iter().filter(|flag| flag.long() == Some(name));
+        let flag = named.max_by_key(|flag| all.iter().filter(|other| other == flag).count());
+        Entry::clone(flag.unwrap_or_else(|| panic!("no command has --{name}")))
+    };
+    let link = format!("#{}", title.to_lowercase().replace(' ', "-"));
+    Shared { title, link, flags: names.split(' ').map(most_common).collect() }
+}
+
+fn section(Leaf { name, about, help }: &Leaf, groups: &[Shared]) -> String {
     let arguments = help.usage.find(['[', '<']).map_or("", |at| &help.usage[at..]);
-    let usage = match help.usage.split_once(&format!("holdfast {name}")) {
-        Some((_, rest)) => rest.trim(),
-        None => arguments,
-    };
-    let rows: Vec<_> = help.flags.iter().filter(|flag| !is_shared(flag)).map(Entry::row).collect();
-    let flags = match words {
-        ["mount"] => "See [mount options](mount-options.md).\n\n".to_owned(),
-        ["webdav"] => "The flags are those of [holdfast gateway](#holdfast-gateway).\n\n".to_owned(),
-        _ if rows.is_empty() => String::new(),
-        _ => table(["argument", "meaning"], rows) + "\n",
-    };
-    let about = about.trim_end_matches('.');
-    format!("## holdfast {name}\n    # {about}\n    {}\n\n{flags}", format!("holdfast {name} {usage}").trim_end())
+    let usage = help.usage.split_once(&format!("holdfast {name}")).map_or(arguments, |(_, rest)| rest.trim());
+    let synopsis = format!("holdfast {name} {usage}");
+    let head = format!("## holdfast {name}\n{about}.\n\n```text\n{}\n```\n\n", synopsis.trim_end());
+    match name.as_str() {
+        "mount" => return head + "See [mount options](mount-options.md).\n\n",
+        "webdav" => return head + "The flags are those of [holdfast gateway](#holdfast-gateway).\n\n",
+        _ => {}
+    }
+
+    let mut own: Vec<_> = help.flags.iter().filter(|flag| flag.name != "[META]").collect();
+    let mut links = String::new();
+    for Shared { title, link, flags } in groups {
+        let names: Vec<_> = own.extract_if(.., |flag| flags.contains(flag)).filter_map(Entry::long).collect();
+        if names.len() == flags.len() {
+            links += &format!("- [{title}]({link})\n");
+        } else if !names.is_empty() {
+            links += &format!("- [{title}]({link}): `--{}`\n", names.join("`, `--"));
+        }
+    }
+    let rows = if own.is_empty() { String::new() } else { table(HEAD, own.into_iter().map(Entry::row)) };
+    [rows, links].iter().filter(|part| !part.is_empty()).fold(head, |page, part| page + part + "\n")
 }
 
 #[test]
 fn the_reference_has_every_command_with_its_flags() {
-    let status = Help::of("holdfast", &["status"]);
-    let shared = table(["argument", "meaning"], status.flags.iter().filter(|flag| is_shared(flag)).map(Entry::row));
-    let sections = sections(&[], "");
+    let leaves = leaves(&[], "");
+    let mut groups = Vec::from(SHARED.map(|(title, names)| shared(title, names, &leaves)));
+    let describe = |group: &Shared| format!("## {}\n\n{}\n", group.title, table(HEAD, group.flags.iter().map(Entry::row)));
+    let shared: String = groups.iter().map(describe).collect();
+    let flags = Help::of("holdfast", &["mount"]).flags;
+    groups.push(Shared { title: "Mount options", link: "mount-options.md".to_owned(), flags });
+
+    let sections: String = leaves.iter().map(|leaf| section(leaf, &groups)).collect();
     assert!(sections.contains("## holdfast cluster status\n") && sections.contains("`--multi-buckets`"));
-    check_generated("commands.md", &format!("{shared}\n{}\n", sections.trim_end()));
+    check_generated("commands.md", &format!("{sections}{}\n", shared.trim_end()));
 }
 
 #[test]

@@ -55,7 +55,7 @@ pub enum Command {
 pub struct StatusArgs {
     #[command(flatten)]
     pub cluster: ClusterFlags,
-    /// Print JSON instead of a table
+    /// Print JSON instead of text
     #[arg(long)]
     pub json: bool,
 }

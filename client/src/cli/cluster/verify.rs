@@ -32,7 +32,7 @@ Exit codes: 0 no problems, and all reachable nodes are equal; 1 otherwise.";
 pub struct Args {
     #[command(flatten)]
     pub cluster: ClusterFlags,
-    /// Print JSON instead of a table
+    /// Print JSON instead of text
     #[arg(long)]
     pub json: bool,
     /// Maximum time for the whole check; nodes check a few 100 000 files per second

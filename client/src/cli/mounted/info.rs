@@ -24,7 +24,7 @@ pub struct Args {
     /// Also count what is in a directory
     #[arg(short, long)]
     pub recursive: bool,
-    /// Print JSON
+    /// Print JSON instead of text
     #[arg(long)]
     pub json: bool,
 }

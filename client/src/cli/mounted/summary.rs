@@ -52,7 +52,7 @@ pub struct Args {
     /// Also count the bytes that are still in the sources of imports; opens every file
     #[arg(long)]
     pub sources: bool,
-    /// Print JSON
+    /// Print JSON instead of text
     #[arg(long)]
     pub json: bool,
 }

@@ -54,7 +54,7 @@ enum What {
     List {
         #[command(flatten)]
         cluster: ClusterFlags,
-        /// Print JSON instead of a table
+        /// Print JSON instead of text
         #[arg(long)]
         json: bool,
     },

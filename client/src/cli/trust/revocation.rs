@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 pub struct ListArgs {
     #[command(flatten)]
     cluster: ClusterFlags,
-    /// Print JSON instead of a table
+    /// Print JSON instead of text
     #[arg(long)]
     json: bool,
 }

@@ -33,8 +33,8 @@ Running clients use new limits and credentials at once. Mounts use another compr
 
 #[derive(Debug, Default, clap::Args)]
 struct BackupFlags {
-    /// Keep every moment of this time restorable, e.g. 7d; 0 leaves it to --keep-hourly. The bucket keeps all deleted
-    /// data for as long
+    /// How far back every moment can be restored, e.g. 7d. The bucket keeps deleted data for that long. With 0, only
+    /// the --keep-* settings decide which backups are kept
     #[arg(long, value_name = "TIME", value_parser = units::lifetime_seconds)]
     history: Option<u64>,
     /// Number of the newest backups to keep, and hours of those that follow; 24 at first

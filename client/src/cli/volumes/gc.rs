@@ -49,7 +49,7 @@ pub struct Args {
     /// With --adopt, after the load of one directory: the volume's name, to give up the data of all other directories
     #[arg(long, value_name = "VOLUME", requires = "adopt")]
     pub confirm: Option<String>,
-    /// Print JSON instead of a table
+    /// Print JSON instead of text
     #[arg(long)]
     pub json: bool,
 }

@@ -148,7 +148,7 @@ pub fn examine_proxies(layout: &Layout) -> LocalBoxFuture<'_, Vec<Finding>> {
             let Ok(meta) = MetaClient::connect(config).await else { break };
             let asked = meta.query_unbound(pb::VolumeQuery { name: volume.clone(), without_sessions: true }).await;
             if asked.is_err_and(|error| error == ClientError::Refused(FsErrno::Access)) {
-                let problem = format!("this machine's proxy has no grant for volume {volume}, so it serves no token");
+                let problem = format!("this machine's proxy has no grant for volume {volume:?}, so it serves no token");
                 let remedy = format!("on a node, run `holdfast access grant {volume} {}`", owner.name);
                 found.push(Finding::new(Kind::ProxyRefused, Severity::Outage, problem, remedy).about(volume));
             }

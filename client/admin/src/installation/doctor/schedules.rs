@@ -40,7 +40,7 @@ pub(super) async fn dropped(config: &MetaConfig, volume: &pb::VolumeSettings, no
         // The volume has no such directory.
         Err(ClientError::Refused(_)) => {}
         Err(error) => {
-            let what = format!("the snapshots of volume {name}");
+            let what = format!("the snapshots of volume {name:?}");
             report.not_checked.push(NotChecked::new(name, what, error.to_string()));
         }
     }
@@ -65,7 +65,7 @@ async fn newest_by_label(tree: &Tree) -> Result<Vec<(Label, String)>, ClientErro
 }
 
 fn finding(name: &str, label: &Label) -> Finding {
-    let problem = format!("volume {name} has no snapshot of the schedule {label} since its restore");
+    let problem = format!("volume {name:?} has no snapshot of the schedule {label} since its restore");
     let remedy = if label.to_string() == AUTOMATIC {
         let unit = format!("holdfast-snapshot@{name}");
         let start = format!("systemctl enable --now {unit}.timer && systemctl start {unit}.service");

@@ -29,7 +29,7 @@ pub(super) fn of_backup_key(status: &pb::VolumeStatusReply, now: i64) -> Option<
     let mut holders = machines(status, now);
     holders.retain(|machine| !machine.keyless_volumes.contains(id));
     let [only] = holders[..] else { return None };
-    let problem = format!("only {} has the backup key of volume {name}, so its backups end with it", only.host);
+    let problem = format!("only {} has the backup key of volume {name:?}, so its backups end with it", only.host);
     let remedy = format!(
         "copy the key to another node with holdfast-upkeep, and run `holdfast attach {name} --no-mount --key-file FILE` \
          there"

@@ -52,7 +52,7 @@ async fn open_folders(settings: &pb::VolumeSettings, status: &pb::VolumeStatusRe
     let buckets = Folders::find(settings.clone(), status.replicas.clone()).await;
     let exposed: Vec<_> = buckets.iter().flat_map(Folders::each).filter(|folder| folder.is_exposed()).collect();
     let name = &settings.name;
-    let problem = format!("other users can read all files of volume {name} in {}", exposed.first()?.path.display());
+    let problem = format!("other users can read all files of volume {name:?} in {}", exposed.first()?.path.display());
     let close = |folder: &&Folder| {
         let classes = if folder.open_bits() & 0o070 == 0 { "o" } else { "go" };
         Command::Local(format!("chmod {classes}= {}", quote(&folder.path.to_string_lossy())))
@@ -93,7 +93,7 @@ impl Examiner<'_> {
                 Outcome::NotChecked(why) | Outcome::Interrupted(why) => {
                     report.not_checked.push(NotChecked::new(
                         name,
-                        format!("{} of volume {name}", object_of(step)),
+                        format!("{} of volume {name:?}", object_of(step)),
                         why,
                     ));
                 }
@@ -103,7 +103,7 @@ impl Examiner<'_> {
             report.findings.push(volume::backup_stopped(status, self.now));
         }
         if !is_reached {
-            let what = format!("the data and the backups of volume {name}");
+            let what = format!("the data and the backups of volume {name:?}");
             report.not_checked.push(NotChecked::new(name, what, "its bucket was not reached"));
         } else if self.is_admin {
             report.findings.extend(Box::pin(self.wrong_rights(&settings)).await);
@@ -140,7 +140,7 @@ impl Examiner<'_> {
             return None;
         }
         let name = &settings.name;
-        let problem = format!("volume {name} is encrypted, but its backups show all names");
+        let problem = format!("volume {name:?} is encrypted, but its backups show all names");
         let remedy = Remedy::after("go to a machine that has the volume's key", volume::back_up(name));
         Some(Finding::new(Kind::PlainBackups, Severity::DataAtRisk, problem, remedy).about(name))
     }
@@ -173,7 +173,7 @@ impl Examiner<'_> {
         let name = &settings.name;
         let finding = |fault: String| {
             let remedy = format!("correct that, until `holdfast keys check {name}` passes");
-            let problem = format!("volume {name}, keys: {fault}");
+            let problem = format!("volume {name:?}, keys: {fault}");
             Finding::new(Kind::WrongRights, Severity::DataAtRisk, problem, remedy).about(name)
         };
         let faults = keys::check(self.config.clone(), name, &Unattended).await;
@@ -196,7 +196,7 @@ impl Examiner<'_> {
         commands.insert(0, volume::back_up(name));
         commands.push(volume::run_check(name, Check::Fsck));
         let advice = "repair damaged files, make sure that the store cannot bring the lost backups back".to_owned();
-        let problem = format!("volume {name}, fsck: {}", fsck.finding);
+        let problem = format!("volume {name:?}, fsck: {}", fsck.finding);
         let finding = Finding::new(Kind::CheckFails, Severity::DataAtRisk, problem, Remedy { advice, commands });
         Some(finding.about(volume::check_subject(name, Check::Fsck)))
     }

@@ -59,7 +59,7 @@ pub struct Args {
     /// Drop the files from the cache
     #[arg(long)]
     pub evict: bool,
-    /// Print JSON
+    /// Print JSON instead of text
     #[arg(long)]
     pub json: bool,
 }
