@@ -72,8 +72,8 @@ macro_rules! scenes {
 }
 
 scenes! {
-    fn the_page_works_as_printed();
-    fn the_checklist_works_as_printed();
+    fn a_volume_fails_over_to_its_replica_and_comes_home();
+    fn a_rehearsal_needs_no_cluster_and_disturbs_nothing();
     fn readers_and_fsck_take_from_one_bucket_what_the_other_has_lost();
     fn an_object_goes_with_the_last_backup_that_needs_it();
     fn a_copier_without_the_key_resumes_and_copies_no_damage();

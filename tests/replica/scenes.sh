@@ -44,49 +44,43 @@ drill() {
   holdfast destroy --confirm drill
 }
 
-# printed NUMBER [PAGE]: runs that block of commands of a page in docs/operate, by default of second-region.
-printed() {
-  awk -v wanted="$1" '/^    / { count += !inside; inside = 1; if (count == wanted) print; next } { inside = 0 }' \
-    "$TESTS/../docs/operate/${2:-second-region}.md" |
-    sed "s#http://minio.example.net:9000#$S3#; s#/mnt/myvolume#$PWD/a#; s#/mnt/drill#$PWD/drill#" |
-    sed 's/ data / myvolume /' >block
-  test -s block && bash -eux block
-}
+in_s3() { echo --storage s3 --bucket "$S3/$1"; }
 
-the_page_works_as_printed() {
+a_volume_fails_over_to_its_replica_and_comes_home() {
   local home
   home=$(cut -d / -f 3 <<<"$HOLDFAST_META")
   work_in() { export HOLDFAST_CLUSTER=$1 HOLDFAST_META=holdfast://$1/myvolume; }
   upkeep() { holdfast upkeep --check-every 0 --scrub-every 0 >>upkeep.log 2>&1 & }
-  work_in "$home"; upkeep; mkdir model a; points+=("$PWD/a")
-  holdfast format --storage s3 --bucket "$S3/my-bucket"
-  works printed 1; says ' s old'
-  printed 2; write one; echo inline | tee model/small >a/small; caught_up
+  work_in "$home"; upkeep; mkdir model
+  holdfast format $(in_s3 my-bucket)
+  holdfast replica add far $(in_s3 far-bucket); caught_up
+  works holdfast replica list; says ' s old'
+  mounted a --replica far; write one; echo inline | tee model/small >a/small; caught_up
   works holdfast status; grep '"age_seconds": [0-9]' said
   curl -s "$METRICS" | grep 'replica_timestamp_seconds{volume="myvolume",replica="far"} [1-9]'
-  rm "$(block s3/my-bucket 1)"; printed 3; holdfast umount a
-  printed 4; diff -r model a; holdfast umount a
+  rm "$(block s3/my-bucket 1)"; holdfast fsck --deep --repair; holdfast umount a
+  reads_right --at latest $(in_s3 far-bucket)
 
-  second_cluster; work_in "$SECOND"; printed 5; upkeep
+  second_cluster; work_in "$SECOND"; holdfast restore $(in_s3 far-bucket) --yes; upkeep
   eventually grep -q 'no longer this volume' upkeep.log
   mounted a; diff -r model a; write two
-  fails 1 holdfast replica add home --storage s3 --bucket "$S3/my-bucket"; says 'choose a new place'
-  printed 7
-  work_in "$home"; works printed 6; says 'the data of replica far stays'
-  printed 8; reads_right; holdfast fsck --deep
-  fails 1 printed 9
+  fails 1 holdfast replica add home $(in_s3 my-bucket); says 'choose a new place'
+  holdfast replica add home $(in_s3 my-bucket/2); holdfast replica wait home
+  holdfast umount a; holdfast replica wait home
+  work_in "$home"; works holdfast destroy --keep-objects --confirm myvolume; says 'the data of replica far stays'
+  holdfast restore $(in_s3 my-bucket/2) --yes; reads_right; holdfast fsck --deep
 }
 
-the_checklist_works_as_printed() {
-  HOLDFAST_CLUSTER=$(cut -d / -f 3 <<<"$HOLDFAST_META"); export HOLDFAST_CLUSTER
+a_rehearsal_needs_no_cluster_and_disturbs_nothing() {
   formatted; mounted a; write one
   holdfast upkeep >upkeep.log 2>&1 &
-  printed 3 install; test "$(wc -l <block)" -le 3
+  holdfast replica add far $(in_s3 far-bucket); caught_up
   is_safe() { works holdfast volumes && grep -qE '^ *myvolume .*([0-9]+m ago +){4}' said && test "$(wc -l <said)" = 2; }
   eventually is_safe
-  mkdir drill; points+=("$PWD/drill"); (unset HOLDFAST_CLUSTER HOLDFAST_META; printed 4 install)
+  mkdir drill; points+=("$PWD/drill")
+  env -u HOLDFAST_META holdfast mount myvolume "$PWD/drill" -d --at latest $(in_s3 far-bucket)
+  diff -r model drill; holdfast umount drill
   write two; caught_up; holdfast owner; is_safe
-  fails 1 printed 10 install
 }
 
 readers_and_fsck_take_from_one_bucket_what_the_other_has_lost() {

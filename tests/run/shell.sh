@@ -9,6 +9,6 @@ shellcheck --shell bash --include SC2251,SC2155,SC2050,SC2078,SC2193 "${scripts[
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 shellcheck --external-sources .ci/run tests/run/{build,deps,env,quick,rustc,slow,steps,test,tools}.sh
 shellcheck --external-sources deploy/dist/{build,pgo,train}.sh
-shellcheck --external-sources deploy/install.sh tests/suites/machines/{faults,init,workspaces,judge/*}.sh
+shellcheck --external-sources deploy/{docs,install}.sh tests/suites/machines/{faults,init,manual,workspaces,judge/*}.sh
 shellcheck --external-sources tests/suites/{durability,file_servers,milvus,tokens,workspaces,recipes/*}.sh
 shellcheck --external-sources tests/suites/{outages,stored}{,/*}.sh tests/fixtures/stored.sh

@@ -24,7 +24,7 @@ old_system() {
 
 # The command of the quick start, twice.
 trial() {
-  echo "start() { $(grep -m1 '^    holdfast init' "$root/docs/start/quickstart.md") >said & }"
+  echo "start() { $(grep -m1 '^holdfast init' "$root/docs/start/quickstart.md") >said & }"
   cat <<'END'
 running() { start; until grep -qs '^For other' said; do kill -0 $!; sleep 0.1; done; "$@"; kill $!; wait $!; rm said; }
 head -c 9000000 /dev/urandom >/tmp/file

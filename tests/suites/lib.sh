@@ -36,6 +36,10 @@ check() {
 # The last command of every suite. Also checks the states of the nodes.
 finish() {
   check "the nodes' states are sound and equal" cluster_verified
+  total
+}
+
+total() {
   printf '%d passed, %d failed\n' "$passed" "$failed"
   [ "$failed" = 0 ]
 }

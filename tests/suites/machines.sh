@@ -7,9 +7,10 @@
 #   tests/suites/machines.sh [short|long|install|RUN...]     default: short. Each begins with the installation
 #   tests/suites/machines.sh init       installs by `init`, `invite` and `join` instead, and loses machines
 #   tests/suites/machines.sh judge      compares what they and `doctor` say with the facts (machines/judge/run.sh)
+#   tests/suites/machines.sh manual [PAGE...]    every example of the manual (machines/manual.sh)
 #   tests/suites/machines.sh release    installs the release before, and upgrades it under load
 #   tests/suites/machines.sh subnet     moves all nodes to new addresses under load
-#   tests/suites/machines.sh years      the manual's procedures in a random order (tests/suites/machines/years.sh)
+#   tests/suites/machines.sh years      an operator's procedures in a random order (tests/suites/machines/years.sh)
 #   PACKAGE=FILE.deb tests/suites/machines.sh     installs this package, not one of the debug build
 #   KEEP=1 tests/suites/machines.sh     leaves the machines running; tests/suites/machines/lib.sh says how to enter them
 #
@@ -19,6 +20,7 @@
 . "$root/tests/suites/machines/lib.sh"
 . "$root/tests/suites/machines/hand_over.sh"
 . "$root/tests/suites/machines/init.sh"
+. "$root/tests/suites/machines/manual.sh"
 . "$root/tests/suites/machines/release.sh"
 . "$root/tests/suites/machines/services.sh"
 . "$root/tests/suites/machines/shutdown.sh"
@@ -26,7 +28,7 @@
 . "$root/tests/suites/machines/years.sh"
 . "$root/tests/suites/machines/years_replica.sh"
 for part in "$root"/tests/suites/machines/judge/*.sh; do . "$part"; done
-mount=/mnt/myvolume
+mount=/mnt/data
 nodes=(meta1 meta2 meta3)
 clients=(client1 client2)
 long=(reboot shutdown absent late killed hung reload full away copied upgrade moved services gateways group purge
@@ -36,21 +38,12 @@ runs=("$@")
 
 # ---- the installation page -------------------------------------------------------------------------------------------
 
-# printed WORDS [PAGE]: prints the first block of commands in the manual that contains WORDS.
-printed() {
-  local pages=("$root"/docs/operate/{by-hand,install,mounts,access,backup,monitoring,nodes,recovery}.md)
-  [ $# = 1 ] || pages=("$root/docs/operate/$2.md")
-  awk -v words="$1" '
-    /^    / { block = block substr($0, 5) "\n"; next }
-    /^$/ && block != "" { block = block "\n"; next }
-    { if (index(block, words)) exit; block = "" }
-    END { if (!index(block, words)) { print "exit 99 # not printed: " words; exit 1 } printf "%s", block }
-  ' "${pages[@]}"
-}
+# printed WORDS [PAGE]: prints the first block with WORDS from a page of docs/operate, by default by-hand.
+printed() { "$root/tests/suites/recipes/printed.sh" "operate/${2:-by-hand}" "$1"; }
 
-# as_printed MACHINE WORDS: runs that block. All its commands must succeed.
+# as_printed MACHINE WORDS [PAGE]: runs that block. All its commands must succeed.
 as_printed() {
-  inside "$1" bash -euc "$(printed "$2")" || { echo "on $1: the commands with \"$2\" failed" >&2; false; }
+  inside "$1" bash -euc "$(printed "${@:2}")" || { echo "on $1: the commands with \"$2\" failed" >&2; false; }
 }
 
 # ---- install ---------------------------------------------------------------------------------------------------------
@@ -92,14 +85,14 @@ reachable() {
 }
 
 s3_key='export AWS_ACCESS_KEY_ID=HOLDFASTTESTACCESS AWS_SECRET_ACCESS_KEY=holdfast-test-secret-key'
-format_volume() { inside client1 bash -euc "$s3_key"$'\n'"$(printed minio.example.net | grep -v AWS_)"; }
+format_volume() { inside client1 bash -euc "$s3_key"$'\n'"$(printed 'holdfast format' | grep -v AWS_)"; }
 # as_administrator COMMANDS: runs them on client1, with the certificate that the page names for that.
-as_administrator() { inside client1 bash -euc "$s3_key"$'\n'"$(printed minio.example.net | grep HOLDFAST_TLS)"$'\n'"$1"; }
+as_administrator() { inside client1 bash -euc "$s3_key"$'\n'"$(printed 'holdfast format' | grep HOLDFAST_TLS)"$'\n'"$1"; }
 
-mount_by_unit() { as_printed client1 'enable --now holdfast@myvolume'; }
+mount_by_unit() { as_printed client1 'enable --now holdfast@data'; }
 mount_by_fstab() {
-  printed ' holdfast _netdev' | inside client2 tee -a /etc/fstab >/dev/null
-  as_printed client2 "chattr +i $mount"
+  printed ' holdfast _netdev' mounts | inside client2 tee -a /etc/fstab >/dev/null
+  inside client2 bash -euc "mkdir -p $mount; chattr +i $mount; systemctl daemon-reload; mount $mount"
 }
 
 # Checks the mount as users see it, not as its own process does.
@@ -131,24 +124,24 @@ run_install() {
   check "client2 writes" written client2 two 'by client2'
   check "the nodes back the volume up" within 90 is_backed_up_by_nodes
   [ "${runs[0]}" = release ] || check "a client is no administrator" is_no_administrator client1
-  check "the other runs administer from client1" as_administrator 'holdfast access open myvolume'
+  check "the other runs administer from client1" as_administrator 'holdfast access open data'
   # The other runs start backups of their own, with their own keys.
   check "their upkeep stops" all_nodes systemctl disable --quiet --now holdfast-upkeep
 }
-is_backed_up_by_nodes() { inside client1 holdfast status myvolume | grep '"backed_up": "'; }
+is_backed_up_by_nodes() { inside client1 holdfast status data | grep '"backed_up": "'; }
 
 # ---- who may do what -------------------------------------------------------------------------------------------------
 
-restrict() { as_administrator "$(printed 'grant myvolume viewer' by-hand)"$'\n''holdfast access enforce myvolume --yes'; }
+restrict() { as_administrator 'holdfast access grant data viewer --read-only; holdfast access enforce data --yes'; }
 is_no_administrator() { ! inside "$1" holdfast cluster checkpoint; }
 
 run_access() {
-  check "grants as the page has them" restrict
+  check "grants are enforced" restrict
   check "the mounts go on" same_file one 'by client1'
   check "client2 writes" written client2 granted 'by client2'
   check "client1 reads it" reads client1 granted 'by client2'
   check "a client is no administrator" is_no_administrator client1
-  check "open again" as_administrator 'holdfast access open myvolume'
+  check "open again" as_administrator 'holdfast access open data'
 }
 
 # ---- reboot ----------------------------------------------------------------------------------------------------------
@@ -163,7 +156,7 @@ run_reboot() {
 
 # ---- a mount that is not there ---------------------------------------------------------------------------------------
 
-unit_is() { [ "$(inside client1 systemctl is-active holdfast@myvolume)" = "$1" ]; }
+unit_is() { [ "$(inside client1 systemctl is-active holdfast@data)" = "$1" ]; }
 writes_nothing() { ! inside client1 touch "$mount/astray" && [ -z "$(inside client1 ls -A "$mount")" ]; }
 
 # An administrator may add such options. This one gives the service its own mount namespace.
@@ -171,17 +164,17 @@ sandboxed_start_fails() {
   inside client1 bash -euc 'mkdir -p /run/systemd/system/holdfast@.service.d
     printf "[Service]\nPrivateTmp=yes\n" >/run/systemd/system/holdfast@.service.d/sandbox.conf
     systemctl daemon-reload'
-  ! inside client1 systemctl start holdfast@myvolume
+  ! inside client1 systemctl start holdfast@data
 }
 sandbox_removed() { inside client1 bash -euc 'rm -r /run/systemd/system/holdfast@.service.d; systemctl daemon-reload'; }
 
 run_absent() {
-  check "the unit stops" inside client1 systemctl stop holdfast@myvolume
+  check "the unit stops" inside client1 systemctl stop holdfast@data
   check "root cannot write where nothing is mounted" writes_nothing
   check "a mount that only the service sees is a failure" sandboxed_start_fails
   check "root cannot write there either" writes_nothing
   check "the sandbox is removed" sandbox_removed
-  check "the unit starts" inside client1 systemctl restart holdfast@myvolume
+  check "the unit starts" inside client1 systemctl restart holdfast@data
   check "the volume is there" is_mounted client1
 }
 
@@ -196,8 +189,8 @@ run_late() {
   check "power cut of all machines" power_off "${nodes[@]}" "${clients[@]}"
   check "clients boot without a cluster" power_on "${clients[@]}"
   sleep "$late_seconds"
-  check "the unit says what it waits for" says client1 holdfast@myvolume 'Status: "waiting for the metadata cluster'
-  check "the line of fstab says what it waits for" says client2 mnt-myvolume.mount 'waiting for the metadata cluster'
+  check "the unit says what it waits for" says client1 holdfast@data 'Status: "waiting for the metadata cluster'
+  check "the line of fstab says what it waits for" says client2 mnt-data.mount 'waiting for the metadata cluster'
   check "the nodes boot" power_on "${nodes[@]}"
   check "client1 has its mount again" within 180 is_mounted client1
   check "client2 has its mount again" within 180 is_mounted client2
@@ -219,7 +212,7 @@ kill_mount() { inside "$1" pkill -KILL -x 'holdfast|holdfast-keeper'; }
 
 rotated() {
   inside "$1" logrotate --force /etc/logrotate.d/holdfast &&
-    within 10 inside "$1" grep -q SIGHUP /var/log/holdfast-myvolume.log && is_mounted "$1"
+    within 10 inside "$1" grep -q SIGHUP /var/log/holdfast-data.log && is_mounted "$1"
 }
 
 run_reload() {
@@ -227,7 +220,7 @@ run_reload() {
   for name in "${clients[@]}"; do
     check "$name goes on in a new log" rotated "$name"
   done
-  check "client1 reloads by systemctl" inside client1 systemctl reload holdfast@myvolume
+  check "client1 reloads by systemctl" inside client1 systemctl reload holdfast@data
   check "client1 writes after that" written client1 reloaded yes
 }
 
@@ -260,7 +253,7 @@ run_full() {
 # ---- unmounting while the metadata is away ---------------------------------------------------------------------------
 
 all_nodes() { local name; for name in "${nodes[@]}"; do inside "$name" "$@" || return 1; done; }
-stopped_in_order() { inside client1 timeout 30 systemctl stop holdfast@myvolume && unit_is inactive; }
+stopped_in_order() { inside client1 timeout 30 systemctl stop holdfast@data && unit_is inactive; }
 unmounted_soon() { inside client2 timeout 30 holdfast umount "$mount"; }
 
 run_away() {
@@ -268,7 +261,7 @@ run_away() {
   check "the unit stops, in order" stopped_in_order
   check "holdfast umount is done soon" unmounted_soon
   check "all nodes start" all_nodes systemctl start metad
-  check "the unit starts" inside client1 systemctl start holdfast@myvolume
+  check "the unit starts" inside client1 systemctl start holdfast@data
   check "client2 mounts" inside client2 mount "$mount"
 }
 
@@ -311,12 +304,13 @@ run_upgrade() {
   check "a node goes on while another one is away" stays_with_a_node_away
   check "client1 is upgraded" upgraded client1
   check "its mount goes on" written client1 upgraded yes
-  check "and restarts with the new program" inside client1 systemctl restart holdfast@myvolume
+  check "and restarts with the new program" inside client1 systemctl restart holdfast@data
   check "what was written is there" reads client1 upgraded yes
 }
 
 # ---- two nodes of three are lost -------------------------------------------------------------------------------------
 
+recover='runuser -u holdfast -- metad --config /etc/holdfast/metad.toml --recover'
 lose() {
   local name
   for name in "$@"; do inside "$name" bash -euc 'systemctl stop metad; rm -r /var/lib/holdfast/*' || return 1; done
@@ -325,35 +319,39 @@ start_others() { inside meta2 systemctl start metad && inside meta3 systemctl st
 
 run_recovered() {
   check "the disks of meta2 and meta3 are lost" lose meta2 meta3
-  check "meta1 says what it has" as_printed meta1 'metad.toml --recover'
-  check "meta1 becomes a cluster of its own" \
-    inside meta1 runuser -u holdfast -- metad --config /etc/holdfast/metad.toml --recover --yes
+  check "meta1 says what it has" inside meta1 bash -euc "systemctl stop metad; $recover"
+  check "meta1 becomes a cluster of its own" inside meta1 bash -euc "$recover --yes"
   check "meta1 starts" inside meta1 systemctl start metad
   check "the others start" start_others
   check "all nodes are there again" inside client1 holdfast cluster wait
-  check "client1 mounts again" inside client1 systemctl restart holdfast@myvolume
+  check "client1 mounts again" inside client1 systemctl restart holdfast@data
   check "what was written is there" reads client1 one 'by client1'
 }
 
 # ---- all nodes are lost ----------------------------------------------------------------------------------------------
 
 backed_up() {
-  as_printed client1 'enable --now holdfast-backup@' && within 30 has_backup &&
+  inside client1 systemctl enable --now holdfast-backup@data && within 30 has_backup &&
     inside client1 bash -c "echo last >$mount/last" && sleep 6 && has_backup 'and all changes'
 }
-has_backups() { [ "$(inside client1 holdfast backup myvolume --list | wc -l)" -ge "$1" ]; }
-has_backup() { inside client1 holdfast backup myvolume --list | grep -F "${1:-}"; }
+has_backups() { [ "$(inside client1 holdfast backup data --list | wc -l)" -ge "$1" ]; }
+has_backup() { inside client1 holdfast backup data --list | grep -F "${1:-}"; }
 lose_all() {
   all_nodes systemctl stop metad && all_nodes bash -c 'rm -r /var/lib/holdfast/*' && all_nodes systemctl start metad
 }
-restored() { as_administrator "$(printed 'restore myvolume --storage' | sed '1s/$/ --yes/')"$'\n''holdfast access open myvolume'; }
+# restore_from BUCKET: into a new cluster, in which client1 has no grant yet.
+restore_from() {
+  as_administrator "holdfast restore data --storage s3 --bucket http://minio.example.net:9000/$1 --yes
+    systemctl try-restart holdfast-upkeep holdfast-backup@data"
+}
+restored() { restore_from my-bucket && as_administrator 'holdfast access open data'; }
 
 run_lost() {
   check "a backup that follows" backed_up
   check "the disks of all nodes are lost" lose_all
   check "a new cluster" inside client1 holdfast cluster wait
   check "the volume comes back from the bucket" restored
-  check "client1 mounts it" inside client1 systemctl restart holdfast@myvolume
+  check "client1 mounts it" inside client1 systemctl restart holdfast@data
   check "what was written is there" reads client1 one 'by client1'
   check "and what came after the backup" reads client1 last last
   check "client1 writes" written client1 restored yes
@@ -372,13 +370,19 @@ monitor_boots() {
         --config.file /etc/prometheus/prometheus.yml --storage.tsdb.path /var/lib/prometheus" \
         >/etc/systemd/system/prometheus.service'
 }
-start_prometheus() { inside client1 bash -euc "$(printed 'install -y prometheus' | grep -v apt-get)"; }
+start_prometheus() {
+  inside client1 bash -euc 'holdfast cert monitor prometheus --dir holdfast-setup/authority
+    scp /usr/share/doc/holdfast/examples/monitoring/* prometheus.example.net:/etc/prometheus/
+    ssh prometheus.example.net install -d -m 700 /etc/prometheus/holdfast
+    scp holdfast-setup/authority/{ca.pem,prometheus.pem,prometheus.key} prometheus.example.net:/etc/prometheus/holdfast/
+    ssh prometheus.example.net "chown -R prometheus /etc/prometheus/holdfast && systemctl restart prometheus"'
+}
 # Without the authority's key, nobody on that machine can make certificates.
 has_no_authority() { ! inside prometheus find / -xdev -name ca.key | grep .; }
 # A mount's metrics are for its own machine.
 mount_metrics() {
-  inside client1 bash -euc "printf 'HOLDFAST_MOUNT_OPTIONS=allow_other,metrics=127.0.0.1:9567\n' >>/etc/holdfast/myvolume.env
-    systemctl restart holdfast@myvolume" && within 30 inside client1 bash -c \
+  inside client1 bash -euc "printf 'HOLDFAST_MOUNT_OPTIONS=allow_other,metrics=127.0.0.1:9567\n' >>/etc/holdfast/data.env
+    systemctl restart holdfast@data" && within 30 inside client1 bash -c \
     'exec 3<>/dev/tcp/127.0.0.1/9567; printf "GET /metrics HTTP/1.0\r\n\r\n" >&3; grep holdfast_mount_request_seconds_count <&3'
 }
 # finds QUERY: whether Prometheus returns a result.
@@ -386,7 +390,7 @@ finds() { inside prometheus shared/promtool query instant http://127.0.0.1:9090 
 
 run_watched() {
   check "Prometheus's machine boots" monitor_boots
-  check "Prometheus, as the page has it" start_prometheus
+  check "Prometheus starts with the examples of the package" start_prometheus
   check "its machine has no key of the authority" has_no_authority
   check "it reads all nodes, with a certificate" within 60 finds 'sum(up{job="holdfast-metad"}) == 3'
   check "one of them leads" within 60 finds 'sum(holdfast_metad_is_leader) == 1'
@@ -409,6 +413,12 @@ cluster_verified() {
 remove_all
 [ -n "${KEEP:-}" ] || trap remove_all EXIT
 build_image && build_network || die "no machines: see $machines_image.log"
+if [ "${runs[0]}" = manual ]; then
+  run_manual "${runs[@]:1}"
+  # The last page may have left no cluster to verify.
+  total
+  exit
+fi
 [[ ${runs[0]} = init || ${runs[0]} = judge ]] || run_install
 for run in "${runs[@]}"; do
   case $run in

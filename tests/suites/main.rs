@@ -90,6 +90,16 @@ fn machines_by_init() {
     run("MACHINES_SET=init tests/suites/machines.sh init");
 }
 
+#[test]
+fn examples_of_the_manual() {
+    run("MACHINES_SET=manual DNS_DELAY=0 tests/suites/machines.sh manual");
+}
+
+#[test]
+fn rendered_manual() {
+    run("tests/suites/rendered.py");
+}
+
 /// A few of the judge's steps. The soak draws all of them.
 #[test]
 fn operator_judge() {

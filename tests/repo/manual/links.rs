@@ -99,12 +99,12 @@ fn every_source_file_that_a_page_names_exists() {
 }
 
 #[test]
-fn the_index_links_to_every_page() {
-    let index = read("docs/README.md");
+fn the_summary_links_to_every_page() {
+    let index = read("docs/SUMMARY.md");
     let files = files();
     let pages = files.iter().filter_map(|file| file.strip_prefix("docs/")).filter(|page| page.ends_with(".md"));
-    let missing: Vec<_> = pages.filter(|page| *page != "README.md" && !links(&index).any(|to| to == *page)).collect();
-    assert!(missing.is_empty(), "docs/README.md lacks {missing:?}");
+    let missing: Vec<_> = pages.filter(|page| *page != "SUMMARY.md" && !links(&index).any(|to| to == *page)).collect();
+    assert!(missing.is_empty(), "docs/SUMMARY.md lacks {missing:?}");
 }
 
 #[test]
@@ -114,5 +114,5 @@ fn the_scanners_see_dead_links() {
     let text = "see docs/a.md#b. Or (deploy/GONE.md), but not notes.md";
     assert_eq!(named_pages(text).collect::<Vec<_>>(), ["docs/a.md#b", "deploy/GONE.md"]);
     let docs = Path::new("docs");
-    assert!(exists(docs, "README.md#start") && !exists(docs, "README.md#gone") && !exists(docs, "gone.md"));
+    assert!(exists(docs, "README.md#common-questions") && !exists(docs, "README.md#gone") && !exists(docs, "gone.md"));
 }

@@ -1,4 +1,4 @@
-//! The messages that troubleshooting.md quotes are those of the source.
+//! The messages that failures.md quotes are those of the source.
 
 use super::links::files;
 use super::read;
@@ -19,8 +19,8 @@ fn quoted(page: &str) -> impl Iterator<Item = &str> {
 fn every_quoted_message_is_in_the_source() {
     let is_product = |file: &&String| file.ends_with(".rs") && !file.contains("tests/") && !file.ends_with("_test.rs");
     let source: String = files().iter().filter(is_product).map(|file| unescaped(&read(file))).collect();
-    let page = read("docs/operate/troubleshooting.md");
+    let page = read("docs/operate/failures.md");
     assert!(quoted(&page).count() > 100, "the quotes were not found");
     let missing: Vec<_> = quoted(&page).filter(|part| !source.contains(part)).collect();
-    assert!(missing.is_empty(), "troubleshooting.md quotes what no program prints: {missing:#?}");
+    assert!(missing.is_empty(), "failures.md quotes what no program prints: {missing:#?}");
 }

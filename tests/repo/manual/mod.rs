@@ -6,6 +6,7 @@ mod limits;
 mod links;
 mod messages;
 mod metrics;
+mod rules;
 
 use std::fs;
 use std::path::{Path, PathBuf};

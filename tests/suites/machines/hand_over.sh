@@ -14,7 +14,7 @@ user_mounts() {
   inside client2 bash -euc 'useradd --create-home ann
     cp -r /etc/holdfast /home/ann/keys && sed -i "s|/etc/holdfast|/home/ann/keys|" /home/ann/keys/client.env
     mkdir "$1" && chown -R ann /home/ann && mkdir -m 777 "$2/open"' bash "$users_mount" "$mount" &&
-    as_user client2 ann bash -euc 'set -a; . /home/ann/keys/client.env; holdfast mount -d myvolume "$1"' \
+    as_user client2 ann bash -euc 'set -a; . /home/ann/keys/client.env; holdfast mount -d data "$1"' \
       bash "$users_mount"
 }
 
@@ -38,14 +38,13 @@ server_of() {
 runs_installed() { inside "$1" test "/proc/$(server_of "$@")/exe" -ef /usr/bin/holdfast; }
 runs_old() { server_of "$@" >/dev/null && ! runs_installed "$@"; }
 kill_server() { inside "$1" kill -KILL "$(server_of "$@")"; }
-upgrade_as_printed() { inside "$1" bash -euc "$(printed 'apt-get install -y ./holdfast' upgrade) --reinstall" 2>&1; }
 # upgrade_says MACHINE TEXT
-upgrade_says() { upgrade_as_printed "$1" >"$machines/upgrade" && grep -F "$2" "$machines/upgrade"; }
+upgrade_says() { upgraded "$1" >"$machines/upgrade" 2>&1 && grep -F "$2" "$machines/upgrade"; }
 
 reload_keeps_the_process() {
   local before
-  before=$(server_of client1 root "$mount") && inside client1 systemctl reload holdfast@myvolume &&
-    within 30 inside client1 grep -q SIGHUP /var/log/holdfast-myvolume.log &&
+  before=$(server_of client1 root "$mount") && inside client1 systemctl reload holdfast@data &&
+    within 30 inside client1 grep -q SIGHUP /var/log/holdfast-data.log &&
     [ "$(server_of client1 root "$mount")" = "$before" ]
 }
 survives_oom() { [ "$(inside "$1" systemctl show --property OOMPolicy --value "$2")" = continue ]; }
@@ -59,19 +58,19 @@ passes_a_mount_that_hangs() {
   [ "$status" = 0 ] && runs_installed client2 ann "$users_mount" && runs_old client2 root "$mount"
 }
 turned_off() {
-  inside client1 bash -euc "$(printed no-remount upgrade)" && upgrade_as_printed client1 >/dev/null &&
+  inside client1 touch /etc/holdfast/no-remount-on-upgrade && upgraded client1 >/dev/null &&
     runs_old client1 root "$mount" && inside client1 rm /etc/holdfast/no-remount-on-upgrade
 }
 
 run_moved() {
   local unit
-  unit=$(process_of client1 holdfast@myvolume)
+  unit=$(process_of client1 holdfast@data)
   check "a user mounts" user_mounts
   check "programs open files on the mounts of the unit, of fstab and of the user" on_all holder_starts
   check "they write" on_all holder_writes first
   check "the operator can keep upgrades from moving mounts" turned_off
   check "an upgrade names a mount that hangs, and moves the others" passes_a_mount_that_hangs
-  check "both clients are upgraded" everywhere upgrade_as_printed
+  check "both clients are upgraded" everywhere upgraded
   check "all mounts run the new program" on_all runs_installed
   check "the programs go on" on_all holder_writes upgraded
   check "systemctl reload keeps the process" reload_keeps_the_process
@@ -80,8 +79,8 @@ run_moved() {
   check "the processes that serve are killed" on_all kill_server
   check "the programs go on after that" on_all holder_writes killed
   check "they had no error, and their files are whole" on_all holder_ends
-  check "the unit has never restarted" test "$(process_of client1 holdfast@myvolume)" = "$unit"
-  check "an OOM kill does not stop the unit" survives_oom client1 holdfast@myvolume
+  check "the unit has never restarted" test "$(process_of client1 holdfast@data)" = "$unit"
+  check "an OOM kill does not stop the unit" survives_oom client1 holdfast@data
   check "nor the scope of fstab's mount" survives_oom client2 'holdfast-mount-*.scope'
   check "the user unmounts" as_user client2 ann holdfast umount "$users_mount"
 }
@@ -89,14 +88,14 @@ run_moved() {
 # ---- snapshots on a schedule -----------------------------------------------------------------------------------------
 
 timer_starts() {
-  inside client1 bash -euc "$(printed holdfast-snapshot@ ../use/snapshots | sed s/@data/@myvolume/)" &&
-    inside client1 systemctl is-active holdfast-snapshot@myvolume.timer
+  inside client1 systemctl enable --now holdfast-snapshot@data.timer &&
+    inside client1 systemctl is-active holdfast-snapshot@data.timer
 }
 snapshot_has_one() { [ "$(inside client2 bash -c "cat $mount/.snapshots/auto-*/one")" = 'by client1' ]; }
 
 run_timer() {
   check "the timer of snapshots" timer_starts
-  check "its service runs" inside client1 systemctl start holdfast-snapshot@myvolume
+  check "its service runs" inside client1 systemctl start holdfast-snapshot@data
   check "the other client reads the snapshot" snapshot_has_one
-  check "the timer stops" inside client1 systemctl disable --now holdfast-snapshot@myvolume.timer
+  check "the timer stops" inside client1 systemctl disable --now holdfast-snapshot@data.timer
 }

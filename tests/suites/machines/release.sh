@@ -27,8 +27,8 @@ all_is_there() {
 }
 
 gets_new_package() {
-  inside "$1" bash -euc "rm holdfast_*.deb; cp shared/holdfast_new.deb .
-    $(printed 'apt-get install -y ./holdfast' upgrade)" >"$machines/upgrade" 2>&1 || ! tail "$machines/upgrade"
+  inside "$1" bash -euc 'rm holdfast_*.deb; cp shared/holdfast_new.deb .
+    apt-get install -y ./holdfast_new.deb' >"$machines/upgrade" 2>&1 || ! tail "$machines/upgrade"
 }
 node_runs_installed() { inside "$1" test "/proc/$(process_of "$1")/exe" -ef /usr/bin/metad; }
 holds_briefly() { inside "$1" sed -i 's/^upgrade-hold-s = .*/upgrade-hold-s = 10/' /etc/holdfast/metad.toml; }

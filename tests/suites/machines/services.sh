@@ -30,8 +30,8 @@ library_replaced() {
 }
 mount_stays() {
   local before
-  before=$(process_of client1 holdfast@myvolume) && restarted holdfast-backup@local library_replaced &&
-    [ "$(process_of client1 holdfast@myvolume)" = "$before" ] && is_mounted client1
+  before=$(process_of client1 holdfast@data) && restarted holdfast-backup@local library_replaced &&
+    [ "$(process_of client1 holdfast@data)" = "$before" ] && is_mounted client1
 }
 node_stays() {
   local before
@@ -46,8 +46,8 @@ unit_needs_unit() {
   inside client1 bash -euc "printf '%s\n' \"\$1\" '[Service]' Type=oneshot 'ExecStart=/bin/cat $mount/one' \
     >/run/systemd/system/reader.service
     systemctl daemon-reload
-    systemctl stop holdfast@myvolume
-    systemctl start reader" bash "$(printed 'Requires=holdfast@myvolume')"
+    systemctl stop holdfast@data
+    systemctl start reader" bash "$(printed 'Requires=holdfast@data' mounts)"
 }
 unit_needs_fstab() {
   inside client2 umount "$mount" &&
@@ -71,8 +71,8 @@ run_services() {
 # gateway_starts KIND PORT
 gateway_starts() {
   printf 'HOLDFAST_GATEWAY_%s\n' "ADDRESS=0.0.0.0:$2" INSECURE=true ACCESS_KEY=team SECRET_KEY=a-long-secret |
-    inside client2 tee "/etc/holdfast/myvolume-$1.env" >/dev/null
-  inside client2 systemctl enable --now "holdfast-$1@myvolume"
+    inside client2 tee "/etc/holdfast/data-$1.env" >/dev/null
+  inside client2 systemctl enable --now "holdfast-$1@data"
 }
 # gateway_has_one PORT/PATH [ARGUMENT OF CURL...]
 gateway_has_one() {
@@ -81,30 +81,33 @@ gateway_has_one() {
 }
 
 # As if version 0.8 had started them.
-gateways_lose_consent() { inside client2 bash -euc 'sed -i /INSECURE/d /etc/holdfast/myvolume-{gateway,webdav}.env'; }
+gateways_lose_consent() { inside client2 bash -euc 'sed -i /INSECURE/d /etc/holdfast/data-{gateway,webdav}.env'; }
 
 run_gateways() {
   check "the unit of S3" gateway_starts gateway 9000
   check "the unit of WebDAV" gateway_starts webdav 9007
-  check "S3 has what a mount wrote" within 60 gateway_has_one 9000/myvolume/one --aws-sigv4 aws:amz:us-east-1:s3 \
+  check "S3 has what a mount wrote" within 60 gateway_has_one 9000/data/one --aws-sigv4 aws:amz:us-east-1:s3 \
     -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'
   check "WebDAV has it" within 60 gateway_has_one 9007/one
   check "they run without the setting for plain text" gateways_lose_consent
   check "an upgrade" upgraded client2
   check "WebDAV still serves" within 60 gateway_has_one 9007/one
-  check "both stop" inside client2 systemctl disable --now holdfast-{gateway,webdav}@myvolume
+  check "both stop" inside client2 systemctl disable --now holdfast-{gateway,webdav}@data
 }
 
 # ---- a cache group ---------------------------------------------------------------------------------------------------
 
 member_starts() {
-  inside client1 bash -euc "$(printed 'enable --now holdfast-cache@' by-hand | sed s/models/myvolume/)"
+  inside client1 bash -euc 'holdfast access grant data cache@cache --read-only
+    cp holdfast-setup/cache/* /etc/holdfast/
+    printf "%s\n" HOLDFAST_CACHE_GROUP=gpu HOLDFAST_CACHE_DIR=/ssd/holdfast >/etc/holdfast/data-cache.env
+    systemctl enable --now holdfast-cache@data'
 }
-group_has() { inside client2 holdfast status myvolume | grep -E "$1"; }
+group_has() { inside client2 holdfast status data | grep -E "$1"; }
 # The group has the file, so the reader's counter of the store stays at 0.
 reads_from_group() {
   inside client2 bash -euc "head -c 9M /dev/urandom >shard && cp shard $mount/ && mkdir -p /mnt/near
-    holdfast mount myvolume /mnt/near -d --cache-group gpu
+    holdfast mount data /mnt/near -d --cache-group gpu
     trap 'holdfast umount /mnt/near' EXIT
     holdfast warmup /mnt/near/shard
     cmp shard /mnt/near/shard
@@ -112,12 +115,12 @@ reads_from_group() {
 }
 
 run_group() {
-  check "a member, as the page has it" member_starts
+  check "a member" member_starts
   check "the cluster knows it" within 60 group_has '"fetched_bytes"'
   check "another machine reads from it" reads_from_group
   check "it has fetched the file once" within 60 group_has '"fetched_bytes": *9[45][0-9]{5}\b'
-  check "an upgrade restarts it" restarted holdfast-cache@myvolume upgraded client1
-  check "it stops" inside client1 systemctl disable --now holdfast-cache@myvolume
+  check "an upgrade restarts it" restarted holdfast-cache@data upgraded client1
+  check "it stops" inside client1 systemctl disable --now holdfast-cache@data
 }
 
 # ---- uninstall -------------------------------------------------------------------------------------------------------
@@ -148,7 +151,7 @@ run_purge() {
   check "client2 mounts" inside client2 mount "$mount"
   check "purging ends what runs" purged_while_it_runs
   check "client1 is installed again" upgraded client1
-  check "the unit starts" inside client1 systemctl restart holdfast@myvolume
+  check "the unit starts" inside client1 systemctl restart holdfast@data
   check "purging a node keeps its data" node_purged
   check "it comes back with them" node_back
   check "purging removes all if somebody says so" purged_with_data
@@ -159,12 +162,26 @@ run_purge() {
 # ---- more nodes ------------------------------------------------------------------------------------------------------
 
 has_voters() { [ "$(inside client1 holdfast cluster status | grep -c ' voter ')" = "$1" ]; }
+# adds_node ID NAME: `holdfast setup` has made its files.
+adds_node() {
+  operator "scp holdfast_*.deb $2.example.net:
+    ssh $2.example.net apt-get install -y ./holdfast_*.deb
+    scp holdfast-setup/$2.example.net/* $2.example.net:/etc/holdfast/
+    ssh $2.example.net systemctl enable --now metad
+    holdfast cluster add $1=$2.example.net:9460"
+}
+grows() { operator "holdfast setup $(hosts "${nodes[@]}" meta4 meta5)" && adds_node 4 meta4 && adds_node 5 meta5; }
+# replaces_second NAME: this machine gets the id of the second node, which is lost.
+replaces_second() {
+  operator "holdfast setup $(hosts "${nodes[0]}" "$1" "${nodes[@]:2}"); holdfast cluster remove 2 --yes" &&
+    adds_node 2 "$1"
+}
 shrunk() { inside client1 bash -euc 'for id in 5 4; do holdfast cluster remove $id --yes; done'; }
 
 run_grown() {
   check "two more machines boot" power_on meta4 meta5
   check "client1 reaches them" reachable meta4 meta5
-  check "they become nodes" as_printed client1 'for id in 4 5'
+  check "they become nodes" grows
   check "five nodes vote" has_voters 5
   check "clients go on" written client1 grown yes
   check "the two leave again" shrunk
@@ -227,9 +244,9 @@ as_leader() { inside client1 holdfast cluster transfer-leader --to "$1" && notic
 
 all_upgraded() { local name; for name in "${nodes[@]}"; do node_upgraded "$name" || return 1; done; }
 purged_and_back() { node_purged && node_back; }
-replaced() { power_off meta2 && as_printed client1 'node=newmeta2' && has_voters 3; }
+replaced() { power_off meta2 && replaces_second newmeta2 && has_voters 3; }
 lost_and_restored() {
-  lose_all && inside client1 holdfast cluster wait && restored && inside client1 systemctl restart holdfast@myvolume
+  lose_all && inside client1 holdfast cluster wait && restored && inside client1 systemctl restart holdfast@data
 }
 
 # meta2 is gone afterwards, so this run is the last one.

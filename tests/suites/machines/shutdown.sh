@@ -21,21 +21,21 @@ survives() {
   kill -CONT "$store"
   within 150 is_another "$1" "$before" && booted "$1" && within 180 is_mounted "$1" || return 1
   # The machine must not have needed its next boot.
-  inside "$1" tail -n 40 /var/log/holdfast-myvolume.log | grep -F unmounted | tail -n 1 | grep -F clean=true &&
+  inside "$1" tail -n 40 /var/log/holdfast-data.log | grep -F unmounted | tail -n 1 | grep -F clean=true &&
     inside "$2" timeout 60 cmp shared/closed "$mount/$3/file"
 }
 
 unit_has() {
-  inside client1 bash -euc "echo HOLDFAST_MOUNT_OPTIONS=$1 >/etc/holdfast/myvolume.env
-    systemctl restart holdfast@myvolume"
+  inside client1 bash -euc "echo HOLDFAST_MOUNT_OPTIONS=$1 >/etc/holdfast/data.env
+    systemctl restart holdfast@data"
 }
 # fstab_has OPTIONS: in place of those that this run has added before.
 fstab_has() {
   inside client2 bash -euc "sed -i -E 's|allow_other[^ ]*|$1|' /etc/fstab
     systemctl daemon-reload
-    systemctl restart mnt-myvolume.mount"
+    systemctl restart mnt-data.mount"
 }
-by_hand() { inside client2 bash -euc 'mkdir -p /mnt/hand && holdfast mount myvolume /mnt/hand -d --writeback'; }
+by_hand() { inside client2 bash -euc 'mkdir -p /mnt/hand && holdfast mount data /mnt/hand -d --writeback'; }
 # A process that no dependency stops first.
 keeps_it_busy() {
   inside client2 systemd-run --quiet --property DefaultDependencies=no --property KillSignal=SIGKILL \
@@ -51,7 +51,7 @@ reboots_in_outage() {
     within 60 is_waiting "$1" && inside "$1" systemctl reboot && within 200 is_another "$1" "$before" || status=1
   kill -CONT "$store"
   [ $status = 0 ] && booted "$1" && within 180 is_mounted "$1" || return 1
-  inside "$1" tail -n 40 /var/log/holdfast-myvolume.log | grep -F unmounted | tail -n 1 | grep -F 'are lost'
+  inside "$1" tail -n 40 /var/log/holdfast-data.log | grep -F unmounted | tail -n 1 | grep -F 'are lost'
 }
 is_waiting() { inside "$1" holdfast stats "$mount" -n1 | grep -F 'waiting for the object store'; }
 

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
-# A run of tests/suites/machines.sh, which sources this file: one installation lives through the procedures of the
-# manual, in an order that a seed draws. A procedure that works alone may still destroy what an earlier one has left.
+# A run of tests/suites/machines.sh, which sources this file: an installation by `holdfast setup` lives through an
+# operator's procedures, in an order that a seed draws.
+# A procedure that works alone may still destroy what an earlier one has left.
 #
 #   HOLDFAST_SEED=7 HOLDFAST_ROUNDS=2 tests/suites/machines.sh years    each procedure twice
 #   PROCEDURES='move recover' tests/suites/machines.sh years            only these
@@ -14,29 +15,20 @@ year=0
 # Those of years_replica.sh.
 all_procedures+=' replica region'
 
-# ---- the pages, for the machines of today ----------------------------------------------------------------------------
+# ---- the machines of today -------------------------------------------------------------------------------------------
 
 hosts() { local name; for name; do printf ' %s.example.net' "$name"; done; }
 operator() { inside client1 bash -euc "$s3_key"$'\n'"$1"; }
 
-# by_page PAGE WORDS [SED]: runs a printed block on client1, with the present names of the nodes and the bucket.
-# RUN=as_administrator is for a new cluster, in which client1 has no grant yet.
-by_page() {
-  "${RUN:-operator}" "$(printed "$2" "$1" | sed -e "s/\bmeta2\./${nodes[1]}./; s/ meta3.example.net/$(hosts "${nodes[@]:2}")/" \
-    -e "s/my-bucket/$bucket/" -e "${3:-}")"
-}
-
-# quoted PAGE WORDS: prints the command in the page's text that begins with WORDS.
-quoted() { grep -om 1 "\`$2[^\`]*\`" "$root/docs/operate/$1.md" | tr -d '`' || echo "exit 99 # not printed: $2"; }
-
 to_client2() { operator "scp $1 root@client2.example.net:/etc/holdfast/"; }
 client2_files=holdfast-setup/client2.example.net
 
-# After a change of the nodes. Whole directories are copied, as in the installation.
+# spread_setup [PATTERN]: runs `holdfast setup` again, and copies these files to all machines. Default: all files.
 spread_setup() {
+  local files=${1:-*}
   operator "holdfast setup $(hosts "${nodes[@]}")
-    for node in $(hosts "${nodes[@]}"); do scp holdfast-setup/\$node/* root@\$node:/etc/holdfast/; done
-    cp holdfast-setup/client/* /etc/holdfast/" && to_client2 "$client2_files/*"
+    for node in $(hosts "${nodes[@]}"); do scp holdfast-setup/\$node/$files root@\$node:/etc/holdfast/; done
+    cp holdfast-setup/client/$files /etc/holdfast/" && to_client2 "$client2_files/$files"
 }
 
 # ---- the load --------------------------------------------------------------------------------------------------------
@@ -62,31 +54,56 @@ load_ends() { has_written && inside client1 touch /run/rest && wait "$writer_pid
 
 # ---- certificates and keys -------------------------------------------------------------------------------------------
 
-do_renew() { by_page by-hand 'client/*.pem' && to_client2 "$client2_files/*.pem"; }
+do_renew() { spread_setup '*.pem'; }
 
-nodes_restart() { all_nodes bash -euc "$(quoted nodes 'holdfast cluster wait &&')"; }
+nodes_restart() { all_nodes bash -euc 'holdfast cluster wait && systemctl restart metad'; }
 
+# All machines trust both authorities, then get certificates of the new one, and then trust only that.
 do_authority() {
-  local line
-  for line in 1 2 3; do by_page by-hand new-authority "$line!d" && do_renew && sleep 10 || return 1; done
+  local step
+  for step in \
+    'holdfast cert authority --dir new-authority; cat new-authority/ca.pem >>holdfast-setup/authority/ca.pem' \
+    'mv new-authority/ca.key holdfast-setup/authority/' \
+    'mv new-authority/ca.pem holdfast-setup/authority/'; do
+    operator "$step" && do_renew && sleep 10 || return 1
+  done
   nodes_restart
 }
 
 do_revoke() {
   operator "mkdir -p stolen && cp $client2_files/client.{pem,key} stolen/" && thief_reads &&
-    by_page by-hand 'cert revoke' && operator 'rm holdfast-setup/authority/client2.example.net.key' && do_renew &&
-    to_client2 "$client2_files/client.key"
+    operator "holdfast cert revoke $client2_files/client.pem; rm holdfast-setup/authority/client2.example.net.key" &&
+    do_renew && to_client2 "$client2_files/client.key"
 }
 thief_reads() {
-  operator 'HOLDFAST_TLS_CERT=stolen/client.pem HOLDFAST_TLS_KEY=stolen/client.key holdfast status myvolume'
+  operator 'HOLDFAST_TLS_CERT=stolen/client.pem HOLDFAST_TLS_KEY=stolen/client.key holdfast status data'
 }
 
-do_secrets_key() { by_page by-hand secrets.key; }
-do_backup_key() { by_page backup backup.key; }
+# The nodes get the new key beside the old one. After the leader has encrypted the credentials again, the old one goes.
+do_secrets_key() {
+  local new old keys name
+  new=$(operator 'holdfast cert sealing-key') || return 1
+  old=$(inside meta1 bash -c "grep -ho '^[0-9a-fA-F]*' /etc/holdfast/secrets.key*" | xargs) || return 1
+  for keys in "$new $old" "$new"; do
+    operator "printf '%s\n' $keys | tee holdfast-setup/*/secrets.key* >/dev/null" || return 1
+    for name in "${nodes[@]}"; do
+      operator "scp holdfast-setup/$name.example.net/secrets.key* $name.example.net:/etc/holdfast/secrets.key
+        holdfast cluster wait; ssh $name.example.net systemctl restart metad" || return 1
+    done
+    sleep 30
+  done
+}
+
+# prepend_key FILE: puts a new key into its first line.
+prepend_key() { operator "umask 077; holdfast cert sealing-key | cat - $1 >new.key; mv new.key $1"; }
+
+do_backup_key() {
+  prepend_key /etc/holdfast/backup.key && operator 'systemctl try-restart holdfast-upkeep holdfast-backup@data'
+}
 
 do_volume_key() {
-  local key=/etc/holdfast/myvolume.key
-  by_page security 'mv new.key' && to_client2 $key && operator "$(quoted security 'holdfast config myvolume')" &&
+  local key=/etc/holdfast/data.key
+  prepend_key $key && to_client2 $key && operator "holdfast config data --encrypt-key $key" &&
     operator "grep -m 1 '^[0-9a-f]' $key >new.key && cat new.key >$key" && to_client2 $key
 }
 
@@ -94,7 +111,7 @@ do_store_key() {
   local old
   old=$(grep -o 'HOLDFASTTESTACCESS[0-9]*' <<<"$s3_key")
   s3_key=${s3_key/$old/HOLDFASTTESTACCESS$year}
-  operator "$(quoted object-stores 'holdfast keys replace' | sed "s/OLD_ID/$old/")" && sleep 10 &&
+  operator "holdfast keys replace $old" && sleep 10 &&
     echo "$old" >>"$machines/objects.disabled"
 }
 
@@ -106,14 +123,13 @@ buy() { power_on "$@" && reachable "$@"; }
 do_replace() {
   local new=newmeta2
   [ "${nodes[1]}" = meta2 ] || new=meta2
-  scrap "${nodes[1]}" && buy $new && by_page by-hand node=newmeta2 "s/=newmeta2/=$new/" && nodes[1]=$new &&
-    spread_setup
+  scrap "${nodes[1]}" && buy $new && replaces_second $new && nodes[1]=$new && spread_setup
 }
 
 # From three nodes to five, or back.
 do_resize() {
   if [ ${#nodes[@]} = 3 ]; then
-    buy meta4 meta5 && by_page by-hand 'for id in 4 5' && nodes+=(meta4 meta5)
+    buy meta4 meta5 && grows && nodes+=(meta4 meta5)
   else
     shrunk && scrap meta4 meta5 && nodes=("${nodes[@]:0:3}")
   fi && spread_setup
@@ -123,10 +139,10 @@ do_resize() {
 do_move() {
   local old=$machines/objects/$bucket
   bucket=bucket-$year
-  load_ends && operator 'systemctl stop holdfast@myvolume' && mkdir "$machines/objects/$bucket" &&
-    cp -r "$old"/myvolume-* "$machines/objects/$bucket/" &&
-    within 90 by_page moving new-host s/new-host/minio.example.net/ && mv "$old" "$machines/left-$year" &&
-    operator 'systemctl start holdfast@myvolume' && load_begins
+  load_ends && operator 'systemctl stop holdfast@data' && mkdir "$machines/objects/$bucket" &&
+    cp -r "$old"/data-* "$machines/objects/$bucket/" &&
+    within 90 operator "holdfast config data --bucket http://minio.example.net:9000/$bucket" &&
+    mv "$old" "$machines/left-$year" && operator 'systemctl start holdfast@data' && load_begins
 }
 
 # ---- disasters -------------------------------------------------------------------------------------------------------
@@ -144,21 +160,21 @@ do_recover() {
   local at=$(((seed + year) % ${#nodes[@]})) advice
   local left=${nodes[at]} others=("${nodes[@]:0:at}" "${nodes[@]:at+1}")
   load_ends && cluster_verified && inside "$left" systemctl stop metad &&
-    operator "systemctl restart holdfast@myvolume; head -c 150000 /dev/urandom | tee missed >$mount/missed
-      holdfast backup myvolume" && lose "${others[@]}" &&
-    inside "$left" bash -euc "$(printed 'metad.toml --recover' | sed 's/--recover/& --yes/')" && starts "$left" &&
-    within 60 operator 'holdfast status myvolume' && rejoin "${others[@]}" &&
-    advice=$(operator 'holdfast fsck myvolume' 2>&1) &&
+    operator "systemctl restart holdfast@data; head -c 150000 /dev/urandom | tee missed >$mount/missed
+      holdfast backup data" && lose "${others[@]}" &&
+    inside "$left" bash -euc "$recover --yes" && starts "$left" &&
+    within 60 operator 'holdfast status data' && rejoin "${others[@]}" &&
+    advice=$(operator 'holdfast fsck data' 2>&1) &&
     advice=$(grep -o 'holdfast restore [^`]*' <<<"$advice") &&
-    operator 'systemctl restart holdfast@myvolume; systemctl try-restart holdfast-backup@myvolume' && load_begins &&
-    operator "holdfast gc myvolume --delete; $advice --path /missed" &&
-    in_copy myvolume-newer 'cmp missed /mnt/copy/missed'
+    operator 'systemctl restart holdfast@data; systemctl try-restart holdfast-backup@data' && load_begins &&
+    operator "holdfast gc data --delete; $advice --path /missed" &&
+    in_copy data-newer 'cmp missed /mnt/copy/missed'
 }
 
 do_restore() {
   load_ends && within 90 backup_is_right && lose "${nodes[@]}" && starts "${nodes[@]}" &&
-    operator 'holdfast cluster wait' && RUN=as_administrator by_page backup 'restore myvolume --storage' '1s/$/ --yes/' &&
-    operator "$(quoted backup 'systemctl restart holdfast@')" && load_begins
+    operator 'holdfast cluster wait' && restore_from "$bucket" && operator 'systemctl restart holdfast@data' &&
+    load_begins
 }
 
 # ---- what must be true after each ------------------------------------------------------------------------------------
@@ -169,10 +185,10 @@ in_copy() {
     holdfast mount $1 /mnt/copy -d; $2"
 }
 backup_is_right() {
-  operator 'holdfast restore myvolume --as copy' && in_copy copy 'diff -r model /mnt/copy/years'
+  operator 'holdfast restore data --as copy' && in_copy copy 'diff -r model /mnt/copy/years'
 }
 backup_restores() {
-  { within 90 backup_is_right || backup_is_right; } && operator 'holdfast status myvolume' | grep '"backed_up": "' &&
+  { within 90 backup_is_right || backup_is_right; } && operator 'holdfast status data' | grep '"backed_up": "' &&
     one_backup_runs
 }
 
@@ -186,39 +202,41 @@ new_client_reads() {
 
 # Without what the procedures change on purpose.
 settings() {
-  operator 'holdfast config myvolume; holdfast access list myvolume' | grep -vE '(data|backup)_key|"url"|"id"|verify_puts'
+  operator 'holdfast config data; holdfast access list data' | grep -vE '(data|backup)_key|"url"|"id"|verify_puts'
 }
 
 restart_changes_nothing() {
-  nodes_restart && operator "holdfast cluster wait; systemctl restart holdfast@myvolume $backup_unit" &&
+  nodes_restart && operator "holdfast cluster wait; systemctl restart holdfast@data $backup_unit" &&
     files_are_right client1 && within 60 has_voters ${#nodes[@]} && settings | diff "$machines/settings" -
 }
 
 # ----------------------------------------------------------------------------------------------------------------------
 
 first_year() {
-  inside client2 holdfast umount "$mount" && operator 'systemctl stop holdfast@myvolume' &&
-    within 90 operator 'holdfast destroy myvolume --confirm myvolume' &&
-    by_page by-hand myvolume.key '3d; s#s3://#http://minio.example.net:9000/#' &&
-    by_page by-hand '--client client2' && to_client2 /etc/holdfast/myvolume.key &&
+  inside client2 holdfast umount "$mount" && operator 'systemctl stop holdfast@data' &&
+    within 90 operator 'holdfast destroy data --confirm data' &&
+    operator "holdfast cert sealing-key >/etc/holdfast/data.key
+      holdfast format data --storage s3 --bucket http://minio.example.net:9000/$bucket \
+        --encrypt-key /etc/holdfast/data.key
+      holdfast setup $(hosts "${nodes[@]}") --client client2.example.net" && to_client2 /etc/holdfast/data.key &&
     operator "(umask 077; holdfast cert sealing-key >/etc/holdfast/backup.key)
-      echo HOLDFAST_ENCRYPT_KEY=/etc/holdfast/myvolume.key | tee -a {holdfast-setup/client,$client2_files}/client.env
-      echo $(quoted backup HOLDFAST_BACKUP_KEY) >>holdfast-setup/client/client.env" && spread_setup &&
-    operator "holdfast config myvolume --keep-changes 1d --upload-limit 500M --option verify_puts=true
-      holdfast access revoke myvolume client
-      holdfast access grant myvolume client --admin
-      holdfast access grant myvolume client2.example.net --read-only
-      holdfast access enforce myvolume --yes
-      systemctl start holdfast@myvolume; mkdir model $mount/years /mnt/copy" &&
+      echo HOLDFAST_ENCRYPT_KEY=/etc/holdfast/data.key | tee -a {holdfast-setup/client,$client2_files}/client.env
+      echo HOLDFAST_BACKUP_KEY=/etc/holdfast/backup.key >>holdfast-setup/client/client.env" && spread_setup &&
+    operator "holdfast config data --keep-changes 1d --upload-limit 500M --option verify_puts=true
+      holdfast access revoke data client
+      holdfast access grant data client --admin
+      holdfast access grant data client2.example.net --read-only
+      holdfast access enforce data --yes
+      systemctl start holdfast@data; mkdir model $mount/years /mnt/copy" &&
     backups_begin && settings >"$machines/settings"
 }
 
 backups_begin() {
-  backup_unit=holdfast-backup@myvolume
-  ((seed % 2)) || { by_page backup "enable --now $backup_unit"; return; }
+  backup_unit=holdfast-backup@data
+  ((seed % 2)) || { operator "systemctl enable --now $backup_unit"; return; }
   backup_unit=holdfast-upkeep
-  operator "echo UPKEEP_FLAGS=--check-every 1m --scrub-every 10m --exclude copy --exclude myvolume-newer \
-    >/etc/holdfast/upkeep.conf" && by_page checks "enable --now $backup_unit"
+  operator "echo UPKEEP_FLAGS=--check-every 1m --scrub-every 10m --exclude copy --exclude data-newer \
+    >/etc/holdfast/upkeep.conf; systemctl enable --now $backup_unit; holdfast volumes"
 }
 # Two would delete each other's backups.
 one_backup_runs() { operator "pgrep -cf '^/usr/bin/holdfast (backup|upkeep)'" | grep -x 1; }
