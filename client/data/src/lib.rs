@@ -1,5 +1,5 @@
 //! The bytes of files: maps offsets to chunks, slices and blocks, uploads and then commits them, reads and verifies
-//! them. docs/internals/data-path.md explains the whole path.
+//! them. docs/design/data-path.md explains the whole path.
 //!
 //! `Data` only puts its parts together. Each owns its state, and calls only parts to its right:
 //!
@@ -13,6 +13,8 @@
 //! - Slices of one inode are committed in the order in which they were begun.
 //! - A block leaves this module only with the checksum that metadata has.
 //! - Dirty data is dropped only with a lasting error to every handle of the file, and an error to its next fsync.
+//!
+#![doc = include_str!("data-path.md")]
 
 use committer::Committer;
 use compactor::Compactor;

@@ -2,6 +2,8 @@
 //! Two clients may do this at the same time: deletion is idempotent, and ids are never used again.
 //!
 //! Invariant: a slice leaves the list only after all its objects are gone.
+//!
+//! The leader asks one client at a time. A slice whose deletion fails stays on the list, and is tried again later.
 
 use futures::StreamExt;
 use futures::future::BoxFuture;

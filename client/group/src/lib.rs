@@ -1,8 +1,10 @@
-//! Cache groups: machines serve their caches to each other, so the store sends each block once.
-//! docs/internals/cache-groups.md has the design. The crate is for the programs of Holdfast itself.
+//! Cache groups: machines serve their caches to each other, so the store sends each block once. The crate is for the
+//! programs of Holdfast itself.
 //!
 //! A `Reader` finds the owner of a block by `placement`, and asks it over a connection of its `pool`. A `Member`
 //! answers from its shelf. Between them are `wire` and `tls`.
+//!
+#![doc = include_str!("cache-groups.md")]
 
 pub mod member;
 mod placement;

@@ -61,7 +61,7 @@ fn seconds_in_step(machines: usize, blocks: u32, ahead: usize, rate: f64) -> f64
     received_until.into_iter().max().unwrap_or_default() as f64 / 1e6
 }
 
-/// With `--nocapture`, prints the table of docs/internals/cache-groups.md.
+/// With `--nocapture`, prints the table of client/group/src/cache-groups.md.
 #[test]
 fn a_thousand_machines_in_step_get_many_times_what_one_line_carries() {
     let (blocks, rate) = (1024, 10e9 / 8.0);

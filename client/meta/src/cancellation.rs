@@ -1,4 +1,5 @@
-//! Cancels the changes of a caller that no longer waits, unless one was sent (docs/internals/killed-calls.md).
+//! Cancels the changes of a caller that no longer waits, unless one was sent
+//! (client/vfs/src/ops/killable/killed-calls.md).
 //!
 //! Invariant: either no mutation of the work ever leaves this client, or none is held back.
 

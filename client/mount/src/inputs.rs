@@ -3,6 +3,10 @@
 //!
 //! Invariant: the next server needs nothing that this one did not need. A mount runs for months, and meanwhile files
 //! are removed, replaced by half, or covered by the mount. A key may have come through a pipe.
+//!
+//! After a death, keys and certificates come from those copies. A remount reads the files, and takes the copy of one
+//! that is gone. If the volume's current settings need a key that the mount lacks, the old settings count. Servers do
+//! not read `client.env`: they have the keeper's variables.
 
 use crate::config::{self, Config, Paths};
 use holdfast_common::error::ClientError;

@@ -1,5 +1,5 @@
 //! The process that serves a mount: it joins a volume to the kernel, and hands both over to the next process
-//! (docs/internals/hand-over.md). It knows no command line. Its caller describes the mount with a `Config`.
+//! (client/fuse/src/keeper/hand-over.md). It knows no command line. Its caller describes the mount with a `Config`.
 
 pub mod config;
 mod crash;

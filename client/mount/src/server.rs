@@ -1,5 +1,11 @@
 //! The process that serves a mount. Its keeper tells it to mount anew, or to take over from another process. It ends
 //! only when all data is saved, when `ending` gives up, or when it is killed because the next process has all data.
+//!
+//! A job may use all tasks that its cgroup allows. So the server starts a reserve of threads for each kind of blocking
+//! work before it mounts (`daemon/src/pool.rs`): for the kernel's pages, for the object store, and for the rest, such
+//! as the disk cache, DNS and `/proc`. A pool grows while the system allows it, and shrinks after 5 s. Use
+//! `task::spawn_blocking`, never `std::thread::spawn`, which panics if it fails. A remount and a take-over need new
+//! tasks.
 
 use crate::config::{Command, Config, covers};
 use crate::crash;

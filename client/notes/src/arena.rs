@@ -3,6 +3,8 @@
 //!
 //! Invariant: a process only allocates behind all that earlier processes have used. So their bytes stay as they are
 //! until they are freed.
+//!
+//! Large blocks get huge pages by `MADV_COLLAPSE`, because most kernels give shared memory none by themselves.
 
 use bytes::Bytes;
 use holdfast_daemon::memory;

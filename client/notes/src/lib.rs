@@ -1,5 +1,25 @@
 //! Notes: what the next process of a mount must know, in memory that outlives this one. Each layer notes its part
-//! before it acts. A note costs no system call. docs/internals/hand-over.md explains who notes what.
+//! before it acts. A note costs no system call. client/fuse/src/keeper/hand-over.md explains the hand-over.
+//!
+//! The notes are a log in shared memory. A single store to memory commits a group of changes. A log that has doubled is
+//! compacted into a second one. With `--writeback` the notes have a copy of each small file until it is sent. So each
+//! log keeps its pages for the next burst, because a new page costs more than all notes in it.
+//!
+//! Each layer notes its own state (`kinds.rs`):
+//!
+//! - fuse: the result of `FUSE_INIT`, so that the next server needs no handshake, and the permits of ioctls.
+//! - vfs: handles, owners of locks, delegated locks, held orphans, files of shared memory, the agent's running calls
+//!   and abandoned requests.
+//! - data: a bound of the slice ids, so that no object name or cipher stream is used twice. Also each dirty block, and
+//!   which files have lost data.
+//! - meta: session and key, the last seq of each slot, answers, and the steps of `--writeback`.
+//! - blocks: which blocks are only in memory, and where. They are uploaded before the steps that name them are sent.
+//!
+//! Inode numbers are the cluster's, and the kernel keeps the positions in directories, so neither needs a note. Caches
+//! are not passed on, except the one on disk.
+//!
+//! The notes have a version, and `tests/fixtures/notes-1` is what later releases must read. A server refuses another
+//! version, or a kind that it does not know. That happens while the old server can still go on.
 
 mod arena;
 mod found;

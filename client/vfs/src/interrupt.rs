@@ -1,5 +1,20 @@
-//! How signals reach the requests that wait (docs/internals/kernel.md). The kernel reports a signal with
-//! FUSE_INTERRUPT, also for a caller that /proc hides. Only /proc tells whether the signal is fatal.
+//! How signals reach the requests that wait. The kernel reports a signal with FUSE_INTERRUPT, also for a caller that
+//! /proc hides. Only /proc tells whether the signal is fatal.
+//!
+//! **A wait for a lock** is cancelled at the cluster. Without an answer in 0.4 s, the mount replies EINTR, and takes
+//! the request back later. After a hand-over, Linux 6.9 sends the request and its interrupt again. Older kernels do
+//! not, so the mount also polls `/proc` for the requests that it has inherited. On those kernels, a hidden caller goes
+//! on waiting if the old server has read its interrupt and not answered yet.
+//!
+//! The kernel turns EINTR from a lock request into its own ERESTARTSYS. A thread without a signal to take would return
+//! that number, 512, to its program. So a pending signal of the process in `/proc` is not enough: another thread may
+//! take it. A thread waits for FUSE in state S, and in state D once a signal has woken it, so the mount reads the state
+//! too.
+//!
+//! **A fatal signal.** Once the mount has read a request, the kernel waits for the reply, even after `kill -9`. It
+//! sends one `FUSE_INTERRUPT` for the first signal of any kind, and none for direct IO or for some closes at an exit.
+//! So a thread reads the pending signals of such callers in `/proc`, once their requests are 0.5 s old
+//! (`interrupt/watcher.rs`). `ops/killable` says what becomes of the request.
 
 mod watcher;
 

@@ -1,5 +1,7 @@
 //! The filesystem without a mount. `Vfs` is made of parts, each of which owns its state and does not know `Vfs`. An
 //! operation is a file in `ops`, and calls the parts. Nothing here knows fuser, so tests use a `Vfs` without a kernel.
+//!
+#![doc = include_str!("caching.md")]
 
 pub mod abandoned;
 pub mod access_log;

@@ -1,6 +1,11 @@
 //! Orphans: removed files and directories that a process on this machine still uses. The server keeps an orphan while a
 //! session holds it. Invariant: this mount holds each orphan that is open here, or that the kernel can still open (a
 //! working directory, an O_PATH descriptor). One task owns the `Holds`, so holds and releases leave in order.
+//!
+//! The kernel does not tell a mount about working directories and `O_PATH` descriptors. So when the leader asks which
+//! removed inodes the mount uses, the mount asks its kernel. It has unused names dropped (Linux 6.18), and sends an
+//! invalidation for each inode. The result says whether the kernel still knows that inode. We rejected a table of all
+//! inodes that the kernel has ever looked up.
 
 mod under_way;
 

@@ -1,5 +1,5 @@
 //! On which inodes an answer depends. An answer must wait while a client can still contradict a change of one of them
-//! (docs/internals/leases.md). Where that is not obvious, it depends on its whole volume.
+//! (metad/src/rpc/clients/leases/recalls.md). Where that is not obvious, it depends on its whole volume.
 
 use super::shown::Shows;
 use crate::apply::tree::trash;

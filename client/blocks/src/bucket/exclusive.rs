@@ -1,5 +1,18 @@
 //! Puts a block without replacing that of another writer. A cloned virtual machine has the session and the slice ids of
 //! its original, so both can use one name for different bytes. The first put wins, and the other one fails.
+//!
+//! The put has `If-None-Match: *` or its equivalent, and a directory creates the file with `O_EXCL`. If the name has an
+//! object, the client reads it:
+//!
+//! | the object has | the put |
+//! |---|---|
+//! | the same bytes | has succeeded: this is a retry |
+//! | a wrong size or wrong checksums, in two reads | replaces it: an earlier attempt was cut off |
+//! | other bytes, in two reads | fails, so the slice is not committed. The client never deletes that object. |
+//!
+//! A retry after a lost reply first asks with HEAD, because a store may refuse a condition by closing the connection. A
+//! store that refuses three conditional puts in a row, and takes the plain ones, gets no conditions any more. WebDAV
+//! never gets them. Repairs and the copier of a replica put without a condition.
 
 use super::Bucket;
 use crate::codec::sums;

@@ -3,6 +3,8 @@
 //!
 //! It is never in the way: a write that the disk cannot take at once is left out, and a read that takes too long is
 //! answered by the object store.
+//!
+//! We rejected the crate foyer: it keeps its index in one process, so mounts could not share the cache.
 
 mod directory;
 pub mod entry;

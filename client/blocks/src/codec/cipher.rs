@@ -8,6 +8,10 @@
 //!   ever.
 //! - A restored or loaded volume may number slices as another volume with the same data key does. So its new sessions
 //!   get other keys for counter mode, from a random salt. The slices of older sessions keep theirs.
+//!
+//! In counter mode, a checksum finds accidents, but no forger. A salt has 128 bits. The salts follow the data key in
+//! the option `data_key`, and go into backups and dumps with it. `restore --as` needs no salt, because two volumes of
+//! one cluster never have the same session numbers.
 
 use super::juicefs_key::JuicefsKey;
 use crate::body::Body;

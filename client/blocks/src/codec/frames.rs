@@ -8,6 +8,10 @@
 //!
 //! Version 1 has a CRC32C of everything so far behind the index. Version 2 is encrypted: a random number stands before
 //! the index, and the index and each frame have a tag of 16 bytes (cipher.rs).
+//!
+//! The id of a slice says whether its objects have this header. So readers need no setting, and objects with and
+//! without it are mixed freely. Names, metadata, the checksums of blocks and the caches are the same as without
+//! compression.
 
 use super::cipher::{Cipher, ObjectKey, SALT_BYTES, TAG_BYTES};
 use super::sums::{PART_BYTES, crc32c, tail_len};

@@ -1,5 +1,9 @@
 //! Pure: checksums of the parts of a block, which are stored behind its bytes. With them, a client reads and checks one
 //! part alone. Together they give the checksum of the block, which metadata has, so a wrong one is found as well.
+//!
+//! Each part of 64 KiB has a checksum of 4 bytes. In the metadata, these would take 64 times as much space as the
+//! checksums of blocks. Blocks below 256 KiB, those of JuiceFS, and those of earlier versions have none, and are always
+//! read whole.
 
 use crate::body::Body;
 use bytes::Bytes;

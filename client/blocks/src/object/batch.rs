@@ -1,4 +1,8 @@
 //! Reads the reply to a request that deletes many objects. Its status is a success even if no object was deleted.
+//!
+//! S3 deletes up to 256 objects in one request, and only those that fail are retried. The client switches to single
+//! deletions if the store refuses three batches in a row while single deletions work. So an outage does not cause that
+//! switch.
 
 use super::verdict::{Intent, Reply, element};
 use super::{Cause, ObjectError};

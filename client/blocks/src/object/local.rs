@@ -3,6 +3,11 @@
 //! A put is durable when it returns: the file's data is synced, then its name, unless `no_sync` is set. `prepare`
 //! creates the volume's directory with a marker file. Without the marker, every operation fails: then the disk is not
 //! mounted, or the directory was moved. That must not look like lost objects, and must not start a second tree.
+//!
+//! A put writes the file under its own name. A retry writes a new file beside that one and renames it, because a file
+//! whose sync has failed once cannot be trusted. Objects of 1 MiB and more bypass the page cache (`O_DIRECT`) where the
+//! filesystem can do that: on two cores, the copy costs more than the disk. A crash may leave torn or uncommitted
+//! objects, which no file shows.
 
 use super::privacy::{self, MARKER};
 use super::rates::Flow;

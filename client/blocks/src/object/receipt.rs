@@ -1,4 +1,12 @@
 //! Pure: compares the checksum in the reply to a put with the bytes that were sent.
+//!
+//! A mismatch of `x-amz-checksum-crc64nvme`, `x-amz-checksum-crc32c` or `x-goog-hash` fails the put. ETags are not
+//! compared. They are an MD5 on some stores only, and an MD5 costs more CPU than everything else that is done with a
+//! block.
+//!
+//! Over plain HTTP, S3 itself verifies a checksum or the signature of the body. Over TLS the body is not signed,
+//! because TLS protects it. Puts to Amazon carry a CRC64NVME in any case. Azure and WebDAV have no checksum that this
+//! client can send.
 
 use crate::codec::base64;
 use bytes::Bytes;

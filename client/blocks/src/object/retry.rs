@@ -2,6 +2,17 @@
 //! limits the requests in flight. A missing object is an answer, and `refusals` says which refusals are.
 //!
 //! Time counts only while nothing moves, so a slow line does not cut off a request.
+//!
+//! A put or a delete that happens twice does no harm, so any request can be repeated. `tests/stores/faults.rs` injects
+//! each fault through a proxy.
+//!
+//! | fault | the client |
+//! |---|---|
+//! | Retry-After | pauses at least that long, but at most half of `retry_deadline_ms` |
+//! | no reply to a put | waits a second more per MiB after the last byte. The next attempt gets a minute more. |
+//! | a listing fails | repeats only that page. WebDAV is listed by directory, because many servers refuse more. |
+//! | an object is larger than any block | returns EIO, without reading it into memory |
+//! | objects are listed late | is not affected. Only `format` depends on a listing, and waits five seconds for it. |
 
 use super::attempt::Attempt;
 use super::conditions::{Attempts, Conditions};

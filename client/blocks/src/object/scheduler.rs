@@ -1,5 +1,11 @@
 //! Scheduler: who may send a request to the store now. A program's own request goes at once. A prefetch waits until
 //! places and bandwidth are spare, or until a program wants its bytes. So no program waits behind a prefetch.
+//!
+//! - A prefetch starts only while less than three quarters of `requests_max` requests are in flight.
+//! - Each throttling reply (429, 503) halves that limit of requests. Successful replies raise it again slowly.
+//! - A late read is *hedged* if a program waits for it: it is sent a second time, and the first reply counts. Late
+//!   means four times the usual latency and at least 150 ms, or 2 s of silence before any read was measured. A new
+//!   client has four hedges, and earns one for every 25 requests. Hedging stops for 30 s after a throttling reply.
 
 use super::ObjectError;
 use super::attempt::Attempt;

@@ -1,5 +1,8 @@
 //! VerifyStore: after each put, checks that the store has the whole object. Some stores report success too early, such
 //! as a WebDAV server or a proxy. This wrapper is below the retries, so a missing object is put again.
+//!
+//! The check costs one HEAD request for each block, and compares lengths, not bytes. `verify_puts` is on for WebDAV. It
+//! is off for S3, Google and Azure, which promise that an acknowledged object can be read.
 
 use super::rates::Flow;
 use super::{Body, Cause, ObjectError, ObjectStore, PendingDeletes};

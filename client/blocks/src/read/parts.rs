@@ -1,5 +1,8 @@
 //! Reads a part of a block, for random reads: the store sends a few parts of 64 KiB, and their checksums, in place of
 //! the whole block. Whenever something is missing or wrong, the whole block is read, and judged by its own checksum.
+//!
+//! When a quarter of a block was read in parts, the rest comes as a whole, unless the cache on disk has it. Of a whole
+//! block in that cache, a random read takes single pages of 4 KiB, or parts on an encrypted volume.
 
 use super::{Block, Blocks, Manner};
 use crate::BlockError;

@@ -1,9 +1,17 @@
 //! DiskStage: with `--stage-size`, new blocks wait on a local disk for their upload, and metadata names them meanwhile.
-//! docs/internals/data-path.md#the-stage-on-disk says why.
+//! Uploads go oldest first. The id of such a slice tells readers that a missing block may still come.
 //!
 //! Invariants:
 //! - A block is synced here before metadata names it, and stays until the store has it or nobody needs it.
 //! - After a crash only uploads are left to do. Objects never change, so these uploads overwrite nobody's data.
+//!
+//! The stage leaves half of `--free-space-ratio` free, so the cache makes room for it. Its files have the format of the
+//! cache: with checksums, and encrypted if the volume is. If another mount has deleted the slice meanwhile, the late
+//! object is garbage, which `holdfast gc` finds.
+//!
+//! We rejected commits that wait for their uploads in a local journal. For minutes, other clients would either see a
+//! closed file as short, or could not even list its directory. And after a crash, a replay would have to choose between
+//! the closed file and what others have written since.
 
 mod backlog;
 mod directory;

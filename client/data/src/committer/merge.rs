@@ -2,6 +2,27 @@
 //!
 //! Invariant: such a commit is conditional on the data version. It carries *patches*, slices that lie over its pages
 //! and have the other clients' bytes wherever no program has changed the page (`page_bases.rs`).
+//!
+//! 1. While a file is open for reading and writing, the mount keeps the list of slices of all its pages. When another
+//!    client commits, that list becomes the *base* of the pages, until they are filled again.
+//! 2. The commit of a write-back is conditional on the data version, because the mount may not know of a commit yet.
+//! 3. Where the base and the newest slices differ, the commit gets a further slice. It has the other client's value for
+//!    each byte that equals the base.
+//!
+//! A file that nobody else changes needs no read and no further request.
+//!
+//! **The objects of a base are not deleted.** A mount tells the leader while it has such a file open. Before the leader
+//! hands deleted slices to any client, it asks those mounts which of them they do not need
+//! (`metad/src/rpc/clients/page_bases.rs`). A mount whose list still shows one, as after a compaction, fetches the list
+//! again. If one does not answer, only slices from log entries with nothing but removals go on. The others wait until
+//! its session ends. The holder of a token must not cause such a wait, so it is not asked, and relies on its cache and
+//! on the volume's backups. If the base is gone or its list is missing, the data is lost with EIO.
+//!
+//! Three cases write the page as it is:
+//!
+//! - Commits of other pages have overtaken the commit 16 times in a row. It then goes without its condition.
+//! - The mount first learns of the other commit from the answer to its own truncation, fallocate or copy.
+//! - The page was changed before a hand-over, and the other commit comes before the page's.
 
 use crate::chunk_writer::Batch;
 use crate::fetcher::{Fetcher, View};

@@ -1,6 +1,10 @@
 //! Moves inline data into the object store: many small pieces, of one file after the other, become one object. The
 //! metadata then exchanges the pieces (rules/src/apply/ops/pack.rs). Several mounts may do this at the same time: only
 //! one of them gets each piece, and an object without pieces is deleted.
+//!
+//! The leader asks a mount to pack when a volume has more than 8 MiB of inline data. An object gets up to 1024 pieces,
+//! in the order in which their files were made. So a reader, which fetches the 64 KiB around its file, has the
+//! neighbours too. A piece that was changed meanwhile stays as it is.
 
 use super::Compactor;
 use crate::session_id::SessionId;

@@ -1,6 +1,14 @@
 //! Files without a name that only this mount can use, such as scratch files. No other client waits for their data.
 //!
 //! Invariant: a file is `Sharing::Unshared` only while no other client can read it.
+//!
+//! A close leaves the data of such a file in memory. Full blocks, fsync, the end of a lock and the background flush
+//! upload as in any file. The library saves such files at their close.
+//!
+//! - A file from `O_TMPFILE` is unshared until linkat(2), which flushes it.
+//! - Of a file that this mount has removed, the first close with data asks the leader (`OrphanUseQuery`, feature level
+//!   8). It is unshared if it lies in no other session's interest (`client/meta/src/requests/interest.rs`). A file in
+//!   the trash has a name.
 
 use super::Flusher;
 use crate::inode::Sharing;

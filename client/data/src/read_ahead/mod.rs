@@ -1,5 +1,7 @@
 //! Read-ahead: tells the planner of each read, and begins the prefetches that it advises. Only immutable blocks are
-//! fetched, by their names, so no prefetch can give an old byte. docs/internals/read-ahead.md has the design.
+//! fetched, by their names, so no prefetch can give an old byte.
+//!
+#![doc = include_str!("policy.md")]
 
 mod pattern;
 mod planner;

@@ -1,4 +1,7 @@
 //! Capabilities: the protocol features that a new mount asks the kernel for.
+//!
+//! The mount does not ask for `FUSE_WRITEBACK_CACHE`. Each write(2) reaches the client, in requests of up to 1 MiB, and
+//! is in its buffers when the call returns. The kernel reads ahead up to 1 MiB per request if root made the mount.
 
 use fuser::{InitFlags, KernelConfig};
 use holdfast_meta::MetaApi;

@@ -1,4 +1,4 @@
-//! Keeps a failed lookup from unmounting what is below its name (docs/internals/kernel.md).
+//! Keeps a failed lookup from unmounting what is below its name.
 //!
 //! Older kernels take every error but EINTR and ENOMEM to mean that a cached name is gone. They unmount all that is
 //! mounted below it, and working directories there become "(deleted)". On those kernels:
@@ -6,6 +6,8 @@
 //! - A lookup that the cluster has not answered fails with EINTR.
 //! - The refusal of a squashed root is deferred. The lookup succeeds with expired attributes, so the kernel asks for
 //!   them before it uses the inode. That request gets the EACCES.
+//!
+//! The refusal cannot be EINTR, which Go and Python would retry for ever, or ENOMEM, which would make `df` fail.
 
 use super::call::Asked;
 use holdfast_common::error::ClientError;

@@ -1,4 +1,15 @@
 //! Adapter: runs the work of a FUSE callback on the right runtime, and replies with its value or its errno.
+//!
+//! Older kernels treat some replies differently. This follows `fs/fuse` of Debian's Linux 5.10 and 6.1:
+//!
+//! - After an error to the lookup of a cached name, they unmount all below that name (failed_lookups.rs). They do the
+//!   same after EINTR to unlink, rmdir or rename, so the mount never sends that.
+//! - Another generation or file type makes a known inode bad, with EIO from then on. So no inode number is used twice,
+//!   and the root has generation 0.
+//! - With `FOPEN_DIRECT_IO` they refuse shared mappings with ENODEV. So the mount bypasses the pages of a file only if
+//!   the kernel can still map it.
+//! - They discard attributes that an invalidation has overtaken, and check permissions by the older ones. So at a
+//!   recall, the mount lets the attributes of a directory expire, and does not invalidate them.
 
 pub(crate) mod agent;
 mod call;

@@ -1,7 +1,13 @@
-//! Lets rename(2) find a directory that another mount has moved (docs/internals/kernel.md).
+//! Lets rename(2) find a directory that another mount has moved.
 //!
 //! The kernel has one name for each directory. A lookup within rename(2) cannot move that name to another parent, and
 //! fails with ESTALE. So the mount remembers the names, and has the old one dropped before it answers such a lookup.
+//!
+//! The lookup would need the filesystem's rename lock (`__d_unalias` in `fs/dcache.c`), which rename(2) holds. The
+//! mount remembers the last 32 768 directories. Dropping the old name unmounts what is mounted below it.
+//!
+//! ESTALE remains if the directory or something below it is open or a working directory: no notification frees a name
+//! that is in use. It also remains if the mount has forgotten the old name, as after a hand-over.
 
 use bytes::Bytes;
 use holdfast_common::Ino;

@@ -4,6 +4,26 @@
 //! The kernel may cache a name for a moment if leases cover it. That time starts when the thread that asked runs again,
 //! which is late on a busy machine. So a recall is done when each thread that got such a reply has run since, and the
 //! time has passed after that.
+//!
+//! The kernel gets 20 ms for a directory that was looked up, and for up to 1 024 names in each part of a listing. A
+//! recall then waits for 20 ms and two ticks. After 150 ms the mount confirms in any case, because the leader waits
+//! about as long for a stopped client. docs/design/leases.md has the risk that remains. For a second after a recall has
+//! had to wait, the kernel caches nothing of the directories concerned (pauses.rs). After five waits in a second, it
+//! caches no names at all.
+//!
+//! The kernel caches no names where `/proc` does not show all threads: in a container with process numbers of its own,
+//! and with `hidepid`. Programs reach a directory also without a lookup: as the mount's root, as a working directory,
+//! or by a descriptor. So the kernel may cache its attributes only under a lease, and a recall waits for them as for a
+//! name. Where the mount does not watch threads (also with `root_squash`), a recall waits only for the time, so the
+//! risk of a stale name begins at 20 ms. Without a lease, each directory of a path costs two queries: its lookup, and
+//! its attributes for the permission check.
+//!
+//! - **A file that was looked up by itself is not cached.** Programs rename such files to where others wait for them
+//!   (mail, build results), and each of those renames would wait for the caches of other mounts.
+//! - **The time of birth does not come with a listing.** A program that asks for it sends a request for each file:
+//!   `ls --time=birth`, and `fs::metadata` of Rust.
+//! - **The mount does not use `FUSE_NOTIFY_INC_EPOCH`**, which drops all names at once. It also unmounts everything
+//!   that is mounted below.
 
 use super::pauses::Pauses;
 use super::thread::{self, Answered};

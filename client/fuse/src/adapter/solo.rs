@@ -2,6 +2,14 @@
 //! give its requests to all readers in turn, and each would begin with cold caches.
 //!
 //! Invariant: a reader rests only while requests are taken. So one that hangs holds up the others for two ticks.
+//!
+//! Another caller or a large transfer wakes the resting readers, three of four. We rejected polling `/dev/fuse`: it
+//! gains little, and costs processor time.
+//!
+//! The readers do not follow a caller to its core. The scheduler keeps the two together only if the reader has the
+//! policy `SCHED_IDLE`, and then it starves: beside four busy loops, the read of a warm file took 71 ms in place of
+//! 0.3. FUSE over io_uring has a queue for each core, and saves a quarter of a bare request's time, but kernels have it
+//! off by default.
 
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};

@@ -1,4 +1,7 @@
 //! Xattr: replies to getxattr(2) and listxattr(2), and maps the user and group ids in ACLs between machine and volume.
+//!
+//! `ls -l` asks for the SELinux label of each file. Where the kernel has no SELinux, the answer is EOPNOTSUPP, as on
+//! NFS, and `ls` asks only once. A label that a copy has brought along can be read all the same.
 
 use crate::control;
 use bytes::Bytes;

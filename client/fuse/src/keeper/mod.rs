@@ -1,7 +1,9 @@
 //! The keeper: the process that was started to mount. It serves no request. It holds the mount's descriptors, starts
-//! the process that serves, replaces it, passes signals on, and ends with its result (docs/internals/hand-over.md).
+//! the process that serves, replaces it, passes signals on, and ends with its result.
 //!
 //! Invariant: a server changes the notes or uses the session only after all earlier servers are silent.
+//!
+#![doc = include_str!("hand-over.md")]
 
 pub mod channel;
 pub mod held;

@@ -1,7 +1,17 @@
 //! The guard: a small process beside each mount. When the mount's process is killed, one of its threads may wait in the
-//! kernel for the mount itself, for ever (docs/internals/kernel.md). Nobody who uses the directory gets an answer
-//! then, and systemd does not even notice the death. The guard ends such a mount, unless its keeper lives: that starts
-//! a process which answers.
+//! kernel for the mount itself, for ever. Nobody who uses the directory gets an answer then, and systemd does not even
+//! notice the death. The guard ends such a mount, unless its keeper lives: that starts a process which answers.
+//!
+//! The kernel ends a mount when its `/dev/fuse` is closed, and a thread that waits for its own mount keeps that open,
+//! even after `kill -9`. So the server never uses its own directory. It takes the device number from the mount table,
+//! and asks the cluster itself whether the volume answers. The process that started it in the background asks the
+//! directory. A log file below the mounted directory is not opened again at SIGHUP. The calls of the agent run in
+//! processes of their own.
+//!
+//! Some threads have to wait all the same. One that drops pages waits until they have been read. One that drops a
+//! cached name waits for a call that has locked the directory; on Linux 7.3, `kill -9` ends that wait. The kernel tells
+//! the guard when the server's main thread ends. If no process takes over, and other threads are left a second later,
+//! the guard aborts the connection. Readers then get an error, and the directory can be mounted again.
 
 use super::process::is_alive;
 use crate::adapter::notify;

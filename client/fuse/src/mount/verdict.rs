@@ -3,6 +3,15 @@
 //!
 //! The mount writes an empty line when the kernel has ended it, and a line whenever it waits for something else. Its
 //! last words are `saved`, or what is not. While it waits, the socket is named after its directory.
+//!
+//! The kernel sends `FUSE_DESTROY` only to `fuseblk` and virtiofs. For a plain FUSE mount, umount(2) aborts the
+//! connection and returns, so the mount cannot delay it. Three things wait in its place:
+//!
+//! - The helper of umount(8) waits for the mount's result on the abstract socket `holdfast/mount/MAJOR:MINOR`.
+//! - umount(8) calls statfs(2) on an absolute path first. The mount answers a process named `umount` only when all is
+//!   saved. If its program is `bin/umount`, the answer is EOPNOTSUPP. umount(8) then reads the type `fuse.holdfast`
+//!   from the mount table, and finds the helper.
+//! - A scope of systemd covers shutdowns, also of a busy mount.
 
 mod inquiry;
 

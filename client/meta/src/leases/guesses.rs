@@ -1,6 +1,7 @@
 //! Connects metadata prefetch to the cache: credits each query to the planner, and stores the replies to prefetches. A
-//! prefetched directory obeys the same rules as any other (docs/internals/metadata-read-ahead.md). The wire and the
-//! public items call a prefetch a guess.
+//! prefetched directory obeys the same rules as any other. The wire and the public items call a prefetch a guess.
+//!
+#![doc = include_str!("prefetch.md")]
 
 use super::contents::KEPT_FOR;
 use super::planner::{Access, Demand, PrefetchKind, Tree, credit_for};

@@ -4,6 +4,8 @@
 //!
 //! The client invalidates the entries that it changes itself before it sends the operation. Replies that were read
 //! before a change may still arrive later, so each change records the log index from which replies can be cached.
+//!
+#![doc = include_str!("cache.md")]
 
 mod contents;
 mod eviction;

@@ -1,5 +1,11 @@
-//! Path leases (docs/internals/leases.md). Each is cached like a directory of its own, under `path_scope`. The owner,
-//! mode and ACL that it holds are current. Its times, size and link count are not, and no program may see them.
+//! Path leases (metad/src/rpc/clients/leases/recalls.md). Each is cached like a directory of its own, under
+//! `path_scope`. The owner, mode and ACL that it holds are current. Its times, size and link count are not, and no
+//! program may see them.
+//!
+//! The permission check of a busy directory still costs a query, because FUSE sends the same request for stat(2). A
+//! client uses a path lease for 250 ms, and then asks whether the directory is quiet again. It does not use one where
+//! changes are rare enough that a query for each is cheaper, for squashed callers, or with `--attr-cache` or
+//! `--entry-cache`.
 
 use super::guesses::Cached;
 use super::{Known, Leases, State};

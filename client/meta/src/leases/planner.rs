@@ -1,6 +1,6 @@
 //! Pure: the metadata prefetch policy. Each cache miss adds a byte credit to its directory and the ancestors, in
 //! proportion to the round-trip time. So does each hit on prefetched data. After three different accesses to a
-//! directory, its credit is spent on the nearest uncached directories (docs/internals/metadata-read-ahead.md).
+//! directory, its credit is spent on the nearest uncached directories (client/meta/src/leases/prefetch.md).
 
 use holdfast_common::lru::Lru;
 use holdfast_proto::guess::{BUDGET_MAX, ENTRY_BYTES, LIST_MAX, UNDER_WAY_MAX};

@@ -4,6 +4,8 @@
 //! - What the engine cannot do goes to the cluster, after everything that waits.
 //! - The engine answers only while the leader cannot have taken the directories away (`is_sure`).
 //! - What the cluster does not take is lost. Everybody concerned hears of it.
+//!
+#![doc = include_str!("owners.md")]
 
 pub mod engine;
 mod noted;

@@ -1,8 +1,19 @@
-//! Tracks whether the kernel's cached ACLs of an inode may be stale (docs/internals/kernel.md).
+//! Tracks whether the kernel's cached ACLs of an inode may be stale.
 //!
 //! Invariant: a reply with a name gives attributes a timeout only if the cached ACLs are current. Expired attributes
 //! make the kernel drop the ACLs and send a getattr before it checks a permission. Evicting an entry from these tables
 //! only costs such a getattr.
+//!
+//! The kernel caches the ACLs of an inode, or their absence, without a timeout. It drops them when it revalidates a
+//! cached name, and before each getattr. It keeps them when a lookup, readdirplus, link or create gives a cached inode
+//! a new name. Fresh attributes in such a reply would let it check permissions by an ACL that another mount has
+//! changed.
+//!
+//! After a reply with expired attributes, a getxattr(2) before the next getattr can still return the old ACL. An
+//! invalidation would drop the ACLs too, but the kernel would then discard the owner and the mode in the reply.
+//!
+//! Inodes without an ACL cost nothing extra, as long as the mount has neither served an ACL nor had a hand-over. The
+//! worst case is a file with an ACL and uncommitted writes, which costs a getattr for each lookup.
 
 use super::Attributes;
 use crate::internal;

@@ -1,9 +1,11 @@
-//! The file locks of one client (docs/internals/locks.md). `table` knows what it may hold, and does no IO. `Locks`
-//! takes and releases locks in the cluster. `fence` stops the programs that have lost one, and `directories` finds the
-//! flocks that the kernel grants by itself.
+//! The file locks of one client. `table` knows what it may hold, and does no IO. `Locks` takes and releases locks in
+//! the cluster. `fence` stops the programs that have lost one, and `directories` finds the flocks that the kernel
+//! grants by itself.
 //!
 //! Invariant: locks order data. What was written under a lock is committed or discarded before another client gets it,
 //! and a new holder sees all that was committed before.
+//!
+#![doc = include_str!("protocol.md")]
 
 mod acquire;
 pub(crate) mod directories;

@@ -2,9 +2,26 @@
 //! attached only read. lmdb_access.rs keeps those readers apart from writes.
 //!
 //! A process attaches with a shared fcntl lock of byte 0, and keeps it until it closes the database. The first process
-//! takes that byte exclusively, sets the memory up, and converts the lock (docs/internals/locks.md).
+//! takes that byte exclusively, sets the memory up, and converts the lock.
 //!
 //! Invariant: at most one live session has the role of the writer, and only its changes to the lock file are stored.
+//!
+//! The file is `lock.mdb` or `NAME-lock`, and has the writer's mutex, the newest transaction and the readers. Readers
+//! attach in the same way as writers, so the mount cannot refuse the lock. It gives the handles a *role* instead:
+//!
+//! - If nobody is attached, the mount is the writer until its session ends. Its writes to the data file work, unless a
+//!   reader is attached.
+//! - If only other mounts are attached, the mount is a reader. Its writes to the data file get EBUSY, and those to the
+//!   lock file stay in its memory.
+//! - Further processes of an attached mount have the role of that mount.
+//!
+//! A file counts as a lock file by its name and by LMDB's magic number. Roles, names and the mount's own copy are in
+//! the notes, so the guard outlives a remount. The lock file is stored before the first process shares it, so that
+//! other mounts find the magic number.
+//!
+//! The first process of a reading mount is told that it has byte 0 exclusively. So it sets up the mount's own copy. The
+//! stored one may have a stale transaction, or a locked mutex. Each reader also locks the byte with its process id. The
+//! mount moves those locks into a range of its session, because containers on different machines have the same ids.
 
 use super::MappingGuard;
 use super::table::{File, Kind};

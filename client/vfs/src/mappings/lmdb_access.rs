@@ -2,6 +2,11 @@
 //! and reuse their pages. Whichever comes second gets EBUSY.
 //!
 //! Invariant: while a mount with the role of a reader is attached, no mount writes the data file.
+//!
+//! An error in a mapping is SIGBUS, so the mount refuses earlier, by locks of a range beyond all process ids. Each
+//! process of a reading mount shares that range when it attaches. Before a write to the data file, each attached
+//! process of the writer's mount gets one byte of it exclusively. With `MDB_WRITEMAP`, the resize at the open counts as
+//! that write. A finished database is never written, so any number of mounts can attach to it.
 
 use super::MappingGuard;
 use crate::inodes::file_locks::{Claim, FileLocks, LockKind};

@@ -1,10 +1,12 @@
 //! The guard for files through whose mappings the processes of one machine share memory. Two machines do not see each
-//! other's changes to such a file, and would lose commits in silence (docs/internals/locks.md).
+//! other's changes to such a file, and would lose commits in silence.
 //!
 //! A mount cannot see a mapping. It knows the file by its name, and a process that *attaches* by the lock of one byte.
 //! `table` has the files; `sqlite` and `lmdb` say what attaching means.
 //!
 //! Invariant: the processes that may change such a file through its mapping are all on one mount.
+//!
+//! `table` forgets only closed files, and the kernel never caches the name of such a file.
 
 mod lmdb;
 mod lmdb_access;

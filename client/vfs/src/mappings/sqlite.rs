@@ -3,6 +3,9 @@
 //! SQLite attaches with a shared fcntl lock of one byte, and keeps it until it has unmapped the file. If another
 //! session has that lock, the lock is refused here, and SQLite reports an error. The locks of a machine that died end
 //! with its session. If the machine lives after all, it gets no further locks until it attaches anew.
+//!
+//! The locked byte is byte 128. The mount looks before it takes the lock, so that its attempts do not disturb the
+//! holder, and once more afterwards, because another mount may have done the same. The cluster knows no special rule.
 
 use super::MappingGuard;
 use super::table::File;

@@ -1,6 +1,19 @@
 //! `holdfast diff` and `holdfast warmup`: the mount walks a tree by itself, so no name costs a request of the kernel.
 //!
 //! Invariant: the kernel checks nothing below the top, so the walk checks each directory and file for its caller.
+//!
+//! These commands have no session, so they fetch the results by ioctl, 8 KiB at a time. For `diff`, the mount sends the
+//! digest of each name, and the command merges two such streams. For `warmup`, the mount reads files of up to 4 MiB by
+//! itself. It leaves larger files, symbolic links and everything that fails to the command, which opens them as any
+//! program does.
+//!
+//! The command lists directories through the kernel in these cases:
+//!
+//! - The mount is too old to know walks, or runs eight walks already.
+//! - The caller is root without `CAP_DAC_OVERRIDE` and `CAP_DAC_READ_SEARCH`, or the mount cannot see it in `/proc`.
+//! - For `warmup`, a mount point or another of its paths lies below the directory.
+//! - The walk has failed, or a new server has taken the mount over. `diff` goes on behind its last name, and `warmup`
+//!   repeats its pass.
 
 use super::compare::is_compared;
 use crate::permissions::privileges::{DAC_OVERRIDE, DAC_READ_SEARCH};

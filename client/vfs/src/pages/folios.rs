@@ -3,6 +3,10 @@
 //! leaves unchanged pages out.
 //!
 //! Invariant: a page without a fingerprint counts as changed, so no store is lost.
+//!
+//! From Linux 7.4 on, a store into a mapping is expected to dirty a folio of up to 1 MiB. Only a `max_read` or
+//! `max_write` of one page would keep folios small. The first open for writing through the pages drops the pages that
+//! are cached.
 
 use super::{DropGuard, PageCache, page_bytes};
 use bytes::Bytes;

@@ -2,6 +2,8 @@
 //!
 //! Invariant: nothing else tells the kernel about the data or the size of a file. A client without a kernel keeps no
 //! state here.
+//!
+#![doc = include_str!("rules.md")]
 
 mod agent;
 mod attributes;

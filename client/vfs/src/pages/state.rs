@@ -1,5 +1,5 @@
 //! Pure: what the kernel may have of one file, and the next step that brings it up to date. The rules and their reasons
-//! are in docs/internals/pages.md.
+//! are in client/vfs/src/pages/rules.md.
 //!
 //! Invariant: the kernel's size lies within `bounds`, and its pages lack no change up to `version`.
 

@@ -2,6 +2,9 @@
 //! without a refusal, so the mount names the group in the caller's credentials.
 //!
 //! Invariant: no file runs as a group unless the kernel has found the caller to be a member.
+//!
+//! For a chmod or a chgrp, the mount names the group that the kernel has checked. For a new file and for an ACL, the
+//! request has the result of the check (`FUSE_CREATE_SUPP_GROUP`, `FUSE_SETXATTR_EXT`).
 
 use super::Permissions;
 use crate::{Caller, linux};

@@ -2,6 +2,11 @@
 //! create that finds an existing file. All others are the kernel's (`default_permissions`).
 //!
 //! Invariant: a check uses the attributes that the cluster has now. Only the root's may be older, during an outage.
+//!
+//! The kernel checks owner, group and others, ACLs and supplementary groups. It lets root do everything, so for a
+//! squashed root each operation makes the check that the kernel would have made for another user. metad checks what
+//! needs the current state: sticky directories, who may change owner, mode, times and ACLs, and set-id bits. It also
+//! checks the permission to write for truncate(2) and utimensat(2), where the kernel does not.
 
 mod flags;
 mod hidden;

@@ -1,6 +1,19 @@
 //! Process: what /proc tells about a thread of another program. The program may wait for this mount, and in execve(2)
 //! the kernel holds most files of its directory back until the mount has answered. So only this module reads there, and
-//! says what may wait (docs/internals/kernel.md).
+//! says what may wait.
+//!
+//! On Linux 6.18, execve(2) holds these back until it has closed the files that are close-on-exec, and that close waits
+//! until the mount has saved their data: `stat`, `wchan`, `syscall`, `stack`, `io`, `maps`, `environ`, `auxv`,
+//! `personality`, and the links `exe`, `cwd`, `fd/N` and `ns/N`. These answer at once: `status`, `schedstat`, `comm`,
+//! `statm`, `cmdline`, `limits`, `cgroup` and `mountinfo`. Two rules follow:
+//!
+//! - This module reads `status` and `schedstat` freely. It reads `syscall` only for a thread that waits for this mount.
+//!   That is safe, because an execve(2) in the same process must first end that thread. It reads `stat` of a closing
+//!   thread only once `status` shows that the thread is exiting. Its other reads of blocking files have a timeout:
+//!   `mem` for a lookup of `.stats`, `.accesslog` or `.config`, and `fd`, `maps` and `stat` while a lock is lost.
+//! - Queries about threads that do not wait for the mount have a thread of their own
+//!   (`client/fuse/src/adapter/names.rs`). Even `status` may delay its reader: if the process ends meanwhile, the
+//!   reader frees its memory, and writes back its mapped files.
 
 mod access;
 pub(crate) mod descriptions;
@@ -66,7 +79,7 @@ impl Status {
     }
 
     /// Whether a thread that waits for a mount has a signal to take, which is neither blocked nor ignored. One for its
-    /// process counts only if the kernel has chosen this thread (docs/internals/kernel.md).
+    /// process counts only if the kernel has chosen this thread (client/vfs/src/interrupt.rs).
     pub(crate) fn has_signal(&self) -> bool {
         let mask = |name| self.field(name).and_then(|mask| u64::from_str_radix(mask, 16).ok()).unwrap_or(0);
         let shared = if matches!(self.state(), Some('S' | 'R')) { 0 } else { mask("ShdPnd") };

@@ -1,5 +1,9 @@
 //! Access times. They are kept here and sent to the server late and in batches (like `lazytime`), so reading costs no
 //! commit. This mount shows its own reads at once.
+//!
+//! Each time is sent as an age, by the client's monotonic clock. So a wrong wall clock moves no time backwards. If the
+//! file has changed since the read, the change wins. The kernel leaves access times to a FUSE filesystem, so the mount
+//! itself decides what `relatime` means.
 
 use super::Reader;
 use crate::atimes::{AtimePolicy, clock};

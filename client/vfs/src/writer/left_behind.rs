@@ -1,4 +1,4 @@
-//! The unsaved data of killed and exiting processes (docs/internals/killed-calls.md).
+//! The unsaved data of killed and exiting processes (client/vfs/src/ops/killable/killed-calls.md).
 //!
 //! Invariant: no lock leaves this mount before that data is saved. A lock may guard any file.
 

@@ -1,5 +1,6 @@
-//! The end of a file that only this mount can use (docs/internals/data-path.md#files-without-a-name). An O_PATH
-//! descriptor outlives the last release, so the data is kept until the kernel has evicted the inode.
+//! The end of a file that only this mount can use (client/data/src/flusher/unshared.rs). An O_PATH descriptor outlives
+//! the last release, so the data is kept until the kernel has evicted the inode. If that takes more than a second, the
+//! data is saved.
 //!
 //! Invariant: unsaved data is dropped only if no program can open or link its file again.
 

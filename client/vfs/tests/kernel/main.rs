@@ -1,7 +1,12 @@
 //! A model of the kernel's side of FUSE. It drives the real `Vfs` and `Data` of several mounts, with several processes
-//! on each, and checks all that they read (docs/internals/pages.md).
+//! on each, and checks all that they read (client/vfs/src/pages/rules.md).
 //!
 //! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_SEEDS` their number. A single seed that fails prints its trace.
+//!
+//! The model has the points that rules.md lists under "What the kernel does", and the cache of attributes. Up to three
+//! mounts run on metad's state machine. A seed draws the programs and each delay. The model has neither the real
+//! `--writeback` nor faults, and has point 8 only for a file that one mount writes. jepsen's workload `bytes` and
+//! `cluster/coherence/shrinking` check the same promise on real mounts.
 
 mod attributes;
 mod calls;

@@ -10,6 +10,8 @@
 //!
 //! So no client sees what is new while another one still answers with what was. Only the table is here: `outbox` has
 //! the streams, and the state machine reports the changes before anybody can see them.
+//!
+#![doc = include_str!("leases/recalls.md")]
 
 mod budget;
 mod guessed;

@@ -1,5 +1,5 @@
 //! Keeps deleted slices from the clients that would delete their objects, while a mount needs them to merge the pages
-//! of a mapping (docs/internals/pages.md).
+//! of a mapping (client/data/src/committer/merge.rs).
 //!
 //! Invariant: a slice is passed on only after each session that may have page bases has named it as unneeded. Those of
 //! removed files do not wait for a silent session, because it has given those files up.

@@ -1,5 +1,5 @@
-//! Answers guesses (docs/internals/metadata-read-ahead.md). They take turns, and together get a bounded share of one
-//! core. No other request waits for a guess, and a guess waits for no client.
+//! Answers guesses (client/meta/src/leases/prefetch.md). They take turns, and together get a bounded share of one core.
+//! No other request waits for a guess, and a guess waits for no client.
 
 use crate::raft::state::state_machine::{NodeStore, applied_index};
 use crate::rpc::clients::leases::Leases;

@@ -3,6 +3,13 @@
 //!
 //! The cluster does not know which locks a session held under a delegation. So it records what others lock afterwards,
 //! and compares that with the locks that the client asks for.
+//!
+//! A client cannot simply reclaim a lock that is free: another holder may have come and gone. So each file has one
+//! record of such locks. A conflicting lock ends them, and so does the end of the file. A new delegation would hide
+//! conflicts, so the file gets none while such locks are left, for at most an hour.
+//!
+//! The record of a delegation collects up to 256 ranges. A write lock of the bytes that the cluster last knew as locked
+//! ends the record at once: the new writer of a database should not be slow for an hour.
 
 use crate::apply::context::Context;
 use crate::store::lock_record::{FileLocks, Lapsed, LockKind};

@@ -3,6 +3,11 @@
 //! A new request is granted if no *held* lock conflicts with it, even if others wait. Linux does the same. Otherwise
 //! F_GETLK and F_SETLK would contradict each other, and the holder of one range could not lock another beside it. A
 //! lock that is given up is granted to those that wait in the same log entry, in order of arrival.
+//!
+//! One record has all locks of a file, and the queue of requests that wait. Because waits are part of the state, a new
+//! leader knows them, and deadlocks are found through several clients and files. The leader pushes a grant to its
+//! client. The push may be lost with the connection, so a waiting client also asks on each new stream, and
+//! periodically.
 
 use super::lapsed;
 use crate::apply::context::Ruling;

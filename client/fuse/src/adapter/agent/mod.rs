@@ -1,7 +1,13 @@
 //! The agent: child processes that use the mount's own files, so that the mount can lower the kernel's size of a file
-//! and read it back (docs/internals/pages.md).
+//! and read it back (client/vfs/src/pages/rules.md).
 //!
 //! Invariant: only threads of the agent's pools wait for a reply of the server, and only if no child can be started.
+//!
+//! The agent opens the file with `O_PATH`: by a file handle, or without `CAP_DAC_READ_SEARCH` by a name that only this
+//! call can look up. Both ways begin at the mount's root, which the agent gets without a path. Given `/dev/fuse`,
+//! fsopen(2) and fsmount(2) mount the same filesystem once more, in no directory. That needs `CAP_SYS_ADMIN` and Linux
+//! 5.15. Otherwise the agent looks for the mount's device in the mount table. Idle descriptors are closed, because they
+//! keep the filesystem alive.
 
 mod calls;
 mod child;

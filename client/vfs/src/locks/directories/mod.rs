@@ -1,7 +1,9 @@
 //! flock(2) of directories. The kernel grants it without a request, so the mount finds it in /proc, and then takes the
-//! same lock in the cluster (docs/internals/locks.md). `table` decides, `looks` reads /proc, `mirror` asks the cluster.
+//! same lock in the cluster. `table` decides, `looks` reads /proc, `mirror` asks the cluster.
 //!
 //! Invariant: a program with a known flock opens and changes nothing until the cluster has granted that lock.
+//!
+#![doc = include_str!("flocks.md")]
 
 mod looks;
 mod mirror;

@@ -1,7 +1,25 @@
 //! The fence. A lock often guards other files than its own. So when the session has expired, the mount reclaims its
-//! locks, and a program that has lost one changes nothing until it releases the lock (docs/internals/locks.md).
+//! locks, and a program that has lost one changes nothing until it releases the lock.
 //!
 //! Invariant: each change goes through `pass_fence`, and takes effect only under the session that it was allowed in.
+//!
+//! If that session has not done the change, the fence is checked again before the next session does it. Waits for locks
+//! join the queue of the next session. While a lock is lost, the mount looks for its holders in two places:
+//!
+//! - **Each change** looks for the locked file in `/proc/PID/fd` of its process and of the ancestors (`holders.rs`).
+//! - **A scan of all processes** runs periodically (`scan.rs`). It finds whether any holder is visible, and the files
+//!   that fenced processes can change through mappings. An open by a fenced process adds its file at once.
+//!
+//! `/proc` does not say which open a descriptor comes from. So the mount counts a process's open file descriptions with
+//! kcmp(2). If there are more than it and its ancestors have opened, it counts as a holder.
+//!
+//! The fence decides on a write-back by its file, because the handle does not identify the writer: the kernel takes
+//! that of any process that maps the file. Before a fence ends, the mount has the kernel write those files back, so
+//! that no refused page comes later (`lift.rs`).
+//!
+//! An exiting holder shows no descriptors, while its lock lasts until its data is saved. That must not fence the whole
+//! mount. So if no process shows a descriptor, the last known holders count for as long as they exist. At first, those
+//! are the processes that have opened and locked the file.
 
 mod holders;
 mod lift;

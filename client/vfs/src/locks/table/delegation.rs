@@ -1,6 +1,6 @@
 //! Pure bookkeeping of delegations: while no other client asks for a lock of a file, the cluster leaves them to this
-//! mount (docs/internals/locks.md). Here is who decides about a file, and the locks that the mount has granted by
-//! itself.
+//! mount (client/vfs/src/locks/protocol.md). Here is who decides about a file, and the locks that the mount has granted
+//! by itself.
 
 use super::LockTable;
 use crate::LockOwner;

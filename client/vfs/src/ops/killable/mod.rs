@@ -1,7 +1,9 @@
-//! Requests whose callers are killed (docs/internals/killed-calls.md). Such a request is *abandoned* unless it has sent
-//! a change: the kernel gets an error, and the rest of the work goes on without its mutations.
+//! Requests whose callers are killed. Such a request is *abandoned* unless it has sent a change: the kernel gets an
+//! error, and the rest of the work goes on without its mutations.
 //!
 //! Invariant: no change of a dead process is outstanding, except commits that have a condition.
+//!
+#![doc = include_str!("killed-calls.md")]
 
 mod clean_up;
 mod inherited;

@@ -1,7 +1,12 @@
-//! Jobs on several machines replace one file in turn, and many are killed (docs/internals/killed-calls.md). A lock file
-//! orders them, or only a scheduler that waits for each death. Uploads are slow, and there are outages and hand-overs.
+//! Jobs on several machines replace one file in turn, and many are killed
+//! (client/vfs/src/ops/killable/killed-calls.md). A lock file orders them, or only a scheduler that waits for each
+//! death. Uploads are slow, and there are outages and hand-overs.
 //!
 //! Invariant: the file has what the last job wrote, if that job has succeeded. It never changes under a lock.
+//!
+//! Jobs have children, inherit descriptors, append, exit without a sync, and lock as `flock -o` does. The model has no
+//! cache of names, and its own version of the client's retries, so `tests/cluster/mounts/killed_jobs.rs` checks those
+//! on real mounts.
 
 use super::link::Link;
 use super::machine::Machine;

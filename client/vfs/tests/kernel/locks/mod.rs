@@ -1,8 +1,12 @@
-//! The model of locks (docs/internals/locks.md). Programs lock, convert, unlock and close through the real `Vfs`, with
-//! signals, outages, expired sessions and hand-overs.
+//! The model of locks (client/vfs/src/locks/protocol.md). Programs lock, convert, unlock and close through the real
+//! `Vfs`, with signals, outages, expired sessions and hand-overs.
 //!
 //! Invariant: a program holds exactly the locks that it was told of, or it is fenced. No /proc shows these programs, so
 //! a fence covers their whole mount. A mount whose programs believe that they hold nothing is never fenced.
+//!
+//! Up to three mounts run on metad's state machine. The model also checks that no change succeeds under another
+//! program's conflicting lock. It has no `/proc` and no mappings, so `tests/cluster/locking/fence_holders.py` checks
+//! those on a real mount.
 
 pub mod jobs;
 mod link;
