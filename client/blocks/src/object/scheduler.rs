@@ -3,9 +3,8 @@
 //!
 //! - A prefetch starts only while less than three quarters of `requests_max` requests are in flight.
 //! - Each throttling reply (429, 503) halves that limit of requests. Successful replies raise it again slowly.
-//! - A late read is *hedged* if a program waits for it: it is sent a second time, and the first reply counts. Late
-//!   means four times the usual latency and at least 150 ms, or 2 s of silence before any read was measured. A new
-//!   client has four hedges, and earns one for every 25 requests. Hedging stops for 30 s after a throttling reply.
+//! - A late read is *hedged* if a program waits for it: it is sent a second time, and the first reply counts. `pace.rs`
+//!   says when a read is late, and limits the hedges.
 
 use super::ObjectError;
 use super::attempt::Attempt;

@@ -8,14 +8,8 @@
 //! by line is rewritten only a few times. The new objects stay in the cache, so the next compaction does not download
 //! them.
 //!
-//! | when | least number of small neighbours to join | objects are rewritten if less is visible than |
-//! |---|---|---|
-//! | the file is written: after 1024 commits of slices, or a quarter of its pieces | 128 | 60 % |
-//! | the last descriptor is closed, after 256 slices since the open | 16 | 85 % |
-//! | nobody has written to it for 30 s, after 64 slices, or after 2 % and 64 KiB were overwritten or cut off | 16 | 85 % |
-//! | `holdfast compact PATH` | 16 | 85 % |
-//!
-//! So at rest, a file's objects take at most 1.2 times its size.
+//! `schedule.rs` says when a file is compacted, and `effort.rs` how much must be wrong with a place. At rest, a file's
+//! objects take at most 1.2 times its size.
 //!
 //! Some objects belong to no single file: those that several files show, and packed ones whose files were mostly
 //! removed. Once a day the leader asks one mount to look through the whole volume for such objects. `holdfast compact`

@@ -5,11 +5,9 @@
 //! which is late on a busy machine. So a recall is done when each thread that got such a reply has run since, and the
 //! time has passed after that.
 //!
-//! The kernel gets 20 ms for a directory that was looked up, and for up to 1 024 names in each part of a listing. A
-//! recall then waits for 20 ms and two ticks. After 150 ms the mount confirms in any case, because the leader waits
-//! about as long for a stopped client. docs/design/leases.md has the risk that remains. For a second after a recall has
-//! had to wait, the kernel caches nothing of the directories concerned (pauses.rs). After five waits in a second, it
-//! caches no names at all.
+//! The kernel gets 20 ms for a directory that was looked up, and for up to 1 024 names in each part of a listing. After
+//! a recall has had to wait, the kernel caches less for a while (pauses.rs). docs/design/leases.md has the risk that
+//! remains.
 //!
 //! The kernel caches no names where `/proc` does not show all threads: in a container with process numbers of its own,
 //! and with `hidepid`. Programs reach a directory also without a lookup: as the mount's root, as a working directory,

@@ -11,14 +11,12 @@
 //! - If the program has skipped files with other suffixes, so does the prefetch.
 //! - Once the walk has entered a second directory, the prefetch follows it through the tree.
 //!
-//! A large directory is listed gradually: 1 024 entries for each file that was read. The listings of a mount take about
-//! 30 MiB at most, and the prefetched slice lists 16 MiB. These listings are ordinary queries, so they acquire leases
-//! and recall directories that other mounts own.
+//! The listings of a mount take about 30 MiB at most, and the prefetched slice lists 16 MiB. These listings are
+//! ordinary queries, so they acquire leases and recall directories that other mounts own.
 //!
 //! **Data sets.** After 128 files were read completely and in no order, the client fetches the other files of their
-//! directories into the cache on disk. It fetches at most 32 bytes for each byte that was read, pauses when the readers
-//! pause, and stops at half the cache. It skips directories in which nobody reads, so it need not know where a data set
-//! begins.
+//! directories into the cache on disk. It stops at half the cache. It skips directories in which nobody reads, so it
+//! need not know where a data set begins.
 //!
 //! The reads of `holdfast warmup` start neither a walk nor a data set, because that command names its files.
 
