@@ -1,5 +1,10 @@
 //! Scheduler: who may send a request to the store now. A program's own request goes at once. A prefetch waits until
 //! places and bandwidth are spare, or until a program wants its bytes. So no program waits behind a prefetch.
+//!
+//! - A prefetch starts only while less than three quarters of `requests_max` requests are in flight.
+//! - Each throttling reply (429, 503) halves that limit of requests. Successful replies raise it again slowly.
+//! - A late read is *hedged* if a program waits for it: it is sent a second time, and the first reply counts. `pace.rs`
+//!   says when a read is late, and limits the hedges.
 
 use super::ObjectError;
 use super::attempt::Attempt;

@@ -3,6 +3,17 @@
 //! Readers and writers go on meanwhile.
 //!
 //! Invariant: no file shows other bytes afterwards. This mount rewrites one place at a time.
+//!
+//! Holes of less than 4 KiB between small pieces become zeros. Large pieces stay as they are, so a log that grows line
+//! by line is rewritten only a few times. The new objects stay in the cache, so the next compaction does not download
+//! them.
+//!
+//! `schedule.rs` says when a file is compacted, and `effort.rs` how much must be wrong with a place. At rest, a file's
+//! objects take at most 1.2 times its size.
+//!
+//! Some objects belong to no single file: those that several files show, and packed ones whose files were mostly
+//! removed. Once a day the leader asks one mount to look through the whole volume for such objects. `holdfast compact`
+//! of a mount point does it at once.
 
 mod copy_in;
 mod effort;
