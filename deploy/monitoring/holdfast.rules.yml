@@ -17,7 +17,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: The metadata node {{ $labels.instance }} does not answer. Another loss may stop the cluster.
-          action: "`systemctl status metad` there. If its disk or the machine is gone, see docs/operate/recovery.md."
+          action: "`systemctl status metad` there. If its disk or the machine is gone, see docs/operate/failures.md."
 
       - alert: HoldfastNodeSick
         # Each node reports on all members, because the sick one may no longer answer.

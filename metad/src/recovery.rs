@@ -51,7 +51,7 @@ pub async fn run(config: &Config, confirmed: bool) -> Result<(), MetadError> {
     remains.make_alone(&first_entry(&known, now, random::number()), config.id, &config.advertise).await?;
     println!("Node {} is the only member of the new cluster {cluster}. Next:", config.id);
     println!("  1. Start it, and wait until `holdfast cluster status` shows that it leads.");
-    println!("  2. Start the other nodes with empty data directories, each when the one before has joined.");
+    println!("  2. Invite new nodes, or start the old ones with empty data directories, one after the other.");
     println!("     Together, they would create an empty cluster if this node did not answer in time.");
     println!("  3. Run `holdfast fsck` on each volume. It says if a backup is newer than this node.");
     println!("  4. Repeat later revocations, and changes of grants and settings. Restart all mounts and backups.");

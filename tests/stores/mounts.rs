@@ -130,7 +130,7 @@ fn the_manual_shows_each_kind_with_the_variables_that_these_tests_use() {
     let (azure, webdav, s3, google) = (StoreServer::azure(), StoreServer::webdav(), S3Server::start(), Google::start());
     let directory = StoreConfig::directory("/srv/objects".as_ref());
     for config in [&azure.config, &webdav.config, &StoreConfig::s3(&s3), &google.config, &directory] {
-        let format = format!("holdfast format myvolume --storage {} --bucket ", config.kind);
+        let format = format!("holdfast init data --storage {} --bucket ", config.kind);
         let before = manual.find(&format).unwrap_or_else(|| panic!("the page does not say: {format}"));
         let example = &manual[manual[..before].rfind("\n**").expect("a heading")..before];
         for (variable, _) in &config.variables {

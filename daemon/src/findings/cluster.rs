@@ -135,14 +135,14 @@ fn of_node(view: &NodeView, leader: Option<&pb::NodeStatus>) -> Option<Finding> 
     };
     match &view.status {
         Err(why) if clusters::is_stranger(view) => {
-            finding(Kind::NodeOfOtherCluster, &why.to_string(), "see docs/operate/recovery.md")
+            finding(Kind::NodeOfOtherCluster, &why.to_string(), "see docs/operate/failures.md")
         }
         Err(_) if leader.is_some_and(|leader| leader.members.iter().all(|member| member.addr != view.addr)) => {
             let remedy = "let it join, or remove it from this machine's list of nodes";
             finding(Kind::NodeNoMember, "does not answer, and is no member", remedy)
         }
         Err(why) => {
-            let remedy = "see `systemctl status metad` there; if it is lost, read docs/operate/recovery.md";
+            let remedy = "see `systemctl status metad` there; if it is lost, read docs/operate/failures.md";
             finding(Kind::NodeDown, &why.to_string(), remedy)
         }
         // `warnings` names it with the cause.

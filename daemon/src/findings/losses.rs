@@ -47,7 +47,7 @@ fn of_file(name: &str, loss: &pb::Loss, now: i64) -> Option<Finding> {
         rfc3339(file.time),
         reason(file.cause())
     );
-    let repair = "check its contents, and write it again or restore it (docs/operate/monitoring.md#lost-data)";
+    let repair = "check its contents, and write it again or restore it (docs/operate/failures.md#lost-data)";
     let (severity, remedy) = if loss.is_removed {
         (Severity::Advice, "it has been removed or replaced since; check any copies that were made of it".to_owned())
     } else if path.is_empty() {

@@ -42,7 +42,7 @@ upkeep:
   tlsSecret: holdfast-admin
   # Secret with the file backup.key. Empty: backups are not encrypted.
   backupKeySecret: ""
-  # A workload identity of its own, so that only upkeep may delete; see docs/operate/keys.md. Empty: storeAccess above.
+  # A workload identity of its own, so that only upkeep may delete; see docs/operate/credentials.md. Empty: storeAccess above.
   storeAccess: {}
   # For instance [--keep=168, --scrub-every=90d].
   flags: []
@@ -101,7 +101,7 @@ driver:
   tolerations:
     - operator: Exists
 
-# The machines share their caches of the volume above; see docs/use/cache-groups.md. Needs driver.cacheDir.
+# The machines share their caches of the volume above; see docs/use/cache.md. Needs driver.cacheDir.
 cacheGroup:
   # Empty: no group.
   name: ""

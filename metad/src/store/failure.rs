@@ -4,7 +4,7 @@ use std::error::Error;
 use std::io;
 
 const FULL: &str = "The disk is full: free space on it. The node then comes back, and has lost nothing";
-const BROKEN: &str = "The disk has failed: see the kernel's log, and \"A lost disk\" in docs/operate/recovery.md";
+const BROKEN: &str = "The disk has failed: see the kernel's log, and \"A lost disk\" in docs/operate/failures.md";
 const FORBIDDEN: &str = "The user of metad must be able to write the whole data directory";
 
 /// Errors of a disk that no retry mends, each with its advice.

@@ -62,7 +62,7 @@ fn past_an_entry_that_stops_every_node_the_operator_gets_the_cluster_by_its_inde
     let has_skipped = |id| cluster.node(id).log().contains("skips a log entry");
     process::wait_for("every node to skip the entry", || cluster.ids().into_iter().all(has_skipped).then_some(()));
     cluster.holdfast(&["fsck", &meta, "--repair"]).ok("holdfast fsck --repair");
-    // As docs/operate/recovery.md says: after a successful verification the nodes can start without the option.
+    // As docs/operate/failures.md says: after a successful verification the nodes can start without the option.
     cluster.holdfast(&["cluster", "verify", &meta]).ok("holdfast cluster verify");
     for id in cluster.ids() {
         cluster.kill(id);

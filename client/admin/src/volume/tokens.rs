@@ -126,7 +126,7 @@ pub async fn create(tree: &Tree, request: Request, operator: &dyn Operator) -> R
     if !label.is_empty() && !Feature::TokenRates.is_at(tree.meta.level()) {
         return failed("--label needs feature level 8: upgrade all nodes, and see `holdfast cluster status`");
     }
-    let Some(tls) = tree.meta.tls() else { return failed("tokens need TLS: see docs/operate/security.md") };
+    let Some(tls) = tree.meta.tls() else { return failed("tokens need TLS, which `holdfast init` sets up") };
     if tree.settings.storage.as_ref().is_some_and(|storage| storage.options.contains_key(DATA_KEY)) {
         return Err(explain(FsErrno::OpNotSupp.into()));
     }

@@ -107,7 +107,7 @@ pub(super) fn settings_of(storage: &pb::Storage) -> Result<(Settings<'_>, usize)
     }
     if !storage.sealed.is_empty() {
         let why = "the metadata nodes cannot decrypt the store's credentials, because their key is missing: see \
-                   `secrets-key` in docs/operate/security.md";
+                   `secrets-key` in docs/operate/credentials.md";
         return Err(ClientError::Failed(why.into()));
     }
     let policy = RetryPolicy {

@@ -41,7 +41,7 @@ pub fn adapt(findings: &mut [Finding], flags: &ClusterFlags, config: &MetaConfig
         }
         if *kind == Kind::OwnCertificate && !remedy.commands.is_empty() {
             // The command would renew the certificate of the installation instead.
-            *remedy = "get a new one from the authority (docs/operate/security.md)".into();
+            *remedy = "get a new one from the authority (docs/operate/access.md)".into();
         }
         for command in remedy.commands.iter_mut().filter(|command| matches!(command, Command::Admin(_))) {
             *command = Command::Local(format!("{} {}", assignments.join(" "), command.line()));

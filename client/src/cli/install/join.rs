@@ -41,7 +41,7 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let file = if args.invitation == Path::new("-") { Path::new("/dev/stdin") } else { &args.invitation };
     let invitation = Invitation::read(file)?;
-    let mut systemd = Systemd::find("docs/operate/install.md has the installation by hand")?;
+    let mut systemd = Systemd::find("docs/operate/by-hand.md has the installation by hand")?;
     let options = Join { volumes: args.volumes.options(), any_address: args.any_address };
     let layout = Layout::system();
     let before = State::of(&layout);

@@ -30,7 +30,6 @@ Examples:
   $ holdfast backup photos --list --storage s3 --bucket s3://my-bucket    # while the cluster is down
   $ holdfast backup photos --pin 2026-12-17T21:00:03Z
   $ holdfast backup photos --follow                 # every hour, and all changes in between
-  $ systemctl enable --now holdfast-backup@photos   # the same, as a service, on one machine
   $ holdfast backup photos --follow --replica eu    # the copier of a replica
 
 Whoever can read the bucket can read the contents of files. With --key, backups are encrypted, so the names of files and

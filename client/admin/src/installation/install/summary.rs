@@ -6,9 +6,9 @@ use crate::volume::storage::reach::directory;
 use holdfast_proto::pb;
 
 pub(crate) const NEW_ADDRESS: &str = "to change that, restore the volume on a new installation with `holdfast init --restore \
-                               --advertise HOST` (\"Another address\" in docs/operate/install.md)";
+                               --advertise HOST` (\"Another address\" in docs/operate/nodes.md)";
 pub(crate) const WAITS_FOR_PEERS: &str = "the node has no metadata, and waits for the other nodes; if they are lost too, follow \
-                                   \"When all machines are lost\" in docs/operate/install.md";
+                                   \"All machines are lost\" in docs/operate/failures.md";
 
 pub fn mounted(layout: &Layout, volume: &str) -> String {
     let when = if layout.is_system() { "now and at each boot" } else { "until you press Ctrl-C" };
