@@ -1,4 +1,4 @@
-//! Pure: the names of tokens and of their proxies (docs/internals/tokens.md).
+//! Pure: the names of tokens and of their proxies (client/proxy/src/tokens.md).
 
 use crate::certificate::{Identity, Role, is_key_id};
 use aws_lc_rs::digest::{SHA256, digest};

@@ -1,5 +1,20 @@
 //! ClusterClock: the time that a leader stamps log entries with. It runs by the monotonic clock of this machine and
 //! follows the wall clocks of most voters, so one wrong wall clock never changes the time of a file.
+//!
+//! It follows the median of the voters' clocks, which the nodes compare every two seconds (`Probe`; half the round trip
+//! is subtracted). Each frame tells clients the time. A mount takes the earliest time that is possible, so it is behind
+//! by at most a round trip. Only signatures for the object store carry the time of its machine.
+//!
+//! File times must reflect the order of changes. After a change of leader, the clock in the state may be up to a second
+//! ahead of the new leader. Then each entry advances it by a microsecond until real time has caught up. A larger
+//! difference means that a wrong clock had set it. Then the leader sets it back (`LogEntry.sets_clock`), as a local
+//! filesystem follows its machine. The rest of the system tolerates the step:
+//! - The trash keeps files that were removed under a future hour for that much longer.
+//! - A read updates the access time even if the last change lies in the future.
+//! - Leases and sessions use monotonic clocks.
+//!
+//! Old nodes ignore `sets_clock`, and their state would differ. So the leader uses it only after every member has
+//! answered a `Probe`. Until then, file times stay ahead, in the right order.
 
 use crate::clock::Clock;
 use holdfast_proto::bugs::{self, Bug};

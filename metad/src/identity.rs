@@ -138,7 +138,7 @@ impl Identity {
     }
 
     /// The leader has admitted this node with an empty disk, but the node's own state does not show the admission yet.
-    /// Until then the node must neither vote nor stand for election (docs/internals/membership.md).
+    /// Until then the node must neither vote nor stand for election (metad/src/rpc/members/membership.md).
     pub fn admission_pending(&self) -> bool {
         self.admission_pending
     }

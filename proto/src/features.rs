@@ -1,4 +1,6 @@
 //! The table of features, and the level that brings each. A released feature keeps its level.
+//!
+#![doc = include_str!("upgrades.md")]
 
 /// A rule, record or operation that a cluster has only from some level on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

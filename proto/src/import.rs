@@ -1,4 +1,5 @@
-//! Pure: which keys of objects are paths, and how an imported slice lies in its object (docs/internals/imports.md).
+//! Pure: which keys of objects are paths, and how an imported slice lies in its object
+//! (client/admin/src/transfer/import/imports.md).
 
 use crate::limits::{CHUNK_BYTES, IMPORT_KEY_BYTES_MAX, IMPORT_VERSION_BYTES_MAX, NAME_BYTES_MAX};
 use crate::pb;

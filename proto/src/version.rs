@@ -10,7 +10,7 @@ pub const PROTOCOL: u32 = 2;
 pub const BUILD: &str = env!("CARGO_PKG_VERSION");
 
 /// Feature levels at which a build can work. The cluster's level decides which rules its nodes apply, and which records
-/// they write (docs/internals/upgrades.md).
+/// they write (proto/src/upgrades.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Levels {
     pub oldest: u32,

@@ -1,5 +1,12 @@
 //! The key of an encrypted volume's backups, which is derived from its data key. The cluster keeps it for the backup
 //! jobs, and it opens no file's contents. A reader without a cluster derives it again from the volume's key file.
+//!
+//! The key is HKDF-SHA256 of the data key, with the label `backups`. A public key would not do, because jobs also read
+//! backups. The volume's settings have it, sealed with `secrets.key`. Each manifest has the data key, encrypted with
+//! the volume's key of its time, so a reader tries the manifests until its key file opens one.
+//!
+//! Only an administrator may store the derived key, because a wrong one would make all later backups unreadable. A job
+//! that makes plain backups looks at the settings every five seconds, and begins a new backup when the key has arrived.
 
 use crate::store::{Backup, Backups, Stored};
 use holdfast_blocks::codec::cipher::Cipher;

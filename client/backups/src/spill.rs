@@ -1,5 +1,8 @@
 //! Sorts more items than fit into memory, in a temporary file. The file has no name, so it is gone when the command
 //! ends, in whatever way. A small sort makes no file.
+//!
+//! Stores list in different orders, and none lists by the number of a slice. So commands sort both the listing and the
+//! pieces of files by slice, and then read them side by side.
 
 use holdfast_common::error::{ClientError, with_causes};
 use holdfast_daemon::block_file;

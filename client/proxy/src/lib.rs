@@ -1,5 +1,7 @@
-//! Both ends of a token's way to its volume (docs/internals/tokens.md). `server` is the proxy, and trusts nothing that
-//! it receives. `store` is what the token's client has in the place of a bucket.
+//! Both ends of a token's way to its volume. `server` is the proxy, and trusts nothing that it receives. `store` is
+//! what the token's client has in the place of a bucket.
+//!
+#![doc = include_str!("tokens.md")]
 
 pub mod server;
 pub mod store;

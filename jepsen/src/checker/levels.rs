@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 /// Fewer rounds show no trend.
 pub(crate) const ROUNDS_MIN: usize = 8;
-/// A log may take hours to reach its first purge (docs/internals/log.md).
+/// A log may take hours to reach its first purge (metad/src/raft/log.md).
 const LOG_MIB_MAX: u64 = 576;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

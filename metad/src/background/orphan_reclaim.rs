@@ -1,8 +1,23 @@
-//! On the leader: asks sessions which orphans they still use, and reclaims the orphans that none uses
-//! (docs/internals/files.md).
+//! On the leader: asks sessions which orphans they still use, and reclaims the orphans that none uses.
 //!
 //! Each question names all orphans within the session's interest above what it has answered for, and a stream has one
 //! open question at a time. So a lost, late or repeated answer never counts for an orphan that was not in the question.
+//!
+//! An open costs no commit, so the cluster does not know who uses a file that has lost its last name.
+//! - A session that uses an orphan commits a `HoldOp`, which survives a failover.
+//! - A session that uses none says so in a frame. Only the leader's memory has that answer, and a new leader asks
+//!   again.
+//! - `ReclaimOp` names the log index up to which all sessions have answered. `apply` frees no later or held orphan.
+//!
+//! A session answers for an index only after its holds up to that index are committed. So they precede every
+//! `ReclaimOp` that relies on the answer, whichever node leads by then.
+//!
+//! The *interest* of a session covers the inodes that answers have shown to it, in up to 128 ranges
+//! (proto/src/interest.rs). The client keeps the same set, and declares it on each new stream. After a remount or a
+//! take-over, it covers all inodes that existed then. A silent session keeps only the orphans within its interest from
+//! being freed, until it ends. Two kinds of sessions are asked about each orphan, and delay all newer ones:
+//! - mounts with `--read-from any`, because the leader does not see what followers show them;
+//! - sessions that have not yet attached to the new leader after a failover.
 
 use crate::raft::node::RaftNode;
 use crate::raft::state::state_machine::applied_in;

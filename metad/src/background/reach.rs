@@ -1,6 +1,11 @@
 //! On the leader: checks whether the other voters can connect to it. Heartbeats go out even if no client can come in.
 //! When most voters cannot connect, several times in a row, the leader reports itself unfit and hands over to a voter
 //! that most can reach.
+//!
+//! The leader asks the voters in turn, and all of them once one has failed. The view of a single client or follower
+//! changes nothing. If leadership comes back twice within seconds, all nodes fail this check. The node then keeps the
+//! lead, and logs an error. A handshake says nothing about hung disks or lost large packets: background/health finds
+//! those.
 
 use crate::fitness::{Concern, Fitness};
 use crate::raft::node::RaftNode;

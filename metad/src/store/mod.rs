@@ -1,4 +1,6 @@
 //! Makes the state durable: `durable` is a memtable over sled. holdfast_rules::store defines the stored bytes.
+//!
+#![doc = include_str!("storage.md")]
 
 pub mod blocks;
 pub mod checkpoint;

@@ -45,7 +45,7 @@ pub struct Context<'a> {
     /// The leader's disk is nearly full: the state may not grow.
     pub tight: bool,
     pub rules: Rules,
-    /// The cluster's feature level (docs/internals/upgrades.md).
+    /// The cluster's feature level (proto/src/upgrades.md).
     pub level: u32,
     /// 0 for operations outside of a volume.
     pub volume: u32,

@@ -2,6 +2,9 @@
 //! here reads a clock, draws a random number or does any IO but `KvRead`.
 //!
 //! `ops` has one file for each operation. The other folders have the rules that several operations share.
+//!
+//! Old log entries are applied again after an upgrade. Read proto/src/upgrades.md before you change a rule, a limit or
+//! a record.
 
 use crate::store::records::Session;
 use crate::store::{KvRead, StoreError, read, txn::Txn};

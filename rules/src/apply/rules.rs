@@ -4,7 +4,7 @@
 
 use holdfast_proto::{limits, pb};
 
-/// Bounds that have changed since the first release. docs/internals/upgrades.md says how to change another one.
+/// Bounds that have changed since the first release. proto/src/upgrades.md says how to change another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
     /// Most slices in one commit, and most pieces in one step of a copy.

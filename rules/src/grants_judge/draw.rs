@@ -143,7 +143,8 @@ impl<'a> Draw<'a> {
         }
     }
 
-    /// Mostly an unused id. Screening cannot know all used ones (docs/internals/access.md), and is not asked to.
+    /// Mostly an unused id. Screening cannot know all used ones (rules/src/apply/sessions/access.md), and is not asked
+    /// to.
     pub fn slice_id(&mut self) -> u64 {
         if !self.is_honest && self.scope.is_limited() && self.world.guard != Guard::Screen && self.one_in(3) {
             let used: Vec<u64> = self

@@ -1,11 +1,17 @@
 //! The judge of grants. Limited and read-only sessions send every operation, query and step with arbitrary inode
-//! numbers, while an administrator moves directories and changes grants (docs/internals/access.md).
+//! numbers, while an administrator moves directories and changes grants (rules/src/apply/sessions/access.md).
 //!
 //! - Nothing outside the grant may change (`oracle`).
 //! - Nothing outside may be shown: each request also runs on a twin of the state in which all that is different
 //!   (`scope`). Both must give the same reply, and the same files inside the grant.
 //! - No step that stays inside the grant is refused.
 //! - The sessions of tokens are judged likewise. Their replies also depend on no credential and no foreign checksum.
+//!
+//! It runs at feature level 5, and with screening at level 4. For more seeds:
+//!
+//! ```text
+//! HOLDFAST_SEED=100 HOLDFAST_SEEDS=1000 cargo test --workspace --lib grants_judge::no_seed
+//! ```
 
 mod cases;
 mod costs;

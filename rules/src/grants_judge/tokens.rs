@@ -1,4 +1,4 @@
-//! One test for each check of a token that goes beyond those of a grant (docs/internals/tokens.md).
+//! One test for each check of a token that goes beyond those of a grant (rules/src/apply/tokens/mod.rs).
 
 mod rates;
 

@@ -1,5 +1,5 @@
 //! Which inodes an answer shows. A client can open only an inode that some answer has shown to it. The leader and the
-//! client must agree on that (docs/internals/files.md).
+//! client must agree on that (metad/src/background/orphan_reclaim.rs).
 
 use crate::store::codec::Record;
 use crate::store::keys::{self, kind};

@@ -41,7 +41,8 @@ pub(crate) fn has_expired(key: &pb::MachineKey, now: i64) -> bool {
     key.expires != 0 && key.expires <= now
 }
 
-/// Whether the revocation of the name covers this key. Nodes are refused only by key (docs/internals/access.md).
+/// Whether the revocation of the name covers this key. Nodes are refused only by key
+/// (rules/src/apply/ops/change_machine.rs).
 pub fn excludes(machine: &pb::Machine, key_id: &str) -> bool {
     machine.was_revoked
         && machine.keys.iter().all(|key| key.key_id != key_id)

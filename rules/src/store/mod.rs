@@ -1,5 +1,7 @@
 //! The state as `apply` and `query` see it: two traits over sorted pairs of keys and values. `keys` and `records`
 //! define the stored bytes. metad/src/store makes them durable.
+//!
+//! proto/src/upgrades.md says how a record may change.
 
 use bytes::Bytes;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! The records of imports (docs/internals/imports.md), and how they are found. They exist from feature level 2 on.
+//! The records of imports (client/admin/src/transfer/import/imports.md), and how they are found. They exist from
+//! feature level 2 on.
 //!
 //! ```text
 //! SOURCE          pb::Source

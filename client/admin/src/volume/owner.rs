@@ -1,4 +1,6 @@
 //! Shows which cluster owns the objects of a volume, and ends a dispute about them.
+//!
+#![doc = include_str!("ownership.md")]
 
 use crate::Operator;
 use crate::time;

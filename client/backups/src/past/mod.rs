@@ -1,5 +1,20 @@
-//! A past state of a volume, read in place from its backups (docs/internals/past.md). It never changes, and nothing is
-//! written to the bucket but a hold.
+//! A past state of a volume, read in place from its backups. It never changes, and nothing is written to the bucket but
+//! a hold.
+//!
+//! The queries of `rules` need only sorted records, so the client runs them itself, behind `MetaClient::frozen`. The
+//! records are checked, but not rewritten as in a restore. Their log indexes still order the pieces of a file.
+//! - One listing finds the backups and their changes. The manifests of all backups are read, unless they have more than
+//!   32 MiB together.
+//! - All changes up to the moment are fetched and sorted. They are at most as large as the backup, or 64 MiB.
+//! - A query that lacks a part (8 MiB) fails with its number. The part is loaded, and the query runs again. So no
+//!   thread waits for the store, and queries share each download.
+//!
+//! The object `index-*` has the first key of each part. It is encrypted like a part, because keys contain names.
+//! Backups before version 0.6 have none, so a binary search loads the parts on its way. We rejected an embedded
+//! database for the records: they arrive sorted and never change, so its inserts would only delay the first read.
+//!
+//! A hand-over passes on the name of the backup, the number of its changes, and the id of the hold. So the next server
+//! never resolves `--at` again. If the cluster does not answer then, it uses the last server's settings.
 
 pub mod frame;
 mod hold;

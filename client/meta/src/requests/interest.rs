@@ -1,5 +1,5 @@
 //! Pure: which inodes this client was shown, and when it says so. A leader that knows them does not ask this client
-//! about other removed files, and does not wait for it (docs/internals/files.md).
+//! about other removed files, and does not wait for it (metad/src/background/orphan_reclaim.rs).
 
 use super::flight::{Flights, Kind, place_of};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! The past moments that a mount has open for `holdfast undo` (docs/internals/undo.md).
+//! The past moments that a mount has open for `holdfast undo` (proto/undo.proto).
 //!
 //! Invariant: each user has at most one, and all users together a few. A moment counts until its memory is free.
 

@@ -1,5 +1,5 @@
 //! `holdfast untrash`: lists what the trash has from a tree, and takes removals back in batches. The command chooses
-//! among them (docs/internals/undo.md).
+//! among them (rules/src/apply/ops/untrash.rs).
 //!
 //! Invariant: a caller hears only of its own removals from directories below the one that it has open. Root hears of
 //! those of all users.

@@ -1,6 +1,6 @@
 //! Follows the files that programs keep open, so that a descriptor reads what other clients have committed within a
-//! second. The leader tells of the next change of each, once (docs/internals/changes.md). A file that is closed soon
-//! costs nothing, and one that nobody changes costs a part of one question.
+//! second. The leader tells of the next change of each, once (metad/src/rpc/clients/subscriptions.rs). A file that is
+//! closed soon costs nothing, and one that nobody changes costs a part of one question.
 
 use super::Reader;
 use crate::Caller;

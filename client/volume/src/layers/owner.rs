@@ -1,5 +1,5 @@
 //! The guard of all deletions below a volume's prefix: only the cluster that the bucket names as its owner deletes, and
-//! nobody does while that is in doubt. docs/internals/backup.md has the design.
+//! nobody does while that is in doubt. client/admin/src/volume/ownership.md has the design.
 
 use super::claims::{self, Entry, Kind, Party, Verdict};
 use super::pins::Pins;

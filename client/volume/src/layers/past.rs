@@ -1,4 +1,4 @@
-//! Opens a past state in place of a session (docs/internals/past.md). A cluster is asked only where the bucket is.
+//! Opens a past state in place of a session (client/backups/src/past). A cluster is asked only where the bucket is.
 
 use super::setup::{PastSetup, Setup};
 use super::sources::Sources;

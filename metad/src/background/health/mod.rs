@@ -1,5 +1,7 @@
-//! Checks that this node does its work, and acts if it does not (docs/internals/health.md). The checks have a thread of
-//! their own, which never touches the state or the log: every other thread may hang with the disk.
+//! Checks that this node does its work, and acts if it does not. The checks have a thread of their own, which never
+//! touches the state or the log: every other thread may hang with the disk.
+//!
+#![doc = include_str!("health.md")]
 
 mod canary;
 mod disk_probe;

@@ -2,7 +2,7 @@
 //!
 //! A small state gets a checkpoint whenever the log has grown by its size. A large state would write far more than its
 //! changes that way. It gets a checkpoint when its journals have half of the last one's size, and its log is cut in
-//! between: the journals stand in for the entries (docs/internals/storage.md).
+//! between: the journals stand in for the entries (metad/src/store/storage.md).
 
 /// A state is large when its checkpoint exceeds `log_bytes_min` times this. That much log is kept for followers.
 const LOG_FACTOR: u64 = 4;

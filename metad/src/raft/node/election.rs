@@ -8,6 +8,8 @@
 //!
 //! The check of the tenure and the hand-over of a vote to the core have no await between them, on Raft's only thread.
 //! So every heartbeat that was answered before the vote counts, and a leader can trust its tenure.
+//!
+#![doc = include_str!("elections.md")]
 
 use super::RaftNode;
 use super::members::MemberView;

@@ -1,5 +1,11 @@
 //! Whether this node can serve, and why not. Operators stop the next node as soon as this one is ready. So a node is
 //! ready only if it has what the cluster has committed, and could take another node's place.
+//!
+//! A leader is ready while a quorum answers it, once it has applied the entries of earlier leaders. A follower is ready
+//! while it votes, hears its leader, and has caught up. After a start, it asks the leader for the commit index, and
+//! must reach that. A heartbeat would not do, because it may be older than the start. From then on the follower may lag
+//! a little, as every follower of a busy cluster does. The leader that a restarted node remembers from its last vote
+//! proves nothing, and is ignored.
 
 use super::{READY_SILENCE_MAX, RaftNode};
 use crate::error::Fatal;

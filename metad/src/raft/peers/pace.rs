@@ -1,6 +1,6 @@
 //! Pace: spares a follower the work that no client waits for. An append costs about the same whatever it carries. So a
 //! follower whose answer came after the commit gets its next entries together, and each follower learns of commits, and
-//! applies them, in batches. docs/internals/log.md has the price.
+//! applies them, in batches. metad/src/raft/log.md has the price.
 
 use crate::raft::types::AppendRequest;
 use parking_lot::Mutex;

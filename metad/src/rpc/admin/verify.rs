@@ -1,5 +1,13 @@
 //! Verifies this node's state on request. It reads a still state on a thread of its own, so neither Raft nor commits
 //! wait. It sorts on the disk, so its memory does not grow with the state.
+//!
+//! If the requested log index lies a little in the future, all nodes freeze their state at the same one. Their digests,
+//! a CRC-64 over all keys and values, must then be equal even under load. Only nodes of different versions may differ,
+//! because they may encode a record differently.
+//!
+//! The nodes then check the invariants in turn, the leader last. A node skips that if its version and digest equal
+//! those of a node that has passed. The sort uses a file below the `image` directory, and gives up when the disk is low
+//! on space.
 
 use crate::disk_room::DiskRoom;
 use crate::memory::Memory;

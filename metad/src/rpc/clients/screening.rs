@@ -1,5 +1,5 @@
-//! The leader's part in enforcing grants, between a stream and the log (docs/internals/access.md). Every mutation of a
-//! client passes through here.
+//! The leader's part in enforcing grants, between a stream and the log (rules/src/apply/sessions/access.md). Every
+//! mutation of a client passes through here.
 
 use super::meta_service::MetaService;
 use super::outbox::Outbox;

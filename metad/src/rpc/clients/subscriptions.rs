@@ -1,6 +1,11 @@
 //! Pure: the sessions that want to hear of the next change of a file, or of a volume's change log. Each hears once, and
 //! asks again when it has dealt with that. So a file that nobody changes costs nothing, and neither does a frozen
 //! client.
+//!
+//! No writer waits for a subscriber. The table has 1/128 of `memory-mib`, and after a failover clients ask again.
+//!
+//! A mount follows a file that has been open for 400 ms, and refreshes it at most every 200 ms. A session follows up to
+//! 16 384 files. For files beyond these bounds, the mount asks every 600 ms, in batches.
 
 use holdfast_proto::pb;
 use holdfast_rules::apply::{Outcome, Verdict};

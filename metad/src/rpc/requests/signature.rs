@@ -1,5 +1,12 @@
 //! Writes the caller's identity into each request, whatever the client put there, and encrypts credentials.
 //! Gives each mutation of a session its fingerprint.
+//!
+//! The identity is also mixed into the session's key, which the client draws at random. The state machine compares the
+//! result with the value that it stored when the session was opened. So one comparison protects a session on every
+//! node, also through relays, and a stolen key is worthless under another certificate.
+//!
+//! Without TLS the identity is empty, and the cluster trusts every caller. So such a node admits only its own user and
+//! root (daemon/src/local_user.rs), unless it has `--insecure`.
 
 use crate::sealing::Sealing;
 use crc_fast::CrcAlgorithm;

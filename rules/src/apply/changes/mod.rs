@@ -1,5 +1,21 @@
-//! What operations tell the change log of their volume (docs/internals/changes.md). Each change has the paths of its
-//! moment. The NAMED keys lead from an inode to them. Without a log, every function here returns at once.
+//! What operations tell the change log of their volume. Each change has the paths of its moment. The NAMED keys lead
+//! from an inode to them. Without a log, every function here returns at once.
+//!
+//! The changes are replicated state, so every leader has the same ones with the same numbers.
+//! - With the paths of its moment, a consumer needs no table of inodes, and a grant can be checked for the place where
+//!   the change happened. The leader builds the NAMED keys in bounded steps (`TendChangesOp`), which also trim the log.
+//! - A cursor is a number and the time of that change. A restored volume may reach the same number again, but not at
+//!   the same time. A change that the log cannot describe, such as a repair, makes the log begin anew.
+//! - The cluster sees no close, so the client sends `FinishOp` after the last commit of a file. No program waits for
+//!   it. `FUSE_RELEASE` waits for that mutation, but for no later one: waiting releases take the kernel's places for
+//!   background requests, which reads need.
+//! - A reported change is visible on every mount, because the query of the log waits for the recall of leases.
+//! - A reply has paths from the client's root. A file that is moved into the client's grant is reported as created, and
+//!   one that is moved out as removed.
+//!
+//! There is no inotify, because FUSE's notifications raise no such event. A helper could replay each change as a system
+//! call that the mount recognises and ignores. But a replay that is not recognised, as after a hand-over, would be a
+//! real removal.
 
 #[cfg(test)]
 mod changes_test;

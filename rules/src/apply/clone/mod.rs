@@ -1,5 +1,7 @@
 //! Clones: a tree is copied in bounded steps, as it was at one moment, into a hidden directory. The last step gives it
-//! its name (docs/internals/clones.md). This file keeps the list of a volume's clones, and the tasks of each.
+//! its name. This file keeps the list of a volume's clones, and the tasks of each.
+//!
+#![doc = include_str!("clones.md")]
 
 pub(super) mod copy;
 pub(super) mod moment;

@@ -4,6 +4,10 @@
 //! newest on top. A new piece is settled at once if it covers few old ones. Otherwise a part of it waits, and each
 //! later change of the chunk settles some more. So the work of one log entry is bounded, however many pieces a write
 //! covers, and hidden pieces are always removed in the end.
+//!
+//! One entry settles about 1024 pieces, which is more than it adds. A read asks for its own range only, and a page that
+//! is overwritten again and again costs one key. We rejected a plain list of all slices, newest on top: it grows with
+//! each overwrite, until the file is too slow to read.
 
 use super::pieces;
 use super::slices::{add_name, drop_name};

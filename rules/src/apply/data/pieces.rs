@@ -1,5 +1,9 @@
 //! Writes and removes the records of pieces. Inline pieces are also listed (INLINE) and counted, so that `pack` finds
 //! them, and their bytes stay bounded.
+//!
+//! The bytes of an inline piece are in its SLICE record. A copy gets its own bytes, and a piece that is cut keeps the
+//! rest. So inline data needs no reference counts, and leaves nothing to delete. We rejected a record for each inline
+//! slice: each read would look up two records, and a packed file would need the second one for ever.
 
 use crate::store::inode_record::SlicePiece;
 use crate::store::keys::{self, Key};

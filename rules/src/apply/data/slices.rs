@@ -3,6 +3,8 @@
 //! A piece (a SLICE record) shows a part of a slice in a chunk of a file. Most slices have one piece, and then no count
 //! is stored. Copies add pieces, and SLICE_REFS counts them while there is more than one. A slice without any piece is
 //! marked as deleted, once.
+//!
+//! The count is of pieces, and not of files. So whoever removes a piece lowers it, and no rule looks at other files.
 
 use crate::store::inode_record::SlicePiece;
 use crate::store::records::{Deleted, SliceRefs, Usage};

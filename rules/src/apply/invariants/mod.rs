@@ -6,6 +6,9 @@
 //! - Its key begins with an inode number: it gets a `Cursor` in `Walk`, as the targets of symlinks have.
 //! - There are few of it: a scan looks up what each record names, as in orphans.rs.
 //! - There are many, in another order: a `Sorter` orders them, as it does the names and the ids of slices.
+//!
+//! All problems are counted, and only the first ones of each kind are kept. Sessions, locks and quotas are held in
+//! memory.
 
 mod attributes;
 mod cursor;

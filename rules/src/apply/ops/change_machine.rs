@@ -1,5 +1,19 @@
 //! Change machine: records the keys of an invited machine, and their renewals. A key leaves the record only by being
 //! revoked.
+//!
+//! From feature level 7 on, `invite` records each key under the identity of its machine. So no copy of the authority
+//! needs to know all keys. `init` records the key of its own node, so that any other node can revoke it.
+//! - A key has a deadline until `join` reports it as used. The leader revokes a key whose deadline has passed.
+//! - `leave` gives its own key a deadline of three seconds. A revocation at once would cut off the reply.
+//! - The leader removes the grants of a name before it revokes that name, and before its last key leaves. An invitation
+//!   that expires keeps them, because a machine without a record may use the name.
+//! - A revocation by name revokes all recorded keys. From then on, a client of that name needs a key that was invited
+//!   later. This also shuts out keys that the cluster has never seen.
+//! - Nodes are refused only by key. A node that lags may know of a revoked name, but not of the next invitation. It
+//!   would refuse the very leader that has that entry.
+//! - For a renewal, a machine stores its certificate beside its key. `upkeep` on a machine with the authority verifies
+//!   it, and replaces it by a new one for the same key, identity and hosts. No private key passes through the cluster.
+//! - Backups have the revoked names. They list the keys of unused invitations as revoked.
 
 use crate::apply::context::{Context, Ruling};
 use crate::store::machine_record::{self, Machine, has_expired};

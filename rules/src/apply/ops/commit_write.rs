@@ -3,6 +3,8 @@
 //!
 //! A slice id is committed only once. The slice then has one piece, and more where it is copied or cut (slices.rs).
 //! Small slices may share an object: then one commit names all pieces of it.
+//!
+#![doc = include_str!("commits.md")]
 
 use crate::apply::attributes::{flags, inode};
 use crate::apply::changes;

@@ -1,6 +1,13 @@
 //! Untrash: takes removals back. No kernel sees these names, so the permissions are checked here.
 //!
 //! Invariant: a user gains nothing that she would not have had if she had renamed the file in place of removing it.
+//!
+//! From feature level 8 on, each entry of the trash has a *removal record* under its former directory: who has removed
+//! it, when, and by which process. The record ends with the entry, and backups leave it out. A query lists the records
+//! of some directories, so a search costs as much as the tree has lost, however large the trash is.
+//!
+//! The command chooses one removal among them. It marks the newest record that it leaves, so that a repeated command
+//! stops there. One log entry takes back up to 256 names.
 
 use super::{empty_trash, relink, rename};
 use crate::apply::attributes::{acl, inode};

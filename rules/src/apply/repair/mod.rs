@@ -7,6 +7,9 @@
 //!   operation changes one of them first, the fix is skipped, and the next round looks again.
 //! - Counts that change with every operation (links, entries, usage) are corrected by their difference, which
 //!   operations leave as it is.
+//!
+//! So a concurrent operation can cancel a fix, but cannot make it wrong. A client can ask for a repair, but it cannot
+//! choose what is written.
 
 mod files;
 mod names;

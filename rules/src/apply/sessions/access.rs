@@ -5,6 +5,8 @@
 //! - A client may do what it is granted in the volume. Without such a grant, its grant for all volumes counts.
 //! - A monitor may only read metrics.
 //! - A token opens its directory while it is live, whether or not grants are enforced.
+//!
+#![doc = include_str!("access.md")]
 
 use super::reach::{Reach, reaches};
 use crate::apply::budget::Budget;

@@ -1,5 +1,12 @@
 //! Exactly-once execution: each slot of a session stores its last seq and result, so a retry gets the stored answer
 //! (RFC 8881, section 2.10.6). Another mutation with the same seq never gets that answer.
+//!
+//! docs/design/exactly-once.md has the design. From feature level 3 on, a slot also stores the mutation's fingerprint.
+//! The client draws a random number for it, and the leader mixes the operation in. Idempotent operations, among them
+//! all that the leader proposes itself, carry session 0 and use no slot.
+//!
+//! A process that loses its session to a copy of itself does not delete that session's objects, because the copy may
+//! have committed them. A uuid gets its session again only with the same host, mount point and process id.
 
 use crate::apply::outcome::Verdict;
 use crate::store::records::Slot;

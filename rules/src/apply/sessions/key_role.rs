@@ -1,5 +1,10 @@
 //! Which keys of the store a client gets by its grant, and which sessions may delete objects. Until grants are
 //! enforced, every client is an administrator.
+//!
+//! A reply has the keys of the client's role in place of the full ones (query/volume.rs), so clients of all versions
+//! use them. If a role has no keys, as after a restore, the reply has a sealed value that no client can use. With keys
+//! by role, the leader offers deletions only to `upkeep`. A writer may not purge deleted slices either: `gc` would take
+//! their objects for garbage, although backups need them.
 
 use super::access;
 use crate::store::records::Access;

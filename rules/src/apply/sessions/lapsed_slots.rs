@@ -1,6 +1,12 @@
 //! The slots of sessions that have timed out or were evicted. They stay, so that a client learns what became of the
 //! mutations that it had in flight. Invariant: a session with a LAPSED_SESSION record has all its slots, and no
 //! mutation changes them.
+//!
+//! From feature level 8 on, a client sends each such mutation again, with the old session and key:
+//! - If the slot has this mutation, the answer is its stored result, also for the probe of a hand-over.
+//! - If it has an earlier seq, or this seq with another fingerprint, the answer is `SESSION_LOST` with `is_undone`. The
+//!   mutation has not happened, and never will.
+//! - With a later seq, a wrong key or no slots, the answer is `SESSION_LOST` alone. The mutation may have happened.
 
 use super::dedup::{self, Seen};
 use super::session;

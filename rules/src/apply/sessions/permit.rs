@@ -1,5 +1,5 @@
 //! Permits: `dispatch` does nothing without one, and only this file makes them. So no operation and no step can go
-//! around the grant of its session (docs/internals/access.md).
+//! around the grant of its session (rules/src/apply/sessions/access.md).
 
 use super::access;
 use super::reach::Reach;

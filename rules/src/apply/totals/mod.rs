@@ -3,6 +3,17 @@
 //!
 //! No operation knows of them: they follow from the records that a log entry has changed (`follow`). Backups and dumps
 //! have none. A volume that was restored, repaired or made below level 2 is counted in steps (`count`).
+//!
+//! Sums over whole subtrees would answer at once, but each change would rewrite all directories above it, and a deep
+//! tree would stall the state machine.
+//!
+//! `holdfast summary` lists directories until the volume is counted. It also lists a directory, and those above it, if:
+//! - a file in it has names in other directories, and must count once;
+//! - a file's holes are unknown: its pieces have hidden each other, or it had more than 4 096 when it was counted;
+//! - a mount with `--writeback` owns it, and may have unsent changes;
+//! - the caller may not list it, or it lies more than 256 levels below.
+//!
+//! Like `df`, totals lack what a program has written and not yet flushed. They include what another filesystem covers.
 
 pub(super) mod count;
 pub(super) mod follow;

@@ -1,4 +1,8 @@
 //! Directory entries. Each change of an entry also updates the directory's link count, entry count and times.
+//!
+//! Entries are keyed by a hash of their name, which is also the offset that `readdir` shows. So an offset stays valid
+//! whatever is created, renamed or removed meanwhile, without state on the server and without a second key for each
+//! entry. Entries with the same hash always go into the same reply.
 
 use super::trash_notes::Entry;
 use super::{trash, trash_space};

@@ -16,6 +16,10 @@
 //!   and nobody could restore a removed tree.
 //! - While the nodes are low on disk space (`tight`), the trash takes nothing: users then remove files to make room.
 //!   When the volume is full, older entries are evicted (trash_space.rs).
+//!
+//! Programs must not notice that a removed file has a name here. So the client shows the link count 0 for an inode
+//! whose parent is an hour directory (client/vfs/src/attributes/trash.rs). From feature level 3 on, a link to it is
+//! refused, unless root has come by its name in the trash.
 
 use crate::apply::context::Ruling;
 use crate::store::codec::Record;

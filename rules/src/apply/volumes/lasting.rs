@@ -1,5 +1,8 @@
 //! Pure: the part of a volume's state that a backup contains. It belongs to the files, and not to the cluster or its
 //! sessions, so another cluster can restore it.
+//!
+//! Log indexes in the records belong to the old cluster. A restore replaces them where they matter: a slice that waits
+//! in a chunk gets a new place in the order. Everything else is older than the new log anyway.
 
 use crate::apply::data::slices;
 use crate::store::codec::Record;

@@ -1,5 +1,5 @@
 //! After an hour without changes, a job renews its backup instead of making a new one. Only a backup that the bucket
-//! still has whole is renewed. docs/internals/backup.md has the design.
+//! still has whole is renewed. client/admin/src/history/backup/backups.md has the design.
 
 use super::Job;
 use super::release::DeletedSlices;

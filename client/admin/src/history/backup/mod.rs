@@ -1,5 +1,7 @@
 //! Backups of a volume's metadata, in its bucket. A backup is the state at one moment. Clients do not wait for
 //! it. The cluster keeps the objects that the remaining backups need.
+//!
+#![doc = include_str!("backups.md")]
 
 mod clock;
 pub mod copier;

@@ -1,4 +1,7 @@
 //! Copies the objects that a restored volume needs, from the place of another volume to its own in the same bucket.
+//!
+//! A hold keeps the backup meanwhile, whatever its retention. If an object vanishes nevertheless, the restore fails,
+//! and deletes its copies.
 
 use super::steps::Slices;
 use crate::Operator;

@@ -1,5 +1,10 @@
 //! Decides whose backups a restore reads. A bucket may have those of several volumes of one name, and those of several
 //! clusters for one volume. The choice between them is never silent.
+//!
+//! `restore --as` of a volume that the cluster has prefers that cluster's backups. Next come those of the cluster that
+//! the volume was restored or recovered from, until it has a backup of its own. Those of other owners come last, the
+//! latest owner first. With `--bucket`, the command reads only the bucket, as for a lost volume, and so prefers the
+//! latest owner.
 
 use super::Request;
 use crate::volume::objects::marker::{self, Markers};

@@ -1,5 +1,7 @@
-//! Makes the objects of a bucket files of a volume, without reading them (docs/internals/imports.md). An import keeps
-//! no state of its own: each run compares the listing with the volume, so an interrupted one is simply run again.
+//! Makes the objects of a bucket files of a volume, without reading them. An import keeps no state of its own: each run
+//! compares the listing with the volume, so an interrupted one is simply run again.
+//!
+#![doc = include_str!("imports.md")]
 
 pub mod access;
 mod batch;

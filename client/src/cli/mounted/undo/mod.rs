@@ -1,4 +1,4 @@
-//! `holdfast undo`: makes a file or a tree as it was at an earlier time (docs/internals/undo.md). The mount reads the
+//! `holdfast undo`: makes a file or a tree as it was at an earlier time (proto/undo.proto). The mount reads the
 //! backups, and shows what this user could read then. The command has no rights but hers.
 
 mod apply;

@@ -1,4 +1,4 @@
-//! Pure: chooses the entries of the trash that one removal has put there (docs/internals/undo.md).
+//! Pure: chooses the entries of the trash that one removal has put there (rules/src/apply/ops/untrash.rs).
 
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::pb::{self, FileKind, Removal};

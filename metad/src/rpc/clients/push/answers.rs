@@ -1,5 +1,5 @@
 //! The hub's part in the freeing of removed files: which sessions exist, what each may be using, and how far it has
-//! answered (docs/internals/files.md). No step holds a lock for more than a batch of sessions.
+//! answered (metad/src/background/orphan_reclaim.rs). No step holds a lock for more than a batch of sessions.
 
 use super::{Hub, Member, push};
 use crate::raft::state::state_machine::{NodeStore, applied_in};

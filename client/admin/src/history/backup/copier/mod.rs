@@ -1,5 +1,23 @@
 //! The copier makes backups in a replica, and brings their objects along. Objects are stored before the metadata that
-//! names them, so each state there is complete. It has no local state. docs/internals/backup.md has the design.
+//! names them, so each state there is complete. It has no local state.
+//!
+//! A sync pass begins after each hour with changes, each change of the pins, and each interruption. It lists the
+//! replica, reads the state, copies the difference, and then follows the changes. If a long copy outlasts the 64 MiB of
+//! changes that the node keeps, its backup still counts, and the next pass copies less.
+//! - The primary bucket keeps the slices that were deleted after the position that the copier reports each second. That
+//!   ends after ten minutes of silence or three days of lag. The next heartbeat is then refused, and a new pass begins.
+//! - The replica deletes an unneeded block when the continuous window has passed the first backup that did not need it,
+//!   unless a sparse backup names it. Log indexes play no part, so this holds across restores.
+//! - A copier writes only within two seconds of having seen the object `replica/UUID-ID-CLUSTER`. `restore`, `load` and
+//!   `config --bucket` delete that and the marker `replica/UUID-ID`, and wait as long. A request under way may still
+//!   arrive: it deletes nothing that a kept backup needs, and uses no new session's names.
+//! - If two clusters know the replica, the owner of the primary bucket deletes the other cluster's object. It then
+//!   waits 48 seconds, or eight after `owner --take`. A running copier disputes and puts the object back, unless the
+//!   operator has decided against it.
+//! - A restore deletes the marker last, when the volume exists. If it is killed before, a hold keeps the chosen backup,
+//!   and the restore's claim stops all pruning. The new owner's backups remove a marker that is left.
+//! - Readers skip the replica for two seconds after four misses among one writer's newest slices, and for 30 seconds
+//!   after a failure.
 
 mod destination;
 mod heartbeats;
