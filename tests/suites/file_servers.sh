@@ -6,14 +6,15 @@
 venv=$tools/smbprotocol-1.16.0
 
 mounts() {
-  run_printed nfs-smb 'holdfast mount' && chmod 777 /mnt/data && mkdir /mnt/other && holdfast mount data /mnt/other -d
+  run_printed use/nfs-smb 'holdfast mount' && chmod 777 /mnt/export &&
+    mkdir /mnt/other && holdfast mount data /mnt/other -d
 }
 
 # with_samba FILTER COMMAND...: FILTER is a script of sed for the share.
 with_samba() {
   local server status
-  { printf '%s\n' '[global]' 'disable netbios = yes' 'load printers = no' && printed nfs-smb '[data]' | sed "$1"; } \
-    >/etc/samba/smb.conf || return
+  { printf '%s\n' '[global]' 'disable netbios = yes' 'load printers = no' &&
+    printed use/nfs-smb '[data]' | sed "$1"; } >/etc/samba/smb.conf || return
   printf 'secret\nsecret\n' | smbpasswd -s -a root >/dev/null || return
   smbd --foreground &
   server=$!

@@ -60,9 +60,12 @@ END
   done
 }
 
+# page_block TEXT: the block of the page that has TEXT. If there is none, it prints a command that fails.
+page_block() { "$root/tests/suites/recipes/printed.sh" use/kubernetes "$1" || echo 'exit 1'; }
+
 # The commands of the page, and disks for the metadata nodes. Arguments are those of helm install.
 install_chart() {
-  sed -n '/kubectl create namespace/,/^       cd \.\./p' "$root/docs/use/kubernetes.md" >"$work/commands"
+  page_block 'kubectl create namespace' >"$work/commands"
   (cd "$work" && rm -rf holdfast-setup && PATH=$bin:$PATH && set -e && . ./commands) || return
   (umask 077 && "$bin/holdfast" cert sealing-key >"$work/backup.key") &&
     kubectl -n holdfast create secret generic holdfast-backup --from-file="$work/backup.key" || return

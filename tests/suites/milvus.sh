@@ -35,7 +35,9 @@ if [[ " $* " == *" timing "* && ! -x $BIN/examples/far_store ]]; then
 fi
 # Milvus listens on all addresses.
 isolate "$@"
-volume_start vectors
+volume_start data
+# Milvus sees its storage here, also in the timing, which runs no command of the page.
+mkdir /mnt/vectors
 for part; do
   case $part in
     mounts | gateway) check "on the $part" "$python" "$recipes/milvus_faults.py" "$part" ;;
@@ -44,5 +46,5 @@ for part; do
   esac
   unmount_all
 done
-check "the volume is sound" holdfast fsck vectors --deep
+check "the volume is sound" holdfast fsck data --deep
 finish

@@ -284,19 +284,24 @@ fn a_mount_with_a_smaller_cache_leaves_the_blocks_of_a_member_also_while_that_is
 fn the_commands_of_the_manual_serve_files_that_a_writer_replaces_and_removes() {
     let (cluster, dir) = (shared::cluster(), process::scratch_dir("page"));
     let meta = format(cluster, "as-printed", &SMALL_BLOCKS);
-    let flags = |command: &str| {
-        let mut lines = include_str!("../../../docs/use/cache-groups.md").lines();
-        lines.find_map(|line| line.trim().strip_prefix(command)).expect("is on the page").to_owned()
-    };
-    let serve = flags("holdfast cache serve models ").replace("/ssd", &dir.to_string_lossy());
-    let (serve, volume) = (serve.replace("0.0.0.0:9480", "127.0.0.1:0"), meta.clone());
+    let (_, section) = include_str!("../../../docs/use/cache.md").split_once("\n## Cache groups\n").expect("exists");
+    let setting = |start: &str| section.lines().find_map(|line| line.strip_prefix(start)).expect("is on the page");
+    // The flags that holdfast-cache@.service makes of these settings.
+    let serve = format!(
+        "--cache-group {} --cache-dir {} --listen 127.0.0.1:0 {}",
+        setting("HOLDFAST_CACHE_GROUP="),
+        setting("HOLDFAST_CACHE_DIR=").replace("/ssd", &dir.to_string_lossy()),
+        setting("HOLDFAST_CACHE_FLAGS=")
+    );
+    let volume = meta.clone();
     let _member = Member::start_as(&meta, &[], move |_| {
         let mut command = process::command("holdfast");
         command.args(["cache", "serve", &volume, "--free-space-ratio=0"]).args(serve.split(' '));
         command
     });
-    let mount = flags("holdfast mount models /mnt/models -d ");
-    let (reader, writer) = (Mount::start_with(&meta, &mount.split(' ').collect::<Vec<_>>()), Mount::start(&meta));
+    let (options, _) = setting("echo HOLDFAST_MOUNT_OPTIONS=").split_once(' ').expect("is followed by its file");
+    let reader = Mount::start_with(&meta, &["-o", options]);
+    let writer = Mount::start(&meta);
     for round in 0..4 {
         let data = bytes(600_000, round);
         fs::write(writer.path("new"), &data).expect("writes");

@@ -2,8 +2,6 @@
 # For tests/suites/kubernetes.sh: certificates are renewed, then the metadata nodes lose all their disks while a pod
 # writes, and the claims come back by the commands of the page.
 
-# commands_of HEADING: the commands in a section of the page.
-commands_of() { sed -n "/^#* $1/,/^#/s/^    //p" "$root/docs/use/kubernetes.md"; }
 as_printed() { (cd "$work" && PATH=$bin:$PATH bash -euo pipefail -c "$1"); }
 
 is_looked_after() { in_cluster volumes | grep -E '^ *data .*( +[0-9]+m ago){4}'; }
@@ -13,7 +11,7 @@ renew_all() {
   local before
   echo outdated >"$work/holdfast-setup/metad/secrets.key"
   kubectl -n holdfast create secret generic holdfast-cache --from-file="$work/holdfast-setup/cache" &&
-    before=$(secrets) && as_printed "$(commands_of 'Renewing by hand')" && ! secrets | grep -xF "$before" >/dev/null &&
+    before=$(secrets) && as_printed "$(page_block 'patch secret')" && ! secrets | grep -xF "$before" >/dev/null &&
     ! secrets | grep -F "$(echo outdated | base64)" >/dev/null
 }
 
@@ -32,7 +30,7 @@ lose_disks() {
 # Nobody is at a terminal here, to be asked for keys and consent.
 bring_back() {
   local keys='AWS_ACCESS_KEY_ID=HOLDFASTTESTACCESS AWS_SECRET_ACCESS_KEY=holdfast-test-secret-key'
-  as_printed "$(commands_of 'When all nodes are lost' |
+  as_printed "$(page_block 'holdfast restore' |
     sed "s/exec -it/exec/; s|holdfast restore\(.*--bucket\) .*|env $keys holdfast restore\1 http://$store/holdfast --yes|")"
 }
 has_its_files() { in_pod "$1" "busybox md5sum -c /v/sum && df -h /v | grep $2"; }

@@ -7,8 +7,8 @@ refused() {
   local said
   ! said=$("${@:2}" 2>&1) && grep -F -- "$1" <<<"$said"
 }
-# page_with_chart HEADING: runs the commands of a section, with the chart of this checkout.
-page_with_chart() { as_printed "$(commands_of "$1" | sed "s|deploy/kubernetes/holdfast|$chart|; $2")" >/dev/null; }
+# page_with_chart TEXT SED: runs the block of the page that has TEXT, with the chart of this checkout.
+page_with_chart() { as_printed "$(page_block "$1" | sed "s|deploy/kubernetes/holdfast|$chart|; $2")" >/dev/null; }
 rolled_out() { kubectl -n holdfast rollout status "$@" --timeout=180s; }
 
 has_safe_defaults() {
@@ -66,7 +66,8 @@ mounts_are_scraped() { ! has_metrics && upgrade_chart --set driver.openMetrics=t
 
 # This node has no kube-proxy, so the holder goes to the address of a pod.
 token_works() (
-  page_with_chart Tokens 's/proxy.enabled=true/&,proxy.resources.requests.cpu=10m,proxy.resources.requests.memory=100Mi/' &&
+  page_with_chart 'cert proxy' \
+    's/proxy.enabled=true/&,proxy.resources.requests.cpu=10m,proxy.resources.requests.memory=100Mi/' &&
     rolled_out deploy/holdfast-proxy || return
   address=$(kubectl -n holdfast get pods -l app=holdfast-proxy -o jsonpath='{.items[0].status.podIP}')
   volume=$(kubectl get pvc both -o jsonpath='{.spec.volumeName}')
@@ -79,7 +80,7 @@ token_works() (
 # A member refuses a disk that is nearly full, as that of this machine may be.
 cache_group_joins() {
   local values='cacheGroup.resources.requests.cpu=10m,cacheGroup.flags={--free-space-ratio=0}'
-  page_with_chart 'A cache group' "s|/ssd/holdfast|$kube/cache,$values|" &&
+  page_with_chart cacheGroup.name "s|/ssd/holdfast|$kube/cache,$values|" &&
     rolled_out daemonset/holdfast-cache daemonset/holdfast-mounts && in_cluster status data | grep 'cache serve all'
 }
 doctor_knows_pods() {

@@ -37,7 +37,7 @@ chart_finds_snapshot_api() {
 using() { pod "$1" "$1" 'sleep 100000' && running "$1" && in_pod "$1" "$2"; }
 
 # The manifests of the page: snapshot `monday` of claim `vectors`, and claim `restored`.
-page_manifest() { sed -n "/^    # $1\$/,/^\$/s/^    //p" "$root/docs/use/kubernetes.md"; }
+page_manifest() { page_block "# $1"; }
 
 fill_claim() {
   claim vectors 10Gi && using vectors 'echo monday >/v/f && chown 7:8 /v/f &&

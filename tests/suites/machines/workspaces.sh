@@ -1,8 +1,8 @@
 #!/bin/bash
 # The first process of a machine of tests/suites/kernels.sh. It follows docs/use/workspaces.md, with one node.
-export PATH=/bin HOLDFAST_META=holdfast://127.0.0.1:9460/ci KILL_LEADER='killall -9 metad'
+export PATH=/bin HOLDFAST_META=holdfast://127.0.0.1:9460/data KILL_LEADER='killall -9 metad'
 /bin/busybox --install -s /bin
-mkdir -p /proc /sys /dev /tmp /var/log /var/cache /mnt/ci
+mkdir -p /proc /sys /dev /tmp /var/log /var/cache /mnt/data
 mount -t proc proc /proc
 mount -t sysfs sys /sys
 mount -t devtmpfs dev /dev
@@ -16,7 +16,7 @@ done &
 
 verdict=failed
 holdfast cluster wait --timeout 300 >/dev/null && holdfast format --storage file --bucket /tmp/objects >/dev/null &&
-  holdfast mount -d /mnt/ci --connect-timeout 300 && /tests/suites/recipes/workspace.sh && verdict=passed
+  holdfast mount -d /mnt/data --connect-timeout 300 && /tests/suites/recipes/workspace.sh && verdict=passed
 echo "check $verdict both kinds of workspace on Linux $(uname -r)"
 echo 'the end'
 reboot -f

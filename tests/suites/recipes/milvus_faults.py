@@ -20,7 +20,7 @@ INSERT_LOGS = Path("/mnt/vectors", "files" if HAS_GATEWAY else "", "insert_log")
 def start_query_node(cluster, name):
     storage = tempfile.mkdtemp(dir="/mnt")
     if not HAS_GATEWAY:
-        mount = printed("milvus", "--read-only").replace("/mnt/vectors", storage)
+        mount = printed("use/milvus", "--read-only").replace("/mnt/vectors", storage)
         shell(mount.replace("/var/cache/holdfast", f"/var/cache/{name}"))
     cluster.start_node(name, storage)
 
@@ -70,10 +70,10 @@ def delete_and_compact(cluster, collection, ids):
     return left
 
 
-shell(printed("milvus", "holdfast mount"))
-with Cluster(printed("milvus", "minio:" if HAS_GATEWAY else "localStorage:")) as cluster:
+shell(printed("use/milvus", "holdfast mount"))
+with Cluster(printed("use/milvus", "minio:" if HAS_GATEWAY else "localStorage:")) as cluster:
     if HAS_GATEWAY:
-        cluster.spawn("gateway", "bash", "-c", printed("milvus", "holdfast gateway"))
+        cluster.spawn("gateway", "bash", "-c", printed("use/milvus", "holdfast gateway"))
     cluster.start(tempfile.mkdtemp(dir="/mnt") if HAS_GATEWAY else "/mnt/vectors")
     start_query_node(cluster, "query1")
     start_query_node(cluster, "query2")

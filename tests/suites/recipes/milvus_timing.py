@@ -83,7 +83,7 @@ def measure(writer):
     atexit.register(writer.end)
     reader = second_mount(writer)
     atexit.register(reader.unmount)
-    with Cluster(printed("milvus", "localStorage:")) as cluster:
+    with Cluster(printed("use/milvus", "localStorage:")) as cluster:
         cluster.start(writer.mount_point)
         cluster.start_node("query", reader.mount_point)
         cluster.wait_for_query_nodes(1)

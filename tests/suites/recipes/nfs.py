@@ -1,4 +1,4 @@
-"""Ganesha exports /mnt/data to clients of libnfs, and /mnt/other is a second mount. file_servers.sh makes both."""
+"""Ganesha serves /mnt/export to clients of libnfs, and /mnt/other is a second mount. file_servers.sh makes both."""
 
 import ctypes
 import fcntl
@@ -60,7 +60,7 @@ def new_file(name):
 
 class BesideAnotherMount(unittest.TestCase):
     def setUp(self):
-        config = printed("nfs-smb", "EXPORT").replace("192.0.2.0/24", "127.0.0.0/8")
+        config = printed("use/nfs-smb", "EXPORT").replace("192.0.2.0/24", "127.0.0.0/8")
         # No test waits 90 s for the clients of the one before.
         Path("/etc/ganesha/ganesha.conf").write_text(config.replace("NFSV4 {", "NFSV4 { Graceless = true;"))
         self.server = subprocess.Popen(["ganesha.nfsd", "-F", "-L", "/var/log/ganesha.log"])
@@ -93,9 +93,10 @@ class BesideAnotherMount(unittest.TestCase):
         locked = new_file("locked")
         locked.lockf(TRY_LOCK)
         sessions = json.loads(shell("holdfast status data --json"))["sessions"]
-        (session,) = (one["session"] for one in sessions if one["mountpoint"] == "/mnt/data")
+        (session,) = (one["session"] for one in sessions if one["mountpoint"] == "/mnt/export")
         shell(f"holdfast cluster evict data {session}")
-        wait_for("the loss", lambda: "lock lost" in shell("touch /mnt/data || true; cat /var/log/holdfast-data.log"))
+        touch_and_read_log = "touch /mnt/export || true; cat /var/log/holdfast-data.log"
+        wait_for("the loss", lambda: "lock lost" in shell(touch_and_read_log))
         self.assertRaises(OSError, locked.append, b"late\n")
         new_file("unrelated").append(b"new\n")
         self.assertEqual((OTHER / "locked").read_text(), "first\n")
@@ -103,11 +104,11 @@ class BesideAnotherMount(unittest.TestCase):
 
     def test_handles_survive_a_mount_with_another_device_number(self):
         file = new_file("kept")
-        device = os.stat("/mnt/data").st_dev
+        device = os.stat("/mnt/export").st_dev
         self.tearDown()
-        while os.stat("/mnt/data").st_dev == device:
-            shell(f"holdfast umount /mnt/data; mount -t tmpfs tmpfs {tempfile.mkdtemp(dir='/run')}")
-            shell(printed("nfs-smb", "holdfast mount"))
+        while os.stat("/mnt/export").st_dev == device:
+            shell(f"holdfast umount /mnt/export; mount -t tmpfs tmpfs {tempfile.mkdtemp(dir='/run')}")
+            shell(printed("use/nfs-smb", "holdfast mount"))
         self.setUp()
         # libnfs does not reconnect by itself.
         file.context = NfsFile("kept").context

@@ -1,12 +1,12 @@
 #!/bin/bash
-# Follows docs/use/workspaces.md on the mounted volume `ci`. $KILL_LEADER is a command. Exits with 1 at a fault.
+# Follows docs/use/workspaces.md on the mounted volume `data`. $KILL_LEADER is a command. Exits with 1 at a fault.
 set -euo pipefail
 here=$(dirname "$0")
 export JOB=/var/cache/job
 local_copy=/var/cache/local
 page() {
   local commands
-  commands=$("$here/printed.sh" workspaces "$1")
+  commands=$("$here/printed.sh" use/workspaces "$1")
   bash -ec "$commands"
 }
 is_clean() { git -C "$1" diff-files --quiet; }
@@ -18,12 +18,12 @@ mkdir -p "$local_copy"/src/{0..3}/{0..2}
 for dir in "$local_copy"/src/*/*; do seq 3000 | tee "$dir/0" "$dir/1" >"$dir/2"; done
 git -C "$local_copy" init --quiet --template=
 git -C "$local_copy" add .
-cp -a "$local_copy" /mnt/ci/checkout
+cp -a "$local_copy" /mnt/data/checkout
 page core.checkStat
 
-page /mnt/ci/spare
-is_clean /mnt/ci/jobs/17
-echo changed >>/mnt/ci/jobs/17/src/0/0/0
+page /mnt/data/spare
+is_clean /mnt/data/jobs/17
+echo changed >>/mnt/data/jobs/17/src/0/0/0
 page 'holdfast rmr'
 
 page --subdir
@@ -36,4 +36,4 @@ for fault in true "$KILL_LEADER" 'holdfast remount /mnt/template'; do
   diff -r "$local_copy/src" "$JOB/files/src"
 done
 page umount
-diff -r /mnt/ci/checkout/src /mnt/template/src
+diff -r /mnt/data/checkout/src /mnt/template/src
