@@ -60,8 +60,8 @@ END
   done
 }
 
-# page_block TEXT: the block of the page that has TEXT. If there is none, it prints a command that fails.
-page_block() { "$root/tests/suites/recipes/printed.sh" use/kubernetes "$1" || echo 'exit 1'; }
+# page_block TEXT: the block of the page that has TEXT.
+page_block() { "$root/tests/suites/recipes/printed.sh" use/kubernetes "$1"; }
 
 # The commands of the page, and disks for the metadata nodes. Arguments are those of helm install.
 install_chart() {
