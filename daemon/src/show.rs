@@ -258,7 +258,7 @@ fn waiting_jobs(jobs: &pb::WaitingJobs, status: &pb::VolumeStatusReply) -> Value
     let remedy = if jobs.deleting && status.settings.as_ref().is_some_and(role_keys::limits_writers) {
         "space is not being freed, because the keys of writers cannot delete: run `holdfast upkeep` for this volume"
     } else {
-        "no client takes background jobs: mount the volume with a full grant, without --read-only and --no-bgjob"
+        "no client runs background jobs: mount the volume with a full grant, without --read-only and --no-bgjob"
     };
     json!({
         "since": jobs.since.as_ref().map(time),

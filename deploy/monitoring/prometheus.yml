@@ -1,6 +1,6 @@
 # How Prometheus reads a Holdfast cluster. The nodes serve metrics on the same port as clients, and want a certificate
-# of the cluster's authority: `holdfast cert monitor prometheus --dir holdfast-setup/authority` makes one for this
-# purpose only. Copy that certificate, its key and ca.pem to this machine, and never the authority's own key.
+# of the cluster's authority: `holdfast cert monitor prometheus --dir /etc/holdfast/setup/authority` makes one for
+# this purpose only. Copy that certificate, its key and ca.pem to this machine, and never the key of the authority.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
