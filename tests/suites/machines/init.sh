@@ -3,10 +3,11 @@
 # the first machine is destroyed and replaced, all machines are lost, and `init --restore`.
 # tests/suites/machines.sh sources this file.
 
-# by_install_page MACHINE WORDS [FLAG...]: runs a block of the page with the test's credentials, and more flags at its end.
-by_install_page() {
-  inside "$1" bash -euo pipefail -c "$s3_key"$'\n'"$(printed "$2" install | grep -v '^export') ${*:3}"
+# by_page PAGE MACHINE WORDS [FLAG...]: runs a block with the test's credentials, and with more flags at its end.
+by_page() {
+  inside "$2" bash -euo pipefail -c "$s3_key"$'\n'"$(printed "$3" "$1" | grep -v '^export') ${*:4}"
 }
+by_install_page() { by_page install "$@"; }
 
 # refused WORDS COMMAND...: the command fails, and says so.
 refused() {
@@ -159,7 +160,7 @@ replaces_store_keys() {
 mounts_with_token() {
   inside meta1 bash -euc "$(printed 'install -d' tokens)" &&
     inside meta1 cat token >"$machines/shared/token" &&
-    inside "$1" bash -euc "mkdir -p /work && cp shared/token .
+    inside "$1" bash -euc "cp shared/token .
       $(printed 'holdfast mount --token-file' tokens)
       echo result >/work/result && holdfast umount /work" &&
     inside meta1 grep -q result /mnt/data/jobs/17/result
@@ -167,11 +168,11 @@ mounts_with_token() {
 
 first_month() {
   check "another node runs the upkeep" hands_upkeep_over
-  check "a second volume with keys" by_install_page meta1 'init payroll'
+  check "a second volume with keys" by_page security meta1 'init payroll'
   check "no node has made a plain backup of it" has_only_encrypted_backups
   check "no client mounts it without its key" refused 'lacks the data key' inside client1 holdfast attach payroll
   check "the client gets the key" copy_key payroll.key client1
-  check "and mounts it" by_install_page client1 'holdfast attach'
+  check "and mounts it" by_page security client1 'holdfast attach'
   check "a second attach changes nothing" changes_nothing client1 attach payroll
   check "the volume gets a separate backup key" inside meta1 bash -euc 'cd /etc/holdfast
     holdfast cert sealing-key >payroll-backup.key; holdfast init payroll --backup-key payroll-backup.key'
@@ -220,12 +221,12 @@ losses() {
   check "the backup has followed" is_backed_up
   check "all machines are lost" destroy meta1 meta2 client1
   check "a new machine" new_machines client1
-  check "init --restore" by_install_page client1 --restore --yes --advertise localhost
+  check "init --restore" by_page failures client1 --restore --yes --advertise localhost
   check "the files are back" has_files client1 "$machines/backed-up"
   check "a loopback address does not grow" refused 'Another address' invite client1 meta2.example.net
   check "a last change" inside client1 bash -c 'echo last >/mnt/data/last'
-  check "the installation is put aside" by_install_page client1 'aside='
-  check "and restored with another address" by_install_page client1 --restore --yes
+  check "the installation is put aside" by_page nodes client1 'aside='
+  check "and restored with another address" by_page failures client1 --restore --yes
   check "the last change is there" inside client1 grep -q last /mnt/data/last
 }
 
