@@ -69,12 +69,14 @@ a_lost_or_damaged_object_of_the_past_gives_an_error() {
 }
 
 the_page_on_the_past_works_as_printed() {
-  holdfast format --storage s3 --bucket "$S3/my-bucket"; holdfast replica add far --storage s3 --bucket "$S3/far-bucket"
-  mounted a; mkdir model then; points+=("$PWD/then"); write report.pdf; holdfast backup; copy; rm a/report.pdf
-  local time page=docs/use/past.md
+  holdfast format --storage s3 --bucket "$S3/my-bucket"
+  mounted a; mkdir model; points+=("$PWD/then"); write report.pdf; holdfast backup; rm a/report.pdf
+  local time printed=$TESTS/suites/recipes/printed.sh
   time=$(now)
-  sed -n 's/^    \(holdfast [meu]\|cp \)/\1/p' "$TESTS/../$page" |
-    sed "s#http://minio.example.net:9000#$S3#; s#/mnt/myvolume#a#; s#/mnt/##; s#/srv/##; s#2026-12-14 18:00#$time#" |
-    HOLDFAST_CLUSTER=$(cut -d / -f 3 <<<"$HOLDFAST_META") bash -eux
-  diff -r model a; cmp model/report.pdf copy/report.pdf
+  # The scene has the credentials of its store.
+  { "$printed" use/undo 'cp -a /mnt/then/' && "$printed" use/undo '--at latest'; } >printed
+  sed "/^export AWS/d; s#http://minio.example.net:9000#$S3#; s#mount data #mount myvolume #; s#/mnt/data#a#; s#/mnt/##
+    s#2026-12-14 18:00#$time#" printed | HOLDFAST_CLUSTER=$(cut -d / -f 3 <<<"$HOLDFAST_META") bash -eux
+  diff -r model a
+  holdfast export / --storage file --bucket "$PWD/copy" --at latest; cmp model/report.pdf copy/report.pdf
 }

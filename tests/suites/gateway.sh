@@ -54,7 +54,7 @@ use_aws() {
     s3 rb --force s3://aws >/dev/null && [ ! -e "$mnt/aws" ]
 }
 
-# The commands of docs/use/import.md. Another gateway stands in for the old store.
+# The commands of docs/use/import.md and gateways.md. Another gateway stands in for the old store.
 use_rclone() {
   command -v rclone >/dev/null || apt-get install -y --no-install-recommends rclone || return
   local keys=(access_key_id=team secret_access_key=a-long-secret) volume=${HOLDFAST_META##*/} way

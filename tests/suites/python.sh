@@ -44,7 +44,8 @@ volume_make() {
     install -d -o nobody "$top/mnt/limited" && holdfast quota set /limited --inodes 1000 >/dev/null &&
     cp "$(command -v holdfast)" "$(command -v metad)" "$top/bin" && cp -r "$root/tests/suites/python" "$top/tests" &&
     cp "$root"/docs/use/{python,watch}.md "$top/tests" &&
-    sed -n '/^```python/,/^```$/{/^```/!p;/^```$/q}' "$root/docs/use/python.md" >"$top/tests/python_page.py"
+    "$root/tests/suites/recipes/printed.sh" use/python 'Volume("data")' >"$top/tests/python_page.py" &&
+    sed -i 's/Volume("data")/Volume()/' "$top/tests/python_page.py"
 }
 
 # Makes the venv `tested`: the package as a wheel would install it, and these beside it.

@@ -8,11 +8,14 @@ def _text(page):
 
 
 def program(page, number=0):
-    return _text(page).split("```python\n")[number + 1].partition("```")[0]
+    """A Python block of the page, for the volume that HOLDFAST_META names."""
+    block = _text(page).split("```python\n")[number + 1].partition("```")[0]
+    return block.replace('Volume("data")', "Volume()")
 
 
 def commands(page, beginning, replaced):
     text = _text(page)
     for old, new in replaced.items():
         text = text.replace(old, new)
-    return [line.strip() for line in text.splitlines() if line.startswith(f"    {beginning}")]
+    blocks = [rest.partition("```")[0] for rest in text.split("```sh\n")[1:]]
+    return [line for block in blocks for line in block.splitlines() if line.startswith(beginning)]

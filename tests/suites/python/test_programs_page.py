@@ -8,5 +8,5 @@ def test_each_program_reads_the_table(url, place, churn):
     pandas.DataFrame({"id": range(100)}).to_parquet(f"{url}/table/0.parquet")
     churn(f"{place}/table")
     made = {}
-    exec(program("python", 1).replace("holdfast://10.0.0.1:9460/data", url), made)  # noqa: S102
+    exec(program("python", 1).replace("holdfast:///data", url), made)  # noqa: S102
     assert [len(made[name]) for name in ("frame", "table", "rows", "part")] == [100] * 4
