@@ -30,3 +30,5 @@ install_fsx
 "$root/tests/stores/install.sh"
 "$root/deploy/docs.sh"
 build_image
+add_tools_of_examples
+build_image

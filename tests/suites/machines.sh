@@ -412,6 +412,7 @@ cluster_verified() {
 [ "$(id -u)" = 0 ] || die "machines need root"
 remove_all
 [ -n "${KEEP:-}" ] || trap remove_all EXIT
+[ "${runs[0]}" != manual ] || add_tools_of_examples
 build_image && build_network || die "no machines: see $machines_image.log"
 if [ "${runs[0]}" = manual ]; then
   run_manual "${runs[@]:1}"

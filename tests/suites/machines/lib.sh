@@ -23,9 +23,17 @@ declare -A machines_known=([meta1]=1 [meta2]=2 [meta3]=3 [meta4]=4 [meta5]=5 [cl
   [newmeta2]=6 [minio]=100)
 machines_packages=systemd,systemd-sysv,dbus,iproute2,nftables,procps,iputils-ping,faketime
 machines_packages+=,fuse3,ca-certificates,openssl,e2fsprogs,logrotate,openssh-server,openssh-client,needrestart
-# For the examples of the manual.
-machines_packages+=,acl,attr,awscli,curl,git,jq,rclone,restic,rsync,sqlite3,sudo
-machines_image=${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/bookworm-$(cksum <<<"$machines_packages" | cut -d ' ' -f 1)
+name_image() {
+  machines_image=${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/bookworm-$(cksum <<<"$machines_packages" | cut -d ' ' -f 1)
+}
+name_image
+
+# Changes to an image with the programs that the manual's examples use. The other runs show that Holdfast needs none.
+# debootstrap does not find out that awscli needs python3-cffi-backend.
+add_tools_of_examples() {
+  machines_packages+=,acl,attr,awscli,curl,git,jq,python3-cffi-backend,rclone,restic,rsync,sqlite3,sudo
+  name_image
+}
 
 # Builds the image, once for all clones.
 build_image() (
