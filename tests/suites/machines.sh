@@ -58,13 +58,13 @@ make_package() {
 }
 new_package() {
   if [ -n "${PACKAGE:-}" ]; then cp "$PACKAGE" "$1"; return; fi
-  HOLDFAST_BIN_DIR=$bin HOLDFAST_COMPRESSOR=none "$root/deploy/package.sh" "$1"
+  HOLDFAST_BIN_DIR=${HOLDFAST_BIN_DIR:-$bin} HOLDFAST_COMPRESSOR=none "$root/deploy/package.sh" "$1"
 }
 
 start_s3() {
   [ -n "${HOLDFAST_BIN_DIR:-}" ] || (cd "$root" && cargo build --quiet --workspace --example s3_server) || return 1
   # `ip netns exec` would also copy this machine's mounts, and keep those of other suites busy.
-  nsenter --net="/run/netns/$machines_tag-switch" "$bin/examples/s3_server" \
+  nsenter --net="/run/netns/$machines_tag-switch" "${HOLDFAST_BIN_DIR:-$bin}/examples/s3_server" \
     "$machines_net.${machines_known[minio]}:9000" "$machines/objects" >"$machines/minio.log" 2>&1 &
   echo $! >"$machines/minio.pid"
 }
