@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
 Examples:
-  holdfast bench-meta
+  holdfast bench-meta data
   holdfast bench-meta holdfast://h1:9460,h2:9460,h3:9460/data --secs 10 --depths 1,64 --json
 
 All files are created in one new directory of the volume, which is removed afterwards. The results depend on the number

@@ -33,7 +33,10 @@ fn leaves(words: &[&str], about: &str) -> Vec<Leaf> {
     if help.commands.is_empty() {
         return vec![Leaf { name: words.join(" "), about: about.trim_end_matches('.').to_owned(), help }];
     }
-    help.commands.iter().flat_map(|command| leaves(&[words, &[command.name.as_str()]].concat(), &command.text)).collect()
+    help.commands
+        .iter()
+        .flat_map(|command| leaves(&[words, &[command.name.as_str()]].concat(), &command.text))
+        .collect()
 }
 
 /// Flags that are described in one place, to which their commands link.
@@ -84,7 +87,8 @@ fn section(Leaf { name, about, help }: &Leaf, groups: &[Shared]) -> String {
 fn the_reference_has_every_command_with_its_flags() {
     let leaves = leaves(&[], "");
     let mut groups = Vec::from(SHARED.map(|(title, names)| shared(title, names, &leaves)));
-    let describe = |group: &Shared| format!("## {}\n\n{}\n", group.title, table(HEAD, group.flags.iter().map(Entry::row)));
+    let describe =
+        |group: &Shared| format!("## {}\n\n{}\n", group.title, table(HEAD, group.flags.iter().map(Entry::row)));
     let shared: String = groups.iter().map(describe).collect();
     let flags = Help::of("holdfast", &["mount"]).flags;
     groups.push(Shared { title: "Mount options", link: "mount-options.md".to_owned(), flags });

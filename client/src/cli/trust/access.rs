@@ -20,12 +20,12 @@ CLIENT is the name in the client's certificate (`holdfast invite --client NAME`)
 In a cluster that does not, every certificate of its authority may do everything. Nodes and administrators always may.
 
 Examples (with HOLDFAST_META):
-  holdfast access grant ci-farm                          # the whole volume
-  holdfast access grant viewer --read-only --subdir /reports
+  holdfast access grant data ci-farm                     # the whole volume
+  holdfast access grant data viewer --read-only --subdir /reports
   holdfast access grant backup --read-only --all-volumes
   holdfast access list                                   # also shows sessions without a grant
   holdfast access enforce --keep-clients
-  holdfast access revoke ci-farm
+  holdfast access revoke data ci-farm
 
 A change ends the affected sessions within seconds. Their mounts open new sessions by themselves, with the new rights.
 

@@ -18,16 +18,16 @@ use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
 Examples:
-  holdfast config                           # shows the settings
-  holdfast config --capacity 20T --inodes 0
-  holdfast config --trash-days 7            # keeps removed files for a week
-  holdfast config --trash-size 100G         # but no more than these
-  holdfast config --snapshot-every 1d --snapshot-keep 7
-  holdfast config --keep-changes 1d         # for `holdfast watch`
-  holdfast config --history 7d              # keeps every moment of the last week
-  holdfast config --keep-daily 7            # keeps a backup of each of the last seven days
-  holdfast config --update-credentials      # from the environment, --credentials-file or a prompt
-  holdfast config --bucket http://new-host:9000/bucket      # after all objects were copied there
+  holdfast config data                           # shows the settings
+  holdfast config data --capacity 20T --inodes 0
+  holdfast config data --trash-days 7            # keeps removed files for a week
+  holdfast config data --trash-size 100G         # but no more than these
+  holdfast config data --snapshot-every 1d --snapshot-keep 7
+  holdfast config data --keep-changes 1d         # for `holdfast watch`
+  holdfast config data --history 7d              # keeps every moment of the last week
+  holdfast config data --keep-daily 7            # keeps a backup of each of the last seven days
+  holdfast config data --update-credentials      # from the environment, --credentials-file or a prompt
+  holdfast config data --bucket http://new-host:9000/bucket      # after all objects were copied there
 
 Running clients use new limits and credentials at once. Mounts use another compression after they are mounted again.";
 

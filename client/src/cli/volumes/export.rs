@@ -30,16 +30,17 @@ use std::time::Duration;
 const EXAMPLES: &str = "\
 Each file below DIR becomes an object whose key is its path. Run again, the command writes only what has changed, so it
 also goes on after an interruption. It reads a snapshot, which it removes at its end. Symbolic links, devices and names
-that cannot be keys are listed on stderr. Owners, modes and times are not exported, and the objects are not encrypted.
+that cannot be keys are listed on stderr. Owners and modes are kept, except on WebDAV, but times are not. The objects
+are not encrypted.
 
 The target's credentials are given as for `holdfast format`. The cluster never sees them.
 
 Examples (with HOLDFAST_META):
-  holdfast export /models --storage s3 --bucket s3://my-bucket/models --credentials-file keys.env
-  holdfast export /models --storage s3 --bucket s3://my-bucket/models --delete --dry-run
-  holdfast export /hub/models--a--b/snapshots/1f3c --storage s3 --bucket s3://my-bucket/b --follow-links
-  holdfast export / --storage file --bucket /srv/copy
-  holdfast export / --storage file --bucket /srv/copy --at latest --from-storage s3 --from-bucket s3://far-bucket
+  holdfast export data /models --storage s3 --bucket s3://my-bucket/models --credentials-file keys.env
+  holdfast export data /models --storage s3 --bucket s3://my-bucket/models --delete --dry-run
+  holdfast export data /hub/models--a--b/snapshots/1f3c --storage s3 --bucket s3://my-bucket/b --follow-links
+  holdfast export data / --storage file --bucket /srv/copy
+  holdfast export data / --storage file --bucket /srv/copy --at latest --from-storage s3 --from-bucket s3://far-bucket
 
 Exit codes: 0 all is exported; 1 something was skipped or has failed; 2 wrong usage.";
 

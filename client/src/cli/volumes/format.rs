@@ -21,12 +21,12 @@ const EXAMPLES: &str = "\
 Examples:
   holdfast format holdfast://h1:9460,h2:9460,h3:9460/data --storage file --bucket /srv/objects
   AWS_ACCESS_KEY_ID=... AWS_SECRET_ACCESS_KEY=... \\
-  holdfast format --storage s3 --bucket s3://my-bucket --region eu-west-1 --capacity 10T
-  holdfast format --storage s3 --bucket http://127.0.0.1:9000/my-bucket --credentials-file keys.env
+  holdfast format data --storage s3 --bucket s3://my-bucket --region eu-west-1 --capacity 10T
+  holdfast format data --storage s3 --bucket http://127.0.0.1:9000/my-bucket --credentials-file keys.env
   sudo holdfast format --storage file --bucket /srv/objects --owner alice:staff --mode 2775
-  holdfast format --storage oss --bucket https://my-bucket.oss-cn-hangzhou.aliyuncs.com
-  holdfast format --storage azure --bucket az://my-container
-  holdfast format --storage webdav --bucket https://dav.example.net/my-collection
+  holdfast format data --storage oss --bucket https://my-bucket.oss-cn-hangzhou.aliyuncs.com
+  holdfast format data --storage azure --bucket az://my-container
+  holdfast format data --storage webdav --bucket https://dav.example.net/my-collection
 
 All but the first need HOLDFAST_META. A volume that exists is never changed: the command succeeds if it has these
 settings, and fails otherwise.

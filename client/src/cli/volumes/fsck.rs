@@ -28,9 +28,9 @@ and `holdfast cluster verify` shows the damaged node.
 Replicas and kept backups are checked too. --repair copies a lost or damaged object of any bucket from one that has it.
 
 Examples (with HOLDFAST_META):
-  holdfast fsck
-  holdfast fsck --deep --json
-  holdfast fsck --repair
+  holdfast fsck data
+  holdfast fsck data --deep --json
+  holdfast fsck data --repair
 
 Exit codes: 0 sound, or all repaired; 1 problems are left, or the check failed; 2 wrong usage.
 Without --deep, a damaged backup is only a warning. `holdfast volumes` reports it either way.";

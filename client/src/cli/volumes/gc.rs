@@ -25,9 +25,9 @@ Objects with names that are not Holdfast's are never deleted. Nothing is deleted
 metadata, the nodes differ, or another cluster uses the objects (`holdfast owner`).
 
 Examples (with HOLDFAST_META):
-  holdfast gc
-  holdfast gc --delete
-  holdfast gc --adopt --delete    # after a load, if nobody needs anything of the dumped volume any more
+  holdfast gc data
+  holdfast gc data --delete
+  holdfast gc data --adopt --delete    # after a load, if nobody needs anything of the dumped volume any more
 
 Exit codes: 0 done, whatever was found; 1 failed; 2 wrong usage.";
 

@@ -24,12 +24,12 @@ a file that was changed here, and lists each object that it leaves out.
 Credentials come from the same places as for `holdfast format`, and need only list and read. The cluster keeps them.
 
 Examples (with HOLDFAST_META):
-  holdfast import /datasets --storage s3 --bucket s3://my-bucket/datasets
-  holdfast import /datasets --storage s3 --bucket s3://my-bucket/datasets --delete --dry-run
-  holdfast import /old --storage file --bucket /srv/old --owner alice:staff --exclude '*.tmp'
-  holdfast import --update-credentials --storage s3 --bucket s3://my-bucket/datasets
-  holdfast import --moved-from /srv/old --storage file --bucket /mnt/archive/old
-  holdfast import /datasets --copy
+  holdfast import data /datasets --storage s3 --bucket s3://my-bucket/datasets
+  holdfast import data /datasets --storage s3 --bucket s3://my-bucket/datasets --delete --dry-run
+  holdfast import data /old --storage file --bucket /srv/old --owner alice:staff --exclude '*.tmp'
+  holdfast import data --update-credentials --storage s3 --bucket s3://my-bucket/datasets
+  holdfast import data --moved-from /srv/old --storage file --bucket /mnt/archive/old
+  holdfast import data /datasets --copy
 
 Exit codes: 0 done; 1 failed, or objects were skipped or not copied; 2 wrong usage.";
 

@@ -22,12 +22,12 @@ holes included, and the number of files and directories. A directory below it wi
 The quota of a user or group counts the same for all that they own in the volume.
 
 Examples (with HOLDFAST_META):
-  holdfast quota set /team --capacity 10T --inodes 1000000
+  holdfast quota set data /team --capacity 10T --inodes 1000000
   holdfast quota set /mnt/data/team --capacity 10T
-  holdfast quota set --user ann --capacity 100G
-  holdfast quota get --gid 50
-  holdfast quota list
-  holdfast quota remove /team
+  holdfast quota set data --user ann --capacity 100G
+  holdfast quota get data --gid 50
+  holdfast quota list data
+  holdfast quota remove data /team
 
 Programs get \"no space left on device\" at the limit, and df shows the quota. Directories with files cannot be renamed
 into or out of a quota; mv copies them. At the limit of a user or group, programs get \"disk quota exceeded\".
