@@ -20,6 +20,7 @@ git -C "$local_copy" init --quiet --template=
 git -C "$local_copy" add .
 cp -a "$local_copy" /mnt/data/checkout
 page core.checkStat
+page 'clone --read-only'
 
 page /mnt/data/spare
 is_clean /mnt/data/jobs/17
