@@ -94,14 +94,15 @@ plug_in() {
 
 # power_on NAME...: boots machines with their old disks, and waits until they have booted.
 power_on() {
-  local name dir
+  local name dir layers=$machines_image
+  [ ! -e "$machines/layers" ] || layers=$(cat "$machines/layers")
   for name in "$@"; do
     dir=$machines/$name
     plug_in "$name"
     mkdir -p "$dir"/{disk,root}
     [ -e "$dir/disk.ext4" ] || { truncate -s "${DISK_SIZE:-4G}" "$dir/disk.ext4" && mkfs.ext4 -q "$dir/disk.ext4"; }
     setsid unshare --mount --propagation private "$machines_root/tests/suites/machines/boot.sh" \
-      "$name" "$dir" "$machines_image" "$machines/shared" "$machines_tag-$name" </dev/null >>"$dir/console" 2>&1 &
+      "$name" "$dir" "$layers" "$machines/shared" "$machines_tag-$name" </dev/null >>"$dir/console" 2>&1 &
     disown
   done
   for name in "$@"; do booted "$name" || return 1; done

@@ -44,7 +44,7 @@ prepare_image() {
     ssh-keygen -q -t ed25519 -N "" -f /root/.ssh/id_ed25519
     cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys
     echo "StrictHostKeyChecking accept-new" >/root/.ssh/config' || return 1
-  machines_image=$machines/layer/changes:$machines_image
+  echo "$machines/layer/changes:$machines_image" >"$machines/layers"
 }
 
 # Puts the disks and the buckets of a stopped installation into $machines/saved.
