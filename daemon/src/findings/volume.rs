@@ -177,7 +177,10 @@ pub fn of_probe(name: &str, prober: &str, fault: &pb::ProbeFault) -> Finding {
             finding(Kind::BackupUnreadable, DataAtRisk, "open the newest backup of", back_up(name).into())
         }
         ProbeStep::Blocks => {
-            let remedy = format!("restore the objects, or replace the files that `holdfast fsck {name} --deep` names");
+            let remedy = format!(
+                "`holdfast fsck {name} --deep` names the files. With a replica, add --repair, which copies their \
+                 objects back. Otherwise restore the objects, or replace the files"
+            );
             finding(Kind::BlocksUnreadable, DataAtRisk, "read the data of", remedy.into())
         }
     }

@@ -128,6 +128,17 @@ fn cluster_status_names_the_leader_and_every_node() {
     cluster.holdfast(&["cluster", "status", &meta]).ok("cluster status with a dead node");
 }
 
+#[test]
+fn cluster_status_fails_while_the_leader_has_no_majority() {
+    let cluster = Cluster::start_as(Shape::without_sync());
+    let leader = cluster.leader();
+    for follower in cluster.ids().into_iter().filter(|id| *id != leader) {
+        cluster.kill(follower);
+    }
+    let status = || cluster.holdfast(&["cluster", "status", &cluster.meta("any")]);
+    process::wait_for("the exit code 1", || (status().code == Some(1)).then_some(()));
+}
+
 /// sync(1) waits for all filesystems of the machine. If one of them hangs, the node would hang too.
 #[test]
 fn a_node_syncs_nothing_but_its_own_files_when_it_starts() {

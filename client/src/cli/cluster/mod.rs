@@ -33,7 +33,7 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show all nodes; exits with 1 if no node leads, or if a node belongs to another cluster
+    /// Show all nodes; exits with 1 if no node leads a majority, or if a node belongs to another cluster
     Status(StatusArgs),
     /// Wait until all nodes are healthy, so that you can restart one
     Wait(wait::Args),
@@ -115,10 +115,17 @@ fn status(args: &StatusArgs) -> Result<ExitCode, ClientError> {
         }
         notes(&views, now).iter().for_each(|note| print_line(note));
     }
-    if leader_of(&views).is_none() {
-        return Err(ClientError::Failed(no_leader(&views)));
+    let Some(leader) = leader_of(&views) else { return Err(ClientError::Failed(no_leader(&views))) };
+    if let Some(strangers) = strangers(&views) {
+        return Err(ClientError::Failed(strangers));
     }
-    strangers(&views).map_or(Ok(ExitCode::SUCCESS), |strangers| Err(ClientError::Failed(strangers)))
+    // A leader keeps its role when the others are gone, although it can commit nothing.
+    let voters = || leader.members.iter().filter(|member| member.voter);
+    if !leader.ready && 2 * voters().filter(|member| member.answers).count() <= voters().count() {
+        let problem = format!("node {} has no majority, so all clients wait: start the other nodes", leader.id);
+        return Err(ClientError::Failed(problem));
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 fn evict(args: &EvictArgs) -> Result<ExitCode, ClientError> {

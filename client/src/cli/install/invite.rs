@@ -79,7 +79,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     if args.revoke || args.remove {
         let options = Revoke { removes_node: args.remove, is_forced: args.force };
         let has_changed = block_on(revoke(&layout, &guest, options, &args.output))?;
-        args.output.change(has_changed, json!({}), "The invitation is revoked.");
+        args.output.change(has_changed, json!({}), "The keys and invitations of that machine are revoked.");
     } else {
         let (volumes, subdir) = match &args.subdir {
             Some(word) => directory::resolve_in(&layout, args.volume, word).map(|(all, path)| (all, Some(path)))?,
