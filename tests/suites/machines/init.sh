@@ -205,9 +205,13 @@ first_month() {
   check "the writer uses them" goes_on meta1
 }
 
+keeps_first_key() { inside meta1 scp -pq /etc/holdfast/node.{pem,key} root@client1.example.net: && uses_first_key; }
+uses_first_key() { inside client1 holdfast access list --tls-cert node.pem --tls-key node.key; }
+
 losses() {
   start_writer client1
   check "the first node comes back without its metadata" loses_metadata meta1
+  check "its key is an administrator's" keeps_first_key
   check "the first machine is destroyed" destroy meta1
   check "the client's writer goes on" goes_on client1
   check "doctor names it" refused 'availability at risk: the node at meta1' inside client1 holdfast doctor
@@ -215,6 +219,7 @@ losses() {
   check "a new machine of the same name" new_machines meta1
   check "another node invites" invite meta2 meta1.example.net
   check "the new machine joins" joins meta1
+  check "the key of the lost one is revoked" within 60 refused revoked uses_first_key
   check "another node is destroyed" destroy meta3
   check "and removed" inside meta2 holdfast invite meta3.example.net --remove
   check "two nodes vote" sees_voters meta2 2

@@ -13,7 +13,7 @@ use holdfast_backups::store::load_keys;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate;
 use holdfast_daemon::token::proxy_host;
-use holdfast_meta::admin::{Change, change};
+use holdfast_meta::admin::{Change, change, revoke_key};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaClient, renewal};
 use holdfast_proto::pb;
@@ -81,6 +81,9 @@ pub fn join<'a>(
         if let Some(before) = before {
             retire_key(before, invitation).await?;
         }
+        if invitation.node.is_some() {
+            revoke_predecessors(&config, invitation).await?;
+        }
         operator.tell(&summary::availability(&leader));
         if invitation.node.is_none() && nodes.len() == 1 {
             operator.tell("This machine learns of further nodes each night, or when you run `holdfast renew`.");
@@ -117,6 +120,23 @@ async fn retire_key(mut before: MetaConfig, invitation: &Invitation) -> Result<(
             ));
         }
         tokio::time::sleep(POLL).await;
+    }
+    Ok(())
+}
+
+/// Revokes the keys of the lost machines that this node replaces, which would otherwise remain administrators. The
+/// cluster refuses that until the new node answers. Clients are left alone, because several may share a name.
+async fn revoke_predecessors(config: &MetaConfig, invitation: &Invitation) -> Result<(), ClientError> {
+    let (Some(owner), Some(own_key_id)) = (invitation.owner(), invitation.key_id()) else { return Ok(()) };
+    let machine = machines::get(config, &owner.to_string()).await?;
+    // A key with a deadline is unused or is leaving, and the leader revokes it in time.
+    for key in machine.keys.into_iter().filter(|key| key.key_id != own_key_id && key.expires == 0) {
+        let revocation = pb::Revocation { key_id: key.key_id, identity: machine.identity.clone() };
+        if let Err(error) = revoke_key(config, revocation, false).await {
+            return refuse(format!(
+                "this machine has joined, but the key of the lost one is still valid ({error}): repeat the command"
+            ));
+        }
     }
     Ok(())
 }

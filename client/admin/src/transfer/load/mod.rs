@@ -56,7 +56,7 @@ const READER_PAUSE: Duration = Duration::from_millis(1);
 const OTHER_VOLUME: &str = "to load it again, remove the other volume first (`holdfast destroy --keep-objects`)";
 const WIDE_IDS: &str = "the dump has slice ids of JuiceFS from 2^32 on, which need version 0.8 on all machines";
 const NOT_DUMPED: &str = "a dump has no grants, options of the store, limits of rates or change log: set them again \
-                          (`holdfast access`, `holdfast config`), and start backups of this volume";
+                          (`holdfast access`, `holdfast config`)";
 const MISSING: &str = "is this the bucket of the dumped volume? If JuiceFS was mounted with --writeback, mount it \
                        again, unmount it with `juicefs umount --flush`, and dump again. --incomplete loads it as it is";
 /// A dump of JuiceFS is read recursively, a directory in a directory. Only the part in use takes memory.
