@@ -348,7 +348,9 @@ fn texts(root: &Path) -> Vec<PathBuf> {
 fn is_prose(path: &Path, line: &str) -> bool {
     let text = line.trim_start();
     let is_page = path.extension().is_some_and(|extension| extension == "md");
-    let is_text = if is_page { !line.starts_with("    ") && !text.starts_with('|') } else { text.starts_with("//") };
+    // The marks of the manual's examples are commands.
+    let is_code = line.starts_with("    ") || text.starts_with("<!--");
+    let is_text = if is_page { !is_code && !text.starts_with('|') } else { text.starts_with("//") };
     is_text && !text.contains("](") && !text.contains("://")
 }
 
