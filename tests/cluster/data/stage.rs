@@ -231,8 +231,8 @@ fn the_stage_is_encrypted_and_a_flipped_bit_is_a_loss_that_everybody_hears_of() 
     assert!(sync(&third.path("damaged")).is_err() && fs::read(third.path("damaged")).is_err());
     assert!(third.log_text().contains("this part of the file is lost"));
     let dashboard = format!("http://127.0.0.1:{}/status.json", shared::cluster().node(1).admin_port);
-    let finding =
-        format!("lost data of inode {} in volume staged-sealed", third.path("damaged").metadata().unwrap().ino());
+    let ino = third.path("damaged").metadata().unwrap().ino();
+    let finding = format!(r#"lost data of inode {ino} in volume \"staged-sealed\""#);
     wait_for("the record of the loss", || page::get(&dashboard).contains(&finding).then_some(()));
     let other = Mount::start_with(&setup.meta, &["--encrypt-key", &key.to_string_lossy()]);
     assert!(fs::read_to_string(other.path("whole")).expect("reads") == text);

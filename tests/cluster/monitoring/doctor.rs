@@ -58,7 +58,7 @@ fn doctor_names_each_fault_of_a_cluster_worst_first() {
     }
     worst_is("outage: the mount on");
     fs::remove_dir_all(cluster.bucket("v")).unwrap();
-    worst_is("outage: this machine cannot reach volume v");
+    worst_is(r#"outage: this machine cannot reach volume "v""#);
     cluster.running().into_iter().for_each(|id| cluster.kill(id));
     worst_is("outage: no node leads");
 }

@@ -48,7 +48,7 @@ fn doctor_names_data_that_another_mount_has_superseded_and_not_that_of_a_removed
     write_alone(there.path("superseded"), b"newer".to_vec());
     disk.empty();
 
-    let found = wait_for_loss(&meta, "lost data of /superseded in volume small");
+    let found = wait_for_loss(&meta, r#"lost data of /superseded in volume "small""#);
     assert!(found.starts_with("data-at-risk: the machine ") && found.contains("another client changed"), "{found}");
     assert!(found.contains(here.dir.to_str().unwrap()) && found.lines().count() == 1, "{found}");
     assert_eq!(fs::read(there.path("superseded")).unwrap(), b"newer");
@@ -76,6 +76,6 @@ print(next(it['session'] for it in json.load(sys.stdin)['sessions'] if it['mount
     scene.variables.push(("SERVER".to_owned(), scene.mounts[0].serving_pid().to_string()));
     scene.sh(script);
     let dir = fs::read_to_string(scene.dir.join("lossy")).expect("one round loses a step");
-    let found = wait_for_loss(&scene.meta, &format!("lost data of /{} in volume vol", dir.trim()));
+    let found = wait_for_loss(&scene.meta, &format!(r#"lost data of /{} in volume "vol""#, dir.trim()));
     assert!(found.contains("never reached the cluster"), "{found}");
 }
