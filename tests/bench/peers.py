@@ -114,6 +114,8 @@ def prepare():
     clean()
     BASE.mkdir(parents=True)
     os.environ["PEERS_DIR"] = str(BASE)
+    # A node without TLS cannot see the user of a distant mount, which is in another network namespace.
+    os.environ["HOLDFAST_METAD_INSECURE"] = "true"
     start_demo(DEMO)
     start_redis(BASE)
 
