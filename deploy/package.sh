@@ -5,6 +5,7 @@
 #   deploy/package.sh FILE.tar       only the files of the package, for systems without dpkg
 #
 # HOLDFAST_BIN_DIR=DIR packs the programs in DIR instead of building them. Needs dpkg-deb and binutils.
+# The manual needs mdBook, which the first call builds with cargo, also with HOLDFAST_BIN_DIR.
 # HOLDFAST_CREDITS=FILE adds the licences of the dependencies.
 # HOLDFAST_ARCHITECTURE, HOLDFAST_BINUTILS (a prefix) and HOLDFAST_RUNNER are for the programs of another processor.
 # HOLDFAST_COMPRESSOR=none saves time, for a package that stays on this machine.

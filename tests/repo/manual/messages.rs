@@ -20,7 +20,7 @@ fn every_quoted_message_is_in_the_source() {
     let is_product = |file: &&String| file.ends_with(".rs") && !file.contains("tests/") && !file.ends_with("_test.rs");
     let source: String = files().iter().filter(is_product).map(|file| unescaped(&read(file))).collect();
     let page = read("docs/operate/failures.md");
-    assert!(quoted(&page).count() > 50, "the quotes were not found");
+    assert!(quoted(&page).count() > 90, "the quotes were not found");
     let missing: Vec<_> = quoted(&page).filter(|part| !source.contains(part)).collect();
     assert!(missing.is_empty(), "failures.md quotes what no program prints: {missing:#?}");
 }
