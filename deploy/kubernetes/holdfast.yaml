@@ -107,7 +107,7 @@ spec:
         - operator: Exists
       containers:
         - name: node
-          image: holdfast:0.9.0
+          image: holdfast:0.10.0
           imagePullPolicy: IfNotPresent
           command: [holdfast, csi, node, --kubelet-dir, /var/lib/kubelet]
           # The pod is ready once this has passed, and stays so: Kubernetes would replace an old pod that is not ready,
@@ -161,7 +161,7 @@ spec:
         - operator: Exists
       containers:
         - name: mounts
-          image: holdfast:0.9.0
+          image: holdfast:0.10.0
           imagePullPolicy: IfNotPresent
           command: [holdfast, csi, mounts, --kubelet-dir, /var/lib/kubelet]
           # The pod is ready once this has passed, and stays so: Kubernetes would replace an old pod that is not ready,
@@ -212,7 +212,7 @@ spec:
       serviceAccountName: holdfast-controller
       containers:
         - name: controller
-          image: holdfast:0.9.0
+          image: holdfast:0.10.0
           imagePullPolicy: IfNotPresent
           command: [holdfast, csi, controller]
           env:
@@ -253,7 +253,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 65534, runAsGroup: 65534, fsGroup: 65534}
       containers:
         - name: upkeep
-          image: holdfast:0.9.0
+          image: holdfast:0.10.0
           imagePullPolicy: IfNotPresent
           command: [holdfast, upkeep]
           args: []
@@ -313,7 +313,7 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution: [{"labelSelector":{"matchLabels":{"app":"holdfast-metad"}},"topologyKey":"kubernetes.io/hostname"}]
       containers:
         - name: metad
-          image: holdfast:0.9.0
+          image: holdfast:0.10.0
           imagePullPolicy: IfNotPresent
           # The pod's number says which node it is. The first one founds the cluster, if there is none.
           command:
@@ -393,7 +393,7 @@ spec:
           securityContext: {runAsNonRoot: true, runAsUser: 65534, runAsGroup: 65534, fsGroup: 65534}
           containers:
             - name: renew
-              image: holdfast:0.9.0
+              image: holdfast:0.10.0
               imagePullPolicy: IfNotPresent
               command: [holdfast, csi, renew, --authority=/etc/holdfast-authority, --namespace=holdfast]
               args: ["holdfast-client","holdfast-metad","holdfast-admin"]

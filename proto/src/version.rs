@@ -18,9 +18,9 @@ pub struct Levels {
 }
 
 /// Levels of this build.
-const LEVELS: Levels = Levels { oldest: 0, newest: 8 };
+const LEVELS: Levels = Levels { oldest: 0, newest: 9 };
 /// Levels of the release before.
-const RELEASED: Levels = Levels { oldest: 0, newest: 7 };
+const RELEASED: Levels = Levels { oldest: 0, newest: 8 };
 
 /// The level of the release before. Nodes refuse older clients, and clients refuse a cluster that is still below it.
 pub const FLOOR: u32 = RELEASED.newest;
@@ -43,11 +43,10 @@ pub fn refusal_of_old_client(version: &str) -> String {
 
 /// The level that a node names to a client that knows the levels up to `newest`.
 ///
-/// A mount stops working ahead when it hears of a level that it does not know, even with steps still unsent. Level 8
-/// changes no result of their steps, so clients of 0.8 are told their own level and go on.
-/// `TruncationVersions` applies only to the steps of a mount that knows it (`Step.level`).
+/// A mount stops working ahead when it hears of a level that it does not know, even with steps still unsent. Level 9
+/// changes no result of their steps, so clients of 0.9 are told their own level and go on.
 pub fn level_for_client(level: u32, newest: u32) -> u32 {
-    if level <= 8 { level.min(newest) } else { level }
+    if level <= 9 { level.min(newest) } else { level }
 }
 
 /// Levels of this process.
@@ -83,8 +82,8 @@ mod tests {
 
     #[test]
     fn only_clients_that_know_a_level_hear_of_it() {
-        assert_eq!([7, 8].map(|newest| level_for_client(7, newest)), [7, 7]);
-        assert_eq!([7, 8].map(|newest| level_for_client(8, newest)), [7, 8]);
+        assert_eq!([8, 9].map(|newest| level_for_client(8, newest)), [8, 8]);
+        assert_eq!([8, 9].map(|newest| level_for_client(9, newest)), [8, 9]);
     }
 
     #[test]

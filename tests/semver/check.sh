@@ -10,8 +10,8 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 if [ -n "${SEMVER_IS_RUSTDOC:-}" ]; then RUSTC_BOOTSTRAP=1 exec rustdoc "$@"; fi
 cd "$here/../.."
 
-# Version 0.8.0.
-released=a9cecf5d
+# Version 0.9.0.
+released=9452e07d
 # The library with its default features, and the crates whose types it re-exports.
 packages=(-p holdfast-volume -p holdfast-proto -p holdfast-blocks)
 tool_version=0.51.0
@@ -68,6 +68,6 @@ if ! "$tool" --version 2>/dev/null | grep -qF " $tool_version"; then
     --config 'profile.dev.package.trustfall_core.opt-level=1'
 fi
 
-# From 0.8 to 0.9 the tool would allow every break. A minor release may only add.
+# From 0.9 to 0.10 the tool would allow every break. A minor release may only add.
 "$tool" semver-checks --release-type minor \
   --baseline-rustdoc "$old/holdfast_volume.json" --current-rustdoc "$new/holdfast_volume.json"

@@ -61,7 +61,7 @@ install_fsx() { tool fsx 0.3.2; }
 newest_level() { sed -n 's/^const LEVELS: .* newest: \([0-9]*\) .*/\1/p' "$root/proto/src/version.rs" | grep .; }
 
 # Builds the programs and the package of the release before in $release_before, once, and a program with its library.
-release_before=$tools/released/a9cecf5d
+release_before=$tools/released/9452e07d
 build_release_before() {
   local commit=${release_before##*/}
   [ -e "$release_before/holdfast.deb" ] && [ -e "$release_before/examples/library_load" ] && return

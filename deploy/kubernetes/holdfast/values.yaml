@@ -1,5 +1,5 @@
 # An image with the programs metad and holdfast (deploy/container/Dockerfile).
-image: holdfast:0.9.0
+image: holdfast:0.10.0
 imagePullPolicy: IfNotPresent
 # Secrets with the password of a private registry: [{name: NAME}].
 imagePullSecrets: []

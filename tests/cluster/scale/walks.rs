@@ -148,7 +148,7 @@ fn trees_are_walked_on_a_cluster_of_the_release_before() {
     scene.sh(r#"holdfast clone $A/d $A/e; rm $A/e/1/1/a; [ "$(holdfast diff $A/d $A/e)" = '- 1/1/a' ]
         works holdfast warmup $A/d; says '400 files'; works holdfast quota set /d --inodes 1000; says '610 of 1000'
         holdfast export /d --storage file --bucket $PWD/out; holdfast rmr $A/d; [ ! -e $A/d ]; diff -r {$A/e,out}/2"#);
-    assert_eq!(scene.mounts[0].asked_count(&["listings"]), 0);
+    assert_ne!(scene.mounts[0].asked_count(&["listings"]), 0);
 }
 
 /// A volume behind a proxy that counts round trips, and a mount that is near.

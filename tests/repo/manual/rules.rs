@@ -4,6 +4,8 @@ use super::links::files;
 use super::read;
 
 const UPGRADE: &str = "docs/operate/upgrade.md";
+/// Each figure names the version that was measured, however old that is.
+const BENCHMARKS: &str = "docs/reference/benchmarks.md";
 /// The folders whose blocks tests/suites/machines/manual.sh runs, if they are fenced as `sh`.
 const WITH_EXAMPLES: [&str; 3] = ["docs/start/", "docs/use/", "docs/operate/"];
 const LANGUAGES: [&str; 8] = ["sh", "text", "ini", "toml", "yaml", "json", "python", "rust"];
@@ -22,7 +24,7 @@ fn forbid(what: &str, pages: &[String], find: fn(&str) -> Vec<&str>) {
 }
 
 fn lines_about_old_versions(page: &str) -> Vec<&str> {
-    let is_old = |word: &str| (1..8).any(|minor| [format!("0.{minor}"), format!("0.{minor}.0")].contains(&word.into()));
+    let is_old = |word: &str| (1..9).any(|minor| [format!("0.{minor}"), format!("0.{minor}.0")].contains(&word.into()));
     let is_about_them = |line: &&str| {
         let lower = line.to_lowercase();
         let words: Vec<_> = lower.split([' ', ',', ':', ')', '(']).map(|word| word.trim_end_matches('.')).collect();
@@ -57,8 +59,14 @@ fn unmarked_blocks(page: &str) -> Vec<&str> {
 #[test]
 fn only_the_page_on_upgrades_mentions_old_versions_and_feature_levels() {
     let mut others = pages();
-    others.retain(|page| page != UPGRADE);
-    forbid(&format!("these belong in {UPGRADE}"), &others, lines_about_old_versions);
+    others.retain(|page| page != UPGRADE && page != BENCHMARKS);
+    let what = format!("these belong in {UPGRADE}");
+    forbid(&what, &others, lines_about_old_versions);
+    forbid(&what, &[BENCHMARKS.to_owned()], |page| {
+        let mut lines = lines_about_old_versions(page);
+        lines.retain(|line| !line.starts_with("| all other sections |"));
+        lines
+    });
 }
 
 #[test]
@@ -75,7 +83,7 @@ fn the_changelog_has_two_releases() {
 
 #[test]
 fn the_scanners_see_what_breaks_the_rules() {
-    let page = "Before 0.6, no.\nIt takes 0.6 s since 0.8.\nAt feature level 8";
+    let page = "Before 0.6, no.\nIt takes 0.6 s since 0.9.\nAt feature level 8";
     assert_eq!(lines_about_old_versions(page), ["Before 0.6, no.", "At feature level 8"]);
     let page = "# A\n    ls\n```bash\nls\n```\n```sh\n\n    ls\n```\n";
     assert_eq!(unmarked_blocks(page), ["    ls", "```bash"]);
