@@ -63,7 +63,7 @@ struct Released {
     level: u32,
 }
 
-const RELEASES: [Released; 9] = [
+const RELEASES: [Released; 10] = [
     Released {
         archive: "b71b13f.tar.xz",
         first_port: 24001,
@@ -127,6 +127,13 @@ const RELEASES: [Released; 9] = [
         pages_count: 1500,
         level: 7,
     },
+    Released {
+        archive: "9452e07d.tar.xz",
+        first_port: 32691,
+        home: "/tmp/holdfast-released-9452e07d",
+        pages_count: 1500,
+        level: 8,
+    },
 ];
 
 impl Released {
@@ -182,12 +189,17 @@ fn a_cluster_of_version_0_6_opens_whole_and_is_raised() {
 #[test]
 fn a_cluster_of_version_0_7_opens_whole_and_is_raised() {
     open_and_raise(&RELEASES[7]);
-    open_without_a_node(&RELEASES[7]);
 }
 
 #[test]
-fn a_cluster_of_version_0_8_opens_whole() {
+fn a_cluster_of_version_0_8_opens_whole_and_is_raised() {
     open_and_raise(&RELEASES[8]);
+    open_without_a_node(&RELEASES[8]);
+}
+
+#[test]
+fn a_cluster_of_version_0_9_opens_whole_and_is_raised() {
+    open_and_raise(&RELEASES[9]);
 }
 
 #[test]
@@ -201,7 +213,7 @@ fn a_client_before_the_last_release_is_refused_with_both_versions() {
     };
     let ours = version::BUILD;
     let expected =
-        format!("this client has version 0.7, and a node of {ours} serves 0.8 and later: upgrade the client");
+        format!("this client has version 0.8, and a node of {ours} serves 0.9 and later: upgrade the client");
     assert_eq!(refusal(FLOOR - 1), Some(expected));
     assert!(refusal(0).is_some_and(|why| why.contains("version 0.2 or older")));
     assert_eq!(refusal(FLOOR), None);
@@ -223,7 +235,7 @@ fn open_without_a_node(release: &Released) {
     (1..=2).for_each(|id| cluster.start_node(id));
     assert_eq!(level(&cluster), release.level);
     let meta = cluster.meta("data");
-    cluster.holdfast(&["status", &meta]).refused(1, "all nodes must be up, with version 0.8 or later");
+    cluster.holdfast(&["status", &meta]).refused(1, "all nodes must be up, with version 0.9 or later");
     cluster.holdfast(&["cluster", "remove", &meta, "3", "--yes"]).ok("remove");
     check_files(&Mount::start(&meta), release.pages_count);
 }

@@ -44,7 +44,10 @@ keeps_pinned_moment() {
 
 # start_init DIR [FLAG...]
 start_init() {
-  serve init holdfast init data --dir "$top/$1" --bucket "$top/objects" --backup-key "$top/backup.key" "${@:2}"
+  local key=(--backup-key "$top/backup.key")
+  # An encrypted volume derives the key of its backups.
+  [ ! -e "$top/key" ] || key=(--encrypt-key "$top/key")
+  serve init holdfast init data --dir "$top/$1" --bucket "$top/objects" "${key[@]}" "${@:2}"
   await mountpoint "$1/mnt/data"
   unset HOLDFAST_CLUSTER
   HOLDFAST_ENV_FILE=$top/$1/client.env
@@ -61,7 +64,7 @@ reinstalls() {
   manifest compare manifest.json new/mnt/data
 }
 
-# ---- the kinds of stored-0.2-0.8.tar.xz ------------------------------------------------------------------------------
+# ---- the kinds of stored-0.2-0.8.tar.xz and stored-0.9.tar.xz --------------------------------------------------------
 
 sealed() {
   export HOLDFAST_ENCRYPT_KEY=$top/key
@@ -124,6 +127,23 @@ tokens() {
 }
 
 mount_token() { HOLDFAST_ENV_FILE='' holdfast mount --token-file "$1" "$mnt" -d --log /tmp/mount.log; }
+
+scheduled() {
+  local volume=home/mnt/data snapshot
+  snapshot=.snapshots/$(cat snapshot)
+  cp -a objects objects-as-found
+  start_init home
+  manifest compare manifest.json "$volume"
+  manifest compare snapshot.json "$volume/$snapshot"
+  keeps_pinned_moment
+  holdfast undo "$volume/overwritten" --at "$(cat moment)" --to "$volume/back"
+  seq "$(head -n 1 "$volume/back")" 300000 | cmp - "$volume/back"
+  holdfast untrash "$volume/user/gone"
+  seq 50000 | cmp - "$volume/user/gone/sub/link"
+  [ "$(stat -c %h:%u "$volume/user/gone/file")" = 2:1700 ]
+  reinstalls
+  manifest compare snapshot.json "new/mnt/data/$snapshot"
+}
 
 # ---- the kinds of write.sh -------------------------------------------------------------------------------------------
 

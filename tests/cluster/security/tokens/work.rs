@@ -228,3 +228,24 @@ fn undo_on_the_mount_of_a_token_says_who_can_run_it() {
     undo.arg("undo").arg(mount.path("file")).args(["--at", "1 second ago"]);
     process::run(undo).refused(1, "a token cannot read backups. An administrator can");
 }
+
+/// The holder of a token may not list several directories in one query.
+#[test]
+fn trees_are_walked_on_the_mount_of_a_token() {
+    let scene = Scene::new();
+    let mount = scene.issue("job", WRITES).mount(&[]);
+    for number in 0..200 {
+        let dir = mount.path(&format!("tree/{}/{number}", number % 10));
+        fs::create_dir_all(&dir).expect("makes");
+        fs::write(dir.join("file"), "data").expect("writes");
+    }
+    let run = |name: &str| {
+        let mut command = process::command("holdfast");
+        command.arg(name).arg(mount.path("tree"));
+        process::run(command).ok(name)
+    };
+    let warmed = run("warmup");
+    assert!((warmed.stdout + &warmed.stderr).contains("200 files"));
+    run("rmr");
+    assert!(!scene.whole.path("job/tree").exists());
+}
