@@ -97,7 +97,7 @@ use permissions::Permissions;
 use process::open_files::Inspector;
 use pushes::Subscribers;
 use reader::Reader;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use writer::Writer;
 
@@ -129,6 +129,8 @@ pub struct Vfs<M: MetaApi> {
     who_reports: ops::who::Reports,
     pub moments: moments::Moments<M>,
     removers: process::removers::Removers,
+    /// Unset without a kernel.
+    device: OnceLock<Device>,
     pub internal: Internal,
     pub subscribers: Subscribers,
 }
@@ -156,6 +158,7 @@ impl<M: MetaApi> Vfs<M> {
             who_reports: Default::default(),
             moments: moments::Moments::new(),
             removers: Default::default(),
+            device: OnceLock::new(),
             meta,
             data,
             notes,
@@ -178,6 +181,7 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Major and minor number of the mount's device, by which its files are known in /proc.
     pub fn set_device(&self, device: Device) {
+        self.device.get_or_init(|| device);
         if let Some(inspector) = Inspector::new(device) {
             self.directory_locks.set_inspector(inspector.clone());
             self.file_uses.set_inspector(inspector.clone());

@@ -8,4 +8,5 @@ pub mod restore;
 pub mod trash;
 pub mod trash_exemptions;
 mod undo;
+mod undo_access;
 pub mod untrash;

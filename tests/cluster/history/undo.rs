@@ -8,13 +8,13 @@ use holdfast_tests::scene::Scene;
 const JUDGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/history/undo_model.py");
 
 /// `user` runs a command as the owner of the directory $H. `save` makes a backup, and sets $AT to its time.
-const FUNCTIONS: &str = r#"
+pub(super) const FUNCTIONS: &str = r#"
     H=$A/home; mkdir -p $H; chown 4001:4001 $H
     user() { setpriv --reuid 4001 --regid 4001 --clear-groups "$@"; }
     save() { holdfast backup; AT=$(date -u +%FT%TZ); sleep 1; }
 "#;
 
-fn scene(mount_flags: &str) -> Scene {
+pub(super) fn scene(mount_flags: &str) -> Scene {
     let mut scene = Scene::start("--trash-days 1");
     scene.mount(&format!("-o allow_other {mount_flags}"));
     scene

@@ -1,7 +1,8 @@
 """Judges `holdfast undo` and `holdfast untrash`: undo_model.py HOLDFAST LOCAL MOUNT SEED.
 
 Three users change a tree on MOUNT. `cp -a` copies it to LOCAL at some moments, and each result of a command is compared
-with such a copy. What a user could read is what the local kernel lets her read of the copy.
+with such a copy. What a user could read is what the local kernel lets her read of the copy. She gets such a file
+only if she may still read it, or if it is gone and she owned it or its directory.
 """
 
 import contextlib
@@ -34,6 +35,8 @@ local, top = (os.path.abspath(f"{place}/undo-{SEED}") for place in sys.argv[2:4]
 tree = f"{top}/tree"
 dice = random.Random(SEED)
 outcomes = Counter()
+# For the copy of each moment: the inode on MOUNT of each name, with its owner.
+inodes_then = {}
 
 
 @contextlib.contextmanager
@@ -78,13 +81,15 @@ def read(path, size):
         return {"data": data, "holes": [start for start in range(BLOCK, size, BLOCK) if is_hole(start)]}
 
 
-def describe(root, user=0):
+def describe(root, user=0, is_allowed=lambda _: True):
     """All that a user can read at a path and below it. Each name has the first name of its inode."""
     found, first_names = {}, {}
 
     def visit(name):
         path = os.path.normpath(f"{root}/{name}")
         about = os.lstat(path)
+        if not is_allowed(name):
+            return
         entry = {"kind": stat.S_IFMT(about.st_mode), "mode": oct(about.st_mode), "mtime": about.st_mtime_ns}
         below = []
         if stat.S_ISDIR(about.st_mode):
@@ -106,6 +111,49 @@ def describe(root, user=0):
     with acting(user), contextlib.suppress(PermissionError, FileNotFoundError):
         visit(".")
     return found
+
+
+def inodes():
+    """The status of each name in the tree."""
+    found = {".": os.lstat(tree)}
+    for folder, folders, files in os.walk(tree):
+        for name in folders + files:
+            found[os.path.relpath(f"{folder}/{name}", tree)] = os.lstat(f"{folder}/{name}")
+    return found
+
+
+def link_of(name, statuses):
+    """A name apart from the path of its directory."""
+    return statuses[os.path.dirname(name) or "."].st_ino, os.path.basename(name)
+
+
+def may_open(user, name, about):
+    wanted = {stat.S_IFDIR: os.R_OK | os.X_OK, stat.S_IFREG: os.R_OK}.get(stat.S_IFMT(about.st_mode), os.F_OK)
+    with acting(user):
+        return os.access(f"{tree}/{name}", wanted, effective_ids=True, follow_symlinks=False)
+
+
+def describe_past(then, user):
+    """All that a user may get of a moment."""
+    past, present = inodes_then[then], inodes()
+
+    def is_allowed(name):
+        about = past[name]
+        names = [other for other, status in present.items() if status.st_ino == about.st_ino]
+        if not names:
+            return user in (0, about.st_uid, past[os.path.dirname(name) or "."].st_uid)
+        if len({link_of(other, present)[0] for other in names}) > 1:
+            # Of names in several directories, a mount finds only the one that the file had.
+            owner = present[names[0]].st_uid
+            names = [other for other in names if link_of(other, present) == link_of(name, past)]
+            if not names:
+                return user in (0, owner)
+        return may_open(user, names[0], about)
+
+    allowed = {name for name in past if is_allowed(name)}
+    wanted = describe(then, user, allowed.__contains__)
+    outcomes["closed since"] += len(describe(then, user)) - len(wanted)
+    return wanted
 
 
 def only(keys, entries):
@@ -183,6 +231,7 @@ def save():
     subprocess.run([HOLDFAST, "backup", "--keep", "100"], check=True, stdout=subprocess.DEVNULL)
     at = time.strftime("%FT%TZ", time.gmtime())
     path = copy()
+    inodes_then[path] = inodes()
     time.sleep(1.01 - time.time() % 1)
     return at, path
 
@@ -214,7 +263,7 @@ def judge_untrash():
 def judge_undo_beside(user, at, then):
     to = f"{top}/beside-{user}-{outcomes['copies']}"
     code, said = holdfast(user, "undo", tree, "--at", at, "--to", to)
-    found, wanted, whole = describe(to), describe(then, user), describe(then)
+    found, wanted, whole = describe(to), describe_past(then, user), describe(then)
     require(found.keys() <= wanted.keys(), f"leak: {user} has got {sorted(found.keys() - wanted.keys())}")
     keys = [*CONTENT, "mtime", "notes", "link"]
     compare("undo --to", only(keys, found), only(keys, wanted))
@@ -244,8 +293,8 @@ def judge_undo(user, part, at, then):
 
 
 def judge_undo_in_part(user, at, then):
-    """Each name has what it had, or what the user could read then."""
-    before, could_read = only(CONTENT, describe(tree)), only(CONTENT, describe(then, user))
+    """Each name has what it had, or what the user may get of that moment."""
+    before, could_read = only(CONTENT, describe(tree)), only(CONTENT, describe_past(then, user))
     holdfast(user, "undo", tree, "--at", at, "--yes")
     after = only(CONTENT, describe(tree))
     for name, entry in after.items():

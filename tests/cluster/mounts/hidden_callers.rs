@@ -13,6 +13,7 @@ use std::process::{Child, Command};
 /// Arguments of setpriv(1) for a user with the supplementary group 3000, and for the same user without it.
 const MEMBER: &str = "--reuid 2001 --regid 2001 --groups 3000";
 const STRANGER: &str = "--reuid 2001 --regid 2001 --clear-groups";
+const ROOT: &str = "--reuid 0";
 
 /// A mount that runs below another program, which limits what it sees.
 struct Limited {
@@ -98,6 +99,18 @@ fn groups_and_capabilities_of_a_hidden_caller_count() {
 #[test]
 fn with_root_squash_a_hidden_caller_has_its_groups_and_no_capability() {
     groups_count("hidden-squashed", "allow_other,root_squash", false);
+}
+
+#[test]
+fn a_hidden_user_clones_no_directory_because_a_mount_may_cover_its_files() {
+    let hidden = Limited::in_pid_namespace(&shared::cluster().format("hidden-clones"), "allow_other");
+    assert!(hidden.does(ROOT, "mkdir -m 777 open open/dir; echo data >open/dir/file"));
+    let holdfast = process::bin("holdfast").display().to_string();
+    let refused = |words: &str| format!("{holdfast} {words} 2>&1 | grep 'your mount table'; test ! -e open/copy");
+    assert!(hidden.does(STRANGER, &refused("clone open/dir open/copy")));
+    assert!(hidden.does(STRANGER, &refused("undo open/dir --at '1 second ago' --to open/copy")));
+    assert!(hidden.does(STRANGER, &format!("{holdfast} clone open/dir/file open/file")));
+    assert!(hidden.does(ROOT, &format!("{holdfast} snapshot open/dir")));
 }
 
 #[test]

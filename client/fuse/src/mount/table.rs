@@ -2,9 +2,8 @@
 
 use super::SUBTYPE;
 use holdfast_common::error::{ClientError, Context, Failed};
+use holdfast_vfs::process::mounts::unescape;
 use holdfast_vfs::{Device, process};
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 pub(crate) const PATH: &str = "/proc/self/mountinfo";
@@ -34,36 +33,17 @@ impl MountEntry {
         let (left, right) = line.split_once(" - ")?;
         let mut fields = left.split(' ').skip(2);
         let (major, minor) = fields.next()?.split_once(':')?;
-        let (root, dir) = (PathBuf::from(unescape(fields.next()?)), PathBuf::from(unescape(fields.next()?)));
+        let root = PathBuf::from(unescape(fields.next()?.as_bytes()));
+        let dir = PathBuf::from(unescape(fields.next()?.as_bytes()));
         let mut fields = right.split(' ');
         let kind = fields.next()?.to_owned();
-        let source = unescape(fields.next()?).to_string_lossy().into_owned();
+        let source = unescape(fields.next()?.as_bytes()).to_string_lossy().into_owned();
         let mut options = fields.next().unwrap_or_default().split(',');
         let is_sync = options.clone().any(|option| option == "sync");
         let owner = options.find_map(|option| option.strip_prefix("user_id=")?.parse().ok()).unwrap_or(0);
         let device = Device { major: major.parse().ok()?, minor: minor.parse().ok()? };
         Some(MountEntry { device, root, dir, kind, source, owner, is_sync })
     }
-}
-
-/// Decodes `\040` and the like, which stand for bytes that would break the line.
-fn unescape(field: &str) -> OsString {
-    let mut bytes = Vec::with_capacity(field.len());
-    let mut rest = field.as_bytes();
-    while let Some((&byte, tail)) = rest.split_first() {
-        let octal = tail.get(..3).filter(|_| byte == b'\\').and_then(|code| std::str::from_utf8(code).ok());
-        match octal.and_then(|code| u8::from_str_radix(code, 8).ok()) {
-            Some(decoded) => {
-                bytes.push(decoded);
-                rest = &tail[3..];
-            }
-            None => {
-                bytes.push(byte);
-                rest = tail;
-            }
-        }
-    }
-    OsString::from_vec(bytes)
 }
 
 /// All mounts, oldest first.

@@ -90,6 +90,13 @@ pub(super) fn explain(error: &io::Error, read_only: bool) -> String {
         libc::ENOTTY | libc::EXDEV => "both must be on the same holdfast mount",
         libc::EACCES => "permission denied: you must be able to read all of the source, and to make the new name",
         libc::EPERM => "not permitted: only root clones devices, and nobody clones the trash or into it",
+        libc::ENOTEMPTY => {
+            "something is mounted below the source, and may hide files from you: see `findmnt`, and use `cp -a`"
+        }
+        libc::ENXIO => {
+            "the mount cannot find the source in your mount table, so it cannot tell which files are hidden from you: \
+             use `cp -a`, or run this outside of a chroot and in the mount's pid namespace"
+        }
         libc::ENOTDIR if read_only => "--read-only is for directories",
         libc::ESTALE => "the clone was interrupted for too long, or its directory has changed: run the command again",
         libc::ELOOP => "the tree is more than 4094 directories deep: see `find SRC -mindepth 4095 -type d -prune`",

@@ -3,12 +3,13 @@
 //! Invariant: each user has at most one, and all users together a few. A moment counts until its memory is free.
 
 mod moment;
+mod present;
 
 pub use moment::PastState;
 pub(crate) use moment::{Moment, WINDOW_BYTES, extents};
+pub(crate) use present::Present;
 
 use crate::Fh;
-use crate::permissions::rights::Rights;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_common::{memory, random};
@@ -88,7 +89,7 @@ impl<M: MetaApi> Moments<M> {
         &self,
         fh: Fh,
         uid: u32,
-        rights: Rights,
+        present: Present<M>,
         at: i64,
     ) -> Result<Result<Arc<Moment<M>>, String>, ClientError> {
         let history = self.history()?;
@@ -96,12 +97,12 @@ impl<M: MetaApi> Moments<M> {
         let taken = self.take_place(fh, uid, ended.clone())?;
         let (tell, told) = oneshot::channel();
         let keep = async move {
-            let state = match history.open(at, rights.reads_all).await {
+            let state = match history.open(at, present.rights.reads_all).await {
                 Ok(state) => state,
                 Err(refusal) => return drop(tell.send(Err(refusal))),
             };
             let places = taken.places.clone();
-            let moment = Arc::new(Moment::new(taken.id, state, rights, Box::new(taken)));
+            let moment = Arc::new(Moment::new(taken.id, state, present, Box::new(taken)));
             for place in places.lock().iter_mut().filter(|place| place.id == moment.id) {
                 place.moment = Arc::downgrade(&moment);
             }

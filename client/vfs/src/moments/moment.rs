@@ -1,22 +1,25 @@
-//! One past moment, as one user may see it. All permissions are those of that time.
+//! One past moment, as one user may see it.
 //!
-//! Invariant: a request names an inode by a ticket. The user gets one only for a name that she could look up, on a path
-//! from the root of the mount. Her permission to read the inode itself is checked at each use.
+//! Invariant: the past opens nothing that is closed now. The user gets the contents of an inode only if she could read
+//! it then, and may read it now. If it is gone, she must have owned it or its directory.
+//!
+//! A request names an inode by a ticket. The user gets one only for a name that she could look up, on a path from the
+//! root of the volume.
 
+use super::present::{Fate, Link, Present};
 use crate::permissions::rights::Rights;
 use crate::permissions::{R_OK, X_OK};
 use crate::{attr_of, wire_name};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
+use holdfast_common::lru::Lru;
 use holdfast_common::{Ino, memory};
 use holdfast_data::{Data, Seek};
 use holdfast_meta::{MetaApi, own_creds};
-use holdfast_proto::acl::Acl;
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::limits::{CHUNK_BYTES, MOVE_DEPTH_MAX};
 use holdfast_proto::pb::{self, FileKind};
-use holdfast_proto::xattr::ACL_ACCESS;
 use holdfast_proto::{Ask, FsErrno, ROOT_INO};
 use parking_lot::Mutex;
 use std::hash::{BuildHasher, RandomState};
@@ -31,6 +34,7 @@ pub(crate) const WINDOW_BYTES: u64 = 16 << 20;
 const READ_BYTES_MAX: usize = 64 << 20;
 /// A request counts as so much at least, because it may fetch a whole block.
 const READ_BYTES_MIN: u64 = 1 << 20;
+const CACHED_VERDICTS_MAX: usize = 65_536;
 
 /// A state from the backups.
 pub struct PastState<M> {
@@ -46,7 +50,10 @@ pub(crate) struct Moment<M> {
     pub id: u64,
     pub meta: Arc<M>,
     pub time: i64,
-    pub rights: Rights,
+    present: Present<M>,
+    /// Whether the user may read an inode, by a keyed hash of its number and its link. An undo replaces inodes while it
+    /// still reads their past, so a second check could find them gone.
+    verdicts: Mutex<Lru<u64, bool, CACHED_VERDICTS_MAX>>,
     data: Arc<Data<M>>,
     close: Mutex<Option<BoxFuture<'static, ()>>>,
     /// The secret of the tickets.
@@ -58,13 +65,14 @@ pub(crate) struct Moment<M> {
 }
 
 impl<M: MetaApi> Moment<M> {
-    pub fn new(id: u64, state: PastState<M>, rights: Rights, place: Box<dyn Send + Sync>) -> Self {
+    pub fn new(id: u64, state: PastState<M>, present: Present<M>, place: Box<dyn Send + Sync>) -> Self {
         let PastState { meta, data, time, close } = state;
         Moment {
             id,
             meta,
             time,
-            rights,
+            present,
+            verdicts: Mutex::default(),
             data,
             close: Mutex::new(Some(close)),
             key: RandomState::new(),
@@ -72,6 +80,10 @@ impl<M: MetaApi> Moment<M> {
             room: Semaphore::new(memory::fitted(READ_BYTES_MAX).max(WINDOW_BYTES as usize)),
             _place: place,
         }
+    }
+
+    pub fn rights(&self) -> &Rights {
+        &self.present.rights
     }
 
     pub fn note_use(&self) {
@@ -96,31 +108,83 @@ impl<M: MetaApi> Moment<M> {
         self.room.acquire_many(bytes).await.map_err(|_| FsErrno::Stale.into())
     }
 
-    /// Only for an inode that the user could look up.
-    pub fn ticket(&self, ino: u64) -> u64 {
+    /// Only for a name that the user could look up in `dir`.
+    pub fn issue_ticket(&self, digest: &mut pb::Digest, dir: u64) {
+        digest.ticket = self.ticket(digest.ino);
+        digest.dir = dir;
+    }
+
+    fn ticket(&self, ino: u64) -> u64 {
         self.note_use();
         self.key.hash_one(ino)
     }
 
     async fn ask<Q: Ask>(&self, ask: Q) -> Result<Q::Reply, ClientError> {
-        Ok(self.meta.query(&self.rights.for_xattrs(), ask).await?.reply)
+        Ok(self.meta.query(&self.rights().for_xattrs(), ask).await?.reply)
     }
 
     async fn attr(&self, ino: u64) -> Result<pb::Attr, ClientError> {
         attr_of(self.ask(pb::GetattrQuery { ino }).await?)
     }
 
-    pub async fn allows(&self, attr: &pb::Attr, wanted: u32) -> Result<bool, ClientError> {
-        let mut acl = None;
-        if self.rights.need_acl(attr) {
-            let ask = pb::GetXattrQuery { ino: attr.ino, name: Bytes::from_static(ACL_ACCESS) };
-            acl = Acl::parse(&self.ask(ask).await?.value)?;
-        }
-        Ok(self.rights.allow(attr, acl.as_ref(), wanted))
+    async fn could_search(&self, dir: &pb::Attr) -> Result<(), ClientError> {
+        if self.rights().allow_in(&*self.meta, dir, X_OK).await? { Ok(()) } else { Err(FsErrno::Access.into()) }
     }
 
-    async fn require(&self, attr: &pb::Attr, wanted: u32) -> Result<(), ClientError> {
-        if self.allows(attr, wanted).await? { Ok(()) } else { Err(FsErrno::Access.into()) }
+    /// Whether the user gets the contents of an inode that she could look up. `file` may have one of its names.
+    pub async fn may_read(&self, attr: &pb::Attr, file: Option<&pb::PastFile>) -> Result<bool, ClientError> {
+        let link = file.filter(|file| file.dir != 0).map(|file| Link { dir: file.dir, name: file.name.clone() });
+        // A directory has only one name.
+        let link = link.filter(|_| attr.kind() != FileKind::Directory);
+        let key = self.key.hash_one((attr.ino, &link));
+        let cached = self.verdicts.lock().get(&key).copied();
+        if let Some(verdict) = cached {
+            return Ok(verdict);
+        }
+        let verdict = self.judge(attr, link).await?;
+        self.verdicts.lock().insert(key, verdict);
+        Ok(verdict)
+    }
+
+    async fn judge(&self, attr: &pb::Attr, link: Option<Link>) -> Result<bool, ClientError> {
+        let wanted = match attr.kind() {
+            FileKind::Directory => R_OK | X_OK,
+            FileKind::Regular if planted(Bug::ReadablePast) => return Ok(true),
+            FileKind::Regular => R_OK,
+            _ => 0,
+        };
+        let namespace = &self.present.namespace;
+        if self.rights().reads_all && namespace.shows_all(Ino::new(ROOT_INO)) {
+            return Ok(true);
+        }
+        // A mask also hides the earlier files of its name, which may be gone.
+        if namespace.has_mounts_below(attr.ino) || !self.rights().allow_in(&*self.meta, attr, wanted).await? {
+            return Ok(false);
+        }
+        // The link comes from the command.
+        if let Some(link) = &link
+            && self.lookup(link.dir, link.name.clone()).await?.is_none_or(|found| found.ino != attr.ino)
+        {
+            return Ok(false);
+        }
+        match self.present.fate(attr, link.as_ref(), wanted).await? {
+            Fate::Open => Ok(true),
+            Fate::Closed => Ok(false),
+            Fate::Gone if self.rights().have_all(attr) => Ok(true),
+            Fate::Gone => match link.map_or(attr.parent, |link| link.dir) {
+                0 => Ok(false),
+                dir => Ok(self.rights().have_all(&self.attr(dir).await?)),
+            },
+        }
+    }
+
+    async fn lookup(&self, parent: u64, name: Bytes) -> Result<Option<pb::Attr>, ClientError> {
+        // This also refuses "..".
+        let name = wire_name(name)?;
+        match self.ask(pb::LookupQuery { parent, name }).await {
+            Err(ClientError::Refused(FsErrno::NoEnt)) => Ok(None),
+            reply => attr_of(reply?).map(Some),
+        }
     }
 
     /// What had a path below a directory of the present. Follows no symbolic link. None: the last name was free.
@@ -129,23 +193,28 @@ impl<M: MetaApi> Moment<M> {
     /// EACCES. ENOENT: a directory of the path did not exist, or was not below the `root` of the mount.
     pub async fn find(&self, root: Ino, dir: &pb::Attr, path: &Bytes) -> Result<Option<pb::Digest>, ClientError> {
         let mut found = self.reach(root, dir).await?;
-        let names: Vec<&[u8]> = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).collect();
-        let mut names = names.into_iter().peekable();
+        let mut digest = pb::Digest::default();
+        let mut names = crate::path::names(path).into_iter().peekable();
         while let Some(name) = names.next() {
             if found.kind() != FileKind::Directory {
                 return Err(FsErrno::NoEnt.into());
             }
-            self.require(&found, X_OK).await?;
-            // This also refuses "..".
-            let name = wire_name(path.slice_ref(name))?;
-            found = match self.ask(pb::LookupQuery { parent: found.ino, name }).await {
-                Err(ClientError::Refused(FsErrno::NoEnt)) if names.peek().is_none() => return Ok(None),
-                reply => attr_of(reply?)?,
+            self.could_search(&found).await?;
+            let is_masked = self.present.namespace.covers_name(found.ino, &name);
+            if is_masked || self.present.fate(&found, None, X_OK).await? == Fate::Closed {
+                return Err(FsErrno::Access.into());
+            }
+            digest.dir = found.ino;
+            digest.name = name.clone();
+            found = match self.lookup(found.ino, name).await? {
+                Some(entry) => entry,
+                None if names.peek().is_none() => return Ok(None),
+                None => return Err(FsErrno::NoEnt.into()),
             };
         }
         let pb::Attr { ino, kind, size, mtime, nlink, data_version, .. } = found;
         let ticket = self.ticket(ino);
-        Ok(Some(pb::Digest { ino, kind, size, mtime, nlink, data_version, ticket, ..Default::default() }))
+        Ok(Some(pb::Digest { ino, kind, size, mtime, nlink, data_version, ticket, ..digest }))
     }
 
     /// The past attributes of a directory of the present. It may have been in a private place then.
@@ -159,20 +228,19 @@ impl<M: MetaApi> Moment<M> {
             return Err(FsErrno::NoEnt.into());
         }
         let mut at = then;
+        let mut was_below_root = false;
         for _ in 0..=MOVE_DEPTH_MAX {
-            if at.ino == root.get() {
-                return Ok(then);
-            }
+            was_below_root |= at.ino == root.get();
             if at.ino == ROOT_INO {
-                break;
+                return if was_below_root { Ok(then) } else { Err(FsErrno::NoEnt.into()) };
             }
             at = self.attr(at.parent).await?;
-            self.require(&at, X_OK).await?;
+            self.could_search(&at).await?;
         }
         Err(FsErrno::NoEnt.into())
     }
 
-    /// The attributes of an inode, and whether the user could read it.
+    /// The attributes of an inode, and whether the user may read it.
     ///
     /// # Errors
     /// EACCES: the ticket is wrong.
@@ -181,16 +249,11 @@ impl<M: MetaApi> Moment<M> {
             return Err(FsErrno::Access.into());
         }
         let attr = self.attr(file.ino).await?;
-        let wanted = match attr.kind() {
-            FileKind::Directory => R_OK | X_OK,
-            FileKind::Regular if !planted(Bug::ReadablePast) => R_OK,
-            _ => return Ok((attr, true)),
-        };
-        Ok((attr, self.allows(&attr, wanted).await?))
+        Ok((attr, self.may_read(&attr, Some(&file)).await?))
     }
 
     /// # Errors
-    /// EACCES: the user could not read the inode.
+    /// EACCES: the user may not read the inode.
     pub async fn readable(&self, file: pb::PastFile) -> Result<pb::Attr, ClientError> {
         let (attr, is_readable) = self.redeem(file).await?;
         if is_readable { Ok(attr) } else { Err(FsErrno::Access.into()) }
@@ -199,7 +262,7 @@ impl<M: MetaApi> Moment<M> {
     pub async fn entry(&self, file: pb::PastFile) -> Result<pb::PastEntry, ClientError> {
         let (attr, is_readable) = self.redeem(file).await?;
         let mut target = Bytes::new();
-        if attr.kind() == FileKind::Symlink {
+        if is_readable && attr.kind() == FileKind::Symlink {
             target = self.ask(pb::ReadlinkQuery { ino: attr.ino }).await?.target;
         }
         Ok(pb::PastEntry { attr: Some(attr), is_readable, target })

@@ -1,11 +1,12 @@
 //! `holdfast clone`: asks the cluster for one step of a clone after the other, in the caller's name.
 
+use crate::permissions::namespace::Namespace;
 use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, Jobs, RequestContext, Vfs, wire_name};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, MutationContext};
-use holdfast_proto::pb;
+use holdfast_proto::{FsErrno, pb};
 use std::time::{Duration, Instant};
 
 /// One call takes about so long. Then the caller can show how far it is, and can be stopped.
@@ -18,7 +19,8 @@ impl<M: MetaApi> Vfs<M> {
     /// clone has its name when the reply says that it is whole.
     ///
     /// # Errors
-    /// Those of proto/clone.proto.
+    /// Those of proto/clone.proto. ENOTEMPTY: the source has mounts below it in the caller's namespace. ENXIO: the
+    /// mount cannot find the source there.
     pub async fn clone_tree(
         &self,
         cx: RequestContext<'_>,
@@ -33,6 +35,7 @@ impl<M: MetaApi> Vfs<M> {
             Box::pin(self.pack_for_clone()).await;
             // The stage would not know that the copies need its blocks.
             self.data.uploader.drain_stage(Some(Ino::new(op.ino))).await?;
+            Box::pin(self.refuse_masked_source(&caller, Ino::new(op.ino))).await?;
         }
         let (creds, parent, name) = (caller.creds_with_groups(), op.parent, wire_name(op.name.clone())?);
         let id = if id == 0 { self.meta.mutate_in(cx.mutation(None), &creds, op).await?.reply.id } else { id };
@@ -43,6 +46,32 @@ impl<M: MetaApi> Vfs<M> {
             tracing::debug!(%error, "a clone is not cancelled: the leader gives it up by itself");
         }
         done
+    }
+
+    /// None: /proc does not show the caller.
+    pub(super) async fn namespace_of(&self, caller: &Caller) -> Result<Option<Namespace>, ClientError> {
+        Namespace::of(caller, &*self.meta, self.root(), self.device.get().copied()).await
+    }
+
+    /// The cluster would also copy the files that a mount hides from the caller.
+    async fn refuse_masked_source(&self, caller: &Caller, source: Ino) -> Result<(), ClientError> {
+        let namespace = self.namespace_of(caller).await?;
+        if let Some(namespace) = &namespace {
+            if namespace.has_mounts_below(source.get()) {
+                return Err(FsErrno::NotEmpty.into());
+            }
+            if namespace.shows_all(self.root()) {
+                return Ok(());
+            }
+        }
+        // The caller has a file open, so nothing hides it.
+        if self.attributes.fresh_attr(caller, source).await?.kind() != pb::FileKind::Directory {
+            return Ok(());
+        }
+        match namespace {
+            Some(namespace) if namespace.shows_dir(&*self.meta, self.root(), source.get()).await? => Ok(()),
+            _ => Err(FsErrno::NxIo.into()),
+        }
     }
 
     async fn pack_for_clone(&self) {

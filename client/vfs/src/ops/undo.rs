@@ -2,9 +2,9 @@
 //! with ordinary system calls. The mount only fills the files that the command has opened for writing.
 
 use super::walk::list_digests;
-use crate::moments::{Moment, WINDOW_BYTES, extents};
+use crate::moments::{Moment, Present, WINDOW_BYTES, extents};
+use crate::permissions::R_OK;
 use crate::permissions::rights::{Rights, may_be_idmapped};
-use crate::permissions::{R_OK, X_OK};
 use crate::{Caller, Fh, RequestContext, Transfer, Vfs, WriteMode};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
@@ -22,12 +22,17 @@ const WRITE_BYTES_MAX: usize = 1 << 20;
 /// One request compares so much. Most files that differ do so at once.
 const COMPARED_BYTES: u64 = 4 << 20;
 
+const MASKED: &str = "something is mounted on it or below it, and may hide files from you: see `findmnt`, and name a \
+                      path without mounts";
+const UNSEEN: &str = "the mount cannot find it in your mount table, so it cannot tell which files are hidden from you: \
+                      run undo outside of a chroot, and in the mount's pid namespace";
+
 impl<M: MetaApi> Vfs<M> {
     /// `fh`: the open file or directory through which the request has come.
     ///
     /// # Errors
-    /// EACCES: the caller could not read that then. EBUSY: the mount has too many moments or walks. ESTALE: the moment
-    /// has ended.
+    /// EACCES: the caller could not read that then, or may not read it now. EBUSY: the mount has too many moments or
+    /// walks. ESTALE: the moment has ended.
     pub async fn ask_past(
         &self,
         caller: Caller,
@@ -63,7 +68,15 @@ impl<M: MetaApi> Vfs<M> {
         if may_be_idmapped(&caller) {
             return refused("an idmapped mount does not say who you are: run undo on the host's own mount");
         }
-        let moment = match self.moments.open(fh, caller.uid, Rights::of(&caller), open.at).await? {
+        let Some(namespace) = self.namespace_of(&caller).await? else { return refused(UNSEEN) };
+        if !namespace.shows_all(self.root()) && !namespace.shows_dir(&*self.meta, self.root(), dir.get()).await? {
+            return refused(UNSEEN);
+        }
+        if namespace.meets_mounts(&*self.meta, dir.get(), &open.path).await? {
+            return refused(MASKED);
+        }
+        let present = Present::new(self.meta.clone(), Rights::of(&caller), namespace);
+        let moment = match self.moments.open(fh, caller.uid, present, open.at).await? {
             Ok(moment) => moment,
             Err(why) => return refused(&why),
         };
@@ -74,18 +87,18 @@ impl<M: MetaApi> Vfs<M> {
             time: moment.time,
             top: moment.find(self.root(), &dir, &open.path).await?,
             is_root: caller.uid == 0,
-            sees_trusted: moment.rights.sees_trusted,
+            sees_trusted: moment.rights().sees_trusted,
         })
     }
 
     async fn walk_past(&self, moment: Arc<Moment<M>>, fh: Fh, top: pb::PastFile) -> Result<(), ClientError> {
         self.files.dir(fh)?;
         let top = moment.readable(top).await?.ino;
-        let walk = Walk::new(moment.meta.clone(), moment.rights.for_xattrs(), top, ListingDetail::Digests);
+        let walk = Walk::new(moment.meta.clone(), moment.rights().for_xattrs(), top, ListingDetail::Digests);
         self.tree_walks.begin(fh, |records| async move {
             let moment = &*moment;
-            let may_enter = |dir: pb::Attr| async move { moment.allows(&dir, R_OK | X_OK).await };
-            list_digests(walk, records, may_enter, |ino| moment.ticket(ino)).await
+            let may_enter = |dir: pb::Attr| async move { moment.may_read(&dir, None).await };
+            list_digests(walk, records, may_enter, |digest, dir| moment.issue_ticket(digest, dir)).await
         })
     }
 

@@ -69,7 +69,7 @@ impl<M: MetaApi> Vfs<M> {
                 let walk = walk(ListingDetail::Digests);
                 self.tree_walks.begin(fh, |records| async move {
                     let may_enter = |dir| vfs.may_use(&caller, Some(dir), R_OK | X_OK);
-                    list_digests(walk, records, may_enter, |_| 0).await
+                    list_digests(walk, records, may_enter, |_, _| {}).await
                 })
             }
             Purpose::Warm { aim, files_max } => {
@@ -99,12 +99,12 @@ impl<M: MetaApi> Vfs<M> {
     }
 }
 
-/// Sends the digest of each name. `ticket`: gives the field of that name for an inode.
+/// Sends the digest of each name. `complete` may add to a digest, and gets the directory of its name.
 pub(super) async fn list_digests<M: MetaApi, F: Future<Output = Result<bool, ClientError>>>(
     mut walk: Walk<M>,
     records: Records,
     may_enter: impl Fn(pb::Attr) -> F,
-    ticket: impl Fn(u64) -> u64,
+    complete: impl Fn(&mut pb::Digest, u64),
 ) -> Result<(), ClientError> {
     let failure = |depth, errno: FsErrno| pb::WalkRecord { depth, errno: errno.number(), ..Default::default() };
     while let Some(step) = walk.next().await? {
@@ -118,7 +118,8 @@ pub(super) async fn list_digests<M: MetaApi, F: Future<Output = Result<bool, Cli
             }
         };
         // A cluster of version 0.8 sends none.
-        let digest = pb::Digest { name: entry.name, ticket: ticket(entry.ino), ..entry.digest.ok_or(FsErrno::NoData)? };
+        let mut digest = pb::Digest { name: entry.name, ..entry.digest.ok_or(FsErrno::NoData)? };
+        complete(&mut digest, walk.way().next_back().unwrap_or_default());
         if !is_compared(&digest) {
             continue;
         }

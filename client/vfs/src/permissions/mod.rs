@@ -10,6 +10,7 @@
 
 mod flags;
 mod hidden;
+pub(crate) mod namespace;
 pub(crate) mod privileges;
 pub(crate) mod rights;
 

@@ -5,8 +5,12 @@
 use super::privileges::{DAC_OVERRIDE, DAC_READ_SEARCH, SYS_ADMIN};
 use crate::Caller;
 use crate::process::{self, Status};
+use bytes::Bytes;
+use holdfast_common::error::ClientError;
+use holdfast_meta::MetaApi;
 use holdfast_proto::acl::{self, Acl, Tag};
-use holdfast_proto::pb;
+use holdfast_proto::xattr::ACL_ACCESS;
+use holdfast_proto::{FsErrno, pb};
 
 /// Stands for a root without capabilities, because the rules of ACLs allow the uid 0 everything.
 const PLAIN_ROOT: u32 = u32::MAX;
@@ -40,17 +44,30 @@ impl Rights {
         pb::Creds { uid: if self.sees_trusted { 0 } else { PLAIN_ROOT }, ..Default::default() }
     }
 
-    /// Whether `allow` needs the ACL of an inode.
-    pub fn need_acl(&self, attr: &pb::Attr) -> bool {
-        !self.have_all(attr) && acl::is_asked(PLAIN_ROOT, attr.mode, attr.xattrs)
+    /// The caller is root, and may also mount and unmount.
+    pub fn is_administrator(&self) -> bool {
+        self.sees_trusted
     }
 
     /// An owner can give herself any permission.
-    fn have_all(&self, attr: &pb::Attr) -> bool {
+    pub fn have_all(&self, attr: &pb::Attr) -> bool {
         self.reads_all || attr.uid == self.creds.uid
     }
 
-    pub fn allow(&self, attr: &pb::Attr, acl: Option<&Acl>, wanted: u32) -> bool {
+    /// Whether the mode and the ACL of an inode allow `wanted`. `meta` is the state that has the inode.
+    pub async fn allow_in(&self, meta: &impl MetaApi, attr: &pb::Attr, wanted: u32) -> Result<bool, ClientError> {
+        if self.have_all(attr) || !acl::is_asked(PLAIN_ROOT, attr.mode, attr.xattrs) {
+            return Ok(self.allow(attr, None, wanted));
+        }
+        let ask = pb::GetXattrQuery { ino: attr.ino, name: Bytes::from_static(ACL_ACCESS) };
+        match meta.query(&self.for_xattrs(), ask).await {
+            // The inode has changed since `attr` was read, so its mode proves nothing.
+            Err(ClientError::Refused(FsErrno::NoData | FsErrno::Stale)) => Ok(false),
+            found => Ok(self.allow(attr, Acl::parse(&found?.reply.value)?.as_ref(), wanted)),
+        }
+    }
+
+    fn allow(&self, attr: &pb::Attr, acl: Option<&Acl>, wanted: u32) -> bool {
         if self.have_all(attr) {
             return true;
         }

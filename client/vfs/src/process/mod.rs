@@ -19,6 +19,7 @@ mod access;
 pub(crate) mod descriptions;
 pub(crate) mod dying;
 pub(crate) mod flocks;
+pub mod mounts;
 pub(crate) mod open_files;
 pub(crate) mod removers;
 pub mod system_call;

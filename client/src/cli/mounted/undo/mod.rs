@@ -1,5 +1,5 @@
 //! `holdfast undo`: makes a file or a tree as it was at an earlier time (proto/undo.proto). The mount reads the
-//! backups, and shows what this user could read then. The command has no rights but hers.
+//! backups, and shows what this user could read then and may read now. The command has no rights but hers.
 
 mod apply;
 mod attributes;
@@ -35,9 +35,10 @@ const PASSES_MAX: usize = 100;
 const LOSSES_MAX: usize = 10;
 
 const EXAMPLES: &str = "\
-The state comes from the volume's backups, which have every moment of the last day. You get what you could read at that
-time, and change what you may change now. Files that are newer are removed. Only what differs is touched, and a run that
-was interrupted can be repeated. Only root restores owners.
+The state comes from the volume's backups, which have every moment of the last day. You get a file if you could read it
+then and may read it now. If it is gone, you must have owned it or its directory. You change only what you may change
+now. Files that are newer are removed. Only what differs is touched, and a run that was interrupted can be repeated.
+Only root restores owners.
 
 With --dry-run, a line begins with + (added since), - (removed since) or M (changed since).
 

@@ -51,7 +51,7 @@ fn patiently<T>(mut ask: impl FnMut() -> io::Result<T>) -> io::Result<T> {
 }
 
 fn file_of(digest: &Digest) -> Option<pb::PastFile> {
-    Some(pb::PastFile { ino: digest.ino, ticket: digest.ticket })
+    Some(pb::PastFile { ino: digest.ino, ticket: digest.ticket, dir: digest.dir, name: digest.name.clone() })
 }
 
 impl Past {
@@ -161,5 +161,8 @@ impl Past {
 }
 
 pub fn unreadable() -> io::Error {
-    io::Error::other("you could not read it at that time")
+    io::Error::other(
+        "you could not read it at that time, or may not read it now; if it is gone, only its owner or that of its \
+         directory gets it back",
+    )
 }
