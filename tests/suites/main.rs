@@ -33,6 +33,15 @@ fn jepsen() {
     run(&format!(r#""$HOLDFAST_BIN_DIR/jepsen" run --seed 1 --time 60 --nemesis {faults} --workload {workloads}"#));
 }
 
+/// Processes on three mounts change one mapped file: without faults, and then with those that hit a mount's pages.
+#[test]
+fn jepsen_mappings() {
+    let jepsen = r#""$HOLDFAST_BIN_DIR/jepsen" run --workload mapped-records,mapped-rows --mounts 3"#;
+    run(&format!("{jepsen} --seed 1 --time 20"));
+    let faults = "kill-leader,store-replies-lost,client-remount,client-pause,client-kill";
+    run(&format!("{jepsen} --seed 2 --time 0 --nemesis {faults}"));
+}
+
 /// Each fault outlasts the session lease and the retries of the store. The soak outlasts the timers without a setting.
 #[test]
 fn jepsen_outages() {

@@ -22,6 +22,7 @@ pub mod linearizable;
 pub mod lock;
 pub(crate) mod locked_file;
 pub(crate) mod manifest;
+pub(crate) mod mapped;
 pub(crate) mod occurrence;
 pub(crate) mod replay;
 mod search;

@@ -14,6 +14,7 @@ use super::linearizable::{Linearizable, STEPS_MAX};
 use super::lock::Lock;
 use super::locked_file::LockedFile;
 use super::manifest::Manifest;
+use super::mapped::Mapped;
 use super::replay::Replay;
 use super::set_full::SetFull;
 use super::shell::Shell;
@@ -83,6 +84,10 @@ pub(crate) const PROMISES: &[Promise] = &[
     Promise { workload: "unlinked", checkers: || vec![Box::new(Unlinked)] },
     // An append happens once, and the next fsync saves it or fails.
     Promise { workload: "journal", checkers: || vec![Box::new(Journal)] },
+    // The holder of a page's lock sees what the last one has stored into a mapping, and synced.
+    Promise { workload: "mapped-records", checkers: || vec![Box::new(Mapped)] },
+    // Machines that change different bytes of one mapped page keep each other's changes.
+    Promise { workload: "mapped-rows", checkers: || vec![Box::new(Mapped)] },
     // An outage fails no call and costs no data.
     Promise { workload: "shell", checkers: || vec![Box::new(Shell)] },
 ];

@@ -2,6 +2,7 @@
 
 use crate::checker::calls::{TAKE_OVER, WITHOUT_DATA};
 use crate::run::setup;
+use crate::workload::mapped;
 use crate::{nemesis, workload};
 use clap::Args;
 use rand::SeedableRng;
@@ -66,6 +67,11 @@ const ONLY_LONG: &[&str] = &[
 const ONLY_LONG_WORKLOADS: &[&str] = &["journal", "lock-file"];
 /// All workloads that suit the setup.
 const ALL: &str = "all";
+/// Mounts in a run. With three, a page can meet the commits of two other machines at once.
+const MOUNTS: u64 = 2;
+const MOUNTS_OF_MAPPINGS: u64 = 3;
+/// Seconds of a run without faults.
+const CALM_RUN_S: u64 = 30;
 /// How many faults the random runs inject at the same time, in turn.
 const AT_ONCE: [usize; 4] = [3, 1, 2, 1];
 
@@ -92,8 +98,11 @@ impl Matrix {
         let own = std::env::current_exe().map_err(|error| format!("find this program: {error}"))?;
         let mut command = Command::new(own);
         command.args(["run", "--workload", &run.workloads]);
-        command.args(["--nemesis", &run.faults.join(","), "--setup", run.setup]);
-        command.args(["--time", &(run.faults.len() as u64 * FAULT_S).to_string(), "--seed", &run.seed.to_string()]);
+        let is_calm = run.faults.is_empty();
+        let faults = if is_calm { "none".to_owned() } else { run.faults.join(",") };
+        let seconds = if is_calm { CALM_RUN_S } else { run.faults.len() as u64 * FAULT_S };
+        command.args(["--nemesis", &faults, "--setup", run.setup, "--mounts", &run.mounts.to_string()]);
+        command.args(["--time", &seconds.to_string(), "--seed", &run.seed.to_string()]);
         command.args(["--at-once", &run.at_once.to_string()]);
         command.arg("--out").arg(self.out.join(format!("run-{number}")));
         // This process does not kill the run: the run gets Ctrl-C as well, and has to clean up.
@@ -108,19 +117,33 @@ struct Run {
     faults: Vec<String>,
     at_once: usize,
     setup: &'static str,
+    mounts: u64,
 }
 
-/// Each fault once, and one run with several at once.
+impl Run {
+    /// All workloads in the usual setup, with one fault at a time.
+    fn usual(seed: u64, faults: Vec<String>) -> Run {
+        Run { seed, workloads: ALL.to_owned(), faults, at_once: 1, setup: setup::ALL[0].name, mounts: MOUNTS }
+    }
+
+    /// The same faults, with the workloads of mappings.
+    fn with_mappings(self) -> Run {
+        Run { workloads: [mapped::RECORDS, mapped::ROWS].join(","), mounts: MOUNTS_OF_MAPPINGS, ..self }
+    }
+}
+
+/// Each fault once, and one run with several at once. Then mappings, without faults and with some.
 fn short(seed: u64) -> Vec<Run> {
     let is_short = |name: &str| !ONLY_LONG.contains(&name);
     let mut runs = each_once(&is_short);
     runs.push(again(seed, 0, FAULTS, &is_short));
     let workloads = workload::for_all_faults().filter(|name| !ONLY_LONG_WORKLOADS.contains(name));
     let workloads = workloads.collect::<Vec<_>>().join(",");
-    runs.into_iter().map(|run| Run { workloads: workloads.clone(), ..run }).collect()
+    let mapped = [Run::usual(FIXED_SEED, Vec::new()), again(seed, 1, FAULTS, &is_short)].map(Run::with_mappings);
+    runs.into_iter().map(|run| Run { workloads: workloads.clone(), ..run }).chain(mapped).collect()
 }
 
-/// Each fault once, each setup with some faults, the hand-overs, then random faults for so many hours.
+/// Each fault once, each setup with some faults, the hand-overs, the mappings, then random faults for so many hours.
 fn long(seed: u64, hours: f64) -> Vec<Run> {
     let mut runs = each_once(&|_| true);
     let unusual = setup::ALL.iter().filter(|setup| !setup.is_usual());
@@ -128,6 +151,7 @@ fn long(seed: u64, hours: f64) -> Vec<Run> {
         runs.push(Run { setup: setup.name, ..again(seed, step, FAULTS, &|fault| setup.allows(fault)) });
     }
     runs.extend(hand_overs(seed));
+    runs.extend(mappings(seed));
     let count = (hours * 3600.0 / (FAULTS_LONG as f64 * FAULT_S as f64)).ceil() as u64;
     runs.extend((0..count).map(|step| again(seed, step, FAULTS_LONG, &|_| true)));
     runs
@@ -140,15 +164,24 @@ fn hand_overs(seed: u64) -> Vec<Run> {
         ["client-remount", TAKE_OVER, "kill-leader"].repeat(2).into_iter().map(str::to_owned).collect::<Vec<_>>();
     let ways = [("usual", ALL.to_owned()), ("writeback", ALL.to_owned()), ("writeback", WITHOUT_DATA.join(","))];
     let both = |(setup, workloads): (_, String)| {
-        [1, 2].map(|at_once| Run { seed, workloads: workloads.clone(), faults: faults.clone(), at_once, setup })
+        [1, 2].map(|at_once| Run { workloads: workloads.clone(), at_once, setup, ..Run::usual(seed, faults.clone()) })
     };
     ways.into_iter().flat_map(both).collect()
 }
 
+/// The workloads of mappings: without faults, with each fault once, and in each setup with some faults.
+fn mappings(seed: u64) -> Vec<Run> {
+    let mut runs = vec![Run::usual(FIXED_SEED, Vec::new())];
+    runs.extend(batches(seed, FAULTS_LONG, &|_| true).into_iter().map(|faults| Run::usual(seed, faults)));
+    let unusual = setup::ALL.iter().filter(|setup| !setup.is_usual());
+    for (step, setup) in (0..).zip(unusual) {
+        runs.push(Run { setup: setup.name, ..again(seed, step, FAULTS, &|fault| setup.allows(fault)) });
+    }
+    runs.into_iter().map(Run::with_mappings).collect()
+}
+
 fn each_once(wanted: &dyn Fn(&str) -> bool) -> Vec<Run> {
-    let usual = setup::ALL[0].name;
-    let run = |faults| Run { seed: FIXED_SEED, workloads: ALL.to_owned(), faults, at_once: 1, setup: usual };
-    batches(FIXED_SEED, FAULTS, wanted).into_iter().map(run).collect()
+    batches(FIXED_SEED, FAULTS, wanted).into_iter().map(|faults| Run::usual(FIXED_SEED, faults)).collect()
 }
 
 /// One random run.
@@ -156,7 +189,7 @@ fn again(seed: u64, step: u64, count: usize, wanted: &dyn Fn(&str) -> bool) -> R
     let seed = seed + step;
     let at_once = AT_ONCE[step as usize % AT_ONCE.len()];
     let faults = batches(seed, count, wanted).swap_remove(0);
-    Run { seed, workloads: ALL.to_owned(), faults, at_once, setup: setup::ALL[0].name }
+    Run { at_once, ..Run::usual(seed, faults) }
 }
 
 /// The wanted faults in random order, in groups of `count`.
@@ -185,5 +218,13 @@ mod tests {
         assert_eq!(faults(long(7, 0.1)), known.iter().cloned().collect());
         let left_out: Vec<_> = known.into_iter().filter(|name| !faults(short(7)).contains(name)).collect();
         assert_eq!(left_out, ONLY_LONG);
+    }
+
+    #[test]
+    fn both_matrices_have_mappings_on_three_mounts_with_and_without_faults() {
+        for runs in [short(7), long(7, 0.1)] {
+            let mapped = runs.iter().filter(|run| run.workloads == "mapped-records,mapped-rows" && run.mounts == 3);
+            assert_eq!(mapped.map(|run| run.faults.is_empty()).collect::<BTreeSet<_>>(), [false, true].into());
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! The command line. Within the judging half, only this module reads and writes files.
 
+use crate::workload::mapped::worker;
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;
 
@@ -36,6 +37,9 @@ enum Command {
     Check(check::Check),
     /// Write a history in the other format
     Convert(convert::Convert),
+    /// One process of the workloads of mappings
+    #[command(name = worker::COMMAND, hide = true)]
+    MapWorker,
 }
 
 /// Not a history, or wrong arguments (sysexits.h).
@@ -65,6 +69,7 @@ pub fn main() -> ExitCode {
         Command::List => Ok(run::list()),
         Command::Check(check) => check.run(),
         Command::Convert(convert) => convert.run(),
+        Command::MapWorker => worker::serve().map(|()| 0).map_err(|error| format!("serve a mapping: {error}")),
     };
     ExitCode::from(done.unwrap_or_else(|error| {
         eprintln!("jepsen: {error}");

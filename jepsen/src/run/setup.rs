@@ -58,12 +58,36 @@ const ON_MOUNTS: &[&str] = &[
     "bytes",
     "lock-file",
     "shell",
+    "mapped-records",
+    "mapped-rows",
 ];
 /// The same without those that call stat(2) right after a change on another mount.
-const WITH_CACHES: &[&str] =
-    &["ahead", "set", "close-to-open", "manifest", "unlinked", "lock", "journal", "bytes", "lock-file"];
+const WITH_CACHES: &[&str] = &[
+    "ahead",
+    "set",
+    "close-to-open",
+    "manifest",
+    "unlinked",
+    "lock",
+    "journal",
+    "bytes",
+    "lock-file",
+    "mapped-records",
+    "mapped-rows",
+];
 /// Workloads that sync what must survive the death of a mount.
-const SYNCED: &[&str] = &["ahead", "manifest", "unlinked", "lock", "times", "journal", "bytes", "lock-file"];
+const SYNCED: &[&str] = &[
+    "ahead",
+    "manifest",
+    "unlinked",
+    "lock",
+    "times",
+    "journal",
+    "bytes",
+    "lock-file",
+    "mapped-records",
+    "mapped-rows",
+];
 
 pub(crate) const ALL: &[Setup] = &[
     USUAL,

@@ -22,6 +22,7 @@ mod file;
 mod journal;
 mod lock;
 mod manifest;
+pub(crate) mod mapped;
 mod once;
 mod register;
 mod replayed;
@@ -151,12 +152,15 @@ pub(crate) const NAMES: &[(&str, &str)] = &[
     ("ahead", "files made in a directory that one mount syncs now and then, while others list it"),
     ("unlinked", "files open on one mount while another mount unlinks them"),
     ("journal", "files that stay open, get numbered records appended, and are synced now and then"),
+    (mapped::RECORDS, "pages of a mapped file, which processes change under fcntl locks. Not part of `all`"),
+    (mapped::ROWS, "rows of a mapped file that share pages, each changed by one process. Not part of `all`"),
     (shell::NAME, "files replaced by rename, and logs; the result of close is ignored. Not part of `all`"),
 ];
 
-/// The workloads that `all` means. `shell` allows no error and no loss, so it cannot run under every fault.
+/// The workloads that `all` means. `shell` allows no error and no loss, so it cannot run under every fault. Those of
+/// mappings hardly pause, and would starve the others.
 pub(crate) fn for_all_faults() -> impl Iterator<Item = &'static str> {
-    NAMES.iter().map(|(name, _)| *name).filter(|name| *name != shell::NAME)
+    NAMES.iter().map(|(name, _)| *name).filter(|name| ![shell::NAME, mapped::RECORDS, mapped::ROWS].contains(name))
 }
 
 /// # Errors
@@ -181,6 +185,8 @@ pub(crate) fn by_name(name: &str) -> Result<Arc<dyn Workload>, String> {
         "ahead" => Arc::new(ahead::Ahead::default()),
         "unlinked" => Arc::new(unlinked::Unlinked),
         "journal" => Arc::new(journal::Journal::default()),
+        mapped::RECORDS => Arc::new(mapped::Mapped::records()),
+        mapped::ROWS => Arc::new(mapped::Mapped::rows()),
         shell::NAME => Arc::new(shell::Shell),
         "manifest" => Arc::new(manifest::Manifest::default()),
         other => {

@@ -172,7 +172,9 @@ fn every_file_says_what_lives_in_it() {
 fn jepsen_maps_files_only_in_child_processes() {
     let maps = |source: &Source| source.code().any(|(_, line)| line.contains("mmap(") || names(line, "Mapping"));
     let found = sources().into_iter().filter(|source| source.path.starts_with("jepsen/") && maps(source));
-    assert_eq!(found.map(|source| source.path).collect::<Vec<_>>(), ["jepsen/src/workload/ways.rs"]);
+    let mut found: Vec<_> = found.map(|source| source.path).collect();
+    found.sort();
+    assert_eq!(found, ["jepsen/src/workload/mapped/worker.rs", "jepsen/src/workload/ways.rs"]);
 }
 
 #[test]
