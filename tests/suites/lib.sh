@@ -70,7 +70,7 @@ build_release_before() {
   git -C "$root" worktree prune
   git -C "$root" worktree add --detach "$work/tree" "$commit" >/dev/null 2>&1 || die "commit $commit is not in this clone"
   # An example of client/volume would also compile the crate of the tests.
-  cp "$root/tests/suites/upgrade/library_load.rs" "$work/tree/client/examples"
+  install -D -t "$work/tree/client/examples" "$root/tests/suites/upgrade/library_load.rs"
   (cd "$work/tree" && cargo build --workspace --bin metad --bin holdfast --bin holdfast-gateway --example library_load &&
     cp target/debug/{metad,holdfast} "$release_before" &&
     cp target/debug/examples/library_load "$release_before/examples" &&
