@@ -16,7 +16,7 @@ use crate::checker::suite;
 use crate::checker::{Verdict, calls, close_to_open};
 use crate::history::{History, Kind};
 use crate::nemesis::{self, Bite, Nemesis, Together};
-use crate::workload::{self, Scene, Workload};
+use crate::workload::{self, Scene, Workload, mapped};
 use holdfast_proto::bugs::Bug;
 use lateness::Lateness;
 use rand::rngs::StdRng;
@@ -90,6 +90,12 @@ impl Plan {
     pub(crate) fn may_leak(&self) -> bool {
         let ending = ["client-kill", "client-pause", "partition-client", "slow-link", calls::TAKE_OVER];
         self.nemeses.iter().any(|name| ending.contains(&name.as_str()))
+    }
+
+    /// The pages of mappings would be inline data, which no fault of the store or of a cache group can reach.
+    fn needs_objects_for_pages(&self) -> bool {
+        let has_mappings = self.workloads.iter().any(|name| [mapped::RECORDS, mapped::ROWS].contains(&name.as_str()));
+        has_mappings && (self.has_fault("store-") || self.has_fault("group-"))
     }
 
     /// Whether the name of one of its faults begins like this.

@@ -151,6 +151,9 @@ impl World {
         };
         // A cluster of the last release refuses that, and its runs do without.
         cluster.holdfast(&["config", &meta, "--keep-changes", KEEP_CHANGES]);
+        if plan.needs_objects_for_pages() {
+            cluster.holdfast(&["config", &meta, "--inline-max", "0"]).ok("holdfast config");
+        }
         let (client_count, setup) = (plan.clients, plan.setup);
         let (mounts, takes_over) = (Vec::new(), plan.nemeses.iter().any(|name| name == TAKE_OVER));
         let has_group = plan.has_fault("group-");
