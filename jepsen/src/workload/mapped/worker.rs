@@ -1,7 +1,7 @@
 //! A process that keeps one file mapped, and changes it on orders. Each order and each reply is a line of JSON.
 //!
-//! It is a process of its own, because a fault on a page ends it with SIGBUS, a page of a stopped mount holds up all its
-//! threads, and fcntl locks belong to processes.
+//! It is a process of its own, because a fault on a page ends it with SIGBUS, a page of a stopped mount holds up all
+//! its threads, and fcntl locks belong to processes.
 
 use holdfast_tests::mapping::Mapping;
 use serde::{Deserialize, Serialize};
