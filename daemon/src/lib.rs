@@ -27,6 +27,7 @@ pub mod net;
 pub mod nodes;
 pub mod pem_file;
 pub mod pool;
+pub mod printable;
 pub mod random;
 pub mod resources;
 pub mod secret;
