@@ -11,6 +11,7 @@ pub mod owner;
 pub(crate) mod records;
 pub(crate) mod refusals;
 pub mod storage;
+pub mod token_removal;
 pub mod tokens;
 pub mod tree;
 pub(crate) mod waiting;

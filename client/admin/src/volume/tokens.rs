@@ -217,18 +217,6 @@ pub async fn change(tree: &Tree, op: pb::ChangeTokenOp, inodes_max: Option<u64>)
     Ok(token)
 }
 
-/// Removes the directory of a token that has ended, with its files and its quota. A repeated call goes on.
-/// Returns whether the directory was there.
-///
-/// # Errors
-/// It is the root of the volume, or the cluster refuses or does not answer.
-pub async fn remove_directory(tree: &Tree, token: &pb::Token) -> Result<bool, ClientError> {
-    if token.root == ROOT_INO {
-        return failed("the token has ended, but its directory is the root of the volume, which stays");
-    }
-    tree.remove_with_quota(token.root).await
-}
-
 /// One page of the list. `after`: as in the last page.
 ///
 /// # Errors

@@ -290,29 +290,29 @@ impl Tree {
             Ok((parent, self.lookup(parent, &name).await?))
         };
         match found.await {
-            Ok((parent, attr)) if attr.kind() == FileKind::Directory => self.remove_entry(parent, name).await,
+            Ok((parent, attr)) if attr.kind() == FileKind::Directory => self.remove_entry(parent, name).await.map(drop),
             Ok(_) => Err(FsErrno::NotDir.into()),
             Err(error) => unless(FsErrno::NoEnt, Err(error)),
         }
     }
 
-    /// The same for a directory that is known by its inode. It leaves no quota behind in the trash. Returns whether the
-    /// directory was there.
+    /// The same for a directory that is known by its inode. It leaves no quota behind in the trash. Returns the number
+    /// of files and directories that it has removed. None: the directory was not there.
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub(crate) async fn remove_with_quota(&self, ino: u64) -> Result<bool, ClientError> {
+    pub(crate) async fn remove_with_quota(&self, ino: u64) -> Result<Option<u64>, ClientError> {
         let parent = match self.meta.query(&own_creds(), pb::GetattrQuery { ino }).await {
-            Err(error) if is(&error, FsErrno::Stale) => return Ok(false),
+            Err(error) if is(&error, FsErrno::Stale) => return Ok(None),
             found => found?.reply.attr.unwrap_or_default().parent,
         };
         // A removal from the trash would be for good.
         if trash::is_own(parent) {
-            return Ok(false);
+            return Ok(None);
         }
         unless(FsErrno::NoEnt, self.do_it(pb::SetQuotaOp { ino, limits: None }).await.map(drop))?;
-        let Some(name) = self.name_in(parent, ino).await? else { return Ok(false) };
-        self.remove_entry(parent, name).await.map(|()| true)
+        let Some(name) = self.name_in(parent, ino).await? else { return Ok(None) };
+        self.remove_entry(parent, name).await.map(Some)
     }
 
     async fn name_in(&self, parent: u64, ino: u64) -> Result<Option<Bytes>, ClientError> {
@@ -327,12 +327,19 @@ impl Tree {
         Ok(None)
     }
 
-    async fn remove_entry(&self, parent: u64, name: Bytes) -> Result<(), ClientError> {
+    /// Returns the number of files and directories that it has removed.
+    async fn remove_entry(&self, parent: u64, name: Bytes) -> Result<u64, ClientError> {
         let vfs = &self.volume.layers().vfs;
+        let mut count = 0;
         loop {
-            match vfs.remove_tree(RequestContext::NONE, Caller::ROOT, Ino::new(parent), name.clone()).await {
-                Ok(removed) if !removed.is_done => {}
-                done => return unless(FsErrno::Stale, unless(FsErrno::NoEnt, done.map(drop))),
+            let step = vfs.remove_tree(RequestContext::NONE, Caller::ROOT, Ino::new(parent), name.clone());
+            let removed = match step.await {
+                Err(ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt)) => return Ok(count),
+                removed => removed?,
+            };
+            count += removed.count;
+            if removed.is_done {
+                return Ok(count);
             }
         }
     }

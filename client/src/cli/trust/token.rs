@@ -1,16 +1,18 @@
 //! `holdfast token`: creates, lists, extends and revokes tokens. Only `create` prints a secret.
 
 use crate::cli::flags::{proxy, split};
-use crate::cli::names::for_people;
+use crate::cli::names;
 use crate::cli::output::Output;
 use crate::cli::owner::{self, Owner};
 use crate::cli::terminal::{Terminal, print_secret};
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, block_on, directory, print_line, size};
 use holdfast_admin::Operator;
+use holdfast_admin::token_removal::{self, Removed};
 use holdfast_admin::tokens::{self, Limits, Request};
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::{ClientError, Context, Failed};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::token::is_id;
 use holdfast_daemon::units;
 use holdfast_fuse::table;
@@ -23,6 +25,7 @@ use holdfast_proto::token_rates::{self, Limit};
 use holdfast_vfs::Device;
 use serde_json::json;
 use std::collections::HashMap;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::ExitCode;
@@ -73,7 +76,8 @@ enum What {
     Revoke {
         #[command(flatten)]
         which: Which,
-        /// Also remove its directory, with all files and the quota
+        /// Also remove its directory, with all files and the quota. It stays if the token could not write there, or if
+        /// another live token reaches files in it
         #[arg(long)]
         remove: bool,
     },
@@ -171,13 +175,13 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
             let op = pb::ChangeTokenOp { lifetime_s, capacity_bytes, metadata_bytes_max, ..Default::default() };
             change(which, async |tree, id| {
                 let token = tokens::change(tree, pb::ChangeTokenOp { id, ..op }, inodes).await?;
-                Ok((token, false))
+                Ok((token, None))
             })?;
         }
         What::Revoke { which, remove } => change(which, async |tree, id| {
             let token = revoke(tree, id).await?;
-            let has_removed = remove && tokens::remove_directory(tree, &token).await?;
-            Ok((token, has_removed))
+            let removed = if remove { token_removal::remove_directory(tree, &token).await? } else { None };
+            Ok((token, removed))
         })?,
     }
     Ok(ExitCode::SUCCESS)
@@ -198,13 +202,13 @@ fn with_tree<T>(
 
 /// The META and the inode of a directory on a mount.
 fn on_mount(path: &Path) -> Result<(String, u64), ClientError> {
-    let metadata = path.metadata().context(path.display())?;
+    let metadata = path.metadata().context(path.printable())?;
     let device = Device::of_number(metadata.dev());
     let mount = table::read()?.into_iter().rfind(|mount| mount.device == device && mount.is_holdfast());
     let Some(mount) = mount.filter(|_| metadata.is_dir()) else {
         return Err(ClientError::Usage(format!(
             "{} is no directory on a mount of Holdfast: name one, or a volume and a path from its root",
-            path.display()
+            path.printable()
         )));
     };
     Ok((mount.source, directory::inode(path)?))
@@ -222,7 +226,7 @@ fn create(args: Create) -> Result<(), ClientError> {
     with_tree(&cluster, async |tree, _| {
         let dir = match ino {
             Some(ino) => ino,
-            None => tree.find(&path).await.context(&path)?,
+            None => tree.find(&path).await.context(path.printable())?,
         };
         let request = Request {
             dir,
@@ -277,10 +281,10 @@ async fn terms(tree: &Tree, token: &pb::Token) -> Terms {
     Terms { end: token.end(), expires, capacity_bytes, metadata_bytes_max, quota }
 }
 
-/// `work` gets the id of the token. It returns the token, and whether it has removed its directory.
+/// `work` gets the id of the token. It returns the token, and the directory that it has removed.
 fn change(
     which: Which,
-    work: impl AsyncFnOnce(&Tree, String) -> Result<(pb::Token, bool), ClientError>,
+    work: impl AsyncFnOnce(&Tree, String) -> Result<(pb::Token, Option<Removed>), ClientError>,
 ) -> Result<(), ClientError> {
     let (meta, word) = split(&which.words);
     let (meta, id) = match is_id(word) {
@@ -288,14 +292,21 @@ fn change(
         false => Token::read(word.as_ref()).map(|token| (meta.or(Some(token.file().volume.clone())), token.id()))?,
     };
     let cluster = ClusterFlags { meta, tls: which.tls };
-    let (token, has_changed) = with_tree(&cluster, async |tree, _| {
+    with_tree(&cluster, async |tree, _| {
         let before = terms(tree, &tokens::find(tree, &id).await?).await;
-        let (token, has_removed) = work(tree, id).await?;
-        let has_changed = has_removed || terms(tree, &token).await != before;
-        Ok((token, has_changed))
-    })?;
-    Output { json: which.json }.change(has_changed, as_json(&token, None), &in_words(&token));
-    Ok(())
+        let (token, removed) = work(tree, id).await?;
+        let has_changed = removed.is_some() || terms(tree, &token).await != before;
+        let mut object = as_json(&token, None);
+        let mut text = in_words(&token);
+        if let Some(Removed { path, count }) = removed {
+            let mut fields = serde_json::Map::from_iter([("entries".to_owned(), count.into())]);
+            names::set(&mut fields, "path", path.as_os_str().as_bytes());
+            object["removed"] = fields.into();
+            text += &format!("\nremoved {}: {count} files and directories", path.printable());
+        }
+        Output { json: which.json }.change(has_changed, object, &text);
+        Ok(())
+    })
 }
 
 fn state(token: &pb::Token) -> &'static str {
@@ -355,7 +366,7 @@ async fn list(tree: &Tree, config: MetaConfig, json: bool) -> Result<(), ClientE
             if json {
                 print_line(&as_json(token, path.map(|path| String::from_utf8_lossy(path).into_owned())).to_string());
             } else {
-                let path = path.map_or_else(|| format!("#{}", token.root), |path| for_people(path).to_string());
+                let path = path.map_or_else(|| format!("#{}", token.root), |path| path.printable().to_string());
                 let label = (!token.label.is_empty()).then(|| format!("{:?}", token.label));
                 let limit = reached_limit(token).map(|(_, advice)| format!("({advice})"));
                 let columns: Vec<_> = [in_words(token), path].into_iter().chain(label).chain(limit).collect();

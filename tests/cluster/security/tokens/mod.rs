@@ -5,6 +5,7 @@ mod hostile;
 mod jobs;
 mod limits;
 mod neighbours;
+mod removal;
 mod work;
 
 use crate::security::access::{certificates, tls_flags};
