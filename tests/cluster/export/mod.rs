@@ -2,6 +2,7 @@
 
 mod changes;
 mod imports;
+mod modes;
 mod moment;
 mod refusals;
 

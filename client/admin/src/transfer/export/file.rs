@@ -1,5 +1,5 @@
-//! Exports one file, unless its object has its bytes. Times play no part in that: a file is unchanged if it shows the
-//! same pieces as when its object was written, or else if its bytes are found to be the same.
+//! Exports one file, unless its object has its bytes, owner and mode. Times play no part in that: the bytes are
+//! unchanged if the file shows the same pieces as when its object was written, or else if they compare as equal.
 
 use super::{Event, Job};
 use bytes::Bytes;
@@ -64,6 +64,23 @@ impl Job {
         Ok(self.target.set_permissions(key, *own).await?)
     }
 
+    /// Writes a folder marker again if its owner or mode has changed. It may be from when the directory was empty.
+    pub(super) async fn update_marker(self: Arc<Job>, key: String, way: Vec<Permissions>) {
+        let fixed = self.target.fixed_permissions(&key, &way);
+        let write = async {
+            let is_stale = self.target.find(&key).await?.is_some_and(|found| found.permissions != fixed);
+            if is_stale && !self.request.dry_run {
+                self.target.put_folder(&key, &way).await?;
+            }
+            Ok(is_stale)
+        };
+        match write.await {
+            Ok(true) => self.run.tell(Event::Written { path: key, bytes: 0 }),
+            Ok(false) => {}
+            Err(error) => self.failed(key, &error).await,
+        }
+    }
+
     pub(super) async fn empty_directory(self: Arc<Job>, key: String, way: Vec<Permissions>, may_exist: bool) {
         let write = async {
             let is_missing = !may_exist || self.target.find(&key).await?.is_none();
@@ -96,6 +113,8 @@ impl Job {
         may_exist: bool,
     ) -> Result<Option<u64>, ClientError> {
         let found = if may_exist { self.target.find(key).await? } else { None };
+        let fixed = self.target.fixed_permissions(key, way);
+        let found = found.filter(|found| found.permissions == fixed);
         let has_layout = |size, layout| {
             found.is_some_and(|found| found.size == size && found.mark.is_some_and(|mark| mark.layout == layout))
         };

@@ -211,7 +211,12 @@ impl Job {
             match entry {
                 Entry::File(key, file, way) => _ = tasks.spawn(job.file(key, file, way, may_exist)),
                 // Before any file is written into it.
-                Entry::Directory(key, own) if may_exist => self.update_permissions(&key, Some(&own)).await?,
+                Entry::Directory(key, way) if may_exist => {
+                    self.update_permissions(&key, way.last()).await?;
+                    if survey.may_have_folder(&key) && self.target.fixed_permissions(&key, &way).is_some() {
+                        tasks.spawn(job.update_marker(key, way));
+                    }
+                }
                 Entry::Directory(..) => {}
                 Entry::EmptyDirectory(key, way) => _ = tasks.spawn(job.empty_directory(key, way, may_exist)),
                 Entry::Skipped(path, reason) => self.run.tell(Event::Skipped { path, reason }),

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use holdfast_blocks::object::permissions::Permissions;
 use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
@@ -156,7 +157,7 @@ impl Moment {
             Ok(now) if now.top == self.top => Ok(()),
             Ok(_) | Err(ClientError::Refused(_)) => Err(ClientError::Failed(format!(
                 "/{} was moved or removed during the export: run it again",
-                String::from_utf8_lossy(&self.names.join(&b'/')).escape_debug()
+                self.names.join(&b'/').printable()
             ))),
             Err(error) => Err(error),
         }

@@ -9,11 +9,12 @@ use holdfast_blocks::object::ObjectError;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
 use holdfast_proto::pb::{self, FileKind};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
 const KNOWN_DIRECTORIES_MAX: usize = 4096;
+const FOLDERS_MAX: usize = 10_000;
 const OBSTACLES_MAX: usize = 10_000;
 /// Objects that are named because their marks do not fit.
 const STRANGERS_MAX: u64 = 100;
@@ -30,9 +31,15 @@ pub struct Survey {
     pub gone_objects: u64,
     /// Paths that cannot be written, without a slash at the end, and why.
     obstacles: HashMap<String, String>,
+    /// The keys of its first `FOLDERS_MAX` folders.
+    folders: HashSet<String>,
 }
 
 impl Survey {
+    pub(crate) fn may_have_folder(&self, key: &str) -> bool {
+        self.folders.len() == FOLDERS_MAX || self.folders.contains(key)
+    }
+
     pub(crate) fn obstacle(&self, key: &str) -> Option<String> {
         self.obstacles.get(key.trim_end_matches('/')).cloned()
     }
@@ -78,6 +85,9 @@ pub(crate) async fn survey(job: &Job) -> Result<Survey, ClientError> {
     let mut judged = std::pin::pin!(sweep.each_key(judge));
     while let Some((key, standing, verdict)) = judged.try_next().await? {
         survey.is_empty = false;
+        if key.ends_with('/') && survey.folders.len() < FOLDERS_MAX {
+            survey.folders.insert(key.clone());
+        }
         survey.has_gone |= standing == Standing::Gone;
         survey.gone_objects += u64::from(standing == Standing::Gone && !key.ends_with('/'));
         let Standing::InTheWay(len) = standing else { continue };

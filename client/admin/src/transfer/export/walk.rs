@@ -14,8 +14,8 @@ use holdfast_vfs::Caller;
 pub enum Entry {
     /// With the permissions of its folders, and then its own.
     File(String, ListedFile, Vec<Permissions>),
-    /// Its entries follow. It may get no key, and then is not made.
-    Directory(String, Permissions),
+    /// Its entries follow. It may get no key, and then is not made. The permissions are as those of a file.
+    Directory(String, Vec<Permissions>),
     /// No key below it shows that it exists. Its own key ends with a slash.
     EmptyDirectory(String, Vec<Permissions>),
     /// A path, and why it cannot be an object.
@@ -107,7 +107,7 @@ impl<'a> Walk<'a> {
         }
         self.names.enter(attr.ino);
         self.way.push(own);
-        Ok(Some(Entry::Directory(key, own)))
+        Ok(Some(Entry::Directory(key, self.way.clone())))
     }
 
     /// `acl`: the one that its listing has brought. `passed`: the directories through which a link has led to it.

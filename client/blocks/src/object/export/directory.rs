@@ -9,6 +9,7 @@ use crate::object::source::Listing;
 use crate::object::{ObjectError, aside};
 use async_trait::async_trait;
 use holdfast_common::random;
+use holdfast_daemon::printable::AsPrintable;
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
 use std::ffi::{CStr, CString};
@@ -91,7 +92,7 @@ impl Drop for Draft {
 }
 
 fn failed(path: &Path, error: &io::Error) -> ObjectError {
-    ObjectError::refused(format!("{}: {error}", path.to_string_lossy().escape_debug()))
+    ObjectError::refused(format!("{}: {error}", path.printable()))
 }
 
 /// None: there is no such file.

@@ -64,13 +64,15 @@ pub struct Found {
     pub size: u64,
     /// None: no export of this volume has written it under this key, or somebody has changed it since.
     pub mark: Option<Mark>,
+    /// As its metadata says. None: it has no such metadata.
+    pub permissions: Option<Permissions>,
 }
 
 /// The same with the number of marks that it has, whether their seals fit or not.
 type Inspected = Option<(Found, usize)>;
 
 fn inspected(seal: &Seal, key: &str, size: u64, state: &str, text: &str) -> (Found, usize) {
-    (Found { size, mark: seal.mark(key, state, text) }, mark::marks_in(text).count())
+    (Found { size, mark: seal.mark(key, state, text), permissions: None }, mark::marks_in(text).count())
 }
 
 #[async_trait]
@@ -92,6 +94,11 @@ pub trait Target: Send + Sync + 'static {
     /// Gives an existing file or folder these permissions, if the store can do that without writing it again.
     async fn set_permissions(&self, _key: &str, _wanted: Permissions) -> Result<(), ObjectError> {
         Ok(())
+    }
+    /// The permissions in the metadata of a new object. They change only if it is written again. None: this store has
+    /// no such metadata. `way`: as in `Content::way`.
+    fn fixed_permissions(&self, _key: &str, _way: &[Permissions]) -> Option<Permissions> {
+        None
     }
     /// The permissions of the target's own directory. None: it has none.
     async fn top(&self) -> Result<Option<Permissions>, ObjectError> {

@@ -51,13 +51,26 @@ fn part_bytes(size: u64) -> u64 {
     size.div_ceil(PARTS_MAX).next_multiple_of(1 << 20).max(PART_BYTES)
 }
 
-/// Owner and mode as s3fs writes them. A bucket has no directories, so the mode keeps out whom they have kept out.
-fn posix_metadata(key: &str, way: &[Permissions]) -> Option<[(Attribute, String); 3]> {
+/// A bucket has no directories, so the mode keeps out whom they have kept out.
+fn permissions_of(key: &str, way: &[Permissions]) -> Option<Permissions> {
     let (own, folders) = way.split_last()?;
-    let Permissions { uid, gid, mode } = own.behind(folders);
-    let mode = if key.ends_with('/') { libc::S_IFDIR | mode & 0o3777 } else { libc::S_IFREG | mode & 0o777 };
-    let numbers = [("uid", uid), ("gid", gid), ("mode", mode)];
+    let narrowed = own.behind(folders);
+    let kept_bits = if key.ends_with('/') { 0o3777 } else { 0o777 };
+    Some(Permissions { mode: narrowed.mode & kept_bits, ..narrowed })
+}
+
+/// Owner and mode as s3fs writes them.
+fn posix_metadata(key: &str, way: &[Permissions]) -> Option<[(Attribute, String); 3]> {
+    let Permissions { uid, gid, mode } = permissions_of(key, way)?;
+    let kind = if key.ends_with('/') { libc::S_IFDIR } else { libc::S_IFREG };
+    let numbers = [("uid", uid), ("gid", gid), ("mode", kind | mode)];
     Some(numbers.map(|(name, number)| (Attribute::Metadata(name.into()), number.to_string())))
+}
+
+/// Reads what `posix_metadata` has written.
+fn permissions_in(attributes: &Attributes) -> Option<Permissions> {
+    let number = |name: &'static str| attributes.get(&Attribute::Metadata(name.into()))?.parse::<u32>().ok();
+    Some(Permissions { uid: number("uid")?, gid: number("gid")?, mode: number("mode")? & !libc::S_IFMT })
 }
 
 impl Remote {
@@ -112,7 +125,8 @@ impl Remote {
         let got = self.bucket.get_opts(&self.path(key)?, GetOptions { head: true, ..Default::default() }).await;
         Ok(self.unless_missing(got)?.map(|got| {
             let (size, text) = (got.meta.size, got.attributes.get(&Attribute::Metadata(MARK.into())));
-            inspected(&self.seal, key, size, &size.to_string(), text.map_or("", |text| text))
+            let (found, marks) = inspected(&self.seal, key, size, &size.to_string(), text.map_or("", |text| text));
+            (Found { permissions: permissions_in(&got.attributes), ..found }, marks)
         }))
     }
 
@@ -134,8 +148,9 @@ impl Remote {
         };
         let mut upload = self.policy.retry(None, "put", key, 0, begin).await?;
         let sent = self.send_parts(&mut *upload, content).await;
+        let wanted = Found { size: content.size(), mark: Some(mark), permissions: permissions_of(key, content.way()) };
         // After a lost reply, the store has joined the parts, and no longer knows the upload.
-        if sent.is_err() && self.find(key).await == Ok(Some(Found { size: content.size(), mark: Some(mark) })) {
+        if sent.is_err() && self.find(key).await == Ok(Some(wanted)) {
             return Ok(());
         }
         if sent.is_err()
@@ -228,6 +243,10 @@ impl Target for Remote {
 
     async fn put_folder(&self, key: &str, way: &[Permissions]) -> Result<(), ObjectError> {
         self.put_whole(key, Bytes::new(), Mark::default(), way).await
+    }
+
+    fn fixed_permissions(&self, key: &str, way: &[Permissions]) -> Option<Permissions> {
+        permissions_of(key, way)
     }
 
     async fn delete(&self, key: &str) -> Result<bool, ObjectError> {
