@@ -6,4 +6,5 @@ pub mod juicefs_mounts;
 pub mod juicefs_names;
 pub mod load;
 pub mod load_parts;
+mod load_settings;
 pub mod new_place;

@@ -230,7 +230,7 @@ async fn find<'a>(
         // They would remove the snapshots that the copy may have been made for.
         settings.snapshot_schedules.clear();
     }
-    name_options(&earlier, operator);
+    earlier.tell(operator);
     let source = Source {
         upkeep: upkeep(config, 0),
         // The bucket may refuse puts without the volume's options.
@@ -246,19 +246,6 @@ async fn find<'a>(
         operator,
     };
     Ok((source, saved))
-}
-
-fn name_options(settings::Earlier { taken, left_out }: &settings::Earlier, operator: &dyn Operator) {
-    if !taken.is_empty() {
-        operator.tell(&format!("the store gets its options again: {}", taken.join(", ")));
-    }
-    if !left_out.is_empty() {
-        operator.remark(&format!(
-            "warning: these options belong to the old bucket or its credentials, and are left out: {}; `holdfast \
-             config --option` sets them",
-            left_out.join(", ")
-        ));
-    }
 }
 
 /// `all`: the backups of one history.

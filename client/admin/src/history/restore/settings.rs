@@ -1,58 +1,21 @@
 //! Pure: the settings of a restored volume. Each option that the volume had comes back, or is named.
 
+use crate::volume::storage::earlier::{self, Earlier};
 use holdfast_backups::store::Backup;
-use holdfast_blocks::codec::formats::{self, Formats};
-use holdfast_blocks::keys::PREFIX;
-use holdfast_blocks::object::tuning;
-use holdfast_proto::ownership::OWNS;
+use holdfast_blocks::codec::formats::Formats;
 use holdfast_proto::{pb, role_keys};
-use holdfast_volume::layers::limits;
-
-/// These belong to the credentials, which the command was given anew.
-const OF_CREDENTIALS: &[&str] =
-    &["machine_credentials", "skip_signature", "service_account_path", "account", "account_name", "user", "username"];
-/// These may be wrong for a copy of the bucket.
-const OF_PLACE: &[&str] = &["region", "virtual_hosted", "request_payer", "user_project", "no_sync", "machine_endpoint"];
-const OF_ANY_STORE: &[&str] = &[limits::UPLOAD, limits::DOWNLOAD, "retry_deadline_ms", "requests_max"];
-
-/// Options of the store that the command has not named, as NAME=VALUE.
-#[derive(Default)]
-pub struct Earlier {
-    pub taken: Vec<String>,
-    pub left_out: Vec<String>,
-}
 
 /// `given`: the store as the command names it. Its options win. `last`: the newest settings that are known.
 pub(crate) fn merged(backup: &Backup, given: pb::Storage, last: pb::VolumeSettings) -> (pb::VolumeSettings, Earlier) {
     let old = last.storage.clone().unwrap_or_default();
-    let verifies = [&given, &old].into_iter().find_map(|of| of.options.get(formats::verify_name(of)).cloned());
-    let mut then = backup.settings(given);
+    let mut then = backup.settings(given.clone());
     let mut storage = then.storage.take().unwrap_or_default();
     if last.storage.is_some()
         && let (Ok(stored), Ok(Formats { codec, .. })) = (Formats::of(&storage), Formats::of(&old))
     {
         Formats { codec, ..stored }.set(&mut storage);
     }
-    let verify_name = formats::verify_name(&storage);
-    storage.options.extend(verifies.map(|chosen| (verify_name.to_owned(), chosen)));
-    let (of_objects, mut earlier) = (formats::options_of(&old), Earlier::default());
-    for (name, value) in &old.options {
-        let is_in = |names: &[&str]| names.contains(&name.as_str());
-        if storage.options.contains_key(name)
-            || of_objects.contains_key(name)
-            || is_in(&[PREFIX, OWNS, formats::verify_name(&old)])
-        {
-            continue;
-        }
-        let is_probed = tuning::recorded(&old).iter().any(|(probed, _)| probed == name);
-        let fits_place = storage.url == old.url || !(is_in(OF_PLACE) || is_probed);
-        if is_in(OF_ANY_STORE) || (storage.kind == old.kind && fits_place && !is_in(OF_CREDENTIALS)) {
-            storage.options.insert(name.clone(), value.clone());
-            earlier.taken.push(format!("{name}={value}"));
-        } else {
-            earlier.left_out.push(format!("{name}={value}"));
-        }
-    }
+    let earlier = earlier::inherit(&mut storage, &given, &old);
     let mut base = if last.storage.is_some() { last } else { then };
     // Their policies may name another prefix or bucket.
     role_keys::forget(&mut base);
@@ -72,6 +35,7 @@ pub fn restored(saved: &pb::BackupSettings, time: i64) -> Box<pb::Restored> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use holdfast_blocks::codec::formats;
 
     fn storage(kind: &str, url: &str, options: &str) -> pb::Storage {
         let options = options.split(' ').filter_map(|pair| pair.split_once('='));

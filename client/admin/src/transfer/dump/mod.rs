@@ -2,6 +2,7 @@
 //! grow with the volume.
 
 pub(crate) mod lines;
+pub(crate) mod settings;
 mod subtree;
 
 use crate::operator::Unattended;
@@ -11,6 +12,7 @@ use flate2::write::GzEncoder;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::atomic_file;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::Upkeep;
@@ -18,6 +20,7 @@ use holdfast_proto::ownership::Ownership;
 use holdfast_proto::pb;
 use lines::Lines;
 use serde_json::json;
+use settings::Settings;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
@@ -53,7 +56,7 @@ impl Dump {
     /// # Errors
     /// As `write`.
     pub async fn save(&self, path: &Path, gzip: bool, operator: &dyn Operator) -> Result<(), ClientError> {
-        let part = atomic_file::beside(path, 0o600).context(path.display())?;
+        let part = atomic_file::beside(path, 0o600).context(path.printable())?;
         if gzip {
             let mut compressed = GzEncoder::new(part.as_file(), Compression::default());
             self.write_showing(&mut compressed, operator).await?;
@@ -61,7 +64,7 @@ impl Dump {
         } else {
             self.write_showing(part.as_file(), operator).await?;
         }
-        part.persist(path).map_err(|failed| failed.error).context(path.display())?;
+        part.persist(path).map_err(|failed| failed.error).context(path.printable())?;
         Ok(())
     }
 
@@ -85,9 +88,9 @@ impl Dump {
     /// A directory is selected from a compressed copy of the whole dump: names come after their inodes.
     async fn write_plain(&self, mut output: impl Write, operator: &dyn Operator) -> Result<(), ClientError> {
         let Dump { upkeep, volume, options } = self;
-        let Some(path) = &options.directory else { return write_all(upkeep, volume, true, output, operator).await };
+        let Some(path) = &options.directory else { return write_all(upkeep, volume, "/", output, operator).await };
         let mut copy = spill::file().and_then(|file| zstd::Encoder::new(file, 1)).map_err(|it| spill::failed(&it))?;
-        write_all(upkeep, volume, path.bytes().all(|byte| byte == b'/'), BufWriter::new(&mut copy), operator).await?;
+        write_all(upkeep, volume, path, BufWriter::new(&mut copy), operator).await?;
         let whole = copy.finish().map_err(|error| spill::failed(&error))?;
         let _waiting = operator.stage("selecting the directory", None);
         subtree::select(&whole, path, &mut output)?;
@@ -95,11 +98,11 @@ impl Dump {
     }
 }
 
-/// `is_root`: the dump will have all files of the volume.
+/// `directory`: the one that will be the root of the dump.
 async fn write_all(
     upkeep: &Upkeep,
     volume: &pb::VolumeStatusReply,
-    is_root: bool,
+    directory: &str,
     mut output: impl Write,
     operator: &dyn Operator,
 ) -> Result<(), ClientError> {
@@ -110,10 +113,12 @@ async fn write_all(
     let request = pb::DumpRequest { volume: settings.name.clone(), readable: true, ..Default::default() };
     let mut frames = upkeep.dump(request).await?;
     let progress = operator.stage("copying metadata", None);
+    let is_root = directory.bytes().all(|byte| byte == b'/');
     let mut is_first = true;
     while let Some(frame) = frames.message().await.map_err(|status| broken(status.message()))? {
         if std::mem::take(&mut is_first) {
             let mut head = lines::head(settings, &frame);
+            head["settings"] = json!(Settings::of(settings).below(directory));
             // A volume that was loaded from a part stays a part.
             head["whole"] = (is_root && Ownership::of(settings, frame.next_session).has_named).into();
             if !volume.sources.is_empty() {

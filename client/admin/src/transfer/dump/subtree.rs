@@ -4,6 +4,7 @@
 use crate::transfer::bits::Bits;
 use crate::transfer::path_search::PathSearch;
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::ROOT_INO;
 use serde::Deserialize;
 use serde_json::Value;
@@ -37,7 +38,9 @@ fn directories(dump: &File, path: &str) -> Result<(u64, Bits), ClientError> {
         }
         Ok(())
     })?;
-    let found = search.end()?.ok_or_else(|| ClientError::Failed(format!("the volume has no directory \"{path}\"")))?;
+    let found = search
+        .end()?
+        .ok_or_else(|| ClientError::Failed(format!("the volume has no directory \"{}\"", path.printable())))?;
     Ok((found.top, found.below))
 }
 

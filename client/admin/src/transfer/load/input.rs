@@ -4,6 +4,7 @@ use super::sink::Sink;
 use super::{juicefs, lines};
 use flate2::bufread::MultiGzDecoder;
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::printable::AsPrintable;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
@@ -17,19 +18,19 @@ const BUFFER_BYTES: usize = 1 << 20;
 pub fn read(path: &Path, sink: &mut Sink) -> Result<(), ClientError> {
     let input: Box<dyn Read> = match path.to_str() {
         Some("-") => Box::new(io::stdin()),
-        _ => Box::new(File::open(path).context(path.display())?),
+        _ => Box::new(File::open(path).context(path.printable())?),
     };
     let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
-    let begin = input.fill_buf().context(path.display())?;
+    let begin = input.fill_buf().context(path.printable())?;
     if begin.starts_with(&ZSTD_MAGIC) {
-        let plain = zstd::Decoder::with_buffer(input).context(path.display())?;
+        let plain = zstd::Decoder::with_buffer(input).context(path.printable())?;
         return read_plain(BufReader::with_capacity(BUFFER_BYTES, plain), sink);
     }
     if begin.starts_with(&GZIP_MAGIC) {
         let mut plain = BufReader::with_capacity(BUFFER_BYTES, MultiGzDecoder::new(input));
         read_plain(&mut plain, sink)?;
         // The checksum comes behind the last line.
-        io::copy(&mut plain, &mut io::sink()).context(path.display())?;
+        io::copy(&mut plain, &mut io::sink()).context(path.printable())?;
         return Ok(());
     }
     read_plain(input, sink)

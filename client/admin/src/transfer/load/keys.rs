@@ -9,6 +9,7 @@ use holdfast_blocks::keys::BlockName;
 use holdfast_blocks::{BlockError, Bucket};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::pb;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -78,7 +79,7 @@ impl Keys {
                 Err(BlockError::Store(error)) => return Err(error.into()),
                 Ok(_) | Err(BlockError::Flawed(..)) => {}
             }
-            let (file, key) = (file.display(), name.key());
+            let (file, key) = (file.printable(), name.key());
             let why = format!("nothing was loaded: {file} does not open {key}; name the key of `juicefs format`");
             outcome = Err(ClientError::Failed(why));
         }
@@ -96,6 +97,6 @@ fn read_rsa_key(file: &Path) -> Result<Vec<u8>, ClientError> {
         return Ok(ended.stdout);
     }
     let said = String::from_utf8_lossy(&ended.stderr);
-    let (file, why) = (file.display(), said.lines().next().unwrap_or_default());
+    let (file, why) = (file.printable(), said.lines().next().unwrap_or_default());
     Err(ClientError::Usage(format!("cannot read the RSA key {file} ({why}); is its passphrase in {PASSPHRASE}?")))
 }

@@ -4,6 +4,7 @@ use super::census::Census;
 use super::pieces::{self, Pieces};
 use super::sink::{Extent, Head, Sink};
 use crate::transfer::dump::lines::{FORMAT, KINDS};
+use crate::transfer::dump::settings::Settings;
 use bytes::Bytes;
 use holdfast_blocks::codec::base64;
 use holdfast_blocks::keys::BlockName;
@@ -32,6 +33,7 @@ struct Line {
     trash_days: u32,
     inline_max: u32,
     formats: BTreeMap<String, String>,
+    settings: Option<Box<Settings>>,
     ino: u64,
     kind: Option<String>,
     mode: String,
@@ -200,6 +202,9 @@ pub fn read(mut input: impl BufRead, sink: &mut Sink) -> Result<(), ClientError>
                 let why = format!("the dump has format {format}, and this program knows {FORMAT}: use a newer one");
                 return Err(wrong(number, &why));
             }
+            if line.settings.as_ref().is_some_and(|settings| !settings.are_valid()) {
+                return Err(wrong(number, &"the retention, the backup interval or a schedule is damaged"));
+            }
             (pieces, is_whole) = (Pieces::new(line.block_size.max(1)), line.whole);
             let known = Head {
                 prefix: line.prefix,
@@ -210,6 +215,7 @@ pub fn read(mut input: impl BufRead, sink: &mut Sink) -> Result<(), ClientError>
                 inline_max: line.inline_max,
                 next_session: line.next_session,
                 formats: line.formats,
+                settings: line.settings,
             };
             sink.head(known.clone())?;
             head = Some(known);

@@ -20,6 +20,7 @@ use crate::volume::objects::marker::end_replica;
 use crate::volume::objects::search::Search;
 use crate::volume::objects::sharing;
 use crate::volume::refusals::refuse_existing;
+use crate::volume::storage::earlier::{self, Earlier};
 use crate::volume::storage::{place, prove};
 use crate::volume::{owner, waiting};
 use crate::{Operator, upkeep};
@@ -55,8 +56,10 @@ const ITEMS_MAX: usize = 4 * STEP_RECORDS;
 const READER_PAUSE: Duration = Duration::from_millis(1);
 const OTHER_VOLUME: &str = "to load it again, remove the other volume first (`holdfast destroy --keep-objects`)";
 const WIDE_IDS: &str = "the dump has slice ids of JuiceFS from 2^32 on, which need version 0.8 on all machines";
-const NOT_DUMPED: &str = "a dump has no grants, options of the store, limits of rates or change log: set them again \
-                          (`holdfast access`, `holdfast config`)";
+const NOT_DUMPED: &str = "a dump has no grants or replicas: set them again (`holdfast access`, `holdfast replica`)";
+const NO_SETTINGS: &str = "this dump has no history, retention, schedules of snapshots, size of the trash, change log, \
+                           keys of backups or roles, options of the store or limits of rates: set them again \
+                           (`holdfast config`)";
 const MISSING: &str = "is this the bucket of the dumped volume? If JuiceFS was mounted with --writeback, mount it \
                        again, unmount it with `juicefs umount --flush`, and dump again. --incomplete loads it as it is";
 /// A dump of JuiceFS is read recursively, a directory in a directory. Only the part in use takes memory.
@@ -95,7 +98,8 @@ pub async fn load(
     let meta = Arc::new(MetaClient::connect(config.clone()).await?);
     refuse_existing(&meta, name).await?;
     let Some(Item::Head(head)) = items.recv().await else { return Err(ended(reader)) };
-    let mut settings = settings(name, options.storage.clone(), &head);
+    let (mut settings, earlier) = settings(name, &options.storage, &head);
+    earlier.tell(operator);
     options.keys.add_to(settings.storage.get_or_insert_default())?;
     settings.derived_key = options.keys.for_backups(settings.storage.get_or_insert_default())?;
     place::locate(&mut settings, typed, operator).await?;
@@ -125,6 +129,7 @@ pub async fn load(
     if found.incomplete > 0 {
         notes.push(found.to_string());
     }
+    notes.extend(head.settings.iter().flat_map(|dumped| dumped.notes()));
     notes.extend(make_trash(&meta, &settings).await?);
     let there = meta.volume(name).await?;
     notes.extend(import::sources::lacking(&there));
@@ -133,6 +138,9 @@ pub async fn load(
     operator.tell(&format!("volume \"{name}\" has {} files and directories{reservation}", there.used_inodes));
     notes.iter().for_each(|note| operator.tell(&format!("note: {note}")));
     operator.remark(NOT_DUMPED);
+    if head.settings.is_none() {
+        operator.remark(NO_SETTINGS);
+    }
     match waiting::check(&upkeep, operator).await?.count {
         0 => failure.filter(|_| !options.incomplete).map_or(Ok(()), Err),
         problems => Err(ClientError::Failed(format!("it has {problems} problems: see `holdfast fsck {name}`"))),
@@ -325,10 +333,14 @@ fn ended(reader: std::thread::JoinHandle<Result<(), ClientError>>) -> ClientErro
     why.unwrap_or_else(|| ClientError::Failed("the dump is empty".to_owned()))
 }
 
-fn settings(name: &str, mut storage: pb::Storage, head: &Head) -> pb::VolumeSettings {
+/// `given`: the store as the command names it.
+fn settings(name: &str, given: &pb::Storage, head: &Head) -> (pb::VolumeSettings, Earlier) {
+    let dumped = head.settings.clone().unwrap_or_default();
+    let mut storage = given.clone();
     storage.options.extend(head.formats.clone());
     storage.options.insert(PREFIX.to_owned(), head.prefix.clone());
-    pb::VolumeSettings {
+    let earlier = earlier::inherit(&mut storage, given, &dumped.storage());
+    let mut settings = pb::VolumeSettings {
         name: name.to_owned(),
         uuid: Bytes::copy_from_slice(&random::bytes::<16>()),
         storage: Some(storage),
@@ -339,5 +351,7 @@ fn settings(name: &str, mut storage: pb::Storage, head: &Head) -> pb::VolumeSett
         inline_max: head.inline_max,
         created: Some(pb::TimeSpec { sec: crate::time::now(), nsec: 0 }),
         ..Default::default()
-    }
+    };
+    dumped.add_to(&mut settings);
+    (settings, earlier)
 }

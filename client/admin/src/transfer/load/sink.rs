@@ -1,5 +1,6 @@
 //! What the readers of dumps give to `holdfast load`, whatever the format of the dump.
 
+use crate::transfer::dump::settings::Settings;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb::dump_record::Record;
 use std::collections::BTreeMap;
@@ -18,6 +19,8 @@ pub struct Head {
     pub next_session: u64,
     /// How the objects are stored, as options of the storage.
     pub formats: BTreeMap<String, String>,
+    /// None: the dump is of JuiceFS, or from before version 0.10.
+    pub settings: Option<Box<Settings>>,
 }
 
 /// How much of its volume a dump has.

@@ -1,5 +1,6 @@
 //! The storage settings of a volume: from what people type to what the cluster keeps, and the test that they work.
 
+pub(crate) mod earlier;
 pub(crate) mod folders;
 pub(crate) mod place;
 pub(crate) mod reach;

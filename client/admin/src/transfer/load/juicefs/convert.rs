@@ -6,6 +6,7 @@ use crate::transfer::load::sink::{Extent, Head, Sink};
 use bytes::Bytes;
 use chrono::NaiveDateTime;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::account::Account;
 use holdfast_proto::acl::{self, Acl};
 use holdfast_proto::limits::ACCOUNTS_MAX;
@@ -205,7 +206,7 @@ impl<'a> Converter<'a> {
             // The root of a dump may be a directory below the root of the volume.
             Position::Top(ino) => (*ino, 0),
             Position::In { dir: Dir { ino: TRASH_INO, .. }, name } => {
-                let strange = || wrong(format!("the trash has \"{}\"", String::from_utf8_lossy(name)));
+                let strange = || wrong(format!("the trash has \"{}\"", name.printable()));
                 (hour_ino(name).ok_or_else(strange)?, 0)
             }
             Position::In { dir, .. } => (attr.inode, dir.quota),

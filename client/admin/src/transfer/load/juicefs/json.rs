@@ -100,6 +100,7 @@ impl Setting {
             inline_max: INLINE_BYTES_MAX,
             next_session: 0,
             formats: formats::options_of(&storage),
+            settings: None,
         })
     }
 
