@@ -1,5 +1,6 @@
 //! Pure: reads sizes and times as people write them, such as 4MiB, 10G, 500ms, 30s and 7d. A number without a unit
-//! means what the option says: bytes, MiB, milliseconds, seconds or days.
+//! means what the option says: bytes, MiB, milliseconds, seconds or days. A value that people mean in two ways is
+//! refused, with both spellings.
 
 use parse_size::UnitSystem;
 use std::time::Duration;
@@ -13,12 +14,31 @@ const MIB: u64 = 1 << 20;
 /// What is wrong, for clap.
 pub fn size(text: &str) -> Result<u64, String> {
     let text = text.trim();
+    let unit = text.trim_start_matches(|letter: char| !letter.is_alphabetic());
+    let number = text[..text.len() - unit.len()].trim();
+    if means_bits(unit) {
+        return Err(format!("\"{text}\" could mean bits; write bytes with a capital B, as in 4MB or 4MiB"));
+    }
     // To parse-size, an `i` makes any unit binary.
     let units = if text.ends_with(['b', 'B']) { UnitSystem::Decimal } else { UnitSystem::Binary };
-    parse_size::Config::new().with_unit_system(units).parse_size(text).map_err(|error| match error {
+    let bytes = parse_size::Config::new().with_unit_system(units).parse_size(text).map_err(|error| match error {
         parse_size::Error::PosOverflow => format!("\"{text}\" is too large"),
         _ => format!("\"{text}\" is not a size; write it as 4MiB, 10G or 1048576"),
-    })
+    })?;
+    if unit.is_empty() && number.contains('.') && number.parse::<f64>() != Ok(bytes as f64) {
+        return Err(format!("\"{text}\" would be a fraction of bytes; write a unit, as in {number}GiB"));
+    }
+    // To many options, 0 means no limit.
+    if bytes == 0 && number.contains(|digit| matches!(digit, '1'..='9')) {
+        return Err(format!("\"{text}\" is less than a byte; write 0, or a larger size"));
+    }
+    Ok(bytes)
+}
+
+/// As in Mb, Gib, Mbit and Mbps. A unit in small letters, such as mb, makes no such distinction.
+fn means_bits(unit: &str) -> bool {
+    let has_small_b = unit.starts_with(char::is_uppercase) && unit.ends_with('b');
+    has_small_b || unit.ends_with("bps") || unit.to_ascii_lowercase().contains("bit")
 }
 
 /// Parses a size for an option in MiB.
@@ -62,11 +82,34 @@ pub fn lifetime_seconds(text: &str) -> Result<u64, String> {
     }
 }
 
+/// `lifetime_seconds` for an option that people also set to months, such as how long data is kept.
+///
+/// # Errors
+/// What is wrong, for clap.
+pub fn long_seconds(text: &str) -> Result<u64, String> {
+    refuse_months(text)?;
+    lifetime_seconds(text)
+}
+
+/// Refuses the unit `m` or `M`, unless hours or seconds beside it show that `m` means minutes.
+///
+/// # Errors
+/// The unit could mean minutes or months.
+pub fn refuse_months(text: &str) -> Result<(), String> {
+    let units: Vec<&str> = text.split(|letter: char| !letter.is_alphabetic()).collect();
+    let has_clock_unit = units.iter().any(|unit| unit.starts_with(['h', 'H', 's', 'S']));
+    if units.contains(&"M") || (units.contains(&"m") && !has_clock_unit) {
+        return Err(format!("\"{text}\" could mean minutes or months; write minutes as 6min, and months as 180d"));
+    }
+    Ok(())
+}
+
 /// Parses a time for an option in days.
 ///
 /// # Errors
 /// What is wrong, for clap.
 pub fn whole_days(text: &str) -> Result<u64, String> {
+    refuse_months(text)?;
     whole(text, DAY, "days")
 }
 
@@ -134,6 +177,16 @@ mod tests {
             assert!(size(text).unwrap_err().contains("write it as 4MiB"), "{text}");
         }
         assert!(size("99E").unwrap_err().contains("too large"));
+    }
+
+    #[test]
+    fn a_time_that_may_be_months_needs_a_clear_unit() {
+        for (text, seconds) in [("0", 0), ("6min", 360), ("1h30m", 5400), ("1m30s", 90), ("180d", 15_552_000)] {
+            assert_eq!(long_seconds(text), Ok(seconds), "{text}");
+        }
+        for text in ["6m", "6 m", "6M", "1.5m", "1y6m", "1m15d"] {
+            assert!(long_seconds(text).unwrap_err().contains("minutes or months"), "{text}");
+        }
     }
 
     #[test]

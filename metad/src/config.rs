@@ -3,6 +3,7 @@
 
 use crate::amount;
 use crate::certificates::TlsPaths;
+use crate::config_places::{Place, find_misplaced};
 use crate::error::MetadError;
 use crate::memory::{MEMORY_MIB_RANGE, Memory, default_mib};
 use crate::raft::node::timing::Timing;
@@ -11,7 +12,7 @@ use clap::Parser;
 use holdfast_daemon::text_file::{self, Mistake};
 use holdfast_daemon::units;
 use holdfast_proto::limits::SESSION_LEASE_MS;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
@@ -137,7 +138,7 @@ pub struct Flags {
     pub check_config: bool,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
     #[default]
@@ -146,7 +147,7 @@ pub enum LogFormat {
 }
 
 /// The configuration file. Every key is optional, and unknown keys are refused by name.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct ConfigFile {
     id: Option<u64>,
@@ -179,7 +180,7 @@ struct ConfigFile {
     raft: Option<RaftFile>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct TlsFile {
     ca: Option<PathBuf>,
@@ -187,7 +188,7 @@ struct TlsFile {
     key: Option<PathBuf>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct RaftFile {
     #[serde(default, deserialize_with = "amount::ms")]
@@ -234,6 +235,11 @@ fn refuse<T>(why: impl Into<String>) -> Result<T, MetadError> {
 fn read_file(path: &Path) -> Result<ConfigFile, MetadError> {
     let text = text_file::read(path)
         .map_err(|error| MetadError::Config(format!("read config file {}: {error}", path.display())))?;
+    let places =
+        [Place::of::<ConfigFile>(None), Place::of::<TlsFile>(Some("tls")), Place::of::<RaftFile>(Some("raft"))];
+    if let Some(mistake) = find_misplaced(&text, &places) {
+        return refuse(format!("config file {}, {mistake}", path.display()));
+    }
     let file = toml::from_str(&text).map_err(|error| {
         let at =
             error.span().map(|span| format!(", line {}", text_file::line_at(&text, span.start))).unwrap_or_default();

@@ -8,6 +8,7 @@ pub mod certificates;
 pub mod clock;
 mod cluster_clock;
 pub mod config;
+mod config_places;
 mod disk_room;
 pub mod error;
 mod fitness;

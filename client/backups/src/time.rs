@@ -4,6 +4,7 @@
 
 use chrono::{DateTime, Local, MappedLocalTime, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::units;
 use holdfast_proto::date::rfc3339;
 use std::ffi::CStr;
 use std::fmt::Display;
@@ -32,6 +33,9 @@ const PLAUSIBLE: Range<i64> = 0..253_402_300_800;
 /// # Errors
 /// Usage: the text is no time, or could mean several.
 pub fn parse(text: &str) -> Result<i64, ClientError> {
+    if text.trim().ends_with(" ago") {
+        units::refuse_months(text).map_err(ClientError::Usage)?;
+    }
     parse_in(&Local, text).or_else(|why| {
         other_spelling(&Local, text.trim(), now(), local_zone_name)
             .ok_or_else(|| ClientError::Usage(format!("\"{text}\" {why}")))

@@ -23,10 +23,19 @@ pub fn parse_capacity(text: &str) -> Result<u64, String> {
 /// # Errors
 /// As `parse_capacity`.
 pub fn parse_rate(text: &str) -> Result<u64, String> {
+    if is_in_bits(text) {
+        return Err(format!("\"{text}\" could mean bits, and rates are bytes a second; write 100 megabits as 12.5MB"));
+    }
     let bytes = parse(text)?;
     let advice =
         |_| format!("{bytes} would be bytes a second; write {bytes}MiB, or {}MiB for megabits", bytes.div_ceil(8));
     parse_capacity(text).map_err(advice)
+}
+
+/// Lines are sold in bits, so every small b counts here, also that of mb.
+fn is_in_bits(rate: &str) -> bool {
+    let rate = rate.trim().trim_end_matches("/s");
+    ["b", "bit", "bps"].iter().any(|unit| rate.ends_with(unit))
 }
 
 #[cfg(test)]

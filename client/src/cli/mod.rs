@@ -52,7 +52,7 @@ Examples:
   holdfast invite --client client1 | ssh root@client1.example.net holdfast join -
   holdfast doctor
 
-Times and sizes may have a unit: 500ms, 30s, 5m, 1h, 7d; 64K, 10M, 10G.
+Times and sizes may have a unit: 500ms, 30s, 5min, 1h, 7d; 64K, 10M, 10G.
 
 Exit codes: 0 done, 1 failed, 2 wrong usage. HOLDFAST_LOG=debug prints debug messages.
 The manual: /usr/share/doc/holdfast/html/index.html";

@@ -235,7 +235,7 @@ backups_begin() {
   backup_unit=holdfast-backup@data
   ((seed % 2)) || { operator "systemctl enable --now $backup_unit"; return; }
   backup_unit=holdfast-upkeep
-  operator "echo UPKEEP_FLAGS=--check-every 1m --scrub-every 10m --exclude copy --exclude data-newer \
+  operator "echo UPKEEP_FLAGS=--check-every 1min --scrub-every 10min --exclude copy --exclude data-newer \
     >/etc/holdfast/upkeep.conf; systemctl enable --now $backup_unit; holdfast volumes"
 }
 # Two would delete each other's backups.

@@ -264,6 +264,13 @@ fn add_options(storage: &mut pb::Storage, given: &StoreOptions) -> Result<(), Cl
             "retry_deadline_ms" => {
                 units::whole_ms(value).map_err(|why| ClientError::Usage(format!("--option {name}: {why}")))?.to_string()
             }
+            // Clients take any other text for no limit.
+            "upload_limit" | "download_limit" if environment::cleaned(value).parse::<u64>().is_err() => {
+                let flag = name.replace('_', "-");
+                return usage(format!(
+                    "--option {name}: \"{value}\" is no number of bytes; `config --{flag}` takes units"
+                ));
+            }
             _ => environment::cleaned(value).to_owned(),
         };
         let name = if name == formats::VERIFY { formats::verify_name(storage) } else { name };

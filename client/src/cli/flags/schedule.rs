@@ -2,6 +2,7 @@
 
 use holdfast_common::error::ClientError;
 use holdfast_common::schedule::Label;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::units;
 use holdfast_proto::pb;
 use holdfast_proto::schedules::{self, PATH_BYTES_MAX, PERIOD_MAX_S};
@@ -12,8 +13,8 @@ const WEEK_S: u64 = 7 * DAY_S;
 
 #[derive(Debug, clap::Args)]
 pub struct ScheduleFlags {
-    /// Let upkeep take a snapshot in each such period, e.g. 1d. 0 ends the schedules of the directory, or that of
-    /// --snapshot-label
+    /// Let upkeep take a snapshot in each such period, e.g. 15min or 1d. 0 ends the schedules of the directory, or that
+    /// of --snapshot-label
     #[arg(long, value_name = "TIME", value_parser = period)]
     snapshot_every: Option<u64>,
     /// Number of snapshots that this schedule keeps
@@ -28,7 +29,7 @@ pub struct ScheduleFlags {
 }
 
 fn period(text: &str) -> Result<u64, String> {
-    let seconds = units::lifetime_seconds(text)?;
+    let seconds = units::long_seconds(text)?;
     if seconds > PERIOD_MAX_S { Err(format!("choose at most {}d", PERIOD_MAX_S / DAY_S)) } else { Ok(seconds) }
 }
 
@@ -61,7 +62,7 @@ impl ScheduleFlags {
         let path = format!("/{}", names.join("/"));
         if !schedules::path_ok(&path) {
             let advice = format!("name it without \"..\", in at most {PATH_BYTES_MAX} bytes");
-            return Err(ClientError::Usage(format!("--snapshot-dir {dir}: {advice}")));
+            return Err(ClientError::Usage(format!("--snapshot-dir {}: {advice}", dir.printable())));
         }
         let label = self.snapshot_label.as_ref().map_or_else(|| label_of(every_s), Label::to_string);
         Ok(Some(pb::SnapshotSchedule { path, label, every_s, keep: self.snapshot_keep.unwrap_or(0), id: 0, since: 0 }))

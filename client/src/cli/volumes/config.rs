@@ -35,7 +35,7 @@ Running clients use new limits and credentials at once. Mounts use another compr
 struct BackupFlags {
     /// How far back every moment can be restored, e.g. 7d. The bucket keeps deleted data for that long. With 0, only
     /// the --keep-* settings decide which backups are kept
-    #[arg(long, value_name = "TIME", value_parser = units::lifetime_seconds)]
+    #[arg(long, value_name = "TIME", value_parser = units::long_seconds)]
     history: Option<u64>,
     /// Number of the newest backups to keep, and hours of those that follow; 24 at first
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
@@ -124,7 +124,7 @@ pub struct Args {
     #[arg(long)]
     pub json: bool,
     /// Keep a log of all changes for `holdfast watch`, for so long, e.g. 1d; 0 turns it off
-    #[arg(long, value_name = "TIME", value_parser = units::lifetime_seconds)]
+    #[arg(long, value_name = "TIME", value_parser = units::long_seconds)]
     keep_changes: Option<u64>,
     /// Largest size of that log on each metadata node; the oldest changes go first [default: 1GiB]
     #[arg(long, value_name = "SIZE", value_parser = size::parse_capacity)]

@@ -43,10 +43,10 @@ pub struct Args {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
     /// Period of `cluster verify`, `fsck` and `gc --delete`. Probes run at least once an hour; 0: none of them
-    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = units::lifetime_seconds)]
+    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = units::long_seconds)]
     check_every: u64,
     /// Read each object once in this period; 0: never
-    #[arg(long, value_name = "TIME", default_value = "30d", value_parser = units::lifetime_seconds)]
+    #[arg(long, value_name = "TIME", default_value = "30d", value_parser = units::long_seconds)]
     scrub_every: u64,
     /// Most bytes a second that the scrub reads; 0: no limit
     #[arg(long, value_name = "SIZE", default_value = "50MiB", value_parser = size::parse_rate)]
